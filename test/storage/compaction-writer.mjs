@@ -1,7 +1,6 @@
-// A process that compacts the file of two logs, of group 0 and group 1, while it appends the same to both:
-// `node compaction-writer.mjs FOLDER`. It prints "acked N" when entry N is on disk, "begins" and "ends" around the compaction
-// of the file. The logs lose their first entries and have a suffix replaced in the middle of it; entries from 701 on are of
-// term 2.
+// Compacts the file shared by groups 0 and 1 while appending the same entries to both: `node compaction-writer.mjs FOLDER`.
+// Prints "acked N" when entry N is durable, and "begins" and "ends" around the compaction. Meanwhile, both logs drop their first
+// entries and have a suffix replaced: entries from 701 on have term 2.
 
 import { writeSync } from "node:fs";
 import { newHardState, newNormalEntry } from "../../dist/core/messages.js";
@@ -45,7 +44,7 @@ for (let cut = 110; compacting; cut += 10) {
   if (cut < 600) await compact(cut);
 }
 if (!(await compacted)) throw new Error("the file was not compacted");
-// The first entry that is in the new file alone: it counts on the file's name being durable.
+// This is the first entry that exists only in the new file, so it depends on the rename being durable.
 await append(last + 1, last + 1, 2, last + 1);
 say("ends");
 await logs.close();

@@ -1,5 +1,5 @@
-// Files that were cut off or changed anywhere are refused before lmdb sees them, or hold the right data. Those that pass the checks are
-// opened by a child process, so that a crash would be seen.
+// A truncated or corrupted file is either rejected before lmdb sees it or holds the right data. Files that pass the checks are
+// opened in a child process, so that a crash can be detected.
 
 import { spawn } from "node:child_process";
 import { once } from "node:events";
@@ -18,7 +18,7 @@ const IDENTITY = { clusterId: "test-cluster", nodeId: 1n };
 const MUTATIONS = Number(process.env["CORRUPTION_MUTATIONS"] ?? 300);
 const SEED = Number(process.env["CORRUPTION_SEED"] ?? Math.floor(Math.random() * 2 ** 31));
 
-/** A folder with a log that has been through a lot: conflicts, compaction, large values, free pages. */
+/** Creates a folder with a well-used log: conflicts, compaction, large values and free pages. */
 async function usedFolder(): Promise<string> {
   const dir = await temporaryFolder();
   const log = await openLog(dir, { bootstrap: MEMBERS });
@@ -32,7 +32,7 @@ async function usedFolder(): Promise<string> {
   return dir;
 }
 
-test("a log is refused at whatever page it was cut off", async () => {
+test("a log truncated at any page is rejected or loses nothing", async () => {
   const dir = await usedFolder();
   const file = join(dir, "raft.mdb");
   const whole = `${file}.whole`;
@@ -42,7 +42,7 @@ test("a log is refused at whatever page it was cut off", async () => {
     await copyFile(whole, file);
     await truncate(file, keep * 4096 + (keep % 2) * 100);
     const outcome = await outcomeOf(file);
-    // What lies behind the last page in use may be missing; that is all.
+    // Only pages after the last one in use may be missing.
     if (outcome instanceof StorageFault) expect(["truncated", "corrupt"]).toContain(outcome.code);
     else expect(summaries(outcome)).toEqual(summaries(await loadLogFile(whole, IDENTITY)));
   }
@@ -50,7 +50,7 @@ test("a log is refused at whatever page it was cut off", async () => {
   expect(await outcomeOf(file)).toMatchObject({ code: "truncated" });
 });
 
-/** The same life for group 0 and two more, whose entries lie among one another. */
+/** Creates the same history for groups 0 to 2, with their entries interleaved. */
 async function sharedFolder(): Promise<string> {
   const dir = await temporaryFolder();
   const logs = await openGroups(dir);
@@ -70,10 +70,10 @@ async function sharedFolder(): Promise<string> {
 
 describe.each([
   { name: "one group", folder: usedFolder, mutations: MUTATIONS },
-  // Each of them takes several times as long.
+  // Each mutation takes several times as long here.
   { name: "several groups", folder: sharedFolder, mutations: Math.ceil(MUTATIONS / 3) },
 ])(`mutated files with $name (seed ${SEED})`, ({ folder, mutations }) => {
-  test(`hold the right data or are refused, ${mutations} times; what passes does not crash lmdb`, async () => {
+  test(`${mutations} mutations never yield wrong data or crash lmdb`, async () => {
     const dir = await folder();
     const pristine = readFileSync(join(dir, "raft.mdb"));
     const expected = summaries(await loadLogFile(join(dir, "raft.mdb"), IDENTITY));
@@ -102,7 +102,7 @@ describe.each([
   }, 600_000);
 });
 
-/** Opens mutated files with lmdb, in a process that may die of it: reads everything, then writes until pages are reused. */
+/** Opens mutated files with lmdb in a child process, which may crash. It reads everything, then writes until pages are reused. */
 class Opener {
   readonly #child = spawn(process.execPath, ["--input-type=module", "-e", OPENER], {
     stdio: ["pipe", "pipe", "inherit"],
@@ -167,7 +167,7 @@ async function outcomeOf(file: string): Promise<LoadedFile | StorageFault> {
   }
 }
 
-/** Of each group, what it holds, or that it is refused. */
+/** Returns a summary of each group's log, or "refused". */
 function summaries({ groups }: LoadedFile): Map<bigint, string> {
   return new Map(
     [...groups].map(([groupId, log]) => [groupId, log instanceof StorageFault ? "refused" : summary(log)]),
@@ -189,10 +189,10 @@ function summary({ extent, hardState, membership, terms }: LoadedLog): string {
   ].join();
 }
 
-/** One kind of damage at a random place; says which. */
+/** Applies one kind of damage at a random position, and returns its description. */
 function mutate(bytes: Buffer, random: (bound: number) => number): string {
   const pages = bytes.length / 4096;
-  // Half of the damage goes to where structure is: the meta pages and the headers of pages.
+  // Half of the mutations target the file's structure: meta pages and page headers.
   const at = random(2) === 0 ? random(bytes.length) : random(pages) * 4096 + random(160);
   switch (random(5)) {
     case 0:

@@ -1,8 +1,8 @@
-// A process that writes to the logs of some groups until it is killed: `node crash-writer.mjs FOLDER SEED [OPERATIONS [GROUPS]]`.
-// What the n-th operation of a group does follows from the seed alone, so that a later process can tell what the folder must
-// hold. It first compares the folder with that, byte for byte, and prints "opened N GROUP"; then it prints "acked N GROUP" for
-// what it was promised. With several groups, others come and go beside them.
-// `node crash-writer.mjs check SEED` only compares, one folder with one group per line of input.
+// Writes to the logs of some groups until it is killed: `node crash-writer.mjs FOLDER SEED [OPERATIONS [GROUPS]]`. The seed
+// determines every operation, so a later process can compute what the folder must hold. It first verifies the folder byte for
+// byte and prints "opened N GROUP", then prints "acked N GROUP" for each acknowledged operation. With several groups, short-lived
+// guest groups are also created and removed. `node crash-writer.mjs check SEED` only verifies: each line of input names a folder
+// with one group.
 
 import { writeSync } from "node:fs";
 import { join } from "node:path";
@@ -13,11 +13,11 @@ import { GroupLogs } from "../../dist/storage/group-logs.js";
 import { SnapshotFiles } from "../../dist/storage/snapshots/snapshot-files.js";
 
 const MAX_OUTSTANDING = 20;
-/** The log's file is compacted beside the operations, which must never show. */
+/** The log's file is compacted concurrently with the operations, which must have no visible effect. */
 const OPERATIONS_PER_COMPACTION = 50;
 const FIRST_GUEST = 100n;
 
-/** A small generator of its own for every operation, so that any one can be repeated. */
+/** Returns a separate random generator for each operation, so that any operation can be replayed. */
 function chance(seed, operation) {
   let state = (Math.imul(seed, 0x9e3779b1) ^ Math.imul(operation + 1, 0x85ebca6b)) >>> 0;
   return (bound) => {
@@ -34,7 +34,7 @@ function blank() {
 
 const lastOf = (model) => model.first + model.entries.length - 1;
 
-/** What operation `number` does to a log in this state: exactly one of append, compact, membership, snapshot, commit. */
+/** Chooses operation `number` for a log in this state: append, compact, membership, snapshot or commit. */
 function operationAt(seed, number, model) {
   const random = chance(seed, number);
   const last = lastOf(model);
@@ -62,7 +62,7 @@ function entryBytes(seed, number, index) {
   return new Uint8Array(random(20) === 0 ? random(9000) : random(400)).fill(random(256));
 }
 
-/** The state after the operation; the one before is left as it is. */
+/** Returns the state after the operation, without modifying `model`. */
 function after(model, seed, number, operation) {
   const next = { ...model, entries: [...model.entries] };
   switch (operation.kind) {
@@ -98,7 +98,7 @@ function after(model, seed, number, operation) {
   }
 }
 
-/** The number of the operation travels in the vote of the hard state. */
+/** The operation's number is stored in the hard state's vote. */
 const hardStateOf = (model, number) => newHardState(BigInt(model.term), BigInt(number), BigInt(model.commit));
 
 const membershipOf = (number) => ({
@@ -108,7 +108,7 @@ const membershipOf = (number) => ({
   addresses: [],
 });
 
-/** Issues the operation; the promise that tells that it is durable, or nothing when none was given. */
+/** Issues the operation. Returns a promise that resolves when it is durable, or undefined if durability is not promised. */
 function issue(log, number, operation, model) {
   const write = { snapshot: undefined, entries: [], hardState: hardStateOf(model, number), mustSync: true };
   switch (operation.kind) {
@@ -161,7 +161,7 @@ async function open(dir) {
   return { snapshots, logs: await GroupLogs.open({ dir, clusterId: "crash", nodeId: 1n }) };
 }
 
-/** The state after the operation whose number the log carries; throws unless the log is in that state. */
+/** Returns the expected state after the operation whose number the log holds. Throws if the log differs. */
 function check(log, seed) {
   const number = Number(log.storage.initialState().hardState.vote);
   let model = blank();
@@ -173,7 +173,7 @@ function check(log, seed) {
     expected.push(after(model, seed, number + 1, upcoming));
   }
   const actual = found(log);
-  // A log without a hard state is in no term yet; the model begins in the first.
+  // A log without a hard state has no term yet, but the model starts at term 1.
   if (number === 0) actual.term = model.term;
   if (expected.some((state) => isDeepStrictEqual(actual, state))) return { number, model };
   const brief = ({ entries, ...rest }) => ({ ...rest, entries: entries.length });
@@ -235,7 +235,7 @@ async function writeGroup({ group, log, number: before, model: found, seed, oper
   }
 }
 
-/** Groups that come, write one entry, and go, one after the other: two steps for each. */
+/** Creates guest groups one after another. Each takes two steps: writing one entry, and being removed. */
 async function receiveGuests(logs, snapshots, before, operations) {
   for (let step = before + 1; step <= before + operations; step += 1) {
     const guest = FIRST_GUEST + BigInt(Math.ceil(step / 2));
@@ -249,7 +249,7 @@ async function receiveGuests(logs, snapshots, before, operations) {
   }
 }
 
-/** How many steps the guests have come; throws unless all but the last of them are gone for good. */
+/** Returns the number of completed guest steps. Throws unless every guest but the last is permanently removed. */
 function checkGuests(logs) {
   const here = logs.groupIds.filter((group) => group > FIRST_GUEST);
   let gone = 0;
@@ -259,7 +259,7 @@ function checkGuests(logs) {
   throw new Error(`${gone} guests are gone, but ${here} are here`);
 }
 
-/** Opens each folder that a line of input names, and answers what it found there. */
+/** Opens the folder named by each line of input, and prints the result. */
 async function checkFolders(seed) {
   for await (const dir of createInterface({ input: process.stdin })) {
     try {

@@ -1,7 +1,6 @@
-// Nothing that was acknowledged is lost when the process is killed: a real writer process is killed at random moments,
-// again and again on the same folder, and each new one finds the log of every group as it must be: complete, contiguous, at
-// an operation that is not older than the last acknowledged one.
-// `npm run test:crash -- --kills 5000 --seed 7` runs more of it, or the same again.
+// No acknowledged write is lost when the process is killed. A real writer process is repeatedly killed at random moments in the
+// same folder. Each new process must find every group's log complete, contiguous, and no older than the last acknowledged
+// operation. `npm run test:crash -- --kills 5000 --seed 7` runs more kills or repeats a seed.
 
 import { spawn } from "node:child_process";
 import { once } from "node:events";
@@ -18,15 +17,15 @@ const SHOWS_PROGRESS = process.env["CRASH_PROGRESS"] === "1";
 const SEED = Number(process.env["CRASH_SEED"] ?? Math.floor(Math.random() * 2 ** 31));
 const MS_PER_KILL = 2_000;
 const PROGRESS_MS = 2_000;
-/** Fresh folders now and then, so that the creation of a log is interrupted too. */
+/** A fresh folder is used periodically, so that log creation is interrupted too. */
 const KILLS_PER_FOLDER = 10;
-/** Folders at a time: one process starts while another one writes. */
+/** Folders tested concurrently: one process starts while another writes. */
 const WORKERS = 2;
-/** In every other folder; the rest have one. */
+/** Groups in every second folder. The other folders have one group. */
 const GROUPS = 4;
 const WITHIN_START_MS = 200;
 const WITHIN_WRITING_MS = 60;
-/** Inside node_modules, where it finds lmdb. One small file starts several times faster than the modules it is made of. */
+/** The bundle is inside node_modules, where it can resolve lmdb. It starts several times faster than the separate modules. */
 const BUNDLE_DIR = fileURLToPath(new URL("../../node_modules/.cache/raft-node", import.meta.url));
 const WRITER = join(BUNDLE_DIR, `crash-writer-${process.pid}.mjs`);
 
@@ -41,7 +40,7 @@ beforeAll(async () => {
     platform: "node",
     format: "esm",
     target: "node20",
-    // tsconfig.json sends lmdb to its types.
+    // tsconfig.json maps lmdb to its type declarations.
     tsconfigRaw: {},
     logLevel: "error",
   });
@@ -49,7 +48,7 @@ beforeAll(async () => {
 });
 
 test(
-  `what was acknowledged survives ${KILLS} kills (seed ${SEED})`,
+  `acknowledged writes survive ${KILLS} kills (seed ${SEED})`,
   async () => {
     const tally = new Tally();
     let folders = 0;
@@ -70,7 +69,7 @@ test(
     tally.show();
     expect(tally.kills).toBe(KILLS);
     expect(tally.acknowledged).toBeGreaterThan(0);
-    // Kills must hit processes that are at work, not only those that have not come so far.
+    // Kills must also hit processes that are writing, not only those that are still starting.
     expect(tally.opened).toBeGreaterThan(KILLS / 4);
   },
   30_000 + KILLS * MS_PER_KILL,
@@ -99,12 +98,12 @@ class Tally {
   }
 }
 
-/** Starts writers in one folder, one after the other, and kills each. */
+/** Starts and kills writers in one folder, one after another. */
 async function killInFolder(dir: string, seed: number, kills: number, tally: Tally): Promise<void> {
   const groups = (seed / KILLS_PER_FOLDER) % 2 < 1 ? 1 : GROUPS;
   const acked = new Map<string, number>();
   for (let round = 0; round < kills; round += 1) {
-    // The first ones are killed while they open the folder or even before.
+    // The first writers are killed before or while they open the folder.
     const killed = await writeUntilKilled(dir, seed, groups, round < 3 ? "starting" : "writing");
     const context = `seed ${seed}, round ${round}: ${killed.complaint}`;
     expect(killed.complaint, context).toBe("");
@@ -117,10 +116,10 @@ async function killInFolder(dir: string, seed: number, kills: number, tally: Tal
 }
 
 interface Killed {
-  /** By group, the operation that its log was found at, and the last one that was acknowledged. */
+  /** Per group, the operation at which its log was found, and the last acknowledged operation. */
   readonly opened: ReadonlyMap<string, number>;
   readonly acked: ReadonlyMap<string, number>;
-  /** What the process had to say beside its progress. */
+  /** Any output other than progress lines. */
   readonly complaint: string;
 }
 

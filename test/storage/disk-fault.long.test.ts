@@ -1,6 +1,6 @@
-// The disk fails for real under LMDB: a flush, a page write (disk full), a write of a meta page. The append must be
-// rejected with the reason, nothing after it may be acknowledged, and what was acknowledged before is there when the
-// folder is opened again. A flush that never ends is noticed. On a slow disk many appends share a flush. A compaction of the file that fails harms nothing.
+// Injects real disk failures under LMDB: a flush, a page write (disk full) and a meta page write. The append must be rejected
+// with the cause, no later append may be acknowledged, and earlier ones must survive reopening. Also covers a hanging flush, a
+// slow disk and a failed file compaction.
 
 import { spawnSync } from "node:child_process";
 import { readdirSync } from "node:fs";
@@ -51,7 +51,7 @@ const FAULTS: readonly { readonly fault: string; readonly reason: RegExp }[] = [
 ];
 
 test.for(FAULTS)(
-  "after $fault fails nothing is acknowledged, nothing is lost, and the log can be closed",
+  "after $fault fails, the log rejects appends, loses nothing and can be closed",
   async ({ fault, reason }, { skip }) => {
     const folder = await temporaryFolder();
     const library = buildShim(folder);
@@ -68,7 +68,7 @@ test.for(FAULTS)(
     expect(said.outcomes).toHaveLength(4);
     for (const outcome of said.outcomes) expect(outcome).toMatch(/^writeFailed: /);
     expect(said.outcomes[0]).toMatch(reason);
-    // The write that failed may have reached the disk or not; those after it never.
+    // The failed write may or may not have reached the disk. Later writes never do.
     const log = await openLog(dir);
     expect([numbered(1, 5, 1), numbered(1, 6, 1)]).toContainEqual(contents(log));
   },
@@ -97,7 +97,7 @@ const STALLED_WRITER = `
   process.kill(process.pid, "SIGKILL");
 `;
 
-test("a write that does not come back is given up, and with it everything after it", async ({ skip }) => {
+test("a stalled write times out, and all later writes fail too", async ({ skip }) => {
   const folder = await temporaryFolder();
   const library = buildShim(folder);
   if (library === undefined) return skip(NO_SHIM);
@@ -117,7 +117,7 @@ test("a write that does not come back is given up, and with it everything after 
   });
 });
 
-/** Says what happens; then what was acknowledged in the end. */
+/** Prints the outcomes of two file compactions, and any fatal errors. */
 const COMPACTING_WRITER = `
   import { writeFileSync } from "node:fs";
   const { LmdbStorage } = await import(process.argv[1]);
@@ -146,7 +146,7 @@ const COMPACTING_WRITER = `
 `;
 
 test.for(["flush:1", "flush:2", "flush:5", "write:1", "write:9", "meta:1"])(
-  "after %s a compaction of the file has failed, the log goes on, and the next one succeeds",
+  "a file compaction that fails at %s leaves the log usable and can be retried",
   async (fault, { skip }) => {
     const folder = await temporaryFolder();
     const library = buildShim(folder);
@@ -168,7 +168,7 @@ test.for(["flush:1", "flush:2", "flush:5", "write:1", "write:9", "meta:1"])(
   },
 );
 
-/** The first append is being flushed when the others come. */
+/** The other appends arrive while the first is being flushed. */
 const SLOW_WRITER = `
   import { rmSync, statSync, writeFileSync, writeSync } from "node:fs";
   const { SHIM_HOLD, SHIM_JOURNAL } = process.env;

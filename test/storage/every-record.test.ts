@@ -1,5 +1,5 @@
-// Every record in the files of a node, found by itself: one changed bit in any of them, and the file is refused, with the record's
-// name, before anybody believes what it says.
+// Finds every record in a node's files automatically. One flipped bit in any record must get the file rejected before its
+// contents are trusted.
 
 import { readFileSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
@@ -43,7 +43,7 @@ const FILES = [
 ];
 
 describe.each(FILES)("$file", ({ file, holds, fill, open }) => {
-  test("is refused when any of its records has changed", async () => {
+  test("is rejected when any of its records is corrupted", async () => {
     const whole = await temporaryFolder();
     await fill(whole);
     const records = recordsIn(join(whole, file));

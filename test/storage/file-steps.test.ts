@@ -1,5 +1,5 @@
-// Opening the folder of a log, writing its file anew, and receiving a snapshot, with each file operation failing once: whatever was
-// acknowledged stays, the same again works, and nothing is left over.
+// Fails each file operation once while opening a log's folder, compacting its file or receiving a snapshot. Acknowledged data
+// must survive, a retry must succeed, and nothing may be left behind.
 
 import { existsSync, readdirSync, statSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
@@ -50,7 +50,7 @@ async function write(logs: GroupLogs, snapshots: SnapshotStore, first: number, l
   }
 }
 
-/** What a call that failed keeps open it keeps for ever: each further try costs descriptors. */
+/** Lists the open files in `dir`. A failed call that leaves one open leaks descriptors on every retry. */
 function openIn(dir: string): string[] {
   const open = process.platform === "linux" ? openFiles(dir) : [];
   return open.map((path) => path.replace(" (deleted)", "")).toSorted();
@@ -70,11 +70,11 @@ function inodesIn(dir: string): readonly number[] {
   return LOG_FILES.map((name) => statSync(join(dir, name)).ino);
 }
 
-test("a folder that could not be opened is free, and opens the next time", async () => {
+test("a failed open leaves the folder unlocked and can be retried", async () => {
   const snapshots = await SnapshotFiles.open(await temporaryFolder());
   const failed = await failEachFileOperation(async (attempt, failing) => {
     const dir = join(await temporaryFolder(), "log");
-    // A new folder, and one that has been in use.
+    // The first round opens a new folder, the second a used one.
     for (const last of [1, 20]) {
       const opened = await failing(() => openGroups(dir, OPTIONS)).catch(() => undefined);
       await opened?.close();
@@ -91,7 +91,7 @@ test("a folder that could not be opened is free, and opens the next time", async
   expect(failed.length).toBeGreaterThan(4);
 });
 
-test("a file that could not be written anew is as it was, and can be the next time", async () => {
+test("a failed file compaction loses nothing and can be retried", async () => {
   const snapshots = await SnapshotFiles.open(await temporaryFolder());
   let leftovers = 0;
   const failed = await failEachFileOperation(async (attempt, failing) => {
@@ -103,11 +103,11 @@ test("a file that could not be written anew is as it was, and can be the next ti
     if (attempt === 0) expect(outcome).toBe(true);
     const isOver = outcome instanceof Error && "code" in outcome && outcome.code === "writeFailed";
     if (isOver) {
-      // A start may find the other file: what came to this one now would be lost.
+      // A restart may find the other file, so further writes to this one would be lost.
       await expect(write(logs, snapshots, 21, 30)).rejects.toMatchObject({ code: "writeFailed" });
     } else {
       if (readdirSync(dir).some((name) => name.startsWith("raft-new"))) leftovers += 1;
-      // Both: whoever reads the log beside the node must be known to it.
+      // The lock file must be unchanged too, so that the node knows about other readers of the log.
       if (outcome !== true) expect(inodesIn(dir), `attempt ${attempt}`).toEqual(inodesBefore);
       await expect.poll(() => openIn(dir), { message: `attempt ${attempt}` }).toEqual(openBefore);
       await write(logs, snapshots, 21, 30);
@@ -120,11 +120,11 @@ test("a file that could not be written anew is as it was, and can be the next ti
     await again.close();
   });
   expect(failed).toContain("rename");
-  // What cannot be removed goes with the next start.
+  // Files that could not be removed are cleaned up at the next start.
   expect(leftovers).toBeLessThanOrEqual(failed.filter((name) => name === "rm").length);
 });
 
-test("whoever opens the log while its file is replaced is known to whoever will write to what it reads", async () => {
+test("a compacted file never appears next to the old file's reader table", async () => {
   const dir = await temporaryFolder();
   const logs = await openGroups(dir, OPTIONS);
   const moments: (readonly number[])[] = [];
@@ -141,7 +141,7 @@ test("whoever opens the log while its file is replaced is known to whoever will 
   expect([moments.length, unknown]).toEqual([2, []]);
 });
 
-test("lmdb never begins a file where there is no room for its first pages: that would end the process", async () => {
+test("lmdb never creates a file on a full disk, which would crash the process", async () => {
   const full = Object.assign(new Error("ENOSPC: as the test wants it"), { code: "ENOSPC" });
   const onFullDisk = <T>(call: () => Promise<T>): Promise<T> =>
     beforeFileOperations(call, (name) => (name === "writeFile" ? Promise.reject(full) : undefined));
@@ -167,7 +167,7 @@ async function sendRest(receiver: SnapshotReceiver): Promise<void> {
   }
 }
 
-test("a snapshot that could not be made leaves nothing, and can be made the next time", async () => {
+test("a failed snapshot creation leaves no files and can be retried", async () => {
   const metadata = create(SnapshotMetadataSchema, { index: 10n, term: 1n });
   const failed = await failEachFileOperation(async (_, failing) => {
     const dir = await temporaryFolder();
@@ -189,7 +189,7 @@ test.each([
   { code: "ENOSPC", says: "noSpace" },
   { code: "EDQUOT", says: "noSpace" },
   { code: "EIO", says: "EIO" },
-])("a snapshot for which the disk answers $code fails with $says", async ({ code, says }) => {
+])("disk error $code fails a snapshot with $says", async ({ code, says }) => {
   const files = await SnapshotFiles.open(await temporaryFolder(), { freeBytes: async () => 2 ** 40 });
   const metadata = create(SnapshotMetadataSchema, { index: 10n, term: 1n });
   const refusal = Object.assign(new Error("as the test wants it"), { code });
@@ -200,7 +200,7 @@ test.each([
   await expect(made).rejects.toMatchObject(says === code ? { code } : { code: says, cause: refusal });
 });
 
-test("a snapshot that the disk refuses fails by itself, also if whoever writes it does not wait for the disk", async () => {
+test("a disk error fails a snapshot even if its writer does not await the sink", async () => {
   const unheard: unknown[] = [];
   const note = (error: unknown): void => void unheard.push(error);
   process.on("unhandledRejection", note);
@@ -219,7 +219,7 @@ test("a snapshot that the disk refuses fails by itself, also if whoever writes i
   expect(unheard).toEqual([]);
 });
 
-test("a file system that writes and reads only a part of what it is asked for changes nothing", async () => {
+test("short reads and writes do not corrupt a snapshot", async () => {
   const MAX_BYTES = 99;
   const handles = await fileHandles();
   const { read, write } = handles;
@@ -240,7 +240,7 @@ test("a file system that writes and reads only a part of what it is asked for ch
   const before = await (await SnapshotFiles.open(dir)).receive(descriptor);
   await before.write(0, BODY.subarray(0, PIECE_BYTES));
   await before.suspend();
-  // Who begins anew has to read what is there.
+  // A new instance has to read back the partial file.
   const files = await SnapshotFiles.open(dir);
   const receiver = await files.receive(descriptor);
   expect(receiver.receivedBytes).toBe(PIECE_BYTES);
@@ -254,7 +254,7 @@ test("a file system that writes and reads only a part of what it is asked for ch
   await reader.close();
 });
 
-test("each folder that is made is durable in its own parent", async () => {
+test("each new folder is made durable by flushing its parent", async () => {
   const folder = join(await temporaryFolder(), "a", "b", "c");
   for (const flushes of [3, 1]) {
     const steps: string[] = [];
@@ -266,7 +266,7 @@ test("each folder that is made is durable in its own parent", async () => {
   }
 });
 
-test("a new folder that cannot be made durable is an error, an old one is as durable as it was", async () => {
+test("a failed flush is an error for a new folder, but not for an existing one", async () => {
   const folder = join(await temporaryFolder(), "a");
   const make = () =>
     beforeFileOperations(
@@ -277,7 +277,7 @@ test("a new folder that cannot be made durable is an error, an old one is as dur
   await make();
 });
 
-test("a folder that cannot be made is an error, and not a search without end", async () => {
+test("a folder that cannot be created fails instead of looping forever", async () => {
   const dir = await temporaryFolder();
   writeFileSync(join(dir, "file"), "");
   for (const folder of [join(dir, "file"), join(dir, "file", "a", "b"), "/proc/nowhere/a"])
@@ -293,7 +293,7 @@ async function requireWorks<T>(name: string, call: T | Promise<T>): Promise<T> {
 }
 
 test.each(["suspended", "superseded"])(
-  "a receiver of a snapshot that failed at any step is %s, and the next one goes on",
+  "a snapshot transfer resumes after a receiver fails at any step and is %s",
   async (end) => {
     const metadata = create(SnapshotMetadataSchema, { index: 10n, term: 1n });
     const sender = await SnapshotFiles.open(await temporaryFolder());
@@ -313,11 +313,11 @@ test.each(["suspended", "superseded"])(
       const isLost = String(outcome).includes("sync fails") && !hasBody;
       if (end === "suspended") await requireWorks("suspend", first?.suspend());
       const next = await requireWorks("receive", files.receive(descriptor));
-      // Nothing is sent again but what a failed flush was about.
+      // Data is resent only if its flush failed.
       expect(next.receivedBytes, `attempt ${attempt}`).toBe(isLost ? 0 : (first?.receivedBytes ?? 0));
       await sendRest(next);
       await next.finish();
-      // Whoever comes late with the first one does no harm.
+      // A late call on the first receiver is harmless.
       await first?.suspend();
       await files.install(snapshot);
       expect(readdirSync(dir)).toEqual([`${descriptor.snapshotId}.snap`]);
@@ -330,7 +330,7 @@ test.each(["suspended", "superseded"])(
   },
 );
 
-test("a snapshot whose installation failed at any step needs no byte again, and is installed after a start", async () => {
+test("a failed snapshot installation succeeds after a restart without a new transfer", async () => {
   const metadata = create(SnapshotMetadataSchema, { index: 10n, term: 1n });
   const sender = await SnapshotFiles.open(await temporaryFolder());
   const snapshot = await sender.create(metadata, MEMBERS, (sink) => sink(BODY));

@@ -1,5 +1,5 @@
-// One process per folder: a second one is refused while the first lives, however the first was stopped or paused, and
-// takes over as soon as it is dead. Real processes; both kinds of claims, sockets and files.
+// Only one process may use a folder. A second one is refused while the first is alive, even if paused, and takes over as soon as
+// the first dies. Uses real processes and both kinds of claims: sockets and files.
 
 import { spawn } from "node:child_process";
 import { once } from "node:events";
@@ -14,7 +14,7 @@ import { openFiles } from "../support/open-files.js";
 import { onPlatform, temporaryFolder } from "./support.js";
 
 const LOCK_MODULE = new URL("../../dist/storage/folder-lock.js", import.meta.url).href;
-/** More than any system gives. */
+/** Higher than any real process ID. */
 const NO_PROCESS = 2 ** 30;
 const HOLDER = `
   const { FolderLock } = await import(process.argv[1]);
@@ -23,7 +23,7 @@ const HOLDER = `
   process.send("locked");
 `;
 
-describe.each<LockKind>(["socket", "file"])("a lock that is a %s", (kind) => {
+describe.each<LockKind>(["socket", "file"])("a %s lock", (kind) => {
   test("refuses a second holder in the same process until it is released", async () => {
     const dir = await temporaryFolder();
     const lock = await FolderLock.acquire(dir, kind);
@@ -37,7 +37,7 @@ describe.each<LockKind>(["socket", "file"])("a lock that is a %s", (kind) => {
     expect(await readdir(dir)).toEqual([]);
   });
 
-  test("refuses while another process holds it, also one that is stopped, and names it", async () => {
+  test("is refused with the holder's process ID, even if the holder is paused", async () => {
     const dir = await temporaryFolder();
     const holder = await hold(dir, kind);
     const refusal = { code: "locked", message: expect.stringContaining(`process ${holder.pid}`) };
@@ -47,7 +47,7 @@ describe.each<LockKind>(["socket", "file"])("a lock that is a %s", (kind) => {
     expect(await readdir(dir)).toHaveLength(1);
   });
 
-  test("is taken over when its process was killed", async () => {
+  test("is taken over after its holder is killed", async () => {
     const dir = await temporaryFolder();
     const holder = await hold(dir, kind);
     await holder.kill();
@@ -56,7 +56,7 @@ describe.each<LockKind>(["socket", "file"])("a lock that is a %s", (kind) => {
     expect(await readdir(dir)).toEqual([]);
   });
 
-  test("lets at most one of many who come at once go on", async () => {
+  test("is granted to at most one of several concurrent callers", async () => {
     const dir = await temporaryFolder();
     for (let round = 0; round < 20; round += 1) {
       const attempts = await Promise.allSettled(
@@ -69,7 +69,7 @@ describe.each<LockKind>(["socket", "file"])("a lock that is a %s", (kind) => {
     }
   });
 
-  test("is had by one at most when another comes between any two steps", async () => {
+  test("has at most one holder when a second caller arrives between any two steps", async () => {
     for (let at = 0, hasCome = true; hasCome; at += 1) {
       const dir = await temporaryFolder();
       const locks: FolderLock[] = [];
@@ -91,7 +91,7 @@ describe.each<LockKind>(["socket", "file"])("a lock that is a %s", (kind) => {
     }
   });
 
-  test("is not had by a process whose claim was taken for stale before its socket was listening", async () => {
+  test("is refused if its claim was removed as stale before its socket was listening", async () => {
     const dir = await temporaryFolder();
     const removeClaims = (name: string): undefined => {
       if (name === "readdir") for (const claim of readdirSync(dir)) rmSync(join(dir, claim));
@@ -101,7 +101,7 @@ describe.each<LockKind>(["socket", "file"])("a lock that is a %s", (kind) => {
   });
 });
 
-test("works in a folder whose path is too long for a socket", async () => {
+test("locks a folder whose path is too long for a socket", async () => {
   const dir = join(await temporaryFolder(), "x".repeat(120), "y".repeat(120));
   await mkdir(dir, { recursive: true });
   const holder = await hold(dir, "socket");
@@ -111,22 +111,25 @@ test("works in a folder whose path is too long for a socket", async () => {
   expect(await readdir(dir)).toEqual([]);
 });
 
-test.skipIf(process.platform !== "linux")("is a socket however long the path of the folder is", async () => {
-  const parent = await temporaryFolder();
-  // Around the longest that fits into the address of one.
-  for (let length = 30; length < 85; length += 1) {
-    const dir = join(parent, "x".repeat(length));
-    await mkdir(dir);
-    const lock = await FolderLock.acquire(dir);
-    expect(await readdir(dir), dir).toEqual([expect.not.stringMatching(/\.pid$/)]);
-    await expect(FolderLock.acquire(dir), dir).rejects.toMatchObject({ code: "locked" });
-    await lock.release();
-    expect(await readdir(dir), dir).toEqual([]);
-  }
-});
+test.skipIf(process.platform !== "linux")(
+  "the lock is a socket for any length of the folder's path",
+  async () => {
+    const parent = await temporaryFolder();
+    // These lengths are around the limit of a socket address.
+    for (let length = 30; length < 85; length += 1) {
+      const dir = join(parent, "x".repeat(length));
+      await mkdir(dir);
+      const lock = await FolderLock.acquire(dir);
+      expect(await readdir(dir), dir).toEqual([expect.not.stringMatching(/\.pid$/)]);
+      await expect(FolderLock.acquire(dir), dir).rejects.toMatchObject({ code: "locked" });
+      await lock.release();
+      expect(await readdir(dir), dir).toEqual([]);
+    }
+  },
+);
 
 test.skipIf(process.platform !== "linux").each(["/", "/.", "//"])(
-  "is the same lock for a long path that ends with %s",
+  "a long path that ends with %s refers to the same lock",
   async (ending) => {
     const dir = join(await temporaryFolder(), "x".repeat(120));
     await mkdir(dir);
@@ -137,7 +140,7 @@ test.skipIf(process.platform !== "linux").each(["/", "/.", "//"])(
   },
 );
 
-test("leaves alone what only has a name like that of a claim", async () => {
+test("ignores files whose names only resemble a claim", async () => {
   const dir = await temporaryFolder();
   const files = [
     "lock-1-0123456789ab.txt",
@@ -158,7 +161,7 @@ test.each([
   { answer: "EAGAIN", held: true },
   { answer: "EACCES", held: true },
   { answer: "nothing", held: true },
-])("a socket that answers with $answer is taken for a living one: $held", async ({ answer, held }) => {
+])("a socket that responds with $answer counts as live: $held", async ({ answer, held }) => {
   const dir = await temporaryFolder();
   await writeFile(join(dir, "lock-7-0123456789ab"), "");
   const connect = vi.spyOn(Socket.prototype, "connect").mockImplementation(function (this: Socket) {
@@ -173,7 +176,7 @@ test.each([
   expect(connect.mock.contexts).toMatchObject([{ destroyed: true }]);
 });
 
-test("a socket lets go of whoever connects, and outlives what the system cannot accept", async () => {
+test("the lock's socket closes incoming connections and survives accept errors", async () => {
   const dir = await temporaryFolder();
   const servers: Server[] = [];
   const { listen } = Server.prototype;
@@ -192,7 +195,7 @@ test("a socket lets go of whoever connects, and outlives what the system cannot 
   expect(servers).toMatchObject([{ listening: false }]);
 });
 
-test("is a file where the file system has no sockets", async () => {
+test("falls back to a file if the file system does not support sockets", async () => {
   const dir = await temporaryFolder();
   const listen = vi.spyOn(Server.prototype, "listen").mockImplementation(function (this: Server) {
     queueMicrotask(() => this.emit("error", new Error("EOPNOTSUPP: as the test wants it")));
@@ -211,15 +214,18 @@ test("is a file where the file system has no sockets", async () => {
 test.each([
   { platform: "win32", folder: "short" },
   { platform: "darwin", folder: "x".repeat(120) },
-] as const)("is a file where $platform has no socket for the folder", async ({ platform, folder }) => {
-  const dir = join(await temporaryFolder(), folder);
-  await mkdir(dir);
-  const lock = await onPlatform(platform, () => FolderLock.acquire(dir));
-  expect(await readdir(dir)).toEqual([expect.stringMatching(/\.pid$/)]);
-  await lock.release();
-});
+] as const)(
+  "falls back to a file if $platform cannot create a socket in the folder",
+  async ({ platform, folder }) => {
+    const dir = join(await temporaryFolder(), folder);
+    await mkdir(dir);
+    const lock = await onPlatform(platform, () => FolderLock.acquire(dir));
+    expect(await readdir(dir)).toEqual([expect.stringMatching(/\.pid$/)]);
+    await lock.release();
+  },
+);
 
-test("a socket whose path is too long to ask it is taken for a living one, and named", async () => {
+test("a socket whose path is too long to probe counts as live, and the error names it", async () => {
   const dir = join(await temporaryFolder(), "x".repeat(120));
   const file = join(dir, `lock-${NO_PROCESS}-0123456789ab`);
   await mkdir(dir);
@@ -231,7 +237,7 @@ test("a socket whose path is too long to ask it is taken for a living one, and n
   });
 });
 
-test("a stale claim may be removed by another who has come at the same time", async () => {
+test("tolerates the concurrent removal of a stale claim", async () => {
   const dir = await temporaryFolder();
   const stale = join(dir, "lock-7-0123456789ab");
   await writeFile(stale, "");
@@ -243,7 +249,7 @@ test("a stale claim may be removed by another who has come at the same time", as
   expect(await readdir(dir)).toEqual([]);
 });
 
-test("a stale claim does not hide a living one, whichever comes first", async () => {
+test("a stale claim does not hide a live one, in either order", async () => {
   const dir = await temporaryFolder();
   const lock = await FolderLock.acquire(dir);
   for (const pid of [0, 9_999_999_999]) await writeFile(join(dir, `lock-${pid}-0123456789ab`), "");
@@ -252,7 +258,7 @@ test("a stale claim does not hide a living one, whichever comes first", async ()
   await lock.release();
 });
 
-/** Lets go of its worker, which goes on. */
+/** A cluster primary that disconnects its worker, which keeps running. */
 const CLUSTER = `
   import cluster from "node:cluster";
   const [, , module, dir] = process.argv;
@@ -268,7 +274,7 @@ const CLUSTER = `
   }
 `;
 
-test("is the worker's own where processes share their sockets", async () => {
+test("a node:cluster worker owns its lock, not the primary", async () => {
   const dir = await temporaryFolder();
   const script = join(await temporaryFolder(), "cluster.mjs");
   await writeFile(script, CLUSTER);
@@ -282,24 +288,27 @@ test("is the worker's own where processes share their sockets", async () => {
   expect(await findHolder(dir)).toMatchObject({ pid });
 });
 
-test.skipIf(process.platform !== "linux")("costs no descriptor once it is released or refused", async () => {
-  const dir = join(await temporaryFolder(), "x".repeat(120));
-  await mkdir(dir);
-  const lock = await FolderLock.acquire(dir);
-  await expect(FolderLock.acquire(dir)).rejects.toMatchObject({ code: "locked" });
-  await findHolder(dir);
-  expect(openFiles(dir)).toEqual([]);
-  await lock.release();
-});
+test.skipIf(process.platform !== "linux")(
+  "leaks no descriptor when the lock is released or refused",
+  async () => {
+    const dir = join(await temporaryFolder(), "x".repeat(120));
+    await mkdir(dir);
+    const lock = await FolderLock.acquire(dir);
+    await expect(FolderLock.acquire(dir)).rejects.toMatchObject({ code: "locked" });
+    await findHolder(dir);
+    expect(openFiles(dir)).toEqual([]);
+    await lock.release();
+  },
+);
 
-describe("a claim that is a file", () => {
+describe("a file claim", () => {
   const claimIn = async (dir: string): Promise<object> => {
     const [name = ""] = await readdir(dir);
     const claim: unknown = JSON.parse(await readFile(join(dir, name), "utf8"));
     if (typeof claim !== "object" || claim === null) throw new Error("it describes a process");
     return claim;
   };
-  /** As this process writes it. */
+  /** Returns the claim that this process writes. */
   const written = async (): Promise<object> => {
     const dir = await temporaryFolder();
     const lock = await FolderLock.acquire(dir, "file");
@@ -307,7 +316,7 @@ describe("a claim that is a file", () => {
     await lock.release();
     return claim;
   };
-  /** Whether it keeps others out: who asks and who tries must hear the same. */
+  /** Returns whether the claim keeps others out. `findHolder` and `acquire` must agree. */
   const isHeld = async (claim: string, kind: LockKind): Promise<boolean> => {
     const dir = await temporaryFolder();
     await writeFile(join(dir, `lock-${process.pid}-0123456789ab.pid`), claim);
@@ -322,11 +331,11 @@ describe("a claim that is a file", () => {
   };
 
   test.each<LockKind>(["socket", "file"])(
-    "is dead when its process is another by now: for a %s",
+    "is stale for a %s lock when any detail of its process differs",
     async (kind) => {
       const claim = await written();
       expect(await isHeld(JSON.stringify(claim), kind)).toBe(true);
-      // Process ids are used again, at once in containers; and after a start of the machine so are start times.
+      // Process IDs are reused, immediately so in containers. Start times can also repeat after a reboot.
       for (const field of Object.keys(claim)) {
         const other = { ...claim, [field]: field === "pid" ? NO_PROCESS : "another" };
         expect(await isHeld(JSON.stringify(other), kind), field).toBe(false);
@@ -335,12 +344,12 @@ describe("a claim that is a file", () => {
   );
 
   test.skipIf(process.platform !== "linux")(
-    "is dead when its id belongs to a later process, of the same program and parent",
+    "is stale when a later process of the same program and parent reuses its ID",
     async () => {
       const dir = await temporaryFolder();
       await hold(dir, "file");
       const claim = await claimIn(dir);
-      // As when a service is started again after a crash: only the start time tells the two apart.
+      // When a service restarts after a crash, only the start time tells the two processes apart.
       const { pid } = await hold(await temporaryFolder(), "file");
       expect(await isHeld(JSON.stringify(claim), "file")).toBe(true);
       expect(await isHeld(JSON.stringify({ ...claim, pid }), "file")).toBe(false);
@@ -348,7 +357,7 @@ describe("a claim that is a file", () => {
   );
 
   test.skipIf(process.platform !== "linux")(
-    "is believed whatever its process calls itself by now, and whatever it has done",
+    "stays live when its process changes its title or uses CPU time",
     async () => {
       const dir = await temporaryFolder();
       const lock = await FolderLock.acquire(dir, "file");
@@ -364,20 +373,20 @@ describe("a claim that is a file", () => {
     },
   );
 
-  test("is dead when it was cut off while it was written, wherever", async () => {
+  test("is stale when truncated at any point", async () => {
     const claim = JSON.stringify(await written());
     for (let length = 0; length < claim.length; length += 9)
       expect(await isHeld(claim.slice(0, length), "file"), `${length} bytes`).toBe(false);
   });
 
-  test.each(["null", "7", "{}"])("is dead when it describes no process: %s", async (claim) => {
+  test.each(["null", "7", "{}"])("is stale when it describes no process: %s", async (claim) => {
     expect(await isHeld(claim, "file")).toBe(false);
   });
 
   test.each([
     { code: "EPERM", held: true },
     { code: "ESRCH", held: false },
-  ])("is believed when the system answers $code: $held", async ({ code, held }) => {
+  ])("counts as live when probing its process fails with $code: $held", async ({ code, held }) => {
     const claim = JSON.stringify(await written());
     const kill = vi.spyOn(process, "kill").mockImplementation(() => {
       throw Object.assign(new Error(code), { code });

@@ -1,4 +1,4 @@
-// Who opens the log of a group: one at a time, and whoever could not may try again. Real LMDB.
+// A group's log has one user at a time, and a failed open can be retried. Uses real LMDB.
 
 import { expect, onTestFinished, test, vi } from "vitest";
 import { findHolder } from "../../src/storage/folder-lock.js";
@@ -10,7 +10,7 @@ test.each([
   ["is new", 4n],
   ["is there already", 3n],
   ["is the folder's own", 0n],
-])("a group that %s and could not be opened can be opened the next time", async (_, groupId) => {
+])("a failed open can be retried for a group that %s", async (_, groupId) => {
   const dir = await temporaryFolder();
   const before = await openGroups(dir);
   for (const id of [0n, 3n]) await (await openGroup(before, id)).append(writeOf(entriesOf(2, 5, 1)));
@@ -29,13 +29,13 @@ test.each([
   expect(contents(opened)).toEqual(numbered(2, 9, 1));
 });
 
-test("a group is opened by one at a time", async () => {
+test("a group cannot be opened twice at the same time", async () => {
   const logs = await openGroups(await temporaryFolder());
   const log = await openGroup(logs, 3n);
   await expect(openGroup(logs, 3n)).rejects.toMatchObject({ code: "locked" });
   await log.close();
   const snapshots = await SnapshotFiles.open(await temporaryFolder());
-  // One that is there, and one that begins.
+  // Group 3 exists, and group 4 is new.
   for (const groupId of [3n, 4n]) {
     const both = await Promise.allSettled([1, 2].map(() => openGroup(logs, groupId, { snapshots })));
     expect(both).toEqual([
@@ -45,7 +45,7 @@ test("a group is opened by one at a time", async () => {
   }
 });
 
-test("a group that is being opened while the folder is closed is on the disk, and closed", async () => {
+test("a group opened while the folder is closing is persisted and closed", async () => {
   const dir = await temporaryFolder();
   const logs = await openGroups(dir);
   const snapshots = await SnapshotFiles.open(await temporaryFolder());
@@ -55,7 +55,7 @@ test("a group that is being opened while the folder is closed is on the disk, an
 });
 
 test.each(["opened", "removed"])(
-  "a folder is closed and free though a group cannot be %s meanwhile",
+  "closing unlocks the folder even if a group fails to be %s meanwhile",
   async (what) => {
     const dir = await temporaryFolder();
     const logs = await openGroups(dir);

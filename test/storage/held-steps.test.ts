@@ -1,5 +1,5 @@
-// Nobody is answered before all is done: each operation of files and of lmdb that a call needs is held up in turn, and the call must not
-// end meanwhile. A step that is begun and not waited for is found by it, whichever it is.
+// A call must not resolve before all its work is done. Each file or lmdb operation of the call is blocked in turn, and the call
+// must stay pending meanwhile. This finds any step that is started but not awaited.
 
 import { join } from "node:path";
 import { create, fromBinary } from "@bufbuild/protobuf";
@@ -22,7 +22,7 @@ const BODY = Buffer.alloc(1_000, "a state ");
 
 type Before = (name: string) => Promise<void> | undefined;
 type Watch = (call: () => Promise<unknown>, before: Before) => Promise<unknown>;
-/** Makes ready in a folder what is then called. */
+/** Prepares a folder and returns the call to test. */
 type Prepare = (dir: string) => Promise<() => Promise<unknown>>;
 
 const LMDB_OPERATIONS = ["write", "writeRecords", "writeItems", "prepareForGroups", "close"] as const;
@@ -48,7 +48,7 @@ async function beforeLmdbOperations(call: () => Promise<unknown>, before: Before
   }
 }
 
-/** Resolves with the names of all operations, each of which was held once. */
+/** Blocks each operation once, and resolves with their names. */
 async function holdEach(watch: Watch, prepare: Prepare): Promise<readonly string[]> {
   const held: string[] = [];
   for (;;) {
@@ -65,7 +65,7 @@ async function holdEach(watch: Watch, prepare: Prepare): Promise<readonly string
       async () => {
         await call();
         isAnswered = true;
-        // What begins only now is not waited for either.
+        // An operation that only starts now was not awaited either.
         await quiet();
       },
       (name) => {
@@ -217,8 +217,8 @@ const WITH_LMDB: Readonly<Record<string, Prepare>> = {
 describe.each([
   { of: "files", watch: beforeFileOperations satisfies Watch, tasks: WITH_FILES },
   { of: "lmdb", watch: beforeLmdbOperations satisfies Watch, tasks: WITH_LMDB },
-])("every operation of $of is waited for", ({ watch, tasks }) => {
-  test.each(Object.entries(tasks))("when %s", async (_name, prepare) => {
+])("operations on $of", ({ watch, tasks }) => {
+  test.each(Object.entries(tasks))("every operation is awaited when %s", async (_name, prepare) => {
     expect(await holdEach(watch, prepare)).not.toEqual([]);
   });
 });

@@ -1,5 +1,5 @@
-// What was appended is served at once and still there after a restart: entries, hard state, membership, snapshots,
-// compaction. Real LMDB in temporary folders; a "restart" closes the log and opens the folder again.
+// Writes are readable at once and survive a restart: entries, hard state, membership, snapshots and compaction. Uses real LMDB in
+// temporary folders. A "restart" closes the log and reopens the folder.
 
 import { join } from "node:path";
 import { create, toBinary } from "@bufbuild/protobuf";
@@ -15,7 +15,7 @@ import { SnapshotFiles } from "../../src/storage/snapshots/snapshot-files.js";
 import { contents, entriesOf, MEMBERS, numbered, openLog, temporaryFolder, writeOf } from "./support.js";
 
 describe("a new folder", () => {
-  test("without a bootstrap membership is blank, and stays so over a restart", async () => {
+  test("is blank without a bootstrap membership, also after a restart", async () => {
     const dir = await temporaryFolder();
     for (let opening = 0; opening < 2; opening += 1) {
       const log = await openLog(dir);
@@ -28,7 +28,7 @@ describe("a new folder", () => {
     }
   });
 
-  test("with a bootstrap membership begins after (1, 1), committed up to 1", async () => {
+  test("starts after index 1, term 1 with a bootstrap membership", async () => {
     const dir = await temporaryFolder();
     for (let opening = 0; opening < 2; opening += 1) {
       const log = await openLog(dir, { bootstrap: MEMBERS });
@@ -44,7 +44,7 @@ describe("a new folder", () => {
 });
 
 describe("a bootstrap membership", () => {
-  test("is ignored by a log that has begun, even if it says something else", async () => {
+  test("is ignored by an initialized log, even if it differs", async () => {
     const dir = await temporaryFolder();
     const log = await openLog(dir, { bootstrap: MEMBERS });
     await log.append(writeOf(entriesOf(2, 5, 1), 5));
@@ -55,7 +55,7 @@ describe("a bootstrap membership", () => {
     expect(contents(again)).toEqual(numbered(2, 5, 1));
   });
 
-  test("is taken by a folder that was opened before but never promised anything", async () => {
+  test("is adopted by a folder that was opened before but never written to", async () => {
     const dir = await temporaryFolder();
     await (await openLog(dir)).close();
     const log = await openLog(dir, { bootstrap: MEMBERS });
@@ -86,7 +86,7 @@ describe("a bootstrap membership", () => {
   });
 });
 
-describe("an identity", () => {
+describe("the log's identity", () => {
   test.each([
     { clusterId: "", nodeId: 1n },
     { clusterId: "x".repeat(257), nodeId: 1n },
@@ -94,13 +94,13 @@ describe("an identity", () => {
     { clusterId: "c", nodeId: 0n },
     { clusterId: "c", nodeId: -1n },
     { clusterId: "c", nodeId: 2n ** 64n },
-  ])("that cannot be is refused: $clusterId, $nodeId", async (identity) => {
+  ])("rejects an invalid identity: $clusterId, $nodeId", async (identity) => {
     const opened = openLog(await temporaryFolder(), identity);
     await expect(opened).rejects.toThrow(RangeError);
     await expect(opened).rejects.toThrow(/^(clusterId|nodeId) must/);
   });
 
-  test("may use every bit of the node id, and any letters, 256 bytes of them", async () => {
+  test("accepts a 64-bit node ID and a 256-byte Unicode cluster ID", async () => {
     const dir = await temporaryFolder();
     const identity = { clusterId: `Größe 漢字${"x".repeat(242)}`, nodeId: 2n ** 64n - 1n };
     await (await openLog(dir, identity)).close();
@@ -120,7 +120,7 @@ describe("appending", () => {
     expect(contents(again)).toEqual(numbered(2, 50, 1));
   });
 
-  test("a conflicting suffix is gone, on disk too", async () => {
+  test("removes a conflicting suffix, on disk too", async () => {
     const dir = await temporaryFolder();
     const log = await openLog(dir, { bootstrap: MEMBERS });
     await log.append(writeOf(entriesOf(2, 50, 1)));
@@ -133,7 +133,7 @@ describe("appending", () => {
     expect(again.storage.term(10n)).toBe(2n);
   });
 
-  test("many appends that wait share one batch", async () => {
+  test("concurrent appends share one batch", async () => {
     const log = await openLog(await temporaryFolder(), { bootstrap: MEMBERS });
     const { batches } = log.stats();
     const writes = Array.from({ length: 100 }, (_, at) => log.append(writeOf(entriesOf(2 + at, 2 + at, 1))));
@@ -142,7 +142,7 @@ describe("appending", () => {
   });
 });
 
-describe("an append that cannot be right", () => {
+describe("invalid appends", () => {
   test.each([
     ["leaves a gap", writeOf(entriesOf(12, 12, 1))],
     ["lies before the first entry", writeOf(entriesOf(1, 1, 1))],
@@ -153,7 +153,7 @@ describe("an append that cannot be right", () => {
     ["takes a commit back", writeOf([], 4)],
     ["goes back to an older term", writeOf([], 5, 0)],
     ["brings an older snapshot", snapshotWrite(newSnapshot(0n, 0n, newConfState()))],
-  ])("because it %s is refused, and so is everything after it", async (_name, write) => {
+  ])("an append that %s is rejected, as are all later writes", async (_name, write) => {
     const dir = await temporaryFolder();
     const fatal: Error[] = [];
     const log = await openLog(dir, { bootstrap: MEMBERS, onFatal: (error) => fatal.push(error) });
@@ -167,7 +167,7 @@ describe("an append that cannot be right", () => {
   });
 });
 
-test("a snapshot may come once more; one of nothing is refused", async () => {
+test("accepts the same snapshot twice, but rejects one at index 0", async () => {
   const dir = await temporaryFolder();
   const log = await openLog(dir);
   const snapshot = newSnapshot(50n, 1n, newConfState({ voters: [1n] }));
@@ -180,18 +180,18 @@ test("a snapshot may come once more; one of nothing is refused", async () => {
   await expect(blank.append(nothing)).rejects.toThrow(InvariantViolation);
 });
 
-describe("a write that need not be on disk", () => {
+describe("a write without mustSync", () => {
   test.each([
     ["a term", newHardState(2n, 0n, 1n)],
     ["a vote", newHardState(1n, 3n, 1n)],
-  ])("waits for the disk all the same when it brings %s", async (_, hardState) => {
+  ])("still waits for the disk if it changes %s", async (_, hardState) => {
     const log = await openLog(await temporaryFolder(), { bootstrap: MEMBERS });
     const { batches } = log.stats();
     await log.append({ snapshot: undefined, entries: [], hardState, mustSync: false });
     expect(log.stats().batches).toBe(batches + 1);
   });
 
-  test("costs no batch, and is there after an orderly end", async () => {
+  test("needs no batch of its own and survives a clean shutdown", async () => {
     const dir = await temporaryFolder();
     const log = await openLog(dir, { bootstrap: MEMBERS });
     await log.append(writeOf(entriesOf(2, 10, 1), 1));
@@ -204,8 +204,8 @@ describe("a write that need not be on disk", () => {
   });
 });
 
-describe("what is handed in", () => {
-  test("may be changed by its owner at once", async () => {
+describe("arguments", () => {
+  test("the caller may modify them right after the call", async () => {
     const dir = await temporaryFolder();
     const log = await openLog(dir, { bootstrap: MEMBERS });
     const record = create(MembershipRecordSchema, {
@@ -230,7 +230,7 @@ describe("what is handed in", () => {
   });
 });
 
-test("what is handed out may be changed by whoever gets it", async () => {
+test("modifying the returned state does not affect the log", async () => {
   const log = await openLog(await temporaryFolder(), { bootstrap: MEMBERS });
   const { hardState, confState } = log.storage.initialState();
   confState.voters.length = 0;
@@ -243,7 +243,7 @@ test("what is handed out may be changed by whoever gets it", async () => {
 });
 
 describe("the membership", () => {
-  test("that was saved last is there after a restart, and is what the core begins with", async () => {
+  test("the last saved membership is the initial state after a restart", async () => {
     const dir = await temporaryFolder();
     const log = await openLog(dir, { bootstrap: MEMBERS });
     const record = create(MembershipRecordSchema, {
@@ -264,7 +264,7 @@ describe("the membership", () => {
     expect(again.storage.initialState().confState).toEqual(record.confState);
   });
 
-  test("comes with an installed snapshot: ids from its metadata, addresses from its descriptor", async () => {
+  test("a snapshot supplies IDs from its metadata and addresses from its descriptor", async () => {
     const dir = await temporaryFolder();
     const log = await openLog(dir);
     const confState = newConfState({ voters: [1n, 2n], learners: [3n] });
@@ -287,7 +287,7 @@ describe("the membership", () => {
 });
 
 describe("compaction", () => {
-  test("gives pages back for new entries, over many batches", async () => {
+  test("frees pages for new entries, over many batches", async () => {
     const dir = await temporaryFolder();
     const log = await openLog(dir, { bootstrap: MEMBERS });
     await log.append(writeOf(entriesOf(2, 9001, 1), 9001));
@@ -304,7 +304,7 @@ describe("compaction", () => {
     expect(contents(await openLog(dir))).toEqual(numbered(9001, 12_000, 1));
   });
 
-  test("beyond what is committed is refused, and nothing is lost by it", async () => {
+  test("rejects an index beyond the commit index and loses nothing", async () => {
     const log = await openLog(await temporaryFolder(), { bootstrap: MEMBERS });
     await log.append(writeOf(entriesOf(2, 10, 1), 5));
     await expect(log.compact(6n)).rejects.toThrow("committed up to 5");
@@ -312,11 +312,11 @@ describe("compaction", () => {
     expect(contents(log)).toEqual(numbered(6, 10, 1));
   });
 
-  test("that a crash cut short is finished after the restart", async () => {
+  test("resumes after a crash", async () => {
     const dir = await temporaryFolder();
     const log = await openLog(dir, { bootstrap: MEMBERS });
     await log.append(writeOf(entriesOf(2, 9001, 1), 9001));
-    // Closing does not wait for the deletions: what is on disk then is what a crash would leave.
+    // Closing does not wait for the deletions, so it leaves the disk as a crash would.
     const compacted = log.compact(8000n);
     await log.close();
     await compacted;
@@ -329,8 +329,8 @@ describe("compaction", () => {
   });
 });
 
-describe("asked for a snapshot", () => {
-  test("hands out the latest if it covers what is asked for and knows the asker, else asks for one", async () => {
+describe("snapshot requests", () => {
+  test("returns the latest snapshot if it covers the index and peer, or requests one", async () => {
     const dir = await temporaryFolder();
     const snapshots = await SnapshotFiles.open(join(dir, "snapshots"));
     const log = await openLog(dir, { bootstrap: MEMBERS, snapshots });
@@ -366,7 +366,7 @@ describe("asked for a snapshot", () => {
 });
 
 describe("closing", () => {
-  test("waits for what was appended, may be asked for twice, and lets nothing in afterwards", async () => {
+  test("waits for pending appends, is idempotent and rejects later writes", async () => {
     const dir = await temporaryFolder();
     const log = await openLog(dir, { bootstrap: MEMBERS });
     const written = log.append(writeOf(entriesOf(2, 500, 1)));
@@ -379,7 +379,7 @@ describe("closing", () => {
   });
 });
 
-test("entries that are in memory no more are read from the disk", async () => {
+test("entries evicted from the cache are read from disk", async () => {
   const log = await openLog(await temporaryFolder(), { bootstrap: MEMBERS, cacheBytes: 10_000 });
   for (let first = 2; first < 1000; first += 100) await log.append(writeOf(entriesOf(first, first + 99, 1)));
   expect(readToApply(log, 2n, 1_002n)).toHaveLength(1_000);
@@ -387,7 +387,7 @@ test("entries that are in memory no more are read from the disk", async () => {
   expect(contents(log)).toEqual(numbered(2, 1001, 1));
 });
 
-test("so many recent entries stay in memory, however small they are, and more until they are applied", async () => {
+test("caches 1,024 small entries, or up to 16,384 until they are applied", async () => {
   const log = await openLog(await temporaryFolder(), { bootstrap: MEMBERS });
   const cachedEntries = () => log.stats().cachedBytes / (ENTRY_HEADER_BYTES + 24);
   await log.append(writeOf(entriesOf(2, 5_000, 1)));
@@ -399,7 +399,7 @@ test("so many recent entries stay in memory, however small they are, and more un
   expect(contents(log)).toEqual(numbered(2, 30_000, 1));
 });
 
-test("of large entries, some MiB stay in memory", async () => {
+test("caches up to 2 MiB of large entries", async () => {
   const log = await openLog(await temporaryFolder(), { bootstrap: MEMBERS });
   await log.append(writeOf(entriesOf(2, 501, 1, 10_000)));
   expect(readToApply(log, 2n, 502n)).toHaveLength(500);
@@ -408,7 +408,7 @@ test("of large entries, some MiB stay in memory", async () => {
   expect(cachedBytes).toBeGreaterThan(2 * 1024 ** 2 - 10_100);
 });
 
-test("the log of one process cannot be opened by another", async () => {
+test("a log that is already open cannot be opened again", async () => {
   const dir = await temporaryFolder();
   await openLog(dir, { bootstrap: MEMBERS });
   const second = LmdbStorage.open({

@@ -1,4 +1,4 @@
-// A blank log or store is only begun where there is certainly none: it would take the place of one that is merely out of reach.
+// A blank log or store is created only if there is certainly none. Otherwise it could replace one that is only unreachable.
 
 import { readFileSync, renameSync, symlinkSync } from "node:fs";
 import { join } from "node:path";
@@ -12,7 +12,7 @@ const FILES = [
 ];
 
 test.skipIf(process.platform === "win32").each(FILES)(
-  "$name that is a link to a disk which is not mounted is refused, and opens when that is back",
+  "$name linked to an unmounted disk is rejected until the disk is back",
   async ({ name, open }) => {
     const [dir, other] = [await temporaryFolder(), await temporaryFolder()];
     const [link, mounted, unmounted] = [join(dir, name), join(other, name), join(other, "away")];
@@ -27,7 +27,7 @@ test.skipIf(process.platform === "win32").each(FILES)(
 );
 
 test.skipIf(process.platform === "win32").each(FILES)(
-  "$name of which the file system does not say whether it is there is refused",
+  "$name is rejected if the file system cannot report whether it exists",
   async ({ name, open }) => {
     const dir = await temporaryFolder();
     symlinkSync(name, join(dir, name));

@@ -1,9 +1,8 @@
-// Nothing that was acknowledged is lost in a power cut. A real process writes through a shim that keeps a journal of
-// every write, flush and rename; from it, the folder is computed as a power cut at any moment could have left it, with
-// unflushed writes lost, kept, or kept in part. Each of these folders must open, and hold what was acknowledged.
-// Of the log's writes many moments are tried; of the steps of a snapshot's installation and of a compaction of the log's
-// file every single one, each with nothing, everything, and a part of what was not flushed.
-// POWER_CUTS=2000 and POWER_CUT_SEED=7 try more of the former, or the same again.
+// No acknowledged write is lost in a power cut. A real process writes through a shim that journals every write, flush and rename.
+// The journal yields the folder as a power cut at any moment could leave it, with unflushed writes lost, kept or partly kept.
+// Each such folder must open and hold the acknowledged data. Log writes are cut at many random moments. Snapshot installation and
+// file compaction are cut at every step, in all three ways. POWER_CUTS=2000 tries more random moments, and POWER_CUT_SEED=7
+// repeats a run.
 
 import { spawn, spawnSync } from "node:child_process";
 import { readdirSync, readFileSync } from "node:fs";
@@ -35,7 +34,7 @@ const COMPACTION = { begins: "begins", ends: "ends" };
 const TIMEOUT_MS = 60_000 + CUTS * 500;
 
 test(
-  `the log holds what was acknowledged after ${CUTS} power cuts (seed ${SEED})`,
+  `acknowledged writes survive ${CUTS} power cuts (seed ${SEED})`,
   async ({ skip }) => {
     const journal = await record(LOG_WRITER, String(SEED), String(OPERATIONS));
     if (journal === undefined) return skip(NO_SHIM);
@@ -60,7 +59,7 @@ test(
 );
 
 test(
-  `the snapshots that were acknowledged are whole after power cuts between any two steps (seed ${SEED})`,
+  `acknowledged snapshots survive a power cut at any step (seed ${SEED})`,
   async ({ skip }) => {
     const journal = await record(SNAPSHOT_WRITER, String(SEED));
     if (journal === undefined) return skip(NO_SHIM);
@@ -73,7 +72,7 @@ test(
       last = Number(latest?.metadata?.index ?? 0n);
       expect(last, context).toBeGreaterThanOrEqual(acknowledged);
       for (const name of readdirSync(image).filter((each) => each.endsWith(".body"))) {
-        // Received in full: whoever resumes it will not ask for it again.
+        // The body counts as fully received, so a resumed transfer will not request it again.
         const index = Number(name.split("-")[1]);
         const body = readFileSync(join(image, name)).subarray(0, bodyBytes(index));
         expect(body.equals(Buffer.alloc(bodyBytes(index), index)), `${context}: ${name}`).toBe(true);
@@ -91,7 +90,7 @@ test(
 );
 
 test(
-  `the log is whole after power cuts between any two steps of a compaction of its file (seed ${SEED})`,
+  `the log survives a power cut at any step of a file compaction (seed ${SEED})`,
   async ({ skip }) => {
     const journal = await record(COMPACTION_WRITER);
     if (journal === undefined) return skip(NO_SHIM);
@@ -113,7 +112,7 @@ test(
       await logs.close();
       for (const { entries, first } of found) {
         const last = first + entries.length - 1;
-        // Until the suffix is replaced there are 750 entries of the first term, and they are acknowledged.
+        // Until the suffix is replaced, there are 750 acknowledged entries of term 1.
         const replaced = entries.at(-1)?.endsWith("/2") === true;
         if (acknowledged !== 750) expect(replaced, context).toBe(true);
         if (replaced) expect(last, context).toBeGreaterThanOrEqual(acknowledged === 750 ? 720 : acknowledged);
@@ -127,7 +126,7 @@ test(
     }
     expect(compacted).toBeGreaterThan(0);
   },
-  // Several hundred cuts.
+  // This test makes several hundred cuts.
   5 * TIMEOUT_MS,
 );
 
@@ -139,9 +138,7 @@ const OPENER = `
   await log.close();
 `;
 
-test("a folder is flushed into its parent although a process that was killed had made it already", async ({
-  skip,
-}) => {
+test("a folder's parent is flushed even if a killed process created the folder", async ({ skip }) => {
   const folder = await temporaryFolder();
   const library = buildShim(folder);
   if (library === undefined) return skip(NO_SHIM);
@@ -162,7 +159,7 @@ test("a folder is flushed into its parent although a process that was killed had
   expect(flushed?.file).toBe(records[opened]?.file);
 });
 
-/** As snapshot-writer.mjs makes them. */
+/** Matches the sizes in snapshot-writer.mjs. */
 function bodyBytes(index: number): number {
   return 20_000 + index * 7_000;
 }
@@ -171,11 +168,11 @@ interface Cut {
   /** The highest number that was acknowledged before the cut. */
   readonly acknowledged: number;
   readonly context: string;
-  /** The folder as it was left. */
+  /** The folder as the cut left it. */
   readonly image: string;
 }
 
-/** About `count` cuts, spread over the journal; one more at its end, where nothing but what was flushed is kept. */
+/** Yields about `count` cuts spread over the journal, and one at its end that keeps only flushed data. */
 async function* cuts(journal: Recording, image: string, count: number): AsyncGenerator<Cut> {
   const disk = new CachedDisk(journal.dir);
   const random = generator(SEED);
@@ -196,8 +193,8 @@ async function* cuts(journal: Recording, image: string, count: number): AsyncGen
 }
 
 /**
- * Every moment of the journal, or of the part between two things that were said, with every kind of survival. A kill
- * of the process is the kind that keeps everything.
+ * Yields a cut at every moment of the journal, or of the part between two output lines, with every kind of survival. Keeping
+ * everything corresponds to killing the process.
  */
 async function* everyCut(
   journal: Recording,
@@ -212,7 +209,7 @@ async function* everyCut(
   for (const [at, each] of journal.records.entries()) {
     disk.take(each);
     if (each.kind === "said") {
-      // The last one, not the highest: a suffix that is replaced may end earlier.
+      // The last number counts, not the highest, because replacing a suffix may shorten the log.
       acknowledged = acknowledgedIn(each) || acknowledged;
       const words = each.bytes.toString().trim();
       if (part !== undefined && (words === part.begins || words === part.ends))
@@ -220,7 +217,7 @@ async function* everyCut(
     }
     if (!inside) continue;
     for (const survival of SURVIVALS) {
-      // What is not flushed makes no difference where nothing of that is kept.
+      // An unflushed write makes no difference when no unflushed data is kept.
       if (each.kind === "write" && survival === "nothing") continue;
       disk.cut(image, survival, random);
       const context = `seed ${SEED}, after record ${at} (${each.kind}), ${survival} unflushed kept, ${acknowledged} acknowledged`;
@@ -242,7 +239,7 @@ interface Recording {
   readonly length: number;
 }
 
-/** Runs a writer to its end with a journal. Undefined where there is no shim. */
+/** Runs a writer to completion and records its journal. Returns undefined if the shim is unavailable. */
 async function record(writer: string, ...args: string[]): Promise<Recording | undefined> {
   const folder = await temporaryFolder();
   const library = buildShim(folder);

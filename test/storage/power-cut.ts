@@ -1,5 +1,5 @@
-// What a power cut would have left of a folder, computed from the journal of disk-shim.c: what was flushed is there,
-// of everything else any part may be, in pieces of a sector; names count as flushed when their folder was.
+// Computes what a power cut would leave of a folder, from the journal of disk-shim.c. Flushed data survives, and any subset of
+// the unflushed sectors may. A file name is durable once its folder is flushed.
 
 import { spawnSync } from "node:child_process";
 import { mkdirSync, readFileSync, rmSync, writeFileSync } from "node:fs";
@@ -8,10 +8,10 @@ import { fileURLToPath } from "node:url";
 
 export const SECTOR_BYTES = 4096;
 
-/** What a test that cannot run says. */
+/** The message of a skipped test. */
 export const NO_SHIM = "SKIPPED: a failing disk needs Linux and a C compiler";
 
-/** Compiles the shim. Undefined, with a warning, where that is impossible. */
+/** Compiles the shim. Warns and returns undefined if that is impossible. */
 export function buildShim(folder: string): string | undefined {
   const source = fileURLToPath(new URL("disk-shim.c", import.meta.url));
   const library = join(folder, "disk-shim.so");
@@ -28,13 +28,13 @@ export function buildShim(folder: string): string | undefined {
   return undefined;
 }
 
-/** What the shim's environment variables are, for a process whose files are below `dir`. */
+/** Returns the environment that loads the shim for a process whose files are in `dir`. */
 export function shimEnvironment(
   library: string,
   dir: string,
   more: Record<string, string>,
 ): NodeJS.ProcessEnv {
-  // Requests through io_uring would pass the shim by.
+  // Requests through io_uring would bypass the shim.
   return { ...process.env, LD_PRELOAD: library, SHIM_DIR: dir, UV_USE_IO_URING: "0", ...more };
 }
 
@@ -105,10 +105,10 @@ interface NameChange {
   readonly inode: Inode | undefined;
 }
 
-/** How much of what was not flushed survives. */
+/** How much unflushed data survives. */
 export type Survival = "nothing" | "everything" | "chance";
 
-/** A folder on a disk with a cache, fed record by record. */
+/** Models a folder on a disk with a write cache, one journal record at a time. */
 export class CachedDisk {
   readonly #root: string;
   readonly #inodes = new Map<number, Inode>();
@@ -159,13 +159,13 @@ export class CachedDisk {
     }
   }
 
-  /** Writes to `target` what would be found after a power cut now. */
+  /** Writes the state after a power cut at this moment to `target`. */
   cut(target: string, survival: Survival, random: () => number): void {
     rmSync(target, { recursive: true, force: true });
     mkdirSync(target, { recursive: true });
     const survives = (): boolean => survival === "everything" || (survival === "chance" && random() < 0.5);
     const names = new Map(this.#durableNames);
-    // Changes of names reach a journaling file system in order.
+    // A journaling file system persists name changes in order.
     for (const change of this.#pendingNames) {
       if (!survives()) break;
       rename(names, change);

@@ -1,11 +1,9 @@
-// Writes to a log at random, and knows what it must hold.
-
 import { newConfState, newHardState, newSnapshot } from "../../src/core/messages.js";
 import type { HardState } from "../../src/gen/eraftpb_pb.js";
 import type { DurableLog, MembershipRecord, Snapshot } from "../../src/node/ports.js";
 import { entriesOf, MEMBERS, numbered, writeOf } from "./support.js";
 
-/** Appends, replaces, votes, compacts and installs snapshots at random, and knows what the log must hold. */
+/** Appends, replaces, votes, compacts and installs snapshots at random, and tracks the log's expected contents. */
 export class RandomWriter {
   #entries: string[] = [];
   #firstIndex = 2;
@@ -15,11 +13,11 @@ export class RandomWriter {
   #membership = MEMBERS;
   #snapshot: Snapshot | undefined;
 
-  /** @param log begun with MEMBERS */
+  /** @param log A log bootstrapped with MEMBERS. */
   constructor(
     private readonly log: DurableLog,
     private readonly random: (bound: number) => number,
-    /** Who wrote to the same log before. */
+    /** The previous writer of the same log. */
     before?: RandomWriter,
   ) {
     if (before === undefined) return;
@@ -48,7 +46,7 @@ export class RandomWriter {
     return this.#membership;
   }
 
-  /** The one that was installed last. */
+  /** The last installed snapshot. */
   get snapshot(): Snapshot | undefined {
     return this.#snapshot;
   }
@@ -76,7 +74,7 @@ export class RandomWriter {
     if (this.random(3) === 0) this.#commit += this.random(to - this.#commit + 1);
     const write = writeOf(entriesOf(from, to, this.#term, this.random(600)));
     const written = this.log.append({ ...write, hardState: this.hardState });
-    // Often several changes share a batch.
+    // Half of the writes are not awaited, so that changes share batches.
     if (this.random(2) === 0) await written;
   }
 
@@ -85,7 +83,7 @@ export class RandomWriter {
     await this.log.append({ ...writeOf([]), hardState: this.hardState });
   }
 
-  /** All members move. */
+  /** Changes every member's address. */
   async saveMembership(): Promise<void> {
     const port = this.random(10_000);
     const addresses = MEMBERS.addresses.map((each) => ({ ...each, address: `node-${each.id}:${port}` }));
@@ -93,13 +91,13 @@ export class RandomWriter {
     await this.log.saveMembership(this.#membership);
   }
 
-  /** Cuts off a part of what is committed. */
+  /** Compacts a random part of the committed entries. */
   async compact(): Promise<void> {
     if (this.#commit < this.#firstIndex) return;
     return this.#compact(this.#firstIndex + this.random(this.#commit - this.#firstIndex + 1));
   }
 
-  /** A snapshot replaces the log, from before its end or from behind it; some bring the next entries with them. */
+  /** Installs a snapshot before or beyond the end of the log, sometimes together with the next entries. */
   async install(): Promise<void> {
     const index = this.#commit + 1 + this.random(this.#last - this.#commit + 10);
     const next = this.random(3);
@@ -117,7 +115,7 @@ export class RandomWriter {
     });
   }
 
-  /** Leaves an empty log behind: all is committed, and cut off. */
+  /** Commits and compacts everything, leaving an empty log. */
   async cutAll(): Promise<void> {
     const last = this.#last;
     if (last < this.#firstIndex) return;
@@ -138,7 +136,7 @@ export class RandomWriter {
   }
 }
 
-/** The same numbers for the same seed. */
+/** Returns a seeded random number generator. */
 export function generator(seed: number): (bound: number) => number {
   let state = seed >>> 0;
   return (bound) => {

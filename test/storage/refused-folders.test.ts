@@ -1,5 +1,5 @@
-// A folder that a node must not go on with is refused with an error that names the place and says what to do: files of somebody else, of
-// other versions, cut off, or whose records are intact and contradict one another. It is left as it was, and free.
+// An unusable folder is rejected with an error that names the location and gives advice. This covers foreign files, other
+// versions, truncation, and intact but contradictory records. The folder is left unchanged and unlocked.
 
 import { readFileSync, writeFileSync } from "node:fs";
 import { dirname, join } from "node:path";
@@ -38,17 +38,17 @@ import {
 
 const PAGE_BYTES = 4096;
 const ADVICE = "move the folder away";
-/** In the record of an entry. */
+/** The offset in an entry's record. */
 const CONTEXT_LENGTH_AT = 25;
 
 interface Case {
   readonly what: string;
-  /** What stands in place of a sound file. */
+  /** Returns the bytes that replace a valid file. */
   readonly bytes?: (sound: Buffer) => Buffer;
-  /** Records that are intact, in a sound file. */
+  /** Records with valid checksums to put into a valid file. */
   readonly records?: readonly (readonly [RecordKey, Uint8Array])[];
   readonly change?: Partial<GroupChange>;
-  /** Who opens it. */
+  /** The identity that opens the folder. */
   readonly by?: Partial<LogIdentity>;
   readonly code: string;
   readonly key?: string;
@@ -140,7 +140,7 @@ const CASES: readonly Case[] = [
   },
 ];
 
-test("each is refused by name, and nothing is changed", async () => {
+test("each unusable folder is rejected with a specific error and left unchanged", async () => {
   const dir = await temporaryFolder();
   const file = join(dir, "raft.mdb");
   const log = await openLog(dir, { bootstrap: MEMBERS });
@@ -170,7 +170,7 @@ test("each is refused by name, and nothing is changed", async () => {
 });
 
 test.each([undefined, "entries", "groups", "another"])(
-  "what this program does not know is not passed over, by a node or by a tool: in the database %s",
+  "the node and the inspector both report unknown data in database %s",
   async (name) => {
     const dir = await temporaryFolder();
     const logs = await openGroups(dir);
@@ -188,7 +188,7 @@ test.each([undefined, "entries", "groups", "another"])(
   },
 );
 
-/** Of group 7, whose log holds entries 2 to 6, committed up to 4. */
+/** Cases for group 7, whose log holds entries 2 to 6, committed up to 4. */
 const GROUP_CASES: readonly Omit<Case, "by" | "bytes" | "records">[] = [
   {
     what: "a commit index behind the log",
@@ -235,7 +235,7 @@ async function twoGroups(): Promise<string> {
   return join(dir, "raft.mdb");
 }
 
-test("a group whose records contradict one another is refused by name, and no other", async () => {
+test("contradictory records reject only their own group", async () => {
   const sound = readFileSync(await twoGroups());
   for (const { what, change, code, key } of GROUP_CASES) {
     const dir = await temporaryFolder();
@@ -251,7 +251,7 @@ test("a group whose records contradict one another is refused by name, and no ot
   }
 });
 
-test("a record of which only the beginning is there is refused, and named by a tool", async () => {
+test("a truncated record is rejected, and reported by the inspector", async () => {
   const whole = await twoGroups();
   const sound = readFileSync(whole);
   const file = join(await temporaryFolder(), "raft.mdb");
@@ -271,7 +271,7 @@ test("a record of which only the beginning is there is refused, and named by a t
   }
 });
 
-test("an entry that is intact and claims more than it has is refused, and named by a tool", async () => {
+test("an entry with an overlong context is rejected, and reported by the inspector", async () => {
   const file = await twoGroups();
   const entry = recordsIn(file).find(({ name }) => name.startsWith("entries: ") && name.endsWith("\x03"));
   if (entry === undefined) throw new Error("it was written");
@@ -286,7 +286,7 @@ test("an entry that is intact and claims more than it has is refused, and named 
   await expect(openLog(dirname(file))).rejects.toMatchObject({ code: "checksum", key: "/raft/entry/3" });
 });
 
-test("options that cannot be leave it free", async () => {
+test("invalid options leave the folder unlocked", async () => {
   const dir = await temporaryFolder();
   await expect(openLog(dir, { space: { quotaBytes: -1 } })).rejects.toThrow(RangeError);
   if (process.platform === "linux") expect(openFiles(dir)).toEqual([]);

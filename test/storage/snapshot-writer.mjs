@@ -1,6 +1,5 @@
-// A process that makes, receives and installs snapshots in a folder, `node snapshot-writer.mjs FOLDER`, and prints
-// "acked N" when the snapshot at index N is the latest for good. Made and received ones take turns, and one transfer
-// is broken off and resumed.
+// Creates, receives and installs snapshots in a folder: `node snapshot-writer.mjs FOLDER`. Prints "acked N" when the snapshot at
+// index N is durably the latest. Created and received snapshots alternate, and transfers are interrupted and resumed.
 
 import { writeSync } from "node:fs";
 import { dirname, join } from "node:path";
@@ -11,7 +10,7 @@ import { SnapshotFiles } from "../../dist/storage/snapshots/snapshot-files.js";
 
 const [, , dir] = process.argv;
 const files = await SnapshotFiles.open(dir);
-// Outside of the folder that is looked at: the other node.
+// The other node's store is outside the journaled folder.
 const others = await SnapshotFiles.open(join(dirname(dir), "other-node"));
 
 const body = (index) => new Uint8Array(20_000 + index * 7_000).fill(index);

@@ -1,5 +1,5 @@
-// A disk or a quota that fills up is noticed before a write fails, in two steps, and so is that there is room again.
-// The guard alone with invented figures, then a real log whose compaction makes the room.
+// The guard detects a filling disk or quota in two stages before a write fails, and detects when space is available again. It is
+// tested with fake sizes first, then with a real log whose compaction frees the space.
 
 import fileSystem from "node:fs/promises";
 import { syncBuiltinESMExports } from "node:module";
@@ -51,7 +51,7 @@ function guarded(limits: Partial<SpaceLimits> = LIMITS) {
   return { guard, disk, clock, told, at };
 }
 
-test("the quota makes it full, then exhausted, and a tenth less than the quota makes it ok again", async () => {
+test("the quota leads to full, then exhausted, and to ok again 10% below it", async () => {
   const { at } = guarded();
   expect(await at(999, 10_000)).toBe("ok");
   expect(await at(1000, 10_000)).toBe("full");
@@ -63,7 +63,7 @@ test("the quota makes it full, then exhausted, and a tenth less than the quota m
   expect(await at(999, 10_000)).toBe("ok");
 });
 
-test("little that is free in the file system does the same, with a quarter more for being ok again", async () => {
+test("low free space leads to full, then exhausted, and to ok again 25% above it", async () => {
   const { at } = guarded();
   expect(await at(0, 400)).toBe("ok");
   expect(await at(0, 399)).toBe("full");
@@ -74,25 +74,25 @@ test("little that is free in the file system does the same, with a quarter more 
   expect(await at(0, 500)).toBe("ok");
 });
 
-test("the figures say what the state follows from", async () => {
+test("figures reports the values behind the state", async () => {
   const { guard, at } = guarded();
   expect(await at(1000, 10_000)).toBe("full");
   expect(guard.figures).toEqual({ usedBytes: 1000, quotaBytes: 1000, freeBytes: 10_000, minFreeBytes: 400 });
 });
 
-test("listeners hear of every change, and of every look while there is something to do", async () => {
+test("notifies listeners of every change, and of every check while action is needed", async () => {
   const { at, told } = guarded();
   for (const used of [0, 499, 1000, 1000, 1200, 0, 0, 500, 500, 0, 0]) await at(used, 10_000);
   expect(told).toEqual(["full", "full", "exhausted", "ok", "ok", "ok", "ok"]);
 });
 
-test("listeners hear that there is room again, also of a log that is too small to be blamed", async () => {
+test("notifies listeners of recovered space, even if the log is small", async () => {
   const { at, told } = guarded();
   for (const free of [399, 450, 450, 500, 500]) await at(0, free);
   expect(told).toEqual(["full", "full", "full", "ok"]);
 });
 
-test("whoever wants to hear no more does not, and nobody else with the same listener", async () => {
+test("unsubscribing removes only that subscription, even for a shared listener", async () => {
   const { guard, at, told } = guarded();
   const listener = (state: SpaceState) => told.push(state);
   const heard: number[] = [];
@@ -103,11 +103,11 @@ test("whoever wants to hear no more does not, and nobody else with the same list
     await at(1000, 10_000);
     heard.push(told.length);
   }
-  // One more listens from the beginning.
+  // One more listener is subscribed from the start.
   expect(heard).toEqual([2, 1]);
 });
 
-test("a log is large at half its quota, or when it has more than is left beside it", async () => {
+test("a log is large at half its quota, or when it matches the space left", async () => {
   const { guard, at } = guarded();
   const large = async (used: number, free: number) => {
     await at(used, free);
@@ -119,7 +119,7 @@ test("a log is large at half its quota, or when it has more than is left beside 
   expect(await large(100, 500), "at what is left beside it").toBe(true);
 });
 
-test("a large log is near its limit at three quarters of its quota, or when little more than the minimum is free", async () => {
+test("a large log is near its limit at 75% of its quota or when free space is low", async () => {
   const { guard, at } = guarded();
   const near = async (used: number, free: number) => {
     expect(await at(used, free)).toBe("ok");
@@ -132,7 +132,7 @@ test("a large log is near its limit at three quarters of its quota, or when litt
   expect(await near(10, 500), "a small log is not to blame").toBe(false);
 });
 
-test("it looks by itself, and at once after much was written", async () => {
+test("checks periodically, and immediately after many bytes are written", async () => {
   const { guard, disk, clock } = guarded({ reserveBytes: 16 * MIB, minFreeBytes: 16 * MIB });
   await guard.start();
   expect(disk.looks).toBe(1);
@@ -149,7 +149,7 @@ test("it looks by itself, and at once after much was written", async () => {
   expect(clock.timerCount).toBe(0);
 });
 
-test("where the quota is smaller than the reserve, it looks after a part of the quota", async () => {
+test("checks after a fraction of the quota if that is smaller than the reserve", async () => {
   const { guard, disk } = guarded({ quotaBytes: 16 * MIB });
   guard.wrote(2 * MIB - 1);
   expect(disk.looks).toBe(0);
@@ -157,19 +157,19 @@ test("where the quota is smaller than the reserve, it looks after a part of the 
   expect(disk.looks).toBe(1);
 });
 
-test("without a reserve it does not look after every small write", async () => {
+test("does not check after every small write when there is no reserve", async () => {
   const { guard, disk } = guarded({ reserveBytes: 0 });
   for (let write = 0; write < 1024; write += 1) guard.wrote(1023);
   expect(disk.looks).toBe(0);
   guard.wrote(1024);
   expect(disk.looks).toBe(1);
-  // Joins the look that is under way; after it the counting begins anew.
+  // This joins the check in flight. The byte count restarts afterwards.
   await guard.check();
   guard.wrote(1023);
   expect(disk.looks).toBe(1);
 });
 
-test("a file system that does not answer counts as one with room", async () => {
+test("assumes enough space if the free-space query fails", async () => {
   const guard = new SpaceGuard({
     limits: LIMITS,
     usedBytes: () => 0,
@@ -180,7 +180,7 @@ test("a file system that does not answer counts as one with room", async () => {
   expect(guard.state).toBe("ok");
 });
 
-test("what the file system has said is forgotten when it stops answering", async () => {
+test("discards the last free-space value when the query starts failing", async () => {
   const answers = [0];
   const freeBytes = async () => answers.pop() ?? Promise.reject(new Error("no such call"));
   const guard = new SpaceGuard({ limits: LIMITS, usedBytes: () => 0, freeBytes, after: () => () => {} });
@@ -191,7 +191,7 @@ test("what the file system has said is forgotten when it stops answering", async
   expect(await freeSpaceIn(join(await temporaryFolder(), "missing"))).toBe(Number.POSITIVE_INFINITY);
 });
 
-test("once it is stopped, a look that was under way changes nothing, and no other is planned", async () => {
+test("stop() ignores a check in flight and schedules no more", async () => {
   const { guard, disk, clock, told } = guarded();
   disk.used = 1000;
   const started = guard.start();
@@ -201,7 +201,7 @@ test("once it is stopped, a look that was under way changes nothing, and no othe
   expect([guard.state, told, clock.timerCount]).toEqual(["ok", [], 0]);
 });
 
-test("whoever begins to listen while others are told hears of the next look", async () => {
+test("a listener added during a notification is first called at the next check", async () => {
   const { guard, at } = guarded();
   const late = vi.fn();
   const cancel = guard.watch(() => {
@@ -212,7 +212,7 @@ test("whoever begins to listen while others are told hears of the next look", as
   expect(late.mock.calls).toEqual([["exhausted"]]);
 });
 
-test("room is what an ordinary process may write, without what is kept for root", async () => {
+test("free space excludes the blocks reserved for root", async () => {
   const folder = await temporaryFolder();
   const found = Object.assign(await fileSystem.statfs(folder), { bsize: 512, bfree: 9, bavail: 7 });
   const statfs = vi.spyOn(fileSystem, "statfs").mockResolvedValue(found);
@@ -232,18 +232,18 @@ test.each([
   [{ quotaBytes: Number.NaN }, /quotaBytes must be 0 or more/],
   [{ reserveBytes: -1 }, /reserveBytes must be 0 or more/],
   [{ minFreeBytes: 10, reserveBytes: 11 }, /reserveBytes \(11\) must not exceed minFreeBytes/],
-])("limits that cannot be are refused: %j", (limits, message) => {
+])("rejects invalid limits: %j", (limits, message) => {
   expect(() => guarded(limits)).toThrow(message);
 });
 
-test("a limit that is given as undefined is the default", () => {
+test("an undefined limit uses the default", () => {
   const limits: unknown = Reflect.apply(completeSpaceLimits, undefined, [
     { quotaBytes: undefined, reserveBytes: 0 },
   ]);
   expect(limits).toEqual({ quotaBytes: 8192 * MIB, minFreeBytes: 256 * MIB, reserveBytes: 0 });
 });
 
-test("a log over its quota is full at once, still takes what it is told to, and is ok after it was cut", async () => {
+test("a log over its quota is full, accepts writes, and recovers after compaction", async () => {
   const space = { quotaBytes: MIB };
   const log = await openLog(await temporaryFolder(), { bootstrap: MEMBERS, space, clock: WITHOUT_TIMERS });
   expect(log.space.state).toBe("ok");
@@ -255,7 +255,7 @@ test("a log over its quota is full at once, still takes what it is told to, and 
   await expect.poll(() => log.space.state).toBe("ok");
 });
 
-test("a log that was cut knows of its room when it answers, and does not look while there is enough", async () => {
+test("compact() rechecks the space before resolving, but only if space is short", async () => {
   const freeBytes = vi.fn(async () => 2 ** 40);
   const logs = await openGroups(await temporaryFolder(), { freeBytes, clock: WITHOUT_TIMERS });
   const log = await openGroup(logs, 0n);
@@ -273,8 +273,8 @@ test("a log that was cut knows of its room when it answers, and does not look wh
   expect(short.space).toBe("ok");
 });
 
-test("a log that is large deletes what is dead at once, and is measured in the file that it has by now", async () => {
-  // Enough for commands, and no more.
+test("a large log deletes dead entries at once, and is measured in its current file", async () => {
+  // This is just enough space for commands.
   const freeBytes = async () => 256 * MIB;
   const logs = await openGroups(await temporaryFolder(), { freeBytes, clock: WITHOUT_TIMERS });
   const log = await openGroup(logs, 7n);
@@ -286,7 +286,7 @@ test("a log that is large deletes what is dead at once, and is measured in the f
   expect(log.space.figures).toMatchObject({ usedBytes });
 });
 
-test("a log whose space is merely full is written anew for less than one that has room", async () => {
+test("a full log compacts its file at a lower threshold", async () => {
   const options = { freeBytes: async () => 200 * MIB, compactFileBytes: MIB, clock: WITHOUT_TIMERS };
   const log = await openLog(await temporaryFolder(), { ...options, bootstrap: MEMBERS });
   await log.append(writeOf(entriesOf(2, 11, 1, 50_000), 11));
@@ -294,7 +294,7 @@ test("a log whose space is merely full is written anew for less than one that ha
   await expect.poll(() => log.stats(), { interval: 1 }).toMatchObject({ space: "full", fileCompactions: 1 });
 });
 
-test("a log is full from the start when the disk is", async () => {
+test("a log opened on a full disk starts as full", async () => {
   const log = await openLog(await temporaryFolder(), { freeBytes: async () => 200 * MIB });
   expect(log.space.state).toBe("full");
   expect(log.stats()).toMatchObject({

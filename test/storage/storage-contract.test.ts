@@ -1,6 +1,5 @@
-// Every storage of this project keeps the contract that core and runtime rely on: the same cases against memory, and
-// against LMDB in real folders, where each case is checked again after closing and opening the folder. LMDB runs
-// twice: with its cache, and without, so that reads come from the disk.
+// Every storage meets the contract that the core and the runtime rely on. The same cases run against memory and against LMDB in
+// real folders, where each is checked again after reopening. LMDB also runs without its cache, so that reads come from the disk.
 
 import { describe, test } from "vitest";
 import { MemoryStorage } from "../../src/core/log/memory-storage.js";

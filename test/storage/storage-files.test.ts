@@ -1,4 +1,4 @@
-// Folders that are made and flushed: which of them, and what is said about it.
+// Tests which folders are created and flushed.
 
 import { fstatSync, mkdirSync, readdirSync, type Stats, statSync } from "node:fs";
 import type { FileHandle } from "node:fs/promises";
@@ -16,7 +16,7 @@ import {
 import { beforeFileOperations } from "../support/failing-files.js";
 import { fileHandles, MEMBERS, onPlatform, openGroups, temporaryFolder } from "./support.js";
 
-/** What is flushed from now on, in order, as it is then. */
+/** Records the stats of every file or folder flushed from now on, in order. */
 async function watchFlushes(): Promise<readonly Stats[]> {
   const flushes: Stats[] = [];
   const sync = vi.spyOn(await fileHandles(), "sync").mockImplementation(async function (this: FileHandle) {
@@ -26,7 +26,7 @@ async function watchFlushes(): Promise<readonly Stats[]> {
   return flushes;
 }
 
-test("whoever makes a folder learns of the first one that was missing", async () => {
+test("makeFolder returns the first folder that it created", async () => {
   const dir = await temporaryFolder();
   const made = ["a/b/c", "a/b/c", "a/b/d"].map((folder) => makeFolder(join(dir, folder)));
   expect(made).toEqual([join(dir, "a"), undefined, join(dir, "a/b/d")]);
@@ -36,7 +36,7 @@ test.each([
   { folder: "a/b/c", flushed: ["a/b", "a"] },
   { folder: "a/b/", flushed: ["a"] },
   { folder: "a", flushed: ["."] },
-])("where a is there already, $folder is durable once $flushed are flushed", async ({ folder, flushed }) => {
+])("making $folder durable flushes $flushed when a already exists", async ({ folder, flushed }) => {
   const dir = await temporaryFolder();
   mkdirSync(join(dir, "a"));
   const flushes = await watchFlushes();
@@ -54,23 +54,23 @@ test.each<[string, (dir: string) => Promise<unknown>]>([
       await files.create(create(SnapshotMetadataSchema), MEMBERS, async () => {});
     },
   ],
-])("the folder that is made for %s is durable", async (_, begin) => {
+])("the folder created for %s is durable", async (_, begin) => {
   const parent = await temporaryFolder();
   const flushes = await watchFlushes();
   await begin(join(parent, "new"));
   expect(flushes.map(({ ino }) => ino)).toContain(statSync(parent).ino);
 });
 
-test("a new log is flushed itself, and then its name", async () => {
+test("a new log's file is flushed before its folder", async () => {
   const dir = await temporaryFolder();
   const flushes = await watchFlushes();
   await openGroups(dir);
-  // With its size: a file that was there before may have had the same inode.
+  // The size is compared too, because an earlier file may have had the same inode.
   const { ino, size } = statSync(join(dir, "raft.mdb"));
   expect(flushes.slice(-2)).toMatchObject([{ ino, size }, { ino: statSync(dir).ino }]);
 });
 
-test("room for a new file is only believed when what was written to try it is flushed", async () => {
+test("the space probe fails if its file cannot be flushed", async () => {
   const dir = await temporaryFolder();
   const tried = beforeFileOperations(
     () => requireSpaceFor(join(dir, "new")),
@@ -80,7 +80,7 @@ test("room for a new file is only believed when what was written to try it is fl
   expect(readdirSync(dir)).toEqual([]);
 });
 
-test("on Windows, which cannot open folders, none is flushed", async () => {
+test("folders are not flushed on Windows, which cannot open them", async () => {
   const missing = join(await temporaryFolder(), "missing");
   await expect(onPlatform("linux", () => syncFolder(missing))).rejects.toThrow("ENOENT");
   await expect(onPlatform("win32", () => syncFolder(missing))).resolves.toBeUndefined();

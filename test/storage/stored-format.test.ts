@@ -1,5 +1,5 @@
-// What stands in the files, byte by byte, put together here from docs/file-formats.md alone: a program that writes and reads something else
-// agrees with itself, and with none of the files that are out there.
+// Checks the files byte by byte against values built from docs/file-formats.md alone. A round-trip test would miss a format
+// change that breaks existing files.
 
 import { readFileSync } from "node:fs";
 import { join } from "node:path";
@@ -31,7 +31,7 @@ function u32(value: number): Buffer {
   return all;
 }
 
-/** `group`: its id, or nothing for group 0. */
+/** `group` is the group's ID, or empty for group 0. */
 function record(name: string, payload: Uint8Array, group: Part = ""): Buffer {
   return bytes(u32(crc32ByTable(bytes(group, name, payload))), payload);
 }
@@ -57,7 +57,7 @@ function entry(
   return bytes(u32(crc32ByTable(bytes(group, rest))), rest);
 }
 
-/** By the name of the database and the key. */
+/** Returns the values in hex, by database name and key. */
 function shown(records: readonly (readonly [string, Part, Buffer])[]): ReadonlyMap<string, string> {
   return new Map(
     records.map(([database, key, value]) => [
@@ -79,7 +79,7 @@ const ENTRIES: readonly Entry[] = [
   newNormalEntry(2n, 3n, Buffer.from("x=1")),
 ];
 
-test("a log holds what is written down, of group 0 and of others", async () => {
+test("the log's file matches the documented format, for group 0 and other groups", async () => {
   const dir = await temporaryFolder();
   const logs = await openGroups(dir);
   const hardState = newHardState(2n, 3n, 2n);
@@ -93,7 +93,7 @@ test("a log holds what is written down, of group 0 and of others", async () => {
 
   const members = toBinary(MembershipRecordSchema, MEMBERS);
   const [seven, nine] = [u64(7), u64(9)];
-  // Term 1; the log ended at index 1 of term 1.
+  // The tombstone holds term 1, last index 1 and last term 1.
   const tombstone = Buffer.from("080118012001", "hex");
   const expected = shown([
     ["", "/raft/format", record("/raft/format", u64(2))],
@@ -103,11 +103,11 @@ test("a log holds what is written down, of group 0 and of others", async () => {
     ["", "/raft/last_index", record("/raft/last_index", u64(3))],
     ["", "/raft/hard_state", record("/raft/hard_state", toBinary(HardStateSchema, hardState))],
     ["", "/raft/conf_state", record("/raft/conf_state", members)],
-    // Where no entry can be: earlier versions see by it that there are other groups.
+    // No entry has index 0. This key tells earlier versions that there are other groups.
     ["entries: ", bytes("/raft/entry/", u64(0)), Buffer.alloc(0)],
     ["entries: ", bytes("/raft/entry/", u64(2)), entry(FIRST)],
     ["entries: ", bytes("/raft/entry/", u64(3)), entry(SECOND)],
-    // As it began: the entries tell the rest.
+    // This is the initial state. The entries supply the rest.
     ["groups: ", bytes("g", seven, "/raft/state"), record("/raft/state", u64(1, 1, 1, 1, 1, 0, 1), seven)],
     ["groups: ", bytes("g", seven, "/raft/conf_state"), record("/raft/conf_state", members, seven)],
     ["groups: ", bytes("g", nine, "/raft/removed"), record("/raft/removed", tombstone, nine)],
@@ -120,7 +120,7 @@ test("a log holds what is written down, of group 0 and of others", async () => {
   expect(new Map(found)).toEqual(expected);
 });
 
-test("the state of a group is where it stands among all entries, its positions, and its hard state", async () => {
+test("a group's state record holds its sequence number, extent and hard state", async () => {
   const dir = await temporaryFolder();
   const logs = await openGroups(dir);
   const log = await openGroup(logs, 7n);
@@ -132,7 +132,7 @@ test("the state of a group is where it stands among all entries, its positions, 
   expect(state?.value).toEqual(record("/raft/state", u64(12, 4, 2, 10, 5, 3, 6), u64(7)));
 });
 
-test("the file of a snapshot is its body, its description, and how long that is", async () => {
+test("a snapshot file holds the body, the description and the description's length", async () => {
   const body = Buffer.from("a state");
   const descriptor = create(SnapshotDescriptorSchema, {
     snapshotId: "2-9-0",

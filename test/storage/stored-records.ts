@@ -1,4 +1,4 @@
-// Every record that is in an LMDB file, found by itself, so that tests need no list of them; and how one is damaged.
+// Helpers that enumerate and damage the records of an LMDB file, so that tests need no list of them.
 
 import { open } from "lmdb";
 import type { Entry, HardState } from "../../src/gen/eraftpb_pb.js";
@@ -36,7 +36,10 @@ export function recordsIn(path: string): readonly StoredRecord[] {
   }
 }
 
-/** A copy of the file with another last bit in this key or value, wherever it is: free pages may still hold older copies. */
+/**
+ * Returns a copy of the file with the last bit of this key or value flipped. Every occurrence is changed, because free pages may
+ * hold older copies.
+ */
 export function damaged(file: Buffer, part: Buffer): Buffer {
   const bytes = Buffer.from(file);
   for (let at = bytes.indexOf(part); at >= 0; at = bytes.indexOf(part, at + 1)) {
@@ -47,8 +50,9 @@ export function damaged(file: Buffer, part: Buffer): Buffer {
 }
 
 /**
- * Writes to a file behind the back of the program; without a value, the key is deleted.
- * @param name of the database; undefined: the root database
+ * Writes directly to a file, bypassing the log. Deletes the key if there is no value.
+ *
+ * @param name The database's name, or undefined for the root database.
  */
 export async function putRaw(
   file: string,
@@ -65,7 +69,7 @@ export async function putRaw(
   await root.close();
 }
 
-/** The record that a group writes for an entry. */
+/** Returns the record that a group writes for an entry. */
 export function recordOf(entry: Entry, groupId = 0n, hardState?: HardState): Buffer {
   const memory = newRecordMemory(entryRecordBytes(entry) + HARD_STATE_BYTES);
   return memory.bytes.subarray(0, writeEntryRecord(entry, memory, 0, groupChecksum(groupId), hardState));

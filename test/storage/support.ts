@@ -1,4 +1,4 @@
-// What the storage tests share: folders that vanish, a log in one of them, and short ways to write entries.
+// Shared helpers of the storage tests: temporary folders, logs in them, and shorthands for entries.
 
 import { type FileHandle, mkdtemp, open, rm } from "node:fs/promises";
 import { tmpdir } from "node:os";
@@ -17,7 +17,7 @@ import type { GroupChange } from "../../src/storage/lmdb/group-change.js";
 import { LmdbStorage, type LmdbStorageOptions } from "../../src/storage/lmdb-storage.js";
 import { SnapshotFiles } from "../../src/storage/snapshots/snapshot-files.js";
 
-/** A folder of its own for the running test. */
+/** Creates a folder that is removed when the test ends. */
 export async function temporaryFolder(): Promise<string> {
   const folder = await mkdtemp(join(tmpdir(), "raft-node-storage-"));
   onTestFinished(() => rm(folder, { recursive: true, force: true }));
@@ -30,22 +30,22 @@ export const MEMBERS: MembershipRecord = create(MembershipRecordSchema, {
   addresses: [1n, 2n, 3n].map((id) => ({ id, address: `node-${id}:4001` })),
 });
 
-/** Whatever happens on this clock has another reason than that time has passed. */
+/** A clock whose timers never fire. */
 export const WITHOUT_TIMERS: Clock = { ...systemClock, after: () => () => {} };
 
-/** Keeps what it is told, at each level. */
+/** Returns a logger that records its calls at each level. */
 export function watchedLogger(): Readonly<Record<keyof Logger, Mock<Logger["info"]>>> {
   return { debug: vi.fn(), info: vi.fn(), warn: vi.fn(), error: vi.fn() };
 }
 
-/** What all open files have their methods from. */
+/** Returns the prototype of all file handles. */
 export async function fileHandles(): Promise<FileHandle> {
   const handle = await open(import.meta.dirname);
   await handle.close();
   return Object.getPrototypeOf(handle);
 }
 
-/** Runs `call` as if this were another system. */
+/** Runs `call` with a faked `process.platform`. */
 export async function onPlatform<T>(other: NodeJS.Platform, call: () => Promise<T>): Promise<T> {
   const { platform } = process;
   Object.defineProperty(process, "platform", { value: other });
@@ -56,10 +56,10 @@ export async function onPlatform<T>(other: NodeJS.Platform, call: () => Promise<
   }
 }
 
-/** Of the event loop: whoever waits for nothing has ended by then. */
+/** Event loop turns after which any call that is not blocked has finished. */
 const QUIET_TURNS = 10;
 
-/** Resolves when nobody does anything with files any more. */
+/** Resolves when no file operation is in flight. */
 export async function quiet(): Promise<void> {
   for (let turns = 0; turns < QUIET_TURNS; await nextTurn()) {
     const isBusy = process.getActiveResourcesInfo().some((name) => /^(FSReq|CloseReq)/.test(name));
@@ -87,7 +87,7 @@ export async function openGroups(dir: string, options: Partial<GroupLogsOptions>
   return logs;
 }
 
-/** The log of a group that has no snapshots, unless they are given. */
+/** Opens a group's log, with an empty snapshot store unless one is given. */
 export async function openGroup(
   logs: GroupLogs,
   groupId: bigint,
@@ -98,14 +98,14 @@ export async function openGroup(
   return logs.openGroup(groupId, { ...options, snapshots });
 }
 
-/** What a batch may do to group 0, behind the back of its log. */
+/** Builds a raw batch change, for group 0 by default, that bypasses the log. */
 export function changeOf(change: Partial<GroupChange>): GroupChange {
   const extent = { boundary: { index: 0n, term: 0n }, last: 0n };
   const hardState = newHardState(0n, 0n, 0n);
   return { groupId: 0n, records: new Map(), entries: [], removals: [], extent, hardState, ...change };
 }
 
-/** Entries `[first, last]` of one term; the data tells index and term. */
+/** Returns entries `[first, last]` of one term. Their data spells out the index and the term. */
 export function entriesOf(first: number, last: number, term: number, dataBytes = 0): Entry[] {
   const entries: Entry[] = [];
   for (let index = first; index <= last; index += 1) {

@@ -1,4 +1,4 @@
-// What calls to and from peers add up to, beside plain lists of them.
+// Compares the metrics of calls to and from peers with plain lists of the calls.
 
 import { Code, ConnectError } from "@connectrpc/connect";
 import fc from "fast-check";
@@ -9,12 +9,12 @@ import { ReceivedMetrics, ROUND_TRIP_BOUNDS_MS, RpcMetrics } from "../../src/tra
 import { propertyRuns } from "../support/property.js";
 import { systemClock } from "./support/doubles.js";
 
-/** How often each came. */
+/** Counts the occurrences of each name. */
 function tally(names: readonly string[]): Record<string, number> {
   return Object.fromEntries(names.map((name) => [name, names.filter((each) => each === name).length]));
 }
 
-test("every call to a peer is counted once, and its time only where its answer came at once", async () => {
+test("counts every call once, and times only those with an immediate response", async () => {
   const clock = new ManualClock();
   const metrics = new RpcMetrics(clock);
   const times = [0, ...ROUND_TRIP_BOUNDS_MS.flatMap((bound) => [bound, bound * 1.5]), 1e6, 1];
@@ -50,7 +50,7 @@ test("every call to a peer is counted once, and its time only where its answer c
   });
 });
 
-test("calls of each peer are counted by themselves, and of 256 at most", () => {
+test("counts inbound calls per peer, for at most 256 peers", () => {
   const step = fc.record({
     from: fc.bigInt(1n, 4n),
     rpc: fc.constantFrom("sendRaftMessage" as const, "installSnapshot" as const),
@@ -97,7 +97,7 @@ test("calls of each peer are counted by themselves, and of 256 at most", () => {
   expect(known).toEqual(Array.from({ length: 256 }, (_, nth) => nth + 1));
 });
 
-test("round trips are counted as etcd's are: up to and with each bound, from 0.1 ms on, doubling", async () => {
+test("round-trip buckets match etcd's: inclusive bounds that double from 0.1 ms", async () => {
   expect([ROUND_TRIP_BOUNDS_MS[0], ROUND_TRIP_BOUNDS_MS[1], ROUND_TRIP_BOUNDS_MS.at(-1)]).toEqual([
     0.1, 0.2, 3_276.8,
   ]);
@@ -114,7 +114,7 @@ test("round trips are counted as etcd's are: up to and with each bound, from 0.1
   expect(new Set(before.duration.counts), "what was shown stays as it was").toEqual(new Set([0]));
 });
 
-test("failures are counted in the classes that the owner of the counts has for them", async () => {
+test("counts failures with a custom classifier", async () => {
   const metrics = new RpcMetrics(new ManualClock(), () => "busy");
   await expect(metrics.measure(() => Promise.reject(new Error("no")))).rejects.toThrow("no");
   expect(metrics.view().failures).toEqual({ busy: 1 });

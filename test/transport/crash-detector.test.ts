@@ -1,4 +1,4 @@
-// When a peer counts as down, and when it is dialled to find out.
+// Tests when a peer counts as down, and when it is probed.
 
 import { expect, test } from "vitest";
 import type { NodeId } from "../../src/core/types.js";
@@ -32,7 +32,7 @@ function scene(): Scene {
   return { clock, detector, probed, reported, connect };
 }
 
-test("a peer is down once its last connection has closed and a new one is refused, until its next request", () => {
+test("a peer is down from a refusal after its last connection until its next request", () => {
   const { detector, probed, reported, connect } = scene();
   for (const close of [connect(2n), connect(2n)]) {
     detector.refused(2n);

@@ -1,5 +1,5 @@
-// Messages travel between two real HTTP/2 endpoints in one process: in order, whatever their sizes, and with
-// heartbeats that large appends do not delay.
+// Messages travel between two real HTTP/2 endpoints in one process. They arrive in order whatever their size, and large appends
+// do not delay heartbeats.
 
 import { afterEach, describe, expect, it, onTestFinished } from "vitest";
 import { MessageType } from "../../src/gen/eraftpb_pb.js";
@@ -29,7 +29,7 @@ afterEach(async () => {
 });
 
 describe("delivery between two nodes", () => {
-  it("delivers appends of mixed sizes in the order in which they were sent", async () => {
+  it("delivers appends of mixed sizes in order", async () => {
     const one = await start({ id: 1n });
     const two = await start({ id: 2n });
     introduce(one, two);
@@ -44,7 +44,7 @@ describe("delivery between two nodes", () => {
     expect(one.inbox.unreachable).toEqual([]);
   });
 
-  it("delivers large envelopes as they were written, although their memory is used again", async () => {
+  it("delivers large envelopes intact although their buffers are reused", async () => {
     const one = await start({ id: 1n });
     const two = await start({ id: 2n });
     introduce(one, two);
@@ -52,7 +52,7 @@ describe("delivery between two nodes", () => {
       const message = append(1n, 2n, BigInt(index), 300_000);
       for (const { data } of message.entries) data.fill(index);
       one.transport.send([message]);
-      // So that some find the memory of an answered one, while others are under way.
+      // Some envelopes then reuse an acknowledged one's buffer while others are in flight.
       if (index % 4 === 3) await two.inbox.until((inbox) => inbox.stepped.length > index - 2);
     }
     await two.inbox.until((inbox) => inbox.stepped.length === 60);
@@ -62,7 +62,7 @@ describe("delivery between two nodes", () => {
     expect(wrong.map(({ index }) => index)).toEqual([]);
   });
 
-  it("delivers between nodes of a cluster whose name no header can hold, and to no other", async () => {
+  it("delivers only within the cluster when its ID is not ASCII", async () => {
     const one = await start({ id: 1n, clusterId: "Größe 漢字" });
     const two = await start({ id: 2n, clusterId: "Größe 漢字" });
     const other = await start({ id: 3n, clusterId: "Größe 漢" });
@@ -74,7 +74,7 @@ describe("delivery between two nodes", () => {
     expect(other.inbox.stepped).toEqual([]);
   });
 
-  it("delivers without any limits", async () => {
+  it("delivers when every limit is infinite", async () => {
     const names = Object.keys(DEFAULT_TRANSPORT_LIMITS);
     const limits = Object.fromEntries(names.map((name) => [name, Number.POSITIVE_INFINITY]));
     const one = await start({ id: 1n, limits });
@@ -84,21 +84,21 @@ describe("delivery between two nodes", () => {
     one.transport.send([append(1n, 2n, 1n), heartbeat(1n, 2n), snapshotMessage(1n, 2n, "s-1", 100)]);
     await two.inbox.until((inbox) => inbox.stepped.length === 3);
     const page = await startPage(limits);
-    // The second request comes on the connection of the first.
+    // The second request reuses the first one's connection.
     for (const _ of [1, 2]) expect((await fetch(page)).status).toBe(404);
   });
 
-  it("delivers messages of the largest size, several behind each other", async () => {
+  it("delivers consecutive messages of the maximum size", async () => {
     const one = await start({ id: 1n });
     const two = await start({ id: 2n });
     introduce(one, two);
     one.transport.send([1n, 2n, 3n].map((index) => append(1n, 2n, index, 16_000_000)));
-    // The queue takes what fits into it.
+    // Only two of them fit into the queue.
     await two.inbox.until((inbox) => inbox.stepped.length === 2, 120_000);
     expect(one.transport.metrics().peers[0]).toMatchObject({ droppedMessages: 1, failures: { busy: 1 } });
   });
 
-  it("delivers a command as large as it says that one may be, and takes nothing that no peer would take", async () => {
+  it("delivers a command of maxCommandBytes, and rejects an oversized message", async () => {
     const limits = { maxMessageBytes: 100_000, maxEnvelopeBytes: 50_000 };
     const one = await start({ id: 1n, limits });
     const two = await start({ id: 2n, limits });
@@ -116,7 +116,7 @@ describe("delivery between two nodes", () => {
   it.each([
     [{ maxEnvelopeMessages: 5 }, 5],
     [{ maxEnvelopeBytes: 3 * ONE_BYTES }, 3],
-  ])("delivers no more at a time than %o", async (limits, most) => {
+  ])("limits each envelope to %o", async (limits, most) => {
     const one = await start({ id: 1n, limits });
     const two = await start({ id: 2n });
     introduce(one, two);
@@ -125,7 +125,7 @@ describe("delivery between two nodes", () => {
     expect(Math.max(...two.inbox.batches)).toBe(most);
   });
 
-  it("has no more envelopes under way than it may", async () => {
+  it("respects maxEnvelopesInFlight", async () => {
     const one = await start({ id: 1n, limits: { maxEnvelopesInFlight: 2, maxEnvelopeBytes: ONE_BYTES } });
     const two = await start({ id: 2n });
     introduce(one, two);
@@ -134,7 +134,7 @@ describe("delivery between two nodes", () => {
     await two.inbox.until(({ stepped }) => stepped.length === 10);
   });
 
-  it("delivers a heartbeat before appends that were queued before it", async () => {
+  it("a heartbeat overtakes queued appends", async () => {
     const one = await start({ id: 1n });
     const two = await start({ id: 2n });
     introduce(one, two);

@@ -1,5 +1,5 @@
-// Every row of the table in transport-errors.ts, brought about on real sockets: how it is classified, that the
-// runtime hears of it, that nothing grows without bound meanwhile, and that delivery goes on afterwards.
+// Produces every failure in the table of transport-errors.ts on real sockets. Checks its classification, that the runtime is
+// notified, that queues stay bounded, and that delivery resumes.
 
 import { createServer, type ServerHttp2Stream } from "node:http2";
 import type { AddressInfo } from "node:net";
@@ -16,7 +16,7 @@ import { startTestHost } from "./support/hosts.js";
 import { startTestNode, type TestNode, type TestNodeOptions } from "./support/pair.js";
 import { rawServer, wireTo } from "./support/sockets.js";
 
-// Waits that only a fault may end are far longer than any test, so that a busy machine changes nothing.
+// These timeouts are far longer than any test, so that a busy machine cannot trigger them.
 const LIMITS: Partial<TransportLimits> = {
   connectTimeoutMs: 20_000,
   pingIntervalMs: 20_000,
@@ -44,7 +44,7 @@ function pointAt(node: TestNode, port: number): void {
   node.transport.setMembers(new Map([[2n, `127.0.0.1:${port}`]]));
 }
 
-/** Sends one append and waits until the runtime is told that the peer is unreachable; answers with the class. */
+/** Sends one append, waits until the peer is reported unreachable, and returns the failure classes. */
 async function classAfterSending(node: TestNode, message: Message = append(1n, 2n, 1n)): Promise<string[]> {
   const before = node.inbox.unreachable.length;
   node.transport.send([message]);
@@ -52,7 +52,7 @@ async function classAfterSending(node: TestNode, message: Message = append(1n, 2
   return Object.keys(node.transport.metrics().peers[0]?.failures ?? {});
 }
 
-/** Repeats an append until the peer has it, as Raft does. */
+/** Resends an append until the peer has it, as Raft does. */
 async function sendUntilTaken(from: TestNode, to: TestNode, index: bigint): Promise<void> {
   while (to.inbox.stepped.every((message) => message.index !== index)) {
     from.transport.send([append(from.id, to.id, index)]);
@@ -60,7 +60,7 @@ async function sendUntilTaken(from: TestNode, to: TestNode, index: bigint): Prom
   }
 }
 
-/** An HTTP/2 server that treats each call as told. */
+/** Starts an HTTP/2 server that passes each stream to `treat`. */
 async function serverThat(treat: (stream: ServerHttp2Stream) => void): Promise<number> {
   const server = createServer();
   const sessions = new Set<{ destroy(): void }>();
@@ -80,7 +80,7 @@ async function serverThat(treat: (stream: ServerHttp2Stream) => void): Promise<n
   return (server.address() as AddressInfo).port;
 }
 
-/** Takes every call of an exchange in. */
+/** Acknowledges every call of an exchange. */
 function answerCalls(stream: ServerHttp2Stream): void {
   const reader = new FrameReader(Number.POSITIVE_INFINITY);
   stream.respond({ ":status": 200 });
@@ -92,8 +92,8 @@ function answerCalls(stream: ServerHttp2Stream): void {
   });
 }
 
-describe("a failed envelope is classified and reported", () => {
-  it("refused: nobody listens", async () => {
+describe("classification of failed envelopes", () => {
+  it("refused: nothing listens on the port", async () => {
     const one = await start({ id: 1n });
     pointAt(one, (await freePorts(1))[0] ?? 0);
     expect(await classAfterSending(one)).toEqual(["refused"]);
@@ -111,13 +111,13 @@ describe("a failed envelope is classified and reported", () => {
     expect(await classAfterSending(one)).toEqual(["killed"]);
   });
 
-  it("reset: the connection is reset under the call", async () => {
+  it("reset: the connection is reset during the call", async () => {
     const one = await start({ id: 1n });
     const wire = await wireTo(await serverThat(() => wire.cut()));
     cleanups.push(() => wire.close());
     pointAt(one, wire.port);
     const [failure] = await classAfterSending(one);
-    // A reset that the kernel delivers as an end of the stream is a kill.
+    // A reset that the kernel delivers as an end of stream counts as killed.
     expect(["reset", "killed"]).toContain(failure);
   });
 
@@ -127,7 +127,7 @@ describe("a failed envelope is classified and reported", () => {
     expect(await classAfterSending(one)).toEqual(["reset"]);
   });
 
-  it("closing: the peer refuses the stream, once more on repetition", async () => {
+  it("closing: the peer refuses the stream and its retry", async () => {
     const one = await start({ id: 1n });
     let calls = 0;
     pointAt(
@@ -141,7 +141,7 @@ describe("a failed envelope is classified and reported", () => {
     expect(calls).toBe(2);
   });
 
-  it("frozen: TCP is accepted, and nothing ever answers", async () => {
+  it("frozen: the peer accepts TCP but never responds", async () => {
     const one = await start({ id: 1n, limits: IMPATIENT });
     const frozen = await rawServer();
     cleanups.push(() => frozen.close());
@@ -149,7 +149,7 @@ describe("a failed envelope is classified and reported", () => {
     expect(await classAfterSending(one)).toEqual(["frozen"]);
   });
 
-  it("frozen: the peer stops in the middle of a call; delivery resumes when it thaws", async () => {
+  it("frozen: the peer stalls during a call, and delivery resumes when it recovers", async () => {
     const one = await start({ id: 1n, limits: IMPATIENT });
     const two = await start({ id: 2n });
     const wire = await wireTo(two.listener.address.port);
@@ -163,7 +163,7 @@ describe("a failed envelope is classified and reported", () => {
     expect(one.transport.metrics().peers[0]?.connected).toBe(true);
   });
 
-  it("frozen: the connection is half open, the peer's machine lost its power; its successor gets a new one", async () => {
+  it("frozen: a half-open connection is replaced by a new one", async () => {
     const one = await start({ id: 1n, limits: IMPATIENT });
     const two = await start({ id: 2n });
     const wire = await wireTo(two.listener.address.port);
@@ -177,7 +177,7 @@ describe("a failed envelope is classified and reported", () => {
     expect(wire.accepted()).toBeGreaterThan(before);
   });
 
-  it("deadline: the peer takes an envelope in too slowly, and what comes behind it is not affected", async () => {
+  it("deadline: the peer reads too slowly, and later envelopes are unaffected", async () => {
     const one = await start({ id: 1n, limits: { envelopeDeadlineMs: 100 } });
     let reads = false;
     const port = await serverThat((stream) => {
@@ -197,7 +197,7 @@ describe("a failed envelope is classified and reported", () => {
     }
   });
 
-  it("deadline: what the peer reads later all the same is as it was written", async () => {
+  it("deadline: an envelope that the peer reads late is still intact", async () => {
     const clock = new ManualClock();
     const one = await start({ id: 1n, limits: { envelopeDeadlineMs: 100 }, sending: { clock } });
     const arrived: Uint8Array[] = [];
@@ -242,7 +242,7 @@ describe("a failed envelope is classified and reported", () => {
     expect(bytes(0xbb)).toBeLessThan(100);
   });
 
-  it("deadline: the peer is alive but does not answer", async () => {
+  it("deadline: the peer is alive but does not respond", async () => {
     const one = await start({ id: 1n, limits: { envelopeDeadlineMs: 50 } });
     pointAt(one, await serverThat((stream) => stream.resume()));
     expect(await classAfterSending(one)).toEqual(["deadline"]);
@@ -283,7 +283,7 @@ describe("a failed envelope is classified and reported", () => {
     await expect.poll(() => one.logger.count("info", "a peer is reachable again")).toBe(1);
   });
 
-  it("rejected: the peer belongs to another cluster, and says so", async () => {
+  it("rejected: the peer belongs to another cluster", async () => {
     const one = await start({ id: 1n, clusterId: "blue" });
     const two = await start({ id: 2n, clusterId: "green" });
     pointAt(one, two.listener.address.port);
@@ -291,7 +291,7 @@ describe("a failed envelope is classified and reported", () => {
     expect(one.transport.metrics().peers[0]?.lastError).toMatch(/cluster "green".*"blue"/);
   });
 
-  it("rejected: something else listens there", async () => {
+  it("rejected: another service listens on the port", async () => {
     const one = await start({ id: 1n });
     pointAt(
       one,
@@ -305,8 +305,8 @@ describe("a failed envelope is classified and reported", () => {
   });
 });
 
-describe("while a peer does not answer", () => {
-  it("holds back no more than the limit, and reports what it drops", async () => {
+describe("an unresponsive peer", () => {
+  it("queued appends stay within the limit, and drops are reported", async () => {
     const one = await start({ id: 1n, limits: { maxQueuedAppendBytes: 50_000 } });
     const frozen = await rawServer();
     cleanups.push(() => frozen.close());
@@ -319,7 +319,7 @@ describe("while a peer does not answer", () => {
     await one.inbox.until((inbox) => inbox.unreachable.length > 0);
   });
 
-  it("keeps only the newest heartbeats, and drops the oldest of other control messages", async () => {
+  it("only the newest heartbeats and control messages are kept", async () => {
     const limits = { maxQueuedHeartbeats: 3, maxQueuedControlMessages: 10 };
     const one = await start({ id: 1n, limits });
     const two = await start({ id: 2n });
@@ -351,12 +351,12 @@ describe("while a peer does not answer", () => {
       19n,
       20n,
     ]);
-    // A counter that forgot them would seem to begin anew.
+    // The counter must outlive the peer, or it would appear to reset.
     pointAt(one, two.listener.address.port);
     expect(one.transport.metrics()).toMatchObject({ peers: [], lostHeartbeats: 17 });
   });
 
-  it("drops the appends behind a failed one, but not what was forwarded for others", async () => {
+  it("appends behind a failed one are dropped, but forwarded proposals are kept", async () => {
     const one = await start({ id: 1n, limits: { maxEnvelopesInFlight: 1 } });
     let calls = 0;
     const port = await serverThat((stream) => {
@@ -377,7 +377,7 @@ describe("while a peer does not answer", () => {
     });
   });
 
-  it("logs the first failure of a kind and then counts", async () => {
+  it("only the first failure of a kind is logged, and all are counted", async () => {
     const one = await start({ id: 1n, limits: { logIntervalMs: 60_000 } });
     pointAt(one, (await freePorts(1))[0] ?? 0);
     for (let round = 0; round < 20; round += 1) await classAfterSending(one);
@@ -385,7 +385,7 @@ describe("while a peer does not answer", () => {
     expect(one.transport.metrics().peers[0]?.failures.refused).toBe(20);
   });
 
-  it("closes within its grace", async () => {
+  it("the transport closes within its grace period", async () => {
     const one = await start({ id: 1n });
     const frozen = await rawServer();
     cleanups.push(() => frozen.close());
@@ -395,14 +395,14 @@ describe("while a peer does not answer", () => {
     expect(one.transport.metrics().peers).toEqual([]);
   });
 
-  it("reports a peer without an address, and a message to itself changes nothing", async () => {
+  it("a peer without an address is reported, and a message to self is ignored", async () => {
     const one = await start({ id: 1n });
     one.transport.send([append(1n, 9n, 1n), append(1n, 1n, 1n)]);
     await one.inbox.until((inbox) => inbox.unreachable.length > 0);
     expect(one.inbox.unreachable).toEqual([9n]);
   });
 
-  it("hears heartbeats, and is asked whether it lives, although it does not read on in an append", async () => {
+  it("heartbeats and liveness probes bypass a stalled append", async () => {
     const one = await startTestHost(1n, { limits: { closeGraceMs: 50, envelopeDeadlineMs: 600_000 } });
     cleanups.push(() => one.close());
     const heard: number[] = [];
@@ -426,11 +426,11 @@ describe("while a peer does not answer", () => {
     transport.send([heartbeat(1n, 2n)]);
     await expect.poll(() => heard.length, { interval: 1 }).toBe(1);
     one.transport.liveness.watch(() => {});
-    // With no message in it.
+    // A liveness probe carries no message.
     await expect.poll(() => heard.at(-1), { interval: 1 }).toBe(0);
   });
 
-  it("is told that an address is none, and the log once", async () => {
+  it("an invalid address is reported on every send and logged once", async () => {
     const one = await start({ id: 1n });
     one.transport.setMembers(new Map([[2n, "http://two:4000"]]));
     for (const times of [1, 2, 3]) {

@@ -1,5 +1,5 @@
-// Groups that come and go at random while others speak: each hears what was said to it and nothing else, and when all have gone,
-// nothing is left of them between the two processes.
+// Groups open and close at random while others send. Each receives exactly its own messages, and no state is left on either host
+// once all have closed.
 
 import fc from "fast-check";
 import { afterEach, expect, it } from "vitest";
@@ -21,7 +21,7 @@ const openSockets = () => process.getActiveResourcesInfo().filter((kind) => kind
 const pause = () => new Promise<void>((resolve) => setTimeout(resolve, 2));
 const turn = () => new Promise<void>((resolve) => setImmediate(resolve));
 
-/** Knows which timers have neither fired nor been cancelled. */
+/** Returns a clock that tracks its pending timers. */
 function countingClock(): { readonly clock: Clock; readonly timers: ReadonlySet<object> } {
   const timers = new Set<object>();
   const clock: Clock = {
@@ -51,7 +51,7 @@ function countingClock(): { readonly clock: Clock; readonly timers: ReadonlySet<
   return { clock, timers };
 }
 
-/** One opening of a group, on both sides. */
+/** One lifetime of a group, on both hosts. */
 interface Opened {
   readonly from: TestGroup;
   readonly to: TestGroup;
@@ -66,7 +66,7 @@ const step = fc.record({
   count: fc.integer({ min: 1, max: 10 }),
 });
 
-it("every group hears its own messages, whoever else closes meanwhile, and leaves nothing behind", async () => {
+it("each group receives its own messages while others close, and leaks nothing", async () => {
   const socketsBefore = openSockets();
   let index = 0;
   const property = fc.asyncProperty(fc.array(step, { minLength: 20, maxLength: 40 }), async (steps) => {
@@ -95,7 +95,7 @@ it("every group hears its own messages, whoever else closes meanwhile, and leave
         snapshots: 0,
       };
       open.set(id, group);
-      // Slower than messages, so that others come and go meanwhile.
+      // Snapshots are slower than messages, so that other groups open and close meanwhile.
       group.to.snapshots.beforeWrite = async () => {
         for (let turns = 0; turns < 10; turns += 1) await turn();
       };
@@ -131,7 +131,7 @@ it("every group hears its own messages, whoever else closes meanwhile, and leave
     await Promise.all(hosts.splice(0).map((host) => host.close()));
     expect(timers.size).toBe(0);
   });
-  // What a failure has left would fail again.
+  // Shrinking is off, because the leftovers of a failure would fail later runs too.
   await fc.assert(property, { ...propertyRuns(6), endOnFailure: true });
   await expect.poll(openSockets).toBeLessThanOrEqual(socketsBefore);
 });
@@ -151,7 +151,7 @@ const fault = fc.oneof(
   { weight: 3, arbitrary: fc.record({ does: fc.constant("pause" as const) }) },
 );
 
-it("no group hears anything twice or in another order, and whoever has lost something is told", async () => {
+it("messages are never duplicated or reordered, and losses are reported", async () => {
   const property = fc.asyncProperty(fc.array(fault, { minLength: 20, maxLength: 40 }), async (steps) => {
     const limits = { backoffMinMs: 1, backoffMaxMs: 2 };
     const [one, two] = [await startTestHost(1n, { limits }), await startTestHost(2n)];
@@ -188,7 +188,7 @@ it("no group hears anything twice or in another order, and whoever has lost some
       const heard = to.inbox.stepped.map(({ index: at }) => Number(at));
       expect(heard).toEqual(said.filter((at) => heard.includes(at)));
       if (heard.length < said.length) await from.inbox.until(({ unreachable }) => unreachable.includes(2n));
-      // It goes on as if nothing had been.
+      // Delivery resumes normally.
       while (to.inbox.stepped.length === heard.length) {
         say(id, 1, 10);
         await pause();

@@ -1,4 +1,4 @@
-// The headers by which nodes know each other: nodes of every version write and read them alike.
+// Nodes of every version must write and read the identity headers alike.
 
 import { expect, test } from "vitest";
 import {
@@ -12,7 +12,7 @@ import {
   parseNodeId,
 } from "../../src/transport/headers.js";
 
-test("a node names itself under the headers that other versions read", () => {
+test("a node identifies itself with the headers that other versions read", () => {
   const identity = { id: 12n, clusterId: "漢", incarnation: "third life", advertisedAddress: "twelve:1" };
   expect(identityHeaders(identity)).toEqual({
     "raft-cluster-id": "%E6%BC%A2",
@@ -23,7 +23,7 @@ test("a node names itself under the headers that other versions read", () => {
   expect([IDENTITY_HEADER, GROUP_HEADER]).toEqual(["raft-stores", "raft-group"]);
 });
 
-test("ids and addresses in headers are taken only as nodes write them", () => {
+test("accepts only well-formed IDs and addresses", () => {
   const largest = (2n ** 64n - 1n).toString();
   expect(["1", largest].map(parseNodeId)).toEqual([1n, 2n ** 64n - 1n]);
   const noIds = [
@@ -75,11 +75,11 @@ test("ids and addresses in headers are taken only as nodes write them", () => {
   for (const text of noAddresses) expect([text, isAddress(text)]).toEqual([text, false]);
 });
 
-test("whoever gives something else for an address is told what one looks like", () => {
+test("the error for an invalid address shows the expected form", () => {
   expect(addressProblem("two:1")).toBeUndefined();
   expect(addressProblem("two")).toMatch(/^"two" is not host:port, as in /);
 });
 
-test("lines of the log name every group but the one that a process has anyway", () => {
+test("log lines name every group except group 0", () => {
   expect([0n, 7n].map(groupField)).toEqual([{}, { group: "7" }]);
 });

@@ -1,4 +1,4 @@
-// A process and its groups from their beginning to their end: what is checked, whom they believe, and what their end waits for.
+// Tests a host and its groups from opening to closing: validation, which addresses are trusted, and what closing waits for.
 
 import { connect, type Socket } from "node:net";
 import { describe, expect, it, onTestFinished } from "vitest";
@@ -18,14 +18,14 @@ import { expectSoon, gate, stateOf } from "./support/waiting.js";
 const GRACE_MS = 700;
 const NODE = { id: 1n, clusterId: "test-cluster", incarnation: "i", advertisedAddress: "one:1" };
 
-/** The sending half of node 1, in time that stands still. */
+/** Creates the sending side of node 1, with a manual clock. */
 function open(options: Partial<HostTransportOptions> = {}) {
   const [clock, logger] = [new ManualClock(), new RecordingLogger()];
   const limits = { ...PATIENT, closeGraceMs: GRACE_MS, ...options.limits };
   const host = createHostTransport({ ...NODE, clock, logger, ...options, limits });
   onTestFinished(async () => {
     void host.close();
-    // Once for what is queued, and once for the connections.
+    // One grace period is for the queues, and one for the connections.
     await clock.advance(2 * GRACE_MS);
   });
   const group = (id: bigint, addressOfTwo?: string) => {
@@ -37,7 +37,7 @@ function open(options: Partial<HostTransportOptions> = {}) {
   return { clock, logger, host, group, two: () => host.metrics().peers[0] };
 }
 
-/** Node 2 with group 7, behind a door that knows its connections, and ends new ones while it is shut. */
+/** Starts node 2 with group 7 behind a proxy that tracks its connections, and drops new ones while it is shut. */
 async function behindDoor() {
   const two = await startTestHost(2n, { receiving: { learnAddress: undefined } });
   onTestFinished(() => two.close());
@@ -57,13 +57,13 @@ async function behindDoor() {
 }
 
 describe("addresses", () => {
-  it("of this process must be ones that peers can dial", () => {
+  it("the advertised address must be host:port", () => {
     expect(() => open({ advertisedAddress: "one" })).toThrow(
       new RangeError('the advertised address "one" is not host:port'),
     );
   });
 
-  it("of members are checked for a group, which also knows how large a command may be", () => {
+  it("a group's transport validates addresses and reports maxCommandBytes", () => {
     const { clock, logger, group } = open({ limits: { maxMessageBytes: 300_000 } });
     const { inbox, snapshots, transport } = group(7n);
     const alone = createConnectTransport({
@@ -83,7 +83,7 @@ describe("addresses", () => {
     }
   });
 
-  it("are those that a group has named last, whatever becomes of its list, and none when it has closed", async () => {
+  it("setMembers() copies its map, and a closed group has no members", async () => {
     const { host, group } = open();
     const { transport } = group(7n);
     const members = new Map<NodeId, string>([[2n, "two:1"]]);
@@ -97,7 +97,7 @@ describe("addresses", () => {
     expect(host.members).toEqual(new Map());
   });
 
-  it("that are none are in the log once in an interval, each by itself", () => {
+  it("each invalid address is logged once per interval", () => {
     const { clock, logger, group } = open({ limits: { logIntervalMs: 300 } });
     const { transport } = group(7n);
     transport.setMembers(
@@ -114,7 +114,7 @@ describe("addresses", () => {
     expect(lines).toEqual([2, 2, 4]);
   });
 
-  it("of strangers are not forgotten for one that this process would have itself", async () => {
+  it("this node's own address does not evict a learned one", async () => {
     const { address } = await startPatientPeer();
     const { host, group, two } = open({ limits: { maxLearnedAddresses: 1 } });
     for (const id of [2n, 1n]) host.learnAddress(id, address);
@@ -124,7 +124,7 @@ describe("addresses", () => {
   });
 });
 
-describe("what cannot be sent", () => {
+describe("undeliverable messages", () => {
   it.each([
     { what: "a message", message: heartbeat(1n, 9n), unreachable: [9n], snapshotReports: [] },
     {
@@ -133,19 +133,16 @@ describe("what cannot be sent", () => {
       unreachable: [],
       snapshotReports: [{ id: 9n, delivered: false }],
     },
-  ])(
-    "is reported as what it is, when its group has ended its step: $what",
-    async ({ message, unreachable, snapshotReports }) => {
-      const { clock, group } = open();
-      const { inbox, transport } = group(7n);
-      transport.send([message]);
-      expect(inbox).toMatchObject({ unreachable: [], snapshotReports: [] });
-      await clock.settle();
-      expect(inbox).toMatchObject({ unreachable, snapshotReports });
-    },
-  );
+  ])("a failure is reported asynchronously for $what", async ({ message, unreachable, snapshotReports }) => {
+    const { clock, group } = open();
+    const { inbox, transport } = group(7n);
+    transport.send([message]);
+    expect(inbox).toMatchObject({ unreachable: [], snapshotReports: [] });
+    await clock.settle();
+    expect(inbox).toMatchObject({ unreachable, snapshotReports });
+  });
 
-  it("is reported to the groups that stay, whichever close meanwhile", async () => {
+  it("failures are reported to open groups, even if others close meanwhile", async () => {
     const { clock, group } = open();
     const groups = [group(7n), group(8n)] as const;
     for (const { transport } of groups) transport.send([heartbeat(1n, 9n)]);
@@ -154,7 +151,7 @@ describe("what cannot be sent", () => {
     expect(groups.map(({ inbox }) => inbox.unreachable)).toEqual([[], [9n]]);
   });
 
-  it("because it is addressed to this node is an error in the log, and holds nothing else up", async () => {
+  it("a message to this node is logged as an error and does not block others", async () => {
     const { address } = await startPatientPeer();
     const { host, logger, group } = open();
     const { transport } = group(7n);
@@ -166,7 +163,7 @@ describe("what cannot be sent", () => {
 });
 
 describe("a peer", () => {
-  /** Its process lives, and nothing is under way. */
+  /** Returns a watched peer that is alive, with nothing in flight. */
   async function watched(options?: Partial<HostTransportOptions>) {
     const peer = await behindDoor();
     const opened = open(options);
@@ -185,7 +182,7 @@ describe("a peer", () => {
     [undefined, 1_000],
     [200, 200],
   ])(
-    "that says nothing is lost a tick after its election timeout: %s means %i ms",
+    "is lost one tick after a silent election timeout: %s means %i ms",
     async (electionTimeoutMs, timeoutMs) => {
       const { clock, host, told } = await watched({ electionTimeoutMs });
       await clock.advance(timeoutMs);
@@ -198,7 +195,7 @@ describe("a peer", () => {
     },
   );
 
-  it("lives on by every request that shows the same incarnation", async () => {
+  it("stays alive while its requests carry the same incarnation", async () => {
     const { clock, host, two, told } = await watched();
     for (let ticks = 0; ticks < 6; ticks += 1) {
       host.observeIncarnation(2n, "first life");
@@ -208,7 +205,7 @@ describe("a peer", () => {
     expect(told).toEqual(["alive"]);
   });
 
-  it("is known to have restarted whatever groups that it is no member of do meanwhile", async () => {
+  it("is seen to restart even if unrelated groups change their members", async () => {
     const { clock, host, group, told } = await watched();
     group(8n).transport.setMembers(new Map());
     host.observeIncarnation(2n, "second life");
@@ -216,7 +213,7 @@ describe("a peer", () => {
     expect(told).toEqual(["alive", "lost", "alive"]);
   });
 
-  it("leaves the heartbeats that it has missed in the sum, like all before it", async () => {
+  it("still counts towards lostHeartbeats after it leaves", async () => {
     const { address } = await startPatientPeer();
     const { host, group } = open({ limits: { maxQueuedHeartbeats: 1 } });
     const { transport } = group(7n);
@@ -230,7 +227,7 @@ describe("a peer", () => {
     expect(host.metrics().lostHeartbeats).toBe(4);
   });
 
-  it("is lost without any time passing when its connection ends and it takes no other", async () => {
+  it("is lost immediately when its connection closes and it refuses a new one", async () => {
     const { clock, door, two } = await watched();
     await clock.advance(250);
     await expectSoon(clock, two).toMatchObject({ sendRaftMessage: { inFlight: 0 } });
@@ -239,10 +236,10 @@ describe("a peer", () => {
     await expectSoon(clock, two).toMatchObject({ isAlive: false, connected: false });
   });
 
-  it("has not restarted when it shows its incarnation for the first time, or the same one again", async () => {
+  it("does not count as restarted for its first or an unchanged incarnation", async () => {
     const { address, dials } = await behindDoor();
     const { clock, host, group, two } = open();
-    // Nothing is remembered of a node that nobody knows.
+    // The incarnation of an unknown node is not recorded.
     host.observeIncarnation(2n, "as a stranger");
     group(7n, address).transport.send([heartbeat(1n, 2n)]);
     await expectSoon(clock, two).toMatchObject({ sendRaftMessage: { messages: 1 } });
@@ -253,25 +250,22 @@ describe("a peer", () => {
   it.each([
     [0, 50],
     [0.8, 90],
-  ])(
-    "that refuses is dialled again by this process's chance: %d means after %i ms",
-    async (chance, waitMs) => {
-      const { door, address, dials } = await behindDoor();
-      door.isShut = true;
-      const { clock, group } = open({ random: () => chance, limits: { backoffMinMs: 100 } });
-      const { inbox, transport } = group(7n, address);
-      const dialled: number[] = [];
-      for (const passesMs of [0, waitMs - 1, 2]) {
-        clock.jump(passesMs);
-        transport.send([heartbeat(1n, 2n)]);
-        await expectSoon(clock, () => inbox.unreachable).toHaveLength(dialled.length + 1);
-        dialled.push(dials());
-      }
-      expect(dialled).toEqual([1, 1, 2]);
-    },
-  );
+  ])("is redialled after a random backoff: %d means %i ms", async (chance, waitMs) => {
+    const { door, address, dials } = await behindDoor();
+    door.isShut = true;
+    const { clock, group } = open({ random: () => chance, limits: { backoffMinMs: 100 } });
+    const { inbox, transport } = group(7n, address);
+    const dialled: number[] = [];
+    for (const passesMs of [0, waitMs - 1, 2]) {
+      clock.jump(passesMs);
+      transport.send([heartbeat(1n, 2n)]);
+      await expectSoon(clock, () => inbox.unreachable).toHaveLength(dialled.length + 1);
+      dialled.push(dials());
+    }
+    expect(dialled).toEqual([1, 1, 2]);
+  });
 
-  it("that has left the membership is left no connection", async () => {
+  it("is disconnected when it leaves the membership", async () => {
     const { door, there, address } = await behindDoor();
     const { clock, group } = open();
     const { inbox, snapshots, transport } = group(7n, address);
@@ -287,8 +281,8 @@ describe("a peer", () => {
   });
 });
 
-describe.each(["group", "process"] as const)("the end of a %s", (what) => {
-  it("gives up the files that are being written for it, and waits for all of them", async () => {
+describe.each(["group", "process"] as const)("closing a %s", (what) => {
+  it("aborts its file tasks and waits for all of them", async () => {
     const { host, group } = open();
     const { transport } = group(7n);
     const aborted: string[] = [];
@@ -298,14 +292,14 @@ describe.each(["group", "process"] as const)("the end of a %s", (what) => {
     const closing = (what === "group" ? transport : host).close();
     for (const { open } of gates) {
       expect([await stateOf(closing), aborted]).toEqual(["under way", ["stopped", "stopped"]]);
-      // So does whoever closes the group after that.
+      // A later close() of the group waits too.
       expect(await stateOf(transport.close())).toBe("under way");
       open();
     }
     await closing;
   });
 
-  it("waits for a peer as long as its grace, and takes nothing more meanwhile", async () => {
+  it("waits for a peer up to the grace period, and accepts no new messages", async () => {
     const peer = await startPatientPeer();
     const { clock, host, group, two } = open();
     const { transport } = group(7n, peer.address);
@@ -320,7 +314,7 @@ describe.each(["group", "process"] as const)("the end of a %s", (what) => {
   });
 });
 
-describe("a peer that a closing group waits for, and another one has named since,", () => {
+describe("a peer shared by a closing group and a newer one", () => {
   async function named() {
     const { address } = await startPatientPeer();
     const opened = open();
@@ -331,7 +325,7 @@ describe("a peer that a closing group waits for, and another one has named since
     return { ...opened, other: opened.group(8n, address).transport };
   }
 
-  it("is kept for all the grace of that one, when it closes too", async () => {
+  it("gets the newer group's full grace period when that closes too", async () => {
     const { clock, two, other } = await named();
     void other.close();
     await clock.advance(GRACE_MS - 1);
@@ -340,7 +334,7 @@ describe("a peer that a closing group waits for, and another one has named since
     expect(two()).toBeUndefined();
   });
 
-  it("is disconnected like any other when it leaves that one later", async () => {
+  it("is disconnected when it later leaves the newer group", async () => {
     const { clock, two, other } = await named();
     await clock.advance(GRACE_MS);
     expect(two()).toMatchObject({ inFlight: 1 });
@@ -349,7 +343,7 @@ describe("a peer that a closing group waits for, and another one has named since
   });
 });
 
-it("a group that has had a peer to itself is not found any more when it has closed", async () => {
+it("a group that was its peer's only user is unregistered after closing", async () => {
   const { address } = await startPatientPeer();
   const { clock, host, group } = open();
   const { transport } = group(7n, address);
@@ -358,8 +352,8 @@ it("a group that has had a peer to itself is not found any more when it has clos
   expect(host.groups.find(7n)).toBeUndefined();
 });
 
-describe("a process that closes", () => {
-  it("waits for the connections that it has given up before", async () => {
+describe("a closing host", () => {
+  it("waits for connections that it had already released", async () => {
     const peer = await startPatientPeer();
     const { clock, host, group } = open();
     const { transport } = group(7n, peer.address);
@@ -372,7 +366,7 @@ describe("a process that closes", () => {
     await closing;
   });
 
-  it("goes on with what it has said last, whatever it hears of the peer meanwhile", async () => {
+  it("keeps its last messages in flight, even if the peer restarts or moves", async () => {
     const [peer, elsewhere] = [await startPatientPeer(), await startPatientPeer()];
     const { clock, host, group, two } = open();
     host.learnAddress(2n, peer.address);

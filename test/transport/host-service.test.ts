@@ -1,4 +1,4 @@
-// What a process makes of the calls of its peers: each group is answered for itself, and everything is counted.
+// Tests how a host handles its peers' calls: each group gets its own result, and everything is counted.
 
 import { create, toBinary } from "@bufbuild/protobuf";
 import {
@@ -27,7 +27,7 @@ import { append, heartbeat, NONE, RecordingLogger, snapshotMessage } from "./sup
 import { gate } from "./support/waiting.js";
 
 const LIMITS = transportLimits({ maxMessageBytes: 1_000, maxEnvelopeBytes: 1_000, maxEnvelopeMessages: 10 });
-/** Calls come by no socket here. */
+/** These calls do not use a socket. */
 const NODE = { id: 2n, clusterId: "c", limits: LIMITS, requireTlsOffLoopback: false };
 const headers = { "raft-cluster-id": "c", "raft-from": "1" };
 const BEAT = heartbeat(1n, 2n);
@@ -42,7 +42,7 @@ function answerOf(call: Promise<unknown>): Promise<string> {
   );
 }
 
-/** Node 2 with the groups 0 to 4. */
+/** Creates node 2 with groups 0 to 4. */
 function open(options: Partial<HostServiceOptions> = {}) {
   const groupOf = (id: GroupId) => ({
     id,
@@ -66,7 +66,7 @@ function open(options: Partial<HostServiceOptions> = {}) {
   return { client, groups, logger, opened, counted: () => received.view().received[0] };
 }
 
-/** Node 2 with one group. */
+/** Creates node 2 with one group. */
 function openAlone(options: Partial<RaftServiceOptions> = {}) {
   const inbox = new RecordingInbox(2n);
   const parts = {
@@ -79,7 +79,7 @@ function openAlone(options: Partial<RaftServiceOptions> = {}) {
 }
 
 describe("an envelope", () => {
-  it("is taken in by each group whole or not at all, and its sender told why not", async () => {
+  it("is accepted or rejected per group, with a reason for each rejection", async () => {
     const { client, groups, opened, counted } = open();
     const [own, full, foreign] = groups;
     own.inbox.admitted = () => false;
@@ -90,7 +90,7 @@ describe("an envelope", () => {
       [2n, BEAT],
       [3n, BEAT, heartbeat(1n, 5n)],
       [8n, heartbeat(1n, 2n, 0n)],
-      // Nothing is opened for what could not be taken in, and nothing said of a group that has said nothing.
+      // An invalid message opens no group, and a group without messages gets no rejection.
       [9n, heartbeat(3n, 2n, 0n)],
       [10n],
       [4n, BEAT, BEAT],
@@ -113,7 +113,7 @@ describe("an envelope", () => {
     });
   });
 
-  it("without messages is answered whatever group 0 thinks of its sender", async () => {
+  it("is accepted without messages, even if group 0 rejects its sender", async () => {
     const { client, groups, counted } = open();
     groups[0].inbox.admitted = () => false;
     expect(await client.sendRaftMessage({}, { headers })).toMatchObject({ rejected: [] });
@@ -130,7 +130,7 @@ describe("an envelope", () => {
     ["too many messages", new Array<Message>(21).fill(BEAT), "ResourceExhausted"],
     ["a message that is too large", [append(1n, 2n, 1n, 1_000)], "ResourceExhausted"],
     ["a message for another node", [heartbeat(1n, 5n)], "InvalidArgument"],
-  ])("of group 0 alone fails as a whole, and is counted so: %s", async (_, messages, code) => {
+  ])("fails as a whole if it has only group 0 and %s", async (_, messages, code) => {
     const { client, counted } = open();
     const message = encodeMessages(messages);
     expect(await answerOf(client.sendRaftMessage({ message }, { headers }))).toBe(code);
@@ -143,7 +143,7 @@ describe("an envelope", () => {
     });
   });
 
-  it("is not read when it is larger than any that a peer sends", async () => {
+  it("is rejected when it exceeds the maximum request size", async () => {
     const { client, groups } = open();
     const message = encodeMessages(new Array<Message>(20).fill(append(1n, 2n, 1n, 950)));
     expect(await answerOf(client.sendRaftMessage({ message }, { headers }))).toBe("ResourceExhausted");
@@ -151,14 +151,14 @@ describe("an envelope", () => {
     expect(groups[0].inbox.batches).toEqual([2]);
   });
 
-  it("of group 0 alone fails where there is no such group", async () => {
+  it("fails with NotFound if it has only group 0, which is not open", async () => {
     const { client } = open({ groups: { find: () => undefined } });
     expect(await answerOf(client.sendRaftMessage({ message: encodeMessages([BEAT]) }, { headers }))).toBe(
       "NotFound",
     );
   });
 
-  it("of another group is none of a process that has only one", async () => {
+  it("is rejected for other groups by a single-group host", async () => {
     const { client, inbox } = openAlone();
     const groups = [{ groupId: 7n, message: encodeMessages([BEAT]) }];
     const { rejected } = await client.sendRaftMessage({ groups }, { headers });
@@ -167,7 +167,7 @@ describe("an envelope", () => {
 });
 
 describe("a sender", () => {
-  it("is verified by nothing when it shows nothing, and not believed that it is reached at what is no address", async () => {
+  it("is verified with an empty identity by default, and an invalid address is ignored", async () => {
     const heard: unknown[] = [];
     const { client } = open({
       verifyPeer: (...shown) => void heard.push(shown),
@@ -177,7 +177,7 @@ describe("a sender", () => {
     expect(heard).toEqual([[1n, ""]]);
   });
 
-  it("that was removed is told so, and not verified as if it were still to be known", async () => {
+  it("is notified of its removal before it is verified", async () => {
     const { client, groups } = open({ verifyPeer: () => "it has another data folder" });
     Object.assign(groups[0].inbox, { admitted: () => false, hasRemoved: () => true });
     await expect(client.sendRaftMessage({ message: encodeMessages([BEAT]) }, { headers })).rejects.toThrow(
@@ -189,7 +189,7 @@ describe("a sender", () => {
     ["", "InvalidArgument"],
     ["C", "PermissionDenied"],
     ["cc", "PermissionDenied"],
-  ])("of the cluster %j is not one of the cluster c", async (cluster, code) => {
+  ])("is rejected by cluster c if its cluster is %j", async (cluster, code) => {
     const call = open().client.sendRaftMessage({}, { headers: { ...headers, "raft-cluster-id": cluster } });
     expect(await answerOf(call)).toBe(code);
   });
@@ -208,7 +208,7 @@ describe("a snapshot", () => {
     ["for a group that is not open", 8n, WITH_BODY, "NotFound"],
     ["for a group that its sender is no member of", 1n, WITH_BODY, "PermissionDenied"],
     ["whose message is too large", 2n, { ...WITH_BODY, context: new Uint8Array(1_000) }, "ResourceExhausted"],
-  ])("%s is refused before anything is written", async (_, groupId, message, code) => {
+  ])("a snapshot %s is rejected before any write", async (_, groupId, message, code) => {
     const { client, groups, opened, counted } = open();
     groups[1].inbox.admitted = () => false;
     expect(
@@ -224,7 +224,7 @@ describe("a snapshot", () => {
     });
   });
 
-  it("is taken in by its group whatever group 0 thinks of its sender, and is in the log", async () => {
+  it("is accepted and logged even if group 0 rejects its sender", async () => {
     const { client, groups, logger } = open();
     groups[0].inbox.admitted = () => false;
     await answerOf(client.installSnapshot(partsOf(1n, WITH_BODY, new Uint8Array(4)), { headers }));
@@ -241,7 +241,7 @@ describe("a snapshot", () => {
     ]);
   });
 
-  it("without a body reaches its group when it is sent, and not when it is only asked for", async () => {
+  it("is delivered without a body, but not when it is only a probe", async () => {
     const { client, groups, counted } = open();
     const message = snapshotMessage(1n, 2n, "", 0);
     await client.installSnapshot(partsOf(1n, message), { headers });
@@ -256,7 +256,7 @@ describe("a snapshot", () => {
     });
   });
 
-  it("that its group has no room for is not counted as taken in", async () => {
+  it("is not counted as accepted when the group's inbox is full", async () => {
     const { client, groups, counted } = open();
     groups[1].inbox.refusal = new RaftNodeError("inboxFull", "full");
     await answerOf(client.installSnapshot(partsOf(1n, WITH_BODY, new Uint8Array(10)), { headers }));
@@ -269,7 +269,7 @@ describe("a snapshot", () => {
     });
   });
 
-  it("comes in chunks that are no larger than any request", async () => {
+  it("is rejected if a chunk exceeds the maximum request size", async () => {
     const { client, groups } = open();
     const data = new Uint8Array(maxRequestBytes(LIMITS) + 1);
     const parts = partsOf(1n, snapshotMessage(1n, 2n, "s-1", data.length), data);
@@ -288,16 +288,16 @@ describe("a call to one group", () => {
     ),
   });
 
-  it("with a command is not served where nobody takes it", async () => {
+  it("a command is unimplemented without a handler", async () => {
     expect(await answerOf(clientWith({}).sendRaftCommand({}, { headers }))).toBe("Unimplemented");
   });
 
-  it("with a command is verified under the old name of the option, too", async () => {
+  it("a command is also verified under the option's old name", async () => {
     const { client } = openAlone({ objection: () => "it has another data folder" });
     expect(await answerOf(client.sendRaftCommand({}, { headers }))).toBe("PermissionDenied");
   });
 
-  it("with a membership change hands it on as it is, and its end when the caller goes", async () => {
+  it("a membership change is passed on unchanged, and aborted when the caller cancels", async () => {
     const proposed = gate();
     const seen: { readonly bytes: number[]; readonly signal: AbortSignal }[] = [];
     const client = clientWith({
@@ -318,7 +318,7 @@ describe("a call to one group", () => {
   it.each([
     [LIMITS.maxMessageBytes, "taken in"],
     [maxRequestBytes(LIMITS), "ResourceExhausted"],
-  ])("of %i bytes and their framing is answered: %s", async (bytes, answer) => {
+  ])("a payload of %i bytes plus framing gets the result: %s", async (bytes, answer) => {
     const client = clientWith({
       proposeConfChange: async () => new Uint8Array(),
       takeCommand: async () => create(WriteResponseSchema),

@@ -1,4 +1,4 @@
-// Many groups share what two processes have between them, and none gets in another's way. Over real HTTP/2.
+// Many groups share the connections between two hosts without interfering with each other. Uses real HTTP/2.
 
 import { afterEach, describe, expect, it } from "vitest";
 import type { GroupId, NodeId } from "../../src/core/types.js";
@@ -26,11 +26,11 @@ const addressesOf = (...named: readonly TestHost[]) => new Map(named.map(({ id, 
 interface Pair {
   readonly one: TestHost;
   readonly two: TestHost;
-  /** Opens a group on both. */
+  /** Opens a group on both hosts. */
   group(id: GroupId): [TestGroup, TestGroup];
 }
 
-/** A busy machine may take long, and nothing here waits for these to pass. */
+/** Long enough for a busy machine. No test waits for these timeouts. */
 const PATIENCE = { closeGraceMs: 60_000, envelopeDeadlineMs: 60_000 };
 
 async function pair(options?: TestHostOptions): Promise<Pair> {
@@ -43,7 +43,7 @@ const indexes = ({ inbox }: TestGroup) => inbox.stepped.map(({ index }) => Numbe
 const count = (length: number) => Array.from({ length }, (_, index) => index);
 
 describe("messages of several groups", () => {
-  it("arrive where they belong, each group's in order, and share envelopes and a connection", async () => {
+  it("arrive in order per group, sharing envelopes and a connection", async () => {
     const { one, two, group } = await pair();
     const pairs = count(20).map((id) => group(BigInt(id)));
     for (const index of count(50)) {
@@ -60,11 +60,11 @@ describe("messages of several groups", () => {
     const [received] = two.transport.metrics().received;
     expect(received?.sendRaftMessage).toMatchObject({ messages: 1_000, refusals: NONE });
     expect(received?.sendRaftMessage.calls).toBeLessThan(200);
-    // Every ninth is a large one.
+    // Every ninth message is large.
     expect(received?.sendRaftMessage.bytes).toBeGreaterThan(20 * 6 * 9_000);
   });
 
-  it("do not wait for megabytes of another group that are under way, whose order stays", async () => {
+  it("do not wait behind another group's megabytes", async () => {
     const { group } = await pair();
     const [calm, calmThere] = group(1n);
     const [busy, busyThere] = group(2n);
@@ -81,14 +81,14 @@ describe("messages of several groups", () => {
     expect(busy.inbox.unreachable).toEqual([]);
   });
 
-  it("are lost for the one group that does not take them in", async () => {
+  it("are lost only for the group that rejects them", async () => {
     const { two, group } = await pair();
     const [full, fullThere] = group(1n);
     const [calm, calmThere] = group(2n);
     const [own, ownThere] = group(0n);
     fullThere.inbox.refusal = new RaftNodeError("inboxFull", "full");
     ownThere.inbox.refusal = new RaftNodeError("inboxFull", "full");
-    // In one envelope: the first one leaves at once, and the others gather until it is answered.
+    // The first message leaves at once. The others wait for its response, and so share one envelope.
     calm.transport.send([append(1n, 2n, 0n)]);
     calm.transport.send([append(1n, 2n, 1n)]);
     full.transport.send([append(1n, 2n, 1n)]);
@@ -111,7 +111,7 @@ describe("messages of several groups", () => {
     { id: 1n, isAlone: false },
     { id: 0n, isAlone: false },
     { id: 0n, isAlone: true },
-  ])("tell a group, and no other, that the node was removed from it: $id, $isAlone", async (removed) => {
+  ])("report a removal only to the affected group: $id, $isAlone", async (removed) => {
     const { group } = await pair();
     const [gone, goneThere] = group(removed.id);
     const [stays, staysThere] = group(2n);
@@ -120,7 +120,7 @@ describe("messages of several groups", () => {
     Object.assign(stays.inbox, { reportRemoved: () => told.push("stays") });
     goneThere.inbox.admitted = () => false;
     Object.assign(goneThere.inbox, { hasRemoved: () => true });
-    // The first one leaves by itself, and the others together.
+    // The first message leaves alone, and the others together.
     const all = removed.isAlone ? [gone] : [stays, gone, stays];
     for (const { transport } of all) transport.send([heartbeat(1n, 2n)]);
     await gone.inbox.until(({ unreachable }) => unreachable.length > 0);
@@ -130,8 +130,8 @@ describe("messages of several groups", () => {
   });
 });
 
-describe("what waits for a peer", () => {
-  it("is the newest heartbeats of each group, whatever others have to say", async () => {
+describe("the queue to a peer", () => {
+  it("keeps the newest heartbeats of each group", async () => {
     const one = await start(1n, { limits: { maxQueuedHeartbeats: 2 } });
     const two = await start(2n);
     const groups = [1n, 2n, 3n].map((id) => [one.group(id, addressesOf(two)), two.group(id)] as const);
@@ -142,7 +142,7 @@ describe("what waits for a peer", () => {
       await inbox.until(({ stepped }) => stepped.length === (nth === 0 ? 3 : 2));
       return inbox.stepped.map(({ commit }) => commit);
     });
-    // The very first one has left at once.
+    // The very first heartbeat left immediately.
     expect(await Promise.all(heard)).toEqual([
       [1n, 4n, 5n],
       [4n, 5n],
@@ -150,19 +150,19 @@ describe("what waits for a peer", () => {
     ]);
   });
 
-  it("leaves less and less room for the answers of others, who are told when there is none", async () => {
+  it("gives each further group less capacity, and notifies a group that gets none", async () => {
     const one = await start(1n, { limits: { maxQueuedControlMessages: 4 } });
     const two = await start(2n);
     const groups = [1n, 2n, 3n, 4n].map((id) => [one.group(id, addressesOf(two)), two.group(id)] as const);
     const answer = (index: number) =>
       Object.assign(append(1n, 2n, BigInt(index), 0, 0), { msgType: MessageType.MsgAppendResponse });
-    // While its answer is waited for, nothing else leaves.
+    // Nothing else leaves until this heartbeat's response arrives.
     groups[0]?.[0].transport.send([heartbeat(1n, 2n)]);
     for (const [{ transport }] of groups) for (const index of count(5)) transport.send([answer(index)]);
     expect(one.transport.metrics().peers).toMatchObject([{ queued: 7, droppedMessages: 13 }]);
     const [, , , [last] = []] = groups;
     await last?.inbox.until(({ unreachable }) => unreachable.length > 0);
-    /** The heartbeat and four of its own, then half of what is left each time. */
+    /** The first group gets the heartbeat and four messages. Each further one gets half of the remaining capacity. */
     const room = [5, 2, 1, 0];
     for (const [nth, [from, to]] of groups.entries()) {
       const length = room[nth] ?? 0;
@@ -174,7 +174,7 @@ describe("what waits for a peer", () => {
 });
 
 describe("peers", () => {
-  it("that nobody knows the way to are told once to each group, however many", async () => {
+  it("a peer without an address is reported once per group", async () => {
     const one = await start(1n);
     const [all, some] = [one.group(1n), one.group(2n)];
     for (const times of [1, 2]) {
@@ -190,7 +190,7 @@ describe("peers", () => {
     ]);
   });
 
-  it("are shown in the order of their ids, and as alive or not only while somebody wants to know", async () => {
+  it("metrics sort peers by ID, and show liveness only while it is watched", async () => {
     const [one, two] = [await start(1n), await start(2n)];
     const ids = [11n, 9n, 2n, 10n];
     const { transport } = one.group(1n, new Map(ids.map((id) => [id, two.address])));
@@ -205,7 +205,7 @@ describe("peers", () => {
 });
 
 describe("a group that is not open", () => {
-  it("is opened once for a peer that brings a member in, and hears what is repeated", async () => {
+  it("is opened once when a peer adds this member, and receives the retry", async () => {
     const asked: string[] = [];
     let opened: TestGroup | undefined;
     let open = (): void => {};
@@ -221,7 +221,7 @@ describe("a group that is not open", () => {
       },
     });
     const { inbox, transport } = one.group(9n, addressesOf(two));
-    // A member that the leader knows to hold entries is not brought back without them.
+    // A member that the leader believes to hold entries is not recreated without them.
     transport.send([heartbeat(1n, 2n, 5n)]);
     await inbox.until(({ unreachable }) => unreachable.length === 1);
     expect(asked).toEqual([]);
@@ -237,20 +237,20 @@ describe("a group that is not open", () => {
   });
 });
 
-describe("a group that closes", () => {
-  it("is opened once, and again when it was closed", async () => {
+describe("closing a group", () => {
+  it("a group can be reopened only after it has fully closed", async () => {
     const one = await start(1n);
     const first = one.group(7n);
     const isOpen = "group 7 is already open";
     expect(() => one.group(7n)).toThrow(isOpen);
     const closing = first.transport.close();
-    // What it has under way would be taken for that of its successor.
+    // Its in-flight messages would be mistaken for its successor's.
     expect(() => one.group(7n)).toThrow(isOpen);
     await closing;
     expect(one.group(7n).transport).not.toBe(first.transport);
   });
 
-  it("leaves the others their connection, and sends what it said last", async () => {
+  it("sends its last messages and keeps the connection for other groups", async () => {
     const { one, group } = await pair();
     const [leaving, leavingThere] = group(1n);
     const [staying, stayingThere] = group(2n);
@@ -267,18 +267,21 @@ describe("a group that closes", () => {
     expect(one.group(1n).inbox.unreachable).toEqual([]);
   });
 
-  it.each(["group", "process"])("tells whoever has it closed when its %s has said all", async (what) => {
-    const { one, group } = await pair();
-    const [from, to] = group(1n);
-    from.transport.send([append(1n, 2n, 0n)]);
-    const { transport } = what === "group" ? from : one;
-    const first = transport.close();
-    await transport.close();
-    expect(indexes(to)).toEqual([0]);
-    await first;
-  });
+  it.each(["group", "process"])(
+    "a second close() of the %s also waits for the last messages",
+    async (what) => {
+      const { one, group } = await pair();
+      const [from, to] = group(1n);
+      from.transport.send([append(1n, 2n, 0n)]);
+      const { transport } = what === "group" ? from : one;
+      const first = transport.close();
+      await transport.close();
+      expect(indexes(to)).toEqual([0]);
+      await first;
+    },
+  );
 
-  it.each(["group", "process"])("does not wait long for a peer that is silent: its %s", async (what) => {
+  it.each(["group", "process"])("closing the %s does not wait long for a silent peer", async (what) => {
     const silent = await rawServer();
     const patience = { connectTimeoutMs: 600_000, envelopeDeadlineMs: 600_000 };
     const one = await start(1n, { limits: { ...patience, closeGraceMs: 20 } });
@@ -290,7 +293,7 @@ describe("a group that closes", () => {
     await silent.close();
   });
 
-  it("sends what it said last also when nobody else needs the connection", async () => {
+  it("sends its last messages even if no other group needs the connection", async () => {
     const { one, group } = await pair();
     const [last, lastThere] = group(1n);
     last.transport.send(count(100).map((index) => append(1n, 2n, BigInt(index), 10_000)));
@@ -299,7 +302,7 @@ describe("a group that closes", () => {
     expect(one.transport.metrics().peers).toEqual([]);
   });
 
-  it("sends what it said last when others close with it, or change their members", async () => {
+  it("sends its last messages while other groups close or change members", async () => {
     const { one, two, group } = await pair();
     const leaving = [1n, 2n, 3n].map(group);
     const [staying] = group(4n);
@@ -313,7 +316,7 @@ describe("a group that closes", () => {
     expect(one.transport.metrics().peers).toEqual([]);
   });
 
-  it("leaves the connection to one that has been opened meanwhile", async () => {
+  it("keeps the connection for a group that was opened meanwhile", async () => {
     const { one, two, group } = await pair();
     const [leaving, leavingThere] = group(1n);
     leaving.transport.send(count(30).map((index) => append(1n, 2n, BigInt(index), 10_000)));
@@ -336,7 +339,7 @@ describe("a group that closes", () => {
     expect(one.transport.members).toEqual(addressesOf(two));
   });
 
-  it("takes the addresses along that it alone has named", async () => {
+  it("removes the addresses that only this group had", async () => {
     const [one, two, three] = [await start(1n), await start(2n), await start(3n)];
     for (const host of [two, three]) host.group(1n);
     const many = one.group(1n, addressesOf(two, three));
@@ -352,13 +355,13 @@ describe("a group that closes", () => {
 });
 
 describe("snapshots of several groups", () => {
-  it("travel side by side, also under one name", async () => {
+  it("are transferred concurrently, even with the same ID", async () => {
     const { group } = await pair();
     const pairs = [group(0n), group(7n), group(8n)] as const;
     for (const [nth, [from]] of pairs.entries()) {
       from.snapshots.bodies.set("s-1", new Uint8Array(600_000).fill(nth + 1));
     }
-    // Two at once are the limit, and both are under way before either ends.
+    // The limit is two concurrent transfers, and both start before either ends.
     let waiting = 0;
     let goOn = (): void => {};
     const bothHere = new Promise<void>((resolve) => {
@@ -381,7 +384,7 @@ describe("snapshots of several groups", () => {
     }
   });
 
-  it("go to each peer in turn, however many wait for one of them", async () => {
+  it("are sent to peers in turn, however many are queued for one", async () => {
     const one = await start(1n, { limits: { maxSnapshotSends: 1 } });
     const [two, three] = [await start(2n), await start(3n)];
     const order: NodeId[] = [];
@@ -399,52 +402,49 @@ describe("snapshots of several groups", () => {
     expect(order).toEqual([2n, 3n, 2n, 2n]);
   });
 
-  it.each(["snapshot", "group", "process"])(
-    "have no file open any more when their %s has ended",
-    async (what) => {
-      const { one, group } = await pair();
-      const [from, to] = group(1n);
-      let read = 0;
-      from.snapshots.openRead = async () => {
-        read += 1;
-        return {
-          sizeBytes: 600_000,
-          read: async (offset, maxBytes) => new Uint8Array(Math.min(maxBytes, 600_000 - offset)),
-          close: async () => {
-            for (let turns = 0; turns < 5; turns += 1) await new Promise((resolve) => setImmediate(resolve));
-            read -= 1;
-          },
-        };
+  it.each(["snapshot", "group", "process"])("leave no file open after their %s ends", async (what) => {
+    const { one, group } = await pair();
+    const [from, to] = group(1n);
+    let read = 0;
+    from.snapshots.openRead = async () => {
+      read += 1;
+      return {
+        sizeBytes: 600_000,
+        read: async (offset, maxBytes) => new Uint8Array(Math.min(maxBytes, 600_000 - offset)),
+        close: async () => {
+          for (let turns = 0; turns < 5; turns += 1) await new Promise((resolve) => setImmediate(resolve));
+          read -= 1;
+        },
       };
-      let written = 0;
-      const receive = to.snapshots.receive.bind(to.snapshots);
-      to.snapshots.receive = async (descriptor) => {
-        written += 1;
-        const receiver = await receive(descriptor);
-        const ended = (end: () => Promise<void>) => async () => {
-          written -= 1;
-          await end();
-        };
-        return Object.assign(receiver, { finish: ended(receiver.finish), suspend: ended(receiver.suspend) });
+    };
+    let written = 0;
+    const receive = to.snapshots.receive.bind(to.snapshots);
+    to.snapshots.receive = async (descriptor) => {
+      written += 1;
+      const receiver = await receive(descriptor);
+      const ended = (end: () => Promise<void>) => async () => {
+        written -= 1;
+        await end();
       };
-      let goOn = (): void => {};
-      const arrived = new Promise<void>((resolve) => {
-        to.snapshots.beforeWrite = () => {
-          resolve();
-          return what === "snapshot" ? undefined : new Promise<void>((release) => (goOn = release));
-        };
-      });
-      from.transport.send([snapshotMessage(1n, 2n, "s-1", 600_000)]);
-      await arrived;
-      if (what === "snapshot") await from.inbox.until(({ snapshotReports }) => snapshotReports.length === 1);
-      else await (what === "group" ? from : one).transport.close();
-      expect(read).toBe(0);
-      goOn();
-      await expect.poll(() => written, { interval: 1 }).toBe(0);
-    },
-  );
+      return Object.assign(receiver, { finish: ended(receiver.finish), suspend: ended(receiver.suspend) });
+    };
+    let goOn = (): void => {};
+    const arrived = new Promise<void>((resolve) => {
+      to.snapshots.beforeWrite = () => {
+        resolve();
+        return what === "snapshot" ? undefined : new Promise<void>((release) => (goOn = release));
+      };
+    });
+    from.transport.send([snapshotMessage(1n, 2n, "s-1", 600_000)]);
+    await arrived;
+    if (what === "snapshot") await from.inbox.until(({ snapshotReports }) => snapshotReports.length === 1);
+    else await (what === "group" ? from : one).transport.close();
+    expect(read).toBe(0);
+    goOn();
+    await expect.poll(() => written, { interval: 1 }).toBe(0);
+  });
 
-  it("are given up on both sides with their group alone", async () => {
+  it("are cancelled on both sides only for the group that closes", async () => {
     const { group } = await pair();
     const [leaving, leavingThere] = group(1n);
     const [staying, stayingThere] = group(2n);
@@ -478,7 +478,7 @@ describe("snapshots of several groups", () => {
   });
 });
 
-describe("a peer's process", () => {
+describe("a peer's liveness", () => {
   async function watched(options: TestHostOptions) {
     const one = await start(1n, options);
     const two = await start(2n, options);
@@ -502,13 +502,13 @@ describe("a peer's process", () => {
     return { one, two, until };
   }
 
-  it("lives when it answers and asks, is lost when it is gone, and was lost when it has restarted", async () => {
+  it("reports a peer as alive, as lost when it stops, and as both when it restarts", async () => {
     const sending = { electionTimeoutMs: 2_000 };
     const { one, two, until } = await watched({ sending });
     one.transport.liveness.watch(() => {});
     expect(await until(1)).toEqual(["2 lives"]);
     expect(one.transport.metrics().peers).toMatchObject([{ id: 2n, connected: true, isAlive: true }]);
-    // So quickly that nothing was missed.
+    // This restart is so quick that no heartbeat is missed.
     one.transport.observeIncarnation(2n, "quick");
     expect((await until(3)).splice(1)).toEqual(["2 is lost", "2 lives"]);
     await two.close();
@@ -522,7 +522,7 @@ describe("a peer's process", () => {
     expect(one.transport.metrics().peers[0]?.sendRaftMessage.messages).toBe(0);
   });
 
-  it("is never this one, and none is asked any more when this one has closed", async () => {
+  it("never probes this host itself, and stops probing after close()", async () => {
     const clock = new ManualClock();
     const two = await start(2n);
     const one = await start(1n, { sending: { clock } });
@@ -534,7 +534,7 @@ describe("a peer's process", () => {
     expect(clock.timerCount).toBe(0);
   });
 
-  it("is not dialled when this one closes as soon as it has begun to watch", async () => {
+  it("dials no peer if the host closes right after watch()", async () => {
     const clock = new ManualClock();
     const two = await start(2n);
     const one = await start(1n, { sending: { clock } });
@@ -545,7 +545,7 @@ describe("a peer's process", () => {
     expect([one.transport.metrics().peers, clock.timerCount]).toEqual([[], 0]);
   });
 
-  it("that is cut off for a moment is not lost", async () => {
+  it("a brief disconnection does not count as a loss", async () => {
     const one = await start(1n, { sending: { electionTimeoutMs: 2_000 } });
     const two = await start(2n, { sending: { electionTimeoutMs: 2_000 } });
     const wire = await wireTo(Number(two.address.split(":")[1]));

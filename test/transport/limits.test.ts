@@ -1,10 +1,10 @@
-// The limits of the transport: what may be set, what becomes of it, and how the defaults fit together.
+// Tests the transport's limits: valid values, how they are adjusted, and how the defaults fit together.
 
 import { expect, test } from "vitest";
 import { MAX_31_BITS } from "../../src/rpc/limits.js";
 import { DEFAULT_TRANSPORT_LIMITS, maxRequestBytes, transportLimits } from "../../src/transport/limits.js";
 
-test("every limit can be set by itself, to a number above 0", () => {
+test("each limit can be set separately to a positive number", () => {
   for (const [name, value] of Object.entries(DEFAULT_TRANSPORT_LIMITS)) {
     // Envelopes may not be larger than messages.
     const changed = name === "maxMessageBytes" ? value * 2 : value / 2;
@@ -20,14 +20,14 @@ test("every limit can be set by itself, to a number above 0", () => {
   expect(() => transportLimits({ maxMessageBytes: maxEnvelopeBytes - 1 })).toThrow(/must not exceed/);
 });
 
-test("a limit under its old name counts where the new one is left undefined, and is checked like any other", () => {
+test("a deprecated name applies when the new one is undefined, and is validated", () => {
   const notGiven: string = "maxPendingHandshakes";
   expect(transportLimits({ [notGiven]: undefined, maxNewcomers: 1 }).maxPendingHandshakes).toBe(1);
   expect(() => transportLimits({ maxNewcomers: 0 })).toThrow(RangeError);
 });
 
 test.each([2 ** 31, Number.POSITIVE_INFINITY])(
-  "%d is cut to 31 bits for timers and HTTP/2, and for nothing else",
+  "%d is capped at 31 bits only for timers and HTTP/2 settings",
   (value) => {
     const names = Object.keys(DEFAULT_TRANSPORT_LIMITS);
     const ofHttp2 = [
@@ -44,26 +44,26 @@ test.each([2 ** 31, Number.POSITIVE_INFINITY])(
   },
 );
 
-test("a request has room for the largest message, a full envelope and their framing, as far as 31 bits go", () => {
+test("a request fits the largest message, a full envelope and framing, up to 31 bits", () => {
   const limits = transportLimits({ maxMessageBytes: 1_000_000, maxEnvelopeBytes: 500_000 });
   expect(maxRequestBytes(limits)).toBe(1_500_000 + 16 * 1024);
   expect(maxRequestBytes({ ...limits, maxMessageBytes: Number.POSITIVE_INFINITY })).toBe(MAX_31_BITS);
 });
 
-test("no default gets in the way of another one", () => {
+test("the defaults are consistent with each other", () => {
   const limits = DEFAULT_TRANSPORT_LIMITS;
   // A client may end all its streams at once.
   expect(limits.streamResetBurst).toBeGreaterThanOrEqual(limits.maxConcurrentStreams);
-  // Load balancers give an idle connection up first.
+  // Load balancers close an idle connection first.
   expect(limits.idleConnectionMs).toBeGreaterThan(60_000);
-  // A frozen peer is noticed as such, and not by the deadline of each envelope.
+  // A frozen peer is detected by pings before each envelope's deadline passes.
   expect(limits.pingIntervalMs + limits.pingTimeoutMs).toBeLessThan(limits.envelopeDeadlineMs);
   expect(limits.connectTimeoutMs).toBeLessThan(limits.envelopeDeadlineMs);
   expect(limits.backoffMinMs).toBeLessThan(limits.backoffMaxMs);
-  // One stream that is not read leaves room for the others.
+  // One unread stream leaves capacity for the others.
   expect(limits.streamWindowBytes).toBeLessThan(limits.sessionWindowBytes);
   expect(maxRequestBytes(limits)).toBeLessThan(limits.maxCallMemoryBytes);
-  // No state is too large for its snapshot to arrive.
+  // Snapshot size is effectively unlimited.
   expect(limits.maxSnapshotBytes).toBeGreaterThanOrEqual(2 ** 40);
   expect(limits.maxSnapshotSends).toBeLessThanOrEqual(limits.maxSnapshotReceives);
 });

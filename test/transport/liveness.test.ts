@@ -1,4 +1,4 @@
-// When a process counts as lost, and who hears of it when.
+// Tests when a peer process counts as lost, and when watchers are notified.
 
 import fc from "fast-check";
 import { describe, expect, it } from "vitest";
@@ -10,7 +10,7 @@ import { LivenessNotifier } from "../../src/transport/liveness/liveness-notifier
 import { ProcessLiveness } from "../../src/transport/liveness/process-liveness.js";
 import { propertyRuns } from "../support/property.js";
 
-/** One peer with an election timeout of a second, which answers and asks as it is told. */
+/** Sets up one peer with a one-second election timeout. The test controls whether it responds and sends requests. */
 function setUp() {
   const clock = new ManualClock();
   const told: string[] = [];
@@ -36,8 +36,8 @@ function setUp() {
   return { clock, told, peer, liveness, watch, setMembers };
 }
 
-describe("a process", () => {
-  it("is asked only while somebody watches", async () => {
+describe("a peer process", () => {
+  it("is probed only while it is watched", async () => {
     const { clock, peer, liveness, watch } = setUp();
     await clock.advance(2_000);
     expect(peer.asked).toBe(0);
@@ -51,7 +51,7 @@ describe("a process", () => {
     expect(clock.timerCount).toBe(1);
   });
 
-  it("is asked at once when the first one watches, no more often for a second one, and until the last one has gone", async () => {
+  it("is probed at one rate from the first watcher's arrival to the last one's exit", async () => {
     const { clock, peer, liveness, watch } = setUp();
     const cancels = [watch(), watch()];
     await clock.settle();
@@ -66,7 +66,7 @@ describe("a process", () => {
     expect(seen).toEqual({ isWatched: false, isAlive: false });
   });
 
-  it("is not asked out of turn because it speaks, nor because a connection ends when it is lost anyway", async () => {
+  it("is not probed early by its own requests, or by a disconnect when already lost", async () => {
     const { clock, peer, liveness, watch } = setUp();
     watch();
     await clock.advance(1_010);
@@ -77,7 +77,7 @@ describe("a process", () => {
     expect(peer.asked).toBe(asked);
   });
 
-  it("is asked again when the connection ends on which it was being asked", async () => {
+  it("is probed again when the probe's connection closes", async () => {
     const { clock, peer, liveness, watch } = setUp();
     watch();
     await clock.advance(1_000);
@@ -86,7 +86,7 @@ describe("a process", () => {
     expect(peer.asked).toBe(asked + 1);
   });
 
-  it("is not sent heartbeats while something else is sent", async () => {
+  it("gets no heartbeats while other messages are sent", async () => {
     const { clock, peer, liveness, watch } = setUp();
     watch();
     await clock.advance(500);
@@ -100,22 +100,25 @@ describe("a process", () => {
     expect(liveness.isAlive(2n)).toBe(true);
   });
 
-  it.each(["answers", "speaks"] as const)("lives only while both directions work: %s", async (direction) => {
-    const { clock, told, peer, watch } = setUp();
-    watch();
-    await clock.advance(1_000);
-    expect(told).toEqual(["2 lives"]);
-    peer[direction] = false;
-    await clock.advance(900);
-    expect(told).toEqual(["2 lives"]);
-    await clock.advance(600);
-    expect(told).toEqual(["2 lives", "2 is lost"]);
-    peer[direction] = true;
-    await clock.advance(1_200);
-    expect(told).toEqual(["2 lives", "2 is lost", "2 lives"]);
-  });
+  it.each(["answers", "speaks"] as const)(
+    "is alive only while both directions work: %s",
+    async (direction) => {
+      const { clock, told, peer, watch } = setUp();
+      watch();
+      await clock.advance(1_000);
+      expect(told).toEqual(["2 lives"]);
+      peer[direction] = false;
+      await clock.advance(900);
+      expect(told).toEqual(["2 lives"]);
+      await clock.advance(600);
+      expect(told).toEqual(["2 lives", "2 is lost"]);
+      peer[direction] = true;
+      await clock.advance(1_200);
+      expect(told).toEqual(["2 lives", "2 is lost", "2 lives"]);
+    },
+  );
 
-  it("is lost at once when its connection ends and nobody listens any more, and not when there is another", async () => {
+  it("is lost at once after a disconnect only if a new connection is refused", async () => {
     const { clock, told, peer, liveness, watch } = setUp();
     watch();
     await clock.advance(1_000);
@@ -133,7 +136,7 @@ describe("a process", () => {
     expect(told).toEqual(["2 lives", "2 is lost"]);
   });
 
-  it("whose connections end again and again is asked once until the next tick", async () => {
+  it("is probed at most once per tick for repeated disconnects", async () => {
     const { clock, told, peer, liveness, watch } = setUp();
     watch();
     await clock.advance(1_010);
@@ -149,7 +152,7 @@ describe("a process", () => {
     expect(told).toEqual(["2 lives"]);
   });
 
-  it("that was lost is asked as soon as it speaks", async () => {
+  it("is probed as soon as it sends a request after being lost", async () => {
     const { clock, told, peer, liveness, watch } = setUp();
     watch();
     await clock.advance(1_000);
@@ -164,7 +167,7 @@ describe("a process", () => {
     expect(told).toEqual(["2 lives", "2 is lost", "2 lives"]);
   });
 
-  it("that has no room for messages is busy, not lost", async () => {
+  it("is not lost while it responds with busy", async () => {
     const { clock, told, peer, liveness, watch } = setUp();
     watch();
     await clock.advance(1_000);
@@ -174,7 +177,7 @@ describe("a process", () => {
     expect(told).toEqual(["2 lives"]);
   });
 
-  it("is not lost because this one stood still", async () => {
+  it("is not lost because the local process stalled", async () => {
     const { clock, told, watch } = setUp();
     watch();
     await clock.advance(1_000);
@@ -185,21 +188,21 @@ describe("a process", () => {
     expect(told).toEqual(["2 lives"]);
   });
 
-  it("is not lost when its word has arrived, and is read right after the tick that would have been its last", async () => {
+  it("is not lost if its request is read right after the deciding tick", async () => {
     const { clock, told, peer, liveness, watch } = setUp();
     watch();
     await clock.advance(1_010);
     peer.speaks = false;
     liveness.heard(2n);
     await clock.advance(1_000);
-    // Due together with the fifth tick, which comes first.
+    // This is due together with the fifth tick, which runs first.
     clock.after(250, () => liveness.heard(2n));
     await clock.stall(250);
     await clock.advance(10);
     expect(told).toEqual(["2 lives"]);
   });
 
-  it("that has restarted is told to be lost, and to live", async () => {
+  it("is reported as lost and then alive after a restart", async () => {
     const { clock, told, liveness, watch } = setUp();
     watch();
     await clock.advance(1_000);
@@ -222,7 +225,7 @@ describe("a process", () => {
   });
 });
 
-describe("a thousand groups", () => {
+describe("notifications to a thousand groups", () => {
   function thousand() {
     const clock = new ManualClock();
     const watchers = new LivenessNotifier(clock);
@@ -237,7 +240,7 @@ describe("a thousand groups", () => {
     return { clock, watchers, sum };
   }
 
-  it("hear of a loss in batches within a second, and of the return soon", async () => {
+  it("a loss is reported in batches within a second, and a recovery sooner", async () => {
     const { clock, watchers, sum } = thousand();
     watchers.tell(2n, true);
     await clock.advance(500);
@@ -253,7 +256,7 @@ describe("a thousand groups", () => {
     expect(sum("lives")).toBe(2_000);
   });
 
-  it("are not all woken each time by a process that comes and goes", async () => {
+  it("a flapping process does not wake every group each time", async () => {
     const { clock, watchers, sum } = thousand();
     for (let times = 0; times < 20; times += 1) {
       watchers.tell(2n, true);
@@ -262,14 +265,14 @@ describe("a thousand groups", () => {
       await clock.advance(1_000);
     }
     expect(sum("lives")).toBeLessThan(10_000);
-    // Nobody is left with what is no longer true.
+    // No watcher is left with a stale state.
     expect(sum("lost")).toBe(sum("lives"));
     watchers.tell(2n, true);
     await clock.advance(60_000);
     expect(sum("lives") - sum("lost")).toBe(1_000);
   });
 
-  it("hear soon of the return of one that was lost often, but long ago", async () => {
+  it("a recovery is reported quickly if the flapping was long ago", async () => {
     const { clock, watchers, sum } = thousand();
     for (let times = 0; times < 20; times += 1) {
       watchers.tell(2n, true);
@@ -290,12 +293,12 @@ describe("a thousand groups", () => {
     { losses: 1, sinceMs: 0, pauseMs: 5 },
     { losses: 4, sinceMs: 0, pauseMs: 40 },
     { losses: 20, sinceMs: 0, pauseMs: 2_000 },
-    // One is forgotten every half minute, however many come meanwhile.
+    // One loss is forgotten every 30 seconds, however many occur meanwhile.
     { losses: 7, sinceMs: 10_000, pauseMs: 80 },
     { losses: 6, sinceMs: 20_000, pauseMs: 10 },
     { losses: 4, sinceMs: 100_000, pauseMs: 5 },
   ])(
-    "hear of a return in steps of $pauseMs ms after $losses losses, $sinceMs ms apart",
+    "a recovery is paced at $pauseMs ms after $losses losses, $sinceMs ms apart",
     async ({ losses, sinceMs, pauseMs }) => {
       const { clock, watchers, sum } = thousand();
       for (let lost = 0; lost < losses; lost += 1) {
@@ -311,7 +314,7 @@ describe("a thousand groups", () => {
     },
   );
 
-  it("hear no more of a process that is forgotten, and all of another one", async () => {
+  it("forgetting one process does not affect notifications about another", async () => {
     const { clock, watchers, sum } = thousand();
     for (const id of [2n, 3n]) watchers.tell(id, true);
     await clock.advance(0);
@@ -320,7 +323,7 @@ describe("a thousand groups", () => {
     expect([sum("lives"), watchers.isAlive(2n), watchers.isAlive(3n)]).toEqual([64 + 1_000, false, true]);
   });
 
-  it("are told some at a time: whatever they do, others have their turn in between", async () => {
+  it("at most 64 watchers are notified per turn", async () => {
     let told = 0;
     const turns: number[] = [];
     class CountingClock extends ManualClock {
@@ -342,7 +345,7 @@ describe("a thousand groups", () => {
     expect([told, Math.max(...turns)]).toEqual([2_000, 64]);
   });
 
-  /** Whoever is told again and again, without a pause, would hold everything else up. */
+  /** Throws on endless timers, since a notification loop without a pause would block everything else. */
   class ShortClock extends ManualClock {
     #timers = 0;
     override after(delayMs: number, run: () => void): Cancel {
@@ -352,7 +355,7 @@ describe("a thousand groups", () => {
     }
   }
 
-  it("end up with what is true, and hear of every loss that concerns them, whenever they come and go", async () => {
+  it("watchers reach the true state and miss no loss, whenever they join or leave", async () => {
     const step = fc.record({
       watches: fc.nat(70),
       leaves: fc.array(fc.nat(), { maxLength: 5 }),
@@ -401,7 +404,7 @@ describe("a thousand groups", () => {
     await fc.assert(property, propertyRuns(12));
   });
 
-  it("are not all woken at once by one that was lost long ago, and often since", async () => {
+  it("a recovery is paced after recent flapping, even after a long quiet time", async () => {
     const { clock, watchers, sum } = thousand();
     watchers.tell(2n, true);
     clock.jump(3_600_000);
@@ -410,12 +413,12 @@ describe("a thousand groups", () => {
     expect(sum("lives")).toBe(64);
   });
 
-  it("that come late hear of the loss of each process that lives, and those that have gone of none", async () => {
+  it("late watchers are notified of losses, and removed watchers are not", async () => {
     const clock = new ManualClock();
     const watchers = new LivenessNotifier(clock);
     const told: string[] = [];
     for (const id of [2n, 3n]) watchers.tell(id, true);
-    // More than are told at a time.
+    // This is more than one batch of watchers.
     const cancels = Array.from({ length: 100 }, () => watchers.add((id) => told.push(`gone: ${id}`)));
     watchers.add((id, isAlive) => told.push(`${id} ${isAlive ? "lives" : "is lost"}`));
     for (const cancel of cancels) cancel();
@@ -424,7 +427,7 @@ describe("a thousand groups", () => {
     expect(told).toEqual(["2 is lost", "3 is lost"]);
   });
 
-  it("may stop watching while they are told", async () => {
+  it("a watcher may unsubscribe during a notification", async () => {
     const clock = new ManualClock();
     const watchers = new LivenessNotifier(clock);
     const told: number[] = [];
@@ -440,7 +443,7 @@ describe("a thousand groups", () => {
   });
 });
 
-describe("whatever happens between two processes and this one", () => {
+describe("random events with two peers", () => {
   const outcomes: Readonly<Record<FailureClass, "answered" | "refused" | undefined>> = {
     busy: "answered",
     tooLarge: "answered",
@@ -473,7 +476,7 @@ describe("whatever happens between two processes and this one", () => {
   );
   type Sign = "tick" | "heard" | "answered" | "refused";
 
-  /** Both directions have worked in the last four ticks, and nobody has said since that there is no such process. */
+  /** Returns whether both directions worked within the last four ticks, with no refused connection since the last response. */
   function lives(history: readonly Sign[] = []): boolean {
     const isRecent = (sign: Sign): boolean => {
       const at = history.lastIndexOf(sign);
@@ -483,7 +486,7 @@ describe("whatever happens between two processes and this one", () => {
     return isRecent("heard") && isRecent("answered") && !isRefused;
   }
 
-  it("they live as long as both directions work, and are asked when there is nothing else to say", async () => {
+  it("peers are alive while both directions work, and are probed when idle", async () => {
     const property = fc.asyncProperty(fc.array(step, { maxLength: 60, size: "max" }), async (steps) => {
       const clock = new ManualClock();
       const histories = new Map<NodeId, Sign[]>();

@@ -1,5 +1,5 @@
-// What the transport counts, over real HTTP/2: calls, failures by class, bytes, messages and round trips, on the side
-// that sends and on the side that receives.
+// Tests the transport's metrics over real HTTP/2, on both the sending and the receiving side: calls, failures by class, bytes,
+// messages and round trips.
 
 import { afterEach, describe, expect, it } from "vitest";
 import { RaftNodeError } from "../../src/node/errors.js";
@@ -21,7 +21,7 @@ async function pair(options: Partial<TestNodeOptions> = {}): Promise<[TestNode, 
   return [one, two];
 }
 
-/** The figures of one peer once all that was sent has been answered. */
+/** Returns a peer's metrics once nothing is queued or in flight. */
 async function settled(node: TestNode): Promise<TransportMetricsView["peers"][number]> {
   for (;;) {
     const [peer] = node.transport.metrics().peers;
@@ -31,7 +31,7 @@ async function settled(node: TestNode): Promise<TransportMetricsView["peers"][nu
 }
 
 describe("metrics", () => {
-  it("count what was sent and what arrived alike", async () => {
+  it("count the same traffic on both sides", async () => {
     const [one, two] = await pair();
     one.transport.send([append(1n, 2n, 1n, 1_000), append(1n, 2n, 2n, 1_000)]);
     one.transport.send([heartbeat(1n, 2n)]);
@@ -48,7 +48,7 @@ describe("metrics", () => {
     expect(sendRaftMessage).toMatchObject({ calls: 2, messages: 3, inFlight: 0, failures: NONE });
     expect(sendRaftMessage.bytes).toBeGreaterThan(2_000);
     const { duration } = sendRaftMessage;
-    // The answer to appends may take its time.
+    // The response to appends may be deferred, so it is not timed.
     expect(duration.count).toBe(1);
     expect(duration.boundsMs).toBe(ROUND_TRIP_BOUNDS_MS);
     expect(duration.counts.length).toBe(ROUND_TRIP_BOUNDS_MS.length + 1);
@@ -61,7 +61,7 @@ describe("metrics", () => {
     expect(received?.sendRaftMessage.bytes).toBeLessThan(sendRaftMessage.bytes);
   });
 
-  it("count refused calls by class here, and by code there", async () => {
+  it("count rejected calls by class at the sender and by code at the receiver", async () => {
     const [one, two] = await pair();
     two.inbox.refusal = new RaftNodeError("inboxFull", "full");
     one.transport.send([append(1n, 2n, 1n)]);
@@ -79,7 +79,7 @@ describe("metrics", () => {
     expect((await settled(one)).lostHeartbeats).toBe(1);
   });
 
-  it("count those who were not let in, without remembering them", async () => {
+  it("count rejected senders without tracking them individually", async () => {
     const [one, two] = await pair({ clusterId: "another-cluster" });
     one.transport.send([append(1n, 2n, 1n)]);
     expect((await settled(one)).sendRaftMessage.failures).toEqual({ rejected: 1 });
@@ -110,7 +110,7 @@ describe("metrics", () => {
     expect(two.transport.metrics().rejectedRequests).toEqual({ PermissionDenied: 1 });
   });
 
-  it("count snapshots by themselves", async () => {
+  it("count snapshots separately", async () => {
     const [one, two] = await pair();
     one.snapshots.bodies.set("s-1", new Uint8Array(600_000));
     one.transport.send([snapshotMessage(1n, 2n, "s-1", 600_000), snapshotMessage(1n, 2n, "s-1", 600_000)]);
@@ -125,14 +125,14 @@ describe("metrics", () => {
     });
     expect(peer.sendRaftMessage.calls).toBe(0);
     const [received] = two.transport.metrics().received;
-    // Two calls: what is there already is asked for first.
+    // The first of the two calls asks how much the receiver already has.
     expect(received?.installSnapshot).toMatchObject({ calls: 2, messages: 1, bytes: 600_000, inFlight: 0 });
     one.transport.send([snapshotMessage(1n, 2n, "gone", 600_000)]);
     await one.inbox.until((inbox) => inbox.snapshotReports.length === 2);
     expect((await settled(one)).installSnapshot).toMatchObject({ calls: 2, failures: { reset: 1 } });
   });
 
-  it("show what waits and what is under way", async () => {
+  it("show queued and in-flight messages", async () => {
     const [one] = await pair();
     one.transport.send([append(1n, 2n, 1n)]);
     one.transport.send([append(1n, 2n, 2n)]);

@@ -1,5 +1,5 @@
-// A peer in a process of its own that is killed, stopped and continued: what the sender makes of it, and that
-// messages flow again as soon as they can.
+// A peer in its own process is killed, stopped and continued. Tests how the sender classifies this, and that delivery resumes
+// promptly.
 
 import { type ChildProcess, spawn } from "node:child_process";
 import { once } from "node:events";
@@ -47,7 +47,7 @@ async function startSender(patienceMs: number): Promise<TestNode> {
   return node;
 }
 
-/** Sends an append every few milliseconds until the peer says that it took one of them. */
+/** Sends an append every few milliseconds until the peer reports one as received. */
 async function sendUntilTaken(node: TestNode, peer: Peer): Promise<void> {
   let isTaken = false;
   const taken = once(peer.lines, "line").then(() => {
@@ -59,7 +59,7 @@ async function sendUntilTaken(node: TestNode, peer: Peer): Promise<void> {
   }
 }
 
-/** Keeps sending until the runtime has been told that the peer is unreachable; answers with the classes seen. */
+/** Sends until the peer is reported unreachable. Returns the failure classes. */
 async function sendUntilUnreachable(node: TestNode): Promise<string[]> {
   const before = node.inbox.unreachable.length;
   for (let index = 1_000n; node.inbox.unreachable.length === before; index += 1n) {
@@ -70,7 +70,7 @@ async function sendUntilUnreachable(node: TestNode): Promise<string[]> {
 }
 
 describe("a peer in another process", () => {
-  it("that is killed is unreachable at once, and reached again when it is started again", async () => {
+  it("is unreachable at once when killed, and reachable after a restart", async () => {
     const node = await startSender(20_000);
     const peer = await startPeer();
     node.transport.setMembers(new Map([[2n, `127.0.0.1:${peer.port}`]]));
@@ -82,14 +82,14 @@ describe("a peer in another process", () => {
     await sendUntilTaken(node, await startPeer(peer.port));
   });
 
-  it("that is stopped counts as frozen, also for new connections, and is reached again when it continues", async () => {
+  it("counts as frozen while stopped, and is reachable when continued", async () => {
     const node = await startSender(250);
     const peer = await startPeer();
     node.transport.setMembers(new Map([[2n, `127.0.0.1:${peer.port}`]]));
     await sendUntilTaken(node, peer);
     peer.process.kill("SIGSTOP");
     expect(await sendUntilUnreachable(node)).toEqual(["frozen"]);
-    // The kernel accepts connections for a stopped process; that alone must not count as reached.
+    // The kernel accepts connections for a stopped process, which must not count as reaching it.
     expect(await sendUntilUnreachable(node)).toEqual(["frozen"]);
     expect(node.transport.metrics().peers[0]?.connected).toBe(false);
     peer.process.kill("SIGCONT");

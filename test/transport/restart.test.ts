@@ -1,5 +1,4 @@
-// Peers that come and go: a restart on the same port and on another one, changed memberships, and nodes that are
-// known by what they say about themselves only.
+// Tests peers that restart on the same or another port, membership changes, and nodes known only by their advertised address.
 
 import { connect } from "node:net";
 import { afterEach, describe, expect, it } from "vitest";
@@ -20,7 +19,7 @@ async function start(options: TestNodeOptions): Promise<TestNode> {
   return node;
 }
 
-/** Sends until something arrives: what a leader's heartbeats do. */
+/** Sends heartbeats until one arrives, as a leader does. */
 async function sendUntilDelivered(from: TestNode, to: TestNode): Promise<void> {
   const before = to.inbox.stepped.length;
   while (to.inbox.stepped.length === before) {
@@ -42,8 +41,8 @@ describe("a peer that restarts", () => {
     expect(one.transport.metrics().peers[0]?.connected).toBe(true);
   });
 
-  it("ends calls to its predecessor as soon as its new incarnation is heard", async () => {
-    // The old connection is frozen, not closed: after a power failure nobody closes it.
+  it("has calls to its old incarnation ended as soon as the new one is seen", async () => {
+    // The old connection is frozen rather than closed, as after a power failure.
     const quiet = { pingIntervalMs: 60_000, envelopeDeadlineMs: 60_000 };
     const one = await start({ id: 1n, limits: quiet });
     const two = await start({ id: 2n });
@@ -67,7 +66,7 @@ describe("a peer that restarts", () => {
     await sendUntilDelivered(one, two);
   });
 
-  it("is sent the next snapshot at once, and not what its predecessor was being sent", async () => {
+  it("gets the next snapshot at once, and the old transfer is cancelled", async () => {
     const quiet = { pingIntervalMs: 60_000, snapshotStallMs: 60_000 };
     const one = await start({ id: 1n, limits: quiet });
     const two = await start({ id: 2n });
@@ -96,7 +95,7 @@ describe("a peer that restarts", () => {
     release();
   });
 
-  it("is told apart from its predecessors, however often, and from nobody else", async () => {
+  it("is detected at every change of incarnation", async () => {
     const one = await start({ id: 1n });
     const two = await start({ id: 2n });
     introduce(one, two);
@@ -106,14 +105,14 @@ describe("a peer that restarts", () => {
       return one.logger.count("info", "a peer restarted");
     });
     expect(restarts).toEqual([0, 0, 1, 1, 1, 2, 3, 3]);
-    // What was known of it went with its membership.
+    // The known incarnation is dropped with the membership.
     one.transport.setMembers(new Map());
     introduce(one, two);
     one.transport.observeIncarnation(2n, "d");
     expect(one.logger.count("info", "a peer restarted")).toBe(3);
   });
 
-  it("is reached as soon as it speaks up, however long nobody was there", async () => {
+  it("is redialled as soon as it sends a request, despite the backoff", async () => {
     const one = await start({ id: 1n, limits: { backoffMinMs: 60_000, backoffMaxMs: 60_000 } });
     const two = await start({ id: 2n });
     let isThere = false;
@@ -137,8 +136,8 @@ describe("a peer that restarts", () => {
   });
 });
 
-describe("the membership", () => {
-  it("moves a peer to another address without a restart", async () => {
+describe("peer addresses", () => {
+  it("a membership change moves a peer without a restart", async () => {
     const one = await start({ id: 1n });
     const before = await start({ id: 2n });
     const after = await start({ id: 2n });
@@ -149,7 +148,7 @@ describe("the membership", () => {
     expect(one.transport.metrics().peers.map((peer) => peer.address)).toEqual([after.address]);
   });
 
-  it("leaves connections alone when it is told again, or has one node more", async () => {
+  it("an unchanged or extended membership keeps its connections", async () => {
     const one = await start({ id: 1n });
     const two = await start({ id: 2n });
     introduce(one, two);
@@ -160,7 +159,7 @@ describe("the membership", () => {
     expect(one.transport.metrics().peers.map(({ connected }) => connected)).toEqual([true]);
   });
 
-  it("disconnects a peer that has left it", async () => {
+  it("a peer that leaves the membership is disconnected", async () => {
     const one = await start({ id: 1n });
     const two = await start({ id: 2n });
     introduce(one, two);
@@ -172,7 +171,7 @@ describe("the membership", () => {
     expect(two.inbox.stepped.length).toBeGreaterThan(0);
   });
 
-  it("is not needed to answer a sender: its own word about its address will do", async () => {
+  it("a non-member is reached at its advertised address", async () => {
     const leader = await start({ id: 1n });
     const joining = await start({ id: 2n });
     leader.transport.setMembers(new Map([[2n, joining.address]]));
@@ -181,7 +180,7 @@ describe("the membership", () => {
     await leader.inbox.until((inbox) => inbox.stepped.length === 1);
   });
 
-  it("outweighs what a sender says about itself", async () => {
+  it("the membership overrides a sender's advertised address", async () => {
     const one = await start({ id: 1n });
     const two = await start({ id: 2n });
     introduce(one, two);
@@ -189,7 +188,7 @@ describe("the membership", () => {
     await sendUntilDelivered(one, two);
   });
 
-  it("is not needed to follow a sender that moves", async () => {
+  it("a non-member that moves is reached at its new address", async () => {
     const one = await start({ id: 1n });
     for (const at of [await start({ id: 2n }), await start({ id: 2n })]) {
       at.transport.setMembers(new Map([[1n, one.address]]));
@@ -198,7 +197,7 @@ describe("the membership", () => {
     }
   });
 
-  it("forgets the incarnation of a stranger with its address", async () => {
+  it("a non-member's incarnation is evicted with its address", async () => {
     const one = await start({ id: 1n, limits: { maxLearnedAddresses: 1 } });
     const two = await start({ id: 2n });
     one.transport.learnAddress(2n, two.address);
@@ -209,7 +208,7 @@ describe("the membership", () => {
     expect(one.logger.count("info", "a peer restarted")).toBe(0);
   });
 
-  it("bounds what is remembered about strangers", async () => {
+  it("the number of learned addresses is bounded", async () => {
     const one = await start({ id: 1n, limits: { maxLearnedAddresses: 3 } });
     const stranger = await start({ id: 10n });
     for (let id = 10n; id < 20n; id += 1n) {

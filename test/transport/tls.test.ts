@@ -1,5 +1,4 @@
-// Mutual TLS between peers: who gets in, whom an allow-list keeps out, and certificates that are renewed while the
-// node runs.
+// Tests mutual TLS between peers: admission, allow-lists, and certificate renewal while the node runs.
 
 import { once } from "node:events";
 import { connect } from "node:http2";
@@ -48,7 +47,7 @@ describe("mutual TLS", () => {
     await two.inbox.until((inbox) => inbox.stepped.length === 2);
   });
 
-  it("refuses a peer whose name is not on the list, and says which name it has", async () => {
+  it("rejects a peer that is not on the allow-list, and reports its name", async () => {
     const one = await start({ id: 1n, identity: () => authority.issue("node-9") });
     const two = await start({
       id: 2n,
@@ -60,7 +59,7 @@ describe("mutual TLS", () => {
     expect(two.inbox.stepped).toEqual([]);
   });
 
-  it("refuses a peer of another authority, and one without a certificate", async () => {
+  it("rejects a peer of another authority, and one without a certificate", async () => {
     const two = await start({ id: 2n, identity: () => authority.issue("node-2") });
     const stranger = await start({
       id: 1n,
@@ -80,7 +79,7 @@ describe("mutual TLS", () => {
     expect(two.inbox.stepped).toEqual([]);
   });
 
-  it("ends a connection whose client asks for new keys, which costs a server more than a client", async () => {
+  it("closes a connection whose client renegotiates, which is costly for the server", async () => {
     const two = await start({ id: 2n, identity: () => authority.issue("node-2") });
     const client = connectTls({
       host: "127.0.0.1",
@@ -98,7 +97,7 @@ describe("mutual TLS", () => {
     await closed;
   });
 
-  it("refuses to talk to a peer that it cannot verify", async () => {
+  it("does not connect to a peer that it cannot verify", async () => {
     const one = await start({ id: 1n, identity: () => authority.issue("node-1") });
     const two = await start({ id: 2n, identity: () => otherAuthority.issue("node-2") });
     introduce(one, two);
@@ -129,7 +128,7 @@ describe("mutual TLS", () => {
     await two.inbox.until((inbox) => inbox.stepped.some((message) => message.from === 3n));
   });
 
-  it("says in words what two sides that do not fit together failed of", async () => {
+  it("explains each kind of TLS mismatch in its error message", async () => {
     const secured = await start({ id: 2n, identity: () => authority.issue("node-2") });
     const plain = await start({ id: 2n });
     const failure = async (to: TestNode, identity?: () => Identity): Promise<string | undefined> => {
@@ -147,7 +146,7 @@ describe("mutual TLS", () => {
     ).toMatch(/does it trust this certificate\?|does not trust the CA/);
   });
 
-  it("lives on after a client that speaks no TLS", async () => {
+  it("survives a client that does not use TLS", async () => {
     const two = await start({ id: 2n, identity: () => authority.issue("node-2") });
     const session = connect(`http://${two.address}`);
     const ended = new Promise((resolve) => session.once("close", resolve));
@@ -160,8 +159,8 @@ describe("mutual TLS", () => {
   });
 });
 
-describe("without TLS", () => {
-  it("accepts peers on this machine without TLS, and others only if that is allowed", async () => {
+describe("plaintext connections", () => {
+  it("are accepted from the loopback, and from elsewhere only if allowed", async () => {
     const one = await start({ id: 1n });
     const two = await start({ id: 2n, requireTlsOffLoopback: true });
     introduce(one, two);
@@ -188,7 +187,7 @@ describe("without TLS", () => {
     }
   });
 
-  it("an allow-list of names lets nobody in", async () => {
+  it("are all rejected when there is an allow-list of names", async () => {
     const one = await start({ id: 1n });
     const two = await start({ id: 2n, allowedPeerNames: ["node-1"] });
     introduce(one, two);

@@ -1,5 +1,5 @@
-// Both transports of this project keep the contract that the runtime relies on: the same cases over the network in
-// memory that embedders test with, and over real HTTP/2 on the loopback.
+// Both transports meet the contract that the runtime relies on. The same cases run over the in-memory network that embedders test
+// with, and over real HTTP/2 on the loopback.
 
 import type { ConnectRouter } from "@connectrpc/connect";
 import { describe, test } from "vitest";
@@ -13,7 +13,7 @@ import { raftRoutes } from "../../src/transport/raft-service.js";
 import { type OwnServer, SERVERS, type StartServer } from "../support/own-servers.js";
 import { RecordingLogger, systemClock } from "./support/doubles.js";
 
-describe("the network in memory", () => {
+describe("the in-memory network", () => {
   for (const { name, run } of transportContract(overMemory())) test(name, run);
 });
 
@@ -38,7 +38,7 @@ function stockServer(start: StartServer): Listen {
   return (routes) => start({ routes, contextValues: raftContextValues }, 0);
 }
 
-/** Nodes of all cases have the same ids: each begins with node 1, on a network of its own. */
+/** All cases use the same node IDs, so node 1 starts a new network for each case. */
 function overMemory() {
   let network = new MemoryNetwork(systemClock);
   return async (inbox: PeerInbox, snapshots: SnapshotStore): Promise<TransportEndpoint> => {

@@ -1,4 +1,4 @@
-// Failed commits to the file of a state machine.
+// Failed commits to a state machine's file.
 
 import { expect, onTestFinished, test, vi } from "vitest";
 import { commitBatch } from "../../../src/storage/lmdb/commit-batch.js";

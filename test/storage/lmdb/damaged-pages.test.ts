@@ -1,4 +1,5 @@
-// Each way in which the structure of an LMDB file can be wrong. The audit refuses the file; a plain read loses only the damaged part.
+// Covers each kind of structural damage to an LMDB file. The audit rejects the file, while a plain read loses only the damaged
+// part.
 
 import { describe, expect, test } from "vitest";
 import { LmdbFile, type TreeInfo } from "../../../src/storage/lmdb/lmdb-file.js";
@@ -41,7 +42,7 @@ describe("an audit", () => {
         error instanceof StorageFault ? `${error.code} at ${error.key}: ${error.problem}` : error,
     );
 
-  test("gives all records of a sound file to their visitors, and counts its pages", async () => {
+  test("visits every record of a valid file and counts its pages", async () => {
     const path = await new DrawnFile().save();
     const seen: string[] = [];
     const visitor = (name: string) => (key: Buffer, value: Buffer) => seen.push(`${name} ${key}=${value}`);
@@ -59,7 +60,7 @@ describe("an audit", () => {
     });
   });
 
-  test("wants the databases that it is told of and no others; those that are optional may be missing", async () => {
+  test("requires exactly the expected databases, except optional ones", async () => {
     const path = await new DrawnFile().save();
     expect(await verdictOn(path, [])).toBe('corrupt at "letters": there should be no such database');
     expect(await verdictOn(path, ["letters", "more"])).toBe('corrupt at "more": the database is missing');
@@ -83,7 +84,7 @@ describe("an audit", () => {
       "free pages behind its end",
       (file) => Object.assign(file, { bytes: file.bytes.subarray(0, 12 * PAGE_BYTES) }),
     ],
-  ])("takes a file with %s", async (_, change) => {
+  ])("accepts a file with %s", async (_, change) => {
     expect(await verdictOn(await saved(change))).toBe("sound");
   });
 
@@ -161,7 +162,7 @@ describe("an audit", () => {
       },
     ],
 
-    // The first page whose end is no exact number of bytes, if pages are as large as they may be.
+    // This is the first page whose end offset is not a safe integer at the maximum page size.
     [
       LETTERS_KEY,
       `there is no page ${2 ** 38 - 1}`,
@@ -227,11 +228,11 @@ describe("an audit", () => {
       "transactions 4 and 0 cannot have followed one another",
       (file) => file.set(1, META.transaction, 0),
     ],
-  ])("refuses a file by %s: %s", async (place, problem, damage) => {
+  ])("rejects a file with damage at %s: %s", async (place, problem, damage) => {
     expect(await verdictOn(await saved(damage))).toBe(`corrupt at ${place}: ${problem}`);
   });
 
-  test.each([1, 3])("refuses a file of data version %i", async (version) => {
+  test.each([1, 3])("rejects a file of data version %i", async (version) => {
     expect(await verdictOn(await saved((file) => file.setMeta(META.version, version)))).toBe(
       `version at meta page 0: this is an LMDB file of data version ${version}, this program reads version 2`,
     );
@@ -241,7 +242,7 @@ describe("an audit", () => {
     { bytes: PAGE_BYTES + 100, problem: "it ends before its two meta pages" },
     { bytes: 3 * PAGE_BYTES + 20, problem: "page 3 is beyond its end" },
     { bytes: 12 * PAGE_BYTES - 1, problem: "page 10 is beyond its end" },
-  ])("refuses a file that is cut off after $bytes bytes", async ({ bytes, problem }) => {
+  ])("rejects a file truncated to $bytes bytes", async ({ bytes, problem }) => {
     const path = await saved((file) => Object.assign(file, { bytes: file.bytes.subarray(0, bytes) }));
     await expect(verifyLmdbFile(path, ignore, new Map([["letters", ignore]]))).rejects.toMatchObject({
       code: "truncated",
@@ -255,23 +256,20 @@ test.each([
   { transactions: [6, 5], newest: 0 },
   { transactions: [0, 1], newest: 1 },
   { transactions: [0, 0], newest: 0 },
-])(
-  "of meta pages with the transactions $transactions, page $newest counts",
-  async ({ transactions, newest }) => {
-    const path = await saved((drawn) => {
-      for (const [page, transaction] of transactions.entries()) {
-        drawn.set(page, META.transaction, transaction);
-        drawn.set(page, META.lastPage, 100 + page);
-      }
-    });
-    const file = LmdbFile.open(path);
-    file.close();
-    expect(file.meta.lastPage).toBe(100 + newest);
-  },
-);
+])("meta page $newest is used when the transactions are $transactions", async ({ transactions, newest }) => {
+  const path = await saved((drawn) => {
+    for (const [page, transaction] of transactions.entries()) {
+      drawn.set(page, META.transaction, transaction);
+      drawn.set(page, META.lastPage, 100 + page);
+    }
+  });
+  const file = LmdbFile.open(path);
+  file.close();
+  expect(file.meta.lastPage).toBe(100 + newest);
+});
 
 describe("a plain read", () => {
-  /** The keys of "letters" that are read, and what is said in between. */
+  /** Returns the keys read from "letters", interleaved with the damage reports. */
   const read = async (damage: Damage, span?: KeySpan): Promise<string> => {
     const file = LmdbFile.open(await saved(damage));
     try {
@@ -344,7 +342,7 @@ describe("a plain read", () => {
     expect(await read(damage)).toBe(found);
   });
 
-  test("does not follow branches without end", async () => {
+  test("stops following branches at the maximum depth", async () => {
     const found = await read((file) => {
       file.bytes = Buffer.concat([file.bytes], 100 * PAGE_BYTES);
       file.setMeta(META.lastPage, 99);
@@ -362,7 +360,7 @@ describe("a plain read", () => {
     { from: "e", to: "e", found: "e f" },
   ])("reads only the pages that may hold keys from $from to $to", async ({ from, to, found }) => {
     const span = { from: Buffer.from(from), to: to === undefined ? undefined : Buffer.from(to) };
-    // The first key of a branch means nothing.
+    // The first key of a branch is ignored.
     expect(await read((file) => file.branch(5, child("z", 7), child("c", 8)), span)).toBe(found);
   });
 });

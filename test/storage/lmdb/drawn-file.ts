@@ -1,4 +1,4 @@
-// A small LMDB file, put together byte by byte without lmdb: every page has a known place, and can be made wrong in exactly one way.
+// A small LMDB file built byte by byte without lmdb. Every page has a known position, so a test can damage exactly one thing.
 
 import { writeFileSync } from "node:fs";
 import { join } from "node:path";
@@ -10,7 +10,7 @@ const NO_ROOT = 2n ** 64n - 1n;
 export const TRANSACTION = 5;
 export const LAST_PAGE = 16;
 
-/** Where the header of a page has what. */
+/** Field offsets in a page header. */
 export const HEADER = { number: 0, transaction: 8, kind: 18, lower: 20, upper: 22, firstNode: 24 } as const;
 export const KIND = { branch: 1, leaf: 2, overflow: 4, meta: 8 } as const;
 export const NODE = { plain: 0, large: 1, tree: 2 } as const;
@@ -22,7 +22,7 @@ export function numbers(...values: readonly (number | bigint)[]): Buffer {
   return bytes;
 }
 
-/** @param size of the value, wherever that is; in a branch, the page of the child */
+/** @param size The value's size, wherever it is stored. In a branch, the child's page number. */
 export function node(key: string | Buffer, value: string | Buffer, flags = 0, size = value.length): Buffer {
   const header = Buffer.alloc(8);
   header.writeUInt32LE(size);
@@ -36,7 +36,7 @@ export function child(key: string, page: number): Buffer {
   return node(key, "", Math.floor(page / 2 ** 32), page % 2 ** 32);
 }
 
-/** Needs two pages of its own. */
+/** A value that needs two overflow pages. */
 export const LARGE_VALUE = "F".repeat(PAGE_BYTES);
 
 export function large(key: string, { first = 10n, transaction = TRANSACTION, pages = 2 } = {}): Buffer {
@@ -92,17 +92,17 @@ export class DrawnFile {
     return this.bytes.subarray(number * PAGE_BYTES, (number + 1) * PAGE_BYTES);
   }
 
-  /** Two bytes of a page. */
+  /** Writes a 16-bit value into a page. */
   set(number: number, at: number, value: number): void {
     this.page(number).writeUInt16LE(value, at);
   }
 
-  /** The same of both meta pages. */
+  /** Writes a 16-bit value into both meta pages. */
   setMeta(at: number, value: number): void {
     for (const number of [0, 1]) this.set(number, at, value);
   }
 
-  /** Under keys that are in order as numbers, and not as bytes. */
+  /** Writes the free list, with keys that are in order as numbers but not as bytes. */
   free(first: Buffer, second: Buffer): void {
     this.leaf(2, node(numbers(255), first), node(numbers(256), second));
   }
@@ -119,7 +119,7 @@ export class DrawnFile {
     this.#fill(this.#begin(number, KIND.branch), nodes);
   }
 
-  /** Resolves with its path. */
+  /** Writes the file and resolves with its path. */
   async save(): Promise<string> {
     const path = join(await temporaryFolder(), "drawn.mdb");
     writeFileSync(path, this.bytes);
@@ -156,7 +156,7 @@ export class DrawnFile {
   }
 }
 
-/** Where a meta page has what. */
+/** Field offsets in a meta page. */
 export const META = {
   magic: 24,
   version: 28,

@@ -1,4 +1,4 @@
-// lmdb takes defaults from the environment of the process and from the platform: none of them reaches a node's files.
+// lmdb takes defaults from environment variables and the platform. None of them may affect a node's files.
 
 import { readFile, writeFile } from "node:fs/promises";
 import { join } from "node:path";
@@ -9,14 +9,14 @@ import { contents, entriesOf, MEMBERS, numbered, openLog, temporaryFolder, write
 const FLAGS_AT = [52, 4096 + 52];
 const SAFE_RESTORE = 0x800;
 
-/** What lmdb made of files by itself while LMDB_RESTORE was `safe`. */
+/** Sets the flag that lmdb wrote to files when LMDB_RESTORE was `safe`. */
 async function markSafeRestore(file: string): Promise<void> {
   const bytes = await readFile(file);
   for (const at of FLAGS_AT) bytes.writeUInt16LE(bytes.readUInt16LE(at) | SAFE_RESTORE, at);
   await writeFile(file, bytes);
 }
 
-test("LMDB_RESTORE becomes no part of a log, new or compacted", async () => {
+test("LMDB_RESTORE does not affect a new or compacted log", async () => {
   vi.stubEnv("LMDB_RESTORE", "safe");
   onTestFinished(() => void vi.unstubAllEnvs());
   const dir = await temporaryFolder();
@@ -29,7 +29,7 @@ test("LMDB_RESTORE becomes no part of a log, new or compacted", async () => {
   expect(contents(await openLog(dir))).toEqual(numbered(2, 9, 1));
 });
 
-test("files that have it from earlier versions open whole, and can be written", async () => {
+test("older files with the safe-restore flag can be read and written", async () => {
   const dir = await temporaryFolder();
   const log = await openLog(dir, { bootstrap: MEMBERS });
   await log.append(writeOf(entriesOf(2, 5, 1), 5));
@@ -46,7 +46,7 @@ test("files that have it from earlier versions open whole, and can be written", 
   await (await KvStore.open(store)).close();
 });
 
-test.each(["arm", "ia32"])("a Node.js of 32 bits gets a sentence: %s", async (narrow) => {
+test.each(["arm", "ia32"])("a 32-bit Node.js gets a clear error: %s", async (narrow) => {
   const { arch } = process;
   onTestFinished(() => void Object.defineProperty(process, "arch", { value: arch }));
   Object.defineProperty(process, "arch", { value: narrow });

@@ -1,5 +1,4 @@
-// The file of a log without the log around it: how much is read at a time, what is said of entries that are not as they were written,
-// and what costs a transaction.
+// Tests the log's file in isolation: read limits, errors for missing or damaged entries, and which changes need a transaction.
 
 import { join } from "node:path";
 import { describe, expect, onTestFinished, test, vi } from "vitest";
@@ -29,7 +28,7 @@ describe.each([
   { groupId: 0n, prefix: "" },
   { groupId: 7n, prefix: "/group/7" },
 ])("entries of group $groupId", ({ groupId, prefix }) => {
-  test("are read as far as they fit, and one in any case", async () => {
+  test("a read returns as many as fit, and at least one", async () => {
     const environment = await filled();
     const read = (maxBytes: number) => environment.readEntries(groupId, 2n, 5n, maxBytes);
     expect(read(Infinity)).toEqual(ENTRIES.slice(1, 4));
@@ -37,7 +36,7 @@ describe.each([
     expect(counts).toEqual([1, 1, 2]);
   });
 
-  test("that are missing or damaged are named", async () => {
+  test("a read error names the missing or damaged entry", async () => {
     const environment = await filled();
     const value = Buffer.alloc(RECORD_BYTES);
     if (groupId === 0n) await environment.writeRecords({ first: 3n, records: [value] });
@@ -49,7 +48,7 @@ describe.each([
   });
 });
 
-test("records to be copied end with the one that reaches the limit, or before the first that is missing", async () => {
+test("reading records for a copy stops at the byte limit or the first gap", async () => {
   const environment = await filled();
   const read = (to: bigint, maxBytes: number) => environment.readRecords(2n, to, maxBytes).records.length;
   const readShared = (limit: number, maxBytes: number) =>
@@ -61,7 +60,7 @@ test("records to be copied end with the one that reaches the limit, or before th
   expect(read(5n, Infinity)).toBe(2);
 });
 
-test("two writes that are under way at once do not share the memory in which they are put together", async () => {
+test("concurrent writes do not share an encoding buffer", async () => {
   const environment = await filled();
   await Promise.all(
     [6, 7].map((index) => environment.write([changeOf({ entries: entriesOf(index, index, 1) })])),
@@ -69,7 +68,7 @@ test("two writes that are under way at once do not share the memory in which the
   expect(places(environment.readEntries(0n, 6n, 8n, Infinity))).toEqual(["6/1", "7/1"]);
 });
 
-test("nothing is written for changes that change nothing, and all of a batch in which one does", async () => {
+test("a batch needs a transaction only if it changes something", async () => {
   const environment = await filled();
   const transaction = (): bigint => {
     const file = LmdbFile.open(environment.file);
@@ -84,7 +83,7 @@ test("nothing is written for changes that change nothing, and all of a batch in 
   expect(transaction()).toBe(before + 1n);
 });
 
-test("dead entries of other groups go so many at a time, also with a batch that has nothing else", async () => {
+test("other groups' dead entries are deleted in slices, even by an empty batch", async () => {
   const environment = await filled();
   const entries = entriesOf(6, 8, 1, 400_000);
   await environment.write([changeOf({ groupId: 7n, entries, extent: { ...EXTENT, last: 8n } })]);
@@ -98,7 +97,7 @@ test("dead entries of other groups go so many at a time, also with a batch that 
   expect(left).toEqual([5, 2, 0]);
 });
 
-test("nothing of a batch is written when a part of it cannot be encoded", async () => {
+test("nothing is written when part of a batch cannot be encoded", async () => {
   const environment = LogEnvironment.open(join(await temporaryFolder(), "raft.mdb"));
   onTestFinished(() => environment.close());
   const changes = [0n, 7n].map((groupId) => changeOf({ groupId, entries: ENTRIES, extent: EXTENT }));
@@ -107,7 +106,7 @@ test("nothing of a batch is written when a part of it cannot be encoded", async 
   expect(environment.readRecords(1n, 5n, Infinity).records).toEqual([]);
 });
 
-test("when lmdb does not tell its size, it is what it was last", async () => {
+test("stats() returns the last known size when lmdb throws", async () => {
   const environment = await filled();
   const { groupStore } = environment;
   if (groupStore === undefined) throw new Error("there are groups");
@@ -118,7 +117,7 @@ test("when lmdb does not tell its size, it is what it was last", async () => {
   expect(environment.stats()).toEqual(before);
 });
 
-test("once it is closed, it says of its size what it was then", async () => {
+test("stats() returns the final size after close()", async () => {
   const environment = await filled();
   const { usedBytes } = environment.stats();
   await environment.write([changeOf({ entries: entriesOf(6, 6, 1, 100_000) })]);

@@ -1,6 +1,6 @@
-// What the log relies on in lmdb, pinned: when a batch counts as committed, what is visible before that, what becomes of
-// a flush that fails, and which version all this was found in. An upgrade that changes it fails here. The process
-// under test uses lmdb directly, with the options of every environment of a node, on a disk that is slow or fails.
+// Pins the lmdb behaviour that the log relies on: when a batch is committed, what is visible before that, and how a failed flush
+// is handled. An upgrade that changes any of it fails here. The child process uses lmdb directly, with a node's environment
+// options, on a slow or failing disk.
 
 import { spawnSync } from "node:child_process";
 import { readFileSync } from "node:fs";
@@ -10,7 +10,7 @@ import { LmdbFile } from "../../../src/storage/lmdb/lmdb-file.js";
 import { buildShim, NO_SHIM, readJournal, shimEnvironment } from "../power-cut.js";
 import { temporaryFolder } from "../support.js";
 
-/** Whoever raises it has read lmdb's changes, and run `npm run test:faults` and `npm run test:crash`. */
+/** Before raising this, read lmdb's changes and run `npm run test:faults` and `npm run test:crash`. */
 const PINNED_VERSION = "3.5.6";
 
 const OPTIONS_MODULE = new URL("../../../dist/storage/lmdb/environment-options.js", import.meta.url).href;
@@ -29,7 +29,7 @@ const PROLOGUE = `
 
 interface Pinned {
   readonly said: readonly string[];
-  /** What reached the disk, and what was said, in order. */
+  /** Disk operations and output lines, in order. */
   readonly steps: readonly string[];
 }
 
@@ -49,7 +49,7 @@ async function run(script: string, settings: Record<string, string>): Promise<Pi
     encoding: "utf8",
     timeout: 60_000,
   });
-  // lmdb complains about failures on its own account.
+  // lmdb prints its own messages about failures.
   expect(child.status, child.stderr).toBe(0);
   const steps = readJournal(journal)
     .filter(({ kind }) => ["write", "syncedWrite", "flush", "said"].includes(kind))
@@ -57,13 +57,13 @@ async function run(script: string, settings: Record<string, string>): Promise<Pi
   return { said: child.stdout.trim().split("\n"), steps };
 }
 
-test("lmdb is the version whose durability was looked into", () => {
+test("lmdb is the version whose durability was verified", () => {
   const version = (file: string): unknown => JSON.parse(readFileSync(new URL(file, import.meta.url), "utf8"));
   expect(version("../../../node_modules/lmdb/package.json")).toMatchObject({ version: PINNED_VERSION });
   expect(version("../../../package.json")).toMatchObject({ dependencies: { lmdb: PINNED_VERSION } });
 });
 
-test("the log's environment is of the data format that is checked before lmdb sees a file", async () => {
+test("lmdb creates the data format that the file check expects", async () => {
   const file = `${await temporaryFolder()}/raft.mdb`;
   const environment = LogEnvironment.open(file);
   await environment.close();
@@ -72,19 +72,17 @@ test("the log's environment is of the data format that is checked before lmdb se
   expect(opened.meta.pageBytes).toBe(4096);
 });
 
-describe("opened as the log opens it", () => {
-  test("a batch is answered after its pages are flushed and its meta page is written through", async ({
-    skip,
-  }) => {
+describe("lmdb with the log's options", () => {
+  test("a batch resolves after its pages are flushed and its meta page is synced", async ({ skip }) => {
     const pinned = await run('say("begin"); await batch("second"); say("answered"); await root.close();', {});
     if (pinned === undefined) return skip(NO_SHIM);
     const { steps } = pinned;
     const during = steps.slice(steps.indexOf("begin") + 1, steps.indexOf("answered"));
-    // Any number of page writes, one flush, then the meta page through a descriptor that flushes by itself.
+    // lmdb writes any number of pages, flushes once, then writes the meta page through a synchronous descriptor.
     expect(during.join(" ")).toMatch(/^(write )+flush syncedWrite$/);
   });
 
-  test("nothing is visible before it is on disk, and nothing is answered", async ({ skip }) => {
+  test("a batch is neither visible nor acknowledged before it is on disk", async ({ skip }) => {
     const pinned = await run(
       `
         import { rmSync, statSync, writeFileSync } from "node:fs";
@@ -123,9 +121,7 @@ describe("opened as the log opens it", () => {
     expect(pinned.said).toEqual(["rejected", "first"]);
   });
 
-  test("after a flush that failed lmdb would go on as if nothing were wrong: the log must not", async ({
-    skip,
-  }) => {
+  test("lmdb accepts writes after a failed flush, so the log has to stop them", async ({ skip }) => {
     const script = `${FAILING} say(String(await batch("third"))); process.exit(0);`;
     const pinned = await run(script, { SHIM_FAIL: "flush:1" });
     if (pinned === undefined) return skip(NO_SHIM);
@@ -138,7 +134,7 @@ describe("opened as the log opens it", () => {
     expect(pinned.said).toEqual(["rejected"]);
   });
 
-  test("a full disk rejects the batch with the reason beside it", async ({ skip }) => {
+  test("a batch is rejected and stays invisible when the disk is full", async ({ skip }) => {
     const pinned = await run(`${FAILING} say(seen()); process.exit(0);`, { SHIM_FAIL: "write:1" });
     if (pinned === undefined) return skip(NO_SHIM);
     expect(pinned.said).toEqual(["rejected", "first"]);

@@ -1,5 +1,4 @@
-// Every page that lmdb would follow, and every page that it would hand out for new data, found by itself and damaged by itself: the file
-// is refused before lmdb sees it.
+// Finds every page that lmdb would follow or reuse, and damages each in turn. The file must be rejected before lmdb sees it.
 
 import { readFileSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
@@ -16,7 +15,7 @@ import { entriesOf, MEMBERS, openLog, temporaryFolder, writeOf } from "../suppor
 const PAGE_BYTES = 4096;
 const SLOT_BYTES = 8;
 
-/** A log with branches, values on pages of their own, and free pages. */
+/** Returns a log file with branch, overflow and free pages. */
 async function usedFile(): Promise<Buffer> {
   const dir = await temporaryFolder();
   const log = await openLog(dir, { bootstrap: MEMBERS, compactFileBytes: Number.POSITIVE_INFINITY });
@@ -31,7 +30,7 @@ async function usedFile(): Promise<Buffer> {
   return readFileSync(join(dir, "raft.mdb"));
 }
 
-/** A count, then numbers of pages; a negative one makes the next the first of so many. */
+/** Decodes a free-list record: a count, then page numbers. A negative number -N means that the next one starts a range of N pages. */
 function pagesIn(record: Buffer): number[] {
   const pages: number[] = [];
   let count = 1;
@@ -43,7 +42,7 @@ function pagesIn(record: Buffer): number[] {
   return pages;
 }
 
-/** What is in a file, without the walk that is tested. */
+/** Analyses a file without using the verifier under test. */
 async function opened(bytes: Buffer) {
   const path = join(await temporaryFolder(), "raft.mdb");
   writeFileSync(path, bytes);
@@ -59,7 +58,7 @@ async function opened(bytes: Buffer) {
   for (let page = META_PAGES; page <= lastPage; page += 1) {
     if (!isUsed(page)) continue;
     heads.push(page);
-    // The pages behind the first of a value have no header.
+    // Only the first overflow page of a value has a header.
     if (kindOf(bytes, page) === OVERFLOW_FLAG) page += bytes.readUInt32LE(page * PAGE_BYTES + 20) - 1;
   }
   const outcomeOf = async (change: (bytes: Buffer) => void, length = bytes.length): Promise<unknown> => {
@@ -78,7 +77,7 @@ function kindOf(bytes: Buffer, page: number): number {
   return bytes.readUInt16LE(page * PAGE_BYTES + 18);
 }
 
-test("is refused when a page in use is listed as free, alone, or as the first or the last of a range", async () => {
+test("rejects a file that lists a used page as free, alone or at either end of a range", async () => {
   const { records, free, heads, outcomeOf } = await opened(await usedFile());
   const followed = heads.find((page) => free.has(page + 1)) ?? 0;
   const preceded = heads.find((page) => free.has(page - 1)) ?? 0;
@@ -99,7 +98,7 @@ test("is refused when a page in use is listed as free, alone, or as the first or
   }
 });
 
-test("is refused when a free page is listed twice: in one record or in two, alone or in a range", async () => {
+test("rejects a file that lists a free page twice", async () => {
   const { records, outcomeOf } = await opened(await usedFile());
   const [list, other] = records.filter((record) => pagesIn(record).length > 1);
   if (list === undefined || other === undefined) throw new Error("there are several lists");
@@ -117,7 +116,7 @@ test("is refused when a free page is listed twice: in one record or in two, alon
   }
 });
 
-test("is refused when any page in use is not what it must be", async () => {
+test("rejects a file with a damaged header on any used page", async () => {
   const bytes = await usedFile();
   const { transaction, heads, outcomeOf } = await opened(bytes);
   const damages: Readonly<Record<string, (copy: Buffer, at: number) => void>> = {
@@ -137,7 +136,7 @@ test("is refused when any page in use is not what it must be", async () => {
   }
 });
 
-test("is refused when a meta page says what cannot be", async () => {
+test("rejects a file with an invalid meta page", async () => {
   const { outcomeOf } = await opened(await usedFile());
   const lies: Readonly<Record<string, (copy: Buffer, at: number) => void>> = {
     "that it is none": (copy, at) => copy.writeUInt16LE(LEAF_FLAG, at + 18),
@@ -157,7 +156,7 @@ test("is refused when a meta page says what cannot be", async () => {
       expect(outcome, `page ${page}: ${what}`).toBeInstanceOf(StorageFault);
     }
   }
-  // The next write would take the place of the newer one.
+  // With the meta pages swapped, the next write would overwrite the newer one.
   const exchanged = await outcomeOf((copy) => {
     const first = Buffer.from(copy.subarray(0, PAGE_BYTES));
     copy.copyWithin(0, PAGE_BYTES, 2 * PAGE_BYTES);
@@ -166,7 +165,7 @@ test("is refused when a meta page says what cannot be", async () => {
   expect(exchanged).toMatchObject({ code: "corrupt" });
 });
 
-test("is refused when any tree is described otherwise than it is", async () => {
+test("rejects a file in which a tree does not match its description", async () => {
   const bytes = await usedFile();
   const { transaction, outcomeOf } = await opened(bytes);
   const newest = Number(transaction & 1n) * PAGE_BYTES;
@@ -190,7 +189,7 @@ test("is refused when any tree is described otherwise than it is", async () => {
   }
 });
 
-test("is refused when two keys have changed places: lmdb would not find them", async () => {
+test("rejects a file with two swapped keys, which lmdb would not find", async () => {
   const { outcomeOf } = await opened(await usedFile());
   const [first, second] = [entryKey(50n), entryKey(52n)];
   const outcome = await outcomeOf((copy) => {
@@ -204,14 +203,14 @@ test("is refused when two keys have changed places: lmdb would not find them", a
   expect(outcome).toMatchObject({ code: "corrupt" });
 });
 
-test("is refused when it ends before its last page in use does", async () => {
+test("rejects a file truncated before the end of its last used page", async () => {
   const { heads, outcomeOf } = await opened(await usedFile());
   const last = (heads.at(-1) ?? 0) * PAGE_BYTES;
   for (const length of [last - PAGE_BYTES, last, last + 1, last + PAGE_BYTES - 1])
     expect(await outcomeOf(() => {}, length), `${length} bytes`).toBeInstanceOf(StorageFault);
 });
 
-test("a few lost pages behind the end of the file are no fault, more of them are", async () => {
+test("tolerates only a few lost pages beyond the end of the file", async () => {
   const TOLERATED = 64;
   const bytes = await usedFile();
   const { free, outcomeOf } = await opened(bytes);
@@ -224,10 +223,10 @@ test("a few lost pages behind the end of the file are no fault, more of them are
   expect(await withPages(most + 1)).toMatchObject({ code: "truncated" });
 });
 
-test("others have their turn while a large file is checked", async () => {
+test("verifying a large file yields to the event loop", async () => {
   const dir = await temporaryFolder();
   const log = await openLog(dir, { bootstrap: MEMBERS });
-  // Each has pages of its own, and few of the others lead there.
+  // Each entry has its own overflow pages, so there are few branch and leaf pages.
   await log.append(writeOf(entriesOf(2, 250, 1, 15_000)));
   await log.close();
   let turns = 0;
@@ -242,10 +241,10 @@ test("others have their turn while a large file is checked", async () => {
   expect(turns).toBeGreaterThan(1);
 });
 
-test("pages are told apart in files of any size", () => {
+test("PageSet tracks pages in files of any size", () => {
   const LAST = 100_000;
   const pages = new PageSet(LAST);
-  // Around the ends of bytes, and of what lies together.
+  // These pages are around byte and chunk boundaries.
   const added = [2, 7, 8, 9, 15, 16, 32_767, 32_768, 32_769, 65_535, 65_536, LAST];
   expect(added.map((page) => pages.add(page))).toEqual(added.map(() => undefined));
   expect(pages.size).toBe(added.length);
@@ -259,7 +258,7 @@ function addTo(bytes: Buffer, at: number, more: bigint): void {
   bytes.writeBigUInt64LE(bytes.readBigUInt64LE(at) + more, at);
 }
 
-/** Pages that are free by now may still hold older copies. */
+/** Replaces every occurrence, because freed pages may still hold older copies. */
 function replaceAll(bytes: Buffer, from: Buffer, to: Buffer): void {
   for (let at = bytes.indexOf(from); at >= 0; at = bytes.indexOf(from, at + 1)) to.copy(bytes, at);
 }

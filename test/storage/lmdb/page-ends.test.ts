@@ -1,4 +1,4 @@
-// Records of every length around the ends of pages are read as they were written, for every span of keys.
+// Records whose lengths are near page boundaries read back unchanged, for every key range.
 
 import { join } from "node:path";
 import fc from "fast-check";
@@ -16,12 +16,12 @@ import { propertyRuns } from "../../support/property.js";
 import { openGroup, openGroups, temporaryFolder, writeOf } from "../support.js";
 
 const PAGE_BYTES = 4096;
-/** Values that fill their pages but for so many bytes; negative ones need another page. */
+/** Returns the size of a value that fills its pages except for `spare` bytes. A negative `spare` needs another page. */
 const aroundPageEnd = (pages: number, spare: number): number =>
   pages * PAGE_BYTES - PAGE_HEADER_BYTES - spare;
 
 interface Stored {
-  /** Keys sort by it. */
+  /** Determines the key order. */
   readonly number: number;
   readonly keyBytes: number;
   readonly valueBytes: number;
@@ -29,7 +29,7 @@ interface Stored {
 
 const stored: fc.Arbitrary<Stored> = fc.record({
   number: fc.nat(100_000),
-  // Few of the long ones fill a page: the tree gets deep.
+  // A page holds few long keys, which makes the tree deep.
   keyBytes: fc.constantFrom(4, 300, 900),
   valueBytes: fc.oneof(
     { weight: 9, arbitrary: fc.nat(30) },
@@ -48,13 +48,13 @@ function keyOf({ number, keyBytes }: Pick<Stored, "number" | "keyBytes">): Buffe
   return key;
 }
 
-/** By which a record is known: its number, the length of its value, and that nothing else is in it. */
+/** Describes a record by its number and its value's length, and flags a value with foreign bytes. */
 function described(key: Buffer, value: Buffer): string {
   const number = key.readUInt32BE(0);
   return `${number}: ${value.equals(Buffer.alloc(value.length, number)) ? value.length : "others'"} bytes`;
 }
 
-test("every span of keys gives all that is stored in it, whatever the lengths", async () => {
+test("every key range returns all its records, whatever their lengths", async () => {
   const records = fc.uniqueArray(stored, { selector: ({ number }) => number, maxLength: 200 });
   await fc.assert(
     fc.asyncProperty(records, async (written) => {
@@ -93,10 +93,10 @@ test("every span of keys gives all that is stored in it, whatever the lengths", 
   );
 });
 
-test("entries of every length around the ends of pages are there after a restart, and each is found alone", async () => {
+test("entries that end near page boundaries survive a restart and can be read singly", async () => {
   const dir = await temporaryFolder();
   const logs = await openGroups(dir);
-  // With what may stand before the data and behind it.
+  // Allows for the header before the data and the hard state after it.
   const spares = ENTRY_HEADER_BYTES + HARD_STATE_BYTES;
   const lengths = [1, 2].flatMap((pages) =>
     Array.from({ length: spares + 4 }, (_, spare) => aroundPageEnd(pages, spare - 2)),
@@ -130,13 +130,13 @@ test("entries of every length around the ends of pages are there after a restart
   );
 });
 
-test("a batch that fills the memory in which it is put together is written whole", async () => {
+test("a batch that fills its encoding buffer is written completely", async () => {
   const MEMORY_BYTES = 1024 ** 2;
   const dir = await temporaryFolder();
   const logs = await openGroups(dir);
   const groups = [await openGroup(logs, 1n), await openGroup(logs, 2n)];
   const entryBytes = MEMORY_BYTES / groups.length - ENTRY_HEADER_BYTES;
-  // Behind the entry of each group is its hard state.
+  // Each group's entry is followed by its hard state.
   const spares = [0, 1, 2].flatMap((states) => [-1, 0, 1].map((more) => states * HARD_STATE_BYTES + more));
   const lengths = spares.map((spare) => [entryBytes - spare, entryBytes]);
   const { batches } = logs.stats();
@@ -146,7 +146,7 @@ test("a batch that fills the memory in which it is put together is written whole
     );
     await Promise.all(writes);
   }
-  // The first is too large for one.
+  // The first round is too large for one batch.
   expect(logs.stats().batches - batches).toBe(lengths.length + 1);
   await logs.close();
   const again = await openGroups(dir);

@@ -1,4 +1,4 @@
-// Which records a batch writes for the changes that share it: all that have changed, as the last change says, and no others.
+// A batch writes exactly the records that its changes modified, each with its latest value.
 
 import { fromBinary } from "@bufbuild/protobuf";
 import { expect, test } from "vitest";
@@ -51,7 +51,7 @@ test.each<[string, readonly LogChange[], string, string]>([
     "boundary first_index last_index snapshot",
     "snapshot state",
   ],
-])("for %s", (_, changes, first, other) => {
+])("writes only the changed records for %s", (_, changes, first, other) => {
   const written = [0n, 7n].map((groupId) => {
     const { records, hasNewState } = plan(groupId, ...changes);
     const names = [...records.keys()].map((key) => key.replace("/raft/", ""));
@@ -60,7 +60,7 @@ test.each<[string, readonly LogChange[], string, string]>([
   expect(written).toEqual([first, other]);
 });
 
-test.each([0n, 7n])("the last word on each record counts, whatever follows it: group %d", (groupId) => {
+test.each([0n, 7n])("the last change to each record wins: group %d", (groupId) => {
   const older = [{ hardState: newHardState(2n, 0n, 12n) }, members(5n), install(15n, 1n)];
   const { records, hardState, entries } = plan(
     groupId,
@@ -88,17 +88,17 @@ test.each<[string, LogChange, readonly string[]]>([
   ["cuts off", { compaction: { index: 21n, term: 1n } }, ["22/1"]],
   ["replaces from further back", { entries: entriesOf(19, 19, 2) }, ["19/2"]],
   ["replaces by a snapshot", install(21n, 2n), []],
-])("entries are not written that a later change %s", (_, later, left) => {
+])("skips entries that a later change %s", (_, later, left) => {
   expect(places(plan(7n, append, later).entries)).toEqual(left);
 });
 
-test("a snapshot far ahead leaves no more to be deleted than there was", () => {
+test("a snapshot far ahead marks only existing entries for deletion", () => {
   const garbage = new Garbage();
   const { removals } = planBatch({ groupId: 0n, ...STORED, garbage }, [install(1_000n, 2n)], 3);
   expect([removals, garbage.size]).toEqual([[11n, 12n, 13n], 7]);
 });
 
-test("a group is removed whatever else is in the batch, and only then", () => {
+test("a tombstone is written exactly when the batch contains a removal", () => {
   const removal = { tombstone: Uint8Array.of(1) };
   for (const changes of [[removal], [append, removal], [removal, {}]])
     expect(plan(7n, ...changes).tombstone).toBe(removal.tombstone);

@@ -1,5 +1,5 @@
-// The last moments of writing a file anew: whatever happens after all was copied and before writes wait is in the new file, and little
-// is copied while they wait. Real LMDB.
+// Tests the last phase of a file compaction. Changes made after the copy and before writes are paused must reach the new file,
+// and little is copied during the pause. Uses real LMDB.
 
 import { readdirSync, readFileSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
@@ -17,7 +17,7 @@ import { changeOf, contents, entriesOf, MEMBERS, openGroups, temporaryFolder, wr
 interface Folder {
   readonly dir: string;
   readonly logs: GroupLogs;
-  /** Begins the group, or gives it as it is open. */
+  /** Opens the group, or returns it if it is already open. */
   group(groupId: bigint): Promise<GroupLog>;
 }
 
@@ -33,7 +33,7 @@ async function open(dir: string): Promise<Folder> {
   return { dir, logs, group };
 }
 
-/** Each has entries 2 to 20, committed up to 10. */
+/** Creates groups with entries 2 to 20, committed up to 10. */
 async function filled(...groupIds: readonly bigint[]): Promise<Folder> {
   const folder = await open(await temporaryFolder());
   for (const groupId of groupIds)
@@ -46,7 +46,7 @@ async function stateOf({ logs, group }: Folder): Promise<object[]> {
   return all.map((log) => ({ id: log.groupId, entries: contents(log), ...log.storage.initialState() }));
 }
 
-/** Runs `happen` before writes are made to wait for the first time. Counts how often they are. */
+/** Runs `happen` just before writes are first paused, and counts the pauses. */
 function beforeWritesWait(happen: () => Promise<unknown>): { readonly attempts: number } {
   const { exclusively } = LogWriter.prototype;
   const count = { attempts: 0 };
@@ -83,7 +83,7 @@ test.each<[string, bigint[], bigint, (log: GroupLog) => Promise<unknown>, number
   ["a few entries of another group", [7n], 7n, append(21, 1_024), 1],
   ["more entries of another group than writes wait for", [7n], 7n, append(21, 1_025), 2],
   ["a snapshot of another group", [7n], 7n, install(15n), 1],
-])("the new file has what comes at the last moment: %s", async (_, groupIds, groupId, happen, attempts) => {
+])("the new file includes a last-moment change: %s", async (_, groupIds, groupId, happen, attempts) => {
   const folder = await filled(...groupIds);
   let expected: object[] = [];
   const count = beforeWritesWait(async () => {
@@ -94,7 +94,7 @@ test.each<[string, bigint[], bigint, (log: GroupLog) => Promise<unknown>, number
   expect(count.attempts).toBe(attempts);
   expect(await stateOf(folder)).toEqual(expected);
 
-  // What was copied and has fallen out of the log since goes with the next batch.
+  // The next batch deletes entries that were copied but have since left the log.
   const first = await folder.group(0n);
   await first.saveMembership(first.membership);
   await folder.logs.close();
@@ -107,26 +107,23 @@ test.each<[string, bigint[], bigint, (log: GroupLog) => Promise<unknown>, number
   expect(await stateOf(again)).toEqual(expect.arrayContaining(expected));
 });
 
-test("a record that was damaged meanwhile is named, and the file stays", async () => {
+test("a record corrupted since opening fails the compaction and is named", async () => {
   const { dir, logs } = await filled(0n);
   const file = join(dir, "raft.mdb");
-  // In place: lmdb has it mapped.
+  // The file is modified in place, because lmdb has it mapped.
   writeFileSync(file, damaged(readFileSync(file), Buffer.from("node-2:4001")), { flag: "r+" });
   await expect(logs.compactFile()).rejects.toMatchObject({ code: "checksum", file, key: "/raft/conf_state" });
   expect(readdirSync(dir).filter((name) => name.startsWith("raft-new"))).toEqual([]);
 });
 
-test.each([20, 200])(
-  "an entry that is missing among %d is named, and no file is made without it",
-  async (last) => {
-    const folder = await filled();
-    const write = vi.spyOn(LogEnvironment.prototype, "write");
-    onTestFinished(() => write.mockRestore());
-    await (await folder.group(0n)).append(writeOf(entriesOf(2, last, 1)));
-    const [environment] = write.mock.contexts;
-    if (!(environment instanceof LogEnvironment)) throw new Error("it was written to");
-    await environment.write([changeOf({ removals: [15n] })]);
-    await expect(folder.logs.compactFile()).rejects.toMatchObject({ code: "gap", key: "/raft/entry/15" });
-    expect(recordsIn(environment.file).map(({ key }) => key)).toContainEqual(entryKey(BigInt(last)));
-  },
-);
+test.each([20, 200])("a missing entry among %d fails the compaction and is named", async (last) => {
+  const folder = await filled();
+  const write = vi.spyOn(LogEnvironment.prototype, "write");
+  onTestFinished(() => write.mockRestore());
+  await (await folder.group(0n)).append(writeOf(entriesOf(2, last, 1)));
+  const [environment] = write.mock.contexts;
+  if (!(environment instanceof LogEnvironment)) throw new Error("it was written to");
+  await environment.write([changeOf({ removals: [15n] })]);
+  await expect(folder.logs.compactFile()).rejects.toMatchObject({ code: "gap", key: "/raft/entry/15" });
+  expect(recordsIn(environment.file).map(({ key }) => key)).toContainEqual(entryKey(BigInt(last)));
+});

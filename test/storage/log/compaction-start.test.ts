@@ -1,4 +1,4 @@
-// When the file of a log is written anew, and when it is not even begun: the decision alone, with invented figures.
+// Tests only the decision to start a file compaction, with fake sizes.
 
 import { join } from "node:path";
 import { expect, onTestFinished, test, vi } from "vitest";
@@ -14,7 +14,7 @@ import { onPlatform, quiet, temporaryFolder, watchedLogger } from "../support.js
 
 const MIB = 1024 ** 2;
 
-/** The work itself is done at once, unless `rewrite` is told otherwise. */
+/** The rewrite succeeds immediately unless `rewrite` is mocked otherwise. */
 async function decider(
   { usedBytes = 0, freeBytes = 1_000 } = {},
   options: Partial<FileCompactionOptions> = {},
@@ -51,14 +51,14 @@ test.each([
   { isShort: true, freeBytes: 100, usedBytes: 200, count: 1 },
   { isShort: true, freeBytes: 99, usedBytes: 0, count: 0 },
   { isShort: true, freeBytes: 100, usedBytes: 201, count: 0 },
-])("less is worth it while space is short: %j", async ({ isShort, count, ...usage }) => {
+])("the threshold is lower when disk space is short: %j", async ({ isShort, count, ...usage }) => {
   const { compaction } = await decider(usage, { isShort: () => isShort });
   compaction.maybeRun();
   await quiet();
   expect(compaction.count).toBe(count);
 });
 
-test("it says how much room it needs, and a byte less is not enough", async () => {
+test("is skipped with a warning when one byte of the required space is missing", async () => {
   const neededBytes = 5_000 + 16 * MIB;
   const { compaction, logger } = await decider(
     { usedBytes: 5_000 },
@@ -70,7 +70,7 @@ test("it says how much room it needs, and a byte less is not enough", async () =
   ]);
 });
 
-test("one that was given up is not counted, and one that fails is told of once", async () => {
+test("a cancelled compaction is not counted, and a failed one is logged once", async () => {
   const { compaction, rewrite, logger } = await decider();
   const error = new Error("EIO");
   rewrite.mockResolvedValueOnce(false).mockRejectedValueOnce(error);
@@ -82,7 +82,7 @@ test("one that was given up is not counted, and one that fails is told of once",
   expect(logger.error.mock.calls).toEqual([[{ error }, expect.stringContaining("it is unchanged")]]);
 });
 
-test("none begins once it is stopped, also not one that was looking for room then", async () => {
+test("no compaction starts after stop(), even one that was checking free space", async () => {
   const freeBytes = vi.fn(async () => 2 ** 40);
   const { compaction, rewrite } = await decider({}, { freeBytes });
   const [looking] = await Promise.all([compaction.run(), compaction.stop()]);
@@ -93,7 +93,7 @@ test("none begins once it is stopped, also not one that was looking for room the
   expect(rewrite).not.toHaveBeenCalled();
 });
 
-test("it has stopped when the one under way has ended, however", async () => {
+test("stop() waits for the running compaction, even if it fails", async () => {
   const { compaction, rewrite } = await decider();
   let fail = (): void => {};
   rewrite.mockReturnValue(
@@ -111,7 +111,7 @@ test("it has stopped when the one under way has ended, however", async () => {
   await stopping;
 });
 
-test("none begins on Windows, where a file in use cannot be replaced", async () => {
+test("no compaction starts on Windows, where an open file cannot be replaced", async () => {
   const { compaction, rewrite } = await decider();
   expect(await onPlatform("win32", () => compaction.run())).toBe(false);
   expect(rewrite).not.toHaveBeenCalled();

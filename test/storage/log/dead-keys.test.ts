@@ -1,4 +1,4 @@
-// How the writer deletes entries that belong to no log any more: beside what callers wait for, and never in their way.
+// The writer deletes entries that no longer belong to any log in the background, without delaying writes.
 
 import { describe, expect, test, vi } from "vitest";
 import { Garbage } from "../../../src/storage/log/garbage.js";
@@ -6,7 +6,7 @@ import { entriesOf } from "../support.js";
 import { Disk } from "./manual-disk.js";
 
 describe("dead keys", () => {
-  test("are deleted a bounded number at a time, fewer when somebody waits", async () => {
+  test("deletion runs in bounded slices, smaller while a write is waiting", async () => {
     const garbage = new Garbage();
     garbage.add(1n, 5000n);
     const disk = new Disk({ garbage, first: 5001n });
@@ -28,7 +28,7 @@ describe("dead keys", () => {
     );
   });
 
-  test("that a crash has left go without being asked for", async () => {
+  test("keys left by a crash are deleted automatically", async () => {
     const garbage = new Garbage();
     garbage.add(1n, 10n);
     const disk = new Disk({ garbage, first: 11n });
@@ -36,7 +36,7 @@ describe("dead keys", () => {
     expect(disk.commits.map(({ removals }) => removals.length)).toEqual([10]);
   });
 
-  test("that groups share are deleted in the same way, and none once the file is being closed", async () => {
+  test("keys shared by groups are deleted in the same slices until the file closes", async () => {
     const disk = new Disk();
     disk.isCollecting = true;
     const collected = vi.fn();
@@ -57,7 +57,7 @@ describe("dead keys", () => {
     expect(disk.garbageLimits).toEqual([2000, 256, 0]);
   });
 
-  test("are not waited for any more when another file does not have them", async () => {
+  test("waiting for deletion ends when a new file no longer has the keys", async () => {
     const disk = new Disk();
     disk.isCollecting = true;
     const collected = vi.fn();
@@ -70,14 +70,14 @@ describe("dead keys", () => {
     }
   });
 
-  test("are not said to be gone when the writer has failed", async () => {
+  test("waiting for deletion rejects when the writer has failed", async () => {
     const disk = new Disk();
     disk.isCollecting = true;
     disk.writer.fail(new Error("the disk is gone"));
     await expect(disk.writer.garbageCollected()).rejects.toThrow("the disk is gone");
   });
 
-  test("do not keep the writer from stopping", async () => {
+  test("pending deletions do not block stop()", async () => {
     const garbage = new Garbage();
     garbage.add(1n, 50_000n);
     const disk = new Disk({ garbage, first: 50_001n });

@@ -1,4 +1,4 @@
-// Which of the entries that lie in the file belong to the log of a group: those that its state record counts, and what was appended since.
+// A group's log consists of the stored entries that its state record covers, plus those appended since.
 
 import { expect, test } from "vitest";
 import { newHardState, newNormalEntry } from "../../../src/core/messages.js";
@@ -9,9 +9,11 @@ import { recordOf } from "../stored-records.js";
 const GROUP = 7n;
 
 /**
- * The state record says that the log holds entries 3 and 4, behind one of term 2, and is committed up to 2.
- * @param stored in the order of the file: `|` is where the state record was written, `4/2` an entry and its term, with `!` if its record
- *   is damaged, and with `c3` if it brings that commit index
+ * Replays entries with a state record that says: the log holds entries 3 and 4, follows an entry of term 2, and is committed up
+ * to 2.
+ *
+ * @param stored Records in file order. `|` marks where the state record was written, and `4/2` is an entry's index and term. `!`
+ *   marks a damaged record, and `c3` one that carries commit index 3.
  */
 function replayed(stored: string): string {
   const names = stored.split(" ").filter((name) => name !== "|");
@@ -49,7 +51,7 @@ test.each([
   ["was replaced since", "3/2 4/2 | 5/2! 6/2 4/3", "3/2 4/3, committed up to 2"],
   ["was replaced since, and partly deleted", "3/2 | 5/2 4/3", "3/2 4/3, committed up to 2"],
   ["was replaced by lower terms", "3/2 4/5 | 4/3 5/4", "3/2 4/3 5/4, committed up to 2"],
-])("what %s does not count: %s", (_, stored, log) => {
+])("ignores an entry that %s: %s", (_, stored, log) => {
   expect(replayed(stored)).toBe(log);
 });
 
@@ -58,7 +60,7 @@ test.each([
   ["3/2 4/2 | 5/2c3", "3/2 4/2 5/2, committed up to 3"],
   ["3/2 4/2 | 5/2c3 6/2c4 7/2", "3/2 4/2 5/2 6/2 7/2, committed up to 4"],
   ["3/2 4/2 | 5/2c4! 5/3", "3/2 4/2 5/3, committed up to 2"],
-])("the hard state is the last that an intact entry has brought since: %s", (stored, log) => {
+])("the hard state comes from the last intact entry after the state record: %s", (stored, log) => {
   expect(replayed(stored)).toBe(log);
 });
 
@@ -75,6 +77,6 @@ test.each([
   ["3/2 4/2! | 6/2", "checksum at 4"],
   ["3/1 4/2 |", "inconsistent at 3"],
   ["3/3 4/3 | 4/2", "inconsistent at 4"],
-])("the first entry that is not as it must be is named: %s", (stored, fault) => {
+])("reports the first missing or invalid entry: %s", (stored, fault) => {
   expect(replayed(stored)).toBe(fault);
 });

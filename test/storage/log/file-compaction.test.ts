@@ -1,5 +1,5 @@
-// The file of a log shrinks while the log is in use, and holds the same log: with appends, conflicts, compactions and
-// snapshots in between, on real files, opened again after each.
+// A log's file shrinks while in use and keeps the same contents, despite concurrent appends, conflicts, compactions and
+// snapshots. Uses real files, which are reopened afterwards.
 
 import { readdirSync, readFileSync, writeFileSync } from "node:fs";
 import { readdir, stat, writeFile } from "node:fs/promises";
@@ -36,7 +36,7 @@ const MIB = 1024 ** 2;
 const say = () => {};
 const SILENT: Logger = { debug: say, info: say, warn: say, error: say };
 
-/** 1,000 entries of 4,000 bytes were written and all but the last ones compacted away. */
+/** Writes 1,000 entries of 4,000 bytes, then compacts the log up to index 600. */
 async function holedLog(dir: string, logger?: Logger): Promise<LmdbStorage> {
   const log = await openLog(dir, { bootstrap: MEMBERS, compactFileBytes: Number.POSITIVE_INFINITY, logger });
   for (let first = 2; first < 1002; first += 100) {
@@ -50,7 +50,7 @@ async function sizeOf(dir: string): Promise<number> {
   return (await stat(join(dir, "raft.mdb"))).size;
 }
 
-test("compacting gives free pages back to the file system and keeps the log", async () => {
+test("returns free pages to the file system and keeps the log", async () => {
   const dir = await temporaryFolder();
   const told: object[] = [];
   const log = await holedLog(dir, { ...SILENT, info: (fields) => told.push(fields) });
@@ -74,7 +74,7 @@ test("compacting gives free pages back to the file system and keeps the log", as
   expect((await readdir(dir)).filter((name) => name.startsWith("raft-new"))).toEqual([]);
 });
 
-test("compacting twice in a row, and closing meanwhile, keep the log", async () => {
+test("keeps the log when compacting repeatedly or closing meanwhile", async () => {
   const dir = await temporaryFolder();
   const log = await holedLog(dir);
   expect(await log.compactFile()).toBe(true);
@@ -85,7 +85,7 @@ test("compacting twice in a row, and closing meanwhile, keep the log", async () 
   expect(contents(await openLog(dir))).toEqual(numbered(601, 1001, 1));
 });
 
-test("whoever asks for it while it is under way gets the same", async () => {
+test("concurrent calls share one compaction", async () => {
   const log = await holedLog(await temporaryFolder());
   const [first, second] = await Promise.all([log.compactFile(), log.compactFile()]);
   expect({ first, second }, "who is told that it was compacted").toEqual({ first: true, second: true });
@@ -96,7 +96,7 @@ test.each([
   { freeBytes: 64 * MIB, usedBytes: 21 * MIB, isWorthIt: true },
   { freeBytes: 64 * MIB - 1, usedBytes: MIB, isWorthIt: false },
   { freeBytes: 64 * MIB, usedBytes: 22 * MIB, isWorthIt: false },
-])("it begins by itself, where nothing else is said: %j", async ({ freeBytes, usedBytes, isWorthIt }) => {
+])("applies the default thresholds: %j", async ({ freeBytes, usedBytes, isWorthIt }) => {
   let looks = 0;
   const log = await openLog(await temporaryFolder(), {
     bootstrap: MEMBERS,
@@ -116,7 +116,7 @@ test.each([
 });
 
 test.skipIf(process.platform !== "linux")(
-  "a file that was replaced is let go of, so that the disk has its space back",
+  "closes the replaced file, so that its disk space is freed",
   async () => {
     const dir = await temporaryFolder();
     const log = await holedLog(dir);
@@ -131,7 +131,7 @@ test.skipIf(process.platform !== "linux")(
   },
 );
 
-test("one that is given up leaves nothing behind, however far it was", async () => {
+test("a compaction cancelled at any point leaves no files behind", async () => {
   const { writeRecords } = LogEnvironment.prototype;
   onTestFinished(() => void vi.restoreAllMocks());
   for (let slices = 1; slices <= 3; slices += 1) {
@@ -156,7 +156,7 @@ test("one that is given up leaves nothing behind, however far it was", async () 
   }
 });
 
-test("writes do not wait while large entries are copied", async () => {
+test("does not pause writes while copying large entries", async () => {
   const dir = await temporaryFolder();
   const log = await openLog(dir, { bootstrap: MEMBERS, compactFileBytes: Number.POSITIVE_INFINITY });
   await log.append(writeOf(entriesOf(2, 60, 1, 100_000), 60));
@@ -183,7 +183,7 @@ test("writes do not wait while large entries are copied", async () => {
   expect(copied).toEqual({ meanwhile: 59, whileWritesWait: 0 });
 });
 
-test("writes do not wait for large entries that another group gets while group 0 is copied", async () => {
+test("does not pause writes for large entries that another group appends meanwhile", async () => {
   const dir = await temporaryFolder();
   const logs = await openGroups(dir, { compactFileBytes: Number.POSITIVE_INFINITY });
   const [first, other] = [await openGroup(logs, 0n), await openGroup(logs, 1n)];
@@ -216,11 +216,11 @@ test("writes do not wait for large entries that another group gets while group 0
   expect(contents(other)).toEqual(numbered(2, 350, 1));
 });
 
-test("entries and records of any size are in the new file, whatever group they belong to", async () => {
+test("copies large entries and records of every group", async () => {
   const dir = await temporaryFolder();
   const logs = await openGroups(dir, { compactFileBytes: Number.POSITIVE_INFINITY });
   const ids = [1n, 2n, 3n, 4n, 5n];
-  // Of both there are several MiB, more than is copied at a time.
+  // Entries and records each total several MiB, more than one slice of the copy.
   const addresses = MEMBERS.addresses.map((each) => ({ ...each, address: "x".repeat(150_000) }));
   const bootstrap = { ...MEMBERS, addresses };
   for (const groupId of ids) {
@@ -238,7 +238,7 @@ test("entries and records of any size are in the new file, whatever group they b
   }
 });
 
-test.each([0n, 1n])("it is given up when group %d grows faster than it is copied", async (groupId) => {
+test.each([0n, 1n])("aborts when group %d grows faster than it is copied", async (groupId) => {
   const dir = await temporaryFolder();
   const logs = await openGroups(dir, { compactFileBytes: Number.POSITIVE_INFINITY });
   const log = await openGroup(logs, groupId);
@@ -248,7 +248,7 @@ test.each([0n, 1n])("it is given up when group %d grows faster than it is copied
   beforeCopying(groupId === 0n ? "writeRecords" : "writeItems", async () => {
     slices += 1;
     if (slices > 50) throw new Error("it never ends");
-    // More than are copied at a time.
+    // This is more than one slice of the copy.
     await log.append(writeOf(entriesOf(last + 1, last + 1_100, 1)));
     last += 1_100;
   });
@@ -260,13 +260,13 @@ test.each([0n, 1n])("it is given up when group %d grows faster than it is copied
 test.each([
   [0n, "/raft/entry/17"],
   [1n, "/group/1/raft/entry/17"],
-])("an entry of group %d that was damaged meanwhile is named, and the file stays", async (groupId, key) => {
+])("a corrupted entry of group %d fails the compaction and is named", async (groupId, key) => {
   const dir = await temporaryFolder();
   const logs = await openGroups(dir, { compactFileBytes: Number.POSITIVE_INFINITY });
   const log = await openGroup(logs, groupId);
   await log.append(writeOf(entriesOf(2, 30, 1)));
   const file = join(dir, "raft.mdb");
-  // In place: lmdb has it mapped.
+  // The file is modified in place, because lmdb has it mapped.
   writeFileSync(file, damaged(readFileSync(file), Buffer.from("17/1 ")), { flag: "r+" });
   await expect(logs.compactFile()).rejects.toMatchObject({ code: "checksum", file, key });
   expect(readdirSync(dir).filter((name) => name.startsWith("raft-new"))).toEqual([]);
@@ -275,7 +275,7 @@ test.each([
   await expect(openGroup(await openGroups(dir), groupId)).rejects.toMatchObject({ code: "checksum", key });
 });
 
-test("whoever waits until cut entries are deleted is answered by a file that never had them", async () => {
+test("a pending compact() resolves once the new file omits the dead entries", async () => {
   const dir = await temporaryFolder();
   const log = await openLog(dir, { bootstrap: MEMBERS, compactFileBytes: Number.POSITIVE_INFINITY });
   await log.append(writeOf(entriesOf(2, 30_000, 1), 30_000));
@@ -285,7 +285,7 @@ test("whoever waits until cut entries are deleted is answered by a file that nev
   expect(log.stats().garbageKeys).toBe(0);
 });
 
-test("one that begins by itself and fails is told of, and done the next time", async () => {
+test("a failed automatic compaction is logged and retried later", async () => {
   const errors: string[] = [];
   const log = await openLog(await temporaryFolder(), {
     bootstrap: MEMBERS,
@@ -304,7 +304,7 @@ test("one that begins by itself and fails is told of, and done the next time", a
   expect(contents(log)).toEqual(numbered(952, 1001, 1));
 });
 
-test("it happens by itself when most of the file is free", async () => {
+test("starts automatically when most of the file is free", async () => {
   const dir = await temporaryFolder();
   let looks = 0;
   const log = await openLog(dir, {
@@ -323,12 +323,12 @@ test("it happens by itself when most of the file is free", async () => {
   expect(log.stats().freeBytes).toBeGreaterThan(log.stats().usedBytes);
   expect(looks, "a log that is cut again and again would be copied each time").toBe(looksBefore);
   await log.compact(950n);
-  // Closing waits for what is under way, or ends it; a second opening then does it.
+  // Closing would wait for the running compaction or cancel it, leaving it to the next start.
   await expect.poll(() => log.stats().fileCompactions).toBe(1);
   expect(await sizeOf(dir)).toBeLessThan(before / 3);
 });
 
-test("a file that was left mostly free is written anew by the next start", async () => {
+test("a mostly free file is compacted at the next start", async () => {
   const dir = await temporaryFolder();
   const before = await holedLog(dir);
   await before.compact(950n);
@@ -340,7 +340,7 @@ test("a file that was left mostly free is written anew by the next start", async
   expect(contents(log)).toEqual(numbered(951, 1001, 1));
 });
 
-test("it needs room for what is still in the log, and a little more, however large the file is", async () => {
+test("needs free space only for the live data plus a margin", async () => {
   const dir = await temporaryFolder();
   await (await holedLog(dir)).close();
   let roomBytes = 0;
@@ -357,7 +357,7 @@ test("it needs room for what is still in the log, and a little more, however lar
   expect(log.stats().fileBytes).toBeLessThan(fileBytes);
 });
 
-test("want of room is said each time that it begins; a system that does not tell has room", async () => {
+test("warns once per space shortage, and proceeds if free space is unknown", async () => {
   let roomBytes: number | undefined = 2 ** 40;
   const warnings: string[] = [];
   const log = await openLog(await temporaryFolder(), {
@@ -380,7 +380,7 @@ test("want of room is said each time that it begins; a system that does not tell
   ]);
 });
 
-describe("the new file has what happens while it is written", () => {
+describe("changes during a file compaction", () => {
   const SOME = numbered(2, 300, 1);
   test.each<[string, bigint[], (logs: GroupLogs) => Promise<unknown>, [bigint, string[]][]]>([
     [
@@ -399,7 +399,7 @@ describe("the new file has what happens while it is written", () => {
         [2n, numbered(2, 5, 1)],
       ],
     ],
-  ])("%s", async (_name, others, happen, left) => {
+  ])("the new file reflects %s", async (_name, others, happen, left) => {
     const dir = await temporaryFolder();
     const logs = await openGroups(dir, { compactFileBytes: Number.POSITIVE_INFINITY });
     for (const groupId of [0n, ...others])
@@ -422,14 +422,14 @@ describe("the new file has what happens while it is written", () => {
   });
 });
 
-test("while space is short, it happens as soon as there is room for it, though nothing is written", async () => {
+test("starts on an idle log as soon as a nearly full disk has enough space", async () => {
   const dir = await temporaryFolder();
   await (await holedLog(dir)).close();
   let roomBytes = 0;
   const warnings: string[] = [];
   const log = await openLog(dir, {
     freeBytes: async () => roomBytes,
-    // More than is free: then a part of it is enough.
+    // This exceeds the file's free bytes, but a fraction of it is enough while space is short.
     compactFileBytes: 8 * MIB,
     logger: { ...SILENT, warn: (_, message) => warnings.push(message) },
     clock: { ...systemClock, after: (delayMs, run) => systemClock.after(delayMs / 100, run) },
@@ -441,7 +441,7 @@ test("while space is short, it happens as soon as there is room for it, though n
   expect(warnings).toEqual(["not enough disk space to compact the log file: neededBytes must be free"]);
 });
 
-test("what a crash left of an unfinished one is removed", async () => {
+test("removes the temporary files of a compaction interrupted by a crash", async () => {
   const dir = await temporaryFolder();
   await (await holedLog(dir)).close();
   await writeFile(join(dir, "raft-new-7.mdb"), "half a file");
@@ -451,13 +451,13 @@ test("what a crash left of an unfinished one is removed", async () => {
   expect((await readdir(dir)).filter((name) => name.startsWith("raft-"))).toEqual(["raft-copy.mdb"]);
 });
 
-describe("a batch beside the look for room", () => {
+describe("a batch concurrent with the free-space check", () => {
   afterEach(() => {
     vi.restoreAllMocks();
   });
 
   const REPLACED = [...numbered(2, 299, 1), ...numbered(300, 600, 2)];
-  /** Appends what replaces the second half. Resolves when that is on its way to the disk, where it arrives after `held`. */
+  /** Appends entries that replace the second half. Resolves once the write has started. It reaches the disk after `held`. */
   const replace = async (
     log: LmdbStorage,
     held?: Promise<void>,
@@ -489,7 +489,7 @@ describe("a batch beside the look for room", () => {
     return log;
   };
 
-  test("that has ended by then is not waited for", async () => {
+  test("is not waited for if it has already finished", async () => {
     let underWay: Promise<void> | undefined;
     const dir = await temporaryFolder();
     const log = await filled(dir, async () => underWay);
@@ -498,12 +498,12 @@ describe("a batch beside the look for room", () => {
     expect(contents(log)).toEqual(REPLACED);
   }, 10_000);
 
-  test("that has begun by then is in the new file, and nothing of what it replaces", async () => {
+  test("replaces the old entries in the new file if it is still in flight", async () => {
     const dir = await temporaryFolder();
     let look = async (): Promise<unknown> => undefined;
     const log = await filled(dir, () => look());
     const { writeRecords } = LogEnvironment.prototype;
-    // The batch reaches the disk when all before what it replaces was copied: that takes three slices.
+    // The batch reaches the disk after everything before the replaced entries is copied, which takes three slices.
     let slices = 0;
     let onCopied = (): void => {};
     const copied = new Promise<void>((resolve) => {
@@ -525,7 +525,7 @@ describe("a batch beside the look for room", () => {
   }, 10_000);
 });
 
-describe(`while the log changes (seed ${SEED})`, () => {
+describe(`file compaction with random concurrent writes (seed ${SEED})`, () => {
   test.each(Array.from({ length: HISTORIES }, (_, nth) => SEED + nth))("history %d", async (seed) => {
     const random = generator(seed);
     const dir = await temporaryFolder();

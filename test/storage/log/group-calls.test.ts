@@ -1,5 +1,5 @@
-// What callers ask of groups without waiting for one another's answers: changes that reach the disk together come to the same as one
-// by one. Against plain lists, from the open log, after a restart, and as tools read the file.
+// Changes issued without awaiting each other share batches, and must have the same result as sequential ones. They are compared
+// with plain lists: in the open log, after a restart, and through the inspector.
 
 import { join } from "node:path";
 import { setImmediate as nextTurn } from "node:timers/promises";
@@ -17,7 +17,7 @@ const GROUPS = [0n, 1n, 2n, 3n];
 const STARTS = 5;
 const MAX_BURSTS = 4;
 const MAX_CALLS = 10;
-/** Everything is read from the disk, and the file is only written anew when the test says so. */
+/** Every read goes to the disk, and the file is never compacted automatically. */
 const OPTIONS = { cacheBytes: 0, compactFileBytes: Number.POSITIVE_INFINITY };
 
 function requireEqual(log: GroupLog, writer: RandomWriter, when: string): void {
@@ -29,7 +29,7 @@ function requireEqual(log: GroupLog, writer: RandomWriter, when: string): void {
   expect(log.installedSnapshot, name).toEqual(writer.snapshot);
 }
 
-/** The entries that belong to a log, by what stands in the file. */
+/** Reads a log's entries directly from the file. */
 async function inspect(dir: string, group: bigint) {
   const inspector = await LogInspector.open(dir, { group });
   const entries = { committed: new Set<string>(), uncommitted: new Set<string>() };
@@ -42,7 +42,7 @@ async function inspect(dir: string, group: bigint) {
   return { ...entries, problems };
 }
 
-test("changes that nobody waits for come to the same as one by one", async () => {
+test("concurrent changes have the same result as sequential ones", async () => {
   const run = fc.asyncProperty(fc.integer({ min: 0 }), async (seed) => {
     const random = generator(seed);
     const dir = await temporaryFolder();

@@ -1,5 +1,5 @@
-// The log of one group beyond the contract of every log: which writes may wait, what a snapshot brings, what it tells of itself, and how
-// it is found when it is opened again while the file stays open. Real LMDB.
+// Tests a group's log beyond the common log contract: deferred writes, snapshots, logging, and reopening while the file stays
+// open. Uses real LMDB.
 
 import { join } from "node:path";
 import { create, toBinary } from "@bufbuild/protobuf";
@@ -29,7 +29,7 @@ function install(index: bigint, data?: Uint8Array): LogWrite {
   return { ...writeOf([]), snapshot: newSnapshot(index, 1n, VOTERS, data) };
 }
 
-/** Group 7 with entries 2 to 30, committed up to 20. */
+/** Creates group 7 with entries 2 to 30, committed up to 20. */
 async function filled(options: Partial<GroupLogsOptions> = {}) {
   const dir = await temporaryFolder();
   const logs = await openGroups(dir, options);
@@ -49,7 +49,7 @@ function stateOf(log: GroupLog) {
   };
 }
 
-test("a new commit index waits for the disk when its caller wants that, or anything comes with it", async () => {
+test("a new commit index is flushed only with mustSync, entries or a snapshot", async () => {
   const { log } = await filled();
   const writes: Readonly<Record<string, LogWrite>> = {
     alone: { ...writeOf([], 21), mustSync: false },
@@ -67,7 +67,7 @@ test("a new commit index waits for the disk when its caller wants that, or anyth
 });
 
 describe("a snapshot", () => {
-  test("names the members itself; as of when, and where they are, its descriptor says if it can", async () => {
+  test("sets the members, with their index and addresses from its descriptor if present", async () => {
     const { log } = await filled();
     await log.append(install(40n));
     expect(log.membership).toEqual({ ...MEMBERS, confState: VOTERS, index: 40n });
@@ -84,13 +84,13 @@ describe("a snapshot", () => {
     });
   });
 
-  test("that has replaced the log is not handed out without its body", async () => {
+  test("is not served without its body after it has replaced the log", async () => {
     const { log } = await filled();
     await log.append(install(40n));
     expect(errorCodeOf(() => log.storage.snapshot(0n, 2n))).toBe("snapshotTemporarilyUnavailable");
   });
 
-  test("from before the log is refused; that is logged, and is why the group is not opened again", async () => {
+  test("is rejected and logged if older than the log, and the group cannot be reopened", async () => {
     const logger = watchedLogger();
     const onFatal = vi.fn();
     const { logs, log } = await filled({ logger, onFatal });
@@ -109,7 +109,7 @@ describe("a snapshot", () => {
   });
 });
 
-test("compacting what is gone already changes nothing, and costs no batch", async () => {
+test("compacting already removed entries is a no-op", async () => {
   const { log } = await filled();
   await log.compact(10n);
   const before = log.stats();
@@ -117,7 +117,7 @@ test("compacting what is gone already changes nothing, and costs no batch", asyn
   expect(log.stats()).toMatchObject({ batches: before.batches, changes: before.changes, entries: 20 });
 });
 
-test("an address that was handed in may be changed by its owner at once", async () => {
+test("the caller may modify an address right after saving it", async () => {
   const { log } = await filled();
   const addresses = MEMBERS.addresses.map((each) => ({ ...each }));
   const saved = log.saveMembership({ ...MEMBERS, addresses });
@@ -126,7 +126,7 @@ test("an address that was handed in may be changed by its owner at once", async 
   expect(log.membership).toEqual(MEMBERS);
 });
 
-test("entries leave memory when they were read to be applied, not when they were read for a peer", async () => {
+test("entries leave the cache when read for applying, but not when read for a peer", async () => {
   const [entry] = entriesOf(2, 2, 1);
   if (entry === undefined) throw new Error("there is one");
   const recordBytes = ENTRY_HEADER_BYTES + entry.data.length;
@@ -138,8 +138,8 @@ test("entries leave memory when they were read to be applied, not when they were
   expect([heldAfter("other", 19), heldAfter("ready", 5), heldAfter("ready", 19)]).toEqual([29, 24, 10]);
 });
 
-describe("that is opened again", () => {
-  test("is as it was left, with what could wait", async () => {
+describe("a reopened group", () => {
+  test("keeps its state, including deferred writes", async () => {
     const { logs, log } = await filled();
     await log.append(writeOf(entriesOf(25, 28, 2), 22, 2));
     await log.compact(10n);
@@ -152,7 +152,7 @@ describe("that is opened again", () => {
     expect([10n, 24n, 25n].map((index) => again.storage.term(index))).toEqual([1n, 1n, 2n]);
   });
 
-  test("is not given away when whoever had it before closes it once more", async () => {
+  test("stays locked when its previous handle is closed again", async () => {
     const { logs, log } = await filled();
     await log.close();
     await openGroup(logs, 7n);
@@ -163,7 +163,7 @@ describe("that is opened again", () => {
     });
   });
 
-  test("is logged with where it stands", async () => {
+  test("logs its position", async () => {
     const logger = watchedLogger();
     const { dir, logs, log } = await filled({ logger });
     await log.close();
@@ -180,8 +180,8 @@ describe("that is opened again", () => {
   });
 });
 
-describe("that begins without members", () => {
-  test("is on the disk all the same, and takes the members that it is given later", async () => {
+describe("a group without initial members", () => {
+  test("is persisted and accepts a bootstrap membership later", async () => {
     const dir = await temporaryFolder();
     const before = await openGroups(dir);
     await openGroup(before, 7n, {});
@@ -202,7 +202,7 @@ describe("that begins without members", () => {
   test.each([
     ["an entry", writeOf(entriesOf(1, 1, 1))],
     ["a vote", { ...writeOf([]), hardState: newHardState(0n, 2n, 0n) }],
-  ])("takes none any more once it has %s", async (_, write) => {
+  ])("ignores a bootstrap membership once it has %s", async (_, write) => {
     const logs = await openGroups(await temporaryFolder());
     const log = await openGroup(logs, 7n, {});
     await log.append(write);

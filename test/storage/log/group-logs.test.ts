@@ -1,5 +1,5 @@
-// The logs of many groups in one file, on real LMDB: each keeps the contract of a log, whatever the others do; what happens to
-// one is nothing to the others; and a file with one group is what it always was.
+// Tests the logs of many groups in one file, on real LMDB. Each meets the log contract and is isolated from the others. A file
+// with one group keeps the original format.
 
 import { readFileSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
@@ -42,7 +42,7 @@ describe.each([
 ])("a group among others, $name", ({ cacheBytes, reopensFile }) => {
   const open = async (dir: string): Promise<DurableLogUnderTest> => {
     const logs = await openGroups(dir, { cacheBytes });
-    // Others have entries before, between and behind those of this group.
+    // Other groups have entries before, between and after this group's.
     const others = await Promise.all([0n, 6n, 8n].map((groupId) => openGroup(logs, groupId)));
     const write = (): void => {
       for (const other of others) {
@@ -70,7 +70,7 @@ describe.each([
   for (const { name, run } of durableLogContract(async () => open(await temporaryFolder()))) test(name, run);
 });
 
-/** The same log; `between` runs before each append. */
+/** Wraps the log so that `between` runs before each append. */
 function interleaved(log: GroupLog, between: () => void): GroupLog {
   return new Proxy(log, {
     get(target, name) {
@@ -81,7 +81,7 @@ function interleaved(log: GroupLog, between: () => void): GroupLog {
   });
 }
 
-describe("what happens to one group", () => {
+describe("groups that share a file", () => {
   const FIRST = numbered(2, 30, 1);
 
   test.each<[string, (log: GroupLog) => Promise<unknown>, string[]]>([
@@ -98,7 +98,7 @@ describe("what happens to one group", () => {
       FIRST,
     ],
     ["its end", (log) => log.close(), FIRST],
-  ])("is nothing to the others: %s", async (_name, happen, left) => {
+  ])("other groups are not affected by one group's event: %s", async (_name, happen, left) => {
     const dir = await temporaryFolder();
     const logs = await openGroups(dir);
     const [first, second, third] = await Promise.all([
@@ -120,7 +120,7 @@ describe("what happens to one group", () => {
     expect(contents(await openGroup(again, 2n))).toEqual(numbered(2, 40, 1));
   });
 
-  test("writes of all groups that wait share one batch", async () => {
+  test("concurrent writes of all groups share one batch", async () => {
     const logs = await openGroups(await temporaryFolder());
     const groups = await Promise.all(Array.from({ length: 100 }, (_, at) => openGroup(logs, BigInt(at))));
     const { batches } = logs.stats();
@@ -129,14 +129,14 @@ describe("what happens to one group", () => {
   });
 });
 
-test("a group with an invalid write is not opened again before its log is read anew", async () => {
+test("after an invalid write, a group cannot be reopened until a restart", async () => {
   const dir = await temporaryFolder();
   const logs = await openGroups(dir);
   const fatal: string[] = [];
   const onFatal = ({ message }: Error) => fatal.push(message);
   const log = await openGroup(logs, 1n, { bootstrap: MEMBERS, onFatal });
   await log.append(writeOf(entriesOf(2, 30, 3), 20, 3));
-  // The entries could be taken in; the term, which goes back, could not.
+  // The entries are valid, but the hard state's term goes backwards.
   await expect(log.append(writeOf(entriesOf(25, 40, 4), 20, 2))).rejects.toThrow("would go back");
   expect(fatal).toEqual([expect.stringContaining("would go back")]);
   await log.close();
@@ -146,7 +146,7 @@ test("a group with an invalid write is not opened again before its log is read a
   expect(contents(again)).toEqual(numbered(2, 30, 3));
 });
 
-test("a folder that could not be prepared for groups takes nothing in any more", async () => {
+test("a folder that could not be prepared for groups rejects all writes", async () => {
   const logs = await openGroups(await temporaryFolder());
   const first = await openGroup(logs, 0n);
   vi.spyOn(LogEnvironment.prototype, "prepareForGroups").mockRejectedValueOnce(new Error("no space"));
@@ -154,7 +154,7 @@ test("a folder that could not be prepared for groups takes nothing in any more",
   expect(await refusals(logs, first)).toEqual(new Set(["writeFailed"]));
 });
 
-test("a folder that is closed refuses all that it is asked for", async () => {
+test("a closed folder rejects every call", async () => {
   const logs = await openGroups(await temporaryFolder());
   const first = await openGroup(logs, 0n);
   const stats = first.stats();
@@ -163,7 +163,7 @@ test("a folder that is closed refuses all that it is asked for", async () => {
   expect(first.stats(), "whoever looks at it sees what it was").toEqual(stats);
 });
 
-/** How everything is answered that there is to ask for. */
+/** Calls every operation and returns the set of outcomes. */
 async function refusals(logs: GroupLogs, log: GroupLog): Promise<ReadonlySet<string>> {
   const calls: readonly (() => Promise<unknown>)[] = [
     () => openGroup(logs, 3n),
@@ -184,7 +184,7 @@ async function refusals(logs: GroupLogs, log: GroupLog): Promise<ReadonlySet<str
 }
 
 test.each([0n, 1n])(
-  "the snapshot that replaced the log of group %d stays, and addresses that it does not tell",
+  "group %d keeps its installed snapshot and earlier addresses across restarts",
   async (groupId) => {
     const dir = await temporaryFolder();
     const snapshot = newSnapshot(50n, 1n, newConfState({ voters: [1n, 2n] }));
@@ -197,14 +197,14 @@ test.each([0n, 1n])(
       expect([confState?.voters, addresses], `start ${start}`).toEqual([[1n, 2n], MEMBERS.addresses]);
       if (start === 2) expect(await logs.compactFile()).toBe(true);
       await log.close();
-      // As it was left.
+      // Reopening only the group keeps the snapshot too.
       expect((await openGroup(logs, groupId)).installedSnapshot, `start ${start}`).toEqual(snapshot);
       await logs.close();
     }
   },
 );
 
-test("what groups keep in memory has one limit, and is given back by those that end", async () => {
+test("groups share one cache limit, and closed groups release their share", async () => {
   const cacheBytes = 50_000;
   const entryBytes = ENTRY_HEADER_BYTES + 24;
   const logs = await openGroups(await temporaryFolder(), { cacheBytes });
@@ -226,7 +226,7 @@ test("what groups keep in memory has one limit, and is given back by those that 
   expect(last.stats().cachedBytes).toBe(900 * entryBytes);
 });
 
-test("a log that was closed is forgotten, though its group is not", async () => {
+test("a closed log is garbage collected while its group still exists", async () => {
   const logs = await openGroups(await temporaryFolder());
   const use = async () => {
     const log = await openGroup(logs, 1n);
@@ -241,7 +241,7 @@ test.each([
   ["a commit index", newHardState(2n, 1n, 20n), 0],
   ["a vote", newHardState(2n, 3n, 10n), 1],
   ["a term", newHardState(3n, 1n, 10n), 1],
-])("%s that is new costs a flush only if a promise hangs on it", async (_name, hardState, batches) => {
+])("changing %s is flushed only if Raft needs it to be durable", async (_name, hardState, batches) => {
   for (const groupId of [0n, 1n]) {
     const logs = await openGroups(await temporaryFolder());
     const log = await openGroup(logs, groupId);
@@ -252,7 +252,7 @@ test.each([
   }
 });
 
-test("the id of a group may use every bit, and no more", async () => {
+test("a group ID must fit in 64 unsigned bits", async () => {
   const dir = await temporaryFolder();
   const logs = await openGroups(dir);
   const last = 2n ** 64n - 1n;
@@ -262,7 +262,7 @@ test("the id of a group may use every bit, and no more", async () => {
   expect(contents(await openGroup(await openGroups(dir), last))).toEqual(numbered(2, 5, 1));
 });
 
-test("many groups are all there after a restart, in a file that was written anew", async () => {
+test("300 groups survive a file compaction and a restart", async () => {
   const dir = await temporaryFolder();
   const logs = await openGroups(dir);
   const options = { snapshots: await SnapshotFiles.open(join(dir, "snapshots")), bootstrap: MEMBERS };
@@ -273,7 +273,7 @@ test("many groups are all there after a restart, in a file that was written anew
       await log.append(writeOf(entriesOf(2, 2 + (at % 5), 1), 2));
     }),
   );
-  // Their records are more than are copied at a time.
+  // Their records need more than one slice of the copy.
   expect(await logs.compactFile()).toBe(true);
   await logs.close();
   const again = await openGroups(dir);
@@ -283,7 +283,7 @@ test("many groups are all there after a restart, in a file that was written anew
   }
 });
 
-test("a write of more than a megabyte has room for the term and vote behind it, whichever group's it is", async () => {
+test("a write of over 1 MiB keeps its hard state, in any group", async () => {
   const dir = await temporaryFolder();
   const logs = await openGroups(dir);
   const written = numbered(2, 4, 1);
@@ -300,7 +300,7 @@ test("a write of more than a megabyte has room for the term and vote behind it, 
   }
 });
 
-test("what is written after a restart stays, also when all that was written before it is deleted", async () => {
+test("writes after a restart survive even if all earlier entries were deleted", async () => {
   const dir = await temporaryFolder();
   const logs = await openGroups(dir);
   const log = await openGroup(logs, 7n);
@@ -314,7 +314,7 @@ test("what is written after a restart stays, also when all that was written befo
   expect(contents(await openGroup(await openGroups(dir), 7n))).toEqual(numbered(31, 35, 1));
 });
 
-describe("what groups have cut off", () => {
+describe("compacted entries of groups", () => {
   const fill = async (dir: string, options: Partial<GroupLogsOptions>, entryBytes: number) => {
     const logs = await openGroups(dir, options);
     const groups = await Promise.all(Array.from({ length: 20 }, (_, at) => openGroup(logs, BigInt(at + 1))));
@@ -326,7 +326,7 @@ describe("what groups have cut off", () => {
     return { logs, groups };
   };
 
-  test("is deleted together, once it is worth the walk", async () => {
+  test("are deleted together once there are enough to justify a scan", async () => {
     const dir = await temporaryFolder();
     const { logs, groups } = await fill(dir, {}, 600);
     const before = logs.stats();
@@ -344,11 +344,11 @@ describe("what groups have cut off", () => {
     }
   });
 
-  test("is left out of a file that is written anew, however long it is, and nothing that lies between", async () => {
+  test("are omitted by a file compaction, which keeps the live entries between them", async () => {
     const dir = await temporaryFolder();
     const logs = await openGroups(dir);
     const left = new Map<bigint, readonly string[]>();
-    // More dead ones, one after the other, than are looked at together.
+    // Some runs of dead entries are longer than one scan.
     const stretches = [5, 700, 5, 1, 700, 5, 1_700, 5];
     for (const [at, count] of stretches.entries()) {
       const log = await openGroup(logs, BigInt(at + 1));
@@ -367,7 +367,7 @@ describe("what groups have cut off", () => {
     }
   });
 
-  test("is deleted at once where room is short", async () => {
+  test("are deleted immediately when space is short", async () => {
     const space = { quotaBytes: 200_000, minFreeBytes: 0, reserveBytes: 0 };
     const { logs, groups } = await fill(await temporaryFolder(), { space }, 24);
     const [log] = groups;
@@ -375,7 +375,7 @@ describe("what groups have cut off", () => {
     await vi.waitFor(() => expect(log.space.state).not.toBe("ok"), 10_000);
     await Promise.all(groups.map((each) => each.compact(201n)));
     expect(logs.stats()).toMatchObject({ garbageKeys: 0, space: "ok" });
-    // Then the file has next to nothing in it, and is written anew in no time.
+    // The file is now almost empty, so compacting it is quick.
     expect(await logs.compactFile()).toBe(true);
   });
 });
@@ -384,7 +384,7 @@ describe("damage", () => {
   test.each([
     ["an entry", "17/1 ", "checksum", "/group/2/raft/entry/17"],
     ["the members", "node-2:4002", "checksum", "/group/2/raft/conf_state"],
-  ])("to %s of a group refuses that group alone, by name", async (_name, text, code, key) => {
+  ])("damage to %s rejects only that group and names the record", async (_name, text, code, key) => {
     const dir = await temporaryFolder();
     const logs = await openGroups(dir);
     for (const groupId of [0n, 1n, 2n]) {
@@ -408,7 +408,7 @@ describe("damage", () => {
     for (const groupId of [0n, 1n])
       expect(contents(await openGroup(again, groupId))).toEqual(numbered(2, 20, 3));
     await expect(openGroup(again, 2n)).rejects.toMatchObject({ code, key });
-    // What is left of it survives, until somebody gives it up.
+    // The damaged group's records are kept until the group is removed.
     expect(await again.compactFile(), "the file is written anew").toBe(true);
     expect(leftOfIt()).toEqual(before);
     await expect(openGroup(again, 2n)).rejects.toMatchObject({ code, key });
@@ -417,7 +417,7 @@ describe("damage", () => {
     expect((await openGroups(dir)).groupIds).toEqual([0n, 1n]);
   });
 
-  test("to any record that a group still needs refuses it, also when a part of its log was replaced later on", async () => {
+  test("damage to any live record rejects the group, but replaced entries are ignored", async () => {
     const whole = await temporaryFolder();
     const logs = await openGroups(whole);
     const log = await openGroup(logs, 7n);
@@ -447,14 +447,14 @@ describe("damage", () => {
   });
 });
 
-test("an entry whose key is damaged is missed by its own group, although it was the last", async () => {
+test("a group detects a damaged key even on its last entry", async () => {
   const dir = await temporaryFolder();
   const logs = await openGroups(dir);
   const [first, second] = [await openGroup(logs, 1n), await openGroup(logs, 2n)];
   await first.append(writeOf(entriesOf(2, 20, 1)));
   await second.append(writeOf(entriesOf(2, 20, 1)));
   await logs.close();
-  // Entry 20 of group 2 claims to be of group 3, then of group 1, where it would come next.
+  // Entry 20 of group 2 is relabelled as group 3's, then as the next entry of group 1.
   const key = groupEntryKey(38, 2n, 20n);
   for (const [groupId, index] of [
     [3n, 20n],
@@ -482,7 +482,7 @@ describe("a file with one group", () => {
     return formatVersion;
   };
 
-  test("is of the first format, and of the next when another group comes", async () => {
+  test("uses the original format until a second group is added", async () => {
     const dir = await temporaryFolder();
     const single = await openLog(dir, { bootstrap: MEMBERS });
     await single.append(writeOf(entriesOf(2, 20, 1)));
@@ -494,14 +494,14 @@ describe("a file with one group", () => {
     await first.append(writeOf(entriesOf(21, 30, 1)));
     await logs.close();
     expect(await formatOf(dir)).toBe(BigInt(GROUPS_FORMAT_VERSION));
-    // Whoever wants only this group still finds it.
+    // The single-group API still opens group 0.
     expect(contents(await openLog(dir))).toEqual(numbered(2, 30, 1));
     const inspector = await LogInspector.open(dir);
     expect(await verifyLog(inspector)).toMatchObject({ problems: [], entries: 29, leftovers: 0 });
     await inspector.close();
   });
 
-  test("that the first version wrote opens whole, and takes other groups", async () => {
+  test("opens intact if written by the first version, and accepts more groups", async () => {
     const dir = await temporaryFolder();
     const written = new URL("folders/raft-010d286.mdb.gz", import.meta.url);
     writeFileSync(join(dir, "raft.mdb"), gunzipSync(readFileSync(written)));
@@ -516,7 +516,7 @@ describe("a file with one group", () => {
     }
   });
 
-  test("that was never used has no group before something is written", async () => {
+  test("lists no group before its first write", async () => {
     const dir = await temporaryFolder();
     await (await openLog(dir)).close();
     const logs = await openGroups(dir);
@@ -527,7 +527,7 @@ describe("a file with one group", () => {
   });
 });
 
-describe(`groups that write at random, while the file is compacted (seed ${SEED})`, () => {
+describe(`random writes by several groups during file compaction (seed ${SEED})`, () => {
   test.each(Array.from({ length: HISTORIES }, (_, nth) => SEED + nth))("history %d", async (seed) => {
     const dir = await temporaryFolder();
     const random = generator(seed);

@@ -1,4 +1,4 @@
-// A group that is removed: what is left of it, who hears of it and when, and what others may do with its id meanwhile. Real LMDB.
+// Tests removing a group: what remains, when the call resolves, and concurrent use of the group's ID. Uses real LMDB.
 
 import { join } from "node:path";
 import { setImmediate as nextTurn } from "node:timers/promises";
@@ -24,9 +24,9 @@ import {
   writeOf,
 } from "../support.js";
 
-/** Of the event loop: whoever is not held up has ended by then. */
+/** Event loop turns after which any call that is not blocked has finished. */
 const QUIET_TURNS = 20;
-/** Of promises, between a removal and the end of its folder. */
+/** Microtask steps between a removal and closing the folder. */
 const STEPS = [0, 3, 6, 12];
 
 /** The next batch reaches the disk when `release` is called. */
@@ -108,7 +108,7 @@ test("a readmitted group has none of its old entries, also after a restart", asy
   expect(contents(await openGroup(await openGroups(dir), 5n))).toEqual(numbered(11, 12, 4));
 });
 
-test("one that never was here leaves its id free, and the file as it was", async () => {
+test("removing an unknown group writes nothing and leaves its ID free", async () => {
   const dir = await temporaryFolder();
   const logs = await openGroups(dir);
   const { batches } = logs.stats();
@@ -122,12 +122,12 @@ test("one that never was here leaves its id free, and the file as it was", async
   expect(contents(await openGroup(await openGroups(dir), 9n))).toEqual(numbered(2, 5, 1));
 });
 
-test("group 0 cannot be removed: it is the folder's own", async () => {
+test("group 0 cannot be removed", async () => {
   const logs = await openGroups(await temporaryFolder());
   await expect(logs.removeGroup(0n)).rejects.toThrow(RangeError);
 });
 
-test("whoever removes a group, or does so once more, hears of it when that is on the disk, and not before", async () => {
+test("removeGroup() resolves only once the removal is durable, also when repeated", async () => {
   const logs = await openGroups(await temporaryFolder());
   await (await openGroup(logs, 5n)).append(writeOf(entriesOf(2, 30, 1)));
   const { release } = holdNextBatch();
@@ -147,7 +147,7 @@ test("whoever removes a group, or does so once more, hears of it when that is on
   expect(answers).toBe(4);
 });
 
-test("one that is removed while it is opened is closed to whoever has opened it", async () => {
+test("a group removed while opening yields a closed log", async () => {
   const logs = await openGroups(await temporaryFolder());
   const snapshots = await SnapshotFiles.open(await temporaryFolder());
   const opening = openGroup(logs, 5n, { snapshots, bootstrap: MEMBERS });
@@ -158,7 +158,7 @@ test("one that is removed while it is opened is closed to whoever has opened it"
   expect(logs.groupIds).toEqual([]);
 });
 
-test("one that is removed while it fails to open is removed all the same", async () => {
+test("a group is removed even if it concurrently fails to open", async () => {
   const logger = watchedLogger();
   logger.debug.mockImplementation(() => {
     throw new Error("the logger is broken");
@@ -172,7 +172,7 @@ test("one that is removed while it fails to open is removed all the same", async
   expect((await openGroups(dir)).isRemoved(5n)).toBe(true);
 });
 
-test("one that is removed while the folder is closed is gone at the next start, however far that was", async () => {
+test("a removal concurrent with close() survives a restart", async () => {
   const dir = await temporaryFolder();
   for (const steps of STEPS) {
     const groupId = BigInt(steps + 1);
@@ -190,7 +190,7 @@ test("one that is removed while the folder is closed is gone at the next start, 
   }
 });
 
-test("a folder that is closed does not wait until the entries of a removed group are deleted", async () => {
+test("close() does not wait for a removed group's entries to be deleted", async () => {
   const space = { quotaBytes: 1, minFreeBytes: 0, reserveBytes: 0 };
   const logs = await openGroups(await temporaryFolder(), { space });
   await (await openGroup(logs, 5n)).append(writeOf(entriesOf(2, 30, 1)));

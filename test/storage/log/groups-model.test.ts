@@ -1,5 +1,5 @@
-// The groups of a folder against a plain map: they come, grow, are cut, damaged and removed, and the folder is opened again after every
-// step. Real files, with so little room that whatever is dead has to go at once.
+// Compares a folder's groups with a plain map as they are created, appended to, compacted, damaged and removed. The folder is
+// reopened after every step. Uses real files, with a quota so small that dead entries must be deleted immediately.
 
 import { readFileSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
@@ -29,7 +29,7 @@ const step: fc.Arbitrary<Step> = fc.record({
   size: fc.integer({ min: 1, max: 20 }),
 });
 
-/** What a group must be like: where it begins, and its entries. */
+/** A group's expected first index and entries. */
 interface Model {
   readonly first: number;
   readonly entries: readonly string[];
@@ -38,7 +38,7 @@ interface Model {
 
 const NEW: Model = { first: 2, entries: [], term: 1 };
 
-/** Addresses by which its records are found in the file. */
+/** Returns members whose addresses identify the group's records in the file. */
 function membersOf(groupId: bigint): MembershipRecord {
   return { ...MEMBERS, addresses: MEMBERS.addresses.map((each) => ({ ...each, address: textOf(groupId) })) };
 }
@@ -50,7 +50,7 @@ function textOf(groupId: bigint): string {
 class Folder {
   readonly #groups = new Map<bigint, Model | "checksum" | "removed">();
 
-  /** Of those that are used now: who is removed is followed by another. */
+  /** IDs of the groups in use. A removed group is replaced by a new one. */
   readonly #ids = Array.from({ length: AT_ONCE }, (_, nth) => BigInt(nth + 1));
 
   private constructor(
@@ -72,7 +72,7 @@ class Folder {
     else if (kind === "remove") {
       await this.logs.removeGroup(groupId);
       expect(this.logs.stats().garbageKeys).toBe(0);
-      // One that never was here leaves its id free.
+      // Removing an unknown group leaves its ID free.
       if (this.#groups.has(groupId)) {
         this.#groups.set(groupId, "removed");
         this.#ids[nth] = groupId + BigInt(AT_ONCE);
@@ -140,8 +140,8 @@ class Folder {
   }
 }
 
-test("each is what became of it, whatever became of the others", async () => {
-  // Each try takes too long for a search of the smallest one.
+test("each group matches its model, whatever happens to the others", async () => {
+  // Each run is too slow for shrinking.
   const run = fc.asyncProperty(
     fc.array(step, { minLength: 15, maxLength: 25, size: "max" }),
     async (steps) => {

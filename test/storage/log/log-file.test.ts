@@ -1,5 +1,5 @@
-// The file that all groups share when a step of lmdb fails, or never ends: whoever waits is answered, closing ends, the folder's lock
-// stays with exactly who still has the file open, and a new start finds all that was acknowledged. Real files, on a clock of the test's.
+// Tests the shared file when an lmdb operation fails or hangs. Pending calls settle, close() finishes, the folder stays locked
+// exactly while the file is open, and a restart finds all acknowledged writes. Uses real files and a fake clock.
 
 import { spawnSync } from "node:child_process";
 import { constants, copyFileSync, readdirSync, readFileSync, readlinkSync, realpathSync } from "node:fs";
@@ -24,17 +24,17 @@ import {
 } from "../support.js";
 
 const LOG = "raft.mdb";
-/** Of each operation, so many calls have their turn. */
+/** The number of calls of each operation that get a fault, one per run. */
 const CALLS = 2;
-/** Of the event loop: what has ended wakes up who goes on. */
+/** Event loop turns needed for finished work to wake its continuations. */
 const QUIET_TURNS = 5;
-/** A busy disk may need so long for what it does in the end. */
+/** A busy disk may take this long and still succeed. */
 const PATIENCE_MS = 10_000;
 
-/** What takes lmdb time. */
+/** The asynchronous lmdb operations. */
 const OPERATIONS = ["write", "writeRecords", "writeItems", "prepareForGroups", "close"] as const;
 
-/** Timers fire when `pass` is called, each at its time. */
+/** A clock whose timers fire in order, one per call of `pass`. */
 class TestClock implements Pick<Clock, "nowMs" | "after" | "soon"> {
   readonly #timers = new Set<{ readonly dueMs: number; readonly run: () => void }>();
   #nowMs = 0;
@@ -57,7 +57,7 @@ class TestClock implements Pick<Clock, "nowMs" | "after" | "soon"> {
     return this.#timers.size;
   }
 
-  /** Until the next timer. */
+  /** Advances to the next timer and fires it. */
   pass(): void {
     const [next] = [...this.#timers].sort((a, b) => a.dueMs - b.dueMs);
     if (next === undefined) return;
@@ -67,7 +67,7 @@ class TestClock implements Pick<Clock, "nowMs" | "after" | "soon"> {
   }
 }
 
-/** Counts what is asked of lmdb, and has one call of one operation fail or never end. */
+/** Counts lmdb calls, and makes one call of one operation fail or hang. */
 class Steps {
   hasHit = false;
   readonly isHit: Promise<void>;
@@ -94,12 +94,12 @@ class Steps {
     }
   }
 
-  /** Nobody works, but for the step that does not end. */
+  /** True when nothing is in flight except the hanging call. */
   get isQuiet(): boolean {
     return this.#underWay === 0 && !process.getActiveResourcesInfo().some((name) => name.startsWith("FSReq"));
   }
 
-  /** Nothing is watched any more, and what never ended does so after all. */
+  /** Removes the hooks and releases the hanging call. */
   end(): void {
     for (const each of this.#undo) each();
     this.#release();
@@ -135,7 +135,7 @@ class Steps {
   }
 }
 
-/** What a life of three groups was told to be on disk. */
+/** Runs a workload on three groups and records the acknowledged writes. */
 class Life {
   readonly #acknowledged = new Map<bigint, readonly string[]>();
   #isRemoved = false;
@@ -172,13 +172,13 @@ class Life {
   }
 }
 
-/** Takes down what is logged as an error. */
+/** Returns a logger that collects error messages. */
 function errorsTo(told: string[]): Logger {
   const say = (): void => {};
   return { debug: say, info: say, warn: say, error: (_, message) => told.push(message) };
 }
 
-/** For writing: the copy of a file that could not be finished may still be reading. */
+/** Checks for a writable descriptor only, because an unfinished copy may still be reading the file. */
 function isWrittenTo(file: string): boolean {
   return readdirSync("/proc/self/fd").some((descriptor) => {
     try {
@@ -193,9 +193,9 @@ function isWrittenTo(file: string): boolean {
 }
 
 describe.skipIf(process.platform !== "linux").each(["fails", "never ends"] as const)(
-  "a step of lmdb that %s",
+  "an lmdb operation that %s",
   (fate) => {
-    test.each(OPERATIONS)("is survived by all that was acknowledged: %s", async (name) => {
+    test.each(OPERATIONS)("loses no acknowledged write: %s", async (name) => {
       for (let nth = 0; nth < CALLS; nth += 1) {
         const isHit = await liveWith(name, nth, fate);
         if (nth === 0) expect(isHit).toBe(true);
@@ -204,7 +204,7 @@ describe.skipIf(process.platform !== "linux").each(["fails", "never ends"] as co
   },
 );
 
-/** Ends when nothing keeps its process any more. */
+/** A script that leaves its log open, and exits when its event loop is empty. */
 const OWNER = `
   const [, logs, snapshots, dir] = process.argv;
   const { LmdbStorage } = await import(logs);
@@ -215,7 +215,7 @@ const OWNER = `
   await log.compactFile();
 `;
 
-test("a log that is left open keeps no process alive that has nothing else to do", async () => {
+test("an idle open log does not keep the process alive", async () => {
   const modules = ["lmdb-storage", "snapshots/snapshot-files"].map(
     (name) => new URL(`../../../dist/storage/${name}.js`, import.meta.url).href,
   );
@@ -224,7 +224,7 @@ test("a log that is left open keeps no process alive that has nothing else to do
   expect({ status, stderr }).toEqual({ status: 0, stderr: "" });
 });
 
-test("only of group 0 does the log of a process tell everybody that it is open", async () => {
+test("opening is logged at info level for group 0, and at debug level for others", async () => {
   const told: string[] = [];
   const tell = (level: string) => (fields: object) =>
     told.push(`${level}: ${"group" in fields ? fields.group : 0}`);
@@ -234,7 +234,7 @@ test("only of group 0 does the log of a process tell everybody that it is open",
   expect(told).toEqual(["info: 0", "debug: 7"]);
 });
 
-test("a file is closed when all is on the disk, also what could wait", async () => {
+test("close() flushes deferred writes before closing the file", async () => {
   const logs = await openGroups(await temporaryFolder());
   const groups = await Promise.all([0n, 1n].map((groupId) => openGroup(logs, groupId)));
   await Promise.all(groups.map((log) => log.append(writeOf(entriesOf(2, 5, 1)))));
@@ -253,7 +253,7 @@ test("a file is closed when all is on the disk, also what could wait", async () 
   });
   onTestFinished(() => void vi.restoreAllMocks());
   for (const log of groups) await log.append({ ...writeOf([], 4), mustSync: false });
-  // Whoever has just written waits for more: then nothing could be missed.
+  // Right after a write the writer waits for more, and would pick up the deferred ones anyway.
   for (let turn = 0; turn < QUIET_TURNS; turn += 1) await nextTurn();
   expect(steps).toEqual([]);
   await logs.close();
@@ -263,7 +263,7 @@ test("a file is closed when all is on the disk, also what could wait", async () 
 test.each([
   [2_345, 2_345],
   [undefined, 30_000],
-])("a write has its time (%s: %d ms); then whoever opened the file is told, once", async (watchdogMs, ms) => {
+])("with watchdogMs %s, a write times out after %d ms and onFatal is called once", async (watchdogMs, ms) => {
   const clock = new TestClock();
   const fatal: Error[] = [];
   const told: string[] = [];
@@ -311,7 +311,7 @@ async function liveWith(name: string, nth: number, fate: "fails" | "never ends")
     isClosed = true;
   };
   logs.close().then(end, end);
-  // Time only passes while everybody waits for what does not end.
+  // Time advances only while everything is waiting for the hanging call.
   for (let quiet = 0; !isClosed; await nextTurn()) {
     quiet = steps.hasHit && steps.isQuiet ? quiet + 1 : 0;
     if (quiet > QUIET_TURNS) clock.pass();

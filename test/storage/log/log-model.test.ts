@@ -1,6 +1,5 @@
-// The log as the core sees it, and the batches that bring it to disk, against the simplest possible model: a list of
-// entries. Random histories of appends, conflicts, snapshots, compactions, batch ends and evictions; after every step
-// the view must answer as the model does, and after every batch the disk must hold what the model held at that point.
+// Compares the log view and its batches with a plain list of entries, over random appends, conflicts, snapshots, compactions,
+// batch completions and evictions. The view must match the model after every step, and the disk after every batch.
 
 import fc from "fast-check";
 import { describe, expect, test } from "vitest";
@@ -74,7 +73,7 @@ interface Model {
 
 const lastOf = ({ boundary, entries }: Model): bigint => boundary.index + BigInt(entries.length);
 
-/** Notes what it is told to be in memory. */
+/** A cache that tracks the bytes and entries reported to it. */
 class WatchedCache extends EntryCache {
   readonly told = { bytes: 0, entries: 0 };
 
@@ -94,7 +93,7 @@ class WatchedCache extends EntryCache {
 const DATA_BYTES = 20;
 const RECORD_BYTES = ENTRY_HEADER_BYTES + DATA_BYTES;
 
-/** The view, the plan and a disk that is a map, driven as the storage drives them. */
+/** Drives the view, the batch plan and a map-backed disk the way the storage does. */
 class Harness {
   model: Model = { boundary: { index: 0n, term: 0n }, entries: [] };
   readonly #disk = new Map<bigint, Entry>();
@@ -266,14 +265,14 @@ class Harness {
     this.#view.markDurable(durable);
   }
 
-  /** A crash here would leave exactly this: the log as it was after the last change of the batch. */
+  /** Checks the state that a crash would leave: the log as of the batch's last change. */
   #compareDisk(expected: Model): void {
     expect(this.#extent).toEqual({ boundary: expected.boundary, last: lastOf(expected) });
     const stored = expected.entries.map(({ index }) => this.#disk.get(index));
     requireSame(stored, expected.entries);
   }
 
-  /** What was read to be applied is committed, and stays. */
+  /** Entries read for applying are committed, so they are never replaced. */
   #apply(count: number): void {
     const low = maxOf(this.#applied, this.model.boundary.index) + 1n;
     const high = minOf(low + BigInt(count), lastOf(this.model) + 1n);
@@ -298,14 +297,14 @@ class Harness {
   }
 }
 
-/** Memory and disk hand out what was handed in: looking into each entry would take most of the time. */
+/** Compares by identity first. Cache and disk return the original objects, and deep comparisons would dominate the run time. */
 function requireSame(found: readonly (Entry | undefined)[], expected: readonly Entry[]): void {
   const isSame = found.length === expected.length && found.every((entry, at) => entry === expected[at]);
   if (!isSame) expect(found).toEqual(expected);
 }
 
 describe.each([0, 200, 100_000])("with %d bytes of cache", (cacheBytes) => {
-  test("the view and the disk hold what the model holds, whatever happens in which order", () => {
+  test("the view and the disk match the model for any order of events", () => {
     fc.assert(
       fc.property(fc.array(step, { maxLength: 60, size: "max" }), (steps) => {
         const harness = new Harness(cacheBytes);
@@ -320,9 +319,9 @@ describe.each([0, 200, 100_000])("with %d bytes of cache", (cacheBytes) => {
   });
 });
 
-test("a log is forgotten with its entries, though others never fill the cache", async () => {
+test("a closed log is garbage collected even if the cache never fills", async () => {
   const cache = new EntryCache(Number.POSITIVE_INFINITY);
-  /** They are cut off as soon as they are on disk. */
+  /** Passes entries through the cache, compacting each as soon as it is durable. */
   const pass = (entries: number): CachingLog => {
     const log: CachingLog = { evictOldest: () => true };
     for (let nth = 0; nth < entries; nth += 1) {
@@ -337,7 +336,7 @@ test("a log is forgotten with its entries, though others never fill the cache", 
   expect(await kept(closed)).toEqual([]);
 });
 
-test("a log takes no more memory for all that has passed through it", () => {
+test("a log's memory use does not grow with the entries that pass through it", () => {
   const boundary = { index: 0n, term: 0n };
   const view = new LogView(boundary, 0n, new TermRuns(), () => [], new EntryCache(0));
   const pass = (batches: number): void => {
@@ -359,7 +358,7 @@ test("a log takes no more memory for all that has passed through it", () => {
 });
 
 describe("dead keys", () => {
-  test("that came to life again are not deleted", () => {
+  test("keys that are in use again are not deleted", () => {
     const dead = Array.from({ length: 10 }, (_, at) => BigInt(at + 1));
     for (const first of dead) {
       for (const last of dead) {
@@ -372,7 +371,7 @@ describe("dead keys", () => {
     }
   });
 
-  test("of a long end that was replaced go little by little, and none that was written anew", () => {
+  test("a long replaced suffix is deleted gradually, except for rewritten entries", () => {
     const last = 12_000;
     const disk = new Set(Array.from({ length: last }, (_, at) => BigInt(at + 1)));
     const extent = { boundary: { index: 0n, term: 0n }, last: BigInt(last) };
@@ -392,7 +391,7 @@ describe("dead keys", () => {
     expect(disk).toEqual(new Set(Array.from({ length: last - 500 }, (_, at) => BigInt(at + 1))));
   });
 
-  test("are those of the new file alone when the file is replaced", () => {
+  test("only the new file's keys remain after the file is replaced", () => {
     const garbage = new Garbage();
     garbage.add(1n, 5n);
     garbage.replace([{ from: 4n, to: 3n }]);
@@ -404,7 +403,7 @@ describe("dead keys", () => {
     expect(garbage.take(100, 100n, 200n)).toEqual([2n, 3n, 5n]);
   });
 
-  test("are handed out a few at a time", () => {
+  test("take() returns at most the requested number", () => {
     const garbage = new Garbage();
     garbage.add(1n, 5n);
     garbage.add(8n, 9n);

@@ -1,4 +1,4 @@
-// The copy of a file beside the batches that are written to it, each at a moment that the test chooses. Real LMDB files, without a writer.
+// Copies a file while batches are written to it at chosen moments. Uses real LMDB files, without a writer.
 
 import { join } from "node:path";
 import { expect, onTestFinished, test, vi } from "vitest";
@@ -10,7 +10,7 @@ import { SharedLog } from "../../../src/storage/log/shared-log.js";
 import { places } from "../../support/entries.js";
 import { changeOf, entriesOf, numbered, temporaryFolder } from "../support.js";
 
-/** Group 0 has entries from 1 on, and group 7 so many. */
+/** Creates a rewrite of a file with `last` entries in group 0 and `ofOther` entries in group 7. */
 async function rewriteOf(last: number, ofOther = 0) {
   const dir = await temporaryFolder();
   const shared = new SharedLog();
@@ -35,7 +35,7 @@ async function rewriteOf(last: number, ofOther = 0) {
   });
   onTestFinished(() => (rewritten?.environment ?? environment).close());
 
-  /** Behind a change of another group; reaches the disk when `held` has resolved. */
+  /** Writes the entries in a batch, after another group's change. The batch reaches the disk once `held` resolves. */
   const write = (entries: readonly Entry[], held?: Promise<void>): Promise<void> => {
     const changes = [changeOf({ groupId: 8n }), changeOf({ entries })];
     rewrite.batchBegins(changes);
@@ -54,7 +54,7 @@ async function rewriteOf(last: number, ofOther = 0) {
   return { environment, rewrite, write, run, waiting };
 }
 
-/** Notes how many entries of group 0 each write to the copy has, and runs `after` behind it. */
+/** Records the number of group 0's entries in each write to the copy, and calls `after` after each. */
 function watchSlices(after: (nth: number) => Promise<void> | undefined): readonly number[] {
   const slices: number[] = [];
   const { writeRecords } = LogEnvironment.prototype;
@@ -67,7 +67,7 @@ function watchSlices(after: (nth: number) => Promise<void> | undefined): readonl
   return slices;
 }
 
-test("what is replaced after it was copied is copied again, and what lay behind it is left to be deleted", async () => {
+test("recopies replaced entries and marks the stale suffix for deletion", async () => {
   const { write, run } = await rewriteOf(300);
   watchSlices((nth) => (nth === 2 ? write(entriesOf(100, 110, 2)) : undefined));
   expect(await run()).toEqual({
@@ -76,7 +76,7 @@ test("what is replaced after it was copied is copied again, and what lay behind 
   });
 });
 
-test("what a batch under way replaces is not copied before it has ended", async () => {
+test("waits for an in-flight batch before copying the entries that it replaces", async () => {
   const { write, run } = await rewriteOf(300);
   let release = (): void => {};
   const held = new Promise<void>((resolve) => {
@@ -88,7 +88,7 @@ test("what a batch under way replaces is not copied before it has ended", async 
   expect(slices[0]).toBe(99);
 });
 
-test("more is copied at a time while appends are faster, and less again when they are not", async () => {
+test("the slice size grows while appends outpace the copy, then shrinks", async () => {
   const { write, run } = await rewriteOf(700);
   const slices = watchSlices((nth) =>
     nth <= 2 ? write(entriesOf(401 + nth * 300, 700 + nth * 300, 1)) : undefined,
@@ -97,7 +97,7 @@ test("more is copied at a time while appends are faster, and less again when the
   expect(slices).toEqual([128, 256, 512, 256, 128, 20]);
 });
 
-test("writes are made to wait for the rest when a few entries are appended as fast as they are copied", async () => {
+test("pauses writes to finish when small appends keep pace with the copy", async () => {
   const { write, run, waiting } = await rewriteOf(5);
   const slices = watchSlices((nth) =>
     waiting.mock.calls.length > 0 ? undefined : write(entriesOf(5 * nth + 1, 5 * nth + 5, 1)),
@@ -106,14 +106,14 @@ test("writes are made to wait for the rest when a few entries are appended as fa
   expect(slices.length).toBeLessThan(5);
 });
 
-test("an entry that is missing is not waited for because there was a batch before", async () => {
+test("a missing entry fails the copy even after an earlier batch", async () => {
   const { environment, write, run } = await rewriteOf(300);
   await environment.write([changeOf({ removals: [15n] })]);
   await write(entriesOf(301, 301, 1));
   await expect(run()).rejects.toMatchObject({ code: "gap", key: "/raft/entry/15" });
 });
 
-test("one that is given up copies no further entries of other groups", async () => {
+test("a cancelled copy stops copying other groups' entries", async () => {
   const { rewrite, run } = await rewriteOf(1, 600);
   const writeItems = vi
     .spyOn(LogEnvironment.prototype, "writeItems")

@@ -1,4 +1,4 @@
-// What the view of a log refuses, and which entries of several logs stay in the memory that they share.
+// Tests which calls the log view rejects, and which entries stay in the cache that logs share.
 
 import { describe, expect, test } from "vitest";
 import { InvariantViolation } from "../../../src/core/errors.js";
@@ -8,7 +8,7 @@ import { ENTRY_HEADER_BYTES } from "../../../src/storage/log/records/record-code
 import { TermRuns } from "../../../src/storage/log/term-runs.js";
 import { entriesAt, errorCodeOf, places } from "../../support/entries.js";
 
-/** An empty log behind entry 10 of term 2. Its entries have no data. */
+/** Returns an empty log that follows entry 10 of term 2. Its entries carry no data. */
 function viewOn(cache: EntryCache): LogView {
   return new LogView({ index: 10n, term: 2n }, 10n, new TermRuns(), () => [], cache);
 }
@@ -27,7 +27,7 @@ test.each([
   ["are older than the last one", entriesAt(14n, 2n)],
   ["are older than the one before the log", entriesAt(11n, 1n)],
   ["get older", entriesAt(12n, 5n, 4n)],
-])("entries that %s are refused, with nothing changed", (_, entries) => {
+])("rejects entries that %s, and changes nothing", (_, entries) => {
   const view = filled();
   expect(() => view.append(entries)).toThrow(InvariantViolation);
   expect(places(view.entries(11n, view.lastIndex + 1n, Infinity))).toEqual(["11/2", "12/3", "13/3"]);
@@ -39,7 +39,7 @@ test("entries may replace those of a later term", () => {
   expect([view.lastIndex, view.term(12n)]).toEqual([12n, 2n]);
 });
 
-test("what lies before the log is compacted, what lies behind it is unavailable", () => {
+test("indexes before the log are compacted, and those after it are unavailable", () => {
   const view = filled();
   expect(errorCodeOf(() => view.term(9n))).toBe("compacted");
   expect(errorCodeOf(() => view.term(14n))).toBe("unavailable");
@@ -48,7 +48,7 @@ test("what lies before the log is compacted, what lies behind it is unavailable"
   expect(view.entries(14n, 14n, Infinity)).toEqual([]);
 });
 
-describe("of the entries in memory", () => {
+describe("the entry cache", () => {
   const cacheOf = (entries: number) => new EntryCache(entries * ENTRY_HEADER_BYTES);
   const held = (view: LogView) => view.cachedBytes / ENTRY_HEADER_BYTES;
   const grow = (view: LogView, count: number, term = 2n) =>
@@ -62,7 +62,7 @@ describe("of the entries in memory", () => {
     { durable: 30n, applied: 50n, stay: 20 },
     { durable: 50n, applied: 50n, stay: 2 },
   ])(
-    "$stay of 11 to 50 stay, on disk up to $durable and applied up to $applied",
+    "keeps $stay of entries 11 to 50 with $durable durable and $applied applied",
     ({ durable, applied, stay }) => {
       const view = viewOn(cacheOf(2));
       grow(view, 40);
@@ -88,7 +88,7 @@ describe("of the entries in memory", () => {
         grow(view, 2);
       },
     ],
-  ])("those stay that are not on disk, though they %s", (_, change) => {
+  ])("keeps non-durable entries that %s", (_, change) => {
     const view = viewOn(cacheOf(0));
     grow(view, 5);
     view.markDurable(15n);
@@ -97,7 +97,7 @@ describe("of the entries in memory", () => {
     expect(held(view)).toBe(2);
   });
 
-  test("the oldest go first, whichever log they belong to, and a log that has none left holds nobody up", () => {
+  test("evicts the oldest entries across logs, skipping logs that have none", () => {
     const cache = cacheOf(3);
     const views = [viewOn(cache), viewOn(cache), viewOn(cache)] as const;
     const [closed, first, second] = views;
@@ -110,7 +110,7 @@ describe("of the entries in memory", () => {
     expect(views.map(held)).toEqual([0, 2, 1]);
   });
 
-  test("as many stay after thousands have passed", () => {
+  test("stays at its limit after thousands of entries", () => {
     const cache = cacheOf(4);
     const views = [viewOn(cache), viewOn(cache)];
     const counts = new Set<string>();

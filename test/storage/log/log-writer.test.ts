@@ -1,5 +1,5 @@
-// How writes share batches, and what happens when one fails or never ends: the writer with a commit function and a
-// clock that the test controls, so that every order of events can be shown.
+// Tests how writes share batches, and what happens when one fails or hangs. The test controls the commit function and the clock,
+// so it can produce any order of events.
 
 import { fromBinary } from "@bufbuild/protobuf";
 import fc from "fast-check";
@@ -17,7 +17,7 @@ import { entriesOf } from "../support.js";
 import { Disk, WATCHDOG_MS } from "./manual-disk.js";
 
 describe("writing", () => {
-  test("one batch is under way at a time; what comes meanwhile shares the next one", async () => {
+  test("writes that arrive while a batch is in flight share the next batch", async () => {
     const disk = new Disk();
     const order: number[] = [];
     const write = (index: number) =>
@@ -37,7 +37,7 @@ describe("writing", () => {
     expect(disk.writer.counts).toMatchObject({ batches: 2, changes: 5 });
   });
 
-  test("those who are answered together share the next batch, though some take longer to write again", async () => {
+  test("callers acknowledged together share the next batch, even if some are slower", async () => {
     const disk = new Disk();
     const write = async (steps: number): Promise<void> => {
       for (let round = 1n; round <= 2n; round += 1n) {
@@ -55,7 +55,7 @@ describe("writing", () => {
     await Promise.all(writers);
   });
 
-  test("a batch never grows beyond its limit, and no change is split", async () => {
+  test("a batch respects its size limit without splitting a change", async () => {
     const disk = new Disk();
     const megabyte = 1024 * 1024;
     const writes = [1, 2, 3].map((index) =>
@@ -73,7 +73,7 @@ describe("writing", () => {
     ]);
   });
 
-  test("a batch is reported with its bytes, snapshots included, when its groups know of it", async () => {
+  test("reports a batch's bytes, including snapshots, after updating its groups", async () => {
     const disk = new Disk();
     const snapshot = new Uint8Array(600_000);
     for (const index of [10n, 20n])
@@ -90,7 +90,7 @@ describe("writing", () => {
     ]);
   });
 
-  test("each group is in a batch once, with those of its changes that fit", async () => {
+  test("each group appears once per batch, with as many changes as fit", async () => {
     const disk = new Disk();
     const other = new GroupWriter(disk.writer, 7n, disk.log);
     const write = (group: GroupWriter, index: number) =>
@@ -108,7 +108,7 @@ describe("writing", () => {
     ]);
   });
 
-  test("thousands of small changes are more than one batch", async () => {
+  test("a batch holds at most 4,096 changes", async () => {
     const disk = new Disk();
     const writes = Array.from({ length: 4_097 }, (_, at) =>
       disk.log.enqueue({ hardState: newHardState(1n, 0n, BigInt(at)) }),
@@ -121,7 +121,7 @@ describe("writing", () => {
     expect(disk.writer.counts).toEqual({ batches: 2, changes: 4_097 });
   });
 
-  test("what a later change of the same batch replaces is never written", async () => {
+  test("entries replaced within a batch are never written", async () => {
     const disk = new Disk();
     const writes = [
       disk.log.enqueue({ entries: entriesOf(1, 9, 1), hardState: newHardState(1n, 0n, 0n) }),
@@ -141,7 +141,7 @@ describe("writing", () => {
     expect(commit?.records.size).toBe(2);
   });
 
-  test("entries that come without a hard state go with the one that was written last", async () => {
+  test("entries without a hard state are written with the previous one", async () => {
     const disk = new Disk();
     const hardState = newHardState(2n, 3n, 0n);
     for (const change of [{ hardState }, { entries: entriesOf(1, 1, 2) }]) {
@@ -152,7 +152,7 @@ describe("writing", () => {
     expect(disk.commits).toMatchObject([{ hardState }, { hardState }]);
   });
 
-  test("entries that wait to be replaced do not count as durable", async () => {
+  test("entries that are about to be replaced are not reported as durable", async () => {
     const disk = new Disk();
     void disk.log.enqueue({ entries: entriesOf(1, 9, 1) });
     await disk.settle();
@@ -166,7 +166,7 @@ describe("writing", () => {
   });
 });
 
-test("whatever is replaced on the way: what counts as durable is on disk, and the last hard state stays", async () => {
+test("entries reported as durable are on disk, and the last hard state survives", async () => {
   const append = fc.record({ back: fc.nat(3), count: fc.integer({ min: 1, max: 3 }), votes: fc.boolean() });
   const steps = fc.array(fc.oneof(append, fc.constantFrom("commit index", "snapshot", "disk", "disk")), {
     maxLength: 16,
@@ -174,7 +174,7 @@ test("whatever is replaced on the way: what counts as durable is on disk, and th
   });
   const run = fc.asyncProperty(steps, async (chosen) => {
     const disk = new Disk();
-    /** Terms by index: as they were appended last, and as they are on disk. */
+    /** Terms by index, as last appended and as stored on disk. */
     const [appended, stored] = [new Map<number, bigint>(), new Map<number, bigint>()];
     let [boundary, last, term, commit] = [0, 0, 1, 0n];
     const finish = async () => {
@@ -196,7 +196,7 @@ test("whatever is replaced on the way: what counts as durable is on disk, and th
       if (step === "disk") await finish();
       else if (step === "commit index") void disk.log.enqueueLazily(nextState());
       else if (step === "snapshot") {
-        // From before the end: other entries lie where the next ones come.
+        // The snapshot is before the end of the log, so old entries occupy the next indexes.
         boundary = Math.max(boundary, last - 2);
         last = boundary;
         term += 1;
@@ -226,8 +226,8 @@ test("whatever is replaced on the way: what counts as durable is on disk, and th
   await fc.assert(run, propertyRuns(120));
 });
 
-describe("a hard state of which only the commit index is new", () => {
-  test("costs no batch of its own, and is written with the next", async () => {
+describe("a change to the commit index only", () => {
+  test("is written with the next batch instead of its own", async () => {
     const disk = new Disk();
     await disk.log.enqueueLazily(newHardState(1n, 0n, 1n));
     await disk.log.enqueueLazily(newHardState(1n, 0n, 2n));
@@ -241,7 +241,7 @@ describe("a hard state of which only the commit index is new", () => {
     expect(disk.commits[0]?.records.get(RECORD_KEYS.hardState)).toEqual(new Uint8Array([8, 1, 24, 2]));
   });
 
-  test("is done only when everything before it is", async () => {
+  test("resolves only after all earlier writes", async () => {
     const disk = new Disk();
     const order: string[] = [];
     void disk.log.enqueue({ entries: entriesOf(1, 1, 1) }).then(() => order.push("entries"));
@@ -265,8 +265,8 @@ describe("a hard state of which only the commit index is new", () => {
   });
 });
 
-describe("what runs between two batches", () => {
-  test("may be followed by the next at once", async () => {
+describe("exclusive tasks", () => {
+  test("can run back to back", async () => {
     const disk = new Disk();
     const order: string[] = [];
     const ran = (async () => {
@@ -282,7 +282,7 @@ describe("what runs between two batches", () => {
     expect(disk.timers).toBe(0);
   });
 
-  test("comes before changes that wait, and may fail by itself", async () => {
+  test("run before queued changes, and may fail without stopping the writer", async () => {
     const disk = new Disk();
     const written = disk.log.enqueue({ entries: entriesOf(1, 1, 1) });
     const counted = disk.writer.exclusively(async () => disk.commits.length);
@@ -296,7 +296,7 @@ describe("what runs between two batches", () => {
     expect(disk.fatal).toEqual([]);
   });
 
-  test("is final when it writes to the file and fails", async () => {
+  test("stop the writer if they fail while writing to the file", async () => {
     const disk = new Disk();
     const failed = outcome(disk.writer.writeExclusively(() => Promise.reject(new Error("no space"))));
     await disk.settle();
@@ -305,7 +305,7 @@ describe("what runs between two batches", () => {
     expect(await outcome(disk.log.enqueue({ entries: entriesOf(1, 1, 1) }))).toBe(await failed);
   });
 
-  test("lets nothing be written meanwhile, and is given up when it never ends", async () => {
+  test("block writes, and time out if they hang", async () => {
     const disk = new Disk();
     const stuck = outcome(disk.writer.exclusively(() => new Promise<void>(() => {})));
     await disk.settle();
@@ -318,7 +318,7 @@ describe("what runs between two batches", () => {
   });
 });
 
-test("the writer has stopped when all that waits is written, not before", async () => {
+test("stop() resolves only after all queued changes are written", async () => {
   const disk = new Disk();
   const writes = [disk.log.enqueue({ entries: entriesOf(1, 1, 1) })];
   await disk.settle();
@@ -337,8 +337,8 @@ test("the writer has stopped when all that waits is written, not before", async 
   await Promise.all([...writes, stopped]);
 });
 
-describe("the first failure", () => {
-  test("is final: what waits and what comes later is rejected, and nothing more is written", async () => {
+describe("write failures", () => {
+  test("the first failure rejects all queued and later writes", async () => {
     const disk = new Disk();
     const first = outcome(disk.log.enqueue({ entries: entriesOf(1, 1, 1) }));
     await disk.settle();
@@ -362,19 +362,16 @@ describe("the first failure", () => {
   test.each([
     ["No space left on device", () => Promise.reject(new Error("No space left on device"))],
     ["Commit failed", () => Promise.resolve()],
-  ])(
-    "carries the reason that lmdb gives in a promise of its own, if it gives one: %s",
-    async (says, reason) => {
-      const disk = new Disk();
-      const written = outcome(disk.log.enqueue({ entries: entriesOf(1, 1, 1) }));
-      await disk.settle();
-      disk.fail(Object.assign(new Error("Commit failed"), { commitError: reason() }));
-      expect(await written).toMatchObject({ message: expect.stringContaining(says) });
-      expect(disk.timers).toBe(0);
-    },
-  );
+  ])("the error includes lmdb's commitError, if there is one: %s", async (says, reason) => {
+    const disk = new Disk();
+    const written = outcome(disk.log.enqueue({ entries: entriesOf(1, 1, 1) }));
+    await disk.settle();
+    disk.fail(Object.assign(new Error("Commit failed"), { commitError: reason() }));
+    expect(await written).toMatchObject({ message: expect.stringContaining(says) });
+    expect(disk.timers).toBe(0);
+  });
 
-  test("may be one of the program: it ends the writer like one of the disk", async () => {
+  test("an internal error stops the writer like a disk error", async () => {
     const disk = new Disk();
     const written = disk.log.enqueue({ entries: entriesOf(1, 1, 1) });
     await disk.settle();
@@ -386,7 +383,7 @@ describe("the first failure", () => {
     expect(disk.fatal).toEqual([disk.writer.failure]);
   });
 
-  test("answers whoever waits, also when the one who is told of it throws", async () => {
+  test("pending writes are rejected even if onFatal throws", async () => {
     const disk = new Disk();
     disk.fatal.push = () => {
       throw new Error("an embedder's mistake");
@@ -398,7 +395,7 @@ describe("the first failure", () => {
     await disk.writer.stop();
   });
 
-  test("does not wait for ever for that reason", async () => {
+  test("waiting for lmdb's commitError times out", async () => {
     const disk = new Disk();
     const written = outcome(disk.log.enqueue({ entries: entriesOf(1, 1, 1) }));
     await disk.settle();
@@ -411,7 +408,7 @@ describe("the first failure", () => {
   test.each([
     ["done", (disk: Disk) => disk.finish()],
     ["refused", (disk: Disk) => disk.fail(new Error("the disk is gone"))],
-  ])("may be a write that takes too long, though it is %s in the end", async (_end, end) => {
+  ])("a timed-out write is fatal even if it is later %s", async (_end, end) => {
     const disk = new Disk();
     const written = outcome(disk.log.enqueue({ entries: entriesOf(1, 1, 1) }));
     await disk.settle();
@@ -421,7 +418,7 @@ describe("the first failure", () => {
     disk.passTime(1);
     expect(await written).toMatchObject({ code: "writeStalled" });
     expect(disk.fatal).toHaveLength(1);
-    // Nobody hears of that any more.
+    // The late result is ignored.
     end(disk);
     await disk.settle();
     expect(disk.durable).toEqual([]);
@@ -429,7 +426,7 @@ describe("the first failure", () => {
     await disk.writer.stop();
   });
 
-  test("is not mistaken for one by a write that ends in time", async () => {
+  test("a write that finishes in time does not trigger the watchdog", async () => {
     const disk = new Disk();
     const written = disk.log.enqueue({ entries: entriesOf(1, 1, 1) });
     await disk.settle();
@@ -442,7 +439,7 @@ describe("the first failure", () => {
   });
 });
 
-/** All that can be waited for, and whether it was done if the writer fails. */
+/** Every awaitable call, and whether it rejects when the writer fails. */
 const WAITS: Readonly<Record<string, { wait: (disk: Disk) => Promise<unknown>; isRefused: boolean }>> = {
   "a change": { wait: ({ log }) => log.enqueue({ entries: entriesOf(5002, 5002, 1) }), isRefused: true },
   "all that was written": { wait: ({ log }) => log.flush(), isRefused: false },
@@ -455,7 +452,7 @@ const WAITS: Readonly<Record<string, { wait: (disk: Disk) => Promise<unknown>; i
   "the end": { wait: ({ writer }) => writer.stop(), isRefused: false },
 };
 
-describe("whoever waits is answered", () => {
+describe("pending calls", () => {
   const underWay: Readonly<Record<string, (disk: Disk) => unknown>> = {
     "a batch": ({ log }) => log.enqueue({ entries: entriesOf(5001, 5001, 1) }).catch(() => {}),
     "the deletion of dead keys": () => {},
@@ -466,7 +463,7 @@ describe("whoever waits is answered", () => {
     Object.keys(WAITS).map((what) => [name, what] as const),
   );
 
-  test.each(cases)("when %s never ends: %s", async (name, what) => {
+  test.each(cases)("when %s hangs, waiting for %s settles", async (name, what) => {
     const garbage = new Garbage();
     garbage.add(1n, 5000n);
     const disk = new Disk({ garbage, first: 5001n });
@@ -490,7 +487,7 @@ describe("whoever waits is answered", () => {
   });
 });
 
-test.each(Object.keys(WAITS))("whoever comes after a failure is answered, too: %s", async (what) => {
+test.each(Object.keys(WAITS))("after a failure, waiting for %s settles", async (what) => {
   const garbage = new Garbage();
   garbage.add(1n, 5000n);
   const disk = new Disk({ garbage, first: 5001n });

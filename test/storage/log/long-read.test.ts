@@ -1,5 +1,5 @@
-// Long runs of entries are read from the file, past lmdb and its mapping: the same entries, and a process that does not grow
-// by the log that it reads. Real LMDB files.
+// Long runs of entries are read directly from the file, bypassing lmdb's memory map. The entries must be the same, and the
+// process must not grow with the log that it reads. Uses real LMDB files.
 
 import { copyFileSync, readFileSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
@@ -35,7 +35,7 @@ function read(log: DurableLog, low: bigint, high: bigint, maxBytes: number): rea
   return log.storage.entries(low, high, maxBytes, ANYBODY);
 }
 
-/** Entries 2 to 1,001 of two terms, every hundredth on pages of its own. */
+/** Writes entries 2 to 1,001 in two terms. Every hundredth needs overflow pages. */
 async function filled(dir: string): Promise<LmdbStorage> {
   const log = await openLog(dir, { bootstrap: MEMBERS, cacheBytes: 0 });
   for (let first = 2; first < 1_000; first += 100) {
@@ -47,25 +47,25 @@ async function filled(dir: string): Promise<LmdbStorage> {
   return log;
 }
 
-test("it gives what lmdb gives, wherever a run begins and ends, and whatever its limit", async () => {
+test("returns the same entries as lmdb for any range and limit", async () => {
   const dir = await temporaryFolder();
   const log = await filled(dir);
   const run = (low: number, high: number, maxBytes = Infinity) =>
     readLongRun(join(dir, "raft.mdb"), firstGroupRun(BigInt(low), BigInt(high)), BigInt(low), maxBytes);
-  // Short runs are lmdb's.
+  // Short runs are read through lmdb.
   const all: Entry[] = [];
   for (let low = 2n; low < 1_002n; low += 100n) all.push(...read(log, low, low + 100n, Infinity));
   expect(all.map(({ index }) => index)).toEqual(Array.from({ length: 1_000 }, (_, at) => BigInt(at + 2)));
   expect(run(2, 1_002)).toEqual(all);
   for (const low of [3, 14, 102, 499]) expect(run(low, low + 256)).toEqual(all.slice(low - 2, low + 254));
-  // The 9,000 bytes of the first are more than the limit: one always comes.
+  // The first entry's 9,000 bytes exceed the limit, but one entry is always returned.
   expect(run(2, 1_000, 100)).toEqual(all.slice(0, 1));
   expect(run(3, 1_000, 100)).toEqual(all.slice(1, 4));
   expect(run(900, 4_000)).toEqual(all.slice(898));
   expect(readLongRun(join(dir, "nowhere.mdb"), firstGroupRun(2n, 1_000n), 2n, Infinity)).toEqual([]);
 });
 
-test("entries that were replaced are not seen any more, also while writes are under way", async () => {
+test("never returns replaced entries, even while writes are in flight", async () => {
   const log = await filled(await temporaryFolder());
   for (let term = 3; term < 40; term += 1) {
     const replaced = log.append(writeOf(entriesOf(500 + term, 1_001, term)));
@@ -79,8 +79,8 @@ test("entries that were replaced are not seen any more, also while writes are un
   }
 });
 
-describe("where the file shows something else than the log", () => {
-  /** From now on, who reads the file by itself finds it as it is at this moment. */
+describe("a file that differs from the log", () => {
+  /** Makes all later direct reads see the file as it is now. */
   const freeze = (dir: string): void => {
     const [file, copy] = [join(dir, "raft.mdb"), join(dir, "before.mdb")];
     copyFileSync(file, copy);
@@ -89,7 +89,7 @@ describe("where the file shows something else than the log", () => {
     onTestFinished(() => opened.mockRestore());
   };
 
-  test("as before the last write, lmdb has the last word", async () => {
+  test("lmdb takes precedence when the direct read is stale", async () => {
     const dir = await temporaryFolder();
     const log = await openLog(dir, { bootstrap: MEMBERS, cacheBytes: 0 });
     await log.append(writeOf(entriesOf(2, 300, 1)));
@@ -112,7 +112,7 @@ describe("where the file shows something else than the log", () => {
   });
 });
 
-test("a run of a group is told from what lies between, and is not read where that is too much", () => {
+test("a group's run skips interleaved entries, and is not used if there are too many", () => {
   const shared = new SharedLog();
   const write = (groupId: bigint, first: number, last: number): Buffer => {
     const extent = { boundary: { index: 0n, term: 0n }, last: BigInt(last) };
@@ -133,7 +133,7 @@ test("a run of a group is told from what lies between, and is not read where tha
   expect(sharedRun(shared, 1n, 1n, 4n)).toBeUndefined();
 });
 
-test("of a group among others it gives what is in the log, and nothing of what was replaced or cut", async () => {
+test("a shared group's read omits replaced and compacted entries", async () => {
   const logs = await openGroups(await temporaryFolder(), { cacheBytes: 0 });
   const [log, beside] = [await openGroup(logs, 1n), await openGroup(logs, 2n)];
   for (const [first, last, term] of [
@@ -152,21 +152,21 @@ test("of a group among others it gives what is in the log, and nothing of what w
   expect(run.map(({ index, term }) => `${index}/${term}`)).toEqual(expected.slice(9, 269));
 });
 
-test.skipIf(process.platform !== "linux")("it costs no descriptor once it is done", async () => {
+test.skipIf(process.platform !== "linux")("leaks no file descriptor", async () => {
   const dir = await temporaryFolder();
   const log = await filled(dir);
   const before = openFiles(dir);
-  // All of it, and as much as fits.
+  // One read is complete, and one stops at its limit.
   for (const maxBytes of [Infinity, 100]) read(log, 2n, 1_002n, maxBytes);
   expect(openFiles(dir)).toEqual(before);
 });
 
-test("a damaged entry ends the run before it, and who asks for it is told", async () => {
+test("a run ends before a damaged entry, and reading that entry throws", async () => {
   const dir = await temporaryFolder();
   const log = await filled(dir);
   const file = join(dir, "raft.mdb");
   const bytes = readFileSync(file);
-  // Everywhere: pages that are free by now may hold it, too.
+  // Every occurrence is damaged, because freed pages may hold copies.
   const text = Buffer.from("600/2 600/2 600/2");
   for (let at = bytes.indexOf(text); at !== -1; at = bytes.indexOf(text, at + 1)) bytes.write("X", at);
   writeFileSync(file, bytes);
@@ -176,13 +176,13 @@ test("a damaged entry ends the run before it, and who asks for it is told", asyn
 });
 
 test.skipIf(process.platform !== "linux").each([0n, 1n])(
-  "a process does not grow by the log that it reads: group %d",
+  "reading a long log does not grow the mapped memory: group %d",
   async (groupId) => {
     const dir = await temporaryFolder();
     const before = await openGroups(dir);
     const [written, beside] = [await openGroup(before, groupId), await openGroup(before, 2n)];
     for (let first = 2; first < 20_000; first += 4_000) {
-      // Those of the other group lie between.
+      // The other group's entries are interleaved.
       void beside.append(writeOf(entriesOf(first / 2 + 1, first / 2 + 2_000, 1)));
       await written.append(writeOf(entriesOf(first, first + 3_999, 1, 250)));
     }

@@ -1,4 +1,4 @@
-// A writer whose commits end when the test says so, and whose time passes when the test says so.
+// A log writer whose commits and clock the test controls.
 
 import { expect } from "vitest";
 import { newHardState } from "../../../src/core/messages.js";
@@ -10,13 +10,13 @@ import { LogWriter } from "../../../src/storage/log/log-writer.js";
 export const WATCHDOG_MS = 5_000;
 
 export class Disk {
-  /** What each batch does to each group. */
+  /** The changes of every batch, per group. */
   readonly commits: GroupChange[] = [];
   /** How many dead entries each batch may delete. */
   readonly garbageLimits: number[] = [];
-  /** Of each batch that was reported, with the last entry of group 0 by then. */
+  /** The size of each reported batch, with group 0's last index at that time. */
   readonly reports: { readonly bytes: number; readonly last: bigint }[] = [];
-  /** Dead entries that groups share wait to be deleted. */
+  /** Whether dead entries of the shared log are waiting for deletion. */
   isCollecting = false;
   readonly durable: bigint[] = [];
   readonly fatal: Error[] = [];
@@ -87,7 +87,7 @@ export class Disk {
     for (const run of due) run();
   }
 
-  /** Runs everything that can run without the disk and without time. */
+  /** Runs everything that does not wait for the disk or a timer. */
   async settle(): Promise<void> {
     for (let turn = 0; turn < 10; turn += 1) {
       for (let step = 0; step < 20; step += 1) await Promise.resolve();

@@ -1,4 +1,4 @@
-// Keys and records by themselves: what was written is read back whole, and what only looks like it is told apart.
+// Keys and records round-trip, and malformed ones are rejected.
 
 import fc from "fast-check";
 import { expect, test } from "vitest";
@@ -23,12 +23,12 @@ import { recordOf } from "../stored-records.js";
 const u64 = fc.bigInt(0n, 2n ** 64n - 1n);
 const bytes = fc.uint8Array({ maxLength: 3 });
 
-/** The same bytes, not at the beginning of their memory. */
+/** Returns a copy at a non-zero offset in its buffer. */
 function shifted(record: Buffer): Buffer {
   return Buffer.concat([Buffer.alloc(5), record]).subarray(5);
 }
 
-test("an entry is read as it was written, with its hard state, also if its type is unknown to this program", () => {
+test("an entry round-trips with its hard state, even with an unknown type", () => {
   const fields = fc.record({
     index: u64,
     term: u64,
@@ -52,7 +52,7 @@ test("an entry is read as it was written, with its hard state, also if its type 
   fc.assert(property, propertyRuns(100));
 });
 
-test("a record is only taken for what it was written as: under its own key, of its own group", () => {
+test("a record is valid only under its own key and group", () => {
   const [own, others] = [groupChecksum(7n), groupChecksum(7n + 2n ** 32n)];
   const entry = recordOf(newNormalEntry(1n, 5n), 7n);
   expect(entryRecordProblem(6n, entry, own)).toBe("checksum");
@@ -66,7 +66,7 @@ test("a record is only taken for what it was written as: under its own key, of i
 });
 
 test.each([undefined, newHardState(1n, 2n, 3n)])(
-  "a context ends where the data does, or before (%#)",
+  "a context may not extend beyond the record's data (%#)",
   (hardState) => {
     const record = recordOf(newNormalEntry(1n, 5n, Buffer.from("abc")), 0n, hardState);
     const problemWith = (contextBytes: number) => {
@@ -78,7 +78,7 @@ test.each([undefined, newHardState(1n, 2n, 3n)])(
   },
 );
 
-test("keys say what they were made of, and stay so when others are made", () => {
+test("keys round-trip and are not overwritten by later keys", () => {
   const large = 2n ** 64n - 2n;
   const keys = [entryKey(large), groupEntryKey(3, large, 5n), groupRecordKey(large, GROUP_RECORD_KEYS.state)];
   const others = [entryKey(1n), groupEntryKey(1, 1n, large)];
@@ -100,7 +100,7 @@ test.each([
   ["as long as that of a group's entry", groupEntryKey(1, 7n, 5n).fill("m", 0, 1)],
   ["that of a group's entry, further than can be counted", groupEntryKey(2 ** 53, 7n, 5n)],
   ["that of a group's record without a name", groupRecordKey(7n, GROUP_RECORD_KEYS.state).subarray(0, 9)],
-])("a key that is %s stands for nothing", (_, key) => {
+])("does not parse a key that is %s", (_, key) => {
   expect(entryKeyIndex(key)).toBeUndefined();
   expect(readGroupKey(key)).toBeUndefined();
 });

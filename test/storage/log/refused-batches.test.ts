@@ -1,4 +1,4 @@
-// lmdb refuses a batch: nobody takes it for written, neither in the log in use nor in the file that is to take its place.
+// A batch that lmdb rejects never counts as written, either in the live log or in its compacted copy.
 
 import { readdirSync } from "node:fs";
 import { expect, onTestFinished, test, vi } from "vitest";
@@ -14,7 +14,7 @@ import {
   writeOf,
 } from "../support.js";
 
-/** How lmdb says so. */
+/** The ways in which lmdb reports a failure. */
 const REFUSALS: Readonly<Record<string, () => Promise<boolean>>> = {
   "says no": async () => false,
   "fails, and tells why in a promise of its own": async () => {
@@ -22,7 +22,7 @@ const REFUSALS: Readonly<Record<string, () => Promise<boolean>>> = {
   },
 };
 
-/** From now on lmdb refuses batches of files that are opened, as long as `isRefusing` says so. */
+/** Makes lmdb reject batches while `isRefusing` returns true, for files opened from now on. */
 function refuseBatches(refuse: () => Promise<boolean>, isRefusing: () => boolean): void {
   const { open } = LogEnvironment;
   vi.spyOn(LogEnvironment, "open").mockImplementation((...args) => {
@@ -52,27 +52,30 @@ test.each(Object.entries(REFUSALS))("entries are not acknowledged when lmdb %s",
   expect(contents(await openLog(dir))).toEqual(numbered(2, 20, 1));
 });
 
-test.each(Object.entries(REFUSALS))("a log stays as it is when lmdb %s to its copy", async (_how, refuse) => {
-  const dir = await temporaryFolder();
-  const log = await openLog(dir, { bootstrap: MEMBERS, compactFileBytes: Number.POSITIVE_INFINITY });
-  await log.append(writeOf(entriesOf(2, 600, 1)));
-  // Each batch of the copy in turn, until it needs no more.
-  let refused = 0;
-  let batches = 0;
-  refuseBatches(refuse, () => batches++ === refused);
-  for (let isDone = false; !isDone; refused += 1) {
-    batches = 0;
-    isDone = await log.compactFile().catch(() => false);
-    expect(batches > refused, `batch ${refused}`).toBe(!isDone);
-    expect(readdirSync(dir).filter((name) => name.startsWith("raft-new"))).toEqual([]);
-    expect(contents(log)).toEqual(numbered(2, 600, 1));
-  }
-  expect(refused).toBeGreaterThan(3);
-  await log.close();
-  expect(contents(await openLog(dir))).toEqual(numbered(2, 600, 1));
-});
+test.each(Object.entries(REFUSALS))(
+  "a file compaction leaves the log intact when lmdb %s",
+  async (_how, refuse) => {
+    const dir = await temporaryFolder();
+    const log = await openLog(dir, { bootstrap: MEMBERS, compactFileBytes: Number.POSITIVE_INFINITY });
+    await log.append(writeOf(entriesOf(2, 600, 1)));
+    // Each batch of the copy is rejected in turn, until the copy completes.
+    let refused = 0;
+    let batches = 0;
+    refuseBatches(refuse, () => batches++ === refused);
+    for (let isDone = false; !isDone; refused += 1) {
+      batches = 0;
+      isDone = await log.compactFile().catch(() => false);
+      expect(batches > refused, `batch ${refused}`).toBe(!isDone);
+      expect(readdirSync(dir).filter((name) => name.startsWith("raft-new"))).toEqual([]);
+      expect(contents(log)).toEqual(numbered(2, 600, 1));
+    }
+    expect(refused).toBeGreaterThan(3);
+    await log.close();
+    expect(contents(await openLog(dir))).toEqual(numbered(2, 600, 1));
+  },
+);
 
-test("a copy that waits for a batch ends when lmdb refuses that", async () => {
+test("a copy that waits for a batch aborts when lmdb rejects the batch", async () => {
   const dir = await temporaryFolder();
   const log = await openLog(dir, { bootstrap: MEMBERS, compactFileBytes: Number.POSITIVE_INFINITY });
   await log.append(writeOf(entriesOf(2, 600, 1), 10));
@@ -106,7 +109,7 @@ test("a copy that waits for a batch ends when lmdb refuses that", async () => {
   const failed = expect(written).rejects.toMatchObject({ code: "writeFailed" });
   await hasBegun;
   const compacted = log.compactFile();
-  // All but what the batch replaces.
+  // Everything is copied except the entries that the batch replaces.
   await isCopied;
   await quiet();
   refuse();

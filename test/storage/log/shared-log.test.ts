@@ -1,6 +1,5 @@
-// Which entries of the groups that share a database are alive, against the simplest possible model: for each group a list of its
-// entries, and a set of keys that is the database. Whatever is written in whatever order, over restarts and with groups that are
-// found damaged, a walk deletes all dead keys, and no living one.
+// Compares the shared log's live entries with a simple model: a list of entries per group, and a set of keys as the database. For
+// any order of writes, restarts and damaged groups, a walk must delete all dead keys and no live ones.
 
 import fc from "fast-check";
 import { describe, expect, test } from "vitest";
@@ -15,7 +14,7 @@ import { propertyRuns } from "../../support/property.js";
 import { entriesOf } from "../support.js";
 
 const GROUPS = 4;
-/** A few dead ones are worth a walk. */
+/** Large enough that a few dead entries justify a walk. */
 const ENTRY_BYTES = 100_000;
 const MAX_WALKS = 1_000;
 
@@ -34,13 +33,13 @@ const step: fc.Arbitrary<Step> = fc.record({
   size: fc.integer({ min: 0, max: 12 }),
 });
 
-/** One group: where it begins, and the key of each of its entries. */
+/** A group's boundary and the keys of its entries. */
 interface Model {
   boundary: number;
   keys: string[];
-  /** Of its state record. */
+  /** The sequence number of its state record. */
   sequence: number;
-  /** All that is there of it stays, and nothing is added. */
+  /** A damaged group keeps all its stored entries and gets no new ones. */
   isDamaged: boolean;
 }
 
@@ -80,7 +79,7 @@ class Harness {
     if (kind !== "append") model.sequence = this.#log.nextSequence;
   }
 
-  /** As a new process learns of what is in the file. */
+  /** Rebuilds the state from the database, as a new process does. */
   #restart(): void {
     this.#log = new SharedLog();
     for (const { sequence } of this.#stored()) this.#log.found(sequence, ENTRY_BYTES);
@@ -110,7 +109,7 @@ class Harness {
     };
     const sequence = this.#log.write(this.#log.groupOf(BigInt(group)), { entries, extent });
     this.#log.grew(appends * ENTRY_BYTES);
-    // What is older than the state record of a group would not count as written after it.
+    // An entry with a lower sequence number than a group's state record would not count as written after it.
     for (const other of this.#groups.values()) expect(sequence).toBeGreaterThanOrEqual(other.sequence);
     for (const [at, { index }] of entries.entries()) {
       const key = groupEntryKey(sequence + at, BigInt(group), index).toString("latin1");
@@ -128,9 +127,9 @@ class Harness {
     for (const key of keys) this.#database.delete(key.toString("latin1"));
   }
 
-  /** Deletes all that is dead; what is left must be what the groups have. */
+  /** Deletes all dead keys, and checks that exactly the live entries remain. */
   finish(): void {
-    // What died behind the back of a walk that was under way is found by the next.
+    // Entries that died behind a running walk are found by the next one.
     for (let round = 0; round < 2; round += 1) {
       this.#log.collectAll();
       for (let walk = 0; this.#log.isCollecting && walk < MAX_WALKS; walk += 1) this.#collect(5);
@@ -161,7 +160,7 @@ function nameOf({ sequence, groupId, index }: GroupEntryKey): string {
   return groupEntryKey(sequence, groupId, index).toString("latin1");
 }
 
-test("all that is dead goes, and nothing else", () => {
+test("deletes all dead keys and no live ones", () => {
   fc.assert(
     fc.property(fc.array(step, { maxLength: 80, size: "max" }), (steps) => {
       const harness = new Harness();
@@ -177,22 +176,19 @@ test.each([
   { dead: 300, entryBytes: ENTRY_BYTES, isWorthIt: true },
   { dead: 899, entryBytes: 1_000, isWorthIt: false },
   { dead: 899, entryBytes: 1_200, isWorthIt: true },
-])(
-  "dead ones are many and take much before there is a walk: $dead of 900, $entryBytes bytes each",
-  (given) => {
-    const log = new SharedLog();
-    const group = log.groupOf(1n);
-    const extent = (dead: number) => ({ boundary: { index: BigInt(dead), term: 1n }, last: 900n });
-    log.write(group, { entries: entriesOf(1, 900, 1), extent: extent(0) });
-    log.grew(900 * given.entryBytes);
-    expect(log.isCollecting).toBe(false);
-    log.write(group, { entries: [], extent: extent(given.dead) });
-    expect([log.dead, log.isCollecting]).toEqual([given.dead, given.isWorthIt]);
-  },
-);
+])("a walk needs enough dead entries and bytes: $dead of 900, $entryBytes bytes each", (given) => {
+  const log = new SharedLog();
+  const group = log.groupOf(1n);
+  const extent = (dead: number) => ({ boundary: { index: BigInt(dead), term: 1n }, last: 900n });
+  log.write(group, { entries: entriesOf(1, 900, 1), extent: extent(0) });
+  log.grew(900 * given.entryBytes);
+  expect(log.isCollecting).toBe(false);
+  log.write(group, { entries: [], extent: extent(given.dead) });
+  expect([log.dead, log.isCollecting]).toEqual([given.dead, given.isWorthIt]);
+});
 
 describe("a walk", () => {
-  /** As after a start: so many entries of groups that are gone, behind those of group 1, which are alive. */
+  /** Builds the state after a start: `alive` entries of group 1, followed by `dead` entries of a removed group. */
   const found = (alive: number, dead: number, entryBytes = ENTRY_BYTES) => {
     const log = new SharedLog();
     const positions = new EntryPositions();
@@ -202,7 +198,7 @@ describe("a walk", () => {
     for (const at of keys.keys()) log.found(at + 1, entryBytes);
     positions.append(1n, 1, alive);
     log.adopt(1n, positions, 0);
-    /** Returns the sequence numbers of what goes. */
+    /** Returns the sequence numbers of the deleted keys. */
     const step = (limit: number): number[] => {
       const gone = log.collect(limit, (from, count) =>
         keys.filter((key) => key.compare(from) >= 0).slice(0, count),
@@ -213,14 +209,14 @@ describe("a walk", () => {
     return { log, step, store: (key: Buffer) => keys.push(key) };
   };
 
-  test("looks at a bounded number of keys at a time, and goes on to its end though few dead ones are left", () => {
+  test("scans a bounded number of keys per step, and continues to the end", () => {
     const { log, step } = found(10, 5, 2 ** 20);
     const steps: number[][] = [];
     while (log.isCollecting) steps.push(step(2));
     expect(steps).toEqual([[], [11, 12], [13, 14], [15]]);
   });
 
-  test("does not begin before it is worth it, or there is no room; nor without any dead ones", () => {
+  test("starts only when worthwhile or forced, and never without dead entries", () => {
     const { log, step } = found(1, 2, 1_000);
     expect(step(5)).toEqual([]);
     log.collectAll();
@@ -230,7 +226,7 @@ describe("a walk", () => {
     expect(log.isCollecting).toBe(false);
   });
 
-  test("ends where the file ended when it began, however often it is asked for", () => {
+  test("ends where the file ended at its start, even if requested again", () => {
     const { log, step, store } = found(4, 1, 1_000);
     log.collectAll();
     expect(step(1)).toEqual([]);
@@ -248,7 +244,7 @@ describe("a walk", () => {
       "the file was replaced meanwhile",
       ({ log, step }: ReturnType<typeof found>) => [step(1), log.moved(11)],
     ],
-  ])("is over when %s, and the next one begins by what is dead then", (_, end) => {
+  ])("ends when %s, and the next one depends on newly dead entries", (_, end) => {
     const file = found(11, 50);
     end(file);
     const cutTo = (index: bigint): boolean => {
@@ -262,7 +258,7 @@ describe("a walk", () => {
   });
 });
 
-test("keys of entries sort as they were written, and say what they are, also behind 2^32 of them", () => {
+test("entry keys round-trip and sort in write order, even beyond 2^32", () => {
   const sequences = [1, 255, 256, 2 ** 32 - 1, 2 ** 32, 2 ** 32 + 1, 2 ** 40, Number.MAX_SAFE_INTEGER];
   const written = sequences.map((sequence, at): GroupEntryKey => {
     return { kind: "entry", sequence, groupId: BigInt(GROUPS - at) + 10n, index: BigInt(100 - at) };

@@ -1,4 +1,4 @@
-// The terms of a log beside a plain list of them, however entries are replaced and compacted: also by entries of a lower term.
+// Compares a log's terms with a plain list under truncation and compaction, including replacement by entries of a lower term.
 
 import fc from "fast-check";
 import { expect, test } from "vitest";
@@ -9,13 +9,13 @@ const steps = fc.array(fc.tuple(fc.constantFrom("append", "append", "truncate", 
   maxLength: 30,
 });
 
-test("every entry has the term of a plain list, and the last term is that of the last entry", () => {
+test("every term, including the last, matches a plain list", () => {
   const property = fc.property(steps, (drawn) => {
     const runs = new TermRuns();
     const terms: bigint[] = [];
     let first = 0;
     for (const [step, number] of drawn) {
-      // Of the entries that are there, or the place behind them.
+      // This is the index of an existing entry, or the one after the last.
       const index = first + (number % (terms.length - first + 1));
       if (step === "append") {
         const term = (terms.at(-1) ?? 1n) + BigInt(number % 3);

@@ -1,4 +1,4 @@
-// A write that does not come back is noticed; a process that stood still itself cannot tell.
+// The watchdog detects a hanging write, but does not blame the disk when the process itself was suspended.
 
 import { beforeEach, expect, test, vi } from "vitest";
 import { WriteWatchdog } from "../../../src/storage/log/write-watchdog.js";
@@ -8,7 +8,7 @@ const LIMIT_MS = 30_000;
 const onStalled = vi.fn();
 beforeEach(() => onStalled.mockClear());
 
-test("a write has its whole time again after the machine was suspended", async () => {
+test("the timeout restarts after the machine was suspended", async () => {
   const clock = new ManualClock();
   const watchdog = new WriteWatchdog(clock, LIMIT_MS, onStalled);
   watchdog.begin();
@@ -23,7 +23,7 @@ test.each([
   ["while the timer of another one runs", () => {}],
   ["after all have ended", (watchdog: WriteWatchdog) => watchdog.stop()],
   ["after a long rest", (_: WriteWatchdog, clock: ManualClock) => clock.advance(2 * LIMIT_MS)],
-])("a write that begins %s has its whole time and no more", async (_, rest) => {
+])("a write that begins %s gets exactly the full timeout", async (_, rest) => {
   const clock = new ManualClock();
   const watchdog = new WriteWatchdog(clock, LIMIT_MS, onStalled);
   watchdog.begin();
@@ -37,7 +37,7 @@ test.each([
   expect(onStalled).toHaveBeenCalledOnce();
 });
 
-test("a timer that is a little late changes nothing", async () => {
+test("a slightly late timer still reports the stall", async () => {
   const clock = new ManualClock();
   const watchdog = new WriteWatchdog(clock, LIMIT_MS, onStalled);
   watchdog.begin();
@@ -45,7 +45,7 @@ test("a timer that is a little late changes nothing", async () => {
   expect(onStalled).toHaveBeenCalledOnce();
 });
 
-test("many writes share one timer, and none is left when the last one has ended or is not watched any more", async () => {
+test("writes share one timer, which is cleared when idle or stopped", async () => {
   const clock = new ManualClock();
   const watchdog = new WriteWatchdog(clock, LIMIT_MS, onStalled);
   for (let write = 0; write < 3; write += 1) {
@@ -65,7 +65,7 @@ test.each([
   { lateMs: LIMIT_MS / 4, calls: 1 },
   { lateMs: LIMIT_MS / 4 + 1, calls: 0 },
 ])(
-  "a timer that is later than a quarter of the limit was held up itself: $lateMs ms",
+  "a timer over a quarter of the limit late counts as a suspension: $lateMs ms",
   async ({ lateMs, calls }) => {
     const clock = new ManualClock();
     new WriteWatchdog(clock, LIMIT_MS, onStalled).begin();

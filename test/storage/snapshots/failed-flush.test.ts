@@ -1,5 +1,5 @@
-// Files on a disk that forgets what was not flushed. Whatever has a name is on it by then; and when one flush fails, then, as on Linux,
-// what that flush was about is lost, but is read from memory until the power goes, and the next flush succeeds.
+// Models a disk that loses unflushed data. A file must be flushed before it is renamed. As on Linux, a failed flush loses its
+// pages, although they stay readable from memory until the power goes, and the next flush succeeds.
 
 import { fstatSync, statSync } from "node:fs";
 import fileSystem from "node:fs/promises";
@@ -14,10 +14,10 @@ import { entriesOf, fileHandles, MEMBERS, openLog, temporaryFolder, writeOf } fr
 
 const PAGE_BYTES = 4096;
 const PIECE_BYTES = 4 * 1024 ** 2;
-/** So large that it is flushed on its way too. */
+/** Large enough to be flushed during the transfer too. */
 const BODY = Buffer.alloc(4 * PIECE_BYTES + 2 * PAGE_BYTES, "a state ");
 
-test("whichever flush fails, an installed snapshot has nothing of it that was not written again", async () => {
+test("an installed snapshot has no lost pages, whichever flush fails", async () => {
   const metadata = create(SnapshotMetadataSchema, { index: 10n, term: 1n });
   const sender = await SnapshotFiles.open(await temporaryFolder());
   const snapshot = await sender.create(metadata, MEMBERS, (sink) => sink(BODY));
@@ -48,11 +48,11 @@ test("whichever flush fails, an installed snapshot has nothing of it that was no
     const lost = disk.lostPages(join(dir, `${descriptor.snapshotId}.snap`));
     expect(lost, `after flush ${failures} failed`).toBe(0);
   }
-  // The body on its way and at its end, the description, and both names; then none has failed.
+  // The flushes are: the body midway and at its end, the description, and both renames. The last round has no failure.
   expect(failures).toBeGreaterThan(5);
 });
 
-test("whatever gets its name was flushed before, and the name before anybody hears of it", async () => {
+test("files are flushed before their rename, and folders before the call resolves", async () => {
   const disk = await forgetfulDisk();
   const metadata = create(SnapshotMetadataSchema, { index: 10n, term: 1n });
   const [own, others, dir] = [await temporaryFolder(), await temporaryFolder(), await temporaryFolder()];
@@ -77,17 +77,17 @@ test("whatever gets its name was flushed before, and the name before anybody hea
 });
 
 interface ForgetfulDisk {
-  /** Files, by their new names. */
+  /** The renamed files, under their new names. */
   readonly renamed: readonly { readonly name: string; readonly unflushedPages: number }[];
-  /** Lets the next flush fail that comes after `after` others. */
+  /** Fails the flush that follows `after` successful ones. */
   failFlush(after: number): void;
   lostPages(file: string): number;
-  /** Of a folder: whether there are new names in it. */
+  /** A folder's count is non-zero if it has unflushed names. */
   unflushedPages(path: string): number;
 }
 
 async function forgetfulDisk(): Promise<ForgetfulDisk> {
-  /** Of each file, by its inode, the pages that are not on the disk. */
+  /** The pages that are not on disk, by inode. */
   const missing = new Map<number, Map<number, "unflushed" | "lost">>();
   const pagesOf = (ino: number) => missing.get(ino) ?? new Map<number, "unflushed" | "lost">();
   let flushesBefore = Number.POSITIVE_INFINITY;

@@ -1,5 +1,5 @@
-// Snapshots that come beside others: each transfer goes on with its own, what arrived later outlives what is installed before it, and
-// what the log has passed goes when nobody reads it.
+// Tests several snapshots in one store. Transfers resume independently, installing an older snapshot keeps a newer one, and
+// obsolete snapshots are removed once they have no readers.
 
 import { appendFileSync, existsSync, readdirSync, renameSync, truncateSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
@@ -27,7 +27,7 @@ async function make(files: SnapshotFiles, index: bigint): Promise<Sent> {
   return { snapshot, descriptor: fromBinary(SnapshotDescriptorSchema, snapshot.data), body };
 }
 
-/** What another node has made, of the same size. */
+/** Returns two snapshots of the same size from another node. */
 async function sentOnes(): Promise<readonly [Sent, Sent]> {
   const sender = await SnapshotFiles.open(await temporaryFolder());
   return [await make(sender, 10n), await make(sender, 20n)];
@@ -39,7 +39,7 @@ async function receive(files: SnapshotFiles, { descriptor, body }: Sent, end = B
   await (end === BODY_BYTES ? receiver.finish() : receiver.suspend());
 }
 
-test("a transfer goes on with its own checksum when another one came in between", async () => {
+test("a transfer resumes with its own checksum after another transfer", async () => {
   const [first, second] = await sentOnes();
   const files = await SnapshotFiles.open(await temporaryFolder());
   await receive(files, first, 7_000);
@@ -49,22 +49,19 @@ test("a transfer goes on with its own checksum when another one came in between"
   expect(files.latest()).toEqual(first.snapshot);
 });
 
-test.each([1, 2])(
-  "of two that have arrived, %d are installed, and nothing else is left",
-  async (installed) => {
-    const sent = await sentOnes();
-    const dir = await temporaryFolder();
-    const files = await SnapshotFiles.open(dir);
-    for (const each of sent) await receive(files, each);
-    for (const { snapshot } of sent.slice(-installed)) {
-      await files.install(snapshot);
-      expect(files.latest()).toEqual(snapshot);
-    }
-    expect(readdirSync(dir)).toEqual([`${sent[1].descriptor.snapshotId}.snap`]);
-  },
-);
+test.each([1, 2])("installing %d of two received snapshots leaves only the newest", async (installed) => {
+  const sent = await sentOnes();
+  const dir = await temporaryFolder();
+  const files = await SnapshotFiles.open(dir);
+  for (const each of sent) await receive(files, each);
+  for (const { snapshot } of sent.slice(-installed)) {
+    await files.install(snapshot);
+    expect(files.latest()).toEqual(snapshot);
+  }
+  expect(readdirSync(dir)).toEqual([`${sent[1].descriptor.snapshotId}.snap`]);
+});
 
-test("one that waits to be installed stays when one from before a start is installed", async () => {
+test("a pending snapshot survives installing one received before a restart", async () => {
   const [first, second] = await sentOnes();
   const dir = await temporaryFolder();
   await receive(await SnapshotFiles.open(dir), first);
@@ -74,7 +71,7 @@ test("one that waits to be installed stays when one from before a start is insta
   expect(files.latest()).toEqual(second.snapshot);
 });
 
-test("an older one that is being opened stays, and need not be sent again; one that is being removed is not found", async () => {
+test("an old snapshot is kept while it is opened, and not found while it is removed", async () => {
   const files = await SnapshotFiles.open(await temporaryFolder());
   const { descriptor, body } = await make(files, 10n);
   const open = () => files.openRead(descriptor.snapshotId);
@@ -94,7 +91,7 @@ test("an older one that is being opened stays, and need not be sent again; one t
   expect(await Promise.all(late)).toEqual([expect.any(SnapshotNotFound)]);
 });
 
-test("one that is being made is left alone by others that are made or arrive meanwhile", async () => {
+test("creating a snapshot is not disturbed by other snapshots made or received", async () => {
   const [first, second] = await sentOnes();
   const files = await SnapshotFiles.open(await temporaryFolder());
   const metadata = create(SnapshotMetadataSchema, { index: 30n, term: 2n });
@@ -112,7 +109,7 @@ test("one that is being made is left alone by others that are made or arrive mea
   expect(Buffer.concat([first.body, second.body]).equals(body)).toBe(true);
 });
 
-test("one that is made at the same place takes the place of the one before", async () => {
+test("a snapshot at the same index replaces the previous one", async () => {
   const dir = await temporaryFolder();
   const files = await SnapshotFiles.open(dir);
   await make(files, 10n);
@@ -122,7 +119,7 @@ test("one that is made at the same place takes the place of the one before", asy
   expect(descriptor.snapshotId, "begins with term and index").toMatch(/^2-10-[0-9a-f]{16}$/);
 });
 
-test("a transfer goes on behind all that is there, also what a write has left that failed", async () => {
+test("a transfer resumes after all stored bytes, including those of a failed write", async () => {
   const [sent] = await sentOnes();
   const dir = await temporaryFolder();
   const files = await SnapshotFiles.open(dir);
@@ -133,7 +130,7 @@ test("a transfer goes on behind all that is there, also what a write has left th
   expect(files.latest()).toEqual(sent.snapshot);
 });
 
-test("a transfer begins anew when more is there than belongs to it", async () => {
+test("a transfer restarts when its partial file is too long", async () => {
   const [sent] = await sentOnes();
   const dir = await temporaryFolder();
   writeFileSync(join(dir, `${sent.descriptor.snapshotId}.part`), Buffer.alloc(BODY_BYTES + 1));
@@ -145,7 +142,7 @@ test("a transfer begins anew when more is there than belongs to it", async () =>
   await reader.close();
 });
 
-test("one under the name of another is refused", async () => {
+test("a snapshot file with the wrong name is rejected", async () => {
   const dir = await temporaryFolder();
   const { descriptor } = await make(await SnapshotFiles.open(dir), 10n);
   const file = join(dir, "2-10-another.snap");
@@ -153,7 +150,7 @@ test("one under the name of another is refused", async () => {
   await expect(SnapshotFiles.open(dir)).rejects.toMatchObject({ code: "incomplete", file });
 });
 
-test("one that the log has passed goes, but not while it is read", async () => {
+test("an obsolete snapshot is removed only after its reader closes", async () => {
   const dir = await temporaryFolder();
   const files = await SnapshotFiles.open(dir);
   const { snapshot, descriptor, body } = await make(files, 10n);
@@ -167,7 +164,7 @@ test("one that the log has passed goes, but not while it is read", async () => {
   expect(readdirSync(dir)).toEqual([]);
 });
 
-test("one that is damaged is not offered again because an older one turns out to be damaged, too", async () => {
+test("a damaged snapshot is not offered again when an older one is damaged too", async () => {
   const dir = await temporaryFolder();
   const files = await SnapshotFiles.open(dir);
   const older = await make(files, 10n);
@@ -184,7 +181,7 @@ test("one that is damaged is not offered again because an older one turns out to
   expect(readdirSync(dir), "once the log has passed them").toEqual([]);
 });
 
-test("whoever makes one waits until all older ones are gone, also those that somebody else is removing", async () => {
+test("create() waits until older snapshots are removed, even by another caller", async () => {
   const dir = await temporaryFolder();
   const files = await SnapshotFiles.open(dir);
   const oldest = await make(files, 10n);
@@ -203,7 +200,7 @@ test("whoever makes one waits until all older ones are gone, also those that som
       const closed = reader.close();
       await hasBegun;
       const left = make(files, 30n).then(({ descriptor }) => [descriptor.snapshotId, readdirSync(dir)]);
-      // From then on it only tidies up.
+      // From here on, create() only cleans up.
       await expect.poll(() => files.latest()?.metadata?.index, { interval: 1 }).toBe(30n);
       await quiet();
       go();
@@ -220,7 +217,7 @@ test("whoever makes one waits until all older ones are gone, also those that som
   );
 });
 
-test("a store that nobody needs yet has no folder, and makes it for the first that is made or arrives", async () => {
+test("createFolderLater defers the folder until the first snapshot", async () => {
   const [first] = await sentOnes();
   for (const begin of [
     (files: SnapshotFiles) => make(files, 10n),
@@ -238,7 +235,7 @@ test("a store that nobody needs yet has no folder, and makes it for the first th
   }
 });
 
-test("any other store has its folder from the beginning", async () => {
+test("the folder is created on open by default", async () => {
   const dir = join(await temporaryFolder(), "groups", "7");
   await SnapshotFiles.open(dir);
   expect(readdirSync(dir)).toEqual([]);

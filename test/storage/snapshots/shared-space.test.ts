@@ -1,4 +1,4 @@
-// The room that the snapshots of all groups share, by itself: what is promised, what gives way, and what never does.
+// Tests the disk space that all groups' snapshots share: reservations, and which files may be evicted.
 
 import { existsSync, mkdirSync, readdirSync, statSync, utimesSync, writeFileSync } from "node:fs";
 import { dirname, join } from "node:path";
@@ -11,7 +11,7 @@ import { temporaryFolder } from "../support.js";
 const FILE_BYTES = 100;
 const NO_SPACE = { code: "noSpace" };
 
-/** A disk that is full with these files of 100 bytes, the oldest first, in the folders `a` and `b`. */
+/** Models a disk that is filled by these 100-byte files, oldest first, in the folders `a` and `b`. */
 async function diskWith(...names: readonly string[]) {
   const dir = join(await temporaryFolder(), "node.data");
   const at = (name: string) => join(dir, name);
@@ -31,7 +31,7 @@ async function diskWith(...names: readonly string[]) {
   return { space, at, add, left };
 }
 
-test("unused bodies of all groups give way, the oldest first, and no more than need to", async () => {
+test("evicts only as many unused bodies as needed, oldest first across groups", async () => {
   const { space, at, left } = await diskWith(
     "a/0.snap",
     "a/0.tmp",
@@ -50,7 +50,7 @@ test("unused bodies of all groups give way, the oldest first, and no more than n
   expect(left()).toEqual(["a/0.snap", "a/0.tmp"]);
 });
 
-test("one that is held counts for nothing that could give way, until all who hold it have let go", async () => {
+test("a body cannot be evicted until all its holders release it", async () => {
   const { space, at, left } = await diskWith("a/1.part", "b/1.part");
   const holders = [space.hold(at("a/1")), space.hold(at("a/1"))];
   for (const held of holders) {
@@ -61,7 +61,7 @@ test("one that is held counts for nothing that could give way, until all who hol
   await space.check(at("new"), 2 * FILE_BYTES);
 });
 
-test("one that was begun after its folder was found empty gives way, too", async () => {
+test("evicts a body that was started after its folder was found empty", async () => {
   const { space, at, add, left } = await diskWith("a/0.snap");
   await expect(space.check(at("new"), 1)).rejects.toMatchObject(NO_SPACE);
   const held = space.hold(at("a/1"));
@@ -71,7 +71,7 @@ test("one that was begun after its folder was found empty gives way, too", async
   expect(left()).toEqual(["a/0.snap"]);
 });
 
-test("one that is taken up again while room is made stays", async () => {
+test("keeps a body that is resumed during an eviction", async () => {
   const { space, at, left } = await diskWith("a/1.part", "a/2.part", "a/3.part");
   await beforeFileOperations(
     () => space.check(at("new"), 2 * FILE_BYTES),
@@ -80,7 +80,7 @@ test("one that is taken up again while room is made stays", async () => {
   expect(left()).toEqual(["a/2.part"]);
 });
 
-test("one that is being removed cannot be taken up again", async () => {
+test("a body that is being removed cannot be resumed", async () => {
   const { space, at } = await diskWith("a/1.part");
   const isThere: boolean[] = [];
   await beforeFileOperations(
@@ -90,7 +90,7 @@ test("one that is being removed cannot be taken up again", async () => {
   expect(isThere).toEqual([false]);
 });
 
-test("a folder without unused bodies is not looked into again", async () => {
+test("does not rescan a folder without unused bodies", async () => {
   const { space, at } = await diskWith("a/1.part", "b/1.snap");
   const steps: string[][] = [[], []];
   for (const seen of steps) {
@@ -103,7 +103,7 @@ test("a folder without unused bodies is not looked into again", async () => {
   expect(steps).toEqual([["readdir", "readdir"], ["readdir"]]);
 });
 
-test("promises add up as they are by now; one that was refused is none, and a new store ends its own folder's only", async () => {
+test("only current, granted reservations count, and a new store clears only its own", async () => {
   const space = new SnapshotSpace("/data", { keepFreeBytes: 10, freeBytes: async () => 100 });
   const missing = { a: 50, b: 30, c: 11 };
   const promise = (folder: keyof typeof missing) =>
@@ -116,7 +116,7 @@ test("promises add up as they are by now; one that was refused is none, and a ne
   await expect(space.check("new", 100)).rejects.toMatchObject(needs(130));
 });
 
-test("what arrives while the disk is looked at does not count twice", async () => {
+test("bytes that arrive during a free-space check are not counted twice", async () => {
   const disk = { free: 100, missing: 100, arriving: 0 };
   const freeBytes = async () => {
     await Promise.resolve();
@@ -130,7 +130,7 @@ test("what arrives while the disk is looked at does not count twice", async () =
   await expect(space.check("1.part")).resolves.toBeUndefined();
 });
 
-test("a file system that does not answer counts as one with room", async () => {
+test("assumes enough space if the free-space query fails", async () => {
   const space = new SnapshotSpace("/data", { freeBytes: () => Promise.reject(new Error("no such call")) });
   await expect(space.check("new", 2 ** 60)).resolves.toBeUndefined();
 });
@@ -141,7 +141,7 @@ test.each([
   { minFreeBytes: 5, free: 100, bytes: 0 },
   { minFreeBytes: undefined, free: 2 ** 40, bytes: 0 },
 ])(
-  "beyond a reserve of 10, commands keep their room while they have it: %j",
+  "keeps space for commands beyond a reserve of 10 while it is available: %j",
   async ({ minFreeBytes, free, bytes }) => {
     const space = new SnapshotSpace("/data", {
       keepFreeBytes: 10,

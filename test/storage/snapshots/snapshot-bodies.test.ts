@@ -1,4 +1,4 @@
-// One body by itself: how it is read, what is refused while it is received or installed, and which of two is the later one.
+// Tests a single snapshot body: reading, validation on receipt and installation, and which of two snapshots is the latest.
 
 import { readdirSync, readFileSync, truncateSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
@@ -48,7 +48,7 @@ async function watchReads() {
 }
 
 describe("a reader", () => {
-  test("gives nothing of what follows the body, and uses the memory that it is given if that is enough", async () => {
+  test("stops at the end of the body, and reuses a large enough buffer", async () => {
     const { reader } = await readerOf();
     const read = async (offset: number, maxBytes: number, memoryBytes: number) => {
       const memory = new Uint8Array(memoryBytes);
@@ -61,7 +61,7 @@ describe("a reader", () => {
     expect(await reader.read(11, 4)).toHaveLength(0);
   });
 
-  test("notices a damaged body with its last piece, also if it has looked ahead and back meanwhile", async () => {
+  test("detects a damaged body at its last chunk, even after seeking", async () => {
     const { files, reader } = await readerOf(Buffer.from("X123456789"));
     for (const offset of [5, 0, 0]) await reader.read(offset, 5);
     expect(files.latest()).toEqual(snapshot);
@@ -73,7 +73,7 @@ describe("a reader", () => {
     { code: "EIO", isClosed: false, isOffered: false },
     { code: "EIO", isClosed: true, isOffered: true },
     { code: "ENOMEM", isClosed: false, isOffered: true },
-  ])("that fails says something of the file only at times: %j", async ({ code, isClosed, isOffered }) => {
+  ])("marks the snapshot as damaged only for some read errors: %j", async ({ code, isClosed, isOffered }) => {
     const { files, reader } = await readerOf();
     (await watchReads()).mockRejectedValueOnce(Object.assign(new Error(code), { code }));
     if (isClosed) await reader.close();
@@ -81,7 +81,7 @@ describe("a reader", () => {
     expect(files.latest()).toEqual(isOffered ? snapshot : undefined);
   });
 
-  test("that finds the latest one damaged leaves its file until there is another, even an older one", async () => {
+  test("keeps a damaged latest snapshot's file until any other snapshot exists", async () => {
     const { dir, files, reader } = await readerOf();
     truncateSync(join(dir, "s.snap"), 5);
     await expect(reader.read(0, 10)).rejects.toMatchObject({
@@ -99,7 +99,7 @@ describe("a reader", () => {
 });
 
 describe("a receiver", () => {
-  test("refuses a byte too many, and anything for a body that is there", async () => {
+  test("rejects excess bytes, and any write to a complete body", async () => {
     const { files } = await storeWith({});
     const receiver = await files.receive(descriptor);
     await expect(receiver.write(0, Buffer.alloc(BODY.length + 1))).rejects.toMatchObject({
@@ -115,24 +115,21 @@ describe("a receiver", () => {
   test.each([
     { bytes: Buffer.from("01234"), code: "incomplete" },
     { bytes: Buffer.from("X123456789"), code: "checksum" },
-  ])(
-    "that finds its body wrong ($code) has ended, and keeps neither its file nor its room",
-    async ({ bytes, code }) => {
-      const dir = await temporaryFolder();
-      const options = { keepFreeBytes: 0, freeBytes: async () => 2 * BODY.length, isStateOnDisk: () => true };
-      const files = await SnapshotFiles.open(dir, options);
-      const receiver = await files.receive(descriptor);
-      await receiver.write(0, bytes);
-      await expect(receiver.finish()).rejects.toMatchObject({ code });
-      await expect(receiver.write(bytes.length, Buffer.alloc(0))).rejects.toMatchObject({
-        code: "superseded",
-      });
-      if (process.platform === "linux") expect(openFiles(dir)).toEqual([]);
-      await (await files.receive(described("other").descriptor)).suspend();
-    },
-  );
+  ])("releases its file and reservation when the body is invalid ($code)", async ({ bytes, code }) => {
+    const dir = await temporaryFolder();
+    const options = { keepFreeBytes: 0, freeBytes: async () => 2 * BODY.length, isStateOnDisk: () => true };
+    const files = await SnapshotFiles.open(dir, options);
+    const receiver = await files.receive(descriptor);
+    await receiver.write(0, bytes);
+    await expect(receiver.finish()).rejects.toMatchObject({ code });
+    await expect(receiver.write(bytes.length, Buffer.alloc(0))).rejects.toMatchObject({
+      code: "superseded",
+    });
+    if (process.platform === "linux") expect(openFiles(dir)).toEqual([]);
+    await (await files.receive(described("other").descriptor)).suspend();
+  });
 
-  test("takes its calls in turn, also from a caller that does not wait", async () => {
+  test("serializes calls that the caller does not await", async () => {
     const { dir, files } = await storeWith({});
     const receiver = await files.receive(descriptor);
     const calls = [
@@ -144,29 +141,29 @@ describe("a receiver", () => {
     expect(readFileSync(join(dir, "s.body"))).toEqual(BODY);
   });
 
-  test.each(["suspended", "superseded"])(
-    "does not read again what one before it has written: %s",
-    async (end) => {
-      const { files } = await storeWith({});
-      const first = await files.receive(descriptor);
-      await first.write(0, BODY.subarray(0, 4));
-      if (end === "suspended") await first.suspend();
-      const read = await watchReads();
-      const next = await files.receive(descriptor);
-      await next.write(4, BODY.subarray(4));
-      await next.finish();
-      expect(read).not.toHaveBeenCalled();
+  test.each(["suspended", "superseded"])("does not reread the bytes of a %s receiver", async (end) => {
+    const { files } = await storeWith({});
+    const first = await files.receive(descriptor);
+    await first.write(0, BODY.subarray(0, 4));
+    if (end === "suspended") await first.suspend();
+    const read = await watchReads();
+    const next = await files.receive(descriptor);
+    await next.write(4, BODY.subarray(4));
+    await next.finish();
+    expect(read).not.toHaveBeenCalled();
+  });
+
+  test.skipIf(process.platform !== "linux")(
+    "leaves no file open if it cannot read the partial file",
+    async () => {
+      const { dir, files } = await storeWith({ "s.part": BODY });
+      (await watchReads()).mockRejectedValueOnce(new Error("EIO"));
+      await expect(files.receive(descriptor)).rejects.toThrow("EIO");
+      expect(openFiles(dir)).toEqual([]);
     },
   );
 
-  test.skipIf(process.platform !== "linux")("that cannot read what is there keeps no file open", async () => {
-    const { dir, files } = await storeWith({ "s.part": BODY });
-    (await watchReads()).mockRejectedValueOnce(new Error("EIO"));
-    await expect(files.receive(descriptor)).rejects.toThrow("EIO");
-    expect(openFiles(dir)).toEqual([]);
-  });
-
-  test("needs no byte of a partial file that is whole, and keeps none of one that is too long", async () => {
+  test("reuses a complete partial file and discards an overlong one", async () => {
     const { dir, files } = await storeWith({ "s.part": BODY, "long.part": Buffer.alloc(BODY.length + 1) });
     const [whole, long] = [
       await files.receive(descriptor),
@@ -177,33 +174,33 @@ describe("a receiver", () => {
   });
 });
 
-test("an id is a name on every system, and nothing that a program would take for an option", () => {
+test("a snapshot ID must be a portable file name that does not look like an option", () => {
   const ids = ["2-10-ab", "A_z", "7", "-a", "_a", "a\\b", "a:b", "a b", "a\n", "\na", "é"];
   expect(ids.filter(isSnapshotId)).toEqual(["2-10-ab", "A_z", "7"]);
 });
 
 describe("an installation", () => {
-  test("refuses an id that is no name", async () => {
+  test("rejects an invalid snapshot ID", async () => {
     const { dir } = await storeWith({ "s.body": BODY });
     const files = await SnapshotFiles.open(join(dir, "inner"));
     await expect(files.install(described("../s").snapshot)).rejects.toThrow("is not a snapshot id");
     expect(readFileSync(join(dir, "s.body"))).toEqual(BODY);
   });
 
-  test("leaves nothing of what an earlier one has written behind the body", async () => {
+  test("truncates the bytes that an earlier attempt left after the body", async () => {
     const { dir, files } = await storeWith({ "s.body": Buffer.concat([BODY, Buffer.alloc(1_000)]) });
     await files.install(snapshot);
     expect(readFileSync(join(dir, "s.snap"))).toEqual(Buffer.concat([BODY, encodeTrailer(snapshot)]));
   });
 
-  test("gives no name to a file that cannot be read back", async () => {
+  test("does not rename a file that cannot be read back", async () => {
     const { dir, files } = await storeWith({ "s.body": BODY });
     (await watchReads()).mockResolvedValueOnce({ bytesRead: 0, buffer: BODY });
     await expect(files.install(snapshot)).rejects.toMatchObject({ code: "incomplete" });
     expect([files.latest(), readdirSync(dir)]).toEqual([undefined, ["s.body"]]);
   });
 
-  test("may be asked for twice at once, and beside another offer", async () => {
+  test("can run twice concurrently, alongside another offer", async () => {
     const { dir, files } = await storeWith({ "s.body": BODY });
     const [, , offered] = await Promise.all([
       files.install(snapshot),
@@ -213,7 +210,7 @@ describe("an installation", () => {
     expect([offered.receivedBytes, readdirSync(dir)]).toEqual([BODY.length, ["s.snap"]]);
   });
 
-  test("removes what a crash has left, with the next attempt if not with this one", async () => {
+  test("removes a crash's leftovers, on a retry if the first attempt fails", async () => {
     const { dir, files } = await storeWith({ "s.body": BODY, "old.tmp": BODY });
     const failed = beforeFileOperations(
       () => files.install(snapshot),
@@ -231,7 +228,7 @@ test.each([
   { index: 9n, term: 3n, latest: "s" },
   { index: 11n, term: 1n, latest: "other" },
 ])(
-  "beside one at 10 of term 2, and one at $index of term $term, $latest is the latest",
+  "of snapshots at 10 (term 2) and $index (term $term), $latest is the latest",
   async ({ index, term, latest }) => {
     const other = described("other", index, term).snapshot;
     const [own, others] = [
@@ -250,7 +247,7 @@ test.each([
   { bodyBytes: 9, code: "incomplete", problem: "its body has 9 bytes, not 10" },
   { bodyBytes: 11, code: "incomplete", problem: "its body has 11 bytes, not 10" },
   { bodyBytes: -1, code: "checksum", problem: "the checksum of its description does not match" },
-])("a file with $bodyBytes bytes before its description is refused", async ({ bodyBytes, ...fault }) => {
+])("a file with $bodyBytes bytes before its description is rejected", async ({ bodyBytes, ...fault }) => {
   const whole = Buffer.concat([Buffer.alloc(11), encodeTrailer(snapshot)]);
   await expect(storeWith({ "s.snap": whole.subarray(11 - bodyBytes) })).rejects.toMatchObject(fault);
 });

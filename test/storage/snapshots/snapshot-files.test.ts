@@ -1,5 +1,5 @@
-// Bodies of snapshots: a name always stands for a complete and intact file, a broken transfer goes on where it
-// stopped, old bodies go when nobody reads them, and nothing that comes from another node leads out of the folder.
+// Tests snapshot bodies on disk. A final name always means a complete, intact file, interrupted transfers resume, old bodies are
+// removed once they have no readers, and no input from another node can escape the folder.
 
 import { readdirSync, readFileSync, rmSync, symlinkSync, utimesSync, writeFileSync } from "node:fs";
 import { open, truncate, writeFile } from "node:fs/promises";
@@ -19,8 +19,8 @@ import { MEMBERS, temporaryFolder } from "../support.js";
 
 const CHUNK = 64 * 1024;
 
-describe("making a snapshot", () => {
-  test("describes the body: size, checksum, membership; and finds it again after a restart", async () => {
+describe("creating a snapshot", () => {
+  test("records size, checksum and membership, and survives a restart", async () => {
     const dir = await temporaryFolder();
     const files = await SnapshotFiles.open(dir);
     expect(files.latest()).toBeUndefined();
@@ -36,7 +36,7 @@ describe("making a snapshot", () => {
     expectBytes(await readAll(later(await again.openRead(descriptor.snapshotId))), body);
   });
 
-  test("a large body is flushed as it grows, so that the log's next flush does not wait for all of it", async () => {
+  test("flushes a large body as it grows, so that it does not stall the log's flush", async () => {
     const handle = await open(join(await temporaryFolder(), "body"), "w");
     onTestFinished(() => handle.close());
     const flush = vi.spyOn(handle, "datasync");
@@ -47,13 +47,13 @@ describe("making a snapshot", () => {
     expect(flush).toHaveBeenCalledTimes(2);
   });
 
-  test("an empty body is a body", async () => {
+  test("accepts an empty body", async () => {
     const files = await SnapshotFiles.open(await temporaryFolder());
     const { snapshotId } = describeOf(await make(files, 10n, bytes(0, 1)));
     expectBytes(await readAll(later(await files.openRead(snapshotId))), bytes(0, 1));
   });
 
-  test("that fails half way leaves nothing", async () => {
+  test("leaves no files when it fails halfway", async () => {
     const dir = await temporaryFolder();
     const files = await SnapshotFiles.open(dir);
     const broken = files.create(metadata(10n), MEMBERS, async (sink) => {
@@ -65,7 +65,7 @@ describe("making a snapshot", () => {
     expect(readdirSync(dir)).toEqual([]);
   });
 
-  test("that fails while chunks are still on their way waits for them", async () => {
+  test("waits for in-flight chunks when it fails", async () => {
     const dir = await temporaryFolder();
     const files = await SnapshotFiles.open(dir, { maxBytes: 1000 });
     const broken = files.create(metadata(10n), MEMBERS, async (sink) => {
@@ -77,7 +77,7 @@ describe("making a snapshot", () => {
     expect(readdirSync(dir)).toEqual([]);
   });
 
-  test("of text in place of bytes is refused, not written as something else", async () => {
+  test("rejects a string in place of bytes", async () => {
     const dir = await temporaryFolder();
     const files = await SnapshotFiles.open(dir);
     const broken = files.create(metadata(10n), MEMBERS, async (sink) => {
@@ -88,7 +88,7 @@ describe("making a snapshot", () => {
     expect(readdirSync(dir)).toEqual([]);
   });
 
-  test("beyond the limit is refused", async () => {
+  test("rejects a body over the size limit", async () => {
     const dir = await temporaryFolder();
     const files = await SnapshotFiles.open(dir, { maxBytes: 1000 });
     await expect(make(files, 10n, bytes(1001, 1))).rejects.toMatchObject({ code: "tooLarge" });
@@ -96,7 +96,7 @@ describe("making a snapshot", () => {
     await make(files, 10n, bytes(1000, 1));
   });
 
-  test("takes chunks in order, also from a writer that does not wait", async () => {
+  test("writes chunks in order, even if the caller does not await them", async () => {
     const files = await SnapshotFiles.open(await temporaryFolder());
     const chunks = Array.from({ length: 20 }, (_, at) => bytes(1 + at * 100, at));
     const snapshot = await files.create(metadata(3n), MEMBERS, async (sink) => {
@@ -108,7 +108,7 @@ describe("making a snapshot", () => {
 });
 
 describe("an older snapshot", () => {
-  test("goes when a newer one is there, but not while it is read", async () => {
+  test("is removed once a newer one exists and its reader has closed", async () => {
     const dir = await temporaryFolder();
     const files = await SnapshotFiles.open(dir);
     const old = describeOf(await make(files, 10n, bytes(200_000, 1)));
@@ -121,7 +121,7 @@ describe("an older snapshot", () => {
     await expect(files.openRead(old.snapshotId)).rejects.toMatchObject({ name: "SnapshotNotFound" });
   });
 
-  test("that is finished late does not become the latest", async () => {
+  test("does not become the latest by finishing later", async () => {
     const files = await SnapshotFiles.open(await temporaryFolder());
     const newer = await make(files, 20n, bytes(10, 2));
     await make(files, 10n, bytes(10, 1));
@@ -129,10 +129,10 @@ describe("an older snapshot", () => {
   });
 });
 
-describe("on a disk that fills up", () => {
+describe("a disk that fills up", () => {
   const KEEP = 1_000_000;
 
-  test("a body that does not fit is refused before a byte of it is written", async () => {
+  test("a body that does not fit is rejected before any write", async () => {
     const dir = await temporaryFolder();
     const disk = { free: KEEP + 149_999 };
     const files = await SnapshotFiles.open(dir, { keepFreeBytes: KEEP, freeBytes: async () => disk.free });
@@ -148,7 +148,7 @@ describe("on a disk that fills up", () => {
     const begun = later(await files.receive(descriptor));
     await begun.write(0, body.subarray(0, 100_000));
     await begun.suspend();
-    // What is there already needs no room any more.
+    // Bytes already received need no more space.
     disk.free = KEEP + 50_000;
     const resumed = later(await files.receive(descriptor));
     expect(resumed.receivedBytes).toBe(100_000);
@@ -158,7 +158,7 @@ describe("on a disk that fills up", () => {
     expectBytes(await readAll(later(await files.openRead(descriptor.snapshotId))), body);
   });
 
-  test("a body is refused when there is no room for the state that it is restored to", async () => {
+  test("a body is rejected if there is no space to restore its state", async () => {
     const dir = await temporaryFolder();
     const disk = { free: KEEP + 299_999 };
     const freeBytes = async () => disk.free;
@@ -172,11 +172,11 @@ describe("on a disk that fills up", () => {
     const taken = later(await files.receive(descriptor));
     await send(taken, body);
     await taken.finish();
-    // Its sender has not heard of it, and offers it again: the room that it was promised is its own.
+    // The sender missed the response and offers it again. The body's own reservation does not count against it.
     disk.free = KEEP + 150_000;
     const offered = later(await files.receive(descriptor));
     await offered.finish();
-    // After a restart it is offered again, and the room may have gone.
+    // After a restart it is offered again, and the space may be gone.
     const restarted = await SnapshotFiles.open(dir, options);
     disk.free = KEEP + 149_999;
     await expect(restarted.receive(descriptor)).rejects.toMatchObject({ code: "noSpace" });
@@ -186,7 +186,7 @@ describe("on a disk that fills up", () => {
     expect(restarted.latest()).toEqual(snapshot);
   });
 
-  test("a body is not made when there is no room, and given up when there is none any more", async () => {
+  test("creating a snapshot fails if space runs out before or during the write", async () => {
     const dir = await temporaryFolder();
     const disk = { free: KEEP - 1 };
     const files = await SnapshotFiles.open(dir, { keepFreeBytes: KEEP, freeBytes: async () => disk.free });
@@ -205,25 +205,28 @@ describe("on a disk that fills up", () => {
     expect(readdirSync(dir)).toEqual([`${describeOf(before).snapshotId}.snap`]);
   });
 
-  test.skipIf(process.platform !== "linux")("a write that the disk refuses says so by name", async () => {
-    const { files, snapshot, body, receiver } = await transfer();
-    await receiver.suspend();
-    const { snapshotId } = describeOf(snapshot);
-    const part = join(files.dir, `${snapshotId}.part`);
-    rmSync(part);
-    symlinkSync("/dev/full", part);
-    const full = later(await files.receive(describeOf(snapshot)));
-    await expect(full.write(0, body.subarray(0, 1000))).rejects.toMatchObject({
-      code: "noSpace",
-      file: part,
-      message: expect.stringContaining("ENOSPC"),
-    });
-    expect(full.receivedBytes).toBe(0);
-  });
+  test.skipIf(process.platform !== "linux")(
+    "ENOSPC fails a write with noSpace and the file's name",
+    async () => {
+      const { files, snapshot, body, receiver } = await transfer();
+      await receiver.suspend();
+      const { snapshotId } = describeOf(snapshot);
+      const part = join(files.dir, `${snapshotId}.part`);
+      rmSync(part);
+      symlinkSync("/dev/full", part);
+      const full = later(await files.receive(describeOf(snapshot)));
+      await expect(full.write(0, body.subarray(0, 1000))).rejects.toMatchObject({
+        code: "noSpace",
+        file: part,
+        message: expect.stringContaining("ENOSPC"),
+      });
+      expect(full.receivedBytes).toBe(0);
+    },
+  );
 });
 
 describe("receiving a snapshot", () => {
-  test("makes it the latest once it is installed, not before", async () => {
+  test("becomes the latest only once it is installed", async () => {
     const { files, receiver, snapshot, body } = await transfer();
     await send(receiver, body);
     await receiver.finish();
@@ -235,7 +238,7 @@ describe("receiving a snapshot", () => {
     expect(again.latest()).toEqual(snapshot);
   });
 
-  test("goes on where it stopped, over restarts too", async () => {
+  test("resumes where it stopped, even after a restart", async () => {
     const { files, receiver, snapshot, body } = await transfer();
     await receiver.write(0, body.subarray(0, 70_000));
     await receiver.suspend();
@@ -256,7 +259,7 @@ describe("receiving a snapshot", () => {
     ["is gone", 0],
     ["was cut", 40_000],
     ["has a part of the next chunk", 80_000],
-  ])("goes on with what is there when the partial file %s by the next attempt", async (_, bytesThere) => {
+  ])("resumes from the stored bytes when the partial file %s", async (_, bytesThere) => {
     const { files, receiver, snapshot, body } = await transfer();
     await receiver.write(0, body.subarray(0, 70_000));
     await receiver.suspend();
@@ -270,7 +273,7 @@ describe("receiving a snapshot", () => {
     await files.install(snapshot);
   });
 
-  test("refuses chunks that do not follow, and more than was announced", async () => {
+  test("rejects out-of-order chunks and excess bytes", async () => {
     const { receiver, body } = await transfer();
     await receiver.write(0, body.subarray(0, 1000));
     await expect(receiver.write(999, body.subarray(999, 2000))).rejects.toMatchObject({ code: "incomplete" });
@@ -283,7 +286,7 @@ describe("receiving a snapshot", () => {
     await receiver.finish();
   });
 
-  test("forgets a body whose checksum does not match", async () => {
+  test("discards a body whose checksum does not match", async () => {
     const { files, receiver, snapshot, body } = await transfer();
     await send(receiver, bytes(body.length, 77));
     await expect(receiver.finish()).rejects.toMatchObject({ code: "checksum" });
@@ -291,14 +294,14 @@ describe("receiving a snapshot", () => {
     expect(later(await files.receive(describeOf(snapshot))).receivedBytes).toBe(0);
   });
 
-  test("forgets a body that is finished too early", async () => {
+  test("discards a body that is finished too early", async () => {
     const { files, receiver, body } = await transfer();
     await receiver.write(0, body.subarray(0, 1000));
     await expect(receiver.finish()).rejects.toMatchObject({ code: "incomplete" });
     expect(readdirSync(files.dir)).toEqual([]);
   });
 
-  test("is taken over by a second attempt; the first one can do no more harm", async () => {
+  test("a new attempt supersedes the earlier ones", async () => {
     const { files, receiver, snapshot, body } = await transfer();
     await receiver.write(0, body.subarray(0, 1000));
     const [second, third] = await Promise.all([
@@ -316,7 +319,7 @@ describe("receiving a snapshot", () => {
     await files.install(snapshot);
   });
 
-  test("of a body that is here already needs no bytes", async () => {
+  test("needs no bytes for a body that is already stored", async () => {
     const { files, receiver, snapshot, body } = await transfer();
     await send(receiver, body);
     await receiver.finish();
@@ -328,7 +331,7 @@ describe("receiving a snapshot", () => {
     }
   });
 
-  test("that is being finished is not begun anew, however far that is", async () => {
+  test("does not restart a transfer that is finishing", async () => {
     for (let turns = 0; turns < 600; turns += 20) {
       const { files, receiver, snapshot, body } = await transfer();
       await send(receiver, body);
@@ -342,7 +345,7 @@ describe("receiving a snapshot", () => {
     }
   });
 
-  test("refuses ids that are no names, and bodies beyond the limit", async () => {
+  test("rejects invalid IDs and bodies over the size limit", async () => {
     const files = await SnapshotFiles.open(await temporaryFolder(), { maxBytes: 1000 });
     for (const snapshotId of ["../escape", "a/b", "", ".hidden", "x".repeat(129), "nul\0", "a.snap"]) {
       const descriptor = create(SnapshotDescriptorSchema, { snapshotId, sizeBytes: 10n });
@@ -356,7 +359,7 @@ describe("receiving a snapshot", () => {
     later(await files.receive(create(SnapshotDescriptorSchema, { snapshotId, sizeBytes: 1000n })));
   });
 
-  test("keeps only a few bodies that nobody finishes, the newest", async () => {
+  test("keeps only the newest few abandoned bodies", async () => {
     const dir = await temporaryFolder();
     const files = await SnapshotFiles.open(dir);
     for (let at = 0; at < 6; at += 1) {
@@ -369,14 +372,14 @@ describe("receiving a snapshot", () => {
     expect(readdirSync(dir).toSorted()).toEqual(["s3.part", "s4.part", "s5.part"]);
   });
 
-  test("installs nothing that was not received", async () => {
+  test("rejects installing a snapshot that was not received", async () => {
     const { files, snapshot } = await transfer();
     await expect(files.install(snapshot)).rejects.toMatchObject({ name: "SnapshotNotFound" });
   });
 });
 
-describe("what a crash or a bad disk leaves behind", () => {
-  test("what cannot be deleted is in nobody's way, and goes when it can be", async () => {
+describe("crashes and disk faults", () => {
+  test("files that cannot be deleted do no harm and are removed later", async () => {
     const { files, receiver, snapshot, body } = await transfer();
     await receiver.suspend();
     const { dir } = files;
@@ -403,7 +406,7 @@ describe("what a crash or a bad disk leaves behind", () => {
     expect(readdirSync(dir)).toEqual([`${snapshotId}.snap`]);
   });
 
-  test("one that cannot be opened for want of descriptors is offered on", async () => {
+  test("a snapshot is still offered after opening it fails with EMFILE", async () => {
     const dir = await temporaryFolder();
     const files = await SnapshotFiles.open(dir);
     const snapshot = await make(files, 10n, bytes(10, 1));
@@ -414,12 +417,12 @@ describe("what a crash or a bad disk leaves behind", () => {
     );
     await expect(opening).rejects.toThrow(tooMany);
     expect(files.latest()).toEqual(snapshot);
-    // Nobody reads it.
+    // The failed open left no reader behind.
     const { snapshotId } = describeOf(await make(files, 20n, bytes(10, 2)));
     expect(readdirSync(dir)).toEqual([`${snapshotId}.snap`]);
   });
 
-  test("a partial file that cannot be opened fails with the reason, and is continued later", async () => {
+  test("a transfer fails if its partial file cannot be opened, and resumes later", async () => {
     const { files, receiver, snapshot, body } = await transfer();
     await receiver.write(0, body.subarray(0, 10));
     await receiver.suspend();
@@ -432,41 +435,38 @@ describe("what a crash or a bad disk leaves behind", () => {
     expect(later(await files.receive(describeOf(snapshot))).receivedBytes).toBe(10);
   });
 
-  test.each(["gone", "cut", "changed"])(
-    "one whose file is %s when somebody reads it is received anew, and can be read then",
-    async (how) => {
-      const { files, receiver, snapshot, body } = await transfer();
-      const descriptor = describeOf(snapshot);
-      const arrive = async (by: SnapshotReceiver): Promise<void> => {
-        await send(by, body);
-        await by.finish();
-        await files.install(clone(SnapshotSchema, snapshot));
-      };
-      const read = async () => readAll(later(await files.openRead(descriptor.snapshotId)));
-      await arrive(receiver);
-      const file = join(files.dir, `${descriptor.snapshotId}.snap`);
-      if (how === "gone") rmSync(file);
-      else writeFileSync(file, how === "cut" ? body.subarray(1) : bytes(body.length, 77));
-      await expect(read()).rejects.toThrow();
-      expect(files.latest(), "another one has to be made").toBeUndefined();
-      const again = later(await files.receive(descriptor));
-      expect(again.receivedBytes).toBe(0);
-      await arrive(again);
-      expectBytes(await read(), body);
-      expect(files.latest()).toEqual(snapshot);
-    },
-  );
+  test.each(["gone", "cut", "changed"])("a snapshot whose file is %s can be received again", async (how) => {
+    const { files, receiver, snapshot, body } = await transfer();
+    const descriptor = describeOf(snapshot);
+    const arrive = async (by: SnapshotReceiver): Promise<void> => {
+      await send(by, body);
+      await by.finish();
+      await files.install(clone(SnapshotSchema, snapshot));
+    };
+    const read = async () => readAll(later(await files.openRead(descriptor.snapshotId)));
+    await arrive(receiver);
+    const file = join(files.dir, `${descriptor.snapshotId}.snap`);
+    if (how === "gone") rmSync(file);
+    else writeFileSync(file, how === "cut" ? body.subarray(1) : bytes(body.length, 77));
+    await expect(read()).rejects.toThrow();
+    expect(files.latest(), "another one has to be made").toBeUndefined();
+    const again = later(await files.receive(descriptor));
+    expect(again.receivedBytes).toBe(0);
+    await arrive(again);
+    expectBytes(await read(), body);
+    expect(files.latest()).toEqual(snapshot);
+  });
 
-  test("a file that goes while the folder is tidied up is no fault", async () => {
+  test("tolerates a file that disappears during cleanup", async () => {
     const dir = await temporaryFolder();
     const files = await SnapshotFiles.open(dir);
-    // Listed, but not there.
+    // A dangling link is listed but cannot be found.
     symlinkSync(join(dir, "nowhere"), join(dir, "1-1-00.part"));
     const snapshot = await make(files, 10n, bytes(10, 1));
     expect(files.latest()).toBe(snapshot);
   });
 
-  test("temporary files are removed with the first change, not before", async () => {
+  test("temporary files are removed on the first change, not on open", async () => {
     const dir = await temporaryFolder();
     await writeFile(join(dir, "1-1-00.tmp"), "half a body");
     const files = await SnapshotFiles.open(dir);
@@ -475,7 +475,7 @@ describe("what a crash or a bad disk leaves behind", () => {
     expect(readdirSync(dir)).toEqual([`${snapshotId}.snap`]);
   });
 
-  test("an install that was cut off can be done again", async () => {
+  test("an interrupted installation can be retried", async () => {
     const { files, receiver, snapshot, body } = await transfer();
     await send(receiver, body);
     await receiver.finish();
@@ -488,7 +488,7 @@ describe("what a crash or a bad disk leaves behind", () => {
     expectBytes(await readAll(later(await restarted.openRead(describeOf(snapshot).snapshotId))), body);
   });
 
-  test("a complete file that was cut or changed is refused by name", async () => {
+  test("a truncated or corrupted snapshot file is rejected by name", async () => {
     const dir = await temporaryFolder();
     const { snapshotId } = describeOf(await make(await SnapshotFiles.open(dir), 10n, bytes(5000, 1)));
     const file = join(dir, `${snapshotId}.snap`);
@@ -513,7 +513,7 @@ describe("what a crash or a bad disk leaves behind", () => {
     await expect(SnapshotFiles.open(dir)).rejects.toThrow("delete this file");
   });
 
-  test("a flipped bit in the body is found by whoever reads it through", async () => {
+  test("a flipped bit in the body is detected by a full read", async () => {
     const dir = await temporaryFolder();
     const { snapshotId } = describeOf(await make(await SnapshotFiles.open(dir), 10n, bytes(200_000, 1)));
     const file = join(dir, `${snapshotId}.snap`);
@@ -525,13 +525,13 @@ describe("what a crash or a bad disk leaves behind", () => {
   });
 });
 
-/** Whatever becomes of it, its file is closed with the test. */
+/** Closes the reader or suspends the receiver when the test ends. */
 function later<T extends Pick<SnapshotReader, "close"> | Pick<SnapshotReceiver, "suspend">>(file: T): T {
   onTestFinished(() => ("close" in file ? file.close() : file.suspend()));
   return file;
 }
 
-/** Another node's snapshot, and a receiver for it in an empty store. */
+/** Creates another node's snapshot, and a receiver for it in an empty store. */
 async function transfer() {
   const body = bytes(150_000, 4);
   const sender = await SnapshotFiles.open(await temporaryFolder());
@@ -570,7 +570,7 @@ async function readAll(reader: SnapshotReader): Promise<Uint8Array> {
   return new Uint8Array(Buffer.concat(chunks));
 }
 
-/** Comparing element by element takes a test runner seconds. */
+/** The test runner's element-wise comparison would take seconds. */
 function expectBytes(found: Uint8Array, expected: Uint8Array): void {
   expect(Buffer.compare(found, expected)).toBe(0);
 }

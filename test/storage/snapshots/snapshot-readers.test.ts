@@ -1,5 +1,5 @@
-// Which bodies of snapshots are there, against a plain list: the newest, and whatever somebody reads. Readers come, read, and are closed
-// once or more, alone or together, while newer snapshots are made or arrive.
+// Compares the stored bodies with a model: the newest, plus those being read. Readers open, read and close, repeatedly and
+// concurrently, while newer snapshots are created or received.
 
 import { readdirSync } from "node:fs";
 import { create, fromBinary } from "@bufbuild/protobuf";
@@ -53,7 +53,7 @@ class Harness {
   private constructor(
     private readonly dir: string,
     private readonly files: SnapshotFiles,
-    /** Of another node. */
+    /** Another node's store. */
     private readonly others: SnapshotFiles,
   ) {}
 
@@ -111,7 +111,7 @@ class Harness {
   async #read({ of, reader, isClosed }: Opened): Promise<void> {
     if (isClosed) return;
     const body = bodyOf(of.index);
-    // Somebody asks for the first half again: that says nothing against the body.
+    // The first half is read twice, which must not fail the checksum.
     for (const from of [0, 0, body.length / 2]) {
       const half = await reader.read(from, body.length / 2);
       expect(Buffer.from(half)).toEqual(body.subarray(from, from + body.length / 2));
@@ -146,7 +146,7 @@ async function make(files: SnapshotFiles, index: number): Promise<Known> {
   return { id: fromBinary(SnapshotDescriptorSchema, data).snapshotId, index };
 }
 
-test("the newest is there, and what is being read, however often a reader is closed", async () => {
+test("keeps exactly the newest snapshot and those with open readers", async () => {
   const run = fc.asyncProperty(
     fc.array(step, { minLength: 30, maxLength: 40, size: "max" }),
     async (steps) => {

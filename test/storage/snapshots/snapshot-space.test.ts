@@ -1,6 +1,6 @@
-// Room for snapshots. Those that arrive: however transfers break off, whoever offers them, and whether the core wants them in the end,
-// what would fit on a disk without their remains is taken. What is to be installed stays, and the log keeps its reserve. The latest
-// one gives way where it can, and those that are made leave room for commands.
+// Tests disk space for snapshots. An incoming snapshot is accepted if it would fit without the leftovers of earlier transfers.
+// Snapshots awaiting installation are kept, and the log keeps its reserve. The latest snapshot is evicted where that is allowed,
+// and creating one leaves space for commands.
 
 import { readdirSync, statSync, utimesSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
@@ -20,7 +20,7 @@ import { MEMBERS, temporaryFolder } from "../support.js";
 const PIECE_BYTES = 1024 ** 2;
 const KEEP_BYTES = 50_000;
 const MAX_BYTES = 30_000;
-/** A file has a description behind the body. */
+/** A file has a description after its body. */
 const DISK_BYTES = KEEP_BYTES + 2 * MAX_BYTES + 1_000;
 
 const FATES = [
@@ -68,7 +68,7 @@ class Follower {
     }
     const receiver = await this.files.receive(descriptor).catch(() => undefined);
     if (receiver === undefined) {
-      // One that is about to be installed is worth more than one that is offered.
+      // A snapshot awaiting installation takes priority over a new offer.
       expect(this.#awaited, "the offer was refused").toBeDefined();
       return this.#installAwaited();
     }
@@ -98,7 +98,7 @@ class Follower {
   }
 }
 
-test("whatever transfers have left behind, a snapshot for which the disk is large enough is taken", async () => {
+test("leftovers of earlier transfers never block a snapshot that fits", async () => {
   await fc.assert(
     fc.asyncProperty(fc.array(offer, { minLength: 3, maxLength: 12 }), async (offers) => {
       const follower = await Follower.begin();
@@ -108,7 +108,7 @@ test("whatever transfers have left behind, a snapshot for which the disk is larg
   );
 });
 
-test("snapshots that arrive at once in several groups get the room that they were promised, and the reserve stays free", async () => {
+test("concurrent transfers in several groups keep their reservations and the reserve", async () => {
   const dirs = [await temporaryFolder(), await temporaryFolder(), await temporaryFolder()];
   const disk = { freeBytes: KEEP_BYTES + 2 * MAX_BYTES };
   const freeBytes = async () =>
@@ -122,7 +122,7 @@ test("snapshots that arrive at once in several groups get the room that they wer
   await first?.write(0, new Uint8Array(MAX_BYTES));
   await second?.write(0, new Uint8Array(MAX_BYTES - 1));
   expect(await freeBytes()).toBeGreaterThanOrEqual(KEEP_BYTES);
-  // What the second has left gives way, though it is in another group; the first is still on its way.
+  // The second's partial file is evicted, although it is in another group. The first is still in flight.
   await second?.suspend();
   const refused = offers.findIndex(({ status }) => status === "rejected");
   const again = await groups[refused]?.receive(descriptorOf(`1-${refused}`, MAX_BYTES));
@@ -131,7 +131,7 @@ test("snapshots that arrive at once in several groups get the room that they wer
   expect(dirs.flatMap((dir) => readdirSync(dir))).toHaveLength(2);
 });
 
-test("what was promised counts for those that are made, too, and ends with the group", async () => {
+test("a reservation also limits snapshot creation, and ends with its group", async () => {
   const dirs = [await temporaryFolder(), await temporaryFolder()] as const;
   const disk = { free: KEEP_BYTES + MAX_BYTES };
   const space = new SnapshotSpace(dirs[0], { keepFreeBytes: KEEP_BYTES, freeBytes: async () => disk.free });
@@ -144,7 +144,7 @@ test("what was promised counts for those that are made, too, and ends with the g
   await expect(receive()).rejects.toMatchObject({ code: "noSpace" });
   disk.free -= 1;
   await expect(make(second, 10n, 1_000)).rejects.toMatchObject({ code: "noSpace" });
-  // The group has failed, and is opened again: nobody goes on with what it was receiving.
+  // The group has failed and is reopened, so its transfer will not continue.
   await SnapshotFiles.open(dirs[0], { space });
   await make(second, 10n, 1_000);
   disk.free += 1;
@@ -153,7 +153,7 @@ test("what was promised counts for those that are made, too, and ends with the g
 });
 
 test.each([0, 20])(
-  "a snapshot for which the room goes after %d MiB stops before the reserve is used, and goes on later",
+  "a transfer that loses its space after %d MiB stops at the reserve and resumes",
   async (goesAt) => {
     const MIB = 1024 ** 2;
     const dir = await temporaryFolder();
@@ -179,7 +179,7 @@ test.each([0, 20])(
   },
 );
 
-test("the latest one gives way to another, unless it is read or the state depends on it", async () => {
+test("the latest snapshot is evicted unless it is being read or the state needs it", async () => {
   const dir = await temporaryFolder();
   let durableIndex = 9n;
   const canDropLatest = (index: bigint) => index <= durableIndex;
@@ -203,7 +203,7 @@ test("the latest one gives way to another, unless it is read or the state depend
   expect(readdirSync(dir)).not.toContain(`${idOf(own)}.snap`);
 });
 
-test("the old names of the options for the shared space and for giving way still count", async () => {
+test("the old option names room and mayGiveWay still work", async () => {
   const dir = await temporaryFolder();
   const room = new SnapshotSpace(dir, { keepFreeBytes: KEEP_BYTES, freeBytes: async () => freeBytesIn(dir) });
   const files = await SnapshotFiles.open(dir, { room, mayGiveWay: () => true });
@@ -212,14 +212,14 @@ test("the old names of the options for the shared space and for giving way still
   expect(files.latest()).toBeUndefined();
 });
 
-test("where nothing else is said, the latest one does not give way", async () => {
+test("the latest snapshot is not evicted by default", async () => {
   const files = await open(await temporaryFolder());
   const latest = await make(files, 10n, 2 * MAX_BYTES);
   await expect(files.receive(descriptorOf("2-11", MAX_BYTES))).rejects.toMatchObject({ code: "noSpace" });
   expect(files.latest()).toEqual(latest);
 });
 
-test("an offer for which there is no room though the latest one has given way is refused", async () => {
+test("an offer is rejected if evicting the latest snapshot is not enough", async () => {
   const dir = await temporaryFolder();
   const options = {
     keepFreeBytes: KEEP_BYTES,
@@ -232,7 +232,7 @@ test("an offer for which there is no room though the latest one has given way is
 });
 
 test.each(["made", "received"])(
-  "while one is %s, the disk is looked at every 16 MiB, and the latest one may give way then",
+  "while a snapshot is %s, a check every 16 MiB may evict the latest one",
   async (how) => {
     const dir = await temporaryFolder();
     const answers: number[] = [];
@@ -261,36 +261,33 @@ test.each(["made", "received"])(
 test.each([
   { hasState: false, free: 0, isKept: true },
   { hasState: true, free: KEEP_BYTES + MAX_BYTES, isKept: false },
-])(
-  "a body that is there needs room for its state alone, and the latest one gives way to that: %j",
-  async (given) => {
-    const dir = await temporaryFolder();
-    await make(await open(dir), 10n, 1_000);
-    writeFileSync(join(dir, "2-11.body"), new Uint8Array(MAX_BYTES));
-    const files: SnapshotFiles = await SnapshotFiles.open(dir, {
-      keepFreeBytes: KEEP_BYTES,
-      freeBytes: async () => (files.latest() === undefined ? given.free : 0),
-      isStateOnDisk: () => given.hasState,
-      canDropLatest: () => true,
-    });
-    expect((await files.receive(descriptorOf("2-11", MAX_BYTES))).receivedBytes).toBe(MAX_BYTES);
-    expect(files.latest() !== undefined).toBe(given.isKept);
-  },
-);
+])("a stored body needs space only for its state, and may evict the latest: %j", async (given) => {
+  const dir = await temporaryFolder();
+  await make(await open(dir), 10n, 1_000);
+  writeFileSync(join(dir, "2-11.body"), new Uint8Array(MAX_BYTES));
+  const files: SnapshotFiles = await SnapshotFiles.open(dir, {
+    keepFreeBytes: KEEP_BYTES,
+    freeBytes: async () => (files.latest() === undefined ? given.free : 0),
+    isStateOnDisk: () => given.hasState,
+    canDropLatest: () => true,
+  });
+  expect((await files.receive(descriptorOf("2-11", MAX_BYTES))).receivedBytes).toBe(MAX_BYTES);
+  expect(files.latest() !== undefined).toBe(given.isKept);
+});
 
-test("a body that was there, and whose offer breaks off, gives way", async () => {
+test("a stored body is evicted after its offer is suspended", async () => {
   const dir = await temporaryFolder();
   writeFileSync(join(dir, "2-1.body"), new Uint8Array(MAX_BYTES));
   const files = await open(dir);
   const offered = await files.receive(descriptorOf("2-1", MAX_BYTES));
   await offered.suspend();
-  // Too late.
+  // This call comes too late to keep the body.
   await offered.finish();
   await (await files.receive(descriptorOf("2-2", 2 * MAX_BYTES))).suspend();
   expect(readdirSync(dir)).toEqual(["2-2.part"]);
 });
 
-test("one that is made does not take the room without which commands are refused, unless they are refused already", async () => {
+test("creating a snapshot leaves space for commands, unless they are already refused", async () => {
   const MIB = 1024 ** 2;
   const disk = { free: 90 * MIB };
   const options = { keepFreeBytes: 10 * MIB, minFreeBytes: 40 * MIB, freeBytes: async () => disk.free };
@@ -304,7 +301,7 @@ test("one that is made does not take the room without which commands are refused
   await make(files, 10n, 20 * MIB, onPiece);
 });
 
-test("a body that was offered again, and was there, does not give way before it is installed", async () => {
+test("a stored body that is offered again is not evicted before installation", async () => {
   const files = await open(await temporaryFolder());
   const descriptor = descriptorOf("2-1", MAX_BYTES);
   for (const missing of [MAX_BYTES, 0]) {
@@ -312,7 +309,7 @@ test("a body that was offered again, and was there, does not give way before it 
     expect(receiver.receivedBytes).toBe(MAX_BYTES - missing);
     await receiver.write(receiver.receivedBytes, new Uint8Array(missing));
     await receiver.finish();
-    // Whoever receives lets go of it in any case.
+    // A caller always suspends its receiver at the end.
     await receiver.suspend();
   }
   await expect(files.receive(descriptorOf("2-2", 2 * MAX_BYTES))).rejects.toMatchObject({ code: "noSpace" });
@@ -322,7 +319,7 @@ test("a body that was offered again, and was there, does not give way before it 
   expect(files.latest()).toEqual(snapshot);
 });
 
-test("a body that is offered again needs no second room for its state, and keeps the first", async () => {
+test("a body that is offered again keeps exactly one reservation for its state", async () => {
   const disk = { free: KEEP_BYTES + 2 * MAX_BYTES };
   const files = await SnapshotFiles.open(await temporaryFolder(), {
     keepFreeBytes: KEEP_BYTES,
@@ -340,7 +337,7 @@ test("a body that is offered again needs no second room for its state, and keeps
   await expect(files.receive(descriptorOf("2-2", 1))).rejects.toMatchObject({ code: "noSpace" });
 });
 
-test("a body that the core has not wanted needs room for its state again, if that is on the disk by then", async () => {
+test("a released body must reserve space again if the state is now on disk", async () => {
   const disk = { free: KEEP_BYTES + MAX_BYTES, hasState: false };
   const files = await SnapshotFiles.open(await temporaryFolder(), {
     keepFreeBytes: KEEP_BYTES,
@@ -356,7 +353,7 @@ test("a body that the core has not wanted needs room for its state again, if tha
   await expect(files.receive(descriptor)).rejects.toMatchObject({ code: "noSpace" });
 });
 
-test("the room for the state of a snapshot is free for the next one when it is installed", async () => {
+test("installing a snapshot releases the reservation for its state", async () => {
   const files = await SnapshotFiles.open(await temporaryFolder(), {
     keepFreeBytes: KEEP_BYTES,
     freeBytes: async () => KEEP_BYTES + 2 * MAX_BYTES,
@@ -372,7 +369,7 @@ test("the room for the state of a snapshot is free for the next one when it is i
   }
 });
 
-test("what transfers have left gives way from the oldest on, and not for what does not fit all the same", async () => {
+test("partial files are evicted oldest first, and only if that frees enough space", async () => {
   const dir = await temporaryFolder();
   const files = await open(dir);
   for (const at of [1, 2]) {
@@ -388,7 +385,7 @@ test("what transfers have left gives way from the oldest on, and not for what do
   expect(readdirSync(dir).toSorted()).toEqual(["1-2.part", "2-2.part"]);
 });
 
-test("an attempt that cannot begin gives back the room that it was promised", async () => {
+test("an attempt that fails to start releases its reservation", async () => {
   const freeBytes = async () => KEEP_BYTES + MAX_BYTES;
   const files = await SnapshotFiles.open(await temporaryFolder(), { keepFreeBytes: KEEP_BYTES, freeBytes });
   const receive = (id: string) => files.receive(descriptorOf(id, MAX_BYTES));
@@ -400,7 +397,7 @@ test("an attempt that cannot begin gives back the room that it was promised", as
   await (await receive("1-2")).suspend();
 });
 
-test("where nothing else is said, a body may have 64 GiB", async () => {
+test("the default size limit is 64 GiB", async () => {
   const files = await SnapshotFiles.open(await temporaryFolder(), { freeBytes: async () => 2 ** 50 });
   const receive = (sizeBytes: bigint) =>
     files.receive(create(SnapshotDescriptorSchema, { snapshotId: "1-1", sizeBytes }));
@@ -408,7 +405,7 @@ test("where nothing else is said, a body may have 64 GiB", async () => {
   await expect(receive(64n * 1024n ** 3n + 1n)).rejects.toMatchObject({ code: "tooLarge" });
 });
 
-test("where nothing else is said, they leave the log's reserve free", async () => {
+test("snapshots leave the log's reserve free by default", async () => {
   const disk = { free: 128 * 1024 ** 2 - 1 };
   const files = await SnapshotFiles.open(await temporaryFolder(), { freeBytes: async () => disk.free });
   await expect(make(files, 10n, 1_000)).rejects.toMatchObject({ code: "noSpace" });

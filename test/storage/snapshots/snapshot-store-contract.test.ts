@@ -1,4 +1,4 @@
-// The snapshot files keep the contract of a SnapshotStore that is exported for embedders, on a real disk.
+// SnapshotFiles meets the SnapshotStore contract that is exported for embedders, on a real disk.
 
 import { test } from "vitest";
 import { SnapshotFiles } from "../../../src/storage/snapshots/snapshot-files.js";

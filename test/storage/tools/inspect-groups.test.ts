@@ -1,5 +1,5 @@
-// What tools show of the entries of all groups while anything in the file is damaged: never more than can be known, and of the groups
-// that it does not concern exactly as much as before.
+// When any part of the file is damaged, the inspector never claims more than can be known, and shows unaffected groups exactly as
+// before.
 
 import { readFileSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
@@ -14,14 +14,14 @@ import { verifyLog } from "../../../src/storage/tools/verify-log.js";
 import { damaged, recordsIn } from "../stored-records.js";
 import { entriesOf, openGroup, openGroups, temporaryFolder, writeOf } from "../support.js";
 
-/** One bit apart: a damaged key may be that of the other group. */
+/** Groups 6 and 7 differ by one bit, so a damaged key may belong to the other group. */
 const GROUPS = [0n, 6n, 7n];
 const PAGE_BYTES = 4096;
 const META_PAGES = 2;
-/** In the key of an entry. */
+/** The offset at which the group ID ends in an entry's key. */
 const GROUP_ENDS_AT = 17;
 
-/** What may be said instead: the commit index that is left may be an older one. */
+/** Standings that may be reported instead, since the surviving commit index may be an older one. */
 const LESS_CERTAIN: Readonly<Record<EntryStanding, readonly EntryStanding[]>> = {
   committed: ["uncommitted", "unknown"],
   uncommitted: ["unknown"],
@@ -30,7 +30,7 @@ const LESS_CERTAIN: Readonly<Record<EntryStanding, readonly EntryStanding[]>> = 
 };
 
 interface Shown {
-  /** By index and term. */
+  /** Keyed by index and term. */
   readonly entries: ReadonlyMap<string, EntryStanding>;
   readonly problems: readonly string[];
 }
@@ -50,7 +50,7 @@ async function inspect(file: string, group: bigint): Promise<Shown> {
   }
 }
 
-/** Groups whose logs were overwritten and cut, with what that has left, on several pages. */
+/** Creates a multi-page file whose groups have leftovers from replaced and compacted entries. */
 async function usedFile(): Promise<string> {
   const dir = await temporaryFolder();
   const logs = await openGroups(dir, { compactFileBytes: Number.POSITIVE_INFINITY });
@@ -72,18 +72,18 @@ function faultOf(error: unknown): StorageFault {
 interface Damage {
   readonly what: string;
   readonly bytes: Buffer;
-  /** Whose data it is; undefined: anybody's. */
+  /** The group whose data is damaged, or undefined if it could be any. */
   readonly owner?: bigint | undefined;
 }
 
-/** With another first byte in this key, which tells records and entries apart. */
+/** Returns a copy with a changed first byte in this key. That byte distinguishes records from entries. */
 function withoutKind(file: Buffer, key: Buffer): Buffer {
   const bytes = Buffer.from(file);
   for (let at = file.indexOf(key); at >= 0; at = file.indexOf(key, at + 1)) bytes[at] = (key[0] ?? 0) ^ 1;
   return bytes;
 }
 
-/** Each value, each key of an entry, and each page by itself. */
+/** Yields separate damage to each value, each entry key and each page. */
 function* damagesTo(path: string): Generator<Damage> {
   const sound = readFileSync(path);
   for (const { name, key, value } of recordsIn(path)) {
@@ -103,13 +103,13 @@ function* damagesTo(path: string): Generator<Damage> {
   }
 }
 
-/** Nothing in it says any more which groups there are. */
+/** Damages the keys of all group records, so that the file no longer lists its groups. */
 function withoutGroups(path: string): Damage {
   const keys = recordsIn(path).flatMap(({ key }) => (readGroupKey(key)?.kind === "record" ? [key] : []));
   return { what: "the keys of all groups' records", bytes: keys.reduce(withoutKind, readFileSync(path)) };
 }
 
-test("a range is that of the group, dead entries included", async () => {
+test("a range shows only the group's entries, including dead ones", async () => {
   const inspector = await LogInspector.open(await usedFile(), { group: 6n });
   const shown = (from?: bigint, to?: bigint) =>
     [...inspector.items({ from, to })].map((item) =>
@@ -121,7 +121,7 @@ test("a range is that of the group, dead entries included", async () => {
   await inspector.close();
 });
 
-test("whoever asks for a group that is not there learns of some that are, and how many more", async () => {
+test("the error for an unknown group lists up to ten groups and counts the rest", async () => {
   const dir = await temporaryFolder();
   const logs = await openGroups(dir);
   const ids = Array.from({ length: 12 }, (_, at) => BigInt(at + 1));
@@ -140,7 +140,7 @@ test("whoever asks for a group that is not there learns of some that are, and ho
   ]);
 });
 
-test("no entry is shown as more certain than it can be, whatever is damaged", async () => {
+test("damage never makes an entry appear more certain than it is", async () => {
   const whole = await usedFile();
   const file = join(await temporaryFolder(), "raft.mdb");
   const sound = await Promise.all(
@@ -153,7 +153,7 @@ test("no entry is shown as more certain than it can be, whatever is damaged", as
       const place = `group ${group}, with damage to ${what}`;
       const shown = await inspect(file, group).catch(faultOf);
       if (shown instanceof StorageFault) {
-        // The way to all data of the group is lost, which is not to say that there is none.
+        // None of the group's data is reachable, which must not be reported as an empty group.
         expect([owner, shown.code], place).toEqual([undefined, "corrupt"]);
         continue;
       }
@@ -171,7 +171,7 @@ test("no entry is shown as more certain than it can be, whatever is damaged", as
   }
 });
 
-test("a tool finds fault with every file of which a node refuses anything", async () => {
+test("verifyLog finds a problem in every file that a node rejects in whole or part", async () => {
   const whole = await usedFile();
   const file = join(await temporaryFolder(), "raft.mdb");
   const problemsOf = async (bytes: Buffer): Promise<number> => {

@@ -1,5 +1,5 @@
-// Looking into a log with tools: what a sound log shows, while it is stopped and while a node has it open, and that
-// damage of every kind is named while everything that is intact is still read. Real LMDB files, damaged on purpose.
+// Tests inspecting a log, both stopped and open in a node. Every kind of damage must be reported, while all intact data is still
+// read. Uses real LMDB files, damaged on purpose.
 
 import { spawn } from "node:child_process";
 import { linkSync, readFileSync, renameSync, writeFileSync } from "node:fs";
@@ -42,7 +42,7 @@ import {
 const SEED = propertyRuns().seed;
 const PAGE_BYTES = 4096;
 
-/** Entries 151 to 410, committed up to 400; conflicts, compaction and values over several pages are behind it. */
+/** Creates a log with entries 151 to 410, committed up to 400, after conflicts, compaction and multi-page values. */
 async function usedFolder(): Promise<string> {
   const dir = await temporaryFolder();
   const log = await openLog(dir, { bootstrap: MEMBERS });
@@ -89,8 +89,8 @@ function patch(file: string, at: number, edit: (byte: number) => number): void {
   writeFileSync(file, bytes);
 }
 
-describe("a sound log", () => {
-  test("shows whose it is, where it begins and ends, and who the members are", async () => {
+describe("an intact log", () => {
+  test("shows its identity, extent and members", async () => {
     const { records, problems, holderPid } = await inspect(await usedFolder());
     expect(problems).toEqual([]);
     expect(holderPid).toBeUndefined();
@@ -106,7 +106,7 @@ describe("a sound log", () => {
     });
   });
 
-  test("is read from its data folder, its own folder, or its file alike", async () => {
+  test("is found by its folder or its file", async () => {
     const dir = await usedFolder();
     expect(findLogFile(dir)).toBe(join(dir, "raft.mdb"));
     expect(findLogFile(join(dir, "raft.mdb"))).toBe(join(dir, "raft.mdb"));
@@ -115,7 +115,7 @@ describe("a sound log", () => {
       expect(() => findLogFile(join(dir, name))).toThrow(/no log here.*--data/);
   });
 
-  test("gives all its entries, or those of a range, and marks what is not committed", async () => {
+  test("lists all entries or a range, and marks the uncommitted ones", async () => {
     const inspector = await inspect(await usedFolder());
     expect(shown(inspector.items())).toEqual([...numbered(151, 394, 1), ...numbered(395, 410, 3)]);
     expect(shown(inspector.items({ from: 393n, to: 396n }))).toEqual(["393/1", "394/1", "395/3", "396/3"]);
@@ -126,7 +126,7 @@ describe("a sound log", () => {
     expect(standings).toEqual(["committed", "uncommitted"]);
   });
 
-  test("is reported sound, with its sizes and terms", async () => {
+  test("is reported with its sizes and terms, and no problems", async () => {
     const report = await reportOf(await usedFolder());
     expect(report).toMatchObject({
       problemCount: 0,
@@ -139,7 +139,7 @@ describe("a sound log", () => {
         { term: 3n, from: 395n, to: 410n },
       ],
     });
-    // Those from 202 and from 302 on came in large batches, the last ones in a small one.
+    // The batches from 202 and 302 have large entries, and the last batch has small ones.
     const sizes = { large: 2 * 20 * 6_000, middle: (260 - 2 * 20 - 16) * 200, small: 16 * 24 };
     expect(report.recordBytes).toEqual({
       total: 260 * ENTRY_HEADER_BYTES + sizes.large + sizes.middle + sizes.small,
@@ -149,7 +149,7 @@ describe("a sound log", () => {
     expect(report.pages?.usedPages).toBeGreaterThan(10);
   });
 
-  test("is left exactly as it was", async () => {
+  test("is not modified by an inspection", async () => {
     const dir = await usedFolder();
     const before = { bytes: readFileSync(join(dir, "raft.mdb")), names: await readdir(dir) };
     await reportOf(dir);
@@ -159,7 +159,7 @@ describe("a sound log", () => {
 });
 
 describe("a log that a node has open", () => {
-  test("is read as of one moment, however much is written meanwhile", async () => {
+  test("is read consistently despite concurrent writes", async () => {
     const dir = await temporaryFolder();
     const log = await openLog(dir, { bootstrap: MEMBERS });
     await log.append(writeOf(entriesOf(2, 500, 1, 300), 500));
@@ -176,7 +176,7 @@ describe("a log that a node has open", () => {
     expect(shown(seen.filter((item) => item !== undefined))).toEqual(numbered(2, 500, 1));
   });
 
-  test("is verified as of that moment, too, though its file is replaced meanwhile", async () => {
+  test("is verified consistently even if its file is replaced meanwhile", async () => {
     const dir = await temporaryFolder();
     const logs = await openGroups(dir, { compactFileBytes: Number.POSITIVE_INFINITY });
     for (const groupId of [0n, 1n]) {
@@ -196,7 +196,7 @@ describe("a log that a node has open", () => {
   });
 
   test.each([1, 2])(
-    "is read as of one moment, too, when it is replaced just before look %d",
+    "is read consistently when its file is replaced just before open number %d",
     async (look) => {
       const dir = await temporaryFolder();
       const log = await openLog(dir, { bootstrap: MEMBERS, compactFileBytes: Number.POSITIVE_INFINITY });
@@ -228,7 +228,7 @@ describe("a log that a node has open", () => {
     },
   );
 
-  test("is read as of when its pages are kept for the reader, not as of the first look", async () => {
+  test("is read as of when the reader's pages are pinned, not the first open", async () => {
     const dir = await temporaryFolder();
     const log = await openLog(dir, { bootstrap: MEMBERS });
     const early = LmdbFile.open(join(dir, "raft.mdb"));
@@ -244,7 +244,7 @@ describe("a log that a node has open", () => {
     expect(shown((await inspect(dir)).items())).toEqual(numbered(2, 5, 1));
   });
 
-  test("is not taken for a node's when the caller holds the lock itself", async () => {
+  test("reports no holder when the caller has the lock", async () => {
     const dir = await temporaryFolder();
     await openLog(dir);
     const inspector = await LogInspector.open(dir, { exclusive: true });
@@ -252,7 +252,7 @@ describe("a log that a node has open", () => {
     expect(inspector.holderPid).toBeUndefined();
   });
 
-  test("is looked at again when its first pages are just being written; of a stopped node that is damage", async () => {
+  test("is reread if its meta pages are inconsistent, unlike a stopped node's log", async () => {
     const dir = await temporaryFolder();
     const log = await openLog(dir, { bootstrap: MEMBERS });
     const { open } = LmdbFile;
@@ -274,7 +274,7 @@ describe("a log that a node has open", () => {
 });
 
 test.skipIf(process.platform !== "linux")(
-  "a look that is over or fails keeps nothing of a node's log: neither its file nor its pages",
+  "a finished or failed inspection releases the log's file and pages",
   async () => {
     const dir = await temporaryFolder();
     const log = await openLog(dir, { bootstrap: MEMBERS, compactFileBytes: Number.POSITIVE_INFINITY });
@@ -295,7 +295,7 @@ test.skipIf(process.platform !== "linux")(
   },
 );
 
-/** Reads one entry, says so, and reads the others when it is told to. */
+/** Reads one entry, prints "begun", and reads the rest when it receives input. */
 const OTHER_PROCESS = `
   const { LogInspector } = await import(process.argv[1]);
   const inspector = await LogInspector.open(process.argv[2]);
@@ -310,7 +310,7 @@ const OTHER_PROCESS = `
   });
 `;
 
-/** The last step of putting a new file in the place of the old one. */
+/** Fails the last step of replacing the log's file. */
 function failToReplace(log: LmdbStorage): Promise<boolean> {
   let renamed = 0;
   return beforeFileOperations(
@@ -326,7 +326,7 @@ test.each<[string, (log: LmdbStorage) => Promise<unknown>]>([
   ["its first file", async () => {}],
   ["a compacted file", (log) => expect(log.compactFile()).resolves.toBe(true)],
   ["one that could not be replaced", (log) => expect(failToReplace(log)).rejects.toThrow("EIO")],
-])("another process reads the log of a node as of one moment, in %s", async (_file, prepare) => {
+])("another process reads a node's log consistently, in %s", async (_file, prepare) => {
   const dir = await temporaryFolder();
   const log = await openLog(dir, { bootstrap: MEMBERS });
   await log.append(writeOf(entriesOf(2, 500, 1, 300), 500));
@@ -347,7 +347,7 @@ test.each<[string, (log: LmdbStorage) => Promise<unknown>]>([
 });
 
 describe("a damaged log", () => {
-  test("shows everything but the entry whose bytes were changed", async () => {
+  test("shows everything except the corrupted entry", async () => {
     const dir = await usedFolder();
     const file = join(dir, "raft.mdb");
     patch(file, readFileSync(file).lastIndexOf("300/1 "), (byte) => byte ^ 1);
@@ -360,7 +360,7 @@ describe("a damaged log", () => {
     ]);
   });
 
-  test("has its gaps named as ranges", async () => {
+  test("reports its gaps as ranges", async () => {
     const dir = await usedFolder();
     const removals = [200n, 201n, 202n, 300n, 410n];
     await change(dir, (environment) => environment.write([changeOf({ removals })]));
@@ -372,7 +372,7 @@ describe("a damaged log", () => {
     ]);
   });
 
-  test("has falling terms and impossible positions named", async () => {
+  test("reports decreasing terms and invalid indexes", async () => {
     const dir = await usedFolder();
     await change(dir, (environment) =>
       environment.write([
@@ -386,7 +386,7 @@ describe("a damaged log", () => {
     expect(problems.map(({ place }) => place)).toEqual([RECORD_KEYS.firstIndex, "/raft/entry/201"]);
   });
 
-  test("shows what lies beside a page that is gone", async () => {
+  test("shows the entries around a destroyed page", async () => {
     const dir = await usedFolder();
     const file = join(dir, "raft.mdb");
     const bytes = readFileSync(file);
@@ -401,7 +401,7 @@ describe("a damaged log", () => {
     expect((await reportOf(dir)).problemCount).toBeGreaterThan(1);
   });
 
-  test("whose pages lead back to themselves is read to an end", async () => {
+  test("does not make the reader loop when its pages form a cycle", async () => {
     const dir = await usedFolder();
     const file = join(dir, "raft.mdb");
     const bytes = readFileSync(file);
@@ -418,13 +418,13 @@ describe("a damaged log", () => {
     expect((await reportOf(dir)).problemCount).toBeGreaterThan(0);
   });
 
-  test("that cannot be read at all is a fault that says what to do", async () => {
+  test("throws a StorageFault if it is entirely unreadable", async () => {
     const dir = await temporaryFolder();
     await writeFile(join(dir, "raft.mdb"), "hello");
     await expect(LogInspector.open(dir)).rejects.toBeInstanceOf(StorageFault);
   });
 
-  test(`with bytes changed anywhere never ends the reading in anything but a report (seed ${SEED})`, async () => {
+  test(`yields a report or a StorageFault for any corrupted bytes (seed ${SEED})`, async () => {
     const dir = await usedFolder();
     const file = join(dir, "raft.mdb");
     const sound = readFileSync(file);
@@ -443,7 +443,7 @@ describe("a damaged log", () => {
         try {
           const report = await verifyLog(inspector);
           const entries = shown(inspector.items()).filter((item) => !item.startsWith("damaged"));
-          // Whatever passes its checksum is an entry that was written, and nothing is missing without being named.
+          // Every entry that passes its checksum was really written, and no entry is missing without a report.
           if (report.problemCount === 0) expect(new Set(entries)).toEqual(expected);
           for (const entry of entries) expect(entry).toMatch(/^\d+\/[13]$/);
         } finally {
@@ -456,7 +456,7 @@ describe("a damaged log", () => {
   });
 });
 
-test("a report names the newest terms and the first problems, and counts all", async () => {
+test("a report lists the newest terms and the first problems, and counts all problems", async () => {
   const dir = await temporaryFolder();
   const log = await openLog(dir, { bootstrap: MEMBERS });
   const entries = Array.from({ length: 2_100 }, (_, at) => entriesOf(at + 2, at + 2, at + 1)).flat();
@@ -475,7 +475,7 @@ test("a report names the newest terms and the first problems, and counts all", a
   expect([damaged.problemCount, damaged.problems.length]).toEqual([1_051, MAX_PROBLEMS]);
 });
 
-test("a report tells commands, empty entries and changes of the membership apart, and how far it is", async () => {
+test("verifyLog counts entries by type and reports its progress", async () => {
   const dir = await temporaryFolder();
   const log = await openLog(dir, { bootstrap: MEMBERS });
   await log.append(
@@ -495,12 +495,12 @@ test("a report tells commands, empty entries and changes of the membership apart
   expect(told).toEqual([4_096, "others have their turn"]);
 });
 
-test("what an open log says of the room in its file is what a look at the file finds", async () => {
+test("an open log's size statistics match an inspection of its file", async () => {
   const dir = await temporaryFolder();
   const logs = await openGroups(dir, { compactFileBytes: Number.POSITIVE_INFINITY });
   for (const groupId of [0n, 1n]) {
     const log = await openGroup(logs, groupId);
-    // Those that are large have pages of their own.
+    // The large entries use overflow pages.
     for (const [first, dataBytes] of [
       [2, 9_000],
       [102, 200],
@@ -514,7 +514,7 @@ test("what an open log says of the room in its file is what a look at the file f
   const { pages } = await reportOf(dir);
   if (pages === undefined) throw new Error("it is sound");
   expect(pages.usedPages + pages.freePages).toBe(fileBytes / pages.pageBytes);
-  // The list of free pages has some of its own, which lmdb does not count.
+  // The free list uses a few pages itself, which lmdb does not count.
   const listPages = pages.usedPages - usedBytes / pages.pageBytes;
   expect(listPages).toBeGreaterThanOrEqual(0);
   expect(listPages).toBeLessThan(5);

@@ -1,4 +1,4 @@
-// Rewriting memberships in the log of a stopped node: what changes, what stays, and what prevents it. The logs are real.
+// Tests rewriting the membership in a stopped node's log: what changes, what stays, and what prevents it. Uses real logs.
 
 import { readFileSync, writeFileSync } from "node:fs";
 import { dirname, join } from "node:path";
@@ -35,7 +35,7 @@ const SURVIVORS = new Map([
   [2n, "node-2:4001"],
 ]);
 
-/** Entries 2 to 20, committed up to 15, in term 3, with a vote for node 2; `change` is one that changes the membership. */
+/** Creates entries 2 to 20, committed up to 15, in term 3, with a vote for node 2. `change` is the index of a membership change. */
 async function stoppedLog(change?: number): Promise<string> {
   const dir = await logFolder();
   const log = await openLog(dir, { bootstrap: MEMBERS });
@@ -58,8 +58,8 @@ async function rewriteTo(dir: string, options: RecoverOptions): Promise<void> {
   if (process.platform === "linux") expect(openFiles(dir)).toEqual([]);
 }
 
-describe("alone", () => {
-  test("the node is its only voter, in a new term, with every entry and its commit index", async () => {
+describe("a single survivor", () => {
+  test("becomes the only voter in a new term, and keeps its entries and commit index", async () => {
     const dir = await stoppedLog(18);
     await rewriteTo(dir, { members: ALONE });
     const log = await openLog(dir);
@@ -68,11 +68,11 @@ describe("alone", () => {
       hardState: { term: 4n, vote: 0n, commit: 15n },
       confState: { voters: [1n], learners: [], votersOutgoing: [] },
     });
-    // A change of the old membership that the log still holds counts as done.
+    // A change to the old membership that is still in the log counts as applied.
     expect(log.membership).toMatchObject({ index: 20n, addresses: [{ id: 1n, address: "new-1:4001" }] });
   });
 
-  test("a file with one group stays one that earlier versions read", async () => {
+  test("a file with one group stays readable by earlier versions", async () => {
     const dir = await stoppedLog();
     await rewriteTo(dir, { members: ALONE });
     const file = LmdbFile.open(join(dir, "raft.mdb"));
@@ -80,7 +80,7 @@ describe("alone", () => {
     expect(findDatabase(file, GROUPS_DATABASE)).toBeUndefined();
   });
 
-  test("under another cluster id, the folder is that cluster's from then on", async () => {
+  test("a new cluster ID replaces the folder's old one", async () => {
     const dir = await stoppedLog();
     await rewriteTo(dir, { members: ALONE, newClusterId: "reborn" });
     await expect(openLog(dir)).rejects.toMatchObject({ code: "foreignCluster" });
@@ -88,7 +88,7 @@ describe("alone", () => {
   });
 });
 
-describe("of one group among others", () => {
+describe("one group among others", () => {
   async function stoppedGroups(): Promise<string> {
     const dir = await logFolder();
     const logs = await openGroups(dir);
@@ -100,21 +100,24 @@ describe("of one group among others", () => {
     return dir;
   }
 
-  test.each([0n, 7n])("the membership is its own: those beside group %d keep theirs", async (changed) => {
-    const dir = await stoppedGroups();
-    await rewriteTo(dir, { group: changed, members: ALONE, newClusterId: "reborn" });
-    const logs = await openGroups(dir, { clusterId: "reborn" });
-    for (const groupId of [0n, 7n, 8n]) {
-      const log = await openGroup(logs, groupId);
-      expect(contents(log)).toEqual(numbered(2, 20, 3));
-      expect(log.storage.initialState(), `group ${groupId}`).toMatchObject({
-        hardState: { term: groupId === changed ? 4n : 3n, commit: 15n },
-        confState: { voters: groupId === changed ? [1n] : [1n, 2n, 3n] },
-      });
-    }
-  });
+  test.each([0n, 7n])(
+    "rewriting group %d leaves the other groups' memberships unchanged",
+    async (changed) => {
+      const dir = await stoppedGroups();
+      await rewriteTo(dir, { group: changed, members: ALONE, newClusterId: "reborn" });
+      const logs = await openGroups(dir, { clusterId: "reborn" });
+      for (const groupId of [0n, 7n, 8n]) {
+        const log = await openGroup(logs, groupId);
+        expect(contents(log)).toEqual(numbered(2, 20, 3));
+        expect(log.storage.initialState(), `group ${groupId}`).toMatchObject({
+          hardState: { term: groupId === changed ? 4n : 3n, commit: 15n },
+          confState: { voters: groupId === changed ? [1n] : [1n, 2n, 3n] },
+        });
+      }
+    },
+  );
 
-  test("a change of the membership that was cut off or replaced is none any more", async () => {
+  test("compacted or replaced membership changes are ignored", async () => {
     const dir = await logFolder();
     const logs = await openGroups(dir);
     const log = await openGroup(logs, 7n);
@@ -130,7 +133,7 @@ describe("of one group among others", () => {
     expect(await rewrite.membershipEntries(7n)).toEqual([10n]);
   });
 
-  test("and there must be such a group", async () => {
+  test("an unknown group is rejected", async () => {
     const dir = await stoppedGroups();
     await expect(rewriteTo(dir, { group: 9 })).rejects.toThrow(/no group 9/);
     // The node can be started again.
@@ -138,8 +141,8 @@ describe("of one group among others", () => {
   });
 });
 
-describe("of several survivors", () => {
-  test("each keeps the index of its membership, so that they carry out alike what follows", async () => {
+describe("several survivors", () => {
+  test("each keeps its membership index, so that later changes apply consistently", async () => {
     const dir = await stoppedLog();
     await rewriteTo(dir, { members: SURVIVORS });
     const log = await openLog(dir);
@@ -147,7 +150,7 @@ describe("of several survivors", () => {
     expect(log.storage.initialState().hardState.term).toBe(4n);
   });
 
-  test("each writes the same, in whatever order they are named", async () => {
+  test("the result does not depend on the order of the members", async () => {
     const dir = await stoppedLog();
     const members = new Map([10n, 1n, 2n].map((id) => [id, `new-${id}:4001`]));
     const voters = [1n, 2n, 10n];
@@ -159,7 +162,7 @@ describe("of several survivors", () => {
   });
 
   test.each([8, 18])(
-    "none may hold a change of the membership in its log, committed or not: %d",
+    "a membership change in the log is rejected, committed or not: index %d",
     async (index) => {
       await expect(rewriteTo(await stoppedLog(index), { members: SURVIVORS })).rejects.toThrow(
         new RegExp(`entries ${index}.*recover one node alone`),
@@ -168,8 +171,8 @@ describe("of several survivors", () => {
   );
 });
 
-describe("nothing is changed", () => {
-  test("while a node has the log open", async () => {
+describe("runs that change nothing", () => {
+  test("a log that a node has open is refused", async () => {
     const dir = await stoppedLog();
     await openLog(dir);
     await expect(MembershipRewrite.open(dir)).rejects.toMatchObject({ code: "locked" });
@@ -178,7 +181,7 @@ describe("nothing is changed", () => {
   test.each([
     { part: "17/3 ", key: "/raft/entry/17", says: "move the folder away" },
     { part: "test-cluster", key: "/raft/identity", says: "recover another node" },
-  ])("in a log whose $key is damaged, and the folder is free", async ({ part, key, says }) => {
+  ])("a log with a damaged $key is refused and left unlocked", async ({ part, key, says }) => {
     const dir = await stoppedLog();
     const file = join(dir, "raft.mdb");
     writeFileSync(file, damaged(readFileSync(file), Buffer.from(part)));
@@ -187,7 +190,7 @@ describe("nothing is changed", () => {
     expect(await findHolder(dir)).toBeUndefined();
   });
 
-  test("by a dry run", async () => {
+  test("a dry run keeps the membership", async () => {
     const dir = await stoppedLog();
     await rewriteTo(dir, { members: ALONE, dryRun: true });
     const inspector = await LogInspector.open(dir);
@@ -200,7 +203,7 @@ test.each([
   { after: "members were left out", members: SURVIVORS },
   { after: "addresses were changed", members: new Map([1n, 2n, 3n].map((id) => [id, `new-${id}:4001`])) },
   { after: "a mere restart", members: undefined },
-])("after $after, the log gives its core no snapshot with an outdated membership", async ({ members }) => {
+])("after $after, the log serves no snapshot with an outdated membership", async ({ members }) => {
   const dir = await stoppedLog();
   const snapshots = await SnapshotFiles.open(await temporaryFolder());
   const snapshotOf = (membership: MembershipRecord) => {
@@ -217,7 +220,7 @@ test.each([
     expect(() => log.storage.snapshot(0n, 2n)).toThrow("snapshotTemporarilyUnavailable");
     expect(wantedFor).toEqual([2n]);
     current = await snapshotOf(log.membership);
-    // Of later changes the log tells.
+    // Later changes are delivered through the log.
     await log.saveMembership({ ...log.membership, index: 16n });
   }
   expect(log.storage.snapshot(0n, 2n)).toEqual(current);

@@ -1,5 +1,5 @@
-// Whoever finds a folder in use has changed nothing in it. Others try to open it before each file operation of its owner, who begins a
-// log, keeps snapshots, and writes its file anew.
+// A refused opener must not change the folder. Others try to open it before each file operation of its owner, which creates a
+// log, stores snapshots and compacts its file.
 
 import { readdirSync, readFileSync, statSync } from "node:fs";
 import { join } from "node:path";
@@ -20,7 +20,7 @@ const OPENERS: Readonly<Record<string, (dir: string) => Promise<unknown>>> = {
   "a tool that changes the membership": (dir) => MembershipRewrite.open(dir),
 };
 
-/** Each file with what tells it from another one, but for the claims of those who would have the folder. */
+/** Returns a fingerprint of each file except lock claims. */
 function filesIn(dir: string): Record<string, string> {
   const names = readdirSync(dir, { recursive: true, encoding: "utf8" }).filter(
     (name) => !name.startsWith("lock-"),
@@ -28,7 +28,7 @@ function filesIn(dir: string): Record<string, string> {
   const files = names.toSorted().map((name) => {
     const path = join(dir, name);
     const stats = statSync(path);
-    // lmdb notes its readers there whenever it likes. During a rewrite that file has a second name.
+    // lmdb may update its reader table at any time. During a rewrite, that file has a second name.
     const hasContents = stats.isFile() && !name.includes(".mdb-lock");
     return [name, `inode ${stats.ino}, checksum ${hasContents ? crc32(readFileSync(path)) : "none"}`];
   });
@@ -41,7 +41,7 @@ const metadata = create(SnapshotMetadataSchema, {
   confState: newConfState({ voters: [1n, 2n, 3n] }),
 });
 
-/** All that makes, renames or removes files. */
+/** Runs every operation that creates, renames or removes files. */
 async function live(dir: string): Promise<void> {
   const snapshots = await SnapshotFiles.open(join(dir, "snapshots"));
   const log = await openLog(dir, {
@@ -60,7 +60,7 @@ async function live(dir: string): Promise<void> {
   await log.close();
 }
 
-test.each(Object.keys(OPENERS))("%s that is refused has changed nothing, at any moment", async (name) => {
+test.each(Object.keys(OPENERS))("%s changes nothing when it is refused, at any moment", async (name) => {
   const dir = await temporaryFolder();
   const refusals = new Set<string>();
   let isTrying = false;
@@ -69,7 +69,7 @@ test.each(Object.keys(OPENERS))("%s that is refused has changed nothing, at any 
     const before = filesIn(dir);
     const outcome: unknown = await OPENERS[name]?.(dir).catch((error: unknown) => error);
     expect(filesIn(dir), `after a refusal before the owner's ${moment}`).toEqual(before);
-    // A tool finds no log before there is one.
+    // Until the log exists, a tool fails because it finds none.
     if ("raft.mdb" in before) expect(outcome, `before ${moment}`).toMatchObject({ code: "locked" });
     refusals.add(moment);
   };

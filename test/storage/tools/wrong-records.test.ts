@@ -1,4 +1,5 @@
-// Records that are missing, unknown or wrong in a file whose pages are sound: which groups a node refuses, and all that a tool says.
+// Tests missing, unknown and invalid records in a file with intact pages: which groups a node rejects, and what the inspector
+// reports.
 
 import { mkdirSync, readFileSync, renameSync, writeFileSync } from "node:fs";
 import { dirname, join } from "node:path";
@@ -41,7 +42,10 @@ const JUNK = Buffer.from("no record at all");
 
 let sound: Buffer | undefined;
 
-/** Groups 0, 7 and 8 hold entries 5 to 9 of term 2, committed up to 6; of 7 and 8, entries 3 and 4 are left over. Group 9 was removed. */
+/**
+ * Groups 0, 7 and 8 hold entries 5 to 9 of term 2, committed up to 6. Groups 7 and 8 have entries 3 and 4 as leftovers. Group 9
+ * was removed.
+ */
 async function writeSoundFile(): Promise<Buffer> {
   const dir = await temporaryFolder();
   const logs = await openGroups(dir);
@@ -70,7 +74,7 @@ async function fileWith(...edits: readonly Edit[]): Promise<string> {
   return file;
 }
 
-// Without a value, each of these deletes.
+// These helpers delete the key if no value is given.
 function record(key: string, value?: Buffer): Edit {
   return (file) => putRaw(file, undefined, Buffer.from(key), value);
 }
@@ -259,7 +263,7 @@ test.each<[string, readonly Edit[], readonly string[], readonly string[]]>([
       "/group/8/raft/conf_state: the record is missing",
     ],
   ],
-])("a file with %s", async (_, edits, refusals, problems) => {
+])("the node and the inspector handle a file with %s", async (_, edits, refusals, problems) => {
   const file = await fileWith(...edits);
   expect({ refusals: await refusalsOf(file), problems: await problemsOf(file) }).toEqual({
     refusals,
@@ -268,7 +272,7 @@ test.each<[string, readonly Edit[], readonly string[], readonly string[]]>([
 });
 
 describe("a node", () => {
-  test("goes on with the other groups when it refuses group 0", async () => {
+  test("serves the other groups when group 0 is rejected", async () => {
     const logs = await openGroups(dirname(await fileWith(entry(7n, JUNK))));
     expect(logs.groupIds).toEqual([0n, 7n, 8n]);
     await expect(openGroup(logs, 0n)).rejects.toMatchObject({ code: "checksum" });
@@ -281,12 +285,12 @@ describe("a node", () => {
     ["nothing", [], { size: 10, dead: 11 }],
     ["a record", [recordOfGroup(7n, GROUP_RECORD_KEYS.state, JUNK)], { size: 12, dead: 9 }],
     ["an entry", [entryOfSeven(6n, JUNK)], { size: 12, dead: 9 }],
-  ])("keeps all entries of a group that it refuses: %s is damaged", async (_, edits, counts) => {
+  ])("keeps all entries of a rejected group: %s is damaged", async (_, edits, counts) => {
     const { size, dead } = (await loadLogFile(await fileWith(...edits))).shared;
     expect({ size, dead }).toEqual(counts);
   });
 
-  test("keeps records apart that have pages of their own", async () => {
+  test("does not mix up records that use overflow pages", async () => {
     const members = {
       ...MEMBERS,
       addresses: MEMBERS.addresses.map((each) => ({ ...each, address: "x".repeat(2_000) })),
@@ -304,12 +308,12 @@ describe("a node", () => {
       expect(groups.get(groupId)).toMatchObject({ membership: members, snapshot });
   });
 
-  test("knows from the start that what is dead takes enough to be deleted", async () => {
+  test("starts collecting on load if dead entries take enough space", async () => {
     const file = await fileWith(ofGroups(groupEntryKey(99, 9n, 10n), Buffer.alloc(2 * 1024 ** 2)));
     expect((await loadLogFile(file)).shared.isCollecting).toBe(true);
   });
 
-  test("deletes what a crash has left before the log and behind it, whatever is in it", async () => {
+  test("deletes a crash's leftovers before and after the log, whatever they contain", async () => {
     const file = await fileWith(entryOfTerm(4n, 2n), entryOfTerm(10n, 1n), entryOfTerm(12n, 1n));
     expect(await verifyLog(await inspect(file))).toMatchObject({ problems: [], entries: 5, leftovers: 3 });
     await entry(3n, JUNK)(file);
@@ -322,8 +326,8 @@ describe("a node", () => {
   });
 });
 
-describe("a tool", () => {
-  test("shows the records of the group that it is asked for, and which groups there are", async () => {
+describe("the inspector", () => {
+  test("shows the requested group's records and lists all groups", async () => {
     const own = [RECORD_KEYS.snapshot, RECORD_KEYS.confState, RECORD_KEYS.hardState].map((key) =>
       record(key),
     );
@@ -351,7 +355,7 @@ describe("a tool", () => {
   test.each([
     { group: 0n, leftovers: 0, otherGroups: 2 },
     { group: 7n, leftovers: 2, otherGroups: 0 },
-  ])("checks the other groups with group 0 only: group $group", async ({ group, ...counts }) => {
+  ])("verifies the other groups only when inspecting group 0: group $group", async ({ group, ...counts }) => {
     const report = await verifyLog(await inspect(await fileWith(), group));
     expect(report).toMatchObject({ problems: [], entries: 5, committed: 2, uncommitted: 3, ...counts });
   });
@@ -372,7 +376,7 @@ describe("a tool", () => {
       ["/group/8/raft/entry/10: the key is damaged: the entry is of group 7"],
       [ofGroups(groupEntryKey(99, 8n, 10n), recordOf(newNormalEntry(2n, 10n), 7n))],
     ],
-  ])("says of group 7: %j", async (problems, edits) => {
+  ])("reports for group 7: %j", async (problems, edits) => {
     expect(await problemsOf(await fileWith(...edits), 7n)).toEqual(problems);
   });
 
@@ -381,7 +385,7 @@ describe("a tool", () => {
     { key: RECORD_KEYS.hardState, standings: "leftover unknown unknown unknown" },
     { key: RECORD_KEYS.boundary, standings: "unknown unknown unknown unknown" },
     { key: RECORD_KEYS.lastIndex, standings: "unknown unknown unknown unknown" },
-  ])("knows no more of entries than it can without $key", async ({ key, standings }) => {
+  ])("reports only the standings that can be known without $key", async ({ key, standings }) => {
     const inspector = await inspect(await fileWith(entryOfTerm(4n, 2n), record(key)));
     const shown = [...inspector.items({ to: 7n })].map((item) =>
       item.kind === "entry" ? item.standing : item.place,
@@ -393,14 +397,14 @@ describe("a tool", () => {
     { lost: "record", edit: entryOfSeven(7n, JUNK), lastIndex: 9n, hardState: HARD_STATE },
     { lost: "key", edit: ofGroups(Buffer.from("other"), JUNK), lastIndex: undefined, hardState: undefined },
   ])(
-    "knows where a group ends unless a key is lost: an entry without its $lost",
+    "knows a group's last index unless a key is lost: an entry without its $lost",
     async ({ edit, lastIndex, hardState }) => {
       const { records } = await inspect(await fileWith(edit), 7n);
       expect(records).toMatchObject({ firstIndex: 5n, lastIndex, hardState });
     },
   );
 
-  test("tells a group that was removed from one that never was there, also where others may be lost", async () => {
+  test("distinguishes a removed group from an unknown one, even with damaged keys", async () => {
     const [whole, unclear] = [await fileWith(), await fileWith(ofGroups(Buffer.from("h"), JUNK))];
     for (const file of [whole, unclear]) {
       await expect(inspect(file, 9n)).rejects.toMatchObject({
@@ -418,7 +422,7 @@ describe("a tool", () => {
     });
   });
 
-  test("names what is wrong with the databases and the pages of a file", async () => {
+  test("reports damaged databases and pages", async () => {
     const drawn = new DrawnFile();
     const path = join(await temporaryFolder(), "raft.mdb");
     const shown = async (): Promise<string[]> => {
@@ -440,7 +444,7 @@ describe("a tool", () => {
     ]);
   });
 
-  test("names a file that is too short, and a group that it cannot find in it as damaged", async () => {
+  test("reports a truncated file, and a group missing from it as corrupt", async () => {
     const path = join(await temporaryFolder(), "raft.mdb");
     writeFileSync(path, new DrawnFile().bytes.subarray(0, 3 * PAGE_BYTES));
     expect(await problemsOf(path)).toContain(
@@ -449,7 +453,7 @@ describe("a tool", () => {
     await expect(inspect(path, 7n)).rejects.toMatchObject({ code: "corrupt", key: "group 7" });
   });
 
-  test("looks for the log in the folder of its own first, and takes no folder for it", async () => {
+  test("prefers log/raft.mdb, but only if that is a file", async () => {
     const file = await fileWith();
     const inner = join(dirname(file), "log", "raft.mdb");
     mkdirSync(inner, { recursive: true });

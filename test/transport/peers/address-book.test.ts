@@ -1,4 +1,4 @@
-// Where a node is reached when groups know different things of it.
+// Tests which address is used when groups disagree about a node.
 
 import fc from "fast-check";
 import { expect, test } from "vitest";
@@ -8,19 +8,19 @@ import { propertyRuns } from "../../support/property.js";
 const none = new Map<bigint, string>();
 const at = (address: string) => new Map([[2n, address]]);
 
-test("while a node moves, the last word counts, then its own, and in the end that of all groups", () => {
+test("while a node moves, the newest address wins unless the node confirms another", () => {
   const book = new AddressBook(8);
   book.replace(none, at("old:1"));
   book.replace(none, at("old:1"));
   book.replace(none, at("old:1"));
   book.replace(at("old:1"), at("new:1"));
   expect(book.addressOf(2n)).toBe("new:1");
-  // As after a restart, when a group is opened that was not told yet.
+  // This happens after a restart, when a group with an outdated address is opened.
   book.replace(none, at("older:1"));
   expect(book.addressOf(2n)).toBe("older:1");
   book.learn(2n, "new:1");
   expect(book.addressOf(2n)).toBe("new:1");
-  // Nobody but members says where a member is.
+  // A member's address must be one that a group names.
   book.learn(2n, "elsewhere:1");
   expect(book.addressOf(2n)).toBe("new:1");
   book.replace(at("new:1"), none);
@@ -31,7 +31,7 @@ test("while a node moves, the last word counts, then its own, and in the end tha
   expect([book.addressOf(2n), [...book.members]]).toEqual([undefined, []]);
 });
 
-test("a node that no group names is reached where it says, and the first of too many is forgotten", () => {
+test("a non-member is reached at its own address, and the oldest one is evicted", () => {
   const book = new AddressBook(2);
   expect([2n, 3n, 2n, 4n].map((id) => book.learn(id, `own:${id}`))).toEqual([
     undefined,
@@ -44,9 +44,9 @@ test("a node that no group names is reached where it says, and the first of too 
   expect(book.addressOf(3n)).toBe("named:3");
 });
 
-test("whatever groups name and nodes say, a plain list knows the same", () => {
+test("matches a plain list for any sequence of memberships and learned addresses", () => {
   const ids = [2n, 3n, 4n, 5n];
-  // Mostly of one node, so that groups often agree on it, and often do not.
+  // Most steps concern one node, so that groups often agree on it and often disagree.
   const id = fc.constantFrom(2n, 2n, 2n, ...ids);
   const address = fc.constantFrom("a:1", "b:1", "b:1", "c:1");
   const step = fc.oneof(
@@ -62,7 +62,7 @@ test("whatever groups name and nodes say, a plain list knows the same", () => {
   const property = fc.property(fc.array(step, { maxLength: 40, size: "max" }), (steps) => {
     const book = new AddressBook(2);
     const groups = [none, none, none];
-    /** Of each node, the last one behind. */
+    /** A node's latest address comes last. */
     let named: { readonly id: bigint; readonly at: string }[] = [];
     let learned: typeof named = [];
     const isNamed = (id: bigint, at?: string) =>

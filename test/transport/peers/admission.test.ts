@@ -1,5 +1,5 @@
-// Which peers the receiving side accepts, tested from outside with a plain Connect client that posts headers and bytes of
-// its own: every refusal says why, an envelope is taken in whole or not at all, and the node is unaffected.
+// Tests which peers the receiver accepts, using a plain Connect client with handmade headers and bytes. Every rejection gives a
+// reason, an envelope is accepted atomically, and the node is unaffected.
 
 import { create, toBinary } from "@bufbuild/protobuf";
 import { type Client, Code, ConnectError, createClient } from "@connectrpc/connect";
@@ -44,14 +44,14 @@ function post(message: Uint8Array[], headers: Record<string, string> = HEADERS):
 const GOOD = encodeMessages([heartbeat(1n, 2n)]);
 
 describe("SendRaftMessage", () => {
-  it("takes an envelope in, and a sender that knows only a single message field", async () => {
+  it("accepts an envelope, also from a sender with a single message field", async () => {
     await post(encodeMessages([append(1n, 2n, 5n), heartbeat(1n, 2n)]));
     expect(node.inbox.batches).toEqual([2]);
     await post(GOOD);
     expect(node.inbox.stepped).toHaveLength(3);
   });
 
-  it("takes an envelope in from a gRPC client", async () => {
+  it("accepts an envelope from a gRPC client", async () => {
     const transport = createGrpcTransport({ baseUrl: `http://${node.address}` });
     await createClient(PlacementCenterService, transport).sendRaftMessage(
       { message: GOOD },
@@ -97,7 +97,7 @@ describe("SendRaftMessage", () => {
       code: Code.PermissionDenied,
       says: /not a member.*AddLearner/,
     },
-  ])("refuses $title", async ({ headers, code, says }) => {
+  ])("rejects $title", async ({ headers, code, says }) => {
     node.inbox.admitted = (from) => from === 1n;
     const error = await refusal(post(GOOD, headers as Record<string, string>));
     expect(error.code).toBe(code);
@@ -107,21 +107,21 @@ describe("SendRaftMessage", () => {
     expect(node.inbox.stepped).toHaveLength(1);
   });
 
-  it("says that it has stopped, and not that the sender is no member", async () => {
+  it("a stopped node responds with Unavailable, not a membership error", async () => {
     Object.assign(node.inbox, { isClosed: true, hasRemoved: () => true });
     const error = await refusal(post(GOOD));
     expect([error.code, error.rawMessage]).toEqual([Code.Unavailable, "this node has stopped"]);
   });
 
-  it.each([true, false])("tells a node that is no member whether it was removed: %s", async (isRemoved) => {
+  it.each([true, false])("notifies a non-member whether it was removed: %s", async (isRemoved) => {
     Object.assign(node.inbox, { admitted: () => false, hasRemoved: (id: bigint) => id === 1n && isRemoved });
     const error = await refusal(post(GOOD));
-    // Nodes of other versions find out by this reason.
+    // Nodes of other versions detect their removal by this reason.
     const reasons = error.findDetails(ErrorDetailSchema).map(({ reason }) => reason);
     expect([error.code, reasons]).toEqual([Code.PermissionDenied, isRemoved ? ["notMember"] : []]);
   });
 
-  it("takes nothing of an envelope in when one message of it is bad", async () => {
+  it("rejects the whole envelope when one message is invalid", async () => {
     const [good] = GOOD;
     for (const bad of [new Uint8Array([0xff]), toBinary(MessageSchema, create(MessageSchema, { to: 2n }))]) {
       const error = await refusal(post([good ?? bad, bad, good ?? bad]));
@@ -130,24 +130,24 @@ describe("SendRaftMessage", () => {
     expect(node.inbox.stepped).toEqual([]);
   });
 
-  it("says which message is for another node", async () => {
+  it("rejects a message addressed to another node", async () => {
     const error = await refusal(post(encodeMessages([heartbeat(1n, 3n)])));
     expect(error.code).toBe(Code.InvalidArgument);
     expect(error.rawMessage).toMatch(/addressed to node 3, but this is node 2/);
   });
 
-  it("takes nothing in that another node would have said", async () => {
+  it("rejects a message whose sender is not the caller", async () => {
     const message = encodeMessages([heartbeat(3n, 2n)]);
     const says = "is from node 3, but node 1 sent it";
     expect((await refusal(post(message))).rawMessage).toContain(says);
-    // One of several groups is answered for itself.
+    // In an envelope with several groups, each is rejected separately.
     const groups = [{ groupId: 0n, message }];
     const { rejected } = await client.sendRaftMessage({ message: GOOD, groups }, { headers: HEADERS });
     expect(rejected.map(({ error }) => error?.message)).toEqual([expect.stringContaining(says)]);
     expect(node.inbox.stepped).toHaveLength(1);
   });
 
-  it("refuses too many messages in one envelope", async () => {
+  it("rejects too many messages in one envelope", async () => {
     const error = await refusal(post(Array.from({ length: 30 }, () => GOOD[0] ?? new Uint8Array(0))));
     expect(error.code).toBe(Code.ResourceExhausted);
   });
@@ -167,7 +167,7 @@ describe("SendRaftMessage", () => {
     expect(node.inbox.stepped).toHaveLength(fits ? own : 0);
   });
 
-  it("gives the answer that whoever verifies peers has for them", async () => {
+  it("returns the error that verifyPeer provides", async () => {
     const strict = await startTestNode({
       id: 3n,
       receiving: { verifyPeer: () => new ConnectError("not yet", Code.Unavailable) },
@@ -179,7 +179,7 @@ describe("SendRaftMessage", () => {
     expect([error.code, error.rawMessage]).toEqual([Code.Unavailable, "not yet"]);
   });
 
-  it("refuses a snapshot's body announced outside InstallSnapshot", async () => {
+  it("rejects a snapshot with a body outside InstallSnapshot", async () => {
     const error = await refusal(post(encodeMessages([snapshotMessage(1n, 2n, "s-1", 100)])));
     expect(error.rawMessage).toMatch(/InstallSnapshot/);
     await post(encodeMessages([snapshotMessage(1n, 2n, "s-1", 0)]));
@@ -189,7 +189,7 @@ describe("SendRaftMessage", () => {
   it.each([
     { code: "inboxFull", answer: Code.ResourceExhausted },
     { code: "nodeStopped", answer: Code.Unavailable },
-  ] as const)("answers $code with a code of its own", async ({ code, answer }) => {
+  ] as const)("maps $code to its own status code", async ({ code, answer }) => {
     node.inbox.refusal = new RaftNodeError(code, code);
     expect((await refusal(post(GOOD))).code).toBe(answer);
   });
@@ -200,7 +200,7 @@ it.each([
   { allowed: ["a", "b"], presented: ["c", "ab", "a.b"], isLetIn: false },
   { allowed: [], presented: ["a"], isLetIn: false },
 ])(
-  "one name of a certificate will do, as it is written: $presented of $allowed",
+  "a certificate needs one exact match among its names: $presented of $allowed",
   ({ allowed, presented, isLetIn }) => {
     const connection = {
       remoteAddress: "127.0.0.1",
@@ -218,13 +218,13 @@ it.each([
 );
 
 describe("SendRaftConfChange", () => {
-  it("is not served where nobody takes the change", async () => {
+  it("is unimplemented without a handler", async () => {
     const message = toBinary(ConfChangeV2Schema, create(ConfChangeV2Schema));
     const error = await refusal(client.sendRaftConfChange({ message }, { headers: HEADERS }));
     expect(error.code).toBe(Code.Unimplemented);
   });
 
-  it("hands a change on and answers with what came of it; other bytes never get that far", async () => {
+  it("passes only valid changes to the handler and returns its result", async () => {
     const proposed: Uint8Array[] = [];
     const taker = await startTestNode({
       id: 3n,
@@ -252,7 +252,7 @@ describe("SendRaftConfChange", () => {
     }
   });
 
-  it("asks for the cluster", async () => {
+  it("requires the cluster header", async () => {
     const error = await refusal(client.sendRaftConfChange({ message: new Uint8Array(0) }));
     expect(error.rawMessage).toMatch(/raft-cluster-id is missing/);
   });

@@ -1,4 +1,4 @@
-// What a peer is told when its request was not taken in: each kind of failure under the code that says what to do about it.
+// Each kind of failure is returned to the peer with a status code that implies how to react.
 
 import { Code, ConnectError } from "@connectrpc/connect";
 import { expect, test } from "vitest";
@@ -52,14 +52,14 @@ test.each<readonly [string, Error, Code, string]>([
   ["a node that stops", new RaftNodeError("nodeStopped", "stopping"), Code.Unavailable, "nodeStopped"],
   ["whatever else the runtime says", new RaftNodeError("tooLarge", "17 MiB"), Code.Internal, "tooLarge"],
   ["no room for a snapshot", new StorageFault("noSpace", fault), Code.ResourceExhausted, "noSpace"],
-])("%s", (_, error, code, reason) => {
+])("maps the error for %s", (_, error, code, reason) => {
   const answer = toPeerError(error);
   if (!(answer instanceof ConnectError)) throw new Error("it is passed on as it is");
   expect([answer.code, answer.findDetails(ErrorDetailSchema)[0]?.reason]).toEqual([code, reason]);
   expect(answer.rawMessage).toContain(error.message);
 });
 
-test("what nobody foresaw is passed on as it is", () => {
+test("passes unexpected errors through unchanged", () => {
   const ofOthers = ["noSpace", "inboxFull"].map((code) => Object.assign(new Error("?"), { code }));
   const answer = new ConnectError("no member", Code.PermissionDenied);
   for (const error of [

@@ -1,5 +1,5 @@
-// Appends of several groups to one peer, on two streams: whatever is answered when, each group's arrive in order, none is forgotten,
-// and nobody's megabytes stand before what little others have to say.
+// Tests several groups' appends to one peer on two streams. For any order of responses, each group's appends stay in order, none
+// is silently lost, and bulk traffic does not delay small appends.
 
 import fc from "fast-check";
 import { describe, expect, it } from "vitest";
@@ -41,13 +41,13 @@ interface UnderWay {
   readonly answer: () => void;
 }
 
-it("appends of a group arrive in order, or are told to be lost", async () => {
+it("a group's appends arrive in order or are reported as dropped", async () => {
   const property = fc.asyncProperty(
     fc.boolean(),
     fc.array(step, { maxLength: 40, size: "max" }),
     async (isShared, steps) => {
       const clock = new ManualClock();
-      /** What each group has been promised that it is sent. */
+      /** The appends that were accepted but not yet sent, per group. */
       const waiting = new Map(groups.map((group) => [group, [] as { index: number; bytes: number }[]]));
       const underWay: UnderWay[] = [];
       const deliver = (stream: UnderWay["stream"]) => (envelope: Envelope) => {
@@ -131,10 +131,10 @@ it("appends of a group arrive in order, or are told to be lost", async () => {
   await fc.assert(property, propertyRuns(50));
 });
 
-describe("a group with much to say", () => {
+describe("a busy group", () => {
   const [busy, other] = [groupOf(1n), groupOf(2n)];
 
-  /** Each stream has one envelope under way at a time, and room for 500 bytes of a group. */
+  /** Each stream allows one envelope in flight, and 500 queued bytes per group. */
   function setUp() {
     const clock = new ManualClock();
     const told: string[] = [];
@@ -158,7 +158,7 @@ describe("a group with much to say", () => {
       onDropped: ({ id }, messages) => told.push(`${messages} of group ${id} dropped`),
     });
     let index = 0n;
-    /** Appends of these sizes, numbered from 1 on. Answers with the sizes of those that were taken. */
+    /** Pushes appends of these sizes, numbered from 1. Returns the sizes of the accepted ones. */
     const push = (group: SendingGroup, ...sizes: readonly number[]): number[] => {
       const taken = sizes.filter((bytes) => queues.push(group, append(1n, 2n, ++index, 0, 0), bytes));
       queues.flush();
@@ -171,7 +171,7 @@ describe("a group with much to say", () => {
     return { queues, told, push, answer };
   }
 
-  it("changes streams with the first byte beyond one envelope, and back when all is answered", async () => {
+  it("moves to the bulk stream beyond one envelope, and back once acknowledged", async () => {
     const { told, push, answer } = setUp();
     push(busy, 60, 40);
     await answer("small");
@@ -182,7 +182,7 @@ describe("a group with much to say", () => {
     expect(told).toEqual(["small: 1 2", "bulk: 3", "bulk: 4 5", "small: 6"]);
   });
 
-  it("has as much room as ever while it waits to change, and for one message of any size", () => {
+  it("keeps its capacity while switching streams, and may queue one oversized message", () => {
     const { push } = setUp();
     push(busy, 10);
     push(other, 10);
@@ -193,7 +193,7 @@ describe("a group with much to say", () => {
     expect(alone.push(busy, 5_000, 1)).toEqual([5_000]);
   });
 
-  it("keeps what is not removed meanwhile, and has the room of what is", async () => {
+  it("frees the capacity of appends removed while switching, and keeps the rest", async () => {
     const { queues, told, push, answer } = setUp();
     push(busy, 10);
     push(busy, 400, 70, 30);
@@ -207,19 +207,16 @@ describe("a group with much to say", () => {
     { sizes: [200, 200, 10], told: ["2 of group 1 dropped"], queuedBytes: 700 },
     { sizes: [300, 10], told: ["2 of group 1 dropped"], queuedBytes: 500 },
     { sizes: [200, 10], told: [], queuedBytes: 710 },
-  ])(
-    "loses all from the first one on for which others have left no room: $sizes",
-    async ({ sizes, ...expected }) => {
-      const { queues, told, push, answer } = setUp();
-      push(other, 200, 500);
-      push(busy, 10);
-      push(busy, ...sizes);
-      await answer("small");
-      expect({ told: told.slice(2), queuedBytes: queues.queuedBytes }).toEqual(expected);
-    },
-  );
+  ])("loses all appends from the first that does not fit: $sizes", async ({ sizes, ...expected }) => {
+    const { queues, told, push, answer } = setUp();
+    push(other, 200, 500);
+    push(busy, 10);
+    push(busy, ...sizes);
+    await answer("small");
+    expect({ told: told.slice(2), queuedBytes: queues.queuedBytes }).toEqual(expected);
+  });
 
-  it("is waited for on both streams", async () => {
+  it("is idle only when both streams are", async () => {
     const { queues, push, answer } = setUp();
     push(busy, 10);
     push(busy, 200);
@@ -230,7 +227,7 @@ describe("a group with much to say", () => {
     expect(await stateOf(idle)).toBe("ended");
   });
 
-  it("is forgotten with all others, wherever its appends wait", async () => {
+  it("is cleared with all other groups, in every queue", async () => {
     const { queues, told, push, answer } = setUp();
     push(other, 200, 200);
     push(busy, 10);

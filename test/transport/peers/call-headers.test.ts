@@ -1,4 +1,4 @@
-// The headers of calls to peers: always what holds now, and the same object as long as nothing of it has changed.
+// The headers of calls to peers are always current, and are the same object until they change.
 
 import fc from "fast-check";
 import { expect, onTestFinished, test } from "vitest";
@@ -10,7 +10,7 @@ import { introduce, startTestNode } from "../support/pair.js";
 
 const identity = { id: 7n, clusterId: "c", incarnation: "i", advertisedAddress: "h:1" };
 
-test("every call shows what its node is told to show now", () => {
+test("every call carries the current authorization and identity", () => {
   const shown = fc.record({
     authorization: fc.constantFrom(undefined, "Bearer a", "Bearer b"),
     stores: fc.constantFrom("x", "y"),
@@ -37,7 +37,7 @@ test("every call shows what its node is told to show now", () => {
         const given = headers();
         expect(given).toEqual(expected);
         expect(given === last).toBe(isSame);
-        // Calls that were made with them have not left yet, perhaps.
+        // Earlier headers must not be modified, because their calls may not have left yet.
         expect(last).toEqual(before);
         last = given;
       }
@@ -46,7 +46,7 @@ test("every call shows what its node is told to show now", () => {
   );
 });
 
-test("a header holds the name of any cluster, and those that always fitted are as they were", () => {
+test("any cluster ID fits in a header, and valid ones are not escaped", () => {
   const name = fc.string({ unit: "grapheme", minLength: 1, maxLength: 20 });
   const property = fc.property(
     fc.oneof(name, fc.constantFrom(" a", "a ", "a\tb", "a\nb", "\u0080")),
@@ -60,7 +60,7 @@ test("a header holds the name of any cluster, and those that always fitted are a
   for (const id of ["prod", "my cluster", "größe", "50%"]) expect(clusterHeader(id)).toBe(id);
 });
 
-test("whatever a node sends shows it, a snapshot too", async () => {
+test("every request carries the current headers, including snapshots", async () => {
   let token = "";
   const shown = new Set<string>();
   const one = await startTestNode({

@@ -1,5 +1,4 @@
-// What becomes of an envelope, whatever the peer makes of it: who hears that messages were lost, what is counted, and what is sent
-// once more.
+// Tests each outcome of sending an envelope: which groups are notified of losses, what is counted, and what is retried.
 
 import { create, toBinary } from "@bufbuild/protobuf";
 import { Code, ConnectError } from "@connectrpc/connect";
@@ -28,7 +27,7 @@ import { append, heartbeat, RecordingLogger } from "../support/doubles.js";
 
 type Answer = Uint8Array | Error;
 
-/** Gives one answer after the other. */
+/** Returns the given responses in order. */
 class AnsweringExchange extends ExchangeClient {
   readonly calls: UnaryCall[] = [];
 
@@ -50,7 +49,7 @@ class AnsweringExchange extends ExchangeClient {
   }
 }
 
-/** To node 2, over an exchange with these answers. */
+/** Creates calls to node 2 over an exchange with these responses. */
 function open(...answers: readonly Answer[]) {
   const clock = new ManualClock();
   const contact: string[] = [];
@@ -101,11 +100,11 @@ const CLOSING = new TransportError("closing", "it is shutting down");
 interface Outcome {
   readonly peer: string;
   readonly answers: readonly Answer[];
-  /** Groups whose messages were lost; who hears of it, unless it is told below, are the same. */
+  /** Groups whose messages were lost. The same groups are notified, unless `unreachable` is set. */
   readonly lost: readonly GroupId[];
   readonly unreachable?: readonly GroupId[];
   readonly removed?: readonly GroupId[];
-  /** What the log has of it. */
+  /** The failure class that is logged. */
   readonly failure?: string;
   readonly contact?: string;
 }
@@ -118,7 +117,7 @@ const OUTCOMES: readonly Outcome[] = [
     lost: [7n],
     failure: "busy",
   },
-  // It may be opened there in a moment: no failure of the peer.
+  // The group may be opened there shortly, so this is not a failure of the peer.
   { peer: "has one group not open", answers: [rejecting(groupRejection(7n, unknownGroup(7n)))], lost: [7n] },
   {
     peer: "has removed this node from one group",
@@ -188,7 +187,7 @@ const OUTCOMES: readonly Outcome[] = [
     contact: "killed",
   },
   {
-    // Group 0 is all that earlier versions know.
+    // Earlier versions know only group 0.
     peer: "has removed this node",
     answers: [removedSender(1n, "c")],
     lost: [0n, 7n],
@@ -214,18 +213,18 @@ test.each(OUTCOMES)("an envelope to a peer that $peer", async ({ answers, lost, 
   expect(exchange.calls).toHaveLength(answers.length);
   expect(failures.counts()).toEqual(expected.failure === undefined ? {} : { [expected.failure]: 1 });
   expect(contact).toEqual(["sent", expected.contact ?? "answered"]);
-  // Two messages of group 0, one of group 7, and a heartbeat in each.
+  // Group 0 has two messages and group 7 has one. Each includes a heartbeat.
   const lostMessages = lost.reduce((sum, id) => sum + (id === 0n ? 2 : 1), 0);
   expect([calls.metrics.view().messages, calls.lostHeartbeats]).toEqual([3 - lostMessages, lost.length]);
 });
 
-test("what members of other implementations answer to messages of group 0 means that they took them", async () => {
+test("any response body acknowledges group 0, as other implementations need", async () => {
   const { failures, deliver } = open(Uint8Array.of(0xff, 0xff), rejecting(groupRejection(0n, FULL)));
   for (const _ of [1, 2]) expect(await deliver([0n, heartbeat(1n, 2n)])).toEqual([]);
   expect(failures.counts()).toEqual({});
 });
 
-test("an empty envelope asks for a sign of life, and is none of what is said to the peer", async () => {
+test("a liveness probe is an empty envelope and does not count as traffic", async () => {
   const { calls, exchange, contact } = open(TAKEN, CLOSING, TAKEN, FULL);
   for (const _ of [1, 2, 3]) await calls.sendHeartbeat(exchange);
   expect(exchange.calls.map(({ body, deferrable }) => [body.length, deferrable])).toEqual(
@@ -234,7 +233,7 @@ test("an empty envelope asks for a sign of life, and is none of what is said to 
   expect(contact).toEqual(["answered", "answered", "busy"]);
 });
 
-test("who sends a message by itself hears what became of it", async () => {
+test("sendAlone reports the outcome to its caller", async () => {
   const { calls, exchange, groupOf, told } = open(CLOSING, TAKEN, FULL);
   await calls.sendAlone(exchange, groupOf(0n), heartbeat(1n, 2n));
   await expect(calls.sendAlone(exchange, groupOf(0n), heartbeat(1n, 2n))).rejects.toBe(FULL);
@@ -245,16 +244,16 @@ test("who sends a message by itself hears what became of it", async () => {
   ).toEqual([]);
 });
 
-test("a message by itself fails when its group alone is rejected, which the answer of a good call says", async () => {
+test("sendAlone fails when the response rejects its group", async () => {
   const { calls, exchange, groupOf } = open(TAKEN, rejecting(groupRejection(7n, FULL)), Uint8Array.of(0xff));
   await calls.sendAlone(exchange, groupOf(7n), heartbeat(1n, 2n));
   await expect(calls.sendAlone(exchange, groupOf(7n), heartbeat(1n, 2n))).rejects.toThrow("full");
-  // Other implementations answer anything to group 0.
+  // Other implementations may return any body for group 0.
   await calls.sendAlone(exchange, groupOf(0n), heartbeat(1n, 2n));
 });
 
 test.each([true, false])(
-  "each attempt is a call of its own, with the headers of its moment: deferrable is %s",
+  "each attempt is a separate call with current headers: deferrable is %s",
   async (deferrable) => {
     const { calls, exchange, groupOf } = open(CLOSING, TAKEN);
     const message = append(1n, 2n, 1n);
@@ -292,14 +291,14 @@ test("every heartbeat of a lost envelope is counted", async () => {
 test.each([
   ["again when it was answered", TAKEN, true],
   ["no more when it has failed: it may still be on its way", FULL, false],
-])("the memory of a large envelope is used %s", async (_, answer, isSame) => {
+])("a large envelope's buffer is used %s", async (_, answer, isSame) => {
   const { exchange, deliver } = open(answer, TAKEN);
   for (const index of [1n, 2n]) await deliver([0n, append(1n, 2n, index, 100_000)]);
   const [first, second] = exchange.calls.map(({ body }) => body.buffer);
   expect(first === second).toBe(isSame);
 });
 
-test("a peer is reachable again with the first envelope after one that has failed, in whole or in part", async () => {
+test("a peer is logged as reachable again after a partly failed envelope", async () => {
   const { logger, deliver } = open(rejecting(groupRejection(7n, FULL)), TAKEN);
   for (const levels of [["warn"], ["warn", "info"]]) {
     await deliver([7n, heartbeat(1n, 2n)]);

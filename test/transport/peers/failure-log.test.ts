@@ -1,5 +1,5 @@
-// What operators read of a peer that cannot be reached: every kind of failure at once, then now and then with how many it stands
-// for, and that it is back; no more of one that comes and goes.
+// Tests the log for an unreachable peer. Each kind of failure is logged at once, then periodically with a suppressed count, and
+// so is the recovery. A flapping peer logs no more than that.
 
 import fc from "fast-check";
 import { expect, test } from "vitest";
@@ -15,7 +15,7 @@ const step = fc.oneof(
   { weight: 2, arbitrary: fc.constantFrom(400, 1_000) },
 );
 
-test("every failure is counted, and each is in one line of the log", () => {
+test("every failure is counted, and either logged or included in a suppressed count", () => {
   const property = fc.property(fc.array(step, { maxLength: 30, size: "max" }), (steps) => {
     const clock = new ManualClock();
     const logger = new RecordingLogger();
@@ -54,7 +54,7 @@ test("every failure is counted, and each is in one line of the log", () => {
   fc.assert(property, propertyRuns(150));
 });
 
-test("a line names the peer, where it is, and what was said", () => {
+test("a log line includes the peer, its address and the error", () => {
   const logger = new RecordingLogger();
   const log = new FailureLog({
     peer: 2n,

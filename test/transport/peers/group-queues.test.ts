@@ -1,4 +1,4 @@
-// Turns among groups that send to one peer, and how much of the room each may take.
+// Tests how groups that send to one peer take turns and share the queue's capacity.
 
 import fc from "fast-check";
 import { describe, expect, it } from "vitest";
@@ -18,7 +18,7 @@ const quiet = groupOf(2n);
 
 const KiB = 1024;
 
-/** Pushes messages of so many bytes until one is not taken; answers with how many were. */
+/** Pushes messages of this size until one is rejected. Returns the number accepted. */
 function fill(queues: GroupQueues, group: SendingGroup, bytes: number, limit = 10_000): number {
   let taken = 0;
   while (taken < limit && queues.push(group, append(1n, 2n, BigInt(taken)), bytes)) taken += 1;
@@ -32,8 +32,8 @@ function take(queues: GroupQueues, maxBytes = 256 * KiB): Record<string, number[
   );
 }
 
-describe("the queues of groups", () => {
-  it("give everybody a turn in each envelope, and keep the order of each group", () => {
+describe("group queues", () => {
+  it("give every group a turn in each envelope, and keep each group's order", () => {
     const queues = new GroupQueues({ maxQueuedBytes: 1e9, maxQueuedMessages: 1e9 });
     fill(queues, busy, 16 * KiB, 100);
     fill(queues, quiet, 100, 3);
@@ -43,7 +43,7 @@ describe("the queues of groups", () => {
     expect(take(queues)).toEqual({ "1": Array.from({ length: 16 }, (_, index) => index + 15) });
   });
 
-  it("begin the next envelope with a message that did not fit, however many others there are", () => {
+  it("start the next envelope with the message that did not fit", () => {
     const queues = new GroupQueues({ maxQueuedBytes: 1e9, maxQueuedMessages: 1e9 });
     const others = Array.from({ length: 20 }, (_, nth) => groupOf(BigInt(nth) + 10n));
     const say = (): void => {
@@ -59,35 +59,35 @@ describe("the queues of groups", () => {
     expect(take(queues)).toEqual({ "1": [1] });
   });
 
-  it("let a group that is alone take all that is meant for one, and leave room for others", () => {
+  it("give a lone group the full limit, and leave capacity for others", () => {
     const queues = new GroupQueues({ maxQueuedBytes: 1_000, maxQueuedMessages: 1e9 });
     expect(fill(queues, busy, 10)).toBe(100);
     expect(fill(queues, quiet, 10)).toBe(50);
-    // However many come, it never gets to be twice as much.
+    // The total stays below twice the limit for any number of groups.
     for (let id = 3n; id < 100n; id += 1n) fill(queues, groupOf(id), 10);
     expect(queues.bytes).toBeLessThan(2_000);
   });
 
-  it("give as many messages and bytes at a time as they may, and no more", () => {
+  it("respect the message and byte limits of take()", () => {
     const queues = new GroupQueues({ maxQueuedBytes: 1e9, maxQueuedMessages: 1e9 });
     fill(queues, busy, 10, 20);
     const sizes = [queues.take(3, 1_000), queues.take(1_000, 40), queues.take(1_000, 49)];
     expect(sizes.map(({ batches }) => batches[0]?.messages.length)).toEqual([3, 4, 4]);
   });
 
-  it("take a message that is larger than all the room when nothing else waits", () => {
+  it("accept an oversized message when they are empty", () => {
     const queues = new GroupQueues({ maxQueuedBytes: 1_000, maxQueuedMessages: 1e9 });
     expect(fill(queues, busy, 5_000)).toBe(1);
     expect(take(queues, 100)).toEqual({ "1": [0] });
   });
 
-  it("give a group 32 KiB in its turn", () => {
+  it("give a group 32 KiB per turn", () => {
     const queues = new GroupQueues({ maxQueuedBytes: 1e9, maxQueuedMessages: 1e9 });
     for (const group of [busy, quiet]) fill(queues, group, 16 * KiB, 4);
     expect(take(queues, 48 * KiB)).toEqual({ "1": [0, 1], "2": [0] });
   });
 
-  it("have all their room again when they were cleared", () => {
+  it("regain their full capacity after clear()", () => {
     const queues = new GroupQueues({ maxQueuedBytes: 1_000, maxQueuedMessages: 100 });
     fill(queues, busy, 10);
     queues.clear();
@@ -95,7 +95,7 @@ describe("the queues of groups", () => {
     expect(fill(queues, busy, 10)).toBe(100);
   });
 
-  it("forget what is removed of one group alone", () => {
+  it("remove messages of one group only", () => {
     const queues = new GroupQueues({ maxQueuedBytes: 1_000, maxQueuedMessages: 1e9 });
     fill(queues, busy, 10, 5);
     fill(queues, quiet, 10, 5);
@@ -107,7 +107,7 @@ describe("the queues of groups", () => {
   });
 });
 
-/** The same as one plain list: whose turn comes next stands first. */
+/** A plain-list model of the queues. The group whose turn is next comes first. */
 class PlainQueues {
   turns: { readonly group: SendingGroup; readonly waiting: Queued[] }[] = [];
 
@@ -143,7 +143,7 @@ class PlainQueues {
     return gone.length;
   }
 
-  /** In the order in which the groups had their first turn. */
+  /** The result is ordered by each group's first turn. */
   take(maxMessages: number, maxBytes: number): Map<SendingGroup, Queued[]> {
     const taken = new Map<SendingGroup, Queued[]>();
     const all: Queued[] = [];
@@ -172,7 +172,7 @@ const describeBatch = ({ id }: SendingGroup, messages: readonly Message[], bytes
   `${messages.map(({ index }) => index).join(" ")} of ${id}: ${bytes}`;
 const sum = (queued: readonly Queued[]) => queued.reduce((bytes, each) => bytes + each.bytes, 0);
 
-describe("the queues of groups, whatever is done with them", () => {
+describe("group queues under random operations", () => {
   const groups = [1n, 2n, 3n, 4n].map(groupOf);
   const messages = Array.from({ length: 60 }, (_, index) => append(1n, 2n, BigInt(index), 0, 0));
   const anyGroup = fc.constantFrom(...groups);
@@ -192,7 +192,7 @@ describe("the queues of groups, whatever is done with them", () => {
     maxQueuedMessages: fc.constantFrom(4, 1e9),
   });
 
-  it("hold and give what plain lists would, and in the end everything", () => {
+  it("match plain lists and drain completely", () => {
     const property = fc.property(limits, fc.array(step, { maxLength: 50, size: "max" }), (limit, steps) => {
       const queues = new GroupQueues(limit);
       const plain = new PlainQueues(limit);

@@ -1,4 +1,4 @@
-// A peer behind @grpc/grpc-js with mutual TLS: what it hears of a node, and when it comes back as a node itself.
+// Tests a peer served by @grpc/grpc-js with mutual TLS, which is later replaced by a real node.
 
 import { fromBinary } from "@bufbuild/protobuf";
 import { type Metadata, Server, ServerCredentials } from "@grpc/grpc-js";
@@ -22,7 +22,7 @@ const authority = createAuthority("peers");
 
 async function grpcPeer({ cert, key, ca }: Identity) {
   const heard: Heard[] = [];
-  /** Requests with appends that have no answer yet. */
+  /** Requests with appends that are in flight. */
   let underWay = 0;
   let mostAtOnce = 0;
   const server = new Server();
@@ -68,7 +68,7 @@ async function grpcPeer({ cert, key, ca }: Identity) {
   return { port, heard, messages, mostAtOnce: () => mostAtOnce, stop: () => server.forceShutdown() };
 }
 
-test("it gets messages with the node's headers and token over TLS, appends in order, and exchanges once it serves them", async () => {
+test("a gRPC peer gets headers, token and ordered appends, and can become a node", async () => {
   const identity = authority.issue("node");
   const peer = await grpcPeer(identity);
   onTestFinished(peer.stop);
@@ -95,7 +95,7 @@ test("it gets messages with the node's headers and token over TLS, appends in or
   const appended = () => peer.messages().filter(({ entries }) => entries.length > 0);
   await expect.poll(() => appended().length).toBe(indexes.length);
   expect(appended().map(({ index }) => index)).toEqual(indexes);
-  // Each has a stream of its own, and would overtake others.
+  // Each request has its own stream, so concurrent ones could overtake each other.
   expect(peer.mostAtOnce()).toBe(1);
   expect(peer.heard[0]?.metadata.getMap()).toMatchObject({
     "raft-cluster-id": "test-cluster",
@@ -103,7 +103,7 @@ test("it gets messages with the node's headers and token over TLS, appends in or
     authorization: "Bearer of-a-peer",
   });
 
-  // It has no stream for the bodies of snapshots, and this one has none.
+  // The peer has no stream for snapshot bodies, and this snapshot has no body.
   transport.send([snapshotMessage(1n, 2n, "s", 0)]);
   await inbox.until(({ snapshotReports }) => snapshotReports.length === 1);
   expect(inbox.snapshotReports).toEqual([{ id: 2n, delivered: true }]);

@@ -1,4 +1,4 @@
-// What a process says to a peer beside messages, and where it says it: as little as will do, and at the place where the peer is now.
+// Tests the connections to a peer: probes are kept to a minimum, and traffic goes to the peer's current address.
 
 import { once } from "node:events";
 import { createServer, type ServerHttp2Session, type ServerHttp2Stream } from "node:http2";
@@ -20,7 +20,7 @@ async function start(id: NodeId, options?: TestHostOptions): Promise<TestHost> {
   return host;
 }
 
-test("a peer is asked whether it lives when it is told nothing else, four times in an election timeout", async () => {
+test("an idle peer is probed four times per election timeout", async () => {
   const clock = new ManualClock();
   const two = await start(2n);
   const one = await start(1n, { sending: { clock, electionTimeoutMs: 1_000 } });
@@ -38,7 +38,7 @@ test("a peer is asked whether it lives when it is told nothing else, four times 
     await until(1 + told);
     await clock.advance(250);
   }
-  // Nothing was asked meanwhile.
+  // No probe was sent meanwhile.
   expect(calls()).toBe(5);
   for (let asked = 1; asked <= 4; asked += 1) {
     await clock.advance(250);
@@ -47,7 +47,7 @@ test("a peer is asked whether it lives when it is told nothing else, four times 
   expect([calls(), two.transport.metrics().received[0]?.sendRaftMessage.messages]).toEqual([9, 4]);
 });
 
-test("a peer that has moved is reached there, although a group that closes still waits for it at the old place", async () => {
+test("a moved peer is reached while a closing group still waits at its old address", async () => {
   const silent = await rawServer();
   const limits = { connectTimeoutMs: 600_000, envelopeDeadlineMs: 600_000, closeGraceMs: 5_000 };
   const one = await start(1n, { limits });
@@ -63,7 +63,7 @@ test("a peer that has moved is reached there, although a group that closes still
   await closing;
 });
 
-test("a group that is closed hears nothing more, whatever becomes of what it said last", async () => {
+test("a closed group gets no reports about its last messages", async () => {
   const one = await start(1n, { limits: { closeGraceMs: 60_000 } });
   const two = await start(2n);
   const [from, to] = [one.group(7n, new Map([[2n, two.address]])), two.group(7n)];
@@ -83,7 +83,7 @@ test("a group that is closed hears nothing more, whatever becomes of what it sai
   await arrived;
   to.inbox.admitted = () => false;
   Object.assign(to.inbox, { hasRemoved: () => true });
-  // Node 3 is nowhere, and node 2 has removed this one.
+  // Node 3 has no address, and node 2 has removed this node.
   from.transport.send([heartbeat(1n, 3n), heartbeat(1n, 2n)]);
   await from.transport.close();
   goOn();
@@ -92,7 +92,7 @@ test("a group that is closed hears nothing more, whatever becomes of what it sai
   expect([told, from.inbox.unreachable, from.inbox.snapshotReports]).toEqual([[], [], []]);
 });
 
-test("appends of a group arrive one after the other where exchanges do not get through, however large they are", async () => {
+test("without exchanges, a group's appends are sent one at a time, whatever their size", async () => {
   const server = createServer();
   const sessions: ServerHttp2Session[] = [];
   server.on("session", (session) => sessions.push(session.on("error", () => undefined)));
@@ -117,7 +117,7 @@ test("appends of a group arrive one after the other where exchanges do not get t
   };
   server.on("stream", (stream, { ":path": path }) => {
     stream.on("error", () => undefined);
-    // The last ones are still to be answered when the test has seen all that it waits for.
+    // The last requests are still in flight when the test ends.
     take(stream, path).catch(() => stream.destroy());
   });
   await once(server.listen(0, "127.0.0.1"), "listening");

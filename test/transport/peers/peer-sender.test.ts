@@ -1,4 +1,4 @@
-// What is sent to one peer: which queue a message takes, when it leaves, and what is dropped with whom.
+// Tests sending to one peer: which queue a message uses, when it leaves, and which messages are dropped together.
 
 import { expect, onTestFinished, test } from "vitest";
 import { type Message, MessageType } from "../../../src/gen/eraftpb_pb.js";
@@ -20,20 +20,20 @@ import { PATIENT } from "../support/pair.js";
 import { startPatientPeer } from "../support/patient-peer.js";
 import { expectSoon, stateOf } from "../support/waiting.js";
 
-/** Told apart by its index. */
+/** Returns a message that is identified by its index. */
 function message(msgType: MessageType, index: number, bytes = 0): Message {
   return { ...append(1n, 2n, BigInt(index), bytes), msgType };
 }
 
 const small = (index: number) => message(MessageType.MsgAppend, index);
-/** More than an envelope: where groups share a peer, it takes the stream for bulk. */
+/** Larger than an envelope, so it uses the bulk stream when groups share the peer. */
 const large = (index: number) => message(MessageType.MsgAppend, index, 2_000);
 const beat = (index: number) => message(MessageType.MsgHeartbeat, index);
 const vote = (index: number) => message(MessageType.MsgRequestVote, index);
 const SMALL_BYTES = messageBytesBound(small(1));
 const LARGE_BYTES = messageBytesBound(large(1));
 
-/** Unless the limits say otherwise, each stream has one envelope under way at a time. */
+/** By default, each stream allows one envelope in flight. */
 async function open(changes: Partial<TransportLimits> = {}) {
   const limits = transportLimits({
     ...PATIENT,
@@ -72,10 +72,10 @@ async function open(changes: Partial<TransportLimits> = {}) {
   };
 }
 
-test("appends and proposals share a queue, and everything else another one", async () => {
+test("appends and proposals share one queue, and all other messages another", async () => {
   const types = Object.values(MessageType).filter((type) => typeof type === "number");
   const { sender, first } = await open({ maxEnvelopesInFlight: types.length, maxEnvelopeBytes: 1 });
-  // As many as may be under way.
+  // These votes fill the in-flight limit.
   first(...types.map(vote));
   const leaving = types.filter((type) => {
     const { inFlight } = sender.metrics();
@@ -85,7 +85,7 @@ test("appends and proposals share a queue, and everything else another one", asy
   expect(leaving.map((type) => MessageType[type])).toEqual(["MsgPropose", "MsgAppend"]);
 });
 
-test("a heartbeat takes the place of the oldest heartbeat, and of nothing else", async () => {
+test("a heartbeat evicts only the oldest heartbeat", async () => {
   const { peer, sender, first, arrived, unreachable } = await open({ maxQueuedHeartbeats: 2 });
   first(beat(1));
   first(vote(2), beat(3), vote(4), beat(5), beat(6));
@@ -96,7 +96,7 @@ test("a heartbeat takes the place of the oldest heartbeat, and of nothing else",
   expect(unreachable).toEqual([]);
 });
 
-test("appends are limited by their bytes, not by their number", async () => {
+test("appends are limited by bytes, not by count", async () => {
   const { sender, first } = await open({
     maxQueuedControlMessages: 1,
     maxQueuedAppendBytes: 3 * SMALL_BYTES,
@@ -105,7 +105,7 @@ test("appends are limited by their bytes, not by their number", async () => {
   expect(sender.metrics()).toMatchObject({ inFlight: 3, droppedMessages: 1 });
 });
 
-test("an answer may reject as many groups as an envelope has room for, and the others' messages count as taken", async () => {
+test("a response may reject an envelope's maximum of groups and accept the rest", async () => {
   const { peer, clock, sender, first, arrived, unreachable } = await open();
   first(small(1));
   await arrived("1");
@@ -117,7 +117,7 @@ test("an answer may reject as many groups as an envelope has room for, and the o
   expect([sender.metrics().sendRaftMessage.messages, unreachable]).toEqual([1, []]);
 });
 
-test("whatever is larger than a message may be is dropped by itself, and its group is told once", async () => {
+test("oversized messages are dropped individually, and their group is notified once", async () => {
   const { sender, failures, first, arrived, unreachable } = await open({ maxMessageBytes: LARGE_BYTES });
   const tooLarge = [MessageType.MsgAppend, MessageType.MsgReadIndex].map((type) => message(type, 1, 2_001));
   first(...tooLarge, large(2));
@@ -126,7 +126,7 @@ test("whatever is larger than a message may be is dropped by itself, and its gro
   await arrived("2");
 });
 
-test("messages of one group leave at once; once there are several, together at the end of each turn", async () => {
+test("one group's messages leave at once, and several groups' are batched per turn", async () => {
   const { clock, sender, first, second, arrived } = await open({ maxEnvelopesInFlight: 10 });
   for (const index of [1, 2]) first(small(index));
   expect(sender.metrics()).toMatchObject({ inFlight: 2, queued: 0 });
@@ -139,7 +139,7 @@ test("messages of one group leave at once; once there are several, together at t
   }
 });
 
-test("a message waits for the answer to an earlier one as long as the limits say", async () => {
+test("a message waits up to envelopeSpacingMs for the previous response", async () => {
   const { clock, sender, first } = await open({ maxEnvelopesInFlight: 10, envelopeSpacingMs: 30 });
   for (const index of [1, 2]) first(beat(index));
   await clock.advance(29);
@@ -153,7 +153,7 @@ test.each([
   { lost: "votes", envelope: "2", group: 1n, droppedMessages: 0 },
   { lost: "large appends", envelope: "3", group: 2n, droppedMessages: 2 },
 ])(
-  "appends that wait go with lost ones of their group, and with nothing else: $lost",
+  "queued appends are dropped only with lost appends of their group: $lost",
   async ({ envelope, group, droppedMessages }) => {
     const { peer, clock, sender, first, second, arrived, unreachable } = await open();
     first(small(1), vote(2));
@@ -167,7 +167,7 @@ test.each([
   },
 );
 
-test("appends that find no room on the stream for bulk are dropped, and their group is told", async () => {
+test("appends that overflow the bulk stream are dropped, and their group is notified", async () => {
   const { peer, clock, sender, first, second, arrived, unreachable } = await open({
     maxQueuedAppendBytes: LARGE_BYTES,
   });
@@ -184,7 +184,7 @@ test("appends that find no room on the stream for bulk are dropped, and their gr
 test.each([
   ["1", "2"],
   ["2", "1"],
-])("a sender is idle when appends and votes are answered: %s before %s", async (early, late) => {
+])("a sender is idle once appends and votes are acknowledged: %s before %s", async (early, late) => {
   const { peer, clock, sender, first, arrived } = await open();
   first(small(1), vote(2));
   const idle = sender.idle();
@@ -196,7 +196,7 @@ test.each([
   await idle;
 });
 
-test("a sender that closes forgets what waits in any queue, and ends its streams with their last answers", async () => {
+test("close() clears all queues and ends the streams after their last responses", async () => {
   const { peer, session, sender, first, second, arrived } = await open();
   first(small(1), vote(2));
   second(large(3));
@@ -207,7 +207,7 @@ test("a sender that closes forgets what waits in any queue, and ends its streams
   sender.close();
   expect(sender.metrics()).toMatchObject({ inFlight: 3, queued: 0, queuedBytes: 0 });
   for (const envelope of peer.arrived) peer.answer(envelope);
-  // Time stands still: it does not end by its grace.
+  // The clock is stopped, so this cannot end through the grace period.
   await session.close();
   expect(sender.metrics()).toMatchObject({ inFlight: 0, sendRaftMessage: { messages: 3 } });
 });

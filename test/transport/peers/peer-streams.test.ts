@@ -1,4 +1,4 @@
-// The streams to one peer: what shares one waits behind the other, so control messages, appends and bulk have one each.
+// Messages on one stream block each other, so control messages, appends and bulk data each have their own stream to a peer.
 
 import { fromBinary } from "@bufbuild/protobuf";
 import { expect, test } from "vitest";
@@ -17,7 +17,7 @@ import { append, heartbeat, RecordingLogger, snapshotMessage } from "../support/
 const HEADERS = { authorization: "Bearer of-one" };
 const limits = transportLimits({ maxEnvelopeBytes: 2_000 });
 
-/** Dials nobody. */
+/** A session that never dials. */
 class HeldSession extends Http2Session {
   readonly peer = new HeldPeer();
   override request: Http2Session["request"] = (method, path, headers) =>
@@ -46,7 +46,7 @@ function open() {
   return { clock, sender, streams: session.peer.streams };
 }
 
-/** The indexes of its messages. */
+/** Returns the indexes of the envelope's messages. */
 function describeEnvelope(bytes: Uint8Array): string {
   const messages = fromBinary(SendRaftMessageRequestSchema, bytes).groups.flatMap(({ message }) => message);
   return messages.map((message) => fromBinary(MessageSchema, message).index).join(" ") || "empty";
@@ -57,7 +57,7 @@ function envelopesOn({ sent }: HeldStream): string[] {
   return calls.map((call) => (call.kind === "call" ? describeEnvelope(call.body) : call.kind));
 }
 
-/** Two heartbeats, two small appends and two large ones, each in an envelope of its own. */
+/** Sends two heartbeats, two small appends and two large ones, each in its own envelope. */
 async function sendOfEachKind({ clock, sender }: ReturnType<typeof open>): Promise<void> {
   for (const nth of [1n, 2n]) {
     sender.send(calm, [append(1n, 2n, 20n + nth), beat(10n + nth)]);
@@ -66,13 +66,13 @@ async function sendOfEachKind({ clock, sender }: ReturnType<typeof open>): Promi
   }
 }
 
-test("each kind has its exchange, opened with the node's headers, and that for control messages comes first", async () => {
+test("each kind has its own exchange with the node's headers, control messages first", async () => {
   const opened = open();
   const { sender, streams } = opened;
   await sendOfEachKind(opened);
   void sender.sendSnapshot(calm, { ...snapshotMessage(1n, 2n, "", 0), index: 23n });
   sender.sendHeartbeat();
-  // Without waiting for the end of the turn.
+  // They were written without waiting for the end of the turn.
   expect(streams.map(envelopesOn)).toEqual([
     ["11", "12", "empty"],
     ["21", "22", "23"],
@@ -81,7 +81,7 @@ test("each kind has its exchange, opened with the node's headers, and that for c
   for (const { headers } of streams) expect(headers).toMatchObject(HEADERS);
 });
 
-test("to a peer without exchanges, appends go one after the other, and control messages side by side", async () => {
+test("without exchanges, appends are sequential and control messages concurrent", async () => {
   const opened = open();
   await sendOfEachKind(opened);
   for (const exchange of opened.streams.splice(0)) exchange.answer({ ":status": 404 });

@@ -1,4 +1,4 @@
-// When envelopes leave: at once while nothing is waited for, then with an answer, or after a moment without one.
+// An envelope leaves at once if no response is awaited. Otherwise it leaves with the next response, or after a short delay.
 
 import fc from "fast-check";
 import { describe, expect, it } from "vitest";
@@ -42,7 +42,7 @@ function queueOf(options: Partial<SendQueueOptions> = {}): {
   return { queue, clock, sent };
 }
 
-/** One that has just sent something, and has had its answer. */
+/** Returns a queue that has just sent a message and received its response. */
 async function busyQueueOf(): Promise<ReturnType<typeof queueOf>> {
   const busy = queueOf();
   push(busy.queue, 0);
@@ -56,13 +56,13 @@ function push(queue: SendQueue, ...indexes: number[]): void {
   queue.flush();
 }
 
-/** A whole envelope, which waits for no answer. */
+/** Pushes a full envelope, which does not wait for a response. */
 const pushFull = (queue: SendQueue) => push(queue, ...new Array<number>(10).fill(0));
 
 const indexesOf = (sent: readonly Sent[]) => sent.map(({ indexes }) => indexes);
 
-describe("a queue", () => {
-  it("sends a batch at once, and what comes meanwhile together when that is answered", async () => {
+describe("a send queue", () => {
+  it("sends a batch at once, and later messages together after its response", async () => {
     const { queue, clock, sent } = await busyQueueOf();
     push(queue, 1, 2);
     await clock.settle();
@@ -78,7 +78,7 @@ describe("a queue", () => {
     ]);
   });
 
-  it("is idle when everything has left, and everything was answered", async () => {
+  it("is idle when everything is sent and acknowledged", async () => {
     const { queue, clock, sent } = await busyQueueOf();
     await queue.idle();
     push(queue, 1);
@@ -93,7 +93,7 @@ describe("a queue", () => {
     expect(isIdle).toBe(true);
   });
 
-  it("does not wait for the answer of a peer that is far away", async () => {
+  it("does not wait for a distant peer's response", async () => {
     const { queue, clock, sent } = await busyQueueOf();
     push(queue, 1);
     await clock.settle();
@@ -106,7 +106,7 @@ describe("a queue", () => {
     expect(queue.inFlight).toBe(3);
   });
 
-  it("waits for no answer while messages come one by one, and lets some of them take their time", async () => {
+  it("sends spaced messages at once, and lets some responses be deferred", async () => {
     const { queue, clock, sent } = queueOf({ maxEnvelopesInFlight: 20 });
     for (let index = 1; index <= 10; index += 1) {
       push(queue, index);
@@ -119,7 +119,7 @@ describe("a queue", () => {
     expect(indexesOf(sent)).toEqual([1, 2, 3, 4, 5, 6, 7, 8, 9, 10].map((index) => [index]));
   });
 
-  it("wants the answer to a heartbeat at once: the round trip is measured by it", async () => {
+  it("needs an immediate response to a heartbeat, which measures the round trip", async () => {
     const { queue, clock, sent } = queueOf();
     for (const message of [append(1n, 2n, 1n), heartbeat(1n, 2n), append(1n, 2n, 2n)]) {
       queue.push(GROUP, message, 10);
@@ -129,7 +129,7 @@ describe("a queue", () => {
     expect(sent).toMatchObject([{ deferrable: true }, { deferrable: false }, { deferrable: true }]);
   });
 
-  it("does not wait for the responses to an unpaced queue's heartbeats that follow each other closely", async () => {
+  it("lets responses to closely spaced heartbeats be deferred when unpaced", async () => {
     const { queue, clock, sent } = queueOf({ maxEnvelopesInFlight: 20, isPaced: () => false });
     for (const afterMs of [0, 0, 0, 100]) {
       await clock.advance(afterMs);
@@ -140,7 +140,7 @@ describe("a queue", () => {
     expect(sent.map(({ deferrable }) => deferrable)).toEqual([false, true, true, false]);
   });
 
-  it("goes on after what waited for room was removed", async () => {
+  it("continues after its blocked messages are removed", async () => {
     const { queue, clock, sent } = queueOf({ maxEnvelopesInFlight: 1 });
     push(queue, 1);
     await clock.advance(5);
@@ -161,7 +161,7 @@ describe("a queue", () => {
     expect(sent.map(({ indexes }) => indexes.length)).toEqual([1, 10]);
   });
 
-  it("takes an envelope for full with its last byte, and then has no timer for it", async () => {
+  it("sends as soon as an envelope is exactly full, and cancels its timer", async () => {
     const { queue, clock, sent } = await busyQueueOf();
     push(queue, 0);
     for (let index = 1; index <= 9; index += 1) push(queue, index);
@@ -170,7 +170,7 @@ describe("a queue", () => {
     expect([sent.length, clock.timerCount]).toEqual([2, 0]);
   });
 
-  it("wants an answer at once when its envelope follows closely on the one before", () => {
+  it("needs an immediate response when envelopes follow each other closely", () => {
     const { queue, clock, sent } = queueOf({ maxEnvelopesInFlight: 20 });
     for (const afterMs of [0, 0.5, 0.25, 0.25]) {
       clock.jump(afterMs);
@@ -184,7 +184,7 @@ describe("a queue", () => {
     ]);
   });
 
-  it("lets eight answers take their time beside those that it waits for", () => {
+  it("allows at most eight deferrable responses in flight", () => {
     const { queue, clock, sent } = queueOf({ maxEnvelopesInFlight: 20 });
     for (const afterMs of [0, 0, 0, ...new Array<number>(8).fill(1)]) {
       clock.jump(afterMs);
@@ -193,7 +193,7 @@ describe("a queue", () => {
     expect(sent.filter(({ deferrable }) => deferrable)).toHaveLength(8);
   });
 
-  it("sends what has waited for room with the first answer, whatever else it waits for", async () => {
+  it("sends blocked messages as soon as any response arrives", async () => {
     const { queue, clock, sent } = await busyQueueOf();
     for (const _ of [1, 2, 3]) pushFull(queue);
     push(queue, 1);
@@ -203,7 +203,7 @@ describe("a queue", () => {
     expect(indexesOf(sent).slice(3)).toEqual([[1]]);
   });
 
-  it("waits no longer than a moment, also after what it has last waited with was removed", async () => {
+  it("keeps its delay bounded after the waiting messages are removed", async () => {
     const { queue, clock, sent } = await busyQueueOf();
     for (const index of [1, 2]) push(queue, index);
     queue.remove(GROUP, () => true);
@@ -213,7 +213,7 @@ describe("a queue", () => {
     expect(indexesOf(sent)).toEqual([[1], [3]]);
   });
 
-  it("wants the answer to a heartbeat at once, whatever shares its envelope", () => {
+  it("needs an immediate response to any envelope that contains a heartbeat", () => {
     const { queue, sent } = queueOf();
     const other = { ...GROUP, id: 1n };
     queue.push(GROUP, append(1n, 2n, 1n), 10);
@@ -222,7 +222,7 @@ describe("a queue", () => {
     expect(sent.map(({ deferrable }) => deferrable)).toEqual([false]);
   });
 
-  it("tells that nothing of a group is under way with its last answer, and all who wait that it is idle", async () => {
+  it("calls onAnswered and resolves idle() only after the last response", async () => {
     const answered: SendingGroup[] = [];
     const { queue, clock, sent } = queueOf({ onAnswered: (group) => answered.push(group) });
     push(queue, 1);
@@ -241,7 +241,7 @@ describe("a queue", () => {
     expect(await told()).toEqual([1, "ended", "ended"]);
   });
 
-  it("is not idle while something waits, and sends nothing of it when it was cleared", async () => {
+  it("is not idle while messages are queued, and drops them on clear()", async () => {
     const { queue, clock, sent } = await busyQueueOf();
     queue.push(GROUP, append(1n, 2n, 1n), 10);
     const idle = queue.idle();
@@ -255,14 +255,14 @@ describe("a queue", () => {
     expect(indexesOf(sent)).toEqual([[1]]);
   });
 
-  it("sends several full envelopes in the order of what is in them", async () => {
+  it("sends several full envelopes in order", async () => {
     const { queue, clock, sent } = queueOf();
     push(queue, ...Array.from({ length: 30 }, (_, nth) => nth));
     await clock.settle();
     expect(sent.map(({ indexes }) => indexes[0])).toEqual([0, 10, 20]);
   });
 
-  it("has no more under way than it may, and goes on in order", async () => {
+  it("respects the in-flight limit and continues in order", async () => {
     const { queue, clock, sent } = queueOf();
     for (let index = 1; index <= 6; index += 1) {
       push(queue, index);
@@ -279,7 +279,7 @@ describe("a queue", () => {
   });
 });
 
-describe("a queue, whatever comes and whenever answers do,", () => {
+describe("a send queue under random operations", () => {
   const groups = [1n, 2n, 3n].map((id): SendingGroup => ({ ...GROUP, id }));
   const anyGroup = fc.constantFrom(...groups);
   const step = fc.oneof(
@@ -304,7 +304,7 @@ describe("a queue, whatever comes and whenever answers do,", () => {
     readonly answer: () => void;
   }
 
-  it("sends each message once and in order, holds none back for nothing, and is left with nothing", async () => {
+  it("sends each message once, in order and without needless delay", async () => {
     const property = fc.asyncProperty(fc.array(step, { maxLength: 40, size: "max" }), async (steps) => {
       const bytesOf = new Map<number, number>();
       const waiting = new Map(groups.map((group) => [group, [] as number[]]));
@@ -341,7 +341,7 @@ describe("a queue, whatever comes and whenever answers do,", () => {
         envelope?.answer();
         await clock.settle();
         const left = underWay.flatMap(({ messages }) => messages.map(({ group }) => group));
-        // What was sent by that answer has its own.
+        // Messages sent because of that response await their own.
         for (const group of new Set(envelope?.messages.map((message) => message.group)))
           if (!left.includes(group)) expect(answered).toContain(group);
       };

@@ -1,4 +1,4 @@
-// Messages for groups that are not open: who asks for a new member has its group opened, once at a time, and not too many at once.
+// A message that brings in a new member opens its group. Each group is opened once at a time, and concurrent opens are limited.
 
 import { Code } from "@connectrpc/connect";
 import fc from "fast-check";
@@ -15,19 +15,19 @@ function message(msgType: MessageType, commit = 0n): Message {
   return Object.assign(newMessage(msgType, 2n), { commit });
 }
 
-test("only what brings a new member in opens a group", () => {
+test("only messages that bring in a new member open a group", () => {
   const opening: string[] = [];
   const groups = new UnknownGroups((id, from) => void opening.push(`${MessageType[Number(id)]} of ${from}`));
   const types = Object.values(MessageType).filter((type) => typeof type === "number");
   const other = message(MessageType.MsgAppend);
   for (const type of types) groups.reject(BigInt(type), [other, message(type), other], 3n);
   expect(opening.sort()).toEqual(["MsgHeartbeat of 3", "MsgRequestPreVote of 3", "MsgRequestVote of 3"]);
-  // Whoever has entries was here before.
+  // A non-zero commit index means that this node was a member before.
   groups.reject(100n, [message(MessageType.MsgHeartbeat, 1n)], 3n);
   expect(opening).toHaveLength(3);
 });
 
-test("a group is opened once at a time, and as many as there is room for", async () => {
+test("concurrent opens are deduplicated per group and limited in number", async () => {
   const step = fc.record({ id: fc.bigInt(1n, 80n), ends: fc.boolean() });
   const property = fc.asyncProperty(
     fc.array(step, { minLength: 100, maxLength: 300, size: "max" }),
@@ -41,7 +41,7 @@ test("a group is opened once at a time, and as many as there is room for", async
         return new Promise((resolve) => opening.set(id, resolve));
       });
       for (const { id, ends } of steps) {
-        // More come than go, so that the limit is reached.
+        // More opens start than finish, so that the limit is reached.
         if (ends && opening.size > MAX_OPENING - 4) {
           opening.get(id)?.();
           opening.delete(id);
@@ -60,7 +60,7 @@ test("a group is opened once at a time, and as many as there is room for", async
   await fc.assert(property, { ...propertyRuns(4), endOnFailure: true });
 });
 
-test("a candidate opens a group whatever it has committed, and again when the last attempt has ended", async () => {
+test("a vote request opens a group at any commit index, and again after each attempt", async () => {
   const opening: bigint[] = [];
   const groups = new UnknownGroups((id) => void opening.push(id));
   for (const type of [MessageType.MsgRequestPreVote, MessageType.MsgRequestVote]) {

@@ -1,5 +1,5 @@
-// The caller is authorized anew for every call of every RPC that nodes serve each other, also where many calls share
-// a stream, and nobody is believed who was not let in.
+// Every call of every peer RPC is authorized separately, even when many calls share a stream. Nothing is learned from a rejected
+// caller.
 
 import { create, toBinary } from "@bufbuild/protobuf";
 import { type Client, Code, ConnectError, createClient, type Transport } from "@connectrpc/connect";
@@ -42,7 +42,7 @@ const FROM_ONE = {
   "raft-incarnation": "i",
   "raft-address": "one:1",
 };
-/** A membership change is asked for by tools too, which are no node. */
+/** Tools, which are not nodes, may also request a membership change. */
 const CALLERS = {
   "a member": { headers: FROM_ONE, refusal: undefined, isOfCluster: true },
   "a member that says nothing more of itself": {
@@ -73,7 +73,7 @@ const CALLERS = {
 } as const;
 type Caller = (typeof CALLERS)[keyof typeof CALLERS];
 
-/** What may change between two calls of one caller. */
+/** The state that may change between two calls of one caller. */
 const state = { isMember: true, problem: "" };
 const heard: string[] = [];
 const learned: string[] = [];
@@ -124,7 +124,7 @@ afterAll(async () => {
   await node.close();
 });
 
-/** What each caller calls by: streams of its own, or one for all calls, which is opened with its headers. */
+/** Returns two clients: one with a stream per call, and one that shares a stream opened with the caller's headers. */
 function clientsOf(
   headers: Headers,
   { session, alone }: Ways = ways,
@@ -168,7 +168,7 @@ function rejectedRequests(): number {
 const ACCEPTED = { isMember: true, problem: "" };
 const REMOVED = { isMember: false, problem: "" };
 const EXCHANGED = { isMember: true, problem: "it has another data folder" };
-/** Each follows on each. */
+/** This sequence covers the transitions between the states. */
 const STATES = [EXCHANGED, EXCHANGED, REMOVED, REMOVED, ACCEPTED, ACCEPTED, REMOVED, EXCHANGED, ACCEPTED];
 
 const CASES = Object.entries(RPCS).flatMap(([rpc, call]) =>
@@ -177,7 +177,7 @@ const CASES = Object.entries(RPCS).flatMap(([rpc, call]) =>
   ),
 );
 
-it.each(CASES)("%s authorizes every call of %s, on a stream %s", async (rpc, _, way, call, caller) => {
+it.each(CASES)("%s authorizes every call of %s (stream: %s)", async (rpc, _, way, call, caller) => {
   const client = clientsOf(caller.headers)[way];
   for (const next of caller.refusal === undefined ? STATES : [ACCEPTED, ACCEPTED]) {
     Object.assign(state, next);
@@ -186,7 +186,7 @@ it.each(CASES)("%s authorizes every call of %s, on a stream %s", async (rpc, _, 
     const before = rejectedRequests();
     expect(await refusalOf(call(client, caller.headers))).toBe(expected);
     expect(heard.length + node.inbox.stepped.length).toBe(expected === undefined ? 1 : 0);
-    // A snapshot names its group only after its sender was let in.
+    // A snapshot names its group only after its sender has been admitted.
     const isLetIn = expected === undefined || (rpc === "installSnapshot" && next === REMOVED);
     const isHeard = isLetIn && rpc !== "sendRaftConfChange" && "raft-address" in caller.headers;
     expect(learned).toEqual(isHeard ? ["1 is i", "1 at one:1"] : []);
@@ -194,18 +194,21 @@ it.each(CASES)("%s authorizes every call of %s, on a stream %s", async (rpc, _, 
   }
 });
 
-it.each(Object.entries(RPCS))("%s is served only over connections that peers may use", async (_, call) => {
-  heard.length = 0;
-  const strict = await startTestNode({ id: 2n, allowedPeerNames: ["node-1"], receiving: TAKERS });
-  onTestFinished(() => strict.close());
-  const toStrict = waysTo(strict);
-  onTestFinished(() => toStrict.session.close());
-  for (const [way, client] of Object.entries(clientsOf(FROM_ONE, toStrict))) {
-    for (const attempt of ["first", "second"]) {
-      expect(await refusalOf(call(client, FROM_ONE)), `the ${attempt} call, ${way}`).toBe(
-        Code.PermissionDenied,
-      );
+it.each(Object.entries(RPCS))(
+  "%s is served only over connections that are allowed for peers",
+  async (_, call) => {
+    heard.length = 0;
+    const strict = await startTestNode({ id: 2n, allowedPeerNames: ["node-1"], receiving: TAKERS });
+    onTestFinished(() => strict.close());
+    const toStrict = waysTo(strict);
+    onTestFinished(() => toStrict.session.close());
+    for (const [way, client] of Object.entries(clientsOf(FROM_ONE, toStrict))) {
+      for (const attempt of ["first", "second"]) {
+        expect(await refusalOf(call(client, FROM_ONE)), `the ${attempt} call, ${way}`).toBe(
+          Code.PermissionDenied,
+        );
+      }
     }
-  }
-  expect(heard.length + strict.inbox.stepped.length).toBe(0);
-});
+    expect(heard.length + strict.inbox.stepped.length).toBe(0);
+  },
+);

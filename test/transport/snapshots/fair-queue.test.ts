@@ -1,9 +1,9 @@
-// Work for many peers in one queue: whose turn it is.
+// Tests the order of work for many peers in one queue.
 
 import { expect, test } from "vitest";
 import { FairQueue } from "../../../src/transport/snapshots/fair-queue.js";
 
-test("each peer has its turn, and one whose work was given up begins anew", async () => {
+test("peers take turns, and a forgotten peer starts afresh", async () => {
   const queue = new FairQueue(1);
   const done: string[] = [];
   const add = (to: bigint, name: string) =>
@@ -18,7 +18,7 @@ test("each peer has its turn, and one whose work was given up begins anew", asyn
   expect(done).toEqual(["a1", "b1", "a new", "a2", "b2", "a3"]);
 });
 
-test("a peer that comes later has its turn like others, and none of those that it was not there for", async () => {
+test("a peer that joins later gets no credit for earlier turns", async () => {
   const queue = new FairQueue(1);
   const done: string[] = [];
   const add = (to: bigint, name: string, meanwhile = () => {}) =>

@@ -1,5 +1,4 @@
-// The rate of snapshots, against a clock that only the test moves: what is let through when, in which order, and
-// that waiting can be given up.
+// Tests the snapshot rate limit with a manual clock: timing, order and cancellation.
 
 import { getEventListeners } from "node:events";
 import { describe, expect, it } from "vitest";
@@ -8,8 +7,8 @@ import { RateLimiter } from "../../../src/transport/snapshots/rate-limiter.js";
 
 const never = new AbortController().signal;
 
-describe("a pace of 1,000 bytes a second", () => {
-  it("lets the first piece go at once, and each next one when the one before it is due", async () => {
+describe("a rate of 1,000 bytes per second", () => {
+  it("passes the first chunk at once, and paces the following ones", async () => {
     const clock = new ManualClock();
     const limiter = new RateLimiter(clock, 1_000);
     const startedAtMs = clock.nowMs();
@@ -24,11 +23,11 @@ describe("a pace of 1,000 bytes a second", () => {
     await clock.advance(2_000);
     await all;
     expect(wentAtMs).toEqual([0, 500, 750, 1_000]);
-    // A large snapshot has thousands of pieces.
+    // A large snapshot has thousands of chunks, so listeners must not pile up.
     expect(getEventListeners(signal, "abort")).toEqual([]);
   });
 
-  it("is shared: two that take at once are served in turn, at one rate", async () => {
+  it("is shared by concurrent senders, which take turns", async () => {
     const clock = new ManualClock();
     const limiter = new RateLimiter(clock, 1_000);
     const startedAtMs = clock.nowMs();
@@ -45,7 +44,7 @@ describe("a pace of 1,000 bytes a second", () => {
     expect(went).toEqual(["a 0", "b 100", "a 200", "b 300", "a 400", "b 500"]);
   });
 
-  it("gives no credit for time in which nothing was sent", async () => {
+  it("gives no credit for idle time", async () => {
     const clock = new ManualClock();
     const limiter = new RateLimiter(clock, 1_000);
     await clock.advance(60_000);
@@ -60,7 +59,7 @@ describe("a pace of 1,000 bytes a second", () => {
     await second;
   });
 
-  it("stops waiting when the signal fires, and leaves no timer", async () => {
+  it("stops waiting when the signal aborts, and leaves no timer", async () => {
     const clock = new ManualClock();
     const limiter = new RateLimiter(clock, 1_000);
     await limiter.take(10_000, never);
@@ -72,7 +71,7 @@ describe("a pace of 1,000 bytes a second", () => {
     expect(clock.timerCount).toBe(0);
   });
 
-  it("cuts pieces that are due within a given time, at least 1 KiB", () => {
+  it("sizes chunks to fit a given time, with a minimum of 1 KiB", () => {
     const clock = new ManualClock();
     expect(new RateLimiter(clock, 1_000_000).pieceBytes(500, 256 * 1024)).toBe(256 * 1024);
     expect(new RateLimiter(clock, 100_000).pieceBytes(500, 256 * 1024)).toBe(50_000);
@@ -83,8 +82,8 @@ describe("a pace of 1,000 bytes a second", () => {
   });
 });
 
-describe("without a rate", () => {
-  it("nothing waits", async () => {
+describe("an unlimited rate", () => {
+  it("never delays a chunk", async () => {
     const limiter = new RateLimiter(new ManualClock(), Number.POSITIVE_INFINITY);
     for (let piece = 0; piece < 1_000; piece += 1) await limiter.take(1e9, never);
   });

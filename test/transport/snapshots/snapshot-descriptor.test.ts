@@ -1,4 +1,4 @@
-// What is taken for the body of a snapshot: its name becomes that of a file, and its size is what a disk has to have room for.
+// A snapshot's descriptor is validated, because its ID becomes a file name and its size must fit on the disk.
 
 import { create, toBinary } from "@bufbuild/protobuf";
 import { expect, test } from "vitest";
@@ -16,7 +16,7 @@ const codeOf = (name: string, sizeBytes = 1, maxBytes = 1_000): string => {
   }
 };
 
-test("a snapshot has a name that every disk can hold, and that leads nowhere else", () => {
+test("a snapshot ID must be a portable file name, not a path", () => {
   for (const name of ["a", "0", "s-1", "A.b_c-9", "x..y", "x".repeat(128)])
     expect(codeOf(name)).toBe(`${name} 1`);
   const others = [
@@ -39,14 +39,14 @@ test("a snapshot has a name that every disk can hold, and that leads nowhere els
   for (const name of [...others, "x".repeat(129)]) expect([name, codeOf(name)]).toEqual([name, "malformed"]);
 });
 
-test("a snapshot is as large as it may be, and as numbers can say", () => {
+test("a snapshot's size must be within the limit and a safe integer", () => {
   expect([0, 1_000, 1_001].map((bytes) => codeOf("a", bytes))).toEqual(["none", "a 1000", "tooLarge"]);
   const largest = Number.MAX_SAFE_INTEGER;
   expect(codeOf("a", largest, Number.POSITIVE_INFINITY)).toBe(`a ${largest}`);
   expect(codeOf("a", largest + 1, Number.POSITIVE_INFINITY)).toBe("tooLarge");
 });
 
-test("what describes no snapshot is malformed, and one that describes an empty one has no body", () => {
+test("an undecodable descriptor is malformed, and an empty one means no body", () => {
   const withData = (...data: readonly number[]) =>
     create(MessageSchema, { snapshot: { data: Uint8Array.from(data) } });
   expect(() => bodyOf(withData(0xff), 1_000)).toThrow(expect.objectContaining({ code: "malformed" }));

@@ -1,4 +1,4 @@
-// Each snapshot that is to be sent ends once, in whatever way: its group is told, its failure is noted, and nothing of it stays open.
+// Every outgoing snapshot ends exactly once: its group is notified, any failure is recorded, and nothing stays open.
 
 import { Code, ConnectError, type ServiceImpl } from "@connectrpc/connect";
 import { describe, expect, it, onTestFinished } from "vitest";
@@ -21,12 +21,12 @@ import { expectSoon, gate, stateOf } from "../support/waiting.js";
 type Install = ServiceImpl<typeof PlacementCenterService>["installSnapshot"];
 
 const BYTES = 1_000;
-/** A disk may give less than it is asked for. */
+/** A disk may return fewer bytes than requested. */
 const PIECE_BYTES = 300;
 const LARGE_BYTES = 2 * 1024 * 1024;
 const RESTARTED = new TransportError("killed", "the peer restarted");
 
-/** Has so much from the beginning, and takes the rest. */
+/** A peer that already holds `heldBytes` and accepts the rest. */
 const holding =
   (heldBytes: number): Install =>
   async (parts) => {
@@ -39,7 +39,7 @@ const failing =
   () =>
     Promise.reject(new ConnectError("many words ".repeat(1_000), code));
 
-/** All peers are the one that answers so. */
+/** Creates a sender whose peers are all served by `install`. */
 async function open(install: Install, changes: Partial<TransportLimits> = {}) {
   const address = await serve((router) => router.rpc(PlacementCenterService.method.installSnapshot, install));
   const [clock, logger, limits] = [new ManualClock(), new RecordingLogger(), transportLimits(changes)];
@@ -60,7 +60,7 @@ async function open(install: Install, changes: Partial<TransportLimits> = {}) {
     logIntervalMs: 1,
   });
   const [metrics, reports, whole] = [new RpcMetrics(clock), [] as string[], [] as Message[]];
-  /** Every file has 1,000 bytes, and is opened and closed when these say so. */
+  /** Every file has 1,000 bytes. `opening` and `close` control when opening and closing finish. */
   const files = {
     open: 0,
     opened: 0,
@@ -111,7 +111,7 @@ async function open(install: Install, changes: Partial<TransportLimits> = {}) {
 
 const snapshotTo = (to: NodeId, sizeBytes = BYTES, name = "s-1") => snapshotMessage(1n, to, name, sizeBytes);
 
-describe("a snapshot", () => {
+describe("an outgoing snapshot", () => {
   const noDescriptor = snapshotTo(2n);
   noDescriptor.snapshot?.data.fill(0xff);
 
@@ -148,7 +148,7 @@ describe("a snapshot", () => {
       failure: "rejected",
     },
   ])(
-    "that $way is reported once, counted, and leaves nothing open",
+    "is reported once, counted and cleaned up when it $way",
     async ({ install = holding(0), message = snapshotTo(2n), failure, ...expected }) => {
       const { clock, sender, failures, metrics, files, whole, send, reported } = await open(install, {
         maxSnapshotBytes: BYTES,
@@ -160,13 +160,13 @@ describe("a snapshot", () => {
       expect({ messages, bytes }).toEqual(expected.sent ?? { messages: 0, bytes: 0 });
       expect([failures.counts(), ofCalls, whole.length]).toEqual([counts, counts, expected.wholes ?? 0]);
       expect([files.open, sender.isSending(2n)]).toEqual([0, false]);
-      // Its session is closed when nobody has used it for a second.
+      // The session closes after one idle second.
       await clock.advance(1_000);
       await expectSoon(clock, () => clock.timerCount).toBe(0);
     },
   );
 
-  it("is in the log with where it went on, and is delivered although its file cannot be closed", async () => {
+  it("is logged with its resume offset, and delivered even if its file fails to close", async () => {
     const { logger, files, send, reported } = await open(holding(400));
     files.close = () => Promise.reject(new Error("the disk said no"));
     send(snapshotTo(2n));
@@ -175,7 +175,7 @@ describe("a snapshot", () => {
     expect(logger.lines).toEqual([{ level: "info", message: "sent a snapshot", fields }]);
   });
 
-  it("that goes inside its message keeps all else of it, and has failed when that has", async () => {
+  it("keeps its other fields when sent inline, and fails if that message fails", async () => {
     const { failures, whole, send, reported } = await open(failing(Code.Unimplemented));
     const message = snapshotTo(2n);
     send(message);
@@ -189,7 +189,7 @@ describe("a snapshot", () => {
     expect(failures.counts()).toEqual({ busy: 1 });
   });
 
-  it("waits for the bytes that it has sent, and no longer when it is given up", async () => {
+  it("is paced by the rate limit, and stops waiting when cancelled", async () => {
     const { clock, sender, metrics, send, reported } = await open(holding(0), {
       maxSnapshotBytesPerSecond: PIECE_BYTES,
     });
@@ -204,7 +204,7 @@ describe("a snapshot", () => {
     await reported("7 to 2: failed");
   });
 
-  it("is read into one piece of memory, and reported when its file is closed", async () => {
+  it("is read into one buffer, and reported after its file is closed", async () => {
     const { clock, files, send, reports, reported } = await open(holding(0));
     const [asked, closing] = [gate(), gate()];
     files.close = () => {
@@ -219,15 +219,15 @@ describe("a snapshot", () => {
     await reported("7 to 2: delivered");
   });
 
-  it("may be sent again in the moment in which it is reported", async () => {
+  it("can be resent from its report callback", async () => {
     const { send, reported } = await open(holding(0));
     send(snapshotTo(2n, BYTES, "gone"), { report: () => send(snapshotTo(2n)) });
     await reported("7 to 2: delivered");
   });
 });
 
-describe("of snapshots that are under way or wait", () => {
-  /** The first one is opening its file, and the others wait for their turn. */
+describe("running and queued snapshots", () => {
+  /** The first snapshot is opening its file, and the others are queued. */
   async function waiting(sizeBytes = BYTES) {
     const opened = await open(holding(0), { maxSnapshotSends: 1 });
     const { clock, files, groups, send } = opened;
@@ -238,7 +238,7 @@ describe("of snapshots that are under way or wait", () => {
     return { ...opened, opening };
   }
 
-  it("those of one peer are given up for its reason, and no file is opened for them any more", async () => {
+  it("cancelling a peer fails its snapshots and opens no more files for them", async () => {
     const { sender, failures, files, opening, reports, reported } = await waiting();
     sender.cancel(2n, RESTARTED);
     expect(reports, "its caller may be in the midst of a step").toEqual([]);
@@ -249,7 +249,7 @@ describe("of snapshots that are under way or wait", () => {
     expect([failures.counts(), files.opened, files.open]).toEqual([{ killed: 2 }, 3, 0]);
   });
 
-  it("those of one group are given up with it, and nobody else's are waited for", async () => {
+  it("closing a group cancels its snapshots without waiting for others", async () => {
     const { sender, failures, groups, opening, reported } = await waiting();
     await sender.closeGroup(groups[1]);
     await reported("8 to 2: failed", "8 to 3: failed");
@@ -262,20 +262,17 @@ describe("of snapshots that are under way or wait", () => {
     ["group", BYTES],
     ["process", BYTES],
     ["process", LARGE_BYTES],
-  ])(
-    "the end of their %s waits until a file of %i bytes is open and closed again",
-    async (what, sizeBytes) => {
-      const { sender, files, groups, opening } = await waiting(sizeBytes);
-      const closing = gate();
-      files.close = () => closing.opened;
-      const end = what === "group" ? sender.closeGroup(groups[0]) : sender.close();
-      for (const step of [opening, closing]) {
-        expect(await stateOf(end)).toBe("under way");
-        step.open();
-      }
-      await end;
-      if (what === "process") expect([files.opened, files.open]).toEqual([1, 0]);
-      await sender.close();
-    },
-  );
+  ])("closing the %s waits until a file of %i bytes is opened and closed", async (what, sizeBytes) => {
+    const { sender, files, groups, opening } = await waiting(sizeBytes);
+    const closing = gate();
+    files.close = () => closing.opened;
+    const end = what === "group" ? sender.closeGroup(groups[0]) : sender.close();
+    for (const step of [opening, closing]) {
+      expect(await stateOf(end)).toBe("under way");
+      step.open();
+    }
+    await end;
+    if (what === "process") expect([files.opened, files.open]).toEqual([1, 0]);
+    await sender.close();
+  });
 });

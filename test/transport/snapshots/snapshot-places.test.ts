@@ -1,5 +1,5 @@
-// Places for snapshots that come in: so many small ones and so many large ones at a time, one writer for each file, and whoever is
-// refused, replaced, cut off or done leaves nothing.
+// Tests the slots for incoming snapshots. Small and large ones have separate limits, each file has one writer, and a transfer
+// leaks nothing however it ends.
 
 import { create } from "@bufbuild/protobuf";
 import { Code, ConnectError } from "@connectrpc/connect";
@@ -47,7 +47,7 @@ interface Sending {
   readonly outcome: Promise<Code | undefined>;
 }
 
-/** Two groups of one node. */
+/** Sets up two groups on one node. */
 function setUp() {
   const clock = new ManualClock();
   const snapshots = new MemorySnapshots();
@@ -67,7 +67,7 @@ function setUp() {
     limits: transportLimits({ maxSnapshotReceives: PLACES, maxSnapshotSends: 1, snapshotStallMs: STALL_MS }),
   });
   const counted = new ReceivedRpc();
-  /** @param first what comes at once; silence: not even which snapshot it is */
+  /** @param first What is sent immediately. With "silence", not even the header is sent. */
   const begin = (
     group: bigint,
     name: string,
@@ -107,7 +107,7 @@ function send({ parts, size }: Sending, from = 0, to: number = SIZES[size]): voi
   parts.enqueue(create(InstallSnapshotRequestSchema, { part }));
 }
 
-it("small and large snapshots have places of their own, which are free again however one ends", async () => {
+it("small and large snapshots have separate slots, freed however a transfer ends", async () => {
   const property = fc.asyncProperty(fc.array(step, { maxLength: 25, size: "max" }), async (steps) => {
     const { clock, snapshots, counted, begin, left } = setUp();
     let present: Sending[] = [];
@@ -133,7 +133,7 @@ it("small and large snapshots have places of their own, which are free again how
         } else if (todo.does === "break") one.parts.error(new ConnectError("cut", Code.Unavailable));
         else one.cancel();
         expect((await one.outcome) === undefined).toBe(todo.does === "end");
-        // Otherwise it would not be sent again.
+        // Otherwise the body would not be sent again.
         snapshots.bodies.clear();
       }
       expect(left()).toEqual({ tasks: present.length, inFlight: present.length });
@@ -146,7 +146,7 @@ it("small and large snapshots have places of their own, which are free again how
   await fc.assert(property, propertyRuns(25));
 });
 
-it("whoever goes on now and then may take for ever, and whoever falls silent leaves its place", async () => {
+it("a slow transfer may take any time, but a stalled one loses its slot", async () => {
   const { clock, snapshots, begin, left } = setUp();
   const slow = begin(1n, "slow", "small");
   const silent = begin(1n, "silent", "small");
@@ -162,12 +162,12 @@ it("whoever goes on now and then may take for ever, and whoever falls silent lea
   expect(left()).toEqual({ tasks: 1, inFlight: 1 });
   slow.parts.close();
   expect(await slow.outcome).toBeUndefined();
-  // It need not come again.
+  // The bytes received so far need not be resent.
   expect(snapshots.partial.get("small-silent")).toHaveLength(PIECE_BYTES);
   expect([left(), clock.timerCount]).toEqual([{ tasks: 0, inFlight: 0 }, 0]);
 });
 
-/** From now on, each file is closed when the test says so. */
+/** Delays closing each file until the test allows it. */
 function holdFiles(snapshots: MemorySnapshots) {
   const files = { open: 0, mostOpen: 0, closing: gate() };
   const receive = snapshots.receive.bind(snapshots);
@@ -186,7 +186,7 @@ function holdFiles(snapshots: MemorySnapshots) {
 }
 
 it.each(["is whole", "breaks off", "is only asked for"])(
-  "a snapshot that %s keeps its place until its file is closed",
+  "a snapshot that %s keeps its slot until its file is closed",
   async (way) => {
     const { clock, snapshots, begin, left } = setUp();
     const files = holdFiles(snapshots);
@@ -215,7 +215,7 @@ it("a file has one writer, however many attempts wait for it", async () => {
   for (const { cancel } of attempts) cancel();
 });
 
-it("an attempt that waits for a file is given up by itself when that takes too long", async () => {
+it("an attempt that waits for a file times out", async () => {
   const { clock, snapshots, begin } = setUp();
   const files = holdFiles(snapshots);
   begin(1n, "a", "small");
@@ -226,7 +226,7 @@ it("an attempt that waits for a file is given up by itself when that takes too l
   files.closing.open();
 });
 
-it("a snapshot ends for its group when it is told to, as soon as its file is closed", async () => {
+it("an aborted transfer ends for its group once its file is closed", async () => {
   const { clock, snapshots, groups, begin } = setUp();
   const files = holdFiles(snapshots);
   const sending = begin(1n, "a", "small");
@@ -243,7 +243,7 @@ it.each([
   { where: "again", offset: 5, bytes: 10, code: Code.InvalidArgument },
   { where: "beyond a gap", offset: 11, bytes: 10, code: Code.InvalidArgument },
   { where: "beyond the end", offset: 10, bytes: SIZES.small - 9, code: Code.ResourceExhausted },
-])("a chunk that comes $where is not written", async ({ offset, bytes, code }) => {
+])("a chunk that arrives $where is not written", async ({ offset, bytes, code }) => {
   const { snapshots, begin } = setUp();
   const sending = begin(1n, "a", "small");
   send(sending, 0, 10);
@@ -253,7 +253,7 @@ it.each([
   expect(snapshots.partial.get("small-a")).toHaveLength(10);
 });
 
-it("the time that a chunk takes to be written does not count against the next one", async () => {
+it("time spent writing a chunk does not count towards the next one's timeout", async () => {
   const { clock, snapshots, begin } = setUp();
   const written = gate();
   snapshots.beforeWrite = () => written.opened;

@@ -1,5 +1,5 @@
-// Resuming a snapshot where every MiB of it that the receiver reads from its disk takes as long as nothing may move. Time passes only
-// while it reads.
+// Tests resuming a snapshot when each MiB that the receiver reads from disk takes a full stall timeout. Time passes only during
+// these reads.
 
 import { appendFile, type FileHandle, open, readFile } from "node:fs/promises";
 import { join } from "node:path";
@@ -21,10 +21,10 @@ const BODY = Buffer.alloc(3 * MiB, "what a state machine holds, ");
 
 interface Interruption {
   readonly arrived: number;
-  /** Ends the attempt that has brought so much. */
+  /** Ends the attempt that delivered `arrived` bytes. */
   readonly end: (receiver: SnapshotReceiver, partFile: string) => Promise<void>;
   readonly restarts?: boolean;
-  /** For the checksum, by all later attempts together. */
+  /** The total bytes that later attempts read for the checksum. */
   readonly readBytes: number;
 }
 
@@ -58,7 +58,7 @@ const interruptions: Readonly<Record<string, Interruption>> = {
 };
 
 test.each(Object.entries(interruptions))(
-  "after %s a snapshot goes on, however long its part takes to read, and no byte of it is read twice",
+  "after %s, a snapshot resumes on a slow disk and reads no byte twice",
   async (_event, { arrived, end, restarts = false, readBytes }) => {
     const message = snapshotMessage(1n, 2n, "s-1", BODY.length, crc32(BODY));
     const dir = await temporaryFolder();
@@ -79,7 +79,7 @@ test.each(Object.entries(interruptions))(
     one.snapshots.bodies.set("s-1", BODY);
     const disk = await slowDisk(clock);
     const reports = one.inbox.snapshotReports;
-    // Each that fails has waited for `STALL_MS`, and all the reading takes no longer than the others together.
+    // Each failed attempt waits for `STALL_MS`, so all but the last cover the time spent reading.
     const enough = readBytes / MiB + 1;
     while (reports.length < enough && reports.at(-1)?.delivered !== true) {
       const attempts = reports.length + 1;
@@ -93,7 +93,7 @@ test.each(Object.entries(interruptions))(
   },
 );
 
-/** From now on, until the test ends, whoever reads from an open file waits for it. */
+/** Makes every file read take `STALL_MS` until the test ends. */
 async function slowDisk(clock: ManualClock): Promise<{ readonly readBytes: number }> {
   const disk = { readBytes: 0 };
   const handles = await fileHandles();
@@ -111,7 +111,7 @@ async function slowDisk(clock: ManualClock): Promise<{ readonly readBytes: numbe
   return disk;
 }
 
-/** What all open files have in common. */
+/** Returns the prototype of all file handles. */
 async function fileHandles(): Promise<FileHandle> {
   const handle = await open(import.meta.dirname);
   await handle.close();

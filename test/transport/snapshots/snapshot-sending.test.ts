@@ -1,4 +1,4 @@
-// Snapshots on their way out: what holds one up is in nobody else's way, and what is not whole is not said to be delivered.
+// Tests outgoing snapshots. A stalled one blocks nothing else, and an incomplete one is never reported as delivered.
 
 import { expect, onTestFinished, test } from "vitest";
 import type { NodeId } from "../../../src/core/types.js";
@@ -21,7 +21,7 @@ async function start(options: TestNodeOptions): Promise<TestNode> {
   return node;
 }
 
-test("a snapshot that is stuck on its way holds no message up: it has a connection of its own", async () => {
+test("a stalled snapshot does not block messages, because it has its own connection", async () => {
   const one = await start({ id: 1n, limits: { pingIntervalMs: 600_000, snapshotStallMs: 600_000 } });
   const two = await start({ id: 2n });
   const wire = await wireTo(two.listener.address.port);
@@ -35,7 +35,7 @@ test("a snapshot that is stuck on its way holds no message up: it has a connecti
   };
   one.transport.send([snapshotMessage(1n, 2n, "s-1", BYTES)]);
   await arrived.opened;
-  // Of all connections that there are by now.
+  // This affects all existing connections.
   wire.loseFarEnds();
   one.transport.send([heartbeat(1n, 2n), append(1n, 2n, 1n)]);
   await two.inbox.until(({ stepped }) => stepped.length === 2);
@@ -46,7 +46,7 @@ test("a snapshot that is stuck on its way holds no message up: it has a connecti
 test.each<Partial<TransportLimits>>([
   { maxMessageBytes: 50_000, maxEnvelopeBytes: 50_000 },
   { snapshotChunkBytes: Number.POSITIVE_INFINITY },
-])("a snapshot goes in chunks that its peer takes, with the limits %o", async (limits) => {
+])("a snapshot is sent in chunks that the peer accepts, with limits %o", async (limits) => {
   const one = await start({ id: 1n, limits });
   const two = await start({ id: 2n, limits });
   introduce(one, two);
@@ -58,7 +58,7 @@ test.each<Partial<TransportLimits>>([
   ]);
 });
 
-test("the time in which a peer looks for what it has of a snapshot is none in which nothing moves here", async () => {
+test("the stall timer restarts after the peer responds to the probe", async () => {
   const STALL_MS = 100;
   const clock = new ManualClock();
   const one = await start({ id: 1n, limits: { snapshotStallMs: STALL_MS }, sending: { clock } });
@@ -84,7 +84,7 @@ test("the time in which a peer looks for what it has of a snapshot is none in wh
   expect(one.inbox.snapshotReports).toEqual([{ id: 2n, delivered: true }]);
 });
 
-test("a snapshot whose file is shorter than it was said to be is not delivered", async () => {
+test("a snapshot whose file is shorter than announced is not delivered", async () => {
   const [one, two] = [await start({ id: 1n }), await start({ id: 2n })];
   introduce(one, two);
   one.snapshots.bodies.set("s-1", new Uint8Array(BYTES - 1));
@@ -99,14 +99,14 @@ test.each([
   { peer: "refuses both", delivered: false },
   { peer: "has no known address", delivered: false },
 ])(
-  "of a snapshot and a message sent together neither is forgotten: the peer $peer",
+  "a snapshot and a message sent together both get an outcome: the peer $peer",
   async ({ peer, delivered }) => {
     const [one, two] = [await start({ id: 1n }), await start({ id: 2n })];
     if (peer !== "has no known address") introduce(one, two);
     if (peer === "refuses both") two.inbox.refusal = new Error("no room");
     one.snapshots.bodies.set("s-1", new Uint8Array(BYTES));
     one.transport.send([heartbeat(1n, 2n), snapshotMessage(1n, 2n, "s-1", BYTES)]);
-    // The leader sends the peer nothing else until it hears how the snapshot ended.
+    // The leader sends the peer nothing else until the snapshot's outcome is reported.
     await one.inbox.until(({ snapshotReports }) => snapshotReports.length === 1);
     expect(one.inbox.snapshotReports).toEqual([{ id: 2n, delivered }]);
     if (delivered) await two.inbox.until(({ stepped }) => stepped.length === 2);
@@ -118,7 +118,7 @@ test.each([
   [BYTES - 1, false],
   [BYTES, true],
   [BYTES + 1, false],
-])("a peer that says in the end that it has %i bytes of 1,000: delivered is %s", async (has, delivered) => {
+])("a peer that finally reports %i of 1,000 bytes: delivered is %s", async (has, delivered) => {
   const listener = await listenHttp2({
     host: "127.0.0.1",
     port: 0,
@@ -139,7 +139,7 @@ test.each([
   expect(one.inbox.snapshotReports).toEqual([{ id: 2n, delivered }]);
 });
 
-test("for a peer that has left while a snapshot was being opened, the file is closed and nothing else opened", async () => {
+test("if a peer leaves while its snapshot is opening, the file is closed unsent", async () => {
   const clock = new ManualClock();
   const one = await start({ id: 1n, sending: { clock } });
   one.transport.setMembers(new Map([[2n, one.address]]));
@@ -168,7 +168,7 @@ test("for a peer that has left while a snapshot was being opened, the file is cl
 
 const SMALL_AND_LARGE = [BYTES, 1024 * 1024 + 1];
 
-test.each(SMALL_AND_LARGE)("a peer that has restarted has its turn like others: %i bytes", async (bytes) => {
+test.each(SMALL_AND_LARGE)("a restarted peer gets its turn like the others: %i bytes", async (bytes) => {
   const one = await startTestHost(1n, { limits: { maxSnapshotSends: 1, closeGraceMs: 50 } });
   const [two, three] = [await startTestHost(2n), await startTestHost(3n)];
   for (const host of [one, two, three]) onTestFinished(() => host.close());
@@ -200,8 +200,8 @@ test.each(SMALL_AND_LARGE)("a peer that has restarted has its turn like others: 
   expect(order).toEqual([2n, 3n, 2n, 3n]);
 });
 
-test("all snapshots that are under way keep to one rate together, small and large ones", async () => {
-  // Time stands still, and whoever waits goes on at once: how long they would have is enough.
+test("small and large snapshots share one rate limit", async () => {
+  // The clock is stopped and timers fire at once. Only their requested delays are checked.
   const waits: number[] = [];
   const clock: Clock = {
     ...systemClock,
@@ -223,11 +223,11 @@ test("all snapshots that are under way keep to one rate together, small and larg
     return from.inbox.until(({ snapshotReports }) => snapshotReports.length === 1);
   });
   await Promise.all(sent);
-  // Each of the seven has a quarter of a second, and the last one waits for the six before it.
+  // Each of the seven chunks takes 250 ms, and the last one waits for the six before it.
   expect(waits).toContain(6 * 250);
 });
 
-test("each of as many snapshots as may be under way has its turn long before it counts as stuck", async () => {
+test("chunks are small enough that concurrent transfers never appear stalled", async () => {
   const limits = { snapshotStallMs: 16_000, maxSnapshotBytesPerSecond: 64 * 1024, maxSnapshotSends: 4 };
   const one = await start({ id: 1n, limits, sending: { clock: new ManualClock() } });
   const two = await start({ id: 2n });
@@ -244,6 +244,6 @@ test("each of as many snapshots as may be under way has its turn long before it 
     };
   });
   one.transport.send([snapshotMessage(1n, 2n, "s-1", body.length)]);
-  // Four small ones and four large ones: eight turns of each within the limit.
+  // Four small and four large transfers each get eight turns within the stall timeout.
   expect((await arrived) * 8 * 8).toBe(16 * 64 * 1024);
 });

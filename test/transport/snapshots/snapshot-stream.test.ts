@@ -1,5 +1,5 @@
-// Snapshot bodies over real HTTP/2: whole, resumed, replaced, refused and given up. The MsgSnapshot reaches the
-// node only after its body is complete, and the sender's runtime hears exactly one report per job.
+// Tests snapshot bodies over real HTTP/2: complete, resumed, replaced, rejected and cancelled. The MsgSnapshot reaches the node
+// only after its body is complete, and the sender's runtime gets exactly one report per job.
 
 import { connect, type Socket } from "node:net";
 import { create } from "@bufbuild/protobuf";
@@ -35,7 +35,7 @@ async function pair(limits: TestNodeOptions["limits"] = {}): Promise<[TestNode, 
   return [...both];
 }
 
-/** Of a prime length, so that no chunk is like the next one. */
+/** The length is prime, so that consecutive chunks differ. */
 const PATTERN = Uint8Array.from({ length: 251 }, (_, at) => at);
 
 function body(bytes: number): Uint8Array {
@@ -78,7 +78,7 @@ async function* stream(...parts: readonly InstallSnapshotRequest[]): AsyncGenera
 }
 
 describe("a snapshot", () => {
-  it("arrives whole, and its message only then", async () => {
+  it("arrives intact before its message is delivered", async () => {
     const [one, two] = await pair();
     const sent = body(5 * MiB + 123);
     one.snapshots.bodies.set("s-1", sent);
@@ -94,7 +94,7 @@ describe("a snapshot", () => {
     expect(two.inbox.stepped).toHaveLength(1);
   });
 
-  it("without a body is handed on as it is", async () => {
+  it("is passed on unchanged if it has no body", async () => {
     const [one, two] = await pair();
     one.transport.send([snapshotMessage(1n, 2n, "", 0)]);
     await one.inbox.until((inbox) => inbox.snapshotReports.length > 0);
@@ -102,7 +102,7 @@ describe("a snapshot", () => {
     expect(two.inbox.stepped).toHaveLength(1);
   });
 
-  it("goes on where an attempt broke off", async () => {
+  it("resumes where the previous attempt failed", async () => {
     const [one, two] = await pair();
     const sent = body(3 * MiB);
     one.snapshots.bodies.set("s-1", sent);
@@ -122,7 +122,7 @@ describe("a snapshot", () => {
     expect(two.inbox.stepped).toHaveLength(1);
   });
 
-  it("that the receiver has already is not sent again", async () => {
+  it("is not resent if the receiver already has it", async () => {
     const [one, two] = await pair();
     const sent = body(MiB);
     one.snapshots.bodies.set("s-1", sent);
@@ -133,7 +133,7 @@ describe("a snapshot", () => {
     expect(two.inbox.stepped).toHaveLength(1);
   });
 
-  it("of which the receiver seems to hold more than there is, is sent from its beginning", async () => {
+  it("restarts from the beginning if the receiver reports too many bytes", async () => {
     const [one, two] = await pair();
     const sent = body(MiB);
     one.snapshots.bodies.set("s-1", sent);
@@ -151,7 +151,7 @@ describe("a snapshot", () => {
     expect(Buffer.compare(two.snapshots.bodies.get("s-1") ?? new Uint8Array(0), sent)).toBe(0);
   });
 
-  it("does not hold heartbeats back", async () => {
+  it("does not delay heartbeats", async () => {
     const [one, two] = await pair();
     const sent = body(4 * MiB);
     one.snapshots.bodies.set("s-1", sent);
@@ -169,7 +169,7 @@ describe("a snapshot", () => {
     await one.inbox.until((inbox) => inbox.snapshotReports.length === 1);
   });
 
-  it("asked for again while it is under way is sent once", async () => {
+  it("is sent once if requested again while in flight", async () => {
     const [one, two] = await pair();
     one.snapshots.bodies.set("s-1", body(MiB));
     for (let repetition = 0; repetition < 5; repetition += 1) {
@@ -179,21 +179,21 @@ describe("a snapshot", () => {
     expect(two.snapshots.finished).toEqual(["s-1"]);
   });
 
-  it("that was replaced meanwhile is reported as failed", async () => {
+  it("is reported as failed if it was replaced meanwhile", async () => {
     const [one] = await pair();
     one.transport.send([snapshotMessage(1n, 2n, "gone", MiB)]);
     await one.inbox.until((inbox) => inbox.snapshotReports.length > 0);
     expect(one.inbox.snapshotReports).toEqual([{ id: 2n, delivered: false }]);
   });
 
-  it("to a peer without an address is reported as failed", async () => {
+  it("is reported as failed if the peer has no address", async () => {
     const [one] = await pair();
     one.transport.send([snapshotMessage(1n, 9n, "s-1", MiB)]);
     await one.inbox.until((inbox) => inbox.snapshotReports.length > 0);
     expect(one.inbox.snapshotReports).toEqual([{ id: 9n, delivered: false }]);
   });
 
-  it("is given up when nothing moves, and what arrived is kept", async () => {
+  it("times out when it stalls, and the received bytes are kept", async () => {
     const [one, two] = await pair({ snapshotStallMs: 400 });
     one.snapshots.bodies.set("s-1", body(4 * MiB));
     let release: () => void = () => {};
@@ -213,7 +213,7 @@ describe("a snapshot", () => {
     expect(two.inbox.stepped).toEqual([]);
   });
 
-  it("under way ends when the transport closes", async () => {
+  it("is cancelled when the transport closes", async () => {
     const [one, two] = await pair();
     one.snapshots.bodies.set("s-1", body(4 * MiB));
     let release: () => void = () => {};
@@ -233,7 +233,7 @@ describe("a snapshot", () => {
     expect(two.inbox.stepped).toEqual([]);
   });
 
-  it("at a rate so low that it takes longer than a stall may is no stall", async () => {
+  it("does not count as stalled when a low rate limit makes it slow", async () => {
     const slow = { maxSnapshotBytesPerSecond: 16 * 1024, snapshotChunkBytes: 8 * 1024, snapshotStallMs: 400 };
     const [one] = await pair({ ...slow, maxSnapshotSends: 1 });
     one.snapshots.bodies.set("s-1", body(24 * 1024));
@@ -244,7 +244,7 @@ describe("a snapshot", () => {
     expect(one.inbox.snapshotReports).toEqual([{ id: 2n, delivered: true }]);
   });
 
-  it("waits for its turn, and is reported at once when its peer leaves meanwhile", async () => {
+  it("is reported at once if its peer leaves while it is queued", async () => {
     const [one, two] = await pair({ maxSnapshotSends: 1 });
     one.snapshots.bodies.set("s-1", body(MiB));
     one.transport.setMembers(
@@ -270,7 +270,7 @@ describe("a snapshot", () => {
     expect(one.inbox.snapshotReports[1]).toEqual({ id: 2n, delivered: true });
   });
 
-  it("under way ends when its peer leaves", async () => {
+  it("is cancelled when its peer leaves during the transfer", async () => {
     const [one, two] = await pair();
     one.snapshots.bodies.set("s-1", body(4 * MiB));
     let release: () => void = () => {};
@@ -294,7 +294,7 @@ describe("a snapshot", () => {
     expect(one.inbox.snapshotReports, "it is reported once").toHaveLength(1);
   });
 
-  it("goes to so many peers at once as the limit says", async () => {
+  it("is sent to at most maxSnapshotSends peers at once", async () => {
     const [one, two] = await pair({ maxSnapshotSends: 1 });
     const three = await startTestNode({ id: 3n });
     cleanups.push(() => three.close());
@@ -311,7 +311,7 @@ describe("a snapshot", () => {
   });
 });
 
-it("small snapshots do not wait behind large ones that go to others", async () => {
+it("small snapshots do not wait behind large ones to other peers", async () => {
   const [one, two] = await pair({ maxSnapshotSends: 1 });
   const three = await startTestNode({ id: 3n });
   cleanups.push(() => three.close());
@@ -330,8 +330,8 @@ it("small snapshots do not wait behind large ones that go to others", async () =
   await one.inbox.until((inbox) => inbox.snapshotReports.length === 2);
 });
 
-describe("a snapshot on its way", () => {
-  it("keeps to the rate of the limits, and leaves its connection when it has ended", async () => {
+describe("a snapshot transfer", () => {
+  it("respects the rate limit, and closes its connection afterwards", async () => {
     const two = await startTestNode({ id: 2n });
     cleanups.push(() => two.close());
     const open = new Set<Socket>();
@@ -342,7 +342,7 @@ describe("a snapshot on its way", () => {
       socket.pipe(inner).pipe(socket);
     });
     cleanups.push(() => way.close());
-    // Time stands still, and whoever waits goes on at once: how long they would have is enough.
+    // The clock is stopped and timers fire at once. Only their requested delays are checked.
     const waits: number[] = [];
     const clock: Clock = {
       ...systemClock,
@@ -365,7 +365,7 @@ describe("a snapshot on its way", () => {
     await expect.poll(() => open.size, { interval: 1 }).toBe(0);
   });
 
-  it("goes no further than it has been written there, and on from there", async () => {
+  it("pauses while the receiver's writes are blocked, then continues", async () => {
     const [one, two] = await pair({ streamWindowBytes: 100_000 });
     let release: () => void = () => {};
     const held = new Promise<void>((resolve) => {
@@ -391,7 +391,7 @@ describe("a snapshot on its way", () => {
     expect(one.inbox.snapshotReports).toEqual([{ id: 2n, delivered: true }]);
   });
 
-  it("is sent when it is as large as it may be, and not when it is larger", async () => {
+  it("succeeds at exactly maxSnapshotBytes, and fails above it", async () => {
     const [one, two] = await pair({ maxSnapshotBytes: 100 });
     for (const [nth, bytes] of [100, 101].entries()) {
       one.snapshots.bodies.set(`s-${bytes}`, body(bytes));
@@ -402,7 +402,7 @@ describe("a snapshot on its way", () => {
     expect(two.snapshots.finished).toEqual(["s-100"]);
   });
 
-  it("does not reach the node when its body turns out to be another one", async () => {
+  it("delivers no message if the body's checksum does not match", async () => {
     const [one, two] = await pair();
     one.snapshots.bodies.set("s-1", body(100));
     const receive = two.snapshots.receive.bind(two.snapshots);
@@ -413,7 +413,7 @@ describe("a snapshot on its way", () => {
     expect([one.inbox.snapshotReports, two.inbox.stepped]).toEqual([[{ id: 2n, delivered: false }], []]);
   });
 
-  it("goes inside its message to a peer that takes nothing else, if it fits", async () => {
+  it("is inlined for a peer without InstallSnapshot, if the body fits", async () => {
     const taken: Uint8Array[] = [];
     const listener = await listenHttp2({
       ...{ host: "127.0.0.1", port: 0, logger: new RecordingLogger(), shutdownGraceMs: 50 },
@@ -428,12 +428,12 @@ describe("a snapshot on its way", () => {
     const one = await startTestNode({ id: 1n, limits });
     cleanups.push(() => one.close());
     one.transport.setMembers(new Map([[2n, `127.0.0.1:${listener.address.port}`]]));
-    // There is room for the ids of many members beside it.
+    // This leaves space for the IDs of many members.
     const sent = body(limits.maxMessageBytes - 16 * 1024);
     for (const [nth, sizeBytes] of [sent.length, sent.length + 1].entries()) {
       one.snapshots.openRead = async () => ({
         sizeBytes,
-        // As a disk may, in pieces that are smaller than what was asked for.
+        // Like a disk, this returns fewer bytes than requested.
         read: async (offset) => sent.subarray(offset, offset + 10_000),
         close: async () => undefined,
       });
@@ -450,7 +450,7 @@ describe("a snapshot on its way", () => {
   });
 });
 
-describe("InstallSnapshot refuses", () => {
+describe("InstallSnapshot validation", () => {
   const message = snapshotMessage(1n, 2n, "s-1", 100);
   const refusals: { title: string; parts: InstallSnapshotRequest[]; code: Code }[] = [
     { title: "an empty stream", parts: [], code: Code.InvalidArgument },
@@ -498,14 +498,14 @@ describe("InstallSnapshot refuses", () => {
     },
   ];
 
-  it.each(refusals)("$title", async ({ parts, code }) => {
+  it.each(refusals)("rejects $title", async ({ parts, code }) => {
     const [, two] = await pair({ maxSnapshotBytes: 1e8 });
     expect(await codeOf(clientOf(two).installSnapshot(stream(...parts), { headers: HEADERS }))).toBe(code);
     expect(two.inbox.stepped).toEqual([]);
     expect(two.snapshots.finished).toEqual([]);
   });
 
-  it("a sender from another cluster, before anything is read", async () => {
+  it("rejects a sender from another cluster before reading anything", async () => {
     const [, two] = await pair();
     const call = clientOf(two).installSnapshot(stream(header(message)), {
       headers: { ...HEADERS, "raft-cluster-id": "other" },
@@ -513,7 +513,7 @@ describe("InstallSnapshot refuses", () => {
     expect(await codeOf(call)).toBe(Code.PermissionDenied);
   });
 
-  it("more snapshots at once than it has room for", async () => {
+  it("rejects more concurrent snapshots than the limit", async () => {
     const [, two] = await pair({ maxSnapshotReceives: 1 });
     let release: () => void = () => {};
     const held = new Promise<void>((resolve) => {
@@ -535,7 +535,7 @@ describe("InstallSnapshot refuses", () => {
     expect((await first).receivedBytes).toBe(100n);
   });
 
-  it("a message that the node has no room for, and takes it on repetition without the body", async () => {
+  it("rejects the message when the inbox is full, and a retry needs no body", async () => {
     const [one, two] = await pair();
     one.snapshots.bodies.set("s-1", body(100));
     two.inbox.refusal = new RaftNodeError("inboxFull", "full");
@@ -550,8 +550,8 @@ describe("InstallSnapshot refuses", () => {
   });
 });
 
-describe("a stream that its sender has lost", () => {
-  it("an attempt that has waited for the one before it, and for whose group that was the end", async () => {
+describe("an abandoned stream", () => {
+  it("a waiting attempt is rejected if its group closes meanwhile", async () => {
     const [, two] = await pair();
     const client = clientOf(two);
     const message = snapshotMessage(1n, 2n, "s-1", 100);
@@ -577,7 +577,7 @@ describe("a stream that its sender has lost", () => {
     expect(two.snapshots.writes).toHaveLength(1);
   });
 
-  it("makes room for the next attempt with the same snapshot", async () => {
+  it("is superseded by the next attempt with the same snapshot", async () => {
     const [, two] = await pair();
     const client = clientOf(two);
     const message = snapshotMessage(1n, 2n, "s-1", 100);

@@ -1,4 +1,4 @@
-// However an upload ends, whoever began it hears why, and nothing of it stays open.
+// However an upload ends, its caller gets the reason and nothing stays open.
 
 import { getEventListeners, once } from "node:events";
 import { createServer, type IncomingHttpHeaders, type ServerHttp2Stream } from "node:http2";
@@ -12,20 +12,20 @@ import { DEFAULT_TRANSPORT_LIMITS } from "../../../src/transport/limits.js";
 import { upload } from "../../../src/transport/snapshots/streaming-upload.js";
 import { systemClock } from "../support/doubles.js";
 
-/** More than a peer takes that does not read. */
+/** More than fits in the window of a peer that does not read. */
 const LARGE = new Uint8Array(1_000_000);
 const GIVEN_UP = new Error("given up");
 const NOTHING = { sources: 0, streams: 0, listeners: 0 };
 
 interface Uploads {
-  /** Each as its own message, in two parts. */
+  /** Sends each as a separate message, in two parts. */
   send(messages: Iterable<Uint8Array>): Promise<Uint8Array>;
   giveUp(): void;
-  /** A stream is open, and nothing was sent on it. */
+  /** Called when a stream is open but nothing has been sent on it. */
   onOpened: () => void;
-  /** The peer has the headers. It reads when this does. */
+  /** Called when the peer has the headers. The peer reads only if this callback does. */
   onStream: (stream: ServerHttp2Stream, headers: IncomingHttpHeaders) => void;
-  /** What is still open or listened to. */
+  /** Counts the sources, streams and listeners that are still open. */
   left(): typeof NOTHING;
 }
 
@@ -83,7 +83,7 @@ async function open(): Promise<Uploads> {
   return uploads;
 }
 
-/** @param message undefined: there is none; so for its end */
+/** Responds with a message frame and an end frame. Each is omitted if it is undefined. */
 function answer(stream: ServerHttp2Stream, message: string | undefined, end: string | undefined): void {
   stream.respond({ ":status": 200, "content-type": "application/connect+proto" });
   for (const [text, flags] of [[message, 0] as const, [end, endStreamFlag] as const]) {
@@ -109,14 +109,14 @@ const MOMENTS: Readonly<Record<string, (uploads: Uploads) => void>> = {
   },
 };
 
-test.each(Object.entries(MOMENTS))("it may be given up %s", async (_, prepare) => {
+test.each(Object.entries(MOMENTS))("an upload can be cancelled %s", async (_, prepare) => {
   const uploads = await open();
   prepare(uploads);
   await expect(uploads.send([LARGE])).rejects.toBe(GIVEN_UP);
   await expect.poll(uploads.left, { interval: 1 }).toEqual(NOTHING);
 });
 
-test("it ends with whatever its messages are read from", async () => {
+test("an upload fails when its message source throws", async () => {
   const uploads = await open();
   uploads.onStream = (stream) => void stream.resume();
   function* broken() {
@@ -127,7 +127,7 @@ test("it ends with whatever its messages are read from", async () => {
   await expect.poll(uploads.left, { interval: 1 }).toEqual(NOTHING);
 });
 
-test("a peer that refuses it is heard at once, and sent nothing more", async () => {
+test("a peer's rejection ends the upload immediately", async () => {
   const uploads = await open();
   uploads.onStream = (stream) =>
     answer(stream, "", '{"error":{"code":"resource_exhausted","message":"full"}}');
@@ -143,7 +143,7 @@ test("a peer that refuses it is heard at once, and sent nothing more", async () 
   expect(read).toBe(0);
 });
 
-test("each message has left before the next one is read into its memory", async () => {
+test("each message is sent before its buffer is reused", async () => {
   const uploads = await open();
   const MESSAGES = 20;
   const arrived: number[][] = [];
@@ -174,12 +174,12 @@ test.each([
     Code.Unimplemented,
   ],
   ["in gRPC's words", { ":status": 200, "content-type": "application/grpc" }, Code.Unimplemented],
-  // A proxy, perhaps, whose peer is back in a moment.
+  // This may be a proxy whose backend returns shortly.
   ["HTTP 503", { ":status": 503 }, Code.Unknown],
   ["HTTP 403", { ":status": 403 }, Code.Unknown],
   ["HTTP 302", { ":status": 302 }, Code.Unknown],
   ["nothing", { ":status": 200, "content-type": "application/connect+proto" }, Code.Internal],
-])("a peer that answers %s is known to serve no uploads, or not", async (_, headers, code) => {
+])("maps the response to an error code when the peer returns %s", async (_, headers, code) => {
   const uploads = await open();
   uploads.onStream = (stream) => stream.respond(headers, { endStream: true });
   await expect(uploads.send([LARGE])).rejects.toMatchObject({ code });
@@ -190,13 +190,13 @@ test.each([
   ["a message without an end", "done", undefined, { code: Code.Internal }],
   ["an end without a message", undefined, "{}", { code: Code.Internal }],
   ["more than is expected", "x".repeat(1_000), "{}", { failure: "tooLarge" }],
-])("%s is no answer", async (_, message, end, error) => {
+])("rejects a response with %s", async (_, message, end, error) => {
   const uploads = await open();
   uploads.onStream = (stream) => answer(stream, message, end);
   await expect(uploads.send([])).rejects.toMatchObject(error);
 });
 
-test("an error that comes instead of a stream has its own code and words", async () => {
+test("an error response keeps its code and message", async () => {
   const uploads = await open();
   uploads.onStream = (stream) => {
     stream.respond({ ":status": 404, "content-type": "application/json" });
@@ -205,7 +205,7 @@ test("an error that comes instead of a stream has its own code and words", async
   await expect(uploads.send([])).rejects.toMatchObject({ code: Code.NotFound, rawMessage: "no such group" });
 });
 
-test("it is a call of the Connect protocol, as servers of any make expect one", async () => {
+test("an upload uses the standard Connect headers", async () => {
   const uploads = await open();
   let said: IncomingHttpHeaders = {};
   uploads.onStream = (stream, headers) => {
@@ -221,7 +221,7 @@ test("it is a call of the Connect protocol, as servers of any make expect one", 
   });
 });
 
-test("one that was given up before it begins opens no stream", async () => {
+test("an upload cancelled in advance opens no stream", async () => {
   const uploads = await open();
   let opened = 0;
   uploads.onOpened = () => {

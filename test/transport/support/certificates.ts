@@ -1,4 +1,4 @@
-// Certificates made on the spot: an authority, and nodes signed by it. X.509 in DER, no more of it than TLS needs.
+// Generates an authority and node certificates signed by it, with the minimum of DER-encoded X.509 that TLS needs.
 
 import { generateKeyPairSync, type KeyObject, randomBytes, sign } from "node:crypto";
 
@@ -7,14 +7,14 @@ export interface Authority {
   issue(name: string, terms?: Partial<Terms>): Identity;
 }
 
-/** What a certificate holds for, from 2020 to 2049 and for every purpose by default. */
+/** A certificate's validity. By default it is valid from 2020 to 2049, for every purpose. */
 export interface Terms {
-  /** As YYMMDD. */
+  /** The format is YYMMDD. */
   readonly from: string;
   readonly until: string;
-  /** Only for proving that somebody is a server. */
+  /** Restricts the certificate to server authentication. */
   readonly isForServersOnly: boolean;
-  /** One more among the alternative names, where it says who somebody is in a directory. */
+  /** An additional URI among the subject alternative names. */
   readonly uri: string;
 }
 

@@ -1,4 +1,4 @@
-// What tests of the transport share: a logger that keeps its lines, the machine's own clock, and messages.
+// Shared helpers of the transport tests: a recording logger, the system clock, and message builders.
 
 import { create, toBinary } from "@bufbuild/protobuf";
 import { expect } from "vitest";
@@ -15,7 +15,7 @@ import {
 import { MembershipRecordSchema, SnapshotDescriptorSchema } from "../../../src/gen/records_pb.js";
 import type { Clock, Logger } from "../../../src/node/ports.js";
 
-/** For counts in `toMatchObject`, which takes an empty object for any. */
+/** Matches only empty counts. In `toMatchObject`, a plain empty object would match anything. */
 export const NONE: unknown = expect.toSatisfy((counts: object) => Object.keys(counts).length === 0);
 
 export const systemClock: Clock = {

@@ -1,4 +1,4 @@
-// Processes with many groups, over real HTTP/2 sockets on the loopback.
+// Test hosts with many groups, over real HTTP/2 sockets on the loopback.
 
 import type { GroupId, NodeId } from "../../../src/core/types.js";
 import type { PeerTransport } from "../../../src/node/ports.js";

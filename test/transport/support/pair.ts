@@ -17,7 +17,7 @@ import { ReceivedMetrics } from "../../../src/transport/transport-metrics.js";
 import type { Identity } from "./certificates.js";
 import { RecordingLogger, systemClock } from "./doubles.js";
 
-/** Nothing sends a message again here: one that a busy machine delays must not be given up. Tests of time limits set their own. */
+/** Nothing is retried here, so a message delayed by a busy machine must not time out. Tests of timeouts set their own limits. */
 export const PATIENT: Partial<TransportLimits> = {
   connectTimeoutMs: 120_000,
   envelopeDeadlineMs: 120_000,
@@ -42,14 +42,14 @@ export interface TestNodeOptions {
   readonly incarnation?: string;
   readonly limits?: Partial<TransportLimits>;
   readonly shutdownGraceMs?: number;
-  /** Mutual TLS with this identity; asked anew for every dial. */
+  /** Enables mutual TLS with this identity. It is called for every dial. */
   readonly identity?: () => Identity;
   readonly allowedPeerNames?: readonly string[];
   readonly requireTlsOffLoopback?: boolean;
   /** Authorizes calls before the node does. */
   readonly guard?: CallGuard;
   readonly proposeConfChange?: (change: Uint8Array, signal: AbortSignal) => Promise<Uint8Array>;
-  /** More options of the two halves. */
+  /** Extra options for the sending and receiving sides. */
   readonly sending?: Partial<ConnectTransportOptions>;
   readonly receiving?: Partial<RaftServiceOptions>;
 }

@@ -1,4 +1,4 @@
-// A peer that answers an envelope when the test says so, and as it says.
+// A peer whose responses to envelopes the test controls.
 
 import { fromBinary } from "@bufbuild/protobuf";
 import type { ConnectRouter } from "@connectrpc/connect";
@@ -8,7 +8,7 @@ import { type GroupRejection, PlacementCenterService } from "../../../src/gen/se
 import { listenHttp2 } from "../../../src/transport/listeners.js";
 import { RecordingLogger } from "./doubles.js";
 
-/** Serves these until the test has ended. Resolves with its address. */
+/** Serves the routes until the test ends. Resolves with the address. */
 export async function serve(routes: (router: ConnectRouter) => void): Promise<string> {
   const logger = new RecordingLogger();
   const listener = await listenHttp2({ host: "127.0.0.1", port: 0, routes, logger, shutdownGraceMs: 1 });
@@ -18,9 +18,9 @@ export async function serve(routes: (router: ConnectRouter) => void): Promise<st
 
 export interface PatientPeer {
   readonly address: string;
-  /** Each envelope that has arrived, as the indexes of its messages: "1 2". */
+  /** The received envelopes, each as the indexes of its messages: "1 2". */
   readonly arrived: readonly string[];
-  /** Takes all of this one in, but for these groups. */
+  /** Acknowledges the envelope, except for the rejected groups. */
   answer(envelope: string, ...rejected: GroupRejection[]): void;
 }
 

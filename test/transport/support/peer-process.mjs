@@ -1,4 +1,4 @@
-// A node's receiving side in a process of its own: prints its port, then one line per message that it took in.
+// Runs a node's receiving side in its own process. Prints its port, then one line per accepted message.
 
 import { listenHttp2 } from "../../../dist/transport/listeners.js";
 import { raftRoutes } from "../../../dist/transport/raft-service.js";

@@ -1,4 +1,4 @@
-// Peers that misbehave below HTTP: one that accepts and says nothing, a wire that can be frozen or cut.
+// Peers that misbehave below HTTP: a silent server, and a relay that can be frozen or cut.
 
 import { type AddressInfo, connect, createServer, type Server, type Socket } from "node:net";
 
@@ -14,7 +14,7 @@ export interface RawServer {
   close(): Promise<void>;
 }
 
-/** Accepts connections and hands them to `onConnection`; by default it never answers anything. */
+/** Accepts connections and passes them to `onConnection`. By default it never responds. */
 export async function rawServer(onConnection: (socket: Socket) => void = () => {}): Promise<RawServer> {
   const sockets = new Set<Socket>();
   let accepted = 0;
@@ -40,7 +40,7 @@ export interface Wire extends RawServer {
   /** Bytes stop in both directions; connections stay open. New ones are accepted and not served. */
   freeze(): void;
   thaw(): void;
-  /** The far end of every connection is gone and says nothing, as after a loss of power; new ones are served. */
+  /** Silences all existing connections, as after a power failure at the far end. New ones are served. */
   loseFarEnds(): void;
   /** Ends every connection with a TCP reset. */
   cut(): void;

@@ -1,4 +1,4 @@
-// For tests that decide themselves when something ends, and when time passes.
+// Helpers for tests that control when operations finish and when time passes.
 
 import { expect } from "vitest";
 import type { ManualClock } from "../../../src/testing/manual-clock.js";
@@ -8,7 +8,7 @@ export interface Gate {
   open(): void;
 }
 
-/** A promise that is kept when the test says so. */
+/** Returns a promise that resolves when the test calls `open`. */
 export function gate(): Gate {
   let open = (): void => undefined;
   const opened = new Promise<void>((resolve) => {
@@ -17,14 +17,14 @@ export function gate(): Gate {
   return { opened, open: () => open() };
 }
 
-/** Whether it is over, well or not, when no promise has anything left to do. */
+/** Returns whether the promise has settled once all pending microtasks have run. */
 export function stateOf(work: Promise<unknown>): Promise<"ended" | "under way"> {
   const ended = () => "ended" as const;
   const later = new Promise<"under way">((resolve) => setImmediate(resolve, "under way"));
   return Promise.race([work.then(ended, ended), later]);
 }
 
-/** As `expect.poll`, for what needs sockets and turns of the clock, but none of its time. */
+/** Like `expect.poll`, but also runs the manual clock's due callbacks without advancing its time. */
 export function expectSoon<T>(clock: ManualClock, read: () => T) {
   const settled = async () => {
     await clock.settle();

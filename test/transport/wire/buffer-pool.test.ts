@@ -1,11 +1,11 @@
-// Memory for envelopes that is used again: large enough for each, and never while somebody still has it.
+// A reused envelope buffer is always large enough, and is never handed out while in use.
 
 import fc from "fast-check";
 import { expect, test } from "vitest";
 import { BufferPool } from "../../../src/transport/wire/buffer-pool.js";
 import { propertyRuns } from "../../support/property.js";
 
-test("nobody is given memory that another one still has", () => {
+test("never hands out a buffer that is still in use", () => {
   const bytes = fc.constantFrom(0, 10, 65_535, 65_536, 65_537, 150_000);
   const step = fc.record({ bytes, releases: fc.option(fc.nat(), { nil: undefined }) });
   const property = fc.property(fc.array(step, { maxLength: 30, size: "max" }), (steps) => {
@@ -27,7 +27,7 @@ test("nobody is given memory that another one still has", () => {
   expect(pool.take(90_000)).toBe(first);
 });
 
-test("memory is kept for the next large envelope alone, which may be a little larger", () => {
+test("keeps a buffer only for the next large envelope, which may be slightly larger", () => {
   const pool = new BufferPool();
   const [large, small] = [pool.take(100_000), pool.take(10)];
   for (const memory of [large, small]) pool.release(memory);

@@ -1,5 +1,5 @@
-// Encoding is held to protobuf-es byte for byte over generated messages; decoding is shown every kind of message
-// that must not reach the core, and bytes that are no message at all.
+// Encoding must match protobuf-es byte for byte on generated messages. Decoding must reject every kind of message that may not
+// reach the core, and arbitrary bytes.
 
 import { create, fromBinary, toBinary } from "@bufbuild/protobuf";
 import fc from "fast-check";
@@ -89,7 +89,7 @@ const anyMessage: fc.Arbitrary<Message> = fc
   .map((fields) => create(MessageSchema, fields));
 
 describe("encoding", () => {
-  it("writes the bytes that protobuf-es writes, within the announced bound", () => {
+  it("matches protobuf-es and stays within the size bound", () => {
     fc.assert(
       fc.property(anyMessage, (message) => {
         const expected = toBinary(MessageSchema, message);
@@ -101,7 +101,7 @@ describe("encoding", () => {
     );
   });
 
-  it("keeps several messages apart, and writes the envelope that protobuf-es writes", () => {
+  it("matches protobuf-es for an envelope of several messages", () => {
     fc.assert(
       fc.property(fc.array(anyMessage, { maxLength: 5 }), (messages) => {
         const expected = messages.map((message) => toBinary(MessageSchema, message));
@@ -150,13 +150,13 @@ describe("encoding", () => {
     );
   });
 
-  it("writes the groups on both sides of group 0", () => {
+  it("writes the groups before and after group 0", () => {
     const parts = [7n, 0n, 8n].map((id) => ({ group: { id }, messages: [heartbeat(1n, 2n)] }));
     const request = fromBinary(SendRaftMessageRequestSchema, encodeEnvelope(parts, Buffer.alloc(1_000)));
     expect([request.message.length, request.groups.map(({ groupId }) => groupId)]).toEqual([1, [7n, 8n]]);
   });
 
-  it("is read back as what was written", () => {
+  it("round-trips through decodeMessage", () => {
     for (const message of [
       append(1n, 2n, 5n, 300, 4),
       heartbeat(1n, 2n),
@@ -414,7 +414,7 @@ const REFUSALS: readonly Refusal[] = [
 ];
 
 describe("decoding", () => {
-  it.each(REFUSALS)("refuses $title as $code", ({ bytes: given, code, says, expect: expected }) => {
+  it.each(REFUSALS)("rejects $title as $code", ({ bytes: given, code, says, expect: expected }) => {
     let thrown: unknown;
     try {
       decodeMessage(given, { self: 2n, ...expected });
@@ -426,7 +426,7 @@ describe("decoding", () => {
     expect(String(thrown)).toMatch(says);
   });
 
-  it("takes what is just within the limits of each", () => {
+  it("accepts messages that are exactly at the limits", () => {
     const snapshot = create(SnapshotSchema, { metadata: metadataOf(1n, 3n) });
     for (const given of [
       appendOf(),
@@ -441,7 +441,7 @@ describe("decoding", () => {
     }
   });
 
-  it("takes every type of message as nodes send it: with a term or without, and with so many entries", () => {
+  it("accepts each message type only with a valid term and entry count", () => {
     const usual = { term: 3n, counts: [0] };
     const special: Readonly<Partial<Record<keyof typeof MessageType, typeof usual>>> = {
       MsgAppend: { term: 3n, counts: [0, 1, 2] },
@@ -474,7 +474,7 @@ describe("decoding", () => {
     }
   });
 
-  it("takes what nodes forward for others, even when it comes back to the node that asked", () => {
+  it("accepts forwarded messages, even when they return to their origin", () => {
     const forwarded: Partial<Omit<Message, "$typeName">>[] = [
       { msgType: MessageType.MsgPropose, term: 0n, entries: [entryAt(0n, 0n)] },
       { msgType: MessageType.MsgReadIndex, term: 0n, entries: [entryAt(0n, 0n)] },
@@ -487,7 +487,7 @@ describe("decoding", () => {
     }
   });
 
-  it("takes every other type from its sender alone, and none without a sender or for another node", () => {
+  it("checks the recipient and the sender of every message type", () => {
     const forwarded = [MessageType.MsgPropose, MessageType.MsgReadIndex, MessageType.MsgTransferLeader];
     const codeOf = (fields: Parameters<typeof encoded>[0]): unknown => {
       try {
@@ -505,13 +505,13 @@ describe("decoding", () => {
     }
   });
 
-  it("keeps no field of a later version, which could not be passed on", () => {
+  it("drops unknown fields, which could not be re-encoded", () => {
     const field99 = Uint8Array.of(0x98, 0x06, 1);
     const message = decodeMessage(Buffer.concat([encoded({}), field99]), { self: 2n });
     expect(toBinary(MessageSchema, message)).toEqual(encoded({}));
   });
 
-  it("throws EnvelopeError and nothing else, whatever the bytes", () => {
+  it("throws only EnvelopeError, for any bytes", () => {
     const mutated = fc
       .tuple(anyMessage, fc.nat(), fc.integer({ min: 0, max: 255 }), fc.nat())
       .map(([message, at, value, cut]) => {

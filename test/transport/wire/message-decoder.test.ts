@@ -1,4 +1,5 @@
-// Whatever is read by hand is what protobuf-es reads, damaged bytes included; and what nodes write is read by hand.
+// The hand-written decoder must agree with protobuf-es, even on damaged bytes, and must handle the messages that nodes write
+// without falling back.
 
 import { create, equals, fromBinary, toBinary, toJson } from "@bufbuild/protobuf";
 import fc from "fast-check";
@@ -56,14 +57,14 @@ function expectSameReading(encoded: Uint8Array): void {
   if (expected !== undefined) expect(equals(MessageSchema, plain, expected)).toBe(true);
 }
 
-it("reads any message as protobuf-es does, or leaves it to it", () => {
+it("decodes any message like protobuf-es, or falls back to it", () => {
   fc.assert(
     fc.property(message, (any) => expectSameReading(toBinary(MessageSchema, any))),
     propertyRuns(500),
   );
 });
 
-it("reads damaged messages as protobuf-es does, or leaves them to it", () => {
+it("decodes damaged messages like protobuf-es, or falls back to it", () => {
   const damage = fc.array(fc.tuple(fc.nat(), fc.nat(255), fc.constantFrom("change", "insert", "cut")), {
     minLength: 1,
     maxLength: 4,
@@ -90,7 +91,7 @@ it.each([
     "an answer",
     create(MessageSchema, { msgType: MessageType.MsgAppendResponse, reject: true, rejectHint: 9n }),
   ],
-])("reads %s by hand, and keeps nothing of the bytes", (_, any) => {
+])("decodes %s without falling back or referencing the input", (_, any) => {
   const encoded = Uint8Array.from(encodeMessages([any])[0] ?? []);
   const plain = readPlainMessage(encoded);
   encoded.fill(0xff);
@@ -98,7 +99,7 @@ it.each([
   expect(plain?.entries.every((each) => Object.isFrozen(each))).toBe(true);
 });
 
-it("reads every field that nodes write by hand, each for itself", () => {
+it("decodes every field that nodes write without falling back", () => {
   const entries = [1, 2, 3].map((nth) => ({
     entryType: nth - 1,
     term: 2n ** 40n,
@@ -140,11 +141,11 @@ it.each([
   ["an entry whose data go beyond it", "0803 3a03 220307 4001"],
   ["an entry that goes beyond the message", "0803 3a05 1001"],
   ["a snapshot", "0807 4a00"],
-])("reads %s as protobuf-es does, or leaves it to it", (_, hex) => {
+])("decodes %s like protobuf-es, or falls back to it", (_, hex) => {
   expectSameReading(Buffer.from(hex.replaceAll(" ", ""), "hex"));
 });
 
-it("gives small entries one copy together: one for each would cost more than reading them", () => {
+it("small entries share one copied buffer, which is cheaper than one each", () => {
   const [encoded = new Uint8Array()] = encodeMessages([append(1n, 2n, 5n, 100, 50)]);
   expect(new Set(readPlainMessage(encoded)?.entries.map(({ data }) => data.buffer)).size).toBe(1);
 });

@@ -1,4 +1,4 @@
-// The largest that can be written by hand: the room that is set aside for it is enough, and not much more.
+// The encoder's size bounds must cover the largest messages without overestimating much.
 
 import { create, type MessageInitShape, toBinary } from "@bufbuild/protobuf";
 import { BinaryWriter, WireType } from "@bufbuild/protobuf/wire";
@@ -27,7 +27,7 @@ describe("encoding", () => {
         { snapshot: { metadata: { index: MOST, term: MOST, confState: { [role]: MANY } } } },
       ],
     ),
-  ])("has room for the largest numbers in every field, and %s", (_, fields) => {
+  ])("the size bound covers maximum values in every field, and %s", (_, fields) => {
     const message = create(MessageSchema, {
       msgType: 18,
       to: MOST,
@@ -46,11 +46,11 @@ describe("encoding", () => {
     });
     const { length } = toBinary(MessageSchema, message);
     expect(messageBytesBound(message)).toBeGreaterThanOrEqual(length);
-    // Queues and envelopes are full by it.
+    // Queues and envelopes use the bound to decide when they are full.
     expect(messageBytesBound(message)).toBeLessThan(1.05 * length + 150);
   });
 
-  it.each([1, 100])("has room for what stands between messages, %i of each group", (count) => {
+  it.each([1, 100])("the envelope bound covers the framing of %i messages per group", (count) => {
     const groups = MANY.map((groupId) => ({
       groupId,
       message: new Array<Uint8Array>(count).fill(new Uint8Array(128)),
@@ -66,7 +66,7 @@ describe("encoding", () => {
     expect(envelopeBytesBound(parts, MANY.length * count * 128)).toBeGreaterThanOrEqual(length);
   });
 
-  it("writes numbers of every length, and texts by their bytes, as protobuf-es does", () => {
+  it("encodes varints of every length and UTF-8 text like protobuf-es", () => {
     const numbers = Array.from({ length: 64 }, (_, bits) => [
       2n ** BigInt(bits),
       2n ** BigInt(bits + 1) - 1n,

@@ -1,4 +1,4 @@
-// Protobuf's wire format, read by hand: what is plain is read, and at anything else the reader gives up for good.
+// The hand-written protobuf reader handles plain encodings, and stops permanently at anything else.
 
 import { expect, test } from "vitest";
 import { ARENA_CHUNK_BYTES } from "../../../src/core/messages.js";
@@ -40,13 +40,13 @@ test.each<[keyof typeof READS, string, unknown]>([
   ["view", "020708", [7, 8]],
   ["view", "030708", NOT_PLAIN],
   ["fields", "0408071008", [7, 8]],
-  // Twice the same, in another order, without a number, and beyond their end.
+  // These fields are duplicated, out of order, numbered 0, and overlong.
   ["fields", "0408070808", NOT_PLAIN],
   ["fields", "0410080807", NOT_PLAIN],
   ["fields", "020007", NOT_PLAIN],
   ["fields", "02088001", NOT_PLAIN],
 ])("%s of %s is %j", (read, hex, expected) => {
-  // In the midst of other bytes, as on a socket.
+  // The input is a view into a larger buffer, as on a socket.
   const bytes = Buffer.from(`01${hex}01`, "hex").subarray(1, -1);
   const reader = new PlainReader(bytes);
   const value = READS[read](reader);
@@ -54,7 +54,7 @@ test.each<[keyof typeof READS, string, unknown]>([
   expect(reader.position).toBe(reader.isPlain ? bytes.length : Number.POSITIVE_INFINITY);
 });
 
-test("bytes are a copy, a view is none", () => {
+test("bytes() returns a copy, and view() does not", () => {
   const bytes = Buffer.from([1, 7, 1, 7]);
   const reader = new PlainReader(bytes);
   const [copy, view] = [reader.bytes(reader.end()), reader.view(reader.end())];
@@ -62,7 +62,7 @@ test("bytes are a copy, a view is none", () => {
   expect([...copy, ...view]).toEqual([7, 0]);
 });
 
-test("small parts that are kept share a copy, and none of them keeps more than a chunk alive", () => {
+test("small kept parts share a copy of at most one chunk", () => {
   const PART_BYTES = ARENA_CHUNK_BYTES / 4;
   const reader = new PlainReader(new Uint8Array(7 * PART_BYTES));
   const copies = new Set<ArrayBufferLike>();
