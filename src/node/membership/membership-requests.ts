@@ -16,8 +16,10 @@ import {
   type MembershipOptions,
   votersAfter,
 } from "./membership-change.js";
+import type { Peers } from "./peers.js";
 
 export interface MembershipRequestContext extends TransferContext, Pick<NodeContext, "clock" | "logger"> {
+  readonly peers: TransferContext["peers"] & Pick<Peers, "predatesReturn">;
   readonly requests: Pick<Requests, "confChanges" | "reads" | "transfers">;
   readonly settings: Pick<NodeSettings, "electionTimeoutMs" | "limits" | "randomInt">;
   addressProblem(address: string): string | undefined;
@@ -87,7 +89,7 @@ function checkChange(
   const { progress = [], lastIndex } = context.coreStatus();
   checkMembershipChange(change, {
     membership,
-    progress,
+    progress: progress.filter(({ id, matched }) => !peers.predatesReturn(id, matched)),
     lastIndex,
     isActive: (id) => peers.isActive(id),
     addressProblem: (address) => context.addressProblem(address),

@@ -1,6 +1,6 @@
 // The other members: their addresses, whether they are active, and which nodes were removed.
 
-import { type NodeId, sortedIds } from "../../core/types.js";
+import { type LogIndex, type NodeId, sortedIds } from "../../core/types.js";
 import type { Cancel, Clock, PeerLiveness, PeerTransport } from "../ports.js";
 import { isMember, type Membership, memberIds } from "./membership.js";
 
@@ -29,6 +29,8 @@ export class Peers {
   readonly #lastContactMs = new Map<NodeId, number>();
   readonly #outOfSpace = new Set<NodeId>();
   readonly #removed = new Set<NodeId>();
+  /** The index at which each removed node was added again. Created on first use: a process may have thousands of groups. */
+  #returnedAt: Map<NodeId, LogIndex> | undefined;
   /** Removed peers that still receive messages. */
   readonly #notifying = new Map<NodeId, RemovedPeer>();
   /** When the group fell asleep. Peers are expected to be silent during sleep. */
@@ -61,7 +63,7 @@ export class Peers {
     const before = this.#membership;
     this.#membership = membership;
     for (const id of memberIds(membership)) {
-      this.#removed.delete(id);
+      if (this.#removed.delete(id)) this.#returnedAt = new Map(this.#returnedAt).set(id, membership.index);
       this.#stopNotifying(id);
     }
     const removed = memberIds(before).filter((id) => !isMember(membership, id));
@@ -76,6 +78,14 @@ export class Peers {
    */
   admits(from: NodeId): boolean {
     return from !== this.options.id && !this.#removed.has(from);
+  }
+
+  /**
+   * Whether an acknowledgement up to this index may be from an earlier replica of a node that was removed and added again. It may
+   * have been in flight while that replica was deleted.
+   */
+  predatesReturn(id: NodeId, index: LogIndex): boolean {
+    return index < (this.#returnedAt?.get(id) ?? 0n);
   }
 
   hasRemoved(id: NodeId): boolean {
@@ -127,6 +137,7 @@ export class Peers {
 
   #remove(id: NodeId, address: string | undefined): void {
     this.#lastContactMs.delete(id);
+    this.#returnedAt?.delete(id);
     this.#outOfSpace.delete(id);
     this.refuse(id);
     if (address === undefined) return;

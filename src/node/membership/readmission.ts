@@ -56,7 +56,7 @@ export interface ReadmissionParts {
   readonly id: NodeId;
   readonly node: RawNode;
   readonly log: Pick<DurableLog, "membership">;
-  readonly peers: Pick<Peers, "membership">;
+  readonly peers: Pick<Peers, "membership" | "predatesReturn">;
   readonly send: (messages: readonly Message[]) => void;
 }
 
@@ -78,10 +78,12 @@ export class Readmission {
   /** Writes a leader's invitations, and a returning replica's requests for a snapshot, into outgoing messages. */
   mark(messages: readonly Message[]): void {
     for (const message of messages) {
-      if (message.msgType === MessageType.MsgHeartbeat && message.commit === 0n && this.#invites(message))
+      if (message.msgType === MessageType.MsgHeartbeat && this.#invites(message)) {
         message.index = this.parts.node.raft.log.committed;
-      else if (message.msgType === MessageType.MsgAppendResponse && message.reject)
+        message.commit = 0n;
+      } else if (message.msgType === MessageType.MsgAppendResponse && message.reject) {
         message.requestSnapshot = this.#awaitedIndex ?? message.requestSnapshot;
+      }
     }
   }
 
@@ -91,7 +93,9 @@ export class Readmission {
   }
 
   /** A pending change might make the learner a voter, and may have done so for other members already. */
-  #invites({ to, term }: Message): boolean {
+  #invites({ to, term, commit }: Message): boolean {
+    // The commit index of a heartbeat does not exceed what the receiver has acknowledged.
+    if (commit !== 0n && !this.parts.peers.predatesReturn(to, commit)) return false;
     const { raft } = this.parts.node;
     const { role, log } = raft;
     if (role.kind !== "leader" || term !== raft.term || hasPendingConfChange(raft, role)) return false;

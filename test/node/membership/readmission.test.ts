@@ -2,7 +2,8 @@
 
 import { create } from "@bufbuild/protobuf";
 import { expect, test } from "vitest";
-import { newHardState } from "../../../src/core/messages.js";
+import { newHardState, newMessage } from "../../../src/core/messages.js";
+import { MessageType } from "../../../src/gen/eraftpb_pb.js";
 import { TombstoneSchema } from "../../../src/gen/records_pb.js";
 import {
   acceptInvitation,
@@ -10,7 +11,7 @@ import {
   readInvitation,
 } from "../../../src/node/membership/readmission.js";
 import { MemorySnapshots } from "../../../src/testing/memory-snapshots.js";
-import { addressOf, ELECTION_MS, Group, type Station } from "../../support/node-harness.js";
+import { addressOf, ELECTION_MS, errorOf, Group, type Station } from "../../support/node-harness.js";
 import { TestLiveness } from "../../support/node-liveness.js";
 import { MemoryLog } from "../../support/node-log.js";
 import { NotebookMachine } from "../../support/node-machine.js";
@@ -100,6 +101,44 @@ test("a returning replica with a higher term catches up, even without pre-votes"
   const { machine } = await readmit(group, old, invitation, 40n);
   await group.clock.advance(6 * ELECTION_MS);
   expect(machine.commands).toEqual(["before"]);
+  await group.stop();
+});
+
+test("a late acknowledgement of the deleted replica neither ends the invitations nor allows a promotion", async () => {
+  const group = await Group.led([1n, 2n, 3n]);
+  const { id, node } = await group.elect();
+  const returning = id === 3n ? 2n : 3n;
+  await group.propose(id, "before");
+  const late = newMessage(MessageType.MsgAppendResponse, id, {
+    from: returning,
+    term: node.term,
+    index: node.commit,
+  });
+  await group.settled(node.removeNode(returning));
+  const old = group.crash(returning);
+  await group.settled(node.addLearner(returning, addressOf(returning)));
+  const stale = group.network.connect(new MemorySnapshots())({
+    id: returning,
+    admits: () => true,
+    step: () => {},
+    reportUnreachable: () => {},
+    reportSnapshot: () => {},
+  });
+  stale.setMembers(new Map([[id, addressOf(id)]]));
+  stale.send([late]);
+  await group.clock.advance(ELECTION_MS / 2);
+  expect(node.status().progress.find((peer) => peer.id === returning)?.matched).toBe(late.index);
+  const refused = errorOf(node.promote(returning));
+  await group.settled(refused);
+  expect((await refused).message).toContain("has not caught up");
+
+  const invitations = listenAs(group, returning);
+  await group.clock.advance(ELECTION_MS);
+  const { machine } = await readmit(group, old, invitations[0]);
+  await group.clock.advance(2 * ELECTION_MS);
+  expect(machine.commands).toEqual(["before"]);
+  await group.settled(node.promote(returning));
+  expect(node.membership.voters).toContain(returning);
   await group.stop();
 });
 
