@@ -1,7 +1,7 @@
 // Replicas that return to a process. Real LMDB and HTTP/2 on this machine.
 
 import { mkdirSync, readFileSync, writeFileSync } from "node:fs";
-import { join } from "node:path";
+import { dirname, join } from "node:path";
 import { gunzipSync } from "node:zlib";
 import { expect, test } from "vitest";
 import { addressesFor, onceAllAnswer, temporaryFolder } from "../../services/nodes.js";
@@ -81,4 +81,21 @@ test("a folder without bootstrap ids opens whole, and a group returns despite it
   await write("back");
   await node.addLearner(second.id, second.address);
   await expect.poll(() => old.group(7)?.stateMachine.text).toBe("back");
+});
+
+test("the whole folder of a host of an older version opens with its states, snapshots and later writes", async () => {
+  const [at] = await addressesFor(1);
+  if (at === undefined) throw new Error("there is one");
+  const dataDir = temporaryFolder();
+  const written = new URL("../../storage/log/folders/host-409ad198.json.gz", import.meta.url);
+  const files: Record<string, string> = JSON.parse(gunzipSync(readFileSync(written)).toString());
+  for (const [name, content] of Object.entries(files)) {
+    mkdirSync(dirname(join(dataDir, name)), { recursive: true });
+    writeFileSync(join(dataDir, name), content, "base64");
+  }
+  const { host } = await start(at, dataDir, () => FAST);
+  const texts = await Promise.all(
+    [0, 7, 8].map(async (id) => `${(await host.group(id)?.write("!"))?.result}`),
+  );
+  expect(texts).toEqual(["zero!", "initial, written!", "compacted, later!"]);
 });
