@@ -1,5 +1,6 @@
 // Measures how long the largest requests block the event loop of any node, and how memory follows the size of the history.
 
+import { once } from "node:events";
 import { mkdtemp, rm } from "node:fs/promises";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
@@ -12,8 +13,10 @@ import {
   type RangeRequest,
   RangeRequest_SortOrder,
   RangeRequest_SortTarget,
+  Watch,
 } from "../src/gen/etcd/rpc_pb.js";
 import { KvService } from "../src/gen/service_pb.js";
+import { messageOf } from "../src/util/thrown.js";
 import { BenchProcess } from "./bench-process.js";
 import type { Benchmark, Report } from "./report.js";
 import { keyAt, type StoreCalls } from "./store/child.js";
@@ -55,13 +58,14 @@ async function measureRequests(nodes: readonly StoreNode[], keys: number, report
   const measure = async (name: string, request: () => Promise<unknown>): Promise<void> => {
     const before = await settle();
     const startedMs = performance.now();
-    await request();
+    const failure = await request().then(() => undefined, messageOf);
     const tookMs = Math.round(performance.now() - startedMs);
     const after = await settle();
     report(`${name}-turn`, Math.max(...after.map(({ cpuMs }) => cpuMs)), "CPU ms", {
       wallMs: Math.round(Math.max(...after.map(({ wallMs }) => wallMs))),
       tookMs,
       keys,
+      ...(failure !== undefined && { failure }),
       undisturbed: after.every(({ term, wasImpaired }, at) => term === before[at]?.term && !wasImpaired),
     });
   };
@@ -104,7 +108,23 @@ async function measureRequests(nodes: readonly StoreNode[], keys: number, report
   await fill(0);
   await measure("delete-all", () => kv.deleteRange(ALL));
   const { header } = await kv.put({ key: Buffer.from("other") });
-  await measure("compaction", () => kv.compact({ revision: header?.revision ?? 0n }));
+  const revision = header?.revision ?? 0n;
+  await measure("watch-the-deletion", () => watchOnce(leader, revision - 1n));
+  await measure("compaction", () => kv.compact({ revision }));
+}
+
+async function watchOnce({ transport }: StoreNode, startRevision: bigint): Promise<void> {
+  const ending = new AbortController();
+  async function* requests() {
+    yield { requestUnion: { case: "createRequest", value: { ...ALL, startRevision } } } as const;
+    await once(ending.signal, "abort");
+  }
+  try {
+    for await (const { events } of createClient(Watch, transport).watch(requests(), ending))
+      if (events.length > 0) return;
+  } finally {
+    ending.abort();
+  }
 }
 
 async function postRange({ httpPort }: StoreNode, limit: number): Promise<void> {
