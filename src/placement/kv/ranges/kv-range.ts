@@ -73,12 +73,17 @@ function* fillSorted(
   const { span, limit, maxBytes, filter, descending } = query;
   const compare = (a: KeyRecord, b: KeyRecord): number =>
     descending === true ? sortBy(b.record, a.record) : sortBy(a.record, b.record);
+  const detach = detacher();
   let found: KeyRecord[] = [];
   let bytes = 0;
+  /** The first entry that is known not to belong to the result. Those that sort after it need not be kept. */
+  let excluded: KeyRecord | undefined;
   for (const chunk of reader.scan(span)) {
     for (const entry of chunk) {
-      if (filter?.(entry.record) === false) continue;
-      found.push(entry);
+      if (filter?.(entry.record) === false || (excluded !== undefined && compare(entry, excluded) >= 0))
+        continue;
+      // Once few entries are kept, each would retain the memory of its neighbours until the next cut.
+      found.push(excluded === undefined ? entry : detach(entry));
       bytes += page.sizeOf(entry);
     }
     yield;
@@ -87,7 +92,8 @@ function* fillSorted(
     const first = new Page(query);
     yield* mapInSlices(found, (entry) => first.add(entry));
     // One entry beyond the result shows that there are more.
-    found = yield* mapInSlices(found.slice(0, first.entries.length + 1), detacher());
+    found = yield* mapInSlices(found.slice(0, first.entries.length + 1), detach);
+    if (first.more) excluded = found.at(-1);
     bytes = first.bytes;
   }
   yield* mapInSlices(yield* sortInSlices(found, compare), (entry) => page.add(entry));
