@@ -216,7 +216,7 @@ test("what makes no sense is refused with a sentence, and what the program throw
   expect((await errorOf(leader.write("x", { deadlineMs: 0 }))).message).toContain("deadlineMs");
   const levels = "linearizable, leaderLease, serializable";
   const wrong: Readonly<Record<string, unknown>> = { consistency: "strong" };
-  expect((await errorOf(leader.read(() => 1, wrong))).message).toContain(`one of ${levels}, is strong`);
+  expect((await errorOf(leader.read(() => 1, wrong))).message).toContain(`one of ${levels}, got strong`);
   const own = new Error("the program's own");
   const look = () => {
     throw own;
