@@ -195,6 +195,12 @@ describe("a restore writes nothing", () => {
     ["has an absurd element count", inPages(1, (page) => page.fill(0xff, 10, 12)), /page \d+ is invalid/],
     ["has an absurd value length", inPages(2, (page) => page.fill(0xff, 28, 32)), /page \d+ is invalid/],
     ["has an undecodable record", replacing("\n\fshop/changed", "\n\x7fshop/changed"), /cannot be decoded/],
+    [
+      "has a password that is too costly to check",
+      replacing("$2a$04$", "$2a$20$"),
+      /"root" has bcrypt cost 20/,
+    ],
+    ["has a name that is not UTF-8", replacing("certified", "certifie\xff"), /is not UTF-8/],
     ["is from a later etcd", replacing("3.6.0", "3.8.0"), /reads those up to 3\.7/],
     ["is from another program", replacing("meta", "mine"), /not one of etcd/],
   ])("if the file %s", async (_, damage, message) => {
