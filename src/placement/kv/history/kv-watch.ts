@@ -59,6 +59,7 @@ const RESPONSE_BYTES = 1024 * 1024;
 /** The most revisions that a watch scans in one turn. */
 const SCAN_REVISIONS = 4_096;
 const MAX_PREVIOUS_BYTES = 8 * 1024 * 1024;
+const NO_EVENTS = create(WatchResponseSchema);
 
 const lastReads = new WeakMap<KvHistory, SharedRead>();
 
@@ -96,7 +97,8 @@ export async function* watchChanges(options: WatchOptions): AsyncGenerator<Watch
       unfinished = part.unfinished;
       if (part.events.length > 0) {
         delivered = next - 1n;
-        yield create(WatchResponseSchema, { revision: delivered, events: part.events });
+        // `create` would copy the list, by which watches recognize events that they share.
+        yield { ...NO_EVENTS, revision: delivered, events: part.events };
         sentMs = clock.nowMs();
         continue;
       }

@@ -7,10 +7,10 @@
 import type { Clock } from "../../../node/ports.js";
 
 const TURN_MS = 5;
-/** About the time that one response takes, so that watches use at most half of the thread. */
-const PAUSE_PER_WATCH_MS = 0.025;
+/** A response takes less than this, so that watches leave most of the time to writes and other calls. */
+const PAUSE_PER_WATCH_MS = 0.05;
 /** Rounds of fewer than 100 watches follow each other at once. */
-const MIN_PAUSE_MS = 2.5;
+const MIN_PAUSE_MS = 5;
 const MAX_PAUSE_MS = 50;
 
 export class WatchTurns {
