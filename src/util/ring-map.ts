@@ -94,3 +94,30 @@ export class RingMap<T> {
     this.#values = new Array<undefined>(slots).fill(undefined);
   }
 }
+
+/** An unordered collection of short-lived values, which avoids the same problem of V8's Set. */
+export class Bag<T> {
+  readonly #values = new RingMap<T>();
+  #added = 0;
+
+  get size(): number {
+    return this.#values.size;
+  }
+
+  /** Returns a function that removes the value, and returns whether it was still present. */
+  add(value: T): () => boolean {
+    this.#added += 1;
+    const key = this.#added;
+    this.#values.set(key, value);
+    return () => this.#values.delete(key);
+  }
+
+  /** Returns the values in a new array. */
+  values(): T[] {
+    return this.#values.values();
+  }
+
+  clear(): void {
+    this.#values.clear();
+  }
+}

@@ -1,23 +1,20 @@
 // Lets many calls share one abort listener. An AbortSignal scans its listener list on every add and remove, which costs more than
 // the calls themselves when a thousand are in flight. Node.js also warns of a leak at eleven listeners.
 
-import { RingMap } from "./ring-map.js";
+import { Bag } from "./ring-map.js";
 
 /** The listeners of one signal. The object exists only while there are any. */
 class Listeners {
-  readonly #waiting = new RingMap<() => void>();
-  #added = 0;
+  readonly #waiting = new Bag<() => void>();
 
   constructor(private readonly signal: AbortSignal) {
     signal.addEventListener("abort", this.#callAll, { once: true });
   }
 
   add(listener: () => void): () => void {
-    this.#added += 1;
-    const id = this.#added;
-    this.#waiting.set(id, listener);
+    const remove = this.#waiting.add(listener);
     return () => {
-      if (this.#waiting.delete(id) && this.#waiting.size === 0) this.#leave();
+      if (remove() && this.#waiting.size === 0) this.#leave();
     };
   }
 

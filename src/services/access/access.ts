@@ -6,6 +6,7 @@ import { MethodOptions_IdempotencyLevel } from "@bufbuild/protobuf/wkt";
 import type { ConnectError } from "@connectrpc/connect";
 import { RaftNodeError } from "../../node/errors.js";
 import type { Cancel, Clock, Logger } from "../../node/ports.js";
+import { Bag } from "../../util/ring-map.js";
 import { reasonOf, ServiceError, toConnectError } from "../connect-errors.js";
 import {
   type AccessRole,
@@ -90,6 +91,7 @@ interface Resource {
 }
 
 interface OpenStream {
+  remove: Cancel;
   readonly resource: Resource;
   readonly caller: Caller;
   /** The identity at the last authorization. */
@@ -106,7 +108,7 @@ const PAGE_SERVICE = "page";
 export class AccessControl {
   readonly #options: AccessControlOptions;
   readonly #resources = new Map<DescMethod, Resource>();
-  readonly #streams = new Set<OpenStream>();
+  readonly #streams = new Bag<OpenStream>();
   readonly #counts = new Map<string, RefusalCount>();
   readonly #logged = new Map<RefusalReason, { atMs: number; since: number }>();
   /** Shares one read among waiting calls, so that callers with invented logins cannot use up the capacity for reads. */
@@ -146,9 +148,9 @@ export class AccessControl {
     return {
       ...(authorizeRequest && { authorizeRequest }),
       onWithdrawn: (end) => {
-        const stream = { resource, caller, identity: found, end };
-        this.#streams.add(stream);
-        return () => this.#streams.delete(stream);
+        const stream: OpenStream = { resource, caller, identity: found, end, remove: () => {} };
+        stream.remove = this.#streams.add(stream);
+        return stream.remove;
       },
     };
   }
@@ -223,12 +225,12 @@ export class AccessControl {
 
   /** Ends the streams whose callers have lost their permission, or now have other limits. */
   authorizeStreams(): void {
-    for (const stream of [...this.#streams]) {
+    for (const stream of this.#streams.values()) {
       const found = this.#authorize(stream.resource, stream.caller, stream.identity.user);
       const refusal = found instanceof ServiceError ? found : limitsChanged(stream.identity, found);
       if (!(found instanceof ServiceError)) stream.identity = found;
       if (refusal === undefined) continue;
-      this.#streams.delete(stream);
+      stream.remove();
       stream.end(this.#toClientError(refusal, stream.resource));
     }
   }

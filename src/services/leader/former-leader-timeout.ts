@@ -3,6 +3,7 @@
 
 import type { NodeEvents } from "../../node/events.js";
 import type { Cancel, Clock } from "../../node/ports.js";
+import { Bag } from "../../util/ring-map.js";
 
 /** How long a former leader may take to respond. A call that cannot be repeated waits longer. */
 const TIMEOUT_MS = 500;
@@ -21,7 +22,7 @@ interface PendingCall {
 }
 
 export class FormerLeaderTimeout {
-  readonly #pending = new Set<PendingCall>();
+  readonly #pending = new Bag<PendingCall>();
   #stopWatching: Cancel = () => {};
 
   constructor(
@@ -39,33 +40,32 @@ export class FormerLeaderTimeout {
         address,
         timeoutMs: isRepeatable ? REPEATABLE_TIMEOUT_MS : TIMEOUT_MS,
         onTimeout: () => {
-          this.#remove(waiting);
+          remove();
           reject(new Error("another node leads, and the former leader does not respond"));
         },
         cancel: undefined,
       };
-      this.#add(waiting);
-      call.finally(() => this.#remove(waiting)).then(resolve, reject);
+      const remove = this.#add(waiting);
+      call.finally(remove).then(resolve, reject);
     });
   }
 
-  #add(waiting: PendingCall): void {
+  #add(waiting: PendingCall): Cancel {
     if (this.#pending.size === 0) {
       this.#stopWatching = this.node.on("leader", ({ leaderId }) => {
         if (leaderId !== undefined) this.#startTimers();
       });
     }
-    this.#pending.add(waiting);
-  }
-
-  #remove(waiting: PendingCall): void {
-    if (!this.#pending.delete(waiting)) return;
-    waiting.cancel?.();
-    if (this.#pending.size === 0) this.#stopWatching();
+    const remove = this.#pending.add(waiting);
+    return () => {
+      if (!remove()) return;
+      waiting.cancel?.();
+      if (this.#pending.size === 0) this.#stopWatching();
+    };
   }
 
   #startTimers(): void {
-    for (const waiting of this.#pending) {
+    for (const waiting of this.#pending.values()) {
       if (waiting.address === this.node.leaderAddress) continue;
       waiting.cancel ??= this.clock.after(waiting.timeoutMs, waiting.onTimeout);
     }

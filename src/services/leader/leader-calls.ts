@@ -15,6 +15,7 @@ import type { TracePropagation } from "../../node/tracing.js";
 import { type Backoff, backoffMs } from "../../util/backoff.js";
 import { delay } from "../../util/delay.js";
 import { mapPipelined } from "../../util/map-pipelined.js";
+import { Bag } from "../../util/ring-map.js";
 import { messageOf } from "../../util/thrown.js";
 import {
   type CallPurpose,
@@ -108,7 +109,7 @@ export class LeaderCalls {
   readonly #maxWaiting: number;
   readonly #random: () => number;
   readonly #rules: CurrentRules | undefined;
-  readonly #streams = new Set<StreamEnding>();
+  readonly #streams = new Bag<StreamEnding>();
   /** Each wakes a call that waits for a leader. */
   readonly #waiting = new Set<() => void>();
   #activeCalls = 0;
@@ -212,14 +213,14 @@ export class LeaderCalls {
     run: (ending: StreamEnding) => AsyncIterable<T>,
   ): AsyncGenerator<T> {
     const ending = new StreamEnding(context, this.#clock);
-    this.#streams.add(ending);
+    const remove = this.#streams.add(ending);
     if (this.#draining) ending.end();
     try {
       if (!ending.hasEnded) yield* run(ending);
     } catch (error) {
       if (!ending.hasEnded) throw this.#toClientError(error, "read", context);
     } finally {
-      this.#streams.delete(ending);
+      remove();
       ending.close();
     }
     if (ending.hasEnded && !ending.isAbandoned) throw this.#toClientError(ending.error(), "read", context);
@@ -240,7 +241,7 @@ export class LeaderCalls {
    */
   async drain(graceMs: number): Promise<void> {
     this.#draining = true;
-    for (const ending of this.#streams) ending.end();
+    for (const ending of this.#streams.values()) ending.end();
     const untilMs = this.#clock.nowMs() + graceMs;
     while (this.#activeCalls > 0 && this.#clock.nowMs() < untilMs) {
       await delay(this.#clock, DRAIN_POLL_MS);
