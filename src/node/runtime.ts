@@ -466,6 +466,7 @@ export class Runtime implements NodeContext {
       applier: this.#applier,
       reads: this.requests.reads,
       maxInFlight: this.settings.limits.maxReadysInFlight,
+      tickIntervalMs: this.settings.tickIntervalMs,
       appendMonitor: this.#delays.appends,
       isTransferringLeadership: () => this.requests.transfers.underWay,
       isEligibleAsLeader: () => this.#health.isFitToLead && !this.isLeaving,

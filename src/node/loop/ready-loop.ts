@@ -24,6 +24,7 @@ export interface ReadyLoopParts {
   readonly reads: Reads;
   /** Maximum number of Readys being written to disk. At the limit, the node waits until one is durable. */
   readonly maxInFlight: number;
+  readonly tickIntervalMs: number;
   /** Whether a leadership transfer is in progress. */
   readonly isTransferringLeadership: () => boolean;
   /** Whether leaders may transfer leadership to this node. */
@@ -60,7 +61,9 @@ export class ReadyLoop {
     private readonly parts: ReadyLoopParts,
   ) {
     this.#durableTerm = parts.log.storage.initialState().hardState.term;
-    this.#spareHeartbeats = new SpareHeartbeats(parts.node, context.clock, (held) => this.#send(held));
+    this.#spareHeartbeats = new SpareHeartbeats(parts.node, context.clock, parts.tickIntervalMs, (held) =>
+      this.#send(held),
+    );
     this.#notices = new CommitNotices({
       clock: context.clock,
       wake: () => context.wake(),

@@ -8,13 +8,14 @@ import { MessageType } from "../../gen/eraftpb_pb.js";
 import { sameBytes } from "../../util/bytes.js";
 import type { Cancel, Clock, Message } from "../ports.js";
 
-/** A period begins with broadcasts that reach every peer. */
-const PERIOD_MS = 50;
+/** A period begins with broadcasts that reach every peer. It lasts at most half a tick, so that no peer misses its leader. */
+const MAX_PERIOD_MS = 50;
 const FULL_BROADCASTS = 2;
 /** The longest delay that a slow or failed voter adds to a read. */
 const HOLD_MS = 10;
 
 export class SpareHeartbeats {
+  readonly #periodMs: number;
   #periodEndMs = Number.NEGATIVE_INFINITY;
   #broadcasts = 0;
   /** The context of the period's first broadcast. Its responses determine the fastest voters. */
@@ -27,8 +28,11 @@ export class SpareHeartbeats {
   constructor(
     private readonly node: RawNode,
     private readonly clock: Clock,
+    tickIntervalMs: number,
     private readonly send: (messages: readonly Message[]) => void,
-  ) {}
+  ) {
+    this.#periodMs = Math.min(MAX_PERIOD_MS, tickIntervalMs / 2);
+  }
 
   /** Returns the messages that must be sent now. */
   hold(messages: readonly Message[]): readonly Message[] {
@@ -47,7 +51,8 @@ export class SpareHeartbeats {
       const isSpare = isHeartbeat(message) && !this.#fastest.has(message.to);
       (isSpare ? this.#held : urgent).push(message);
     }
-    if (this.#held.length > 0) this.#cancelTimer = this.clock.after(HOLD_MS, this.#release);
+    if (this.#held.length > 0)
+      this.#cancelTimer = this.clock.after(Math.min(HOLD_MS, this.#periodMs), this.#release);
     return urgent;
   }
 
@@ -68,7 +73,7 @@ export class SpareHeartbeats {
   }
 
   #beginPeriod(nowMs: number, { context }: Message): void {
-    this.#periodEndMs = nowMs + PERIOD_MS;
+    this.#periodEndMs = nowMs + this.#periodMs;
     this.#broadcasts = 0;
     this.#raceContext = context;
     this.#fastest.clear();
