@@ -1,9 +1,10 @@
 // Produces every failure in the table of transport-errors.ts on real sockets. Checks its classification, that the runtime is
 // notified, that queues stay bounded, and that delivery resumes.
 
+import dns from "node:dns";
 import { createServer, type ServerHttp2Stream } from "node:http2";
 import type { AddressInfo } from "node:net";
-import { afterEach, describe, expect, it } from "vitest";
+import { afterEach, describe, expect, it, onTestFinished, vi } from "vitest";
 import { type Message, MessageType } from "../../src/gen/eraftpb_pb.js";
 import { RaftNodeError } from "../../src/node/errors.js";
 import { encodeResponse, readRequest } from "../../src/rpc/exchange/exchange-codec.js";
@@ -101,8 +102,14 @@ describe("classification of failed envelopes", () => {
 
   it("refused: the name cannot be resolved", async () => {
     const one = await start({ id: 1n });
+    const lookup = vi.spyOn(dns, "lookup").mockImplementation((...parameters: unknown[]) => {
+      const done = parameters.at(-1) as (error: Error) => void;
+      process.nextTick(done, Object.assign(new Error("getaddrinfo ENOTFOUND"), { code: "ENOTFOUND" }));
+    });
+    onTestFinished(() => lookup.mockRestore());
     one.transport.setMembers(new Map([[2n, "no-such-host.invalid:4000"]]));
     expect(await classAfterSending(one)).toEqual(["refused"]);
+    expect(lookup).toHaveBeenCalled();
   });
 
   it("killed: the peer dies while the call is open", async () => {
