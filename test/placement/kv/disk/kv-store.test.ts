@@ -143,3 +143,11 @@ test("records, leases and recent changes all count as room that is in use", asyn
   expect(usedBytes).toBeGreaterThan(3 * large.length);
   expect(freeBytes).toBeLessThan(large.length);
 });
+
+test.each([false, true])("a scan without bounds includes the lowest keys: reverse %s", async (reverse) => {
+  const store = await newStore();
+  const keys = ["\0", "\x01", "a"];
+  await store.write(recordRows(keys, "value"), stateAt(1n));
+  const { rows } = store.scan("records", { start: "", end: undefined, reverse }, 9);
+  expect(rows.map(({ key }) => key)).toEqual(reverse ? keys.toReversed() : keys);
+});
