@@ -120,7 +120,7 @@ export function kvRoutes(options: KvRoutesOptions): (router: ConnectRouter) => v
           repeatable: request.writeId !== undefined,
           here: async (call) => {
             const command = encodeDelete(request.key, request);
-            const { existed, revision, refused } = await propose(command, { ...call, essential: true });
+            const { existed, revision, refused } = await propose(command, { essential: true, ...call });
             return create(DeleteResponseSchema, { deleted: existed, revision, refused });
           },
           there: (transport, call) => callUnary(transport, KvService.method.delete, request, call),
@@ -132,7 +132,7 @@ export function kvRoutes(options: KvRoutesOptions): (router: ConnectRouter) => v
           repeatable: request.writeId !== undefined,
           here: async (call) => {
             const command = encodeDeleteRange(request);
-            const result = await propose(command, { ...call, essential: true }, RANGE_DELETIONS);
+            const result = await propose(command, { essential: true, ...call }, RANGE_DELETIONS);
             const { deleted, revision, refused, entries, more } = result;
             const response = {
               ...create(DeleteRangeResponseSchema, { deleted, revision, refused, more }),
@@ -161,7 +161,7 @@ export function kvRoutes(options: KvRoutesOptions): (router: ConnectRouter) => v
                   )
                 : undefined;
             if (problem !== undefined) throw new RaftNodeError("tooLarge", problem);
-            const options = { ...call, essential: storesNothing(request) };
+            const options = { essential: storesNothing(request), ...call };
             const format = deletesRanges(request) ? RANGE_DELETIONS : undefined;
             const { txn } = await propose(encodeTxn(request), options, format).catch((error: unknown) => {
               throw txnError(request, error);
