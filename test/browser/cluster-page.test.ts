@@ -1,5 +1,3 @@
-// The page of the cluster, while processes of a real one are killed: what it shows of them, and when nobody leads any more.
-
 import { join } from "node:path";
 import { expect, onTestFinished, test } from "vitest";
 import { PlacementClient } from "../../src/placement/client/client.js";
@@ -9,7 +7,7 @@ import { hasBrowser, useBrowser } from "./support/browser.js";
 const open = useBrowser();
 
 test.runIf(hasBrowser)(
-  "shows every node, another leader, why there is none, and that its own node is gone",
+  "shows failed nodes, a new leader, quorum loss and the loss of its own node",
   async () => {
     const folder = join(temporaryFolder(), "data");
     const { port, httpPort } = await clusterPorts();
@@ -42,7 +40,7 @@ test.runIf(hasBrowser)(
     start(command.split(" ").slice(2));
     await page.getByText("The cluster has no leader.").waitFor({ state: "detached" });
 
-    // Its own node is the last to go.
+    // The node that serves the page is killed last.
     kill(asked);
     await page.getByText("The node does not respond.").waitFor();
     await row(other).waitFor();

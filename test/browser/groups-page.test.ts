@@ -1,5 +1,3 @@
-// The console of a process with many groups: the unhealthy ones, a page at a time, and any other by its id.
-
 import { expect, onTestFinished, test } from "vitest";
 import { startRaftHost } from "../../src/embed/host/start-raft-host.js";
 import type { Command } from "../../src/node/ports.js";
@@ -16,7 +14,7 @@ class Fragile extends TextStateMachine {
   }
 }
 
-test.runIf(hasBrowser)("shows the unhealthy groups, page by page, and finds others", async () => {
+test.runIf(hasBrowser)("paginates unhealthy groups and finds any group by ID", async () => {
   const members = await addressesFor(1);
   const host = await startRaftHost({
     dataDir: temporaryFolder(),
@@ -36,7 +34,7 @@ test.runIf(hasBrowser)("shows the unhealthy groups, page by page, and finds othe
   const written = await Promise.allSettled(groups.map((group) => group.write("word")));
   expect(written.filter(({ status }) => status === "fulfilled")).toHaveLength(1);
   await page.getByRole("row", { name: "Group 20" }).getByText("torn").waitFor();
-  // As soon as all of them have failed.
+  // Group 21 moves to the second page once all the groups before it have failed.
   await page.getByText("Group 21").waitFor({ state: "detached" });
   await page.getByRole("button", { name: "More" }).click();
   await page.getByRole("link", { name: "Group 21" }).click();

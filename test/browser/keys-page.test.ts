@@ -1,5 +1,3 @@
-// The page of keys: found in a large store, read, written and deleted, and shown as text whatever they contain.
-
 import type { Page } from "playwright-core";
 import { afterAll, beforeAll, describe, expect, onTestFinished, test } from "vitest";
 import { PlacementClient } from "../../src/placement/client/client.js";
@@ -11,11 +9,11 @@ const open = useBrowser();
 const link = (page: Page, name: string) => page.getByRole("link", { name, exact: true });
 const button = (page: Page, name: string) => page.getByRole("button", { name, exact: true });
 
-describe.runIf(hasBrowser)("keys", () => {
+describe.runIf(hasBrowser)("the keys page", () => {
   let client: PlacementClient;
   let url: ConsoleCluster["url"];
 
-  /** One cluster for all: whatever a test leaves there, the next ones do not mind. */
+  /** The tests share one cluster and tolerate each other's keys. */
   beforeAll(async () => {
     const started = await startConsoles(afterAll);
     url = started.url;
@@ -23,9 +21,9 @@ describe.runIf(hasBrowser)("keys", () => {
   });
   afterAll(() => client.close());
 
-  test("are written, changed only as they were seen, and deleted, by keyboard alone", async () => {
+  test("creates, edits and deletes a key by keyboard, and detects a conflicting edit", async () => {
     const page = await open(url(1n, "keys"));
-    // The list of changes shows values too, once it is loaded.
+    // The list of recent changes also shows values once it has loaded.
     const value = (text: string) => page.locator("pre").getByText(text);
     await page.getByText("The store is empty.").waitFor();
     await button(page, "New").press("Enter");
@@ -55,14 +53,14 @@ describe.runIf(hasBrowser)("keys", () => {
 
     await button(page, "Delete").press("Enter");
     await page.getByRole("dialog").getByRole("button", { name: "Cancel" }).press("Enter");
-    // The keyboard is where it was.
+    // Focus returns to the button that opened the dialog.
     await page.locator("button:focus", { hasText: "Delete" }).press("Enter");
     await page.getByRole("dialog").getByRole("button", { name: "Delete" }).press("Enter");
     await page.getByText("The store is empty.").waitFor();
     expect(await client.get("config/shop")).toBeUndefined();
   });
 
-  test("and values full of markup are text", async () => {
+  test("renders markup in keys and values as text", async () => {
     const markup = `<img src=x onerror="alert('key')">`;
     await client.set(markup, `<script>alert("value")</script>${markup}`);
     await client.set("turned\u202egnp.exe", new Uint8Array([0, 255]));
@@ -77,7 +75,7 @@ describe.runIf(hasBrowser)("keys", () => {
     expect(await page.locator("#page img[src=x]").count()).toBe(0);
   });
 
-  test("are followed live", async () => {
+  test("shows changes live", async () => {
     const page = await open(url(1n, "keys"));
     await page.getByText("listening").waitFor();
     await client.set("a/b", "here it is");
@@ -86,9 +84,9 @@ describe.runIf(hasBrowser)("keys", () => {
     await page.getByText("deleted").waitFor();
   });
 
-  test("are followed again when the node was stopped meanwhile", async () => {
+  test("resumes the watch after the node ends the stream", async () => {
     const page = await open(url(1n, "cluster"));
-    // How a node that stops ends its streams: without an error.
+    // A node that shuts down ends its streams without an error.
     const ended = { contentType: "application/connect+proto", body: Buffer.from("\x02\0\0\0\x02{}") };
     await page.route("**/*KvService/Watch", (route) => route.fulfill(ended), { times: 1 });
     await link(page, "Keys").click();
@@ -97,7 +95,7 @@ describe.runIf(hasBrowser)("keys", () => {
     await page.getByText("after that").waitFor();
   });
 
-  test("are shown as soon as a node that was away answers", async () => {
+  test("retries loading keys after a failed request", async () => {
     await client.set("one", "there again");
     const page = await open(url(1n, "cluster"));
     for (const call of ["Range", "Get"])
@@ -107,7 +105,7 @@ describe.runIf(hasBrowser)("keys", () => {
     await page.locator("pre").getByText("there again").waitFor();
   });
 
-  test("that somebody writes are not lost by a look at others", async () => {
+  test("keeps unsaved edits while another key is viewed", async () => {
     await client.set("one", "first");
     await client.set("two", "second");
     const page = await open(url(1n, "keys"));
@@ -133,7 +131,7 @@ describe.runIf(hasBrowser)("keys", () => {
     expect((await client.get("three"))?.text).toBe("third");
   });
 
-  test("are saved and deleted by a second try when the answer to the first was lost", async () => {
+  test("a save or delete can be retried after its response was lost", async () => {
     await client.set("doubt", "old");
     const page = await open(url(1n, "keys/doubt"));
     const loseAnswer = (call: string) =>
@@ -167,7 +165,7 @@ describe.runIf(hasBrowser)("keys", () => {
     expect(await client.get("doubt")).toBeUndefined();
   });
 
-  test("of a large store are loaded page by page, and found by a part of their name", async () => {
+  test("paginates a large store and searches keys by substring", async () => {
     const { cluster, url } = await startConsoles(onTestFinished, { nodes: 1 });
     const client = new PlacementClient({ endpoints: cluster.endpoints, deadlineMs: 15_000 });
     onTestFinished(() => client.close());
@@ -198,7 +196,7 @@ describe.runIf(hasBrowser)("keys", () => {
         return top > 0 && bottom <= innerHeight;
       });
     await expect.poll(isOnScreen).toBe(true);
-    // Of at most 200 keys each.
+    // Each request returns at most 200 keys.
     expect(requests).toBeLessThan(150);
     await page.getByRole("searchbox").fill("users");
     await page.getByText("There may be more").waitFor();

@@ -1,5 +1,3 @@
-// The page of leases and locks: who holds a lock, who waits, and what becomes of it when a lease is revoked.
-
 import { expect, onTestFinished, test } from "vitest";
 import { PlacementClient } from "../../src/placement/client/client.js";
 import { hasBrowser, useBrowser } from "./support/browser.js";
@@ -7,10 +5,10 @@ import { startConsoles } from "./support/console-cluster.js";
 
 const open = useBrowser();
 
-/** One word, longer than a phone is wide. */
+/** A single word that is wider than a phone's screen. */
 const LOCK = `jobs/${"nightly".repeat(9)}`;
 
-test.runIf(hasBrowser)("a lock goes to whoever waits when its holder's lease is revoked", async () => {
+test.runIf(hasBrowser)("a lock passes to the next waiter when the holder's lease is revoked", async () => {
   const { cluster, url } = await startConsoles(onTestFinished, { nodes: 1 });
   const client = new PlacementClient({ endpoints: cluster.endpoints, deadlineMs: 15_000 });
   onTestFinished(() => client.close());
@@ -26,7 +24,7 @@ test.runIf(hasBrowser)("a lock goes to whoever waits when its holder's lease is 
     .getByRole("button", { name: "Revoke" })
     .click();
   await page.getByText("Its key is deleted immediately.").waitFor();
-  // The tables cannot be loaded meanwhile: that does not cut short what was asked for.
+  // A failed refresh of the tables must not cancel the revocation.
   await page.route("**/*KvService/Leases", (route) => route.abort());
   await page.route("**/*KvService/RevokeLease", async (route) => {
     await page.getByText("The node does not respond.").waitFor();

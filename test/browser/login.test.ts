@@ -1,5 +1,3 @@
-// Who may see what: a token that is asked for, kept for the session alone, and offers what it opens and no more.
-
 import { mkdtempSync, rmSync, writeFileSync } from "node:fs";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
@@ -24,7 +22,7 @@ async function logIn(page: Page, token: string): Promise<void> {
 
 const pagesOf = (page: Page) => page.getByRole("navigation").getByRole("link").allTextContents();
 
-test.runIf(hasBrowser)("a token opens what its roles do, for as long as the session lasts", async () => {
+test.runIf(hasBrowser)("a token grants the pages of its roles and lasts for the session", async () => {
   const dir = mkdtempSync(join(tmpdir(), "raft-node-login-"));
   onTestFinished(() => rmSync(dir, { recursive: true, force: true }));
   const [admin, reader, watcher] = [
@@ -65,7 +63,7 @@ test.runIf(hasBrowser)("a token opens what its roles do, for as long as the sess
   await other.getByText("No client holds a lock.").waitFor();
 });
 
-test.runIf(hasBrowser)("where the store has users, one of them can log in", async () => {
+test.runIf(hasBrowser)("an etcd user can log in when authentication is enabled", async () => {
   const { cluster, url } = await startConsoles(onTestFinished, { nodes: 1 });
   const auth = createClient(Auth, createGrpcTransport({ baseUrl: `http://${cluster.address(1n)}` }));
   await auth.userAdd({ name: "root", password: "secret" });
@@ -88,7 +86,7 @@ test.runIf(hasBrowser)("where the store has users, one of them can log in", asyn
   await page.getByRole("link", { name: "Operate" }).waitFor();
   expect(await page.getByRole("button", { name: "Log in" }).count()).toBe(0);
 
-  // To whom a single key is open.
+  // This user may read only one key.
   const other = await open(url(1n));
   await other.getByRole("button", { name: "Log in" }).click();
   await logIn(other, (await auth.authenticate({ name: "ann", password: "hers" })).token);
@@ -97,7 +95,7 @@ test.runIf(hasBrowser)("where the store has users, one of them can log in", asyn
   await other.locator("pre").getByText("hello").waitFor();
 });
 
-test.runIf(hasBrowser)("a read-only console offers nothing that changes anything", async () => {
+test.runIf(hasBrowser)("a read-only console hides the controls that make changes", async () => {
   const { url } = await startConsoles(onTestFinished, { nodes: 1, console: "read-only" });
   const page = await open(url(1n, "keys"));
   await page.getByText("The store is empty.").waitFor();
@@ -105,54 +103,54 @@ test.runIf(hasBrowser)("a read-only console offers nothing that changes anything
   expect(await page.getByRole("button", { name: "New" }).count()).toBe(0);
 });
 
-test.runIf(hasBrowser)("with mutual TLS, a browser needs a certificate, and is told so", async () => {
-  const dir = mkdtempSync(join(tmpdir(), "raft-node-login-"));
-  onTestFinished(() => rmSync(dir, { recursive: true, force: true }));
-  const authority = createAuthority("the cluster's authority");
-  const { cert, key, ca } = authority.issue("node");
-  const write = (name: string, text: string) => {
-    writeFileSync(join(dir, name), text, { mode: 0o600 });
-    return join(dir, name);
-  };
-  const tls = {
-    certFile: write("cert.pem", cert),
-    keyFile: write("key.pem", key),
-    caFile: write("ca.pem", ca),
-  };
-  const { url } = await startConsoles(onTestFinished, { nodes: 1, tls });
-  const page = await open(url(1n), { ignoreHTTPSErrors: true });
-  await page.getByText("It accepts only browsers with a certificate").waitFor();
-  const mine = authority.issue("somebody");
-  const clientCertificates = [
-    { origin: new URL(url(1n)).origin, cert: Buffer.from(mine.cert), key: Buffer.from(mine.key) },
-  ];
-  const certified = await open(url(1n), { ignoreHTTPSErrors: true, clientCertificates });
-  await certified.getByRole("row", { name: "Node 1" }).getByText("end in").waitFor();
-});
-
 test.runIf(hasBrowser)(
-  "whoever has a certificate that opens nothing for people is asked for a token",
+  "with mutual TLS, the page explains that a client certificate is required",
   async () => {
     const dir = mkdtempSync(join(tmpdir(), "raft-node-login-"));
     onTestFinished(() => rmSync(dir, { recursive: true, force: true }));
     const authority = createAuthority("the cluster's authority");
-    const token = createToken("boss", ["admin"]);
-    const file = (name: string, text: string) => {
+    const { cert, key, ca } = authority.issue("node");
+    const write = (name: string, text: string) => {
       writeFileSync(join(dir, name), text, { mode: 0o600 });
       return join(dir, name);
     };
-    const { cert, key, ca } = authority.issue("node");
-    const { url } = await startConsoles(onTestFinished, {
-      nodes: 1,
-      tls: { certFile: file("cert.pem", cert), keyFile: file("key.pem", key), caFile: file("ca.pem", ca) },
-      access: { tokensFile: file("tokens.toml", tokenLines(token).join("\n")) },
-    });
+    const tls = {
+      certFile: write("cert.pem", cert),
+      keyFile: write("key.pem", key),
+      caFile: write("ca.pem", ca),
+    };
+    const { url } = await startConsoles(onTestFinished, { nodes: 1, tls });
+    const page = await open(url(1n), { ignoreHTTPSErrors: true });
+    await page.getByText("It accepts only browsers with a certificate").waitFor();
     const mine = authority.issue("somebody");
     const clientCertificates = [
       { origin: new URL(url(1n)).origin, cert: Buffer.from(mine.cert), key: Buffer.from(mine.key) },
     ];
-    const page = await open(url(1n), { ignoreHTTPSErrors: true, clientCertificates });
-    await logIn(page, token.token);
-    await page.getByRole("row", { name: "Node 1" }).waitFor();
+    const certified = await open(url(1n), { ignoreHTTPSErrors: true, clientCertificates });
+    await certified.getByRole("row", { name: "Node 1" }).getByText("end in").waitFor();
   },
 );
+
+test.runIf(hasBrowser)("asks for a token when the client certificate grants no console access", async () => {
+  const dir = mkdtempSync(join(tmpdir(), "raft-node-login-"));
+  onTestFinished(() => rmSync(dir, { recursive: true, force: true }));
+  const authority = createAuthority("the cluster's authority");
+  const token = createToken("boss", ["admin"]);
+  const file = (name: string, text: string) => {
+    writeFileSync(join(dir, name), text, { mode: 0o600 });
+    return join(dir, name);
+  };
+  const { cert, key, ca } = authority.issue("node");
+  const { url } = await startConsoles(onTestFinished, {
+    nodes: 1,
+    tls: { certFile: file("cert.pem", cert), keyFile: file("key.pem", key), caFile: file("ca.pem", ca) },
+    access: { tokensFile: file("tokens.toml", tokenLines(token).join("\n")) },
+  });
+  const mine = authority.issue("somebody");
+  const clientCertificates = [
+    { origin: new URL(url(1n)).origin, cert: Buffer.from(mine.cert), key: Buffer.from(mine.key) },
+  ];
+  const page = await open(url(1n), { ignoreHTTPSErrors: true, clientCertificates });
+  await logIn(page, token.token);
+  await page.getByRole("row", { name: "Node 1" }).waitFor();
+});

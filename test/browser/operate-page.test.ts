@@ -1,5 +1,3 @@
-// The page of operations, on a cluster that is changed by it: each thing is done by pressing what the page offers.
-
 import { fromBinary, toBinary } from "@bufbuild/protobuf";
 import { expect, onTestFinished, test } from "vitest";
 import { verifyBackup } from "../../src/backup.js";
@@ -11,7 +9,7 @@ import { startConsoles } from "./support/console-cluster.js";
 const open = useBrowser();
 
 test.runIf(hasBrowser)(
-  "hands over leadership, replaces and removes members, and saves a backup",
+  "transfers leadership, replaces members, downloads a backup and compacts the log",
   async () => {
     const { cluster, url } = await startConsoles(onTestFinished);
     const client = new PlacementClient({ endpoints: cluster.endpoints, deadlineMs: 15_000 });
@@ -27,7 +25,7 @@ test.runIf(hasBrowser)(
     await page.getByRole("button", { name: "Transfer" }).click();
     await dialog.getByText(`Node ${first} leads.`).waitFor();
     await dialog.getByRole("combobox").selectOption(`${asked}`);
-    // As the page may see it while leadership goes over.
+    // The page may see no leader during a transfer.
     await page.route("**/*RaftMetricsService/Cluster", async (route) => {
       const answer = fromBinary(ClusterResponseSchema, await (await route.fetch()).body());
       for (const { metrics } of answer.nodes) if (metrics !== undefined) metrics.role = Role.FOLLOWER;
@@ -75,7 +73,7 @@ test.runIf(hasBrowser)(
     await confirm("Compact");
     const done = page.getByText("The log begins with entry");
     await done.waitFor();
-    // Whoever has pressed something at the end of the page sees what came of it.
+    // The result must be visible after a click at the bottom of the page.
     await expect.poll(async () => (await done.boundingBox())?.y ?? -1).toBeGreaterThan(0);
   },
 );

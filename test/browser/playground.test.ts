@@ -1,4 +1,4 @@
-// The playground as a node serves it, under the policy that lets pages load nothing from elsewhere: what a visitor does there.
+// Tests the playground as a node serves it, under a content security policy that forbids external resources.
 
 import { readFile } from "node:fs/promises";
 import type { Page } from "playwright-core";
@@ -24,7 +24,7 @@ function node(page: Page, id: number) {
   return page.getByRole("button", { name: new RegExp(`^Node ${id} term`) });
 }
 
-/** Lets the page's own time pass, as quickly as the machine can. */
+/** Fast-forwards the page's clock until `words` appear. */
 async function runUntil(page: Page, words: string): Promise<void> {
   await page.clock.install();
   await page.getByRole("button", { name: "Run", exact: true }).click();
@@ -36,7 +36,7 @@ async function runUntil(page: Page, words: string): Promise<void> {
 }
 
 describe.runIf(hasBrowser)("the playground", () => {
-  test("elects a leader, writes, and goes on when the leader loses power", async () => {
+  test("elects a leader, commits a write and fails over when the leader loses power", async () => {
     const page = await open(url);
     await runUntil(page, "Node 2 leads term 2");
     await page.getByLabel("What to write").fill("hello world");
@@ -51,13 +51,13 @@ describe.runIf(hasBrowser)("the playground", () => {
     expect(await page.getByText("What Raft promises").locator("..").locator(".kept").count()).toBe(4);
   });
 
-  test("is reached from the console", async () => {
+  test("is linked from the console", async () => {
     const page = await open(new URL("/", url).href);
     await page.getByRole("link", { name: "Playground" }).click();
     await page.getByRole("heading", { name: "Raft playground" }).waitFor();
   });
 
-  test("lets messages be taken by hand, and the step be taken back", async () => {
+  test("drops and delivers messages by hand, and undoes a step", async () => {
     const page = await open(`${url}#story=election`);
     await page.getByLabel("One step on").click();
     await page.getByLabel("One step on").click();
@@ -65,7 +65,7 @@ describe.runIf(hasBrowser)("the playground", () => {
     await page.getByRole("button", { name: "Lose", exact: true }).click();
     await page.getByRole("button", { name: "From node 1 to node 2: Would you vote for me?" }).click();
     await page.getByRole("button", { name: "Deliver" }).click();
-    // It goes the rest of its way, out of reach, and its answer sets out.
+    // The message finishes its animation, no longer clickable, and the response is sent.
     await page.locator(".message[aria-hidden]").waitFor({ state: "attached" });
     await page.getByText("Node 2 would vote for node 1").waitFor();
     await page.getByRole("button", { name: /^From node 2 to node 1/ }).click();
@@ -73,7 +73,7 @@ describe.runIf(hasBrowser)("the playground", () => {
     await page.getByRole("button", { name: "From node 1 to node 2: Would you vote for me?" }).waitFor();
   });
 
-  test("passes on what was done, as a link and as a test", async () => {
+  test("shares a session as a link and as a test", async () => {
     const page = await open(`${url}#story=split-network`, { acceptDownloads: true });
     await page.getByLabel("Step", { exact: true }).fill("30");
     await page.getByRole("button", { name: "Share" }).click();
@@ -91,7 +91,7 @@ describe.runIf(hasBrowser)("the playground", () => {
     await page.getByText("1 / 30").waitFor();
   });
 
-  test("offers a way back to what was played before a story was opened, or the page was loaded again", async () => {
+  test("restores the previous session after opening a story or reloading", async () => {
     const page = await open(url);
     await page.getByLabel("One step on").click();
     await page.getByRole("button", { name: "Stories" }).click();
@@ -105,7 +105,7 @@ describe.runIf(hasBrowser)("the playground", () => {
     await page.getByText("3 / 3").waitFor();
   });
 
-  test("opens a story from a file at its beginning, and says in which line one is wrong", async () => {
+  test("opens a story file at its first step and reports the line of an error", async () => {
     const page = await open(url);
     const choose = async (story: string) => {
       await page.getByRole("button", { name: "Stories" }).click();
@@ -120,11 +120,11 @@ describe.runIf(hasBrowser)("the playground", () => {
     await page.getByText("1 / 7").waitFor();
   });
 
-  test("is used on a phone, by touch, with nothing beside the screen", async () => {
+  test("works by touch on a phone without horizontal overflow", async () => {
     const page = await open(`${url}#story=election`, { phone: true });
     for (let step = 0; step < 2; step += 1) await page.getByLabel("One step on").tap();
     const message = page.getByRole("button", { name: "From node 1 to node 3: Would you vote for me?" });
-    // Also beside it, where fingers come down.
+    // The touch target extends slightly beyond the message.
     const beside = async () => {
       const { x, y, height } = (await message.boundingBox()) ?? { x: 0, y: 0, height: 0 };
       const at = `${x - 3}, ${y + height / 2}`;
@@ -143,7 +143,7 @@ describe.runIf(hasBrowser)("the playground", () => {
     await expect.poll(() => page.evaluate("document.documentElement.scrollWidth")).toBe(320);
   });
 
-  test("is used by keyboard, and holds still for those who want that", async () => {
+  test("works by keyboard and respects reduced motion", async () => {
     const page = await open(url, { reducedMotion: "reduce" });
     await node(page, 3).waitFor();
     await page.keyboard.press("3");
@@ -157,7 +157,7 @@ describe.runIf(hasBrowser)("the playground", () => {
     expect(await page.evaluate("document.getAnimations().length")).toBe(0);
   });
 
-  test("closes a window by Escape, wherever one has clicked in it", async () => {
+  test("closes a dialog on Escape after a click inside it", async () => {
     const page = await open(url);
     await page.getByRole("button", { name: "Stories" }).click();
     await page.getByRole("heading", { name: "Begin here" }).click();
@@ -165,7 +165,7 @@ describe.runIf(hasBrowser)("the playground", () => {
     await page.getByRole("dialog").waitFor({ state: "detached" });
   });
 
-  test("leaves the keyboard where it was, and the arrows to what can be scrolled", async () => {
+  test("preserves focus and leaves arrow keys to scrollable elements", async () => {
     const page = await open(`${url}#story=first-steps`);
     await page.getByLabel("Step", { exact: true }).fill("30");
     await page.getByLabel("Step", { exact: true }).press("3");
@@ -182,7 +182,7 @@ describe.runIf(hasBrowser)("the playground", () => {
     await page.getByText(/^29 /).waitFor();
   });
 
-  test("says what is wrong with a link that carries no story", async () => {
+  test("reports a link that contains no story", async () => {
     const page = await open(`${url}#play=nothing`);
     await page.getByText("That is not possible: the link carries no story").waitFor();
   });

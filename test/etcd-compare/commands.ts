@@ -1,4 +1,4 @@
-// What people do with etcdctl, side by side: what it prints, and its exit status, with both servers.
+// Runs etcdctl commands against both servers and compares the output and exit status.
 
 import { spawn } from "node:child_process";
 import { mkdtemp, rm } from "node:fs/promises";
@@ -13,27 +13,27 @@ import type { Servers } from "./servers.js";
 interface Run {
   readonly args: readonly string[];
   readonly input?: string;
-  /** Numbers and times are those of each server: only the words are compared. */
+  /** Ignores numbers and times, which differ between servers. */
   readonly wordsOnly?: boolean;
-  /** Only this is compared: the rest is a matter of the machine. */
+  /** Compares only the matches, because the rest depends on the machine. */
   readonly only?: RegExp;
-  /** It goes on for ever, and is ended after this long. */
+  /** Kills a command that never exits after this long. */
   readonly endMs?: number;
 }
 
 /** `check perf` takes a minute. */
 const LIMIT_MS = 90_000;
-/** Granted before: etcdctl lets the server choose. */
+/** This lease is granted in advance, because etcdctl cannot choose a lease ID. */
 const LEASE = { ID: 0x1234n, TTL: 600n };
-/** Stands for a file of each server's own. */
+/** Placeholder for a separate file per server. */
 const BACKUP = "BACKUP";
-/** Stands for the URL of the server itself: a node connects to the address that it is given. */
+/** Placeholder for the server's own URL, because a node connects to the address that it is given. */
 const OWN_URL = "OWN_URL";
-/** The store has no quota for its file and no downgrades, and names no version in a backup. */
+/** The store has no file quota or downgrades, and records no version in a backup. */
 const FIELDS_SINCE_3_6 =
   /,"dbSizeQuota":\d+|,"downgradeInfo":\{\}|(?<=%, )[\d.]+ \w?B, |^Server version .*\n/gm;
 
-/** One command a line. */
+/** Parses one command per line. */
 function lines(text: string, more: Omit<Run, "args"> = {}): Run[] {
   const commands = text.trim().split("\n");
   return commands.map((line) => ({ args: line.trim().split(" "), ...more }));
@@ -118,11 +118,11 @@ const RUNS: readonly Run[] = [
   `,
     { wordsOnly: true },
   ),
-  // Before others come, and end in their own time.
+  // This runs before other leases are granted, because those expire at unpredictable times.
   ...inFormats(["simple", "json", "fields"], "lease list", { wordsOnly: true }),
   ...lines("lock nightly echo done\nlock nightly --ttl 3 false", { wordsOnly: true }),
   ...lines("lock nightly\nelect race me\nelect -l race", { endMs: 3_000, wordsOnly: true }),
-  // Not as tables, which are as wide as the numbers in them.
+  // The table format is omitted because column widths depend on the numbers.
   ...inFormats(
     ["simple", "json", "fields"],
     `
@@ -160,7 +160,7 @@ const RUNS: readonly Run[] = [
   `,
     { wordsOnly: true },
   ),
-  // Users, last: from `auth enable` on, every command needs one.
+  // Authentication comes last, because every command needs a user after `auth enable`.
   ...lines(`
     auth enable
     user add root:r
@@ -248,7 +248,7 @@ export async function compareCommands({ etcd, ours }: Servers): Promise<readonly
   return differences;
 }
 
-/** Output, then status. */
+/** Returns the output followed by the exit status. */
 async function outputOf(
   { args, input = "", wordsOnly = false, only, endMs }: Run,
   { address, backup }: { readonly address: string; readonly backup: string },
@@ -257,20 +257,20 @@ async function outputOf(
   const own = args.map((arg) => (arg === BACKUP ? backup : arg.replace(OWN_URL, `http://${address}`)));
   const child = spawn("etcdctl", ["--endpoints", address, ...own], { env, timeout: endMs ?? LIMIT_MS });
   const texts = [child.stdout, child.stderr].map((stream) => stream.setEncoding("utf8").toArray());
-  // It may end without having read its input; what goes on for ever waits for more.
+  // A command may exit without reading its input. Commands that never exit need stdin to stay open.
   child.stdin.on("error", () => {});
   if (endMs === undefined) child.stdin.end(input);
   else child.stdin.write(input);
   const status = await new Promise((resolve, reject) => child.once("error", reject).once("close", resolve));
   const [stdout = "", stderr = ""] = (await Promise.all(texts)).map((pieces) => pieces.join(""));
   if (only !== undefined) return String(stdout.match(only));
-  // The client's own log has the time in it.
+  // The client's log lines contain timestamps.
   const complaints = stderr.split("\n").filter((line) => !line.startsWith("{"));
   const said = `${stdout}${complaints.join("\n")}`
     .replace(/127\.0\.0\.1:\d+/g, "ADDRESS")
     .replaceAll(backup, BACKUP)
     .replace(FIELDS_SINCE_3_6, "")
-    // Each step of a progress bar takes the place of the one before it.
+    // Each update of a progress bar overwrites the previous one.
     .replace(/^.*\r/gm, "")
     .replace(/("(cluster_?id|member_?id|raft_?term)" ?: ?)\d+/gi, "$1N");
   return `${wordsOnly ? said.replace(/[0-9a-f]*\d[0-9a-f.]*(ms|s|µs)?/g, "N") : said}status ${status}`;

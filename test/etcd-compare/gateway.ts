@@ -1,4 +1,4 @@
-// The JSON gateway, as people try it with curl: the answer and its status, with both servers.
+// Sends requests to both servers' JSON gateways with curl and compares the response bodies and statuses.
 
 import { execFile } from "node:child_process";
 import { promisify } from "node:util";
@@ -42,7 +42,7 @@ const REQUESTS: readonly (readonly [path: string, body: unknown])[] = [
   ["kv/compaction", { revision: "1000000" }],
   ["kv/nothing", {}],
 ];
-/** Who answers, and when, and seconds that go by. */
+/** Fields that identify the server or depend on timing. */
 const PRIVATE = new Set(["cluster_id", "member_id", "raft_term", "TTL"]);
 
 export async function compareGateways({ etcd, ours }: Servers): Promise<readonly Difference[]> {
@@ -66,7 +66,7 @@ async function answerOf(url: string, body: string): Promise<string> {
   return `${status} ${withoutPrivate(answer)}`;
 }
 
-/** In the order of names: clients do not mind. */
+/** Also sorts the fields by name, because clients ignore their order. */
 function withoutPrivate(text: string): string {
   return JSON.stringify(JSON.parse(text), (name, value: unknown) => {
     // `error` repeats `message` for the clients of etcd 3.5 and earlier.

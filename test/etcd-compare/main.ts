@@ -1,4 +1,4 @@
-// `npm run compare:etcd`: whether our etcd API answers as etcd does.
+// `npm run compare:etcd` checks that our etcd API responds as etcd does.
 
 import { spawnSync } from "node:child_process";
 import { parseArgs } from "node:util";
@@ -11,7 +11,7 @@ import { withServers } from "./servers.js";
 const USAGE = "usage: npm run compare:etcd -- [--requests N] [--seed N]";
 const SHOWN = 20;
 
-/** The exit status: 0 when nothing differs, 1 when something does, 2 when it cannot be compared. */
+/** Returns the exit status: 0 if nothing differs, 1 if something does, and 2 if the comparison cannot run. */
 export async function main(args: readonly string[], commandMain: string): Promise<number> {
   const asked = parse(args);
   if (asked === undefined) {

@@ -1,4 +1,4 @@
-// Random requests of etcd's v3 API, most of them of some sense, on few keys so that they meet.
+// Generates random, mostly valid requests for etcd's v3 API. They use few keys so that they interact.
 
 import { create, type MessageInitShape } from "@bufbuild/protobuf";
 import {
@@ -26,7 +26,7 @@ const LEASES = [11n, 12n, 13n];
 const NOTHING = Buffer.alloc(0);
 
 export class Requests {
-  /** As of the last answer. */
+  /** The revision of the last response. */
   revision = 0n;
   compacted = 1n;
 
@@ -75,7 +75,7 @@ export class Requests {
     return { ...this.#span(), prevKv: this.random.chance(0.5) };
   }
 
-  /** etcd does not see that a deletion up to the last key meets another write; we refuse that, as docs/etcd.md says. */
+  /** etcd does not detect that an open-ended deletion overlaps another write. This store rejects it (see docs/etcd.md). */
   #deleteAmongOthers(): MessageInitShape<typeof DeleteRangeRequestSchema> {
     const { rangeEnd, ...request } = this.#delete();
     return {
@@ -84,7 +84,7 @@ export class Requests {
     };
   }
 
-  /** Ranges with a target, a limit and no order are left out: etcd sorts only the first keys then, and this store all. */
+  /** Omits ranges with a sort target and a limit but no order: etcd then sorts only the first keys, while this store sorts all. */
   #range(isInTxn: boolean): MessageInitShape<typeof RangeRequestSchema> {
     const bound = () => (this.random.chance(0.08) ? this.revision - BigInt(this.random.int(0, 20)) : 0n);
     const [sortOrder, sortTarget] = [this.random.int(0, 3), this.random.int(0, 5)];
@@ -105,7 +105,7 @@ export class Requests {
     };
   }
 
-  /** Unlike etcd, the store also refuses an unreadable revision in the branch of a transaction that is not taken. */
+  /** Unlike etcd, the store also rejects an unreadable revision in the branch of a transaction that is not taken. */
   #pastRevision(isInTxn: boolean): bigint {
     const revision = this.revision - BigInt(this.random.int(0, 12)) + 1n;
     return isInTxn && (revision < this.compacted || revision > this.revision) ? 0n : revision;

@@ -1,4 +1,4 @@
-// Sends the same requests to both servers and compares what comes back, field by field; in the end, what watches were told.
+// Sends the same requests to both servers and compares the responses field by field, then compares the watch events.
 
 import { create, type DescMessage, type DescMethodUnary, type Message, toJson } from "@bufbuild/protobuf";
 import { Code, ConnectError, createClient } from "@connectrpc/connect";
@@ -25,9 +25,9 @@ const METHODS: Readonly<Record<ReturnType<Requests["next"]>["method"], DescMetho
   leaseTimeToLive: Lease.method.leaseTimeToLive,
   leaseLeases: Lease.method.leaseLeases,
 };
-/** Who answers, and when: of no interest. */
+/** Fields that identify the server or depend on timing. */
 const PRIVATE = new Set(["clusterId", "memberId", "raftTerm"]);
-/** Where both are, either may be named. */
+/** If both the key and the lease are missing, the error may name either. */
 const MISSING = /^\w+: etcdserver: (key|requested lease) not found$/;
 const EVERYTHING = { key: Buffer.of(0), rangeEnd: Buffer.of(0) };
 const CALL_MS = 10_000;
@@ -85,17 +85,17 @@ export function shownError(error: unknown): string {
 function shown(schema: DescMessage, message: Message): string {
   return JSON.stringify(toJson(schema, message), (name, value: unknown) => {
     if (PRIVATE.has(name)) return undefined;
-    // Those of a transaction's parts are made up on the way.
+    // The headers of a transaction's nested responses hold intermediate values.
     if (name === "responses" && Array.isArray(value)) return value.map(withoutHeader);
     // With `keys_only`, etcd 3.7 omits the lease, which its earlier versions and this store return.
     if (name === "kvs" && Array.isArray(value)) {
       return value.map((kv) => ("value" in kv ? kv : { ...kv, lease: undefined }));
     }
-    // In no order.
+    // These lists are unordered.
     if ((name === "leases" || name === "keys") && Array.isArray(value)) {
       return value.map((part) => JSON.stringify(part)).sort();
     }
-    // In seconds that go by.
+    // The remaining TTL depends on timing.
     return name === "TTL" && value !== "-1" ? "some" : value;
   });
 }
@@ -104,7 +104,7 @@ function withoutHeader(response: Readonly<Record<string, object>>): unknown {
   return Object.entries(response).map(([name, value]) => [name, { ...value, header: undefined }]);
 }
 
-/** Every change, one a line. How they are spread over responses is up to the server. */
+/** Returns one line per event, because servers may batch events into responses differently. */
 async function changesOf(
   watch: ReturnType<typeof createClient<typeof Watch>>,
   from: bigint,

@@ -22,7 +22,7 @@ interface Clients {
   readonly watch: Client<typeof Watch>;
 }
 
-/** Returns what is compared. */
+/** Returns the value to compare. */
 type Scenario = (clients: Clients) => Promise<unknown>;
 type WatchStep = NonNullable<MessageInitShape<typeof WatchRequestSchema>["requestUnion"]>;
 

@@ -1,4 +1,4 @@
-// A real etcd of one member, as its package installs it, and one node of ours, each in a folder that goes with it.
+// Starts a single-member etcd from the PATH and one raft-node, each in a temporary folder.
 
 import { type ChildProcess, spawn } from "node:child_process";
 import { mkdtemp, rm } from "node:fs/promises";
@@ -17,7 +17,7 @@ export interface Servers {
   readonly ours: string;
 }
 
-/** @param commandMain of the built command */
+/** @param commandMain the entry point of the built command */
 export async function withServers<Result>(
   commandMain: string,
   work: (servers: Servers) => Promise<Result>,

@@ -54,7 +54,7 @@ export class ApiServer {
     writeFileSync(join(dir, "tokens.csv"), `${this.#token},admin,admin,system:masters\n`);
   }
 
-  /** Resolves when the server is ready, which includes that it has listed every resource. */
+  /** Resolves when the server is ready, by which time it has listed every resource. */
   async start(): Promise<void> {
     const flags = {
       "etcd-servers": this.endpoints.map((endpoint) => `http://${endpoint}`).join(","),

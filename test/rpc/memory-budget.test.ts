@@ -1,4 +1,5 @@
-// Which calls the memory budget cancels, and that its accounts add up. `memory-floods.long.test.ts` checks it against real memory.
+// Tests which calls the memory budget cancels, and that its accounts add up. `memory-floods.long.test.ts` checks it against real
+// memory.
 
 import fc from "fast-check";
 import { expect, test } from "vitest";
@@ -45,7 +46,7 @@ test("a connection loses its largest call first, and is closed if its own buffer
 });
 
 test.each(["unauthenticated", "client"] as const)(
-  "a flood of %s callers cancels no call of others",
+  "a flood of %s callers cancels no calls in other shares",
   (trust) => {
     const { cancelled, connect, call } = server();
     call(connect("peer", "peer"), "peer", 1_500);
@@ -55,7 +56,7 @@ test.each(["unauthenticated", "client"] as const)(
   },
 );
 
-test("handlers of cancelled calls keep new ones of their share from starting until they return", () => {
+test("handlers of cancelled calls count against their share until they return", () => {
   const { budget, connect, call } = server();
   const lingering: MemoryAccount[] = [];
   for (let calls = 0; calls < 100; calls += 1) {

@@ -146,7 +146,7 @@ function bodyOf({ path, type }: Way, { request, isCompressed }: Flood): Buffer {
   return type.includes("grpc") ? framed(body, isCompressed === true ? 1 : 0) : body;
 }
 
-/** Resolves when all is sent, with a function that disconnects. Nothing is ever read. */
+/** Sends the flood without reading anything, and resolves with a function that disconnects. */
 async function flood(way: Way, what: Flood): Promise<() => void> {
   const whole = bodyOf(way, what);
   const body = what.isIncomplete === true ? whole.subarray(0, -1) : whole;
@@ -191,7 +191,7 @@ async function flood(way: Way, what: Flood): Promise<() => void> {
 }
 
 async function expectBounded(disconnect: () => void): Promise<void> {
-  // The server has taken everything in when its charge no longer changes.
+  // The server has received everything once its charge stops changing.
   for (let before = -1, now = 0; before !== now; now = (await ask("look")).chargedBytes) {
     before = now;
     expect(await sendAsPeer()).toBe(200);
@@ -205,14 +205,16 @@ async function expectBounded(disconnect: () => void): Promise<void> {
   expect(after.usedBytes - idle.usedBytes, "memory kept after the flood").toBeLessThan(BUDGET_BYTES);
 }
 
-describe.each(Object.entries(WAYS))("the server stays within its budget when %s carries", (_, way) => {
+describe.each(Object.entries(WAYS))("floods over %s", (_, way) => {
   const possible = Object.entries(FLOODS).filter(
     ([, what]) => !what.isCompressed || way.encoding !== undefined,
   );
-  test.each(possible)("%s", async (_, what) => expectBounded(await flood(way, what)));
+  test.each(possible)("the server stays within its budget under %s", async (_, what) =>
+    expectBounded(await flood(way, what)),
+  );
 });
 
-test("a client that reads none of its refusals is disconnected", async () => {
+test("a client that reads none of its error responses is disconnected", async () => {
   const socket = connect(idle.port, "127.0.0.1").pause();
   socket.on("error", () => undefined).write(Buffer.concat([PREFACE, SETTINGS]));
   const path = Buffer.from(`/${"x".repeat(120)}`);
@@ -228,7 +230,7 @@ test("a client that reads none of its refusals is disconnected", async () => {
   await expectBounded(() => undefined);
 });
 
-test("a listener with the default limits takes a request of 1.5 MiB and sends a response of 64 MiB", async () => {
+test("the default limits allow a 1.5 MiB request and a 64 MiB response", async () => {
   const listener = await listenHttp2({
     host: "127.0.0.1",
     port: 0,

@@ -1,4 +1,4 @@
-// What a failed call says of the peer decides whether it is repeated, and whether the peer counts as lost.
+// The class of a failure decides whether a call is retried and whether the peer counts as lost.
 
 import { Code, ConnectError } from "@connectrpc/connect";
 import { expect, test } from "vitest";
@@ -24,19 +24,19 @@ test.each<[FailureClass, readonly string[]]>([
   ["frozen", ["ETIMEDOUT"]],
   ["killed", ["ERR_HTTP2_STREAM_CANCEL", "ERR_HTTP2_SESSION_ERROR", "ERR_STREAM_PREMATURE_CLOSE"]],
   ["closing", ["ERR_HTTP2_GOAWAY_SESSION", "ERR_HTTP2_INVALID_SESSION"]],
-])("%s: whatever wraps the error of the socket", (failure, codes) => {
+])("classifies socket errors as %s, also when they are wrapped", (failure, codes) => {
   for (const code of codes) {
     const error = errorOf(code);
     const wrapped = new ConnectError("no", Code.Internal, undefined, undefined, error);
     const isKnown = code !== "anything else";
     expect([code, classifyFailure(error)]).toEqual([code, failure]);
     expect([code, classifyFailure(wrapped)]).toEqual([code, isKnown ? failure : "rejected"]);
-    // Who has seen it knows best.
+    // An explicit classification takes precedence.
     expect(classifyFailure(new Error("no", { cause: new TransportError("busy", "no", error) }))).toBe("busy");
   }
 });
 
-test("a route that is lost while a connection is in use says nothing about what was sent on it", () => {
+test("a route lost on an open connection is classified as reset, not refused", () => {
   const failures = {
     connect: "refused",
     getaddrinfo: "refused",
@@ -50,7 +50,7 @@ test("a route that is lost while a connection is in use says nothing about what 
   expect(classifyFailure(Object.assign(errorOf("ETIMEDOUT"), { syscall: "read" }))).toBe("frozen");
 });
 
-test("streams that the peer refuses or cancels", () => {
+test("classifies stream resets by their code", () => {
   expect(classifyFailure(errorOf("ERR_HTTP2_STREAM_ERROR", "closed with NGHTTP2_REFUSED_STREAM"))).toBe(
     "closing",
   );
@@ -65,7 +65,7 @@ test("streams that the peer refuses or cancels", () => {
   ]);
 });
 
-test("a peer's answer says why it did not take something in", () => {
+test("classifies a peer's error by its code and detail", () => {
   const meanings: Readonly<Partial<Record<keyof typeof Code, FailureClass>>> = {
     ResourceExhausted: "tooLarge",
     DeadlineExceeded: "deadline",
@@ -86,11 +86,11 @@ test("a peer's answer says why it did not take something in", () => {
   expect(classifyFailure(new ConnectError("no", Code.ResourceExhausted, undefined, noSpace))).toBe(
     "tooLarge",
   );
-  // As one node tells it, another one reads it.
+  // The classification survives the trip from one node to another.
   expect(classifyFailure(toPeerError(new TransportError("busy", "no room")))).toBe("busy");
 });
 
-test("callers of Connect are told whether to try again", () => {
+test("maps failures to Connect codes that indicate whether to retry", () => {
   const codes: Readonly<Partial<Record<FailureClass, Code>>> = {
     deadline: Code.DeadlineExceeded,
     tooLarge: Code.ResourceExhausted,
@@ -104,10 +104,10 @@ test("callers of Connect are told whether to try again", () => {
   expect(codeOfFailure(new Error("no"))).toBe(Code.Unavailable);
 });
 
-test("certificates that do not fit are said to, but not when that is an old story", () => {
+test("detects TLS mismatches, except in a failure replayed during backoff", () => {
   const mismatch = new TransportError("refused", "no", errorOf("CERT_HAS_EXPIRED"));
   expect(isTlsMismatch(mismatch), "an expired certificate").toBe(true);
-  expect(isTlsMismatch(errorOf("ERR_TLS_CERT_ALTNAME_INVALID")), "another name").toBe(true);
+  expect(isTlsMismatch(errorOf("ERR_TLS_CERT_ALTNAME_INVALID")), "a name mismatch").toBe(true);
   expect(isTlsMismatch(new EarlierFailure(mismatch)), "an earlier failure").toBe(false);
   expect(isTlsMismatch(errorOf("ECONNREFUSED")), "a refused connection").toBe(false);
   expect(classifyFailure(new EarlierFailure(mismatch))).toBe("refused");
@@ -133,7 +133,7 @@ test.each([
       "CERT_SIGNATURE_FAILURE",
     ],
   ],
-])("what TLS failed of is told in words that say what to do: %s", (words, codes) => {
+])("explains a TLS error: %s", (words, codes) => {
   for (const code of codes) {
     const error = errorOf(code, "ssl/record/ssl3_record.c:354");
     expect(describeError(error), code).toContain(words);
@@ -141,12 +141,12 @@ test.each([
   }
 });
 
-test("anything else is told in its own words, also what is no error", () => {
+test("describes other errors and non-errors by their own text", () => {
   const thrown = [errorOf("EPIPE", "write EPIPE"), new Error("no"), "just words", undefined];
   expect(thrown.map(describeError)).toEqual(["write EPIPE", "no", "just words", "undefined"]);
 });
 
-test("of several causes the one counts that was classified last, also where they go round in a circle", () => {
+test("the outermost classification wins, even in a circular chain of causes", () => {
   const first = new TransportError("reset", "first");
   const last = new TransportError("frozen", "last", first);
   first.cause = last;
@@ -158,7 +158,7 @@ test("of several causes the one counts that was classified last, also where they
   expect(classifyFailure("no error at all")).toBe("reset");
 });
 
-test("a call that never left fails as one that has: of its deadline, or in the words of the attempt before it", () => {
+test("an unsent call fails with its deadline or the previous attempt's error", () => {
   expect(classifyFailure(new DeadlineBeforeSending(50))).toBe("deadline");
   const earlier = new TransportError("frozen", "it did not respond");
   expect(new EarlierFailure(earlier)).toMatchObject({

@@ -33,7 +33,7 @@ import { refusalOf } from "./nodes.js";
 const IDS = [1n, 2n, 3n];
 const addressOf = (id: bigint) => `h${id}:1`;
 const CONF_STATE = newConfState({ voters: [1n, 2n], learners: [3n] });
-/** Node 3 is where an earlier version let it in. */
+/** Node 3 has an address without a port, which an earlier version accepted. */
 const OLD_ADDRESS = "h3";
 const ADDRESSES = new Map([...IDS.map((id): [bigint, string] => [id, addressOf(id)]), [3n, OLD_ADDRESS]]);
 const MEMBERSHIP = membershipOf(CONF_STATE, 7n, ADDRESSES);
@@ -48,13 +48,13 @@ const reader: SnapshotReader = {
   close: async () => {},
 };
 
-/** Does nothing, and remembers what it was asked. */
+/** A fake node that only records its calls. */
 function nodeStandIn(id: bigint) {
   const done: string[] = [];
   const did = async <T>(answer: T, what: string, ...given: readonly unknown[]): Promise<T> => {
     const shown = JSON.stringify(given, (name, value: unknown) => {
       if (["signal", "ending", "$typeName"].includes(name)) return undefined;
-      // What takes longer than calls do has more time.
+      // Slow operations get a longer deadline than ordinary calls.
       if (name === "deadlineMs") return Number(value) > 60_000 ? "long" : undefined;
       return typeof value === "bigint" ? `${value}` : value;
     });
@@ -91,7 +91,7 @@ interface Answering {
   readonly commandFormat?: number;
 }
 
-/** Members 1, which leads, and 2. At other addresses answers what the test says. */
+/** Creates a group of leader 1 and follower 2. `answering` decides what responds at a probed address. */
 function groupOf(answering: (address: string) => Answering | undefined = () => undefined) {
   const dialed: string[] = [];
   const transports = new Map<string, Transport>();
@@ -260,14 +260,14 @@ describe("an administrative call", () => {
       'compact [{"deadlineMs":"long","file":false}]',
       'openSnapshot [{"take":false,"deadlineMs":"long"}]',
     ]);
-    // The level of now stays, and is told.
+    // An empty request reports the current level without changing it.
     expect(await leader.admin.logLevel({})).toMatchObject({ level: "info", levels: ["info", "debug"] });
     await leader.admin.logLevel({ level: "debug" });
     expect(await leader.admin.logLevel({})).toMatchObject({ level: "debug" });
     expect(leader.done.slice(1)).toEqual(["logLevel debug"]);
   });
 
-  test("is refused before it reaches a node if it lacks a node id", async () => {
+  test("is rejected before it reaches a node if an argument is invalid", async () => {
     const { leader, dialed } = groupOf(everybody);
     const nowhere = { nodeId: 4n, address: "nowhere" };
     const { admin, done } = leader;
@@ -289,7 +289,7 @@ describe("an administrative call", () => {
 describe("a member's address", () => {
   test("is probed only if it is new", async () => {
     const { leader, dialed } = groupOf((address) => ({ id: BigInt(address.slice(1, 2)), commandFormat: 3 }));
-    // Absent, where it is now without and with its address, and elsewhere.
+    // A member is absent, has its current address implicitly or explicitly, or has a new address.
     const choices = (id: bigint) => [undefined, "", ADDRESSES.get(id), `h${id}:2`];
     for (const one of choices(1n)) {
       for (const three of choices(3n)) {
@@ -328,8 +328,8 @@ describe("a member's address", () => {
       "may be forced",
     ],
     ["an older version", { id: 4n, commandFormat: 2 }, /runs an older version/, "never"],
-    ["a version that names no format", { id: 4n }, /runs an older version/, "never"],
-  ])("%s is refused by every call that names the address", async (_, answering, problem, whenForced) => {
+    ["a version that reports no format", { id: 4n }, /runs an older version/, "never"],
+  ])("is rejected by every call if it belongs to %s", async (_, answering, problem, whenForced) => {
     const { leader } = groupOf(() => answering);
     const { admin, done } = leader;
     const calls = (force: boolean) => [
@@ -344,7 +344,7 @@ describe("a member's address", () => {
       });
     }
     expect(done).toEqual([]);
-    // Who is asked for alone may be any node of this cluster.
+    // A lookup by address alone accepts any node of this cluster.
     const found = leader.changes.idAt(addressOf(4n), newContext());
     if (answering?.id === 5n) expect(await found).toBe(5n);
     else expect((await refusalOf(found)).message).toMatch(problem);
@@ -464,7 +464,7 @@ describe("a download that ends early", () => {
 
 test("downloads on all ports share one limit", async () => {
   const { leader } = groupOf();
-  // None of them gets on.
+  // This stalls all downloads.
   const read = vi.spyOn(reader, "read").mockReturnValue(new Promise(() => {}));
   onTestFinished(() => read.mockRestore());
   const ports = [leader.admin, createClient(RaftAdminService, leader.openPort())];

@@ -1,5 +1,4 @@
-// RaftClientService over a state in memory: three real nodes of an embedder, commands and queries as bytes,
-// through any of them, at every level of reading.
+// Tests RaftClientService on real nodes with an in-memory state machine, through every node and at every read consistency.
 
 import { Code, ConnectError, type ConnectRouter, createClient } from "@connectrpc/connect";
 import { expect, onTestFinished, test } from "vitest";
@@ -31,7 +30,7 @@ function numberIn(bytes: Uint8Array): number {
   return Number(Buffer.from(bytes).toString());
 }
 
-test("commands sent to any node count, and a linearizable query on any other shows them at once", async () => {
+test("a write through any node is visible to a linearizable read on every node", async () => {
   const { nodes, clients } = await tallies(3);
   let total = 0;
   for (const [at, client] of clients.entries()) {
@@ -56,7 +55,7 @@ test("commands sent to any node count, and a linearizable query on any other sho
   expect(withoutRound).toEqual([1, 1, 1]);
 });
 
-test("a command without bytes is refused, and so is a query that the state machine does not know", async () => {
+test("rejects an empty command, and a query that the state machine does not support", async () => {
   const { nodes, clients } = await tallies(1);
   const [client] = clients;
   const [embedded] = nodes;

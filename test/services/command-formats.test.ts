@@ -20,10 +20,10 @@ const MEMBERSHIP: Membership = {
   index: 1n,
 };
 
-/** Node 1 leads. `reads`: the format that each other node names; undefined: it does not answer. */
+/** Node 1 is the leader. `reads` has the format that each other node reports, or undefined if it does not respond. */
 function keeperOf(reads: Record<string, number | undefined>, idAt = (address: string) => BigInt(address)) {
   let allowed = 1;
-  /** How long each member has had for its answer. */
+  /** The timeout of each query to a member. */
   const asked: (number | undefined)[] = [];
   const listeners = new Set<(event: NodeEvents["leader"]) => void>();
   const proposed: Uint8Array[] = [];
@@ -87,7 +87,7 @@ test("a member that does not respond blocks new commands with a retryable error"
   const { keeper, proposed } = keeperOf(reads);
   await expect(keeper.require(2)).rejects.toMatchObject({ code: "proposalDropped" });
   expect(proposed).toEqual([]);
-  // Node 2 is older too, but can read this one.
+  // Node 2 is older too, but can read the required format.
   reads["2"] = 2;
   await expect(keeper.require(2)).rejects.toThrow(/node 3 does not respond/);
   reads["2"] = 3;

@@ -41,7 +41,7 @@ describe("retry advice", () => {
   });
 });
 
-/** As docs/errors.md has them. */
+/** The retry delays that docs/errors.md lists. */
 const WAITS_MS: Readonly<Partial<Record<ErrorReason, number>>> = {
   proposalDropped: 50,
   readDropped: 50,
@@ -158,7 +158,7 @@ describe("a retryable error", () => {
   });
 });
 
-/** As it arrives at a client: details are bytes then. */
+/** Copies the error as a client receives it, with its details as bytes. */
 function received(error: ConnectError): ConnectError {
   const copy = new ConnectError(error.rawMessage, error.code, error.metadata);
   copy.details = error.details;

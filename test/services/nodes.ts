@@ -1,5 +1,5 @@
-// Embedded nodes for tests of the services: real LMDB, real HTTP/2 on ports of this machine, and a state machine of a few
-// lines. Clients of both protocols.
+// Embedded nodes for tests of the services, with real LMDB, HTTP/2 on the loopback and a tiny state machine, and clients for both
+// protocols.
 
 import { mkdtempSync, rmSync } from "node:fs";
 import { tmpdir } from "node:os";
@@ -16,7 +16,7 @@ import { errorDetail } from "../../src/services/connect-errors.js";
 import { freePorts } from "../placement/cluster.js";
 import { TextStateMachine } from "../support/text-state-machine.js";
 
-/** With shorter ones, a busy machine would elect another leader now and then. */
+/** Shorter ticks would cause spurious elections on a busy machine. */
 export const TICK_MS = 50;
 
 export interface TestAddress {
@@ -36,7 +36,7 @@ export function temporaryFolder(): string {
   return dir;
 }
 
-/** A node at an address; closed with the test. Without members it waits. */
+/** Starts a node that is closed when the test ends. Without members, it waits to join a group. */
 export async function startNode<M extends StateMachine = TextStateMachine>(
   { id, address }: TestAddress,
   options: Partial<EmbedOptions<M>> & { readonly stateMachine: EmbedOptions<M>["stateMachine"] },
@@ -59,7 +59,7 @@ export function startWords(at: TestAddress, options: Partial<EmbedOptions<TextSt
   return startNode<TextStateMachine>(at, { stateMachine: async () => new TextStateMachine(), ...options });
 }
 
-/** Members 1 to `count` of a new cluster. */
+/** Starts a new cluster of members 1 to `count`. */
 export async function startGroup(count: number, spare = 0) {
   const addresses = await addressesFor(count + spare);
   const members = addresses.slice(0, count);
@@ -68,7 +68,7 @@ export async function startGroup(count: number, spare = 0) {
   return { addresses, members, nodes, leader };
 }
 
-/** The one that leads, once all know it. */
+/** Returns the leader once all nodes agree on it. */
 export async function leaderOf(
   nodes: readonly EmbeddedNode<TextStateMachine>[],
 ): Promise<EmbeddedNode<TextStateMachine>> {
@@ -80,7 +80,7 @@ export async function leaderOf(
   }
 }
 
-/** A leader that has not heard the others for a moment refuses a change: on a busy machine it is asked again. */
+/** Retries a change that the leader refuses because members have not responded recently, as happens on a busy machine. */
 export async function onceAllAnswer<T>(change: () => Promise<T>): Promise<T> {
   for (;;) {
     try {
@@ -106,7 +106,7 @@ export function transportTo(
     : createGrpcTransport({ baseUrl });
 }
 
-/** The reason that a call was refused with, and the message. */
+/** Returns the reason and message of a call that must fail. */
 export async function refusalOf(call: Promise<unknown>): Promise<{ reason: string; message: string }> {
   const error = await errorOf(call);
   return { reason: errorDetail(error)?.reason ?? "", message: error.rawMessage };
@@ -122,7 +122,7 @@ export async function errorOf(call: Promise<unknown>): Promise<ConnectError> {
   throw new Error("the call succeeded");
 }
 
-/** Until the state machines of all these nodes say so, however busy this machine is. */
+/** Waits until the state machines of all nodes hold `text`. */
 export async function allSay(nodes: readonly EmbeddedNode<TextStateMachine>[], text: string): Promise<void> {
   await expect.poll(() => nodes.map(({ stateMachine }) => stateMachine.text)).toEqual(nodes.map(() => text));
 }

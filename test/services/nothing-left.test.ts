@@ -1,5 +1,4 @@
-// Whatever way a call ends, it leaves nothing behind: no timer, no listener, no place that another call would need, and nothing that an
-// orderly stop would wait for.
+// However a call ends, it leaves no timer, listener or occupied slot, and nothing that would delay a graceful shutdown.
 
 import { getEventListeners } from "node:events";
 import {
@@ -34,7 +33,7 @@ import { nodeStatus } from "../support/node-status.js";
 
 type Listener = (event: NodeEvents["leader"]) => void;
 
-/** Node 1. The answers of the other nodes come when the test says so. */
+/** Sets up node 1. Other nodes respond only when the test calls `answer`. */
 function setUp() {
   const clock = new ManualClock();
   const listeners = new Set<Listener>();
@@ -101,11 +100,11 @@ type Parts = ReturnType<typeof setUp>;
 test.each<[string, bigint | undefined, (parts: Parts) => unknown, string]>([
   ["a leader was found", undefined, ({ lead }) => lead(1n), "here"],
   ["no leader was found in time", undefined, ({ clock }) => clock.advance(5_000), "noLeader"],
-  ["its client left while it waited for a leader", undefined, ({ giveUp }) => giveUp(), "noLeader"],
-  ["the leader has answered", 2n, ({ answer }) => answer("there"), "there"],
-  ["its client left while the leader had it", 2n, ({ giveUp }) => giveUp(), "aborted"],
+  ["its client cancelled while it waited for a leader", undefined, ({ giveUp }) => giveUp(), "noLeader"],
+  ["the leader responded", 2n, ({ answer }) => answer("there"), "there"],
+  ["its client cancelled after it was forwarded", 2n, ({ giveUp }) => giveUp(), "aborted"],
   [
-    "the leader was replaced, and said nothing more",
+    "a replaced leader never responded",
     2n,
     async ({ lead, clock }) => {
       lead(3n);
@@ -114,7 +113,7 @@ test.each<[string, bigint | undefined, (parts: Parts) => unknown, string]>([
     "outcomeUnknown",
   ],
   [
-    "the leader was replaced, and answered all the same",
+    "a replaced leader responded",
     2n,
     async ({ lead, clock, answer }) => {
       lead(3n);
@@ -124,7 +123,7 @@ test.each<[string, bigint | undefined, (parts: Parts) => unknown, string]>([
     "there",
   ],
   [
-    "the leader was elected once more, and took its time",
+    "a re-elected leader responded late",
     2n,
     async ({ lead, clock, answer }) => {
       lead(undefined);
@@ -134,7 +133,7 @@ test.each<[string, bigint | undefined, (parts: Parts) => unknown, string]>([
     },
     "there",
   ],
-])("a write that ended because %s leaves nothing", async (_, leaderId, end, outcome) => {
+])("a write leaks nothing when it ends because %s", async (_, leaderId, end, outcome) => {
   const parts = setUp();
   const { clock, calls, lead, listeners, newContext, context, write } = parts;
   lead(leaderId);
@@ -147,11 +146,11 @@ test.each<[string, bigint | undefined, (parts: Parts) => unknown, string]>([
   expect(await ended).toBe(outcome);
   await clock.settle();
   expect([clock.timerCount, listeners.size]).toEqual([0, 0]);
-  // The stand-in for the other node has one of its own.
+  // The fake remote node adds one listener itself.
   const own = leaderId === undefined ? 0 : 1;
   if (!context.signal.aborted) expect(listening() - before).toBe(own);
 
-  // The only place to wait in is free.
+  // The only waiting slot is free again.
   lead(undefined);
   const next = write(newContext());
   await clock.settle();
@@ -166,7 +165,7 @@ test.each<[string, bigint | undefined, (parts: Parts) => unknown, string]>([
   await draining;
 });
 
-test("a write that waits for a leader ends when its node does, long before its own deadline", async () => {
+test("a write that waits for a leader ends at once on shutdown", async () => {
   const { clock, calls, listeners, context, write } = setUp();
   const ended = write(context);
   await clock.settle();
@@ -175,7 +174,7 @@ test("a write that waits for a leader ends when its node does, long before its o
   expect([clock.timerCount, listeners.size]).toEqual([0, 0]);
 });
 
-test("a stream whose client had left before it began does not begin", async () => {
+test("a stream whose client has already cancelled does not start", async () => {
   const { calls, newContext } = setUp();
   const begun: AbortSignal[] = [];
   const gone = newContext(AbortSignal.abort(new ConnectError("gone", Code.Canceled)));
@@ -187,7 +186,7 @@ test("a stream whose client had left before it began does not begin", async () =
   expect([errorDetail(error)?.reason, begun]).toEqual(["aborted", []]);
 });
 
-test("a reflection stream keeps nothing of what was asked, however long it goes on", async () => {
+test("a reflection stream does not retain its requests", async () => {
   const asked = new Map<string, WeakRef<object>>();
   async function* noted<T extends object>(messages: AsyncIterable<T>) {
     for await (const message of messages) {
@@ -214,13 +213,13 @@ test("a reflection stream keeps nothing of what was asked, however long it goes 
   }
   const answers = client.serverReflectionInfo(questions())[Symbol.asyncIterator]();
   for (let nth = 0; nth < 20; nth += 1) await answers.next();
-  // The last one is in hand until the next comes.
+  // The last request is still referenced until the next one arrives.
   expect((await kept(asked)).filter((name) => name !== "question 19")).toEqual([]);
   end();
   expect((await answers.next()).done).toBe(true);
 });
 
-/** Begins a stream, and resolves when it has had its first answer. */
+/** Starts a stream and resolves with its first response. */
 type Begin = (signal: AbortSignal) => Promise<unknown>;
 
 const PLACES = 3;
@@ -230,7 +229,7 @@ interface Limited {
   readonly waysAt: (port: Transport) => readonly Begin[];
 }
 
-/** Every kind of stream of which there may be only so many. */
+/** Every kind of stream that has a concurrency limit. */
 const LIMITED: Readonly<Record<string, (calls: LeaderCalls, clock: ManualClock) => Limited>> = {
   health: (calls, clock) => {
     const readiness = new Readiness({ node: { status: nodeStatus }, probeDisk: async () => {} });
@@ -286,7 +285,7 @@ async function firstOf(answers: AsyncIterable<unknown>): Promise<unknown> {
 }
 
 test.each(Object.keys(LIMITED))(
-  "streams of %s are counted together, and make room when they end",
+  "%s streams share one limit across ports and free their slots",
   async (kind) => {
     const { calls, clock } = setUp();
     const limited = LIMITED[kind]?.(calls, clock);
@@ -319,7 +318,7 @@ test.each(Object.keys(LIMITED))(
   },
 );
 
-test("writes that the leader has at the same time leave nothing, in whatever order they end", async () => {
+test("concurrent forwarded writes leak nothing when they end out of order", async () => {
   const { clock, lead, listeners, newContext, write } = setUp();
   lead(2n);
   const callers = Array.from({ length: 3 }, () => new AbortController());

@@ -7,7 +7,7 @@ import { RaftAdminService } from "../../src/gen/service_pb.js";
 import { TextStateMachine } from "../support/text-state-machine.js";
 import { addressesFor, PROTOCOLS, startNode, transportTo } from "./nodes.js";
 
-/** Makes durable what the test says. */
+/** A state machine whose durable index the test sets. */
 class Durable extends TextStateMachine {
   override text = "";
   fileCompactions = 0;
@@ -38,13 +38,13 @@ test.each(PROTOCOLS)(
     const { firstIndex, lastIndex } = node.status();
     const admin = createClient(RaftAdminService, transportTo(at, protocol));
 
-    // Nothing is durable yet: nothing may go.
+    // Nothing is durable yet, so nothing may be compacted.
     expect(await admin.compact({})).toMatchObject({ firstIndex });
     stateMachine.durableIndex = lastIndex - 10n;
     expect(await admin.compact({ upToIndex: lastIndex - 20n })).toMatchObject({
       firstIndex: lastIndex - 19n,
     });
-    // A wish that goes too far is fulfilled as far as may be; one that lies behind changes nothing.
+    // An index beyond the durable one is clamped, and an already compacted index changes nothing.
     const before = await admin.compact({ upToIndex: lastIndex });
     expect(before.firstIndex).toBe(lastIndex - 9n);
     expect(await admin.compact({ upToIndex: 1n })).toMatchObject({ firstIndex: lastIndex - 9n });

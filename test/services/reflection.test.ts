@@ -27,7 +27,7 @@ import { errorDetail } from "../../src/services/connect-errors.js";
 import type { TextStateMachine } from "../support/text-state-machine.js";
 import { errorOf, PROTOCOLS, type Protocol, startGroup, transportTo } from "./nodes.js";
 
-/** Of either version. */
+/** A request in either version of the protocol. */
 type Question =
   | {
       readonly case: "listServices" | "fileByFilename" | "fileContainingSymbol" | "allExtensionNumbersOfType";
@@ -69,7 +69,7 @@ function filesOf(answer: Awaited<ReturnType<typeof ask>>[number] | undefined): F
   return response.value.fileDescriptorProto.map((bytes) => fromBinary(FileDescriptorProtoSchema, bytes));
 }
 
-/** What a client knows of a file once it has read its descriptors: every type, and what each declares. */
+/** Returns the symbols that a client finds in a file's descriptors: every type and its members. */
 function symbolsOf(file: DescFile): string[] {
   return [...nestedTypes(file)].flatMap((type) => [type.typeName, ...declaredBy(type)]);
 }
@@ -91,7 +91,7 @@ function declaredBy(type: DescMessage | DescEnum | DescExtension | DescService):
 
 type Check = (leader: EmbeddedNode<TextStateMachine>, version: string, protocol: Protocol) => Promise<void>;
 
-/** All are asked of one node. */
+/** Runs a check against one node for every version and protocol. */
 function inEveryWay(check: Check): () => Promise<void> {
   return async () => {
     const { leader } = await startGroup(1);
@@ -103,7 +103,7 @@ function inEveryWay(check: Check): () => Promise<void> {
   };
 }
 
-describe("reflection works in both versions and protocols", () => {
+describe("server reflection", () => {
   test(
     "lists the services, and describes each so that it can be called",
     inEveryWay(async (leader, version, protocol) => {
@@ -186,7 +186,7 @@ describe("reflection works in both versions and protocols", () => {
   });
 
   test(
-    "finds files by their name and by what is in them, and says what is not there",
+    "finds files by name and by symbol, and reports missing ones",
     inEveryWay(async (leader, version, protocol) => {
       const symbols = [
         "raftnode.v1.KvService",

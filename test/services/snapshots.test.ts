@@ -1,5 +1,5 @@
-// Snapshots of a node as backups, by RaftAdminService over real sockets in both protocols: what is downloaded is the body
-// of the file, its checksum is right, and a client that takes it slowly costs the node no memory.
+// Tests snapshot downloads through RaftAdminService, over real sockets and in both protocols. The body and checksum match the
+// file, and a slow client costs the node no memory.
 
 import { readdirSync } from "node:fs";
 import { connect } from "node:http2";
@@ -46,7 +46,7 @@ function adminOf(at: Parameters<typeof transportTo>[0], protocol: Protocol) {
 }
 
 describe.each(PROTOCOLS)("a backup over %s", (protocol) => {
-  test("is the state of the asked node, taken now or the newest there is", async () => {
+  test("contains the called node's latest snapshot, or a new one on request", async () => {
     const { nodes, leader, members } = await startGroup(3);
     const follower = nodes.find((embedded) => embedded !== leader);
     if (follower === undefined) throw new Error("there are three");
@@ -54,7 +54,7 @@ describe.each(PROTOCOLS)("a backup over %s", (protocol) => {
     await expect.poll(() => follower.stateMachine.appliedIndex).toBeGreaterThanOrEqual(index);
     const admin = adminOf(follower, protocol);
 
-    // There is none yet: one is made.
+    // No snapshot exists yet, so one is taken.
     const first = await download(admin, false);
     expect(first.body.toString()).toBe("one ");
     expect(first.info).toMatchObject({ sizeBytes: 4n, checksum: crc32(first.body), clusterId: "services" });
@@ -69,12 +69,12 @@ describe.each(PROTOCOLS)("a backup over %s", (protocol) => {
     expect(newest.body.toString()).toBe("one two");
     expect(newest.info).toEqual(snapshot);
     expect((await download(admin, true)).body.toString()).toBe("one two");
-    // On the asked node, and on no other.
+    // Snapshots are taken only on the node that was called.
     expect(leader.node.metrics.counters.snapshotsCreated).toBe(0);
     expect(follower.node.metrics.counters.snapshotsCreated).toBe(3);
   });
 
-  test("is read no faster than it is taken", async () => {
+  test("is read no faster than the client consumes it", async () => {
     const { leader } = await startGroup(1);
     await leader.node.propose(Buffer.from("word"));
     const pieces = 256;
@@ -87,7 +87,7 @@ describe.each(PROTOCOLS)("a backup over %s", (protocol) => {
       read += 1;
       return chunk;
     };
-    // A body of which the test sees every piece that is read.
+    // This body counts every chunk that is read.
     const node = new Proxy(leader.node, {
       get: (target, name) => {
         if (name === "openSnapshot") {
@@ -109,7 +109,7 @@ describe.each(PROTOCOLS)("a backup over %s", (protocol) => {
       await listener.close();
       await dialer.close();
     });
-    // The client of connect-node reads 64 MiB ahead; this one does not.
+    // connect-node's client reads 64 MiB ahead, so the test uses a raw session.
     const session = connect(`http://127.0.0.1:${listener.address.port}`);
     onTestFinished(() => session.destroy());
     const stream = session.request({
@@ -119,7 +119,7 @@ describe.each(PROTOCOLS)("a backup over %s", (protocol) => {
     });
     stream.end(Buffer.alloc(5));
     await new Promise((resolve) => stream.once("readable", resolve));
-    // Nobody takes more. While so many other calls are answered, all of it would be read if anything drove it.
+    // The client has stopped reading. Without backpressure, the whole body would be read during these calls.
     const others = createClient(RaftMetricsService, transportTo(leader));
     for (let call = 0; call < 100; call += 1) await others.leader({});
     expect(read).toBeLessThan(4);
@@ -130,7 +130,7 @@ describe.each(PROTOCOLS)("a backup over %s", (protocol) => {
   });
 });
 
-test("a backup that hangs lets the snapshot go after minutes, one that is slow does not", async () => {
+test("a stalled download releases its snapshot after five minutes, a slow one does not", async () => {
   const members = await addressesFor(1);
   const dataDir = temporaryFolder();
   const leader = await leaderOf(await Promise.all(members.map((at) => startWords(at, { members, dataDir }))));
@@ -145,7 +145,7 @@ test("a backup that hangs lets the snapshot go after minutes, one that is slow d
   expect((await slow.next()).value?.part.case).toBe("chunk");
   const hanging = [slow, begin(), begin(), begin()];
   const begun = hanging.slice(1).map((each) => each.next());
-  // At the same time as those that there is room for.
+  // This download starts concurrently with those that fill the slots.
   await expect(begin().next()).rejects.toMatchObject({ code: "inboxFull" });
   await Promise.all(begun);
   await clock.advance(300_000);
@@ -156,12 +156,12 @@ test("a backup that hangs lets the snapshot go after minutes, one that is slow d
     await next.return(undefined);
     return first?.value?.part.case;
   };
-  // Their files are closed on the disk's time.
+  // The slots are freed only after the files have closed, which takes real time.
   await expect.poll(another).toBe("snapshot");
   for (const each of hanging) await expect(each.next()).rejects.toMatchObject({ code: "deadlineExceeded" });
 });
 
-test("a node that waits for a cluster has nothing to back up, and says so", async () => {
+test("a node that has not joined a cluster rejects backups with an explanation", async () => {
   const [at] = await addressesFor(1);
   if (at === undefined) throw new Error("one was made");
   await startWords(at);
@@ -173,7 +173,7 @@ test("a node that waits for a cluster has nothing to back up, and says so", asyn
   }
 });
 
-test("what cannot be made is told, and does no harm", async () => {
+test("a failed snapshot is reported and the node keeps working", async () => {
   const { leader } = await startGroup(1);
   await leader.node.propose(Buffer.from("word"));
   leader.stateMachine.snapshot = async () => {

@@ -1,4 +1,4 @@
-// A real browser for tests: Chromium, as Debian and others package it.
+// Runs the system's Chromium for browser tests.
 
 import { existsSync } from "node:fs";
 import { type Browser, type BrowserContextOptions, chromium, type Page } from "playwright-core";
@@ -11,10 +11,10 @@ const PLACES = [
   "/Applications/Google Chrome.app/Contents/MacOS/Google Chrome",
 ];
 
-/** Who names a browser wants these tests to run, and to fail where it is missing. */
+/** If CHROMIUM is set and the browser is missing, the tests fail instead of being skipped. */
 const path = process.env["CHROMIUM"] ?? PLACES.find((place) => existsSync(place));
 
-/** For `test.runIf`. */
+/** The condition to pass to `test.runIf`. */
 export const hasBrowser = path !== undefined;
 
 const PHONE = { viewport: { width: 390, height: 844 }, isMobile: true, hasTouch: true };
@@ -24,7 +24,7 @@ export interface PageOptions extends BrowserContextOptions {
   readonly phone?: boolean;
 }
 
-/** One browser for a file of tests. Returns how to open a page, each with a session of its own. */
+/** Launches one browser per test file. Returns a function that opens a page in a new session. */
 export function useBrowser(): (url: string, options?: PageOptions) => Promise<Page> {
   let browser: Browser | undefined;
   beforeAll(async () => {
@@ -32,7 +32,7 @@ export function useBrowser(): (url: string, options?: PageOptions) => Promise<Pa
       console.warn("no Chromium is installed: tests of pages are skipped (CHROMIUM=PATH names another one)");
       return;
     }
-    // Its sandbox needs rights that containers do not give; the pages are ours.
+    // The sandbox needs privileges that containers lack, and only our own pages are loaded.
     browser = await chromium.launch({ executablePath: path, args: ["--no-sandbox"] });
   });
   afterAll(() => browser?.close());
@@ -44,7 +44,7 @@ export function useBrowser(): (url: string, options?: PageOptions) => Promise<Pa
     const page = await context.newPage();
     const problems: string[] = [];
     page.on("pageerror", (error) => problems.push(error.message));
-    // What the page's own policy has kept from loading, among others.
+    // Console errors include violations of the content security policy.
     page.on("console", (message) => {
       if (message.type() === "error" && !message.text().startsWith("Failed to load resource"))
         problems.push(message.text());

@@ -1,4 +1,4 @@
-// What a handler finds in the context of a unary call, whose parts are made only when it asks for them.
+// Tests the context of a unary call, whose parts are created lazily.
 
 import { getEventListeners } from "node:events";
 import { Code, ConnectError, createContextKey } from "@connectrpc/connect";
@@ -37,7 +37,7 @@ const ENDINGS: readonly (readonly [string, (scene: Scene) => void, Code])[] = [
   ["the node closes", ({ shutdown }) => shutdown.abort(CLOSING), Code.Unavailable],
 ];
 
-test("a context says what was called, where, and with which headers", () => {
+test("a context exposes the URL, protocol, service and request headers", () => {
   const headers = {
     ":scheme": "https",
     ":authority": "node:7001",
@@ -59,7 +59,7 @@ test("a context says what was called, where, and with which headers", () => {
   ]);
 });
 
-test("what a handler puts into its context stays there, and in no other", () => {
+test("values and headers set on a context persist and are not shared", () => {
   const key = createContextKey("none");
   const { context } = open();
   const other = open().context;
@@ -75,7 +75,7 @@ test("what a handler puts into its context stays there, and in no other", () => 
   expect(context.signal).toBe(context.signal);
 });
 
-test.each(ENDINGS)("when %s, whoever still listens is told, by signal or not", (_, end, code) => {
+test.each(ENDINGS)("the signal and the remaining listeners of a call fire when %s", (_, end, code) => {
   const scene = open();
   const { ending, signal } = scene.context;
   const told: string[] = [];
@@ -87,16 +87,16 @@ test.each(ENDINGS)("when %s, whoever still listens is told, by signal or not", (
   expect(signal.reason).toMatchObject({ code });
 });
 
-test("where both have happened, the signal says that the node closes", () => {
+test("shutdown takes precedence over cancellation as the abort reason", () => {
   const scene = open();
   for (const [, end] of ENDINGS) end(scene);
   expect(scene.context.signal.reason).toBe(CLOSING);
 });
 
 test.each([
-  ["an answer", undefined, Code.Canceled],
+  ["a response", undefined, Code.Canceled],
   ["an error", new ConnectError("no", Code.NotFound), Code.NotFound],
-])("a call that ends with %s fires its signal, and waits for nothing more", (_, reason, code) => {
+])("a call that ends with %s aborts its signal and leaves no timer or listener", (_, reason, code) => {
   for (const isAskedBefore of [true, false]) {
     const { context, shutdown } = open({ deadlineMs: 1_000 });
     if (isAskedBefore) expect(context.signal.aborted).toBe(false);
@@ -109,10 +109,10 @@ test.each([
 test.each([
   [0, true],
   [MAX_31_BITS, true],
-  // No timer holds it.
+  // This exceeds the maximum delay of a timer.
   [MAX_31_BITS + 1, false],
   [undefined, false],
-])("a deadline of %s ms passes some day: %s", (deadlineMs, passes) => {
+])("a deadline of %s ms eventually expires: %s", (deadlineMs, passes) => {
   const { context } = open({ deadlineMs });
   const { signal } = context;
   expect(context.timeoutMs()).toBe(deadlineMs);

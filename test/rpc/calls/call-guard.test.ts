@@ -1,5 +1,4 @@
-// A stream goes on only for as long as its caller may have it, and takes only messages that the caller may send, whatever moment
-// it is at.
+// A stream lasts only while its caller is authorized, and accepts only messages that the caller may send.
 
 import { create } from "@bufbuild/protobuf";
 import { Code, ConnectError, createContextValues, type StreamRequest } from "@connectrpc/connect";
@@ -26,7 +25,7 @@ function requestOf(message: AsyncIterable<ExchangeRequest>): StreamRequest {
 
 async function* nothing(): AsyncGenerator<never> {}
 
-/** A stream of three answers, each of which comes when `give` is called. */
+/** Opens a stream of three responses. Each call of `give` releases one. */
 async function open() {
   let withdraw: (error: ConnectError) => void = () => expect.unreachable("nobody asked to be told");
   let give = (): void => undefined;
@@ -45,7 +44,7 @@ async function open() {
     },
     return: () => {
       seen.hasReturned = true;
-      // Nobody is there to hear of it.
+      // No caller is left to receive this error.
       return Promise.reject(new Error("the handler fails as it ends"));
     },
   };
@@ -79,8 +78,23 @@ async function open() {
 
 const COUNTS = Array.from({ length: MESSAGES + 1 }, (_, count) => count);
 
-test.each(COUNTS)(
-  "who loses the permission while waiting has %i answers, and gets no more",
+test.each(COUNTS)("revoking access while waiting ends the stream after %i responses", async (count) => {
+  const { seen, answers, withdraw, give } = await open();
+  for (let at = 0; at < count; at += 1) {
+    const next = answers.next();
+    give();
+    expect((await next).done).toBe(false);
+  }
+  const next = answers.next();
+  withdraw();
+  give();
+  await expect(next).rejects.toBe(REVOKED);
+  expect(await answers.next()).toEqual({ done: true, value: undefined });
+  expect(seen).toEqual({ listeners: 0, hasReturned: true, asked: count + 1 });
+});
+
+test.each(COUNTS.slice(1))(
+  "revoking access while response %i is being written ends the stream",
   async (count) => {
     const { seen, answers, withdraw, give } = await open();
     for (let at = 0; at < count; at += 1) {
@@ -88,30 +102,15 @@ test.each(COUNTS)(
       give();
       expect((await next).done).toBe(false);
     }
-    const next = answers.next();
     withdraw();
+    const next = answers.next();
     give();
     await expect(next).rejects.toBe(REVOKED);
-    expect(await answers.next()).toEqual({ done: true, value: undefined });
-    expect(seen).toEqual({ listeners: 0, hasReturned: true, asked: count + 1 });
+    expect(seen).toEqual({ listeners: 0, hasReturned: true, asked: count });
   },
 );
 
-test.each(COUNTS.slice(1))("who loses it while answer %i is being written gets no other", async (count) => {
-  const { seen, answers, withdraw, give } = await open();
-  for (let at = 0; at < count; at += 1) {
-    const next = answers.next();
-    give();
-    expect((await next).done).toBe(false);
-  }
-  withdraw();
-  const next = answers.next();
-  give();
-  await expect(next).rejects.toBe(REVOKED);
-  expect(seen).toEqual({ listeners: 0, hasReturned: true, asked: count });
-});
-
-test("a stream that ends, or that its client leaves, is not watched over any more", async () => {
+test("a stream that ends or is cancelled stops listening for revocation", async () => {
   const ended = await open();
   for (const count of COUNTS) {
     const next = ended.answers.next();
@@ -129,7 +128,7 @@ test("a stream that ends, or that its client leaves, is not watched over any mor
 });
 
 test.each(["a caller may not send", "comes when the permission is withdrawn"])(
-  "what %s is not served, nor what comes after it",
+  "a message that %s is not served, nor are later ones",
   async (why) => {
     const sent = [1, 2, 3, 4].map((id) => create(ExchangeRequestSchema, { cancelled: [id] }));
     const isRefused = why === "a caller may not send";

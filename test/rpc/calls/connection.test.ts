@@ -1,4 +1,4 @@
-// What is known of the other end of a connection, and who counts as a caller of this machine: peers and clients may do without TLS there.
+// Tests what is known about a connection's remote end, and which addresses are local. Local peers and clients may omit TLS.
 
 import { once } from "node:events";
 import { Socket } from "node:net";
@@ -7,7 +7,7 @@ import { expect, onTestFinished, test, vi } from "vitest";
 import { connectionOf, isLoopback } from "../../../src/rpc/calls/connection.js";
 
 test.each([
-  // A socket for both families shows addresses of IPv4 so.
+  // A dual-stack socket reports IPv4 addresses with the prefix `::ffff:`.
   { isLocal: true, addresses: ["127.0.0.1", "127.9.9.9", "::1", "::ffff:127.0.0.1", "::FFFF:127.0.0.1"] },
   {
     isLocal: false,
@@ -23,7 +23,7 @@ test.each([
       "",
     ],
   },
-])("callers of this machine, $isLocal: $addresses", ({ isLocal, addresses }) => {
+])("isLoopback returns $isLocal for $addresses", ({ isLocal, addresses }) => {
   expect(addresses.filter((address) => isLoopback(address) !== isLocal)).toEqual([]);
 });
 
@@ -32,17 +32,17 @@ const raw = Buffer.from("a certificate");
 
 test.each([
   [
-    "both kinds of names",
+    "a common name and alternative names",
     true,
     { raw, subject: { CN: "a" }, subjectaltname: "DNS:b, email:c, DNS:d" },
     ["a", "b", "d"],
   ],
-  ["a common name alone", true, { raw, subject: { CN: "a" } }, ["a"]],
+  ["only a common name", true, { raw, subject: { CN: "a" } }, ["a"]],
   ["no subject", true, { raw, subjectaltname: "DNS:b" }, ["b"]],
-  ["several common names, of which none is taken", true, { raw, subject: { CN: ["a", "b"] } }, []],
-  ["a signature that is not trusted", false, { raw, subject: { CN: "a" } }, undefined],
-  ["nothing, on a session that is resumed", true, {}, undefined],
-])("a client over TLS shows %s", (_, authorized, certificate, names) => {
+  ["several common names, which are ignored", true, { raw, subject: { CN: ["a", "b"] } }, []],
+  ["an untrusted signature", false, { raw, subject: { CN: "a" } }, undefined],
+  ["no certificate on a resumed session", true, {}, undefined],
+])("identifies a TLS client that presents %s", (_, authorized, certificate, names) => {
   const socket = Object.assign(new TLSSocket(new Socket()), {
     authorized,
     getPeerCertificate: () => certificate,
@@ -56,7 +56,7 @@ test.each([
   });
 });
 
-test("a connection that is gone is trusted with nothing, unless it was known before", () => {
+test("a closed connection is untrusted unless it was identified earlier", () => {
   const gone = (): never => {
     throw new Error("the socket is unbound");
   };

@@ -1,5 +1,4 @@
-// What a handler refuses a call with arrives whole, code, words and details, whatever protocol the call came by, and also when the
-// node that was asked has it from another one.
+// A handler's error reaches the client with its code, message and details over every protocol, also when it is forwarded.
 
 import { connect } from "node:http2";
 import { Code, ConnectError, createClient, type Transport } from "@connectrpc/connect";
@@ -21,7 +20,7 @@ import { GATEWAY, openOnHttp2 } from "../support/ways.js";
 
 const CODES = Object.values(Code).filter((code) => typeof code === "number");
 const DETAIL = { reason: "notLeader", leaderId: 3n, outcome: ErrorDetail_Outcome.NOT_APPLIED };
-/** Of a type that nobody here knows. */
+/** A detail of an unknown type. */
 const FOREIGN = { type: "other.v1.Detail", value: new Uint8Array([8, 1]) };
 const SENT = [
   [ErrorDetailSchema.typeName, "0a096e6f744c656164657210032001"],
@@ -36,7 +35,7 @@ function refusal(code: number): ConnectError {
   return error;
 }
 
-/** Asks another node, as followers do. */
+/** Forwards a call to another node, as followers do. */
 let forward: (key: string) => Promise<unknown>;
 let baseUrl: string;
 let close: () => Promise<void>;
@@ -104,15 +103,15 @@ const TRANSPORTS: readonly (readonly [string, () => Transport])[] = [
 ];
 
 test.each([
-  ["of the node itself", "own", CODES],
-  ["of another node", "forwarded", [Code.FailedPrecondition]],
-])("an error %s is whole", async (_, way, codes) => {
+  ["from the node itself", "own", CODES],
+  ["forwarded from another node", "forwarded", [Code.FailedPrecondition]],
+])("an error %s keeps its code, message and details", async (_, way, codes) => {
   const calls = TRANSPORTS.flatMap(([name, open]) => {
     const client = createClient(KvService, open());
     const watch = (value: string) => client.watch({ range: { range: { case: "key", value } } });
     return [
       ...codes.map((code) => ({ name, code, call: client.get({ key: `${way} ${code}` }) })),
-      // How streams end does not depend on the code.
+      // Streams end in the same way for every code, so one code is enough.
       { name: `${name}, a stream`, code: Code.NotFound, call: lastOf(watch(`${way} ${Code.NotFound}`)) },
     ];
   });
@@ -127,7 +126,7 @@ test.each([
   expect(answers).toEqual(expected);
 });
 
-/** As grpc-gateway has them. */
+/** The mapping that grpc-gateway uses. */
 const HTTP_STATUS: Readonly<Record<Code, number>> = {
   [Code.Canceled]: 408,
   [Code.Unknown]: 500,
@@ -147,7 +146,7 @@ const HTTP_STATUS: Readonly<Record<Code, number>> = {
   [Code.Unauthenticated]: 401,
 };
 
-test("an error is whole for programs that know HTTP and JSON alone, also within a stream", async () => {
+test("the JSON gateway reports every error code, in unary calls and in streams", async () => {
   const session = connect(baseUrl);
   onTestFinished(() => session.destroy());
   const ask = async (path: string, body: object) => {

@@ -1,4 +1,4 @@
-// The guard stands before every handler, and before the interceptors of its route, whatever protocol a call came by.
+// The guard runs before every handler and before the route's interceptors, for every protocol.
 
 import { once } from "node:events";
 import { connect } from "node:http2";
@@ -16,7 +16,7 @@ import { RecordingLogger, systemClock } from "../../transport/support/doubles.js
 
 const GET = "/raftnode.v1.KvService/Get";
 const LEADER = "/raftnode.v1.RaftMetricsService/Leader";
-/** As Connect has requests in an address. */
+/** Connect's encoding of a request in a URL. */
 const QUERY = "?encoding=json&message=%7B%7D";
 const message = toBinary(GetRequestSchema, create(GetRequestSchema, { key: "a" }));
 const frame = Buffer.alloc(FRAME_PREFIX_BYTES + message.length);
@@ -66,7 +66,7 @@ async function setUp(guard: CallGuard) {
   return { begun, authority: `http://127.0.0.1:${listener.address.port}` };
 }
 
-/** Everything that was answered: headers, body and trailers. */
+/** Returns the whole response: headers, body and trailers. */
 async function call(authority: string, headers: Record<string, string>, body?: Uint8Array): Promise<string> {
   const session = connect(authority);
   onTestFinished(() => session.destroy());
@@ -88,7 +88,7 @@ test.each([
   ["HTTP GET", { ":method": "GET", ":path": `${GET}${QUERY}` }, undefined],
   ["HTTP GET of a route with interceptors", { ":method": "GET", ":path": `${LEADER}${QUERY}` }, undefined],
   ["a route with interceptors", { ":path": LEADER, "content-type": "application/json" }, Buffer.from("{}")],
-])("a call that the guard refuses begins nothing: %s", async (_, headers, body) => {
+])("a call rejected by the guard reaches no handler or interceptor: %s", async (_, headers, body) => {
   for (const [what, guard] of Object.entries(GUARDS)) {
     const { begun, authority } = await setUp(guard);
     expect(await call(authority, headers, body), what).toContain("no entry");
@@ -97,7 +97,7 @@ test.each([
 });
 
 test.each(Object.entries(GUARDS))(
-  "a stream that many share begins nothing where the guard %s",
+  "a call on a shared stream reaches no handler when the guard %s",
   async (_, guard) => {
     const { begun, authority } = await setUp(guard);
     const limits = { ...DEFAULT_TRANSPORT_LIMITS, closeGraceMs: 50 };

@@ -1,5 +1,4 @@
-// What holds for a call by whatever way it comes: what its handler is given, when its guard is asked, what room it takes up, and what
-// the log says of it.
+// Behaviour that is common to all protocols: the handler's context, the guard, memory accounting and logging.
 
 import { once } from "node:events";
 import { constants } from "node:http2";
@@ -16,7 +15,7 @@ import { CALLER, type NearNodeOptions, nearNode, settle, wordsOf } from "./near-
 const DAY_MS = 24 * 3_600_000;
 const UNARY = WAYS.filter(([, { isStream }]) => !isStream);
 
-/** A node that answers each call when `work` is done. */
+/** Creates a node that responds to each call once `work` has finished. */
 function nodeThat(work: (context: HandlerContext) => unknown, options: NearNodeOptions = {}) {
   const begun: HandlerContext[] = [];
   const serve = async (context: HandlerContext) => {
@@ -45,8 +44,8 @@ const refuse = (): never => {
   throw new ConnectError("no entry", Code.PermissionDenied);
 };
 
-describe.each(WAYS)("by %s", (_, way) => {
-  test("a handler is given its caller's headers and connection, and no deadline where there is none", async () => {
+describe.each(WAYS)("a call by %s", (_, way) => {
+  test("the handler gets the caller's headers and connection, and no default deadline", async () => {
     const { open, begun, logger } = nodeThat(answers);
     const { headers } = await open(way, { "x-own": "mine", "set-cookie": ["a", "b"] }).finish(way.body(0));
     expect([headers[0]?.[":status"], logger.lines]).toEqual(["200", []]);
@@ -61,7 +60,7 @@ describe.each(WAYS)("by %s", (_, way) => {
     ]);
   });
 
-  test("a handler is given a deadline that is weeks away, as long as a timer holds it", async () => {
+  test("the handler gets a deadline that is 24 days away", async () => {
     const timeoutMs = 24 * DAY_MS;
     const { open, begun } = nodeThat(answers);
     await open(way, timeoutHeaders(way, timeoutMs)).finish(way.body(timeoutMs));
@@ -70,9 +69,9 @@ describe.each(WAYS)("by %s", (_, way) => {
 
   test.each<[string, () => Admission | undefined, boolean]>([
     ["accepts it", () => undefined, true],
-    ["refuses it", refuse, false],
-    ["refuses its message", () => ({ authorizeRequest: refuse, onWithdrawn: () => answers }), false],
-  ])("a call waits for a guard that takes its time, and %s", async (_, decide, isServed) => {
+    ["rejects it", refuse, false],
+    ["rejects its message", () => ({ authorizeRequest: refuse, onWithdrawn: () => answers }), false],
+  ])("a call waits for an asynchronous guard that %s", async (_, decide, isServed) => {
     const decision = new AbortController();
     const decided = once(decision.signal, "abort");
     const { open, begun, held } = nodeThat(answers, { guard: () => decided.then(decide) });
@@ -86,7 +85,7 @@ describe.each(WAYS)("by %s", (_, way) => {
     expect(held()).toBe(0);
   });
 
-  test("the words of an unexpected error are not for the caller", async () => {
+  test("the message of an unexpected error is logged and hidden from the caller", async () => {
     const { open, logger } = nodeThat(() => Promise.reject(new Error("secret")));
     const words = wordsOf(await open(way).finish(way.body(0)));
     expect(words).toContain("internal error");
@@ -96,7 +95,7 @@ describe.each(WAYS)("by %s", (_, way) => {
   });
 
   test.each(["before", "after"])(
-    "a client that leaves %s it has sent all leaves nothing behind",
+    "a client that disconnects %s its request is complete leaks nothing",
     async (when) => {
       const { open, begun, logger, held } = nodeThat(waits);
       const { stream, finish } = open(way);
@@ -112,7 +111,7 @@ describe.each(WAYS)("by %s", (_, way) => {
 });
 
 test.each(WAYS.filter(([, { isStream }]) => isStream))(
-  "a client that leaves in the middle of %s is not in the log",
+  "a client that disconnects during %s is not logged",
   async (_, way) => {
     const { open, logger } = nearNode({
       routes: (router) =>
@@ -132,12 +131,12 @@ test.each(WAYS.filter(([, { isStream }]) => isStream))(
   },
 );
 
-describe.each(UNARY)("a single request by %s", (_, way) => {
-  /** Of a long message, in its frame if it has one. */
+describe.each(UNARY)("a unary request by %s", (_, way) => {
+  /** The start of a long message, including the frame prefix if the protocol has one. */
   const BEGINNING = way.type === "application/json" ? Buffer.from('{"key') : Buffer.from([0, 0, 1, 0, 0]);
   const MORE = Buffer.alloc(1_000, "y");
 
-  test("is charged for all that has arrived of it", async () => {
+  test("all received bytes count against the memory budget", async () => {
     const { open, held } = nodeThat(answers);
     const { stream } = open(way);
     stream.take(BEGINNING);
@@ -148,7 +147,7 @@ describe.each(UNARY)("a single request by %s", (_, way) => {
     expect(held() - before).toBeGreaterThan(30_000);
   });
 
-  test("that is too large is refused before it is complete", async () => {
+  test("an oversized request is rejected before it is complete", async () => {
     const { open, begun } = nodeThat(waits, { maxBytes: 500 });
     const { stream, ended } = open(way);
     stream.take(way.path === EXCHANGE_PATH ? Buffer.from([0, 1, 0, 0, 0]) : BEGINNING);
@@ -159,9 +158,9 @@ describe.each(UNARY)("a single request by %s", (_, way) => {
 });
 
 test.each(WAYS.filter(([, { path }]) => path.includes("KvService")))(
-  "an answer by %s that cannot be written is given up, and the log says why",
+  "an unwritable response by %s resets the stream and is logged",
   async (_, way) => {
-    // Headers of the web can hold what each version of HTTP cannot.
+    // The web's `Headers` class accepts values that are invalid in each HTTP version.
     const value = way.http === "2" ? "1" : "\x7f";
     const { open, logger } = nodeThat(({ responseHeader }) => responseHeader.set("keep-alive", value));
     const { finish, heard } = open(way);

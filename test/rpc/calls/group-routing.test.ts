@@ -1,4 +1,4 @@
-// Calls name a group by a header, and get its handlers, whatever protocol they come by.
+// A header routes each call to the handlers of a group, for every protocol.
 
 import { connect } from "node:http2";
 import { Code, ConnectError, type ConnectRouter, createClient, type Transport } from "@connectrpc/connect";
@@ -23,7 +23,7 @@ import { RecordingLogger, systemClock } from "../../transport/support/doubles.js
 import { GATEWAY, openOnHttp1, openOnHttp2 } from "../support/ways.js";
 import { nearNode } from "./near-node.js";
 
-/** Answers with its own name. */
+/** A store that responds with its own name. */
 const storeOf =
   (name: string): Routes =>
   (router: ConnectRouter) =>
@@ -94,7 +94,7 @@ function unary(transport: Transport, group?: string): Promise<string> {
 
 describe("a unary call", () => {
   it.each([...dials, ["a stream that many share", overExchange] as const])(
-    "gets the handlers of its group: %s",
+    "is routed to its group's handlers: %s",
     async (_, dial) => {
       const { baseUrl } = await setUp();
       const transport = dial(baseUrl);
@@ -107,7 +107,7 @@ describe("a unary call", () => {
     },
   );
 
-  it("gets others when the group was closed and opened again, and none in between", async () => {
+  it("fails while its group is closed and reaches the new handlers after reopening", async () => {
     const { groups, baseUrl } = await setUp();
     const transport = createGrpcTransport({ baseUrl });
     expect(await unary(transport, "7")).toBe("7");
@@ -117,7 +117,7 @@ describe("a unary call", () => {
     expect(await unary(transport, "7")).toBe("77");
   });
 
-  it("goes to group 0 when nobody serves it for the whole process", async () => {
+  it("falls back to group 0 when the process has no handler for it", async () => {
     const { groups, baseUrl } = await setUp((router) =>
       router.service(RaftMetricsService, { leader: () => ({}) }),
     );
@@ -130,7 +130,7 @@ describe("a unary call", () => {
   });
 });
 
-it("a group's routes have the guard and the limits of the process, whose own routes come first for group 0", async () => {
+it("group routes share the process's guard and limits, and its routes win for group 0", async () => {
   const ofGroup = storeOf("the group's");
   const { open } = nearNode({
     selectRoutes: selectByGroup(storeOf("own"), () => ofGroup),
@@ -153,7 +153,7 @@ it("a group's routes have the guard and the limits of the process, whose own rou
 });
 
 describe("a stream", () => {
-  it.each(dials)("gets the handlers of its group: %s", async (_, dial) => {
+  it.each(dials)("is routed to its group's handlers: %s", async (_, dial) => {
     const { baseUrl } = await setUp();
     const client = createClient(KvService, dial(baseUrl));
     const first = async (headers: Record<string, string>): Promise<string> => {
@@ -165,8 +165,8 @@ describe("a stream", () => {
   });
 });
 
-describe.each(["1.1", "2"])("a call in JSON over HTTP/%s", (http) => {
-  it("gets the handlers of its group, single or as a stream", async () => {
+describe.each(["1.1", "2"])("a JSON call over HTTP/%s", (http) => {
+  it("is routed to its group's handlers, whether unary or streaming", async () => {
     const { baseUrl } = await setUp();
     const session = connect(baseUrl);
     onTestFinished(() => session.destroy());
@@ -195,13 +195,13 @@ describe.each(["1.1", "2"])("a call in JSON over HTTP/%s", (http) => {
   });
 });
 
-describe("whichever groups are opened and closed between calls", () => {
+describe("routing while groups open and close", () => {
   const step = fc.record({
     id: fc.constantFrom(0n, 7n, 8n),
     does: fc.constantFrom("open", "close", "call", "call"),
   });
 
-  it("a call gets what is open now, made once", () => {
+  it("a call gets the currently open routes, which are built only once", () => {
     const property = fc.property(fc.array(step, { maxLength: 30, size: "max" }), (steps) => {
       const open = new Map<GroupId, Routes>();
       const made: Routes[] = [];

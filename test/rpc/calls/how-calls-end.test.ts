@@ -1,4 +1,4 @@
-// By whatever way a call comes, its handler hears when nobody waits for it any more, and its caller hears why it has ended.
+// For every protocol, the handler is notified when a call is abandoned, and the caller learns why the call ended.
 
 import { getEventListeners } from "node:events";
 import { connect } from "node:http2";
@@ -19,10 +19,10 @@ import {
   type Way,
 } from "../support/ways.js";
 
-/** More than timers hold. */
+/** Exceeds the maximum delay of a timer. */
 const MONTH_MS = 30 * 24 * 3_600_000;
 
-/** A node whose handlers wait until they are told that nobody else does. */
+/** Starts a node whose handlers wait until their signal is aborted. */
 async function waitingNode() {
   const signals: AbortSignal[] = [];
   const wait = (signal: AbortSignal): Promise<never> => {
@@ -57,7 +57,7 @@ async function waitingNode() {
   const call = (way: Way, timeoutMs = 0): OpenCall => {
     const headers = timeoutHeaders(way, timeoutMs);
     const opened = way.http === "2" ? openOnHttp2(session, way, headers) : openOnHttp1(port, way, headers);
-    // Some calls end without an answer.
+    // Some calls end without a response.
     opened.answer.catch(() => undefined);
     opened.request.end(way.body(timeoutMs));
     return opened;
@@ -65,7 +65,7 @@ async function waitingNode() {
   return { signals, call, close: () => listener.close() };
 }
 
-/** Everything that its caller is told: headers, body and trailers. */
+/** Returns the text of the response's body and trailers. */
 async function wordsOf({ request, answer, closed }: OpenCall): Promise<string> {
   const said: string[] = [];
   request.on("trailers", (trailers) => said.push(JSON.stringify(trailers)));
@@ -75,7 +75,7 @@ async function wordsOf({ request, answer, closed }: OpenCall): Promise<string> {
   return said.join("\n");
 }
 
-test.each(WAYS)("by %s", async (_, way) => {
+test.each(WAYS)("a call ends on timeout, client disconnect and shutdown: %s", async (_, way) => {
   const { signals, call, close } = await waitingNode();
   const long = call(way, MONTH_MS);
   await expect.poll(() => signals.length, { interval: 1 }).toBe(1);
@@ -92,7 +92,7 @@ test.each(WAYS)("by %s", async (_, way) => {
   await closed;
 });
 
-test("who asks for the signal of a call only when that is over finds out at once", () => {
+test("a signal first read after cancellation or shutdown is already aborted", () => {
   const shutdown = new AbortController();
   const signalOf = (hasEnded: boolean): AbortSignal => {
     const context = new CallContext({
@@ -113,7 +113,7 @@ test("who asks for the signal of a call only when that is over finds out at once
   expect(signalOf(false).reason).toMatchObject({ code: Code.Unavailable });
 });
 
-test("a signal that is first asked for after the answer has fired, and does not wait for the node to close", () => {
+test("a signal first read after the response is aborted and adds no shutdown listener", () => {
   const shutdownSignal = new AbortController().signal;
   const context = new CallContext({
     method: KvService.method.get,
@@ -122,32 +122,29 @@ test("a signal that is first asked for after the answer has fired, and does not 
     deadlineMs: undefined,
     connection: connectionOf({}, () => undefined),
     shutdownSignal,
-    // As on an exchange, which goes on.
+    // The caller stays connected, as on an exchange.
     caller: { hasEnded: false, onEnd: () => () => undefined },
   });
   context.finish();
   expect([context.signal.aborted, getEventListeners(shutdownSignal, "abort")]).toEqual([true, []]);
 });
 
-test.each([0, 600, 999])(
-  "the signal of a call fires at its deadline, whenever it is asked for: after %d ms",
-  (askedMs) => {
-    vi.useFakeTimers({ toFake: ["setTimeout", "clearTimeout", "performance"] });
-    onTestFinished(() => void vi.useRealTimers());
-    const context = new CallContext({
-      method: KvService.method.get,
-      protocolName: "connect",
-      headers: {},
-      deadlineMs: 1_000,
-      connection: connectionOf({}, () => undefined),
-      shutdownSignal: new AbortController().signal,
-      caller: { hasEnded: false, onEnd: () => () => undefined },
-    });
-    vi.advanceTimersByTime(askedMs);
-    const { signal } = context;
-    vi.advanceTimersByTime(999 - askedMs);
-    expect([signal.aborted, context.timeoutMs()]).toEqual([false, 1]);
-    vi.advanceTimersByTime(1);
-    expect(signal.reason).toMatchObject({ code: Code.DeadlineExceeded });
-  },
-);
+test.each([0, 600, 999])("a signal first read after %d ms still aborts at the deadline", (askedMs) => {
+  vi.useFakeTimers({ toFake: ["setTimeout", "clearTimeout", "performance"] });
+  onTestFinished(() => void vi.useRealTimers());
+  const context = new CallContext({
+    method: KvService.method.get,
+    protocolName: "connect",
+    headers: {},
+    deadlineMs: 1_000,
+    connection: connectionOf({}, () => undefined),
+    shutdownSignal: new AbortController().signal,
+    caller: { hasEnded: false, onEnd: () => () => undefined },
+  });
+  vi.advanceTimersByTime(askedMs);
+  const { signal } = context;
+  vi.advanceTimersByTime(999 - askedMs);
+  expect([signal.aborted, context.timeoutMs()]).toEqual([false, 1]);
+  vi.advanceTimersByTime(1);
+  expect(signal.reason).toMatchObject({ code: Code.DeadlineExceeded });
+});

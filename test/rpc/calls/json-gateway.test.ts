@@ -1,4 +1,4 @@
-// Calls in plain JSON come from programs and browsers that send all sorts of headers and fields unasked.
+// Programs and browsers that call the JSON gateway send all sorts of extra headers and fields.
 
 import { connect } from "node:http2";
 import { text } from "node:stream/consumers";
@@ -78,13 +78,13 @@ async function ask(http: "1.1" | "2", { headers, body = { key: "k" } }: Pick<Cas
 }
 
 test.each(CASES.flatMap((each) => (["1.1", "2"] as const).map((http) => ({ ...each, http }))))(
-  "a request that $what, on HTTP/$http",
+  "handles a request that $what, on HTTP/$http",
   async ({ http, expected, ...request }) => {
     expect(await ask(http, request)).toEqual(expected);
   },
 );
 
-// Browsers speak HTTP/2 wherever there is TLS, and its listener leaves this check to the gateway.
+// Browsers use HTTP/2 wherever there is TLS, and the HTTP/2 listener leaves this check to the gateway.
 test.each([
   ["text/plain", false],
   ["application/x-www-form-urlencoded", false],
@@ -92,7 +92,7 @@ test.each([
   ["application/json-seq", false],
   ["application/json; charset=utf-8", true],
   ["Application/JSON", true],
-])("a web page sends %s on HTTP/2, for which its browser has asked first: %s", async (type, hasAsked) => {
+])("a cross-origin %s request on HTTP/2 is served only if preflighted: %s", async (type, hasAsked) => {
   const headers = { "content-type": type, origin: "http://elsewhere" };
   expect(await ask("2", { headers })).toEqual(hasAsked ? SERVED : refused(403, "web pages"));
 });
@@ -104,22 +104,19 @@ const HEADERS = { "content-type": "application/json", "cache-control": "no-store
 const nodeOf = (store: Partial<ServiceImpl<typeof KvService>>, options: NearNodeOptions = {}) =>
   nearNode({ routes: (router) => router.service(KvService, store), ...options });
 
-describe("a single call", () => {
+describe("a unary call", () => {
   const echo = () => nodeOf({ get: ({ key }) => ({ value: Buffer.from(key), modRevision: 7n }) });
 
   test.each([
     ["one object", '{"key":"ü"}', '{"value":"w7w=","mod_revision":"7"}'],
     ["nothing", "", '{"mod_revision":"7"}'],
-    ["nothing but space", " \r\n", '{"mod_revision":"7"}'],
-  ])(
-    "of %s is answered with the names that fields have in the schema, for no cache",
-    async (_, sent, body) => {
-      // As curl says it, unless it is told otherwise.
-      const call = echo().open({ ...GET, type: "application/x-www-form-urlencoded" });
-      const headers = [{ ":status": "200", ...HEADERS, "content-length": `${body.length}` }];
-      expect(await call.finish(sent)).toMatchObject({ headers, body });
-    },
-  );
+    ["only whitespace", " \r\n", '{"mod_revision":"7"}'],
+  ])("a body of %s gets an uncacheable response with proto field names", async (_, sent, body) => {
+    // This is curl's default content type.
+    const call = echo().open({ ...GET, type: "application/x-www-form-urlencoded" });
+    const headers = [{ ":status": "200", ...HEADERS, "content-length": `${body.length}` }];
+    expect(await call.finish(sent)).toMatchObject({ headers, body });
+  });
 
   test.each(["7587862072907194123", "9223372036854775807", "-9007199254740993"])(
     "keeps every digit of the JSON number %s",
@@ -134,13 +131,13 @@ describe("a single call", () => {
     },
   );
 
-  test("leaves a large number in a google.protobuf.Struct a number", async () => {
+  test("keeps a large number in a google.protobuf.Struct numeric", async () => {
     const method = { ...KvService.method.get, input: StructSchema, output: StructSchema };
     const { open } = nearNode({ routes: (router) => router.rpc(method, (request) => request) });
     expect((await open(GET).finish('{"a":9007199254740994}')).body).toBe('{"a":9007199254740994}');
   });
 
-  test("may be as large as any other, either way", async () => {
+  test("accepts requests and responses as large as other protocols do", async () => {
     const key = "k".repeat(99_000);
     const { open } = nodeOf(
       { get: ({ key }) => ({ value: Buffer.from(key) }) },
@@ -150,21 +147,24 @@ describe("a single call", () => {
     expect(JSON.parse(body)).toMatchObject({ value: btoa(key) });
   });
 
-  test.each(['{"key":7}', '{"key"}', "}", "key=k"])("of %s is the caller's fault", async (sent) => {
-    const { open, logger } = echo();
-    const { headers, body } = await open(GET).finish(sent);
-    expect([headers[0]?.[":status"], JSON.parse(body).code]).toEqual(["400", Code.InvalidArgument]);
-    expect(logger.lines).toEqual([]);
-  });
+  test.each(['{"key":7}', '{"key"}', "}", "key=k"])(
+    "rejects the body %s as an invalid argument",
+    async (sent) => {
+      const { open, logger } = echo();
+      const { headers, body } = await open(GET).finish(sent);
+      expect([headers[0]?.[":status"], JSON.parse(body).code]).toEqual(["400", Code.InvalidArgument]);
+      expect(logger.lines).toEqual([]);
+    },
+  );
 
-  test.each(["GET", "PUT", "DELETE"])("by %s is told what is served", async (method) => {
+  test.each(["GET", "PUT", "DELETE"])("responds to %s with 405 and the allowed method", async (method) => {
     expect(await echo().open(GET, { ":method": method }).finish()).toMatchObject({
       headers: [{ ":status": "405", allow: "POST" }],
       body: '{"error":"only POST is served here"}',
     });
   });
 
-  test("is refused before its body has come, also by a guard that takes its time", async () => {
+  test("an asynchronous guard rejects a call before its body is complete", async () => {
     const guard = () => Promise.reject(new ConnectError("who are you?", Code.Unauthenticated));
     const { stream, heard } = nodeOf({}, { guard }).open(GET);
     stream.take(Buffer.from("{"));
@@ -172,7 +172,7 @@ describe("a single call", () => {
     expect(heard.headers).toMatchObject([{ ":status": "401" }]);
   });
 
-  test("that fails unexpectedly outside of its handler is in the log", async () => {
+  test("logs an unexpected error from outside the handler", async () => {
     const { open, logger } = nodeOf({}, { guard: () => Promise.reject(new Error("a bug")) });
     expect((await open(GET).finish("{}")).headers).toMatchObject([{ ":status": "500" }]);
     expect(logger.lines).toMatchObject([{ level: "warn", fields: { error: "a bug" } }]);
@@ -180,7 +180,7 @@ describe("a single call", () => {
 });
 
 describe("a stream", () => {
-  test.each([0, 2])("of %i answers has a line for each", async (count) => {
+  test.each([0, 2])("writes one line for each of %i responses", async (count) => {
     const { open } = nodeOf({
       async *watch() {
         for (let nth = 1; nth <= count; nth += 1) yield { revision: BigInt(nth) };
@@ -193,17 +193,17 @@ describe("a stream", () => {
     });
   });
 
-  test("is not for a web page whose browser has not asked first, either", async () => {
+  test("rejects a cross-origin request that needs no preflight", async () => {
     const call = nodeOf({}).open({ ...WATCH, type: "text/plain" }, { origin: "http://elsewhere" });
     expect((await call.finish("{}")).headers).toMatchObject([{ ":status": "403" }]);
   });
 
-  test("that fails before its first answer says so by its status", async () => {
+  test("reports a failure before the first response in the HTTP status", async () => {
     const { headers } = await nodeOf({}).open(WATCH).finish("{}");
     expect(headers).toMatchObject([{ ":status": "501" }]);
   });
 
-  test("of requests has each answered as soon as it is whole", async () => {
+  test("responds to each streamed request as soon as it is complete", async () => {
     const { leaseKeepAlive } = Lease.method;
     const { open } = nearNode({
       gateway: new Map([[WATCH.path, leaseKeepAlive]]),
@@ -218,7 +218,7 @@ describe("a stream", () => {
     expect((await finish(":2}")).body).toBe('{"result":{"ID":"1"}}\n{"result":{"ID":"2"}}\n');
   });
 
-  test.each(["reads on", "leaves"])("waits for a client that reads nothing, until that %s", async (does) => {
+  test.each(["reads on", "leaves"])("applies backpressure until a stalled client %s", async (does) => {
     const MANY = 30;
     const events = [{ entry: { value: Buffer.alloc(30_000) } }];
     const made = { count: 0, isOver: false };

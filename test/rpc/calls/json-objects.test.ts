@@ -1,4 +1,4 @@
-// A request in JSON may have many objects, and comes in pieces that are cut anywhere.
+// A JSON request may contain many objects and arrive in chunks that are split anywhere.
 
 import { Code } from "@connectrpc/connect";
 import fc from "fast-check";
@@ -6,7 +6,7 @@ import { expect, test } from "vitest";
 import { JsonObjects } from "../../../src/rpc/protocols/json-gateway.js";
 import { propertyRuns } from "../../support/property.js";
 
-/** Cuts bytes into pieces of these sizes, and the rest. */
+/** Splits `bytes` into chunks of the given sizes, followed by the remainder. */
 async function* inPieces(bytes: Buffer, sizes: readonly number[]) {
   let at = 0;
   for (const size of [...sizes, bytes.length]) {
@@ -25,8 +25,8 @@ async function read(text: string, sizes: readonly number[], maxBytes: number): P
   return objects;
 }
 
-test("every object comes as it was written, however the request is cut", async () => {
-  // Braces, quotes and backslashes within texts are no ends.
+test("parses every object wherever the input is split", async () => {
+  // Braces, quotes and backslashes inside strings do not end an object.
   const text = fc.string({ unit: fc.constantFrom("{", "}", '"', "\\", "a", "ü", "\n"), maxLength: 8 });
   const object = fc.dictionary(text, fc.oneof(text, fc.dictionary(text, text, { maxKeys: 2 })), {
     maxKeys: 3,
@@ -38,7 +38,7 @@ test("every object comes as it was written, however the request is cut", async (
     fc.array(fc.nat(30), { maxLength: 8 }),
     async (objects, space, sizes) => {
       const written = objects.map((each) => JSON.stringify(each) + space);
-      // Only what waits to be whole counts.
+      // The limit applies to each object, not to the whole request.
       const maxBytes = Math.max(1, ...written.map((each) => Buffer.byteLength(each)));
       expect(JSON.stringify(await read(written.join(""), sizes, maxBytes))).toBe(JSON.stringify(objects));
     },
@@ -46,7 +46,7 @@ test("every object comes as it was written, however the request is cut", async (
   await fc.assert(property, propertyRuns(200));
 });
 
-test("an object may have as many bytes as the limit, and no more, wherever it is cut", async () => {
+test("enforces the exact size limit wherever the input is split", async () => {
   const text = `{"a":"${"x".repeat(42)}"}`;
   for (let cut = 0; cut <= text.length; cut += 1) {
     expect(await read(text, [cut], text.length)).toHaveLength(1);
@@ -57,11 +57,11 @@ test("an object may have as many bytes as the limit, and no more, wherever it is
 });
 
 test.each([
-  ["too large a one without an end", `{"a":"${"x".repeat(100)}`, { name: "FrameTooLarge" }],
-  ["an object that is too large", `{"a":"${"x".repeat(100)}"}`, { name: "FrameTooLarge" }],
-  ["too large a one after others", `{}{}{"a":"${"x".repeat(100)}"}`, { name: "FrameTooLarge" }],
-  ["an object without an end", '{"a":1}{"b":', { code: Code.InvalidArgument }],
-  ["something else", "[1]", { code: Code.InvalidArgument }],
-])("%s is refused", async (_, text, error) => {
+  ["an unterminated oversized object", `{"a":"${"x".repeat(100)}`, { name: "FrameTooLarge" }],
+  ["an oversized object", `{"a":"${"x".repeat(100)}"}`, { name: "FrameTooLarge" }],
+  ["an oversized object after valid ones", `{}{}{"a":"${"x".repeat(100)}"}`, { name: "FrameTooLarge" }],
+  ["an unterminated object", '{"a":1}{"b":', { code: Code.InvalidArgument }],
+  ["a value that is not an object", "[1]", { code: Code.InvalidArgument }],
+])("rejects %s", async (_, text, error) => {
   await expect(read(text, [20, 20, 20, 20], 50)).rejects.toMatchObject(error);
 });

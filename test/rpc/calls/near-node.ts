@@ -1,4 +1,4 @@
-// All that a listener serves calls with, without the listener: requests come on streams that the test holds.
+// Runs a listener's call pipeline without the listener. Requests arrive on streams that the test controls.
 
 import { Socket } from "node:net";
 import { http1Adapter } from "../../../src/rpc/adapters/http1-adapter.js";
@@ -15,12 +15,12 @@ import { GATEWAY, type Way } from "../support/ways.js";
 
 export const CALLER = { remoteAddress: "192.0.2.7", remotePort: 4_711 };
 
-/** Nothing here waits for a socket or a time: this lets all happen that can. */
+/** Lets all pending work run. A few turns suffice, because nothing here waits for a socket or timer. */
 export async function settle(): Promise<void> {
   for (let turns = 0; turns < 3; turns += 1) await new Promise((resolve) => setImmediate(resolve));
 }
 
-/** Everything that a caller was told: headers, body and trailers. */
+/** Returns the whole response as text: headers, body and trailers. */
 export function wordsOf({ headers, body }: Heard): string {
   return `${JSON.stringify(headers)} ${body}`;
 }
@@ -49,7 +49,7 @@ export function nearNode(options: NearNodeOptions = {}) {
     logger,
     /** The bytes that are charged to the memory budget. */
     held: (): number => budget.usedBytes,
-    /** @param room for the answer */
+    /** @param room the send window for the response */
     open: (
       { http = "2", path, type }: Pick<Way, "path" | "type"> & Partial<Way>,
       headers: RequestHeaders = {},

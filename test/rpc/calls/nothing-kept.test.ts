@@ -1,4 +1,4 @@
-// What is over is forgotten by whatever lives longer: signals, other groups and their watches keep nothing of it in memory.
+// Long-lived objects, such as signals, other groups and liveness watches, must not retain finished work.
 
 import { getEventListeners } from "node:events";
 import { create, toBinary } from "@bufbuild/protobuf";
@@ -27,7 +27,7 @@ import { nearNode } from "./near-node.js";
 const GET = "/raftnode.v1.KvService/Get";
 const HEADERS = { ":method": "POST", ":path": EXCHANGE_PATH, ":scheme": "http", ":authority": "h" };
 
-/** Sends all that it can at once. */
+/** A connection that sends everything immediately. */
 const connection: StreamConnection = {
   memory: connectionMemory(),
   keepUntilSent: () => undefined,
@@ -41,7 +41,7 @@ const connection: StreamConnection = {
   forget: () => undefined,
 };
 
-test("a node keeps no exchange that is over, however it ended, and nothing of its calls", async () => {
+test("a finished exchange is garbage-collected however it ended", async () => {
   const shutdown = new AbortController();
   const answers: (() => void)[] = [];
   const routing = buildRouting({
@@ -49,7 +49,7 @@ test("a node keeps no exchange that is over, however it ended, and nothing of it
       router.service(KvService, {
         get: async ({ key }, { signal }) => {
           if (key !== "slow") return {};
-          // Handlers look at their signal, which is linked to that of the whole node.
+          // Reading the signal links it to the node's shutdown signal.
           await new Promise<void>((resolve) => {
             answers.push(resolve);
             if (signal.aborted) resolve();
@@ -100,7 +100,7 @@ test("a node keeps no exchange that is over, however it ended, and nothing of it
   shutdown.abort();
 });
 
-test("signals, watches and routes keep nothing of what came and went", async () => {
+test("signals, watches and routing retain no finished calls, listeners or groups", async () => {
   const clock = new ManualClock();
   const outer = new AbortController();
   const liveness = new ProcessLiveness({
@@ -113,7 +113,7 @@ test("signals, watches and routes keep nothing of what came and went", async () 
   await clock.advance(1);
   liveness.heard(2n);
   const groups = new Map<bigint, Routes>();
-  /** Of a caller that goes on. */
+  /** The listeners on a caller that stays connected. */
   const ofCaller = new Set<() => void>();
   const caller: CallEnding = {
     hasEnded: false,
@@ -168,7 +168,7 @@ test("signals, watches and routes keep nothing of what came and went", async () 
   };
   const all = new Map(Object.entries(ways).map(([name, make]) => [name, new WeakRef(make())]));
   expect(await kept(all)).toEqual([]);
-  // These live on, and so does what holds them.
+  // These uses keep the long-lived objects reachable until after the check.
   expect(liveness.isAlive(2n)).toBe(true);
   expect(routing.find(GET, {})).toBeUndefined();
   stopWatching();
@@ -177,7 +177,7 @@ test("signals, watches and routes keep nothing of what came and went", async () 
   outer.abort();
 });
 
-test("a stream in JSON keeps nothing of the times at which its client was slower", async () => {
+test("a JSON stream leaks no listeners under backpressure", async () => {
   const warnings: string[] = [];
   const onWarning = ({ name }: Error) => void (name === "MaxListenersExceededWarning" && warnings.push(name));
   process.on("warning", onWarning);
@@ -205,14 +205,14 @@ test("a stream in JSON keeps nothing of the times at which its client was slower
   expect(warnings).toEqual([]);
 });
 
-test("a request that waits for its rest does not keep what was read together with its beginning", async () => {
+test("an incomplete request does not retain the read buffer", async () => {
   const { open } = nearNode({
     routes: (router) => router.rpc(KvService.method.get, ({ key }) => ({ value: Buffer.from(key) })),
   });
   const { stream, finish } = open({ path: GET, type: "application/proto" });
   const read = Buffer.alloc(64 * 1_024, "\n\x02a");
   stream.take(read.subarray(0, 3));
-  // Who had kept it would see this.
+  // A retained buffer would show this change.
   read.fill(0);
   expect((await finish("b")).body).toContain("ab");
 });
@@ -220,7 +220,7 @@ test("a request that waits for its rest does not keep what was read together wit
 const hosts: TestHost[] = [];
 afterAll(() => Promise.all(hosts.map((host) => host.close())));
 
-test("a process keeps nothing of a closed group, while others speak to the same peer", async () => {
+test("a closed group is garbage-collected while other groups use the same peer", async () => {
   const [one, two] = [await startTestHost(1n), await startTestHost(2n)];
   hosts.push(one, two);
   const addresses = new Map([[2n, two.address]]);
@@ -229,13 +229,13 @@ test("a process keeps nothing of a closed group, while others speak to the same 
     const [from, to] = [one.group(id, addresses), two.group(id)];
     from.transport.send([append(1n, 2n, 1n), heartbeat(1n, 2n)]);
     await to.inbox.until(({ stepped }) => stepped.length === 2);
-    // Nobody has node 3's address.
+    // Node 3's address is unknown.
     from.transport.send([heartbeat(1n, 3n)]);
     await Promise.all([from.transport.close(), to.transport.close()]);
     closed.set(`the sender ${id}`, new WeakRef(from.inbox));
     closed.set(`the receiver ${id}`, new WeakRef(to.inbox));
   };
-  // The first one has opened the connection, and another one is there before it goes.
+  // The first group opens the connection, and another group shares it before the first one closes.
   const others = [one.group(9n), two.group(9n)];
   const first = openAndClose(1n);
   others[0]?.transport.setMembers(addresses);

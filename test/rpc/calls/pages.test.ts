@@ -1,4 +1,4 @@
-// Requests on HTTP/2 that no route serves: pages get them as they were sent, and what cannot be served is told why.
+// Requests that match no route go unchanged to the page handler, or are rejected with a reason.
 
 import type { IncomingMessage } from "node:http";
 import { constants } from "node:http2";
@@ -18,7 +18,7 @@ const TEXT = "text/plain; charset=utf-8";
 test.each([
   [{}, "node"],
   [{ host: "own.name" }, "own.name"],
-])("a page is told who asks for what, and its client all that it answers: %j", async (shown, host) => {
+])("a page handler gets the whole request and sends its whole response: %j", async (shown, host) => {
   const asked: unknown[] = [];
   const { open } = nearNode({
     fallback: async (request, response) => {
@@ -58,7 +58,7 @@ test.each([
 });
 
 test.each(["before", "within"])(
-  "a page that gives up %s its answer is not said to have done nothing",
+  "a page handler that aborts %s its response resets with INTERNAL_ERROR",
   async (when) => {
     const { open } = nearNode({
       fallback: (_, response: Writable) => {
@@ -70,7 +70,7 @@ test.each(["before", "within"])(
   },
 );
 
-test("a page that fails within its answer is not followed by another answer", async () => {
+test("a page handler that throws mid-response causes no second response", async () => {
   const { open } = nearNode({
     fallback: (_, response) => {
       response.writeHead(200);
@@ -81,8 +81,8 @@ test("a page that fails within its answer is not followed by another answer", as
   expect(await open(PAGE).finish()).toMatchObject({ headers: [{ ":status": "200" }], body: "the page" });
 });
 
-test.each([["a path that nobody serves", { ":path": "/page" }, "404", "no such path"]])(
-  "%s is told so, and is nothing to warn of",
+test.each([["an unknown path", { ":path": "/page" }, "404", "no such path"]])(
+  "%s gets an error response and logs no warning",
   async (_, headers, status, words) => {
     const { open, logger } = nearNode({ routes: (router) => router.service(KvService, {}) });
     const heard = await open({ path: GET, type: "text/plain" }, headers).finish();
@@ -94,7 +94,7 @@ test.each([["a path that nobody serves", { ":path": "/page" }, "404", "no such p
   },
 );
 
-test("the end of a stream that is refused may have any letters in it", async () => {
+test("the end-of-stream error of a rejected stream may contain non-ASCII text", async () => {
   const call = nearNode().open({ path: GET, type: "application/connect+json" }, { "raft-group": "fünf" });
   const frames = [...new FrameReader(1_000).push(Buffer.from((await call.finish()).body, "latin1"))];
   expect(frames.map(({ flags, body }) => [flags, endStreamFromJson(body).error?.rawMessage])).toEqual([
@@ -102,7 +102,7 @@ test("the end of a stream that is refused may have any letters in it", async () 
   ]);
 });
 
-test("a host stands in for the authority of a call", async () => {
+test("the host header is used when :authority is missing", async () => {
   const { open } = nearNode({
     routes: (router) => router.rpc(KvService.method.get, (_, { url }) => ({ value: Buffer.from(url) })),
   });
@@ -113,7 +113,7 @@ test("a host stands in for the authority of a call", async () => {
   expect(JSON.parse((await call.finish("{}")).body)).toEqual({ value: btoa(`http://own.name${GET}?a=1`) });
 });
 
-test("a stream is served whatever its authority is", async () => {
+test("a stream is served even if its :authority is malformed", async () => {
   const { open } = nearNode({
     routes: (router) => router.rpc(KvService.method.watch, async function* () {}),
   });
@@ -122,7 +122,7 @@ test("a stream is served whatever its authority is", async () => {
   expect(wordsOf(heard)).toContain('"grpc-status":"0"');
 });
 
-describe.each(["2", "1.1"] as const)("on HTTP/%s", (http) => {
+describe.each(["2", "1.1"] as const)("a call on HTTP/%s", (http) => {
   const words = "group 9 is not open here";
   const inHeaders = {
     "grpc-status": "5",
@@ -147,15 +147,12 @@ describe.each(["2", "1.1"] as const)("on HTTP/%s", (http) => {
       { ":status": "404", "content-type": "application/json" },
       /^\{"code":"not_found".*"details"/,
     ],
-  ])(
-    "a call in %s for a group that is not open is refused in its own protocol",
-    async (type, headers, body) => {
-      const heard = await nearNode().open({ http, path: GET, type }, { "raft-group": "9" }).finish();
-      expect(heard).toMatchObject({ headers: [headers], body: expect.stringMatching(body) });
-      // gRPC looks for a status among the headers only where nothing follows them.
-      if (http === "2") expect(heard.ends).toEqual([heard.body === "" ? "with headers" : "with data"]);
-    },
-  );
+  ])("a %s call to a group that is not open fails in its own protocol", async (type, headers, body) => {
+    const heard = await nearNode().open({ http, path: GET, type }, { "raft-group": "9" }).finish();
+    expect(heard).toMatchObject({ headers: [headers], body: expect.stringMatching(body) });
+    // gRPC reads a status from the headers only if they end the stream.
+    if (http === "2") expect(heard.ends).toEqual([heard.body === "" ? "with headers" : "with data"]);
+  });
 
   test.each([
     ["application/grpc", /"grpc-status":"12"/],
@@ -165,7 +162,7 @@ describe.each(["2", "1.1"] as const)("on HTTP/%s", (http) => {
     expect(wordsOf(await nearNode().open({ http, path: "/a.B/C", type }).finish())).toMatch(status);
   });
 
-  test.each([GET, "/json/get"])("a query is no part of the path %s", async (path) => {
+  test.each([GET, "/json/get"])("the query string is ignored when routing %s", async (path) => {
     const { open } = nearNode({
       routes: (router) => router.rpc(KvService.method.get, () => ({ found: true })),
     });

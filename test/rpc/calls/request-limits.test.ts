@@ -1,4 +1,4 @@
-// What a request may cost before and while it is decoded, in every protocol.
+// Limits on the cost of a request before and during decoding, for every protocol.
 
 import { gzipSync } from "node:zlib";
 import { Code, ConnectError, type ConnectRouter } from "@connectrpc/connect";
@@ -43,7 +43,7 @@ const LARGE = [
 ] as const;
 
 describe.each(WAYS)("%s", (_, way) => {
-  test("refuses an unknown caller without decoding its request", async () => {
+  test("rejects an unknown caller without decoding its request", async () => {
     const { open } = nodeWith(() => {
       throw new ConnectError("unknown caller", Code.Unauthenticated);
     });
@@ -51,14 +51,14 @@ describe.each(WAYS)("%s", (_, way) => {
     expect(wordsOf(await open(way).finish(malformed))).toContain("unknown caller");
   });
 
-  test("takes only small requests for a method that needs no credentials", async () => {
+  test("accepts only small requests for a method that needs no credentials", async () => {
     const [login, other] = [nodeWith(() => UNAUTHENTICATED), nodeWith()];
     await other.open(way).finish(bodyOf(way, ...LARGE));
     expect(wordsOf(await login.open(way).finish(bodyOf(way, ...LARGE)))).toMatch(EXHAUSTED);
     expect([login.served.length, other.served.length]).toEqual([0, 1]);
   });
 
-  test("refuses a request of very many fields before it is decoded", async () => {
+  test("rejects a request with too many fields before decoding it", async () => {
     const { open, served } = nodeWith();
     const nested = `{"unknown":${"[".repeat(20_000)}${"]".repeat(20_000)}}`;
     const body = bodyOf(way, Buffer.alloc(60_000, Buffer.from([0xf8, 0x07, 0])), nested);
@@ -69,9 +69,9 @@ describe.each(WAYS)("%s", (_, way) => {
 
 test.each([
   ["as messages", [0x0a, 0]],
-  // protobuf-es goes by the schema, and reads these as messages too.
+  // protobuf-es follows the schema, so it also decodes these as messages.
   ["as numbers", [0x08, 0]],
-])("many empty comparisons are refused when they are tagged %s", async (_, field) => {
+])("rejects too many empty comparisons when they are tagged %s", async (_, field) => {
   const call = nodeWith().open({ path: "/etcdserverpb.KV/Txn", type: "application/proto" });
   expect(wordsOf(await call.finish(Buffer.alloc(8_000, Buffer.from(field))))).toContain("too many fields");
 });
@@ -83,9 +83,9 @@ test("a compressed login may not expand beyond the small limit", async () => {
   expect(served).toEqual([]);
 });
 
-test("a large first call on an exchange is charged to the share of clients while it arrives", async () => {
+test("a large first call on an exchange is charged to the clients' budget", async () => {
   const { open, served } = nodeWith(() => undefined, 5_000_000);
-  // One unknown field of 4 MiB: twice the share of unauthenticated callers.
+  // One unknown field of 4 MiB, which is twice the budget of unauthenticated callers.
   const body = Buffer.concat([
     Buffer.from([0xfa, 0x07, 0x80, 0x80, 0x80, 0x02]),
     Buffer.alloc(4 * 1024 ** 2),
@@ -100,7 +100,7 @@ test("a large first call on an exchange is charged to the share of clients while
   expect(served).toEqual(["get"]);
 });
 
-test("an exchange ends at a call with very many headers", async () => {
+test("an exchange ends when a call has too many headers", async () => {
   const headers = Object.fromEntries(Array.from({ length: 10_000 }, (_, nth) => [`h${nth}`, ""]));
   const calls = encodeRequest([{ id: 1, path: GET, headers, body: Buffer.alloc(0), timeoutMs: 0 }], []);
   const call = nodeWith().open({ path: EXCHANGE_PATH, type: "application/connect+proto" });

@@ -1,4 +1,4 @@
-// The options of a route apply to its calls. Where it has none, the limits of the listener do.
+// A route's options apply to its calls, and default to the listener's limits.
 
 import { gunzipSync } from "node:zlib";
 import { create, fromBinary, toBinary } from "@bufbuild/protobuf";
@@ -26,13 +26,13 @@ const REGISTERED: Readonly<Record<string, (answer: () => object, own: Own) => Ro
   "as a method": (answer, own) => (router) => router.rpc(get, answer, own),
 };
 
-describe.each(Object.entries(REGISTERED))("a route that is registered %s", (_, routesOf) => {
+describe.each(Object.entries(REGISTERED))("a route registered %s", (_, routesOf) => {
   test.each([
     [{}, 50, 50],
     [{ readMaxBytes: 70 }, 70, 50],
     [{ writeMaxBytes: 70 }, 50, 70],
     [{ readMaxBytes: 20, writeMaxBytes: 30, interceptors: [] }, 20, 30],
-  ])("with %j takes %i bytes and answers %i", async (own, read, written) => {
+  ])("options %j limit requests to %i bytes and responses to %i", async (own, read, written) => {
     for (const http of ["2", "1.1"] as const) {
       const ask = async (requestBytes: number, answerBytes: number) => {
         const routes = routesOf(() => ({ value: Buffer.alloc(answerBytes - FIELD_BYTES) }), own);
@@ -47,7 +47,7 @@ describe.each(Object.entries(REGISTERED))("a route that is registered %s", (_, r
     }
   });
 
-  test("passes its guard and then its interceptors, in their order", async () => {
+  test("runs the guard, then the interceptors in order, then the handler", async () => {
     const passed: string[] = [];
     const interceptors = ["first", "second"].map(
       (name): Interceptor =>
@@ -72,16 +72,16 @@ describe.each(Object.entries(REGISTERED))("a route that is registered %s", (_, r
     expect(passed).toEqual(["guard", "first", "second", "handler"]);
   });
 
-  test("can require the version header of Connect", async () => {
+  test("can require Connect's version header", async () => {
     const { open } = nearNode({ routes: routesOf(() => ({}), { requireConnectProtocolHeader: true }) });
     expect(wordsOf(await open(BINARY).finish())).toContain("missing required header");
   });
 });
 
 test.each([
-  ["its own", { readMaxBytes: 5, writeMaxBytes: 5 }, 100],
-  ["the table's", {}, 5],
-])("a stream has limits, too: %s", async (_, own, maxBytes) => {
+  ["the route's limits", { readMaxBytes: 5, writeMaxBytes: 5 }, 100],
+  ["the listener's limits", {}, 5],
+])("a stream obeys %s", async (_, own, maxBytes) => {
   async function* watch() {
     yield { revision: 2n ** 60n };
   }
@@ -129,7 +129,7 @@ test.each([
   expect(fromBinary(get.output, encoding === undefined ? bytes : gunzipSync(bytes)).value).toEqual(value);
 });
 
-test("routes can be chained and listed, and the last one for a path counts", async () => {
+test("routes can be chained and listed, and the last one for a path wins", async () => {
   let paths: string[] = [];
   const routes = (router: ConnectRouter): void => {
     const { handlers } = router.service(KvService, {}).rpc(get, () => ({ found: true }));
@@ -140,7 +140,7 @@ test("routes can be chained and listed, and the last one for a path counts", asy
   expect(paths).toEqual(KvService.methods.map(({ name }) => `/raftnode.v1.KvService/${name}`));
 });
 
-test("an answer by Connect says how long it is", async () => {
+test("a Connect response has a content-length header", async () => {
   const { open } = nearNode({ routes: (router) => router.rpc(get, () => ({ found: true })) });
   const { headers, body } = await open(BINARY).finish();
   expect(headers).toEqual([
@@ -148,7 +148,7 @@ test("an answer by Connect says how long it is", async () => {
   ]);
 });
 
-test("a guard is asked once about a request that arrives whole, and sees the message that the handler gets", async () => {
+test("the guard runs once for a complete request and sees the decoded message", async () => {
   const authorizeRequest = vi.fn();
   const guard = vi.fn<CallGuard>(() => ({ authorizeRequest, onWithdrawn: () => () => undefined }));
   const { open } = nearNode({ routes: (router) => router.rpc(get, () => ({})), guard });
@@ -160,19 +160,16 @@ test("a guard is asked once about a request that arrives whole, and sees the mes
 test.each([
   ["answers", undefined, Code.Canceled],
   ["fails", new ConnectError("no", Code.NotFound), Code.NotFound],
-])(
-  "what a handler has left running hears that the call is over when the handler %s",
-  async (_, error, code) => {
-    const signals: AbortSignal[] = [];
-    const routes: Routes = (router) =>
-      router.rpc(get, (_, { signal }) => {
-        signals.push(signal);
-        return error === undefined ? {} : Promise.reject(error);
-      });
-    // The client takes nothing, so that its stream stays open.
-    const { finish, heard } = nearNode({ routes }).open({ path, type: "application/grpc" }, {}, 0);
-    void finish(Buffer.alloc(5));
-    await expect.poll(() => heard.headers, { interval: 1 }).not.toEqual([]);
-    expect(signals.map(({ reason }) => reason)).toMatchObject([{ code }]);
-  },
-);
+])("the call's signal aborts when the handler %s", async (_, error, code) => {
+  const signals: AbortSignal[] = [];
+  const routes: Routes = (router) =>
+    router.rpc(get, (_, { signal }) => {
+      signals.push(signal);
+      return error === undefined ? {} : Promise.reject(error);
+    });
+  // The client reads nothing, so its stream stays open.
+  const { finish, heard } = nearNode({ routes }).open({ path, type: "application/grpc" }, {}, 0);
+  void finish(Buffer.alloc(5));
+  await expect.poll(() => heard.headers, { interval: 1 }).not.toEqual([]);
+  expect(signals.map(({ reason }) => reason)).toMatchObject([{ code }]);
+});

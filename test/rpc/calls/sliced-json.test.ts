@@ -13,7 +13,7 @@ const rangeOf = (count: number, valueBytes: number) => {
 };
 
 test.each([{}, { useProtoFieldName: true }, { alwaysEmitImplicit: true }])(
-  "a large response is encoded over several turns, to the same JSON: %o",
+  "encoding a large response yields to the event loop and gives the same JSON: %o",
   async (options) => {
     const ranges = [rangeOf(1, 0), rangeOf(2_500, 0), {}, rangeOf(9, 200_000), rangeOf(2, 0)];
     const nested = { response: { case: "responseTxn", value: { responses: ranges } } } as const;

@@ -1,4 +1,4 @@
-// A stream of gRPC on HTTP/2: neither side is faster than the other reads, and a handler ends when its client leaves, whatever it waits for.
+// gRPC streams on HTTP/2 apply backpressure in both directions, and a handler ends when its client disconnects.
 
 import { once } from "node:events";
 import { Code, ConnectError, type MethodImpl } from "@connectrpc/connect";
@@ -8,17 +8,17 @@ import { Watch } from "../../../src/gen/etcd/rpc_pb.js";
 import { nearNode, settle } from "./near-node.js";
 
 const { watch } = Watch.method;
-/** An empty one, in its frame. */
+/** An empty message in its frame. */
 const MESSAGE = Buffer.alloc(5);
 
-/** @param room for the answer */
+/** @param room the send window for the response */
 function open(handler: MethodImpl<typeof watch>, room?: number) {
   const node = nearNode({ routes: (router) => router.rpc(watch, handler) });
   const way = { path: createMethodUrl("/", watch), type: "application/grpc" };
   return { ...node, ...node.open(way, { ":scheme": "https" }, room) };
 }
 
-test("requests wait with their client until the handler reads them", async () => {
+test("requests are flow-controlled until the handler reads them", async () => {
   const go = new AbortController();
   const { stream, heard, finish } = open(async function* (requests) {
     for await (const _ of requests) {
@@ -35,7 +35,7 @@ test("requests wait with their client until the handler reads them", async () =>
   expect((await finish()).body).toHaveLength(10 * MESSAGE.length);
 });
 
-test("a handler that waits for a request hears that its client has left, and not that the request is whole", async () => {
+test("a handler that awaits a request gets Canceled when its client disconnects", async () => {
   const outcomes: unknown[] = [];
   const { stream, logger } = open(async function* (requests) {
     try {
@@ -52,7 +52,7 @@ test("a handler that waits for a request hears that its client has left, and not
   expect([outcomes, logger.lines]).toEqual([[Code.Canceled], []]);
 });
 
-test("a handler makes an answer when the one before has left, and none when its client has", async () => {
+test("a handler produces responses only as they are sent, and stops on disconnect", async () => {
   const made = { count: 0, isOver: false };
   const { stream, widen } = open(async function* () {
     try {
@@ -73,18 +73,15 @@ test("a handler makes an answer when the one before has left, and none when its 
   expect(made).toEqual({ count: expect.toBeOneOf([3, 4]), isOver: true });
 });
 
-test.each([0, 1])(
-  "a stream of %i answers has the headers that were set before them, and its trailers",
-  async (count) => {
-    const { finish } = open(async function* (_, { url, responseHeader, responseTrailer }) {
-      await settle();
-      responseHeader.set("x-url", url);
-      if (count > 0) yield {};
-      responseTrailer.set("x-last", "1");
-    });
-    expect((await finish()).headers).toMatchObject([
-      { ":status": "200", "x-url": "https://node/etcdserverpb.Watch/Watch" },
-      { "grpc-status": "0", "x-last": "1" },
-    ]);
-  },
-);
+test.each([0, 1])("a stream of %i responses sends the handler's headers and trailers", async (count) => {
+  const { finish } = open(async function* (_, { url, responseHeader, responseTrailer }) {
+    await settle();
+    responseHeader.set("x-url", url);
+    if (count > 0) yield {};
+    responseTrailer.set("x-last", "1");
+  });
+  expect((await finish()).headers).toMatchObject([
+    { ":status": "200", "x-url": "https://node/etcdserverpb.Watch/Watch" },
+    { "grpc-status": "0", "x-last": "1" },
+  ]);
+});

@@ -1,4 +1,4 @@
-// A stream on which both sides send at the same time: whoever waits for room is in nobody's way. Real HTTP/2.
+// On a bidirectional stream over real HTTP/2, backpressure in one direction must not block the other.
 
 import { createClient } from "@connectrpc/connect";
 import { createGrpcTransport } from "@connectrpc/connect-node";
@@ -7,10 +7,9 @@ import { Watch } from "../../../src/gen/etcd/rpc_pb.js";
 import { listenHttp2 } from "../../../src/transport/listeners.js";
 import { RecordingLogger } from "../../transport/support/doubles.js";
 
-/** More than the client takes before it has read. */
+/** Exceeds the client's flow-control window. */
 const LARGE = "x".repeat(1024 * 1024);
 
-/** Hands out what was pushed, in order. */
 class Queue<T> implements AsyncIterable<T> {
   readonly #items: T[] = [];
   #wake = (): void => {};
@@ -29,7 +28,7 @@ class Queue<T> implements AsyncIterable<T> {
   }
 }
 
-test("requests are still heard after an answer had to wait for its reader", async () => {
+test("requests are still received after a response was blocked by flow control", async () => {
   const server = await listenHttp2({
     host: "127.0.0.1",
     port: 0,

@@ -24,7 +24,7 @@ const MAX_BYTES = 2_000;
 let listener: Http2Listener;
 let sessions: { ours: ClientHttp2Session; stock: ClientHttp2Session };
 const cleanups: (() => Promise<void>)[] = [];
-/** Says "call" with the signal of each call that waits. */
+/** Emits "call" with the signal of each waiting call. */
 const waiting = new EventEmitter();
 
 function routes(router: ConnectRouter): void {
@@ -38,7 +38,7 @@ function routes(router: ConnectRouter): void {
               { desc: ErrorDetailSchema, value: { reason: "notLeader", leaderId: 3n } },
             ]);
           case "relayed":
-            // As a client of Connect throws it: with the headers of the answer that it got.
+            // A Connect client throws errors like this, with the headers of the response that it received.
             throw new ConnectError("no", Code.NotFound, {
               "content-type": "application/json",
               "content-length": "3",
@@ -55,7 +55,7 @@ function routes(router: ConnectRouter): void {
             context.responseTrailer.set("x-trailer", "b");
             throw new ConnectError("no", Code.NotFound, { "x-meta": "c" });
           case "unfit":
-            // Of a connection, which HTTP/2 has no place for.
+            // HTTP/2 forbids connection-specific headers.
             context.responseHeader.set("keep-alive", "1");
             return { found: true };
           case "waits":
@@ -121,14 +121,14 @@ function plain(headers: IncomingHttpHeaders): Record<string, unknown> {
   const result: Record<string, unknown> = { ...headers };
   for (const name of ["date", "content-length", "accept-encoding", "grpc-accept-encoding", "grpc-encoding"])
     delete result[name];
-  // Escaped as gRPC asks for here, as for a URL there: grpc-message.test.ts.
+  // We escape as gRPC specifies, while connect-node escapes as for a URL. See grpc-message.test.ts.
   if (typeof result["grpc-message"] === "string") {
     result["grpc-message"] = withoutSize(decodeURIComponent(result["grpc-message"]));
   }
   return result;
 }
 
-/** Which of them knows how large a message is that is too large depends on how it came. */
+/** Removes the size from the error, because whether a server knows it depends on how the message arrived. */
 function withoutSize(message: string): string {
   return message.replace(/message size \d+ is/, "message size is");
 }
@@ -325,7 +325,7 @@ const CASES: readonly Case[] = [
   },
 ];
 
-describe("a call on a stream of its own", () => {
+describe("a call on its own stream", () => {
   it.each(CASES)("gets the same response as from connect-node: $title", async ({ headers, body }) => {
     const [ours, theirs] = [
       await exchange(sessions.ours, headers, body),
@@ -335,7 +335,7 @@ describe("a call on a stream of its own", () => {
     expect(Number(ours.headers[":status"])).toBeGreaterThan(0);
   });
 
-  it("with a body far beyond the limit is answered without reading all of it, where connect-node leaves it open", async () => {
+  it("rejects a far oversized body without reading all of it, unlike connect-node", async () => {
     const huge = request("k".repeat(10_000_000));
     const connect = await exchange(sessions.ours, CONNECT, huge);
     expect(connect.headers[":status"]).toBe(429);
@@ -350,11 +350,11 @@ describe("a call on a stream of its own", () => {
     ["Connect", CONNECT, request("unfit")],
     ["gRPC", GRPC, frame(request("unfit"))],
     ["JSON", JSON_TYPE, Buffer.from('{"key":"unfit"}')],
-  ])("is given up when its answer cannot be written: %s", async (_, headers, body) => {
+  ])("resets the stream when the response cannot be written: %s", async (_, headers, body) => {
     await expect(exchange(sessions.ours, headers, body)).rejects.toThrow("INTERNAL_ERROR");
   });
 
-  it("is the caller's fault when the message is none, as with JSON", async () => {
+  it("rejects a malformed binary message as an invalid argument", async () => {
     const none = new Uint8Array([0xff, 0xff]);
     const connect = await exchange(sessions.ours, CONNECT, none);
     expect(connect.headers[":status"]).toBe(400);
@@ -363,7 +363,7 @@ describe("a call on a stream of its own", () => {
     expect(grpc.trailers).toMatchObject({ "grpc-status": "3" });
   });
 
-  it("is understood by connect-node's clients", async () => {
+  it("works with connect-node's clients", async () => {
     const baseUrl = `http://127.0.0.1:${listener.address.port}`;
     for (const transport of [
       createConnectTransport({ baseUrl, httpVersion: "2" }),
@@ -381,7 +381,7 @@ describe("a call on a stream of its own", () => {
     }
   });
 
-  it("aborts the signal of a handler whose client went away, and lives on", async () => {
+  it("aborts the handler's signal when the client cancels, and keeps serving", async () => {
     const stream = sessions.ours.request({
       ":method": "POST",
       ":path": "/raftnode.v1.KvService/Get",
@@ -400,7 +400,7 @@ describe("a call on a stream of its own", () => {
     });
     half.on("error", () => {});
     half.write(request("a"));
-    // What came before it on the connection has arrived when this is answered.
+    // Once this call has a response, everything sent earlier on the connection has arrived.
     await exchange(sessions.ours, CONNECT, request("a"));
     half.close(8);
     await once(half, "close");

@@ -1,5 +1,4 @@
-// A call guard is given the same facts of a caller, by whatever protocol it calls: the token, the certificate, the address, and the
-// name by which it reached the node.
+// A call guard gets the same facts about a caller for every protocol: token, certificate, address and host name.
 
 import { connect } from "node:http2";
 import type { ConnectRouter } from "@connectrpc/connect";
@@ -41,7 +40,7 @@ beforeAll(async () => {
 
 afterAll(() => Promise.all([open.close(), secure.close()]));
 
-/** What a caller shows, and what that says. */
+/** Request headers, and the authorization that the guard derives from them. */
 const SHOWN: readonly (readonly [headers: Readonly<Record<string, string>>, authorization?: string])[] = [
   [{}],
   [{ authorization: "Bearer a" }, "Bearer a"],
@@ -69,11 +68,11 @@ async function learned(way: Way, isSecure: boolean, headers: Readonly<Record<str
   return { port, calls: seen.map(({ method, ...call }) => ({ ...call, method: method.name })) };
 }
 
-test.each(WAYS)("by %s", async (_, way) => {
+test.each(WAYS)("the guard gets the caller's token, certificate, address and host: %s", async (_, way) => {
   const method = way.isStream ? "Watch" : "Get";
   const remoteAddress = "127.0.0.1";
   for (const [headers, authorization] of SHOWN) {
-    // HTTP/2 has a name of its own for it, which says nothing of web pages.
+    // HTTP/2 puts the host in `:authority`, which says nothing about web pages.
     const host = way.http === "2" ? { host: "a.name" } : {};
     const { port, calls } = await learned(way, false, { ...headers, ...host });
     const connection = { remoteAddress, isEncrypted: false, isCertified: false, certificateNames: [] };

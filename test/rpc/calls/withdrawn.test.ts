@@ -1,5 +1,5 @@
-// A permission may be withdrawn at every moment of a call of every kind. From then on nothing is begun and nothing answered, however
-// far the request has come. Only where a request has a single answer, who has sent all of it is told what became of it.
+// Access may be revoked at any step of any kind of call. After that no handler starts and no response is sent. The exception is a
+// call with a single response: once its request is complete, the caller gets the result.
 
 import { Code, ConnectError, type ConnectRouter } from "@connectrpc/connect";
 import { createMethodUrl } from "@connectrpc/connect/protocol";
@@ -9,7 +9,7 @@ import type { Admission } from "../../../src/rpc/calls/call-guard.js";
 import { FrameReader } from "../../../src/rpc/wire/message-frames.js";
 import { nearNode } from "./near-node.js";
 
-/** What happens to a call, in this order. */
+/** The steps of a call, in order. */
 const STEPS = [
   ...["its headers came", "a part of its message came", "its message was whole", "its request ended"],
   ...["it had an answer", "it had another answer", "it was over"],
@@ -24,7 +24,7 @@ const KINDS = {
 };
 type Kind = keyof typeof KINDS;
 
-/** A call whose steps the test takes. */
+/** Opens a call that the test advances step by step. */
 function open(kind: Kind) {
   const { method } = KINDS[kind];
   const steps = STEPS.map(() => {
@@ -72,7 +72,7 @@ function open(kind: Kind) {
   };
   const call = async (): Promise<void> => {
     await steps[0]?.taken;
-    // The exchange has a path of its own only in binary.
+    // The exchange is handled specially only in the binary encoding.
     const type = kind === "unary" ? "application/proto" : "application/connect+json";
     const { stream, heard, ended } = nearNode({ routes, guard }).open({
       path: createMethodUrl("/", method),
@@ -95,7 +95,7 @@ function open(kind: Kind) {
   return {
     seen,
     ended,
-    /** And all that follows from it. */
+    /** Takes a step and lets its effects settle. */
     take: async (at: number) => {
       steps[at]?.take();
       await new Promise((resolve) => setImmediate(resolve));
@@ -118,7 +118,7 @@ const MOMENTS = Object.keys(KINDS).flatMap((kind) =>
   [...STEPS, "everything"].map((step, at) => [kind as Kind, step, at] as const),
 );
 
-test.each(MOMENTS)("a %s call whose permission is withdrawn before %s", async (kind, _, moment) => {
+test.each(MOMENTS)("handles a %s call whose access is revoked before %s", async (kind, _, moment) => {
   const { seen, ended, take, withdraw } = open(kind);
   for (let at = 0; at < LAST; at += 1) {
     if (at === moment) withdraw();
@@ -138,7 +138,7 @@ test.each(MOMENTS)("a %s call whose permission is withdrawn before %s", async (k
 });
 
 test.each(Object.keys(KINDS))(
-  "a %s call is forgotten when its client leaves before it has sent all",
+  "a %s call is cleaned up when its client disconnects mid-request",
   async (kind) => {
     const { seen, ended, take, leave } = open(kind as Kind);
     leave();

@@ -1,4 +1,4 @@
-// The server's side of the calls on one exchange: what their handlers are given and told, and when and how their answers leave.
+// Tests the server side of an exchange: the handlers' contexts, and when and how responses are sent.
 
 import { once } from "node:events";
 import { create, toBinary } from "@bufbuild/protobuf";
@@ -29,7 +29,7 @@ function callOf(id: number, key: string, more: Partial<OutgoingCall> = {}): Outg
   return { id, path: "/raftnode.v1.KvService/Get", headers: {}, body, timeoutMs: 0, ...more };
 }
 
-/** To a node whose handler does what a key says. @param room for answers */
+/** Opens an exchange to a node whose handler acts on the requested key. `room` is the send window for responses. */
 function open(headers: RequestHeaders = {}, room?: number) {
   const begun: HandlerContext[] = [];
   const shutdown = new AbortController();
@@ -55,7 +55,7 @@ function open(headers: RequestHeaders = {}, room?: number) {
       call.stream.take(Buffer.concat(encodeRequest(calls, cancelled)));
       return settle();
     },
-    /** Message by message: the ids of its answers, or the code with which it ends the stream. */
+    /** Returns the response IDs of each message, or the code with which it ends the stream. */
     messages: () =>
       frames().map(({ flags, body }) =>
         flags === 0
@@ -65,13 +65,13 @@ function open(headers: RequestHeaders = {}, room?: number) {
   };
 }
 
-test("a stream is answered before its first call, also one that says that it is not compressed", () => {
+test("response headers are sent before the first call, also with identity encoding", () => {
   expect(open({ "connect-content-encoding": "identity" }).heard.headers).toEqual([
     { ":status": "200", "content-type": TYPE },
   ]);
 });
 
-test("a call has its own deadline and headers, over those of its stream, and no other call has them", async () => {
+test("a call's deadline and headers override the stream's and are not shared", async () => {
   const { begun, send } = open({ "x-a": "shared", "x-b": "shared" });
   await send([callOf(1, "", { headers: { "x-b": "own", "x-c": "own" }, timeoutMs: 500 }), callOf(2, "")]);
   const given = begun.map((context) => [
@@ -84,7 +84,7 @@ test("a call has its own deadline and headers, over those of its stream, and no 
   ]);
 });
 
-test("a call is for the group of its stream, unless it names another", async () => {
+test("a call uses its stream's group unless it names another", async () => {
   const { send, heard, begun } = open({ "raft-group": "7" });
   const own = (headers: Record<string, string>) => ({ headers });
   await send([callOf(1, ""), callOf(2, "", own({ "x-a": "1" })), callOf(3, "", own({ "raft-group": "0" }))]);
@@ -92,7 +92,7 @@ test("a call is for the group of its stream, unless it names another", async () 
   expect(begun.map(({ protocolName }) => protocolName)).toEqual(["connect"]);
 });
 
-test("whoever listens for the end of a call hears of it once, and not of the end of another", async () => {
+test("end listeners fire once, and only for their own call", async () => {
   const { begun, stream } = open();
   stream.take(Buffer.concat(encodeRequest([callOf(1, "waits"), callOf(2, "waits")], [])));
   const told: string[] = [];
@@ -111,20 +111,20 @@ test("whoever listens for the end of a call hears of it once, and not of the end
   ]);
 });
 
-test("the id of a call that is over may be used again", async () => {
+test("the ID of a finished call can be reused", async () => {
   const { send, messages } = open();
   await send([callOf(1, "waits")], [1]);
   for (const key of ["fails", ""]) await send([callOf(1, key)]);
   expect(messages()).toEqual([[1], [1]]);
 });
 
-test("answers of one turn share messages, as far as those have room", async () => {
+test("responses of one turn are batched up to the message size limit", async () => {
   const { send, messages } = open();
   await send([1, 2, 3, 4, 5].map((id) => callOf(id, "large")));
   expect(messages()).toEqual([[1, 2], [3, 4], [5]]);
 });
 
-test("an answer that may wait does so for 25 ms, whatever joins it, and an error does not wait", async () => {
+test("a deferrable response waits at most 25 ms, and an error is sent at once", async () => {
   const { send, messages } = open();
   const deferrable = true;
   await send([callOf(1, "", { deferrable })]);
@@ -146,7 +146,7 @@ test("an answer that may wait does so for 25 ms, whatever joins it, and an error
 test.each([
   ["has sent all", [[1], { end: undefined }]],
   ["leaves", []],
-])("an answer that waits when its client %s", async (does, expected) => {
+])("a deferred response leaves no timer behind when its client %s", async (does, expected) => {
   const { stream, send, messages } = open();
   await send([callOf(1, "", { deferrable: true })]);
   if (does === "leaves") stream.close();
@@ -157,10 +157,10 @@ test.each([
   expect([messages(), vi.getTimerCount()]).toEqual([expected, 0]);
 });
 
-test("an answer that is ready when its client has sent all leaves before the end", async () => {
+test("a response that is ready when the request ends is sent before the stream ends", async () => {
   const { stream, messages } = open();
   stream.take(Buffer.concat(encodeRequest([callOf(1, "")], [])));
-  // After its handler, and within the same turn.
+  // This resumes after the handler, but within the same turn.
   for (let ticks = 0; ticks < 2; ticks += 1) await new Promise((resolve) => process.nextTick(resolve));
   expect(messages()).toEqual([]);
   stream.requestEnded();
@@ -168,7 +168,7 @@ test("an answer that is ready when its client has sent all leaves before the end
   expect(messages()).toEqual([[1], { end: undefined }]);
 });
 
-test("calls that wait for a slow client when the node closes are answered before the end", async () => {
+test("on shutdown, responses queued for a slow client are sent before the stream ends", async () => {
   const { send, shutdown, widen, messages } = open({}, 0);
   for (const id of [1, 2]) await send([callOf(id, "")]);
   shutdown.abort();
@@ -177,7 +177,7 @@ test("calls that wait for a slow client when the node closes are answered before
   expect(messages()).toEqual([[1], [2], { end: undefined }]);
 });
 
-test("what has waited behind nonsense for a slow client is not begun", async () => {
+test("a slow client's calls queued behind a malformed message are not started", async () => {
   const { stream, begun, send, widen, messages } = open({}, 0);
   await send([callOf(1, "")]);
   const messageOf = (id: number) => encodeRequest([callOf(id, "")], []);
@@ -187,13 +187,13 @@ test("what has waited behind nonsense for a slow client is not begun", async () 
   expect([begun.length, messages()]).toEqual([2, [[1], [2], { end: Code.InvalidArgument }]]);
 });
 
-test("a client that reads nothing can send no more than one message that waits, until it reads", async () => {
+test("only one message is buffered from a client that does not read", async () => {
   const { heard, begun, send, widen, messages } = open({}, 0);
   await send([callOf(1, ""), callOf(2, "waits", { timeoutMs: 100 })]);
   await send([callOf(3, "")]);
   const { releasedBytes } = heard;
   await send([callOf(4, "")]);
-  // Another answer makes no room either.
+  // Another response does not reopen the receive window either.
   vi.advanceTimersByTime(100);
   await settle();
   expect([begun.length, heard.releasedBytes]).toEqual([2, releasedBytes]);
@@ -205,7 +205,7 @@ test("a client that reads nothing can send no more than one message that waits, 
 test.each([
   [0, []],
   [1, [{ end: Code.ResourceExhausted }]],
-])("a message may be as large as one call and all that shares it: %i more", (more, expected) => {
+])("limits a message to the maximum call size plus one batch: %i bytes over", (more, expected) => {
   const scene = open();
   const beginning = Buffer.alloc(6);
   writeFramePrefix(beginning, MAX_BYTES + MAX_SHARED_BYTES + more);
@@ -213,7 +213,7 @@ test.each([
   expect(scene.messages()).toEqual(expected);
 });
 
-test("a client that has sent nonsense and leaves is waited for no longer", () => {
+test("no timer remains when a client disconnects after a malformed message", () => {
   const { stream } = open();
   stream.take(Buffer.concat([...encodeRequest([callOf(1, "waits")], []), Buffer.from([1, 0, 0, 0, 0])]));
   stream.close();

@@ -1,4 +1,4 @@
-// Calls on one stream whose callers have gone, or have nothing to show: they are not served, and others are none the worse.
+// Calls that are cancelled or lack credentials are not served, and do not affect other calls on the stream.
 
 import { getEventListeners } from "node:events";
 import { create, fromBinary, toBinary } from "@bufbuild/protobuf";
@@ -19,10 +19,10 @@ import { DEFAULT_TRANSPORT_LIMITS } from "../../../src/transport/limits.js";
 import { listenHttp2 } from "../../../src/transport/listeners.js";
 import { RecordingLogger, systemClock } from "../../transport/support/doubles.js";
 
-/** No field can hold it. */
+/** A detail that cannot be encoded, because its value is out of range. */
 const UNFIT = { desc: ErrorDetailSchema, value: { leaderId: -1n } };
 
-/** A server that notes what it is asked for, and answers `late` only when it is told to. */
+/** Starts a server that records the requested keys and responds to `late` only after `answerLate`. */
 async function open(options: Partial<ExchangeClientOptions> = {}) {
   const asked: string[] = [];
   let answerLate = (): void => undefined;
@@ -76,7 +76,7 @@ async function open(options: Partial<ExchangeClientOptions> = {}) {
   return { asked, answerLate: () => answerLate(), session, exchange, get };
 }
 
-test("a caller that has gone before its call is not served", async () => {
+test("a call with an already aborted signal is not served", async () => {
   const { asked, get } = await open();
   const signal = AbortSignal.abort(new Error("enough"));
   await expect(get("never", { signal })).rejects.toThrow("enough");
@@ -84,7 +84,7 @@ test("a caller that has gone before its call is not served", async () => {
   expect([asked, getEventListeners(signal, "abort")]).toEqual([["next"], []]);
 });
 
-test("a caller that names no deadline may wait for as long as it likes, and hears that it has given up", async () => {
+test("a call without a deadline waits until it is cancelled", async () => {
   const { asked, exchange } = await open();
   const caller = new AbortController();
   const call = { input: { key: "late" }, headers: {}, timeoutMs: 0, signal: caller.signal };
@@ -94,7 +94,7 @@ test("a caller that names no deadline may wait for as long as it likes, and hear
   await expect(given).rejects.toMatchObject({ code: Code.Canceled, rawMessage: "enough" });
 });
 
-test("a caller may go when the stream takes no more calls, and others get their answers on it", async () => {
+test("cancelling a call on a closed exchange does not affect the other calls", async () => {
   const { asked, answerLate, exchange, get } = await open();
   const caller = new AbortController();
   const given = get("late, for nobody", { signal: caller.signal });
@@ -107,7 +107,7 @@ test("a caller may go when the stream takes no more calls, and others get their 
   expect(await waiting).toBe("late");
 });
 
-test("a caller that goes before it has heard anything costs the others no new stream", async () => {
+test("cancelling a call before any response keeps the stream", async () => {
   const { asked, session, get } = await open();
   const opened = vi.spyOn(session, "request");
   expect(await get("a")).toBe("a");
@@ -120,13 +120,13 @@ test("a caller that goes before it has heard anything costs the others no new st
   expect(opened).toHaveBeenCalledTimes(1);
 });
 
-test("a call that leaves in its last moment has a deadline all the same", async () => {
-  // It had to wait for its connection, and its own timer has not fired yet.
+test("a call sent just before its deadline still carries a timeout", async () => {
+  // The call had to wait for its connection, and its timer has not fired yet.
   const { get } = await open({ clock: { ...systemClock, after: () => () => undefined } });
   expect(await get("deadline", { deadlineMs: 0.1 })).toBe("some");
 });
 
-test("what a caller shows cannot be had for a while: its calls fail meanwhile, and nothing else does", async () => {
+test("calls fail while credentials are unavailable, and recover afterwards", async () => {
   let shown: Readonly<Record<string, string>> | undefined = { authorization: "Bearer a" };
   const streamHeaders = (): Readonly<Record<string, string>> => {
     if (shown === undefined) throw new Error("the token cannot be read");
@@ -137,14 +137,14 @@ test("what a caller shows cannot be had for a while: its calls fail meanwhile, a
   const headers = streamHeaders();
   shown = undefined;
   await expect(get("b", { headers })).rejects.toThrow("the token cannot be read");
-  // The stream ends by itself, and nobody calls: an error of that would end the process.
+  // The stream ends while no call is in flight. An error thrown then would crash the process.
   session.reset(new TransportError("killed", "the peer restarted"));
   for (let turns = 0; turns < 10; turns += 1) await new Promise((resolve) => setImmediate(resolve));
   shown = { authorization: "Bearer b" };
   expect(await get("c", { headers: streamHeaders() })).toBe("c");
 });
 
-test("a call that runs out of time costs the others no new stream, as long as they get answers", async () => {
+test("a timeout keeps the stream as long as other calls get responses", async () => {
   const DEADLINE_MS = 54_321;
   let passDeadline = (): void => undefined;
   const { asked, session, get } = await open({
@@ -167,23 +167,23 @@ test("a call that runs out of time costs the others no new stream, as long as th
   expect(opened).toHaveBeenCalledTimes(1);
 });
 
-test("a handler's error that cannot be told in full is told in part, and harms nobody else", async () => {
+test("an error with an unencodable detail keeps its code and spares other calls", async () => {
   const { get } = await open();
   const [refused, other] = [get("no"), get("a")];
   await expect(refused).rejects.toMatchObject({ code: Code.FailedPrecondition, rawMessage: "not here" });
   expect([await other, await get("b")]).toEqual(["a", "b"]);
 });
 
-test("an answer that is larger than it may be is given up with its stream, and the next call has another one", async () => {
+test("an oversized response fails its stream, and the next call opens a new one", async () => {
   const { get } = await open();
-  // So much may come together.
+  // This is the size limit of a batch.
   const most = "x".repeat(64 * 1_024);
   expect(await get(most)).toBe(most);
   await expect(get(most + most)).rejects.toMatchObject({ failure: "rejected" });
   expect(await get("a")).toBe("a");
 });
 
-test("who keeps a part of an answer keeps nothing of those that came with it", async () => {
+test("a response does not retain the buffer of its batch", async () => {
   const { exchange } = await open();
   const answers = await Promise.all(
     Array.from({ length: 100 }, (_, nth) =>

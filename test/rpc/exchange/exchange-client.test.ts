@@ -1,4 +1,4 @@
-// The client's side of an exchange, step by step: what it sends and when, which stream it takes, and what each call is told.
+// Tests the client side of an exchange step by step: what it sends and when, which stream it uses, and each call's outcome.
 
 import { Code } from "@connectrpc/connect";
 import { endStreamFlag } from "@connectrpc/connect/protocol-connect";
@@ -27,7 +27,7 @@ const LARGE = { body: new Uint8Array(MAX_SHARED_BYTES).fill(8) };
 function open(options: Partial<ExchangeClientOptions> = {}) {
   const [peer, clock] = [new HeldPeer(), new ManualClock()];
   const client = new ExchangeClient({ source: peer, clock, maxResponseBytes: 1_000, ...options });
-  /** By path, of those that are over: the answer's text, or the error. */
+  /** The response text or error of each finished call, by path. */
   const outcomes: Record<string, unknown> = {};
   const call = (path: string, more: Partial<UnaryCall> = {}): void => {
     void client
@@ -44,12 +44,12 @@ function open(options: Partial<ExchangeClientOptions> = {}) {
     client,
     outcomes,
     call,
-    /** In a turn of its own. */
+    /** Makes a call in its own turn of the event loop. */
     send: (path: string, more: Partial<UnaryCall> = {}): Promise<void> => {
       call(path, more);
       return clock.settle();
     },
-    /** Stream by stream, and message by message. */
+    /** Returns the sent messages, grouped by stream. */
     sent: () => peer.streams.map((stream) => messagesOn(stream).map((parts) => parts.map(nameOf).join(" "))),
   };
 }
@@ -68,8 +68,8 @@ const answerTo = (...ids: readonly number[]) =>
   encodeResponse(ids.map((id) => ({ id, failed: false, body: Buffer.from(`answer ${id}`) })));
 const endOf = (json: string) => Buffer.from([endStreamFlag, 0, 0, 0, json.length, ...Buffer.from(json)]);
 
-describe("what is sent", () => {
-  test("is all of each call, without the headers that its stream has", async () => {
+describe("outgoing messages", () => {
+  test("contain every field of a call except the stream's headers", async () => {
     const shared = { authorization: "Bearer a" };
     const { peer, call, send } = open({ streamHeaders: () => shared });
     call("a", { headers: shared, body: Buffer.from("ab"), deadlineMs: 2 ** 31 - 1, deferrable: true });
@@ -94,7 +94,7 @@ describe("what is sent", () => {
   test.each([
     [undefined, ["a", "b c", "d"]],
     [true, ["a", "b", "c", "d"]],
-  ])("in one turn shares a message, unless it is to leave at once: %s", async (atOnce, messages) => {
+  ])("batch the calls of one turn unless atOnce is set: %s", async (atOnce, messages) => {
     const { call, send, sent } = open({ atOnce });
     await send("a");
     call("b");
@@ -103,7 +103,7 @@ describe("what is sent", () => {
     expect(sent()).toEqual([messages]);
   });
 
-  test("waits for a peer that does not read, in its order, and without those who have gone meanwhile", async () => {
+  test("queue in order under backpressure and omit cancelled calls", async () => {
     const { peer, clock, call, send, sent } = open();
     await send("a");
     peer.stream.isRead = false;
@@ -120,7 +120,7 @@ describe("what is sent", () => {
     expect(messagesOn(peer.stream).at(-1)).toMatchObject([{ timeoutMs: 700 }, { timeoutMs: 0 }]);
   });
 
-  test("has whole milliseconds, and nothing of a call that has no time at all", async () => {
+  test("round timeouts to whole milliseconds and omit expired calls", async () => {
     const { peer, clock, outcomes, call, sent } = open({ atOnce: true });
     peer.dial = () => new Promise((resolve) => clock.after(0.4, resolve));
     call("a", { deadlineMs: 100 });
@@ -130,7 +130,7 @@ describe("what is sent", () => {
     expect(messagesOn(peer.stream)).toMatchObject([[{ timeoutMs: 100 }]]);
   });
 
-  test("says that a caller has gone, but not that a deadline has passed or after the answer", async () => {
+  test("report a cancellation, but not after a timeout or a response", async () => {
     const { peer, clock, call, send, sent } = open();
     const caller = new AbortController();
     call("answered", { signal: caller.signal });
@@ -142,7 +142,7 @@ describe("what is sent", () => {
     expect(sent()).toEqual([["answered gone late", "cancel 2"]]);
   });
 
-  test("says that a caller has gone to a peer that does not read, too", async () => {
+  test("report a cancellation even under backpressure", async () => {
     const { peer, clock, send, sent } = open();
     const caller = new AbortController();
     await send("gone", { signal: caller.signal });
@@ -156,7 +156,7 @@ describe("what is sent", () => {
 });
 
 describe("a stream", () => {
-  test("is opened only when a call needs it, and once for all that come meanwhile", async () => {
+  test("is opened lazily, once for all waiting calls", async () => {
     const { peer, clock, client, send, sent } = open();
     client.close();
     await clock.settle();
@@ -167,7 +167,7 @@ describe("a stream", () => {
     expect(sent()).toEqual([["a b"]]);
   });
 
-  test("that cannot be opened fails the calls that wait, and no later one", async () => {
+  test("fails only the waiting calls when it cannot be opened", async () => {
     const { peer, outcomes, call, send, sent } = open();
     const error = new Error("nobody is there");
     peer.dial = vi.fn(peer.dial).mockRejectedValueOnce(error);
@@ -180,8 +180,8 @@ describe("a stream", () => {
   test.each<[string, (scene: Scene) => unknown]>([
     ["its client closes it", ({ client }) => client.close()],
     ["there is a newer connection", ({ peer }) => Object.assign(peer, { connection: {} })],
-    ["nothing was heard on it until a deadline passed", ({ clock }) => clock.advance(100)],
-  ])("takes no more calls when %s, and still brings its answers", async (_, happen) => {
+    ["it was silent until a deadline passed", ({ clock }) => clock.advance(100)],
+  ])("takes no new calls but still delivers responses when %s", async (_, happen) => {
     const scene = open();
     const { peer, clock, outcomes, send, sent } = scene;
     await send("a");
@@ -196,7 +196,7 @@ describe("a stream", () => {
     expect(outcomes).toMatchObject({ a: "answer 1" });
   });
 
-  test("on which something was heard in the moment in which a call left is kept beyond its deadline", async () => {
+  test("survives a timeout if data arrived at the moment the call was sent", async () => {
     const { clock, send, sent } = open();
     await send("a", { deadlineMs: 100 });
     await clock.advance(100);
@@ -204,7 +204,7 @@ describe("a stream", () => {
     expect(sent()).toEqual([["a", "b"]]);
   });
 
-  test("that is silent is given back when its last caller has gone, whatever for", async () => {
+  test("is reset when it is silent and its last call has ended", async () => {
     const { peer, clock, send } = open();
     const caller = new AbortController();
     await send("answered");
@@ -221,23 +221,29 @@ describe("a stream", () => {
   test.each([
     [0, {}],
     [1, { a: { failure: "rejected" } }],
-  ])("brings messages as large as one answer and all that shares it: %i more", async (more, expected) => {
-    const { peer, clock, outcomes, send } = open({ maxResponseBytes: 500_000 });
-    await send("a");
-    peer.stream.emit("response", { ":status": 200, "content-type": `${TYPE}; a=b` });
-    const beginning = Buffer.alloc(6);
-    writeFramePrefix(beginning, 500_000 + MAX_SHARED_BYTES + more);
-    peer.stream.push(beginning);
-    await clock.settle();
-    expect([outcomes, peer.streams.map(({ destroyed }) => destroyed)]).toMatchObject([expected, [more > 0]]);
-  });
+  ])(
+    "limits a message to the maximum response size plus one batch: %i bytes over",
+    async (more, expected) => {
+      const { peer, clock, outcomes, send } = open({ maxResponseBytes: 500_000 });
+      await send("a");
+      peer.stream.emit("response", { ":status": 200, "content-type": `${TYPE}; a=b` });
+      const beginning = Buffer.alloc(6);
+      writeFramePrefix(beginning, 500_000 + MAX_SHARED_BYTES + more);
+      peer.stream.push(beginning);
+      await clock.settle();
+      expect([outcomes, peer.streams.map(({ destroyed }) => destroyed)]).toMatchObject([
+        expected,
+        [more > 0],
+      ]);
+    },
+  );
 
-  test("tells its session of all that comes, so that it need not ask whether the peer lives", async () => {
+  test("reports all received data to its session as a sign of life", async () => {
     const { peer, clock, outcomes, send } = open();
     await send("a");
     peer.stream.emit("response", { ":status": 200 });
     expect(peer.signsOfLife).toBe(1);
-    // Nobody has made the first of these calls.
+    // The first ID belongs to no call.
     const answers = answerTo(7, 1);
     for (const piece of [answers.subarray(0, 6), answers.subarray(6)]) peer.stream.push(piece);
     await clock.settle();
@@ -245,22 +251,22 @@ describe("a stream", () => {
   });
 
   test.each<[string, (stream: HeldStream) => void, object]>([
-    ["the peer's end", (stream) => stream.push(endOf("{}")), { failure: "closing" }],
+    ["a normal end-of-stream message", (stream) => stream.push(endOf("{}")), { failure: "closing" }],
     [
-      "the peer's error",
+      "an error from the peer",
       (stream) => stream.push(endOf('{"error":{"code":"invalid_argument","message":"no"}}')),
       { code: Code.InvalidArgument, rawMessage: "no" },
     ],
-    ["an end that cannot be read", (stream) => stream.push(endOf("{")), { failure: "rejected" }],
-    ["no more bytes", (stream) => stream.push(null), { failure: "killed" }],
+    ["a malformed end-of-stream message", (stream) => stream.push(endOf("{")), { failure: "rejected" }],
+    ["EOF", (stream) => stream.push(null), { failure: "killed" }],
     ["REFUSED_STREAM", (stream) => stream.close(7), { failure: "closing" }],
-    ["an error of its session", (stream) => stream.destroy(new Error("cut")), { message: "cut" }],
+    ["a session error", (stream) => stream.destroy(new Error("cut")), { message: "cut" }],
     [
       "a proxy's 503",
       (stream) => stream.emit("response", { ":status": 503, "content-type": TYPE }),
       { failure: "reset" },
     ],
-  ])("that ends with %s tells all its calls so, and is gone", async (_, end, error) => {
+  ])("fails all its calls and is destroyed after %s", async (_, end, error) => {
     const { peer, clock, outcomes, call, send } = open();
     call("a", { deadlineMs: 1_000 });
     await send("b");
@@ -270,7 +276,7 @@ describe("a stream", () => {
     expect([peer.streams.map(({ destroyed }) => destroyed), clock.timerCount]).toEqual([[true], 0]);
   });
 
-  test("that ends for a message that is too large takes its first call for the one", async () => {
+  test("attributes a message-too-large error to the first call of the oversized message", async () => {
     const { peer, clock, outcomes, call, send } = open();
     await send("before");
     call("first");
@@ -287,7 +293,7 @@ describe("a stream", () => {
   });
 });
 
-describe("a peer that refuses the stream", () => {
+describe("a peer that rejects the exchange", () => {
   const pathsOf = ({ streams }: HeldPeer) => streams.map(({ headers }) => headers[":path"]);
 
   async function refuse({ peer, clock }: Scene): Promise<void> {
@@ -295,7 +301,7 @@ describe("a peer that refuses the stream", () => {
     await clock.settle();
   }
 
-  test("gets what was sent on it and what waited for room, in this order, all at once", async () => {
+  test("gets the sent and queued calls as separate requests, concurrently and in order", async () => {
     const scene = open();
     await scene.send("a");
     scene.peer.stream.isRead = false;
@@ -305,7 +311,7 @@ describe("a peer that refuses the stream", () => {
     expect(pathsOf(scene.peer)).toEqual([EXCHANGE_PATH, "a", "b", "c"]);
   });
 
-  test("is told that a call was cancelled, and not that its request has ended", async () => {
+  test("gets a reset, not an end of stream, for a cancelled call", async () => {
     const scene = open();
     const caller = new AbortController();
     await scene.send("a", { signal: caller.signal });
@@ -314,7 +320,7 @@ describe("a peer that refuses the stream", () => {
     expect(scene.peer.stream).toMatchObject({ headers: { ":path": "a" }, rstCode: NGHTTP2_CANCEL });
   });
 
-  test("gets calls in their order, however many have come and gone before", async () => {
+  test("gets calls in order however many were cancelled before", async () => {
     const scene = open();
     const [gone, paths] = [new AbortController(), [..."abcdefgh"]];
     for (let nth = 0; nth < 12; nth += 1) scene.call("gone", { signal: gone.signal });
@@ -325,7 +331,7 @@ describe("a peer that refuses the stream", () => {
     expect(pathsOf(scene.peer)).toEqual([EXCHANGE_PATH, ...paths]);
   });
 
-  test("gets calls in order also behind one that fails, and none whose caller has gone meanwhile", async () => {
+  test("gets the next ordered call after a failure, and no cancelled call", async () => {
     const scene = open({ inOrder: true });
     const caller = new AbortController();
     scene.call("a");
@@ -338,7 +344,7 @@ describe("a peer that refuses the stream", () => {
     expect(pathsOf(scene.peer)).toEqual([EXCHANGE_PATH, "a", "b"]);
   });
 
-  test("is asked again on the connection that has come since", async () => {
+  test("is tried again on a new connection", async () => {
     const scene = open();
     await scene.send("a");
     scene.peer.connection = {};
@@ -347,7 +353,7 @@ describe("a peer that refuses the stream", () => {
     expect(pathsOf(scene.peer)).toEqual([EXCHANGE_PATH, "a", EXCHANGE_PATH]);
   });
 
-  test("does not take the stream along that has come since", async () => {
+  test("does not affect a newer stream", async () => {
     const { peer, clock, client, send } = open();
     await send("a");
     const refused = peer.stream;
@@ -359,7 +365,7 @@ describe("a peer that refuses the stream", () => {
     expect(pathsOf(peer)).toEqual([EXCHANGE_PATH, EXCHANGE_PATH]);
   });
 
-  test("is not asked by another client of the same session", async () => {
+  test("is not tried again by another client of the same session", async () => {
     const source = new HeldPeer();
     const singleCalls = new SingleCalls({ source, clock: new ManualClock(), maxResponseBytes: 1_000 });
     singleCalls.exchangeRefused(source.connection, 404);
@@ -378,7 +384,7 @@ test("the streams for small and for large requests are closed together", async (
   });
 });
 
-test("what came before and behind a message that is too large is told apart where ids begin anew", async () => {
+test("calls before and after an oversized message are distinguished when IDs wrap", async () => {
   const [source, clock] = [new HeldPeer(), new ManualClock()];
   const stream = await source.request("POST", EXCHANGE_PATH, {});
   const events = { onCapacity: () => undefined, onRefused: () => undefined };

@@ -1,4 +1,4 @@
-// The messages of an exchange, written and read by hand, are those that protobuf-es writes and reads.
+// The hand-written exchange codec must be compatible with protobuf-es.
 
 import { create, equals, fromBinary, toBinary } from "@bufbuild/protobuf";
 import { BinaryWriter, WireType } from "@bufbuild/protobuf/wire";
@@ -31,22 +31,22 @@ const call = fc.record({
 });
 const answer = fc.record({ id, failed: fc.boolean(), body: bytes });
 
-/** The one message of a frame. */
+/** Returns the single message in a frame. */
 function unframed(frame: Uint8Array): Uint8Array {
   const frames = [...new FrameReader(frame.length).push(Buffer.from(frame))];
   expect(frames).toMatchObject([{ flags: 0 }]);
   return Uint8Array.from(frames[0]?.body ?? []);
 }
 
-/** Arrays of this size are compared slowly. */
+/** Converts the body to a string, because large arrays are slow to compare. */
 function withTextOfBody<T extends object>(call: T) {
   return "body" in call && call.body instanceof Uint8Array
     ? { ...call, body: Buffer.from(call.body).toString("latin1") }
     : call;
 }
 
-describe("messages of an exchange", () => {
-  it("of calls", () => {
+describe("the exchange codec", () => {
+  it("round-trips calls through protobuf-es", () => {
     fc.assert(
       fc.property(fc.array(call, { maxLength: 5 }), fc.array(id, { maxLength: 5 }), (calls, cancelled) => {
         const encoded = unframed(Buffer.concat(encodeRequest(calls, cancelled)));
@@ -71,7 +71,7 @@ describe("messages of an exchange", () => {
     );
   });
 
-  it("of answers", () => {
+  it("round-trips responses through protobuf-es", () => {
     fc.assert(
       fc.property(
         fc.array(
@@ -93,7 +93,7 @@ describe("messages of an exchange", () => {
     );
   });
 
-  it("of answers that are errors, also empty ones", () => {
+  it("encodes error responses, including empty ones", () => {
     const answers = [Uint8Array.of(8, 5), new Uint8Array()].map((body, id) => ({ id, failed: true, body }));
     const encoded = unframed(encodeResponse(answers));
     expect(fromBinary(ExchangeResponseSchema, encoded).answers).toMatchObject([
@@ -103,7 +103,7 @@ describe("messages of an exchange", () => {
     expect([...readResponse(encoded)]).toEqual(answers);
   });
 
-  it("have room for the longest numbers, and for texts of three bytes a letter", () => {
+  it("allocates enough for maximal numbers and three-byte characters", () => {
     const [most, wide] = [2 ** 32 - 1, "語".repeat(200)];
     const headers = Object.fromEntries([wide, ..."abcdefghijklmnop"].map((name) => [name, wide]));
     const longest = {
@@ -127,7 +127,7 @@ describe("messages of an exchange", () => {
     }
   });
 
-  it("have room for many parts that are nothing but long numbers", () => {
+  it("allocates enough for many parts with maximal numbers", () => {
     const most = 2 ** 32 - 1;
     const part = { id: most, path: "", headers: {}, body: new Uint8Array(200), timeoutMs: most };
     const parts = Array.from({ length: 100 }, () => ({ ...part, deferrable: true, failed: false }));
@@ -135,16 +135,16 @@ describe("messages of an exchange", () => {
     expect([...readResponse(unframed(encodeResponse(parts)))]).toHaveLength(100);
   });
 
-  it("do not copy a large body that travels alone", () => {
+  it("does not copy a large body that is sent alone", () => {
     const alone = { id: 1, path: "/", headers: {}, body: new Uint8Array(MAX_SHARED_BYTES + 1), timeoutMs: 0 };
     const [head, tail] = encodeRequest([alone], []);
     expect(tail).toBe(alone.body);
     expect(head?.buffer.byteLength).toBeLessThanOrEqual(MAX_SHARED_BYTES);
   });
 
-  it("are read as others may write them: with fields of later versions, names in capitals, and numbers one by one", () => {
+  it("accepts unknown fields, upper-case header names and unpacked numbers", () => {
     const { Varint, LengthDelimited } = WireType;
-    // Their bytes would be fields of today.
+    // The contents of these unknown fields would parse as known fields.
     const later = () =>
       new BinaryWriter().tag(20, LengthDelimited).bytes(Uint8Array.of(8, 99)).tag(21, Varint).uint32(8);
     const header = later().tag(2, LengthDelimited).string("Value").tag(1, LengthDelimited).string("X-Name");
@@ -158,13 +158,13 @@ describe("messages of an exchange", () => {
     expect([...readResponse(response.finish())]).toEqual([{ id: 7, failed: false, body: new Uint8Array() }]);
   });
 
-  it("hold a bounded number of parts, however small their bodies are", () => {
+  it("limits the parts per message, however small their bodies are", () => {
     const parts = Array.from({ length: 1_100 }, () => ({ body: new Uint8Array() }));
     expect([...inMessages(parts)].map(({ length }) => length)).toEqual([512, 512, 76]);
     expect([...inMessages([])]).toEqual([]);
   });
 
-  it("hold as many parts as have room in one, in their order", () => {
+  it("packs as many parts into a message as fit, in order", () => {
     const body = new Uint8Array(2 * MAX_SHARED_BYTES);
     const length = fc.constantFrom(0, 10, 1_000, 20_000, 40_000, MAX_SHARED_BYTES, 2 * MAX_SHARED_BYTES);
     const sum = (parts: readonly { readonly body: Uint8Array }[]) =>
@@ -176,7 +176,7 @@ describe("messages of an exchange", () => {
       for (const [nth, message] of messages.entries()) {
         if (message.length !== 1) expect(sum(message)).toBeLessThanOrEqual(MAX_SHARED_BYTES);
         const [next] = messages[nth + 1] ?? [];
-        // Each has a path and headers, too.
+        // Each part also has a path and headers.
         const more = 200 * (message.length + 1);
         if (next !== undefined) expect(sum([...message, next]) + more).toBeGreaterThan(MAX_SHARED_BYTES);
       }

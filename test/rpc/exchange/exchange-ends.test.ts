@@ -1,5 +1,5 @@
-// However a stream ends that calls share, each of them is told at once what became of it, and what was not sent yet goes by
-// another stream. The peer is made by hand: it ends streams as proxies, earlier versions and power cuts do.
+// However a shared stream ends, each call learns its outcome at once, and unsent calls move to another stream. A fake peer ends
+// streams as proxies, earlier versions and power failures do.
 
 import { EventEmitter, once } from "node:events";
 import { createServer, type ServerHttp2Session, type ServerHttp2Stream } from "node:http2";
@@ -18,12 +18,12 @@ import { callUnary } from "../../../src/services/unary.js";
 import { DEFAULT_TRANSPORT_LIMITS } from "../../../src/transport/limits.js";
 import { systemClock } from "../../transport/support/doubles.js";
 
-/** More than travels together with others, but taken by a stream whose peer does not read. */
+/** Too large to be batched, but small enough to be buffered for a peer that does not read. */
 const SOME_BYTES = 66_000;
-/** More than such a stream takes. */
+/** Too large to be buffered for such a peer. */
 const MANY_BYTES = 500_000;
 const DEADLINE_MS = 60_000;
-/** No other time limit ends a call, however busy the machine is. */
+/** Limits under which only the deadline ends a call, however busy the machine is. */
 const DEADLINE_ONLY = { closeGraceMs: 1, connectTimeoutMs: 600_000, pingTimeoutMs: 600_000 };
 const TOO_LARGE = '{"error":{"code":"resource_exhausted","message":"too large"}}';
 const CONNECT = { ":status": 200, "content-type": "application/connect+proto" };
@@ -32,15 +32,15 @@ const turn = () => new Promise<void>((resolve) => setImmediate(resolve));
 
 interface Scene {
   readonly dialer: ConnectDialer;
-  /** Of the first calls. Nothing is read from it any more. */
+  /** The stream of the first calls. The peer has stopped reading it. */
   readonly stream: ServerHttp2Stream;
-  /** Answers the call that has begun. */
+  /** Responds to the call that has started. */
   readonly answer: () => void;
-  /** The deadline of the call that is being written. */
+  /** Expires the deadline of the call that is being written. */
   readonly passDeadline: () => void;
 }
 
-/** The last message of a stream. */
+/** Builds an end-of-stream message. */
 function lastFrame(json: string): Buffer {
   const frame = Buffer.alloc(FRAME_PREFIX_BYTES + json.length);
   writeFramePrefix(frame, json.length, endStreamFlag);
@@ -48,7 +48,7 @@ function lastFrame(json: string): Buffer {
   return frame;
 }
 
-/** Calls `onCall` for whatever arrives as a whole. */
+/** Calls `onCall` for each call that arrives completely. */
 function readCalls(stream: ServerHttp2Stream, onCall: (answer: () => void) => void): void {
   const reader = new FrameReader(Number.POSITIVE_INFINITY);
   stream.on("data", (piece: Buffer) => {
@@ -73,8 +73,8 @@ function answerSingly(stream: ServerHttp2Stream, bytes: number): void {
 }
 
 /**
- * Serves all streams as it should, but the first one as told. Resolves with its address.
- * @param serveSingle calls that come one by one
+ * Starts a peer that passes its first stream to `serveFirst` and serves later ones normally. `serveSingle` handles calls outside
+ * an exchange. Resolves with the peer's address.
  */
 async function peer(
   serveFirst: (stream: ServerHttp2Stream) => void,
@@ -102,7 +102,7 @@ async function peer(
   return `127.0.0.1:${(server.address() as AddressInfo).port}`;
 }
 
-/** `refused`: not applied, and it would not be if it were sent again. */
+/** `refused` means that the write was not applied and a retry would fail too. */
 type Outcome = "answered" | "refused" | "notApplied" | "unknown";
 
 async function write(dialer: ConnectDialer, address: string, bytes: number, timeoutMs = 0): Promise<Outcome> {
@@ -122,7 +122,7 @@ interface Ending {
   readonly end: (scene: Scene) => void;
   readonly begun: Outcome;
   readonly beingWritten: Outcome;
-  /** Default: it is answered, on another stream. */
+  /** By default, the call succeeds on another stream. */
   readonly waiting?: Outcome;
 }
 
@@ -138,7 +138,7 @@ const ENDINGS: readonly Ending[] = [
     end: ({ stream }) => stream.session?.destroy(),
     begun: "unknown",
     beingWritten: "unknown",
-    // As the kernel tells it: after a reset, nothing is dialled for a moment.
+    // The outcome depends on what the kernel reports, because the client briefly stops dialling after a reset.
     waiting: expect.stringMatching(/answered|notApplied/),
   },
   {
@@ -220,7 +220,7 @@ const ENDINGS: readonly Ending[] = [
   },
 ];
 
-/** A clock on which `DEADLINE_MS` have passed when the test says so. */
+/** Creates a clock on which `DEADLINE_MS` expires only when the test calls `passDeadline`. */
 function heldDeadline(): { readonly clock: Clock; readonly passDeadline: () => void } {
   let passDeadline = (): void => undefined;
   const clock: Clock = {
@@ -234,7 +234,7 @@ function heldDeadline(): { readonly clock: Clock; readonly passDeadline: () => v
   return { clock, passDeadline: () => passDeadline() };
 }
 
-test.each(ENDINGS)("every call on a stream learns the truth when $how", async ({ end, ...expected }) => {
+test.each(ENDINGS)("every call gets the correct outcome when $how", async ({ end, ...expected }) => {
   const { clock, passDeadline } = heldDeadline();
   const dialer = new ConnectDialer({ clock, limits: { closeGraceMs: 60_000 } });
   onTestFinished(() => dialer.close());
@@ -265,10 +265,10 @@ test.each(ENDINGS)("every call on a stream learns the truth when $how", async ({
   });
 });
 
-test("a write whose deadline passes while it still connects is not applied", async () => {
+test("a write that times out while connecting is not applied", async () => {
   const { clock, passDeadline } = heldDeadline();
   const dialer = new ConnectDialer({ clock, limits: DEADLINE_ONLY });
-  // As a frozen process: the kernel accepts the connection, and nobody speaks.
+  // Like a frozen process, this server accepts the connection but never responds.
   const server = createTcpServer().listen(0, "127.0.0.1");
   await once(server, "listening");
   const address = `127.0.0.1:${(server.address() as AddressInfo).port}`;
@@ -293,7 +293,7 @@ test("a write whose deadline passes while it still connects is not applied", asy
   });
 });
 
-test("a write whose deadline passes while it waits for room on its stream is not applied", async () => {
+test("a write that times out under backpressure is not applied", async () => {
   const { clock, passDeadline } = heldDeadline();
   const dialer = new ConnectDialer({ clock, limits: DEADLINE_ONLY });
   onTestFinished(() => dialer.close());
@@ -307,7 +307,7 @@ test("a write whose deadline passes while it waits for room on its stream is not
   expect(await waiting).toBe("notApplied");
 });
 
-test("a write that went by itself to a peer without exchanges is unknown after its deadline", async () => {
+test("a timed-out write to a peer without exchanges has an unknown outcome", async () => {
   const { clock, passDeadline } = heldDeadline();
   const dialer = new ConnectDialer({ clock, limits: DEADLINE_ONLY });
   onTestFinished(() => dialer.close());
@@ -322,7 +322,7 @@ test("a write that went by itself to a peer without exchanges is unknown after i
   expect(await call).toBe("unknown");
 });
 
-test("a stream on which nothing was heard is given back when nobody waits for it any more", async () => {
+test("a silent stream is closed when its last call times out", async () => {
   const { clock, passDeadline } = heldDeadline();
   const dialer = new ConnectDialer({ clock });
   onTestFinished(() => dialer.close());
@@ -339,14 +339,14 @@ test("a stream on which nothing was heard is given back when nobody waits for it
 });
 
 test.each<[string, number, readonly Outcome[]]>([
-  ["one message that is too large", SOME_BYTES + 1, ["unknown", "refused", "notApplied"]],
-  // Otherwise the peer would have come no further than to the first.
-  ["the first of several that are too large", SOME_BYTES, ["refused", "notApplied", "notApplied"]],
-])("%s is refused, and not what was sent before it and after it", async (_, secondBytes, expected) => {
+  ["one oversized message", SOME_BYTES + 1, ["unknown", "refused", "notApplied"]],
+  // Otherwise the peer would not have read past the first message.
+  ["the first of several oversized messages", SOME_BYTES, ["refused", "notApplied", "notApplied"]],
+])("only %s is reported as refused", async (_, secondBytes, expected) => {
   const dialer = new ConnectDialer();
   onTestFinished(() => dialer.close());
   let calls = 0;
-  // As earlier versions do: at once, whatever has begun.
+  // Earlier versions end the stream at once, without waiting for calls in flight.
   const address = await peer((stream) => {
     stream.respond(CONNECT);
     readCalls(stream, () => {
@@ -359,14 +359,14 @@ test.each<[string, number, readonly Outcome[]]>([
   expect(outcomes).toEqual(expected);
 });
 
-test("a write whose answer is too large is not said to be refused", async () => {
+test("a write with an oversized response has an unknown outcome", async () => {
   const dialer = new ConnectDialer({ limits: { maxMessageBytes: 1_000, maxEnvelopeBytes: 1_000 } });
   onTestFinished(() => dialer.close());
   const address = await peer(refuseExchange, (stream) => answerSingly(stream, 100_000));
   expect(await write(dialer, address, 1)).toBe("unknown");
 });
 
-test("when a stream is to take no more calls, those that found no room on it go by another one at once", async () => {
+test("queued calls move to a new stream as soon as their stream is closed", async () => {
   const opened = new EventEmitter();
   const hasBegun = once(opened, "stream");
   const address = await peer((stream) => void opened.emit("stream", stream.pause()));

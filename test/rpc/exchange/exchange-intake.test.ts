@@ -1,5 +1,4 @@
-// When an exchange takes nothing in any more, nothing that comes later is begun: its client has been told so, or will be, and sends it
-// again elsewhere.
+// Once an exchange stops accepting calls, it must start no later call, because the client will retry that call elsewhere.
 
 import { create, toBinary } from "@bufbuild/protobuf";
 import { Code } from "@connectrpc/connect";
@@ -31,7 +30,7 @@ function callOf(id: number, key: string): Buffer {
   return Buffer.concat(encodeRequest([{ id, path, headers: {}, body, timeoutMs: 0 }], []));
 }
 
-/** A stream to a node that answers `slow` when it is told to. */
+/** Sets up a node that responds to `slow` only after `answerSlow`. */
 function open() {
   const shutdown = new AbortController();
   const begun: string[] = [];
@@ -94,7 +93,7 @@ const NONSENSE: readonly (readonly [what: string, bytes: Buffer, code: Code])[] 
   ["a message that is too large", Buffer.from([0, 0xff, 0, 0, 0]), Code.ResourceExhausted],
 ];
 
-test.each(NONSENSE)("nothing is begun behind %s", async (_, bytes, code) => {
+test.each(NONSENSE)("no call starts after %s", async (_, bytes, code) => {
   const { begun, answered, ends, openStream, answerSlow } = open();
   const stream = openStream();
   stream.take(callOf(1, "slow"));
@@ -110,7 +109,7 @@ test.each(NONSENSE)("nothing is begun behind %s", async (_, bytes, code) => {
   expect(vi.getTimerCount()).toBe(0);
 });
 
-test("whoever has sent nonsense waits a second at most for what is under way", async () => {
+test("after a malformed message, calls in flight get at most one second", async () => {
   const { answered, ends, openStream, answerSlow } = open();
   const stream = openStream();
   stream.take(Buffer.concat([callOf(1, "slow"), Buffer.from([1, 0, 0, 0, 0])]));
@@ -122,7 +121,7 @@ test("whoever has sent nonsense waits a second at most for what is under way", a
   expect([answered, ends]).toEqual([[], [Code.InvalidArgument]]);
 });
 
-test("nothing is begun when the node closes, however long what is under way takes", async () => {
+test("no call starts during shutdown, however long calls in flight take", async () => {
   const { begun, answered, ends, openStream, answerSlow, close } = open();
   const stream = openStream();
   stream.take(callOf(1, "slow"));
@@ -136,19 +135,19 @@ test("nothing is begun when the node closes, however long what is under way take
   answerSlow();
   await turns();
   expect([begun, answered, ends]).toEqual([["slow"], [1], [undefined]]);
-  // This one comes while it closes.
+  // This stream opens during shutdown.
   openStream().take(callOf(1, "late"));
   await turns();
   expect([begun, ends]).toEqual([["slow"], [undefined, undefined]]);
 });
 
-test("when the node closes, the stream of a slow client ends as soon as that has read its answers", async () => {
+test("on shutdown, a slow client's stream ends once it has read its responses", async () => {
   const { answered, ends, openStream, close } = open();
   const stream = openStream();
   stream.sendWindow = 0;
   stream.take(callOf(1, "quick"));
   await turns();
-  // It waits for the client, and leads to no answer.
+  // This message is queued until the client reads, and produces no response.
   stream.take(Buffer.concat(encodeRequest([], [1])));
   close();
   stream.sendWindow = 1_000;

@@ -1,5 +1,4 @@
-// How many calls of one stream are under way at once: a thousand while they end in time, and more when those behind them would wait
-// for what they do not need.
+// A stream runs up to 1,024 calls concurrently. The limit grows when stalled calls would block unrelated calls behind them.
 
 import { create, toBinary } from "@bufbuild/protobuf";
 import { createMethodUrl } from "@connectrpc/connect/protocol";
@@ -15,14 +14,14 @@ import { connectionMemory } from "../support/memory.js";
 
 const { get, set } = KvService.method;
 const PLACES = 1_024;
-/** As many writes as a node lets wait for its disk. */
+/** The maximum number of writes that a node queues for its disk. */
 const MAX_WRITES = 16_384;
 const NOTHING = Buffer.alloc(0);
 
 beforeEach(() => void vi.useFakeTimers({ toFake: ["setTimeout", "clearTimeout"] }));
 afterEach(() => void vi.useRealTimers());
 
-/** A node that reads at once, and writes when its disk goes on. */
+/** Creates a node whose reads finish at once and whose writes wait for the disk. */
 function open() {
   const begun = { reads: 0, writes: 0 };
   const answered = new Set<number>();
@@ -85,7 +84,7 @@ function open() {
     ask,
     cancel: (id: number) =>
       exchange.take(Buffer.concat(encodeRequest([], [id])).subarray(FRAME_PREFIX_BYTES)),
-    /** Returns how to let those go on that begin until it is called again. */
+    /** Stalls new writes. The returned function releases those that start before the next call of `hangDisk`. */
     hangDisk: (): (() => void) => {
       disk = new Promise((resolve) => {
         goOn = resolve;
@@ -93,7 +92,7 @@ function open() {
       return goOn;
     },
     freeDisk: () => goOn(),
-    /** And all that comes of it. */
+    /** Advances the clock and lets the effects settle. */
     pass: async (ms: number) => {
       vi.advanceTimersByTime(ms);
       for (let turns = 0; turns < 30; turns += 1) await new Promise((resolve) => setImmediate(resolve));
@@ -102,7 +101,7 @@ function open() {
 }
 
 test.each([PLACES, PLACES + 1, MAX_WRITES])(
-  "a read behind %i writes of its client does not wait for the disk that they wait for",
+  "a read behind %i stalled writes does not wait for the disk",
   async (writes) => {
     const { answered, ask, hangDisk, freeDisk, pass } = open();
     hangDisk();
@@ -118,7 +117,7 @@ test.each([PLACES, PLACES + 1, MAX_WRITES])(
   },
 );
 
-test("no more calls are under way than there are places, unless some wait for long", async () => {
+test("the concurrency limit doubles for every 100 ms that calls are stalled", async () => {
   const { answered, begun, ask, hangDisk, freeDisk, pass } = open();
   for (const round of [1, 2]) {
     const before = begun.writes;
@@ -138,7 +137,7 @@ test("no more calls are under way than there are places, unless some wait for lo
   expect(vi.getTimerCount()).toBe(0);
 });
 
-test("calls that wait for others which do end get no more places, however long it takes", async () => {
+test("the concurrency limit stays fixed while calls keep finishing", async () => {
   const { answered, begun, ask, hangDisk, freeDisk, pass } = open();
   hangDisk();
   const last = ask(set, 10 * PLACES);
@@ -153,10 +152,10 @@ test("calls that wait for others which do end get no more places, however long i
 });
 
 test.each([
-  // Each gives up its place, and one of those that were added.
+  // Each finished call frees its slot and removes one of the added slots.
   [100, 2 * PLACES - 100],
   [PLACES, PLACES],
-])("when %i of the stuck calls end while others wait, %i are under way", async (ending, underWay) => {
+])("when %i stalled calls finish while others wait, %i are in flight", async (ending, underWay) => {
   const { answered, begun, ask, hangDisk, pass } = open();
   const freeFirst = hangDisk();
   ask(set, ending);
@@ -168,7 +167,7 @@ test.each([
   expect(begun.writes - answered.size).toBe(underWay);
 });
 
-test("places that were added stay while calls are stuck in them, so that each read does not wait anew", async () => {
+test("the limit stays raised while calls are stalled, so later reads do not wait", async () => {
   const { answered, ask, hangDisk, pass } = open();
   hangDisk();
   ask(set, PLACES);
@@ -181,7 +180,7 @@ test("places that were added stay while calls are stuck in them, so that each re
   }
 });
 
-test("places that were added go when few calls are under way", async () => {
+test("the limit returns to normal when few calls are in flight", async () => {
   const { begun, ask, hangDisk, freeDisk, pass } = open();
   hangDisk();
   ask(set, PLACES + 1);
@@ -194,7 +193,7 @@ test("places that were added go when few calls are under way", async () => {
   expect(begun.writes).toBe(2 * PLACES + 1);
 });
 
-test("however long calls are stuck, no more are under way than twice as many as a node lets wait", async () => {
+test("the limit never exceeds twice the node's write queue", async () => {
   const { exchange, begun, ask, hangDisk, pass } = open();
   hangDisk();
   ask(set, 2 * MAX_WRITES + 1);
@@ -203,12 +202,12 @@ test("however long calls are stuck, no more are under way than twice as many as 
   exchange.abandon();
 });
 
-test("more calls are under way only while their requests take little memory", async () => {
+test("the limit grows only while requests use little memory", async () => {
   const { answered, begun, ask, hangDisk, freeDisk, pass } = open();
   hangDisk();
   ask(set, PLACES);
   const value = Buffer.alloc(900_000);
-  // Message by message, as they come from the socket.
+  // One message per call, as they arrive from the socket.
   for (let count = 0; count < 200; count += 1) ask(set, 1, false, value);
   const last = ask(get, 1);
   for (let times = 0; times < 10; times += 1) await pass(100);
@@ -218,25 +217,28 @@ test("more calls are under way only while their requests take little memory", as
   expect(answered.size).toBe(last);
 });
 
-test.each(["answered", "cancelled"])("requests that were %s no longer count as memory", async (ending) => {
-  const { answered, ask, cancel, hangDisk, freeDisk, pass } = open();
-  const value = Buffer.alloc(900_000);
-  hangDisk();
-  for (let count = 0; count < 200; count += 1) {
-    const id = ask(set, 1, false, value);
-    if (ending === "cancelled") cancel(id);
-  }
-  freeDisk();
-  await pass(0);
-  expect(answered.size).toBe(ending === "cancelled" ? 0 : 200);
-  hangDisk();
-  ask(set, PLACES);
-  const read = ask(get, 1);
-  await pass(100);
-  expect(answered, "the read behind the stuck writes").toContain(read);
-});
+test.each(["answered", "cancelled"])(
+  "%s requests no longer count against the memory limit",
+  async (ending) => {
+    const { answered, ask, cancel, hangDisk, freeDisk, pass } = open();
+    const value = Buffer.alloc(900_000);
+    hangDisk();
+    for (let count = 0; count < 200; count += 1) {
+      const id = ask(set, 1, false, value);
+      if (ending === "cancelled") cancel(id);
+    }
+    freeDisk();
+    await pass(0);
+    expect(answered.size).toBe(ending === "cancelled" ? 0 : 200);
+    hangDisk();
+    ask(set, PLACES);
+    const read = ask(get, 1);
+    await pass(100);
+    expect(answered, "the read behind the stuck writes").toContain(read);
+  },
+);
 
-test("for a client that does not read its answers, no more is done however long it waits", async () => {
+test("no calls start while the client does not read its responses", async () => {
   const { begun, client, exchange, ask, pass } = open();
   client.reads = false;
   ask(get, 1);
@@ -250,7 +252,7 @@ test("for a client that does not read its answers, no more is done however long 
   expect(begun.writes).toBe(10);
 });
 
-test("what waits for a place is not begun when its client has gone", async () => {
+test("queued calls do not start after the client disconnects", async () => {
   const { begun, exchange, ask, hangDisk, freeDisk, pass } = open();
   hangDisk();
   ask(set, 2 * PLACES);
@@ -262,7 +264,7 @@ test("what waits for a place is not begun when its client has gone", async () =>
   expect([begun.writes, vi.getTimerCount()]).toEqual([PLACES, 0]);
 });
 
-test("answers that may take their time do not keep others from their places", async () => {
+test("deferred responses do not count against the concurrency limit", async () => {
   const { answered, ask, pass } = open();
   ask(get, 3 * PLACES, true);
   await pass(0);

@@ -1,4 +1,4 @@
-// Typed calls over an exchange: what is asked of it, and which of Connect's errors its failures become.
+// Tests typed calls over an exchange, and how its failures map to Connect errors.
 
 import { Code, ConnectError } from "@connectrpc/connect";
 import { expect, test, vi } from "vitest";
@@ -20,7 +20,7 @@ test.each([
   [0, undefined],
   [-1, undefined],
   [1, 1],
-])("a timeout of %s is a deadline of %s", async (timeoutMs, deadlineMs) => {
+])("a timeout of %s becomes a deadline of %s", async (timeoutMs, deadlineMs) => {
   const call = vi.fn<ExchangeClient["call"]>().mockResolvedValue(new Uint8Array());
   const answer = await callByExchange({ call }, get, { ...REQUEST, timeoutMs });
   const { headers, signal } = REQUEST;
@@ -35,7 +35,7 @@ test.each([
   ["tooLarge", Code.ResourceExhausted],
   ["rejected", Code.Internal],
   ["killed", Code.Unavailable],
-] as const)("the failure %s has its code, and is the cause of the error", async (failure, code) => {
+] as const)("the failure %s maps to a Connect code and is kept as the cause", async (failure, code) => {
   const cause = new TransportError(failure, "no response");
   await expect(callByExchange({ call: () => Promise.reject(cause) }, get, REQUEST)).rejects.toMatchObject({
     code,
@@ -43,7 +43,7 @@ test.each([
   });
 });
 
-test("a request that its fields cannot hold is not sent, and is known not to be applied", async () => {
+test("an unencodable request is not sent and is reported as not applied", async () => {
   const call = vi.fn<ExchangeClient["call"]>();
   const sent = callByExchange({ call }, get, { ...REQUEST, input: { maxStalenessMs: -1 } });
   const error = ConnectError.from(await sent.catch((thrown: unknown) => thrown));

@@ -1,4 +1,4 @@
-// Calls that share one stream, over real HTTP/2: each has its own result, authorization and deadline, and no client hurts another.
+// Calls that share a stream over real HTTP/2 each have their own result, authorization and deadline. No client affects another.
 
 import { getEventListeners, once } from "node:events";
 import { type ClientHttp2Stream, connect } from "node:http2";
@@ -53,7 +53,7 @@ interface Pair {
 
 type Get = (key: string, context: HandlerContext) => Promise<string> | string;
 
-/** A server whose Get answers with the value that `get` makes of the key. */
+/** Starts a client and a server whose Get responds with `get(key)`. */
 async function pair(get: Get, guard?: CallGuard, maxMessageBytes = 100_000): Promise<Pair> {
   const limits = { ...DEFAULT_TRANSPORT_LIMITS, maxMessageBytes, maxEnvelopeBytes: 10_000, closeGraceMs: 50 };
   const listener = await listenHttp2({
@@ -98,7 +98,7 @@ async function get(exchange: ExchangeClient, key: string, call: Partial<UnaryCal
   return Buffer.from(fromBinary(GetResponseSchema, answer).value).toString();
 }
 
-/** What a call threw. */
+/** Returns the error of a call that must fail. */
 async function failureOf(call: Promise<unknown>): Promise<unknown> {
   try {
     await call;
@@ -108,7 +108,7 @@ async function failureOf(call: Promise<unknown>): Promise<unknown> {
   throw new Error("the call succeeded");
 }
 
-/** A gate that opens for good. */
+/** A gate that stays open once it is opened. */
 function gate(): { readonly open: () => void; readonly opened: Promise<void> } {
   let open = (): void => {};
   const opened = new Promise<void>((resolve) => {
@@ -117,8 +117,8 @@ function gate(): { readonly open: () => void; readonly opened: Promise<void> } {
   return { open, opened };
 }
 
-describe("calls on one stream", () => {
-  it("are answered each in its own time", async () => {
+describe("a shared stream", () => {
+  it("a slow call does not delay other responses", async () => {
     const slow = gate();
     const { exchange } = await pair(async (key) => {
       if (key === "slow") await slow.opened;
@@ -131,7 +131,7 @@ describe("calls on one stream", () => {
     expect(await waiting).toBe("slow!");
   });
 
-  it("begin in the order in which they were made", async () => {
+  it("calls start in the order in which they were made", async () => {
     const seen: string[] = [];
     const { exchange } = await pair((key) => {
       seen.push(key);
@@ -142,7 +142,7 @@ describe("calls on one stream", () => {
     expect(seen).toEqual(keys);
   });
 
-  it("fail each with its own error, details included", async () => {
+  it("each call fails with its own error and details", async () => {
     const { exchange } = await pair((key) => {
       if (key === "fine") return "yes";
       throw new ConnectError("grüße: no", Code.FailedPrecondition, undefined, [
@@ -164,7 +164,7 @@ describe("calls on one stream", () => {
     expect(malformed).toMatchObject({ code: Code.InvalidArgument });
   });
 
-  it("are authorized each by its own headers", async () => {
+  it("each call is authorized by its own headers", async () => {
     const guard: CallGuard = ({ authorization, connection }) => {
       if (authorization === "Bearer good" && connection.remoteAddress === "127.0.0.1") return undefined;
       throw new ConnectError("who are you?", Code.Unauthenticated);
@@ -185,7 +185,7 @@ describe("calls on one stream", () => {
     ]);
   });
 
-  it("tell their handler when nobody waits any more", async () => {
+  it("cancelling a call aborts its handler's signal", async () => {
     const [began, ended] = [gate(), gate()];
     const { exchange } = await pair(async (_, context) => {
       context.signal.addEventListener("abort", ended.open, { once: true });
@@ -197,25 +197,25 @@ describe("calls on one stream", () => {
     const { signal } = controller;
     const calls = Array.from({ length: 20 }, () => failureOf(get(exchange, "a", { signal })));
     await began.opened;
-    // From the eleventh on, Node.js warns of a leak.
+    // Node.js warns of a leak when a signal has more than ten listeners.
     expect(getEventListeners(signal, "abort")).toHaveLength(1);
     controller.abort(new Error("enough"));
     for (const call of calls) expect(await call).toMatchObject({ message: "enough" });
     await ended.opened;
   });
 
-  it("have deadlines, on both sides", async () => {
+  it("deadlines apply on both the client and the server", async () => {
     const [ended, givenUp] = [gate(), gate()];
     let begun = 0;
     const { exchange } = await pair(async (_, context) => {
       begun += 1;
       await once(context.signal, "abort");
       ended.open();
-      // The server's clock may be the first to ring: its answer must not overtake the client's.
+      // The server's timer may fire first, and its response must not overtake the client's timeout.
       await givenUp.opened;
       return "late";
     });
-    // On a busy machine the first ones may be over before they are sent.
+    // On a busy machine, the first calls may time out before they are sent.
     while (begun === 0) {
       const error = await failureOf(get(exchange, "a", { deadlineMs: 20 }));
       expect(classifyFailure(error)).toBe("deadline");
@@ -224,7 +224,7 @@ describe("calls on one stream", () => {
     givenUp.open();
   });
 
-  it("have none when it is further away than a message can say", async () => {
+  it("a deadline that is too large to encode is omitted", async () => {
     const { session } = await pair((_, { timeoutMs }) => String(timeoutMs()));
     const clock: Clock = { ...systemClock, after: () => () => undefined };
     const exchange = new ExchangeClient({ source: session, clock, maxResponseBytes: 1_000 });
@@ -232,7 +232,7 @@ describe("calls on one stream", () => {
       expect(await get(exchange, "a", { deadlineMs })).toBe("undefined");
   });
 
-  it("wait their turn when there are more than a node does at once", async () => {
+  it("calls beyond the concurrency limit are queued", async () => {
     const all = gate();
     let underWay = 0;
     let most = 0;
@@ -249,7 +249,7 @@ describe("calls on one stream", () => {
     expect(most).toBe(1_024);
   });
 
-  it("get their answers while the node closes, and new ones are refused at once", async () => {
+  it("on shutdown, calls in flight get responses and new calls are rejected", async () => {
     const began = gate();
     const { exchange, listener } = await pair(async (_, context) => {
       began.open();
@@ -265,7 +265,7 @@ describe("calls on one stream", () => {
   });
 });
 
-/** An exchange that is spoken by hand. */
+/** Opens a raw exchange stream. */
 function openStream(session: Http2Session): Promise<ClientHttp2Stream> {
   return session.request("POST", EXCHANGE_PATH, { "content-type": "application/connect+proto" });
 }
@@ -274,7 +274,7 @@ function callOf(id: number, key: string): OutgoingCall {
   return { id, path: GET, headers: {}, body: body(key), timeoutMs: 0 };
 }
 
-test("a call that was given up is not answered", async () => {
+test("a cancelled call gets no response", async () => {
   const { session } = await pair(async (key, { signal }) => {
     if (key === "given up") await once(signal, "abort");
     return key;
@@ -293,8 +293,8 @@ test("a call that was given up is not answered", async () => {
   expect(answered.sort()).toEqual([2, 3]);
 });
 
-describe("a client that does not read its answers", () => {
-  it("is not worked for until it does", async () => {
+describe("a client that does not read its responses", () => {
+  it("has no more calls started until it reads", async () => {
     let begun = 0;
     const { exchange, session } = await pair((key) => {
       begun += 1;
@@ -311,7 +311,7 @@ describe("a client that does not read its answers", () => {
       ),
     );
     while (begun < 1_024) await get(exchange, "small");
-    // Were it not held up, the rest would begin within a turn or two of the server.
+    // Without backpressure, the remaining calls would start within a turn or two.
     for (let turns = 0; turns < 20; turns += 1) await get(exchange, "small");
     expect(begun).toBeLessThan(1_500);
     const reader = new FrameReader(1_000_000);
@@ -327,9 +327,9 @@ describe("a client that does not read its answers", () => {
     expect(answers).toBe(2_000);
   });
 
-  it("keeps what it goes on to ask", async () => {
+  it("is flow-controlled when it keeps sending", async () => {
     const { exchange, listener } = await pair((key) => (key === "large" ? "x".repeat(50_000) : ""));
-    // By a client of its own: one that neither reads nor is read from gets no PING through.
+    // This needs its own connection, because PINGs do not get through when neither side reads.
     const reader = connect(`http://127.0.0.1:${listener.address.port}`, { maxSessionMemory: 100 });
     cleanups.push(async () => reader.destroy());
     const stream = reader.request({
@@ -341,7 +341,7 @@ describe("a client that does not read its answers", () => {
     const calls = Array.from({ length: 2_000 }, (_, id) => callOf(id, "large"));
     stream.write(Buffer.concat(encodeRequest(calls, [])));
     let isTaken = false;
-    // Half as much again as a stream may have under way.
+    // One and a half times the stream's window.
     const pieces = Math.ceil((1.5 * DEFAULT_TRANSPORT_LIMITS.streamWindowBytes) / 60_000);
     for (let piece = 1; piece <= pieces; piece += 1) {
       const call = callOf(2_000 + piece, "k".repeat(60_000));
@@ -350,16 +350,16 @@ describe("a client that does not read its answers", () => {
       });
     }
     for (let turns = 0; turns < 500 && !isTaken; turns += 1) await get(exchange, "small");
-    expect(isTaken, "everything was taken in by the node").toBe(false);
+    expect(isTaken, "the node accepted all the data").toBe(false);
   });
 });
 
-describe("a client that sends a great many calls in one message", () => {
+describe("a message with very many parts", () => {
   it.each([
-    // Each a call without id and path, or the end of one that nobody made.
+    // Each part is a call without ID and path, or the cancellation of an unknown call.
     ["calls", [0x0a, 0x00]],
     ["cancellations", [0x10, 0x01]],
-  ])("leaves time to others between them: %s", async (_, one) => {
+  ])("is processed over several turns of the event loop: %s", async (_, one) => {
     const shutdown = new AbortController();
     await new Promise<void>((resolve) => {
       const exchange = new Exchange({
@@ -378,9 +378,9 @@ describe("a client that sends a great many calls in one message", () => {
   });
 });
 
-describe("answers that may take their time", () => {
+describe("deferrable responses", () => {
   const turn = () => new Promise<void>((resolve) => setImmediate(resolve));
-  /** Every list is a message of answers. */
+  /** Each list in `sent` holds the response IDs of one message. */
   function served(): { readonly exchange: Exchange; readonly sent: number[][] } {
     const sent: number[][] = [];
     const exchange = new Exchange({
@@ -409,7 +409,7 @@ describe("answers that may take their time", () => {
     return Buffer.concat(encodeRequest([call], [])).subarray(FRAME_PREFIX_BYTES);
   }
 
-  it("wait for others, and no longer than a moment", async () => {
+  it("wait for another response, but no longer than 25 ms", async () => {
     vi.useFakeTimers({ toFake: ["setTimeout", "clearTimeout"] });
     try {
       const { exchange, sent } = served();
@@ -423,7 +423,7 @@ describe("answers that may take their time", () => {
       for (let turns = 0; turns < 5; turns += 1) await turn();
       vi.advanceTimersByTime(25);
       expect(sent).toEqual([[1, 2], [3]]);
-      // What goes wrong is told at once.
+      // Errors are sent at once.
       exchange.take(request({ ...callOf(4, "d"), path: "/nobody/Knows", deferrable: true }));
       while (sent.length === 2) await turn();
     } finally {
@@ -432,8 +432,8 @@ describe("answers that may take their time", () => {
   });
 });
 
-describe("headers of a stream", () => {
-  it("hold for all its calls, and others take another stream", async () => {
+describe("stream headers", () => {
+  it("apply to all calls on the stream, and changing them opens a new stream", async () => {
     const seen = new Set<Headers>();
     const { session } = await pair((key, { requestHeader }) => {
       seen.add(requestHeader);
@@ -452,19 +452,19 @@ describe("headers of a stream", () => {
     streamHeaders = { ...streamHeaders, "x-own": "2" };
     expect(await get(exchange, "c", { headers: streamHeaders })).toBe("c2s");
     expect(await get(exchange, "d", { headers: streamHeaders })).toBe("d2s");
-    // Made once for all calls of a stream.
+    // One `Headers` object is shared by all calls on a stream.
     expect(seen.size).toBe(2);
     exchange.close();
   });
 
-  it("are those of each call, also when they change while its stream is being opened", async () => {
+  it("match each call even if they change while a stream is opening", async () => {
     const { session } = await pair((_, { requestHeader }) => `${requestHeader.get("x-own")}`);
     const turn = () => new Promise<void>((resolve) => setImmediate(resolve));
     const step = fc.constantFrom("call", "call", "renew", "wait", "end");
     const property = fc.asyncProperty(fc.array(step, { maxLength: 30, size: "max" }), async (steps) => {
       let streamHeaders = { "x-own": "0" };
       const source: StreamSource = {
-        // As when it has to dial first.
+        // This simulates the delay of dialling.
         request: async (...request) => {
           for (let turns = 0; turns < 3; turns += 1) await turn();
           return session.request(...request);
@@ -524,7 +524,7 @@ test("a call leaves no listener and no timer behind, however it ends", async () 
     },
   };
   const exchange = new ExchangeClient({ source: session, clock, maxResponseBytes: 1_000 });
-  // Of somebody who goes on after each call.
+  // A signal that outlives the calls.
   const caller = new AbortController();
   const { signal } = caller;
   const ways: Readonly<Record<string, Partial<UnaryCall>>> = {
@@ -543,7 +543,7 @@ test("a call leaves no listener and no timer behind, however it ends", async () 
   exchange.close();
 });
 
-test("small and large requests have sessions of their own", async () => {
+test("small and large requests use separate sessions", async () => {
   const taken: string[] = [];
   const clientOf = (name: string) =>
     new ExchangeClient({
@@ -561,8 +561,8 @@ test("small and large requests have sessions of their own", async () => {
   expect(taken).toEqual(["asked for small", "asked for small", "asked for large"]);
 });
 
-describe("a client that sends nonsense", () => {
-  /** Sends bytes on a stream of its own; resolves with the ids of the answers and the error that ends them. */
+describe("a client that sends malformed data", () => {
+  /** Sends `bytes` on a new stream. Resolves with the response IDs and the error that ends the stream. */
   async function answersTo(session: Http2Session, bytes: Uint8Array) {
     const stream = await openStream(session);
     const reader = new FrameReader(1_000_000);
@@ -577,11 +577,15 @@ describe("a client that sends nonsense", () => {
   }
 
   it.each([
-    ["no message at all", Buffer.from([0, 0, 0, 0, 2, 0xff, 0xff]), Code.InvalidArgument],
+    ["an undecodable message", Buffer.from([0, 0, 0, 0, 2, 0xff, 0xff]), Code.InvalidArgument],
     ["a message with flags", Buffer.from([1, 0, 0, 0, 0]), Code.InvalidArgument],
-    ["an id twice", Buffer.concat(encodeRequest([callOf(1, "a"), callOf(1, "a")], [])), Code.InvalidArgument],
-    ["a message that is too large", Buffer.from([0, 0xff, 0, 0, 0]), Code.ResourceExhausted],
-  ])("%s: is told so when all before it is answered, and others are served", async (_, bytes, code) => {
+    [
+      "a duplicate ID",
+      Buffer.concat(encodeRequest([callOf(1, "a"), callOf(1, "a")], [])),
+      Code.InvalidArgument,
+    ],
+    ["an oversized message", Buffer.from([0, 0xff, 0, 0, 0]), Code.ResourceExhausted],
+  ])("gets earlier responses, then an error, without affecting others: %s", async (_, bytes, code) => {
     const { exchange, session } = await pair((key) => key);
     const before = encodeRequest([callOf(7, "before")], []);
     const { answered, error } = await answersTo(session, Buffer.concat([...before, bytes]));
@@ -590,7 +594,7 @@ describe("a client that sends nonsense", () => {
     expect(await get(exchange, "a")).toBe("a");
   });
 
-  it("hears of it although a call before it takes long", async () => {
+  it("gets the error even if an earlier call never finishes", async () => {
     const { session } = await pair((key) => (key === "long" ? new Promise<string>(() => {}) : key));
     const before = encodeRequest([callOf(7, "long")], []);
     const bytes = Buffer.concat([...before, Buffer.from([0, 0xff, 0, 0, 0])]);

@@ -1,5 +1,5 @@
-// Peers without exchanges: whatever they answer to one, their calls come by themselves, in the protocol that they speak, and
-// what a peer speaks is found out once per connection.
+// A peer without exchanges gets each call as a separate request, in a protocol that it supports. The protocol is detected once
+// per connection.
 
 import { EventEmitter, once } from "node:events";
 import {
@@ -31,7 +31,7 @@ const CONNECT = "application/proto";
 
 const framed = (body: Uint8Array): Buffer => Buffer.concat([Buffer.from([0, 0, 0, 0, body.length]), body]);
 
-/** Answers with what it was sent. */
+/** Echoes the request. */
 const byGrpc: Answer = (stream, body) => {
   stream.respond({ ":status": 200, "content-type": GRPC }, { waitForTrailers: true });
   stream.once("wantTrailers", () => stream.sendTrailers({ "grpc-status": "0" }));
@@ -50,15 +50,15 @@ const status =
 
 interface Peer {
   readonly client: ExchangeClient;
-  /** What was asked for, in order: `exchange`, or the type of content. */
+  /** The requests in order, each recorded as `exchange` or its content type. */
   readonly asked: string[];
-  /** By when each of its calls wants its answer, as it came. */
+  /** The timeout header of each call. */
   readonly timeouts: unknown[];
   readonly answers: { exchange: Answer; grpc: Answer; connect: Answer };
   call(text: string, deadlineMs?: number, signal?: AbortSignal): Promise<string>;
-  /** Whenever a stream was opened, and nothing was sent on it. */
+  /** Called when a stream has been opened, before any data is sent on it. */
   onOpened: (stream: ClientHttp2Stream) => void;
-  /** Time passes for the client alone. */
+  /** Advances only the client's clock. */
   wait(ms: number): void;
   disconnect(): Promise<void>;
 }
@@ -151,23 +151,20 @@ test.each([
   ["405", status(405)],
   ["415", status(415)],
   ["501", status(501)],
-  ["a page", status(200, { "content-type": "text/html" })],
+  ["an HTML page", status(200, { "content-type": "text/html" })],
   ["200 with grpc-status 12", status(200, { "content-type": "application/grpc", "grpc-status": "12" })],
-])(
-  "a peer that answers %s to an exchange gets its calls one by one, and is asked once",
-  async (_, exchange) => {
-    for (const answers of [{ grpc: byGrpc }, { connect: byConnect }]) {
-      const { call, asked } = await peer({ exchange, ...answers });
-      expect(await Promise.all([call("a"), call("b")])).toEqual(["a", "b"]);
-      const before = asked.length;
-      expect(await call("c")).toBe("c");
-      expect(asked.slice(before)).toEqual(["grpc" in answers ? GRPC : CONNECT]);
-      expect(asked.filter((what) => what === "exchange")).toHaveLength(1);
-    }
-  },
-);
+])("falls back to single calls after one exchange is rejected with %s", async (_, exchange) => {
+  for (const answers of [{ grpc: byGrpc }, { connect: byConnect }]) {
+    const { call, asked } = await peer({ exchange, ...answers });
+    expect(await Promise.all([call("a"), call("b")])).toEqual(["a", "b"]);
+    const before = asked.length;
+    expect(await call("c")).toBe("c");
+    expect(asked.slice(before)).toEqual(["grpc" in answers ? GRPC : CONNECT]);
+    expect(asked.filter((what) => what === "exchange")).toHaveLength(1);
+  }
+});
 
-test("a new connection may lead to a peer that knows more", async () => {
+test("tries an exchange again on a new connection", async () => {
   const { call, asked, disconnect } = await peer({ grpc: byGrpc });
   await call("a");
   await disconnect();
@@ -176,7 +173,7 @@ test("a new connection may lead to a peer that knows more", async () => {
   expect(asked[0]).toBe("exchange");
 });
 
-test("behind a proxy, a peer that was upgraded is found out in time", async () => {
+test("eventually tries an exchange again, in case a peer behind a proxy was upgraded", async () => {
   const { call, asked, wait } = await peer({ grpc: byGrpc });
   await call("a");
   asked.length = 0;
@@ -189,27 +186,24 @@ test("behind a proxy, a peer that was upgraded is found out in time", async () =
 test.each([
   ["502", status(502)],
   ["503", status(503)],
-])(
-  "%s in the place of an exchange leaves its calls in doubt, and the next ones are tried alone",
-  async (_, exchange) => {
-    const { call, asked, wait } = await peer({ exchange, grpc: byGrpc });
-    expect(classifyFailure(await failure(call("a")))).toBe("reset");
-    expect(await call("b")).toBe("b");
-    wait(6_000);
-    await failure(call("c"));
-    // Less and less often.
-    wait(6_000);
-    expect(await call("d")).toBe("d");
-    expect(asked.filter((what) => what === "exchange")).toHaveLength(2);
-  },
-);
+])("%s on an exchange leaves its calls in doubt, and later calls are sent singly", async (_, exchange) => {
+  const { call, asked, wait } = await peer({ exchange, grpc: byGrpc });
+  expect(classifyFailure(await failure(call("a")))).toBe("reset");
+  expect(await call("b")).toBe("b");
+  wait(6_000);
+  await failure(call("c"));
+  // The retry interval grows.
+  wait(6_000);
+  expect(await call("d")).toBe("d");
+  expect(asked.filter((what) => what === "exchange")).toHaveLength(2);
+});
 
-test("a peer that speaks neither protocol is said to", async () => {
+test("reports a peer that supports neither protocol", async () => {
   const { call } = await peer({});
   expect(await failure(call("a"))).toMatchObject({ message: expect.stringContaining("HTTP 415") });
 });
 
-test("errors arrive with their code and words", async () => {
+test("errors keep their code and message", async () => {
   const refusal = { "content-type": "application/grpc", "grpc-status": "9", "grpc-message": "not%20me" };
   const { call, answers } = await peer({ grpc: status(200, refusal) });
   expect(await failure(call("a"))).toMatchObject({ code: Code.FailedPrecondition, rawMessage: "not me" });
@@ -230,7 +224,7 @@ test("errors arrive with their code and words", async () => {
 test.each([
   ["gRPC", { grpc: byGrpc }, GRPC],
   ["Connect", { connect: byConnect }, CONNECT],
-])("an answer by %s that breaks off is none", async (_, answers, type) => {
+])("a truncated %s response fails the call", async (_, answers, type) => {
   const { call, answers: served } = await peer(answers);
   await call("a");
   const breakOff: Answer = (stream) => {
@@ -241,9 +235,9 @@ test.each([
   expect(["killed", "reset"]).toContain(classifyFailure(await failure(call("b"))));
 });
 
-test("an answer that is too large is not read to its end", async () => {
+test("an oversized response is not read to the end", async () => {
   const { call, answers } = await peer({ grpc: byGrpc });
-  // As large as it may be.
+  // This response has exactly the maximum size.
   expect(await call("a".repeat(997))).toHaveLength(997);
   const streams: ServerHttp2Stream[] = [];
   answers.grpc = (stream) => {
@@ -255,7 +249,7 @@ test("an answer that is too large is not read to its end", async () => {
   await expect.poll(() => streams.map(({ closed }) => closed), { interval: 1 }).toEqual([true]);
 });
 
-test("calls that need it arrive in order, each when the one before it is answered", async () => {
+test("ordered calls are sent one at a time", async () => {
   const seen: string[] = [];
   let underWay = 0;
   const grpc: Answer = (stream, body) => {
@@ -277,9 +271,9 @@ test.each([
   ["gRPC", "grpc", byGrpc, 404],
   ["Connect", "connect", byConnect, 415],
 ] as const)(
-  "a call by %s that is given up before it was sent is never done",
+  "a %s call that is cancelled before it is sent never runs",
   async (_, protocol, answer, refusal) => {
-    // For the exchange, for the protocol that the peer does not speak, and for the one that it does.
+    // The call opens streams for the exchange, the unsupported protocol and the supported one.
     for (const opened of [1, 2, 3]) {
       const done: string[] = [];
       const record: Answer = (stream, body) => {
@@ -296,17 +290,17 @@ test.each([
       expect(await failure(self.call("a", 20_000, controller.signal))).toMatchObject({ message: "enough" });
       expect(await self.call("b")).toBe("b");
       expect(done).toEqual(["b"]);
-      // A request that ends without a body may be a whole one.
+      // A request that ends without a body could be taken for a complete one.
       if (opened > 1) expect(streams[opened - 1]?.writableFinished).toBe(false);
     }
   },
 );
 
 test.each([
-  // It has room for eight digits.
+  // The gRPC header allows eight digits.
   ["gRPC", { grpc: byGrpc }, "19000m", "99999999m"],
   ["Connect", { connect: byConnect }, "19000", "2000000000"],
-])("a peer hears by %s when its answer is of no use any more", async (_, answers, timeout, longest) => {
+])("a %s call sends its timeout to the peer", async (_, answers, timeout, longest) => {
   const { call, timeouts } = await peer(answers);
   await call("a");
   await call("b", 19_000);
@@ -317,23 +311,20 @@ test.each([
 
 test.each([
   [15_000, "4000m"],
-  // 0 would be for ever.
+  // A timeout of 0 would mean no timeout.
   [19_000, "1m"],
   [30_000, "1m"],
-])(
-  "a peer hears what is left of a call's time when the call leaves, not what it had before it waited %i ms",
-  async (waitedMs, left) => {
-    const self = await peer({ grpc: byGrpc });
-    self.onOpened = () => {
-      self.onOpened = () => undefined;
-      self.wait(waitedMs);
-    };
-    await self.call("a", 19_000);
-    expect(self.timeouts.at(-1)).toBe(left);
-  },
-);
+])("a call that waited %i ms sends only its remaining time", async (waitedMs, left) => {
+  const self = await peer({ grpc: byGrpc });
+  self.onOpened = () => {
+    self.onOpened = () => undefined;
+    self.wait(waitedMs);
+  };
+  await self.call("a", 19_000);
+  expect(self.timeouts.at(-1)).toBe(left);
+});
 
-test("a call that nobody waits for any more ends at the peer too", async () => {
+test("a cancelled or timed-out call closes its stream at the peer", async () => {
   const streams: ServerHttp2Stream[] = [];
   const calls = new EventEmitter();
   const { call, answers } = await peer({ grpc: byGrpc });
@@ -352,13 +343,13 @@ test("a call that nobody waits for any more ends at the peer too", async () => {
   for (const stream of streams) if (!stream.closed) await once(stream, "close");
 });
 
-describe("an exchange that was refused", () => {
+describe("a rejected exchange", () => {
   function open() {
     const [peer, clock] = [new HeldPeer(), new ManualClock()];
     return { peer, clock, calls: new SingleCalls({ source: peer, clock, maxResponseBytes: 100 }) };
   }
 
-  /** For how many seconds none is tried. */
+  /** Returns the number of seconds until an exchange is tried again. */
   function pauseAfter({ peer, clock, calls }: ReturnType<typeof open>, status: number): number {
     calls.exchangeRefused(peer.connection, status);
     let seconds = 0;
@@ -366,14 +357,14 @@ describe("an exchange that was refused", () => {
     return seconds;
   }
 
-  test("may have begun its calls only where the status speaks of this moment", () => {
+  test("leaves its calls in doubt only for transient statuses", () => {
     const { peer, calls } = open();
     const statuses = [200, 400, 404, 408, 415, 429, 499, 500, 501, 502, 503, 504, 505, 506];
     const inDoubt = statuses.filter((status) => !calls.exchangeRefused(peer.connection, status));
     expect(inDoubt).toEqual([408, 500, 502, 503, 504, 506]);
   });
 
-  test("is tried again less and less often, and soon again on a new connection", () => {
+  test("is retried with exponential backoff, which resets on a new connection", () => {
     const scene = open();
     const pauses = Array.from({ length: 8 }, () => pauseAfter(scene, 503));
     expect(pauses).toEqual([5, 10, 20, 40, 80, 160, 300, 300]);
@@ -381,7 +372,7 @@ describe("an exchange that was refused", () => {
     expect([503, 404, 503].map((status) => pauseAfter(scene, status))).toEqual([5, 300, 300]);
   });
 
-  test("is tried again at once where its connection has gone meanwhile", () => {
+  test("is retried at once if its connection has closed", () => {
     const scene = open();
     scene.peer.connection = undefined;
     expect(pauseAfter(scene, 404)).toBe(0);

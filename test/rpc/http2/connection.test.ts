@@ -1,5 +1,5 @@
-// One connection, whatever its client and its server do at any moment: each request comes as it was sent, each answer as it was
-// written, and nothing that is over takes a part of the windows, of the number of streams or of the header table for good.
+// A model-based test of one connection. Under any sequence of client and server actions, requests and responses arrive intact,
+// and finished streams leak no window, stream slot or header table space.
 
 import { constants } from "node:http2";
 import fc from "fast-check";
@@ -16,24 +16,24 @@ const { NGHTTP2_REFUSED_STREAM: REFUSED, NGHTTP2_INTERNAL_ERROR: GIVEN_UP } = co
 const MAX_STREAMS = 3;
 const STREAM_WINDOW = 50_000;
 const WINDOW = 70_000;
-/** How long a client may go on sending when it has its answer. */
+/** How long a client may keep sending after its response is complete. */
 const DISCARD_MS = 2_000;
-/** More than a frame holds. */
+/** Larger than one frame. */
 const LONG = [["x-long", "l".repeat(40_000)]] as const;
 const LARGE = "v".repeat(1_500);
 
 beforeEach(() => void vi.useFakeTimers({ toFake: ["setTimeout", "clearTimeout"] }));
 afterEach(() => void vi.useRealTimers());
 
-/** A request as its server has it. */
+/** The server's view of a request. */
 interface Served {
   readonly stream: ServerStream;
   readonly request: ClientStream;
-  /** What came while somebody wanted it, and how much of that was handed out. */
+  /** The bytes that arrived while the handler wanted them. `taken` counts those delivered. */
   arrived: number;
   taken: number;
   isPaused: boolean;
-  /** After each piece. */
+  /** Whether the handler pauses after each chunk. */
   pausesItself: boolean;
   ends: number;
   closes: number;
@@ -164,7 +164,7 @@ class Conversation {
     } else served.waitsForRoom = !stream.write(data);
   }
 
-  /** Everything that can be sent has been, and everything is as it was counted. */
+  /** Waits until all that can be sent has been sent, then checks the invariants. */
   async settle(): Promise<void> {
     await new Promise((resolve) => setImmediate(resolve));
     must(this.failures === 0, "the connection goes on");
@@ -197,7 +197,7 @@ class Conversation {
     mustBeWhole(WINDOW, client.room + held, "the connection's window");
   }
 
-  /** Everybody does what is left to do. */
+  /** Completes all open requests and responses. */
   async finish(): Promise<void> {
     const { client } = this;
     client.widen(undefined, 10_000_000);
@@ -227,7 +227,7 @@ function isOver({ isCancelled, resetCode, hasSentAll, hasAnswer }: ClientStream)
   return isCancelled || resetCode !== undefined || (hasSentAll && hasAnswer);
 }
 
-/** Room is announced when it is half of all, at the latest. */
+/** The window is replenished at the latest when half of it has been used. */
 function mustBeWhole(bytes: number, counted: number, what: string): void {
   must(counted <= bytes && (bytes - counted) * 2 < bytes, `${what} is whole: ${counted} of ${bytes}`);
 }
@@ -237,7 +237,7 @@ const fieldsOf = ({ which, size }: Step): [string, string][] =>
     .slice(0, which % 4)
     .map((name, at) => [name, (size + at) % 11 === 0 ? LARGE + (size % 3) : String((size + at) % 3)]);
 
-/** Of a request that is not served: it has too much in it, or what must not be. The client counts the last one all the same. */
+/** Returns oversized or invalid fields, which get the request rejected. The client still adds the last field to its table. */
 const badFieldsOf = ({ size, flag }: Step): [string, string][] => [
   ...Array.from({ length: flag ? 50 : 1 }, (): [string, string] => [flag ? "x-a" : "Upper", LARGE]),
   ["x-b", String(size % 3)],
@@ -249,7 +249,7 @@ function pick<T>(all: readonly T[], { which }: Step): T[] {
 
 type Act = (conversation: Conversation, step: Step) => void;
 
-/** Of whoever may send more, also because it does not know yet that nobody wants it. */
+/** Acts on a request that may send more, including one whose client has not yet learned that it was rejected. */
 const ofSender =
   (act: (conversation: Conversation, request: ClientStream, step: Step) => void): Act =>
   (conversation, step) => {
@@ -278,7 +278,7 @@ const ACTS = {
   finish: ofSender(({ client }, request, step) =>
     client.finish(request, step.flag ? fieldsOf({ ...step, which: 3 }) : undefined, step.size),
   ),
-  /** More than there is room for, or after the end. */
+  /** Sends data beyond the window or after the end of the request. */
   sendTooMuch: ofServer((conversation, served, step) => {
     const { client, isRead } = conversation;
     const { request } = served;
@@ -335,12 +335,12 @@ type Name = keyof typeof ACTS;
 const OFTEN: readonly Name[] = ["open", "open", "data", "data", "data", "write", "pause", "sendTooMuch"];
 const NAMES = Object.keys(ACTS).filter((name): name is Name => name in ACTS);
 
-/** How it ends. */
+/** The ways in which a run ends. */
 const ENDS: Record<string, (conversation: Conversation) => Promise<void>> = {
   "the next request": async (conversation) => {
     const { client } = conversation;
     await conversation.finish();
-    // What is left until the window is announced anew.
+    // The bytes that remain until the next WINDOW_UPDATE.
     const size = Math.ceil(WINDOW / 2) - (WINDOW - client.room);
     const request = client.open([["x-a", "last"]], false);
     while (request.sentBytes < size)
@@ -353,7 +353,7 @@ const ENDS: Record<string, (conversation: Conversation) => Promise<void>> = {
     const { client, connection } = conversation;
     const isIdle = conversation.open.length === 0;
     connection.close();
-    // The client does not know yet.
+    // The client has not seen the GOAWAY yet.
     const late = client.open([], true);
     await conversation.finish();
     must(client.goaway?.lastId === Math.max(0, late.id - 2), "the last request that was served is named");
@@ -379,40 +379,43 @@ const step = fc.record({
   flag: fc.boolean(),
 });
 
-test.each(Object.entries(ENDS))("nothing is left over after %s", async (_, end) => {
-  await fc.assert(
-    fc.asyncProperty(fc.array(step, { maxLength: 60, size: "max" }), async (steps) => {
-      vi.clearAllTimers();
-      const conversation = new Conversation();
-      const { client, connection, served } = conversation;
-      await conversation.settle();
-      client.begin();
-      expect([client.maxStreams, client.streamWindow, client.room]).toEqual([
-        MAX_STREAMS,
-        STREAM_WINDOW,
-        WINDOW,
-      ]);
-      for (const { act, ...rest } of steps) {
-        ACTS[act](conversation, rest);
+test.each(Object.entries(ENDS))(
+  "a random sequence of actions leaks nothing when followed by %s",
+  async (_, end) => {
+    await fc.assert(
+      fc.asyncProperty(fc.array(step, { maxLength: 60, size: "max" }), async (steps) => {
+        vi.clearAllTimers();
+        const conversation = new Conversation();
+        const { client, connection, served } = conversation;
         await conversation.settle();
-      }
-      ACTS.read(conversation, { which: 0, size: 0, flag: true });
-      await conversation.settle();
-      await end(conversation);
-      await new Promise((resolve) => setImmediate(resolve));
-      must(connection.memory.bytes < 16_384, "only the last read is still charged");
-      must(
-        [...served.values()].every(({ closes, ended }) => closes === 1 && ended === 1),
-        "each has heard of its end",
-      );
-      must(vi.getTimerCount() === 0, "nothing waits for a time");
-      client.socket.destroy();
-    }),
-    propertyRuns(40),
-  );
-});
+        client.begin();
+        expect([client.maxStreams, client.streamWindow, client.room]).toEqual([
+          MAX_STREAMS,
+          STREAM_WINDOW,
+          WINDOW,
+        ]);
+        for (const { act, ...rest } of steps) {
+          ACTS[act](conversation, rest);
+          await conversation.settle();
+        }
+        ACTS.read(conversation, { which: 0, size: 0, flag: true });
+        await conversation.settle();
+        await end(conversation);
+        await new Promise((resolve) => setImmediate(resolve));
+        must(connection.memory.bytes < 16_384, "only the last read is still charged");
+        must(
+          [...served.values()].every(({ closes, ended }) => closes === 1 && ended === 1),
+          "each has heard of its end",
+        );
+        must(vi.getTimerCount() === 0, "nothing waits for a time");
+        client.socket.destroy();
+      }),
+      propertyRuns(40),
+    );
+  },
+);
 
-test("a client that reads late, but reads, may send as many PINGs as it likes", async () => {
+test("a client that reads slowly may send any number of PINGs", async () => {
   const conversation = new Conversation();
   const { client } = conversation;
   client.begin();

@@ -1,5 +1,5 @@
-// A client of HTTP/2 that keeps to the rules and counts along, slowly: how much may be sent either way, which header fields have a
-// number by now, and what has come of each answer. Without a network: what either side sends is there at once.
+// A simple, conforming HTTP/2 client that tracks the windows in both directions, the header table and each response. It uses no
+// network, so data arrives synchronously.
 
 import { Socket } from "node:net";
 import { HeaderDecoder } from "../../../src/rpc/http2/header-decoder.js";
@@ -25,7 +25,7 @@ const FIRST_DYNAMIC = 62;
 const PERIOD = 4_093;
 const PATTERN = Buffer.from(Array.from({ length: 70_000 }, (_, at) => ((at % PERIOD) * 31) % 251));
 
-/** What stands at a place of every body, whoever sends it. */
+/** Returns the bytes that every test body has at this offset. */
 export function bytesAt(at: number, length: number): Buffer {
   return PATTERN.subarray(at % PERIOD, (at % PERIOD) + length);
 }
@@ -34,7 +34,7 @@ export function must(holds: boolean, what: string): void {
   if (!holds) throw new Error(`not so: ${what}`);
 }
 
-/** The server's end of a connection whose client is here. */
+/** The server's end of an in-memory connection. */
 export class NearSocket extends Socket {
   #isRead = true;
   #wasRead = (): void => {};
@@ -43,7 +43,7 @@ export class NearSocket extends Socket {
     super();
   }
 
-  /** Whether the client reads what it is sent. */
+  /** Whether the client reads from the socket. */
   set isRead(isRead: boolean) {
     this.#isRead = isRead;
     if (!isRead) return;
@@ -75,11 +75,11 @@ export interface ClientStream {
   sentBytes: number;
   hasSentAll: boolean;
   isCancelled: boolean;
-  /** For the request. */
+  /** The send window for the request. */
   room: number;
-  /** That was given to the answer. */
+  /** The window granted for the response. */
   answerRoom: number;
-  /** Before the answer, and after it. */
+  /** The response headers, followed by the trailers. */
   readonly answeredFields: (readonly Field[])[];
   answeredBytes: number;
   hasAnswer: boolean;
@@ -91,22 +91,22 @@ export class CountingClient {
   readonly streams = new Map<number, ClientStream>();
   maxStreams = 0;
   streamWindow = 0;
-  /** For requests. */
+  /** The connection's send window for requests. */
   room = DEFAULT_WINDOW;
-  /** For answers. */
+  /** The connection's window for responses. */
   answerRoom = DEFAULT_WINDOW;
   initialAnswerRoom = DEFAULT_WINDOW;
-  /** What comes after the last one has not begun, and may be sent elsewhere. */
+  /** Streams after `lastId` were not processed and may be retried elsewhere. */
   goaway: { readonly lastId: number; readonly code: number } | undefined;
   readonly #frames = new FrameSplitter();
   readonly #decoder = new HeaderDecoder(100_000);
   #block: Buffer[] = [];
   #endsStream = false;
-  /** The newest first. */
+  /** The dynamic table, newest entry first. */
   #table: Field[] = [];
   #nextId = 1;
 
-  /** @param cut where the bytes come in two pieces */
+  /** @param cut the offset at which the bytes are split into two chunks */
   send(bytes: Buffer, cut = 0): void {
     const at = cut % bytes.length;
     if (at > 0) this.socket.emit("data", bytes.subarray(0, at));
@@ -137,7 +137,7 @@ export class CountingClient {
     return stream;
   }
 
-  /** As much of it as there is room for. Returns how much that was. */
+  /** Sends as many of the wanted bytes as the windows allow, and returns that number. */
   data(stream: ClientStream, wanted: number, isPadded = false, cut = 0): number {
     const padding = isPadded ? 11 : 0;
     const bytes = Math.min(wanted, MAX_FRAME - padding, stream.room - padding, this.room - padding);
@@ -188,7 +188,7 @@ export class CountingClient {
     this.send(Buffer.concat(frames), cut);
   }
 
-  /** By number if they have one, and so that they get one if not. */
+  /** Encodes known fields by index and adds the others to the table. */
   #encode(fields: readonly Field[]): Buffer {
     const pieces = fields.map(([name, value]) => {
       const known = this.#table.findIndex((field) => field[0] === name && field[1] === value);

@@ -1,4 +1,4 @@
-// Frames are the same on both sides of the socket, however their bytes are cut or put together.
+// Frames cross the socket unchanged, however their bytes are split or coalesced.
 
 import fc from "fast-check";
 import { describe, expect, test, vi } from "vitest";
@@ -26,7 +26,7 @@ const { data, headers, priority, rstStream, settings, ping, windowUpdate, contin
 const RESERVED_BIT = 2 ** 31;
 const AB = [0x61, 0x62];
 
-/** What is handed out of these frames, behind the first settings. @param pieceBytes in which they come */
+/** Returns the events that these frames produce after the initial SETTINGS. The input arrives in chunks of `pieceBytes`. */
 function read(frames: readonly Buffer[], pieceBytes = Number.POSITIVE_INFINITY): unknown[] {
   const taken: unknown[] = [];
   const input = new FrameInput({
@@ -39,14 +39,10 @@ function read(frames: readonly Buffer[], pieceBytes = Number.POSITIVE_INFINITY):
   return taken.slice(1);
 }
 
-describe("what comes", () => {
+describe("frame input", () => {
   test.each([
     ["DATA", [frame(data, END_STREAM, 1, AB)], [{ id: 1, isLast: true, data: "ab", padding: 0 }]],
-    [
-      "nothing but padding",
-      [frame(data, PADDED, 1, [2, 0, 0])],
-      [{ id: 1, isLast: false, data: "", padding: 3 }],
-    ],
+    ["only padding", [frame(data, PADDED, 1, [2, 0, 0])], [{ id: 1, isLast: false, data: "", padding: 3 }]],
     [
       "the reserved bit",
       [frame(data, 0, RESERVED_BIT + 1)],
@@ -58,23 +54,23 @@ describe("what comes", () => {
       [{ id: 3, isLast: false, block: "ab" }],
     ],
     [
-      "a header block whose first frame is all priority",
+      "a header block whose first frame holds only a priority",
       [
         frame(headers, END_STREAM | PRIORITY, 1, [...uint32(0), 16]),
         frame(continuation, 0, 1, AB),
-        // These flags mean nothing here.
+        // These flags have no meaning on CONTINUATION.
         frame(continuation, END_HEADERS | PADDED | PRIORITY, 1, [0x63]),
       ],
       [{ id: 1, isLast: true, block: "abc" }],
     ],
     ["PRIORITY", [frame(priority, 0, 3, [...uint32(1), 16])], []],
     ["SETTINGS", [frame(settings, 1, 0)], [{ id: 0, type: settings, flags: 1, bytes: 0 }]],
-  ])("is handed out, whole or byte by byte: %s", (_, frames, expected) => {
+  ])("parses the same whole or byte by byte: %s", (_, frames, expected) => {
     expect(read(frames)).toEqual(expected);
     expect(read(frames, 1)).toEqual(expected);
   });
 
-  test("may have 64 KiB in a header block, the heads of its frames included", () => {
+  test("limits a header block to 64 KiB, including frame headers", () => {
     const blockOf = (lastBytes: number) => [
       frame(headers, 0, 1, Buffer.alloc(16_384)),
       ...[1, 2].map(() => frame(continuation, 0, 1, Buffer.alloc(16_384))),
@@ -84,7 +80,7 @@ describe("what comes", () => {
     expect(() => read(blockOf(16_385 - 4 * 9))).toThrow("a header block is too large");
   });
 
-  test("is not kept in memory for the few bytes that wait for the rest of their frame", async () => {
+  test("does not retain a read buffer for a partial frame", async () => {
     const decoder = new HeaderDecoder(1_000);
     const input = new FrameInput({
       headers: (_id, _isLast, block) => decoder.decode(block),
@@ -100,7 +96,7 @@ describe("what comes", () => {
       return new WeakRef(bytes.buffer);
     };
     expect(await kept(new Map([["what was read", push()]]))).toEqual([]);
-    // Both go on.
+    // This keeps the input and the decoder reachable until after the check.
     input.push(frame(headers, END_HEADERS, 3, REQUEST).subarray(1));
   });
 
@@ -117,14 +113,14 @@ describe("what comes", () => {
     ["has 4 bytes, not 3", [frame(rstStream, 0, 1, Buffer.alloc(3))]],
     ["has 4 bytes, not 5", [frame(windowUpdate, 0, 1, Buffer.alloc(5))]],
     ["has 8 bytes, not 9", [frame(ping, 0, 0, Buffer.alloc(9))]],
-    // Before anything is kept of it.
+    // The frame is rejected before any of its payload is buffered.
     ["a frame of 16385 bytes is too large", [frame(data, 0, 1, Buffer.alloc(16_385)).subarray(0, 9)]],
-  ])("is refused: %s (%#)", (problem, frames) => {
+  ])("rejects an invalid frame: %s (%#)", (problem, frames) => {
     expect(() => read(frames)).toThrow(problem);
   });
 });
 
-describe("what leaves", () => {
+describe("frame output", () => {
   function open() {
     const writes: Buffer[] = [];
     const socket = new NearSocket((bytes) => writes.push(Buffer.from(bytes)));
@@ -133,7 +129,7 @@ describe("what leaves", () => {
   }
   const turn = () => new Promise((resolve) => setImmediate(resolve));
 
-  test("is every frame in its order, whatever their sizes, and whenever the client reads", async () => {
+  test("writes every frame in order, for any sizes and any reading speed", async () => {
     const length = fc.oneof(fc.nat(20), fc.nat(3_000), fc.constantFrom(1_015, 1_016, 2_048, 2_049, 16_384));
     const turns = fc.array(fc.array(length, { maxLength: 12 }), { maxLength: 4 });
     const property = fc.asyncProperty(turns, fc.boolean(), async (lengthsByTurn, isRead) => {
@@ -160,7 +156,7 @@ describe("what leaves", () => {
     await fc.assert(property, propertyRuns(40));
   });
 
-  test("in one turn is one write, unless it is much", async () => {
+  test("coalesces the frames of one turn into one write, up to 64 KiB", async () => {
     const { writes, output } = open();
     for (const bytes of [1, 10_000, 1]) output.frame(data, 0, 1, Buffer.alloc(bytes));
     await turn();
@@ -169,7 +165,7 @@ describe("what leaves", () => {
     expect(writes.map(({ length }) => length)).toEqual([10_029, 64 * 1_024]);
   });
 
-  test("is blocked from when the socket is full until it has drained", async () => {
+  test("is blocked while the socket is full", async () => {
     const { socket, drained, output } = open();
     socket.isRead = false;
     for (let nth = 0; nth < 5; nth += 1) output.frame(data, 0, 1, Buffer.alloc(16_384));
@@ -182,7 +178,7 @@ describe("what leaves", () => {
     expect(drained).toHaveReturnedWith({ isBlocked: false });
   });
 
-  test("after the socket's end is dropped without an error", async () => {
+  test("drops frames without an error after the socket has ended", async () => {
     const { writes, socket, output } = open();
     const errors: unknown[] = [];
     socket.on("error", (error) => errors.push(error)).end();

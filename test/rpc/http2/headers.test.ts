@@ -1,4 +1,4 @@
-// Header fields are what was sent: as RFC 7541 has them in its examples, and between Node's own HTTP/2 and ours.
+// Tests header coding against the examples in RFC 7541 and against Node's HTTP/2 client.
 
 import { once } from "node:events";
 import { connect, constants, type IncomingHttpHeaders } from "node:http2";
@@ -11,7 +11,7 @@ import { RequestHeaderReader } from "../../../src/rpc/http2/request-headers.js";
 import { propertyRuns } from "../../support/property.js";
 import { literal, REQUEST, serverOf } from "./raw-client.js";
 
-test("the examples of RFC 7541: requests, with and without Huffman's code", () => {
+test("decodes the request examples of RFC 7541, with and without Huffman coding", () => {
   for (const blocks of [
     // C.3
     [
@@ -45,7 +45,7 @@ test.each([
   [67, 1],
   [68, 2],
   [69, 2],
-])("a table of %d bytes keeps %d fields of 34", (tableBytes, kept) => {
+])("a table of %d bytes holds %d fields of 34 bytes", (tableBytes, kept) => {
   const decoder = new HeaderDecoder(100_000);
   decoder.decode(Buffer.from([0x3f, tableBytes - 31]));
   for (const letter of "abc") decoder.decode(Buffer.from(`\x40\x01${letter}\x01${letter}`));
@@ -53,7 +53,7 @@ test.each([
   expect(() => decoder.decode(Buffer.from([0xbe + kept]))).toThrow("no header field with index");
 });
 
-test("what a table has no room for is forgotten, the oldest first", () => {
+test("a full table evicts its oldest field first", () => {
   const decoder = new HeaderDecoder(100_000);
   const added = (letter: string) =>
     Buffer.concat([
@@ -63,17 +63,17 @@ test("what a table has no room for is forgotten, the oldest first", () => {
       Buffer.alloc(1_920, letter),
     ]);
   for (const letter of "abc") decoder.decode(added(letter));
-  // Two of 1,953 bytes have room in 4,096; the third has made the first go.
+  // Two fields of 1,953 bytes fit in 4,096, so the third evicts the first.
   expect(decoder.decode(Buffer.from([0xbe, 0xbf]))?.map(([name]) => name)).toEqual(["c", "b"]);
   expect(() => decoder.decode(Buffer.from([0xc0]))).toThrow("no header field with index 64");
-  // The client makes its table smaller, and larger again.
+  // The client shrinks its table and grows it again.
   decoder.decode(Buffer.from([0x20, 0x3f, 0xe1, 0x1f]));
   expect(() => decoder.decode(Buffer.from([0xbe]))).toThrow("no header field with index 62");
 });
 
-test("fields that are never to be indexed, or not this time, leave the table as it is", () => {
+test("never-indexed and non-indexed fields leave the table unchanged", () => {
   const decoder = new HeaderDecoder(10_000);
-  // `authorization` is the 23rd of the static table, and four bits say no more than 15.
+  // `authorization` has index 23 in the static table, and a 4-bit prefix holds at most 15.
   const fields = [0x00, 0x10].flatMap((kind) => [kind | 15, 8, 1, 0x61]);
   expect(decoder.decode(Buffer.from(fields))).toEqual([
     ["authorization", "a"],
@@ -82,8 +82,8 @@ test("fields that are never to be indexed, or not this time, leave the table as 
   expect(() => decoder.decode(Buffer.from([0xbe]))).toThrow("no header field with index 62");
 });
 
-test("a list may be as long as the limit, and one that is longer changes the table all the same", () => {
-  // Each counts as 34 bytes.
+test("a header list over the limit is rejected but still updates the table", () => {
+  // Each field counts as 34 bytes.
   const added = (letters: string) =>
     Buffer.from([...letters].map((each) => `\x40\x01${each}\x01${each}`).join(""));
   const decoder = new HeaderDecoder(68);
@@ -93,9 +93,9 @@ test("a list may be as long as the limit, and one that is longer changes the tab
   expect(new HeaderDecoder(67).decode(added("ab"))).toBeUndefined();
 });
 
-test("values of every length and every status are read as they were written, and names in lower case", () => {
+test("values of any length and all statuses round-trip, with names lower-cased", () => {
   const decoder = new HeaderDecoder(100_000);
-  // Where their length takes another byte.
+  // These are the boundaries at which the encoded length grows by a byte.
   for (const length of [0, 126, 127, 128, 254, 255, 256, 16_510, 16_511, 16_512]) {
     const value = "é".repeat(length);
     expect(decoder.decode(encodeTrailers([["X-Value", value]])), `${length} bytes`).toEqual([
@@ -106,13 +106,13 @@ test("values of every length and every status are read as they were written, and
     expect(decoder.decode(encodeHeaders(status, []))).toEqual([[":status", String(status)]]);
 });
 
-test("requests that share their headers cannot change them for each other, and inherit none", () => {
+test("shared header objects are frozen and inherit no properties", () => {
   const headers = new RequestHeaderReader(10_000).read(Buffer.concat([REQUEST, literal("constructor", "a")]));
   expect(Object.isFrozen(headers)).toBe(true);
   expect(Object.entries(headers).at(-1)).toEqual(["constructor", "a"]);
 });
 
-test("a connection remembers a few small header blocks, however many come, and no large one", () => {
+test("a connection caches only a few small header blocks", () => {
   const reader = new RequestHeaderReader(100_000);
   const read = (...bytes: readonly number[]) => reader.read(Buffer.from([...REQUEST, ...bytes]));
   const first = read();
@@ -124,13 +124,13 @@ test("a connection remembers a few small header blocks, however many come, and n
   expect(read(...many)).not.toBe(read(...many));
 });
 
-test("blocks that differ only in bytes which are no text have headers of their own", () => {
+test("blocks that differ only in non-text bytes are cached separately", () => {
   const reader = new RequestHeaderReader(10_000);
   const methods = [0x82, 0x83].map((method) => reader.read(Buffer.from([method, 0x86, 0x84])));
   expect(methods).toMatchObject([{ ":method": "GET" }, { ":method": "POST" }]);
 });
 
-test("a text in Huffman's code ends with ones, and with less than a byte of them", () => {
+test("Huffman padding must consist of at most seven one bits", () => {
   expect(decodeHuffman(Buffer.alloc(0))).toBe("");
   expect(decodeHuffman(Buffer.from("1f", "hex"))).toBe("a");
   expect(decodeHuffman(Buffer.from("18", "hex"))).toBeUndefined();
@@ -139,7 +139,7 @@ test("a text in Huffman's code ends with ones, and with less than a byte of them
 });
 
 const name = fc.stringMatching(/^x-[a-z0-9_-]{1,20}$/);
-// Latin letters, as bytes; white space at either end would not be theirs.
+// Values are Latin-1 and trimmed, because surrounding whitespace is not part of a value.
 const value = fc
   .array(fc.oneof(fc.integer({ min: 0x20, max: 0x7e }), fc.integer({ min: 0x80, max: 0xff })), {
     maxLength: 200,
@@ -147,7 +147,7 @@ const value = fc
   .map((codes) => String.fromCharCode(...codes).trim());
 const fields = fc.dictionary(name, value, { maxKeys: 8 });
 
-test("Node's client sends any fields, and gets them back before the answer and after it", async () => {
+test("fields from Node's client round-trip as headers and trailers", async () => {
   const server = await serverOf(
     (stream) =>
       stream.receive({
@@ -178,7 +178,7 @@ test("Node's client sends any fields, and gets them back before the answer and a
   await server.close();
 });
 
-test("the same bytes mean what the table says now, whether a request or what followed its body has changed it", () => {
+test("cached blocks reflect table changes made by headers and trailers", () => {
   const added = (value: string) => Buffer.from([0x40, 3, ...Buffer.from("x-a"), 1, ...Buffer.from(value)]);
   const begin = [added("1"), added("2")];
   const step = fc.record({
@@ -202,7 +202,7 @@ test("the same bytes mean what the table says now, whether a request or what fol
   );
 });
 
-test("the same bytes mean what the table says now, also when a request that was too large has changed it", () => {
+test("cached blocks reflect table changes made by an oversized request", () => {
   const reader = new RequestHeaderReader(200);
   const read = (fields: string) => reader.read(Buffer.concat([REQUEST, Buffer.from(fields, "latin1")]));
   const added = (value: string) => `\x40\x03x-a\x01${value}`;
@@ -213,13 +213,13 @@ test("the same bytes mean what the table says now, also when a request that was 
   expect(read(newest)).toHaveProperty("x-a", "2");
 });
 
-test("a header that comes in parts is one, as Node has it", () => {
+test("repeated headers are joined as in Node.js", () => {
   const fields = ["cookie", "set-cookie", "x-a"].flatMap((name) => [literal(name, "1"), literal(name, "2")]);
   const headers = new RequestHeaderReader(10_000).read(Buffer.concat([REQUEST, ...fields]));
   expect(headers).toMatchObject({ cookie: "1; 2", "set-cookie": ["1", "2"], "x-a": "1, 2" });
 });
 
-test("what HTTP/2 has no place for is malformed in a request, and is not sent: it would mean something in HTTP/1.1", () => {
+test("fields that HTTP/2 forbids are rejected in requests and never sent", () => {
   const read = (name: string, value: string) =>
     new RequestHeaderReader(10_000).read(Buffer.concat([REQUEST, literal(name, value)]));
   const unfit = [
@@ -235,8 +235,8 @@ test("what HTTP/2 has no place for is malformed in a request, and is not sent: i
   expect(read("te", "trailers")).toMatchObject({ te: "trailers" });
 });
 
-test("headers that have a number are those that Node means by it, either way", async () => {
-  /** Of the connection or the body, or made into a list. */
+test("static table indexes match Node's in both directions", async () => {
+  /** These headers describe the connection or the body, or are parsed into a list. */
   const others = [
     "connection",
     "http2-settings",

@@ -1,5 +1,5 @@
-// Where there is no room for others, a connection gives its place up if it has nothing to do. One that is new has not said yet what it
-// wants.
+// At the connection limit, idle connections are closed to admit others. A new connection is not idle, because it has had no
+// chance to send a request.
 
 import { expect, test } from "vitest";
 import { encodeHeaders } from "../../../src/rpc/http2/header-encoder.js";
@@ -9,7 +9,7 @@ import { budgetOf } from "../support/memory.js";
 import { CountingClient } from "./counting-client.js";
 import { PREFACE, SETTINGS } from "./raw-client.js";
 
-test("a connection gives its place up when it has shown what it speaks, and nothing is under way on it", () => {
+test("a connection is idle only after its handshake and with no request in flight", () => {
   const client = new CountingClient();
   const served: ServerStream[] = [];
   const connection = new ServerConnection({

@@ -1,4 +1,4 @@
-// One connection without a network, whose frames are told in words.
+// An in-memory server connection whose outgoing frames are rendered as text.
 
 import { constants } from "node:http2";
 import { onTestFinished } from "vitest";
@@ -70,7 +70,7 @@ function inWords({ type, flags, streamId, payload }: Frame): string {
   }
 }
 
-/** Of a client that has said nothing yet. */
+/** Creates a connection whose client has sent nothing yet. */
 export function newConnection(limits: Partial<ServerConnectionLimits> = {}) {
   const frames = new FrameSplitter();
   const socket = new NearSocket((bytes) => frames.push(bytes));
@@ -95,7 +95,7 @@ export function newConnection(limits: Partial<ServerConnectionLimits> = {}) {
       if (stream === undefined) throw new Error(`stream ${id} is not served`);
       return stream;
     },
-    /** Sends these, and resolves with all that the client has heard since the last time. */
+    /** Sends the frames and resolves with those that the client has received since the last call. */
     hears: async (...sent: readonly Buffer[]): Promise<string[]> => {
       for (const bytes of sent) socket.emit("data", bytes);
       await new Promise((resolve) => setImmediate(resolve));
@@ -106,7 +106,7 @@ export function newConnection(limits: Partial<ServerConnectionLimits> = {}) {
   };
 }
 
-/** Both sides have sent their settings. */
+/** Creates a connection on which both sides have sent their settings. */
 export async function readyConnection(limits: Partial<ServerConnectionLimits> = {}) {
   const near = newConnection(limits);
   await near.hears(PREFACE, SETTINGS);

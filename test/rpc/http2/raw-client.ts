@@ -1,4 +1,4 @@
-// A client of HTTP/2 that sends whatever frames a test wants, and tells what comes back.
+// An HTTP/2 client that sends arbitrary frames and returns those that it receives.
 
 import { once } from "node:events";
 import type { AddressInfo } from "node:net";
@@ -59,12 +59,12 @@ export function uint32(value: number): Buffer {
   return bytes;
 }
 
-/** Name and value as they are. */
+/** Encodes a literal field without indexing or Huffman coding. */
 export function literal(name: string, value: string): Buffer {
   return Buffer.from([0, name.length, ...Buffer.from(name), value.length, ...Buffer.from(value)]);
 }
 
-/** Takes what comes apart. */
+/** Splits received bytes into frames. */
 export class FrameSplitter {
   #bytes = Buffer.alloc(0);
 
@@ -72,7 +72,7 @@ export class FrameSplitter {
     this.#bytes = Buffer.concat([this.#bytes, piece]);
   }
 
-  /** Undefined: the next one is not whole yet. */
+  /** Returns undefined if the next frame is incomplete. */
   take(): Frame | undefined {
     const bytes = this.#bytes;
     if (bytes.length < HEADER_BYTES) return undefined;
@@ -87,7 +87,7 @@ export class FrameSplitter {
 export interface RawClient {
   readonly socket: Socket;
   send(...frames: readonly Uint8Array[]): void;
-  /** The next frame of this kind; what comes before it is passed over. Undefined: the connection has ended. */
+  /** Skips to the next frame of this type. Resolves with undefined if the connection has ended. */
   next(type: number): Promise<Frame | undefined>;
   close(): Promise<void>;
 }
@@ -105,7 +105,7 @@ export interface RawServer {
   close(): Promise<void>;
 }
 
-/** A server that has nothing but `serve`. */
+/** Starts a minimal server that passes every stream to `serve`. */
 export async function serverOf(
   serve: (stream: ServerStream) => void,
   limits: Partial<ServerConnectionLimits> = {},
@@ -133,7 +133,7 @@ export async function serverOf(
   };
 }
 
-/** Connects to `serverOf`. */
+/** Starts a server with `serverOf` and connects to it. */
 export async function rawClient(...server: Parameters<typeof serverOf>): Promise<RawClient> {
   const { port, close } = await serverOf(...server);
   const socket = connect(port, "127.0.0.1");

@@ -1,4 +1,4 @@
-// All that a connection says in reply to its client, and all that it does when it ends.
+// Tests the frames that a connection sends in reply to its client, and how it closes.
 
 import { describe, expect, test } from "vitest";
 import { body, get, newConnection, OK, post, readyConnection, room, settings } from "./near-connection.js";
@@ -15,12 +15,12 @@ test.each([
   [WINDOW + 1, ["WINDOW_UPDATE 0: 1"]],
   [WINDOW, []],
   [1_000, []],
-])("a connection with a window of %i bytes tells its limits first", async (sessionWindowBytes, more) => {
+])("a connection with a window of %i bytes announces its limits first", async (sessionWindowBytes, more) => {
   const { hears } = newConnection({ maxConcurrentStreams: 7, streamWindowBytes: 900, sessionWindowBytes });
   expect(await hears()).toEqual(["SETTINGS 3=7 4=900 6=65536", ...more]);
 });
 
-test("a connection is ready with its client's first settings, once", async () => {
+test("a connection becomes ready once, on the client's first SETTINGS", async () => {
   const { hears, events } = newConnection();
   await hears(PREFACE);
   expect(events).toEqual([]);
@@ -30,8 +30,8 @@ test("a connection is ready with its client's first settings, once", async () =>
 
 test.each([
   ["PING", [PING], ["PING 12345678, ACK"]],
-  ["the answer to a PING", [frame(Type.ping, ACK, 0, Buffer.alloc(8))], []],
-  ["the answer to SETTINGS", [frame(Type.settings, ACK, 0)], []],
+  ["a PING acknowledgement", [frame(Type.ping, ACK, 0, Buffer.alloc(8))], []],
+  ["a SETTINGS acknowledgement", [frame(Type.settings, ACK, 0)], []],
   ["the lowest settings", [settings([2, 0], [4, 0], [5, 16_384])], ["SETTINGS, ACK"]],
   [
     "the highest settings",
@@ -39,28 +39,28 @@ test.each([
     ["SETTINGS, ACK"],
   ],
   ["the largest windows", [room(0, MAX_WINDOW - WINDOW), room(1, MAX_WINDOW - WINDOW)], []],
-  ["room with the reserved bit", [room(0, 2 ** 31 + 1), room(1, 2 ** 31 + 1)], []],
+  ["a WINDOW_UPDATE with the reserved bit", [room(0, 2 ** 31 + 1), room(1, 2 ** 31 + 1)], []],
   ["GOAWAY", [frame(Type.goaway, 0, 0, Buffer.alloc(8))], []],
-  ["what crossed the end of another request", [get(3), cancel(3), room(3, 1), cancel(3)], []],
+  ["late frames for a closed stream", [get(3), cancel(3), room(3, 1), cancel(3)], []],
   [
-    "the body of a request that is malformed",
+    "the body of a malformed request",
     [frame(Type.headers, END_HEADERS, 3), body(3, 1)],
     ["RST_STREAM 3: PROTOCOL_ERROR"],
   ],
   ["DATA after the end of another request", [get(3), body(3, 1)], ["RST_STREAM 3: STREAM_CLOSED"]],
   ["HEADERS after the end of another request", [get(3), get(3)], ["RST_STREAM 3: STREAM_CLOSED"]],
   [
-    "a setting that makes another window too large",
+    "a setting that overflows another stream's window",
     [get(3), room(3, MAX_WINDOW - WINDOW), settings([4, WINDOW + 1])],
     ["RST_STREAM 3: FLOW_CONTROL_ERROR", "SETTINGS, ACK"],
   ],
-])("a request goes on beside %s", async (_, sent, replies) => {
+])("an open request is unaffected by %s", async (_, sent, replies) => {
   const { hears, stream, events } = await readyConnection();
   expect(await hears(post(1), ...sent)).toEqual(replies);
   expect({ hasEnded: stream(1).hasEnded, events }).toEqual({ hasEnded: false, events: [] });
 });
 
-test("the first header block says that there is no table, and long ones go on in further frames", async () => {
+test("the first header block disables the table, and long blocks use CONTINUATION", async () => {
   const { hears, stream } = await readyConnection();
   await hears(get(1), get(3), get(5));
   stream(1).respond(OK);
@@ -75,23 +75,23 @@ test("the first header block says that there is no table, and long ones go on in
   ]);
 });
 
-describe("what costs the server more than its client", () => {
+describe("the reset rate limit", () => {
   test.each<[string, (id: number) => Buffer[]]>([
     ["settings", () => [SETTINGS]],
     ["cancelled calls", (id) => [post(id), cancel(id)]],
-    ["cancellations of a call that is over", () => [cancel(1)]],
+    ["cancellations of a finished call", () => [cancel(1)]],
     ["malformed requests", (id) => [frame(Type.headers, END_HEADERS | END_STREAM, id)]],
-    ["broken rules of a stream", (id) => [post(id), room(id, 0)]],
-    ["requests beyond their number", (id) => (id === 3 ? [get(3), get(5)] : [get(id + 2)])],
-  ])("is let pass as often as the limit says, and no more: %s", async (_, framesOf) => {
-    // The first settings count, too, and so does the first call.
+    ["stream errors", (id) => [post(id), room(id, 0)]],
+    ["requests beyond the concurrency limit", (id) => (id === 3 ? [get(3), get(5)] : [get(id + 2)])],
+  ])("closes the connection once it is exceeded by %s", async (_, framesOf) => {
+    // The initial SETTINGS and the first call also count.
     const { hears, events } = await readyConnection({ streamResetBurst: 5, maxConcurrentStreams: 1 });
     await hears(post(1), cancel(1), ...[3, 5, 7].flatMap(framesOf));
     expect(events).toEqual([]);
     expect(await hears(...framesOf(9))).toEqual([expect.stringMatching(/^GOAWAY .* ENHANCE_YOUR_CALM/)]);
   });
 
-  test("does not include streams that the client cancels after a response", async () => {
+  test("does not count streams that the client cancels after a response", async () => {
     const { hears, stream, events } = await readyConnection({ streamResetBurst: 2 });
     for (const id of [1, 3, 5, 7]) {
       await hears(post(id));
@@ -101,7 +101,7 @@ describe("what costs the server more than its client", () => {
     expect(events).toEqual([]);
   });
 
-  test("is not what the server gives up itself, nor PINGs whose answers are read", async () => {
+  test("does not count the server's own resets, or PINGs whose replies are read", async () => {
     const { hears, stream, events } = await readyConnection({ streamResetBurst: 1 });
     await hears(get(1), get(3));
     for (const id of [1, 3]) stream(id).reset(0);
@@ -110,8 +110,8 @@ describe("what costs the server more than its client", () => {
   });
 });
 
-describe("a connection that closes", () => {
-  test("says so once, and ends when the last answer is out", async () => {
+describe("a closing connection", () => {
+  test("sends one GOAWAY and ends after the last response", async () => {
     const { hears, connection, socket, stream } = await readyConnection();
     await hears(get(1), get(3));
     connection.close();
@@ -128,7 +128,7 @@ describe("a connection that closes", () => {
     expect(socket.writableEnded).toBe(true);
   });
 
-  test("to make room does not wait for its client to leave", async () => {
+  test("does not wait for its client when it is closed as idle", async () => {
     const { hears, connection, socket } = await readyConnection();
     connection.closeIfIdle();
     expect(await hears()).toEqual(["GOAWAY after 0: NO_ERROR"]);
@@ -136,8 +136,8 @@ describe("a connection that closes", () => {
   });
 });
 
-describe("a connection that fails", () => {
-  test("tells both sides why, ends its calls at once, and takes nothing more in", async () => {
+describe("a failed connection", () => {
+  test("reports the error to both sides, ends its streams and ignores further input", async () => {
     const { hears, connection, socket, served, stream, events } = await readyConnection();
     await hears(post(1));
     socket.emit("data", Buffer.concat([get(3), FORBIDDEN, get(5)]));
@@ -149,7 +149,7 @@ describe("a connection that fails", () => {
     expect({ stream: stream(1).hasEnded, socket: socket.destroyed }).toEqual({ stream: true, socket: true });
   });
 
-  test("keeps the words of an unexpected error to itself", async () => {
+  test("hides the message of an unexpected error from the client", async () => {
     const { hears, stream, events } = await readyConnection();
     await hears(post(1));
     stream(1).receive({
@@ -163,9 +163,9 @@ describe("a connection that fails", () => {
   });
 
   test.each([
-    ["gets its last words", 10, false],
-    ["is cut off", 100_000, true],
-  ])("and has a slow client: that %s when %i bytes wait for it", async (_, bytes, isCut) => {
+    ["lingers for the GOAWAY", 10, false],
+    ["is destroyed", 100_000, true],
+  ])("%s when %i bytes are queued for a slow client", async (_, bytes, isCut) => {
     const { hears, socket, stream } = await readyConnection();
     await hears(get(1), room(0, bytes), room(1, bytes));
     socket.isRead = false;

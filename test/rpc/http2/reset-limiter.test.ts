@@ -1,12 +1,10 @@
-// What costs the server more than its client: a number of times at once, and so often per second from then on.
-
 import { afterEach, beforeEach, expect, test, vi } from "vitest";
 import { ResetLimiter } from "../../../src/rpc/http2/reset-limiter.js";
 
 beforeEach(() => void vi.useFakeTimers({ toFake: ["performance"] }));
 afterEach(() => void vi.useRealTimers());
 
-/** What becomes of resets, each so long after the one before. */
+/** Returns the verdict for each reset. `waits` are the delays between resets. */
 function verdicts(limiter: ResetLimiter, ...waits: readonly number[]): ("admitted" | "refused")[] {
   return waits.map((ms) => {
     vi.advanceTimersByTime(ms);
@@ -16,7 +14,7 @@ function verdicts(limiter: ResetLimiter, ...waits: readonly number[]): ("admitte
 
 const limits = { streamResetBurst: 3, streamResetsPerSecond: 2 };
 
-test("as many as may be at once, and no more", () => {
+test("admits one burst of resets and no more", () => {
   expect(verdicts(new ResetLimiter(limits), 0, 0, 0, 0)).toEqual([
     "admitted",
     "admitted",
@@ -25,14 +23,14 @@ test("as many as may be at once, and no more", () => {
   ]);
 });
 
-test("then as many as may be per second, and no more", () => {
+test("admits resets at the configured rate after a burst", () => {
   const limiter = new ResetLimiter(limits);
   const steady = Array.from({ length: 20 }, () => 500);
   expect(verdicts(limiter, 0, 0, 0, ...steady)).not.toContain("refused");
   expect(verdicts(limiter, 400)).toEqual(["refused"]);
 });
 
-test("however long there was none", () => {
+test("an idle period restores at most one burst", () => {
   const limiter = new ResetLimiter(limits);
   expect(verdicts(limiter, 0, 3_600_000, 0, 0, 0)).toEqual([
     "admitted",

@@ -1,4 +1,4 @@
-// What RFC 9113 and RFC 7541 forbid, and what becomes of a connection on which it is done. Everything else may go on.
+// Tests how a connection handles violations of RFC 9113 and RFC 7541, and that it tolerates everything else.
 
 import { constants } from "node:http2";
 import { afterEach, expect, test } from "vitest";
@@ -51,7 +51,7 @@ const request = (...fields: readonly Buffer[]) =>
 let client: RawClient | undefined;
 afterEach(() => client?.close());
 
-/** Answers when the request is whole. */
+/** Echoes the body once the request is complete. */
 function echo(stream: ServerStream): void {
   const pieces: Buffer[] = [];
   stream.receive({
@@ -65,20 +65,20 @@ function echo(stream: ServerStream): void {
 }
 
 test.each([
-  ["a preface that is none", PROTOCOL_ERROR, [Buffer.from("GET / HTTP/1.1\r\n\r\n")]],
-  ["anything before SETTINGS", PROTOCOL_ERROR, [PREFACE, frame(ping, 0, 0, Buffer.alloc(8))]],
-  ["DATA of the connection", PROTOCOL_ERROR, [frame(data, 0, 0)]],
-  ["DATA of a stream that is not open yet", PROTOCOL_ERROR, [frame(data, 0, 1)]],
-  ["DATA after the end", STREAM_CLOSED, [request(), frame(data, 0, 1)]],
+  ["an invalid preface", PROTOCOL_ERROR, [Buffer.from("GET / HTTP/1.1\r\n\r\n")]],
+  ["a frame before SETTINGS", PROTOCOL_ERROR, [PREFACE, frame(ping, 0, 0, Buffer.alloc(8))]],
+  ["DATA on stream 0", PROTOCOL_ERROR, [frame(data, 0, 0)]],
+  ["DATA on an idle stream", PROTOCOL_ERROR, [frame(data, 0, 1)]],
+  ["DATA after END_STREAM", STREAM_CLOSED, [request(), frame(data, 0, 1)]],
   [
-    "more padding than DATA",
+    "padding that exceeds its DATA frame",
     PROTOCOL_ERROR,
     [frame(headers, OPEN, 1, REQUEST), frame(data, PADDED, 1, [5, 0])],
   ],
-  ["HEADERS of the connection", PROTOCOL_ERROR, [frame(headers, WHOLE, 0, REQUEST)]],
-  ["HEADERS of a stream with an even number", PROTOCOL_ERROR, [frame(headers, WHOLE, 2, REQUEST)]],
+  ["HEADERS on stream 0", PROTOCOL_ERROR, [frame(headers, WHOLE, 0, REQUEST)]],
+  ["HEADERS on an even-numbered stream", PROTOCOL_ERROR, [frame(headers, WHOLE, 2, REQUEST)]],
   [
-    "HEADERS of a stream that was passed over",
+    "HEADERS on a skipped stream",
     STREAM_CLOSED,
     [frame(headers, OPEN, 5, REQUEST), frame(headers, OPEN, 3, REQUEST)],
   ],
@@ -88,68 +88,64 @@ test.each([
     [frame(headers, WHOLE | PRIORITY, 1, [...uint32(1), 0, ...REQUEST])],
   ],
   [
-    "a header block that another frame interrupts",
+    "an interrupted header block",
     PROTOCOL_ERROR,
     [frame(headers, END_STREAM, 1, REQUEST), frame(ping, 0, 0, Buffer.alloc(8))],
   ],
-  ["CONTINUATION of nothing", PROTOCOL_ERROR, [frame(continuation, END_HEADERS, 1)]],
+  ["CONTINUATION without HEADERS", PROTOCOL_ERROR, [frame(continuation, END_HEADERS, 1)]],
   [
-    "a header block without an end",
+    "an endless header block",
     ENHANCE_YOUR_CALM,
     [
       frame(headers, END_STREAM, 1, REQUEST),
       ...Array.from({ length: 10_000 }, () => frame(continuation, 0, 1)),
     ],
   ],
-  ["a field that no table has", COMPRESSION_ERROR, [frame(headers, WHOLE, 1, [0xbe + 10])]],
-  ["a field without an end", COMPRESSION_ERROR, [frame(headers, WHOLE, 1, [0x40, 0x0a, 0x61])]],
+  ["an out-of-range field index", COMPRESSION_ERROR, [frame(headers, WHOLE, 1, [0xbe + 10])]],
+  ["a truncated field", COMPRESSION_ERROR, [frame(headers, WHOLE, 1, [0x40, 0x0a, 0x61])]],
   [
-    "a number without an end",
+    "an unterminated integer",
     COMPRESSION_ERROR,
     [frame(headers, WHOLE, 1, [0xff, ...Buffer.alloc(20, 0xff)])],
   ],
   [
-    "Huffman's code with an end in it",
+    "a Huffman string that contains EOS",
     COMPRESSION_ERROR,
     [frame(headers, WHOLE, 1, [0, 0x84, 0xff, 0xff, 0xff, 0xff, 0])],
   ],
+  ["an oversized table size update", COMPRESSION_ERROR, [frame(headers, WHOLE, 1, [0x3f, 0xe2, 0x1f])]],
+  ["a table size update after a field", COMPRESSION_ERROR, [frame(headers, WHOLE, 1, [...REQUEST, 0x20])]],
+  ["a field with index 0", COMPRESSION_ERROR, [frame(headers, WHOLE, 1, [0x80])]],
   [
-    "a table that is larger than it may be",
-    COMPRESSION_ERROR,
-    [frame(headers, WHOLE, 1, [0x3f, 0xe2, 0x1f])],
-  ],
-  ["a table that changes after a field", COMPRESSION_ERROR, [frame(headers, WHOLE, 1, [...REQUEST, 0x20])]],
-  ["a field with the number 0", COMPRESSION_ERROR, [frame(headers, WHOLE, 1, [0x80])]],
-  [
-    "a number that is filled up with zeros",
+    "an integer padded with zeros",
     COMPRESSION_ERROR,
     [frame(headers, WHOLE, 1, [0x3f, ...Buffer.alloc(20, 0x80), 0])],
   ],
   ["a field without a value", COMPRESSION_ERROR, [frame(headers, WHOLE, 1, [...REQUEST, 0x01])]],
-  ["a value that is cut short", COMPRESSION_ERROR, [frame(headers, WHOLE, 1, [...REQUEST, 0x01, 2, 0x61])]],
-  ["PRIORITY of the connection", PROTOCOL_ERROR, [frame(priority, 0, 0, Buffer.alloc(5))]],
-  ["PRIORITY that is too short", FRAME_SIZE_ERROR, [frame(priority, 0, 1, Buffer.alloc(4))]],
-  ["RST_STREAM of a stream that is not open yet", PROTOCOL_ERROR, [frame(rstStream, 0, 1, uint32(8))]],
-  ["SETTINGS of a stream", PROTOCOL_ERROR, [frame(settings, 0, 1)]],
-  ["SETTINGS that end in the middle", FRAME_SIZE_ERROR, [frame(settings, 0, 0, [0, 4, 0])]],
-  [
-    "SETTINGS that are acknowledged with settings",
-    FRAME_SIZE_ERROR,
-    [frame(settings, ACK, 0, Buffer.alloc(6))],
-  ],
-  ["ENABLE_PUSH that is neither", PROTOCOL_ERROR, [setting(2, 2)]],
+  ["a truncated value", COMPRESSION_ERROR, [frame(headers, WHOLE, 1, [...REQUEST, 0x01, 2, 0x61])]],
+  ["PRIORITY on stream 0", PROTOCOL_ERROR, [frame(priority, 0, 0, Buffer.alloc(5))]],
+  ["a short PRIORITY frame", FRAME_SIZE_ERROR, [frame(priority, 0, 1, Buffer.alloc(4))]],
+  ["RST_STREAM on an idle stream", PROTOCOL_ERROR, [frame(rstStream, 0, 1, uint32(8))]],
+  ["SETTINGS on a stream", PROTOCOL_ERROR, [frame(settings, 0, 1)]],
+  ["a truncated SETTINGS frame", FRAME_SIZE_ERROR, [frame(settings, 0, 0, [0, 4, 0])]],
+  ["a SETTINGS acknowledgement with a payload", FRAME_SIZE_ERROR, [frame(settings, ACK, 0, Buffer.alloc(6))]],
+  ["ENABLE_PUSH other than 0 or 1", PROTOCOL_ERROR, [setting(2, 2)]],
   ["INITIAL_WINDOW_SIZE that is too large", FLOW_CONTROL_ERROR, [setting(4, MAX_WINDOW + 1)]],
   ["MAX_FRAME_SIZE that is too small", PROTOCOL_ERROR, [setting(5, 16_383)]],
   ["MAX_FRAME_SIZE that is too large", PROTOCOL_ERROR, [setting(5, 2 ** 24)]],
   ["PUSH_PROMISE", PROTOCOL_ERROR, [frame(pushPromise, END_HEADERS, 1, Buffer.alloc(4))]],
-  ["PING of a stream", PROTOCOL_ERROR, [frame(ping, 0, 1, Buffer.alloc(8))]],
-  ["PING that is too short", FRAME_SIZE_ERROR, [frame(ping, 0, 0, Buffer.alloc(7))]],
-  ["GOAWAY of a stream", PROTOCOL_ERROR, [frame(goaway, 0, 1, Buffer.alloc(8))]],
-  ["WINDOW_UPDATE by nothing", PROTOCOL_ERROR, [frame(windowUpdate, 0, 0, uint32(0))]],
-  ["WINDOW_UPDATE by too much", FLOW_CONTROL_ERROR, [frame(windowUpdate, 0, 0, uint32(MAX_WINDOW))]],
-  ["WINDOW_UPDATE of a stream that is not open yet", PROTOCOL_ERROR, [frame(windowUpdate, 0, 1, uint32(1))]],
-  ["a frame that is too large", FRAME_SIZE_ERROR, [frame(0xee, 0, 0, Buffer.alloc(16_385))]],
-] as const)("%s ends the connection", async (_, code, frames) => {
+  ["PING on a stream", PROTOCOL_ERROR, [frame(ping, 0, 1, Buffer.alloc(8))]],
+  ["a short PING frame", FRAME_SIZE_ERROR, [frame(ping, 0, 0, Buffer.alloc(7))]],
+  ["GOAWAY on a stream", PROTOCOL_ERROR, [frame(goaway, 0, 1, Buffer.alloc(8))]],
+  ["a WINDOW_UPDATE of 0", PROTOCOL_ERROR, [frame(windowUpdate, 0, 0, uint32(0))]],
+  [
+    "a WINDOW_UPDATE that overflows the window",
+    FLOW_CONTROL_ERROR,
+    [frame(windowUpdate, 0, 0, uint32(MAX_WINDOW))],
+  ],
+  ["WINDOW_UPDATE on an idle stream", PROTOCOL_ERROR, [frame(windowUpdate, 0, 1, uint32(1))]],
+  ["an oversized frame", FRAME_SIZE_ERROR, [frame(0xee, 0, 0, Buffer.alloc(16_385))]],
+] as const)("%s closes the connection", async (_, code, frames) => {
   client = await rawClient(echo);
   const [first] = frames;
   const hasPreface = first === frames[0] && (first.includes("HTTP/") || first === PREFACE);
@@ -159,12 +155,12 @@ test.each([
 });
 
 test.each([
-  ["a name in capitals", PROTOCOL_ERROR, [request(literal("Upper", "x"))]],
-  ["a value of two lines", PROTOCOL_ERROR, [request(literal("x", "a\r\nb"))]],
-  ["a pseudo header that nobody knows", PROTOCOL_ERROR, [request(literal(":other", "x"))]],
-  ["a pseudo header twice", PROTOCOL_ERROR, [request(literal(":path", "/"))]],
+  ["an upper-case field name", PROTOCOL_ERROR, [request(literal("Upper", "x"))]],
+  ["a line break in a value", PROTOCOL_ERROR, [request(literal("x", "a\r\nb"))]],
+  ["an unknown pseudo-header", PROTOCOL_ERROR, [request(literal(":other", "x"))]],
+  ["a duplicate pseudo-header", PROTOCOL_ERROR, [request(literal(":path", "/"))]],
   [
-    "a pseudo header after others",
+    "a pseudo-header after a regular header",
     PROTOCOL_ERROR,
     [frame(headers, WHOLE, 1, [0x83, 0x86, ...literal("x", "y"), 0x84])],
   ],
@@ -172,10 +168,10 @@ test.each([
   ["no method", PROTOCOL_ERROR, [frame(headers, WHOLE, 1, REQUEST.subarray(1))]],
   ["no scheme", PROTOCOL_ERROR, [frame(headers, WHOLE, 1, [0x83, 0x84])]],
   ["an empty path", PROTOCOL_ERROR, [frame(headers, WHOLE, 1, [0x83, 0x86, ...literal(":path", "")])]],
-  ["a pseudo header of two lines", PROTOCOL_ERROR, [request(literal(":authority", "a\r\nb"))]],
-  ["a pseudo header of answers", PROTOCOL_ERROR, [request(literal(":status", "200"))]],
+  ["a line break in a pseudo-header", PROTOCOL_ERROR, [request(literal(":authority", "a\r\nb"))]],
+  ["a response pseudo-header", PROTOCOL_ERROR, [request(literal(":status", "200"))]],
   [
-    "more bytes than it says",
+    "a body longer than its content-length",
     PROTOCOL_ERROR,
     [
       frame(headers, OPEN, 1, [...REQUEST, ...literal("content-length", "1")]),
@@ -183,19 +179,19 @@ test.each([
     ],
   ],
   [
-    "fewer bytes before its trailers than it says",
+    "trailers after a body that is too short",
     PROTOCOL_ERROR,
     [frame(headers, OPEN, 1, [...REQUEST, ...literal("content-length", "1")]), frame(headers, WHOLE, 1)],
   ],
-  ["headers of a connection", PROTOCOL_ERROR, [request(literal("connection", "close"))]],
-  ["another length than it says", PROTOCOL_ERROR, [request(literal("content-length", "1"))]],
+  ["a connection-specific header", PROTOCOL_ERROR, [request(literal("connection", "close"))]],
+  ["a content-length but no body", PROTOCOL_ERROR, [request(literal("content-length", "1"))]],
   [
-    "trailers that are not the end",
+    "trailers without END_STREAM",
     PROTOCOL_ERROR,
     [frame(headers, OPEN, 1, REQUEST), frame(headers, OPEN, 1, literal("x", "y"))],
   ],
   [
-    "more data than it has room for",
+    "data beyond its window",
     FLOW_CONTROL_ERROR,
     [
       frame(headers, OPEN, 1, REQUEST),
@@ -203,20 +199,20 @@ test.each([
     ],
   ],
   [
-    "a window that grows by nothing",
+    "a WINDOW_UPDATE of 0",
     PROTOCOL_ERROR,
     [frame(headers, OPEN, 1, REQUEST), frame(windowUpdate, 0, 1, uint32(0))],
   ],
   [
-    "a window that is too large",
+    "a window overflow",
     FLOW_CONTROL_ERROR,
     [frame(headers, OPEN, 1, REQUEST), frame(windowUpdate, 0, 1, uint32(MAX_WINDOW))],
   ],
   [
-    "fields that are large once they are written out",
+    "fields that are too large when decompressed",
     ENHANCE_YOUR_CALM,
     [
-      // One field of 4,000 letters goes into the table, and comes again by its number.
+      // One field of 4,000 characters is added to the table and then repeated by index.
       frame(headers, WHOLE, 1, [
         ...REQUEST,
         ...[0x40, 1, 0x61, 0x7f, 0xa1, 0x1e, ...Buffer.alloc(4_000, "a")],
@@ -224,11 +220,11 @@ test.each([
       ]),
     ],
   ],
-] as const)("a request with %s is given up, and others are served", async (_, code, frames) => {
+] as const)("a request with %s is reset, and others are served", async (_, code, frames) => {
   const paused = code === FLOW_CONTROL_ERROR;
   client = await rawClient((stream) => {
     echo(stream);
-    // What was taken in could come again.
+    // Consuming the data would replenish the window.
     if (paused && stream.id === 1) stream.pause();
   });
   client.send(PREFACE, SETTINGS, ...frames);
@@ -238,7 +234,7 @@ test.each([
   expect((await client.next(data))?.payload.toString()).toBe("ab");
 });
 
-test("a request of as many bytes as it says is served", async () => {
+test("a request that matches its content-length is served", async () => {
   client = await rawClient(echo);
   const length = Buffer.concat([REQUEST, literal("content-length", "2")]);
   client.send(PREFACE, SETTINGS, frame(headers, OPEN, 1, length));
@@ -246,14 +242,14 @@ test("a request of as many bytes as it says is served", async () => {
   expect((await client.next(data))?.payload.toString()).toBe("ab");
 });
 
-test("more requests at once than may be are refused", async () => {
+test("requests beyond the concurrency limit are refused", async () => {
   client = await rawClient(() => undefined, { maxConcurrentStreams: 2 });
   client.send(PREFACE, SETTINGS, ...[1, 3, 5].map((id) => frame(headers, WHOLE, id, REQUEST)));
   const reset = await client.next(rstStream);
   expect([reset?.streamId, reset?.payload.readUInt32BE()]).toEqual([5, REFUSED_STREAM]);
 });
 
-test("what was on its way when a request was given up is passed over", async () => {
+test("frames in flight for a reset stream are ignored", async () => {
   client = await rawClient((stream) => (stream.id === 1 ? stream.reset(ENHANCE_YOUR_CALM) : echo(stream)));
   client.send(
     ...[
@@ -268,7 +264,7 @@ test("what was on its way when a request was given up is passed over", async () 
   expect((await client.next(data))?.streamId).toBe(3);
 });
 
-test("the last thousand requests that were given up are remembered, and no more", async () => {
+test("only the last 1,000 reset streams are remembered", async () => {
   client = await rawClient((stream) => stream.reset(ENHANCE_YOUR_CALM));
   const requests = Array.from({ length: 1_001 }, (_, nth) => frame(headers, OPEN, 2 * nth + 1, REQUEST));
   client.send(PREFACE, SETTINGS, ...requests, frame(data, 0, 3, [1]), frame(ping, 0, 0, Buffer.alloc(8)));
@@ -283,13 +279,13 @@ test.each([
     "cancelled calls",
     (id: number) => [frame(headers, OPEN, id, REQUEST), frame(rstStream, 0, id, uint32(8))],
   ],
-])("endless %s end the connection", async (_, framesOf) => {
+])("a flood of %s closes the connection", async (_, framesOf) => {
   client = await rawClient(echo, { streamResetBurst: 20, streamResetsPerSecond: 1e-6 });
   client.send(PREFACE, SETTINGS, ...Array.from({ length: 30 }, (_, at) => framesOf(2 * at + 1)).flat());
   expect((await client.next(goaway))?.payload.readUInt32BE(4)).toBe(ENHANCE_YOUR_CALM);
 });
 
-test("a client that does not read what it is told is cut off", async () => {
+test("a client that does not read PING replies is disconnected", async () => {
   client = await rawClient(echo);
   client.socket.pause();
   client.send(PREFACE, SETTINGS);
@@ -300,7 +296,7 @@ test("a client that does not read what it is told is cut off", async () => {
   }
 });
 
-test("frames, flags and settings that nobody here knows are passed over, as newer clients send them", async () => {
+test("unknown frames, flags and settings are ignored", async () => {
   client = await rawClient(echo);
   client.send(PREFACE, setting(0x7777, 1), frame(0x10, 0xff, 0, [1, 2, 3]), frame(0x10, 0, 1, [4]));
   client.send(

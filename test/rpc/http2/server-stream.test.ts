@@ -1,4 +1,4 @@
-// What the two ends of one stream hear when its handler does something too often, or too late.
+// Tests what both ends of a stream observe when its handler repeats an operation or performs it too late.
 
 import { afterEach, beforeEach, expect, test, vi } from "vitest";
 import { encodeTrailers } from "../../../src/rpc/http2/header-encoder.js";
@@ -28,7 +28,7 @@ const ENDINGS: Readonly<Record<string, (stream: ServerStream) => void>> = {
   "its client has left": (stream) => stream.close(),
 };
 
-test.each(Object.entries(ENDINGS))("nothing is added, nor waited for, after %s", (_, end) => {
+test.each(Object.entries(ENDINGS))("further writes are ignored once the stream is finished: %s", (_, end) => {
   const [plain, pushed] = [open(0), open(0)];
   expect(pushed.stream.isResponseEnded).toBe(false);
   for (const { stream } of [plain, pushed]) end(stream);
@@ -41,7 +41,7 @@ test.each(Object.entries(ENDINGS))("nothing is added, nor waited for, after %s",
   expect(pushed.heard).toEqual(plain.heard);
 });
 
-test.each(Object.entries(ENDINGS))("nothing of the request is handed out or held after %s", (_, end) => {
+test.each(Object.entries(ENDINGS))("request data is discarded once the stream is finished: %s", (_, end) => {
   const { stream, heard, events } = open(0);
   stream.pause();
   end(stream);
@@ -52,7 +52,7 @@ test.each(Object.entries(ENDINGS))("nothing of the request is handed out or held
   expect(events.filter((event) => event !== "close")).toEqual([]);
 });
 
-test("a stream that is given up drops what waits either way, and tells of its end once", () => {
+test("a reset drops buffered data in both directions and reports the close once", () => {
   const { stream, heard, events, widen } = open(0);
   stream.onEnd(() => events.push("listener"));
   stream.pause();
@@ -67,7 +67,7 @@ test("a stream that is given up drops what waits either way, and tells of its en
   expect([stream.hasMore, events]).toEqual([false, ["close", "listener"]]);
 });
 
-test("the end of a request is told once, however often it is resumed", () => {
+test("the end of a request is reported once, however often the stream is resumed", () => {
   const { stream, events } = open();
   stream.pause();
   stream.take(Buffer.from("a"));
@@ -78,7 +78,7 @@ test("the end of a request is told once, however often it is resumed", () => {
   expect(events).toEqual(["data a", "end"]);
 });
 
-test("who pauses again at the last piece hears of the end only when it goes on", () => {
+test("pausing at the last chunk delays the end until the stream is resumed", () => {
   const { stream } = nearStream();
   const end = vi.fn();
   stream.receive({ data: () => stream.pause(), end });
@@ -91,7 +91,7 @@ test("who pauses again at the last piece hears of the end only when it goes on",
   expect(end).toHaveBeenCalledOnce();
 });
 
-test("a request that comes byte by byte while it is paused is held in a few pieces", () => {
+test("single bytes that arrive while paused are coalesced into a few chunks", () => {
   const { stream, events } = open();
   stream.pause();
   for (let bytes = 0; bytes < 1_000; bytes += 1) stream.take(Buffer.from("a"));
@@ -99,7 +99,7 @@ test("a request that comes byte by byte while it is paused is held in a few piec
   expect(events.length).toBeLessThan(20);
 });
 
-test("who had to wait is told of room when all that waited has left, and once", () => {
+test("drain fires once, when all buffered data has been sent", () => {
   const { stream, events, widen } = open(0);
   for (const text of ["ab", "cd"]) stream.write(Buffer.from(text));
   widen(3);
@@ -109,7 +109,7 @@ test("who had to wait is told of room when all that waited has left, and once", 
   expect(events).toEqual(["drain"]);
 });
 
-test("who writes when it is told of room, and has to wait again, is told again", () => {
+test("drain fires again after a write from the drain callback is buffered", () => {
   const { stream, heard, widen } = nearStream({}, 0);
   const texts = ["b", "c"];
   const drain = () => stream.write(Buffer.from(texts.shift() ?? ""));
@@ -119,7 +119,7 @@ test("who writes when it is told of room, and has to wait again, is told again",
   expect(heard.body).toBe("abc");
 });
 
-test("a client that has its answer may go on sending for two seconds, and is then told to stop without an error", () => {
+test("an unfinished request is reset with NO_ERROR two seconds after the response", () => {
   const { stream, heard, widen } = open(0);
   stream.end(Buffer.from("all"));
   vi.advanceTimersByTime(10_000);

@@ -1,5 +1,5 @@
-// A client may vanish without a word, and TCP notices only where something is sent. So a silent connection gets a PING now and then, and
-// a client that lives is never cut off for what it makes of them.
+// A client may vanish silently, which TCP detects only when data is sent. Silent connections therefore get periodic PINGs. A live
+// client is never disconnected for how it handles them.
 
 import { expect, test } from "vitest";
 import { ServerConnection } from "../../../src/rpc/http2/server-connection.js";
@@ -31,7 +31,7 @@ function open() {
   return {
     socket,
     failures,
-    /** Nothing has moved for a while. Returns the PINGs that come of it. */
+    /** Simulates an idle timeout and returns the resulting PINGs. */
     beSilent: async () => {
       socket.emit("timeout");
       await new Promise((resolve) => setImmediate(resolve));
@@ -44,7 +44,7 @@ function open() {
   };
 }
 
-test.each([true, false])("each silence is broken by one PING, answered: %s", async (isResponseEnded) => {
+test.each([true, false])("each idle timeout sends one PING (acknowledged: %s)", async (isResponseEnded) => {
   const { socket, failures, beSilent } = open();
   expect(socket.timeout).toBe(60_000);
   for (let round = 0; round < ROUNDS; round += 1) {
@@ -56,7 +56,7 @@ test.each([true, false])("each silence is broken by one PING, answered: %s", asy
   socket.destroy();
 });
 
-test("for a client that does not read, PINGs do not pile up", async () => {
+test("PINGs do not accumulate for a client that does not read", async () => {
   const { socket, failures, beSilent } = open();
   await beSilent();
   socket.isRead = false;

@@ -1,5 +1,5 @@
-// Who may send how much: answers wait for their clients, large ones share the way with small ones, and a request that is not taken
-// in holds its client back.
+// Tests flow control: responses wait for their clients, large ones interleave with small ones, and a paused request blocks its
+// client.
 
 import { afterEach, expect, onTestFinished, test, vi } from "vitest";
 import { ServerStream } from "../../../src/rpc/http2/server-stream.js";
@@ -22,7 +22,7 @@ const WINDOW = 65_535;
 let client: RawClient | undefined;
 afterEach(() => client?.close());
 
-/** Reads so many bytes of answers, and says how many were of which stream, in the order in which they came. */
+/** Reads this many bytes of responses. Returns the stream and size of each frame, in order of arrival. */
 async function read(bytes: number): Promise<[streamId: number, bytes: number][]> {
   const runs: [number, number][] = [];
   for (let left = bytes; left > 0; ) {
@@ -34,7 +34,7 @@ async function read(bytes: number): Promise<[streamId: number, bytes: number][]>
   return runs;
 }
 
-test("a large answer waits for its client, and a small one comes in between", async () => {
+test("a large response waits for its window and does not block a small one", async () => {
   let large: ServerStream | undefined;
   client = await rawClient((stream) => {
     if (stream.id === 1) large = stream;
@@ -50,7 +50,7 @@ test("a large answer waits for its client, and a small one comes in between", as
   expect(large?.hasEnded).toBe(true);
 });
 
-test("a stream without room does not hold up others, and goes on when it has some", async () => {
+test("a stream with an empty window blocks no other and resumes on an update", async () => {
   client = await rawClient((stream) => {
     stream.respond(OK);
     stream.end(Buffer.alloc(30_000));
@@ -63,13 +63,13 @@ test("a stream without room does not hold up others, and goes on when it has som
   ]);
   client.send(room(3, 20_000));
   expect((await read(20_000)).every(([id]) => id === 3)).toBe(true);
-  // It holds for streams that are open, too, and is acknowledged before it is used.
+  // The setting also applies to open streams, and is acknowledged before it is used.
   client.send(frame(Type.settings, 0, 0, [0, 4, ...uint32(30_000)]));
   expect((await client.next(Type.settings))?.flags).toBe(ACK);
   expect((await read(20_000)).every(([id]) => id === 1)).toBe(true);
 });
 
-test("an answer whose last byte was sent can end, although its client has made the windows smaller since", async () => {
+test("a fully sent response can end even if its window has become negative", async () => {
   let answer: ServerStream | undefined;
   client = await rawClient((stream) => {
     answer = stream;
@@ -86,7 +86,7 @@ test("an answer whose last byte was sent can end, although its client has made t
   expect((await client.next(Type.data))?.flags).toBe(END_STREAM);
 });
 
-test("whoever writes is told when there is room again", async () => {
+test("a blocked writer is notified when the window reopens", async () => {
   const told: string[] = [];
   client = await rawClient((stream) => {
     stream.receive({
@@ -108,7 +108,7 @@ test("whoever writes is told when there is room again", async () => {
   expect(told).toEqual(["true", "false", "room"]);
 });
 
-test("a request that is paused comes to a stop, and goes on where it was", async () => {
+test("a paused request stops and resumes without losing data", async () => {
   const taken: Buffer[] = [];
   let paused: ServerStream | undefined;
   client = await rawClient(
@@ -130,13 +130,13 @@ test("a request that is paused comes to a stop, and goes on where it was", async
   await client.next(Type.ping);
   expect(taken).toEqual([]);
   paused?.resume();
-  // Only now may more come.
+  // The window reopens only now.
   expect((await client.next(Type.windowUpdate))?.streamId).toBe(1);
   client.send(piece, frame(Type.data, END_STREAM, 1, Buffer.alloc(5)));
   expect((await client.next(Type.data))?.payload.toString()).toBe("40005");
 });
 
-test("a request may fill its window to the last byte, and its client hears of room when half of it is free", async () => {
+test("a request may fill its window, which is replenished when half is consumed", async () => {
   const { hears, stream } = await readyConnection({ streamWindowBytes: 1_000 });
   await hears(post(1));
   expect(await hears(body(1, 499))).toEqual([]);
@@ -147,9 +147,9 @@ test("a request may fill its window to the last byte, and its client hears of ro
 });
 
 test.each([
-  ["has come in full", () => [frame(Type.data, END_STREAM, 1)]],
+  ["is complete", () => [frame(Type.data, END_STREAM, 1)]],
   ["was cancelled", () => [frame(Type.rstStream, 0, 1, uint32(8))]],
-])("a request that %s is given no more room", async (_, ending) => {
+])("a request that %s gets no more window updates", async (_, ending) => {
   const { hears, stream } = await readyConnection({ streamWindowBytes: 1_000 });
   await hears(post(1));
   stream(1).pause();
@@ -160,34 +160,31 @@ test.each([
 
 test.each([
   [70_000, 70_000],
-  // No setting makes it smaller than it is at first.
+  // No setting can shrink the connection window below its initial size.
   [1_000, WINDOW],
-])(
-  "with a session window of %i bytes, all requests together may hold %i",
-  async (sessionWindowBytes, most) => {
-    const { hears, served } = await readyConnection({ sessionWindowBytes });
-    const ids = [1, 3, 5, 7, 9];
-    await hears(...ids.map(post));
-    for (const stream of served.values()) stream.pause();
-    expect(await hears(...ids.map((id) => body(id, most / ids.length)))).toEqual([]);
-    expect(await hears(body(1, 1))).toEqual([
-      "GOAWAY after 9: FLOW_CONTROL_ERROR DATA exceeds the flow-control window of the connection",
-    ]);
-  },
-);
+])("a session window of %i bytes lets all requests together buffer %i", async (sessionWindowBytes, most) => {
+  const { hears, served } = await readyConnection({ sessionWindowBytes });
+  const ids = [1, 3, 5, 7, 9];
+  await hears(...ids.map(post));
+  for (const stream of served.values()) stream.pause();
+  expect(await hears(...ids.map((id) => body(id, most / ids.length)))).toEqual([]);
+  expect(await hears(body(1, 1))).toEqual([
+    "GOAWAY after 9: FLOW_CONTROL_ERROR DATA exceeds the flow-control window of the connection",
+  ]);
+});
 
-test("the window of answers is the last one that was set, whatever else is set later", async () => {
+test("the latest INITIAL_WINDOW_SIZE applies and survives other settings", async () => {
   const { hears, stream } = await readyConnection();
   await hears(settings([4, 5], [4, 10], [3, 20]), get(1), settings([3, 30]), settings(), get(3));
   for (const id of [1, 3]) stream(id).write(Buffer.alloc(100));
   expect(await hears()).toEqual(["DATA 1: 10 bytes", "DATA 3: 10 bytes"]);
   expect(await hears(settings([4, 25]))).toEqual(["SETTINGS, ACK", "DATA 1: 15 bytes", "DATA 3: 15 bytes"]);
-  // It owes 20 bytes now.
+  // The window is now -20 bytes.
   expect(await hears(settings([4, 5]), room(1, 20))).toEqual(["SETTINGS, ACK"]);
   expect(await hears(room(1, 1))).toEqual(["DATA 1: 1 bytes"]);
 });
 
-test("answers that wait for room on the connection take turns, a frame each", async () => {
+test("responses that wait for the connection window take turns frame by frame", async () => {
   const { hears, stream } = await readyConnection();
   await hears(get(1), get(3), get(5));
   stream(1).write(Buffer.alloc(WINDOW));
@@ -201,7 +198,7 @@ test("answers that wait for room on the connection take turns, a frame each", as
   ]);
 });
 
-test("for a client that gives room and does not read, an answer waits where it is counted", async () => {
+test("an unread response stays charged to its stream despite an open window", async () => {
   const { hears, socket, stream } = await readyConnection();
   await hears(get(1), room(0, 1_000_000), room(1, 1_000_000));
   socket.isRead = false;
@@ -212,7 +209,7 @@ test("for a client that gives room and does not read, an answer waits where it i
   await expect.poll(() => stream(1).hasEnded, { interval: 1 }).toBe(true);
 });
 
-test("padding takes room in both windows, and gives it back although the request is paused", async () => {
+test("padding counts against the windows and is released even while paused", async () => {
   const { hears, stream } = await readyConnection({ streamWindowBytes: 400 });
   await hears(post(1));
   stream(1).pause();
@@ -221,7 +218,7 @@ test("padding takes room in both windows, and gives it back although the request
   expect(await hears(body(1, 201), padding)).toEqual(["RST_STREAM 1: FLOW_CONTROL_ERROR"]);
 });
 
-test("an answer without more bytes ends although others wait for room on the connection", async () => {
+test("a response with no more data ends while others wait for the connection window", async () => {
   const { hears, stream } = await readyConnection();
   await hears(get(1), get(3), room(1, 1));
   stream(1).write(Buffer.alloc(WINDOW + 1));
@@ -230,7 +227,7 @@ test("an answer without more bytes ends although others wait for room on the con
   expect(await hears()).toEqual(["HEADERS 3: 2 bytes, END_STREAM, END_HEADERS"]);
 });
 
-test("who writes again as soon as there is room does not overtake others", async () => {
+test("a write from the drain callback does not overtake other streams", async () => {
   const { hears, stream } = await readyConnection();
   await hears(settings([4, 0]), get(1), get(3));
   stream(1).receive({
@@ -248,7 +245,7 @@ test("who writes again as soon as there is room does not overtake others", async
   ]);
 });
 
-test("responses that wait for the window of the connection are not visited again for each update", async () => {
+test("responses that wait for the connection window are not rescanned on each update", async () => {
   const STREAMS = 500;
   const { hears, served } = await readyConnection({ maxConcurrentStreams: STREAMS });
   await hears(...Array.from({ length: STREAMS }, (_, nth) => get(2 * nth + 1)));

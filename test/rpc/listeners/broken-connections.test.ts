@@ -1,5 +1,4 @@
-// What becomes of one connection is nothing to the others: a listener lives on when a client resets its own, at whatever moment, and when
-// the system takes no more in. An error that nobody hears would end the process.
+// A listener survives connection resets at any moment, and accept errors. An unhandled error would crash the process.
 
 import { once } from "node:events";
 import { connect as connectHttp2 } from "node:http2";
@@ -48,13 +47,13 @@ async function requireServes({ http, isSecure }: Kind, { address }: PageListener
   }
 }
 
-test.each(KINDS)("a listener lives on when clients reset their connections: %j", async (kind) => {
+test.each(KINDS)("a listener survives connection resets: %j", async (kind) => {
   const uncaught: unknown[] = [];
   const note = (error: unknown): void => void uncaught.push(error);
   process.on("uncaughtException", note);
   onTestFinished(() => void process.off("uncaughtException", note));
   const listener = await start(kind);
-  /** This side's end of each connection to the listener. */
+  /** The client end of each connection to the listener. */
   const ends: Socket[] = [];
   const relay = await rawServer((client) => {
     const end = connect(listener.address.port, "127.0.0.1");
@@ -86,14 +85,14 @@ test.each(KINDS)("a listener lives on when clients reset their connections: %j",
   expect(uncaught).toEqual([]);
 });
 
-test.each(KINDS)("a listener lives on when the system takes no more connections in: %j", async (kind) => {
+test.each(KINDS)("a listener survives accept errors: %j", async (kind) => {
   const listener = await start(kind);
   for (const _ of [1, 2]) listener.server.emit("error", new Error("accept EMFILE"));
   expect(listener.logger.lines.filter(({ level }) => level === "error")).toHaveLength(2);
   await requireServes(kind, listener);
 });
 
-test.each(KINDS)("a client that says nothing keeps no listener open beyond its grace: %j", async (kind) => {
+test.each(KINDS)("a silent client does not delay closing beyond the grace period: %j", async (kind) => {
   const identity = kind.isSecure ? authority.issue("node") : undefined;
   const listener = await listenForPages(kind.http, identity, {
     handshakeTimeoutMs: Number.POSITIVE_INFINITY,

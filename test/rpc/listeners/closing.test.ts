@@ -1,4 +1,4 @@
-// Closing waits for what is under way, and for nothing else: the patience of everybody here has no end.
+// Closing waits only for work in flight. All timeouts here are infinite, so any other wait hangs the test.
 
 import { EventEmitter, once } from "node:events";
 import { connect as connectHttp2 } from "node:http2";
@@ -12,11 +12,11 @@ import { introduce, startTestNode, type TestNode } from "../../transport/support
 
 const PATIENCE_MS = Number.POSITIVE_INFINITY;
 
-/** What would keep the process from ending. */
+/** Counts the resources of this kind that keep the process alive. */
 const held = (what: "Timeout" | "TCPSocketWrap") =>
   process.getActiveResourcesInfo().filter((kind) => kind === what).length;
 
-/** Asks for a page, and keeps its connection for the next one. */
+/** Requests a page and keeps the connection open. */
 function ask(protocol: string, port: number): Readable {
   if (protocol === "HTTP/1.1") {
     const socket = connect(port, "127.0.0.1");
@@ -36,7 +36,7 @@ const LISTENERS = ["HTTP/1.1", "HTTP/2"].flatMap((protocol) =>
 );
 
 test.each(LISTENERS)(
-  "a listener that closes $when an answer does not wait for its client to leave: $protocol, a port for both: $isShared",
+  "closing $when a response does not wait for the client: $protocol, shared port: $isShared",
   async ({ protocol, isShared, when }) => {
     const timersBefore = held("Timeout");
     const page = new EventEmitter();
@@ -72,7 +72,7 @@ test.each(LISTENERS)(
     const closed = listener.close();
     if (when !== "after") await end();
     await closed;
-    // Its sockets tell a moment later that they are closed.
+    // Sockets report their close slightly later.
     for (let turns = 0; turns < 10; turns += 1) await new Promise((resolve) => setImmediate(resolve));
     expect(held("Timeout")).toBeLessThanOrEqual(timersBefore);
   },
@@ -117,7 +117,7 @@ test.each(
   Object.entries(HISTORIES).flatMap(([what, happens]) =>
     ["first", "last"].map((when) => [what, when, happens] as const),
   ),
-)("a node that %s closes at once, %s of two, and takes its connections along", async (_, when, happens) => {
+)("a node that %s closes promptly with its connections (%s of two)", async (_, when, happens) => {
   const socketsBefore = held("TCPSocketWrap");
   const patient = { limits: { closeGraceMs: PATIENCE_MS }, shutdownGraceMs: PATIENCE_MS };
   const one = await startTestNode({ id: 1n, ...patient });

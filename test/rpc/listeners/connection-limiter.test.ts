@@ -1,5 +1,4 @@
-// Connections that say nothing, or nothing of use: each has a moment, all together a bounded number of places, and
-// whoever speaks the protocol is not in their way.
+// Connections that never complete a handshake are limited in time and number, and do not displace established ones.
 
 import { subscribe, unsubscribe } from "node:diagnostics_channel";
 import { once } from "node:events";
@@ -45,7 +44,7 @@ async function open({ address }: Listener, said = ""): Promise<Socket> {
   return socket;
 }
 
-/** However the other side ends it. */
+/** Resolves when the socket closes, with or without an error. */
 function closed(socket: Socket): Promise<void> {
   return new Promise((resolve) => {
     if (socket.closed) resolve();
@@ -67,7 +66,7 @@ const ping = (session: ClientHttp2Session): Promise<boolean> =>
     else session.ping((error) => resolve(error === null));
   });
 
-test("limits are taken by their old names too", () => {
+test("limits also accept their old names", () => {
   const byOldNames = { newcomerMs: 1, maxNewcomers: 2, maxArrivingBytes: 3, maxUnreadBytes: 4 };
   expect(transportLimits(byOldNames)).toMatchObject({
     handshakeTimeoutMs: 1,
@@ -78,7 +77,7 @@ test("limits are taken by their old names too", () => {
   expect(transportLimits({ newcomerMs: 1, handshakeTimeoutMs: 5 }).handshakeTimeoutMs).toBe(5);
 });
 
-test("connections that are refused are in the log now and then, as long as there are any", () => {
+test("refused connections are logged at most once per interval", () => {
   vi.useFakeTimers({ toFake: ["performance"] });
   cleanups.push(async () => void vi.useRealTimers());
   const [server, logger] = [createServer(), new RecordingLogger()];
@@ -96,16 +95,16 @@ test.each([
   { http: "2", isSecure: true },
   { http: "1.1", isSecure: false },
   { http: "1.1", isSecure: true },
-] as const)("the system looks whether clients are still there: HTTP/$http, TLS $isSecure", async (kind) => {
+] as const)("enables TCP keep-alive: HTTP/$http, TLS $isSecure", async (kind) => {
   const asked = vi.spyOn(Socket.prototype, "setKeepAlive");
   cleanups.push(async () => asked.mockRestore());
   const listener = await start(kind, { handshakeTimeoutMs: 30 });
-  // The listener has seen it when it closes it.
+  // Once the listener closes the connection, it must have accepted it.
   await closed(await open(listener));
   expect(asked.mock.calls).toEqual([[true, 600_000]]);
 });
 
-test("whoever comes, speaks or leaves in whatever order: the oldest of too many silent ones is closed, and no other", async () => {
+test("only the oldest pending handshake is closed when there are too many", async () => {
   vi.useFakeTimers({ toFake: ["setTimeout", "clearTimeout"] });
   cleanups.push(async () => void vi.useRealTimers());
   const maxPendingHandshakes = 3;
@@ -136,12 +135,12 @@ test("whoever comes, speaks or leaves in whatever order: the oldest of too many 
   await fc.assert(property, propertyRuns(100));
 });
 
-test("a client that comes again from the same port has no more time, although its first connection ends late", async () => {
+test("a reconnect from the same port still times out if the old socket closes late", async () => {
   vi.useFakeTimers({ toFake: ["setTimeout", "clearTimeout"] });
   cleanups.push(async () => void vi.useRealTimers());
   const [server, logger] = [createServer(), new RecordingLogger()];
   new ConnectionLimiter(server, { limits: transportLimits({ handshakeTimeoutMs: 1_000 }), logger });
-  // Neither is connected: their addresses are the same.
+  // Neither socket is connected, so their addresses are equal.
   const [first, second] = [new Socket(), new Socket()];
   for (const socket of [first, second]) server.emit("connection", socket);
   await once(first.destroy(), "close");
@@ -151,7 +150,7 @@ test("a client that comes again from the same port has no more time, although it
   expect(second.destroyed).toBe(true);
 });
 
-test("clients with the same port on two machines are two, and only who has not spoken is cut off", async () => {
+test("clients with the same port on different hosts are tracked separately", async () => {
   vi.useFakeTimers({ toFake: ["setTimeout", "clearTimeout"] });
   cleanups.push(async () => void vi.useRealTimers());
   const server = createServer();
@@ -169,22 +168,22 @@ test("clients with the same port on two machines are two, and only who has not s
   expect(vi.getTimerCount()).toBe(0);
 });
 
-describe("a connection that does not say what it wants", () => {
+describe("a connection with an incomplete handshake", () => {
   it.each([
     { http: "2", isSecure: false, said: "" },
     { http: "2", isSecure: false, said: "PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n" },
     { http: "2", isSecure: true, said: "" },
-    // The head of a ClientHello whose rest never comes.
+    // The start of a ClientHello that is never completed.
     { http: "2", isSecure: true, said: "\x16\x03\x01\x10\x00\x01" },
     { http: "1.1", isSecure: false, said: "GET /livez HTTP/1.1\r\nHost: x\r\nx: y" },
     { http: "1.1", isSecure: true, said: "\x16\x03\x01\x10\x00\x01" },
     { http: "1.1 beside 2", isSecure: false, said: "GET /livez HTTP/1.1\r\nHost: x\r\nx: y" },
-  ] as const)("is closed in time: HTTP/$http, TLS $isSecure, $said", async ({ said, ...kind }) => {
+  ] as const)("times out: HTTP/$http, TLS $isSecure, $said", async ({ said, ...kind }) => {
     const socket = await open(await start(kind, { handshakeTimeoutMs: 30 }), said);
     await closed(socket);
   });
 
-  it("makes room for others when too many wait", async () => {
+  it("is evicted when too many are pending", async () => {
     const listener = await start({ http: "2", isSecure: true }, { maxPendingHandshakes: 3 });
     const session = await openSession(listener);
     const first = await open(listener);
@@ -199,8 +198,8 @@ describe("a connection that does not say what it wants", () => {
   });
 });
 
-describe("a connection that does", () => {
-  it("stays as long as it wants, and may be silent", async () => {
+describe("an established connection", () => {
+  it("may stay idle beyond the handshake timeout", async () => {
     const listener = await start({ http: "2", isSecure: true }, { handshakeTimeoutMs: 500 });
     await inSimulatedTime(async () => {
       const session = await openSession(listener);
@@ -215,7 +214,7 @@ describe("a connection that does", () => {
     { http: "1.1", isSecure: true },
     { http: "1.1 beside 2", isSecure: false },
     { http: "1.1 beside 2", isSecure: true },
-  ] as const)("stays between its requests as well: HTTP/$http, TLS $isSecure", async (kind) => {
+  ] as const)("stays open between requests: HTTP/$http, TLS $isSecure", async (kind) => {
     const listener = await start(kind, { handshakeTimeoutMs: 500 });
     const { port } = listener.address;
     const socket = kind.isSecure
@@ -234,7 +233,7 @@ describe("a connection that does", () => {
     });
   });
 
-  it("is refused when there are as many at work as there may be, which the log tells once", async () => {
+  it("is not evicted while busy, so new ones are refused with one warning", async () => {
     const listener = await start({ http: "2", isSecure: true }, { maxConnections: 2 });
     const sessions = [await openSession(listener), await openSession(listener)];
     for (const session of sessions) {
@@ -251,8 +250,8 @@ describe("a connection that does", () => {
     { http: "1.1", isSecure: false },
     { http: "1.1", isSecure: true },
     { http: "1.1 beside 2", isSecure: false },
-  ] as const)("has 10 s for the head of each request, and 2 min for all of it: %j", async (kind) => {
-    // Node enforces that, and looks every half a minute.
+  ] as const)("has 10 s for a request's headers and 2 min for the whole request: %j", async (kind) => {
+    // Node.js enforces these timeouts, but checks only every 30 s.
     const requests = vi.fn();
     subscribe("http.server.request.start", requests);
     cleanups.push(async () => void unsubscribe("http.server.request.start", requests));
@@ -266,25 +265,25 @@ describe("a connection that does", () => {
     ]);
   });
 
-  it("may wait for its next request of HTTP/1.1 longer than load balancers keep connections", async () => {
+  it("has an HTTP/1.1 keep-alive timeout longer than that of load balancers", async () => {
     const { address } = await start({ http: "1.1", isSecure: false }, {});
     const { headers } = await fetch(`http://127.0.0.1:${address.port}/`);
-    // Node keeps its connections for as long as it says here.
+    // Node.js keeps connections for as long as this header says.
     const [, seconds] = /^timeout=(\d+)$/.exec(headers.get("keep-alive") ?? "") ?? [];
     expect(Number(seconds)).toBeGreaterThan(60);
   });
 
   it.each([
     [123_000, 123],
-    // A second less than timers hold: Node adds one.
+    // One second less than a timer's maximum, because Node.js adds one.
     [Number.POSITIVE_INFINITY, 2_147_482],
-  ])("may wait for it as long as its limit says: %d ms", async (idleConnectionMs, seconds) => {
+  ])("takes its keep-alive timeout from idleConnectionMs: %d ms", async (idleConnectionMs, seconds) => {
     const { address } = await start({ http: "1.1 beside 2", isSecure: false }, { idleConnectionMs });
     const { headers } = await fetch(`http://127.0.0.1:${address.port}/`);
     expect(headers.get("keep-alive")).toBe(`timeout=${seconds}`);
   });
 
-  it("makes room when it has nothing to do and others are refused, those that came first before others", async () => {
+  it("is evicted when idle at the connection limit, oldest first", async () => {
     const listener = await start({ http: "2", isSecure: true }, { maxConnections: 3 });
     const busy = await openSession(listener);
     busy.request({ ":method": "POST", ":path": "/unanswered" }).on("error", () => undefined);
@@ -296,18 +295,18 @@ describe("a connection that does", () => {
     await firstClosed;
     const answers = { busy: await ping(busy), second: await ping(second) };
     expect(answers).toEqual({ busy: true, second: true });
-    // The place is free a moment after the client has heard of it.
+    // The slot is freed shortly after the client sees the close.
     await expect.poll(() => openSession(listener).then(ping, () => false)).toBe(true);
   });
 
-  it("makes room for others before one that has yet to say what it wants", async () => {
+  it("is evicted when idle before a pending handshake is", async () => {
     const listener = await start({ http: "2", isSecure: false }, {});
     const pending = await open(listener);
     const idle = connectHttp2(`http://127.0.0.1:${listener.address.port}`);
     idle.on("error", () => undefined);
     cleanups.push(async () => idle.destroy());
     await once(idle, "remoteSettings");
-    // Now the listener has its settings, too.
+    // After the PING, the listener has the client's settings too.
     expect(await ping(idle)).toBe(true);
     const left = Promise.race([
       once(idle, "close").then(() => "the idle one"),
@@ -317,7 +316,7 @@ describe("a connection that does", () => {
     expect(await left).toBe("the idle one");
   });
 
-  it("makes room for each of those that are refused at once, and no more", async () => {
+  it("is evicted once for each refused connection", async () => {
     const listener = await start({ http: "2", isSecure: true }, {});
     const first = await openSession(listener);
     const second = await openSession(listener);
@@ -328,7 +327,7 @@ describe("a connection that does", () => {
     expect(await ping(third)).toBe(true);
   });
 
-  it("stays when it has asked for something since others have, whoever came first", async () => {
+  it("is evicted in least recently used order", async () => {
     const listener = await start({ http: "2", isSecure: true }, { maxConnections: 2 });
     const first = await openSession(listener);
     const second = await openSession(listener);
@@ -343,7 +342,7 @@ describe("a connection that does", () => {
   });
 
   it.each(["1.1", "1.1 beside 2"] as const)(
-    "makes room while it waits for that, when others are refused: HTTP/%s",
+    "is evicted between requests at the connection limit: HTTP/%s",
     async (http) => {
       const listener = await start({ http, isSecure: false }, { maxConnections: 1 });
       const request = "GET / HTTP/1.1\r\nHost: x\r\n\r\n";
@@ -356,7 +355,7 @@ describe("a connection that does", () => {
     },
   );
 
-  it("may cancel many calls, and is ended when it does nothing else", async () => {
+  it("may cancel many calls, but is closed when it exceeds the reset limit", async () => {
     const cancelled = async (limits: Partial<TransportLimits>, count: number): Promise<boolean> => {
       const session = await openSession(await start({ http: "2", isSecure: true }, limits));
       for (let call = 0; call < count && !session.destroyed; call += 1) {

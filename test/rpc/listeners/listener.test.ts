@@ -1,4 +1,4 @@
-// What all listeners have in common: the limits of their calls, how they close, and that they keep nothing of what is over.
+// Behaviour that is common to all listeners: call limits, closing and cleanup.
 
 import { once } from "node:events";
 import { connect as connectHttp2 } from "node:http2";
@@ -35,8 +35,8 @@ test("any number of calls may listen for the shutdown without a warning", () => 
   expect(warn).not.toHaveBeenCalled();
 });
 
-describe("a listener that closes", () => {
-  /** Whose side for HTTP/1.1 is closed when the test says so. */
+describe("a closing listener", () => {
+  /** Starts a listener whose HTTP/1.1 side finishes closing only after `closeHttp1`. */
   async function besideSlowHttp1() {
     const done = new AbortController();
     const close = async () => void (await once(done.signal, "abort"));
@@ -51,7 +51,7 @@ describe("a listener that closes", () => {
     [500, 500],
     [Number.POSITIVE_INFINITY, MAX_31_BITS],
   ])(
-    "ends its calls at once, and with a grace of %d ms cuts what is left after %d",
+    "aborts calls at once, and with a grace period of %d ms disconnects after %d",
     async (graceMs, afterMs) => {
       vi.useFakeTimers({ toFake: ["setTimeout", "clearTimeout"] });
       onTestFinished(() => void vi.useRealTimers());
@@ -69,7 +69,7 @@ describe("a listener that closes", () => {
   );
 
   test.each(["1.1", "2", "1.1 beside 2"] as const)(
-    "cuts a request of HTTP/%s after its own grace",
+    "terminates an HTTP/%s request after its own grace period",
     async (http) => {
       const listener = await listenForPages(http, undefined, { closeGraceMs: 600_000 });
       const { port } = listener.address;
@@ -83,7 +83,7 @@ describe("a listener that closes", () => {
     },
   );
 
-  test("tells its clients on HTTP/2 at once, however long those on HTTP/1.1 take", async () => {
+  test("sends GOAWAY at once, however long HTTP/1.1 takes to close", async () => {
     const { listener, closeHttp1 } = await besideSlowHttp1();
     const session = connectHttp2(`http://127.0.0.1:${listener.address.port}`);
     await once(session, "remoteSettings");
@@ -93,11 +93,11 @@ describe("a listener that closes", () => {
     await closed;
   });
 
-  test("is closed when its side for HTTP/1.1 is, too", async () => {
+  test("waits for its HTTP/1.1 side to close", async () => {
     const order: string[] = [];
     const { listener, closeHttp1 } = await besideSlowHttp1();
     const closed = listener.close().then(() => order.push("both"));
-    // It has no connection to wait for.
+    // The HTTP/2 side has no connections to wait for.
     await new Promise((resolve) => setImmediate(resolve));
     order.push("HTTP/1.1");
     closeHttp1();
@@ -106,7 +106,7 @@ describe("a listener that closes", () => {
   });
 });
 
-test("a listener keeps nothing of connections that are over", async () => {
+test("a listener does not retain closed connections", async () => {
   const sockets = new Map<string, WeakRef<object>>();
   const listener = await listenForPages("1.1 beside 2");
   onTestFinished(() => listener.close());
@@ -132,7 +132,7 @@ test("a listener keeps nothing of connections that are over", async () => {
   expect(await kept(sockets)).toEqual([]);
 });
 
-test("a client that breaks the rules of HTTP/2 is in the log only for who debugs", async () => {
+test("a client's HTTP/2 protocol error is logged at debug level", async () => {
   const listener = await listenForPages("2");
   onTestFinished(() => listener.close());
   const socket = connect(listener.address.port, "127.0.0.1").on("error", () => undefined);
@@ -144,7 +144,7 @@ test("a client that breaks the rules of HTTP/2 is in the log only for who debugs
   });
 });
 
-describe("over TLS", () => {
+describe("TLS options", () => {
   const identity = createAuthority("test authority").issue("node");
 
   test.each([
@@ -152,7 +152,7 @@ describe("over TLS", () => {
     [{ requestCert: true, rejectUnauthorized: false }, 200],
     [{ requestCert: false, rejectUnauthorized: true }, 200],
     [{ requestCert: true, rejectUnauthorized: true }, 403],
-  ])("with %j, a call on HTTP/1.1 without a certificate is answered with %i", async (asked, status) => {
+  ])("with %j, an HTTP/1.1 call without a certificate gets status %i", async (asked, status) => {
     const listener = await listenHttp1({
       ...OPTIONS,
       tls: { ...identity, ...asked },
@@ -165,12 +165,9 @@ describe("over TLS", () => {
     expect((await answer).status).toBe(status);
   });
 
-  test.each([false, true])(
-    "(%s) or not, answers of one turn leave together and at once",
-    async (isSecure) => {
-      const listener = await listenForPages("2", isSecure ? identity : undefined);
-      onTestFinished(() => listener.close());
-      expect(listener.server).toMatchObject({ noDelay: true, highWaterMark: 128 * 1_024 });
-    },
-  );
+  test.each([false, true])("sockets use noDelay and a 128 KiB write buffer (TLS: %s)", async (isSecure) => {
+    const listener = await listenForPages("2", isSecure ? identity : undefined);
+    onTestFinished(() => listener.close());
+    expect(listener.server).toMatchObject({ noDelay: true, highWaterMark: 128 * 1_024 });
+  });
 });

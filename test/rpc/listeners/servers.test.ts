@@ -1,4 +1,4 @@
-// The two listeners: what malformed requests come to, taken addresses, and closing while calls are under way.
+// Tests both listeners with malformed requests, unavailable addresses, and closing while calls are in flight.
 
 import { EventEmitter, once } from "node:events";
 import { request as httpRequest } from "node:http";
@@ -66,7 +66,7 @@ async function http2(shutdownGraceMs = 50): Promise<Http2Listener> {
   return listener;
 }
 
-/** Writes text to a TCP connection and answers with all that comes back until the server closes it. */
+/** Writes text to a TCP connection and returns everything received until the server closes it. */
 async function rawExchange(port: number, text: string): Promise<string> {
   const socket = connect(port, "127.0.0.1");
   socket.on("error", () => {});
@@ -99,8 +99,8 @@ const REST = `Content-Type: application/json\r\nContent-Length: ${BODY.length}\r
 describe.each([
   ["HTTP/1.1", listenHttp1],
   ["HTTP/2", listenHttp2],
-] as const)("a handler of pages on %s", (protocol, listen) => {
-  it.each(["before", "within"])("learns that its client has left %s the answer", async (when) => {
+] as const)("a page handler on %s", (protocol, listen) => {
+  it.each(["before", "within"])("is notified when its client disconnects %s the response", async (when) => {
     const page = new EventEmitter();
     const listener = await listen({
       host: "127.0.0.1",
@@ -128,7 +128,7 @@ describe.each([
     expect(await left).toEqual([false]);
   });
 
-  it("may say of a connection what it likes, and lives on", async () => {
+  it("may set connection-specific headers", async () => {
     const listener = await listen({
       host: "127.0.0.1",
       port: 0,
@@ -152,7 +152,7 @@ describe.each([
     expect([status, Buffer.concat(await body.toArray()).toString()]).toEqual([200, "a page"]);
   });
 
-  it.each(["before", "within"])("may give up %s its answer, which its client hears", async (when) => {
+  it.each(["before", "within"])("can abort %s its response, and the client notices", async (when) => {
     const page = new EventEmitter();
     const listener = await listen({
       host: "127.0.0.1",
@@ -187,7 +187,7 @@ describe.each([
     expect(heard).toEqual(when === "before" ? [] : ["the beginning"]);
   });
 
-  it("gets all of each request, whose client gets all of each answer", async () => {
+  it("streams whole requests and responses", async () => {
     const listener = await listen({
       host: "127.0.0.1",
       port: 0,
@@ -212,7 +212,7 @@ describe.each([
       expect(await cookies).toEqual(["a=1", "b=2"]);
       expect(sent.equals(Buffer.concat(await body.toArray()))).toBe(true);
     };
-    // More than either side takes at once, and several beside each other.
+    // The large body exceeds the buffers of both sides, and the requests run concurrently.
     const large = Buffer.alloc(1_000_000, "what is on a page, ");
     await Promise.all([echo(large), echo(Buffer.from("small")), echo(Buffer.alloc(0))]);
     await echo(large.subarray(1));
@@ -230,7 +230,7 @@ describe("the HTTP/1.1 listener", () => {
     },
     { title: "a path that is no path", text: `POST ${PATH}?%zz HTTP/1.1\r\nHost: [::\r\n${REST}` },
     { title: "no HTTP at all", text: "hello\r\n\r\n" },
-  ])("answers $title with 400 and lives on", async ({ text }) => {
+  ])("responds to $title with 400 and keeps serving", async ({ text }) => {
     const listener = await http1();
     expect(await rawExchange(listener.address.port, text)).toMatch(/^HTTP\/1\.1 400 /);
     expect(await get(listener, "1.1")).toBe("a");
@@ -242,10 +242,10 @@ describe("the HTTP/1.1 listener", () => {
     expect(await rawExchange(listener.address.port, text)).toMatch(/^HTTP\/1\.1 200 [\s\S]*"found":\s*true/);
   });
 
-  it("does nothing for a page of another site", async () => {
+  it("rejects requests from a page on another site", async () => {
     const fallback = vi.fn();
     const listener = await http1(fallback);
-    // It would keep its connection.
+    // The client asks for keep-alive, so the server must close the connection itself.
     const rest = REST.replace("Connection: close\r\n", "");
     for (const path of [PATH, "/page"]) {
       const text = `POST ${path} HTTP/1.1\r\nHost: localhost\r\nOrigin: http://elsewhere\r\n${rest}`;
@@ -254,7 +254,7 @@ describe("the HTTP/1.1 listener", () => {
     expect(fallback).not.toHaveBeenCalled();
   });
 
-  it("hands other paths to the fallback, and answers 404 without one", async () => {
+  it("passes other paths to the fallback, or responds with 404 without one", async () => {
     const text = "GET /livez HTTP/1.1\r\nHost: localhost\r\nConnection: close\r\n\r\n";
     const withFallback = await http1((_request, response) => {
       response.writeHead(200);
@@ -264,7 +264,7 @@ describe("the HTTP/1.1 listener", () => {
     expect(await rawExchange((await http1()).address.port, text)).toMatch(/^HTTP\/1\.1 404 /);
   });
 
-  it("answers 400 when the fallback throws", async () => {
+  it("responds with 400 when the fallback throws", async () => {
     const listener = await http1(() => {
       throw new Error("no");
     });
@@ -272,7 +272,7 @@ describe("the HTTP/1.1 listener", () => {
     expect(await rawExchange(listener.address.port, text)).toMatch(/^HTTP\/1\.1 400 /);
   });
 
-  it("closes in spite of a client that never finishes its request", async () => {
+  it("closes even if a client never finishes its request", async () => {
     const listener = await http1();
     const dawdling = httpRequest({
       host: "127.0.0.1",
@@ -288,7 +288,7 @@ describe("the HTTP/1.1 listener", () => {
 });
 
 describe("the HTTP/2 listener", () => {
-  it("has pages wait for clients that do not read, and clients for pages that do not", async () => {
+  it("applies backpressure to pages in both directions", async () => {
     const PIECES = 400;
     const piece = Buffer.alloc(64 * 1_024);
     let written = 0;
@@ -321,7 +321,7 @@ describe("the HTTP/2 listener", () => {
     expect(await settled(() => taken)).toBeLessThan(PIECES / 2);
   });
 
-  it("lives on after garbage and after an HTTP/1.1 request", async () => {
+  it("keeps serving after garbage and after an HTTP/1.1 request", async () => {
     const listener = await http2();
     await rawExchange(listener.address.port, "hello, world\r\n\r\n");
     await rawExchange(listener.address.port, `POST ${PATH} HTTP/1.1\r\nHost: localhost\r\n${REST}`);
@@ -329,26 +329,29 @@ describe("the HTTP/2 listener", () => {
     expect(await get(listener, "2")).toBe("a");
   });
 
-  it.each(["a b:c", "[::", "a:99999", ""])("lives on after the authority %j", async (authority) => {
-    const listener = await http2();
-    const session = connectHttp2(`http://127.0.0.1:${listener.address.port}`);
-    session.on("error", () => {});
-    const stream = session.request({ ":method": "POST", ":path": PATH, ":authority": authority });
-    stream.on("error", () => {});
-    stream.end(BODY);
-    stream.resume();
-    await new Promise((resolve) => stream.once("close", resolve));
-    session.destroy();
-    expect(await get(listener, "2")).toBe("a");
-  });
+  it.each(["a b:c", "[::", "a:99999", ""])(
+    "keeps serving after a request with the authority %j",
+    async (authority) => {
+      const listener = await http2();
+      const session = connectHttp2(`http://127.0.0.1:${listener.address.port}`);
+      session.on("error", () => {});
+      const stream = session.request({ ":method": "POST", ":path": PATH, ":authority": authority });
+      stream.on("error", () => {});
+      stream.end(BODY);
+      stream.resume();
+      await new Promise((resolve) => stream.once("close", resolve));
+      session.destroy();
+      expect(await get(listener, "2")).toBe("a");
+    },
+  );
 
-  it("keeps the words of an unexpected error to itself", async () => {
+  it("hides the message of an unexpected error", async () => {
     const listener = await http2();
     const error = await get(listener, "2", "throws").catch((thrown: unknown) => ConnectError.from(thrown));
     expect(error).toMatchObject({ code: Code.Internal, rawMessage: "internal error" });
   });
 
-  it("ends calls that wait with Unavailable when it closes, and lets the others finish", async () => {
+  it("on close, aborts waiting calls with Unavailable and lets others finish", async () => {
     const listener = await http2(5_000);
     let release: () => void = () => {};
     holdGets = new Promise((resolve) => {
@@ -368,7 +371,7 @@ describe("the HTTP/2 listener", () => {
     holdGets = undefined;
   });
 
-  it("cuts what is left after the grace", async () => {
+  it("terminates remaining calls after the grace period", async () => {
     const listener = await http2(30);
     holdGets = new Promise(() => {});
     const arrived = once(requestBuffers, "b");
@@ -379,35 +382,44 @@ describe("the HTTP/2 listener", () => {
     holdGets = undefined;
   });
 
-  it("refuses to reload certificates that it never had", async () => {
+  it("rejects a certificate reload when it has no TLS", async () => {
     const listener = await http2();
     expect(() => listener.reloadTls({})).toThrow(/without TLS/);
   });
 });
 
-describe("an address that cannot be had", () => {
-  it.each(["HTTP/1.1", "HTTP/2"])("in use, over %s: the error says which and what to do", async (version) => {
-    const holder = createServer();
-    await new Promise<void>((resolve) => holder.listen(0, "127.0.0.1", resolve));
-    cleanups.push(() => new Promise<void>((resolve) => holder.close(() => resolve())));
-    const address = holder.address();
-    const port = address !== null && typeof address === "object" ? address.port : 0;
-    const left = new Map<string, WeakRef<object>>();
-    const listen = (): Promise<unknown> => {
-      const options = { host: "127.0.0.1", port, routes, logger: new RecordingLogger(), shutdownGraceMs: 50 };
-      left.set("what was to listen", new WeakRef(options));
-      return version === "HTTP/2" ? listenHttp2(options) : listenHttp1(options);
-    };
-    const error = await listen().catch((thrown: unknown) => thrown);
-    expect(error).toBeInstanceOf(ListenError);
-    expect(error).toMatchObject({ code: "addressInUse" });
-    expect(String(error)).toMatch(new RegExp(`127\\.0\\.0\\.1:${port} is in use.*another port`));
-    // Without the error: that keeps whatever its stack trace names.
-    await listen().catch(() => undefined);
-    expect(await kept(left)).toEqual([]);
-  });
+describe("an unavailable address", () => {
+  it.each(["HTTP/1.1", "HTTP/2"])(
+    "the error for a port in use names it and suggests a fix: %s",
+    async (version) => {
+      const holder = createServer();
+      await new Promise<void>((resolve) => holder.listen(0, "127.0.0.1", resolve));
+      cleanups.push(() => new Promise<void>((resolve) => holder.close(() => resolve())));
+      const address = holder.address();
+      const port = address !== null && typeof address === "object" ? address.port : 0;
+      const left = new Map<string, WeakRef<object>>();
+      const listen = (): Promise<unknown> => {
+        const options = {
+          host: "127.0.0.1",
+          port,
+          routes,
+          logger: new RecordingLogger(),
+          shutdownGraceMs: 50,
+        };
+        left.set("what was to listen", new WeakRef(options));
+        return version === "HTTP/2" ? listenHttp2(options) : listenHttp1(options);
+      };
+      const error = await listen().catch((thrown: unknown) => thrown);
+      expect(error).toBeInstanceOf(ListenError);
+      expect(error).toMatchObject({ code: "addressInUse" });
+      expect(String(error)).toMatch(new RegExp(`127\\.0\\.0\\.1:${port} is in use.*another port`));
+      // This attempt discards its error, which would retain the objects in its stack trace.
+      await listen().catch(() => undefined);
+      expect(await kept(left)).toEqual([]);
+    },
+  );
 
-  it("of another machine, or a port that is none", async () => {
+  it("a non-local address and an invalid port fail with distinct codes", async () => {
     const options = { routes, logger: new RecordingLogger(), shutdownGraceMs: 50 };
     await expect(listenHttp2({ ...options, host: "203.0.113.1", port: 0 })).rejects.toMatchObject({
       code: "addressNotAvailable",
@@ -418,12 +430,12 @@ describe("an address that cannot be had", () => {
   });
 });
 
-describe("an address that the system refuses", () => {
+describe("a listen error from the system", () => {
   it.each([
     ["EACCES", "notPermitted", "no permission to listen on a.name:80: choose a port above 1023"],
     ["ENOTFOUND", "addressNotAvailable", "a.name is not an address of this machine"],
     ["EMFILE", "failed", "could not listen on a.name:80: Error: listen EMFILE"],
-  ])("with %s is told as %s, with its cause", async (systemCode, code, words) => {
+  ])("%s is reported as %s, with its cause", async (systemCode, code, words) => {
     const cause = Object.assign(new Error(`listen ${systemCode}`), { code: systemCode });
     const server = createServer();
     vi.spyOn(server, "listen").mockImplementation(() => {
@@ -435,8 +447,8 @@ describe("an address that the system refuses", () => {
   });
 });
 
-describe("an address that is listened on", () => {
-  it("is told as the system has it, and its later errors are its owner's", async () => {
+describe("a bound address", () => {
+  it("is reported as resolved by the system, and leaves no error listener", async () => {
     const server = createServer();
     cleanups.push(async () => void server.close());
     const address = await listenOn(server, { host: "localhost", port: 0 });
@@ -448,11 +460,11 @@ describe("an address that is listened on", () => {
   });
 });
 
-describe("an address that is reserved", () => {
-  it("is nobody else's, resets callers, and is served on the same socket", async () => {
+describe("a reserved address", () => {
+  it("is exclusive, resets clients, and is later served on the same socket", async () => {
     const reserved = await reserveAddress({ host: "127.0.0.1", port: 0 });
     await expect(reserveAddress(reserved)).rejects.toMatchObject({ code: "addressInUse" });
-    // As when too many files are open. Without a listener, that would end the process.
+    // This simulates too many open files. An unhandled error would crash the process.
     reserved.reservation.emit("error", new Error("accept EMFILE"));
     const [error] = await once(connect(reserved.port, "127.0.0.1"), "error");
     expect(error).toMatchObject({ code: "ECONNRESET" });

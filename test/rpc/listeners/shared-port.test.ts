@@ -1,4 +1,4 @@
-// Which protocol a connection speaks, however its first bytes are cut.
+// Tests protocol detection, however the first bytes of a connection are split.
 
 import { once } from "node:events";
 import { createServer, type Socket } from "node:net";
@@ -13,7 +13,7 @@ test.each([
   [["PRI * HTTP/2.0"], "HTTP/2"],
   [["P", "R", "I * HTTP/2.0"], "HTTP/2"],
   [["PR"], undefined],
-])("%j is %s, and whoever speaks it gets every byte", async (pieces, protocol) => {
+])("%j is detected as %s without losing bytes", async (pieces, protocol) => {
   const server = createServer();
   const heard: (readonly [string, string])[] = [];
   const listen = (name: string) => (socket: Socket) => heard.push([name, String(socket.read())]);
@@ -33,7 +33,7 @@ test.each([
   expect(looks).toBeLessThanOrEqual(pieces.length + 1);
 });
 
-test.each(["", "PR"])("a client that leaves after %j speaks nothing", async (said) => {
+test.each(["", "PR"])("a client that disconnects after %j is passed to neither server", async (said) => {
   const server = createServer();
   const speak = vi.fn();
   divideByProtocol(server.on("connection", speak), speak);

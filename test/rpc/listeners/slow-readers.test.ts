@@ -1,4 +1,4 @@
-// Clients that ask for much and read nothing: the largest answers go, small ones and those that are read stay.
+// When clients request much and read nothing, the largest responses are dropped. Small responses and those being read are kept.
 
 import { EventEmitter, once } from "node:events";
 import { type ClientHttp2Stream, connect as connectHttp2, constants } from "node:http2";
@@ -37,19 +37,19 @@ const options = () => ({
   limits: { maxCallMemoryBytes: 4 * ANSWER_BYTES, maxMessageBytes: 1_000, maxEnvelopeBytes: 1_000 },
 });
 
-describe("answers that nobody reads", () => {
+describe("unread responses", () => {
   it.each(["application/json", "application/proto", "application/connect+proto"])(
-    "go over HTTP/2 when they are too many: %s",
+    "are reset on HTTP/2 when they exceed the budget: %s",
     async (type) => {
       const listener = await listenHttp2(options());
       cleanups.push(() => listener.close());
-      // Nothing is sent before it is asked for.
+      // A window of 0 keeps the server from sending any data.
       const session = connectHttp2(`http://127.0.0.1:${listener.address.port}`, {
         settings: { initialWindowSize: 0 },
       });
       session.on("error", () => undefined);
       cleanups.push(async () => {
-        // Node 20 never comes back from a `destroy` in the turn in which one of several open streams was reset.
+        // Node 20 hangs in `destroy` if one of several open streams was reset in the same turn.
         await new Promise((resolve) => setImmediate(resolve));
         session.destroy();
       });
@@ -74,39 +74,36 @@ describe("answers that nobody reads", () => {
         ),
       );
       expect(first.rstCode).toBe(constants.NGHTTP2_ENHANCE_YOUR_CALM);
-      expect([small, ...large].map(({ closed }) => closed).filter(Boolean), "given up").toEqual([true]);
+      expect([small, ...large].map(({ closed }) => closed).filter(Boolean), "closed streams").toEqual([true]);
     },
   );
 
-  it.each([false, true])(
-    "go over HTTP/1.1 as well, on a port that speaks HTTP/2 too: %s",
-    async (isShared) => {
-      const answers = new EventEmitter();
-      const gone = once(answers, "close");
-      const own = {
-        ...options(),
-        fallback: (_: unknown, response: Writable) => {
-          response.once("close", () => answers.emit("close"));
-          // More than sockets hold.
-          response.end(Buffer.alloc(30_000_000));
-        },
-      };
-      const listener = await (isShared
-        ? listenHttp2({ ...own, http1: http1OnSharedPort(own) })
-        : listenHttp1(own));
-      cleanups.push(() => listener.close());
-      const socket = connect(listener.address.port, "127.0.0.1");
-      cleanups.push(async () => void socket.destroy());
-      socket.pause().write("GET / HTTP/1.1\r\nHost: x\r\n\r\n");
-      await gone;
-    },
-  );
+  it.each([false, true])("are dropped on HTTP/1.1 too (shared port: %s)", async (isShared) => {
+    const answers = new EventEmitter();
+    const gone = once(answers, "close");
+    const own = {
+      ...options(),
+      fallback: (_: unknown, response: Writable) => {
+        response.once("close", () => answers.emit("close"));
+        // This exceeds the socket buffers.
+        response.end(Buffer.alloc(30_000_000));
+      },
+    };
+    const listener = await (isShared
+      ? listenHttp2({ ...own, http1: http1OnSharedPort(own) })
+      : listenHttp1(own));
+    cleanups.push(() => listener.close());
+    const socket = connect(listener.address.port, "127.0.0.1");
+    cleanups.push(async () => void socket.destroy());
+    socket.pause().write("GET / HTTP/1.1\r\nHost: x\r\n\r\n");
+    await gone;
+  });
 });
 
 const STREAMS = WAYS.filter(([, { isStream }]) => isStream);
 
-describe("answers without an end", () => {
-  it.each(STREAMS)("wait for who reads them: %s", async (_, way) => {
+describe("long response streams", () => {
+  it.each(STREAMS)("wait for a slow reader: %s", async (_, way) => {
     const MANY = 400;
     const value = Buffer.alloc(100_000);
     let made = 0;

@@ -1,5 +1,5 @@
-// Mutual TLS against certificates that are almost right, and sessions that are resumed: over HTTP/2 none of them gets a
-// word, over HTTP/1.1, which probes need no certificate for, none is taken for certified.
+// Tests mutual TLS with almost valid certificates and resumed sessions. HTTP/2 rejects such clients. HTTP/1.1 accepts their
+// connections, because probes need no certificate, but does not treat them as certified.
 
 import { request as httpsRequest } from "node:https";
 import type { Writable } from "node:stream";
@@ -18,7 +18,7 @@ import { RecordingLogger } from "../../transport/support/doubles.js";
 import { GATEWAY } from "../support/ways.js";
 
 const authority = createAuthority("test authority");
-/** Of the same name, as somebody would have it who wants to be taken for the first. */
+/** An impostor authority with the same name. */
 const pretender = createAuthority("test authority");
 const node = { ...authority.issue("node-1"), requestCert: true, rejectUnauthorized: true };
 
@@ -51,7 +51,7 @@ afterAll(() => Promise.all([http1.close(), http2.close()]));
 
 type Shown = Partial<Identity> & { readonly session?: Buffer };
 
-/** Whether a call got an answer, and was done. */
+/** Returns whether a call was served. */
 async function overHttp2(shown: Shown): Promise<boolean> {
   caller = undefined;
   const transport = createConnectTransport({
@@ -69,14 +69,14 @@ async function overHttp2(shown: Shown): Promise<boolean> {
   return found;
 }
 
-/** The same by whatever path. */
+/** Returns the status of a call, and checks that Connect and the JSON gateway agree. */
 async function overHttp1(shown: Shown): Promise<number | undefined> {
   const [status, inJson] = [
     await statusOf("/raftnode.v1.KvService/Get", shown),
     await statusOf("/json/get", shown),
   ];
   expect(inJson).toBe(status);
-  expect(await statusOf("/livez", shown), "pages are for all").toBe(200);
+  expect(await statusOf("/livez", shown), "pages need no certificate").toBe(200);
   return status;
 }
 
@@ -128,30 +128,30 @@ const WRONG: readonly { readonly who: string; readonly shown: Partial<Identity> 
 ];
 
 describe("mutual TLS", () => {
-  it.each(WRONG)("lets nobody near its routes with $who", async ({ shown }) => {
+  it.each(WRONG)("rejects calls from a client with $who", async ({ shown }) => {
     expect(await overHttp2(shown)).toBe(false);
     expect(await overHttp1(shown)).toBe(403);
   });
 
-  it.each(WRONG)("forgets nothing when a session is resumed that began with $who", async ({ shown }) => {
+  it.each(WRONG)("still rejects a resumed session that began with $who", async ({ shown }) => {
     const session = await ticketFrom(http1, shown);
     expect(await overHttp1({ session })).toBe(403);
     expect(await overHttp2({ session })).toBe(false);
   });
 
-  it("lets in who is right, also when the session is resumed", async () => {
+  it("accepts a valid certificate, also on a resumed session", async () => {
     const shown = authority.issue("a-client");
     expect(await overHttp2(shown)).toBe(true);
     expect(await overHttp1(shown)).toBe(200);
     expect(await overHttp1({ session: await ticketFrom(http1, shown) })).toBe(200);
   });
 
-  it("takes nothing else for a name that a certificate holds", async () => {
+  it("does not parse DNS names out of a URI in the certificate", async () => {
     expect(await overHttp2(authority.issue("a-client", { uri: "x, DNS:node-1, y" }))).toBe(true);
     expect(caller?.certificateNames).toEqual(["a-client", "a-client", "localhost"]);
   });
 
-  it("does not know the sessions of an authority that was taken out", async () => {
+  it("rejects resumed sessions from an authority that was removed", async () => {
     const shown = authority.issue("a-client");
     const session = await ticketFrom(http2, shown);
     expect(await overHttp2({ ...shown, session })).toBe(true);

@@ -1,5 +1,3 @@
-// Which protocol a listener speaks over TLS with whom.
-
 import { once } from "node:events";
 import { type ConnectionOptions, connect, type TLSSocket } from "node:tls";
 import { expect, onTestFinished, test } from "vitest";
@@ -25,7 +23,7 @@ function open(port: number, options: ConnectionOptions): TLSSocket {
   return socket.on("error", () => undefined);
 }
 
-/** What a client hears that offers these protocols, and says something at once. */
+/** Offers these protocols, sends a request at once, and returns the protocol of the response. */
 async function heard(port: number, ALPNProtocols: string[] | undefined): Promise<string> {
   const socket = open(port, ALPNProtocols === undefined ? {} : { ALPNProtocols });
   socket.write("GET / HTTP/1.1\r\nHost: x\r\n\r\n");
@@ -43,12 +41,15 @@ test.each([
   [["http/1.1"], "HTTP/1.1", "nothing"],
   [["http/1.1", "h2"], "HTTP/2", "HTTP/2"],
   [["spdy/3"], "nothing", "nothing"],
-])("whoever offers %j hears %s, and %s where there is no HTTP/1.1", async (offered, onBoth, onHttp2) => {
-  expect(await heard(await listen(true), offered)).toBe(onBoth);
-  expect(await heard(await listen(false), offered)).toBe(onHttp2);
-});
+])(
+  "a client that offers %j gets %s, or %s from an HTTP/2-only listener",
+  async (offered, onBoth, onHttp2) => {
+    expect(await heard(await listen(true), offered)).toBe(onBoth);
+    expect(await heard(await listen(false), offered)).toBe(onHttp2);
+  },
+);
 
-test("a client that wants to negotiate its keys again is cut off", async () => {
+test("a client that renegotiates TLS is disconnected", async () => {
   const socket = open(await listen(true), { ALPNProtocols: ["http/1.1"], maxVersion: "TLSv1.2" });
   await once(socket.resume(), "secureConnect");
   const outcome = await new Promise((resolve) => {

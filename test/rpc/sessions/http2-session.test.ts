@@ -1,5 +1,4 @@
-// The session manager against real sockets: how each state is entered and left, and that nothing which a session
-// emits late, after its calls have gone, ends the process.
+// Tests the session's state transitions on real sockets, and that no late event from a session crashes the process.
 
 import { once } from "node:events";
 import { createServer, type Http2Server, type ServerHttp2Session, type ServerHttp2Stream } from "node:http2";
@@ -14,7 +13,7 @@ import { systemClock } from "../../transport/support/doubles.js";
 import { rawServer, wireTo } from "../../transport/support/sockets.js";
 import { type Frame, FrameSplitter, PREFACE, SETTINGS, Type, uint32 } from "../http2/raw-client.js";
 
-// Waits that only a fault may end are far longer than any test, so that a busy machine changes nothing.
+// Timeouts that should never fire are far longer than any test, so that a busy machine changes nothing.
 const LIMITS: Http2SessionLimits = {
   connectTimeoutMs: 20_000,
   pingIntervalMs: 20_000,
@@ -53,7 +52,7 @@ interface AnsweringServer {
   readonly server: Http2Server;
 }
 
-/** Answers every call with an empty 200, unless `answers` is turned off. */
+/** Responds to every call with an empty 200, unless `answers` is false. */
 async function answeringServer(options: { answers: boolean } = { answers: true }): Promise<AnsweringServer> {
   const sessions = new Set<ServerHttp2Session>();
   const server = createServer();
@@ -87,7 +86,7 @@ function sessionTo(port: number, limits: Partial<Http2SessionLimits> = {}, rando
   return session;
 }
 
-/** One stream with a small body, until its answer has ended. */
+/** Sends a small request and waits for the end of its response. */
 async function call(session: Http2Session, deadlineMs = 1_000): Promise<void> {
   const stream = await session.request("POST", "/any", {});
   await new Promise<void>((resolve, reject) => {
@@ -121,13 +120,13 @@ function sleep(ms: number): Promise<void> {
   return new Promise((resolve) => setTimeout(resolve, ms));
 }
 
-/** On a busy machine, the short limits of `IMPATIENT` can also end a call to a peer that is well. */
+/** On a busy machine, the short timeouts of `IMPATIENT` can also fail a call to a healthy peer. */
 async function callUntilAnswered(session: Http2Session): Promise<void> {
   while ((await failureOf(call(session))) !== "none") await sleep(10);
 }
 
 describe("a session", () => {
-  it("dials when the first call comes, and is shared by all that follow", async () => {
+  it("dials on the first call and is shared by later calls", async () => {
     const server = await answeringServer();
     const session = sessionTo(server.port);
     expect(session.state).toBe("idle");
@@ -136,7 +135,7 @@ describe("a session", () => {
     expect(server.sessions.size).toBe(1);
   });
 
-  it("does not take its own process's standing still for a peer that is silent", async () => {
+  it("does not mistake its own blocked event loop for a connect timeout", async () => {
     const server = await answeringServer();
     const session = sessionTo(server.port, { connectTimeoutMs: 1_000 });
     const called = call(session);
@@ -155,7 +154,7 @@ describe("a session", () => {
     expect(refusing.accepted()).toBe(1);
   });
 
-  it("waits twice as long after each failure in a row, up to the maximum, and by jitter up to twice that", async () => {
+  it("backs off exponentially with jitter, up to the maximum", async () => {
     const port = (await freePorts(1))[0] ?? 0;
     for (const [random, expected] of [
       [0, [20, 40, 80, 80]],
@@ -183,7 +182,7 @@ describe("a session", () => {
     }
   });
 
-  it("waits as shortly as at first after a peer has answered", async () => {
+  it("resets its backoff after the peer responds", async () => {
     const server = await answeringServer();
     let isOpen = false;
     const door = await rawServer((socket) => {
@@ -219,7 +218,7 @@ describe("a session", () => {
     expect(door.accepted()).toBe(dials + 2);
   });
 
-  it("gives a connect up that leads nowhere: TCP accepted, HTTP/2 never spoken", async () => {
+  it("times out when the peer accepts TCP but never speaks HTTP/2", async () => {
     const frozen = await rawServer();
     cleanups.push(() => frozen.close());
     const session = sessionTo(frozen.port, { connectTimeoutMs: 50 });
@@ -227,7 +226,7 @@ describe("a session", () => {
     expect(session.state).toBe("backingOff");
   });
 
-  it("says that a peer which is no HTTP/2 server is none", async () => {
+  it("reports a peer that is not an HTTP/2 server", async () => {
     const other = await rawServer((socket) => socket.end("HTTP/1.1 400 Bad Request\r\n\r\n"));
     cleanups.push(() => other.close());
     const session = sessionTo(other.port);
@@ -235,7 +234,7 @@ describe("a session", () => {
     await expect(call(session)).rejects.toThrow(/before the HTTP\/2 handshake: is it a --listen address/);
   });
 
-  it("notices by PING that a peer froze, and reaches it again when it thaws", async () => {
+  it("detects a frozen peer by PING and reconnects when it recovers", async () => {
     const server = await answeringServer();
     const wire = await wireTo(server.port);
     cleanups.push(() => wire.close());
@@ -249,7 +248,7 @@ describe("a session", () => {
     expect(session.state).toBe("ready");
   });
 
-  it("goes on asking a peer that has answered: it may freeze later", async () => {
+  it("keeps pinging after a PING was acknowledged", async () => {
     const clock = new ManualClock();
     const server = await answeringServer();
     const wire = await wireTo(server.port);
@@ -266,7 +265,7 @@ describe("a session", () => {
     const asked = once(first, "ping");
     await clock.advance(LIMITS.pingIntervalMs);
     await asked;
-    // Its answer comes after the one to the PING.
+    // This response arrives after the PING's acknowledgement.
     await call(session, 60_000);
     wire.freeze();
     await clock.advance(LIMITS.pingIntervalMs + LIMITS.pingTimeoutMs);
@@ -276,7 +275,7 @@ describe("a session", () => {
   it.each([
     ["its own", "ready"],
     ["another", "backingOff"],
-  ])("takes what comes on %s connection for a sign of life, or not: it is %s", async (whose, state) => {
+  ])("after data on %s connection while PINGs fail, is %s", async (whose, state) => {
     const clock = new ManualClock();
     const options = { answers: true };
     const [server, other] = [await answeringServer(options), await answeringServer(options)];
@@ -296,13 +295,13 @@ describe("a session", () => {
     expect(session.state).toBe(state);
   });
 
-  it("reads what has arrived before it takes a peer for silent: it may have stood still itself", async () => {
+  it("reads pending input before it declares a PING timeout", async () => {
     const time = new ManualClock();
     const later: (() => void)[] = [];
     const clock: Clock = {
       nowMs: () => time.nowMs(),
       every: (periodMs, run) => time.every(periodMs, run),
-      // All the time for an answer has passed before anything can be read.
+      // The PING timeout expires before any input can be read.
       after: (delayMs, run) => {
         if (delayMs === LIMITS.pingTimeoutMs) run();
         return () => undefined;
@@ -316,13 +315,13 @@ describe("a session", () => {
     await call(session, 60_000);
     await time.advance(LIMITS.pingIntervalMs);
     expect(later).toHaveLength(1);
-    // Its answer comes after the one to the PING.
+    // This response arrives after the PING's acknowledgement.
     await call(session, 60_000);
     for (const run of later) run();
     expect(session.state).toBe("ready");
   });
 
-  it("backs off from a peer that takes connections and ends them before it has answered anything", async () => {
+  it("backs off from a peer that closes connections before responding", async () => {
     const fleeting = await rawServer((socket) => socket.end(SETTINGS));
     cleanups.push(() => fleeting.close());
     const session = sessionTo(fleeting.port, { backoffMinMs: 60_000, backoffMaxMs: 60_000 });
@@ -332,7 +331,7 @@ describe("a session", () => {
     expect(fleeting.accepted()).toBe(1);
   });
 
-  it("survives calls that are repeated at once while PINGs go unanswered", async () => {
+  it("survives immediate retries while PINGs go unanswered", async () => {
     // The scenario in which connect-node's own session manager throws uncaught.
     const server = await answeringServer();
     const wire = await wireTo(server.port);
@@ -348,14 +347,14 @@ describe("a session", () => {
     wire.cut();
   });
 
-  it("keeps the session when only one call runs out of time", async () => {
+  it("stays connected when a single call times out", async () => {
     const server = await answeringServer({ answers: false });
     const session = sessionTo(server.port);
     expect(await failureOf(call(session, 30))).toBe("deadline");
     expect(session.state).toBe("ready");
   });
 
-  it("dials anew after GOAWAY, and lets open calls finish on the old session", async () => {
+  it("redials after GOAWAY and lets open calls finish on the old connection", async () => {
     const server = await answeringServer({ answers: false });
     const session = sessionTo(server.port);
     const arrived = once(server.server, "stream");
@@ -373,7 +372,7 @@ describe("a session", () => {
     await Promise.all([open, next]);
   });
 
-  it("fails calls that cross a GOAWAY as closing, so that one repetition is enough", async () => {
+  it("fails calls that race with a GOAWAY as closing, so one retry suffices", async () => {
     const server = await answeringServer();
     const session = sessionTo(server.port, { backoffMinMs: 0.01, backoffMaxMs: 0.01 });
     await call(session);
@@ -398,7 +397,7 @@ describe("a session", () => {
     expect(session.state).toBe("idle");
   });
 
-  it("ends its streams a turn after it is reset: Node hangs where the peer has just reset one", async () => {
+  it("destroys its streams one turn after a reset, to avoid a hang in Node.js", async () => {
     const server = await answeringServer({ answers: false });
     const session = sessionTo(server.port);
     const stream = await session.request("POST", "/any", {});
@@ -409,7 +408,7 @@ describe("a session", () => {
     expect(await ended).toBe(reason);
   });
 
-  it("is closed for good, and closing cuts calls that do not end", async () => {
+  it("terminates unfinished calls on close and rejects later ones", async () => {
     const server = await answeringServer({ answers: false });
     const session = sessionTo(server.port, { closeGraceMs: 30 });
     const pending = failureOf(call(session, 5_000));
@@ -419,7 +418,7 @@ describe("a session", () => {
     expect(await failureOf(call(session))).toBe("stopped");
   });
 
-  it("takes the connections that it no longer uses along when it is closed", async () => {
+  it("also closes its draining connections on close", async () => {
     const server = await answeringServer({ answers: false });
     const session = sessionTo(server.port, { closeGraceMs: 30 });
     const arrived = once(server.server, "stream");
@@ -431,7 +430,7 @@ describe("a session", () => {
     expect(await pending).toBe("stopped");
   });
 
-  it("gives its peer as much room for answers as its limits say", async () => {
+  it("announces the configured receive windows", async () => {
     const said: Frame[] = [];
     const peer = await rawServer((socket) => {
       const frames = new FrameSplitter();
@@ -446,7 +445,7 @@ describe("a session", () => {
     cleanups.push(() => peer.close());
     await sessionTo(peer.port).maxStreams();
     const payloadOf = (type: number) => said.find((frame) => frame.type === type)?.payload;
-    // Of all streams together, beside the 65,535 that they have anyway.
+    // The update adds to the connection's initial window of 65,535 bytes.
     await expect
       .poll(() => payloadOf(Type.windowUpdate)?.readUInt32BE(), { interval: 1 })
       .toBe(LIMITS.sessionWindowBytes - 65_535);
@@ -466,7 +465,7 @@ describe("a session", () => {
   it.each([
     ["reset", "killed", "idle"],
     ["close", "stopped", "closed"],
-  ] as const)("lets nobody wait who called while it was connecting: %s", async (way, failure, state) => {
+  ] as const)("fails calls that wait for the connection on %s", async (way, failure, state) => {
     const silent = await rawServer();
     cleanups.push(() => silent.close());
     const clock = new ManualClock();
@@ -484,23 +483,20 @@ describe("a session", () => {
     expect(session.state).toBe(way === "reset" ? "connecting" : "closed");
   });
 
-  it.each(["reset", "endBackoff"] as const)(
-    "dials at once when it need not back off any longer: %s",
-    async (way) => {
-      const refusing = await rawServer((socket) => socket.destroy());
-      cleanups.push(() => refusing.close());
-      const session = sessionTo(refusing.port, { backoffMinMs: 60_000, backoffMaxMs: 60_000 });
-      for (const dials of [1, 2]) {
-        expect(await failureOf(call(session))).toBe("refused");
-        expect([session.state, refusing.accepted()]).toEqual(["backingOff", dials]);
-        if (way === "reset") session.reset(new TransportError("killed", "the peer restarted"));
-        else session.endBackoff();
-        expect(session.state).toBe("idle");
-      }
-    },
-  );
+  it.each(["reset", "endBackoff"] as const)("dials at once after %s ends its backoff", async (way) => {
+    const refusing = await rawServer((socket) => socket.destroy());
+    cleanups.push(() => refusing.close());
+    const session = sessionTo(refusing.port, { backoffMinMs: 60_000, backoffMaxMs: 60_000 });
+    for (const dials of [1, 2]) {
+      expect(await failureOf(call(session))).toBe("refused");
+      expect([session.state, refusing.accepted()]).toEqual(["backingOff", dials]);
+      if (way === "reset") session.reset(new TransportError("killed", "the peer restarted"));
+      else session.endBackoff();
+      expect(session.state).toBe("idle");
+    }
+  });
 
-  it("tells once of each connection that it loses, and has no timer when it has none", async () => {
+  it("reports each lost connection once and keeps no timer while disconnected", async () => {
     const server = await answeringServer();
     const clock = new ManualClock();
     let losses = 0;

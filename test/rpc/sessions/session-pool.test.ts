@@ -1,4 +1,4 @@
-// Places for streams on the sessions with one peer: whoever fails to get a stream leaves its place to others.
+// Tests how streams are spread over the sessions with one peer.
 
 import { once } from "node:events";
 import type { ClientHttp2Stream } from "node:http2";
@@ -14,7 +14,7 @@ import { propertyRuns } from "../../support/property.js";
 import { RecordingLogger, systemClock } from "../../transport/support/doubles.js";
 import { scriptedServer, sessionInStillTime } from "../support/scripted-server.js";
 
-test("requests that fail take no room on the session that comes after", async () => {
+test("failed requests do not use up the session's stream slots", async () => {
   const [port = 0] = await freePorts(1);
   const limits = transportLimits({ maxConcurrentStreams: 10 });
   const newSession = () =>
@@ -48,9 +48,9 @@ test("requests that fail take no room on the session that comes after", async ()
   expect(created).toBe(0);
 });
 
-test("streams take the first session that has room for them, whichever end meanwhile", async () => {
+test("a stream uses the first session with a free slot", async () => {
   const [port = 0] = await freePorts(1);
-  // One in ten is left to others.
+  // The pool leaves one slot in ten for other users of the session.
   const room = 9;
   const limits = transportLimits({ maxConcurrentStreams: 10, closeGraceMs: 1 });
   const listener = await listenHttp2({
@@ -76,10 +76,10 @@ test("streams take the first session that has room for them, whichever end meanw
         limits,
       });
     const pool = new SessionPool(newSession(), newSession);
-    /** By session. */
+    /** The open streams of each session. */
     const open: ClientHttp2Stream[][] = [];
     const request = async (): Promise<number> => {
-      // Open until its client ends it.
+      // An exchange stays open until its client ends it.
       const stream = await pool.request("POST", EXCHANGE_PATH, {
         "content-type": "application/connect+proto",
       });
@@ -105,7 +105,7 @@ test("streams take the first session that has room for them, whichever end meanw
           await closed;
         }
       }
-      // All at once: none waits on a session that is full.
+      // Even with concurrent requests, none waits on a full session.
       await Promise.all(Array.from({ length: 16 * room - open.flat().length }, request));
       expect(open.map(({ length }) => length)).toEqual(Array.from({ length: 16 }, () => room));
       await expect(request()).rejects.toMatchObject({ failure: "refused" });
@@ -117,8 +117,8 @@ test("streams take the first session that has room for them, whichever end meanw
   await fc.assert(property, { ...propertyRuns(2), endOnFailure: true });
 });
 
-test("every session of a pool opens streams as it is asked to, and hears of their answers", async () => {
-  // Room for one stream of the pool.
+test("a pool forwards requests and response notifications to each session", async () => {
+  // This leaves the pool one stream per session.
   const server = await scriptedServer(2);
   const sessions = [
     sessionInStillTime(server.port).session,

@@ -1,4 +1,4 @@
-// When exactly a session leaves each of its states, and what does not make it leave one. Time moves only as the test says.
+// Tests the exact conditions of each state transition of a session, using a manual clock.
 
 import { once } from "node:events";
 import type { Socket } from "node:net";
@@ -26,7 +26,7 @@ async function end({ here, there }: OpenStream): Promise<void> {
   await once(here.resume().end(), "close");
 }
 
-/** Ready, with one stream that is open. */
+/** Creates a ready session with one open stream. */
 async function open() {
   const server = await scriptedServer();
   const wire = await wireTo(server.port);
@@ -40,7 +40,7 @@ async function open() {
   return { server, wire, clock, session, request, stream: await request(), losses: () => losses };
 }
 
-describe("a session that connects", () => {
+describe("a connecting session", () => {
   async function dialling(onConnection?: (socket: Socket) => void) {
     const server = await rawServer(onConnection);
     onTestFinished(() => server.close());
@@ -49,7 +49,7 @@ describe("a session that connects", () => {
     return { clock, session, losses, failure: failureOf(session) };
   }
 
-  it("waits as long as its limit says, and has lost no connection when it gives up", async () => {
+  it("times out at connectTimeoutMs without reporting a disconnect", async () => {
     const { clock, session, losses, failure } = await dialling();
     await clock.advance(LIMITS.connectTimeoutMs - 1);
     session.endBackoff();
@@ -59,7 +59,7 @@ describe("a session that connects", () => {
     expect([losses, clock.timerCount]).toEqual([[], 0]);
   });
 
-  it("has sent nothing when it is cut off, and says so again, as an earlier failure, while it backs off", async () => {
+  it("reports a reset as refused, then as an earlier failure during backoff", async () => {
     const { session, failure } = await dialling((socket) =>
       socket.once("data", () => socket.resetAndDestroy()),
     );
@@ -71,14 +71,14 @@ describe("a session that connects", () => {
     expect(again).toMatchObject({ failure: "refused", cause: first });
   });
 
-  it("keeps what its socket has failed of, by which callers tell whether waiting will help", async () => {
+  it("keeps the socket's error as the cause", async () => {
     const [port = 0] = await freePorts(1);
     expect(await failureOf(sessionInStillTime(port).session)).toMatchObject({
       cause: { code: "ECONNREFUSED" },
     });
   });
 
-  it.each(["time", "reset", "close"])("leaves no socket open when it is ended by: %s", async (way) => {
+  it.each(["time", "reset", "close"])("closes its socket when ended by: %s", async (way) => {
     const sockets: Socket[] = [];
     const { clock, session } = await dialling((socket) => sockets.push(socket.resume()));
     await expectSoon(clock, () => sockets).toHaveLength(1);
@@ -89,8 +89,8 @@ describe("a session that connects", () => {
   });
 });
 
-describe("a session that is ready", () => {
-  it("opens streams as it is asked to, and takes none that its peer would push", async () => {
+describe("a ready session", () => {
+  it("opens streams with the given options and disables server push", async () => {
     const { server, session } = await open();
     const { here, there, headers } = await server.streamOf(
       session.request("PUT", "/a", { ":path": "/b", token: "t" }, { endStream: true }),
@@ -101,7 +101,7 @@ describe("a session that is ready", () => {
     expect(session.state).toBe("ready");
   });
 
-  it("asks after an interval of silence, once, and waits for the answer as long as its limit says", async () => {
+  it("sends one PING after a silent interval and fails at pingTimeoutMs", async () => {
     const { wire, clock, session, losses } = await open();
     wire.freeze();
     await clock.advance(LIMITS.pingIntervalMs + LIMITS.pingTimeoutMs - 1);
@@ -110,19 +110,19 @@ describe("a session that is ready", () => {
     expect([session.state, clock.timerCount, losses()]).toEqual(["backingOff", 0, 1]);
   });
 
-  it("takes the answer to a PING for a sign of life, too", async () => {
+  it("counts a PING acknowledgement as a sign of life", async () => {
     const { wire, clock, session } = await open();
     wire.freeze();
     await clock.advance(1.5 * LIMITS.pingIntervalMs);
     wire.thaw();
     await expectSoon(clock, () => clock.timerCount).toBe(1);
     wire.freeze();
-    // It was heard half an interval before the next one ends.
+    // The acknowledgement arrived half an interval before the next check.
     await clock.advance(0.5 * LIMITS.pingIntervalMs + LIMITS.pingTimeoutMs);
     expect(session.state).toBe("ready");
   });
 
-  it("backs off longer each time from a peer that connects and freezes, until it has answered a call", async () => {
+  it("increases its backoff from a freezing peer until a call gets a response", async () => {
     const { wire, clock, session, request, stream } = await open();
     let { here } = stream;
     for (const [hasAnswered, waitMs] of [
@@ -139,18 +139,15 @@ describe("a session that is ready", () => {
     }
   });
 
-  it.each(["cut", "close"] as const)(
-    "does not say that nothing was sent when its connection ends: %s",
-    async (way) => {
-      const { wire, clock, session } = await open();
-      await wire[way]();
-      await expectSoon(clock, () => session.state).toBe("backingOff");
-      // Which of the two is up to the kernel.
-      expect(await failureOf(session)).toMatchObject({ failure: expect.stringMatching(/^(reset|killed)$/) });
-    },
-  );
+  it.each(["cut", "close"] as const)("does not report a lost connection as refused: %s", async (way) => {
+    const { wire, clock, session } = await open();
+    await wire[way]();
+    await expectSoon(clock, () => session.state).toBe("backingOff");
+    // The kernel decides which of the two it is.
+    expect(await failureOf(session)).toMatchObject({ failure: expect.stringMatching(/^(reset|killed)$/) });
+  });
 
-  it("backs off with the error that has ended its connection, although the peer has answered on it", async () => {
+  it("backs off after a session error, even if the peer had responded", async () => {
     const { clock, session, stream } = await open();
     const cause = Object.assign(new Error("Protocol error"), { code: "ERR_HTTP2_SESSION_ERROR" });
     session.notifyResponseByteRead(stream.here);
@@ -159,7 +156,7 @@ describe("a session that is ready", () => {
     expect(await failureOf(session)).toMatchObject({ failure: "killed", cause: { cause } });
   });
 
-  it.each(["GOAWAY", "reset"])("is not affected by the connection that it has left after %s", async (way) => {
+  it.each(["GOAWAY", "reset"])("ignores its previous connection after %s", async (way) => {
     const { server, clock, session, request, stream, losses } = await open();
     expect(session.isCurrent(stream.here)).toBe(true);
     const closed = new Promise((resolve) => stream.here.session?.once("close", resolve));
@@ -174,7 +171,7 @@ describe("a session that is ready", () => {
     expect([session.isCurrent(next.here), losses()]).toEqual([true, way === "reset" ? 0 : 1]);
   });
 
-  it("dials anew when its connection is closing, before it has been told so", async () => {
+  it("redials when its connection is closing, before any event reports it", async () => {
     const { server, session, request, stream } = await open();
     stream.here.session?.close();
     expect(session.isCurrent(stream.here)).toBe(false);
@@ -182,9 +179,9 @@ describe("a session that is ready", () => {
   });
 });
 
-describe("a session that closes", () => {
+describe("a closing session", () => {
   it.each(["earlier", "present"])(
-    "ends with the last call, on its %s connection, and is not opened again by anything",
+    "waits for the last call on its %s connection and cannot be reopened",
     async (which) => {
       const { server, clock, session, request, stream } = await open();
       server.sessions[0]?.goaway();
@@ -206,7 +203,7 @@ describe("a session that closes", () => {
   );
 });
 
-it("a shared session is given up for all its users, and waited for when it closes", async () => {
+it("a shared session resets for all its users and drains on close", async () => {
   const { clock, session, request, stream } = await open();
   const shared = new SharedSession(clock, () => session);
   shared.acquire();

@@ -1,4 +1,4 @@
-// A session that users take and give back: open while anybody has it and a second longer, and never two at a time.
+// A shared session is reference-counted, and at most one is open at a time.
 
 import fc from "fast-check";
 import { expect, test } from "vitest";
@@ -8,13 +8,13 @@ import { ManualClock } from "../../../src/testing/manual-clock.js";
 import { transportLimits } from "../../../src/transport/limits.js";
 import { propertyRuns } from "../../support/property.js";
 
-/** It never dials. */
+/** Creates a session that never dials. */
 const sessionWith = (clock: ManualClock) =>
   new Http2Session({ authority: "http://127.0.0.1:1", clock, random: () => 0, limits: transportLimits() });
 
 const step = fc.constantFrom("acquire", "acquire", "release", "release", "wait", "wait long", "close");
 
-test("a shared session lives as long as its users, and a second", async () => {
+test("a shared session closes one second after its last user releases it", async () => {
   const property = fc.asyncProperty(fc.array(step, { maxLength: 25, size: "max" }), async (steps) => {
     const clock = new ManualClock();
     const opened: Http2Session[] = [];
@@ -47,7 +47,7 @@ test("a shared session lives as long as its users, and a second", async () => {
       }
       const open = opened.filter(({ state }) => state !== "closed");
       expect(open.length).toBe(isOpen ? 1 : 0);
-      // One more would hold a process up that has nothing left to do.
+      // An extra timer would keep an idle process alive.
       expect(clock.timerCount).toBe(isOpen && users === 0 ? 1 : 0);
     }
     while (users-- > 0) shared.release();
@@ -58,7 +58,7 @@ test("a shared session lives as long as its users, and a second", async () => {
   await fc.assert(property, propertyRuns(60));
 });
 
-test("whoever comes while the session is closing gets another one, and keeps it", async () => {
+test("acquiring during close returns a new session that stays open", async () => {
   const clock = new ManualClock();
   const shared = new SharedSession(clock, () => sessionWith(clock));
   const first = shared.acquire();

@@ -1,4 +1,4 @@
-// Something long is given up when nothing moves, when its caller goes, or when it is told to, and then nobody waits for it.
+// A StallWatch aborts a long operation when it makes no progress, when its caller cancels, or on request.
 
 import { getEventListeners } from "node:events";
 import { expect, onTestFinished, test } from "vitest";
@@ -9,7 +9,7 @@ import { ManualClock } from "../../../src/testing/manual-clock.js";
 const never = new Promise<never>(() => {});
 const reasonOf = (work: Promise<unknown>) => work.then(String, ({ message }: Error) => message);
 
-test("what moves now and then may take for ever, and what stands still may not", async () => {
+test("an operation may run indefinitely while it makes progress", async () => {
   const clock = new ManualClock();
   const watch = new StallWatch(clock, 400);
   const waiting = reasonOf(watch.guard(never));
@@ -29,7 +29,7 @@ test("what moves now and then may take for ever, and what stands still may not",
 });
 
 test.each(["before", "while", "after"])(
-  "it ends with its caller, who went %s it was waited for",
+  "aborts when its caller cancels %s the operation is awaited",
   async (when) => {
     const clock = new ManualClock();
     const caller = new AbortController();
@@ -44,7 +44,7 @@ test.each(["before", "while", "after"])(
   },
 );
 
-test("the first reason counts, and none does after the end", async () => {
+test("the first abort reason wins, and a stopped watch never aborts", async () => {
   const clock = new ManualClock();
   const caller = new AbortController();
   const [watch, ended] = [
@@ -60,7 +60,7 @@ test("the first reason counts, and none does after the end", async () => {
   watch.stop();
 });
 
-test("what fails when it was given up already is an error of nobody", async () => {
+test("a failure after the abort is not an unhandled rejection", async () => {
   const unheard: unknown[] = [];
   const note = (error: unknown): void => void unheard.push(error);
   process.on("unhandledRejection", note);
@@ -73,7 +73,7 @@ test("what fails when it was given up already is an error of nobody", async () =
   watch.stop();
 });
 
-test("what stands still from its beginning is frozen as soon as the limit has passed", async () => {
+test("an operation that never makes progress fails exactly at the limit", async () => {
   const clock = new ManualClock();
   const watch = new StallWatch(clock, 400);
   await clock.advance(399);
@@ -83,7 +83,7 @@ test("what stands still from its beginning is frozen as soon as the limit has pa
   watch.stop();
 });
 
-test("nothing is left of what was waited for: a snapshot has thousands of pieces", async () => {
+test("guarded operations leave no listeners behind", async () => {
   const watch = new StallWatch(new ManualClock(), 400);
   for (const work of [Promise.resolve(), Promise.reject(new Error("failed"))])
     await reasonOf(watch.guard(work));

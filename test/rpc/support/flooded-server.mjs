@@ -1,4 +1,4 @@
-// A listener in a process of its own, for the test of the memory budget. It reports its memory, and how many calls it has served.
+// Runs a listener in a separate process for the memory budget tests, and reports its memory use.
 
 import { once } from "node:events";
 import { create } from "@bufbuild/protobuf";
@@ -37,7 +37,7 @@ function routes(router) {
     await hold(request, context);
     return { succeeded: request.compare.length > 0 };
   });
-  // The same request as a stream, in both directions and from the server only.
+  // These routes take the same request as a bidirectional stream and as a server stream.
   for (const methodKind of ["bidi_streaming", "server_streaming"]) {
     const method = { ...Watch.method.watch, name: methodKind, methodKind, input: KV.method.txn.input };
     router.rpc(method, async function* (input, context) {

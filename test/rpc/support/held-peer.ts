@@ -1,11 +1,11 @@
-// The streams that a client opens, without a connection: the test is their peer, and nothing happens unless it does it.
+// Fake client streams without a connection. The test acts as the peer and triggers every event.
 
 import type { ClientHttp2Stream, IncomingHttpHeaders, OutgoingHttpHeaders } from "node:http2";
 import { Duplex } from "node:stream";
 import type { StreamSource } from "../../../src/rpc/sessions/stream-source.js";
 
 export class HeldStream extends Duplex {
-  /** With which it was reset, by either side. */
+  /** The code with which either side reset the stream. */
   rstCode = 0;
   readonly #pieces: Buffer[] = [];
   #isRead = true;
@@ -15,18 +15,18 @@ export class HeldStream extends Duplex {
     super({ writableHighWaterMark: 16_384 });
   }
 
-  /** All of the request so far. */
+  /** The request bytes sent so far. */
   get sent(): Buffer {
     return Buffer.concat(this.#pieces);
   }
 
-  /** Whether the peer reads what it is sent. */
+  /** Whether the peer reads from the stream. */
   set isRead(isRead: boolean) {
     this.#isRead = isRead;
     if (isRead) this.#wasRead();
   }
 
-  /** A whole answer. */
+  /** Delivers a complete response. */
   answer(
     headers: Readonly<Record<string, string | number>>,
     body: Uint8Array | string = "",
@@ -53,16 +53,16 @@ export class HeldStream extends Duplex {
 }
 
 export class HeldPeer implements StreamSource {
-  /** In the order in which they were opened. */
+  /** The streams in the order in which they were opened. */
   readonly streams: HeldStream[] = [];
   connection: object | undefined = {};
-  /** What a new stream waits for. */
+  /** Awaited before each new stream is opened. */
   dial: () => Promise<void> = () => Promise.resolve();
-  /** How often the session was told that its peer lives. */
+  /** The number of calls to `notifyResponseByteRead`. */
   signsOfLife = 0;
   readonly #connections = new Map<Duplex, object | undefined>();
 
-  /** The one that was opened last. */
+  /** The most recently opened stream. */
   get stream(): HeldStream {
     const stream = this.streams.at(-1);
     if (stream === undefined) throw new Error("no stream was opened");
@@ -74,7 +74,7 @@ export class HeldPeer implements StreamSource {
     this.streams.push(new HeldStream({ ":method": method, ":path": path, ...headers }));
     const stream: Duplex = this.stream;
     this.#connections.set(stream, this.connection);
-    // It has all that calls use of one.
+    // The fake implements everything that calls use.
     return stream as ClientHttp2Stream;
   }
 

@@ -1,4 +1,4 @@
-// A listener of any kind, that serves nothing but pages.
+// Starts a listener of any protocol that serves only pages.
 
 import { Server } from "node:net";
 import { vi } from "vitest";
@@ -13,16 +13,16 @@ export type ListenerProtocol = "1.1" | "2" | "1.1 beside 2";
 
 export interface PageListener extends Listener {
   readonly logger: RecordingLogger;
-  /** What takes the connections in. */
+  /** The server that accepts the connections. */
   readonly server: Server;
 }
 
-/** Serves what the routes do not. */
+/** Responds with 404, except to `/unanswered`, which stays open. */
 const fallback: NodeHandler = ({ url }, response) => {
   if (url !== "/unanswered") response.writeHead(404).end();
 };
 
-/** @param identity present: TLS only, for clients with a certificate */
+/** @param identity if given, the listener requires TLS with a client certificate */
 export async function listenForPages(
   http: ListenerProtocol,
   identity?: Identity,

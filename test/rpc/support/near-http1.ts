@@ -69,10 +69,10 @@ class BridgedRequest implements StreamReceiver {
   }
 }
 
-/** One end of a connection within this process. It shows the addresses of the one that the request really came by. */
+/** One end of an in-memory connection. It reports the address of the socket on which the request really arrived. */
 class BridgeSocket extends Duplex {
   #other: BridgeSocket | undefined;
-  /** The other end's last write is done when it is read here. */
+  /** Completes the other end's last write once this end has read it. */
   #wasRead: () => void = () => {};
 
   constructor(
@@ -120,7 +120,7 @@ function http1Headers(headers: RequestHeaders): OutgoingHttpHeaders {
   return { ...(authority === undefined ? {} : { host: authority }), ...Object.fromEntries(plain) };
 }
 
-/** Without what is about one connection of HTTP/1.1: here it would fail. */
+/** Omits connection-specific headers, which HTTP/2 forbids. */
 function http2Headers({ headers }: IncomingMessage): [string, string][] {
   return Object.entries(headers).flatMap(([name, value = []]) =>
     [value]

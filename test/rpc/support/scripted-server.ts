@@ -1,4 +1,4 @@
-// A plain HTTP/2 server whose streams the test answers itself, and a session with it in time that stands still.
+// A plain HTTP/2 server whose streams the test handles itself, and a session with a manual clock.
 
 import { once } from "node:events";
 import {
@@ -30,7 +30,7 @@ export interface OpenStream {
   readonly headers: IncomingHttpHeaders;
 }
 
-/** It is ended with the test. */
+/** Creates a session with a manual clock, which is closed when the test ends. */
 export function sessionInStillTime(port: number, options: Partial<Http2SessionOptions> = {}) {
   const clock = new ManualClock();
   const session = new Http2Session({
@@ -57,7 +57,7 @@ export async function scriptedServer(maxConcurrentStreams = 100) {
     for (const session of sessions) session.destroy();
     server.close();
   });
-  /** Both ends of the stream that is being asked for. */
+  /** Returns both ends of the requested stream. */
   const streamOf = async (request: Promise<ClientHttp2Stream>): Promise<OpenStream> => {
     const arrived = once(server, "stream");
     const here = (await request).on("error", () => undefined);

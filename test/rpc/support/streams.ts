@@ -1,4 +1,4 @@
-// A request on HTTP/2 without its connection: the test is its client, and sees all that is answered.
+// An HTTP/2 stream without a connection. The test acts as the client and records the response.
 
 import { onTestFinished } from "vitest";
 import { HeaderDecoder } from "../../../src/rpc/http2/header-decoder.js";
@@ -8,17 +8,17 @@ import { ServerStream } from "../../../src/rpc/http2/server-stream.js";
 import { connectionMemory } from "./memory.js";
 
 export interface Heard {
-  /** Before the body, and after it. */
+  /** The headers, followed by the trailers. */
   readonly headers: Record<string, string>[];
-  /** In Latin letters, one for each byte. */
+  /** The body, decoded as Latin-1. */
   body: string;
-  /** How the server has ended its side. */
+  /** How the server ended the stream. */
   readonly ends: ("with headers" | "with data" | { readonly reset: number })[];
-  /** Of the request: so much more may be sent. */
+  /** Request bytes that were returned to the flow-control window. */
   releasedBytes: number;
 }
 
-/** @param room for the answer, until `widen` gives more */
+/** @param room the initial send window for the response, which `widen` increases */
 export function nearStream(
   headers: RequestHeaders = {},
   room = Number.POSITIVE_INFINITY,
@@ -67,7 +67,7 @@ export function nearStream(
     stream,
     heard,
     ended,
-    /** All of the request, or the rest of it. */
+    /** Sends the rest of the request and ends it. */
     finish: (body: Uint8Array | string = ""): Promise<Heard> => {
       if (body.length > 0) stream.take(Buffer.from(body));
       stream.requestEnded();

@@ -1,4 +1,4 @@
-// Every way in which a call can come to a listener, as bytes on HTTP/1.1 or HTTP/2: one list for whatever must hold for all.
+// Lists every protocol by which a call can reach a listener, for tests of behaviour that is common to all.
 
 import { once } from "node:events";
 import { type ClientRequest, request as sendRequest } from "node:http";
@@ -16,16 +16,16 @@ export interface Way {
   readonly http: "1.1" | "2";
   readonly path: string;
   readonly type: string;
-  /** An empty message, in its frame if it has one. @param timeoutMs 0: none */
+  /** Returns an empty message, framed if the protocol requires it. A `timeoutMs` of 0 means no timeout. */
   readonly body: (timeoutMs: number) => Buffer;
-  /** Its answer may be any number of messages. */
+  /** Whether the response is a stream of messages. */
   readonly isStream: boolean;
 }
 
 const { get, watch } = KvService.method;
 const GET = createMethodUrl("/", get);
 const WATCH = createMethodUrl("/", watch);
-/** For listeners: paths of the JSON gateway. */
+/** The JSON gateway paths to pass to a listener. */
 export const GATEWAY: ReadonlyMap<string, DescMethod> = new Map<string, DescMethod>([
   ["/json/get", get],
   ["/json/watch", watch],
@@ -77,23 +77,23 @@ export const WAYS: readonly (readonly [name: string, way: Way])[] = [
   ...Object.entries(ANYWHERE).map(([name, way]) => [`${name} on HTTP/1.1`, { ...way, http: "1.1" }] as const),
 ];
 
-/** How a call says its deadline, where its body does not. @param timeoutMs 0: none */
+/** Returns the timeout header, unless the body carries the timeout. A `timeoutMs` of 0 means no timeout. */
 export function timeoutHeaders({ path, type }: Way, timeoutMs: number): Record<string, string> {
   if (timeoutMs === 0 || path === EXCHANGE_PATH) return {};
   if (!type.includes("grpc") && !path.startsWith("/json/")) return { "connect-timeout-ms": `${timeoutMs}` };
   return { "grpc-timeout": timeoutMs < 1_000 ? `${timeoutMs}m` : `${timeoutMs / 1_000}S` };
 }
 
-/** A request that has begun. */
+/** A request in flight. */
 export interface OpenCall {
   readonly request: Writable;
-  /** The listener has the request, as far as that was sent. */
+  /** Resolves when the listener has received what was sent so far. */
   readonly arrival: () => Promise<unknown>;
-  /** When its headers are there; nothing more is read until somebody does. Never, if the call ends before. */
+  /** Resolves with the response headers, leaving the body unread. Never settles if the call ends first. */
   readonly answer: Promise<{ readonly status: number; readonly body: Readable }>;
-  /** However it ended. */
+  /** Resolves when the call closes for any reason. */
   readonly closed: Promise<void>;
-  /** The client gives the call up. */
+  /** Cancels the call. */
   leave(): void;
 }
 
@@ -126,7 +126,7 @@ export function openOnHttp2(
   };
 }
 
-/** On a connection of its own. @param tls what the client shows of itself */
+/** Opens a call on a new connection. `tls` is the client's identity. */
 export function openOnHttp1(
   port: number,
   { path, type }: Pick<Way, "path" | "type">,
@@ -139,7 +139,7 @@ export function openOnHttp1(
     path,
     method: "POST",
     agent: false,
-    // Answered as soon as the request has begun.
+    // The server responds to `expect` as soon as the request starts.
     headers: { "content-type": type, expect: "100-continue", ...headers },
   };
   const request = tls === undefined ? sendRequest(options) : sendSecurely({ ...options, ...tls });

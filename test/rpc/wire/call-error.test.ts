@@ -1,4 +1,4 @@
-// Errors that travel inside of an answer are the same errors at the other end.
+// Errors that are embedded in a response arrive unchanged.
 
 import { create } from "@bufbuild/protobuf";
 import { Code, ConnectError } from "@connectrpc/connect";
@@ -15,7 +15,7 @@ const errorOf = (code: Code, ...reasons: readonly string[]) =>
     reasons.map((reason) => ({ desc: ErrorDetailSchema, value: { reason } })),
   );
 
-test("an error keeps its code, its words and all its details, however often it is passed on", () => {
+test("an error keeps its code, message and details however often it is forwarded", () => {
   let error = errorOf(Code.Aborted, "first", "second");
   for (const _ of ["as it was made", "as it has arrived"]) {
     error = connectErrorOf(callErrorOf(error));
@@ -24,11 +24,11 @@ test("an error keeps its code, its words and all its details, however often it i
   }
 });
 
-test.each([0, 17])("the code %i, which names no error, is an unknown one", (code) => {
+test.each([0, 17])("the invalid error code %i becomes Unknown", (code) => {
   expect(connectErrorOf(create(CallErrorSchema, { code })).code).toBe(Code.Unknown);
 });
 
-test("a group that is not open has done nothing, and is told apart from whatever else is not found", () => {
+test("an unknown group is reported as not applied and differs from other NotFounds", () => {
   const error = connectErrorOf(callErrorOf(unknownGroup(7n)));
   expect(error).toMatchObject({ code: Code.NotFound, rawMessage: "group 7 is not open here" });
   expect(error.findDetails(ErrorDetailSchema)).toMatchObject([

@@ -1,5 +1,4 @@
-// What clients show of an error's words, whoever wrote the trailer: this project, connect-es for streams and for compressed
-// calls, or gRPC-web. Real HTTP/2, and the clients that people use.
+// Error messages reach common clients intact over real HTTP/2, for unary, streaming, compressed and gRPC-web calls.
 
 import { once } from "node:events";
 import { connect } from "node:http2";
@@ -55,8 +54,8 @@ const TRANSPORTS: readonly (readonly [string, (baseUrl: string) => Transport])[]
   ["gRPC-web", (baseUrl) => createGrpcWebTransport({ baseUrl, httpVersion: "2" })],
 ];
 
-describe.each(WORDS)("%j", (words) => {
-  test.each(TRANSPORTS)("is what connect-node shows over %s", async (_protocol, open) => {
+describe.each(WORDS)("the error message %j", (words) => {
+  test.each(TRANSPORTS)("reaches connect-node intact over %s", async (_protocol, open) => {
     const client = createClient(KvService, open(`http://${address}`));
     const range = { range: { case: "key", value: words } } as const;
     const failures = [
@@ -71,7 +70,7 @@ describe.each(WORDS)("%j", (words) => {
     }
   });
 
-  test("is what grpc-js shows", async () => {
+  test("reaches grpc-js intact", async () => {
     const client = new Client(address, credentials.createInsecure());
     const request = Buffer.from(toBinary(GetRequestSchema, create(GetRequestSchema, { key: words })));
     const same = (bytes: Buffer): Buffer => bytes;
@@ -98,7 +97,7 @@ const CALLS: readonly (readonly [string, Record<string, string>, typeof getReque
   ["gRPC-web", { ":path": "Get", "content-type": "application/grpc-web+proto" }, getRequest],
 ];
 
-test.each(CALLS)("only what gRPC asks for is escaped: %s", async (_name, headers, requestOf) => {
+test.each(CALLS)("escapes only the characters that gRPC requires: %s", async (_name, headers, requestOf) => {
   const session = connect(`http://${address}`);
   const isCompressed = "grpc-encoding" in headers;
   const path = `/raftnode.v1.KvService/${headers[":path"]}`;

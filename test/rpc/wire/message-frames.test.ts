@@ -1,4 +1,4 @@
-// Messages on a stream are the same messages, however the stream is cut into pieces.
+// Messages are parsed identically however the stream is split into chunks.
 
 import fc from "fast-check";
 import { expect, test } from "vitest";
@@ -18,7 +18,7 @@ function prefixOf(length: number, flags?: number): Buffer {
   return prefix;
 }
 
-test("each frame is there with its last byte, and what is held is what has come of the next one", () => {
+test("a frame is emitted with its last byte, and only a partial frame is buffered", () => {
   const frame = fc.record({ flags: fc.nat(255), body: fc.uint8Array({ maxLength: MAX_BYTES }) });
   const property = fc.property(fc.array(frame), fc.infiniteStream(fc.nat(20)), (frames, sizes) => {
     const encoded = frames.map(({ flags, body }) => Buffer.concat([prefixOf(body.length, flags), body]));
@@ -43,7 +43,7 @@ test("each frame is there with its last byte, and what is held is what has come 
 });
 
 test.each([MAX_BYTES + 1, 2 ** 31, 2 ** 32 - 1])(
-  "%i bytes are refused as soon as they are announced, after what came before",
+  "a frame of %i bytes is rejected at its prefix, after earlier frames are emitted",
   (length) => {
     const frames = new FrameReader(MAX_BYTES).push(
       Buffer.concat([prefixOf(MAX_BYTES), Buffer.alloc(MAX_BYTES), prefixOf(length)]),

@@ -1,4 +1,4 @@
-// However small the pieces are in which bytes come, they take little more memory than the bytes, and stay what they are.
+// Buffered chunks keep their contents and add little memory overhead, however small they are.
 
 import fc from "fast-check";
 import { expect, test } from "vitest";
@@ -10,17 +10,17 @@ import { kept } from "../../support/garbage.js";
 import { propertyRuns } from "../../support/property.js";
 import { PREFACE, REQUEST, SETTINGS } from "../http2/raw-client.js";
 
-test("a million pieces of one byte are a few thousand", () => {
+test("a million one-byte chunks are coalesced into fewer than 2,000", () => {
   const pieces: Buffer[] = [];
   const read = Buffer.alloc(64 * 1_024, "a");
   for (let byte = 0; byte < 1_000_000; byte += 1) addPiece(pieces, read.subarray(7, 8));
   expect(pieces.length).toBeLessThan(2_000);
   expect(Buffer.concat(pieces).length).toBe(1_000_000);
-  // None keeps what was read of the socket.
+  // No chunk retains the socket's read buffer.
   expect(pieces.some(({ buffer }) => buffer === read.buffer)).toBe(false);
 });
 
-test("pieces of any size are the same bytes in the end", () => {
+test("chunks of any size keep their bytes", () => {
   fc.assert(
     fc.property(fc.array(fc.uint8Array({ maxLength: 3_000 }), { maxLength: 10 }), (all) => {
       const pieces: Buffer[] = [];
@@ -31,35 +31,32 @@ test("pieces of any size are the same bytes in the end", () => {
   );
 });
 
-test.each([0, 3])(
-  "who has %i bytes of what comes next keeps no more of what was read of the socket",
-  async (more) => {
-    const frames = new FrameInput({
-      headers: () => undefined,
-      data: () => undefined,
-      control: () => undefined,
-    });
-    const messages = new FrameReader(1_000);
-    const headers = new RequestHeaderReader(1_000);
-    const feed = (read: (bytes: Buffer) => void, whole: Buffer): WeakRef<object> => {
-      const memory = Buffer.alloc(64 * 1_024);
-      read(memory.subarray(0, whole.copy(memory) + more));
-      return new WeakRef(memory.buffer);
-    };
-    const all = new Map([
-      ["frames of HTTP/2", feed((bytes) => frames.push(bytes), Buffer.concat([PREFACE, SETTINGS]))],
-      ["messages", feed((bytes) => void [...messages.push(bytes)], Buffer.from([0, 0, 0, 0, 1, 7]))],
-      ["headers", feed((bytes) => void headers.read(bytes), REQUEST)],
-    ]);
-    expect(await kept(all)).toEqual([]);
-    // These go on.
-    frames.push(Buffer.alloc(0));
-    expect(headers.read(REQUEST)).toMatchObject({ ":path": "/" });
-    expect(messages.heldBytes).toBeLessThan(16 * 1_024);
-  },
-);
+test.each([0, 3])("a parser with %i leftover bytes does not retain the read buffer", async (more) => {
+  const frames = new FrameInput({
+    headers: () => undefined,
+    data: () => undefined,
+    control: () => undefined,
+  });
+  const messages = new FrameReader(1_000);
+  const headers = new RequestHeaderReader(1_000);
+  const feed = (read: (bytes: Buffer) => void, whole: Buffer): WeakRef<object> => {
+    const memory = Buffer.alloc(64 * 1_024);
+    read(memory.subarray(0, whole.copy(memory) + more));
+    return new WeakRef(memory.buffer);
+  };
+  const all = new Map([
+    ["frames of HTTP/2", feed((bytes) => frames.push(bytes), Buffer.concat([PREFACE, SETTINGS]))],
+    ["messages", feed((bytes) => void [...messages.push(bytes)], Buffer.from([0, 0, 0, 0, 1, 7]))],
+    ["headers", feed((bytes) => void headers.read(bytes), REQUEST)],
+  ]);
+  expect(await kept(all)).toEqual([]);
+  // These uses keep the parsers reachable until after the check.
+  frames.push(Buffer.alloc(0));
+  expect(headers.read(REQUEST)).toMatchObject({ ":path": "/" });
+  expect(messages.heldBytes).toBeLessThan(16 * 1_024);
+});
 
-test("large pieces that fill their memory are not copied", () => {
+test("large chunks that fill much of their buffer are not copied", () => {
   const all: Buffer[] = [Buffer.alloc(1_024), Buffer.alloc(2_048), Buffer.alloc(16_384).subarray(0, 4_096)];
   const pieces: Buffer[] = [];
   for (const piece of all) addPiece(pieces, piece);

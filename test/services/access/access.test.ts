@@ -1,5 +1,5 @@
-// The rules of access alone: which role opens which RPC, who is taken for whom, what a file of tokens may hold, and what
-// is counted and logged. Callers are made up; real ones are in test/placement/access.test.ts.
+// Tests the access rules in isolation: roles, caller identity, the tokens file, metrics and logging. The callers are fake;
+// test/placement/access.test.ts uses real ones.
 
 import type { DescMethod } from "@bufbuild/protobuf";
 import { Code, type ConnectError } from "@connectrpc/connect";
@@ -83,7 +83,7 @@ function holder(role: string, caller = STRANGER): Caller {
   return { ...caller, authorization: `Bearer ${tokens[role]?.token}` };
 }
 
-/** `accepted`, or the code. */
+/** Returns `accepted` or the name of the error code. */
 function authorize(access: AccessControl, method: DescMethod, caller: Caller): string {
   try {
     access.authorizeCall(method, caller);
@@ -106,7 +106,7 @@ function opened(access: AccessControl, caller: Caller): string[] {
 const all = (service: (typeof SERVICES)[number]) =>
   service.methods.map((method) => methodName(method).replace(/^.*\.v1\./, ""));
 const ETCD_STORE = [KV, Watch, Lease, Lock, Election].flatMap(all);
-/** By this one callers get their token. */
+/** The method by which callers obtain a token. */
 const LOGIN = [methodName(Auth.method.authenticate)];
 const WAYS = [
   ...[...all(Health), ...all(AccessService)],
@@ -119,7 +119,7 @@ const ITSELF = [Auth.method.userGet, Auth.method.roleGet, Auth.method.authStatus
 const PROCESSES = ["RaftHostService/Groups", "RaftHostService/Processes"];
 const CONDITION = [methodName(Maintenance.method.status), methodName(Maintenance.method.alarm)];
 
-describe("what a role opens", () => {
+describe("roles", () => {
   test.each([
     [
       "client",
@@ -144,7 +144,7 @@ describe("what a role opens", () => {
         ...PROCESSES,
       ],
     ],
-  ])("%s", (role, rpcs) => {
+  ])("the role %s grants exactly its methods", (role, rpcs) => {
     const { access } = control();
     expect(opened(access, holder(role)).sort()).toEqual([...new Set(rpcs)].sort());
     expect(access.authorizePage("/metrics", holder(role)) === undefined).toBe(
@@ -152,13 +152,13 @@ describe("what a role opens", () => {
     );
   });
 
-  test("any of them opens reflection, under both of its names", () => {
+  test("every role grants both versions of reflection", () => {
     for (const { method } of [ServerReflection, ServerReflectionAlpha]) {
       expect(rolesFor(method.serverReflectionInfo)).toEqual(ACCESS_ROLES);
     }
   });
 
-  test("of a service that nobody has listed is for administrators, unless its embedder says otherwise", () => {
+  test("an unlisted service requires admin unless the application overrides it", () => {
     const method = KvService.method.get;
     const foreign = { ...method, parent: { ...KvService, typeName: "shop.v1.Carts" } } as DescMethod;
     expect(rolesFor(foreign)).toEqual(["admin"]);
@@ -166,7 +166,7 @@ describe("what a role opens", () => {
   });
 });
 
-describe("where the store has users", () => {
+describe("a store with users", () => {
   const user = { name: "u", since: 1n, limits: { text: "some", refusal: () => undefined } };
   const users: StoreUsers = {
     revision: 1n,
@@ -181,7 +181,7 @@ describe("where the store has users", () => {
     return methods.map((method) => authorize(access, method, caller));
   };
 
-  test("a user is a client, or an administrator, with and without tokens of the node", () => {
+  test("a user is a client or an administrator, with or without node tokens", () => {
     for (const options of [{}, { tokens: undefined }, { anonymous: true }]) {
       expect(outcomes(options, shows("root"))).toEqual(["accepted", "accepted", "accepted"]);
       expect(outcomes(options, shows("u"))).toEqual(["accepted", "PermissionDenied", "PermissionDenied"]);
@@ -194,7 +194,7 @@ describe("where the store has users", () => {
     ]);
   });
 
-  test("whoever could do everything without a token can only look after the node", () => {
+  test("a caller that had full access without a token keeps only node-level access", () => {
     const nameless = ["Unauthenticated", "Unauthenticated", "accepted"];
     for (const caller of [LOCAL, CERTIFIED])
       expect(outcomes({ tokens: undefined }, caller)).toEqual(nameless);
@@ -203,7 +203,7 @@ describe("where the store has users", () => {
     expect(outcomes({ tokens: undefined }, STRANGER)).toEqual(Array(3).fill("Unauthenticated"));
   });
 
-  test("a token that is nobody's takes nothing from whoever needs none, but hides no ended login", () => {
+  test("an unknown token is ignored for node-level calls but rejected for the store", () => {
     const { access } = control({ users: () => users, tokens: undefined });
     const caller = shows("x", LOCAL);
     const methods = [
@@ -220,11 +220,11 @@ describe("where the store has users", () => {
   });
 });
 
-describe("who is let in", () => {
+describe("authentication", () => {
   const get = KvService.method.get;
   const send = PlacementCenterService.method.sendRaftMessage;
 
-  test("with tokens: nobody without one, not even from this machine; a node's certificate speaks as a node", () => {
+  test("with tokens, even local callers need one, and a node's certificate grants peer", () => {
     const { access } = control();
     for (const caller of [STRANGER, LOCAL, CERTIFIED]) expect(opened(access, caller)).toEqual(LOGIN);
     expect(authorize(access, send, PEER)).toBe("accepted");
@@ -235,7 +235,7 @@ describe("who is let in", () => {
     );
   });
 
-  test("with tokens: a wrong token is refused wherever it comes from", () => {
+  test("with tokens, an invalid token is rejected from any caller", () => {
     const { access } = control();
     for (const authorization of ["Bearer pct_unknown", "Basic dTpw", "Bearer", "", tokens["admin"]?.token]) {
       for (const caller of [STRANGER, LOCAL, PEER]) {
@@ -249,14 +249,14 @@ describe("who is let in", () => {
     expect(opened(open, STRANGER)).toHaveLength(SERVICES.flatMap(({ methods }) => methods).length);
   });
 
-  test("the word Bearer may be written in any case, as in every other place", () => {
+  test("the Bearer scheme is case-insensitive", () => {
     const { access } = control();
     expect(authorize(access, get, { ...STRANGER, authorization: `bearer ${tokens["client"]?.token}` })).toBe(
       "accepted",
     );
   });
 
-  test("without tokens: this machine and certificates, whatever header they send; elsewhere only if asked for", () => {
+  test("without tokens, only local and certified callers get in, unless anonymous is set", () => {
     const { access } = control({ tokens: undefined });
     for (const caller of [LOCAL, CERTIFIED, PEER, { ...LOCAL, authorization: "Bearer pct_of_others" }]) {
       expect(authorize(access, get, caller)).toBe("accepted");
@@ -268,8 +268,8 @@ describe("who is let in", () => {
   });
 });
 
-describe("a refusal", () => {
-  test("says what is needed and what to do, and that nothing was done", () => {
+describe("a rejection", () => {
+  test("explains what is required and reports a write as not applied", () => {
     const { access } = control();
     const refused = (method: DescMethod, caller: Caller): ConnectError => {
       try {
@@ -289,7 +289,7 @@ describe("a refusal", () => {
     );
   });
 
-  test("is counted every time, and logged at a bounded rate, never with the token", async () => {
+  test("is always counted, and is logged at a limited rate without the token", async () => {
     const { access, logger, clock } = control();
     const secret = "pct_some-secret-of-somebody";
     for (let call = 0; call < 100; call += 1) {
@@ -311,8 +311,8 @@ describe("a refusal", () => {
   });
 });
 
-describe("tokens that are withdrawn", () => {
-  test("end what is open with them, and nothing else", () => {
+describe("token revocation", () => {
+  test("ends only the streams that use the token", () => {
     const { access } = control();
     const ended: string[] = [];
     const watch = (role: string) =>
@@ -342,11 +342,11 @@ function isRole(role: string): role is (typeof ACCESS_ROLES)[number] {
   return ACCESS_ROLES.some((known) => known === role);
 }
 
-describe("a file of tokens", () => {
+describe("a tokens file", () => {
   const good = tokenLines(createToken("one", ["client"]));
   const with_ = (line: number, text: string) => good.with(line, text).join("\n");
 
-  test("is what `token new` prints, and holds no token", () => {
+  test("is parsed from the output of `token new` and contains no secret", () => {
     const made = createToken("shop", ["client", "metrics"]);
     expect(made.token).toMatch(/^pct_[A-Za-z0-9_-]{43}$/);
     const text = `# ours\n${tokenLines(made).join("\n")}\n`;
@@ -362,7 +362,7 @@ describe("a file of tokens", () => {
     expect(createToken("shop", ["client"]).token).not.toBe(made.token);
   });
 
-  test("says the limits of each, as its holder is told them", () => {
+  test("defines each token's limits, which are reported to its holder", () => {
     const limits = [
       {},
       { prefixes: ["app/", 'a "b" \\'] },
@@ -388,17 +388,21 @@ describe("a file of tokens", () => {
 
   test.each<[string, string, RegExp]>([
     ["nothing", "", /^t: it has no \[\[token\]\].*token new/],
-    ["no TOML", "[[token]\n", /^t, line 1, column \d+: /],
-    ["a key that nobody knows", `${good.join("\n")}\n[users]\n`, /unknown key "users"/],
-    ["a field that nobody knows", `${good.join("\n")}\ntoken = "x"`, /token "one": unknown key "token"/],
+    ["invalid TOML", "[[token]\n", /^t, line 1, column \d+: /],
+    ["an unknown top-level key", `${good.join("\n")}\n[users]\n`, /unknown key "users"/],
+    ["an unknown field", `${good.join("\n")}\ntoken = "x"`, /token "one": unknown key "token"/],
     ["a name with a space", with_(1, 'name = "a b"'), /name must be/],
     [
-      "prefixes that are no list",
+      "prefixes that are not a list",
       `${good.join("\n")}\nprefixes = "app/"`,
       /token "one": prefixes must be a list/,
     ],
-    ["no prefix", `${good.join("\n")}\nprefixes = []`, /token "one": prefixes must be a list/],
-    ["read_only as text", `${good.join("\n")}\nread_only = "yes"`, /read_only must be true or false/],
+    [
+      "an empty list of prefixes",
+      `${good.join("\n")}\nprefixes = []`,
+      /token "one": prefixes must be a list/,
+    ],
+    ["a string for read_only", `${good.join("\n")}\nread_only = "yes"`, /read_only must be true or false/],
     [
       "limits for an administrator",
       `${with_(2, 'roles = ["client", "admin"]')}\nread_only = true`,
@@ -407,30 +411,34 @@ describe("a file of tokens", () => {
     ["no name", with_(1, ""), /token 1: name must be/],
     ["no roles", with_(2, "roles = []"), /token "one": roles must be a list of client, metrics, admin, peer/],
     ["an unknown role", with_(2, 'roles = ["root"]'), /roles must be a list/],
-    ["roles that are no list", with_(2, 'roles = "admin"'), /roles must be a list/],
-    ["the token itself", with_(3, `sha256 = "pct_${"a".repeat(43)}"`), /sha256 must be the 64 hex/],
-    ["the same twice", `${good.join("\n")}\n${good.join("\n")}`, /two tokens have the name "one"/],
+    ["roles that are not a list", with_(2, 'roles = "admin"'), /roles must be a list/],
+    [
+      "a token instead of its hash",
+      with_(3, `sha256 = "pct_${"a".repeat(43)}"`),
+      /sha256 must be the 64 hex/,
+    ],
+    ["a duplicate name", `${good.join("\n")}\n${good.join("\n")}`, /two tokens have the name "one"/],
     [
       "one token under two names",
       `${good.join("\n")}\n${with_(1, 'name = "two"')}`,
       /two tokens have the sha256/,
     ],
-    ["token as a number", "token = 1", /no \[\[token\]\]/],
-    ["a token that is no table", "token = [1]", /token 1 is not a table/],
+    ["a number for token", "token = 1", /no \[\[token\]\]/],
+    ["a token that is not a table", "token = [1]", /token 1 is not a table/],
     [
-      "too many",
+      "too many tokens",
       Array.from({ length: 257 }, (_, at) => tokenLines(createToken(`t${at}`, ["client"])).join("\n")).join(
         "\n",
       ),
       /257 tokens, at most 256/,
     ],
-    ["a book", "#".repeat(300_000), /300000 characters/],
-  ])("with %s is refused in words", (_, text, message) => {
+    ["too many characters", "#".repeat(300_000), /300000 characters/],
+  ])("is rejected with an explanation if it contains %s", (_, text, message) => {
     expect(() => parseTokens(text, "t")).toThrow(AccessConfigInvalid);
     expect(() => parseTokens(text, "t")).toThrow(message);
   });
 
-  test("of one token holds one line", () => {
+  test("has exactly one line if it holds a single token", () => {
     const { token } = createToken("a", ["peer"]);
     expect(parseTokenFile(`${token}\n`, "f")).toBe(token);
     for (const text of ["", "short", `${token}\n${token}\n`, "with a space in it, of some length"]) {

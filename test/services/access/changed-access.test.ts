@@ -22,7 +22,7 @@ import {
 import type { Caller, StoreUser, StoreUsers } from "../../../src/services/access/authenticator.js";
 import { ManualClock } from "../../../src/testing/manual-clock.js";
 
-/** One for each list of roles that opens it. */
+/** One stream for each distinct list of required roles. */
 const STREAMS: readonly DescMethod[] = [
   KvService.method.watch,
   RaftMetricsService.method.watchMetrics,
@@ -49,7 +49,7 @@ const TABLES: Readonly<Record<string, TokenTable>> = {
 type Users = Readonly<Record<string, StoreUser["limits"]>>;
 
 const limitsOf = (text: string) => ({ text, refusal: () => undefined });
-/** Undefined: they are not enabled. */
+/** Undefined means that users are disabled. */
 const USERS: Readonly<Record<string, Users | undefined>> = {
   "no users": undefined,
   "two users": { root: undefined, ann: limitsOf("a/") },
@@ -57,7 +57,7 @@ const USERS: Readonly<Record<string, Users | undefined>> = {
   "ann is root, root is gone": { ann: undefined },
 };
 
-/** A store whose users the test replaces. */
+/** Creates a store whose users the test can replace. */
 function storeOf(first: Users | undefined) {
   let users = first;
   const store: StoreUsers = {
@@ -102,7 +102,7 @@ function controlOf({ tokens, users }: Rules, anonymous: boolean) {
   return { access: new AccessControl({ ...common, tokens, users: () => store }), replace };
 }
 
-/** As what a caller is let in; undefined: it is not. */
+/** Returns the caller's effective limits, or undefined if it is rejected. */
 function viewOf(access: AccessControl, method: DescMethod, caller: Caller): string | undefined {
   try {
     access.authorizeCall(method, caller);
@@ -112,7 +112,7 @@ function viewOf(access: AccessControl, method: DescMethod, caller: Caller): stri
   return `limits: ${access.identify(caller).limits?.text}`;
 }
 
-/** One thing at a time, as it happens. A node without tokens never gets any. */
+/** Tokens and users change one at a time, as in practice. A node without tokens never gains any. */
 const STEADY_TOKENS = [undefined, TABLES["all tokens"]];
 const STEADY_USERS = [USERS["no users"], USERS["two users"]];
 const CHANGES: readonly (readonly [Rules, Rules])[] = [
@@ -120,7 +120,7 @@ const CHANGES: readonly (readonly [Rules, Rules])[] = [
   ...STEADY_USERS.map((users) => Object.values(TABLES).map((tokens): Rules => ({ tokens, users }))),
 ].flatMap(pairsOf);
 
-/** From the first to each, and back. */
+/** Returns the transitions from the first item to each item, and back. */
 function pairsOf<T>([first, ...others]: readonly T[]): (readonly [T, T])[] {
   if (first === undefined) return [];
   return [
@@ -160,7 +160,7 @@ describe.each([false, true])("with anonymous access: %s", (anonymous) => {
       replace(after.users);
       if (after.tokens === undefined || after.tokens === before.tokens) access.authorizeStreams();
       else access.replaceTokens(after.tokens);
-      // Who was told once is not told again.
+      // A stream must not be notified twice.
       access.authorizeStreams();
       for (const [at, { method, caller }] of CALLS.entries()) {
         const [then, now] = [viewsOf(before)[at], viewsOf(after)[at]];

@@ -1,4 +1,4 @@
-// Work that is shared among callers, and the invented logins that can trigger it.
+// Tests work that is shared among callers, and the bogus logins that can trigger it.
 
 import { Code } from "@connectrpc/connect";
 import { expect, test } from "vitest";
@@ -9,10 +9,10 @@ import { SharedWork } from "../../../src/services/access/shared-work.js";
 import { errorDetail } from "../../../src/services/connect-errors.js";
 import { ManualClock } from "../../../src/testing/manual-clock.js";
 
-/** Of the room for requests that wait. */
+/** Half of the memory limit for waiting requests. */
 const HALF_BYTES = 16 * 1_024 * 1_024;
 
-/** Work that ends when the test says so. */
+/** Creates work that the test completes manually. */
 function worksite() {
   const ends: ((error?: Error) => void)[] = [];
   const work = () =>
@@ -55,7 +55,7 @@ test("a failure reaches the waiting callers, and the next caller starts a new ru
   await again;
 });
 
-test("many invented logins cause only one catch-up at a time", async () => {
+test("many bogus logins cause only one catch-up at a time", async () => {
   const { ends, work } = worksite();
   const users = { revision: 1n, find: () => undefined, mayBeNewUser: () => true, onChange: () => () => {} };
   const access = new AccessControl({

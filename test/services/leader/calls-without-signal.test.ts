@@ -98,7 +98,7 @@ test("a write ends when the node stops, and its client is notified", async () =>
 
 test("a write ends at its client's deadline", async () => {
   const { client, begun } = await setUp();
-  // As a header: a client with a timer of its own might give up before it has sent anything.
+  // The timeout is sent as a header, because a client's own timer might fire before anything is sent.
   const headers = { "connect-timeout-ms": "100" };
   const answer = client.set({ key: "a" }, { headers }).catch(() => "too late");
   const { end } = await begun;

@@ -1,11 +1,11 @@
-// How long a forwarded call waits for a leader that has been replaced.
+// Tests how long a forwarded call waits for a leader that has been replaced.
 
 import { expect, test } from "vitest";
 import type { NodeEvents } from "../../../src/node/events.js";
 import { FormerLeaderTimeout } from "../../../src/services/leader/former-leader-timeout.js";
 import { ManualClock } from "../../../src/testing/manual-clock.js";
 
-/** Calls to h2 and h3, each of which may be repeated or not, and none of which is answered. */
+/** Starts a repeatable and a non-repeatable call to each of h2 and h3. None gets a response. */
 function setUp() {
   const clock = new ManualClock();
   const listeners = new Set<(event: NodeEvents["leader"]) => void>();
@@ -43,7 +43,7 @@ test("a call waits half a second after a new leader is known, and less if it is 
   expect(waiting()).toEqual(all);
   await clock.advance(1);
   expect(waiting()).toEqual(["h2", "h3", "h3, repeatable"]);
-  // Whoever leads next, they have waited for long.
+  // Another leader change does not restart the timers that are running.
   lead(4n);
   await clock.advance(100);
   expect(waiting()).toEqual(["h2", "h3"]);

@@ -12,13 +12,13 @@ import { ManualClock } from "../../../src/testing/manual-clock.js";
 interface Scene {
   readonly maxWaiting?: number | undefined;
   readonly repeatable?: boolean;
-  /** What becomes of the first attempt. */
+  /** The error of the first attempt. */
   readonly first?: ConnectError;
 }
 
 const LOST = new ConnectError("the connection broke", Code.Unavailable);
 
-/** Node 1 passes a write on to node 2, which loses the first attempt and refuses the others, or does them. */
+/** Node 1 forwards a write to node 2. The first attempt is lost, and later ones fail with `refusal` or succeed. */
 function setUp(
   refusal: ConnectError | undefined,
   { maxWaiting, repeatable = true, first = LOST }: Scene = {},
@@ -80,8 +80,12 @@ function refusalFor(reason: string, outcome = usualOutcome(reason)): ConnectErro
 const DEADLINE_MS = 5_000;
 
 test.each<[string, number | undefined, (parts: Parts) => unknown]>([
-  ["too many others wait already", 0, () => {}],
-  ["its client leaves", undefined, ({ client }) => client.abort(new ConnectError("gone", Code.Canceled))],
+  ["too many calls are waiting", 0, () => {}],
+  [
+    "its client disconnects",
+    undefined,
+    ({ client }) => client.abort(new ConnectError("gone", Code.Canceled)),
+  ],
   [
     "no leader is found in time",
     undefined,
@@ -98,7 +102,7 @@ test.each<[string, number | undefined, (parts: Parts) => unknown]>([
   expect(parts.attempts()).toBe(1);
 });
 
-/** All but one, which the state machine says: it knows what became of the first attempt. */
+/** Excludes `leaseNotFound`, which comes from the state machine. That knows the outcome of the first attempt. */
 const REFUSALS = Object.entries(ERROR_TABLE)
   .filter(
     ([reason, { outcome }]) => outcome === ErrorDetail_Outcome.NOT_APPLIED && reason !== "leaseNotFound",
@@ -113,7 +117,7 @@ test.each(REFUSALS)("a lost write whose retry is refused as %s keeps an unknown 
 });
 
 test.each([
-  // Who is told so sends the write under another number: it would be applied twice.
+  // A client that got `sessionExpired` would resend the write under a new number, applying it twice.
   ["sessionExpired", "outcomeUnknown"],
   ...["answerLost", "txnAnswerLost", "leaseNotFound", "deadlineExceeded"].map((reason) => [reason, reason]),
   ["words of a newer state machine", "words of a newer state machine"],

@@ -1,5 +1,5 @@
-// Where calls run and when they are retried. The node is a fake whose leadership the test controls; the other nodes are real
-// HTTP/2 servers.
+// Tests where calls run and when they are retried. The node is a fake whose leadership the test controls; the other nodes are
+// real HTTP/2 servers.
 
 import {
   Code,
@@ -25,7 +25,7 @@ import { FORWARDED_HEADER, type LeaderOperation } from "../../../src/services/le
 import { LeaderCalls, type LeaderCallsOptions } from "../../../src/services/leader/leader-calls.js";
 import { listenHttp2 } from "../../../src/transport/listeners.js";
 
-/** A node of which the test says who leads. */
+/** A fake node whose leader the test sets. */
 class NodeStandIn {
   readonly id = 1n;
   isMember = true;
@@ -79,7 +79,7 @@ function contextOf(options: { timeoutMs?: number; forwarded?: boolean; signal?: 
   });
 }
 
-/** Here: whatever `here` does. There: KvService.set of another node. */
+/** Creates an operation that runs `here` locally, or calls KvService.set when it is forwarded. */
 function operation(here: () => Promise<string> | string): LeaderOperation<string> {
   return {
     here: async () => here(),
@@ -90,7 +90,7 @@ function operation(here: () => Promise<string> | string): LeaderOperation<string
   };
 }
 
-/** Another node, whose `set` does what `steps` say, one after the other, and then succeeds. */
+/** Starts another node whose `set` runs one of `steps` per call, and succeeds once they are used up. */
 async function otherNode(steps: readonly (() => unknown)[] = []) {
   const seen: Headers[] = [];
   const routes = (router: ConnectRouter) => {
@@ -118,7 +118,7 @@ describe.each([
   ["others", 1n],
   ["none", undefined],
 ])("a call that was authorized by outdated permissions (before: %s)", (_, before) => {
-  /** They change while the node catches up. */
+  /** Sets up permissions that change while the node catches up. */
   function changing() {
     let revision: bigint | undefined = before;
     const { node, calls } = setUp({ rulesRevision: () => revision });
@@ -136,7 +136,7 @@ describe.each([
   };
   const written = operation(() => "written");
 
-  test("is not read", async () => {
+  test("is rejected if it is a read", async () => {
     const { calls } = changing();
     const read = () => calls.read(contextOf(), {}, () => "read");
     await expect(read()).rejects.toMatchObject(refusal);
@@ -191,7 +191,7 @@ test("a leader that cannot catch up in time writes nothing, but can still transf
   expect(await reasonOf(calls.write(contextOf({ forwarded: true }), written))).toBe("noLeader");
 });
 
-/** Answers as another node would. */
+/** Returns a step that throws an error as another node would. */
 function answers(code: RaftNodeErrorCode, leaderAddress?: string): () => never {
   return () => {
     throw toConnectError(new RaftNodeError(code, `says ${code}`), "write", {
@@ -265,7 +265,7 @@ describe("a write", () => {
     ];
     expect(await Promise.all(asked())).toEqual(["notMember", "notMember"]);
     expect(node.listeners).toBe(0);
-    // What is being added hears of a leader before it knows that it is a member.
+    // A joining node learns of a leader before it knows that it is a member.
     const leader = await otherNode();
     node.lead(2n, leader.address);
     expect(
@@ -362,8 +362,8 @@ describe("a write", () => {
     expect(leader.seen.length).toBe(1);
   });
 
-  describe("to a frozen leader, after another node was elected", () => {
-    /** A leader that takes a call and says nothing, and the write that was forwarded to it. */
+  describe("a write to a frozen leader that has been replaced", () => {
+    /** Forwards a write to a leader that accepts it and never responds. */
     async function frozen(repeatable: boolean) {
       const { node, calls } = setUp();
       const leader = await otherNode([() => new Promise<void>(() => {})]);
@@ -497,10 +497,10 @@ describe("the cause of a cancellation", () => {
   const hanging = operation(() => Promise.reject(new RaftNodeError("aborted", "the signal fired")));
 
   test.each([
-    ["the client", new ConnectError("gone", Code.Canceled), "aborted"],
+    ["client cancellation", new ConnectError("gone", Code.Canceled), "aborted"],
     ["the client's deadline", new ConnectError("late", Code.DeadlineExceeded), "deadlineExceeded"],
-    ["this node, because it stops", new ConnectError("stopping", Code.Unavailable), "nodeStopped"],
-  ])("%s", async (_, cause, reason) => {
+    ["node shutdown", new ConnectError("stopping", Code.Unavailable), "nodeStopped"],
+  ])("%s is reported with its own reason", async (_, cause, reason) => {
     const { node, calls } = setUp();
     node.lead(1n);
     const controller = new AbortController();

@@ -1,4 +1,4 @@
-// An application's Connect service on three real nodes: what a client sees when it calls a follower.
+// Tests what a client sees when it calls an application's Connect service on a follower of three real nodes.
 
 import { once } from "node:events";
 import { StringValueSchema } from "@bufbuild/protobuf/wkt";
@@ -72,8 +72,8 @@ function expectOwnError(error: ConnectError, code: Code): void {
 describe.each([
   ["without interceptors", undefined],
   ["with an interceptor", [addsHeader]],
-])("%s", (_, interceptors) => {
-  test("the leader gets the headers and the deadline, and the client its headers and trailers", async () => {
+])("an application's service %s", (_, interceptors) => {
+  test("forwarding preserves request headers, the deadline, response headers and trailers", async () => {
     const seen: { headers: Record<string, string>; timeoutMs: number | undefined }[] = [];
     const { leader, follower } = await cluster(
       forwarded(({ node, write }) => ({

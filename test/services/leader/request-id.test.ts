@@ -13,7 +13,7 @@ import { callUnary } from "../../../src/services/unary.js";
 import { listenHttp2 } from "../../../src/transport/listeners.js";
 import { RecordingLogger } from "../../transport/support/doubles.js";
 
-/** A node whose Set writes "fine" and refuses everything else, or has both done by `leaderAddress`. */
+/** Starts a node whose Set accepts only the key "fine". With `leaderAddress`, it forwards all calls there. */
 async function startNode(id: bigint, leaderAddress?: string) {
   const logger = new RecordingLogger();
   const dialer = new ConnectDialer();

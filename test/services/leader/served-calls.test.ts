@@ -1,4 +1,4 @@
-// What calls request from their node, and with which deadlines. The node is a fake that records requests, and the clock is
+// Tests what calls request from their node, and with which deadlines. The node is a fake that records requests, and the clock is
 // manual.
 
 import { Code, ConnectError, createHandlerContext, createRouterTransport } from "@connectrpc/connect";
@@ -61,20 +61,20 @@ const FOLLOWER = { isLeader: false, leaderId: 2n, leaderAddress: "h2:1" };
 const REMOVED = { isLeader: false, leaderId: undefined, leaderAddress: undefined, isMember: false };
 
 test.each([
-  ["a read that says nothing", {}, { lease: false }, "notLeader"],
+  ["a default read", {}, { lease: false }, "notLeader"],
   ["a linearizable read", { consistency: ReadConsistency.LINEARIZABLE }, { lease: false }, "notLeader"],
-  ["a read by lease", { consistency: ReadConsistency.LEADER_LEASE }, { lease: true }, "notLeader"],
+  ["a lease read", { consistency: ReadConsistency.LEADER_LEASE }, { lease: true }, "notLeader"],
   [
-    "a linearizable read that allows some age all the same",
+    "a linearizable read with maxStalenessMs",
     { consistency: ReadConsistency.LINEARIZABLE, maxStalenessMs: 500 },
     ...[{ lease: false }, "notLeader"],
   ],
   [
-    "a read of some age",
+    "a read with bounded staleness",
     { consistency: ReadConsistency.SERIALIZABLE, maxStalenessMs: 500 },
     ...[{ maxStalenessMs: 500 }, "done"],
   ],
-  ["a read of any age", { consistency: ReadConsistency.SERIALIZABLE }, undefined, "done"],
+  ["a serializable read", { consistency: ReadConsistency.SERIALIZABLE }, undefined, "done"],
 ] as const)(
   "%s requests only the confirmation that it needs, and fails on a non-member",
   async (_, level, kind, refused) => {
@@ -94,18 +94,13 @@ test.each([
 );
 
 test.each([
-  ["the client says nothing", undefined, {}, 5_000],
-  ["the configuration has another default", undefined, { defaultDeadlineMs: 7_000 }, 7_000],
-  [
-    "the default is longer than the longest",
-    undefined,
-    { defaultDeadlineMs: 7_000, maxDeadlineMs: 6_000 },
-    6_000,
-  ],
-  ["the client waits for a moment", 100, {}, 90],
-  ["the client waits for some seconds", 3_000, { defaultDeadlineMs: 1_000 }, 2_900],
-  ["the client waits for ever", 10 ** 9, {}, 60_000],
-  ["the configuration allows less", 9_000, { maxDeadlineMs: 8_000 }, 8_000],
+  ["no client timeout", undefined, {}, 5_000],
+  ["a configured default", undefined, { defaultDeadlineMs: 7_000 }, 7_000],
+  ["a default above the maximum", undefined, { defaultDeadlineMs: 7_000, maxDeadlineMs: 6_000 }, 6_000],
+  ["a short client timeout", 100, {}, 90],
+  ["a client timeout of seconds", 3_000, { defaultDeadlineMs: 1_000 }, 2_900],
+  ["a very long client timeout", 10 ** 9, {}, 60_000],
+  ["a configured maximum", 9_000, { maxDeadlineMs: 8_000 }, 8_000],
 ])("a call's deadline follows the client and the limits: %s", async (_, timeoutMs, budget, expected) => {
   const here: (number | undefined)[] = [];
   const there: number[] = [];
@@ -151,11 +146,11 @@ test("the wait for a leader counts against a call's deadline", async () => {
 
 test.each([
   ["a token", { authorization: "Bearer own" }, { authorization: "Bearer own" }],
-  ["a token as etcd's clients show it", { token: "etcds" }, { authorization: "Bearer etcds" }],
+  ["etcd's token header", { token: "etcds" }, { authorization: "Bearer etcds" }],
   ["both", { authorization: "Bearer own", token: "etcds" }, { authorization: "Bearer own" }],
-  ["a name for the call", { "x-request-id": "order-7" }, { "x-request-id": "order-7" }],
-  ["something else", { cookie: "a=b", host: "shop" }, {}],
-])("the client's credentials are forwarded to the leader: %s", async (_, shown, expected) => {
+  ["a request ID", { "x-request-id": "order-7" }, { "x-request-id": "order-7" }],
+  ["unrelated headers", { cookie: "a=b", host: "shop" }, {}],
+])("only credentials and the request ID are forwarded to the leader: %s", async (_, shown, expected) => {
   const { calls } = setUp(FOLLOWER);
   const seen = await calls.write(contextOf(undefined, shown), {
     here: () => expect.unreachable("another node leads"),

@@ -26,7 +26,7 @@ describe.each(PROTOCOLS)("membership over %s", (protocol) => {
     await leader.node.propose(Buffer.from("word"));
     const admin = createClient(RaftAdminService, transportTo(one, protocol));
 
-    // Two new learners in one change.
+    // One change adds two learners.
     const learners = [one, { ...two, learner: true }, { ...three, learner: true }];
     const grown = await admin.changeMembership({ members: learners });
     expect(grown.membership?.members.map(({ id, learner }) => [id, learner])).toEqual([
@@ -34,7 +34,7 @@ describe.each(PROTOCOLS)("membership over %s", (protocol) => {
       [2n, true],
       [3n, true],
     ]);
-    // The same again changes nothing.
+    // Repeating the change has no effect.
     const again = await admin.changeMembership({ members: learners });
     expect(again.membership).toEqual(grown.membership);
 
@@ -42,7 +42,7 @@ describe.each(PROTOCOLS)("membership over %s", (protocol) => {
     const caughtUp = () =>
       leader.node.status().progress.every(({ matched }) => matched >= (grown.membership?.index ?? 0n));
     await expect.poll(caughtUp).toBe(true);
-    // Two voters change: joint consensus, left when the answer comes.
+    // Changing two voters uses joint consensus, which has ended by the time of the response.
     const voters = await onceAllAnswer(() =>
       admin.changeMembership({ members: [{ id: 1n }, { id: 2n }, { id: 3n }] }),
     );
@@ -68,7 +68,7 @@ test("a leader that is removed or demoted transfers leadership first", async () 
   const removed = await onceAllAnswer(() => asked.removeNode({ nodeId: leader.node.id }));
   const left = members.filter(({ id }) => id !== leader.node.id);
   expect(removed.membership?.members).toMatchObject(left);
-  // Chosen, not found by an election that several might have to hold.
+  // The term rises by one, because a transfer needs no contested election.
   expect(follower.node.term).toBe(term + 1n);
 
   const next = await leaderOf(nodes.filter((each) => each !== leader));
@@ -79,8 +79,8 @@ test("a leader that is removed or demoted transfers leadership first", async () 
   expect(next.node.isLeader).toBe(false);
 });
 
-describe("an unsafe change is refused unless it is forced", () => {
-  test("an address with no node, another node, or a node of another cluster", async () => {
+describe("unsafe changes", () => {
+  test("an address with no node or the wrong node is refused unless forced", async () => {
     const { addresses, leader } = await startGroup(1, 3);
     const [one, two, stranger, nobody] = addresses;
     if (one === undefined || two === undefined || stranger === undefined || nobody === undefined) {
@@ -117,7 +117,7 @@ describe("an unsafe change is refused unless it is forced", () => {
     expect(moved.membership?.members.map(({ address }) => address)).toEqual([one.address, "127.0.0.1:1"]);
   });
 
-  test("a voter with an empty log, or a majority that does not respond", async () => {
+  test("a voter with an empty log or an unresponsive majority is refused", async () => {
     const { addresses, members, nodes, leader } = await startGroup(3, 1);
     const spare = addresses[3];
     if (spare === undefined) throw new Error("four were made");
@@ -131,7 +131,7 @@ describe("an unsafe change is refused unless it is forced", () => {
     const left = nodes.find((embedded) => embedded !== leader && embedded !== gone);
     if (gone === undefined || left === undefined) throw new Error("there are three");
     await gone.close();
-    // Refused in any case, and says how many answer.
+    // This change is always refused, and its error reports how many voters respond.
     const withTwoNewVoters = [
       { type: "remove", id: left.node.id },
       { type: "addVoter", id: 5n, address: "127.0.0.1:5" },
@@ -139,7 +139,7 @@ describe("an unsafe change is refused unless it is forced", () => {
     ] as const;
     const refusal = () => leader.node.changeMembership(withTwoNewVoters).then(String, String);
     await expect.poll(refusal).toContain("only 1 of the");
-    // Without the other follower, the one that is gone would be needed.
+    // Without the other follower, the quorum would need the stopped node.
     const members2 = [{ id: leader.node.id }, { id: gone.node.id }];
     const lost = await refusalOf(admin.changeMembership({ members: members2 }));
     expect(lost.message).toContain("of the 2 voters after the change respond1 respond, and 2 are needed");

@@ -15,11 +15,11 @@ function members(...voters: bigint[]) {
 
 interface Member {
   readonly id: bigint;
-  /** Empty: clients come to the address in the membership. */
+  /** Empty if clients use the address in the membership. */
   readonly clientsAddress: string;
 }
 
-/** Node 1, and what answers at the addresses of the others; undefined: nobody does. */
+/** Sets up node 1. `answering` has the member at each other address, or undefined if none responds. */
 function setUp(answering: Record<string, Member | Promise<Member> | undefined>) {
   const clock = new ManualClock();
   const asked: string[] = [];
@@ -53,11 +53,11 @@ test("a member's client address is the one it reports, or else its address in th
   clock.jump(4_999);
   expect(await list()).toEqual(expected);
   expect(asked).toEqual(["h2:1", "h3:1"]);
-  // Clients wait for it.
+  // The timeout is short because clients wait for these queries.
   for (const timeoutMs of timeouts) expect(timeoutMs).toBeLessThanOrEqual(500);
 });
 
-test("a member that does not respond, or whose address another node has, keeps its last client address", async () => {
+test("a member keeps its last client address if it is unreachable or replaced", async () => {
   const answering: Record<string, Member | undefined> = {
     "h2:1": { id: 2n, clientsAddress: "h2:2379" },
     "h3:1": { id: 4n, clientsAddress: "h4:2379" },

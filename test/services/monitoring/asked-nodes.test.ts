@@ -19,7 +19,7 @@ interface Asked {
   readonly authorization: string | null;
 }
 
-/** By address, what answers there says; undefined: nobody does. */
+/** Fakes the other nodes. `idAt` returns the ID of the node at an address, or undefined if none responds. */
 function others(idAt: (address: string) => bigint | undefined) {
   const asked: Asked[] = [];
   const dial = (address: string) =>

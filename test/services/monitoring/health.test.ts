@@ -1,5 +1,5 @@
-// What probes, load balancers and Prometheus see of real nodes: grpc.health.v1 over HTTP/2 in both protocols, and the
-// pages of the HTTP/1.1 listener, read with plain HTTP.
+// Tests what probes, load balancers and Prometheus see of real nodes: grpc.health.v1 in both protocols, and the pages of the
+// HTTP/1.1 listener.
 
 import { once } from "node:events";
 import { connect } from "node:http2";
@@ -34,7 +34,7 @@ async function clusterWithHttp() {
   return { cluster, page };
 }
 
-test("the pages are there on the HTTP/2 listener too, and what is no page is no service either", async () => {
+test("the HTTP/2 listener serves the pages too, and 404 for unknown paths", async () => {
   const cluster = await TestCluster.start(onTestFinished, 1);
   await cluster.leader();
   const session = connect(`http://${cluster.address(1n)}`);
@@ -61,8 +61,8 @@ test("the pages are there on the HTTP/2 listener too, and what is no page is no 
   });
 });
 
-describe("a node that serves", () => {
-  test("is live and ready, shows its status and its metrics, and the services beside them", async () => {
+describe("a running node", () => {
+  test("serves liveness, readiness, status, metrics and RPCs over HTTP", async () => {
     const { cluster, page } = await clusterWithHttp();
     const leader = await cluster.leader();
     for (const { node } of cluster.nodes) {
@@ -104,7 +104,7 @@ describe("a node that serves", () => {
     expect(values.get("process_resident_memory_bytes")).toBeGreaterThan(1e6);
   });
 
-  test("answers the health protocol in gRPC and Connect, for each of its services, and tells when it changes", async () => {
+  test("serves the health protocol over gRPC and Connect and reports changes", async () => {
     const { cluster, page } = await clusterWithHttp();
     const leader = await cluster.leader();
     const survivor = (await cluster.follower()).node.id;
@@ -140,19 +140,19 @@ describe("a node that serves", () => {
     expect(unknown?.status).toBe(SERVICE_UNKNOWN);
     await expect.poll(() => seen).toEqual([SERVING]);
     for (const id of [leader, 6n - leader - survivor]) await cluster.stopNode(id);
-    // Leadership may go from one to the other before both are gone.
+    // Leadership may pass from one node to the other before both have stopped.
     const ready = async () => (await page(survivor, "/readyz")).body;
     await expect.poll(ready).toContain("[-] leader: no leader is known\n");
     expect((await page(survivor, "/readyz")).status).toBe(503);
     await expect.poll(() => seen.at(-1)).toBe(NOT_SERVING);
     expect((await page(survivor, "/livez")).status).toBe(200);
-    // The stream that was left in the middle above does not hold up the end for longer than the grace.
+    // The stream that was abandoned above delays the shutdown only for the grace period.
     await cluster.stopNode(survivor);
     await ended;
   });
 });
 
-test("a node is not ready before its state has had, since its start, what was acknowledged; then it stays so", async () => {
+test("a node is not ready until it has caught up after starting", async () => {
   const [at] = await addressesFor(1);
   if (at === undefined) throw new Error("no address");
   const words = new BlockedTextStateMachine();
@@ -168,7 +168,7 @@ test("a node is not ready before its state has had, since its start, what was ac
   await expect.poll(readyz).toMatch(/\nready\n$/);
 });
 
-test("every reason for not being ready is found, and named", async () => {
+test("readiness names every failed check", async () => {
   const base = { state: "running", leaderId: 1n, commit: 10n, applied: 10n, space: "ok" } as const;
   const cases: readonly (readonly [Partial<NodeStatus>, string | undefined, string])[] = [
     [{}, undefined, ""],
@@ -193,7 +193,7 @@ test("every reason for not being ready is found, and named", async () => {
   }
 });
 
-test("metrics are written in the text format: cumulative buckets in seconds, escaped labels, one head per name", () => {
+test("metrics use the Prometheus text format", () => {
   const text = new PrometheusText("x_");
   text.counter("a_total", "Help with \\ and\nlines.", 1n, { who: 'a "quoted" \\ name\n' });
   text.histogram("d_seconds", "Durations.", {
@@ -230,7 +230,7 @@ async function firstOf<T>(items: AsyncIterable<T>): Promise<T[]> {
   return [];
 }
 
-/** Every sample of a scrape; throws on a line that is neither a sample nor a comment. */
+/** Parses the samples of a scrape. Throws on a line that is neither a sample nor a comment. */
 function samples(body: string): Map<string, number> {
   const values = new Map<string, number>();
   for (const line of body.trimEnd().split("\n")) {

@@ -1,4 +1,4 @@
-// A node reports each of its figures in the right field. All values differ, so that a mix-up fails.
+// A node reports each statistic in the right field. All values differ, so that a mix-up fails.
 
 import { createClient, createRouterTransport } from "@connectrpc/connect";
 import { expect, test } from "vitest";
@@ -73,7 +73,7 @@ const MEMBERS = [
   { id: 3n, address: "h3:1", learner: true },
 ];
 
-test("a node reports its figures in its responses", async () => {
+test("a node reports its statistics in RPC responses", async () => {
   const client = clientOf();
   const metrics = await client.metrics({ withLoad: true });
   expect(metrics).toMatchObject({
@@ -133,7 +133,7 @@ test("a node reports its figures in its responses", async () => {
   }
 });
 
-test("a node reports its figures and its health on its pages", async () => {
+test("a node reports its statistics and health on its pages", async () => {
   const { peers, membership, ...others } = JSON.parse(
     JSON.stringify(statusPage(STATUS), (_, value: unknown) =>
       typeof value === "bigint" ? Number(value) : value,

@@ -1,5 +1,3 @@
-// RaftMetricsService.WatchMetrics of real nodes over real sockets, in both protocols.
-
 import { createClient } from "@connectrpc/connect";
 import { expect, test } from "vitest";
 import { RaftMetricsService, Role } from "../../../src/gen/service_pb.js";
@@ -10,17 +8,17 @@ test.each(PROTOCOLS)(
   "metrics are sent at once and on every change, until the node stops, over %s",
   async (protocol) => {
     const { leader } = await startGroup(1);
-    // Nothing is under way any more.
+    // This ensures that no work is in flight.
     await leader.node.propose(Buffer.from("before"));
     const client = createClient(RaftMetricsService, transportTo(leader, protocol));
     const stream = client.watchMetrics({ intervalMs: 100 })[Symbol.asyncIterator]();
     const first = (await stream.next()).value;
-    // Only asked for by itself it has the clock, and what takes a look at the disk.
+    // Only the unary call includes the time and the disk usage.
     expect(first).toEqual({ ...(await client.metrics({})), nowMs: 0n, usage: undefined });
     expect(first).toMatchObject({ id: 1n, role: Role.LEADER, clusterId: "services" });
     const waiting = stream.next();
     const { index } = await leader.node.propose(Buffer.from("word"));
-    // Whatever was seen in between: it is told when the word is applied.
+    // Intermediate updates may come first, but one must report the applied write.
     let seen = (await waiting).value;
     while (seen !== undefined && seen.applied < index) seen = (await stream.next()).value;
     expect(seen?.applied).toBe(index);
