@@ -1,4 +1,4 @@
-// Whether what an operator is advised to type can be typed.
+// Checks that the commands suggested to an operator are valid.
 
 import { expect } from "vitest";
 import { type CommandTree, commandTree } from "../../src/cli/completion/command-tree.js";
@@ -6,7 +6,7 @@ import { createProgram } from "../../src/cli/program.js";
 
 const PROGRAM = commandTree(createProgram({ line: () => {}, bytes: () => {}, note: () => {} }, () => {}));
 
-/** Each command in a text is one that there is, with its options. */
+/** Asserts that every command in the text exists and has the options that it is given. */
 export function expectKnownCommands(text: string): void {
   for (const [, words = ""] of text.matchAll(/placement-center ([^;`)]*)/g)) {
     let command: CommandTree | undefined = PROGRAM;

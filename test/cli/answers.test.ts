@@ -1,4 +1,4 @@
-// What commands make of what the cluster answers: every figure in its place, as text and as JSON. No two figures are alike.
+// How commands print the cluster's responses, as text and as JSON. All numbers differ, so that a mix-up shows.
 
 import type { MessageInitShape } from "@bufbuild/protobuf";
 import { createRouterTransport, type ServiceImpl, type Transport } from "@connectrpc/connect";
@@ -54,7 +54,7 @@ async function run(line: string, node: Transport, ...options: readonly string[])
   const words = line.match(/'[^']*'|\S+/g) ?? [];
   const args = words.map((word) => word.replaceAll("'", ""));
   const told = await inTime(runInProcess(...args, "-e", "h:1", ...options));
-  // Clients look by themselves where the members are.
+  // Clients discover the members on their own.
   return { ...told, asked: asked.filter(({ method }) => method !== "Members") };
 }
 
@@ -74,7 +74,7 @@ interface Said {
   /** Default 0. */
   readonly status?: number;
   readonly text: readonly string[];
-  /** Where the text goes. Default: to standard output. */
+  /** Whether the text goes to standard error instead of standard output. */
   readonly isNote?: boolean;
   readonly json: readonly object[];
 }
@@ -415,7 +415,7 @@ const METRICS: MessageInitShape<typeof MetricsResponseSchema> = {
   peers: [{ id: 8n, matched: 33n, nextIndex: 37n, state: "Replicate", recentActive: true }],
 };
 
-test("status has each figure of a node in its column, and who leads only where that is known", async () => {
+test("status prints each metric in its column, and the leader only if known", async () => {
   let leaderId = 8n;
   let role = Role.FOLLOWER;
   const node = createRouterTransport(({ service }) => {
@@ -459,7 +459,7 @@ test("status has each figure of a node in its column, and who leads only where t
   }
 });
 
-test("what each node is asked for is done by one after the other, and told of each in its columns", async () => {
+test("compact and snapshot take run on one node at a time and print a row for each", async () => {
   let fileKept = true;
   const node = createRouterTransport(({ service }) => {
     service(RaftMetricsService, { metrics: () => METRICS });
@@ -494,7 +494,7 @@ test("what each node is asked for is done by one after the other, and told of ea
   ]);
 });
 
-test("watch counts changes, in however many answers they come, and ends with the last that was wanted", async () => {
+test("watch --count counts changes across responses and stops at the last one", async () => {
   const sizes = [2, 1, 3];
   const watch: Kv["watch"] = async function* (_, { signal }) {
     yield { revision: 9n };
@@ -507,7 +507,7 @@ test("watch counts changes, in however many answers they come, and ends with the
       yield { revision, events };
       revision += 1n;
     }
-    // There is no more to come, and nothing ends it.
+    // The stream stays open without further events.
     await new Promise((resolve) => signal.addEventListener("abort", resolve));
   };
   const all = sizes.flatMap((size, at) => Array.from({ length: size }, (_, nth) => `${10 + at}/${nth}`));
@@ -521,7 +521,7 @@ test("watch counts changes, in however many answers they come, and ends with the
   }
 });
 
-test("a listing takes as many pages as it needs, and none for a reader that has gone", async () => {
+test("range fetches only the pages it needs, and stops when the output is closed", async () => {
   const total = 3_500;
   let pages = 0;
   const range: Kv["range"] = ({ limit, pageToken }) => {
@@ -556,7 +556,7 @@ test("a listing takes as many pages as it needs, and none for a reader that has 
   expect([status, lines.length, pages]).toEqual([ExitStatus.ok, 1_000, 1]);
 });
 
-test("a watch reads no further while its reader has no room, and ends when that has gone", async () => {
+test("watch respects backpressure from its output and exits when it is closed", async () => {
   const watch: Kv["watch"] = async function* () {
     for (let revision = 1n; revision < 10n; revision += 1n) {
       yield { revision, events: [{ kind: WatchEvent_Kind.SET, entry: ENTRY }] };

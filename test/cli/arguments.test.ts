@@ -1,4 +1,4 @@
-// What people type: every value that is read, and every mistake named with what would have been right.
+// Parsing of command-line values. An error says what would have been valid.
 
 import { resolve } from "node:path";
 import type { Command, Option } from "commander";
@@ -18,7 +18,7 @@ import { createProgram } from "../../src/cli/program.js";
 
 const PROGRAM = createProgram({ line: () => {}, bytes: () => {}, note: () => {} }, () => {});
 
-/** Of all commands, each under its name, as in `lock --wait-ms`. */
+/** Returns the matching options of all commands, with names such as `lock --wait-ms`. */
 function optionsTaking(value: RegExp, command: Command = PROGRAM, path = ""): (readonly [string, Option])[] {
   const own = command.options.filter(({ flags }) => value.test(flags));
   return [
@@ -27,16 +27,16 @@ function optionsTaking(value: RegExp, command: Command = PROGRAM, path = ""): (r
   ];
 }
 
-/** As commander shows it, with status 2. */
+/** The error that commander reports with exit status 2. */
 const REFUSAL = expect.objectContaining({ code: "commander.invalidArgument" });
 
 describe("node ids", () => {
-  test.each(["1", "7", "18446744073709551615"])("take %s", (text) => {
+  test.each(["1", "7", "18446744073709551615"])("accepts %s", (text) => {
     expect(parseNodeId(text)).toBe(BigInt(text));
   });
 
   test.each(["0", "-1", "1.5", "one", "", "0x0", "18446744073709551616", "111111111111111111111"])(
-    "refuse %j",
+    "rejects %j",
     (text) => {
       expect(() => parseNodeId(text)).toThrow(/node id/);
     },
@@ -44,17 +44,17 @@ describe("node ids", () => {
 });
 
 describe("counts", () => {
-  test("take whole numbers within their limits, limits included", () => {
+  test("accepts integers within the inclusive limits", () => {
     expect([parseCount("1", 1, 9), parseCount("9", 1, 9)]).toEqual([1, 9]);
   });
 
-  test.each(["0", "10", "-1", "2.5", "1e1", "", " 1"])("refuse %j and say what is allowed", (text) => {
+  test.each(["0", "10", "-1", "2.5", "1e1", "", " 1"])("rejects %j and states the allowed range", (text) => {
     expect(() => parseCount(text, 1, 9)).toThrow("from 1 to 9");
   });
 });
 
 describe("addresses", () => {
-  test("of one or more nodes are taken as typed", () => {
+  test("accepts a list of addresses unchanged", () => {
     expect(parseEndpoints("127.0.0.1:65535,[::1]:7002,node-3.example:80")).toEqual([
       "127.0.0.1:65535",
       "[::1]:7002",
@@ -63,28 +63,28 @@ describe("addresses", () => {
   });
 
   test.each(["", "7001", "host", "host:", ":7001", "host:65536", "http://host:1", "a:1,,b:2", "a b:1"])(
-    "refuse %j and show a right one",
+    "rejects %j and shows a valid example",
     (text) => {
       expect(() => parseEndpoints(text)).toThrow("127.0.0.1:7001");
     },
   );
 
-  test("may have ports that begin with zeros, which nobody else writes so", () => {
+  test("strips leading zeros from ports", () => {
     expect(parseEndpoints("h:07001,[::1]:00080")).toEqual(["h:7001", "[::1]:80"]);
     expect(parseMember("1=h:07001")).toEqual([1n, "h:7001"]);
   });
 
-  test("of a single node are taken as typed", () => {
+  test("accepts a single address unchanged", () => {
     expect(parseHostPort("localhost:0")).toBe("localhost:0");
   });
 
-  test("for clients of etcd need no port", () => {
+  test("the port is optional in an address for etcd clients", () => {
     expect(["h", "[::1]", "h:1"].map(parseEtcdHostPort)).toEqual(["h", "[::1]", "h:1"]);
   });
 });
 
 describe("members", () => {
-  test("are read as id and address", () => {
+  test("parses ids and addresses", () => {
     expect([...parseMembers("1=127.0.0.1:7001,2=127.0.0.1:7002")]).toEqual([
       [1n, "127.0.0.1:7001"],
       [2n, "127.0.0.1:7002"],
@@ -92,21 +92,21 @@ describe("members", () => {
   });
 
   test.each(["", "127.0.0.1:7001", "0=a:1", "x=a:1", "1=a:1,1=b:2", "1=a:1,2=a:1", "1=a:0"])(
-    "refuse %j",
+    "rejects %j",
     (text) => {
       expect(() => parseMembers(text)).toThrow();
     },
   );
 });
 
-test("where one member is wanted there is one, which may be an id alone where its address is known", () => {
+test("a member argument takes one member, or a bare id if the address is known", () => {
   expect(parseMember("4=a:1")).toEqual([4n, "a:1"]);
   expect(() => parseMember("4=a:1,5=b:1")).toThrow("one id=host:port");
   expect(parseMemberWord("4")).toEqual([4n, ""]);
   expect(() => parseMemberWord("a:1")).toThrow(/node id/);
 });
 
-test("the id of a cluster is short, and has no character that would have to be quoted", () => {
+test("a cluster id has 1 to 64 characters, none of which needs quoting", () => {
   const longest = `${"a".repeat(59)}-.Z_9`;
   expect(parseClusterId(longest)).toBe(longest);
   for (const text of ["", `${longest}-`, "a b", "a/b", "ä"]) {
@@ -114,12 +114,12 @@ test("the id of a cluster is short, and has no character that would have to be q
   }
 });
 
-describe("the limits of numbers", () => {
+describe("numeric limits", () => {
   const U64 = 2n ** 64n - 1n;
   const REVISION = [0n, 10n ** 19n - 1n] as const;
   const MIB = 1_024n ** 2n;
   const DAY_MS = 86_400_000n;
-  /** By flag, or by command and flag: the least, the most, and what it is where nobody gives one. */
+  /** The minimum, maximum and default, keyed by flag or by command and flag. */
   const LIMITS: Readonly<Record<string, readonly [least: bigint, most: bigint, usual?: number]>> = {
     "--group": [0n, U64],
     "--lease": [1n, U64],
@@ -164,7 +164,7 @@ describe("the limits of numbers", () => {
 
   const options = optionsTaking(/<(count|number|milliseconds|bytes|index|id|port)>/);
 
-  test("are those of the table for every option, which takes no more and no less", () => {
+  test("every option accepts exactly its range in the table", () => {
     expect(options.length).toBeGreaterThan(60);
     for (const [name, option] of options) {
       const [least, most, usual] = LIMITS[name] ?? LIMITS[option.long ?? ""] ?? [];
@@ -177,7 +177,7 @@ describe("the limits of numbers", () => {
     }
   });
 
-  test("are not evaded by what else JavaScript takes for a number", () => {
+  test("rejects other notations that JavaScript parses as numbers", () => {
     for (const [name, option] of options) {
       for (const text of ["", " 1", "1 ", "+1", "1.0", "1e3", "0b10"]) {
         expect(() => option.parseArg?.(text, undefined), `${name} "${text}"`).toThrow(REFUSAL);
@@ -190,8 +190,8 @@ test.each<[string, RegExp, right: string, wrong: string]>([
   ["an address", /<host:port>/, "h:1", "h:port"],
   ["addresses", /<host:port,\.\.\.>/, "h:1,h:2", "h:1,h"],
   ["members", /<id=host:port/, "1=h:1", "1=h"],
-  ["the id of a cluster", /cluster-id <name>/, "prod", "my prod"],
-])("every option that takes %s checks it", (_, value, right, wrong) => {
+  ["a cluster id", /cluster-id <name>/, "prod", "my prod"],
+])("every option that takes %s validates it", (_, value, right, wrong) => {
   const options = optionsTaking(value);
   expect(options.length).toBeGreaterThan(2);
   for (const [name, option] of options) {
@@ -200,7 +200,7 @@ test.each<[string, RegExp, right: string, wrong: string]>([
   }
 });
 
-test("every client takes its usual options from the environment, and looks for a local cluster without", () => {
+test("client options come from the environment and default to a local cluster", () => {
   const usual = optionsTaking(/--(endpoints|token-file|tls-(ca|cert|key)) /)
     .filter(([name]) => !name.startsWith("start "))
     .map(([, { long, envVar, defaultValue = "none" }]) => `${long}, ${envVar}, ${defaultValue}`);
@@ -213,7 +213,7 @@ test("every client takes its usual options from the environment, and looks for a
   ]);
 });
 
-test("a command gives up after five seconds, unless it has whole stores to work on", () => {
+test("the default deadline is 5 s, except for commands that process whole stores", () => {
   const others = optionsTaking(/--deadline-ms/)
     .filter(([, { defaultValue }]) => defaultValue !== 5_000)
     .map(([name, { defaultValue }]) => [name, defaultValue]);
@@ -224,7 +224,7 @@ test("a command gives up after five seconds, unless it has whole stores to work 
   });
 });
 
-test("a local cluster keeps its data in ./data, and the demonstration writes this project's own packages", () => {
+test("cluster defaults to ./data, and demo to this project's package-lock.json", () => {
   const usual = new Map(
     optionsTaking(/--(data|input) /).map(([name, option]) => [name, option.defaultValue]),
   );

@@ -1,4 +1,4 @@
-// Nodes that commands call inside of the test's process, without a network, and what they were asked.
+// In-process nodes that commands call without a network, and a record of the requests.
 
 import { create, type JsonValue, toJson } from "@bufbuild/protobuf";
 import { Code, ConnectError, type Transport } from "@connectrpc/connect";
@@ -9,17 +9,17 @@ import { GROUP_HEADER } from "../../src/transport/headers.js";
 export interface Question {
   readonly endpoint: string;
   readonly method: string;
-  /** Without the numbers of writes, which are random. */
+  /** The request without its write id, which is random. */
   request: JsonValue;
-  /** `0`: none was named. */
+  /** `0` if the request named no group. */
   readonly group: string;
   readonly timeoutMs: number | undefined;
 }
 
 /**
- * Until all mocks are restored.
- * @param nodeAt undefined: nobody listens there
- * @returns what was asked so far, in order
+ * Routes calls to in-memory nodes until all mocks are restored.
+ * @param nodeAt returns undefined if nothing listens at the endpoint
+ * @returns the requests so far, in order
  */
 export function callInMemory(nodeAt: (endpoint: string) => Transport | undefined): readonly Question[] {
   const asked: Question[] = [];

@@ -1,4 +1,4 @@
-// How commands read the token and the certificates of their client.
+// How commands read the client's token and certificates.
 
 import { writeFileSync } from "node:fs";
 import { join } from "node:path";
@@ -15,7 +15,7 @@ afterEach(() => {
 
 const REACH = { endpoints: ["h:1"], deadlineMs: 1_000 };
 
-test("a certificate is of use from its first moment to its last", () => {
+test("a certificate is accepted for exactly its validity period", () => {
   const tlsCert = join(temporaryFolder(onTestFinished), "crt");
   const { cert } = createAuthority("authority").issue("me", { from: "260101", until: "270101" });
   writeFileSync(tlsCert, cert);
@@ -32,7 +32,7 @@ test("a certificate is of use from its first moment to its last", () => {
   expect(certificateProblem(REACH)).toBeUndefined();
 });
 
-test("TLS is used where it is asked for, or any of its files is named", () => {
+test("TLS is used if it is requested or any TLS file is given", () => {
   const folder = temporaryFolder(onTestFinished);
   const { cert, key, ca } = createAuthority("authority").issue("me");
   const write = (name: string, text: string) => {
@@ -49,7 +49,7 @@ test("TLS is used where it is asked for, or any of its files is named", () => {
   }
 });
 
-test("a file is read again five times a second at most, and while it is of no use the last one goes on", () => {
+test("a file is reread at most every 200 ms, keeping the last value on an error", () => {
   vi.useFakeTimers({ toFake: ["performance"] });
   const readAtMs: number[] = [];
   let content: string | undefined = "first";
@@ -73,12 +73,12 @@ test("a file is read again five times a second at most, and while it is of no us
   expect(readAtMs).toEqual([0, 200, 400, 600]);
 });
 
-test("the token is that of the file, else that of the environment, and none for who wants none", () => {
+test("the token comes from the file, then the environment, unless it is disabled", () => {
   const [inFile = "", inVariable = ""] = ["file", "variable"].map(
     (name) => createToken(name, ["client"]).token,
   );
   const tokenFile = join(temporaryFolder(onTestFinished), "token");
-  // As PowerShell writes it.
+  // PowerShell writes files this way.
   writeFileSync(tokenFile, `\uFEFF${inFile}\r\n`, "utf16le");
   const tokens = () =>
     [{}, { tokenFile: "" }, { tokenFile }, { tokenFile, withoutToken: true }].map((options) =>
@@ -94,7 +94,7 @@ test("the token is that of the file, else that of the environment, and none for 
   );
 });
 
-test("notes beside a certificate may be in any code page", () => {
+test("text around a certificate may be in any encoding", () => {
   const tlsCa = join(temporaryFolder(onTestFinished), "ca");
   const { ca, cert } = createAuthority("authority").issue("me", { until: "210101" });
   writeFileSync(tlsCa, `für uns\n${ca}`, "latin1");

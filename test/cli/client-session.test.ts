@@ -1,4 +1,4 @@
-// What a command says of a call that failed: the advice that fits, and what is true of a task that was begun.
+// How a command reports a failed call: suitable advice, and the state of a partly completed task.
 
 import { writeFileSync } from "node:fs";
 import { join } from "node:path";
@@ -18,7 +18,7 @@ function failed(reason: string, outcome: WriteOutcome = "notApplied", cause?: un
   return new PlacementError("it failed", reason, outcome, "h:1", cause);
 }
 
-describe("the advice", () => {
+describe("advice after a failure", () => {
   const START = /^it failed; start a node there, or name others with --endpoints/;
   const DOCTOR = /^it failed; run `placement-center doctor`/;
   const RENEW = /^it failed; the certificate in .* expired on [^;]*$/;
@@ -35,33 +35,48 @@ describe("the advice", () => {
   const expired = createAuthority("authority").issue("me", { until: "210101" }).cert;
 
   test.each<[string, PlacementError, ExitStatus, usually: RegExp, withExpiredCertificate: RegExp]>([
-    ["nobody is reached", failed("unreachable"), ExitStatus.unavailable, START, RENEW],
-    ["TLS says why", failed("unreachable", "notApplied", otherName), ExitStatus.unavailable, NONE, NONE],
-    ["nobody leads", failed("noLeader"), ExitStatus.unavailable, DOCTOR, DOCTOR],
-    ["an answer is lost", failed("connectionLost", "unknown"), ExitStatus.outcomeUnknown, CHECK, CHECK],
-    ["a node refuses", failed("permissionDenied", "notApplied", answer), ExitStatus.failed, NONE, NONE],
-    ["a fault has no number in a log", failed("internal"), ExitStatus.failed, NONE, NONE],
+    ["no node is reachable", failed("unreachable"), ExitStatus.unavailable, START, RENEW],
+    [
+      "TLS reports the cause",
+      failed("unreachable", "notApplied", otherName),
+      ExitStatus.unavailable,
+      NONE,
+      NONE,
+    ],
+    ["there is no leader", failed("noLeader"), ExitStatus.unavailable, DOCTOR, DOCTOR],
+    ["a response is lost", failed("connectionLost", "unknown"), ExitStatus.outcomeUnknown, CHECK, CHECK],
+    [
+      "a node rejects the call",
+      failed("permissionDenied", "notApplied", answer),
+      ExitStatus.failed,
+      NONE,
+      NONE,
+    ],
+    ["an internal error has no log reference", failed("internal"), ExitStatus.failed, NONE, NONE],
     ["a lease is missing", failed("leaseNotFound"), ExitStatus.notFound, NONE, NONE],
-  ])("where %s", (_, error, exitStatus, usually, withExpiredCertificate) => {
-    const tlsCert = join(temporaryFolder(onTestFinished), "crt");
-    writeFileSync(tlsCert, expired);
-    const told = (message: RegExp) => ({
-      exitStatus,
-      reason: error.reason,
-      message: expect.stringMatching(message),
-    });
-    expect(describeFailure(error, REACH)).toMatchObject(told(usually));
-    expect(describeFailure(error, { ...REACH, tlsCert })).toMatchObject(told(withExpiredCertificate));
-  });
+  ])(
+    "gives the right advice and exit status when %s",
+    (_, error, exitStatus, usually, withExpiredCertificate) => {
+      const tlsCert = join(temporaryFolder(onTestFinished), "crt");
+      writeFileSync(tlsCert, expired);
+      const told = (message: RegExp) => ({
+        exitStatus,
+        reason: error.reason,
+        message: expect.stringMatching(message),
+      });
+      expect(describeFailure(error, REACH)).toMatchObject(told(usually));
+      expect(describeFailure(error, { ...REACH, tlsCert })).toMatchObject(told(withExpiredCertificate));
+    },
+  );
 });
 
-describe("a task that is partly done", () => {
+describe("a partly completed task", () => {
   test.each<[string, WriteOutcome, ExitStatus]>([
     ["noLeader", "notApplied", ExitStatus.failed],
     ["invalidArgument", "notApplied", ExitStatus.failed],
     ["leaseNotFound", "notApplied", ExitStatus.failed],
     ["connectionLost", "unknown", ExitStatus.outcomeUnknown],
-  ])("does not end as if nothing was changed: %s", (reason, outcome, exitStatus) => {
+  ])("the exit status does not imply that nothing changed: %s", (reason, outcome, exitStatus) => {
     expect(partlyDone(failed(reason, outcome), "half is done")).toMatchObject({
       exitStatus,
       reason,
@@ -69,14 +84,14 @@ describe("a task that is partly done", () => {
     });
   });
 
-  test("adds nothing to what a command says itself, nor to what nobody foresaw", () => {
+  test("passes on command errors and unexpected errors unchanged", () => {
     for (const error of [new CommandError(ExitStatus.usage, "said so"), new TypeError("x")]) {
       expect(partlyDone(error, "half is done")).toBe(error);
     }
   });
 });
 
-test("a client that cannot be made is wrong usage", async () => {
+test("invalid client options are a usage error", async () => {
   await expect(withClient({ ...REACH, endpoints: [] }, async () => {})).rejects.toMatchObject({
     exitStatus: ExitStatus.usage,
   });
@@ -84,7 +99,7 @@ test("a client that cannot be made is wrong usage", async () => {
 
 describe.each([withClient, withDialer])("%o", (withConnections) => {
   test.each(["succeeds", "fails"])(
-    "closes its connections after work that %s, and ends then",
+    "closes its connections before returning when the work %s",
     async (how) => {
       const steps: string[] = [];
       const close = vi.spyOn(ConnectDialer.prototype, "close").mockImplementation(async () => {

@@ -1,5 +1,5 @@
-// Where the settings of a node come from: file, environment, flags, in that order; what is not known is named with the
-// nearest that is; --check-config shows the result with its origins; docs/configuration.md lists what the code knows.
+// A node's settings come from the file, the environment and flags, in rising precedence. An unknown name gets a suggestion, and
+// --check-config shows each value with its origin.
 
 import fs, { mkdirSync, mkdtempSync, rmSync, writeFileSync } from "node:fs";
 import { tmpdir } from "node:os";
@@ -34,8 +34,8 @@ function check(file: string, ...flags: readonly string[]): Promise<Ran> {
   return runInProcess("start", "--config", file, "--check-config", ...flags);
 }
 
-describe("a setting", () => {
-  test("from a flag wins over the environment, and that over the file, and that over the default", async () => {
+describe("sources of settings", () => {
+  test("the precedence is flag, environment, file, default", async () => {
     const file = configFile(`${COMPLETE}tick-ms = 50\nlisten = "127.0.0.1:1"\nhttp = "127.0.0.1:2"\n`);
     withEnvironment({ PLACEMENT_LISTEN: "127.0.0.1:3", PLACEMENT_HTTP: "127.0.0.1:4" });
     const { status, lines } = await check(file, "--http", "127.0.0.1:5", "--json");
@@ -49,7 +49,7 @@ describe("a setting", () => {
     });
   });
 
-  test("that is a switch is turned off by its flag as well", async () => {
+  test("a flag can turn off a boolean setting", async () => {
     const file = configFile('id = 4\ncluster-id = "c"\ndata = "d"\njoin = true\nlease-reads = true\n');
     const { lines } = await check(
       file,
@@ -68,7 +68,7 @@ describe("a setting", () => {
     });
   });
 
-  test("reads the same in all three places", () => {
+  test("a value is parsed the same from a flag, the environment and the file", () => {
     const texts: Readonly<Record<string, string>> = {
       id: "7",
       "tick-ms": "20",
@@ -97,24 +97,24 @@ describe("a setting", () => {
     }
   });
 
-  test("is read from the file of --config alone, whatever PLACEMENT_CONFIG names", () => {
+  test("--config replaces the file named by PLACEMENT_CONFIG", () => {
     const file = configFile("id = 7");
     const given = gatherSettings(file, { PLACEMENT_CONFIG: configFile("id = 8\ntick-ms = 9") }, NO_FLAGS);
     expect([...given]).toEqual([["id", { text: "7", origin: file }]]);
   });
 
-  test("is read beside comments in any code page", () => {
+  test("comments in the file may be in any encoding", () => {
     const file = configFile("");
     writeFileSync(file, "id = 7 # für den Keller", "latin1");
     expect(settingValue(gatherSettings(file, {}, NO_FLAGS), SETTINGS.id)).toBe(7n);
   });
 
-  test("keeps an id of 64 bits to its last digit, also from a number in the file", () => {
+  test("a 64-bit id keeps its precision as a TOML number", () => {
     const given = gatherSettings(configFile("id = 9223372036854775807"), {}, NO_FLAGS);
     expect(settingValue(given, SETTINGS.id)).toBe(9_223_372_036_854_775_807n);
   });
 
-  test("counts as not set when its variable is empty", () => {
+  test("an empty variable counts as unset", () => {
     const environment = {
       PLACEMENT_CONFIG: "",
       PLACEMENT_HTTP: "",
@@ -145,7 +145,7 @@ test.each([
 });
 
 describe("--check-config", () => {
-  test("prints a file that gives the same configuration again", async () => {
+  test("its output is a configuration file with the same settings", async () => {
     const first = await check(configFile(COMPLETE), "--log-level", "warn", "--id", "1");
     expect(first.status).toBe(0);
     expect(first.lines).toContainEqual(expect.stringMatching(/^id = 1 +# --id$/));
@@ -158,7 +158,7 @@ describe("--check-config", () => {
     const ids = await Promise.all(
       [largest, next].map((id) => check(configFile(COMPLETE), `--id=${id}`, `--members=${id}=h:1`)),
     );
-    // TOML has no longer numbers.
+    // TOML has no larger integers.
     expect(ids.map(({ lines }) => settings(lines)[0])).toEqual([`id = ${largest}`, `id = "${next}"`]);
     for (const { lines } of [first, ...ids]) {
       const again = await check(configFile(lines.join("\n")));
@@ -166,7 +166,7 @@ describe("--check-config", () => {
     }
   });
 
-  test("prints paths with quotes and backslashes so that they stay what they are", async () => {
+  test("preserves paths with quotes and backslashes", async () => {
     const data = String.raw`C:\new "node" # 1`;
     const { lines } = await check(configFile(COMPLETE), "--data", data);
     expect(settingValue(gatherSettings(configFile(lines.join("\n")), {}, NO_FLAGS), SETTINGS.data)).toBe(
@@ -175,7 +175,7 @@ describe("--check-config", () => {
   });
 
   test.each(["0", "007", "1_000", "1e3", "0x10", "1.50", "true", "inf", "2026-01-01"])(
-    "prints the text %s so that it stays this text",
+    "preserves the string %s",
     async (clusterId) => {
       const { lines } = await check(configFile(COMPLETE), "--cluster-id", clusterId);
       const again = await check(configFile(lines.join("\n")), "--json");
@@ -186,23 +186,28 @@ describe("--check-config", () => {
 
   test.each([
     [
-      "an address for everybody",
+      "a wildcard listen address",
       'listen = "0.0.0.0:1"',
       2,
       /listen 0.0.0.0:1 can be reached from other machines/,
     ],
-    ["names without their authority", 'tls-cert = "no"\ntls-key = "no"\ntls-peer-names = "n"', 2, /--tls-ca/],
-    ["tokens that are none", 'tokens = "package.json"', 1, /package.json/],
-    ["tokens that are a folder", 'tokens = "test"', 1, /^error: .*EISDIR/],
-    ["tokens on another machine", 'tokens = "no"', 0, /^warning: a node would not start here: .*ENOENT/],
+    ["peer names without a CA", 'tls-cert = "no"\ntls-key = "no"\ntls-peer-names = "n"', 2, /--tls-ca/],
+    ["an invalid tokens file", 'tokens = "package.json"', 1, /package.json/],
+    ["a tokens path that is a folder", 'tokens = "test"', 1, /^error: .*EISDIR/],
     [
-      "tokens that are none, beside certificates on another machine",
+      "a tokens file on another machine",
+      'tokens = "no"',
+      0,
+      /^warning: a node would not start here: .*ENOENT/,
+    ],
+    [
+      "an invalid tokens file with certificates on another machine",
       'tls-cert = "no"\ntls-key = "no"\ntokens = "package.json"',
       1,
       /error: .*package.json/,
     ],
     ["certificates on another machine", 'tls-cert = "no"\ntls-key = "no"', 0, /warning: .* cannot be read/],
-  ])("says what a node would say to %s", async (_, settings, expected, message) => {
+  ])("reports %s as a node would", async (_, settings, expected, message) => {
     const file = configFile(`${COMPLETE}${settings}\n`);
     const { status, notes } = await check(file);
     expect(status, notes).toBe(expected);
@@ -210,7 +215,7 @@ describe("--check-config", () => {
     expect((await check(file, "--json")).status, "with --json").toBe(expected);
   });
 
-  test("only warns of a file that is for another user", async () => {
+  test("only warns about a file that belongs to another user", async () => {
     const file = configFile(`${COMPLETE}tokens = "of-another-user"`);
     replace(fs.promises, "readFile", () => Promise.reject(systemError("EACCES")));
     expect(await check(file)).toMatchObject({
@@ -219,7 +224,7 @@ describe("--check-config", () => {
     });
   });
 
-  test("takes a list of first members without this node once there is data", async () => {
+  test("accepts initial members without this node once it has data", async () => {
     const data = mkdtempSync(join(tmpdir(), "placement-center-config-"));
     onTestFinished(() => rmSync(data, { recursive: true, force: true }));
     const flags = ["--id", "4", "--data", data];
@@ -228,15 +233,15 @@ describe("--check-config", () => {
     expect((await check(configFile(COMPLETE), ...flags)).status).toBe(0);
   });
 
-  test("needs no more than what a node needs, and takes it from flags alone", async () => {
+  test("accepts a minimal configuration from flags alone", async () => {
     const flags = ["--id", "1", "--cluster-id", "c", "--data", "d", "--join"];
-    // As under `lock`, which restarts nodes one by one.
+    // These are set under `lock`, which is used for rolling restarts.
     withEnvironment({ PLACEMENT_LOCK_KEY: "rolling/1", PLACEMENT_LOCK_REVISION: "7" });
     expect((await runInProcess("start", "--check-config", ...flags)).status).toBe(0);
   });
 });
 
-test("a client's certificate that takes the place of the node's is told", async () => {
+test("warns when a client's certificate variable overrides the node's file", async () => {
   withEnvironment({ PLACEMENT_TLS_CERT: "me.crt", PLACEMENT_TLS_CA: "ca.crt" });
   const withTls = configFile(`${COMPLETE}tls-cert = "node.crt"\ntls-key = "node.key"\ntls-ca = "ca.crt"\n`);
   const { notes } = await check(withTls);
@@ -245,7 +250,7 @@ test("a client's certificate that takes the place of the node's is told", async 
   expect((await check(configFile(COMPLETE))).notes).toMatch(/only tls-cert \(PLACEMENT_TLS_CERT\), tls-ca/);
 });
 
-test("so are its key and its authority, unless a flag says that they are meant", async () => {
+test("warns when a variable, but not a flag, overrides the node's key or CA", async () => {
   withEnvironment({ PLACEMENT_TLS_KEY: "me.key", PLACEMENT_TLS_CA: "my.crt", PLACEMENT_ID: "1" });
   const withTls = configFile(`${COMPLETE}tls-cert = "node.crt"\ntls-key = "node.key"\ntls-ca = "ca.crt"\n`);
   const toldOf = async (...flags: readonly string[]) =>
@@ -254,7 +259,7 @@ test("so are its key and its authority, unless a flag says that they are meant",
   expect(await toldOf("--tls-key", "other.key")).toEqual(["tls-ca"]);
 });
 
-test("a misspelt variable is told by commands that are no node", async () => {
+test("commands other than start warn about a misspelt variable", async () => {
   withEnvironment({
     PLACEMENT_ENDPOINT: "staging:1",
     PLACEMENT_PORT: "tcp://10.0.0.1:1",
@@ -265,12 +270,12 @@ test("a misspelt variable is told by commands that are no node", async () => {
   expect(notes).toMatch(
     /^warning: unknown variable PLACEMENT_ENDPOINT .*: did you mean PLACEMENT_ENDPOINTS\?$/m,
   );
-  // Those of Kubernetes, and of programs that call themselves so.
+  // These come from Kubernetes and from other programs with the same prefix.
   expect(notes).not.toMatch(/PLACEMENT_(PORT|ZONE)/);
 });
 
-describe("a setting of etcd", () => {
-  test("on the command line is refused, and every flag gets its replacement", async () => {
+describe("etcd settings", () => {
+  test("rejects etcd flags and names a replacement for each", async () => {
     const flags = ["--data-dir=d", "--log-level", "info", "--peer-cert-file", "c", "--discovery-srv", "s"];
     const { status, notes } = await runInProcess("start", ...flags, "--experimental-initial-corrupt-check");
     expect(status).toBe(2);
@@ -282,7 +287,7 @@ describe("a setting of etcd", () => {
     ]);
   });
 
-  test("in the environment is ignored with a warning that names its replacement", async () => {
+  test("ignores etcd variables with a warning that names the replacement", async () => {
     withEnvironment({ ETCD_DATA_DIR: "elsewhere", ETCD_LOG_LEVEL: "debug", ETCD_SERVICE_HOST: "10.0.0.1" });
     const { status, lines, notes } = await check(configFile(COMPLETE), "--json");
     expect(status).toBe(0);
@@ -296,33 +301,29 @@ describe("a setting of etcd", () => {
     ]);
   });
 
-  test("in the file is refused with its replacement", async () => {
+  test("rejects an etcd key in the file and names its replacement", async () => {
     const { status, notes } = await check(configFile(`${COMPLETE}snapshot-count = 5`));
     expect(status).toBe(2);
     expect(notes).toMatch(/"snapshot-count" is a setting of etcd: use --compact-after-entries/);
   });
 });
 
-describe("a mistake is named with the place where it stands:", () => {
+describe("configuration errors", () => {
   test.each([
+    ["a misspelt key", `${COMPLETE}tick_ms = 5`, /node.toml: unknown key "tick_ms": did you mean tick-ms\?$/],
     [
-      "a key that nobody knows",
-      `${COMPLETE}tick_ms = 5`,
-      /node.toml: unknown key "tick_ms": did you mean tick-ms\?$/,
-    ],
-    [
-      "a key like no other",
+      "a key that resembles no known key",
       `${COMPLETE}wonderful = 5`,
       /unknown key "wonderful": valid names are id, cluster-id/,
     ],
     ["a table", `${COMPLETE}[listen]\nport = 1`, /listen must be a string, a number, true or false$/],
     ["members in a list", 'members = ["1=a:1"]', /members must be a string/],
-    ["members with a port for an address", 'members = { 1 = "a:1", 2 = 7002 }', /members must be a string/],
+    ["a member with only a port", 'members = { 1 = "a:1", 2 = 7002 }', /members must be a string/],
     ["a date for members", "members = 2026-01-01", /members must be a string/],
-    ["a table of texts", 'listen = { 1 = "a:1" }', /listen must be a string/],
-    ["an empty text", `${COMPLETE}listen = ""`, /listen "" is invalid/],
-    ["a file of more than a MiB", `#${" ".repeat(1024 ** 2)}`, /is not a configuration file: it has 1048577/],
-    ["a file that is no text", "id = 1\n\0", /^error: \S*node.toml, line 2: it has a NUL character/],
+    ["a table of strings", 'listen = { 1 = "a:1" }', /listen must be a string/],
+    ["an empty string", `${COMPLETE}listen = ""`, /listen "" is invalid/],
+    ["a file larger than 1 MiB", `#${" ".repeat(1024 ** 2)}`, /is not a configuration file: it has 1048577/],
+    ["a binary file", "id = 1\n\0", /^error: \S*node.toml, line 2: it has a NUL character/],
     ...["tls-cert", "tls-key", "tls-ca", "tls-peer-names"].map((key): [string, string, RegExp] => [
       `${key} alone`,
       `${COMPLETE}${key} = "x"`,
@@ -335,19 +336,19 @@ describe("a mistake is named with the place where it stands:", () => {
       /node.toml: tick-ms "0" is invalid. It must be an integer from 1 to 60000/,
     ],
     ["a fraction", `${COMPLETE}tick-ms = 1.5`, /tick-ms "1.5" is invalid/],
-    ["what is no TOML", "\nid = ?\n", /node.toml, line 2, column 6: [^\n]+$/],
+    ["invalid TOML", "\nid = ?\n", /node.toml, line 2, column 6: [^\n]+$/],
     [
-      "members and join",
+      "both members and join",
       `${COMPLETE}join = true`,
       /members \(.*node.toml\) cannot be used with join \(.*node.toml\)/,
     ],
     ["neither members nor join", 'id = 1\ncluster-id = "c"\ndata = "d"', /give --members .* or --join/],
     [
-      "no members, and join turned off",
+      "no members with join turned off",
       'id = 1\ncluster-id = "c"\ndata = "d"\njoin = false',
       /give --members/,
     ],
-    ["a missing cluster", 'id = 1\ndata = "d"\njoin = true', /^error: cluster-id is missing/],
+    ["a missing cluster id", 'id = 1\ndata = "d"\njoin = true', /^error: cluster-id is missing/],
     ["a missing folder", 'id = 1\ncluster-id = "c"\njoin = true', /^error: data is missing/],
     [
       "a missing id",
@@ -360,39 +361,39 @@ describe("a mistake is named with the place where it stands:", () => {
       /members lists 1 but not this node, 4/,
     ],
     [
-      "a log that keeps more than it cuts",
+      "compact-keep-entries that is not below compact-after-entries",
       `${COMPLETE}compact-after-entries = 10\ncompact-keep-entries = 10`,
       /must be lower than/,
     ],
     [
-      "revisions that are counted in hours",
+      "a retention in hours in revision mode",
       `${COMPLETE}auto-compaction-mode = "revision"\nauto-compaction-retention = "1h"`,
       /auto-compaction-retention must be a number of revisions/,
     ],
     [
-      "a time without its unit",
+      "a duration without a unit",
       `${COMPLETE}auto-compaction-retention = 1.5`,
       /auto-compaction-retention "1.5" is invalid. It must be a time, as in 90m/,
     ],
     [
-      "a time that is too short to be kept",
+      "a retention that is too short",
       `${COMPLETE}auto-compaction-retention = "1ms"`,
       /autoCompaction.retentionMs must be an integer from 1000/,
     ],
-  ])("%s", async (_, text, said) => {
+  ])("reports %s", async (_, text, said) => {
     const { status, lines, notes } = await check(configFile(text));
     expect({ status, lines }).toEqual({ status: 2, lines: [] });
     expect(notes).toMatch(said);
   });
 
-  test("members and join, each from its place", async () => {
+  test("names the origins of conflicting members and join", async () => {
     expect((await check(configFile(COMPLETE), "--join")).notes).toMatch(
       /members \(\S*node.toml\) cannot be used with join \(--join\)/,
     );
   });
 
   test.each(["PLACEMENT_ZONE", "PLACEMENT_SUPPORT", "PLACEMENT_PORT_HTTP"])(
-    "%s, which is like no variable that is known",
+    "rejects %s and lists the valid variables",
     (name) => {
       expect(() => gatherSettings(undefined, { [name]: "1" }, NO_FLAGS)).toThrow(
         `unknown variable ${name} in the environment: valid names are PLACEMENT_ID, `,
@@ -400,17 +401,17 @@ describe("a mistake is named with the place where it stands:", () => {
     },
   );
 
-  test("a file that is not there", async () => {
+  test("reports a missing file", async () => {
     expect((await check("no/such/file.toml")).notes).toMatch(/no\/such\/file.toml cannot be read/);
   });
 
-  test("a variable that nobody knows", () => {
+  test("rejects a misspelt variable with a suggestion", () => {
     expect(() => gatherSettings(undefined, { PLACEMENT_LISTN: "a:1" }, NO_FLAGS)).toThrow(
       "unknown variable PLACEMENT_LISTN in the environment: did you mean PLACEMENT_LISTEN?",
     );
   });
 
-  test("but not the variables of other commands, nor those of Kubernetes for services of that name", () => {
+  test("accepts other commands' variables and Kubernetes service variables", () => {
     const variables = {
       PLACEMENT_ENDPOINTS: "a:1",
       PLACEMENT_DEADLINE_MS: "1",
@@ -430,17 +431,17 @@ describe("a mistake is named with the place where it stands:", () => {
     expect(gatherSettings(undefined, variables, NO_FLAGS).size).toBe(0);
   });
 
-  test("a malformed variable, by its name", async () => {
+  test("names the variable that has a malformed value", async () => {
     withEnvironment({ PLACEMENT_TICK_MS: "soon" });
     expect((await check(configFile(COMPLETE))).notes).toMatch(/PLACEMENT_TICK_MS: tick-ms "soon" is invalid/);
   });
 
-  test("a malformed flag, by its name", async () => {
+  test("names the flag that has a malformed value", async () => {
     expect((await check(configFile(COMPLETE), "--tick-ms", "soon")).notes).toMatch(/--tick-ms.*an integer/);
   });
 });
 
-test("processes whose flags say everything inherit no settings of a node", () => {
+test("withoutSettings removes only the node's settings from an environment", () => {
   const kept = { PATH: "/bin", PLACEMENT_ENDPOINTS: "a:1" };
   expect(
     withoutSettings({ ...kept, PLACEMENT_ID: "3", PLACEMENT_TLS_CA: "ca", PLACEMENT_CONFIG: "x.toml" }),
@@ -451,7 +452,7 @@ test.each([
   ["lisen", "listen"],
   ["cluster-Id", "cluster-id"],
   ["x", undefined],
-  // Letters that are missing or too many, at either end and in the middle.
+  // Missing or extra letters, at either end and in the middle.
   ["ster-id", "cluster-id"],
   ["list", "listen"],
   ["xxxlisten", "listen"],
@@ -460,7 +461,7 @@ test.each([
   ["ter-id", undefined],
   ["ix", "id"],
   ["completely-different", undefined],
-  // Three letters of six, and three of ten, are still a typing error.
+  // Three wrong letters out of six or ten still count as a typo.
   ["lxxxen", "listen"],
   ["lxxxxn", undefined],
   ["xxxster-id", "cluster-id"],
@@ -469,14 +470,14 @@ test.each([
   expect(closestWord(word, ["id", "listen", "cluster-id"])).toBe(nearest);
 });
 
-test("of several known words that are near, the nearest is suggested, and else the first", () => {
+test("suggests the nearest known word, or the first one on a tie", () => {
   const known = ["tls-ca", "tls-cert", "tls-key"];
   expect(["tls-cer", "tls-ce", "tls-ky"].map((word) => closestWord(word, known))).toEqual([
     ...["tls-cert", "tls-ca", "tls-key"],
   ]);
 });
 
-test("half of a known word may be missing", () => {
+test("suggests a word of which up to half is missing", () => {
   expect(["ten", "lis", "en"].map((word) => closestWord(word, ["listen"]))).toEqual([
     "listen",
     "listen",

@@ -1,4 +1,4 @@
-// A command that asks every node shows what those said that answered, and names the others.
+// A command that calls every node prints the responses it got and lists the nodes that failed.
 
 import { createRouterTransport } from "@connectrpc/connect";
 import { afterEach, beforeEach, expect, test, vi } from "vitest";
@@ -44,7 +44,7 @@ async function ask(endpoints: readonly string[], json = false) {
   return { status, lines };
 }
 
-test("nodes that are gone or refuse hide nothing of the others, and end the command with 1", async () => {
+test("prints the other nodes' results and exits with 1 if some nodes fail", async () => {
   const endpoints = ["h:6", "gone:1", "full:1", "h:7"];
   const gone = expect.stringMatching(/ECONNREFUSED gone:1/);
   expect(await ask(endpoints)).toEqual({
@@ -68,12 +68,12 @@ test("nodes that are gone or refuse hide nothing of the others, and end the comm
   ]);
 });
 
-test("when all fail, the command fails as a whole, as the first did", async () => {
+test("fails with the first node's error if all nodes fail", async () => {
   await expect(ask(["gone:1", "full:1"])).rejects.toMatchObject({ exitStatus: ExitStatus.unavailable });
   await expect(ask(["full:1", "gone:1"])).rejects.toMatchObject({ exitStatus: ExitStatus.failed });
 });
 
-test("what nobody foresaw is not taken for the failure of a node, and leaves nothing on a terminal", async () => {
+test("rethrows an unexpected error and clears the progress line", async () => {
   const shown = recordProgress();
   await expect(ask(["h:6", "bug:1", "h:7"])).rejects.toThrow(TypeError);
   expect(shown()).toEqual(["h:6: 0 of 3 nodes are done", "bug:1: 1 of 3 nodes are done", ""]);

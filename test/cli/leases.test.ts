@@ -1,5 +1,5 @@
-// `lease` and `lock` on a store in memory: how they end when there is no such lease, when it is lost, and whatever becomes of the command
-// under a lock; and `bench`, which leaves nothing behind. Time passes only when nothing else happens.
+// `lease`, `lock` and `bench` against an in-memory store: exit statuses for missing and lost leases and for locked commands, and
+// cleanup. Simulated time advances only when nothing else happens.
 
 import { afterEach, beforeEach, expect, onTestFinished, test, vi } from "vitest";
 import { ExitStatus } from "../../src/cli/exit-status.js";
@@ -27,7 +27,7 @@ async function newStore() {
   return { asked, command };
 }
 
-/** Ends all leases as soon as the command says that it has one. */
+/** Revokes all leases as soon as the command reports that it has one. */
 async function runUntilLost(pattern: RegExp, ...args: readonly string[]) {
   const lines: string[] = [];
   const notes: string[] = [];
@@ -45,7 +45,7 @@ async function revokeAll(isMeant: (id: string) => boolean = () => true): Promise
   for (const id of ids.filter(isMeant)) await runInProcess("lease", "revoke", id, ...TO_NODE);
 }
 
-test("a lease that is not there is told by status 3, and one that is lost by 7", async () => {
+test("exits with 3 for a missing lease and with 7 for a lost one", async () => {
   const { command } = await newStore();
   expect((await command("lease keep 5")).status).toBe(ExitStatus.notFound);
   expect(await command("lease revoke 5")).toMatchObject({
@@ -66,7 +66,7 @@ test("a lease that is not there is told by status 3, and one that is lost by 7",
   expect((await command("get k")).status).toBe(ExitStatus.notFound);
 });
 
-test("a lock is free again however its command has ended, and its lease lives as long as it was told", async () => {
+test("lock uses the given TTL and is released however its command exits", async () => {
   const { asked, command } = await newStore();
   const endings: readonly (readonly [status: number, command: readonly string[]])[] = [
     [0, ["true"]],
@@ -85,7 +85,7 @@ test("a lock is free again however its command has ended, and its lease lives as
   expect(grants).toEqual([...endings.map(() => ({ ttlMs: 3_000 })), { ttlMs: 10_000 }]);
 });
 
-test("a lock that is lost ends its command, and is told by status 7", async () => {
+test("a lost lock terminates its command and exits with 7", async () => {
   await newStore();
   const lock = ["lock", "jobs", ...TO_NODE, "--", "sleep", "60"];
   expect(await runUntilLost(/locked at revision/, ...lock)).toEqual({
@@ -95,7 +95,7 @@ test("a lock that is lost ends its command, and is told by status 7", async () =
   });
 });
 
-test("a lease is kept until a signal, and then lives as long as it was given", async () => {
+test("lease keep runs until a signal and does not revoke the lease", async () => {
   const { command } = await newStore();
   await command("lease grant --id 5 --ttl-ms 2000");
   const before = process.listenerCount("SIGHUP");
@@ -105,7 +105,7 @@ test("a lease is kept until a signal, and then lives as long as it was given", a
   expect((await command("lease list --json")).lines).toHaveLength(1);
 });
 
-test("who waits for a lock says for whom, queues up again when its place is lost, and has it next", async () => {
+test("a waiter names the holder, requeues if its key is lost, and gets the lock next", async () => {
   const { command } = await newStore();
   const lock = (words: string, ...others: readonly string[]) => [
     "lock",
@@ -122,7 +122,7 @@ test("who waits for a lock says for whom, queues up again when its place is lost
       bytes: () => {},
       note: (text) => {
         notes.push(text);
-        // First its own place is lost, then that of whoever holds the lock.
+        // Revokes the waiter's own lease first, then the holder's.
         if (notes.length === 1) void revokeAll((id) => id !== holding);
         if (notes.length === 2) void revokeAll((id) => id === holding);
       },
@@ -149,14 +149,14 @@ test("who waits for a lock says for whom, queues up again when its place is lost
   expect((await command("range jobs/")).lines).toEqual([]);
 });
 
-test("who does not get a lock is told why, and runs nothing", async () => {
+test("lock explains why it failed and does not run the command", async () => {
   const { command } = await newStore();
   await command("lease grant --id 5");
   await command("put jobs/first x --lease 5");
   const refusal = "jobs: not locked: another client holds it";
   const lock = (options: string) => command(`lock jobs ${options}`, "--", "/no/such/command");
   expect(await lock("--wait-ms 0")).toEqual({ status: ExitStatus.refused, lines: [], notes: refusal });
-  // The time of --wait-ms is over before anything was asked.
+  // --wait-ms elapses before the first request.
   vi.spyOn(AbortSignal, "timeout").mockImplementation(() => AbortSignal.abort());
   expect(await lock("--wait-ms 500")).toMatchObject({ status: ExitStatus.refused, notes: refusal });
   // A key without a lease holds no lock.
@@ -167,7 +167,7 @@ test("who does not get a lock is told why, and runs nothing", async () => {
   });
 });
 
-test("with --json, nothing is said before the line of the lock, however long that takes", async () => {
+test("lock --json prints nothing while it waits", async () => {
   const { asked, command } = await newStore();
   await command("lease grant --id 5");
   await command("put jobs/first x --lease 5");
@@ -178,7 +178,7 @@ test("with --json, nothing is said before the line of the lock, however long tha
   expect([status, JSON.parse(notes)]).toMatchObject([0, { name: "jobs" }]);
 });
 
-test("a load works on as many keys as it was told, does what it was told, and removes all of them", async () => {
+test("bench follows its options and removes all of its keys", async () => {
   const { asked, command } = await newStore();
   await command("put placement-center mine");
   const kinds = async (options: string) => {
@@ -193,12 +193,12 @@ test("a load works on as many keys as it was told, does what it was told, and re
       txns: requests.length,
     };
   };
-  // Written by a hundred at a time, and removed in the same way.
+  // Keys are written and removed in batches of 100.
   expect(await kinds("--keys 850 --reads 0")).toEqual({ operations: [["set", 20]], txns: 9 + 9 });
   expect(await kinds("--keys 5 --reads 100")).toEqual({ operations: [["get", 20]], txns: 1 + 1 });
   expect(await kinds("--keys 5 --reads 100 --serializable")).toMatchObject({
     operations: [["get-serializable", 20]],
   });
-  // A transaction has room for one of them.
+  // Only one such value fits in a transaction.
   expect(await kinds("--keys 3 --value-bytes 131073 --reads 100")).toMatchObject({ txns: 3 + 1 });
 });

@@ -1,4 +1,4 @@
-// What a load asks of a client: which keys it writes and removes, what each operation is, and how it counts what comes of them.
+// The client calls that a load makes: the keys it writes and removes, each kind of operation, and how results are counted.
 
 import { describe, expect, onTestFinished, test, vi } from "vitest";
 import { type LoadOptions, percentileMs, runLoad } from "../../src/cli/load/load.js";
@@ -13,7 +13,7 @@ import { replace, simulateTime } from "./surroundings.js";
 const CALL_MS = 5;
 const value = Uint8Array.of(7);
 
-/** Each call takes a little simulated time, and changes `keys` then. */
+/** Each call takes a little simulated time and then updates `keys`. */
 function standInForStore() {
   simulateTime();
   const client = new PlacementClient({ endpoints: ["h:1"] });
@@ -38,7 +38,7 @@ function standInForStore() {
   return store;
 }
 
-/** Lets time pass until it has ended, and no longer. */
+/** Advances time, and returns the result with the time at which it was ready. */
 async function ended<T>(work: Promise<T>): Promise<{ readonly result: T; readonly atMs: number }> {
   const timed = work.then((result) => ({ result, atMs: performance.now() }));
   await vi.advanceTimersByTimeAsync(60_000);
@@ -48,8 +48,8 @@ async function ended<T>(work: Promise<T>): Promise<{ readonly result: T; readonl
 const keysUpTo = (count: number) => Array.from({ length: count }, (_, nth) => loadKey("k/", nth));
 const never = new AbortController().signal;
 
-describe("the keys of a load", () => {
-  test("are in the order of their numbers", () => {
+describe("load keys", () => {
+  test("keys sort in numeric order", () => {
     const keys = [0, 9, 10, 999_999_999].map((nth) => loadKey("k/", nth));
     expect(keys.toSorted()).toEqual(keys);
   });
@@ -59,7 +59,7 @@ describe("the keys of a load", () => {
     { keys: 9, valueBytes: 60 * 1024, txnSizes: [4, 4, 1], rounds: 1 },
     { keys: 9, valueBytes: 300 * 1024, txnSizes: new Array(9).fill(1), rounds: 2 },
   ])(
-    "are each written once, eight transactions at a time: $keys of $valueBytes bytes",
+    "writes $keys keys of $valueBytes bytes once each, eight transactions at a time",
     async ({ keys, valueBytes, txnSizes, rounds }) => {
       const store = standInForStore();
       const progress: number[] = [];
@@ -74,7 +74,7 @@ describe("the keys of a load", () => {
     },
   );
 
-  test("are not removed twice because a transaction is slower than the others", async () => {
+  test("does not remove keys twice when one transaction is slow", async () => {
     const store = standInForStore();
     store.keys = new Set(keysUpTo(101));
     const txn = store.client.txn;
@@ -87,9 +87,9 @@ describe("the keys of a load", () => {
   });
 
   test.each([
-    ["all of them", false, [800, 950]],
-    ["as far as it came when it was stopped", true, [800]],
-  ])("are removed in transactions of a hundred, and no others: %s", async (_, isStopped, expected) => {
+    ["until none is left", false, [800, 950]],
+    ["until it is stopped", true, [800]],
+  ])("removes only its own keys, in transactions of 100, %s", async (_, isStopped, expected) => {
     const store = standInForStore();
     store.keys = new Set(["other", ...keysUpTo(950)]);
     const over = new AbortController();
@@ -116,20 +116,23 @@ const CALLS: Readonly<Record<OperationKind, readonly unknown[]>> = {
   range: ["range", { start: key, end: "k/~" }, { limit: 100 }],
 };
 
-test.each(OPERATION_KINDS)("%s is one call about one of the keys, and ends with its answer", async (kind) => {
-  const { client, calls } = standInForStore();
-  const target = { client, prefix: "k/", keys: 10, value, random: () => 0.999 };
-  const { atMs } = await ended(runOperation(kind, target));
-  expect([calls, atMs]).toEqual([[CALLS[kind]], CALL_MS]);
-});
+test.each(OPERATION_KINDS)(
+  "%s makes one call on one of the keys and waits for the response",
+  async (kind) => {
+    const { client, calls } = standInForStore();
+    const target = { client, prefix: "k/", keys: 10, value, random: () => 0.999 };
+    const { atMs } = await ended(runOperation(kind, target));
+    expect([calls, atMs]).toEqual([[CALLS[kind]], CALL_MS]);
+  },
+);
 
-describe("a load", () => {
+describe("runLoad", () => {
   function start(client: PlacementClient, options: Partial<LoadOptions>) {
     const target = { client, prefix: "k/", keys: 10, value, random: () => 0 };
     return ended(runLoad({ ...target, next: () => "set", inFlight: 1, durationMs: 100, ...options }));
   }
 
-  test("keeps so many operations under way, and counts each kind by itself and all answers together", async () => {
+  test("keeps inFlight operations running, and counts responses per kind and in total", async () => {
     const { client } = standInForStore();
     await vi.advanceTimersByTimeAsync(1_000);
     let begun = 0;
@@ -145,10 +148,10 @@ describe("a load", () => {
       ["3 get", "6 set"],
       [1, 2, 3, 4, 5, 6, 7, 8, 9],
     ]);
-    expect(result.seconds, "until the last one was answered").toBe(0.015);
+    expect(result.seconds, "measured until the last response").toBe(0.015);
   });
 
-  test("begins nothing more when it is stopped", async () => {
+  test("starts no further operation once stopped", async () => {
     const { client, calls } = standInForStore();
     const over = new AbortController();
     setTimeout(() => over.abort(), CALL_MS + 1);
@@ -156,7 +159,7 @@ describe("a load", () => {
     expect([calls.length, atMs]).toEqual([2, 2 * CALL_MS]);
   });
 
-  test("counts failures by their reason, not as answers, and pauses after each", async () => {
+  test("counts failures by reason, separately from responses, and pauses after each", async () => {
     const { client } = standInForStore();
     const refused = new PlacementError("no", "noLeader", "notApplied", undefined, undefined);
     vi.spyOn(client, "set").mockRejectedValue(refused).mockRejectedValueOnce(new TypeError("odd"));
@@ -171,7 +174,7 @@ describe("a load", () => {
     ]);
   });
 
-  test("counts an answer that took no time as the shortest there is", async () => {
+  test("records an instant response as the minimum latency", async () => {
     const { client } = standInForStore();
     replace(client, "set", async () => {});
     const { result } = await start(client, { maxOperations: 1 });

@@ -1,4 +1,4 @@
-// A load does as many operations as it was asked for, however many go on at once.
+// `bench` and its load generator against a fake key-value service.
 
 import { Code, ConnectError, type ServiceImpl } from "@connectrpc/connect";
 import { expect, onTestFinished, test, vi } from "vitest";
@@ -25,7 +25,7 @@ async function listen(service: Partial<ServiceImpl<typeof KvService>>): Promise<
   return `127.0.0.1:${listener.address.port}`;
 }
 
-test("bench can be stopped while it writes its keys, and says how to remove those that it cannot", async () => {
+test("bench can be stopped during setup, and explains how to remove leftover keys", async () => {
   let isRemovable = true;
   const txn = () => {
     process.emit("SIGHUP", "SIGHUP");
@@ -46,7 +46,7 @@ test("bench can be stopped while it writes its keys, and says how to remove thos
   });
 });
 
-test("when a transaction of the first keys fails, none is under way afterwards, and none follows", async () => {
+test("a failed setup transaction waits for those in flight and starts no more", async () => {
   const client = new PlacementClient({ endpoints: ["h:1"] });
   onTestFinished(() => client.close());
   const underWay: (() => void)[] = [];
@@ -67,14 +67,14 @@ test("when a transaction of the first keys fails, none is under way afterwards, 
     new AbortController().signal,
     () => {},
   );
-  expect(await soon(written.catch(String)), "it ended before its other transactions").toBeUndefined();
+  expect(await soon(written.catch(String)), "it settled before its other transactions").toBeUndefined();
   const begun = txn.mock.calls.length;
   for (const end of underWay.splice(0)) end();
   expect(await soon(written.catch(String))).toBe("Error: no room");
   expect(txn).toHaveBeenCalledTimes(begun);
 });
 
-test("bench ends with 1 when some of it failed, and says how much, and of what", async () => {
+test("bench exits with 1 and reports the count and reason of failures", async () => {
   let writes = 0;
   const set = () => {
     writes += 1;
@@ -96,7 +96,7 @@ test("bench ends with 1 when some of it failed, and says how much, and of what",
   expect(asText.lines[1]).toMatch(/^set +12 .* 3$/);
 });
 
-test.each([100, 60_000])("bench goes on for as long as it was told, with answers after %i ms", async (ms) => {
+test.each([100, 60_000])("bench runs for the given duration with a latency of %i ms", async (ms) => {
   vi.useFakeTimers({ toFake: ["performance"] });
   onTestFinished(() => {
     vi.useRealTimers();
@@ -119,7 +119,7 @@ test.each([100, 60_000])("bench goes on for as long as it was told, with answers
   });
 });
 
-test("bench has each figure in its column, mixes reads in by their share, and fails when one kind does", async () => {
+test("bench prints a row per operation, honours --reads, and fails if one kind fails", async () => {
   vi.useFakeTimers({ toFake: ["performance"] });
   onTestFinished(() => {
     vi.useRealTimers();
@@ -131,7 +131,7 @@ test("bench has each figure in its column, mixes reads in by their share, and fa
     vi.advanceTimersByTime(ms);
     operations += 1;
   };
-  // The first 100 are written, in 1 to 100 ms; the last one is read.
+  // The first 100 operations are writes that take 1 to 100 ms, and the last one is a read.
   vi.spyOn(Math, "random").mockImplementation(() => (operations < 100 ? 0.3 : 0.29));
   const endpoint = await listen({
     range: () => ({ revision: 1n }),
@@ -155,7 +155,7 @@ test("bench has each figure in its column, mixes reads in by their share, and fa
   expect([status, lines[4]]).toEqual([1, "5.0 s, 1 in flight, 7 keys, values of 9 bytes"]);
 });
 
-test.each([1, 3, 20])("%i at once", async (inFlight) => {
+test.each([1, 3, 20])("runs exactly maxOperations operations with %i in flight", async (inFlight) => {
   let writes = 0n;
   const set = () => {
     writes += 1n;

@@ -1,4 +1,4 @@
-// The level that a running node is asked to log at: kept in its folder until it is taken back, or the node starts again.
+// A log level requested of a running node is kept in its folder until it is reset or the node restarts.
 
 import fs, { readdirSync, statSync, unwatchFile, watchFile, writeFileSync } from "node:fs";
 import { join } from "node:path";
@@ -8,7 +8,7 @@ import { logLevelControl, watchLogLevel } from "../../src/cli/log-level.js";
 import { temporaryFolder } from "../placement/kv/support.js";
 import { replace } from "./surroundings.js";
 
-test("the last one that was asked for counts, and none of them outlives a start", async () => {
+test("the latest request wins, and a restart clears it", async () => {
   const folder = temporaryFolder(onTestFinished);
   const { levels, current, change } = logLevelControl(folder);
   expect(await current()).toBe("configured");
@@ -27,7 +27,7 @@ test("the last one that was asked for counts, and none of them outlives a start"
   expect(watcher.listenerCount("change")).toBe(1);
 });
 
-test("a node is told each change, also that back to how it was configured", async () => {
+test("a node is notified of each change, including a reset to the configured level", async () => {
   const folder = temporaryFolder(onTestFinished);
   const applied = vi.fn();
   const stop = await watchLogLevel(folder, "info", applied);
@@ -38,14 +38,14 @@ test("a node is told each change, also that back to how it was configured", asyn
   const { change } = logLevelControl(folder);
   for (const [at, level] of ["debug", "configured", "warn"].entries()) {
     await change(level);
-    // As when the file is looked at next.
+    // Simulates the next poll of the file.
     watcher.emit("change");
     await expect.poll(() => applied.mock.calls.length).toBe(at + 1);
   }
   expect(applied.mock.calls).toEqual([["debug"], ["info"], ["warn"]]);
 });
 
-test("a node never finds the file half written, and takes nothing from it that is no level", async () => {
+test("the file is written atomically, and an invalid level is ignored", async () => {
   const folder = temporaryFolder(onTestFinished);
   const file = join(folder, "log-level");
   const { current, change } = logLevelControl(folder);
@@ -53,10 +53,10 @@ test("a node never finds the file half written, and takes nothing from it that i
   expect(await current()).toBe("configured");
   const before = statSync(file).ino;
   await change("warn");
-  expect(statSync(file).ino, "the file is replaced as a whole").not.toBe(before);
+  expect(statSync(file).ino, "the file is replaced atomically").not.toBe(before);
 });
 
-test("the file is looked at once a second, keeps no process from ending, and tells no level twice", async () => {
+test("polls once a second without keeping the process alive, and reports only changes", async () => {
   const watch = vi.fn<(file: string, options: object, onChange: () => void) => void>();
   replace(fs, "watchFile", watch);
   const applied = vi.fn();

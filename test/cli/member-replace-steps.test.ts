@@ -1,5 +1,5 @@
-// `member replace` beside a group of a few lines: it may be cut off before, during and after each of its steps. Until it is done the
-// group has no voter less than at first, and once it is repeated its members are those of a replacement that nothing disturbed.
+// `member replace` against a minimal group, interrupted before, during and after each step. The group keeps its number of voters
+// unless the new node reuses the old one's address, and a rerun ends with the same members as an undisturbed replacement.
 
 import { create } from "@bufbuild/protobuf";
 import { beforeEach, describe, expect, test, vi } from "vitest";
@@ -15,7 +15,7 @@ beforeEach(simulateTime);
 
 type Step = "addLearner" | "changeMembership" | "promote" | "transfer" | "remove";
 
-/** Of a call that changes something: it never arrives, or its answer is lost. */
+/** How a mutating call fails: the request never arrives, or its response is lost. */
 type Cut = "request" | "answer";
 
 const addressOf = (id: bigint) => `h:${id}`;
@@ -25,18 +25,18 @@ function refusal(message: string, reason = "membershipRefused"): PlacementError 
   return new PlacementError(message, reason, "notApplied", undefined, undefined);
 }
 
-/** Keeps the rules of the real thing, and no log. */
+/** Enforces the real membership rules, but has no log. */
 class Group implements MembershipClient {
   readonly steps: Step[] = [];
-  /** After each step. */
+  /** The number of voters after each step. */
   readonly voters: number[] = [];
   members: readonly ClusterMember[] = [1n, 2n, 3n].map(voter);
-  /** Before the new member has caught up, it is no voter. */
+  /** The number of promotions that are rejected before the new member has caught up. */
   lag = 0;
   cut: { readonly step: number; readonly at: Cut } | undefined;
-  /** Has led before, and does not know yet that it does no more. */
+  /** A former leader that does not know yet that it was deposed. */
   deposedId = 0n;
-  /** So many answers come while nobody leads. */
+  /** The number of responses that report no leader. */
   leaderless = 0;
   #before = this.members;
 
@@ -128,7 +128,7 @@ interface Case {
   readonly group: () => Group;
   readonly address: string;
   readonly steps: readonly Step[];
-  /** Voters at the least, on the way. */
+  /** The minimum number of voters during the replacement. */
   readonly least: number;
 }
 
@@ -181,10 +181,10 @@ async function replace(group: Group, address: string, more: { newId?: bigint; wa
   return said;
 }
 
-describe.each(CASES)("to replace $what", ({ group: newGroup, address, steps, least }) => {
+describe.each(CASES)("replacing $what", ({ group: newGroup, address, steps, least }) => {
   const wanted = [voter(1n), voter(2n), { id: 4n, address, learner: false }];
 
-  test("takes these steps, each of which is told, and never a voter less", async () => {
+  test("takes and reports the expected steps, and keeps enough voters", async () => {
     const group = newGroup();
     const said = await replace(group, address);
     expect(group.members).toEqual(wanted);
@@ -195,7 +195,7 @@ describe.each(CASES)("to replace $what", ({ group: newGroup, address, steps, lea
     expect(group.steps).toEqual(steps);
   });
 
-  test.each<Cut>(["request", "answer"])("is finished by repeating it, whichever %s was lost", async (at) => {
+  test.each<Cut>(["request", "answer"])("a rerun completes it after any %s is lost", async (at) => {
     const nothingChanged = { exitStatus: ExitStatus.unavailable };
     const isBegun = { exitStatus: ExitStatus.failed, message: expect.stringMatching(/repeat this command/) };
     const isInDoubt = { exitStatus: ExitStatus.outcomeUnknown };
@@ -212,7 +212,7 @@ describe.each(CASES)("to replace $what", ({ group: newGroup, address, steps, lea
     }
   });
 
-  test("keeps the old one while the new one lags, and says how it goes on", async () => {
+  test("keeps the old member while the new one lags, and explains how to continue", async () => {
     const group = newGroup();
     group.lag = 1;
     await expect(replace(group, address)).rejects.toMatchObject({
@@ -225,7 +225,7 @@ describe.each(CASES)("to replace $what", ({ group: newGroup, address, steps, lea
   });
 });
 
-test("a new one that lags for a moment is waited for", async () => {
+test("waits for a new member that lags briefly", async () => {
   const group = new Group(1n);
   group.lag = 1;
   const said = await replace(group, addressOf(4n), { waitMs: 60_000 });
@@ -233,7 +233,7 @@ test("a new one that lags for a moment is waited for", async () => {
   expect(group.members.map(({ id }) => id)).toEqual([1n, 2n, 4n]);
 });
 
-test("one that goes on lagging is asked four times a second, for as long as was wanted", async () => {
+test("retries a lagging member every 250 ms until the timeout", async () => {
   const group = new Group(1n);
   group.lag = 100;
   const promote = vi.spyOn(group, "promote");
@@ -245,14 +245,14 @@ test("one that goes on lagging is asked four times a second, for as long as was 
   expect([promote.mock.calls.length, performance.now()]).toEqual([5, 1_000]);
 });
 
-test("an address is the same however it is spelt", async () => {
+test("treats different spellings of an address as equal", async () => {
   const group = new Group(1n, [3n]);
   await replace(group, "H:03");
   await replace(group, "h:3");
   expect(group.steps).toEqual(["changeMembership", "promote"]);
 });
 
-test("a learner that has nothing to do with it stays one where the new node takes the old one's address", async () => {
+test("keeps an unrelated learner when the new node takes the old one's address", async () => {
   const group = new Group(1n, [3n]);
   const learner = { ...voter(5n), learner: true };
   group.members = [...group.members, learner];
@@ -260,7 +260,7 @@ test("a learner that has nothing to do with it stays one where the new node take
   expect(group.members).toEqual([voter(1n), voter(2n), learner, { ...voter(3n), id: 4n }]);
 });
 
-test("leadership is taken from an old one that has come to lead meanwhile", async () => {
+test("transfers leadership if the old member has become the leader meanwhile", async () => {
   const group = new Group(1n);
   group.lag = 1;
   setTimeout(() => {
@@ -275,19 +275,34 @@ test("leadership is taken from an old one that has come to lead meanwhile", asyn
   ]);
 });
 
-describe("the search for the leader", () => {
+describe("leader discovery", () => {
   const [down, denied] = [refusal("it is down", "unreachable"), refusal("no", "permissionDenied")];
   const follower = create(MetricsResponseSchema, { role: Role.FOLLOWER });
   type Answer = PlacementError | MetricsResponse;
 
   test.each<[string, readonly Answer[], string, number]>([
-    ["ten seconds where nobody leads", [follower, follower], "noLeader", 10_000],
-    ["ten seconds where one is down and the other knows none", [down, follower], "noLeader", 10_000],
-    ["ten seconds where nobody answers", [down, down], "unreachable", 10_000],
-    ["ten seconds where one refuses and the other may come back", [down, denied], "unreachable", 10_000],
-    ["ten seconds where one refuses and the other knows none", [denied, follower], "noLeader", 10_000],
-    ["no time where all refuse", [denied, denied], "permissionDenied", 0],
-  ])("takes %s, and says so", async (_, answers, reason, afterMs) => {
+    ["after ten seconds if there is no leader", [follower, follower], "noLeader", 10_000],
+    [
+      "after ten seconds if one node is down and the other knows no leader",
+      [down, follower],
+      "noLeader",
+      10_000,
+    ],
+    ["after ten seconds if no node responds", [down, down], "unreachable", 10_000],
+    [
+      "after ten seconds if one node denies access and the other is down",
+      [down, denied],
+      "unreachable",
+      10_000,
+    ],
+    [
+      "after ten seconds if one node denies access and the other knows no leader",
+      [denied, follower],
+      "noLeader",
+      10_000,
+    ],
+    ["at once if all nodes deny access", [denied, denied], "permissionDenied", 0],
+  ])("fails %s", async (_, answers, reason, afterMs) => {
     const group = new Group(1n);
     const metrics = vi.spyOn(group, "metrics").mockImplementation(async (endpoint) => {
       const answer = answers[ENDPOINTS.indexOf(endpoint)] ?? down;
@@ -299,7 +314,7 @@ describe("the search for the leader", () => {
     expect(metrics).toHaveBeenLastCalledWith("h:2", { deadlineMs: 2_000 });
   });
 
-  test("does not blame nodes that have come back since", async () => {
+  test("does not blame nodes that have since recovered", async () => {
     const group = new Group(1n);
     vi.spyOn(group, "metrics")
       .mockResolvedValue(follower)
@@ -308,7 +323,7 @@ describe("the search for the leader", () => {
     await expect(replace(group, addressOf(4n))).rejects.toThrow("no leader was found through h:1, h:2");
   });
 
-  test.each([1n, 2n])("does not believe node %d, which has led before", async (deposedId) => {
+  test.each([1n, 2n])("ignores node %d as a stale leader", async (deposedId) => {
     const group = new Group(3n - deposedId);
     await group.addLearner(4n, addressOf(4n));
     group.deposedId = deposedId;
@@ -317,7 +332,7 @@ describe("the search for the leader", () => {
   });
 });
 
-test("a leader of old is not believed, and a moment without any is no reason to give up", async () => {
+test("ignores a stale leader and waits out a brief period without a leader", async () => {
   const group = new Group(1n);
   group.deposedId = 2n;
   group.cut = { step: 1, at: "request" };
@@ -328,7 +343,7 @@ test("a leader of old is not believed, and a moment without any is no reason to 
   expect(group.steps).toEqual(["addLearner", "promote", "remove"]);
 });
 
-test("what cannot be meant changes nothing", async () => {
+test("rejects an invalid replacement without changing anything", async () => {
   const group = new Group(1n);
   await expect(replace(group, addressOf(4n), { newId: 2n })).rejects.toThrow(
     /node 2 is already a member, at h:2/,

@@ -1,12 +1,12 @@
-// `placement-center member replace` on three real nodes and a new one: the old member may even lead; what is cut short
-// is finished by repeating it; what cannot be meant is refused before anything is changed.
+// `placement-center member replace` on three real nodes and a new one. The old member may be the leader, a rerun completes an
+// interrupted replacement, and invalid requests are rejected before any change.
 
 import { expect, onTestFinished, test } from "vitest";
 import { TestCluster } from "../placement/cluster.js";
 import { onceAllAnswer } from "../services/nodes.js";
 import { runInProcess } from "./recorded-output.js";
 
-test("the leader is replaced by a new node, and doing it again changes nothing", async () => {
+test("replaces the leader with a new node, and a rerun changes nothing", async () => {
   const cluster = await TestCluster.start(onTestFinished, 3, { spare: 1 });
   const endpoints = ["-e", cluster.endpoints.join(","), "--deadline-ms", "20000"];
   await runInProcess("put", "k", "v", ...endpoints);

@@ -1,4 +1,4 @@
-// How results are written: tables for people, JSON for scripts; and what a failed call means as an exit status.
+// Output as tables and JSON, and the exit status of a failed call.
 
 import { describe, expect, test } from "vitest";
 import { toCommandError } from "../../src/cli/client-session.js";
@@ -15,7 +15,7 @@ test("64-bit numbers keep all their digits in JSON", () => {
   );
 });
 
-test("a table has columns as wide as what is in them, numbers to the right", () => {
+test("table columns fit their contents, and numbers are right-aligned", () => {
   expect(
     formatTable(
       ["id", "address"],
@@ -29,7 +29,7 @@ test("a table has columns as wide as what is in them, numbers to the right", () 
 });
 
 describe("exit statuses", () => {
-  test("are all explained in --help", () => {
+  test("--help explains every status", () => {
     for (const status of Object.values(ExitStatus))
       expect(EXIT_STATUS_HELP).toMatch(new RegExp(`^  ${status}  \\w`, "m"));
   });
@@ -45,13 +45,13 @@ describe("exit statuses", () => {
     ["noLeader", "applied", ExitStatus.failed],
     ["membershipRefused", "notApplied", ExitStatus.failed],
     ["tooLarge", "notApplied", ExitStatus.failed],
-  ])("of a call that failed with %s, %s: %i", (reason, outcome, status) => {
+  ])("a call that failed with %s (%s) exits with %i", (reason, outcome, status) => {
     const error = toCommandError(new PlacementError("said so", reason, outcome, undefined, undefined));
     expect(error).toBeInstanceOf(CommandError);
     expect(error).toMatchObject({ exitStatus: status, reason, message: expect.stringContaining("said so") });
   });
 
-  test("of a change that was certainly not made: 4 where it may be made in a moment, or elsewhere", () => {
+  test("an unapplied change exits with 4 if a retry or another node may succeed", () => {
     const passing = [
       ...[
         "unreachable",
@@ -76,13 +76,13 @@ describe("exit statuses", () => {
     expect(Object.fromEntries(statuses)).toEqual({ ...Object.fromEntries(expected), ...usual });
   });
 
-  test("of a wrong endpoint: wrong usage", () => {
+  test("an invalid endpoint is a usage error", () => {
     expect(toCommandError(new PlacementConfigInvalid("endpoint"))).toMatchObject({
       exitStatus: ExitStatus.usage,
     });
   });
 
-  test("of what nobody foresaw: 1, with its stack, unless it is a file that cannot be had", async () => {
+  test("an unexpected error exits with 1 and prints its stack, except for file errors", async () => {
     const bug = new TypeError("x is not a function");
     expect(toCommandError(bug)).toBe(bug);
     const message = "EACCES: permission denied, open 'x'";
@@ -101,7 +101,7 @@ describe("exit statuses", () => {
     }
   });
 
-  test("of a node's own fault names where its log has more", () => {
+  test("an internal error refers to the details in the node's log", () => {
     const nobody = { leaderId: undefined, leaderAddress: undefined };
     const answer = toConnectError(new TypeError("x"), "read", nobody, "order-7");
     const error = new PlacementError("it broke", "internal", "notApplied", "h:1", answer);

@@ -1,4 +1,4 @@
-// The standard streams of the command's process: what reaches them, and what it means when they are slow, full or closed.
+// The command's standard streams: what is written to them, and what happens when they are slow, full or closed.
 
 import fs from "node:fs";
 import { Socket } from "node:net";
@@ -9,11 +9,11 @@ import { soon } from "../placement/memory-node.js";
 import { recordStream } from "./streams.js";
 import { replace, systemError } from "./surroundings.js";
 
-/** A pipe or a terminal, which takes what is written while somebody reads. */
+/** A pipe or terminal that accepts writes while it has a reader. */
 class Pipe extends Socket {
   readonly #received: Buffer[] = [];
   isRead = true;
-  /** Ends the write that waits for the reader. */
+  /** Completes the write that is waiting for the reader. */
   finishWrite: (error?: Error) => void = () => {};
 
   constructor(readonly isTTY = false) {
@@ -33,11 +33,11 @@ class Pipe extends Socket {
   }
 }
 
-describe("into a pipe", () => {
+describe("output to a pipe", () => {
   test.each([
     ["a program", false, ""],
     ["a terminal", true, "\n"],
-  ])("to %s go lines and values byte for byte, and notes beside them", async (_, isTTY, end) => {
+  ])("writes lines and values to %s byte for byte, and notes to standard error", async (_, isTTY, end) => {
     const pipe = new Pipe(isTTY);
     const notes = recordStream("stderr");
     const output = new ProcessOutput();
@@ -50,9 +50,9 @@ describe("into a pipe", () => {
   });
 
   test.each([
-    ["goes on", undefined, "room"],
-    ["goes away", systemError("EPIPE"), new OutputClosed()],
-  ])("a command waits for a slow reader until that %s", async (_, error, expected) => {
+    ["resumes", undefined, "room"],
+    ["closes the pipe", systemError("EPIPE"), new OutputClosed()],
+  ])("a command waits until a slow reader %s", async (_, error, expected) => {
     const pipe = new Pipe();
     const output = new ProcessOutput();
     pipe.isRead = false;
@@ -66,7 +66,7 @@ describe("into a pipe", () => {
     expect(await drained).toEqual(expected);
   });
 
-  test("the last line is not taken for written before its failure could be told, and the first failure counts", async () => {
+  test("drained() waits for a late write error and reports the first one", async () => {
     const pipe = new Pipe();
     const output = new ProcessOutput();
     output.line("last");
@@ -76,7 +76,7 @@ describe("into a pipe", () => {
     await expect(output.drained()).rejects.toMatchObject({ exitStatus: ExitStatus.failed, reason: "EIO" });
   });
 
-  test("results go on when nobody reads the notes any more", async () => {
+  test("results are still written after standard error is closed", async () => {
     const pipe = new Pipe();
     const output = new ProcessOutput();
     process.stderr.emit("error", systemError("EPIPE"));
@@ -86,8 +86,8 @@ describe("into a pipe", () => {
   });
 });
 
-describe("into a file", () => {
-  /** Takes three bytes at a time, as long as there is room for them. */
+describe("output to a file", () => {
+  /** Accepts three bytes per write until the space runs out. */
   function standardOutputFile(room: number) {
     const disk = { text: "", room };
     recordStream("stdout");
@@ -102,7 +102,7 @@ describe("into a file", () => {
     return disk;
   }
 
-  test("all is written, however little the disk takes at once", async () => {
+  test("completes partial writes", async () => {
     const disk = standardOutputFile(100);
     const output = new ProcessOutput();
     output.line("first line");
@@ -111,7 +111,7 @@ describe("into a file", () => {
     expect(disk.text).toBe("first line\na value");
   });
 
-  test("a full disk fails the command, and nothing follows what is missing", async () => {
+  test("a full disk fails the command, and nothing is written after the gap", async () => {
     const disk = standardOutputFile(6);
     const output = new ProcessOutput();
     output.line("first line");
@@ -126,7 +126,7 @@ describe("into a file", () => {
   });
 });
 
-test("the process ends with the status of its command, to which its own empty variables are not set", async () => {
+test("main sets the command's exit status and unsets its own empty variables", async () => {
   const { argv, exitCode } = process;
   onTestFinished(() => {
     Object.assign(process, { argv, exitCode });

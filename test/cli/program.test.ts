@@ -1,4 +1,4 @@
-// What all commands share: help, the version, and how each way to end becomes a status and a sentence.
+// Behaviour shared by all commands: help, the version, and how each outcome maps to an exit status and a message.
 
 import { createRouterTransport } from "@connectrpc/connect";
 import { afterEach, beforeEach, describe, expect, test, vi } from "vitest";
@@ -21,7 +21,7 @@ afterEach(() => {
   vi.unstubAllEnvs();
 });
 
-test("exit statuses are the numbers that scripts rely on, and their names are the reasons of errors", () => {
+test("exit statuses are stable, and their names are the default error reasons", () => {
   const reasons = Object.values(ExitStatus).map((status) => [status, new CommandError(status, "so").reason]);
   expect(Object.fromEntries(reasons)).toEqual({
     0: "ok",
@@ -36,13 +36,13 @@ test("exit statuses are the numbers that scripts rely on, and their names are th
 });
 
 describe("help", () => {
-  test("that was asked for is a result, with the exit statuses", async () => {
+  test("--help prints to standard output and lists the exit statuses", async () => {
     const { status, lines, notes } = await runInProcess("--help");
     expect([status, notes]).toEqual([ExitStatus.ok, ""]);
     expect(lines.join("\n")).toContain(EXIT_STATUS_HELP);
   });
 
-  test("of a command shows what happens without each option", async () => {
+  test("a command's help shows each option's default", async () => {
     const { status, lines } = await runInProcess("start", "-h");
     const text = lines.join(" ").replaceAll(/\s+/g, " ");
     expect(status).toBe(ExitStatus.ok);
@@ -53,7 +53,7 @@ describe("help", () => {
   });
 
   test.each([[""], ["member"]])(
-    "in place of a command behind %j is wrong usage, and no result",
+    "a missing command after %j is a usage error and prints help to standard error",
     async (word) => {
       const { status, lines, notes } = await runInProcess(...(word === "" ? [] : [word]));
       expect([status, lines]).toEqual([ExitStatus.usage, []]);
@@ -63,7 +63,7 @@ describe("help", () => {
   );
 });
 
-test("a mistake is told once, with what may have been meant", async () => {
+test("an unknown command is reported once, with a suggestion", async () => {
   expect(await runInProcess("recovr")).toEqual({
     status: ExitStatus.usage,
     lines: [],
@@ -72,16 +72,19 @@ test("a mistake is told once, with what may have been meant", async () => {
 });
 
 describe("the version", () => {
-  test.each(["-V", "--version", "completion --version", "log dump -V"])("is told by %s", async (line) => {
-    expect(await runInProcess(...line.split(" "))).toEqual({
-      status: 0,
-      lines: [packageVersion()],
-      notes: "",
-    });
-  });
+  test.each(["-V", "--version", "completion --version", "log dump -V"])(
+    "%s prints the version",
+    async (line) => {
+      expect(await runInProcess(...line.split(" "))).toEqual({
+        status: 0,
+        lines: [packageVersion()],
+        notes: "",
+      });
+    },
+  );
 
   test.each(["put flags -V", "put flags -Verbose", "put flags --version", "put -V value"])(
-    "is not told in place of a write: %s",
+    "%s is a usage error and does not print the version",
     async (line) => {
       expect(await runInProcess(...line.split(" "), ...TO_NODE)).toMatchObject({
         status: ExitStatus.usage,
@@ -91,14 +94,14 @@ describe("the version", () => {
     },
   );
 
-  test("is a value like any other behind --", async () => {
+  test("-V is an ordinary value after --", async () => {
     expect((await runInProcess("put", ...TO_NODE, "--", "flags", "-V")).lines).toEqual([
       "flags: written at revision 1",
     ]);
   });
 });
 
-describe("a command whose result is 3", () => {
+describe("a command that exits with status 3", () => {
   async function endWith(failing: Partial<Output>, ...options: readonly string[]) {
     const notes: string[] = [];
     const output = { line: () => {}, bytes: () => {}, note: (text: string) => void notes.push(text) };
@@ -106,7 +109,7 @@ describe("a command whose result is 3", () => {
     return { status, notes };
   }
 
-  test("ends so when its reader has gone, without a word", async () => {
+  test("keeps its status and stays silent if its output is closed", async () => {
     expect(await endWith({ drained: () => Promise.reject(new OutputClosed()) })).toEqual({
       status: ExitStatus.notFound,
       notes: [],
@@ -122,7 +125,7 @@ describe("a command whose result is 3", () => {
     ["unexpected", bug, bug.stack],
     ["unexpected", ofSocket, ofSocket.stack],
     ["unexpected", "no error at all", "no error at all"],
-  ])("ends with 1 and the reason %s when that cannot be written: %s", async (reason, error, message) => {
+  ])("exits with 1 and the reason %s if writing its output fails: %s", async (reason, error, message) => {
     const failing = { drained: () => Promise.reject(error) };
     expect(await endWith(failing)).toEqual({ status: ExitStatus.failed, notes: [`error: ${message}`] });
     expect(await endWith(failing, "--json")).toEqual({
@@ -132,7 +135,7 @@ describe("a command whose result is 3", () => {
   });
 });
 
-test("a node refuses a misspelt variable, and does not warn of it as well", async () => {
+test("start rejects a misspelt variable without also warning about it", async () => {
   vi.stubEnv("PLACEMENT_LISTN", "h:1");
   expect(await runInProcess("start", "--check-config")).toEqual({
     status: ExitStatus.usage,

@@ -1,4 +1,4 @@
-// How far a long command has come is shown on a terminal, now and then, and taken away before anything else is written.
+// A long command shows throttled progress on a terminal, and clears it before anything else is written.
 
 import { expect, test } from "vitest";
 import { progressOn } from "../../src/cli/progress.js";
@@ -12,7 +12,7 @@ function progress(isTTY: boolean) {
   return { written, time, ...shown };
 }
 
-test("one line is drawn again in its place, ten times a second at most, also after it was taken away", () => {
+test("redraws one line at most every 100 ms, and resumes after clearing", () => {
   const { written, time, show, clear } = progress(true);
   clear();
   for (const [nowMs, text] of [
@@ -31,7 +31,7 @@ test("one line is drawn again in its place, ten times a second at most, also aft
   expect(written).toEqual([`${ERASE}1`, `${ERASE}3`, ERASE, `${ERASE}4`, ERASE]);
 });
 
-test("a file gets nothing of it", () => {
+test("writes no progress to a file", () => {
   const { written, show, clear } = progress(false);
   show("1");
   clear();

@@ -1,4 +1,4 @@
-// Runs one command line inside of the test's process, and keeps what it wrote.
+// Runs a command line in the test's process and records its output.
 
 import { runProgram } from "../../src/cli/program.js";
 

@@ -1,4 +1,4 @@
-// `placement-center recover` on the folders of processes with many groups, which are then started again.
+// `placement-center recover` on the folders of multi-group processes, which are then restarted.
 
 import { writeFileSync } from "node:fs";
 import { join } from "node:path";
@@ -53,7 +53,7 @@ async function afterWrite({ host }: TestHost, id: number): Promise<string> {
   return `${group?.node.membership.voters.join()}: ${await group?.read(textOf)}`;
 }
 
-test("the only survivor continues all its groups under a new cluster id", async () => {
+test("a sole survivor recovers all its groups under a new cluster id", async () => {
   const hosts = await startHosts(3);
   await Promise.all([0, 7, 8].map((id) => createOn(hosts, id, [1n, 2n, 3n])));
   await stopAll(hosts);
@@ -72,7 +72,7 @@ test("the only survivor continues all its groups under a new cluster id", async 
   ]);
 });
 
-test("several survivors recover exactly the groups that have lost their majority, and can grow again", async () => {
+test("survivors recover only the groups that lost their majority, and can grow again", async () => {
   const hosts = await startHosts(5);
   const [first, second] = [byId(hosts, 1n), byId(hosts, 2n)];
   await Promise.all([
@@ -105,7 +105,7 @@ test("several survivors recover exactly the groups that have lost their majority
     return JSON.parse(lines[0] ?? "").groups.map(({ id }: { id: string }) => id);
   };
   expect(await changed(second, reports)).toEqual(["8", "9"]);
-  // An operator who was interrupted starts over, with new reports.
+  // An interrupted operator starts over with new reports.
   const again = await reportsOf([first, second]);
   expect(await changed(second, again)).toEqual([]);
   expect(await changed(first, again)).toEqual(["7", "9"]);

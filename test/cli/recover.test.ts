@@ -1,5 +1,5 @@
-// `placement-center recover` on the log of a stopped node: what it makes of the membership, what it leaves to read about it, and that
-// whatever is refused changes nothing and is no obstacle afterwards.
+// `placement-center recover` on a stopped node's log: the new membership and the audit file. A rejected recovery changes nothing
+// and does not block a later one.
 
 import { readdirSync, readFileSync } from "node:fs";
 import os from "node:os";
@@ -28,7 +28,7 @@ import { replace, systemError } from "./surroundings.js";
 
 const CLUSTER = "test-cluster";
 
-/** Of node 1 of three: entries up to 9, committed up to 6, in term 3. */
+/** Returns the folder of node 1 of three, with entries up to 9, commit index 6 and term 3. */
 async function stoppedNode(): Promise<string> {
   const folder = await temporaryFolder();
   const log = await openLog(join(folder, "log"), { bootstrap: MEMBERS });
@@ -75,20 +75,20 @@ const BEFORE = {
 const ALONE = { ...BEFORE, term: 4n, voters: [1n], members: ["1 at node-1:4001"] };
 
 test.each<[string, readonly string[], typeof BEFORE]>([
-  ["alone, where it was", [], ALONE],
-  ["alone, at another address", ["--address", "new:1"], { ...ALONE, members: ["1 at new:1"] }],
+  ["alone at its old address", [], ALONE],
+  ["alone at a new address", ["--address", "new:1"], { ...ALONE, members: ["1 at new:1"] }],
   [
     "with another survivor",
     ["--members", "1=a:1,3=c:1"],
     { ...ALONE, voters: [1n, 3n], members: ["1 at a:1", "3 at c:1"] },
   ],
-  ["as another cluster", ["--new-cluster-id", "reborn"], { ...ALONE, clusterId: "reborn" }],
+  ["under a new cluster id", ["--new-cluster-id", "reborn"], { ...ALONE, clusterId: "reborn" }],
   [
-    "as another cluster, at another address",
+    "under a new cluster id at a new address",
     ["--new-cluster-id", "reborn", "--address", "new:1"],
     { ...ALONE, clusterId: "reborn", members: ["1 at new:1"] },
   ],
-])("a node goes on %s, and a file says what was done", async (_, options, after) => {
+])("recovers a node %s and writes an audit file", async (_, options, after) => {
   const folder = await stoppedNode();
   const { status, lines, notes } = await runInProcess(
     "recover",
@@ -107,7 +107,7 @@ test.each<[string, readonly string[], typeof BEFORE]>([
     const [id, address] = text.split(" at ");
     return { id, address, role: "voter" };
   });
-  expect(name, "a name that every file system takes").toMatch(/^recovery-[\w-]+\.json$/);
+  expect(name, "the name is valid on every file system").toMatch(/^recovery-[\w-]+\.json$/);
   const auditFile = join(folder, name);
   expect(said).toEqual({ nodeId: "1", clusterId: after.clusterId, term: "4", members, auditFile });
   expect(JSON.parse(readFileSync(auditFile, "utf8"))).toMatchObject({
@@ -132,7 +132,7 @@ test.each<[string, readonly string[], typeof BEFORE]>([
   });
 });
 
-test("what is refused changes nothing, and keeps nobody from doing it right", async () => {
+test("a rejected recovery changes nothing and leaves the folder usable", async () => {
   const folder = await stoppedNode();
   const refused = async (...options: readonly string[]) => {
     const { status, notes } = await runInProcess("recover", ...options);
@@ -151,7 +151,7 @@ test("what is refused changes nothing, and keeps nobody from doing it right", as
   const running = await openLog(join(folder, "log"));
   expect(await refused(folder, ...confirmed)).toMatch(/^1: .*in use/);
   await running.close();
-  // As a node that has just been started, and is about to open its log.
+  // Simulates a starting node that has not opened its log yet.
   const starting = await FolderLock.acquire(folder);
   expect(await refused(folder, ...confirmed)).toMatch(/^1: .*in use/);
   await starting.release();
@@ -168,7 +168,7 @@ test("repeating a recovery that has completed changes nothing", async () => {
   expect(audits(folder)).toHaveLength(1);
 });
 
-test("it is written down for good what is done, before that and after it", async () => {
+test("the audit file is synced before and after the change", async () => {
   const folder = await stoppedNode();
   const steps: string[] = [];
   await beforeFileOperations(
@@ -179,11 +179,11 @@ test("it is written down for good what is done, before that and after it", async
     },
   );
   expect(audits(folder)).toHaveLength(1);
-  // Each time the file and its folder.
+  // Each write syncs both the file and its folder.
   expect(steps.join(" ")).toMatch(/writeFile sync sync\b.*\bwriteFile sync sync$/);
 });
 
-test("any node goes on at its own address, and its vote and the changes of members in its log are written down", async () => {
+test("keeps the node's own address, and audits its vote and membership entries", async () => {
   const folder = await temporaryFolder();
   const log = await openLog(join(folder, "log"), { bootstrap: MEMBERS, nodeId: 2n });
   const change = { ...newNormalEntry(3n, 2n), entryType: EntryType.EntryConfChangeV2 };
@@ -196,7 +196,7 @@ test("any node goes on at its own address, and its vote and the changes of membe
   ]);
 });
 
-test("nothing is changed where it cannot be written down before", async () => {
+test("changes nothing if the audit file cannot be written first", async () => {
   const folder = await stoppedNode();
   const recovered = beforeFileOperations(
     () => recoverNode(folder),
@@ -206,7 +206,7 @@ test("nothing is changed where it cannot be written down before", async () => {
   expect(await stateOf(folder)).toEqual(BEFORE);
 });
 
-test("a change that has failed is not written down as done, and leaves the folder free", async () => {
+test("a failed change is not audited as done, and releases the folder", async () => {
   const folder = await stoppedNode();
   const fault = new StorageFault("writeFailed", { file: "raft.mdb", problem: "torn", remedy: "try again" });
   replace(MembershipRewrite.prototype, "apply", () => Promise.reject(fault));
@@ -216,7 +216,7 @@ test("a change that has failed is not written down as done, and leaves the folde
   expect(await stateOf(folder)).toEqual(BEFORE);
 });
 
-test("no node can be started while the operator is asked", async () => {
+test("the folder stays locked while waiting for confirmation", async () => {
   const folder = await stoppedNode();
   let starting: unknown;
   await recoverNode(folder, {
@@ -231,13 +231,13 @@ test("no node can be started while the operator is asked", async () => {
 test.each([
   ["by name", () => ({ username: "ann" }), "ann"],
   [
-    "by number where there is no name, as in a container",
+    "by uid if there is no name, as in a container",
     () => {
       throw systemError("ENOENT");
     },
     "1234",
   ],
-])("who has done it is written down %s", async (_, userInfo, user) => {
+])("records the user %s", async (_, userInfo, user) => {
   const folder = await stoppedNode();
   replace(os, "userInfo", userInfo);
   replace(process, "getuid", () => 1234);
@@ -245,7 +245,7 @@ test.each([
   expect(auditsIn(folder)).toMatchObject([{ user }]);
 });
 
-test("a disk that is full after the change does not hide that it was made, nor what was written down", async () => {
+test("reports the recovery and keeps the audit file if the disk fills up afterwards", async () => {
   const folder = await stoppedNode();
   let writes = 0;
   const { status, notes } = await beforeFileOperations(
@@ -258,7 +258,7 @@ test("a disk that is full after the change does not hide that it was made, nor w
   expect(auditsIn(folder)).toMatchObject([{ state: "begun" }]);
 });
 
-/** Standard input, which has these keys to give, and what standard error shows. */
+/** Fakes standard input with the given keystrokes, and records standard error. */
 function keyboardWith(typed: string, isTTY = true) {
   const keyboard = Object.assign(new PassThrough(), { isTTY, setRawMode: () => {} });
   replace(process, "stdin", keyboard);
@@ -268,21 +268,21 @@ function keyboardWith(typed: string, isTTY = true) {
 
 test.each([
   ["yes", "yes\n", 0],
-  ["yes, loudly", " YES \n", 0],
+  ["upper-case yes with spaces", " YES \n", 0],
   ["something else", "y\n", 1],
-  ["a yes that goes on", "yes, but\n", 1],
+  ["yes followed by more text", "yes, but\n", 1],
   ["only Enter", "\n", 1],
   ["Ctrl-C", "yes\u0003", 1],
   ["Ctrl-D", "\u0004", 1],
-  ["nothing, as where the terminal is closed", "", 1],
-])("at a keyboard it is asked first, and told %s", async (_, typed, expected) => {
+  ["end of input, as when the terminal closes", "", 1],
+])("asks for confirmation on a terminal and handles %s", async (_, typed, expected) => {
   const folder = await stoppedNode();
   const { keyboard, screen } = keyboardWith(typed);
   if (typed === "") keyboard.end();
   const { status, notes } = await runInProcess("recover", folder);
   expect(status, notes).toBe(expected);
   expect(screen.join("")).toContain("Type yes to continue: ");
-  expect(keyboard.isPaused(), "the keyboard keeps the process no longer").toBe(true);
+  expect(keyboard.isPaused(), "standard input no longer keeps the process alive").toBe(true);
   expect(notes).toMatch(/^node 1 of cluster test-cluster, log up to 9, commit 6, term 3$/m);
   expect(notes).toMatch(/^Writes that only node 2, 3 had are lost/m);
   expect(notes).toMatch(
@@ -295,7 +295,7 @@ test.each([
   expect([audits(folder).length, await stateOf(folder)]).toEqual(expected === 0 ? [1, ALONE] : [0, BEFORE]);
 });
 
-test("who is asked is told of which group it is, under which name it goes on, and that nothing is lost", async () => {
+test("the prompt names the group and the new cluster id, and says if nothing is lost", async () => {
   const folder = await temporaryFolder();
   const logs = await openGroups(join(folder, "log"));
   for (const groupId of [0n, 7n]) await openGroup(logs, groupId);
@@ -315,7 +315,7 @@ test("who is asked is told of which group it is, under which name it goes on, an
   ]);
 });
 
-test("a yes does not count from a pipe, nor for a script, nor in place of the right --confirm", async () => {
+test("ignores a typed yes from a pipe, with --json, or with a wrong --confirm", async () => {
   const folder = await stoppedNode();
   for (const [isTTY, ...options] of [
     [false],
@@ -336,19 +336,27 @@ test.each([
     ["--members", "1=a:1,3=c:1"],
     /on node 3, then start all of them, then add new nodes/,
   ],
-  ["as another cluster", ["--new-cluster-id", "reborn"], /^next: set cluster-id to reborn, then start it, /],
   [
-    "with another survivor, as another cluster",
+    "under a new cluster id",
+    ["--new-cluster-id", "reborn"],
+    /^next: set cluster-id to reborn, then start it, /,
+  ],
+  [
+    "with another survivor under a new cluster id",
     ["--members", "1=a:1,3=c:1", "--new-cluster-id", "reborn"],
     /same options on node 3, then set cluster-id to reborn, then start all of them/,
   ],
-  ["with as many others as it had", ["--members", "1=a:1,2=b:1,4=d:1"], /then add new nodes/],
   [
-    "with all, at new addresses",
+    "with the same number of members but a different one",
+    ["--members", "1=a:1,2=b:1,4=d:1"],
+    /then add new nodes/,
+  ],
+  [
+    "with all members at new addresses",
     ["--members", "1=a:1,2=b:1,3=c:1"],
     /on node 2 and node 3, then start all of them$/,
   ],
-])("what comes next is said to a node that goes on %s", async (_, options, next) => {
+])("prints the next steps after recovering %s", async (_, options, next) => {
   const folder = await stoppedNode();
   const { lines } = await runInProcess("recover", folder, "--confirm", CLUSTER, ...options);
   expect(lines).toEqual([
@@ -365,7 +373,7 @@ test("a node that never had members has nothing to recover", async () => {
   expect(audits(folder)).toEqual([]);
 });
 
-test("a node whose address is not known has to be given one", async () => {
+test("requires --address if the node's address is unknown", async () => {
   const folder = await temporaryFolder();
   const addresses = MEMBERS.addresses.filter(({ id }) => id !== 1n);
   await (await openLog(join(folder, "log"), { bootstrap: { ...MEMBERS, addresses } })).close();
@@ -376,7 +384,7 @@ test("a node whose address is not known has to be given one", async () => {
   expect((await stateOf(folder)).members).toEqual(["1 at new:1"]);
 });
 
-test("of several groups, the one that is named gets other members", async () => {
+test("--group changes only the named group", async () => {
   const folder = await temporaryFolder();
   const logs = await openGroups(join(folder, "log"));
   for (const groupId of [0n, 7n, 8n]) {

@@ -1,5 +1,5 @@
-// What each command asks of the cluster, with all of its options: a table, in which a new option needs a line. And what all commands have
-// in common: for which group they ask and how long, and how they end when they are refused or nobody is there.
+// The requests that each command sends, in a table where every new option needs a row. Also covers what all commands share: the
+// group, the deadline, and the exit status when they are rejected or no node is reachable.
 
 import { spawn } from "node:child_process";
 import { once } from "node:events";
@@ -35,7 +35,7 @@ const V = Buffer.from("v").toString("base64");
 const STALE = { consistency: "READ_CONSISTENCY_SERIALIZABLE" };
 const INTERVAL = { interval: { start: "a", end: "b" } };
 
-/** Words with spaces stand in quotes. Of each command the first line is its simplest. */
+/** Arguments with spaces are quoted. Each command's first row is its simplest form. */
 const CALLS: Readonly<Record<string, readonly object[]>> = {
   "put k v": [{ Set: { key: "k", value: V } }],
   "put k v --lease 7 --if-mod-revision 5": [
@@ -185,7 +185,7 @@ const CALLS: Readonly<Record<string, readonly object[]>> = {
   "snapshot take": [{ Metrics: {} }, { TakeSnapshot: {} }],
 };
 
-/** Commands and options that need more than one answer, or a file: each has a test of its own. */
+/** Commands and options that need several responses or a file, and have their own tests. */
 const ELSEWHERE: readonly string[] = [
   ...["lock", "bench", "doctor", "leader balance", "snapshot save", "token login"],
   ...["status --watch", "status --interval-ms"],
@@ -202,7 +202,7 @@ const MEMBERSHIP = {
   },
 };
 
-/** It leads, and does all that it is asked. */
+/** Returns a leader that accepts every request. */
 function willingNode(): Transport {
   const revision = 9n;
   const member = () => MEMBERSHIP;
@@ -241,7 +241,7 @@ function willingNode(): Transport {
   });
 }
 
-/** Whatever is asked of it. */
+/** Returns a node that rejects every request. */
 function refusingNode(refusal: Error = new ServiceError("permissionDenied", "you may not")): Transport {
   const refuse = () => {
     throw toConnectError(refusal, "write", { leaderId: undefined, leaderAddress: undefined });
@@ -258,7 +258,7 @@ afterEach(() => {
   vi.unstubAllEnvs();
 });
 
-/** Clients ask these by themselves. */
+/** Whether the client sent this request on its own. */
 function isAside({ method, request }: Question, at: number): boolean {
   const isRevision = typeof request === "object" && request !== null && "revisionOnly" in request;
   return isRevision || (method === "Members" && at > 0);
@@ -274,7 +274,7 @@ async function run(line: string, node: Transport | undefined, ...options: readon
 
 const ERASED_LINE = "\r\u001b[K";
 
-/** However a command ends: nothing would keep its process, or take its Ctrl-C, and no line on a terminal tells how far it has come. */
+/** Runs a command and asserts that it leaves no connection, timer, signal listener or progress line, however it ends. */
 async function leavesNothing<T>(command: () => Promise<T>, name: string): Promise<T> {
   const listeners = () => STOP_SIGNALS.map((signal) => process.listenerCount(signal));
   const before = listeners();
@@ -295,7 +295,7 @@ async function leavesNothing<T>(command: () => Promise<T>, name: string): Promis
 }
 
 const program = createProgram({ line: () => {}, bytes: () => {}, note: () => {} }, () => {});
-/** Those that talk to a cluster, by their paths. */
+/** The commands that call a cluster, by path. */
 const COMMANDS = new Map(
   allCommands(commandTree(program)).flatMap(({ path, options }) => {
     const flags = options.map(({ flag }) => flag);
@@ -308,7 +308,7 @@ const isCommon = (flag: string) =>
 const linesOf = (path: string) => Object.keys(CALLS).filter((line) => `${line} `.startsWith(`${path} `));
 const SIMPLEST = [...COMMANDS.keys()].flatMap((path) => linesOf(path).slice(0, 1));
 
-test("every command that talks to a cluster is in the table, with each of its options", () => {
+test("the table covers every command that calls a cluster, and all its options", () => {
   const missing = [...COMMANDS].flatMap(([path, flags]) => {
     if (ELSEWHERE.includes(path)) return [];
     const words = linesOf(path).flatMap((line) => line.split(" "));
@@ -326,10 +326,10 @@ test.each(Object.entries(CALLS))("%s", async (line, expected) => {
   expect(new Set(asked.map(({ group }) => group))).toEqual(new Set(["0"]));
 });
 
-/** A number would round it. */
+/** Too large for a number to hold exactly. */
 const LARGE = String(2n ** 53n + 1n);
 
-test("revisions, indexes and ids of any size arrive as they were typed", async () => {
+test("large revisions, indexes and ids are sent exactly", async () => {
   const lines = Object.entries(CALLS).filter(([, expected]) => /"[57]"/.test(JSON.stringify(expected)));
   expect(lines.length).toBeGreaterThan(10);
   for (const [line, expected] of lines) {
@@ -341,7 +341,7 @@ test("revisions, indexes and ids of any size arrive as they were typed", async (
   }
 });
 
-/** Answers every call with a message in which nothing is set: nothing is found, deleted or revoked, and no condition holds. */
+/** Responds to every call with an empty message, so nothing is found, deleted or revoked, and no condition holds. */
 function emptyNode(): Transport {
   return {
     ...refusingNode(),
@@ -356,9 +356,9 @@ function emptyNode(): Transport {
   };
 }
 
-test("--json changes no exit status, and puts nothing but JSON on standard output", async () => {
+test("--json keeps the exit status and prints only JSON to standard output", async () => {
   const statuses = new Set<number>();
-  // These two would wait for more than such a node tells.
+  // These two commands would keep waiting on such a node.
   for (const line of Object.keys(CALLS).filter((each) => !/^(watch|member replace)/.test(each))) {
     for (const node of [willingNode, emptyNode]) {
       const { status } = await run(line, node());
@@ -371,36 +371,36 @@ test("--json changes no exit status, and puts nothing but JSON on standard outpu
   expect([...statuses]).toEqual(expect.arrayContaining([ExitStatus.notFound, ExitStatus.refused]));
 });
 
-test("a new cluster is formed by the first of its nodes, wherever other commands go", async () => {
+test("member init calls the first listed member, regardless of --endpoints", async () => {
   const { status, asked } = await run("member init 5=h:5 6=h:6", willingNode());
   expect([status, asked.map(({ endpoint }) => endpoint)]).toEqual([ExitStatus.ok, ["h:5"]]);
 });
 
-test("a group that is named is the one that is asked, or changed", async () => {
+test("--group is sent with every group request", async () => {
   const lines = SIMPLEST.filter((line) =>
     [...COMMANDS].some(([path, flags]) => linesOf(path).includes(line) && flags.includes("--group")),
   );
   expect(lines.length).toBeGreaterThan(8);
   for (const line of lines) {
     const { asked } = await run(line, willingNode(), "--group", "7");
-    // Of a process, not of a group.
+    // Processes is a request to the process, not to a group.
     const ofGroups = asked.filter(({ method }) => method !== "Processes");
     expect(new Set(ofGroups.map(({ group }) => group)), line).toEqual(new Set(["7"]));
   }
 });
 
-test("nobody waits longer than --deadline-ms, and who needs it may wait long without", async () => {
+test("calls respect --deadline-ms, and long operations have a longer default", async () => {
   const longest = async (line: string, ...options: readonly string[]) => {
     const { asked } = await run(line, willingNode(), ...options);
     return Math.max(...asked.map(({ timeoutMs = 0 }) => timeoutMs));
   };
   for (const line of SIMPLEST) {
     expect(await longest(line, "--deadline-ms", "1800"), line).toBeLessThanOrEqual(1_800);
-    // Nodes say at once how they are, or not at all.
+    // Nodes report their status at once or not at all.
     if (line !== "status")
       expect(await longest(line, "--deadline-ms", "50000"), line).toBeGreaterThan(20_000);
   }
-  // Whether a node is there at all shows soon, however long its work takes.
+  // The reachability check has a short timeout, however long the operation may take.
   for (const line of ["status", "compact", "snapshot take"]) {
     const { asked } = await run(line, willingNode(), "--deadline-ms", "50000");
     const looks = asked.filter(({ method }) => method === "Metrics" || method === "Processes");
@@ -421,7 +421,7 @@ const ENDING = [
   "token login me --password-file package.json",
 ];
 
-test("who is refused ends with 1, and the reason", async () => {
+test("a rejected command exits with 1 and the reason", async () => {
   for (const line of ENDING) {
     const [words = "", command = ""] = line.split(" -- ");
     const options = command === "" ? ["--json"] : ["--json", "--", command];
@@ -433,8 +433,8 @@ test("who is refused ends with 1, and the reason", async () => {
   }
 });
 
-test("who finds nobody ends with 4, and nothing was changed", async () => {
-  // One waits for its cluster, the other has a test of its own.
+test("a command that reaches no node exits with 4", async () => {
+  // watch waits for the cluster, and member replace has its own test.
   for (const line of ENDING.filter((each) => !/^(watch|member replace)/.test(each))) {
     const [words = "", command = ""] = line.split(" -- ");
     const options = ["--deadline-ms", "300", ...(command === "" ? [] : ["--", command])];
@@ -443,14 +443,17 @@ test("who finds nobody ends with 4, and nothing was changed", async () => {
   }
 });
 
-/** By the options that name their files. */
+/** Returns credentials keyed by the option that names their file. */
 function credentials(): Readonly<Record<string, string>> {
   const { ca, cert, key } = createAuthority("authority").issue("me");
   const { token } = createToken("me", ["admin"]);
   return { "--token-file": token, "--tls-ca": ca, "--tls-cert": cert, "--tls-key": key };
 }
 
-/** As `<(…)` of a shell: a second reader finds nothing. @returns each option with the path of its pipe */
+/**
+ * Serves the texts through pipes that can be read only once, like a shell's `<(…)`.
+ * @returns each option followed by the path of its pipe
+ */
 async function throughPipes(texts: Readonly<Record<string, string>>): Promise<string[]> {
   const pipes = Object.keys(texts).map((_, at) => `${at + 3}< <(echo "$${at}")`);
   const shell = spawn("bash", ["-c", `exec ${pipes.join(" ")}; echo; read`, ...Object.values(texts)]);
@@ -478,7 +481,7 @@ test.runIf(process.platform === "linux")("tokens and certificates may come from 
 });
 
 test.each([rmSync, truncateSync])(
-  "a certificate that is being replaced does not hide how a write has ended: %o",
+  "a certificate rotation does not hide the outcome of a write: %o",
   async (spoil) => {
     const folder = temporaryFolder(onTestFinished);
     const files = Object.entries(credentials()).flatMap(([option, text]) => {
@@ -497,7 +500,7 @@ test.each([rmSync, truncateSync])(
   },
 );
 
-test("a value that no node would take is not read to its end, and not sent", async () => {
+test("an oversized value is neither read in full nor sent", async () => {
   const file = join(temporaryFolder(onTestFinished), "value");
   writeFileSync(file, "");
   truncateSync(file, MAX_VALUE_BYTES);
@@ -510,12 +513,12 @@ test("a value that no node would take is not read to its end, and not sent", asy
   }
 });
 
-test("doctor that cannot ask leaves nothing of its question on the screen", async () => {
+test("doctor clears its progress line when its options are invalid", async () => {
   const { status, notes } = await run("doctor --tls-cert package.json", willingNode());
   expect([status, notes]).toEqual([ExitStatus.usage, expect.stringContaining("certificate")]);
 });
 
-test("who finds no leader ends with 4, and is told what says why", async () => {
+test("a command that finds no leader exits with 4 and suggests doctor", async () => {
   const leaderless = refusingNode(new RaftNodeError("noLeader", "there is no leader"));
   expect(await run("get k", leaderless, "--deadline-ms", "300")).toMatchObject({
     status: ExitStatus.unavailable,
@@ -524,7 +527,7 @@ test("who finds no leader ends with 4, and is told what says why", async () => {
   });
 });
 
-/** They wait for the cluster, or for others. With how each ends. */
+/** Commands that wait for the cluster or for other clients, with their exit status when cancelled. */
 const WAITING: Readonly<Record<string, number>> = {
   "snapshot save no/backup": ExitStatus.failed,
   "lease keep 5": ExitStatus.unavailable,
@@ -533,9 +536,9 @@ const WAITING: Readonly<Record<string, number>> = {
 };
 
 test.each(Object.entries(WAITING))(
-  "%s ends as soon as somebody gives it up, also while nobody answers",
+  "%s exits promptly on a signal, even if no node responds",
   async (line, expected) => {
-    // Not from the start: simulated time runs on while the command's code is loaded, however long that takes.
+    // Measured from the first call, because simulated time advances for as long as the command's code is loading.
     let givenUpMs = Number.NaN;
     callInMemory(() => {
       if (Number.isNaN(givenUpMs)) givenUpMs = performance.now();

@@ -1,5 +1,4 @@
-// `placement-center start` in this process, with a stand-in for the node itself: what signals do to it, how its end is told, and what is
-// left behind then.
+// `placement-center start` in this process with a fake node: signal handling, how its exit is reported, and cleanup.
 
 import fs from "node:fs";
 import { afterEach, beforeEach, describe, expect, onTestFinished, test, vi } from "vitest";
@@ -16,7 +15,7 @@ const LOG_OUTPUT = "../../src/cli/log/log-output.js";
 const RUN_NODE = "../../src/cli/run-node.js";
 const SIGNALS = ["SIGTERM", "SIGINT", "SIGHUP"] as const;
 
-/** What happens, in order: what the node is asked, and what is logged. */
+/** The calls to the node and the log messages, in order. */
 let said: string[] = [];
 let logged: object[] = [];
 let exits: unknown[] = [];
@@ -62,7 +61,7 @@ beforeEach(() => {
   };
   vi.doMock(LOG_OUTPUT, () => ({ logToStandardOutput }));
   [said, logged, exits, startFailure, whileStarting] = [[], [], [], undefined, () => {}];
-  // Nobody watches over this node, and the test is not to end with it.
+  // The node has no supervisor, and its exit must not end the test.
   replace(process, "send", undefined);
   replace(process, "disconnect", () => {});
   replace(process, "exit", (code: unknown) => void exits.push(code));
@@ -75,7 +74,7 @@ afterEach(() => {
   vi.doUnmock(LOG_OUTPUT);
 });
 
-/** Not for a number of turns: the disk takes as many as it likes. */
+/** Waits without a limit on turns, because disk I/O takes an unknown number of them. */
 async function says(what: string): Promise<void> {
   while (!said.includes(what)) await new Promise((resolve) => setImmediate(resolve));
 }
@@ -103,7 +102,7 @@ async function start(level: LogLevel = "info", asJson = true) {
 
 const NOTHING = [0, 0, 0, 0, 0];
 
-test("a node reads its files again at SIGHUP, and has ended when all of it has, at the latest seconds later", async () => {
+test("SIGHUP reloads files; SIGTERM awaits the stop and forces an exit 5 s later", async () => {
   const { ended, leaves } = await start();
   process.emit("SIGHUP", "SIGHUP");
   expect(said.slice(-3)).toEqual(["reloading certificates and tokens", "certificates", "tokens"]);
@@ -121,13 +120,13 @@ test("a node reads its files again at SIGHUP, and has ended when all of it has, 
   expect(exits).toEqual([undefined]);
 });
 
-describe("one that another process watches over", () => {
+describe("a supervised node", () => {
   function supervise() {
     const reports: unknown[] = [];
     replace(process, "send", (report: unknown) => void reports.push(report));
     replace(process, "connected", true);
     replace(process, "disconnect", () => void reports.push("disconnects"));
-    // That of this process has to keep it.
+    // This process's real channel must keep it alive.
     const channel = { unref: vi.fn() };
     if (process.channel) replace(process.channel, "unref", channel.unref);
     else replace(process, "channel", channel);
@@ -141,12 +140,12 @@ describe("one that another process watches over", () => {
     "when that is gone": ({ disconnect }) => disconnect(),
   });
 
-  test.each(ENDS)("leaves what a terminal sends to that, and ends %s", async (_, end) => {
+  test.each(ENDS)("leaves terminal signals to its supervisor, and stops %s", async (_, end) => {
     const supervisor = supervise();
     replace(process.stderr, "isTTY", true);
     const { stopsCleanly } = await start();
     expect(supervisor.reports).toEqual([{ kind: "listening" }]);
-    expect(supervisor.channel.unref, "the channel alone keeps no process").toHaveBeenCalled();
+    expect(supervisor.channel.unref, "the channel alone does not keep the process alive").toHaveBeenCalled();
     for (const message of [null, "stop", { kind: "other" }]) supervisor.send(message);
     for (const signal of ["SIGINT", "SIGINT", "SIGHUP"] as const) {
       process.emit(signal, signal);
@@ -159,13 +158,13 @@ describe("one that another process watches over", () => {
     expect(supervisor.reports).toEqual([{ kind: "listening" }, "disconnects"]);
   });
 
-  test.each(ENDS)("ends %s, also if that was while it started", async (_, end) => {
+  test.each(ENDS)("stops %s, even during startup", async (_, end) => {
     const supervisor = supervise();
     whileStarting = () => end(supervisor);
     await (await start()).stopsCleanly();
   });
 
-  test("reads its files again at SIGHUP, as any other does", async () => {
+  test("reloads its files on SIGHUP like any other node", async () => {
     const { disconnect } = supervise();
     const { stopsCleanly } = await start();
     process.emit("SIGHUP", "SIGHUP");
@@ -174,7 +173,7 @@ describe("one that another process watches over", () => {
     await stopsCleanly();
   });
 
-  test("tells it why it cannot start", async () => {
+  test("reports a start failure to its supervisor", async () => {
     const { reports } = supervise();
     startFailure = new CommandError(ExitStatus.usage, "no such id");
     await (await start()).ended;
@@ -182,23 +181,20 @@ describe("one that another process watches over", () => {
   });
 });
 
-test.each(["stdout", "stderr"] as const)(
-  "with a terminal on %s, SIGHUP means that it was closed",
-  async (name) => {
-    replace(process[name], "isTTY", true);
-    const { stopsCleanly } = await start();
-    process.emit("SIGHUP", "SIGHUP");
-    await turnsUntil(() => said.includes("stop"));
-    expect(said).toEqual(["listening", "stopping", "stop"]);
-    await stopsCleanly();
-  },
-);
+test.each(["stdout", "stderr"] as const)("SIGHUP stops the node if %s is a terminal", async (name) => {
+  replace(process[name], "isTTY", true);
+  const { stopsCleanly } = await start();
+  process.emit("SIGHUP", "SIGHUP");
+  await turnsUntil(() => said.includes("stop"));
+  expect(said).toEqual(["listening", "stopping", "stop"]);
+  await stopsCleanly();
+});
 
 test.each([
   { isTerminal: true, asJson: false, form: "words" },
   { isTerminal: true, asJson: true, form: "JSON" },
   { isTerminal: false, asJson: false, form: "JSON" },
-])("its log is in $form: terminal $isTerminal, --json $asJson", async ({ isTerminal, asJson, form }) => {
+])("logs in $form (terminal: $isTerminal, --json: $asJson)", async ({ isTerminal, asJson, form }) => {
   const shown: string[] = [];
   replace(process.stdout, "isTTY", isTerminal);
   replace(process.stdout, "write", (text: string) => {
@@ -215,7 +211,7 @@ test.each([
   await stopsCleanly();
 });
 
-test("the node logs at the level that it was started with, until it is asked for another", async () => {
+test("logs at the configured level until another is requested", async () => {
   const watchers = new Set<() => void>();
   replace(fs, "watchFile", (_: string, _options: object, look: () => void) => watchers.add(look));
   replace(fs, "unwatchFile", (_: string, look: () => void) => watchers.delete(look));
@@ -243,7 +239,7 @@ test("the node logs at the level that it was started with, until it is asked for
   expect(watchers.size).toBe(0);
 });
 
-test("the timer that ends a process that hangs does not keep one that is done", async () => {
+test("the forced-exit timer does not keep the process alive", async () => {
   const { stopsCleanly } = await start();
   const timers = vi.spyOn(globalThis, "setTimeout");
   process.emit("SIGTERM", "SIGTERM");
@@ -251,7 +247,7 @@ test("the timer that ends a process that hangs does not keep one that is done", 
   expect(timers.mock.results.map(({ value }) => value.hasRef())).toEqual([false]);
 });
 
-test("who asks twice does not wait for a node that hangs", async () => {
+test("a second signal exits without waiting for a hung node", async () => {
   const { ended } = await start();
   process.emit("SIGINT", "SIGINT");
   await says("stop");
@@ -262,7 +258,7 @@ test("who asks twice does not wait for a node that hangs", async () => {
   await ended;
 });
 
-test("one that has failed for good says so at once, whatever hangs in it", async () => {
+test("a fatal error is reported at once, even if stopping hangs", async () => {
   const { ended, leaves } = await start();
   fail(new Error("no disk"));
   const error = await ended;
@@ -270,11 +266,11 @@ test("one that has failed for good says so at once, whatever hangs in it", async
   expect(error).toMatchObject({ exitStatus: ExitStatus.failed, message: expect.stringContaining("no disk") });
   expect([said.slice(-2), leaves()]).toEqual([["the node has failed permanently", "stop"], NOTHING]);
   expect(logged.at(-1)).toMatchObject({ level: 50, err: { message: "no disk" } });
-  // Nobody waits for it any more: this must not end the process as an unhandled rejection.
+  // Nothing awaits the stop any more, so this must not become an unhandled rejection.
   finishStop(new Error("it cannot be closed either"));
 });
 
-test("one that cannot start says why, and leaves nothing", async () => {
+test("a failed start reports its cause and leaves no listeners", async () => {
   startFailure = Object.assign(new Error("EACCES: permission denied"), { code: "EACCES" });
   const { ended, leaves } = await start();
   expect(await ended).toMatchObject({

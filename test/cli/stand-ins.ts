@@ -1,4 +1,4 @@
-// Processes of nodes that are none: a test sees with what each would be started, and says what it does.
+// Fake node processes. A test sees how each would be started and controls its behaviour.
 
 import childProcess, { ChildProcess, type ForkOptions } from "node:child_process";
 import net, { Server } from "node:net";
@@ -10,24 +10,27 @@ export interface StandIn {
   readonly listen: string;
   readonly args: readonly string[];
   readonly options: ForkOptions;
-  /** What its parent has of it. */
+  /** The handle that the parent holds. */
   readonly child: ChildProcess;
-  /** The argument after a flag; empty: there is none. */
+  /** Returns the argument after a flag, or "" if there is none. */
   after(flag: string): string;
-  /** With what it has ended: an exit status, or a signal. Undefined: it runs. */
+  /** The exit status or signal, or undefined while the process runs. */
   readonly ending: number | NodeJS.Signals | undefined;
   say(report: NodeReport): void;
   end(how: number | NodeJS.Signals): void;
 }
 
 export interface Behaviour {
-  /** Default: it listens. */
+  /** Called when the process starts. By default, it reports that it is listening. */
   readonly started?: (node: StandIn) => void;
-  /** It was told to stop. Default: it does. */
+  /** Called when the process is asked to stop. By default, it exits. */
   readonly stopped?: (node: StandIn) => void;
 }
 
-/** Until the test is over. @returns all that were started so far */
+/**
+ * Fakes `fork` until the test ends.
+ * @returns all processes started so far
+ */
 export function standInForNodes({
   started = (node) => node.say({ kind: "listening" }),
   stopped = (node) => node.end(0),
@@ -52,7 +55,7 @@ export function standInForNodes({
         if (ending !== undefined) return;
         ending = how;
         const [code, signal] = typeof how === "number" ? [how, null] : [null, how];
-        // Nobody hears of it in the same turn.
+        // The exit event never arrives in the same turn.
         setImmediate(() => child.emit("exit", code, signal));
       },
     };
@@ -74,9 +77,9 @@ export function standInForNodes({
 }
 
 /**
- * No port is really asked for, until the test is over.
- * @param refusalAt undefined: it can be had
- * @returns those that are listened on
+ * Fakes listening on ports until the test ends.
+ * @param refusalAt returns an error code, or undefined if the port is available
+ * @returns the ports currently listened on
  */
 export function standInForPorts(refusalAt: (port: number) => string | undefined): ReadonlySet<number> {
   const open = new Set<number>();

@@ -1,4 +1,4 @@
-// Each setting of `placement-center start` reaches the option of the node that it is called after, from flags as from a file.
+// Each setting of `placement-center start` reaches the matching node option, from a flag or from a file.
 
 import { writeFileSync } from "node:fs";
 import { join } from "node:path";
@@ -11,7 +11,7 @@ import type { PlacementConfig } from "../../src/placement/config.js";
 import { temporaryFolder } from "../placement/kv/support.js";
 import { runInProcess } from "./recorded-output.js";
 
-/** No two alike but switches, and none as it is by default. */
+/** All values differ from their defaults and, except for booleans, from each other. */
 const TEXTS: Readonly<Record<SettingName, string>> = {
   id: "4",
   name: "four",
@@ -98,7 +98,7 @@ const JOINING = ["--id", "4", "--cluster-id", "c", "--data", "d", "--join"];
 const MIB = 1024 ** 2;
 const RUN_NODE = "../../src/cli/run-node.js";
 
-/** With what a node would run. */
+/** Returns the arguments that the node would be run with. */
 async function startedWith(...args: readonly string[]) {
   const run = vi.fn<typeof runNode>(async () => {});
   vi.doMock(RUN_NODE, () => ({ runNode: run }));
@@ -116,7 +116,7 @@ test("every setting is taken from its flag, and from the file that --check-confi
   expect(await startedWith("--config", file, "--json")).toEqual([[CONFIG, "warn", true]]);
 });
 
-test("a switch that is given turns on nothing else", async () => {
+test("a boolean flag turns on only its own option", async () => {
   const files = ["--tls-cert", "crt", "--tls-key", "key"];
   const node = [...JOINING, ...files];
   for (const name of ["tlsOptionalClientCerts", "insecurePeers", "anonymous", "leaseReads"] as const) {
@@ -132,7 +132,7 @@ test("a switch that is given turns on nothing else", async () => {
   }
 });
 
-test("a node that is told no more than it needs has no members, no TLS, and the documented defaults", async () => {
+test("a minimal configuration has no members, no TLS and the documented defaults", async () => {
   const usual: PlacementConfig = {
     id: 4n,
     clusterId: "c",
@@ -157,7 +157,7 @@ test("a node that is told no more than it needs has no members, no TLS, and the 
   ]);
 });
 
-test("a node that fails ends the command as it says, after the warning of a client's certificate", async () => {
+test("a failing node sets the exit status, after the client certificate warning", async () => {
   const fail = () => Promise.reject(new CommandError(ExitStatus.failed, "the disk is full"));
   vi.doMock(RUN_NODE, () => ({ runNode: fail }));
   vi.stubEnv("PLACEMENT_TLS_CERT", "mine");
@@ -176,7 +176,7 @@ test("a node that fails ends the command as it says, after the warning of a clie
 
 const NO_SWITCH = ["yes", "1", "TRUE"];
 const NO_ADDRESS = ["h", "7001"];
-/** Besides the empty text. Numbers have their limits in arguments.test.ts. */
+/** Invalid values other than the empty string. Numeric limits are tested in arguments.test.ts. */
 const WRONG_TEXTS: Readonly<Partial<Record<SettingName, readonly string[]>>> = {
   listen: NO_ADDRESS,
   http: NO_ADDRESS,
@@ -197,12 +197,12 @@ const WRONG_TEXTS: Readonly<Partial<Record<SettingName, readonly string[]>>> = {
   autoCompactionRetention: ["1d", "h", "-1h", "1h30", "1h 30m", "1000000000"],
 };
 
-test.each(SETTING_NAMES)("%s takes no empty text, and no other that it does not know", (name) => {
+test.each(SETTING_NAMES)("%s rejects empty and invalid values", (name) => {
   for (const text of ["", ...(WRONG_TEXTS[name] ?? [])]) {
     expect(() => SETTINGS[name].parse(text), text).toThrow(InvalidArgumentError);
   }
 });
 
-test("names of peers may have spaces around their commas", () => {
+test("peer names may have spaces around the commas", () => {
   expect(SETTINGS.tlsPeerNames.parse("a, b ,c")).toEqual(["a", "b", "c"]);
 });

@@ -1,4 +1,4 @@
-// `status --watch` over the failures of a node: each is told once, and once more when the node has been back.
+// `status --watch` reports each outage of a node once, and again if the node has recovered in between.
 
 import { Code, ConnectError, createRouterTransport } from "@connectrpc/connect";
 import { afterEach, beforeEach, expect, test, vi } from "vitest";
@@ -15,7 +15,7 @@ afterEach(() => {
   vi.restoreAllMocks();
 });
 
-test.each(["text", "json"])("what happens to a node is told when it happens, as %s", async (form) => {
+test.each(["text", "json"])("reports each change in a node's availability once, as %s", async (form) => {
   const attempts = ["up", "down", "down", "up", "down", "stop"];
   const asked = callInMemory(() =>
     createRouterTransport((router) => {
@@ -41,7 +41,7 @@ test.each(["text", "json"])("what happens to a node is told when it happens, as 
   expect(watches).toEqual(Array.from({ length: 6 }, () => ({ intervalMs: 250 })));
 });
 
-test("each node has its figures in its own lines, and one that is down from the start is told, too", async () => {
+test("prints lines per node, including one that is down from the start", async () => {
   const figures = { id: 7n, role: Role.FOLLOWER, term: 21n, leaderId: 8n };
   const metrics = { ...figures, lastIndex: 36n, commit: 35n, applied: 34n };
   let watches = 0;

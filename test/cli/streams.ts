@@ -1,4 +1,4 @@
-// Standard streams of a test's own, in place of those of this process until the test is over.
+// Replaces this process's standard streams until the test ends.
 
 import { Writable } from "node:stream";
 import { replace } from "./surroundings.js";
@@ -21,7 +21,10 @@ export function recordStream(
   return written;
 }
 
-/** Makes standard error a terminal. @returns what its line of progress has said so far; empty: it was taken away */
+/**
+ * Makes standard error a terminal.
+ * @returns a function that lists the progress lines so far, with "" for a cleared line
+ */
 export function recordProgress(): () => string[] {
   const written = recordStream("stderr", { isTTY: true });
   return () => written.map((text) => text.replace(ERASED_LINE, ""));

@@ -1,4 +1,4 @@
-// What a command finds around it, replaced until the test is over: the process, Node's own modules, and time.
+// Replaces parts of a command's environment until the test ends: the process, Node's built-in modules and time.
 
 import { syncBuiltinESMExports } from "node:module";
 import timers from "node:timers/promises";
@@ -7,7 +7,7 @@ import { systemClock } from "../../src/node/loop/system-clock.js";
 import { delay } from "../../src/util/delay.js";
 import { SIMULATED_TIMERS } from "../support/simulated-time.js";
 
-/** Also for those who have imported it by name. */
+/** Replaces a property, including for modules that import it by name. */
 export function replace<Owner extends object>(owner: Owner, name: keyof Owner, value: unknown): void {
   const real = Object.getOwnPropertyDescriptor(owner, name);
   Object.defineProperty(owner, name, { value, configurable: true, enumerable: true, writable: true });
@@ -19,7 +19,7 @@ export function replace<Owner extends object>(owner: Owner, name: keyof Owner, v
   });
 }
 
-/** Also for the pauses of `node:timers/promises`, which vitest's timers leave alone. */
+/** Fakes timers, including those of `node:timers/promises`, which vitest does not fake. */
 export function simulateTime(): void {
   vi.useFakeTimers(SIMULATED_TIMERS);
   onTestFinished(() => void vi.useRealTimers());
@@ -30,8 +30,8 @@ export function simulateTime(): void {
 }
 
 /**
- * For events that the test runner listens to as well, such as `exit` and `message`.
- * @returns what emits the event to those alone who listen from now on; they are removed when the test is over
+ * Isolates events that the test runner also listens to, such as `exit` and `message`.
+ * @returns a function that emits the event only to listeners added from now on, which are removed when the test ends
  */
 export function emitterOf(event: string): (...args: readonly unknown[]) => void {
   const events: NodeJS.EventEmitter = process;
@@ -45,7 +45,7 @@ export function emitterOf(event: string): (...args: readonly unknown[]) => void 
   };
 }
 
-/** As the system reports it. */
+/** Returns an error shaped like a system error. */
 export function systemError(code: string): Error {
   return Object.assign(new Error(`${code}: as the test wants it`), { code, syscall: "test" });
 }

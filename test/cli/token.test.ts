@@ -1,5 +1,5 @@
-// Tokens on the command line: how they are made, where commands find theirs, and what they say when it is not enough; with
-// a real node that has tokens and certificates.
+// Tokens on the command line: how they are created, where commands find them, and what is reported when one is insufficient. Some
+// tests use a real node with tokens and certificates.
 
 import { execFileSync, spawn } from "node:child_process";
 import { createHash } from "node:crypto";
@@ -43,7 +43,7 @@ const at = (name: string): string => join(folder, name);
 const withRoles = (...roles: string[]) => ["token", "new", "--name", "shop", "--role", ...roles];
 
 describe("token new", () => {
-  test("shows the token, and the entry that lets its holder in", async () => {
+  test("prints the token and its entry for the tokens file", async () => {
     const { status, lines, notes } = await runInProcess(...withRoles("client", "metrics"));
     expect(status).toBe(0);
     const [token = "", ...entry] = lines;
@@ -54,7 +54,7 @@ describe("token new", () => {
     expect(notes).toMatch(/for the file of --tokens/);
   });
 
-  test("limits a token to keys and to reading", async () => {
+  test("limits a token to key prefixes and to reads", async () => {
     const limits = ["--prefix", "app/", "shared/", "--read-only"];
     const { lines } = await runInProcess(...withRoles("client"), ...limits);
     const [token = "", ...entry] = lines;
@@ -67,7 +67,7 @@ describe("token new", () => {
     expect(refused.notes).toMatch(/do not limit the role admin/);
   });
 
-  test("writes both where it is told to, the token for its owner alone", async () => {
+  test("writes the token with mode 0600 and appends its entry", async () => {
     writeFileSync(at("tokens.toml"), tokenLines(createToken("older", ["admin"])).join("\n"));
     const files = ["--out", at("shop.token"), "--append-to", at("tokens.toml")];
     const { status, lines } = await runInProcess(...withRoles("client"), ...files);
@@ -78,7 +78,7 @@ describe("token new", () => {
     expect(table.find(readFileSync(at("shop.token"), "utf8").trim())?.name).toBe("shop");
   });
 
-  test.each([[[]], [["--json"]]])("shows no token that it has written to a file: %j", async (options) => {
+  test.each([[[]], [["--json"]]])("does not print a token that it writes to a file: %j", async (options) => {
     const { lines, notes } = await runInProcess(
       ...withRoles("client"),
       "--out",
@@ -92,21 +92,21 @@ describe("token new", () => {
     expect(lines.join("\n")).toContain(createHash("sha256").update(token).digest("hex"));
   });
 
-  test("shows the token alone when its entry goes to a file, with each role once", async () => {
+  test("prints only the token with --append-to, and deduplicates roles", async () => {
     const roles = withRoles("client", "metrics", "client");
     const { lines } = await runInProcess(...roles, "--append-to", at("tokens.toml"));
     const table = parseTokens(readFileSync(at("tokens.toml"), "utf8"), "t");
     expect(lines.map((token) => table.find(token)?.roles)).toEqual([["client", "metrics"]]);
   });
 
-  test("adds to a file whose comments are in another code page, and whose last line has no end", async () => {
+  test("appends to a file with non-UTF-8 comments and no final newline", async () => {
     const older = `${tokenLines(createToken("older", ["admin"])).join("\n")}\n# für alle`;
     writeFileSync(at("tokens.toml"), older, "latin1");
     expect((await runInProcess(...withRoles("client"), "--append-to", at("tokens.toml"))).status).toBe(0);
     expect(readFileSync(at("tokens.toml"), "latin1")).toContain(`${older}\n\n[`);
   });
 
-  test("adds one entry after the other", async () => {
+  test("appends several entries in order", async () => {
     const names = ["first", "second", "third"];
     for (const name of names) {
       const entry = ["--name", name, "--role", "client", "--append-to", at("tokens.toml")];
@@ -121,7 +121,7 @@ describe("token new", () => {
     ).toEqual(["[", "[", "["]);
   });
 
-  test("leaves no token behind whose entry could not be written", async () => {
+  test("leaves no token file if the entry cannot be written", async () => {
     const files = ["--out", at("shop.token"), "--append-to", at("missing/tokens.toml")];
     expect(await runInProcess(...withRoles("client"), ...files)).toMatchObject({ status: 1, lines: [] });
     expect(existsSync(at("shop.token"))).toBe(false);
@@ -132,7 +132,7 @@ describe("token new", () => {
     });
   });
 
-  test("adds no entry whose token could not be written, and keeps the file that was in the way", async () => {
+  test("adds no entry and keeps the existing file if --out exists", async () => {
     writeFileSync(at("shop.token"), "an older token");
     const files = ["--out", at("shop.token"), "--append-to", at("tokens.toml")];
     expect(await runInProcess(...withRoles("client"), ...files)).toMatchObject({ status: 1, lines: [] });
@@ -140,14 +140,14 @@ describe("token new", () => {
     expect(readFileSync(at("shop.token"), "utf8")).toBe("an older token");
   });
 
-  test("does not write both into one file", async () => {
+  test("rejects the same file for --out and --append-to", async () => {
     const files = ["--out", at("both"), "--append-to", join(folder, ".", "x", "..", "both")];
     const { status, notes } = await runInProcess(...withRoles("client"), ...files);
     expect([status, notes]).toEqual([2, expect.stringMatching(/--out and --append-to are the same file/)]);
     expect(existsSync(at("both"))).toBe(false);
   });
 
-  test("says it as JSON", async () => {
+  test("prints JSON with --json", async () => {
     const { lines } = await runInProcess(...withRoles("peer"), "--json");
     expect(JSON.parse(lines[0] ?? "")).toEqual({
       name: "shop",
@@ -157,7 +157,7 @@ describe("token new", () => {
     });
   });
 
-  test("changes nothing when the name is taken, the file is none, or the token's file exists", async () => {
+  test("changes nothing for a duplicate name, an invalid file or an existing --out", async () => {
     const tokens = tokenLines(createToken("shop", ["admin"])).join("\n");
     writeFileSync(at("tokens.toml"), tokens);
     const taken = await runInProcess(
@@ -183,14 +183,14 @@ describe("token new", () => {
     [["token", "new", "--role", "client"], /--name/],
     [["token", "new", "--name", "shop"], /--role/],
     [[...withRoles("client"), "--prefix", "app/", ""], /matches every key/],
-  ])("%j is wrong usage", async (args, message) => {
+  ])("%j is a usage error", async (args, message) => {
     const { status, notes } = await runInProcess(...args);
     expect(status).toBe(2);
     expect(notes).toMatch(message);
   });
 });
 
-test("token login lets commands in as a user of the store", async () => {
+test("token login authenticates later commands as a user of the store", async () => {
   const cluster = await TestCluster.start(onTestFinished, 1);
   await cluster.leader();
   const auth = createClient(Auth, createGrpcTransport({ baseUrl: `http://${cluster.address(1n)}` }));
@@ -206,7 +206,7 @@ test("token login lets commands in as a user of the store", async () => {
   const login = (file: string) =>
     runInProcess("token", "login", "root", "--password-file", at(file), "--out", at("token"), ...reach);
   expect(await login("wrong")).toMatchObject({ status: 2, notes: expect.stringMatching(/invalid user ID/) });
-  // As operators have it set for all commands, before there is a token and after it has ended.
+  // Operators set this for all commands, even before a token exists and after it has expired.
   vi.stubEnv("PLACEMENT_TOKEN_FILE", at("token"));
   onTestFinished(() => {
     vi.unstubAllEnvs();
@@ -227,7 +227,7 @@ test("token login lets commands in as a user of the store", async () => {
   expect(readFileSync(at("password"), "utf8")).toBe("secret\n");
 });
 
-test("token login asks nobody where the token could not be kept", async () => {
+test("token login sends no request if the token could not be saved", async () => {
   const asked = callInMemory(() => undefined);
   onTestFinished(() => {
     vi.restoreAllMocks();
@@ -235,16 +235,16 @@ test("token login asks nobody where the token could not be kept", async () => {
   writeFileSync(at("password"), "secret\n");
   const loginTo = (out: string) =>
     runInProcess("token", "login", "root", "--password-file", at("password"), "--out", out, "-e", "h:1");
-  // Other secrets would be lost.
+  // Overwriting these files would lose other secrets.
   writeFileSync(at("access"), `${createToken("shop", ["client"]).token}\n`);
   writeFileSync(at("before"), `keep this\n${ENDED_LOGIN}`);
   writeFileSync(at("behind"), `${ENDED_LOGIN}keep this\n`);
   for (const out of [at("missing/token"), at("access"), at("before"), at("behind")]) {
     expect((await loginTo(out)).status, out).toBe(1);
   }
-  // Nothing but a file is read: a pipe would never end.
+  // Only regular files are read, because a pipe would never end.
   expect((await loginTo(folder)).notes).toMatch(/exists and does not/);
-  // A folder that may only be read, which root does not have.
+  // A read-only folder is faked, because permissions do not stop root.
   replace(fs, "accessSync", (_: string, mode: number) => {
     if (mode === fs.constants.W_OK) throw systemError("EACCES");
   });
@@ -258,7 +258,7 @@ test.each([
   ["\uFEFFsecret\n", "secret"],
   [" se cret\t\n", " se cret\t"],
   ["secret\n\n", "secret\n"],
-])("token login takes the password in %j as it is, but for the end of its line", async (text, password) => {
+])("token login strips only the final line ending from the password %j", async (text, password) => {
   const authenticate = () => ({ token: "a token" });
   const asked = callInMemory(() => createRouterTransport(({ service }) => service(Auth, { authenticate })));
   onTestFinished(() => void vi.restoreAllMocks());
@@ -267,7 +267,7 @@ test.each([
   expect(asked.map(({ request }) => request)).toEqual([{ name: "root", password }]);
 });
 
-test("token login shows no token that it has written to a file, also as JSON", async () => {
+test("token login does not print a token that it writes to a file, even with --json", async () => {
   const authenticate = () => ({ token: "secret-token" });
   callInMemory(() => createRouterTransport(({ service }) => service(Auth, { authenticate })));
   onTestFinished(() => void vi.restoreAllMocks());
@@ -283,7 +283,7 @@ test("token login shows no token that it has written to a file, also as JSON", a
   expect(readFileSync(at("token"), "utf8")).toBe("secret-token\n");
 });
 
-test("token login leaves no copy of a token that it could not put in its place", async () => {
+test("token login leaves no temporary copy if it cannot save the token", async () => {
   const authenticate = () => {
     mkdirSync(at("token"));
     return { token: "a token" };
@@ -299,7 +299,7 @@ test("token login leaves no copy of a token that it could not put in its place",
   expect(readdirSync(folder).sort()).toEqual(["password", "token"]);
 });
 
-describe("a command for a cluster with tokens and certificates", () => {
+describe("commands against a cluster with tokens and certificates", () => {
   const authority = createAuthority("the cluster's authority");
   const [admin, client] = [createToken("admin", ["admin"]), createToken("client", ["client"])];
   let place = "";
@@ -350,7 +350,7 @@ describe("a command for a cluster with tokens and certificates", () => {
     return at("token");
   };
 
-  test("finds its token in the file, else in the environment", async () => {
+  test("reads the token from the file, or else from the environment", async () => {
     const put = ["put", "greeting", "hello", ...reach];
     expect(await runInProcess(...put, "--token-file", fileOf(client))).toMatchObject({ status: 0 });
     vi.stubEnv("PLACEMENT_CENTER_TOKEN", client.token);
@@ -367,7 +367,7 @@ describe("a command for a cluster with tokens and certificates", () => {
     expect(await runInProcess("get", "greeting", ...reach)).toMatchObject({ status: 0 });
   });
 
-  test("goes on with the token that its file has by now", async () => {
+  test("picks up a replaced token file", async () => {
     const [endpoint = "", , tlsCa = ""] = reach.slice(1);
     const tokenFile = fileOf(createToken("replaced", ["client"]));
     await withClient({ endpoints: [endpoint], deadlineMs: 20_000, tlsCa, tokenFile }, async (store) => {
@@ -379,13 +379,13 @@ describe("a command for a cluster with tokens and certificates", () => {
           () => false,
         );
       await expect.poll(isKnown).toBe(true);
-      // In the middle of the next replacement.
+      // The file is briefly missing during the next replacement.
       rmSync(tokenFile);
       expect(await isKnown()).toBe(true);
     });
   });
 
-  test("connects with the certificates that its files have by now", async () => {
+  test("picks up replaced certificate files", async () => {
     const [endpoint = "", , caFile = ""] = reach.slice(1);
     const options = { endpoints: [endpoint], deadlineMs: 20_000, tlsCa: at("ca"), tokenFile: fileOf(client) };
     writeFileSync(options.tlsCa, createAuthority("an earlier authority").issue("node").ca);
@@ -397,7 +397,7 @@ describe("a command for a cluster with tokens and certificates", () => {
     });
   });
 
-  test("shows both to a node that it calls by itself", async () => {
+  test("uses the token and TLS when dialling a node directly", async () => {
     const [endpoint = "", , tlsCa = ""] = reach.slice(1);
     const options = { endpoints: [endpoint], deadlineMs: 20_000, tlsCa, tokenFile: fileOf(admin) };
     const { id } = await withDialer(options, (dialer) =>
@@ -406,7 +406,7 @@ describe("a command for a cluster with tokens and certificates", () => {
     expect(id).toBe(1n);
   });
 
-  test.skipIf(process.platform === "win32")("reads a token once that comes from a pipe", async () => {
+  test.skipIf(process.platform === "win32")("reads a token from a pipe only once", async () => {
     const [endpoint = "", , tlsCa = ""] = reach.slice(1);
     const tokenFile = at("pipe");
     execFileSync("mkfifo", [tokenFile]);
@@ -425,7 +425,7 @@ describe("a command for a cluster with tokens and certificates", () => {
     });
   });
 
-  test("says what is missing, with a reason for scripts", async () => {
+  test("reports what is missing, with a machine-readable reason", async () => {
     const none = await runInProcess("get", "greeting", ...reach, "--json");
     expect(none.status).toBe(1);
     expect(JSON.parse(none.notes)).toMatchObject({
@@ -438,7 +438,7 @@ describe("a command for a cluster with tokens and certificates", () => {
   });
 
   test.each([["status"], ["doctor"], ["get", "greeting"]])(
-    "refuses certificates that are none: %s",
+    "rejects invalid certificates: %s",
     async (...command) => {
       writeFileSync(at("client.crt"), "no certificate\n");
       for (const files of [
@@ -452,7 +452,7 @@ describe("a command for a cluster with tokens and certificates", () => {
     },
   );
 
-  test("says that it was refused, and not that nobody is there", async () => {
+  test("reports a rejection as such, not as an unreachable node", async () => {
     expect(await runInProcess("status", ...reach)).toMatchObject({
       status: 1,
       notes: expect.stringMatching(/--token-file/),
@@ -465,7 +465,7 @@ describe("a command for a cluster with tokens and certificates", () => {
     }
   });
 
-  test("asks nodes and their pages how they are, as doctor does", async () => {
+  test("doctor uses its credentials for both nodes and metrics pages", async () => {
     const doctor = ["doctor", ...reach, "--metrics", http, "--token-file"];
     const healthy = await runInProcess(...doctor, fileOf(admin));
     expect(healthy.lines.join("\n")).toMatch(/disk/);

@@ -1,4 +1,4 @@
-// When certificates end is told in time, whichever of them is the first. Certificates are made by the test, and so is the day.
+// Expiry warnings come in time for whichever certificate expires first. The tests generate the certificates and fake the date.
 
 import { expect, test } from "vitest";
 import { ExpiryWarnings, expiryOf } from "../../src/embed/certificate-expiry.js";
@@ -10,7 +10,7 @@ const authority = createAuthority("authority");
 const certUntil = (year: number) => authority.issue("node", { until: `${year}0101` }).cert;
 const endOf = (year: number) => Date.UTC(2000 + year, 0, 1);
 
-test("of a chain, or of several authorities, the first end counts, and notes between them do not", () => {
+test("uses the earliest expiry in a chain or CA bundle, ignoring text in between", () => {
   const chain = [certUntil(42), certUntil(40), certUntil(41)].join("# the next one\n");
   expect(expiryOf({ cert: certUntil(45) })).toEqual({ certificateMs: endOf(45) });
   expect(expiryOf({ cert: chain, ca: certUntil(43) + certUntil(39) })).toEqual({
@@ -19,7 +19,7 @@ test("of a chain, or of several authorities, the first end counts, and notes bet
   });
 });
 
-test("a warning names what ends soon, once a day, and at once when that was replaced by what ends soon, too", () => {
+test("warns once a day about an expiring certificate, and at once after a reset", () => {
   const logger = new RecordingLogger();
   let dateMs = 0;
   const warnings = new ExpiryWarnings(logger, () => dateMs);

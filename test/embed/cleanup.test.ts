@@ -1,11 +1,11 @@
-// What was opened is closed again: the last first, one after the other, and whatever happens meanwhile.
+// Resources are closed one at a time in reverse order, even if a step fails.
 
 import { setImmediate } from "node:timers/promises";
 import { expect, test } from "vitest";
 import { Cleanup } from "../../src/embed/cleanup.js";
 import { RecordingLogger } from "../transport/support/doubles.js";
 
-test("each step is tried once, after those that came later, but for what somebody else has taken over", async () => {
+test("runs each step once in reverse order, except those that were taken over", async () => {
   const logger = new RecordingLogger();
   const cleanup = new Cleanup();
   const closed: string[] = [];
@@ -27,7 +27,7 @@ test("each step is tried once, after those that came later, but for what somebod
   expect(logger.lines).toHaveLength(1);
 });
 
-test("what is opened while all else closes is closed at once", async () => {
+test("a step added during the cleanup runs at once", async () => {
   const cleanup = new Cleanup();
   const closed: string[] = [];
   cleanup.add(async () => {

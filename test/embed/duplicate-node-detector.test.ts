@@ -1,4 +1,4 @@
-// Two processes that run as one node are noticed; restarts, and requests that were late on their way, are not taken for that.
+// Two processes that run as one node are detected. Restarts and delayed requests are not mistaken for that.
 
 import { expect, test } from "vitest";
 import { DuplicateNodeDetector } from "../../src/embed/host/duplicate-node-detector.js";
@@ -15,7 +15,7 @@ function watch() {
   return { clock, told, duplicates, speak };
 }
 
-test("a node that was restarted, once or often, is one process", () => {
+test("restarts are not reported as duplicates", () => {
   const { clock, told, speak } = watch();
   expect(speak("a", "a", "b", "a", "b")).toEqual([
     "a is newest",
@@ -29,7 +29,7 @@ test("a node that was restarted, once or often, is one process", () => {
   expect(told).toEqual([]);
 });
 
-test("two that go on speaking in turn are told of, once a minute", () => {
+test("logs two alternating processes once a minute", () => {
   const { clock, told, duplicates, speak } = watch();
   speak("a", "b");
   clock.jump(11_000);
@@ -39,7 +39,7 @@ test("two that go on speaking in turn are told of, once a minute", () => {
   clock.jump(61_000);
   speak("b", "a");
   expect(told).toHaveLength(2);
-  // The later one has ended.
+  // The newer process has exited.
   clock.jump(61_000);
   speak("a", "a");
   expect(told).toHaveLength(2);
@@ -47,7 +47,7 @@ test("two that go on speaking in turn are told of, once a minute", () => {
   expect(duplicates.members).toEqual([]);
 });
 
-test("two that go on speaking in turn are reported all the time, and not only when that is logged", () => {
+test("lists a duplicate continuously, not only when it is logged", () => {
   const { clock, told, duplicates, speak } = watch();
   speak("a", "b");
   for (let times = 0; times < 5; times += 1) {
@@ -58,13 +58,13 @@ test("two that go on speaking in turn are reported all the time, and not only wh
   expect(told).toHaveLength(1);
 });
 
-test("who is no member is not remembered", () => {
+test("does not track non-members", () => {
   const { duplicates } = watch();
   const older = ["a", "b", "a"].filter((each) => !duplicates.isNewest(9n, each));
-  expect(older, "taken for an older process").toEqual([]);
+  expect(older, "mistaken for an older process").toEqual([]);
 });
 
-test("each node that runs twice is told of, whatever was said of others", () => {
+test("reports each duplicate node independently", () => {
   const { clock, told, duplicates } = watch();
   const speak = (...ids: bigint[]) => {
     for (const id of ids) for (const each of ["a", "b", "a"]) duplicates.isNewest(id, `${each}${id}`);

@@ -1,4 +1,4 @@
-// Every call of a group to its members says of which group it is, and keeps the headers that it had.
+// Every call from a group to its members names the group and keeps its other headers.
 
 import { createClient, createRouterTransport, type HandlerContext } from "@connectrpc/connect";
 import { expect, test } from "vitest";
@@ -9,7 +9,7 @@ import { GROUP_HEADER } from "../../src/transport/headers.js";
 test.each([
   [0n, null],
   [7n, "7"],
-])("calls of group %s, one by one and as streams", async (groupId, named) => {
+])("unary and streaming calls identify group %s and keep their headers", async (groupId, named) => {
   const heard: (readonly (string | null)[])[] = [];
   const hear = ({ requestHeader }: HandlerContext): void => {
     heard.push([requestHeader.get("own"), requestHeader.get(GROUP_HEADER)]);

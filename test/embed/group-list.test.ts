@@ -1,4 +1,5 @@
-// Pages of groups that several processes have: whatever the pages of each end with, each group comes once, with all of its reports.
+// Merging pages of groups from several processes. Each group appears once with all its reports, wherever each process's pages
+// end.
 
 import { create } from "@bufbuild/protobuf";
 import fc from "fast-check";
@@ -14,7 +15,7 @@ import type { GroupView } from "../../src/embed/host/raft-host.js";
 import { GroupReportSchema, GroupState } from "../../src/gen/service_pb.js";
 import { propertyRuns } from "../support/property.js";
 
-/** Which groups each process has. */
+/** The groups that each process hosts. */
 const HELD: readonly (readonly bigint[])[] = [[1n, 2n, 3n, 7n, 8n], [2n, 5n, 6n, 7n], [], [9n]];
 
 function pageOf(process: number, fromId: bigint, size: number): GroupPage {
@@ -24,7 +25,7 @@ function pageOf(process: number, fromId: bigint, size: number): GroupPage {
   return { groups, nextId: ids[size] ?? 0n };
 }
 
-test.each([1, 2, 3, 100])("pages of at most %i groups together have all", (size) => {
+test.each([1, 2, 3, 100])("merged pages of at most %i groups cover every report", (size) => {
   const seen: string[] = [];
   let fromId = 0n;
   do {
@@ -68,7 +69,7 @@ const views = fc.uniqueArray(view, { selector: ({ id }) => id, maxLength: 20 }).
     ),
 );
 
-test("whoever reads page by page sees every group once, or every unhealthy one", () => {
+test("paging returns every group, or every unhealthy group, exactly once", () => {
   const property = fc.property(
     views,
     fc.integer({ min: 0, max: 5 }),
@@ -110,7 +111,7 @@ test("whoever reads page by page sees every group once, or every unhealthy one",
   fc.assert(property, propertyRuns(200));
 });
 
-test("no page is longer than a message can bear, whatever is asked for", () => {
+test("a page has at most 1,000 groups, regardless of the limit", () => {
   const groups = Array.from({ length: 1_500 }, (_, at): GroupView => {
     const view = {
       state: "running",
@@ -132,7 +133,7 @@ test("no page is longer than a message can bear, whatever is asked for", () => {
   }
 });
 
-test("every group is counted in its state, and in all else that holds for it", () => {
+test("countGroups counts each group by state and by every other property", () => {
   const property = fc.property(views, (groups) => {
     const counts: Record<string, number> = { ...STATES, led: 0, withoutLeader: 0, asleep: 0, impaired: 0 };
     const count = (name: string) => {

@@ -1,4 +1,4 @@
-// What many groups log: each line says which group it is about, and a thousand of them do not say the same thing a thousand times.
+// Each log line names its group, and a message is not repeated by a thousand groups.
 
 import { expect, test } from "vitest";
 import { GroupLoggers } from "../../src/embed/group/group-logger.js";
@@ -7,7 +7,7 @@ import type { Logger } from "../../src/node/ports.js";
 import { ManualClock } from "../../src/testing/manual-clock.js";
 import { collectGarbage } from "../support/garbage.js";
 
-test("names the group, and holds back what all groups say at once", async () => {
+test("names the group and throttles a message that many groups log at once", async () => {
   const lines: string[] = [];
   const tell = (level: string) => (fields: object, message: string) =>
     void lines.push(`${level} ${"group" in fields ? fields.group : "-"} ${message}`);
@@ -37,7 +37,7 @@ test("names the group, and holds back what all groups say at once", async () => 
   expect(lines.filter((line) => !line.startsWith("debug"))).toHaveLength(9);
 });
 
-test("remembers no message for longer than it is held back, however many different ones there are", async () => {
+test("forgets each message after its throttling window", async () => {
   const clock = new ManualClock();
   const loggers = new GroupLoggers(SILENT, clock);
   const used = () => {

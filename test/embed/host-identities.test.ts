@@ -1,5 +1,4 @@
-// What processes with many groups remember of each other's data folders: an older copy of one is found out by the epoch that goes with
-// it. Real files.
+// Multi-group processes remember each other's data folders and detect a stale copy by its epoch. These tests use real files.
 
 import { cpSync } from "node:fs";
 import { expect, onTestFinished, test } from "vitest";
@@ -13,7 +12,7 @@ import { temporaryFolder } from "./host.js";
 const MEMBERS = membershipOf(newConfState({ voters: [1n, 2n] }), 1n, new Map());
 const LONG_MS = 20_000;
 
-/** A process with group 7. */
+/** Starts a process with group 7. */
 async function start(self: bigint, dir = temporaryFolder()) {
   const clock = new ManualClock();
   const identities = await HostIdentities.open({ dir, self, hasGroup0: false, clock, logger: SILENT });
@@ -21,7 +20,7 @@ async function start(self: bigint, dir = temporaryFolder()) {
   let term = 1n;
   identities.adopt(7n, MEMBERS, () => term);
   identities.allOpen();
-  /** Resolves when peers are told of it. */
+  /** Raises the term, and resolves once the header sent to peers reflects it. */
   const elect = async () => {
     term += 1n;
     const before = identities.identityHeader();
@@ -31,16 +30,16 @@ async function start(self: bigint, dir = temporaryFolder()) {
   return { dir, identities, elect };
 }
 
-test("whoever is in no group any more is no member", async () => {
+test("a node is a member only while it shares at least one group", async () => {
   const { identities } = await start(1n);
   identities.adopt(8n, MEMBERS, () => 1n);
   identities.forget(7n);
   expect(identities.isMember(2n), "a member while it is in one group").toBe(true);
   identities.forget(8n);
-  expect(identities.isMember(2n), "a member when it is in none").toBe(false);
+  expect(identities.isMember(2n), "not a member when it is in no group").toBe(false);
 });
 
-test("an older copy of a folder is told so by its peers, and an up-to-date one is not", async () => {
+test("peers detect a stale copy of a folder, but accept an up-to-date one", async () => {
   const [one, two] = await Promise.all([start(1n), start(2n)]);
   await one.elect();
   const copy = temporaryFolder();

@@ -1,4 +1,4 @@
-// What a program says of a process, and which part of it has to know: the disk, peers and callers meet what was said.
+// Each host option reaches the part that must apply it: the disk, peers or callers.
 
 import { basename } from "node:path";
 import { createClient, createRouterTransport, type Interceptor } from "@connectrpc/connect";
@@ -22,14 +22,14 @@ import { listenHttp2 } from "../../src/transport/listeners.js";
 import { TextStateMachine } from "../support/text-state-machine.js";
 import { begin, SELF, start, temporaryFolder } from "./host.js";
 
-/** It is never dialled: nothing is sent before an election. */
+/** This node is never dialled, because nothing is sent before an election. */
 const OTHER = { id: 2n, address: "127.0.0.1:7002" };
 
 afterEach(() => {
   vi.restoreAllMocks();
 });
 
-test("snapshots leave as much of the disk to the log, and to commands, as the program says", async () => {
+test("snapshots leave the configured disk space for the log and for commands", async () => {
   const log = { freeBytes: async () => 1_000_000, space: { reserveBytes: 100_000, minFreeBytes: 300_000 } };
   const { host } = await start(undefined, {}, undefined, { log });
   await host.snapshotSpace.check("body", 900_000);
@@ -41,7 +41,7 @@ test.each([
   { compaction: { snapshots: "onDemand" }, inMemory: false, mayGo: [true, true, false] },
   { compaction: { snapshots: "always" }, inMemory: false, mayGo: [false, false, false] },
   { compaction: {}, inMemory: true, mayGo: [false, false, false] },
-] as const)("a snapshot makes room for the next only where nobody needs it to start: %o", async (given) => {
+] as const)("the latest snapshot may be dropped only if a restart does not need it: %o", async (given) => {
   const opened = vi.spyOn(SnapshotFiles, "open");
   const { groups } = await start(undefined, {
     compaction: given.compaction,
@@ -53,7 +53,7 @@ test.each([
   expect(isStateOnDisk?.()).toBe(!given.inMemory);
 });
 
-test("answers of other processes are as large as the program says, and no larger", async () => {
+test("responses from other processes are limited to the configured size", async () => {
   const listener = await listenHttp2({
     host: "127.0.0.1",
     port: 0,
@@ -71,7 +71,7 @@ test("answers of other processes are as large as the program says, and no larger
   await expect(get("k".repeat(2_000))).rejects.toThrow("exceeds the limit of");
 });
 
-test("a process knows from its folder whether it has a group 0, before that is open", async () => {
+test("a process knows from its folder whether it has group 0 before opening it", async () => {
   const known = vi.spyOn(HostIdentities, "open");
   const dataDir = temporaryFolder();
   const first = await start(dataDir);
@@ -84,12 +84,12 @@ test("a process knows from its folder whether it has a group 0, before that is o
   ]);
 });
 
-test("a silent process counts as lost after the election timeout that the program sets", async () => {
+test("a silent process counts as lost after the configured election timeout", async () => {
   const every = vi.spyOn(systemClock, "every");
   const electionTimeoutMs = 40_000_000;
   const { groups } = await start(undefined, {}, undefined, { electionTimeoutMs });
   await groups.open(7n, begin());
-  // Each is asked for a sign of life four times meanwhile.
+  // Each process is pinged four times per timeout.
   expect(Math.max(...every.mock.calls.map(([periodMs]) => periodMs))).toBe(electionTimeoutMs / 4);
 });
 
@@ -97,7 +97,7 @@ test.each([
   [undefined, 2_000],
   [70, 70],
   [Number.POSITIVE_INFINITY, MAX_DELAY_MS],
-])("who closes a process lets calls end, as long as %s says", async (shutdownGraceMs, expectedMs) => {
+])("close() drains calls according to shutdownGraceMs: %s", async (shutdownGraceMs, expectedMs) => {
   const { groups } = await start(undefined, {}, undefined, { shutdownGraceMs });
   const { calls } = (await groups.open(7n, begin())).started;
   const drain = vi.spyOn(calls, "drain");
@@ -105,7 +105,7 @@ test.each([
   expect(drain.mock.calls).toEqual([[expectedMs]]);
 });
 
-test("who should lead a group begins elections first, and sleep is for groups that are one of many", async () => {
+test("the preferred leader times out first, and group 0 never sleeps", async () => {
   const started = vi.spyOn(RaftNode, "start");
   const { groups } = await start();
   const isFirst = new Set<boolean>();
@@ -125,7 +125,7 @@ test.each([
   { isWatched: undefined, isAlwaysAwaited: true },
   { isWatched: true, isAlwaysAwaited: true },
   { isWatched: false, isAlwaysAwaited: false },
-])("a node is told of commits at once where somebody watches or calls: %o", async (given) => {
+])("a node is notified of commits at once if it has watchers or calls: %o", async (given) => {
   const started = vi.spyOn(RaftNode, "start");
   const { groups } = await start(undefined, {
     stateMachine: () => Object.assign(new TextStateMachine(), { isWatched: given.isWatched }),
@@ -142,9 +142,9 @@ type ChosenOptions = Required<Omit<GroupOptions<TextStateMachine>, "stateMachine
 
 interface Opened {
   readonly open: OpenGroup<TextStateMachine>;
-  /** What its node was started with. */
+  /** The options that the node was started with. */
   readonly node: RaftNodeOptions | undefined;
-  /** What its state machine was given. */
+  /** The folder passed to the state machine. */
   readonly dir: string;
 }
 
@@ -153,11 +153,11 @@ const routes: ChosenOptions["routes"] = ({ node }) => {
   mounted.push(node);
   return () => {};
 };
-/** Nobody leads the group. */
+/** The write fails because the group has no leader. */
 const errorOfWrite = ({ open }: Opened): Promise<unknown> =>
   open.group.write("word").catch((error: unknown) => error);
 
-/** For each option of a group a value that is not the default, and how to find out what the group keeps to. */
+/** For each group option, a non-default value and a function that finds the value in effect. */
 const FOUND: {
   readonly [K in keyof ChosenOptions]: readonly [ChosenOptions[K], (opened: Opened) => unknown];
 } = {
@@ -189,7 +189,7 @@ const FOUND: {
   ],
 };
 
-test.each(Object.entries(FOUND))("a group has the %s that the program says", async (name, [value, find]) => {
+test.each(Object.entries(FOUND))("a group uses the configured %s", async (name, [value, find]) => {
   const started = vi.spyOn(RaftNode, "start");
   const option: object = { [name]: value };
   let dir = "";
@@ -204,7 +204,7 @@ test.each(Object.entries(FOUND))("a group has the %s that the program says", asy
   expect(await find({ open, node: started.mock.lastCall?.[0], dir })).toEqual(value);
 });
 
-test("the groups of a process have one timer by which they tick", async () => {
+test("all groups of a process share one tick timer", async () => {
   const every = vi.spyOn(systemClock, "every");
   const { groups } = await start(undefined, { tickIntervalMs: 777 });
   for (const id of [7n, 8n, 9n]) await groups.open(id, begin([SELF, OTHER]));
@@ -213,14 +213,14 @@ test("the groups of a process have one timer by which they tick", async () => {
 
 const CLEAR = { isEncrypted: false, isCertified: false, certificateNames: [] };
 const CERTIFIED = { isEncrypted: true, isCertified: true, certificateNames: ["node-2"] };
-/** By which node 2 may come. */
+/** The connections that node 2 may use. */
 const CONNECTIONS = {
   here: { remoteAddress: "127.0.0.1", ...CLEAR },
   clear: { remoteAddress: "10.0.0.9", ...CLEAR },
   certified: { remoteAddress: "10.0.0.9", ...CERTIFIED },
 };
 
-/** Sends nothing to the process but who it is. */
+/** Returns a function that sends a message with only node 2's identity. */
 function nodeTwo(host: HostProcess, connection: Connection) {
   const comeBy: Interceptor = (next) => (request) => {
     request.contextValues.set(connectionKey, connection);
@@ -237,7 +237,7 @@ function nodeTwo(host: HostProcess, connection: Connection) {
       );
 }
 
-test("peers come by the connections that the program allows", async () => {
+test("accepts peers only on connections that the options allow", async () => {
   const { host } = await start();
   const welcome = async (change: Pick<CheckedHostOptions, "insecurePeers" | "tls">) => {
     const changed = { ...host, options: { ...host.options, ...change } };
@@ -253,7 +253,7 @@ test("peers come by the connections that the program allows", async () => {
   expect(await welcome({ tls: { ...tls, peerNames: ["node-3"] } })).toEqual([]);
 });
 
-test("what a peer says of itself is heeded, and of two processes that run as one node only the newer", async () => {
+test("learns a peer's address and incarnation, but ignores an older duplicate", async () => {
   const { host, groups } = await start();
   await groups.open(7n, begin([SELF, OTHER]));
   const { transport } = host.network;
@@ -266,7 +266,7 @@ test("what a peer says of itself is heeded, and of two processes that run as one
   expect(places.mock.lastCall).toEqual([OTHER.id, OTHER.address]);
 });
 
-test("a group says that it is not ready while the disk of its process takes no writes", async () => {
+test("a group is not ready while its process's disk rejects writes", async () => {
   const { host, groups } = await start();
   const { services } = await groups.open(7n, begin([SELF, OTHER]));
   const disk = async () => (await services().readiness.check()).checks.find(({ name }) => name === "disk");

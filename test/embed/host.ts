@@ -1,4 +1,4 @@
-// A process with its groups and nobody who is served, on real files, for tests of what is in it.
+// A process that hosts groups on real files but serves no clients, for tests of its internals.
 
 import { mkdtempSync, rmSync } from "node:fs";
 import { tmpdir } from "node:os";
@@ -14,7 +14,7 @@ import { checkHostOptions } from "../../src/embed/node-options.js";
 import { TextStateMachine } from "../support/text-state-machine.js";
 
 export const SELF = { id: 1n, address: "127.0.0.1:7001" };
-/** What groups begin with. */
+/** The initial state of groups. */
 export const TEXT = "split off";
 
 export function temporaryFolder(): string {
@@ -52,7 +52,7 @@ export async function start(
   });
   onTestFinished(() => groups.close());
   const textOf = (id: bigint) => groups.find(id)?.open?.group.stateMachine.text;
-  /** Of those that were opened, so many are not closed. */
+  /** Counts the state machines that are still open. */
   const open = () => machines.filter(({ closed }) => !closed).length;
   return { dataDir, host, groups, textOf, open };
 }
@@ -67,7 +67,7 @@ export async function embed(options: Partial<EmbedOptions<TextStateMachine>> = {
     members: [{ id: 1n, address: "127.0.0.1:7001" }],
     stateMachine: async () => new TextStateMachine(),
     tickIntervalMs: 20,
-    // A busy machine is no failure.
+    // A busy machine must not cause a failure.
     nodeLimits: { defaultDeadlineMs: 60_000 },
     ...options,
   });

@@ -1,5 +1,5 @@
-// The groups of a process when a step of opening, removing or closing one fails: nothing of it is left open, the others go on, and the
-// same again works. Real files; nobody is served.
+// When a step of opening, removing or closing a group fails, nothing of it stays open, the other groups keep running, and a retry
+// succeeds. These tests use real files and serve no clients.
 
 import { existsSync, mkdirSync } from "node:fs";
 import { join } from "node:path";
@@ -28,7 +28,7 @@ import { TextStateMachine } from "../support/text-state-machine.js";
 import { RecordingLogger } from "../transport/support/doubles.js";
 import { begin, SELF, start, TEXT, temporaryFolder } from "./host.js";
 
-/** It is never dialled: nothing is sent before an election. */
+/** This node is never dialled, because nothing is sent before an election. */
 const OTHER = { id: 2n, address: "127.0.0.1:7002" };
 const NEIGHBOUR = 1n;
 const IN_THE_WAY = new Error("in the way");
@@ -37,7 +37,7 @@ afterEach(() => {
   vi.restoreAllMocks();
 });
 
-/** Counts what recurs and was not cancelled. */
+/** Counts the periodic timers that have not been cancelled. */
 function watchTimers(): () => number {
   const running = new Set<object>();
   const { every } = systemClock;
@@ -54,7 +54,7 @@ function watchTimers(): () => number {
 
 type Running = Awaited<ReturnType<typeof start>>;
 
-/** Opens a group, with something in the way once, and then again. */
+/** Opens a group twice. The first attempt runs into an injected failure. */
 async function openTwice({ groups, textOf, open }: Running, id: bigint, first: () => Promise<unknown>) {
   const before = open();
   const outcome = await first().catch((error: unknown) => error);
@@ -68,7 +68,7 @@ async function openTwice({ groups, textOf, open }: Running, id: bigint, first: (
   return outcome;
 }
 
-/** What a group is made of, each step of which may fail. */
+/** Injects a failure into each step of opening a group. */
 const opening = {
   snapshots: () => vi.spyOn(SnapshotFiles, "open").mockRejectedValueOnce(IN_THE_WAY),
   log: () => vi.spyOn(GroupLogs.prototype, "openGroup").mockRejectedValueOnce(IN_THE_WAY),
@@ -77,7 +77,7 @@ const opening = {
   node: () => vi.spyOn(RaftNode, "start").mockRejectedValueOnce(IN_THE_WAY),
 };
 
-test("the snapshots of all groups share the space on the disk", async () => {
+test("all groups share one disk space budget for snapshots", async () => {
   const opened = vi.spyOn(SnapshotFiles, "open");
   onTestFinished(() => opened.mockRestore());
   const { groups } = await start();
@@ -87,7 +87,7 @@ test("the snapshots of all groups share the space on the disk", async () => {
   expect(new Set(spaces)).toEqual(new Set([expect.any(SnapshotSpace)]));
 });
 
-test("a group begins with a state however that is handed over, and with what it is made of", async () => {
+test("a group accepts its initial state in any form, and uses its settings", async () => {
   const settings: Partial<GroupSettings<TextStateMachine>> = {
     tickIntervalMs: 700,
     leaseReads: true,
@@ -126,7 +126,7 @@ test("a group begins with a state however that is handed over, and with what it 
   }
 });
 
-test("a group that could not be opened can be opened the next time, whole", async () => {
+test("a group that failed to open opens completely on the next attempt", async () => {
   const running = await start();
   const { groups } = running;
   await groups.open(NEIGHBOUR, begin());
@@ -143,7 +143,7 @@ test("a group that could not be opened can be opened the next time, whole", asyn
   }
 });
 
-/** The next one closes, and says then that it could not. */
+/** Makes the next `close()` complete and then reject. */
 function failToClose(parts: { close(): Promise<void> }): void {
   const { close } = parts;
   vi.spyOn(parts, "close").mockImplementationOnce(async function (this: unknown) {
@@ -152,7 +152,7 @@ function failToClose(parts: { close(): Promise<void> }): void {
   });
 }
 
-test("a group that could not be removed can be used on, or removed the next time", async () => {
+test("a group whose removal failed can be reopened or removed again", async () => {
   const running = await start();
   const { dataDir, host, groups, textOf } = running;
   await groups.open(NEIGHBOUR, begin());
@@ -181,7 +181,7 @@ test("a group that could not be removed can be used on, or removed the next time
       return groups.remove(id);
     });
   }
-  // It was not removed: it can be opened again.
+  // The group was not removed, so it can be reopened.
   await groups.open(7n, begin());
   vi.spyOn(GroupLogs.prototype, "removeGroup").mockRejectedValueOnce(IN_THE_WAY);
   await expect(groups.remove(7n)).rejects.toBe(IN_THE_WAY);
@@ -190,9 +190,9 @@ test("a group that could not be removed can be used on, or removed the next time
   expect([textOf(7n), running.open()]).toEqual([TEXT, 2]);
 });
 
-test("a group that is removed in the turn in which it begins is gone, and one that begins behind that stays whole", async () => {
+test("open and remove in the same turn take effect in call order", async () => {
   const { dataDir, groups, open } = await start();
-  // As a crash leaves it before the group has begun: reading the folder takes time.
+  // A crash before the group's creation leaves this folder, and reading it takes time.
   for (const id of [7n, 8n]) mkdirSync(join(groupFolder(dataDir, id), "snapshots"), { recursive: true });
   const [begun] = await Promise.all([groups.open(7n, begin()), groups.remove(7n)]);
   expect(begun.group.groupId).toBe(7n);
@@ -206,7 +206,7 @@ test("a group that is removed in the turn in which it begins is gone, and one th
   ]);
 });
 
-test("a group that is called for the first time while it closes is not here any more, and leaves nothing running", async () => {
+test("a group first called while it closes is not found and leaves nothing running", async () => {
   const timers = watchTimers();
   const { groups } = await start();
   const { services } = await groups.open(7n, begin());
@@ -216,7 +216,7 @@ test("a group that is called for the first time while it closes is not here any 
     this: TextStateMachine,
   ) {
     found.push(groups.find(7n)?.open);
-    // As a call that was on its way.
+    // Simulates a call in flight.
     services();
     await Reflect.apply(close, this, []);
   });
@@ -226,7 +226,7 @@ test("a group that is called for the first time while it closes is not here any 
   expect(timers()).toBe(0);
 });
 
-test("a process starts whatever file operation fails: one group is missing at most, and none for the files of removed ones", async () => {
+test("a failed file operation at startup costs at most one group, and none if it hits leftovers", async () => {
   const dataDir = temporaryFolder();
   const { groups: before } = await start(dataDir);
   for (const id of [NEIGHBOUR, 6n, 7n, 8n]) await before.open(id, begin());
@@ -243,11 +243,11 @@ test("a process starts whatever file operation fails: one group is missing at mo
   });
   expect(outcomes[0]).toEqual({ running: 2, left: 0 });
   expect(outcomes.filter(({ running, left }) => running < (left > 0 ? 2 : 1))).toEqual([]);
-  // One of them could not be deleted, and the other was.
+  // One leftover could not be deleted, but the other was.
   expect(outcomes).toContainEqual({ running: 2, left: 1 });
 });
 
-test("a group that cannot be opened at the start is logged with its id and the cause", async () => {
+test("logs the id and cause of a group that fails to open at startup", async () => {
   const { dataDir, groups: before } = await start();
   await before.open(7n, begin());
   await before.close();
@@ -258,7 +258,7 @@ test("a group that cannot be opened at the start is logged with its id and the c
   expect(errors).toMatchObject([{ fields: { group: "7", error: { message: IN_THE_WAY.message } } }]);
 });
 
-test("a process that cannot close a part closes all others, and its folder is free for the next", async () => {
+test("a part that fails to close does not keep the others open or the folder locked", async () => {
   const timers = watchTimers();
   const dataDir = temporaryFolder();
   const parts = [TextStateMachine, GroupLog, GroupLogs, ConnectDialer, HostIdentities];
@@ -267,7 +267,7 @@ test("a process that cannot close a part closes all others, and its folder is fr
     await groups.open(7n, begin());
     await groups.open(8n, begin());
     expect([textOf(7n), textOf(8n)]).toEqual([TEXT, TEXT]);
-    // As when a client has asked it something.
+    // Simulates a client's request.
     groups.find(8n)?.open?.services();
     if (part !== undefined) failToClose(part.prototype);
     await Promise.all([groups.close(), groups.close()]);
@@ -276,7 +276,7 @@ test("a process that cannot close a part closes all others, and its folder is fr
   }
 });
 
-test("a process that is closed, or a group that is removed, transfers leadership first and lets calls end", async () => {
+test("close and remove transfer leadership first, and close drains calls", async () => {
   const { groups } = await start();
   const done: string[] = [];
   const watch = async (id: bigint) => {
@@ -300,7 +300,7 @@ test("a process that is closed, or a group that is removed, transfers leadership
   expect(done.slice(4).sort()).toEqual(["7 stopped", "9 stopped"]);
 });
 
-test("a process that closes waits for the groups that are being opened, and closes them too", async () => {
+test("close waits for groups that are opening and closes them too", async () => {
   const timers = watchTimers();
   for (const turns of [0, 3, 6]) {
     const { groups, open } = await start();
@@ -318,7 +318,7 @@ test("a process that closes waits for the groups that are being opened, and clos
   }
 });
 
-test("a peer brings a group where there is room for it, and never one that is here, was removed or could not come", async () => {
+test("a peer can add a group only if it is new here and there is free space", async () => {
   const running = await start();
   const { groups, textOf, open } = running;
   await groups.open(NEIGHBOUR, begin());
@@ -335,7 +335,7 @@ test("a peer brings a group where there is room for it, and never one that is he
   opening.log();
   await groups.join(8n);
   expect(groups.find(8n)).toBeUndefined();
-  // The next message of the peer, and the program at the same time.
+  // The peer's next messages arrive while the program opens the group.
   await Promise.all([groups.join(8n), groups.join(8n), groups.open(8n, begin()), groups.open(8n, begin())]);
   expect([textOf(8n), open()]).toEqual([TEXT, 2]);
   await groups.close();
@@ -343,7 +343,7 @@ test("a peer brings a group where there is room for it, and never one that is he
   expect([groups.find(9n), open()]).toEqual([undefined, 0]);
 });
 
-test("when no group can go on, all of them say why, also one that is being opened, and no other is", async () => {
+test("a fatal host error fails all groups, including an opening one, and blocks new ones", async () => {
   const { host, groups, open } = await start();
   await groups.open(NEIGHBOUR, begin());
   const late = groups.open(7n, begin());
@@ -357,7 +357,7 @@ test("when no group can go on, all of them say why, also one that is being opene
   expect(open()).toBe(0);
 });
 
-/** Every number in it, by its place. */
+/** Returns every number in the view with its path. */
 function numbersIn(view: object, path = ""): readonly (readonly [string, number])[] {
   return Object.entries(view).flatMap(([key, value]: [string, unknown]) => {
     if (typeof value === "number") return [[`${path}${key}`, value] as const];
@@ -373,7 +373,7 @@ const lives = fc.array(
   { maxLength: 12 },
 );
 
-test("nothing that a process counts of its groups ever goes back, whatever becomes of them", async () => {
+test("a host's counters never decrease when groups fail or are removed", async () => {
   const host = await startRaftHost({
     dataDir: temporaryFolder(),
     id: 1,
@@ -389,7 +389,7 @@ test("nothing that a process counts of its groups ever goes back, whatever becom
     for (const [name, count] of before) if ((now.get(name) ?? 0) < count) fallen.push(name);
     before = now;
   };
-  /** At every moment until it has ended. */
+  /** Checks the counters on every turn until the work has ended. */
   const lookDuring = async (work: Promise<unknown>): Promise<void> => {
     let isOver = false;
     const ended = work.finally(() => {
@@ -401,7 +401,7 @@ test("nothing that a process counts of its groups ever goes back, whatever becom
     }
     await ended;
   };
-  // The id of a removed group is not used again.
+  // The id of a removed group is never reused.
   const ids = [1, 2];
   const property = fc.asyncProperty(lives, async (given) => {
     for (const { kind, place } of given) {
@@ -425,7 +425,7 @@ test("nothing that a process counts of its groups ever goes back, whatever becom
   expect(before.get("counters.entriesApplied")).toBeGreaterThan(0);
 });
 
-test("what all groups have counted together is what one would have that did it all", async () => {
+test("a host's metrics are the sum over its groups, including closed ones", async () => {
   const { host } = await start();
   const all = new NodeMetrics();
   expect(hostMetrics(host, []).nodes).toEqual(all.view());
@@ -451,15 +451,15 @@ test("what all groups have counted together is what one would have that did it a
   }
 });
 
-/** What a group of a process that has just started may be like. */
+/** The possible states of a group in a process that has just started. */
 const CATCHING_UP = [false, true].flatMap((hasLeader) =>
   [false, true].flatMap((isWhole) => [9_999, 10_000].map((openForMs) => ({ hasLeader, isWhole, openForMs }))),
 );
 
-test("the next process may be stopped when every group here has caught up, or has had no leader for long", async () => {
+test("a process has caught up once each group is current or has long had no leader", async () => {
   const { groups } = await start();
   const openForMs = vi.spyOn(groups, "openForMs", "get").mockReturnValue(0);
-  /** Opens a group, and returns how to say what it is like. */
+  /** Opens a group and returns a function that sets its state. */
   const open = async (id: bigint) => {
     const { node } = (await groups.open(id, begin())).started;
     const leader = vi.spyOn(node, "leaderId", "get");
@@ -482,14 +482,14 @@ test("the next process may be stopped when every group here has caught up, or ha
   second(true, true);
   const before = new GroupsCatchUp(groups);
   expect(await before.countMissing()).toBe(0);
-  // What comes later is nothing to a process that was ready.
+  // Groups opened later do not affect a process that was already ready.
   (await open(9n))(true, false);
   expect([await before.countMissing(), await new GroupsCatchUp(groups).countMissing()]).toEqual([0, 1]);
   openForMs.mockReturnValue(undefined);
   expect(await new GroupsCatchUp(groups).countMissing()).toBe(0);
 });
 
-test("a process with many groups says why it is not ready, and whether it is to be ended", async () => {
+test("a host reports why it is not ready, and whether it is alive", async () => {
   const { host, groups } = await start();
   const readiness = new HostReadiness(host, groups);
   const reasons = async () => {
@@ -519,7 +519,7 @@ test("a process with many groups says why it is not ready, and whether it is to 
   ]);
 });
 
-test("the pages of a process count its groups, and name those that need somebody", async () => {
+test("a host's metrics and status pages count its groups and list unhealthy ones", async () => {
   const { host } = await start();
   const view = {
     isLeader: false,
@@ -539,7 +539,7 @@ test("the pages of a process count its groups, and name those that need somebody
     bootstrapId: undefined,
     mismatchedPeers: [],
   };
-  /** So many of each kind. */
+  /** The number of groups of each kind. */
   const kinds: readonly (readonly [number, Partial<GroupView>])[] = [
     [1, { state: "opening" }],
     [2, { state: "removed" }],

@@ -1,5 +1,5 @@
-// What a node makes of its peers' folders does not depend on what it has remembered of their last requests; and whom the groups of a
-// process count as members is what a plain list says. Groups come and go, and nobody takes that for a loss of data.
+// Verifying a peer's folder does not depend on cached requests, and a process's members match a simple model. Groups that come
+// and go are never mistaken for data loss.
 
 import { writeFileSync } from "node:fs";
 import { join } from "node:path";
@@ -19,7 +19,7 @@ const SELF = 1n;
 const IDS = [1n, 2n, 3n, 4n];
 const FOLDERS = ["00000000000000aa", "00000000000000bb"];
 
-/** From here on all begin with the same files: flushes would take most of the time. */
+/** Disables writes, so that every run starts from the same files. Syncing would take most of the time. */
 function keepFiles(): void {
   const write = vi.spyOn(DurableTextFile.prototype, "write").mockResolvedValue();
   onTestFinished(() => write.mockRestore());
@@ -34,9 +34,9 @@ const request = fc.record({
   kind: fc.constant("request" as const),
   from: fc.constantFrom(2n, 3n, 4n),
   asOf: fc.integer({ min: 0, max: 4 }),
-  /** Of nodes 2 to 4, as far as the sender knows them. */
+  /** What the sender knows about nodes 2 to 4. */
   claims: fc.array(fc.option(claim, { nil: undefined }), { minLength: 3, maxLength: 3 }),
-  /** What it says of this node: the term that it has seen it in. */
+  /** The term in which the sender has seen this node. */
   ownTerm: fc.option(fc.integer({ min: 1, max: 3 }), { nil: undefined }),
 });
 const membershipChange = fc.record({
@@ -44,12 +44,12 @@ const membershipChange = fc.record({
   voters: fc.subarray(IDS.slice(1), { minLength: 1 }),
 });
 const election = fc.record({ kind: fc.constant("election" as const) });
-/** Each is done as often as a peer repeats itself. */
+/** Each request is replayed after every later step, as a peer would repeat it. */
 const steps = fc.array(fc.oneof({ weight: 5, arbitrary: request }, membershipChange, election), {
   maxLength: 12,
 });
 
-test("a repeated request is verified as the first one was", async () => {
+test("a repeated request is verified like the first one", async () => {
   const dir = temporaryFolder();
   let term = 1n;
   const open = () =>
@@ -86,7 +86,7 @@ test("a repeated request is verified as the first one was", async () => {
         if (stores.length > 0) requests.push({ from, header: `${asOf};${stores.join(",")}` });
       }
       for (const { from, header } of requests) {
-        // The same number in other words: it cannot be known by its text.
+        // Leading zeros change the text but not the number, so the header is not recognised as a repeat.
         zeros = zeros.length > 15 ? "" : `${zeros}0`;
         const verified = other.verifyPeer(from, `${zeros}${header}`);
         expect(one.verifyPeer(from, header)).toEqual(verified);
@@ -101,13 +101,13 @@ test("a repeated request is verified as the first one was", async () => {
 const groupSteps = fc.array(
   fc.record({
     group: fc.constantFrom(0n, 7n, 8n),
-    /** None: the group is closed. */
+    /** Undefined closes the group. */
     voters: fc.option(fc.subarray(IDS, { minLength: 1 }), { nil: undefined }),
   }),
   { maxLength: 12 },
 );
 
-test("members of a process are the members of its groups, and before all are open, those it knew", async () => {
+test("a process's members are those of its groups, plus known ones until all are open", async () => {
   const clock = new ManualClock();
   const options = { dir: temporaryFolder(), self: SELF, hasGroup0: false, clock, logger: SILENT };
   const known = await HostIdentities.open(options);
@@ -145,12 +145,12 @@ const lifeSteps = fc.array(
   { maxLength: 30 },
 );
 
-/** The term that a header says its author, or another, was seen in. */
+/** Returns the term that a header records for a node. */
 function termIn(header: string, id: bigint): bigint {
   return BigInt(new RegExp(`[;,]${id}=[0-9a-f]+\\.([0-9]+)`).exec(header)?.[1] ?? 0);
 }
 
-/** Two of them run the same groups. `terms` are those on its disk, of open groups and others. */
+/** Starts one of two processes that run the same groups. `terms` holds the terms on its disk, of both open and closed groups. */
 async function startProcess(
   self: bigint,
   dir: string,
@@ -175,7 +175,7 @@ async function startProcess(
   return { identities, terms, open, close, elect };
 }
 
-test("a process that has kept its folder has lost nothing, whichever groups are open, and an older copy has", async () => {
+test("only a stale copy of a folder counts as data loss, whichever groups are open", async () => {
   keepFiles();
   const clock = new ManualClock();
   const blank = temporaryFolder();
@@ -202,7 +202,7 @@ test("a process that has kept its folder has lost nothing, whichever groups are 
     const successor = await startProcess(1n, copied, clock, copy.terms);
     const header = two.identities.identityHeader();
     const verified = () => successor.identities.verifyPeer(2n, header)?.kind;
-    // Nobody has looked yet in which term it is.
+    // The term of group 0 is not known yet.
     if (copy.terms.has(0n)) expect(verified()).toBeUndefined();
     for (const group of copy.terms.keys()) successor.open(group);
     const expected = termIn(header, 1n) > term ? "dataLoss" : undefined;
@@ -213,10 +213,10 @@ test("a process that has kept its folder has lost nothing, whichever groups are 
   await fc.assert(property, propertyRuns(60));
 });
 
-/** A node of a cluster whose members change. Its folder is its own from the first day on. */
+/** A node in a cluster with changing membership. It keeps its original folder. */
 class TestMember {
   term = 1n;
-  /** The newest term in which others have heard of it themselves. */
+  /** The latest term in which each other member heard from this one directly. */
   readonly heardBy = new Map<TestMember, bigint>();
 
   constructor(
@@ -231,7 +231,7 @@ class TestMember {
     return this;
   }
 
-  /** What the other makes of a request. */
+  /** Returns the other member's verdict on a request from this one. */
   ask(other: TestMember): string | undefined {
     const header = this.identities?.identityHeader() ?? "";
     return other.identities?.verifyPeer(this.id, header)?.kind;
@@ -251,7 +251,7 @@ const clusterSteps = fc.array(
   { minLength: 5, maxLength: 60 },
 );
 
-test("whoever has kept its folder is welcome, and who has lost it, or has an older one, is told by all who knew it", async () => {
+test("an intact folder is accepted, and a lost or stale one is detected by its peers", async () => {
   keepFiles();
   const blank = temporaryFolder();
   const copied = temporaryFolder();
@@ -278,7 +278,7 @@ test("whoever has kept its folder is welcome, and who has lost it, or has an old
       if (one === undefined || other === undefined || one === other) continue;
       if (kind === "elect") one.term += 1n;
       else if (kind === "add" && cluster.length < 6) {
-        // An id is never used again.
+        // Ids are never reused.
         cluster.push(await begin(BigInt(cluster.length + 1)));
         newest = members(newest.index + 1n, [...newest.voters, BigInt(cluster.length)]);
       } else if (kind === "remove" && newest.voters.length > 2) {
@@ -304,7 +304,7 @@ test("whoever has kept its folder is welcome, and who has lost it, or has an old
         await copy.start();
         const isMember = member.counts(other) || member.membership.index === 0n;
         expect(other.ask(copy)).toBe(isMember ? "dataLoss" : "unknownPeer");
-        // Others may have told of a newer term than the one that it was heard in.
+        // Other members may have passed on a newer term than the one heard directly.
         copy.term = member.term;
         expect(other.ask(copy)).not.toBe("dataLoss");
       }

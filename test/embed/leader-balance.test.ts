@@ -1,4 +1,4 @@
-// Spreading leaders over processes: all of them prefer the same, and none is handed a group before it is ready.
+// Balancing leaders across processes. All processes prefer the same leader, and none is given a group before it is ready.
 
 import fc from "fast-check";
 import { describe, expect, test } from "vitest";
@@ -13,7 +13,7 @@ import { ManualClock } from "../../src/testing/manual-clock.js";
 import { seenBy, TestLiveness } from "../support/node-liveness.js";
 import { propertyRuns } from "../support/property.js";
 
-/** Enough for a round. */
+/** Long enough for one round. */
 const LONG_MS = 5_000;
 const VOTERS = [1n, 2n, 3n];
 const IDS = Array.from({ length: 1_000 }, (_, at) => BigInt(at));
@@ -26,14 +26,14 @@ function countsOf(leaders: readonly (bigint | undefined)[]): number[] {
   return VOTERS.map((voter) => leaders.filter((leader) => leader === voter).length);
 }
 
-describe("whom a group prefers", () => {
-  test.each([1n, 2n, 3n, 8n, 100n])("is spread evenly over ids that lie %s apart", (distance) => {
+describe("preferredLeader", () => {
+  test.each([1n, 2n, 3n, 8n, 100n])("spreads leaders evenly over group ids that are %s apart", (distance) => {
     for (const count of countsOf(leadersOf(IDS.map((id) => id * distance)))) {
       expect(Math.abs(count - IDS.length / VOTERS.length)).toBeLessThan(10);
     }
   });
 
-  test("changes only for groups whose first choice is away, and they go to all others", () => {
+  test("moves only an unavailable node's groups, evenly to the other nodes", () => {
     const before = leadersOf(IDS);
     const after = leadersOf(IDS, (id) => id !== 2n);
     const moved = after.filter((leader, at) => leader !== before[at]);
@@ -42,12 +42,12 @@ describe("whom a group prefers", () => {
     expect(Math.abs(first - third)).toBeLessThan(20);
   });
 
-  test("is nobody where nobody may lead", () => {
+  test("returns undefined if no node may lead", () => {
     expect(preferredLeader(7n, VOTERS, () => false)).toBeUndefined();
   });
 });
 
-test("who should lead begins elections before the others do, unless a program has chosen when", () => {
+test("the preferred leader times out first, unless election ticks are configured", () => {
   const first = electionTicks({ electionTick: 20 }, true);
   const others = electionTicks({ electionTick: 20 }, false);
   expect(first).toMatchObject({ electionTick: 20, minElectionTick: 20 });
@@ -55,7 +55,7 @@ test("who should lead begins elections before the others do, unless a program ha
   expect(electionTicks({ maxElectionTick: 30 }, false)).toEqual({ maxElectionTick: 30 });
 });
 
-/** What may keep a group where it is. */
+/** Conditions that may prevent a transfer. */
 const OBSTACLES = [
   "none",
   "behind",
@@ -69,7 +69,7 @@ const OBSTACLES = [
   "elsewhere",
 ] as const;
 
-/** A group of three that is led here, and transfers leadership as it is told. */
+/** A group of three that this process leads, and that transfers leadership on request. */
 class LedGroup implements BalancedGroup {
   leaderId: bigint;
   matched: bigint;
@@ -136,8 +136,8 @@ function balanced() {
   return { clock, liveness, groups, balance, leaders };
 }
 
-describe("a process that leads everything", () => {
-  test("transfers leadership on request of the groups that others should lead", async () => {
+describe("a process that leads all groups", () => {
+  test("transfers groups to their preferred leaders on request", async () => {
     const { clock, groups, balance, leaders } = balanced();
     const round = balance.run();
     await clock.advance(LONG_MS);
@@ -145,7 +145,7 @@ describe("a process that leads everything", () => {
     expect((await round).moved).toBe(leaders().filter((leader) => leader !== 1n).length);
   });
 
-  test("keeps what nobody else is ready for", async () => {
+  test("keeps the groups whose followers are not ready", async () => {
     const { clock, groups, balance, leaders } = balanced();
     for (const group of groups) group.matched = 4n;
     const round = balance.run();
@@ -154,7 +154,7 @@ describe("a process that leads everything", () => {
     expect(new Set(leaders())).toEqual(new Set([1n]));
   });
 
-  test("does so by itself, but not while it has just started, nor for a process that has just come", async () => {
+  test("balances automatically, but not right after it or the target has started", async () => {
     const { clock, liveness, groups, balance, leaders } = balanced();
     liveness.lose(3n);
     balance.start();
@@ -167,7 +167,7 @@ describe("a process that leads everything", () => {
     liveness.revive(3n);
     await clock.advance(16_000);
     expect(leaders()).toContain(3n);
-    // It comes and goes.
+    // The process flaps.
     for (const group of groups) group.leaderId = 1n;
     liveness.lose(3n);
     liveness.revive(3n);
@@ -179,7 +179,7 @@ describe("a process that leads everything", () => {
   });
 });
 
-test("a process that comes late to what is due transfers nothing before it has kept up for a while", async () => {
+test("a process that has stalled transfers nothing until it has kept up for a while", async () => {
   const { clock, balance, leaders } = balanced();
   balance.start();
   await clock.advance(9_000);
@@ -191,7 +191,7 @@ test("a process that comes late to what is due transfers nothing before it has k
   balance.stop();
 });
 
-test("a round moves each group that another process should lead and can, and counts the others", async () => {
+test("a round transfers every eligible group and counts the rest as waiting", async () => {
   const group = fc.record({ id: fc.bigInt({ min: 0n, max: 50n }), obstacle: fc.constantFrom(...OBSTACLES) });
   const groupsOf = fc.uniqueArray(group, { selector: ({ id }) => id, maxLength: 30 });
   const property = fc.asyncProperty(groupsOf, fc.subarray([2n, 3n]), async (given, lost) => {
@@ -213,7 +213,7 @@ test("a round moves each group that another process should lead and can, and cou
       await clock.advance(LONG_MS);
       expect(await rounds).toEqual([expected, expected]);
       expect(groups.map(({ leaderId }) => leaderId)).toEqual(leaders);
-      // Who asks meanwhile joins the round.
+      // A concurrent call joins the running round.
       for (const [at, each] of groups.entries()) expect(each.attempts - (attempts[at] ?? 0)).toBeLessThan(2);
     }
     balance.stop();
@@ -222,7 +222,7 @@ test("a round moves each group that another process should lead and can, and cou
   await fc.assert(property, propertyRuns(50));
 });
 
-test("a balancer that was stopped transfers nothing any more", async () => {
+test("a stopped balancer transfers nothing", async () => {
   const { clock, balance, leaders } = balanced();
   balance.start();
   const round = balance.run();
@@ -231,7 +231,7 @@ test("a balancer that was stopped transfers nothing any more", async () => {
   await clock.advance(60_000);
   await round;
   expect(leaders()).toEqual(before);
-  // A process that is closed while it starts.
+  // Simulates a process that is closed during startup.
   balance.start();
   expect(clock.timerCount).toBe(0);
 });

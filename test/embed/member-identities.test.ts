@@ -1,5 +1,5 @@
-// What members tell each other about their data folders, and what they make of it: who is refused, who stops, what is
-// learned from whom, and what is still known after a restart. Real files.
+// Members exchange the identities of their data folders. These tests cover which node is rejected, which stops, what is learned
+// from peers, and what survives a restart. They use real files.
 
 import { writeFileSync } from "node:fs";
 import { join } from "node:path";
@@ -27,7 +27,7 @@ class Member {
     const member = new Member(id, dir, undefined);
     const durableTerm = () => member.term;
     member.opened = await MemberIdentities.open({ dir, self: id, membership, durableTerm, logger: SILENT });
-    // The folder may go only after its last write.
+    // The folder may be removed only after its last write.
     onTestFinished(() => member.stores.close());
     return member;
   }
@@ -37,13 +37,13 @@ class Member {
     return this.opened;
   }
 
-  /** What the other makes of a request. */
+  /** Returns the other member's verdict on a request from this one. */
   ask(other: Member): string | undefined {
     return other.stores.verifyPeer(this.id, this.stores.identityHeader())?.kind;
   }
 }
 
-test("who comes with another folder is refused, and learns so from everybody who heard of the first", async () => {
+test("a node with a different folder is rejected by every member that knew the first", async () => {
   const [one, two, three] = await Promise.all([Member.start(1n), Member.start(2n), Member.start(3n)]);
   expect([two.ask(one), one.ask(two), one.ask(three), three.ask(one)]).toEqual([
     undefined,
@@ -54,13 +54,13 @@ test("who comes with another folder is refused, and learns so from everybody who
   const blank = await Member.start(2n);
   expect(blank.ask(one)).toBe("unknownPeer");
   expect(one.ask(blank)).toBe("dataLoss");
-  // It never spoke with the first one itself.
+  // Node 3 has never talked to the original node 2 directly.
   expect(blank.ask(three)).toBe("unknownPeer");
   expect(three.ask(blank)).toBe("dataLoss");
   expect(two.ask(three)).toBeUndefined();
 });
 
-test("a folder that is behind a term that was shown is an old copy", async () => {
+test("a folder behind a term that its node has shown is a stale copy", async () => {
   const [one, two, three] = await Promise.all([Member.start(1n), Member.start(2n), Member.start(3n)]);
   two.term = 7n;
   two.ask(one);
@@ -70,16 +70,16 @@ test("a folder that is behind a term that was shown is an old copy", async () =>
   const copy = await Member.start(2n, members(1n, 1n, 2n, 3n), two.dir);
   copy.term = 6n;
   expect(one.ask(copy)).toBe("dataLoss");
-  // Whoever knows this folder is right about it, however old its membership is.
+  // A member that knows this folder is trusted about it, however old its membership is.
   copy.stores.adopt(members(5n, 1n, 2n, 3n));
   expect(three.ask(copy)).toBe("dataLoss");
-  // It may only be late on its way. Who sent it is told by the next request to it.
+  // The request may only have been delayed. Its sender finds out from the next request that it receives.
   expect(copy.ask(one)).toBeUndefined();
   copy.term = 7n;
   expect(three.ask(copy)).toBeUndefined();
 });
 
-test("an id that was removed may be given to another node, whatever those say who are behind", async () => {
+test("a removed id may be reused, regardless of members that are behind", async () => {
   const [one, two, three] = await Promise.all([Member.start(1n), Member.start(2n), Member.start(3n)]);
   two.ask(one);
   one.ask(three);
@@ -90,14 +90,14 @@ test("an id that was removed may be given to another node, whatever those say wh
   expect([successor.ask(one), one.ask(successor)]).toEqual([undefined, undefined]);
   expect(three.ask(successor)).toBeUndefined();
   expect(successor.ask(three)).toBeUndefined();
-  // Node 3 takes over what is newer than its own membership.
+  // Node 3 adopts information that is newer than its own membership.
   expect(one.ask(three)).toBeUndefined();
   three.stores.adopt(members(9n, 1n, 2n, 3n));
   expect([successor.ask(three), three.ask(successor)]).toEqual([undefined, undefined]);
   expect(two.ask(three)).toBe("unknownPeer");
 });
 
-test("nobody but a member can tell a node that it has forgotten something", async () => {
+test("only a member can notify a node of data loss", async () => {
   const [one, two] = await Promise.all([Member.start(1n), Member.start(2n)]);
   two.ask(one);
   const successor = await Member.start(2n);
@@ -106,7 +106,7 @@ test("nobody but a member can tell a node that it has forgotten something", asyn
   expect(successor.stores.verifyPeer(1n, identityHeader)?.kind).toBe("dataLoss");
 });
 
-test("everything is still known after a restart", async () => {
+test("known identities survive a restart", async () => {
   const [one, two] = await Promise.all([Member.start(1n), Member.start(2n)]);
   two.ask(one);
   await one.stores.close();
@@ -115,7 +115,7 @@ test("everything is still known after a restart", async () => {
   expect((await Member.start(2n)).ask(again)).toBe("unknownPeer");
 });
 
-test("a node that says nothing of folders, or nothing that can be read, is listened to", async () => {
+test("accepts a node with a missing or malformed identity header", async () => {
   const one = await Member.start(1n);
   for (const text of ["", "x", "1;", "1;2=zz.1", "1;2=0011223344556677", "99999999999999999999999;"]) {
     expect(one.stores.verifyPeer(2n, text)).toBeUndefined();
@@ -123,7 +123,7 @@ test("a node that says nothing of folders, or nothing that can be read, is liste
   expect(one.stores.identityHeader()).toMatch(/^1;1=[0-9a-f]{16}\.1$/);
 });
 
-test("a file that does not say whose folder it is stops the start, with advice", async () => {
+test("a file without this node's own entry fails the start, with advice", async () => {
   const dir = temporaryFolder();
   writeFileSync(join(dir, "stores"), "1;2=0011223344556677.1");
   await expect(Member.start(1n, members(1n, 1n), dir)).rejects.toThrow(

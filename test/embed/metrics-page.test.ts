@@ -1,5 +1,5 @@
-// Where each figure comes from that a node tells: on the page `/metrics`, on `/status`, and in RaftMetricsService.Metrics. Every number is
-// another one here, so that a figure that is taken from the wrong place, or not at all, is seen.
+// The source of each value on `/metrics`, on `/status` and in RaftMetricsService.Metrics. All numbers differ, so that a missing
+// or mixed-up value shows.
 
 import { createClient, createRouterTransport } from "@connectrpc/connect";
 import { expect, test } from "vitest";
@@ -66,7 +66,7 @@ function metrics(): PrometheusInput["metrics"] {
   };
 }
 
-/** Puts another number in the place of each 0, and notes where. */
+/** Replaces each 0 with a unique number and records its path. */
 function number(value: object, path: string, places: Map<string, string>): void {
   for (const [key, each] of Object.entries(value)) {
     const place = path === "" ? key : `${path}.${key}`;
@@ -80,14 +80,14 @@ function number(value: object, path: string, places: Map<string, string>): void 
   }
 }
 
-test("every figure comes from its own place", () => {
+test("every metric comes from the right field", () => {
   const places = new Map<string, string>();
   const input = { status: structuredClone(nodeStatus()), metrics: structuredClone(metrics()) };
   number(input, "", places);
   const text = prometheusText({ ...input, quotaBytes: 7, version: "1" });
   const lines = text.split("\n").flatMap((line) => {
     const [, name = "", figure = ""] = /^(\w+)\S* (\d+)$/.exec(line) ?? [];
-    // Times are shown in seconds.
+    // Durations are shown in seconds.
     const place = places.get(figure) ?? places.get(`${figure}000`);
     return place === undefined ? [] : `${name.replace("raftnode_", "")} = ${place}`;
   });
@@ -169,14 +169,14 @@ test("every figure comes from its own place", () => {
   `);
 });
 
-/** The samples of a page without the names of their metrics' kind. */
+/** Returns a page's samples without the `raftnode_` prefix. */
 function samplesOf(text: string): readonly string[] {
   return text
     .split("\n")
     .flatMap((line) => (line.startsWith("raftnode_") ? line.slice("raftnode_".length) : []));
 }
 
-test("what is added up, or holds or not, is so for every peer and every state", () => {
+test("sums and flags are correct for every peer and every state", () => {
   const given = metrics();
   const [peer] = given.transport.peers;
   const [from] = given.transport.received;
@@ -211,7 +211,7 @@ test("what is added up, or holds or not, is so for every peer and every state", 
   ]);
 });
 
-/** Where a view shows which of the numbers. */
+/** Lists which numbered source field each field of a view shows. */
 function placesIn(view: object, places: ReadonlyMap<string, string>, path = ""): readonly string[] {
   return Object.entries(view).flatMap(([key, each]: [string, unknown]) => {
     if (typeof each === "object" && each !== null) return placesIn(each, places, `${path}${key}.`);
@@ -262,7 +262,7 @@ function metricsOf(status: NodeStatus, usage?: Parameters<typeof usageOf>[0]) {
   return createClient(RaftMetricsService, createRouterTransport(routes));
 }
 
-test("every figure of RaftMetricsService.Metrics and of /status comes from its own place", async () => {
+test("every value in RaftMetricsService.Metrics and /status comes from the right field", async () => {
   const { status, places } = numberedStatus();
   expect(placesIn(await metricsOf(status).metrics({}), places)).toMatchInlineSnapshot(`
     [
@@ -297,7 +297,7 @@ test("every figure of RaftMetricsService.Metrics and of /status comes from its o
   `);
 });
 
-test("RaftMetricsService.Metrics tells every role, who leads, whether there is room, and the load to those who ask", async () => {
+test("RaftMetricsService.Metrics reports role, leader, space and, on request, load", async () => {
   const roles: Readonly<Record<NodeRole, Role>> = {
     follower: Role.FOLLOWER,
     preCandidate: Role.PRE_CANDIDATE,
@@ -328,7 +328,7 @@ test("RaftMetricsService.Metrics tells every role, who leads, whether there is r
   expect(await troubled.leader({})).toMatchObject({ leaderId: 0n, leaderAddress: "" });
 });
 
-test("what a node uses is told with the end of its first certificate", async () => {
+test("usage reports the log's sizes and the earliest certificate expiry", async () => {
   const { log } = metrics();
   const places = new Map<string, string>();
   number(log, "", places);

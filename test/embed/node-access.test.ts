@@ -1,5 +1,5 @@
-// Who is let in by what is known of a connection, and with which options a node does not start: every combination, by the plainest rules.
-// Connections are made up; real ones are in test/placement/access.test.ts.
+// Which connections are admitted and which options prevent a start, checked in every combination against simple rules.
+// Connections are fake; real ones are tested in test/placement/access.test.ts.
 
 import { mkdtempSync, rmSync, writeFileSync } from "node:fs";
 import { tmpdir } from "node:os";
@@ -42,7 +42,7 @@ interface Visitor {
   readonly certificateNames?: readonly string[] | undefined;
 }
 
-/** What a visitor without a token may do. */
+/** Returns what a visitor without a token may access. */
 function opens({ guard }: NodeAccess, { remoteAddress, host, certificateNames }: Visitor): string {
   const isCertified = certificateNames !== undefined;
   const connection = {
@@ -80,7 +80,7 @@ const OTHER_NAMES = [
   ...["[fe80::1]:80", "localhost:80:80", "localhost@example.com"],
 ];
 
-test("without tokens, this machine and certificates are trusted, and names that lead here from elsewhere are not", async () => {
+test("without tokens, trusts certificates and local callers with a local host name", async () => {
   const access = await load({});
   for (const remoteAddress of [...LOCAL_ADDRESSES, ...OTHER_ADDRESSES]) {
     for (const host of [...LOCAL_NAMES, ...OTHER_NAMES]) {
@@ -93,7 +93,7 @@ test("without tokens, this machine and certificates are trusted, and names that 
   access.close();
 });
 
-test("with tokens, only a certificate with the name of a node speaks as a node", async () => {
+test("with tokens, only a certificate with a peer name may act as a node", async () => {
   for (const peerNames of [undefined, ["node-1", "node-2"]]) {
     const access = await load({ access: { tokensFile }, tls: { ...TLS, caFile: "ca.crt", peerNames } });
     const names = [undefined, [], ["client"], ["node-2"], ["client", "node-1"], ["node-1.example.com"]];
@@ -108,7 +108,7 @@ test("with tokens, only a certificate with the name of a node speaks as a node",
   }
 });
 
-test("the services of a program are open to whom it names, and else to administrators", async () => {
+test("a program's services are open to the configured roles, or else only to admins", async () => {
   const { get } = KvService.method;
   const carts = { ...get, parent: { ...KvService, typeName: "shop.v1.Carts" } } as DescMethod;
   const connection = {
@@ -127,7 +127,7 @@ test("the services of a program are open to whom it names, and else to administr
   }
 });
 
-/** What is said of options that let in more, or fewer, than one may think. */
+/** Warnings about options that admit more or fewer callers than one may expect. */
 const WARNINGS = {
   isEncryptedOnly: /^TLS without a CA/,
   isOpen: /^callers without a token have full access/,
@@ -135,36 +135,39 @@ const WARNINGS = {
   isForeign: /^the peer token of this node is not among its own/,
 };
 
-// Programs that were written for earlier versions use the former names.
-test.each(["current", "former"])("a store has its say in a refusal, by the %s names", async (names) => {
-  const own = new ConnectError("in the words of the store");
-  let isFiltered = false;
-  const translateError = () => own;
-  const filterRequest = () => isFiltered;
-  const rules: StoreRules = {
-    keyUses: () => undefined,
-    ...(names === "current"
-      ? { translateError, filterRequest }
-      : { wording: translateError, withhold: filterRequest }),
-  };
-  const access = await load({ access: { tokensFile, peerTokenFile }, rules: () => rules });
-  onTestFinished(() => access.close());
-  const method = KvService.method.get;
-  const connection = {
-    remoteAddress: "10.0.0.9",
-    isCertified: false,
-    isEncrypted: true,
-    certificateNames: [],
-  };
-  const authorization = `Bearer ${limited.token}`;
-  const admission = await access.guard({ method, connection, authorization, host: undefined });
-  const request = () => admission?.authorizeRequest?.(create(method.input));
-  expect(request).toThrow(own.message);
-  isFiltered = true;
-  expect(request).not.toThrow();
-});
+// Programs written for earlier versions use the former names.
+test.each(["current", "former"])(
+  "a store can customise a rejection through the %s hook names",
+  async (names) => {
+    const own = new ConnectError("in the words of the store");
+    let isFiltered = false;
+    const translateError = () => own;
+    const filterRequest = () => isFiltered;
+    const rules: StoreRules = {
+      keyUses: () => undefined,
+      ...(names === "current"
+        ? { translateError, filterRequest }
+        : { wording: translateError, withhold: filterRequest }),
+    };
+    const access = await load({ access: { tokensFile, peerTokenFile }, rules: () => rules });
+    onTestFinished(() => access.close());
+    const method = KvService.method.get;
+    const connection = {
+      remoteAddress: "10.0.0.9",
+      isCertified: false,
+      isEncrypted: true,
+      certificateNames: [],
+    };
+    const authorization = `Bearer ${limited.token}`;
+    const admission = await access.guard({ method, connection, authorization, host: undefined });
+    const request = () => admission?.authorizeRequest?.(create(method.input));
+    expect(request).toThrow(own.message);
+    isFiltered = true;
+    expect(request).not.toThrow();
+  },
+);
 
-test("a node starts only where it can tell its friends, and then strangers get in only if it was told so", async () => {
+test("a node starts only with sound access options, and admits strangers only by opt-in", async () => {
   let started = 0;
   for (let bits = 0; bits < 2 ** 7; bits += 1) {
     const [hasTokens, hasPeerToken, hasTls, hasAuthority, anonymous, insecurePeers, hasPeers] = Array.from(
@@ -215,7 +218,7 @@ test("a node starts only where it can tell its friends, and then strangers get i
   expect(clock.timerCount).toBe(0);
 });
 
-test("a node whose token the others will not know is told so", async () => {
+test("warns if other nodes will not accept this node's peer token", async () => {
   const foreign = join(dir, "foreign.token");
   for (const [token, isForeign] of [
     [createToken("nodes", ["peer"]), true],
@@ -233,7 +236,7 @@ test.each([
   { tokensFile: brokenFile, peerTokenFile },
   { tokensFile, peerTokenFile: brokenFile },
   { tokensFile, peerTokenFile: join(dir, "nowhere") },
-])("nothing goes on looking at files when one of them is of no use", async (access) => {
+])("leaves no reload timer running if a file is invalid", async (access) => {
   await expect(load({ access })).rejects.toThrow(AccessConfigInvalid);
   expect(clock.timerCount).toBe(0);
 });

@@ -1,5 +1,4 @@
-// What a program says of a process, its groups and their members: what is taken in which form, how every mistake is named, and where
-// others reach the process then.
+// Options for a process, its groups and their members: the accepted forms, the error messages, and the advertised address.
 
 import { hostname } from "node:os";
 import { expect, test } from "vitest";
@@ -23,7 +22,7 @@ const addressOf = (id: number) => `10.0.0.${id}:7001`;
 const members = (count: number, first = 1) =>
   Array.from({ length: count }, (_, at) => ({ id: first + at, address: addressOf(first + at) }));
 
-/** Each kind of options, and how it is checked. */
+/** The validation function for each kind of options. */
 const CHECKS = {
   host: (change: object) => checkHostOptions({ ...HOST, ...change }),
   group: (change: object) => checkGroupOptions({ ...GROUP, ...change }),
@@ -92,7 +91,7 @@ test("listen defaults to the node's address in members", () => {
   expect(() => checkNodeOptions({ ...options, id: 3 })).toThrow("members does not contain node 3");
 });
 
-test("ids may be as high as they are in messages, and only those of groups begin with 0", () => {
+test("ids may use all 64 bits, and only group ids may be 0", () => {
   for (const id of [1, 1n, MOST]) expect(readId(id, "id", invalid)).toBe(BigInt(id));
   expect(() => readId(0, "id", invalid)).toThrow("id must be 1 or higher, got 0");
   for (const id of [0, 0n, MOST]) expect(readGroupId(id, invalid)).toBe(BigInt(id));
@@ -105,7 +104,7 @@ test.each([
   [{ listen: "0.0.0.0:7001" }, `${hostname()}:7001`],
   [{ listen: "[::]:7001" }, `${hostname()}:7001`],
   [{ listen: "0.0.0.0:7001", advertise: "node-1.example:443" }, "node-1.example:443"],
-])("with %o others come to %s", (change, address) => {
+])("with %o the advertised address is %s", (change, address) => {
   const options = checkHostOptions({ ...HOST, http: "[::1]:80", clients: "10.0.0.1:2379", ...change });
   expect(advertisedAddress(options)).toBe(address);
   const [, host = "", port] = /^(.*):(\d+)$/.exec(address) ?? [];

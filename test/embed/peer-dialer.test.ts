@@ -1,5 +1,5 @@
-// Which nodes a dialler keeps, which are those that were used last, as a plain list has them; and which calls it is sure of that they have
-// done nothing. Nobody is called, so nothing is connected.
+// A dialler keeps the most recently used nodes, checked against a simple list, and knows which calls were never sent. No call is
+// made, so nothing connects.
 
 import { Code, ConnectError, type Transport } from "@connectrpc/connect";
 import fc from "fast-check";
@@ -12,12 +12,12 @@ import { propertyRuns } from "../support/property.js";
 const MAX_SESSIONS = 3;
 const ADDRESSES = [1, 2, 3, 4, 5].map((number) => `127.0.0.1:700${number}`);
 
-test("a dialler keeps the nodes that were dialled last, however they were", async () => {
+test("a dialler keeps the most recently dialled nodes, with dial or dialAnew", async () => {
   const dial = fc.record({ address: fc.constantFrom(...ADDRESSES), isAnew: fc.boolean() });
   const property = fc.asyncProperty(fc.array(dial, { maxLength: 40 }), async (dials) => {
     const clock = new ManualClock();
     const dialer = new ConnectDialer({ clock, maxSessions: MAX_SESSIONS });
-    /** The last one was used last. */
+    /** Ordered from least to most recently used. */
     let kept: { readonly address: string; readonly transport: Transport }[] = [];
     const seen = new Set<Transport>();
     for (const { address, isAnew } of dials) {
@@ -35,7 +35,7 @@ test("a dialler keeps the nodes that were dialled last, however they were", asyn
   await fc.assert(property, propertyRuns(100));
 });
 
-test("only a call that was seen to fail here, before anybody took it, was never sent", () => {
+test("only a call that failed locally before delivery counts as never sent", () => {
   const dialer = new ConnectDialer();
   const expected: Readonly<Record<FailureClass, boolean>> = {
     refused: true,
@@ -56,7 +56,7 @@ test("only a call that was seen to fail here, before anybody took it, was never 
   }
   const refused = Object.assign(new Error("connect ECONNREFUSED"), { code: "ECONNREFUSED" });
   expect(dialer.neverSent(refused)).toBe(true);
-  // The word of whoever answered, a proxy perhaps, or another node about a call of its own.
+  // This error comes from the responder, perhaps a proxy or another node reporting on its own call.
   const word = new ConnectError("try again", Code.Unavailable);
   const passedOn = new ConnectError("told", Code.Unavailable, undefined, undefined, word);
   for (const error of [word, passedOn, new Error("anything"), "anything", undefined]) {

@@ -1,4 +1,4 @@
-// What a node remembers of its load, second by second of a clock that the test turns.
+// A node's history of its load, with a manual clock.
 
 import { expect, test } from "vitest";
 import type { ProgressStatus } from "../../src/core/status.js";
@@ -24,7 +24,7 @@ function progressOf(matched: bigint, at: number): ProgressStatus {
   };
 }
 
-test("it remembers five minutes, in steps of five seconds", async () => {
+test("keeps five minutes of load in five-second steps", async () => {
   const clock = new ManualClock();
   const counted = new NodeMetrics();
   let progress: ProgressStatus[] = [];
@@ -43,7 +43,7 @@ test("it remembers five minutes, in steps of five seconds", async () => {
   for (let step = 0; step < 60; step += 1) await clock.advance(5_000);
   expect(load.view()).toHaveLength(60);
   expect(load.view().every(({ writes }) => writes === 0)).toBe(true);
-  // While it leads it knows how far each member is that has answered it.
+  // A leader knows the progress of each member that has responded to it.
   progress = [10n, 4n, 7n, 0n].map(progressOf);
   counted.proposalDuration.record(3);
   await clock.advance(5_000);

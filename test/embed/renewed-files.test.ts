@@ -1,5 +1,5 @@
-// Every file that can be replaced while a node runs: at the next look the node uses what a node that starts now would use, and where
-// that could not start, what it has used before. Real files; the test looks, or turns the clock.
+// Files that can be replaced while a node runs. After a reload, the node uses what a freshly started node would use, or keeps its
+// previous values if that node could not start. These tests use real files, and reload explicitly or by advancing the clock.
 
 import { mkdtempSync, rmSync, writeFileSync } from "node:fs";
 import { tmpdir } from "node:os";
@@ -24,7 +24,7 @@ const identities = VERSIONS.map((version) =>
 const operators = VERSIONS.map((version) => createToken(`operator-${version}`, ["admin"]));
 const peers = VERSIONS.map((version) => createToken(`peer-${version}`, ["peer"]));
 
-/** What each file holds, version by version. */
+/** The contents of each file, by version. */
 const FILES = {
   cert: identities.map(({ cert }) => cert),
   key: identities.map(({ key }) => key),
@@ -61,7 +61,7 @@ class Folder {
   }
 }
 
-/** What a node has of these files. */
+/** Loads these files as a node does. */
 async function load(folder: Folder, looks: { readonly reloadIntervalMs?: number } = OFTEN) {
   const clock = new ManualClock();
   const logger = new RecordingLogger();
@@ -128,7 +128,7 @@ function isWelcome({ guard }: NodeAccess, token: string): boolean {
   }
 }
 
-/** Of the files of tokens. */
+/** Returns the reload failures of the token files. */
 function failuresOf(access: NodeAccess) {
   const text = new PrometheusText("");
   access.writeMetrics(text);
@@ -139,7 +139,7 @@ function failuresOf(access: NodeAccess) {
   };
 }
 
-/** The same by the plainest rules. */
+/** A simple reference model of reloading. */
 class PlainFiles {
   readonly #onDisk = new Map<File, Content>(NAMES.map((name) => [name, 0]));
   readonly #used = new Map<File, Version>(NAMES.map((name) => [name, 0]));
@@ -197,12 +197,12 @@ class PlainFiles {
   }
 }
 
-test("after every look, a node uses the newest files that make sense", async () => {
+test("after every reload, a node uses the newest valid files", async () => {
   const write = fc.record({
     name: fc.constantFrom(...NAMES),
     content: fc.constantFrom<Content>(...VERSIONS, ...VERSIONS, "nonsense", "missing"),
   });
-  /** What is replaced before each look: often a certificate with its key. */
+  /** The files replaced before each reload, often a certificate with its key. */
   const renewal = fc.constantFrom(...VERSIONS).map((content) => [
     { name: "cert" as const, content },
     { name: "key" as const, content },
@@ -235,7 +235,7 @@ test.each([
   { names: ["ca"], usuallyMs: 10_000 },
   { names: ["tokens"], usuallyMs: 2_000 },
   { names: ["peerToken"], usuallyMs: 2_000 },
-] as const)("$names: looked at without being asked to, in time", async ({ names, usuallyMs }) => {
+] as const)("reloads $names automatically within the interval", async ({ names, usuallyMs }) => {
   const folder = new Folder();
   onTestFinished(() => folder.remove());
   for (const [version, looks, waitMs] of [
@@ -253,7 +253,7 @@ test.each([
   }
 });
 
-test("whoever asks for a look while another one ends gets what is there now", async () => {
+test("a reload requested while another one finishes reads the current files", async () => {
   const folder = new Folder();
   onTestFinished(() => folder.remove());
   const node = await load(folder);

@@ -1,4 +1,4 @@
-// The groups of a process tick together, whenever each of them began.
+// The groups of a process tick together, regardless of when each one started.
 
 import fc from "fast-check";
 import { expect, test } from "vitest";
@@ -9,7 +9,7 @@ import { propertyRuns } from "../support/property.js";
 
 const TICK_MS = 100;
 
-test("groups that begin at any time tick together, never early, and share a timer", async () => {
+test("groups started at different times share one timer and never tick early", async () => {
   const manual = new ManualClock();
   const clock = withSharedIntervals(manual);
   const startedMs = manual.nowMs();
@@ -43,7 +43,7 @@ test("groups that begin at any time tick together, never early, and share a time
   expect(manual.timerCount).toBe(0);
 });
 
-test("each run recurs until it is cancelled, with one timer for a period as long as anybody needs it", async () => {
+test("callbacks repeat until cancelled, with one timer per period in use", async () => {
   const step = fc.record({
     kind: fc.constantFrom("begin", "begin", "cancel", "wait"),
     periodMs: fc.constantFrom(20, 50),
@@ -54,7 +54,7 @@ test("each run recurs until it is cancelled, with one timer for a period as long
     const clock = withSharedIntervals(manual);
     const begun: { periodMs: number; runs: number; expected: number; isOver: boolean; cancel: () => void }[] =
       [];
-    /** When the timer of a period began. */
+    /** The start time of each period's timer. */
     const since = new Map<number, number>();
     const run = (own: { runs: number }) => () => {
       own.runs += 1;
@@ -66,7 +66,7 @@ test("each run recurs until it is cancelled, with one timer for a period as long
         if (!since.has(periodMs)) since.set(periodMs, manual.nowMs());
         begun.push(own);
       } else if (kind === "cancel") {
-        // Perhaps once more.
+        // The callback may already have been cancelled.
         const own = begun[at];
         own?.cancel();
         if (own !== undefined) own.isOver = true;

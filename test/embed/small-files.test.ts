@@ -1,5 +1,5 @@
-// Small files that a process writes anew now and then: whichever operation fails once, a file holds the old text or the new one, and the
-// next write works.
+// Small files that a process rewrites occasionally. If any one operation fails, the file holds the old or the new text, and the
+// next write succeeds.
 
 import { execFileSync } from "node:child_process";
 import { constants, mkdirSync, readFileSync, rmSync, writeFileSync } from "node:fs";
@@ -18,7 +18,7 @@ import { temporaryFolder } from "./host.js";
 
 const LOOK_MS = 10_000;
 
-test("a text is replaced as a whole, or stays", async () => {
+test("a text is replaced atomically or not at all", async () => {
   const path = join(temporaryFolder(), "text");
   const logger = new RecordingLogger();
   const file = new DurableTextFile(path, logger);
@@ -30,7 +30,7 @@ test("a text is replaced as a whole, or stays", async () => {
     const text = readFileSync(path, "utf8");
     if (outcome === undefined) expect(text).toBe(`new ${nth}`);
     else expect(["old", `new ${nth}`]).toContain(text);
-    // A write that nobody waits for is only logged, and whoever comes meanwhile is not forgotten.
+    // A failed background write is only logged, and writes queued meanwhile are not lost.
     await failing(async () => {
       for (const soon of ["first", "between", "last"]) file.writeSoon(() => soon);
       await file.idle();
@@ -44,7 +44,7 @@ test("a text is replaced as a whole, or stays", async () => {
   expect(logger.lines.length).toBeGreaterThan(0);
 });
 
-test("a text is on the disk before it takes the place of the old one, and has done so for good when it is written", async () => {
+test("a write syncs the file before the rename and the folder after it", async () => {
   const file = new DurableTextFile(join(temporaryFolder(), "text"), SILENT);
   const steps: string[] = [];
   await beforeFileOperations(
@@ -57,11 +57,11 @@ test("a text is on the disk before it takes the place of the old one, and has do
   expect(steps).toEqual(["writeFile", "sync", "rename", "sync"]);
 });
 
-test("an epoch is on the disk before anybody hears of it, and is tried again when it could not be written", async () => {
+test("an epoch is persisted before it is announced, and a failed write is retried", async () => {
   const dir = temporaryFolder();
   const clock = new ManualClock();
   let term = 1n;
-  // The terms of all groups count, wherever they stand.
+  // The terms of all groups count, regardless of their position.
   const options = { dir, terms: () => [1n, term, 1n], clock, logger: SILENT };
   const epoch = await FolderEpoch.open(options);
   const look = async () => {
@@ -83,7 +83,7 @@ test("an epoch is on the disk before anybody hears of it, and is tried again whe
   expect((await FolderEpoch.open(options)).current).toBe(epoch.current);
 });
 
-test("a file that cannot be read, or makes no sense, is not taken for a new folder's", async () => {
+test("an unreadable or malformed file is not mistaken for a new folder", async () => {
   const dir = temporaryFolder();
   const parts = { dir, clock: new ManualClock(), logger: SILENT };
   const openers = {
@@ -106,7 +106,7 @@ test("a file that cannot be read, or makes no sense, is not taken for a new fold
   }
 });
 
-test("a disk that takes no writes is noticed, and so is one that takes them again", async () => {
+test("the probe detects a disk that rejects writes, and its recovery", async () => {
   const dir = join(temporaryFolder(), "disk");
   const clock = new ManualClock();
   const probe = new DiskProbe(dir, clock);
@@ -117,7 +117,7 @@ test("a disk that takes no writes is noticed, and so is one that takes them agai
     );
   expect(await ask()).toBe("gone");
   mkdirSync(dir);
-  // Many who ask cost the disk no more than one.
+  // The result is cached, so many callers cost only one write.
   clock.jump(4_999);
   expect(await ask()).toBe("gone");
   clock.jump(1);
@@ -131,13 +131,13 @@ test("a disk that takes no writes is noticed, and so is one that takes them agai
 });
 
 test.skipIf(process.platform === "win32")(
-  "a disk that hangs is asked once, and is no good until it answers",
+  "a hung disk is probed once and fails until it responds",
   async () => {
     const dir = temporaryFolder();
     const clock = new ManualClock();
     const probe = new DiskProbe(dir, clock);
     const path = join(dir, "disk-probe");
-    // Nobody can write to a pipe before somebody reads from it.
+    // A write to a FIFO blocks until it has a reader.
     execFileSync("mkfifo", [path]);
     let opened = 0;
     const askTwice = async () => {
@@ -153,10 +153,10 @@ test.skipIf(process.platform === "win32")(
       if (name === "open") opened += 1;
       return undefined;
     });
-    // Each would take a thread of the process until the disk answers.
+    // Each open would occupy one of the process's threads until the disk responds.
     expect(opened).toBe(1);
     const reader = await open(path, constants.O_RDONLY | constants.O_NONBLOCK);
-    // Whoever writes to it now has come to an end, one way or the other.
+    // The blocked writer now finishes, one way or another.
     await expect(probe.probe()).rejects.toThrow();
     await reader.close();
     rmSync(path);

@@ -1,5 +1,5 @@
-// What browsers, probes and operators get over HTTP: files that are read once and sent again only when they are others, and pages that
-// only some may see. A server of this test on this machine.
+// What browsers, probes and operators get over HTTP: files that are read once and resent only when changed, and pages with
+// restricted access. The tests start their own local server.
 
 import { createServer } from "node:http";
 import type { AddressInfo } from "node:net";
@@ -11,7 +11,7 @@ import type { NodeHandler } from "../../src/rpc/adapters/pages.js";
 import { ServiceError } from "../../src/services/connect-errors.js";
 import { RecordingLogger } from "../transport/support/doubles.js";
 
-/** Returns how to ask the handler: what it answers, with these of its headers. */
+/** Serves the handler, and returns a function that sends a request and returns its status, body and headers. */
 async function serve(handler: NodeHandler) {
   const server = createServer(handler);
   await new Promise<void>((resolve) => server.listen(0, "127.0.0.1", resolve));
@@ -27,7 +27,7 @@ async function serve(handler: NodeHandler) {
   };
 }
 
-test("a file is read once, also for many at once, and read again when that failed", async () => {
+test("a file is read once for concurrent requests, and reread after a failure", async () => {
   const text = "<p>page</p>".repeat(100);
   let reads = 0;
   let isBroken = true;
@@ -54,10 +54,10 @@ test("a file is read once, also for many at once, and read again when that faile
     expect(headers.get("content-encoding")).toBe(encodings[at] === "identity" ? null : "gzip");
   }
   expect(Object.fromEntries(answers[0]?.headers ?? [])).toMatchObject({
-    // No other site may put the console's buttons under a click.
+    // Prevents clickjacking of the console's buttons.
     "content-security-policy": expect.stringContaining("frame-ancestors 'none'"),
     "x-content-type-options": "nosniff",
-    // Browsers and proxies would keep the script of the version before, or give gzip to who cannot read it.
+    // Otherwise browsers and proxies would keep the previous version's script, or serve gzip to clients that cannot read it.
     "cache-control": "no-cache",
     vary: "accept-encoding",
   });
@@ -75,7 +75,7 @@ test("a file is read once, also for many at once, and read again when that faile
   expect([moved.status, moved.headers.get("location")]).toEqual([308, "page"]);
 });
 
-test("probes are open to all, pages to whom they are meant for, and a page that fails says nothing of why", async () => {
+test("probes are public, pages need authorisation, and failures reveal no details", async () => {
   const logger = new RecordingLogger();
   let refusal: ServiceError | undefined;
   let alive = true;
@@ -105,9 +105,7 @@ test("probes are open to all, pages to whom they are meant for, and a page that 
   expect(await codes()).toEqual([200, 200, 200, 200, 500, 404]);
   expect((await ask("/metrics")).body).not.toContain("secret");
   expect(logger.lines.map(({ level }) => level)).toEqual(["error", "error"]);
-  expect((await ask("/readyz")).headers.get("cache-control"), "a proxy must not answer for it").toBe(
-    "no-store",
-  );
+  expect((await ask("/readyz")).headers.get("cache-control"), "a proxy must not cache it").toBe("no-store");
   alive = false;
   expect(await codes()).toEqual([503, 503, 200, 200, 500, 404]);
   expect((await ask("/livez")).body).toBe("the node has failed: restart it\n");

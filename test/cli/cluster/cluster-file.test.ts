@@ -1,5 +1,5 @@
-// What a local cluster keeps about itself: found again at the second start, and never taken from somebody else's
-// folder. Real folders.
+// A local cluster's cluster.json is reused at the next start, and an unrelated folder is never taken over. These tests use real
+// folders.
 
 import fs, { existsSync, mkdirSync, mkdtempSync, readFileSync, rmSync, writeFileSync } from "node:fs";
 import { tmpdir } from "node:os";
@@ -28,7 +28,7 @@ beforeEach(() => {
 
 afterEach(() => rmSync(parent, { recursive: true }));
 
-test("a first start makes three nodes with an id of their own, a second finds the same", () => {
+test("the first start creates three nodes and a unique id, and the next reuses them", () => {
   const folder = join(parent, "not", "there", "yet");
   const first = openClusterFile(folder, DEFAULT_PORTS);
   expect(first.nodes.map(({ listen, http }) => [listen, http])).toEqual([
@@ -40,11 +40,11 @@ test("a first start makes three nodes with an id of their own, a second finds th
   expect(openClusterFile(join(parent, "other"), DEFAULT_PORTS).clusterId).not.toBe(first.clusterId);
 });
 
-test("an empty folder is as good as none", () => {
+test("an empty folder is treated like a missing one", () => {
   expect(openClusterFile(parent, DEFAULT_PORTS).nodes).toHaveLength(3);
 });
 
-test("other ports are kept, and named when they no longer fit", () => {
+test("custom ports are saved, and conflicting ports are rejected later", () => {
   const made = openClusterFile(join(parent, "data"), { port: 9101, httpPort: 9201 });
   expect(openClusterFile(join(parent, "data"), DEFAULT_PORTS)).toEqual(made);
   expect(openClusterFile(join(parent, "data"), { port: 9101, httpPort: undefined })).toEqual(made);
@@ -57,7 +57,7 @@ test("other ports are kept, and named when they no longer fit", () => {
   }
 });
 
-test("ports that overlap are refused before anything is written", () => {
+test("rejects overlapping ports before writing anything", () => {
   const folder = join(parent, "data");
   expect(() => openClusterFile(folder, { port: 8000, httpPort: undefined })).toThrow(
     expect.objectContaining({
@@ -68,20 +68,20 @@ test("ports that overlap are refused before anything is written", () => {
   expect(existsSync(folder)).toBe(false);
 });
 
-test("a folder with other things in it is refused and stays as it is", () => {
+test("rejects a folder with unrelated files and leaves it unchanged", () => {
   for (const name of ["letter.txt", "cluster.json.tmp"]) writeFileSync(join(parent, name), "dear");
   expect(() => openClusterFile(parent, DEFAULT_PORTS)).toThrow(/choose another folder with --data/);
   expect(existsSync(join(parent, "cluster.json"))).toBe(false);
 });
 
-test("a file in the folder's place is refused", () => {
+test("rejects a path that is a file", () => {
   const file = join(parent, "file");
   writeFileSync(file, "");
   expect(() => openClusterFile(file, DEFAULT_PORTS)).toThrow(/is not a folder/);
 });
 
 test.each(["", "{}", "[1]", '{"format":2,"clusterId":"x","nodes":[]}', "\0\0"])(
-  "a cluster.json that says %j is refused and stays as it is",
+  "rejects a cluster.json containing %j and leaves it unchanged",
   (content) => {
     const path = join(parent, "cluster.json");
     writeFileSync(path, content);
@@ -93,15 +93,15 @@ test.each(["", "{}", "[1]", '{"format":2,"clusterId":"x","nodes":[]}', "\0\0"])(
 const NODE = { id: 1, listen: "h:1", http: "h:2" };
 
 test.each<[string, object]>([
-  ["another format", { format: 2 }],
+  ["an unknown format", { format: 2 }],
   ["no id", { clusterId: undefined }],
   ["two nodes", { nodes: [NODE, NODE] }],
   ["four nodes", { nodes: [NODE, NODE, NODE, NODE] }],
-  ["a node that is none", { nodes: [NODE, NODE, null] }],
-  ["a node whose id is no whole number", { nodes: [NODE, NODE, { ...NODE, id: 1.5 }] }],
+  ["a null node", { nodes: [NODE, NODE, null] }],
+  ["a non-integer node id", { nodes: [NODE, NODE, { ...NODE, id: 1.5 }] }],
   ["a node without an address", { nodes: [NODE, NODE, { ...NODE, listen: undefined }] }],
-  ["a node without an address for HTTP", { nodes: [NODE, NODE, { ...NODE, http: undefined }] }],
-])("a cluster.json with %s is refused, though all else is right", (_, wrong) => {
+  ["a node without an HTTP address", { nodes: [NODE, NODE, { ...NODE, http: undefined }] }],
+])("rejects an otherwise valid cluster.json with %s", (_, wrong) => {
   const cluster = { clusterId: "c", nodes: [NODE, NODE, NODE] };
   const found = (changed: object) => {
     writeFileSync(join(parent, "cluster.json"), JSON.stringify({ format: 1, ...cluster, ...changed }));
@@ -111,7 +111,7 @@ test.each<[string, object]>([
   expect(() => found(wrong)).toThrow(expect.objectContaining({ exitStatus: 1, reason: "foreignData" }));
 });
 
-test("a cluster.json is there as a whole or not at all, and is not written again", () => {
+test("cluster.json is written atomically and only once", () => {
   const made = openClusterFile(join(parent, "made"), DEFAULT_PORTS);
   const write = fs.writeFileSync;
   replace(fs, "writeFileSync", (path: string, text: string) => {
@@ -126,14 +126,14 @@ test("a cluster.json is there as a whole or not at all, and is not written again
   expect(findCluster(folder, DEFAULT_PORTS).nodes).toHaveLength(3);
 });
 
-test("a start that was cut short while it wrote is made good by the next", () => {
+test("recovers from a start that was interrupted while writing", () => {
   const folder = join(parent, "data");
   mkdirSync(folder);
   writeFileSync(join(folder, "cluster.json.tmp"), "{");
   expect(openClusterFile(folder, DEFAULT_PORTS).nodes).toHaveLength(3);
 });
 
-test("nothing is written before the cluster is saved, and a folder that cannot be made is named", () => {
+test("writes nothing until saving, and reports a folder that cannot be created", () => {
   const folder = join(parent, "data");
   const cluster = findCluster(folder, DEFAULT_PORTS);
   expect(existsSync(folder)).toBe(false);
@@ -142,7 +142,7 @@ test("nothing is written before the cluster is saved, and a folder that cannot b
   expect(() => saveCluster(join(file, "data"), cluster)).toThrow(/cannot be written .*choose another folder/);
 });
 
-test("a folder that a file system calls missing and cannot make, as /proc does, is named too", ({ skip }) => {
+test("reports a folder whose creation fails with ENOENT, as in /proc", ({ skip }) => {
   skip(process.platform !== "linux", "only Linux has /proc");
   const cluster = findCluster("/proc/placement", DEFAULT_PORTS);
   expect(() => saveCluster("/proc/placement/data", cluster)).toThrow(/cannot be written \(ENOENT/);

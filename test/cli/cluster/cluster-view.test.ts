@@ -1,5 +1,5 @@
-// What a local cluster looks like: redrawn in place on a terminal, one line per change elsewhere. The screen is a
-// string, on which the control sequences of a terminal are played.
+// A local cluster's display is redrawn in place on a terminal, and prints one line per change elsewhere. The test screen applies
+// terminal control sequences to a string.
 
 import { describe, expect, test } from "vitest";
 import { ClusterDisplay, type NodeView } from "../../../src/cli/cluster/cluster-view.js";
@@ -29,7 +29,7 @@ class TestScreen {
     this.written.push(text);
   }
 
-  /** What stands on the screen after everything that was written. */
+  /** The lines visible after all writes so far. */
   get lines(): string[] {
     const lines = [""];
     for (const part of this.written.join("").split(CONTROL)) {
@@ -42,8 +42,8 @@ class TestScreen {
   }
 }
 
-describe("on a terminal", () => {
-  test("each node has one line with its role, term, commit and applied, which is redrawn in place", () => {
+describe("terminal output", () => {
+  test("redraws one line per node with its role, term, commit and applied index", () => {
     const screen = new TestScreen(true);
     const display = new ClusterDisplay(screen);
     display.show([{ kind: "silent", id: 1 }, { kind: "silent", id: 2 }, killed], 0);
@@ -65,31 +65,31 @@ describe("on a terminal", () => {
     expect(screen.written.length).toBe(before);
   });
 
-  test("text that stays goes above the nodes' lines", () => {
+  test("permanent text is printed above the nodes' lines", () => {
     const screen = new TestScreen(true);
     const display = new ClusterDisplay(screen);
     display.show([leader(1)], 0);
     display.print("one", "two");
-    expect(screen.lines, "they are back at once").toHaveLength(4);
+    expect(screen.lines, "the nodes' lines are redrawn at once").toHaveLength(4);
     display.show([leader(1, 3n)], 500);
     expect(screen.lines.slice(0, 2)).toEqual(["one", "two"]);
     expect(screen.lines).toHaveLength(4);
   });
 
-  test("a line never wraps, so that the next redraw begins in the right row", () => {
+  test("lines never wrap, so that the next redraw starts in the right row", () => {
     const screen = new TestScreen(true, 20);
     new ClusterDisplay(screen).show([leader(1), follower(2), killed], 0);
     expect(Math.max(...screen.lines.map((line) => line.length))).toBe(19);
   });
 
-  test("lines that are cut are not redrawn for what is not seen of them", () => {
+  test("does not redraw for a change in the truncated part of a line", () => {
     const screen = new TestScreen(true, 20);
     const display = new ClusterDisplay(screen);
     for (const term of [2n, 3n]) display.show([leader(1, term)], 0);
     expect(screen.written).toHaveLength(1);
   });
 
-  test("after the end the last lines stay", () => {
+  test("the last lines remain after finish()", () => {
     const screen = new TestScreen(true);
     const display = new ClusterDisplay(screen);
     display.show([leader(1)], 0);
@@ -99,7 +99,7 @@ describe("on a terminal", () => {
   });
 });
 
-describe("in a pipe", () => {
+describe("piped output", () => {
   test("a line is written when a role or a term changes, without control sequences", () => {
     const screen = new TestScreen(false);
     const display = new ClusterDisplay(screen);
@@ -114,15 +114,15 @@ describe("in a pipe", () => {
   test.each<[string, NodeView, NodeView]>([
     ["the role", follower(3), leader(3)],
     ["the term", leader(3), leader(3, 3n)],
-    ["why it does not respond", { kind: "silent", id: 3 }, killed],
-  ])("it is enough that %s of one node changes", (_, before, after) => {
+    ["the reason for not responding", { kind: "silent", id: 3 }, killed],
+  ])("writes a line when only %s changes on one node", (_, before, after) => {
     const screen = new TestScreen(false);
     const display = new ClusterDisplay(screen);
     for (const node of [before, after]) display.show([follower(1), node], 0);
     expect(screen.written).toHaveLength(2);
   });
 
-  test("a cluster at rest is not told again, and text that stays is written as it is", () => {
+  test("an idle cluster is not printed again, and permanent text is written unchanged", () => {
     const screen = new TestScreen(false);
     const display = new ClusterDisplay(screen);
     display.show([leader(1)], 0);
@@ -131,7 +131,7 @@ describe("in a pipe", () => {
     expect(screen.written).toEqual(["node 1 leader term 2 commit 5 applied 5\n", "one\ntwo\n"]);
   });
 
-  test("the time until progress is written begins anew with every line", () => {
+  test("every line restarts the progress interval", () => {
     const screen = new TestScreen(false);
     const display = new ClusterDisplay(screen);
     display.show([follower(1)], 0);
@@ -140,7 +140,7 @@ describe("in a pipe", () => {
     expect(screen.written).toHaveLength(2);
   });
 
-  test("progress alone is written now and then, not at every look", () => {
+  test("progress alone is written periodically, not at every poll", () => {
     const screen = new TestScreen(false);
     const display = new ClusterDisplay(screen);
     for (let at = 0; at < 20_000; at += 500) display.show([leader(1, 2n, BigInt(at))], at);

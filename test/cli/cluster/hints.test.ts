@@ -1,4 +1,5 @@
-// Commands that are printed to be pasted: they are called as this one was, name the right cluster, and keep odd folders whole.
+// Commands printed for pasting use the same invocation as the running one, address the right cluster, and quote unusual folder
+// names.
 
 import { execFileSync } from "node:child_process";
 import { writeFileSync } from "node:fs";
@@ -24,7 +25,7 @@ test.each([
   ["/shop/node_modules/.bin/placement-center", "npx placement-center"],
   [join(process.cwd(), "dist", "cli", "main.js"), "node dist/cli/main.js"],
   ["/some where/main.js", "node '/some where/main.js'"],
-])("called as %s, it is called again as %s", (script, own) => {
+])("when invoked as %s, examples use %s", (script, own) => {
   calledAs(script);
   const lines = exampleCommands(newCluster());
   expect(lines).toContain(`  ${own} put greeting hello`);
@@ -33,7 +34,7 @@ test.each([
   );
 });
 
-test("every example reaches the cluster at its own ports", () => {
+test("every example uses the cluster's own ports", () => {
   calledAs("/usr/bin/placement-center");
   const lines = exampleCommands(findCluster("no/such/folder", { port: 17_001, httpPort: 9_201 }));
   const at = "--endpoints 127.0.0.1:17001,127.0.0.1:17002,127.0.0.1:17003";
@@ -46,7 +47,7 @@ test("every example reaches the cluster at its own ports", () => {
   ]);
 });
 
-test("a node is started again in its own folder, whatever that is called", () => {
+test("the restart command uses the node's folder and quotes its name", () => {
   calledAs("/usr/bin/placement-center");
   const cluster = newCluster();
   const command = restartCommand(cluster, 2, "it's $HOME");
@@ -60,7 +61,7 @@ test("a node is started again in its own folder, whatever that is called", () =>
   expect(after("--members")).toBe("1=127.0.0.1:7001,2=127.0.0.1:7002,3=127.0.0.1:7003");
 });
 
-test("the demonstration's records are the packages of a lock file, and nothing else is taken for one", () => {
+test("the demo reads a lock file's packages as records and rejects other files", () => {
   const records = readLockFile("package-lock.json");
   const [own] = records;
   expect(own?.key).toBe("(this project)");
@@ -72,7 +73,7 @@ test("the demonstration's records are the packages of a lock file, and nothing e
     expect(() => readLockFile(file)).toThrow(wrongUsage("cannot be read as a package-lock.json"));
   }
   const file = join(temporaryFolder(onTestFinished), "package-lock.json");
-  // As some editors save it.
+  // Some editors add a byte order mark.
   writeFileSync(file, '\uFEFF{"packages":{"a":1}}');
   expect(readLockFile(file)).toEqual([{ key: "a", value: new TextEncoder().encode("1") }]);
   for (const text of ["{}", "null", "7", '{"packages":null}', '{"packages":"some"}']) {

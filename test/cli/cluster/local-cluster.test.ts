@@ -1,4 +1,4 @@
-// `placement-center cluster` with stand-ins for its processes: what it tells of them, and how it ends when they do not do as they should.
+// `placement-center cluster` with fake processes: the events it reports, and how it exits when nodes misbehave.
 
 import { join } from "node:path";
 import { createRouterTransport } from "@connectrpc/connect";
@@ -16,7 +16,10 @@ afterEach(() => {
   vi.restoreAllMocks();
 });
 
-/** Node 1 leads. @param on is told of each event, and may do something about it */
+/**
+ * Runs a cluster in which node 1 leads.
+ * @param on is called for each event and may react to it
+ */
 async function run(behaviour: Behaviour, on: (event: string) => void) {
   const nodes = standInForNodes(behaviour);
   const [port = 0, , , httpPort = 0] = await freePorts(6);
@@ -36,7 +39,7 @@ async function run(behaviour: Behaviour, on: (event: string) => void) {
   const status = await runProgram(["cluster", ...place, ...ports, "--json"], {
     line: (text) => {
       const { event }: { event: string } = JSON.parse(text);
-      // It looks at its nodes as often as it finds the time.
+      // The number of polls depends on timing.
       if (events.at(-1) !== event) events.push(event);
       on(event);
     },
@@ -51,7 +54,7 @@ const stopWhenReady = (event: string) => {
   if (event === "ready") process.emit("SIGHUP", "SIGHUP");
 };
 
-test("all nodes stop when it is told to", async () => {
+test("a signal stops all nodes", async () => {
   expect(await run({}, stopWhenReady)).toEqual({
     status: ExitStatus.ok,
     events: ["nodes", "ready", "stopping", "stopped"],
@@ -60,7 +63,7 @@ test("all nodes stop when it is told to", async () => {
   });
 });
 
-test("where one cannot start, the others do not go on", async () => {
+test("kills all nodes if one cannot start", async () => {
   const started: Behaviour["started"] = (node) => {
     if (node.id === 2) node.say({ kind: "failed", message: "no room", exitStatus: 1 });
     else node.say({ kind: "listening" });
@@ -70,21 +73,21 @@ test("where one cannot start, the others do not go on", async () => {
   expect(notes).toContain("node 2 could not start: no room");
 });
 
-test("one that does not stop within ten seconds is killed, and named", async () => {
+test("kills and reports a node that does not stop within ten seconds", async () => {
   vi.useFakeTimers({ toFake: ["setTimeout", "clearTimeout"] });
   const stopped: Behaviour["stopped"] = (node) => {
     if (node.id !== 2) node.end(0);
   };
   const { status, notes, endings } = await run({ stopped }, (event) => {
     stopWhenReady(event);
-    // When the others have ended.
+    // Waits until the other nodes have exited.
     if (event === "stopping") setImmediate(() => setImmediate(() => vi.advanceTimersByTime(10_000)));
   });
   expect([status, endings]).toEqual([ExitStatus.failed, [0, "SIGKILL", 0]]);
   expect(notes).toContain("node 2 did not stop in time and had to be killed");
 });
 
-test("who asks twice does not wait for them", async () => {
+test("a second signal kills the nodes without waiting", async () => {
   vi.useFakeTimers({ toFake: ["setTimeout", "clearTimeout", "performance"] });
   const { status, events, endings } = await run({ stopped: () => {} }, (event) => {
     stopWhenReady(event);
@@ -97,7 +100,7 @@ test("who asks twice does not wait for them", async () => {
   expect([status, events.at(-1), endings]).toEqual([0, "stopped", ["SIGKILL", "SIGKILL", "SIGKILL"]]);
 });
 
-test("each that dies is told, and it fails when none is left", async () => {
+test("reports each node that dies, and fails when none is left", async () => {
   const nodes: StandIn[] = [];
   const started: Behaviour["started"] = (node) => {
     nodes.push(node);

@@ -1,4 +1,4 @@
-// Ports for processes that are started a moment later.
+// Finding free ports for processes that start shortly afterwards.
 
 import { createServer } from "node:net";
 import { expect, onTestFinished, test, vi } from "vitest";
@@ -7,7 +7,7 @@ import { findFreePorts, listenProblem } from "../../../src/cli/processes/ports.j
 import { freePorts } from "../../support/ports.js";
 import { standInForPorts } from "../stand-ins.js";
 
-test("free ports are different, can be had, and are none that an outgoing connection may take", async () => {
+test("free ports are distinct, available and below the ephemeral range", async () => {
   const ports = await findFreePorts("127.0.0.1", 50);
   expect(new Set(ports).size).toBe(50);
   expect(Math.max(...ports)).toBeLessThan(32_768);
@@ -18,7 +18,7 @@ test("free ports are different, can be had, and are none that an outgoing connec
   expect(await listenProblem("127.0.0.1", port)).toBe("EADDRINUSE");
 });
 
-test("a local cluster is not started where another program has any of its ports", async () => {
+test("a local cluster does not start if any of its ports is in use", async () => {
   const ports = await freePorts(6);
   const [listen, http] = [ports.slice(0, 3), ports.slice(3)].map((some) =>
     some.map((port) => `127.0.0.1:${port}`),
@@ -33,7 +33,7 @@ test("a local cluster is not started where another program has any of its ports"
   }
 });
 
-test("a port that is in use or was drawn before is passed over, and those that are found are free again", async () => {
+test("skips used and duplicate ports, and releases the ports it finds", async () => {
   const open = standInForPorts((port) => (port === 22_000 ? "EADDRINUSE" : undefined));
   const random = vi.spyOn(Math, "random");
   onTestFinished(() => random.mockRestore());
@@ -42,7 +42,7 @@ test("a port that is in use or was drawn before is passed over, and those that a
   expect([...open]).toEqual([]);
 });
 
-test("where none can be had, that is said at once, and not put down to another program", async () => {
+test("EACCES fails at once and is not blamed on another program", async () => {
   standInForPorts(() => "EACCES");
   await expect(findFreePorts("h", 1)).rejects.toThrow(/^cannot listen on h:\d+: EACCES/);
   await expect(refuseUsedPorts([{ id: 1, listen: "h:80", http: "h:81" }])).rejects.toMatchObject({

@@ -1,4 +1,4 @@
-// The processes of a local cluster, as stand-ins: with what each is started, and what is seen of it.
+// A local cluster with fake processes: how each node is started and monitored.
 
 import { getEventListeners } from "node:events";
 import { readdirSync } from "node:fs";
@@ -22,7 +22,7 @@ afterEach(() => {
 const NODES = [1, 2, 3].map((id) => ({ id, listen: `h:${id}`, http: `web:${id}` }));
 const FIGURES = { term: 5n, commit: 7n, applied: 6n };
 
-/** `answering`: which node answers at an address, whatever runs. */
+/** `answering` maps each address to the node that responds there, regardless of which processes run. */
 async function start(behaviour: Behaviour = {}) {
   simulateTime();
   const nodes = standInForNodes(behaviour);
@@ -39,7 +39,7 @@ async function start(behaviour: Behaviour = {}) {
   return { cluster, folder, nodes, answering, asked };
 }
 
-test("each node has its own addresses, folder and log, and all begin with the same members", async () => {
+test("nodes have their own addresses, folder and log, and the same initial members", async () => {
   const { folder, nodes } = await start();
   expect(nodes.map(({ args }) => args)).toEqual(
     NODES.map(({ id, listen, http }) => [
@@ -50,7 +50,7 @@ test("each node has its own addresses, folder and log, and all begin with the sa
   expect(readdirSync(join(folder, "logs"))).toEqual(NODES.map(({ id }) => `node-${id}.jsonl`));
 });
 
-test("where the last one cannot start, the others have ended when that is told", async () => {
+test("if the last node cannot start, the others exit before the error is thrown", async () => {
   const ended: number[] = [];
   const started: Behaviour["started"] = (node) => {
     node.child.once("exit", () => ended.push(node.id));
@@ -60,7 +60,7 @@ test("where the last one cannot start, the others have ended when that is told",
   expect(ended).toEqual([1, 2, 3]);
 });
 
-test("a node is shown as it answers, also when it was started again by hand; if it does not, as its process is", async () => {
+test("shows a node's metrics if it responds, and its process state otherwise", async () => {
   const { cluster, nodes, answering, asked } = await start();
   const running = (id: number) => ({ kind: "running", id, role: "follower", ...FIGURES });
   expect(await cluster.nodeViews()).toEqual([1, 2, 3].map(running));
@@ -75,13 +75,13 @@ test("a node is shown as it answers, also when it was started again by hand; if 
   ]);
 });
 
-test("another node that answers at its address is not taken for it", async () => {
+test("ignores a response from a different node at the same address", async () => {
   const { cluster, answering } = await start();
   answering.set("h:1", 9);
   expect((await cluster.nodeViews())[0]).toEqual({ kind: "silent", id: 1 });
 });
 
-test("one that ends unasked, however cleanly, is told with its log, and the others go on until they are stopped, with nothing left", async () => {
+test("reports an unexpected exit with its log, and keeps the other nodes running", async () => {
   const { cluster, folder, nodes } = await start();
   const died = vi.fn();
   cluster.onUnexpectedExit(died);
@@ -96,7 +96,7 @@ test("one that ends unasked, however cleanly, is told with its log, and the othe
   expect(getEventListeners(signal, "abort")).toEqual([]);
 });
 
-test("nodes have ten seconds to stop, all at the same time", async () => {
+test("nodes stop concurrently, with a ten-second timeout", async () => {
   const { cluster, nodes } = await start({ stopped: () => {} });
   const killed = cluster.stop(new AbortController().signal);
   await vi.advanceTimersByTimeAsync(9_999);
@@ -109,21 +109,18 @@ test("nodes have ten seconds to stop, all at the same time", async () => {
 test.each([
   ["between two looks", [0, 500, 1_000]],
   ["during a look", [0, 500]],
-])(
-  "it is looked at once in every period, and no more as soon as it is told so %s",
-  async (when, expected) => {
-    const { cluster } = await start();
-    const over = new AbortController();
-    vi.spyOn(cluster, "nodeViews").mockImplementation(async () => {
-      if (when === "during a look" && performance.now() >= 1_000) over.abort();
-      return [];
-    });
-    const seenAtMs: number[] = [];
-    const watched = watchCluster(cluster, 500, over.signal, () => {
-      if (seenAtMs.push(performance.now()) > 3) over.abort();
-    });
-    await vi.advanceTimersByTimeAsync(1_200);
-    over.abort();
-    expect([await soon(watched.then(() => "ended")), seenAtMs]).toEqual(["ended", expected]);
-  },
-);
+])("polls once per period and stops at once when aborted %s", async (when, expected) => {
+  const { cluster } = await start();
+  const over = new AbortController();
+  vi.spyOn(cluster, "nodeViews").mockImplementation(async () => {
+    if (when === "during a look" && performance.now() >= 1_000) over.abort();
+    return [];
+  });
+  const seenAtMs: number[] = [];
+  const watched = watchCluster(cluster, 500, over.signal, () => {
+    if (seenAtMs.push(performance.now()) > 3) over.abort();
+  });
+  await vi.advanceTimersByTimeAsync(1_200);
+  over.abort();
+  expect([await soon(watched.then(() => "ended")), seenAtMs]).toEqual(["ended", expected]);
+});

@@ -1,4 +1,4 @@
-// `placement-center bench` on a store of a few lines: what load it makes, what it tells, and what becomes of its keys.
+// `placement-center bench` against a minimal store: its load, its report and the cleanup of its keys.
 
 import { Code, ConnectError, createRouterTransport, type ServiceImpl } from "@connectrpc/connect";
 import { afterEach, beforeEach, expect, test, vi } from "vitest";
@@ -25,7 +25,7 @@ const refuse = (code = Code.PermissionDenied): never => {
   throw new ConnectError("no", code);
 };
 
-/** @returns the keys that transactions have left */
+/** @returns the keys that transactions have left in the store */
 function storeWith(answers: Partial<ServiceImpl<typeof KvService>>): ReadonlySet<string> {
   const keys = new Set<string>();
   const node = createRouterTransport(({ service }) =>
@@ -50,7 +50,7 @@ function storeWith(answers: Partial<ServiceImpl<typeof KvService>>): ReadonlySet
 const bench = (options: string) =>
   inTime(runInProcess(...`bench -e h:1 --keys 3 --reads 0 ${options}`.split(" ")));
 
-test("the load has as many operations at once as it was told, on keys that no other run has", async () => {
+test("keeps the requested number of operations in flight, on keys unique to the run", async () => {
   const written: { key: string; bytes: number; atOnce: number }[] = [];
   let atOnce = 0;
   storeWith({
@@ -70,7 +70,7 @@ test("the load has as many operations at once as it was told, on keys that no ot
   expect([...new Set(written.map(({ key }) => key))]).toEqual([lastKey, lastKey]);
 });
 
-test("a signal ends the load, whose result is told and whose keys are removed", async () => {
+test("a signal stops the load, prints the result and removes the keys", async () => {
   const keys = storeWith({
     set: () => {
       hangUp();
@@ -81,7 +81,7 @@ test("a signal ends the load, whose result is told and whose keys are removed", 
   expect([status, JSON.parse(lines.join()), keys.size]).toMatchObject([0, { operations: [{ count: 1 }] }, 0]);
 });
 
-test("a second one leaves the keys where they are, and says how to remove them", async () => {
+test("a second signal skips the cleanup and explains how to remove the keys", async () => {
   const keys = storeWith({
     set: () => {
       hangUp();
@@ -95,7 +95,7 @@ test("a second one leaves the keys where they are, and says how to remove them",
   expect([status, [...keys].filter((key) => key.startsWith(prefix)).length]).toEqual([ExitStatus.failed, 3]);
 });
 
-test("keys that were written before others could not be are removed", async () => {
+test("removes the keys already written when the setup fails", async () => {
   const keys = storeWith({});
   const full = new PlacementError("the disk is full", "noSpace", "notApplied", "h:1", undefined);
   vi.spyOn(PlacementClient.prototype, "txn").mockRejectedValueOnce(full);
@@ -103,7 +103,7 @@ test("keys that were written before others could not be are removed", async () =
   expect([status, notes, keys.size]).toEqual([ExitStatus.failed, "error: the disk is full", 0]);
 });
 
-test("who could write no key is not told to remove any", async () => {
+test("does not suggest a cleanup if no key could be written", async () => {
   storeWith({ txn: () => refuse(), range: () => refuse() });
   expect(await bench("--operations 1")).toMatchObject({
     status: ExitStatus.failed,
@@ -111,7 +111,7 @@ test("who could write no key is not told to remove any", async () => {
   });
 });
 
-test("failures of one kind of operation are counted together, and each reason by itself", async () => {
+test("counts failures per operation and per reason", async () => {
   const codes = [Code.PermissionDenied, Code.InvalidArgument, Code.PermissionDenied];
   storeWith({ set: () => refuse(codes.shift()) });
   const { lines } = await bench("--in-flight 1 --operations 3");
@@ -121,7 +121,7 @@ test("failures of one kind of operation are counted together, and each reason by
   );
 });
 
-test("JSON has each latency under its name, and a terminal is shown how far it has come", async () => {
+test("reports each latency percentile in JSON and shows progress on a terminal", async () => {
   let writes = 0;
   storeWith({
     set: () => {

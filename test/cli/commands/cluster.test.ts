@@ -1,4 +1,4 @@
-// `placement-center cluster` with stand-ins for its processes: what it prints for people and for scripts, and what it leaves on disk.
+// `placement-center cluster` with fake processes: its text and JSON output, and the files it leaves.
 
 import { existsSync, readFileSync } from "node:fs";
 import { createServer } from "node:net";
@@ -33,7 +33,7 @@ const clusterIn = (folder: string) => [
   ...["cluster", "--data", folder, "--port", `${port}`, "--http-port", `${httpPort}`],
 ];
 
-/** Node 1 leads from the second look on; node 2 dies at the third, and a signal comes at the fourth. */
+/** Node 1 leads from the second poll on, node 2 dies at the third, and a signal arrives at the fourth. */
 async function live(folder: string, ...options: readonly string[]) {
   simulateTime();
   const nodes = standInForNodes();
@@ -56,7 +56,7 @@ async function live(folder: string, ...options: readonly string[]) {
   return nodes;
 }
 
-test("a script is told once that the cluster is ready, when one node leads, and which node has died", async () => {
+test("--json reports ready once a leader exists, and reports a node's death", async () => {
   const written = recordStream("stdout");
   const folder = newFolder();
   const nodes = await live(relative(".", folder), "--json");
@@ -87,7 +87,7 @@ test("a script is told once that the cluster is ready, when one node leads, and 
   });
 });
 
-test("a person is told what to try, how to bring a node back, and where the data is, as that was typed", async () => {
+test("prints example commands, a restart command and the data folder as given", async () => {
   const written = recordStream("stdout");
   const folder = relative(".", newFolder());
   const [first] = await live(folder);
@@ -110,13 +110,13 @@ test("a person is told what to try, how to bring a node back, and where the data
 test.each([
   [0, "node  role                 term      commit     applied\n"],
   [11, "node  role\n"],
-])("a terminal that says it has %i columns gets a table that fits", async (columns, heading) => {
+])("the table fits a terminal that reports %i columns", async (columns, heading) => {
   const written = recordStream("stdout", { isTTY: true, columns });
   await live(newFolder());
   expect(written.join("")).toContain(heading);
 });
 
-test("a signal while the nodes start stops them in order", async () => {
+test("a signal during startup stops the nodes gracefully", async () => {
   standInForNodes({
     started: (node) => {
       process.emit("SIGHUP", "SIGHUP");
@@ -131,7 +131,7 @@ test("a signal while the nodes start stops them in order", async () => {
   });
 });
 
-test("nodes that the same signal has ended first are no failure", async () => {
+test("succeeds if the same signal stopped the nodes first", async () => {
   simulateTime();
   const nodes = standInForNodes();
   callInMemory(() => {
@@ -143,7 +143,7 @@ test("nodes that the same signal has ended first are no failure", async () => {
   expect([status, lines.at(-1)]).toEqual([ExitStatus.ok, '{"event":"stopped"}']);
 });
 
-test("when all nodes have died, it says where their logs are, and keeps no connection open", async () => {
+test("points to the logs and closes its connections when all nodes have died", async () => {
   simulateTime();
   const nodes = standInForNodes();
   const close = vi.spyOn(ConnectDialer.prototype, "close");
@@ -157,7 +157,7 @@ test("when all nodes have died, it says where their logs are, and keeps no conne
   expect(close).toHaveBeenCalledOnce();
 });
 
-test("where a port is in use, no node is started and no folder is made", async () => {
+test("starts no node and creates no folder if a port is in use", async () => {
   const nodes = standInForNodes({ started: (node) => node.end(1) });
   const other = createServer();
   await new Promise<void>((resolve) => other.listen(httpPort + 2, "127.0.0.1", resolve));

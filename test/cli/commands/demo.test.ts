@@ -1,4 +1,4 @@
-// `placement-center demo` for people: what it prints around its story, and what ends it early.
+// The text output of `placement-center demo`, and what stops it early.
 
 import { writeFileSync } from "node:fs";
 import { join } from "node:path";
@@ -11,7 +11,7 @@ import { runInProcess } from "../recorded-output.js";
 
 const CONTENT = "\nNo acknowledged write was lost.";
 
-/** @param happened is told of each start and each change of members */
+/** @param happened is called at each start and each membership change */
 async function demo(troubles: Troubles, happened = () => {}) {
   new SharedStore(1, happened, troubles);
   const file = join(temporaryFolder(onTestFinished), "package-lock.json");
@@ -23,7 +23,7 @@ async function demo(troubles: Troubles, happened = () => {}) {
   return ran;
 }
 
-test("the story is followed by its figures, and by the word that nothing was lost", async () => {
+test("ends with a summary and confirms that no write was lost", async () => {
   const { status, lines, notes } = await demo({});
   expect([status, notes]).toEqual([ExitStatus.ok, ""]);
   expect([lines[0], ...lines.slice(-2)]).toEqual([
@@ -33,17 +33,17 @@ test("the story is followed by its figures, and by the word that nothing was los
   ]);
 });
 
-test("that word is not said when something was", async () => {
+test("fails without that confirmation if a write was lost", async () => {
   const { status, lines } = await demo({ loss: (_, key) => (key === "r0" ? "" : undefined) });
   expect([status, lines.at(-1)]).toEqual([ExitStatus.failed, expect.stringContaining("\nlost: 1\n")]);
 });
 
-test("a signal ends it", async () => {
+test("a signal stops the demo", async () => {
   const { status, notes } = await demo({}, () => void process.emit("SIGHUP", "SIGHUP"));
   expect([status, notes]).toEqual([ExitStatus.failed, expect.stringContaining("stopped")]);
 });
 
-test("it takes two minutes at most", async () => {
+test("times out after two minutes", async () => {
   const timeout = vi.spyOn(AbortSignal, "timeout").mockReturnValueOnce(AbortSignal.abort());
   const { status, notes } = await demo({});
   expect([status, notes]).toEqual([ExitStatus.failed, expect.stringContaining("stopped")]);

@@ -1,4 +1,4 @@
-// `placement-center lock` with stand-ins for the store and the command: how long it waits, and what it does in which order.
+// `placement-center lock` with a fake store and a fake command: its timeouts and the order of its steps.
 
 import childProcess, { ChildProcess, type SpawnOptions } from "node:child_process";
 import tty from "node:tty";
@@ -33,7 +33,7 @@ interface Entry {
   readonly leaseId: bigint;
 }
 
-/** A store whose other keys stay as they are, and a command that ends with 9. */
+/** Sets up a store whose other keys never change, and a command that exits with status 9. */
 function surround(others: readonly Entry[] = [], onWait = () => {}, grantMs = 0) {
   const steps: string[] = [];
   const started: SpawnOptions[] = [];
@@ -84,18 +84,18 @@ function surround(others: readonly Entry[] = [], onWait = () => {}, grantMs = 0)
 const lock = (...options: readonly string[]) =>
   inTime(runInProcess("lock", "jobs", "-e", "h:1", ...options, "--", "work", "--json", "-V"));
 
-/** Above the ids that systems give out. */
+/** Higher than any process id that systems assign. */
 const NO_PROCESS = 2 ** 30;
 const HOLDER = { key: "jobs/the\nfirst", leaseId: 4n };
 const WAITING = 'jobs: waiting until the holder of "jobs/the\\nfirst" releases the lock';
 
-test("the command gets its own options, and the lock is released when it has ended, before anything else does", async () => {
+test("passes options to the command and releases the lock after it exits", async () => {
   const { steps } = surround();
   expect(await lock()).toEqual({ status: 9, lines: [], notes: "jobs: locked at revision 8" });
   expect(steps).toEqual(["started work --json -V", "ended", "released"]);
 });
 
-test("with --json, the lock is told beside the output of the command, with its fencing token", async () => {
+test("--json reports the lock and its fencing token on standard error", async () => {
   surround();
   const { lines, notes } = await lock("--json");
   expect([lines, JSON.parse(notes)]).toEqual([
@@ -110,15 +110,18 @@ test.each([
   ["linux", 1, false],
   ["linux", 2, false],
   ["win32", undefined, false],
-])("on %s, with a terminal at %s, it has a session of its own: %s", async (platform, terminal, detached) => {
-  const { started } = surround();
-  replace(tty, "isatty", (descriptor: number) => descriptor === terminal);
-  replace(process, "platform", platform);
-  await lock();
-  expect(started).toMatchObject([{ detached }]);
-});
+])(
+  "on %s with a terminal on descriptor %s, the command is detached: %s",
+  async (platform, terminal, detached) => {
+    const { started } = surround();
+    replace(tty, "isatty", (descriptor: number) => descriptor === terminal);
+    replace(process, "platform", platform);
+    await lock();
+    expect(started).toMatchObject([{ detached }]);
+  },
+);
 
-test("--wait-ms is how long a lock is waited for, and the place in its queue is given up then", async () => {
+test("leaves the queue when --wait-ms elapses", async () => {
   const { steps } = surround([{ key: "jobs/a-note", leaseId: 0n }, HOLDER]);
   expect(await lock("--wait-ms", "600")).toEqual({
     status: ExitStatus.refused,
@@ -129,28 +132,31 @@ test("--wait-ms is how long a lock is waited for, and the place in its queue is 
   expect(steps).toEqual(["released"]);
 });
 
-test("--wait-ms 0 takes a lock that is free, however slowly the cluster answers", async () => {
+test("--wait-ms 0 acquires a free lock even on a slow cluster", async () => {
   surround([], () => {}, 200);
   expect((await lock("--wait-ms", "0")).status).toBe(9);
 });
 
-test("the holder of a lock whose name begins alike is not blamed for a slow cluster", async () => {
+test("does not blame a similarly named lock for a slow cluster", async () => {
   surround([{ key: "jobs-2/first", leaseId: 4n }], () => {}, 200);
   expect(await lock("--wait-ms", "100")).toMatchObject({ status: ExitStatus.unavailable });
 });
 
-test.each([[[]], [["--wait-ms", "60000"]]])("a signal ends the waiting, and is told: %j", async (options) => {
-  const { steps } = surround([HOLDER], () => void process.emit("SIGHUP", "SIGHUP"));
-  expect(await lock(...options)).toEqual({
-    status: 128 + 1,
-    lines: [],
-    notes: `${WAITING}\njobs: not locked: given up`,
-  });
-  expect(steps).toEqual(["released"]);
-  expect(performance.now()).toBeLessThan(1_000);
-});
+test.each([[[]], [["--wait-ms", "60000"]]])(
+  "a signal cancels the wait and is reported: %j",
+  async (options) => {
+    const { steps } = surround([HOLDER], () => void process.emit("SIGHUP", "SIGHUP"));
+    expect(await lock(...options)).toEqual({
+      status: 128 + 1,
+      lines: [],
+      notes: `${WAITING}\njobs: not locked: given up`,
+    });
+    expect(steps).toEqual(["released"]);
+    expect(performance.now()).toBeLessThan(1_000);
+  },
+);
 
-test("a lock that was lost is told by 7, also where the command has ended with 0", async () => {
+test("exits with 7 if the lock was lost, even if the command succeeded", async () => {
   surround();
   replace(childProcess, "spawn", () => {
     const child = new ChildProcess();
@@ -161,7 +167,7 @@ test("a lock that was lost is told by 7, also where the command has ended with 0
   expect((await lock("--ttl-ms", "1000")).status).toBe(ExitStatus.lost);
 });
 
-test("whose key is deleted from the queue queues up again", async () => {
+test("rejoins the queue if its key is deleted", async () => {
   const { steps } = surround();
   const lost = new PlacementError("its key was deleted", "lockLost", "notApplied", undefined, undefined);
   vi.spyOn(PlacementClient.prototype, "lock").mockRejectedValueOnce(lost).mockRejectedValueOnce(lost);
@@ -172,24 +178,21 @@ test("whose key is deleted from the queue queues up again", async () => {
 test.each([
   ["--wait-ms 0", "0", () => {}, ExitStatus.refused],
   ["a signal", "60000", () => void process.emit("SIGHUP", "SIGHUP"), 128 + 1],
-])(
-  "who gives up for %s asks no further whether the lock is still held",
-  async (_, waitMs, onWait, status) => {
-    surround([HOLDER], onWait);
-    const entries = vi.spyOn(PlacementClient.prototype, "entries");
-    expect((await lock("--wait-ms", waitMs)).status).toBe(status);
-    expect(entries).not.toHaveBeenCalled();
-  },
-);
+])("does not check the lock again after %s cancels the wait", async (_, waitMs, onWait, status) => {
+  surround([HOLDER], onWait);
+  const entries = vi.spyOn(PlacementClient.prototype, "entries");
+  expect((await lock("--wait-ms", waitMs)).status).toBe(status);
+  expect(entries).not.toHaveBeenCalled();
+});
 
-test("where nobody answers, --wait-ms is overstepped by a second at most, whatever --deadline-ms says", async () => {
+test("an unreachable cluster overruns --wait-ms by at most 1 s, despite --deadline-ms", async () => {
   callInMemory(() => undefined);
   const { status, notes } = await lock("--wait-ms", "100", "--deadline-ms", "9000");
   expect([status, notes]).toEqual([ExitStatus.unavailable, expect.stringContaining("ECONNREFUSED")]);
   expect(performance.now()).toBeLessThan(1_300);
 });
 
-test("--wait-ms does not end a command that runs: a first signal asks it to end, and a second one kills it", async () => {
+test("a running command outlasts --wait-ms; signals terminate it, then kill it", async () => {
   surround();
   const child = Object.assign(new ChildProcess(), { pid: NO_PROCESS });
   const sent: string[] = [];

@@ -1,4 +1,4 @@
-// `placement-center log-level`: shows and changes what the node in a folder is asked for, and nothing where none runs.
+// `placement-center log-level` shows and changes the level requested of the node that runs in a folder.
 
 import { readdirSync } from "node:fs";
 import { join } from "node:path";
@@ -9,7 +9,7 @@ import { FolderLock } from "../../../src/storage/folder-lock.js";
 import { temporaryFolder } from "../../placement/kv/support.js";
 import { runInProcess } from "../recorded-output.js";
 
-test("the level is shown without being changed, and changed until it is taken back", async () => {
+test("shows, changes and resets the log level", async () => {
   const folder = temporaryFolder(onTestFinished);
   const node = await FolderLock.acquire(folder);
   onTestFinished(() => node.release());
@@ -33,9 +33,9 @@ test("the level is shown without being changed, and changed until it is taken ba
 });
 
 test.each([
-  ["no node runs", "", /^error: no node is running in /],
-  ["there is no folder", "missing", /^error: .*missing cannot be read: ENOENT/],
-])("where %s, nothing is shown or written", async (_, name, message) => {
+  ["no node is running", "", /^error: no node is running in /],
+  ["the folder is missing", "missing", /^error: .*missing cannot be read: ENOENT/],
+])("prints and writes nothing if %s", async (_, name, message) => {
   const folder = temporaryFolder(onTestFinished);
   for (const words of [[], ["debug"]]) {
     expect(await runInProcess("log-level", join(folder, name), ...words)).toEqual({

@@ -1,4 +1,4 @@
-// What the commands of `placement-center log` share: a log is closed however they end, and its faults have a reason for scripts.
+// Behaviour shared by the `placement-center log` commands: they always close the log, and errors have a machine-readable reason.
 
 import { join } from "node:path";
 import { setImmediate as nextTurn } from "node:timers/promises";
@@ -22,7 +22,7 @@ async function folderWithLog(lastIndex: number): Promise<string> {
   return folder;
 }
 
-test.each(["dump", "verify", "stats"])("%s closes the log, also when it cannot print", async (command) => {
+test.each(["dump", "verify", "stats"])("%s closes the log even if printing fails", async (command) => {
   const args = ["log", command, await folderWithLog(3)];
   const { close: closeAtOnce } = LogInspector.prototype;
   const close = vi.spyOn(LogInspector.prototype, "close").mockImplementation(function (this: LogInspector) {
@@ -36,7 +36,7 @@ test.each(["dump", "verify", "stats"])("%s closes the log, also when it cannot p
   expect(close.mock.settledResults.map(({ type }) => type)).toEqual(["fulfilled", "fulfilled"]);
 });
 
-test("what keeps a log from being read is told by its sentence and its code", async () => {
+test("reports an unreadable log with the error's message and code", async () => {
   const folder = await temporaryFolder();
   const fault: unknown = await LogInspector.open(folder).catch((error: unknown) => error);
   const { status, notes } = await runInProcess("log", "verify", folder, "--json");
@@ -45,7 +45,7 @@ test("what keeps a log from being read is told by its sentence and its code", as
   expect(fault).toMatchObject({ code: error.reason, message: error.message });
 });
 
-test("a terminal is shown how much of a long log was read, until the result is there", async () => {
+test("shows progress on a terminal while reading a long log", async () => {
   const folder = await folderWithLog(5_001);
   const shown = recordProgress();
   const { lines } = await runInProcess("log", "verify", folder, "--json");

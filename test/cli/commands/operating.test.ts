@@ -1,4 +1,4 @@
-// Commands of operators that take their time: what they show meanwhile, and what they say in the end.
+// Long-running operator commands: their progress display and their final report.
 
 import { mkdirSync } from "node:fs";
 import { join } from "node:path";
@@ -24,7 +24,7 @@ afterEach(() => {
 
 const run = (line: string) => inTime(runInProcess(...line.split(" "), "-e", "h:1"));
 
-test("leader balance has each figure of a node in its column, and behind them what went wrong", async () => {
+test("leader balance prints a row per node, followed by any error", async () => {
   const processes = [
     { id: 7n, address: "h:1", metrics: { id: 7n }, groups: { running: 2 } },
     { id: 8n, address: "h:2", problem: "it did not respond" },
@@ -49,7 +49,7 @@ test("leader balance has each figure of a node in its column, and behind them wh
   });
 });
 
-test("doctor shows whom it asks, then only what it waits for, and says that in the end if it has waited", async () => {
+test("doctor shows its progress, and reports what it waited for on a timeout", async () => {
   const shown = recordProgress();
   callInMemory(() => {
     if (shown().filter((text) => text.startsWith("waiting")).length === 3) vi.advanceTimersByTime(3_600_000);
@@ -63,7 +63,7 @@ test("doctor shows whom it asks, then only what it waits for, and says that in t
   expect([first, ...new Set(later)]).toEqual(["asking h:1", expect.stringMatching(/^waiting: h:1: /), ""]);
 });
 
-test("what is healthy is not among what doctor has waited for", async () => {
+test("doctor omits healthy findings from its timeout message", async () => {
   const node = createRouterTransport(({ service }) =>
     service(RaftMetricsService, { metrics: () => ({ id: 1n }) }),
   );
@@ -77,7 +77,7 @@ test("what is healthy is not among what doctor has waited for", async () => {
   expect(severities).not.toContain("ok");
 });
 
-test("doctor examines all groups, or the one that is named on each of its members", async () => {
+test("doctor examines all groups, or a named group on each of its members", async () => {
   const processes = [{ id: 1n, address: "h:1", metrics: { id: 1n }, groups: { running: 2 } }];
   const ofHost = createRouterTransport(({ service }) =>
     service(RaftHostService, {
@@ -94,7 +94,7 @@ test("doctor examines all groups, or the one that is named on each of its member
   expect(new Set(looks.map(({ group }) => group))).toEqual(new Set(["7"]));
 });
 
-test("doctor shows what it reads in a folder, of which no group is named, not even 0", async () => {
+test("doctor on a folder shows progress and rejects --group, even 0", async () => {
   const folder = temporaryFolder(onTestFinished);
   const shown = recordProgress();
   expect(await runInProcess("doctor", folder, "--group", "0", "-e", "h:1")).toMatchObject({
@@ -106,7 +106,7 @@ test("doctor shows what it reads in a folder, of which no group is named, not ev
   expect([shown()[0], shown().at(-1)]).toEqual(["reading the log", ""]);
 });
 
-/** Its new member has caught up when it is asked for the third time. */
+/** Sets up a leader whose new learner has caught up by the third promotion attempt. */
 function leaderOfLaggingLearner(): void {
   const membership = { members: [1n, 3n].map((id) => ({ id, address: `h:${id}` })) };
   const changed = () => ({ membership });
@@ -119,7 +119,7 @@ function leaderOfLaggingLearner(): void {
   vi.spyOn(PlacementClient.prototype, "promote").mockRejectedValueOnce(lags).mockRejectedValueOnce(lags);
 }
 
-test("member replace shows what it waits for, and takes that away before it tells the next step", async () => {
+test("member replace clears its progress line before printing the next step", async () => {
   leaderOfLaggingLearner();
   const shown = recordProgress();
   const note = (text: string) => void process.stderr.write(text);
@@ -133,7 +133,7 @@ test("member replace shows what it waits for, and takes that away before it tell
   ]);
 });
 
-test("member replace waits no longer than --wait-ms, and leaves nothing of that on the screen", async () => {
+test("member replace times out after --wait-ms and clears its progress line", async () => {
   leaderOfLaggingLearner();
   const shown = recordProgress();
   expect(await run("member replace 3 --with 4=h:4 --wait-ms 0")).toMatchObject({

@@ -1,4 +1,5 @@
-// What `placement-center snapshot` says of backups: no two figures are alike, and nothing stays open or on the screen.
+// What `placement-center snapshot` reports about backups, and that it leaves no open file or progress line. All numbers differ,
+// so that a mix-up shows.
 
 import { readFileSync } from "node:fs";
 import { join } from "node:path";
@@ -22,14 +23,14 @@ afterEach(() => {
 
 const NODE = ["--id", "7", "--cluster-id", "new", "--members", "7=h:7"];
 
-/** Of two keys, at revision 3. */
+/** Returns a snapshot of two keys at revision 3. */
 async function twoKeys(): Promise<Buffer> {
   const machine = await KvStateMachine.open({ dir: temporaryFolder(onTestFinished) });
   await applyAll(machine, [setCommand(8n, "a", "1"), setCommand(9n, "b", "1"), setCommand(10n, "a", "2")]);
   return snapshotBytes(machine).finally(() => machine.close());
 }
 
-test("each step from saving to restoring tells what the backup holds, and shows how far it has come", async () => {
+test("each step from save to restore reports the backup's contents and its progress", async () => {
   const data = await twoKeys();
   const { folder, file } = await newBackup({}, data);
   const backup = await BackupFile.open(file);
@@ -82,9 +83,9 @@ test("each step from saving to restoring tells what the backup holds, and shows 
   expect(JSON.parse(lines.join())).toMatchObject({ data: `${node}-2`, nodeId: "7", ...contents });
 });
 
-test("status shows all eight digits of a checksum, and says so where a file names no cluster", async () => {
+test("status prints all eight checksum digits and marks an unknown cluster", async () => {
   const { file } = await newBackup();
-  // Status reads no more than the first piece.
+  // The status command reads only the first chunk.
   const body = Buffer.concat([readFileSync(file)], 2 * 1024 ** 2);
   const { file: other } = await newBackup({ clusterId: "", checksum: 0xabc }, body);
   const { lines } = await runInProcess("snapshot", "status", other);
@@ -94,21 +95,18 @@ test("status shows all eight digits of a checksum, and says so where a file name
   ]);
 });
 
-test.runIf(process.platform === "linux")(
-  "status leaves no file open, also one that it cannot read",
-  async () => {
-    for (const [described, expected] of [
-      [undefined, ExitStatus.ok],
-      [{ checksum: 1 }, ExitStatus.failed],
-    ] as const) {
-      const { folder, file } = await newBackup(described);
-      const { status } = await runInProcess("snapshot", "status", file);
-      expect([status, openFiles(folder)]).toEqual([expected, []]);
-    }
-  },
-);
+test.runIf(process.platform === "linux")("status closes the file even if it is unreadable", async () => {
+  for (const [described, expected] of [
+    [undefined, ExitStatus.ok],
+    [{ checksum: 1 }, ExitStatus.failed],
+  ] as const) {
+    const { folder, file } = await newBackup(described);
+    const { status } = await runInProcess("snapshot", "status", file);
+    expect([status, openFiles(folder)]).toEqual([expected, []]);
+  }
+});
 
-test("a fault of the disk is told by its sentence and its code", async () => {
+test("reports a storage fault with its message and code", async () => {
   const { folder, file } = await newBackup();
   const fault = new StorageFault("noSpace", { file: "kv", problem: "it is full", remedy: "make room" });
   vi.spyOn(KvStateMachine, "open").mockRejectedValue(fault);

@@ -1,4 +1,4 @@
-// `placement-center status` where nodes are away, and `--watch` beside a reader that goes.
+// `placement-center status` with unreachable nodes, and `--watch` with an output that closes.
 
 import { once } from "node:events";
 import { createRouterTransport } from "@connectrpc/connect";
@@ -22,7 +22,10 @@ afterEach(() => {
 const status = (options: string) =>
   inTime(runInProcess("status", "--deadline-ms", "100", ...options.split(" ")));
 
-/** At h:1. It ends each watch after one answer, and a signal comes at the third. @returns when it was asked for each */
+/**
+ * Sets up a node at h:1 that ends each watch after one response. A signal arrives at the third watch.
+ * @returns the time at which each watch was requested
+ */
 function oneNode() {
   const watchedAtMs: number[] = [];
   const node = createRouterTransport(({ service }) =>
@@ -38,7 +41,7 @@ function oneNode() {
   return { watchedAtMs, asked };
 }
 
-test("one node that answers is enough, and the others are told beside it", async () => {
+test("succeeds if one node responds, and lists the unreachable ones too", async () => {
   oneNode();
   const ran = await status("-e gone:1,h:1 --json");
   expect([ran.status, ...ran.lines.map((line): unknown => JSON.parse(line))]).toMatchObject([
@@ -48,7 +51,7 @@ test("one node that answers is enough, and the others are told beside it", async
   ]);
 });
 
-test("where none answers, scripts get a line for each all the same, and nothing is watched", async () => {
+test("fails if no node responds, but still prints a JSON line for each", async () => {
   oneNode();
   for (const options of ["", " --watch"]) {
     expect(await status(`-e gone:1,gone:2${options}`)).toMatchObject({ status: 4, lines: [] });
@@ -59,7 +62,7 @@ test("where none answers, scripts get a line for each all the same, and nothing 
   ]);
 });
 
-/** At h:1. It runs group 2, of which it tells nothing when it is asked for that alone. */
+/** Sets up a node at h:1 that runs group 2 but serves no metrics for that group. */
 function nodeWithGroups() {
   const processes = [{ id: 1n, address: "h:1", metrics: { id: 1n }, groups: { running: 2 } }];
   const groups = [{ id: 2n, processId: 1n, state: GroupState.RUNNING, voters: [1n] }];
@@ -70,7 +73,7 @@ function nodeWithGroups() {
   );
 }
 
-test("of nodes with many groups, those that are unhealthy are asked for, and told as text or JSON", async () => {
+test("requests the unhealthy groups of multi-group nodes, and prints text or JSON", async () => {
   const asked = nodeWithGroups();
   expect((await status("-e h:1")).lines[0]).toMatch(/^endpoint /);
   const { lines } = await status("-e h:1 --json");
@@ -78,13 +81,13 @@ test("of nodes with many groups, those that are unhealthy are asked for, and tol
   expect(asked.findLast(({ method }) => method === "Groups")?.request).toMatchObject({ unhealthy: true });
 });
 
-test("a group none of whose members says how it is is shown all the same: its nodes have answered", async () => {
+test("shows a group without metrics as long as its nodes respond", async () => {
   nodeWithGroups();
   const ran = await status("-e h:1 --group 2 --json");
   expect([ran.status, JSON.parse(ran.lines.join())]).toMatchObject([0, { problem: expect.any(String) }]);
 });
 
-test("a signal ends a watch at once and without a word, of nodes that answer and of those that do not", async () => {
+test("a signal ends a watch promptly and silently, even with unreachable nodes", async () => {
   const node = createRouterTransport(({ service }) =>
     service(RaftMetricsService, {
       metrics: () => ({ id: 1n }),
@@ -105,7 +108,7 @@ test("a signal ends a watch at once and without a word, of nodes that answer and
   expect(performance.now()).toBeLessThan(900);
 });
 
-test("a watch that has ended is begun again a second later, of the group that was named", async () => {
+test("restarts an ended watch after one second, for the same group", async () => {
   const { watchedAtMs, asked } = oneNode();
   await status("-e h:1 --watch --group 7");
   const [first = 0] = watchedAtMs;
@@ -115,9 +118,9 @@ test("a watch that has ended is begun again a second later, of the group that wa
 });
 
 test.each([
-  ["has gone", new OutputClosed(), ExitStatus.ok],
+  ["is closed", new OutputClosed(), ExitStatus.ok],
   ["cannot be written", new CommandError(ExitStatus.failed, "no room"), ExitStatus.failed],
-])("a watch whose output %s ends, and listens for no signal any more", async (_, error, expected) => {
+])("a watch whose output %s exits and removes its signal listeners", async (_, error, expected) => {
   const { watchedAtMs } = oneNode();
   const listeners = process.listenerCount("SIGHUP");
   const drained = vi.fn(async () => {}).mockRejectedValueOnce(error);

@@ -1,4 +1,4 @@
-// Values of `put` and `get` are bytes: they come from an argument, a file or standard input, and go out as they are.
+// The values of `put` and `get` are bytes. They come from an argument, a file or standard input, and are printed unchanged.
 
 import { writeFileSync } from "node:fs";
 import { join } from "node:path";
@@ -55,13 +55,13 @@ test.each([NO_TEXT, Buffer.alloc(0)])("a file is written byte for byte: %j", asy
   expect(stored).toEqual(value);
 });
 
-test("standard input is written to its end, in however many pieces it comes", async () => {
+test("reads standard input to the end, across chunks", async () => {
   replace(process, "stdin", Readable.from([NO_TEXT.subarray(0, 3), NO_TEXT.subarray(3)]));
   await put("-");
   expect(stored).toEqual(NO_TEXT);
 });
 
-test("standard input with more than a node takes is not cut off at the limit", async () => {
+test("rejects oversized standard input instead of truncating it", async () => {
   replace(process, "stdin", Readable.from([Buffer.alloc(MAX_VALUE_BYTES), Buffer.alloc(1)]));
   expect(await put("-")).toMatchObject({
     status: ExitStatus.failed,
@@ -70,7 +70,7 @@ test("standard input with more than a node takes is not cut off at the limit", a
   expect(stored).toBeUndefined();
 });
 
-test("nothing is written where there are two values, or the file cannot be read", async () => {
+test("writes nothing if given two values or an unreadable file", async () => {
   const file = fileWith(NO_TEXT);
   for (const [args, message] of [
     [["v", "--file", file], "either as an argument or with --file"],
@@ -86,7 +86,7 @@ test("nothing is written where there are two values, or the file cannot be read"
   expect(stored).toBeUndefined();
 });
 
-test.each([NO_TEXT, Buffer.alloc(0)])("get writes the bytes of a value and no others: %j", async (value) => {
+test.each([NO_TEXT, Buffer.alloc(0)])("get prints exactly the value's bytes: %j", async (value) => {
   stored = value;
   const written: unknown[] = [];
   const tell = (text: string) => void written.push(text);

@@ -1,4 +1,4 @@
-// `placement-center watch`: what it says beside the changes, and how it ends.
+// `placement-center watch`: its notices and its exit status.
 
 import { once } from "node:events";
 import { createRouterTransport } from "@connectrpc/connect";
@@ -21,7 +21,7 @@ afterEach(() => {
 
 const watch = (...options: readonly string[]) => inTime(runInProcess("watch", "-e", "h:1", ...options));
 
-/** One answer for each number, with so many changes, from revision 1 on. A signal comes when all are printed. */
+/** Sends one response per number, with that many changes, starting at revision 1. A signal arrives after all are printed. */
 function nodeThatTells(changes: readonly number[], range = () => ({})): void {
   const node = createRouterTransport(({ service }) =>
     service(KvService, {
@@ -45,18 +45,18 @@ function nodeThatTells(changes: readonly number[], range = () => ({})): void {
 test.each([
   [[0, 0, 1, 0], "watching since revision 1"],
   [[1, 0], ""],
-])("of answers with %j changes, only the first tells where it begins", async (changes, notes) => {
+])("only the first response can announce the start revision (changes: %j)", async (changes, notes) => {
   nodeThatTells(changes);
   const lines = [`${changes.indexOf(1) + 1}\tdelete\tk`];
   expect(await watch()).toEqual({ status: ExitStatus.ok, lines, notes });
 });
 
-test("a signal before --count changes were seen is told by the status", async () => {
+test("the exit status shows a signal that arrives before --count changes", async () => {
   nodeThatTells([1]);
   expect(await watch("--count", "2")).toEqual({ status: 128 + 1, lines: ["1\tdelete\tk"], notes: "" });
 });
 
-test("a signal while nobody answers ends it without a warning", async () => {
+test("a signal ends the watch without a warning while no node responds", async () => {
   callInMemory(() => void process.emit("SIGHUP", "SIGHUP"));
   expect(await watch("--count", "1")).toEqual({ status: 128 + 1, lines: [], notes: "" });
 });
@@ -64,7 +64,7 @@ test("a signal while nobody answers ends it without a warning", async () => {
 test.each([
   [new ServiceError("permissionDenied", "you may not"), ExitStatus.failed],
   [new RaftNodeError("invalidArgument", "you may not"), ExitStatus.usage],
-])("a cluster that refuses the keys is not waited for: %s", async (refusal, status) => {
+])("fails without retrying if the cluster rejects the keys: %s", async (refusal, status) => {
   nodeThatTells([1], () => {
     const nobody = { leaderId: undefined, leaderAddress: undefined };
     throw toConnectError(refusal, "read", nobody);

@@ -1,4 +1,4 @@
-// Command lines that cannot be meant end with 2 and say why, before any node is asked.
+// Invalid command lines exit with status 2 and an explanation before any node is called.
 
 import { afterEach, expect, test, vi } from "vitest";
 import { ExitStatus } from "../../../src/cli/exit-status.js";
@@ -16,7 +16,7 @@ const NO_KEY = /is invalid.*put variables in quotes/;
 const NO_ADDRESS = /is invalid.*127\.0\.0\.1:7001/;
 const NO_ID = /A node id/;
 
-/** `''` is an empty word, as a variable in quotes leaves it. */
+/** `''` stands for an empty argument, such as a quoted empty variable. */
 const MISTAKES: Readonly<Record<string, RegExp>> = {
   get: /missing required argument 'key'/,
   "get k --colour": /unknown option '--colour'/,
@@ -77,10 +77,10 @@ test.each(Object.entries(MISTAKES))("%s", async (line, message) => {
   expect(JSON.parse(notes)).toEqual({ error: { reason: "usage", message: expect.stringMatching(message) } });
 });
 
-/** They work on files, and ask no node. */
+/** The following commands work on files and call no node. */
 const RESTORE = { "--data": "node", "--id": "1", "--cluster-id": "new", "--members": "1=h:1" };
 
-test.each(Object.keys(RESTORE))("snapshot restore without %s", async (missing) => {
+test.each(Object.keys(RESTORE))("snapshot restore requires %s", async (missing) => {
   const options = Object.entries(RESTORE).filter(([flag]) => flag !== missing);
   expect(await runInProcess("snapshot", "restore", "no/backup", ...options.flat())).toMatchObject({
     status: ExitStatus.usage,
@@ -88,7 +88,7 @@ test.each(Object.keys(RESTORE))("snapshot restore without %s", async (missing) =
   });
 });
 
-test("recover with two addresses for the node", async () => {
+test("recover rejects --address together with --members", async () => {
   expect(await runInProcess("recover", "no/folder", "--address", "h:1", "--members", "1=h:2")).toMatchObject({
     status: ExitStatus.usage,
     notes: expect.stringMatching(CONFLICT),

@@ -1,5 +1,5 @@
-// Shell completion: the scripts name every command and every option, are right for their shell, and bash completes
-// with them what a person would expect. Shells that are not installed here are said to be skipped.
+// The completion scripts name every command and option, are valid for their shell, and complete what a user would expect. Tests
+// for shells that are not installed are skipped.
 
 import { spawnSync } from "node:child_process";
 import { beforeAll, describe, expect, test } from "vitest";
@@ -20,7 +20,7 @@ function isInstalled(shell: string): boolean {
 }
 
 describe.each(SHELLS)("%s", (shell) => {
-  test("is offered every command, and every option of a command", () => {
+  test("the script includes commands and their options", () => {
     const script = scripts.get(shell) ?? "";
     for (const word of ["start", "member", "replace", "log", "dump", "recover", "doctor", "completion"]) {
       expect(script).toMatch(new RegExp(`\\b${word}\\b`));
@@ -29,13 +29,13 @@ describe.each(SHELLS)("%s", (shell) => {
       expect(script).toContain(option);
   });
 
-  test.skipIf(!isInstalled(shell))("finds no fault with its script", () => {
+  test.skipIf(!isInstalled(shell))("the script passes the shell's syntax check", () => {
     const checked = spawnSync(shell, ["-n"], { input: scripts.get(shell) ?? "" });
     expect({ status: checked.status, stderr: String(checked.stderr) }).toEqual({ status: 0, stderr: "" });
   });
 });
 
-/** How each shell is asked what it would offer behind these words, one a line. */
+/** For each shell, a command that prints its completions for these words, one per line. */
 const ASKING: Readonly<Record<string, (words: readonly string[]) => string>> = {
   bash: (words) => {
     const typed = ["placement-center", ...words].map((word) => `'${word}'`).join(" ");
@@ -44,11 +44,11 @@ const ASKING: Readonly<Record<string, (words: readonly string[]) => string>> = {
   fish: (words) => `complete -C '${["placement-center", ...words].join(" ")}' | string replace -r '\\t.*' ''`,
 };
 
-describe.each(Object.keys(ASKING))("what %s completes", (shell) => {
+describe.each(Object.keys(ASKING))("completions in %s", (shell) => {
   function complete(...words: readonly string[]): string[] {
     const { stdout } = spawnSync(shell, ["-c", `${scripts.get(shell)}\n${ASKING[shell]?.(words)}`]);
     const begun = words.at(-1) ?? "";
-    // Where nothing begins so, or little, fish offers what has these letters somewhere.
+    // With few or no prefix matches, fish also offers fuzzy matches.
     return String(stdout)
       .split("\n")
       .filter((line) => line !== "" && line.startsWith(begun));
@@ -69,7 +69,7 @@ describe.each(Object.keys(ASKING))("what %s completes", (shell) => {
       ["client", "metrics", "admin", "peer"],
     ],
     [["nonsense", "member", "li"], ["list"]],
-    // Other commands have the same names.
+    // Different commands share these names.
     [["snapshot", "status", "backup", "--wa"], []],
     [["status", "--wa"], ["--watch"]],
     [["snapshot", "status", "--j"], ["--json"]],
@@ -78,7 +78,7 @@ describe.each(Object.keys(ASKING))("what %s completes", (shell) => {
   });
 });
 
-test("fish is offered the options of each command where that was typed, and nowhere else", () => {
+test("fish offers each option only after its own command", () => {
   const offered = new Map<string, Set<string>>();
   for (const [, path = "", flag = ""] of (scripts.get("fish") ?? "").matchAll(/_at '(.*)'" -l (\S+)/g)) {
     offered.set(path, (offered.get(path) ?? new Set()).add(`--${flag}`));
@@ -90,7 +90,7 @@ test("fish is offered the options of each command where that was typed, and nowh
   expect(offered).toEqual(new Map(expected));
 });
 
-test("a shell that nobody knows is named", async () => {
+test("rejects an unknown shell and lists the supported ones", async () => {
   const { status, notes } = await runInProcess("completion", "tcsh");
   expect([status, notes]).toEqual([2, expect.stringMatching(/'tcsh'.*bash, zsh, fish/)]);
 });

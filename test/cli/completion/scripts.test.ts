@@ -1,5 +1,5 @@
-// The scripts for a small program that has an option of each kind. Few machines have zsh and fish: where a script changes, try it in its
-// shell before it is recorded anew with `vitest -u`.
+// Snapshots of the scripts for a small program with one option of each kind. Few machines have zsh and fish, so try a changed
+// script in its shell before updating the snapshot with `vitest -u`.
 
 import { Command, Option } from "commander";
 import { expect, test } from "vitest";
@@ -20,7 +20,7 @@ function smallProgram(): Command {
   return program;
 }
 
-test.each(SHELLS)("the script for %s is the recorded one", async (shell) => {
+test.each(SHELLS)("the script for %s matches its snapshot", async (shell) => {
   const script = completionScript(shell, commandTree(smallProgram()));
   await expect(`${script.join("\n")}\n`).toMatchFileSnapshot(`recorded.${shell}`);
 });
@@ -32,7 +32,7 @@ test.each([
   ["--config <file>", "file"],
   ["--data <folder>", "file"],
   ["-f, --file <path>", "file"],
-])("what is offered behind %s: %s", (flags, value) => {
+])("the value of %s is completed as: %s", (flags, value) => {
   expect(commandTree(new Command().option(flags)).options[0]).toMatchObject({ value });
 });
 
@@ -44,7 +44,7 @@ test.each([
   ["first line\nsecond line", "first line"],
   ["for 0.0.0.0 and node.toml", "for 0.0.0.0 and node.toml"],
   ['the node\'s "own" `id` in $HOME\\[host:port]', "the nodes own id in HOMEhostport"],
-])("of %j a shell shows one sentence, with nothing that it would interpret", (text, summary) => {
+])("shortens %j to one sentence without shell metacharacters", (text, summary) => {
   const tree = commandTree(new Command().description(text).option("--force", text));
   expect([tree.summary, tree.options[0]?.summary]).toEqual([summary, summary]);
 });

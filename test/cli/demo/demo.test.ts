@@ -1,5 +1,5 @@
-// The demonstration on stand-ins for its nodes: it does what it says, is content only if each member has all that was acknowledged, and
-// leaves nothing behind, however it ends.
+// The demo on fake nodes. It does what it prints, succeeds only if every member has every acknowledged write, and always cleans
+// up.
 
 import { appendFileSync, existsSync, writeFileSync } from "node:fs";
 import { dirname, join } from "node:path";
@@ -21,7 +21,7 @@ interface Circumstances extends Troubles {
   readonly signal?: AbortSignal;
 }
 
-/** `story`: what it tells, and after `>` what happens to the nodes. */
+/** `story` holds the printed lines and, prefixed with `>`, what happens to the nodes. */
 async function run({ firstLeader = 2, count = RECORDS, signal, ...troubles }: Circumstances = {}) {
   const story: string[] = [];
   const store = new SharedStore(firstLeader, (what) => story.push(`> ${what}`), troubles);
@@ -33,7 +33,7 @@ async function run({ firstLeader = 2, count = RECORDS, signal, ...troubles }: Ci
   const records = Array.from({ length: count }, (_, at) => ({ key: `r${at}`, value: Uint8Array.of(at) }));
   const ended = runDemo(records, tell, signal ?? new AbortController().signal);
   const outcome = await inTime(ended).catch((error: unknown) => error);
-  // By then all that was killed has ended.
+  // Lets the killed processes exit.
   await new Promise((resolve) => setImmediate(resolve));
 
   const { nodes } = store;
@@ -54,7 +54,7 @@ const changesIn = (story: readonly string[]) => story.filter((line) => /^> (?!no
 const CHANGES = ["> add 4 where node 4 is", "> promote 4", "> transfer to 4", "> remove 3"];
 const refusal = () => new ConnectError("not now", Code.PermissionDenied);
 
-test("each step is taken when the one before has come about", async () => {
+test("each step starts after the previous one has completed", async () => {
   const { outcome, story, nodes } = await run();
   expect(story).toEqual([
     "starting 3 nodes, each a process of its own, with LMDB on disk",
@@ -94,23 +94,23 @@ test("each step is taken when the one before has come about", async () => {
   expect(first?.after("--members")).toBe(members.join());
   expect(nodes.map((node) => node.after("--cluster-id"))).toEqual(nodes.map(() => "demo"));
   const places = nodes.flatMap((node) => ["--listen", "--http", "--data"].map((flag) => node.after(flag)));
-  expect(new Set(places).size, "places of four nodes").toBe(4 * 3);
+  expect(new Set(places).size, "distinct addresses and folders for four nodes").toBe(4 * 3);
 });
 
-test("the node that was killed is not the one that is removed: it is still to be compared", async () => {
+test("does not remove the killed node, whose data must still be compared", async () => {
   const { story } = await run({ firstLeader: 3 });
   expect(story).toEqual(expect.arrayContaining(["> remove 2", "node 3: 16 records read back and compared"]));
 });
 
 test.each<[string, NonNullable<Troubles["loss"]>, number]>([
-  ["one that came back lacks two", (node, key) => (node === 2 && /^r1[01]$/.test(key) ? "" : undefined), 2],
+  ["the restarted node lacks two", (node, key) => (node === 2 && /^r1[01]$/.test(key) ? "" : undefined), 2],
   ["only a linearizable read misses one", (node, key) => (node === 0 && key === "r15" ? "" : undefined), 1],
-  ["all have another value of one", (_, key) => (key === "r0" ? "x" : undefined), 1],
-])("records are lost where %s", async (_, loss, lost) => {
+  ["one has a different value on all nodes", (_, key) => (key === "r0" ? "x" : undefined), 1],
+])("counts records as lost when %s", async (_, loss, lost) => {
   expect((await run({ loss })).outcome).toMatchObject({ acknowledged: RECORDS, lost });
 });
 
-test("a change that is refused or undone is tried again, and one whose answer is lost is not made twice", async () => {
+test("retries a rejected or undone change, but not one whose response was lost", async () => {
   const attempts: string[] = [];
   const attemptsAt = (change: string) => attempts.filter((attempt) => attempt === change).length;
   const isChecked = (change: string) => /^(transfer|remove)/.test(change);
@@ -126,7 +126,7 @@ test("a change that is refused or undone is tried again, and one whose answer is
   expect(changesIn(story)).toEqual(CHANGES);
 });
 
-describe("it fails", () => {
+describe("failures", () => {
   const failure = (message: string) => ({ exitStatus: 1, reason: "demoFailed", message });
   const whilePromoting =
     (happens: (nodes: readonly StandIn[]) => void): NonNullable<Troubles["before"]> =>
@@ -136,7 +136,7 @@ describe("it fails", () => {
       throw refusal();
     };
 
-  test("when a node ends by itself, and shows the end of each log", async () => {
+  test("fails when a node exits unexpectedly, and prints the end of each log", async () => {
     const lines = Array.from({ length: 21 }, (_, at) => `line ${at}`);
     const { outcome, story } = await run({
       before: whilePromoting((nodes) => {
@@ -152,7 +152,7 @@ describe("it fails", () => {
     ]);
   });
 
-  test("when a step has not come about in 30 seconds, and says what was answered last", async () => {
+  test("fails when a step takes over 30 seconds, and reports the last response", async () => {
     let attempts = 0;
     const { outcome } = await run({
       before: async (change) => {
@@ -172,14 +172,14 @@ describe("it fails", () => {
     expect(attempts).toBeCloseTo(30, -1);
   });
 
-  test("when it is stopped, and spares whoever did that the logs", async () => {
+  test("fails without printing the logs when it is cancelled", async () => {
     const over = new AbortController();
     const { outcome, story } = await run({ signal: over.signal, before: whilePromoting(() => over.abort()) });
     expect(outcome).toMatchObject(failure("stopped while waiting for promoting it"));
     expect(story.at(-1)).toContain("promoting it to a voter");
   });
 
-  test("when no write has begun after the kill", async () => {
+  test("fails when no write starts after the kill", async () => {
     expect((await run({ count: 2 })).outcome).toMatchObject(
       failure("the input is too small: nothing was left to write after the kill"),
     );
@@ -187,7 +187,7 @@ describe("it fails", () => {
 });
 
 test.each([0, 1])(
-  "the command writes the packages of a lock file, and fails if any is lost: %d",
+  "the command writes a lock file's packages and fails if any is lost (lost: %d)",
   async (lost) => {
     new SharedStore(1, () => {}, {
       loss: (node, key) => (lost > 0 && node === 4 && key === "r7" ? "{}" : undefined),

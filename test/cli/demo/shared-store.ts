@@ -1,4 +1,4 @@
-// Stand-ins for the nodes of the demonstration, in simulated time. They share one log, which each of them applies a little later.
+// Fake nodes for the demo, in simulated time. They share one log, which each node applies with a short delay.
 
 import { existsSync } from "node:fs";
 import { dirname } from "node:path";
@@ -17,18 +17,24 @@ import { callInMemory } from "../called-nodes.js";
 import { type StandIn, standInForNodes, standInForPorts } from "../stand-ins.js";
 import { simulateTime } from "../surroundings.js";
 
-/** Until a node answers after its start, and until a follower has an entry or is elected. To catch up after a start takes three times that. */
+/**
+ * The time a node needs to respond after starting, and a follower to get an entry or be elected. Catching up after a start takes
+ * three times as long.
+ */
 export const STEP_MS = 100;
 const WRITE_MS = 10;
 
 export interface Troubles {
-  /** What a node has of a record, instead of what was written; empty: nothing. Node 0: the cluster as a whole. */
+  /**
+   * Returns the value that a node holds instead of the written one, or "" for a missing record. Node 0 stands for the whole
+   * cluster.
+   */
   readonly loss?: (node: number, key: string) => string | undefined;
-  /** Runs ahead of each change but writes, and may refuse it by throwing. */
+  /** Runs before each change other than a write, and may reject it by throwing. */
   readonly before?: (change: string, nodes: readonly StandIn[]) => void | Promise<void>;
-  /** A change of which it is true is answered, and has no effect: another leader has undone it. */
+  /** If true, the change is acknowledged but has no effect, as if another leader had undone it. */
   readonly isUndone?: (change: string) => boolean;
-  /** A change of which it is true takes effect, and the answer is an error. */
+  /** If true, the change takes effect but the response is an error. */
   readonly losesAnswer?: (change: string) => boolean;
 }
 
@@ -41,7 +47,7 @@ export class SharedStore {
   #term = 2n;
   #electedAtMs = 0;
 
-  /** @param happened is told of each change but writes */
+  /** @param happened is called for each change other than a write */
   constructor(
     firstLeader: number,
     private readonly happened: (what: string) => void,
@@ -65,7 +71,7 @@ export class SharedStore {
       },
     });
     const transports = new Map<StandIn, Transport>();
-    // As where something else listens: nobody waits for it.
+    // Acts like an unrelated server at the address, so that clients fail without waiting.
     const nobody = createRouterTransport(() => {});
     callInMemory((endpoint) => {
       const node = this.#answering().find(({ listen }) => listen === endpoint);
@@ -76,7 +82,7 @@ export class SharedStore {
     onTestFinished(() => void vi.restoreAllMocks());
   }
 
-  /** Ids of the nodes that run, and lack some of what was written. */
+  /** Returns the ids of running nodes that have not applied every write. */
   lagging(): number[] {
     const written = this.#log.findLastIndex(({ key }) => key !== undefined) + 1;
     const lags = (node: StandIn) => node.ending === undefined && this.#appliedBy(node) < written;
@@ -91,7 +97,7 @@ export class SharedStore {
     return this.nodes.filter((node) => node.ending === undefined && this.#ageMs(node) >= STEP_MS);
   }
 
-  /** The first of the others follows a leader that was killed. */
+  /** Replaces a killed leader with the first of the other nodes. */
   #electIfKilled(): void {
     if (this.nodes.findLast(({ id }) => id === this.#wanted)?.ending === undefined) return;
     this.#wanted = this.#answering()[0]?.id ?? 0;
@@ -146,7 +152,7 @@ export class SharedStore {
         metrics: () => {
           const leads = node === this.#leader();
           const applied = BigInt(this.#appliedBy(node));
-          // Node 3 led long ago, and believes that it still does as soon as another one does.
+          // Node 3 acts as a stale leader whenever another node leads.
           const isDeposed = node.id === 3 && !leads && this.#leader() !== undefined;
           return {
             id: BigInt(node.id),

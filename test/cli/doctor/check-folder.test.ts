@@ -1,4 +1,4 @@
-// What `doctor` says of data folders whose parts do not fit together: a node would not start with them, or not for long.
+// What `doctor` reports for inconsistent data folders, with which a node would not start or would soon fail.
 
 import {
   constants,
@@ -32,10 +32,10 @@ import { openFiles } from "../../support/open-files.js";
 import { replace, systemError } from "../surroundings.js";
 
 const quiet = () => {};
-/** Restored once: that takes longer than to copy it. */
+/** The backup is restored only once, because copying is faster. */
 const original = temporaryFolder(afterAll);
 
-/** Its log begins behind its snapshot, and the state has all of that. */
+/** Returns a node's folder whose log starts after its snapshot and whose state includes that snapshot. */
 async function restoredNode(): Promise<string> {
   if (readdirSync(original).length === 0) {
     await restoreBackup((await newBackup()).file, restoreOptions(original));
@@ -45,7 +45,7 @@ async function restoredNode(): Promise<string> {
   return data;
 }
 
-/** In place of the state that there is: up to an index, with one key; 0: with nothing. */
+/** Replaces the state with one that has a single key and is applied up to `index`, or with an empty one for 0. */
 async function replaceState(data: string, index: bigint): Promise<void> {
   const dir = join(data, "kv");
   rmSync(dir, { recursive: true });
@@ -56,7 +56,7 @@ async function replaceState(data: string, index: bigint): Promise<void> {
 
 const removeSnapshots = (data: string) => rmSync(join(data, "snapshots"), { recursive: true });
 
-/** Beside those that there are, under a name of one's choice. */
+/** Adds a snapshot with the given file name. */
 async function addSnapshot(data: string, index: bigint, name: string): Promise<void> {
   const dir = temporaryFolder(onTestFinished);
   const metadata = create(SnapshotMetadataSchema, { index, term: 1n });
@@ -65,7 +65,7 @@ async function addSnapshot(data: string, index: bigint, name: string): Promise<v
   cpSync(join(dir, readdirSync(dir)[0] ?? ""), join(data, "snapshots", name));
 }
 
-/** Wherever one of the texts stands in the file. */
+/** Corrupts every occurrence of the texts in the file. */
 function damage(file: string, ...texts: readonly string[]): void {
   const bytes = readFileSync(file);
   for (const text of texts) {
@@ -74,7 +74,7 @@ function damage(file: string, ...texts: readonly string[]): void {
   writeFileSync(file, bytes);
 }
 
-/** But for that of the disk, which depends on the machine. */
+/** Returns all findings except the disk's, which depends on the machine. */
 async function allSaidOf(data: string, progress: (what: string) => void = quiet): Promise<string[]> {
   const findings = await checkFolder(data, progress);
   return findings.flatMap(({ severity, check, says }) =>
@@ -82,7 +82,7 @@ async function allSaidOf(data: string, progress: (what: string) => void = quiet)
   );
 }
 
-/** That of the disk depends on the machine. */
+/** Returns warnings and problems except the disk's, which depend on the machine. */
 async function complaintsAbout(data: string): Promise<string[]> {
   const findings = await checkFolder(data, quiet);
   return findings.flatMap(({ severity, check, says, advice }) => {
@@ -198,7 +198,7 @@ const FOLDERS: Readonly<
   ],
 };
 
-test.each(Object.entries(FOLDERS))("a node %s", async (_, [change, says]) => {
+test.each(Object.entries(FOLDERS))("checks a node %s", async (_, [change, says]) => {
   const data = await restoredNode();
   await change(data);
   expect(await complaintsAbout(data)).toEqual(says);
@@ -206,7 +206,7 @@ test.each(Object.entries(FOLDERS))("a node %s", async (_, [change, says]) => {
 
 const STATE = `ok state: 5 keys as of index ${INDEX}; all pages and checksums are correct`;
 
-test("all that is read of a stopped node is told, and nothing is left open or locked", async () => {
+test("reports every part of a stopped node and leaves nothing open or locked", async () => {
   const data = await restoredNode();
   const log = await openLog(join(data, "log"), { clusterId: "new" });
   await log.append(writeOf(entriesOf(11, 14, 7), 12, 7));
@@ -237,7 +237,7 @@ function beforeStateIsRead(step: () => Promise<void>): void {
   });
 }
 
-test("a node that is started while its state is read has to wait", async () => {
+test("the folder is locked against a starting node while the state is read", async () => {
   const data = await restoredNode();
   let starting: unknown;
   beforeStateIsRead(async () => {
@@ -247,25 +247,25 @@ test("a node that is started while its state is read has to wait", async () => {
   expect(starting).toMatchObject({ code: "locked" });
 });
 
-describe.each(["EACCES", "EPERM", "EROFS"])("a folder that cannot be written (%s)", (code) => {
+describe.each(["EACCES", "EPERM", "EROFS"])("a read-only folder (%s)", (code) => {
   const { acquire } = FolderLock;
   const makeReadOnly = (): void => replace(FolderLock, "acquire", () => Promise.reject(systemError(code)));
 
-  test("has no problem if it is sound", async () => {
+  test("reports no problem if the folder is intact", async () => {
     const data = await restoredNode();
     makeReadOnly();
     expect(await complaintsAbout(data)).toEqual([]);
     expect(await allSaidOf(data, quiet)).toContain(STATE);
   });
 
-  test("has its damaged state reported", async () => {
+  test("reports a damaged state", async () => {
     const data = await restoredNode();
     writeFileSync(join(data, "kv", "state.mdb"), Buffer.alloc(16_384, 1));
     makeReadOnly();
     expect(await complaintsAbout(data)).toEqual([expect.stringMatching(/^problem state: /)]);
   });
 
-  test("does not have its log read while a node may overwrite the pages", async () => {
+  test("skips the log while a node may overwrite its pages", async () => {
     const data = await restoredNode();
     const lock = await acquire(data);
     onTestFinished(() => lock.release());
@@ -277,7 +277,7 @@ describe.each(["EACCES", "EPERM", "EROFS"])("a folder that cannot be written (%s
     expect(await complaintsAbout(data)).toEqual([]);
   });
 
-  test("has no findings about a state that a node began to write during the check", async () => {
+  test("ignores a state that a node started writing during the check", async () => {
     const data = await restoredNode();
     makeReadOnly();
     beforeStateIsRead(async () => {
@@ -289,19 +289,19 @@ describe.each(["EACCES", "EPERM", "EROFS"])("a folder that cannot be written (%s
   });
 });
 
-test("a lock that fails for another reason is reported", async () => {
+test("reports any other failure to lock the folder", async () => {
   const data = await restoredNode();
   replace(FolderLock, "acquire", () => Promise.reject(systemError("EIO")));
   expect(await complaintsAbout(data)).toEqual([expect.stringMatching(/^problem state: EIO/)]);
 });
 
-test("the data folder of another product is named as such", async () => {
+test("recognises an etcd data folder", async () => {
   const data = temporaryFolder(onTestFinished);
   mkdirSync(join(data, "member", "wal"), { recursive: true });
   expect(await complaintsAbout(data)).toEqual([expect.stringMatching(/^problem folder: .*data of etcd/)]);
 });
 
-test("advice of several parts is given as a whole", async () => {
+test("advice that contains a semicolon is kept whole", async () => {
   const data = await restoredNode();
   const fault = new StorageFault("corrupt", { file: "f", problem: "torn", remedy: "stop it; move it away" });
   replace(LogInspector, "open", () => Promise.reject(fault));
@@ -310,7 +310,7 @@ test("advice of several parts is given as a whole", async () => {
   );
 });
 
-test("a log that cannot be opened hides nothing else, and what is wrong is told apart from what to do", async () => {
+test("an unreadable log does not hide the other findings and their advice", async () => {
   const data = await restoredNode();
   rmSync(join(data, "log", "raft.mdb"));
   removeSnapshots(data);
@@ -337,7 +337,7 @@ test("a log that cannot be opened hides nothing else, and what is wrong is told 
   expect((await allSaidOf(data)).at(-1)).toBe("ok state: there is none yet: it will be built from the log");
 });
 
-describe("a node whose log has all entries from the first", () => {
+describe("a node with an uncompacted log", () => {
   async function nodeWith(entries: Parameters<typeof writeOf>[0], bootstrap = MEMBERS): Promise<string> {
     const data = temporaryFolder(onTestFinished);
     const log = await openLog(join(data, "log"), { bootstrap });
@@ -346,7 +346,7 @@ describe("a node whose log has all entries from the first", () => {
     return data;
   }
 
-  test("needs neither a state nor a snapshot, and a long one tells how far it has been read", async () => {
+  test("needs no state or snapshot, and a long log reports progress", async () => {
     const data = await nodeWith(entriesOf(2, 4_100, 1));
     const steps: string[] = [];
     await checkFolder(data, (what) => steps.push(what));
@@ -357,7 +357,7 @@ describe("a node whose log has all entries from the first", () => {
     expect(await complaintsAbout(data)).toEqual([]);
   });
 
-  test("has only its voters named as such, and is not said to have none where they cannot be read", async () => {
+  test("lists only voters, and omits the members if they are unreadable", async () => {
     const data = await nodeWith([], {
       ...MEMBERS,
       confState: newConfState({ voters: [1n, 2n], learners: [3n] }),
@@ -368,46 +368,48 @@ describe("a node whose log has all entries from the first", () => {
     expect(await ofMembers()).toEqual([]);
   });
 
-  test.each([5, 6])("has five of %d damaged entries named, and is not called correct", async (count) => {
-    const indexes = Array.from({ length: 12 }, (_, at) => at + 2);
-    const data = await nodeWith(indexes.map((at) => newNormalEntry(1n, BigInt(at), Buffer.from(`<${at}>`))));
-    const damaged = indexes.filter((at) => at % 2 === 0).slice(0, count);
-    damage(join(data, "log", "raft.mdb"), ...damaged.map((at) => `<${at}>`));
-    expect((await allSaidOf(data)).filter((said) => said.includes("checksums:"))).toEqual([
-      ...damaged
-        .slice(0, 5)
-        .map((at) => expect.stringContaining(`problem checksums: log, /raft/entry/${at}: `)),
-      ...(count > 5 ? ["problem checksums: log: 6 problems in all"] : []),
-    ]);
-  });
+  test.each([5, 6])(
+    "lists five of %d damaged entries and does not report the log as correct",
+    async (count) => {
+      const indexes = Array.from({ length: 12 }, (_, at) => at + 2);
+      const data = await nodeWith(
+        indexes.map((at) => newNormalEntry(1n, BigInt(at), Buffer.from(`<${at}>`))),
+      );
+      const damaged = indexes.filter((at) => at % 2 === 0).slice(0, count);
+      damage(join(data, "log", "raft.mdb"), ...damaged.map((at) => `<${at}>`));
+      expect((await allSaidOf(data)).filter((said) => said.includes("checksums:"))).toEqual([
+        ...damaged
+          .slice(0, 5)
+          .map((at) => expect.stringContaining(`problem checksums: log, /raft/entry/${at}: `)),
+        ...(count > 5 ? ["problem checksums: log: 6 problems in all"] : []),
+      ]);
+    },
+  );
 });
 
 test.each([
   [[7n, 8n], "the entries of 2 groups", /^ok members: each group has its own: .* --group ID$/],
   [[0n, 7n], "0 entries up to 1, term 1, commit 1, and 1 group more", /^ok members: voters 1, 2, 3, /],
-])(
-  "of a process with the groups %s no state is read: only its program knows them",
-  async (ids, log, members) => {
-    const data = temporaryFolder(onTestFinished);
-    const logs = await openGroups(join(data, "log"));
-    for (const id of ids) await openGroup(logs, id);
-    await logs.close();
-    for (const name of ["recovery-1.json", "recovery-2.json.tmp", "no-recovery-3.json"]) {
-      writeFileSync(join(data, name), "{}");
-    }
-    expect((await allSaidOf(data)).slice(2)).toEqual([
-      `ok checksums: log: ${log}; all pages and checksums are correct`,
-      expect.stringMatching(members),
-      "ok recovery: the membership was rewritten manually: see recovery-1.json",
-    ]);
-  },
-);
+])("skips the state of a host with groups %s, which only its program can read", async (ids, log, members) => {
+  const data = temporaryFolder(onTestFinished);
+  const logs = await openGroups(join(data, "log"));
+  for (const id of ids) await openGroup(logs, id);
+  await logs.close();
+  for (const name of ["recovery-1.json", "recovery-2.json.tmp", "no-recovery-3.json"]) {
+    writeFileSync(join(data, name), "{}");
+  }
+  expect((await allSaidOf(data)).slice(2)).toEqual([
+    `ok checksums: log: ${log}; all pages and checksums are correct`,
+    expect.stringMatching(members),
+    "ok recovery: the membership was rewritten manually: see recovery-1.json",
+  ]);
+});
 
-test("of a file, or of a folder that may not be entered, nothing else is said", async () => {
+test("reports a single problem for a file or an inaccessible folder", async () => {
   const data = temporaryFolder(onTestFinished);
   writeFileSync(join(data, "log"), "");
   expect(await allSaidOf(join(data, "log"))).toEqual(["problem folder: it is not a folder"]);
-  // Missing permissions do not stop root.
+  // The error is faked because permissions do not stop root.
   replace(fileSystem, "access", async (_: string, mode: number) => {
     if ((mode & constants.X_OK) !== 0) throw systemError("EACCES");
   });
@@ -416,7 +418,7 @@ test("of a file, or of a folder that may not be entered, nothing else is said", 
   ]);
 });
 
-test("a node that waits to be added says so", async () => {
+test("warns about a node that is waiting to be added", async () => {
   const data = temporaryFolder(onTestFinished);
   await (await openLog(join(data, "log"))).close();
   expect(await complaintsAbout(data)).toEqual([
@@ -424,7 +426,7 @@ test("a node that waits to be added says so", async () => {
   ]);
 });
 
-test("snapshots of groups are looked at too, and a rewritten membership is told", async () => {
+test("checks group snapshots and reports a rewritten membership", async () => {
   const data = await restoredNode();
   const groups = ["7", "8"].map((id) => join(data, "groups", id, "snapshots"));
   for (const folder of groups) cpSync(join(data, "snapshots"), folder, { recursive: true });
@@ -444,7 +446,7 @@ test("snapshots of groups are looked at too, and a rewritten membership is told"
 });
 
 test.each(["snapshots", "groups", "groups/7/snapshots"])(
-  "%s that cannot be listed are a problem",
+  "reports a problem if %s cannot be listed",
   async (name) => {
     const data = await restoredNode();
     const path = join(data, name);
@@ -463,7 +465,7 @@ test.each([
   [256, 2_600, "warning", "256 MiB are free, 9 % of the disk"],
   [256, 0, "ok", "256 MiB are free, 100 % of the disk"],
   [256, 2_560, "ok", "256 MiB are free, 10 % of the disk"],
-])("%d MiB free of %d are a %s", async (free, size, severity, says) => {
+])("%d MiB free of %d MiB has severity %s", async (free, size, severity, says) => {
   const data = temporaryFolder(onTestFinished);
   mkdirSync(join(data, "log"));
   const found = Object.assign(await fileSystem.statfs(data), { bsize: MIB, bavail: free, blocks: size });

@@ -1,9 +1,9 @@
-// What `doctor --metrics` concludes from a node's page of metrics.
+// The findings that `doctor --metrics` derives from a node's metrics page.
 
 import { describe, expect, test } from "vitest";
 import { findingsInMetrics } from "../../../src/cli/doctor/check-metrics.js";
 
-describe("of what a node counts", () => {
+describe("findings from metrics", () => {
   function histogram(name: string, buckets: readonly (readonly [string, number])[]): string {
     const count = buckets.at(-1)?.[1] ?? 0;
     return [
@@ -15,7 +15,7 @@ describe("of what a node counts", () => {
   const loop = "raftnode_process_event_loop_delay_seconds";
 
   test.each<[string, string, readonly string[]]>([
-    ["nothing counted", "# HELP x y\n", []],
+    ["no samples", "# HELP x y\n", []],
     [
       "fast",
       histogram(fsync, [
@@ -35,7 +35,7 @@ describe("of what a node counts", () => {
       ["warning disk the 99th percentile of writes to the log is at most 16 ms, since its start"],
     ],
     [
-      "beyond all bounds",
+      "latency above the largest bucket",
       histogram(loop, [
         ["0.008", 90],
         ["+Inf", 100],
@@ -45,11 +45,11 @@ describe("of what a node counts", () => {
       ],
     ],
     [
-      "no room",
+      "out of space",
       "raftnode_server_out_of_space 1\n",
       ["problem space it refuses writes, because its disk or its log quota is full"],
     ],
-    ["running, with room", "raftnode_server_running 1\nraftnode_server_out_of_space 0\n", []],
+    ["running with free space", "raftnode_server_running 1\nraftnode_server_out_of_space 0\n", []],
     [
       "failed",
       "raftnode_server_running 0\n",
@@ -71,7 +71,7 @@ describe("of what a node counts", () => {
     expect(findings.map(({ severity, check }) => `${severity} ${check}`)).toEqual([expected]);
   });
 
-  test("each histogram is read by itself, in whatever order and with whatever labels and comments", () => {
+  test("parses each histogram separately, regardless of order, labels and comments", () => {
     const page = [
       "# raftnode_server_running 0",
       ...[`${loop}_bucket{le="0.002"} 100`, `${loop}_count 100`],
@@ -85,7 +85,7 @@ describe("of what a node counts", () => {
     ]);
   });
 
-  test("the last seconds count, not the months before", () => {
+  test("uses the difference between two scrapes, not the totals", () => {
     const at = (fast: number, slow: number) =>
       histogram(fsync, [
         ["0.008", fast],

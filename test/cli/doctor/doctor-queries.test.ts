@@ -1,4 +1,4 @@
-// Whom `doctor` and `status` ask, what they read from pages of a node, and how findings are printed.
+// Which nodes `doctor` and `status` query, how they read a node's HTTP pages, and how findings are printed.
 
 import { writeFileSync } from "node:fs";
 import { createServer, type RequestListener } from "node:http";
@@ -25,14 +25,14 @@ afterEach(() => {
   vi.restoreAllMocks();
 });
 
-/** Node 3 runs elsewhere than the others look for it. */
+/** Node 3 runs at a different address than the membership lists. */
 const MEMBERS = [
   { id: 1n, address: "h:1" },
   { id: 2n, address: "h:2" },
   { id: 3n, address: "old:3" },
 ];
 
-test("members that were not named are asked where the others know them, and doctor looks at every address", async () => {
+test("queries unlisted members at their known address; doctor tries every address", async () => {
   const asked = callInMemory((endpoint) =>
     endpoint.startsWith("h:")
       ? createRouterTransport(({ service }) => {
@@ -50,7 +50,7 @@ test("members that were not named are asked where the others know them, and doct
   expect(await askedBy("doctor")).toEqual(["h:3", "h:1", "h:2", "old:3"]);
 });
 
-test("nodes of which none answers soon have the rest of the deadline", async () => {
+test("retries with the rest of the deadline if no node responds quickly", async () => {
   vi.useFakeTimers(SIMULATED_TIMERS);
   const given: number[] = [];
   callInMemory(() =>
@@ -75,7 +75,7 @@ test("nodes of which none answers soon have the rest of the deadline", async () 
   expect(given).toEqual([1_500, 2_000, 3_000, 2_000, 10_000]);
 });
 
-/** Each node answers after so many milliseconds, with its clock as it was halfway; the others are away. */
+/** Each listed node responds after its delay in milliseconds, with its clock read halfway through. Other nodes are unreachable. */
 function nodesThatTake(msOf: Readonly<Record<string, number>>, members: typeof MEMBERS = []) {
   vi.useFakeTimers(SIMULATED_TIMERS);
   return callInMemory((endpoint) => {
@@ -94,16 +94,16 @@ const CLOCK_AHEAD_MS = 30_000;
 const TWO_NODES = { endpoints: ["h:1", "h:2"], deadlineMs: 60_000, withoutToken: true };
 
 test.each<[string, Record<string, number>, number]>([
-  ["not when one has answered", { "h:1": 0, "h:2": 2_500 }, 2],
-  ["not when nobody is there", {}, 2],
-  ["also when one is away and the other slow", { "h:2": 2_500 }, 4],
-])("nodes are asked a second time: %s", async (_, msOf, questions) => {
+  ["does not retry once one node has responded", { "h:1": 0, "h:2": 2_500 }, 2],
+  ["does not retry when all nodes are unreachable", {}, 2],
+  ["retries when one node is unreachable and the other is slow", { "h:2": 2_500 }, 4],
+])("queryNodes %s", async (_, msOf, questions) => {
   const asked = nodesThatTake(msOf);
   expect(await inTime(queryNodes(TWO_NODES))).toMatchObject([{ endpoint: "h:1" }, { endpoint: "h:2" }]);
   expect(asked).toHaveLength(questions);
 });
 
-test("each address is asked once, for the same group, and a member without an address is not", async () => {
+test("queries each address once for the given group, and skips empty addresses", async () => {
   const asked = nodesThatTake({ "h:1": 0, "h:4": 0 }, [...MEMBERS, { id: 5n, address: "" }]);
   await inTime(queryNodes({ ...TWO_NODES, endpoints: ["h:1", "h:2", "h:4"] }, { group: 7n }));
   expect(
@@ -111,7 +111,7 @@ test("each address is asked once, for the same group, and a member without an ad
   ).toEqual(["h:1", "h:2", "h:4", "old:3"].map((endpoint) => `${endpoint}: group 7, 2000 ms`));
 });
 
-test("the time that an answer takes is not put down to the node's clock", async () => {
+test("response latency does not count as clock skew", async () => {
   nodesThatTake({ "h:1": 1_600 });
   expect(await inTime(queryNodes(TWO_NODES))).toMatchObject([
     { endpoint: "h:1", clockAheadMs: expect.closeTo(CLOCK_AHEAD_MS, -2) },
@@ -119,7 +119,7 @@ test("the time that an answer takes is not put down to the node's clock", async 
   ]);
 });
 
-test("nodes that all refuse have answered, and each refusal is told once; if one is away, that is not known", () => {
+test("reports each distinct rejection once, or unavailability if a node is down", () => {
   const refused = { endpoint: "h:1", why: "who are you?", reason: "unauthenticated" };
   const denied = { endpoint: "h:2", why: "not you", reason: "permissionDenied" };
   expect(noAnswer([refused, refused, denied], TWO_NODES)).toMatchObject({
@@ -133,7 +133,7 @@ test("nodes that all refuse have answered, and each refusal is told once; if one
   });
 });
 
-test("doctor names the certificate of whoever asks when it is of no more use", async () => {
+test("doctor reports an expired client certificate", async () => {
   const folder = temporaryFolder(onTestFinished);
   const { cert, key } = createAuthority("authority").issue("me", { until: "210101" });
   const files = Object.entries({ cert, key }).flatMap(([name, text]) => {
@@ -162,13 +162,13 @@ async function serve(listener: RequestListener) {
   return `127.0.0.1:${address.port}`;
 }
 
-test("a page is read as a whole, or not at all", async () => {
+test("getPage returns the whole page or rejects", async () => {
   const address = await serve(({ url, headers }, response) => {
     if (url === "/cut") {
       response.writeHead(200, { "content-length": 10 });
       response.write("some", () => response.destroy());
     } else if (url === "/parts") {
-      // Within a character.
+      // The chunks are split inside a character.
       response.write(Buffer.from("ééé").subarray(0, 3));
       response.end(Buffer.from("ééé").subarray(3));
     } else if (url !== "/silent") {
@@ -190,7 +190,7 @@ test("a page is read as a whole, or not at all", async () => {
   await expect(getPage(address, "/silent", { ...options, timeoutMs: 20 })).rejects.toThrow("aborted");
 });
 
-test("a page that does not end is not read on, and no connection is kept for later", async () => {
+test("getPage stops reading an endless page and keeps no connection open", async () => {
   const closed: Promise<unknown>[] = [];
   const address = await serve(({ url, socket, headers }, response) => {
     closed.push(new Promise((resolve) => socket.once("close", resolve)));
@@ -203,7 +203,7 @@ test("a page that does not end is not read on, and no connection is kept for lat
   await Promise.all(closed);
 });
 
-test("checks counters by what was added between two scrapes, and reports why a page was refused", async () => {
+test("compares counters between two scrapes, and reports why a page was refused", async () => {
   const name = "raftnode_disk_wal_fsync_duration_seconds";
   const pageWith = (fast: number, slow: number) =>
     `${name}_bucket{le="0.008"} ${fast}\n${name}_bucket{le="+Inf"} ${fast + slow}\n${name}_count ${fast + slow}\n`;
@@ -244,7 +244,7 @@ test("checks counters by what was added between two scrapes, and reports why a p
   ]);
 });
 
-test("what is wrong stands last, each with what to do, and the verdict below", () => {
+test("prints warnings and problems last, each with advice, then the verdict", () => {
   const findings = [
     problem("quorum", "cluster", "1 of 3", "start the others"),
     warning("lag", "node 2", "it lags", "wait"),

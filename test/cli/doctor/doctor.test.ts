@@ -1,5 +1,4 @@
-// `placement-center doctor`: what is concluded from what nodes say, and what is found in real data folders: of a node
-// that runs, of one that was stopped, and of damaged ones.
+// `placement-center doctor`: findings from nodes' responses, and from real data folders of running, stopped and damaged nodes.
 
 import { writeFileSync } from "node:fs";
 import { mkdir, mkdtemp, readdir, readFile, rm, writeFile } from "node:fs/promises";
@@ -52,7 +51,7 @@ function answer(id: bigint, { membership, peers = [], ...facts }: Facts = {}, cl
   return { endpoint: `h:${id}`, metrics, clockAheadMs };
 }
 
-/** The same answer, from elsewhere. */
+/** Returns the same response from a different endpoint. */
 function at(endpoint: string, asked: NodeResult): NodeResult {
   return { ...asked, endpoint };
 }
@@ -63,7 +62,10 @@ function silent(id: bigint): NodeResult {
 
 const HEALTHY = [answer(1n), answer(2n), answer(3n)];
 
-/** `problem quorum cluster: says` of everything that is not ok. `passing`: a warning that `--wait-ms` waits for. */
+/**
+ * Formats every finding that is not ok as `problem quorum cluster: says`. `passing` marks a transient warning that `--wait-ms`
+ * waits for.
+ */
 function complaints(asked: readonly NodeResult[]): string[] {
   return checkCluster(asked).flatMap(({ severity, passes, check, subject, says, advice }) => {
     if (severity === "ok") return [];
@@ -73,8 +75,8 @@ function complaints(asked: readonly NodeResult[]): string[] {
   });
 }
 
-describe("of a cluster", () => {
-  test("nothing is said that is not so", () => {
+describe("cluster findings", () => {
+  test("a healthy cluster has no warnings or problems", () => {
     expect(complaints(HEALTHY)).toEqual([]);
     expect(checkCluster(HEALTHY).map(({ check }) => check)).toEqual(
       expect.arrayContaining(["reachable", "quorum", "leader", "lag", "version", "clock"]),
@@ -87,12 +89,12 @@ describe("of a cluster", () => {
   const peer = { id: 3n, matched: 1n, nextIndex: 2n, state: "Replicate", recentActive: true };
   test.each<[string, readonly NodeResult[], readonly RegExp[]]>([
     [
-      "nobody answers",
+      "no node responds",
       [silent(1n), silent(2n)],
       [/^problem reachable h:1: connect/, /^problem reachable h:2/],
     ],
     [
-      "one of three is away",
+      "one of three nodes is down",
       [answer(1n), answer(2n), silent(3n)],
       [
         /^problem reachable node 3: no response: connect/,
@@ -100,7 +102,7 @@ describe("of a cluster", () => {
       ],
     ],
     [
-      "a majority is away",
+      "a majority is down",
       [answer(1n, { role: Role.FOLLOWER, leaderId: 0n }), silent(2n), silent(3n)],
       [
         /reachable node 2/,
@@ -110,12 +112,12 @@ describe("of a cluster", () => {
       ],
     ],
     [
-      "a member is known that was not asked",
+      "a known member was not queried",
       [answer(1n, five), answer(2n, five), answer(3n, five), answer(4n, five)],
       [/^problem reachable node 5: no response at h:5/],
     ],
     [
-      "the leader refuses writes for want of space",
+      "the leader is out of space",
       [answer(1n, { outOfSpace: true }), answer(2n, { outOfSpace: true }), answer(3n)],
       [
         /^problem space node 1: it leads and refuses every write/,
@@ -123,17 +125,17 @@ describe("of a cluster", () => {
       ],
     ],
     [
-      "two processes answer as one node",
+      "two processes respond with the same node id",
       [answer(1n), answer(2n), answer(3n, { incarnation: "a" }), at("h:9", answer(3n, { incarnation: "b" }))],
       [/^problem identity node 3: two processes run as this node: h:3 and h:9$/],
     ],
     [
-      "two processes speak to a member as one node",
+      "a member receives messages from two processes with the same node id",
       [answer(1n, { duplicateNodes: [3n] }), answer(2n), answer(3n)],
       [/^problem identity node 3: two processes run as this node: node 1 receives messages from both$/],
     ],
     [
-      "all nodes came back at new addresses",
+      "all nodes restarted at new addresses",
       [1n, 2n, 3n].flatMap((id) => [
         at(`new:${id}`, answer(id, { role: Role.FOLLOWER, leaderId: 0n })),
         silent(id),
@@ -146,7 +148,7 @@ describe("of a cluster", () => {
       ],
     ],
     [
-      "two nodes lead one term",
+      "two nodes lead the same term",
       [answer(1n), answer(2n, { role: Role.LEADER, leaderId: 2n }), answer(3n)],
       [/^problem leader cluster: node 1 and node 2 both lead term 5/],
     ],
@@ -156,7 +158,7 @@ describe("of a cluster", () => {
       [/^passing leader node 3: it considers node 2 the leader of term 4/],
     ],
     [
-      "the leader is out of reach from here",
+      "the client cannot reach the leader",
       [answer(2n, { leaderId: 1n }), answer(3n), silent(1n)],
       [/reachable node 1/, /quorum/, /^passing leader cluster: node 1 is reported as the leader/],
     ],
@@ -191,12 +193,12 @@ describe("of a cluster", () => {
       [/^warning members .*4 voters survive as many failures as 3 would: 1/],
     ],
     [
-      "the leader has lost sight of one",
+      "the leader has lost contact with a follower",
       [answer(1n, { peers: [{ ...peer, recentActive: false }] }), answer(2n), answer(3n)],
       [/^problem peer node 3: the leader has not heard/],
     ],
     [
-      "one is catching up from a snapshot",
+      "a follower is catching up from a snapshot",
       [answer(1n, { peers: [{ ...peer, state: "Snapshot", pendingSnapshot: 77n }] }), answer(2n), answer(3n)],
       [/^passing peer node 3: .*snapshot at index 77/],
     ],
@@ -211,12 +213,12 @@ describe("of a cluster", () => {
       [/^warning version .*node 3 runs 1.1.0/],
     ],
     [
-      "a clock is off",
+      "a clock is skewed",
       [answer(1n), answer(2n, {}, -3_000), answer(3n, {}, 60_000)],
       [/^warning clock .*node 3 is about 63 s ahead of that of node 2/],
     ],
     [
-      "endpoints are of two clusters",
+      "the endpoints belong to two clusters",
       [answer(1n), answer(2n, { clusterId: "d" })],
       [/^problem identity .*h:1 belongs to c, h:2 belongs to d/],
     ],
@@ -226,7 +228,7 @@ describe("of a cluster", () => {
       [/^problem identity .*h:9 belongs to d/],
     ],
     [
-      "a node runs that is no member",
+      "a running node is not a member",
       [...HEALTHY, answer(9n)],
       [/^warning members node 9: it runs at h:9 but is not a member/],
     ],
@@ -246,13 +248,13 @@ describe("of a cluster", () => {
   });
 });
 
-describe("what is advised depends on what is possible:", () => {
+describe("advice", () => {
   const adviceOf = (wanted: string, asked: readonly NodeResult[]) =>
     checkCluster(asked).flatMap(({ check, advice = "" }) => (check === wanted ? [advice] : []));
   const leaderless = { role: Role.FOLLOWER, leaderId: 0n };
   const moved = (id: bigint, facts: Facts = {}) => [at(`new:${id}`, answer(id, facts)), silent(id)];
 
-  test("to tell the others a new address, unless that takes a majority that is away", () => {
+  test("suggests member update for a moved node, or recover if a majority has moved", () => {
     const update = (id: number) => `placement-center member update ${id} new:${id}`;
     const recover = expect.stringMatching(/old addresses; or stop all of them.* recover FOLDER --members/);
     expect(adviceOf("address", [answer(1n), ...moved(2n), ...moved(3n)])).toEqual([update(2), update(3)]);
@@ -263,13 +265,13 @@ describe("what is advised depends on what is possible:", () => {
       recover,
       recover,
     ]);
-    // One that has no vote is not missed.
+    // A learner is not needed for a quorum.
     const membership = { members: members([1n], [2n]), index: 1n };
     const alone = answer(1n, { ...leaderless, membership });
     expect(adviceOf("address", [alone, ...moved(2n, { ...leaderless, membership })])).toEqual([update(2)]);
   });
 
-  test("to have another node lead, where one has room", () => {
+  test("suggests a leadership transfer only if another voter has free space", () => {
     const full = { outOfSpace: true };
     const handOver = expect.stringMatching(
       /^transfer leadership to a node with free space .*, then free space/,
@@ -283,7 +285,7 @@ describe("what is advised depends on what is possible:", () => {
     ]);
   });
 
-  test("to bring voters back, or to add some where none is away", () => {
+  test("suggests restarting voters that are down, or else adding members", () => {
     expect(adviceOf("quorum", [answer(1n), answer(2n), silent(3n)])).toEqual([
       "restart the other voters, or replace them",
     ]);
@@ -293,7 +295,7 @@ describe("what is advised depends on what is possible:", () => {
   });
 });
 
-describe("of a data folder", () => {
+describe("data folder findings", () => {
   let folder = "";
   let address = "";
   let httpAddress = "";
@@ -338,7 +340,7 @@ describe("of a data folder", () => {
     );
   }
 
-  test("of a node that runs: who runs it, and that its log is sound", async () => {
+  test("reports a running node's process and identity, and no problem", async () => {
     for (let at = 0; at < 30; at += 1) await runInProcess("put", `k${at}`, "v", "-e", address);
     const { status, findings } = await examineFolder();
     expect(problemsOf(findings)).toEqual([]);
@@ -351,7 +353,7 @@ describe("of a data folder", () => {
     );
   });
 
-  test("the same node, asked over the network: one voter is a warning, no problem", async () => {
+  test("over the network, a single voter is a warning and not a problem", async () => {
     const { status, lines } = await runInProcess("doctor", "-e", address);
     expect(status, lines.join("\n")).toBe(0);
     expect(lines).toContainEqual(expect.stringMatching(/^ok +clock +cluster: the nodes' clocks agree/));
@@ -381,7 +383,7 @@ describe("of a data folder", () => {
     await store.create(metadata, create(MembershipRecordSchema), (sink) => sink(Buffer.alloc(1_000, 7)));
   }
 
-  test("of a stopped node: log, snapshots and state are read in full", async () => {
+  test("reads a stopped node's log, snapshots and state in full", async () => {
     await center.stop();
     onTestFinished(async () => {
       center = await startNode();
@@ -397,7 +399,7 @@ describe("of a data folder", () => {
     );
   });
 
-  test("of one that is started meanwhile: its state is left alone", async () => {
+  test("skips the state of a node that starts during the check", async () => {
     await center.stop();
     onTestFinished(async () => {
       center = await startNode();
@@ -418,7 +420,7 @@ describe("of a data folder", () => {
     );
   });
 
-  test("damage is found wherever it is, each with its place", async () => {
+  test("finds damage in the log, the snapshot and the state", async () => {
     await center.stop();
     await addSnapshot();
     const snapshot = (await readdir(join(folder, "snapshots"))).find((name) => name.endsWith(".snap")) ?? "";
@@ -442,7 +444,7 @@ describe("of a data folder", () => {
     for (const { severity, advice } of findings) if (severity === "problem") expect(advice).toBeTruthy();
   });
 
-  test("a snapshot that cannot be read is a problem, not passed over", async () => {
+  test("reports an unreadable snapshot instead of skipping it", async () => {
     const unreadable = join(folder, "snapshots", "unreadable.snap");
     await mkdir(unreadable, { recursive: true });
     onTestFinished(() => rm(unreadable, { recursive: true }));
@@ -450,7 +452,7 @@ describe("of a data folder", () => {
     expect([status, problemsOf(findings)]).toEqual([1, [expect.stringMatching(/^snapshot: .*unreadable/)]]);
   });
 
-  test("a folder that is none, and one without a node, are problems that say so", async () => {
+  test("reports a missing folder and a folder without a node", async () => {
     const empty = await mkdtemp(join(tmpdir(), "placement-center-doctor-"));
     onTestFinished(() => rm(empty, { recursive: true, force: true }));
     expect(problemsOf((await examineFolder(empty)).findings)).toEqual([
@@ -459,7 +461,7 @@ describe("of a data folder", () => {
     expect(problemsOf((await examineFolder(join(empty, "x"))).findings)).toEqual([
       expect.stringContaining("cannot be read"),
     ]);
-    // They would say nothing of a folder.
+    // These options do not apply to a folder.
     for (const option of ["--group=7", `--metrics=${httpAddress}`]) {
       const { status, notes } = await runInProcess("doctor", empty, option);
       expect([status, notes]).toEqual([2, expect.stringContaining("omit them, or omit the folder")]);

@@ -1,4 +1,4 @@
-// `doctor` examines again and again, until nothing is left to wait for or its time is over.
+// `doctor` repeats its checks until nothing is left to wait for or it times out.
 
 import { describe, expect, test } from "vitest";
 import { examine } from "../../../src/cli/doctor/examine.js";
@@ -8,7 +8,7 @@ import { ManualClock } from "../../../src/testing/manual-clock.js";
 import { freePorts } from "../../support/ports.js";
 import { runInProcess } from "../recorded-output.js";
 
-describe("with --wait-ms", () => {
+describe("--wait-ms", () => {
   const found = {
     fine: ok("quorum", "cluster", "3 of 3 voters respond"),
     lasting: warning("version", "cluster", "node 3 is older", "upgrade it"),
@@ -17,7 +17,7 @@ describe("with --wait-ms", () => {
   };
   type Kind = keyof typeof found;
 
-  /** Each examination finds the next kind, and from then on the last. */
+  /** Each check finds the next kind, and the last kind repeats. */
   async function wait(waitMs: number, ...kinds: readonly Kind[]) {
     const clock = new ManualClock();
     let examinations = 0;
@@ -30,23 +30,26 @@ describe("with --wait-ms", () => {
     return { examinations, left: (await examined).left };
   }
 
-  test("what passes is waited for as a problem is, and a lasting warning is not", async () => {
+  test("waits for problems and transient warnings, but not for lasting warnings", async () => {
     expect(await wait(60_000, "problem", "passing", "passing", "lasting", "fine")).toEqual({
       examinations: 4,
       left: [],
     });
   });
 
-  test.each<Kind>(["passing", "problem"])("a %s that stays to the end is told then", async (kind) => {
-    expect(await wait(1_200, kind)).toEqual({ examinations: 4, left: [found[kind]] });
-  });
+  test.each<Kind>(["passing", "problem"])(
+    "reports a %s finding that remains at the timeout",
+    async (kind) => {
+      expect(await wait(1_200, kind)).toEqual({ examinations: 4, left: [found[kind]] });
+    },
+  );
 
-  test("without it, only a problem counts, and nothing is waited for", async () => {
+  test("a wait of 0 checks once and counts only problems", async () => {
     expect(await wait(0, "passing", "fine")).toEqual({ examinations: 1, left: [] });
     expect(await wait(0, "problem", "fine")).toEqual({ examinations: 1, left: [found.problem] });
   });
 
-  test("it looks twice a second and at the very end, and tells what it waits for in between", async () => {
+  test("checks every 500 ms and at the deadline, and reports what it waits for", async () => {
     const clock = new ManualClock();
     const startMs = clock.nowMs();
     const findings = [found.fine, found.passing, found.problem];
@@ -63,7 +66,7 @@ describe("with --wait-ms", () => {
   });
 
   test.each([new CommandError(ExitStatus.usage, "no such file"), new TypeError("a bug")])(
-    "what no waiting helps against ends it at once: %s",
+    "rejects at once on an error that waiting cannot fix: %s",
     async (error) => {
       const onWait = () => expect.unreachable("it waits");
       const examined = examine(() => Promise.reject(error), {
@@ -75,7 +78,7 @@ describe("with --wait-ms", () => {
     },
   );
 
-  test("the command fails at the end of the time, and says what it still waited for", async () => {
+  test("the command fails on a timeout and reports what it was waiting for", async () => {
     const [closedPort] = await freePorts(1);
     const nobody = `127.0.0.1:${closedPort}`;
     const { status, lines, notes } = await runInProcess("doctor", "-e", nobody, "--wait-ms", "1");

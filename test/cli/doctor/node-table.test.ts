@@ -1,4 +1,4 @@
-// How `status` shows nodes that say nothing of themselves, beside one that does.
+// How `status` shows nodes without metrics next to a node that has them.
 
 import { create } from "@bufbuild/protobuf";
 import { expect, test } from "vitest";
@@ -12,7 +12,7 @@ const ALONE: NodeAnswer = {
 const AWAY: NodeAnswer = { endpoint: "h:2", problem: "h:2 is away" };
 const FAILED: NodeAnswer = { endpoint: "h:3", id: 3n, state: "failed", problem: "node 3 failed: torn" };
 
-test("each has its row with what is known of it, and the reasons stand below", () => {
+test("each node gets a row with what is known, and errors follow the table", () => {
   expect(nodeTable([ALONE, AWAY, FAILED])).toEqual([
     "endpoint  id  role         term  leader  first  last  commit  applied  snapshot  version",
     "h:1        1  follower        7    none      0     0       0        0         0  1.0.0",
@@ -25,11 +25,11 @@ test("each has its row with what is known of it, and the reasons stand below", (
   expect(nodeTable([ALONE])).toHaveLength(2);
 });
 
-test("one that knows no leader says so in its line", () => {
+test('a node without a leader shows "leader none"', () => {
   expect(nodeLine(ALONE, 3)).toBe("h:1  node 1  follower  term 7  leader none  last 0  commit 0  applied 0");
 });
 
-test("JSON has the same, lists also where they are empty, and nothing of protobuf", () => {
+test("JSON has the same fields, includes empty lists and omits protobuf internals", () => {
   expect(JSON.parse(nodeJson(FAILED))).toEqual({ ...FAILED, id: "3" });
   expect(JSON.parse(nodeJson(ALONE))).toMatchObject({ endpoint: "h:1", members: [], peers: [] });
   const others = { membership: { members: [{ id: 2n, learner: true }] }, peers: [{ id: 2n }] };

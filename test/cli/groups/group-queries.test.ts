@@ -1,4 +1,5 @@
-// How commands put together what processes with many groups say: page by page, from whoever knows most, and each process once.
+// How commands merge the reports of multi-group processes: page by page, from the best-informed process, and with each process
+// listed once.
 
 import type { MessageInitShape } from "@bufbuild/protobuf";
 import { Code, ConnectError, createRouterTransport, type ServiceImpl } from "@connectrpc/connect";
@@ -29,14 +30,14 @@ const processOf = (id: bigint, led = 1) => ({
 });
 const ALL = [1n, 2n, 3n].map((id) => processOf(id));
 
-/** Of groups 1 to 3, one on each page, each failed on one process. */
+/** Serves groups 1 to 3, one per page. Each group has failed on one process. */
 const pages: NonNullable<Host["groups"]> = ({ fromId }) => {
   const id = fromId === 0n ? 1n : fromId;
   const report = { id, processId: id, state: GroupState.FAILED, problem: "torn", voters: [1n, 2n, 3n] };
   return { groups: id > 3n ? [] : [report], nextId: id < 3n ? id + 1n : 0n };
 };
 
-/** The others are away. */
+/** Serves the given endpoints. All others are unreachable. */
 function hosts(byEndpoint: Readonly<Record<string, Host>>, members: { id: bigint; address: string }[] = []) {
   return callInMemory((endpoint) => {
     const host = byEndpoint[endpoint];
@@ -57,7 +58,7 @@ async function jsonOf(...args: readonly string[]) {
   return { status, notes, said: lines.map((line): unknown => JSON.parse(line)) };
 }
 
-test("all pages are read, and no group is asked for twice", async () => {
+test("reads all pages and requests no group twice", async () => {
   const asked = hosts({ "h:1": {} });
   const { said } = await jsonOf("status", "-e", "h:1");
   expect(said).toMatchObject([
@@ -72,8 +73,8 @@ test("all pages are read, and no group is asked for twice", async () => {
   ]);
 });
 
-test("a process that has not listed its groups is not taken for one without any", async () => {
-  // They have groups, or this would be a node like any other.
+test("a process that did not list its groups is not shown as having none", async () => {
+  // The probe must find a group, or this would count as a single-group node.
   hosts({
     "h:1": {
       groups: ({ limit }) =>
@@ -88,7 +89,7 @@ test("a process that has not listed its groups is not taken for one without any"
   ]);
 });
 
-test("each process is there once, as whoever knows most has told it, and endpoints where nobody is", async () => {
+test("lists each process once from the fullest report, plus unreachable endpoints", async () => {
   const alone = { processes: () => ({ id: 4n, processes: [{ ...processOf(4n), groups: {} }] }) };
   const some: MessageInitShape<typeof ProcessReportSchema>[] = [
     processOf(1n),
@@ -105,7 +106,7 @@ test("each process is there once, as whoever knows most has told it, and endpoin
   expect(new Set(listing)).toEqual(new Set(["h:3"]));
 });
 
-test("of endpoints of two clusters, neither hides the other, though their nodes have the same ids", async () => {
+test("shows both of two clusters whose nodes have the same ids", async () => {
   const others = ALL.map(({ id, metrics, groups }) => {
     return { id, address: `x:${id}`, metrics: { ...metrics, clusterId: "other" }, groups };
   });
@@ -125,7 +126,7 @@ test("of endpoints of two clusters, neither hides the other, though their nodes 
 });
 
 /**
- * Groups 1 to 3 on seven processes, in a chain: each process knows only those that it shares a group with.
+ * Serves groups 1 to 3 on a chain of seven processes. Each process knows only those that it shares a group with.
  * @param failed the process whose members have failed
  */
 function chain(failed?: bigint) {
@@ -163,7 +164,7 @@ test.each<[string, string[], string]>([
 });
 
 test.each([3n, 7n])(
-  "status lists each unhealthy group of every endpoint once: on node %s",
+  "status lists each unhealthy group once across endpoints (node %s failed)",
   async (failed) => {
     chain(failed);
     const { lines } = await runInProcess("status", "-e", "h:1,h:4,h:7", "--json");
@@ -175,7 +176,7 @@ test.each([3n, 7n])(
   },
 );
 
-describe("what is put together of several processes", () => {
+describe("queryHost", () => {
   const optionsFor = (...endpoints: string[]) => ({ endpoints, deadlineMs: 60_000, withoutToken: true });
   const questionsOf = (asked: ReturnType<typeof hosts>) =>
     asked.map(({ endpoint, method }) => `${endpoint} ${method}`);
@@ -183,14 +184,14 @@ describe("what is put together of several processes", () => {
     return () => ({ id: self, processes: [self, ...others].map((id) => processOf(id)) });
   };
 
-  test("is in the order of groups and processes, each once, whoever was asked first", async () => {
+  test("sorts and deduplicates groups and processes, regardless of query order", async () => {
     const asked = chain();
     const host = await queryHost(optionsFor("h:7", "h:7"), "all");
     expect(host?.processes.map(({ id }) => id)).toEqual([1n, 2n, 3n, 4n, 5n, 6n, 7n]);
     expect(host?.groups.map(({ id, processId }) => `${id} on ${processId}`)).toEqual([
       ...["1 on 1", "1 on 2", "1 on 3", "2 on 3", "2 on 4", "2 on 5", "3 on 5", "3 on 6", "3 on 7"],
     ]);
-    // Only those that know more are asked.
+    // Only processes that can add information are queried.
     expect(questionsOf(asked)).toEqual([
       ...[
         "h:7 Processes",
@@ -207,13 +208,13 @@ describe("what is put together of several processes", () => {
   test.each([
     [60_000, 3_000],
     [2_500, 2_500],
-  ])("with a deadline of %d ms, each question has %d ms", async (deadlineMs, timeoutMs) => {
+  ])("with a deadline of %d ms, each request times out after %d ms", async (deadlineMs, timeoutMs) => {
     const asked = chain();
     await queryHost({ ...optionsFor("h:1"), deadlineMs }, "all");
     expect(new Set(asked.map((question) => question.timeoutMs))).toEqual(new Set([timeoutMs]));
   });
 
-  test("has a process that is only known as a learner of a neighbour's group", async () => {
+  test("finds a process that is known only as a learner in a neighbour's group", async () => {
     const report = { id: 5n, processId: 2n, voters: [2n], learners: [3n] };
     const groups = () => ({ groups: [report] });
     hosts({
@@ -224,7 +225,7 @@ describe("what is put together of several processes", () => {
     expect(host?.processes.map(({ id }) => id)).toEqual([1n, 2n, 3n]);
   });
 
-  test("blames a process that is late for any page, but not for a list that is not needed, nor its like elsewhere", async () => {
+  test("flags a process only if it is late for a needed page of its own cluster", async () => {
     const lateForFirstPage: Host["groups"] = ({ fromId }) =>
       fromId === 0n ? { silentProcesses: [2n, 5n], nextId: 9n } : { groups: [{ id: 9n, processId: 1n }] };
     const away = { id: 5n, address: "h:5", problem: "it is away" };
@@ -241,7 +242,7 @@ describe("what is put together of several processes", () => {
     expect(questionsOf(asked)).not.toContain("x:2 Groups");
   });
 
-  test("has no groups of another cluster, also where its processes have other ids", async () => {
+  test("excludes another cluster's groups, even if its process ids differ", async () => {
     const stranger = { ...processOf(8n), metrics: { id: 8n, clusterId: "other" } };
     const groups = () => ({ groups: [{ id: 9n, processId: 8n }] });
     hosts({ "h:1": {}, "h:8": { processes: () => ({ id: 8n, processes: [stranger] }), groups } });
@@ -252,7 +253,7 @@ describe("what is put together of several processes", () => {
     ]);
   });
 
-  test("keeps what a process has said of itself, though another one has not reached it", async () => {
+  test("keeps a process's own report even if another process cannot reach it", async () => {
     const away = [2n, 3n].map((id) => ({ id, address: `h:${id}`, problem: "it is away" }));
     hosts({ "h:1": {}, "h:4": { processes: () => ({ id: 4n, processes: [processOf(4n), ...away] }) } });
     for (const endpoints of [
@@ -267,7 +268,7 @@ describe("what is put together of several processes", () => {
     }
   });
 
-  test("is listed by the process that reaches the most, not by one that knows of more and is cut off", async () => {
+  test("lists groups through the process that reaches the most others", async () => {
     const away = [1n, 2n, 5n].map((id) => ({ id, address: `h:${id}`, problem: "it is away" }));
     const asked = hosts({
       "h:1": {},
@@ -283,14 +284,14 @@ describe("what is put together of several processes", () => {
     ]);
   });
 
-  test("of one group is read from a single page", async () => {
+  test("reads a single page for one group", async () => {
     const asked = hosts({ "h:1": {} });
     expect((await queryHost(optionsFor("h:1"), { id: 2n }))?.groups).toMatchObject([{ id: 2n }]);
     expect(asked.map(({ request }) => request)).toEqual([{}, { fromId: "2", limit: 1, allProcesses: true }]);
   });
 
   test.each(["running", "opening", "failed", "removed"])(
-    "is nothing where the only group is number 0, and is %s",
+    "returns undefined if the only group is group 0 (%s)",
     async (state) => {
       const processes = [{ ...processOf(1n), groups: { [state]: 1 } }];
       const groups: Host["groups"] = ({ fromId }) => ({ groups: fromId === 0n ? [{ id: 0n }] : [] });
@@ -300,13 +301,13 @@ describe("what is put together of several processes", () => {
     },
   );
 
-  test("is there where a process has no group at all yet: it is no node of a single one", async () => {
+  test("treats a process with no groups yet as a multi-group host", async () => {
     const processes = [{ ...processOf(1n), groups: {} }];
     hosts({ "h:1": { processes: () => ({ id: 1n, processes }), groups: () => ({}) } });
     expect(await queryHost(optionsFor("h:1"), "all")).toMatchObject({ processes: [{ id: 1n }], groups: [] });
   });
 
-  test("fails as unavailable when a process goes away between two pages", async () => {
+  test("fails as unavailable when a process goes down between two pages", async () => {
     const groups: Host["groups"] = (request, context) => {
       if (request.fromId === 2n) throw new ConnectError("shutting down", Code.Unavailable);
       return pages(request, context);
@@ -320,7 +321,7 @@ describe("what is put together of several processes", () => {
   });
 });
 
-test("a group is only said to be missing on nodes that have answered", async () => {
+test("reports a group as missing only on nodes that responded", async () => {
   const processes: MessageInitShape<typeof ProcessReportSchema>[] = [
     processOf(1n),
     { id: 2n, address: "h:2", problem: "it did not respond" },
@@ -332,7 +333,7 @@ test("a group is only said to be missing on nodes that have answered", async () 
   });
 });
 
-test("doctor goes on waiting when a process goes away while it is asked, as in a restart", async () => {
+test("doctor keeps waiting when a process goes down mid-query, as in a restart", async () => {
   vi.useFakeTimers(SIMULATED_TIMERS);
   let failures = 0;
   const groups = () => {
@@ -352,7 +353,7 @@ test("doctor goes on waiting when a process goes away while it is asked, as in a
   }
 });
 
-test("who has a single group is told how its leader is chosen, in place of spreading the leaders of many", async () => {
+test("leader balance on a single group suggests leader transfer", async () => {
   const node = createRouterTransport(({ service }) =>
     service(RaftMetricsService, { metrics: () => ({ id: 1n }) }),
   );
@@ -365,7 +366,7 @@ test("who has a single group is told how its leader is chosen, in place of sprea
   });
 });
 
-test("of one group, each member says how it is, also one that does not have it", async () => {
+test("status --group shows every member, including one that lacks the group", async () => {
   const reports = [
     { id: 2n, processId: 1n, state: GroupState.RUNNING, voters: [1n, 2n], learners: [3n] },
     { id: 2n, processId: 3n, state: GroupState.OPENING },
@@ -386,7 +387,7 @@ test("of one group, each member says how it is, also one that does not have it",
   });
 });
 
-test("of one group, only members that run it are asked, and of each other one it is told why it says nothing", async () => {
+test("status --group queries only running members and explains the others", async () => {
   const voters = [1n, 2n, 3n, 4n];
   const reports = [
     ...[1n, 2n].map((processId) => ({ id: 7n, processId, state: GroupState.RUNNING, voters })),
@@ -411,7 +412,7 @@ test("of one group, only members that run it are asked, and of each other one it
   ]);
 });
 
-test("a member whose group has failed is shown so, though it is also asked because the others know it", async () => {
+test("shows a failed member as failed even if the membership leads to a query", async () => {
   const reports = [
     { id: 7n, processId: 1n, state: GroupState.RUNNING },
     { id: 7n, processId: 3n, state: GroupState.FAILED },
@@ -424,17 +425,14 @@ test("a member whose group has failed is shown so, though it is also asked becau
 test.each([
   { voters: [1n, 3n], learners: [] },
   { voters: [1n], learners: [3n] },
-])(
-  "a member that says nothing of a group is shown, and no other process: learners $learners",
-  async (members) => {
-    const report = { id: 2n, processId: 1n, state: GroupState.RUNNING, ...members };
-    hosts({ "h:1": { groups: () => ({ groups: [report] }) } });
-    const { said } = await jsonOf("status", "-e", "h:1", "--group", "2");
-    expect(said).toMatchObject([{ id: "1" }, { id: "3", state: "missing" }]);
-  },
-);
+])("shows a member without a report, but no non-member (learners: $learners)", async (members) => {
+  const report = { id: 2n, processId: 1n, state: GroupState.RUNNING, ...members };
+  hosts({ "h:1": { groups: () => ({ groups: [report] }) } });
+  const { said } = await jsonOf("status", "-e", "h:1", "--group", "2");
+  expect(said).toMatchObject([{ id: "1" }, { id: "3", state: "missing" }]);
+});
 
-test("who finds nobody that knows a group is told which one it was", async () => {
+test("names the group when no node responds for it", async () => {
   hosts({});
   expect(await jsonOf("status", "-e", "h:1", "--group", "7", "--deadline-ms", "300")).toMatchObject({
     status: 4,
@@ -442,7 +440,7 @@ test("who finds nobody that knows a group is told which one it was", async () =>
   });
 });
 
-test("leader balance asks every process, and says where it could not be done", async () => {
+test("leader balance calls every process and reports those that failed", async () => {
   const balanced = (moved: number): Host => ({ balanceLeaders: () => ({ moved, waiting: 1 }) });
   const asked = hosts({ "h:1": balanced(2), "h:2": balanced(0), "h:3": balanced(0) });
   expect(await jsonOf("leader", "balance", "-e", "h:1")).toMatchObject({
@@ -452,7 +450,9 @@ test("leader balance asks every process, and says where it could not be done", a
   const waits = asked.flatMap(({ method, timeoutMs }) => (method === "BalanceLeaders" ? [timeoutMs] : []));
   expect(waits).toEqual([600_000, 600_000, 600_000]);
   const lastList = asked.findLast(({ method }) => method === "Groups");
-  expect(lastList?.request, "not each of thousands of groups is listed").toMatchObject({ unhealthy: true });
+  expect(lastList?.request, "only unhealthy groups are listed, since there may be thousands").toMatchObject({
+    unhealthy: true,
+  });
 
   vi.restoreAllMocks();
   const refusing: Host = {
@@ -471,7 +471,7 @@ test("leader balance asks every process, and says where it could not be done", a
   });
 });
 
-test("leader balance does not wait once more for a process that has not answered", async () => {
+test("leader balance skips a process that has already failed to respond", async () => {
   const processes = [processOf(1n), { id: 2n, address: "h:2", problem: "it did not respond" }];
   const host: Host = {
     processes: () => ({ id: 1n, processes }),

@@ -1,5 +1,4 @@
-// `placement-center doctor` and `status` of nodes with many groups: what is concluded from what the nodes say, and how much of it is
-// shown.
+// `placement-center doctor` and `status` on multi-group nodes: the findings derived from their reports, and how much is shown.
 
 import { create } from "@bufbuild/protobuf";
 import { describe, expect, test } from "vitest";
@@ -21,15 +20,15 @@ type Said = Partial<Omit<GroupReport, "id" | "processId" | "$typeName">>;
 
 interface Facts {
   readonly groups?: number;
-  /** What a member says of itself, instead of all being well; null: it is not there. */
+  /** Overrides a member's healthy report. Returns null if the member is missing. */
   readonly member?: (group: bigint, node: bigint) => Said | null;
   readonly silent?: readonly bigint[];
   readonly outOfSpace?: readonly bigint[];
-  /** What a process says of itself, instead of the same as the others. */
+  /** Overrides the fields that all processes otherwise share. */
   readonly process?: (node: bigint) => { readonly version?: string; readonly clockAheadMs?: bigint };
 }
 
-/** Groups 1 to `groups`, each with a member on every node, led in turn. */
+/** Builds groups 1 to `groups`, each with a member on every node. Leaders are assigned round-robin. */
 function facts({
   groups = 30,
   member = () => ({}),
@@ -65,7 +64,7 @@ function facts({
   return { processes, groups: reports };
 }
 
-/** `passing`: a warning that `doctor --wait-ms` waits for. */
+/** `passing` marks a transient warning that `doctor --wait-ms` waits for. */
 function complaints(given: HostFacts): string[] {
   return checkGroups(given).flatMap(({ severity, passes, check, subject, says, advice }) => {
     if (severity === "ok") return [];
@@ -78,11 +77,11 @@ function complaints(given: HostFacts): string[] {
 const opening = { state: GroupState.OPENING, leaderId: 0n, voters: [] };
 const failed = (problem: string) => ({ state: GroupState.FAILED, problem, leaderId: 0n });
 
-describe("of many groups, doctor says", () => {
+describe("doctor with many groups", () => {
   test.each<[string, Facts, readonly string[]]>([
-    ["nothing when all is well", {}, []],
+    ["reports nothing when all groups are healthy", {}, []],
     [
-      "once that a thousand have failed of the same cause, whatever their folders are called",
+      "merges a thousand failures with the same cause, ignoring folder names",
       {
         groups: 1_000,
         member: (id, node) =>
@@ -94,7 +93,7 @@ describe("of many groups, doctor says", () => {
       ],
     ],
     [
-      "each cause by itself",
+      "reports each cause separately",
       { member: (id, node) => (node === 2n && id < 3n ? failed(id === 1n ? "poisoned" : "torn") : {}) },
       [
         "problem failed group 1: failed on node 2: poisoned",
@@ -103,12 +102,12 @@ describe("of many groups, doctor says", () => {
       ],
     ],
     [
-      "nothing of members that were removed, although the followers have not heard of that yet",
+      "ignores removed members that followers still list",
       { groups: 1, member: (_, node) => (node === 2n ? {} : { voters: [...NODES, 4n, 5n] }) },
       [],
     ],
     [
-      "that a node is away, and what that means for its groups",
+      "reports an unreachable node and its effect on the groups",
       { silent: [3n], member: () => ({ leaderId: 1n }), groups: 1 },
       [
         "problem reachable node 3: no response: connect ECONNREFUSED; 1 group lacks a voter",
@@ -116,7 +115,7 @@ describe("of many groups, doctor says", () => {
       ],
     ],
     [
-      "that there is no leader only where there could be one",
+      "reports a missing leader only in groups with a quorum",
       { member: (id, node) => (id > 2n ? {} : id === 2n && node > 1n ? failed("torn") : { leaderId: 0n }) },
       [
         "problem failed group 2: failed on nodes 2, 3: torn",
@@ -125,12 +124,12 @@ describe("of many groups, doctor says", () => {
       ],
     ],
     [
-      "who does not know the leader",
+      "reports a node that knows no leader",
       { member: (id, node) => (id < 5n && node === 3n && id !== 2n ? { leaderId: 0n } : {}) },
       ["passing leader groups 1, 3, 4: node 3 knows no leader"],
     ],
     [
-      "that this will pass where the node is a voter in one of these groups, though a learner in the first",
+      "a missing leader is transient if the node votes in any affected group",
       {
         member: (id, node) => ({
           ...(id === 1n && { voters: [1n, 2n], learners: [3n] }),
@@ -144,7 +143,7 @@ describe("of many groups, doctor says", () => {
       ],
     ],
     [
-      "who takes one for the leader that is none any more",
+      "reports a node that follows a stale leader",
       {
         member: (id, node) =>
           id < 3n && node === 1n
@@ -154,7 +153,7 @@ describe("of many groups, doctor says", () => {
       ["passing leader groups 1, 2: node 1 considers node 1 the leader"],
     ],
     [
-      "who the members are as the newest leader knows them, or who follows it",
+      "takes the membership from the newest leader or its followers",
       {
         silent: [2n],
         member: (id, node) =>
@@ -167,12 +166,12 @@ describe("of many groups, doctor says", () => {
       ],
     ],
     [
-      "nothing of a second leader where nodes of an earlier version tell no term",
+      "reports no second leader if older nodes send no term",
       { member: (id, node) => (id === 1n && node === 1n ? { leaderId: 1n } : {}) },
       [],
     ],
     [
-      "which voters have not applied what is committed, a learner aside",
+      "reports lagging voters, but not lagging learners",
       {
         member: (id, node) => ({
           term: 4n,
@@ -188,7 +187,7 @@ describe("of many groups, doctor says", () => {
       ],
     ],
     [
-      "which voters get a snapshot, as the newest leader knows it",
+      "reports the voters that the newest leader sends a snapshot to",
       {
         member: (id, node) => {
           if (id > 4n) return {};
@@ -202,12 +201,12 @@ describe("of many groups, doctor says", () => {
       ],
     ],
     [
-      "nothing of how far a node of an earlier version is, which does not say",
+      "reports no lag for an older node that sends no indexes",
       { member: (_, node) => (node === 3n ? {} : { term: 4n, commit: 5_000n, applied: 5_000n }) },
       [],
     ],
     [
-      "that one waits to be added which is no member yet",
+      "gives a lasting warning for a node that is waiting to be added",
       {
         member: (id, node) =>
           id > 1n ? {} : node === 3n ? { leaderId: 0n, voters: [] } : { leaderId: 2n, voters: [1n, 2n] },
@@ -218,14 +217,14 @@ describe("of many groups, doctor says", () => {
       ],
     ],
     [
-      "nothing of one that has no vote, and has not opened its group yet",
+      "ignores a non-voter that has not opened its group yet",
       {
         member: (id, node) => (id > 1n ? {} : node === 3n ? opening : { leaderId: 2n, voters: [1n, 2n] }),
       },
       ["warning quorum group 1: 2 of 2 voters run, 2 are needed: the next failure stops all writes"],
     ],
     [
-      "which groups a node that was just started has not opened yet",
+      "reports the groups that a starting node has not opened yet",
       { member: (id, node) => (id < 3n && node === 3n ? opening : { leaderId: id % 2n === 0n ? 1n : 2n }) },
       [
         "passing opening groups 1, 2: node 3 has not opened them yet",
@@ -233,12 +232,12 @@ describe("of many groups, doctor says", () => {
       ],
     ],
     [
-      "the same when all nodes were just started, and nobody knows the members",
+      "reports unopened groups when all nodes are starting and no members are known",
       { groups: 1, member: () => opening },
       [1, 2, 3].map((node) => `passing opening group 1: node ${node} has not opened it yet`),
     ],
     [
-      "that a member is not there",
+      "reports a member that lacks its group",
       { member: (id, node) => (id === 7n && node === 3n ? null : {}) },
       [
         "problem members group 7: node 3 is a member, and does not have it",
@@ -246,7 +245,7 @@ describe("of many groups, doctor says", () => {
       ],
     ],
     [
-      "that data is left of a member that was removed",
+      "reports the leftover data of a removed member",
       {
         member: (id, node) =>
           id > 1n ? {} : node === 3n ? { state: GroupState.REMOVED } : { leaderId: 2n, voters: [1n, 2n] },
@@ -257,22 +256,22 @@ describe("of many groups, doctor says", () => {
       ],
     ],
     [
-      "that the leaders are spread unevenly",
+      "reports unbalanced leaders",
       { member: () => ({ leaderId: 1n }) },
       ["warning balance node 1: it leads 30 of 30 groups, its share is 10"],
     ],
     [
-      "nothing of leaders that are spread a little unevenly",
+      "tolerates a slight leader imbalance",
       { groups: 60, member: (id) => ({ leaderId: id <= 35n ? 1n : (id % 2n) + 2n }) },
       [],
     ],
     [
-      "who leads more than a node may that is slow to transfer leadership",
+      "reports a node that leads just more groups than is tolerated",
       { groups: 60, member: (id) => ({ leaderId: id <= 36n ? 1n : (id % 2n) + 2n }) },
       ["warning balance node 1: it leads 36 of 60 groups, its share is 20"],
     ],
     [
-      "nothing of a voter that is a moment behind",
+      "tolerates a voter that is slightly behind",
       {
         member: (_, node) => ({
           term: 4n,
@@ -283,7 +282,7 @@ describe("of many groups, doctor says", () => {
       [],
     ],
     [
-      "what differs between the processes",
+      "reports differing versions and clocks",
       {
         process: (node) =>
           node === 2n ? { version: "1.1.0" } : { clockAheadMs: node === 3n ? 60_000n : 0n },
@@ -294,7 +293,7 @@ describe("of many groups, doctor says", () => {
       ],
     ],
     [
-      "on which nodes data is left of removed members, one by one",
+      "reports the leftover data of removed members per node",
       {
         member: (id, node) =>
           id > 2n
@@ -310,7 +309,7 @@ describe("of many groups, doctor says", () => {
       ],
     ],
     [
-      "that a log is full",
+      "reports a full log",
       { outOfSpace: [1n] },
       ["problem space node 1: its log is full: it refuses every write to the 10 groups that it leads"],
     ],
@@ -319,7 +318,7 @@ describe("of many groups, doctor says", () => {
   });
 });
 
-test("to voters that are away it is advised to come back, and others to be added where none is", () => {
+test("doctor suggests restarting voters that are down, or else adding replicas", () => {
   const adviceOf = (given: Facts) =>
     checkGroups(facts(given)).flatMap(({ check, advice = "" }) => (check === "quorum" ? [advice] : []));
   const member = () => ({ leaderId: 1n });
@@ -361,7 +360,7 @@ test.each<[string, Facts, string, RegExp]>([
   expectKnownCommands(advice.join());
 });
 
-test("an endpoint where nobody is lacks in no group, and is the caller's mistake", () => {
+test("an unreachable endpoint without members is only a warning", () => {
   const { processes, groups } = facts({});
   const nobody = create(ProcessReportSchema, { address: "h:9", problem: "connect ECONNREFUSED" });
   expect(complaints({ processes: [nobody, ...processes], groups })).toEqual([
@@ -369,7 +368,7 @@ test("an endpoint where nobody is lacks in no group, and is the caller's mistake
   ]);
 });
 
-test("endpoints of two clusters are told as such, and nothing else, also where their nodes have the same ids", () => {
+test("reports only the cluster mismatch for two clusters with the same node ids", () => {
   const { processes, groups } = facts({});
   const others = processes.map(({ id }) => {
     const metrics = create(MetricsResponseSchema, { id, clusterId: "other", incarnation: "another" });
@@ -382,7 +381,7 @@ test("endpoints of two clusters are told as such, and nothing else, also where t
   ]);
 });
 
-test("two processes that run as one node are told, whoever has noticed it", () => {
+test("reports a duplicate node that another node has detected", () => {
   const { processes, groups } = facts({});
   const metrics = create(MetricsResponseSchema, {
     id: 1n,
@@ -396,13 +395,13 @@ test("two processes that run as one node are told, whoever has noticed it", () =
   ]);
 });
 
-describe("of many groups, status shows", () => {
+describe("status with many groups", () => {
   const unhealthy = (given: HostFacts): HostFacts => ({
     ...given,
     groups: given.groups.filter(({ state }) => state !== GroupState.RUNNING),
   });
 
-  test("each node, and that all is well", () => {
+  test("shows each node and a healthy summary", () => {
     const lines = hostTable(unhealthy(facts({ silent: [3n] })));
     expect(lines[1]?.split(/ {2,}/).slice(0, 4)).toEqual(["h:1", "1", "30", "10"]);
     expect(lines[3]).toMatch(/^h:3 +3 +no response$/);
@@ -410,7 +409,7 @@ describe("of many groups, status shows", () => {
     expect(lines.at(-1)).toBe("20 groups have a leader, and none is unhealthy");
   });
 
-  test("each sum in its column", () => {
+  test("shows each count in its column", () => {
     const sums = {
       running: 11,
       led: 12,
@@ -441,14 +440,14 @@ describe("of many groups, status shows", () => {
     ]);
   });
 
-  test("those that are not well, what they have in common once, and in JSON each", () => {
+  test("merges similar unhealthy groups in text, and lists each one in JSON", () => {
     const given = unhealthy(facts({ groups: 1_000, member: (_, node) => (node > 1n ? failed("torn") : {}) }));
     const lines = hostTable(given);
     expect(lines.at(-1)).toMatch(/^1, 2, 3 and 997 more +2, 3 +failed: torn$/);
     expect(hostJson(given)).toHaveLength(3 + 2_000);
   });
 
-  test("groups as alike only where the same has happened on the same nodes, and each is counted once", () => {
+  test("merges groups only if states and nodes match, and counts each group once", () => {
     const troubles: Readonly<Record<string, Said>> = {
       "1 on 1": failed("groups/1/state: torn"),
       "1 on 2": opening,
@@ -471,7 +470,7 @@ describe("of many groups, status shows", () => {
     ]);
   });
 
-  test("an endpoint where nobody is without an id, and a single group as one", () => {
+  test("shows an unreachable endpoint without an id, and uses the singular for one group", () => {
     const { processes, groups } = facts({
       groups: 1,
       member: (_, node) => (node === 1n ? { ...failed("torn"), leaderId: 2n } : {}),
@@ -489,7 +488,7 @@ describe("of many groups, status shows", () => {
     ]);
   });
 
-  test("those that run and know no leader", () => {
+  test("shows running groups that know no leader", () => {
     const lines = hostTable(facts({ groups: 1, member: () => ({ leaderId: 0n }) }));
     expect(lines.at(-1)).toMatch(/^1 +1, 2, 3 +knows no leader$/);
   });
@@ -497,7 +496,7 @@ describe("of many groups, status shows", () => {
   test.each([
     [20, /failed: torn x{20}$/],
     [21, /^and more; --json lists all$/],
-  ])("of %d kinds of trouble, twenty at most", (groups, last) => {
+  ])("lists at most twenty of %d distinct problems", (groups, last) => {
     const member = (id: bigint, node: bigint) => (node > 2n ? failed(`torn ${"x".repeat(Number(id))}`) : {});
     const lines = hostTable(unhealthy(facts({ groups, member })));
     expect(lines.filter((line) => line.includes("torn"))).toHaveLength(20);

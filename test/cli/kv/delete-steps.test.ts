@@ -1,5 +1,5 @@
-// `delete --in-parts` beside a store of a few lines: it may be cut off before and after each of its parts, and its status and its words
-// are true all the same.
+// `delete --in-parts` against a minimal store. The exit status and message stay accurate when it is interrupted before or after
+// any part.
 
 import { expect, test } from "vitest";
 import { toCommandError } from "../../../src/cli/client-session.js";
@@ -7,7 +7,7 @@ import { ExitStatus } from "../../../src/cli/exit-status.js";
 import { deleteInParts } from "../../../src/cli/kv/delete-in-parts.js";
 import { PlacementError } from "../../../src/placement/client/error.js";
 
-/** The request never arrives, or its answer is lost. */
+/** The request never arrives, or its response is lost. */
 type Cut = "request" | "answer";
 
 const KEYS = 25_000;
@@ -30,13 +30,13 @@ class Store {
   }
 }
 
-test("all parts are counted together", async () => {
+test("sums the deleted keys of all parts", async () => {
   const store = new Store();
   expect(await deleteInParts(store, { prefix: "k" })).toMatchObject({ deleted: KEYS, revision: 3n });
   expect(store.left).toBe(0);
 });
 
-test("it goes on for as long as the store says that there is more, however small a part is", async () => {
+test("continues while the store reports more keys, even after a short part", async () => {
   const store = new Store();
   const deleteRange = (keys: unknown) => store.deleteRange(keys, { limit: 4_000 });
   expect(await deleteInParts({ deleteRange }, { prefix: "k" })).toMatchObject({
@@ -46,7 +46,7 @@ test("it goes on for as long as the store says that there is more, however small
 });
 
 test.each<Cut>(["request", "answer"])(
-  "whichever %s is lost, status and words are true, and the same again deletes the others",
+  "reports accurately when any %s is lost, and a rerun deletes the rest",
   async (at) => {
     for (const part of PARTS.keys()) {
       const store = new Store({ part, at });

@@ -1,9 +1,9 @@
-// A key and a value on one line of text: nothing in them can break the line, end its column, or move the cursor.
+// A key and a value are printed on one line. Their contents cannot break the line, end a column or move the cursor.
 
 import { expect, test } from "vitest";
 import { entryLine, textOf, valueLine } from "../../../src/cli/kv/format-entry.js";
 
-test("every character that is no text is shown by its code", () => {
+test("escapes every control character", () => {
   for (const code of [...Array(0x20).keys(), 0x7f, 0x85, 0x9b]) {
     const value = `a${String.fromCodePoint(code)}b`;
     const line = valueLine(Buffer.from(value));
@@ -13,7 +13,7 @@ test("every character that is no text is shown by its code", () => {
   expect(valueLine(Buffer.from("a b"))).toBe("a b");
 });
 
-test("a key that anybody may have written looks like no other one", () => {
+test("quotes keys with control characters so that they cannot mimic other keys", () => {
   const value = Buffer.from("1");
   const told = ["tmp/x\nprod/config", "tmp/\u001b[2J"].map((key) => entryLine({ key, value }, true));
   expect(told).toEqual(['"tmp/x\\nprod/config"', '"tmp/\\u001b[2J"']);
@@ -21,7 +21,10 @@ test("a key that anybody may have written looks like no other one", () => {
   expect(entryLine({ key: "jobs/größe 1", value }, true)).toBe("jobs/größe 1");
 });
 
-/** What decoders and terminals treat apart: a byte order mark, blanks, line ends, controls, a replacement character, broken UTF-8. */
+/**
+ * Input that decoders and terminals treat specially: a byte order mark, whitespace, line ends, control characters, a replacement
+ * character and invalid UTF-8.
+ */
 const PIECES = [
   ...["\uFEFF", " ", "\t", "\r\n", "\0", "\u001b", "\u0085", "\uFFFD", "e\u0301", "😀", "\\", "a"].map(
     (text) => Buffer.from(text),
@@ -31,7 +34,7 @@ const PIECES = [
 ];
 const VALUES = PIECES.flatMap((first) => PIECES.map((second) => Buffer.concat([first, second])));
 
-test("the text of a value is all of it, and only what is UTF-8 has one", () => {
+test("textOf returns the full text of valid UTF-8, and undefined otherwise", () => {
   for (const value of VALUES) {
     const text = value.toString("utf8");
     expect(textOf(value), value.toString("hex")).toBe(Buffer.from(text).equals(value) ? text : undefined);

@@ -1,4 +1,4 @@
-// Ranges, transactions, watches and conditions as they are typed, against one real node.
+// Ranges, transactions, watches and conditions from the command line, against one real node.
 
 import { expect, onTestFinished, test } from "vitest";
 import { runProgram } from "../../../src/cli/program.js";
@@ -22,7 +22,7 @@ async function newStore(): Promise<Command> {
   return command;
 }
 
-test("range lists a prefix, an interval or everything, in order, and no more than was asked for", async () => {
+test("range lists a prefix, an interval or all keys, in order and up to the limit", async () => {
   const command = await newStore();
   expect((await command("range")).lines).toEqual(["a\t1", "b/1\tx", 'b/2\t"y\\nz"', "c\t3"]);
   expect((await command("range", "b/", "--keys-only")).lines).toEqual(["b/1", "b/2"]);
@@ -36,7 +36,7 @@ test("range lists a prefix, an interval or everything, in order, and no more tha
   expect((await command("range", "a", "--revision", modRevision)).lines).toEqual(["a\t1"]);
 });
 
-test("put and delete keep to their conditions: status 6, and nothing is changed", async () => {
+test("put and delete exit with 6 and change nothing if their condition fails", async () => {
   const command = await newStore();
   expect(await command("put", "a", "9", "--if-absent")).toMatchObject({
     status: 6,
@@ -52,7 +52,7 @@ test("put and delete keep to their conditions: status 6, and nothing is changed"
   expect((await command("get", "a")).lines).toEqual(["9"]);
 });
 
-test("txn does the one list or the other, at one revision", async () => {
+test("txn runs either the --then or the --else steps", async () => {
   const command = await newStore();
   const held = await command(
     "txn",
@@ -96,14 +96,14 @@ test("txn does the one list or the other, at one revision", async () => {
   expect((await command("txn", "--then", "burn a")).notes).toMatch(/put KEY VALUE/);
 });
 
-test("txn tells an empty value from a key that is missing", async () => {
+test("txn distinguishes an empty value from a missing key", async () => {
   const command = await newStore();
   await command("put", "empty", "");
   const { lines } = await command("txn", "--then", "get empty", "--then", "get missing");
   expect(lines.slice(1)).toEqual(["empty\t", "missing: no such key"]);
 });
 
-test("watch prints what has changed since a revision, each once, and ends after as many as were asked for", async () => {
+test("watch prints each change since a revision once and stops at --count", async () => {
   const command = await newStore();
   await command("put", "b/1", "X");
   await command("delete", "b/2");
@@ -127,7 +127,7 @@ test("watch prints what has changed since a revision, each once, and ends after 
     { kind: "set", key: "b/1", text: "X", previous: { key: "b/1", text: "x" } },
     { kind: "delete", key: "b/2", previous: { text: "y\nz" } },
   ]);
-  // All that a transaction changes comes together.
+  // A transaction's changes arrive in one response.
   await command("txn", "--then", "put d/1 x", "--then", "put d/2 x", "--then", "put d/3 x");
   for (const count of [1, 2, 3]) {
     const some = await command("watch", "d/", "--from-revision", "1", "--count", `${count}`);
@@ -135,7 +135,7 @@ test("watch prints what has changed since a revision, each once, and ends after 
   }
 });
 
-test("watch says that nobody is there, and waits", async () => {
+test("watch warns that no node is reachable and keeps waiting", async () => {
   const cluster = await TestCluster.start(onTestFinished, 1);
   const [endpoint = ""] = cluster.endpoints;
   await runInProcess("put", "k", "v", "-e", endpoint, "--deadline-ms", "20000");

@@ -1,9 +1,9 @@
-// The words of a transaction on a command line: what they mean, how keys and values are quoted, and what is refused.
+// The command-line syntax of transactions: its meaning, the quoting of keys and values, and invalid input.
 
 import { describe, expect, test } from "vitest";
 import { parseCompare, parseStep } from "../../../src/cli/kv/txn-syntax.js";
 
-/** A number would round it. */
+/** Too large for a number to hold exactly. */
 const LARGEST = 10n ** 19n - 1n;
 
 test.each([
@@ -16,11 +16,11 @@ test.each([
   [`k mod < ${LARGEST}`, { key: "k", relation: "less", modRevision: LARGEST }],
   ["k version > 0", { key: "k", relation: "greater", version: 0n }],
   ["k created < 9", { key: "k", relation: "less", createRevision: 9n }],
-])("the condition %s", (text, compare) => {
+])("parses the condition %s", (text, compare) => {
   expect(parseCompare(text)).toEqual(compare);
 });
 
-describe("wherever it stands,", () => {
+describe("quoting in conditions and steps", () => {
   test.each([
     ["k/1", "k/1"],
     ['"my key"', "my key"],
@@ -29,7 +29,7 @@ describe("wherever it stands,", () => {
     [String.raw`'a "b"\n\'`, String.raw`a "b"\n${"\\"}`],
     [`it's"so"`, `it's"so"`],
     ['""', ""],
-  ])("the key %s is %j", (word, key) => {
+  ])("parses the key %s as %j", (word, key) => {
     const conditions = ["exists", "value = v", "mod = 1", "version = 1", "created = 1"];
     expect(conditions.map((rest) => parseCompare(`${word} ${rest}`).key)).toEqual(conditions.map(() => key));
     const steps = [
@@ -61,12 +61,12 @@ describe("wherever it stands,", () => {
     ['"a" and "b"', '"a" and "b"'],
     ["'a' and 'b'", "'a' and 'b'"],
     ["'tis", "'tis"],
-  ])("the value %j is %j", (text, value) => {
+  ])("parses the value %j as %j", (text, value) => {
     expect(parseStep(`put k ${text}`)).toEqual({ kind: "set", key: "k", value });
     expect(parseCompare(`k value = ${text}`)).toEqual({ key: "k", relation: "equal", value });
   });
 
-  test("a backslash that JSON does not know is refused", () => {
+  test("rejects a backslash escape that is invalid in JSON", () => {
     const word = String.raw`"C:\dir"`;
     const refusal = expect.objectContaining({
       code: "commander.invalidArgument",
@@ -81,13 +81,13 @@ test.each([
   ...["", "k", "k is there", "k value ~ x", "k mod <= 7", "k size = 7", "k exists not"],
   ...["my key exists", "my key mod = 7", "'k exists"],
   ...["k mod = x", "k mod = ", "k mod = -1", "k mod = 7x", "k version = 0x7", `k created = ${LARGEST + 1n}`],
-])("%j is no condition", (text) => {
+])("rejects %j as a condition", (text) => {
   expect(() => parseCompare(text)).toThrow(/KEY missing/);
 });
 
 test.each([
   ...["", "put k", "delete", "delete-prefix ", "get a b", "delete-prefix my keys/"],
   ...["forget k", "output k v", 'put "my key my value', 'get "my', "get 'my"],
-])("%j is no step", (text) => {
+])("rejects %j as a step", (text) => {
   expect(() => parseStep(text)).toThrow(/put KEY VALUE/);
 });

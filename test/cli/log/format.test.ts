@@ -1,4 +1,4 @@
-// Each figure of a log stands in its own place, in words and in JSON; and what is damaged is told as such.
+// Formatting of a log as text and as JSON, including its damaged parts.
 
 import { join } from "node:path";
 import { create } from "@bufbuild/protobuf";
@@ -19,7 +19,7 @@ import type { LogItem, LogProblem, LogRecords } from "../../../src/storage/tools
 import { type LogReport, verifyLog } from "../../../src/storage/tools/verify-log.js";
 import { openLog, temporaryFolder } from "../../storage/support.js";
 
-/** No two figures are alike. */
+/** All numbers differ, so that a mix-up shows. */
 const SOUND: LogRecords = {
   formatVersion: 1n,
   identity: { nodeId: 2n, clusterId: "c" },
@@ -46,7 +46,7 @@ const DAMAGED: LogRecords = {
 };
 const TORN: LogProblem = { place: "page 9", problem: "it is torn" };
 
-/** Of a log that nobody uses, and that says this of itself. */
+/** Returns an inspector for an unused log with the given records. */
 async function inspectorOf(records: LogRecords, problems: readonly LogProblem[] = []): Promise<LogInspector> {
   const folder = await temporaryFolder();
   await (await openLog(join(folder, "log"))).close();
@@ -55,8 +55,8 @@ async function inspectorOf(records: LogRecords, problems: readonly LogProblem[] 
   return Object.defineProperties(inspector, { records: { value: records }, problems: { value: problems } });
 }
 
-describe("the head of a log", () => {
-  test("has all that the log says of itself", async () => {
+describe("the log header", () => {
+  test("shows all of the log's metadata", async () => {
     const inspector = await inspectorOf(SOUND);
     const { path: file, fileBytes } = inspector;
     expect(formatHeader(inspector)).toEqual([
@@ -96,7 +96,7 @@ describe("the head of a log", () => {
     expect(JSON.parse(headerToJson(inspector))).toMatchObject({ inUseBy: 77 });
   });
 
-  test("makes nothing up for what is damaged, and lacks no field in JSON", async () => {
+  test("shows damaged fields as unknown, and as null in JSON", async () => {
     const inspector = await inspectorOf(DAMAGED, [TORN]);
     expect(formatHeader(inspector).slice(1)).toEqual([
       "identity    unknown (damaged), format version unknown (damaged)",
@@ -122,7 +122,7 @@ describe("the head of a log", () => {
     });
   });
 
-  test("says so where there are no members yet, and names twenty groups at most", async () => {
+  test("shows an empty membership, and lists at most twenty groups", async () => {
     const inspector = await inspectorOf({ ...SOUND, membership: create(MembershipRecordSchema) });
     expect(formatHeader(inspector)).toContain("members     none: the node waits to be added");
     for (const [count, end] of [
@@ -140,7 +140,7 @@ test.each([
   ["uncommitted", "  [uncommitted]"],
   ["leftover", "  [leftover]"],
   ["unknown", "  [unknown]"],
-] as const)("an entry that is %s is marked so, unless it is committed", (standing, mark) => {
+] as const)("marks an entry with its standing unless it is committed: %s", (standing, mark) => {
   const item: LogItem = { kind: "entry", entry: newNormalEntry(3n, 9n), recordBytes: 21, standing };
   expect(itemToRow(item)).toBe(`         9  term 3      normal        21 B  empty${mark}`);
   expect(JSON.parse(itemToJson(item))).toEqual({
@@ -155,11 +155,11 @@ test.each([
   });
 });
 
-test("what is damaged in the place of an entry is told in JSON, too", () => {
+test("reports a damaged entry in JSON", () => {
   expect(JSON.parse(itemToJson({ kind: "damage", ...TORN }))).toEqual({ kind: "damage", ...TORN });
 });
 
-describe("a report", () => {
+describe("the log report", () => {
   const REPORT: LogReport = {
     pages: undefined,
     problems: [],
@@ -174,7 +174,7 @@ describe("a report", () => {
     terms: [{ term: 8n, from: 31n, to: 40n }],
   };
 
-  test("has each figure in its place", async () => {
+  test("shows each statistic in its place", async () => {
     const inspector = await inspectorOf(SOUND);
     const { pages: real } = await verifyLog(inspector);
     const report = { ...REPORT, pages: real && { ...real, usedPages: 11, freePages: 12, pageBytes: 13 } };
@@ -191,7 +191,7 @@ describe("a report", () => {
     expect(reportToText(inspector, empty, "stats")).toContainEqual(expect.stringContaining("average 0,"));
   });
 
-  test("counts the problems that it does not list, and is not sound with any", async () => {
+  test("counts unlisted problems and reports the log as not sound", async () => {
     const inspector = await inspectorOf(SOUND);
     const report = { ...REPORT, problems: [TORN], problemCount: 2 };
     const problems = [`2 problems in ${inspector.path}`, "  page 9: it is torn", "  and 1 more"];

@@ -1,4 +1,4 @@
-// A node's log where it cannot be written at once: lines wait or are dropped and counted, and none is ever mixed with another.
+// A node's log output when writes block or fail. Lines are buffered, or dropped and counted, and are never interleaved.
 
 import fs from "node:fs";
 import { setImmediate as nextTurn } from "node:timers/promises";
@@ -7,7 +7,7 @@ import { expect, test, vi } from "vitest";
 import { LogOutput, logToStandardOutput } from "../../../src/cli/log/log-output.js";
 import { emitterOf, replace, simulateTime, systemError } from "../surroundings.js";
 
-test("lines that find no room are dropped, and counted when there is room again", async () => {
+test("drops lines while the disk is full and reports the count afterwards", async () => {
   let room = 12;
   let text = "";
   const output = new LogOutput(
@@ -30,7 +30,7 @@ test("lines that find no room are dropped, and counted when there is room again"
   room = 1_000;
   await write("fourth line\n");
   expect(text).toBe("first line\nsecond line\nfourth line\n1 dropped\n");
-  // The next time is counted anew.
+  // The count starts from zero again.
   room = 0;
   text = "";
   await write("fifth line\n");
@@ -40,7 +40,7 @@ test("lines that find no room are dropped, and counted when there is room again"
   expect(text).toBe("seventh line\n2 dropped\n");
 });
 
-test("lines wait for a reader that is slow, as many as there is room for", async () => {
+test("buffers up to 1 MiB for a slow reader", async () => {
   simulateTime();
   const line = `${"x".repeat(99)}\n`;
   let text = "";
@@ -66,7 +66,7 @@ test("lines wait for a reader that is slow, as many as there is room for", async
   expect(others.length + (told[0] ?? 0)).toBe(20_000);
 });
 
-test("wherever the room ends, each line is written as a whole, once, or counted", async () => {
+test("each line is written whole and once, or counted, wherever the space runs out", async () => {
   const lines = ["één\n", "two\n", "three\n", "four\n", "five\n"];
   for (let first = 0; first <= Buffer.byteLength(lines.join("")); first += 1) {
     for (const second of [0, 1, 7]) {
@@ -83,7 +83,7 @@ test("wherever the room ends, each line is written as a whole, once, or counted"
         },
         (dropped) => void told.push(dropped),
       );
-      // All but the first wait, and are written together.
+      // All lines after the first are buffered and written together.
       for (const line of lines.slice(0, -1)) output.write(line);
       await nextTurn();
       room += second;
@@ -106,7 +106,7 @@ test("wherever the room ends, each line is written as a whole, once, or counted"
   }
 });
 
-test("a pipe that is full is tried ten times a second, and by one write at a time", async () => {
+test("retries a full pipe every 100 ms, one write at a time", async () => {
   simulateTime();
   const write = vi.fn(() => Promise.reject(systemError(performance.now() < 1_000 ? "EAGAIN" : "EPIPE")));
   const output = new LogOutput(write, () => {});
@@ -115,7 +115,7 @@ test("a pipe that is full is tried ten times a second, and by one write at a tim
   expect(write).toHaveBeenCalledTimes(10);
 });
 
-test("it goes to standard output; what still waits at the exit is written then, if it can be", async () => {
+test("writes to standard output and tries to flush buffered lines at exit", async () => {
   const written: string[] = [];
   const writeTwoBytes = async (file: number, bytes: Buffer) => {
     written.push(`${file}: ${bytes.subarray(0, 2)}`);

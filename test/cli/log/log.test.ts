@@ -1,5 +1,5 @@
-// `placement-center log dump|verify|stats` on real logs: of a stopped node, of one that has its log open, and damaged
-// ones. Commands of the key-value store and membership changes are shown decoded.
+// `placement-center log dump|verify|stats` on real logs: of a stopped node, in use, and damaged. Key-value commands and
+// membership changes are decoded.
 
 import { readFileSync, writeFileSync } from "node:fs";
 import { mkdtemp, rm } from "node:fs/promises";
@@ -42,7 +42,7 @@ const ENTRIES = [
   newNormalEntry(2n, 5n, encodeDelete("city")),
 ];
 
-/** The data folder of a node that was stopped: entries 2 to 5, the last of them not committed. */
+/** Returns the data folder of a stopped node with entries 2 to 5. The last one is uncommitted. */
 async function stoppedNode(): Promise<string> {
   const folder = await mkdtemp(join(tmpdir(), "placement-center-log-"));
   onTestFinished(() => rm(folder, { recursive: true, force: true }));
@@ -53,7 +53,7 @@ async function stoppedNode(): Promise<string> {
 }
 
 describe("log dump", () => {
-  test("prints the log's own data, then one entry a line, decoded, what is uncommitted marked", async () => {
+  test("prints the header, then one decoded entry per line, marking uncommitted ones", async () => {
     const { status, lines } = await runInProcess("log", "dump", await stoppedNode());
     expect(status).toBe(0);
     const text = lines.join("\n");
@@ -71,7 +71,7 @@ describe("log dump", () => {
     ]);
   });
 
-  test("reads no further while its reader has no room, and ends when that has gone", async () => {
+  test("respects backpressure from its output and exits when it is closed", async () => {
     const folder = await stoppedNode();
     const log = await openLog(join(folder, "log"));
     const more = Array.from({ length: 2_000 }, (_, at) => newNormalEntry(2n, BigInt(6 + at)));
@@ -90,7 +90,7 @@ describe("log dump", () => {
     expect(lines).toBeLessThan(1_000);
   });
 
-  test("prints a range, and no more than was asked for", async () => {
+  test("honours --from, --to and --limit", async () => {
     const folder = await stoppedNode();
     const range = await runInProcess("log", "dump", folder, "--from", "3", "--to", "4", "--json");
     expect(range.lines.map((line): unknown => JSON.parse(line))).toEqual([
@@ -105,7 +105,7 @@ describe("log dump", () => {
     expect(both.lines.slice(-2)).toEqual([expect.stringMatching(/^ +4 /), "1 entries, 0 damaged"]);
   });
 
-  test("reads the log of a node that has it open, and says which process that is", async () => {
+  test("reads a log that is in use and names the process", async () => {
     const folder = await stoppedNode();
     const log = await openLog(join(folder, "log"));
     await log.append(writeOf([newNormalEntry(2n, 6n, encodeSet("late", Buffer.from("yes")))], 6, 2));
@@ -115,7 +115,7 @@ describe("log dump", () => {
     expect(lines.at(-2)).toContain('set "late" "yes"');
   });
 
-  test("lists damaged records, goes on with the rest, and ends with status 1", async () => {
+  test("lists damaged records, continues, and exits with 1", async () => {
     const folder = await stoppedNode();
     const file = join(folder, "log", "raft.mdb");
     const bytes = readFileSync(file);
@@ -141,7 +141,7 @@ describe("log dump", () => {
     expect((await runInProcess("log", "stats", folder)).status).toBe(0);
   });
 
-  test("counts what is damaged beside the entries, too", async () => {
+  test("also counts damaged metadata", async () => {
     const folder = await stoppedNode();
     const file = join(folder, "log", "raft.mdb");
     const bytes = readFileSync(file);
@@ -156,7 +156,7 @@ describe("log dump", () => {
 });
 
 describe("log verify and log stats", () => {
-  test("say that a sound log is sound, and what it holds", async () => {
+  test("report a valid log and its contents", async () => {
     const folder = await stoppedNode();
     const verified = await runInProcess("log", "verify", folder);
     expect(verified).toMatchObject({ status: 0, lines: [expect.stringMatching(/^valid: 4 entries/)] });
@@ -174,7 +174,7 @@ describe("log verify and log stats", () => {
     });
   });
 
-  test("of a folder without a log are an error that says which folder is meant", async () => {
+  test("fail with a hint for a folder without a log", async () => {
     const folder = await mkdtemp(join(tmpdir(), "placement-center-log-"));
     onTestFinished(() => rm(folder, { recursive: true, force: true }));
     const { status, notes } = await runInProcess("log", "verify", folder);
@@ -184,7 +184,7 @@ describe("log verify and log stats", () => {
   });
 });
 
-describe("the logs of a process with several groups", () => {
+describe("logs of a multi-group process", () => {
   async function stoppedHost(): Promise<string> {
     const folder = await mkdtemp(join(tmpdir(), "placement-center-log-"));
     onTestFinished(() => rm(folder, { recursive: true, force: true }));
@@ -199,7 +199,7 @@ describe("the logs of a process with several groups", () => {
     return folder;
   }
 
-  test("are shown one by one, by the group's id", async () => {
+  test("--group selects one group's log", async () => {
     const folder = await stoppedHost();
     const { status, lines } = await runInProcess("log", "dump", folder, "--group", "7");
     expect(status).toBe(0);
@@ -224,7 +224,7 @@ describe("the logs of a process with several groups", () => {
     ]);
   });
 
-  test("are verified together, and a damaged one is named", async () => {
+  test("verify checks all groups and names a damaged one", async () => {
     const folder = await stoppedHost();
     const verified = await runInProcess("log", "verify", folder);
     expect(verified.lines).toEqual([
@@ -242,46 +242,38 @@ describe("the logs of a process with several groups", () => {
   });
 });
 
-describe("what an entry asks for", () => {
+describe("entry summaries", () => {
   test.each([
     [
-      "long values are cut, and their size is told",
+      "truncates a long value and shows its size",
       encodeSet("k", Buffer.alloc(100, "a")),
       /^set "k" "a{48}" … 100 bytes$/,
     ],
-    ["bytes that are no text are shown as such", encodeSet("k", Buffer.from([0xff, 0])), /^set "k" 0xff00$/],
+    ["shows binary values in hex", encodeSet("k", Buffer.from([0xff, 0])), /^set "k" 0xff00$/],
     [
-      "a cut inside of a character shows those before it",
+      "truncates at a character boundary",
       encodeSet("k", Buffer.from("é".repeat(40).replace("é", "e"))),
       /^set "k" "eé{23}" … 79 bytes$/,
     ],
-    ["a value that just fits is not cut", encodeSet("k", Buffer.alloc(48, "a")), /^set "k" "a{48}"$/],
-    ["a value that ends inside of a character is no text", encodeSet("k", Buffer.of(0x61, 0xc3)), / 0x61c3$/],
+    ["does not truncate a value that just fits", encodeSet("k", Buffer.alloc(48, "a")), /^set "k" "a{48}"$/],
+    ["treats a value that ends mid-character as binary", encodeSet("k", Buffer.of(0x61, 0xc3)), / 0x61c3$/],
     [
-      "long bytes are cut as text is",
+      "truncates long binary values too",
       encodeSet("k", Buffer.alloc(49, 0xff)),
       /^set "k" 0x(ff){48} … 49 bytes$/,
     ],
+    ["escapes newlines in keys and values", encodeSet("a\nb", Buffer.from("c\nd")), /^set "a\\nb" "c\\nd"$/],
     [
-      "a key or a value never begins a new line",
-      encodeSet("a\nb", Buffer.from("c\nd")),
-      /^set "a\\nb" "c\\nd"$/,
-    ],
-    [
-      "a command of a newer version is told as unknown",
+      "shows a command from a newer version as unknown",
       Buffer.of(0xf8, 0x07, 1),
       /^unknown command, 3 bytes$/,
     ],
     [
-      "of many bytes that are no command, the first are shown",
+      "shows only the first bytes of a long undecodable entry",
       Buffer.alloc(99, 0xff),
       /, 99 bytes: (ff){16}$/,
     ],
-    [
-      "bytes that are no command are shown as such",
-      Buffer.from([0xff, 0xff]),
-      /^not decodable, 2 bytes: ffff$/,
-    ],
+    ["shows an undecodable entry in hex", Buffer.from([0xff, 0xff]), /^not decodable, 2 bytes: ffff$/],
   ])("%s", (_, data, shown) => {
     expect(summarizePayload(newNormalEntry(1n, 1n, new Uint8Array(data)))).toMatch(shown);
   });
@@ -312,12 +304,12 @@ describe("what an entry asks for", () => {
       "users: userDelete",
     ],
     [{ case: "auth", value: {} }, "users: unknown command"],
-  ])("of the store, in words: %o", (command, said) => {
+  ])("describes the store command %o", (command, said) => {
     const data = toBinary(KvCommandSchema, create(KvCommandSchema, { command }));
     expect(summarizePayload(newNormalEntry(1n, 1n, data))).toBe(said);
   });
 
-  test("of the members, in words", () => {
+  test("describes membership changes and member roles", () => {
     const { AddNode, RemoveNode } = ConfChangeType;
     const said = (...changes: { type: ConfChangeType; nodeId: bigint }[]) => {
       const data = toBinary(ConfChangeV2Schema, create(ConfChangeV2Schema, { changes }));
@@ -340,7 +332,7 @@ describe("what an entry asks for", () => {
     ]);
   });
 
-  test("of the members, also in the older form, with each one's own address, or with none that can be read", () => {
+  test("describes legacy changes, per-member addresses and undecodable contexts", () => {
     const said = (entryType: EntryType, data: Uint8Array) =>
       `${entryTypeName(entryType)}: ${summarizePayload({ ...newNormalEntry(1n, 1n, data), entryType })}`;
     const [older, newer] = [EntryType.EntryConfChange, EntryType.EntryConfChangeV2];
@@ -356,7 +348,7 @@ describe("what an entry asks for", () => {
     expect(said(newer, Uint8Array.of(0xff))).toBe("change2: not decodable, 1 bytes: ff");
   });
 
-  test("a type that nobody knows is no obstacle", () => {
+  test("tolerates an unknown entry type", () => {
     // Open enums let any number through the decoder: type 9, term 1, index 1.
     const entry = fromBinary(EntrySchema, Uint8Array.of(8, 9, 16, 1, 24, 1));
     expect(summarizePayload(entry)).toBe("unknown type 9, 0 bytes");

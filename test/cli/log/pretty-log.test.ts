@@ -1,4 +1,4 @@
-// What a node prints for people: the words, what belongs to them, and colours only where there are any.
+// A node's human-readable log: the message, its details, and colours where they are supported.
 
 import { expect, test } from "vitest";
 import { paintFor } from "../../../src/cli/colours.js";
@@ -16,7 +16,7 @@ const LINE = JSON.stringify({
   msg: "something happened",
 });
 
-test("a line has its time, level, words and details, and nothing that is in every line", () => {
+test("a line has the time, level, message and details, but no common fields", () => {
   expect(prettyLine(`${LINE}\n`, PLAIN)).toMatch(
     /^\d\d:\d\d:\d\d {2}warn {3}something happened {2}address=127\.0\.0\.1:7001 error="disk is slow" term=3\n$/,
   );
@@ -29,13 +29,13 @@ test.each([
   [40, "yellow", "warn "],
   [50, "red", "error"],
   [60, "red", "fatal"],
-])("a line of level %i has a colour, and what has spaces stands in quotes", (level, colour, name) => {
+])("colours level %i and quotes values with spaces", (level, colour, name) => {
   const line = JSON.stringify({ level, time: 0, msg: "said", why: "two words", none: "", count: 0 });
   const words = prettyLine(line, (paint, text) => `<${paint} ${text}>`).split("  ");
   expect(words.slice(1)).toEqual([`<${colour} ${name}>`, "said", '<dim why="two words" none="" count=0>\n']);
 });
 
-test("a line without details ends with its words, and has the time at which it was written", () => {
+test("a line without details has its own timestamp and ends with the message", () => {
   const time = new Date(2026, 0, 1, 13, 4, 5).getTime();
   expect(prettyLine(JSON.stringify({ level: 30, time, msg: "said" }), PLAIN)).toBe("13:04:05  info   said\n");
   expect(prettyLine(JSON.stringify({ level: 35, time }), PLAIN).trim()).toBe("13:04:05");
@@ -55,11 +55,11 @@ test.each<[unknown, string]>([
   );
 });
 
-test.each(["words\n", "7\n", "null\n"])("what is no object of JSON stays as it is: %j", (line) => {
+test.each(["words\n", "7\n", "null\n"])("passes through a line that is not a JSON object: %j", (line) => {
   expect(prettyLine(line, PLAIN)).toBe(line);
 });
 
-test("there are colours on a terminal that has them, and nowhere else", () => {
+test("uses colours only on a terminal that supports them", () => {
   expect(paintFor({ isTTY: true, hasColors: () => true })("red", "x")).toBe("\u001b[31mx\u001b[0m");
   for (const screen of [{}, { isTTY: true }, { isTTY: true, hasColors: () => false }]) {
     expect(paintFor(screen)("red", "x")).toBe("x");

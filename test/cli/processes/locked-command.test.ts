@@ -1,4 +1,4 @@
-// What becomes of a command that runs under a lock, when the lock is lost or somebody wants it to end. Real commands, of a shell.
+// What happens to a command under a lock when the lock is lost or a stop is requested. These tests run real shell commands.
 
 import { existsSync, readFileSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
@@ -11,9 +11,9 @@ const LONG_MS = 60_000;
 
 interface Circumstances {
   readonly marginMs?: number;
-  /** Before the command begins. */
+  /** The signal that is aborted before the command starts. */
   readonly fired?: "lost" | "first";
-  /** False: it shares that of the terminal. */
+  /** If false, the command shares the terminal's session. */
   readonly ownSession?: boolean;
 }
 
@@ -37,13 +37,13 @@ const UNTIL_KILLED = "touch ready; while :; do sleep 0.02; done";
 const CLEANS_UP = `trap 'echo clean > out; exit 3' TERM; ${UNTIL_KILLED}`;
 const GOES_ON = `trap 'touch asked' TERM; ${UNTIL_KILLED}`;
 
-test("it knows its lock, and its status is passed on", async () => {
+test("the command gets the lock's variables, and its exit status is returned", async () => {
   const { folder, ended } = start("echo $PLACEMENT_LOCK_KEY $PLACEMENT_LOCK_REVISION > out; exit 9");
   expect(await ended).toBe(9);
   expect(readFileSync(join(folder, "out"), "utf8")).toBe("jobs/1 7\n");
 });
 
-test("one that cannot be run is a wrong usage", async () => {
+test("a command that cannot be run is a usage error", async () => {
   const { signal } = new AbortController();
   const lock = { key: "jobs/1", revision: 7n, signal, lease: { marginMs: LONG_MS } };
   const ended = runLocked(
@@ -55,28 +55,34 @@ test("one that cannot be run is a wrong usage", async () => {
   await expect(ended).rejects.toMatchObject({ exitStatus: 2, message: expect.stringContaining("/no/such") });
 });
 
-describe("it is asked to end, and may clean up,", () => {
-  test.each(["lost", "first"] as const)("when this fires: %s", async (name) => {
-    const command = start(CLEANS_UP);
-    await command.isReady();
-    command[name].abort();
-    expect(await command.ended).toBe(3);
-    expect(readFileSync(join(command.folder, "out"), "utf8")).toBe("clean\n");
-  });
+describe("graceful termination", () => {
+  test.each(["lost", "first"] as const)(
+    "children exit before the lock is released when the %s signal is aborted",
+    async (name) => {
+      const command = start(CLEANS_UP);
+      await command.isReady();
+      command[name].abort();
+      expect(await command.ended).toBe(3);
+      expect(readFileSync(join(command.folder, "out"), "utf8")).toBe("clean\n");
+    },
+  );
 });
 
-describe("what it has started has ended, too, when the lock becomes free,", () => {
-  // The shell ends at once, what it waits for does not.
+describe("the command's children", () => {
+  // The shell exits at once, but the child that it waits for does not.
   const CHILD_CLEANS_UP = `sh -c "trap 'sleep 0.1; echo clean > out; exit' TERM; ${UNTIL_KILLED}"; true`;
-  test.each(["lost", "first"] as const)("when this fires: %s", async (name) => {
-    const command = start(CHILD_CLEANS_UP);
-    await command.isReady();
-    command[name].abort();
-    expect(await command.ended).toBe(128 + 15);
-    expect(readFileSync(join(command.folder, "out"), "utf8")).toBe("clean\n");
-  });
+  test.each(["lost", "first"] as const)(
+    "children exit before the lock is released when the %s signal is aborted",
+    async (name) => {
+      const command = start(CHILD_CLEANS_UP);
+      await command.isReady();
+      command[name].abort();
+      expect(await command.ended).toBe(128 + 15);
+      expect(readFileSync(join(command.folder, "out"), "utf8")).toBe("clean\n");
+    },
+  );
 
-  test.runIf(process.platform === "linux")("also in a process group of its own", async () => {
+  test.runIf(process.platform === "linux")("waits for a child in its own process group too", async () => {
     const command = start(`timeout 60 ${CHILD_CLEANS_UP}`);
     await command.isReady();
     command.first.abort();
@@ -85,7 +91,7 @@ describe("what it has started has ended, too, when the lock becomes free,", () =
   });
 });
 
-test("one that may not be told to end, as under sudo, is waited for", async () => {
+test("waits for a command that it may not signal, as under sudo", async () => {
   const command = start("touch ready; until [ -e go ]; do sleep 0.02; done; exit 9");
   await command.isReady();
   const kill = vi.spyOn(process, "kill").mockImplementation(() => {
@@ -99,15 +105,15 @@ test("one that may not be told to end, as under sudo, is waited for", async () =
   expect(command.notes).toEqual(["sh cannot be terminated: kill EPERM"]);
 });
 
-describe.each([true, false])("with a session of its own: %s,", (ownSession) => {
-  test("it is killed when the lock is lost, before somebody else can have it", async () => {
+describe.each([true, false])("own session: %s", (ownSession) => {
+  test("kills the command after the lock is lost, before another client can get it", async () => {
     const command = start(GOES_ON, { marginMs: 200, ownSession });
     await command.isReady();
     command.lost.abort();
     expect(await command.ended).toBe(128 + 9);
   });
 
-  test("the lock may also be lost after somebody wanted it to end", async () => {
+  test("kills the command if the lock is lost after a stop request", async () => {
     const command = start(GOES_ON, { marginMs: 200, ownSession });
     await command.isReady();
     command.first.abort();
@@ -116,13 +122,13 @@ describe.each([true, false])("with a session of its own: %s,", (ownSession) => {
   });
 
   test.each(["lost", "first"] as const)(
-    "it does not go on when this has fired before it began: %s",
+    "terminates the command if the %s signal was aborted before it started",
     async (fired) => {
       expect(await start(UNTIL_KILLED, { fired, ownSession }).ended).toBe(128 + 15);
     },
   );
 
-  test("who asks twice has it killed", async () => {
+  test("a second stop request kills the command", async () => {
     const command = start(GOES_ON, { ownSession });
     await command.isReady();
     command.first.abort();
@@ -132,7 +138,7 @@ describe.each([true, false])("with a session of its own: %s,", (ownSession) => {
   });
 });
 
-test("one Ctrl-C that arrives twice, as through npm, is no second request", () => {
+test("a Ctrl-C that is delivered twice, as through npm, counts as one request", () => {
   const now = vi.spyOn(performance, "now").mockReturnValue(5_000);
   const signals = listenForStop();
   onTestFinished(() => {
@@ -149,14 +155,14 @@ test("one Ctrl-C that arrives twice, as through npm, is no second request", () =
   expect(signals.second.aborted).toBe(true);
 });
 
-test("a signal that is ignored is still listened for: else it would end the process", () => {
+test("an ignored signal keeps a listener, so that it cannot end the process", () => {
   const before = process.listenerCount("SIGINT");
   const signals = listenForStop(["SIGINT"]);
   onTestFinished(() => signals.release());
   expect(process.listenerCount("SIGINT")).toBe(before + 1);
 });
 
-test("the first signal is the one that is told, ignored ones do nothing, and released ones are not heard", () => {
+test("the first signal that is not ignored sets the status; release() stops listening", () => {
   const [deaf, signals] = [listenForStop(["SIGHUP"]), listenForStop()];
   onTestFinished(() => {
     deaf.release();

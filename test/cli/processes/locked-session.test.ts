@@ -1,4 +1,4 @@
-// Which processes of a command under a lock are signalled, and when. The processes, their table and the time are all made up.
+// Which processes of a locked command are signalled, and when. The processes, the process table and the time are all fake.
 
 import childProcess, { ChildProcess, type SpawnOptions } from "node:child_process";
 import { getEventListeners } from "node:events";
@@ -53,7 +53,7 @@ function start({ ownSession = true, hasTable = true } = {}) {
       system.processes = [STRANGER, ...leftBehind];
       Object.assign(child, { exitCode, signalCode }).emit("exit", exitCode, signalCode);
     },
-    /** Undefined: it is still waited for. */
+    /** Returns undefined while the command is still being waited for. */
     statusAfter: async (ms: number) => {
       await vi.advanceTimersByTimeAsync(ms);
       return status;
@@ -65,7 +65,7 @@ function start({ ownSession = true, hasTable = true } = {}) {
   };
 }
 
-/** It also lists a process that has gone when it is read. Undefined: the system has none. */
+/** Fakes `/proc`, which also lists a process that is gone by the time it is read. Pass undefined for a system without `/proc`. */
 function standInForProcessTable(lines: (() => readonly string[]) | undefined): void {
   const pidOf = (line: string) => line.split(" ")[0];
   const files = {
@@ -90,22 +90,22 @@ const NOTHING = { timers: 0, listeners: 0 };
 describe.each([
   { ownSession: true, target: -PID },
   { ownSession: false, target: PID },
-])("with a session of its own: $ownSession,", ({ ownSession, target }) => {
-  test("it has the input, the output and the environment of this process", () => {
+])("own session: $ownSession", ({ ownSession, target }) => {
+  test("the command inherits this process's standard streams and environment", () => {
     const env = { ...process.env, PLACEMENT_LOCK_KEY: "jobs/1", PLACEMENT_LOCK_REVISION: "7" };
     expect(start({ ownSession }).spawn.mock.calls).toEqual([
       ["sh", ["-c", "work"], { stdio: "inherit", detached: ownSession, env }],
     ]);
   });
 
-  test("what it leaves behind when it ends by itself goes on", async () => {
+  test("leaves children running when the command exits by itself", async () => {
     const command = start({ ownSession });
     command.exit(0, IN_ITS_GROUP);
     expect(await command.statusAfter(0)).toBe(0);
     expect([command.sent, command.left()]).toEqual([[], NOTHING]);
   });
 
-  test("it has all the time that it needs while the lock is held, and half of the margin once that is lost", async () => {
+  test("waits indefinitely while the lock is held, and half the margin once it is lost", async () => {
     const command = start({ ownSession });
     command.first.abort();
     await command.statusAfter(60_000);
@@ -118,14 +118,14 @@ describe.each([
     ]);
   });
 
-  test("nothing is killed later when it has ended in time", async () => {
+  test("sends no late SIGKILL if the command exits in time", async () => {
     const command = start({ ownSession });
     command.lost.abort();
     command.exit(3);
     expect([await command.statusAfter(0), command.left()]).toEqual([3, NOTHING]);
   });
 
-  test("that it has just gone is not worth a word", () => {
+  test("ignores ESRCH from a command that has just exited", () => {
     const command = start({ ownSession });
     command.system.refusal = "ESRCH";
     command.first.abort();
@@ -137,7 +137,7 @@ test.each([
   [0, 0],
   ["SIGKILL", 128 + 9],
 ] as const)(
-  "without a session of its own, its number may be another's once it has ended with %s",
+  "without its own session, never signals a reusable pid after an exit with %s",
   async (how, status) => {
     const command = start({ ownSession: false });
     command.exit(how, IN_ITS_GROUP);
@@ -146,14 +146,14 @@ test.each([
   },
 );
 
-test("each group of its session is signalled once, and no other", () => {
+test("signals each process group of the session once, and no others", () => {
   const command = start();
   command.system.processes.push(IN_ITS_GROUP, IN_ANOTHER_GROUP);
   command.first.abort();
   expect(command.sent).toEqual(["SIGTERM to -100 at 0 ms", "SIGTERM to -102 at 0 ms"]);
 });
 
-test("a group that may not be signalled does not spare the next one", () => {
+test("EPERM for one process group does not skip the next", () => {
   const command = start();
   command.system.processes.push(IN_ANOTHER_GROUP);
   command.system.refusal = "EPERM";
@@ -161,13 +161,13 @@ test("a group that may not be signalled does not spare the next one", () => {
   expect(command.notes).toHaveLength(2);
 });
 
-describe("what is left of its session after it has ended at a signal is waited for, and killed", () => {
+describe("processes left in the session after a signal ends the command", () => {
   test.each<[string, Partial<Record<"lost" | "second", number>>, number]>([
-    ["ten seconds later", {}, 10_000],
-    ["within the margin where the lock was lost", { lost: 0 }, MARGIN_MS / 2],
-    ["within the margin where the lock is lost meanwhile", { lost: 1_000 }, 1_000 + MARGIN_MS / 2],
-    ["at once for whoever asks twice", { second: 1_000 }, 1_000],
-  ])("%s", async (_, firesAtMs, killedAtMs) => {
+    ["are killed after ten seconds", {}, 10_000],
+    ["are killed within the margin if the lock was lost", { lost: 0 }, MARGIN_MS / 2],
+    ["are killed within the margin if the lock is lost meanwhile", { lost: 1_000 }, 1_000 + MARGIN_MS / 2],
+    ["are killed at once on a second stop request", { second: 1_000 }, 1_000],
+  ])("leftovers %s", async (_, firesAtMs, killedAtMs) => {
     const command = start();
     for (const name of ["lost", "second"] as const) {
       if (name in firesAtMs) setTimeout(() => command[name].abort(), firesAtMs[name]);
@@ -184,14 +184,14 @@ describe("what is left of its session after it has ended at a signal is waited f
   });
 });
 
-test("the dead that nobody has reaped are not waited for", async () => {
+test("does not wait for zombie processes", async () => {
   const command = start();
   command.first.abort();
   command.exit(3, "101 (sleep) Z 1 100 100 0", "102 (sleep) X 1 102 100 0");
   expect(await command.statusAfter(0)).toBe(3);
 });
 
-test("without a table of processes its group is signalled, and waited for until it is known to be gone", async () => {
+test("without /proc, signals the process group and waits until it is gone", async () => {
   const command = start({ hasTable: false });
   command.first.abort();
   command.exit(3);

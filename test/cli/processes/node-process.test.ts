@@ -1,5 +1,5 @@
-// A node as a process of its own: where its log goes, and what is known of one that ends at once. Started from src/, where there is no
-// program to run, it does.
+// A node as a child process: where its log goes, and what is reported when it exits at once. A real child always exits at once
+// here, because src/ has no program to run.
 
 import {
   closeSync,
@@ -30,7 +30,7 @@ function beginningOf(file: string, length: number): string {
   return bytes.toString();
 }
 
-test("a long log is put aside at each start, in place of the one before, and a short one goes on", async () => {
+test("rotates a long log at each start and appends to a short one", async () => {
   const logFile = join(temporaryFolder(onTestFinished), "logs", "node-1.jsonl");
   mkdirSync(dirname(logFile));
   const start = async () => {
@@ -52,7 +52,7 @@ test("a long log is put aside at each start, in place of the one before, and a s
   expect([beginningOf(logFile, 5), beginningOf(`${logFile}.old`, 5)]).toEqual(["short", "other"]);
 });
 
-test("what is set for a node elsewhere is not set for this one", async () => {
+test("does not inherit node settings from the environment", async () => {
   const logFile = join(temporaryFolder(onTestFinished), "node-1.jsonl");
   vi.stubEnv("PLACEMENT_LISTEN", "127.0.0.1:1");
   vi.stubEnv("PLACEMENT_ENDPOINTS", "127.0.0.1:2");
@@ -67,7 +67,7 @@ test("what is set for a node elsewhere is not set for this one", async () => {
   expect(log).not.toContain("PLACEMENT_LISTEN");
 });
 
-test("one that takes too long is told so, or killed, and whatever way it ends, no timer is left", async () => {
+test("times out a slow start, kills a slow stop, and leaves no timer behind", async () => {
   vi.useFakeTimers({ toFake: ["setTimeout", "clearTimeout"] });
   onTestFinished(() => {
     vi.useRealTimers();
@@ -82,7 +82,7 @@ test("one that takes too long is told so, or killed, and whatever way it ends, n
 
   const late = newProcess();
   const stopped = late.stop(60_000);
-  // It has not come to anything yet.
+  // The process has had no time to do anything yet.
   vi.advanceTimersByTime(59_999);
   await expect(late.listening).rejects.toThrow("node 1 did not listen within 30 s");
   expect(late.isRunning).toBe(true);
@@ -94,7 +94,7 @@ test("one that takes too long is told so, or killed, and whatever way it ends, n
   ]);
 });
 
-describe("with a stand-in for the process", () => {
+describe("a fake child process", () => {
   function start(behaviour: Behaviour = {}, kind = NodeProcess) {
     const nodes = standInForNodes(behaviour);
     const logFile = join(temporaryFolder(onTestFinished), "node-1.jsonl");
@@ -111,13 +111,13 @@ describe("with a stand-in for the process", () => {
       { UV_THREADPOOL_SIZE: "2", NODE_OPTIONS: "--max-semi-space-size=1" },
       { UV_THREADPOOL_SIZE: "2", NODE_OPTIONS: "--max-semi-space-size=32 --max-semi-space-size=1" },
     ],
-  ])("it is tuned for a node, but what is set by hand wins: %o", (byHand: NodeJS.ProcessEnv, env) => {
+  ])("tunes the environment for a node, but the user's values win: %o", (byHand: NodeJS.ProcessEnv, env) => {
     for (const name of Object.keys(env)) vi.stubEnv(name, byHand[name]);
     onTestFinished(() => void vi.unstubAllEnvs());
     const { args, options } = start().standIn;
     const [, log] = options.stdio ?? [];
     expect(args).toEqual(["start", "--id", "1"]);
-    // Without this process's own options, such as the port of its debugger.
+    // The child does not inherit this process's options, such as the debugger port.
     expect(options).toEqual({
       stdio: ["ignore", log, log, "ipc"],
       execArgv: [],
@@ -125,11 +125,11 @@ describe("with a stand-in for the process", () => {
     });
   });
 
-  test.runIf(process.platform === "linux")("its log is not kept open here", () => {
+  test.runIf(process.platform === "linux")("the parent does not keep the log file open", () => {
     expect(openFiles(start().node.logFile)).toEqual([]);
   });
 
-  test("it listens when it says so, whatever else it says, and then has no deadline any more", async () => {
+  test("only a listening report resolves the start and clears its timeout", async () => {
     simulateTime();
     const { node, standIn } = start({ started: () => {} });
     for (const message of [null, { kind: "other" }]) {
@@ -142,7 +142,7 @@ describe("with a stand-in for the process", () => {
     expect(vi.getTimerCount()).toBe(0);
   });
 
-  test("one that could not be started at all has ended, unlike one that could not be signalled", async () => {
+  test("a spawn error counts as an exit, but a kill error does not", async () => {
     const { node, standIn } = start();
     standIn.child.emit("error", new Error("kill EPERM"));
     expect(node.isRunning).toBe(true);
@@ -153,26 +153,26 @@ describe("with a stand-in for the process", () => {
     await expect(never.node.listening).rejects.toThrow("node 1 could not be started");
   });
 
-  test("one whose channel is closed is stopped by a signal, and may still clean up", async () => {
+  test("stops gracefully by signal if the IPC channel is closed", async () => {
     const { node, standIn } = start();
     Object.assign(standIn.child, { connected: false });
     expect(await node.stop(60_000)).toBe(true);
     expect(node).toMatchObject({ exit: { code: 0, signal: null }, diedUnexpectedly: false });
   });
 
-  test("a channel that closes while it is told to stop is no error of this process", async () => {
+  test("a channel that closes during the stop message does not throw", async () => {
     const { node, standIn } = start();
     const send = vi.spyOn(standIn.child, "send");
     await node.stop(60_000);
     expect(send.mock.calls).toEqual([[{ kind: "stop" }, expect.any(Function)]]);
   });
 
-  test("one that does not stop in time is gone when that is told", async () => {
+  test("stop() resolves only after a timed-out process has exited", async () => {
     const { node } = start({ stopped: () => {} });
     expect([await node.stop(1), node.exit]).toEqual([false, { code: null, signal: "SIGKILL" }]);
   });
 
-  test("nobody has to wait for it to listen, also if it never does", async () => {
+  test("a failed start causes no unhandled rejection", async () => {
     const { node } = start({ started: (standIn) => standIn.end(1) });
     await node.exited;
     expect(node.diedUnexpectedly).toBe(true);
@@ -181,22 +181,22 @@ describe("with a stand-in for the process", () => {
   test.each([
     [16 * 1024 * 1024, false],
     [16 * 1024 * 1024 + 1, true],
-  ])("a log of %d bytes is put aside: %s", async (bytes, isPutAside) => {
+  ])("rotates a log of %d bytes: %s", async (bytes, isPutAside) => {
     const { node } = start();
     truncateSync(node.logFile, bytes);
     await NodeProcess.start({ name: "node 1", args: [], logFile: node.logFile }).kill();
     expect(existsSync(`${node.logFile}.old`)).toBe(isPutAside);
   });
 
-  test("one that is killed is gone afterwards, as was expected", async () => {
+  test("kill() waits for the exit and does not count it as unexpected", async () => {
     const { node } = start();
     await node.kill();
     expect(node).toMatchObject({ exit: { code: null, signal: "SIGKILL" }, diedUnexpectedly: false });
   });
 
-  test("none outlives this process, and none that has ended is signalled", async () => {
+  test("kills running children at exit, but not those that have exited", async () => {
     const exit = emitterOf("exit");
-    // Loaded once more, so that what it does at the exit can be told from what others do.
+    // The module is loaded again so that its exit handler can be told apart from others.
     const again = "../../../src/cli/processes/node-process.js?again";
     const { NodeProcess: kind }: { NodeProcess: typeof NodeProcess } = await import(again);
     const [runs, ended] = [start({}, kind), start({}, kind)];

@@ -1,4 +1,4 @@
-// Why a node could not start reaches the operator as a sentence, without a stack.
+// A node's start failure reaches the operator as a message without a stack trace.
 
 import { expect, test } from "vitest";
 import { CommandError, ExitStatus } from "../../../src/cli/exit-status.js";
@@ -18,18 +18,18 @@ const FILES = { certFile: "/no/such.crt", keyFile: "/no/such.key" };
 const PROCESS = { clock: new ManualClock(), logger: SILENT };
 const NODE = { ...PROCESS, addresses: {}, hasPeers: false };
 test.each<[string, () => Promise<unknown>, ExitStatus]>([
-  ["a certificate that is not there yet", () => Certificates.load(FILES, PROCESS), ExitStatus.failed],
+  ["a missing certificate", () => Certificates.load(FILES, PROCESS), ExitStatus.failed],
   [
-    "a token file that is no such file now",
+    "an invalid token file",
     () => NodeAccess.load({ ...NODE, access: { tokensFile: import.meta.filename } }),
     ExitStatus.failed,
   ],
   [
-    "peer names without an authority",
+    "peer names without a CA",
     () => Certificates.load({ ...FILES, peerNames: ["node-1"] }, PROCESS),
     ExitStatus.usage,
   ],
-])("a file may be right at the next start, a setting is not: %s", async (_what, load, exitStatus) => {
+])("bad files are failures and bad settings are usage errors: %s", async (_what, load, exitStatus) => {
   const error: unknown = await load().catch((thrown: unknown) => thrown);
   expect(describeStartFailure(error)).toMatchObject({ name: "CommandError", exitStatus });
 });
@@ -40,13 +40,13 @@ test.each<[Error, ExitStatus, string]>([
   [new ListenError("addressInUse", "h:1 is in use", undefined), ExitStatus.failed, "addressInUse"],
   [new StorageFault("locked", { file: "f", problem: "in use", remedy: "wait" }), ExitStatus.failed, "locked"],
   [new NodeRemoved(3n, 17n), ExitStatus.failed, "nodeRemoved"],
-])("keeps its words, and has a status and a reason for scripts: %s", (error, exitStatus, reason) => {
+])("keeps the message and adds an exit status and a reason: %s", (error, exitStatus, reason) => {
   const { message } = error;
   expect(describeStartFailure(error)).toMatchObject({ name: "CommandError", message, exitStatus, reason });
 });
 
 test.each(["EACCES", "EPERM", "ENOTDIR", "EEXIST", "EROFS", "ENOSPC", "EMFILE"])(
-  "%s is put down to the data folder",
+  "attributes %s to the data folder",
   (reason) => {
     expect(describeStartFailure(systemError(reason))).toMatchObject({
       name: "CommandError",
@@ -57,7 +57,7 @@ test.each(["EACCES", "EPERM", "ENOTDIR", "EEXIST", "EROFS", "ENOSPC", "EMFILE"])
   },
 );
 
-test("a node that was removed says so, and how its machine comes back", () => {
+test("a removed node explains how to bring its machine back", () => {
   const described = describeStartFailure(new NodeRemoved(3n, 17n));
   expect(described).toBeInstanceOf(CommandError);
   expect(described).toMatchObject({
@@ -69,7 +69,7 @@ test("a node that was removed says so, and how its machine comes back", () => {
   });
 });
 
-test("a node that has lost its data says how it is replaced", () => {
+test("a node that has lost its data explains how to replace it", () => {
   const described = describeFatalFailure(new DataLossDetected(2n, "its folder is another"));
   expect(described.message).toMatch(
     /^the node has failed permanently: node 2 has lost data .*its folder is another/,
@@ -83,7 +83,7 @@ test("a node that has lost its data says how it is replaced", () => {
   });
 });
 
-test("what nobody foresaw keeps its stack", () => {
+test("an unexpected error keeps its stack", () => {
   for (const bug of [new TypeError("undefined is not a function"), systemError("ERR_INVALID_ARG_TYPE")]) {
     expect(describeStartFailure(bug)).toBe(bug);
   }

@@ -1,4 +1,4 @@
-// What a node's process and its supervisor believe of each other's messages, and when nothing is sent.
+// Validation of the messages between a node's process and its supervisor, and sending on a closed channel.
 
 import { expect, test, vi } from "vitest";
 import { isNodeReport, reportToSupervisor } from "../../../src/cli/processes/supervision.js";
@@ -19,16 +19,16 @@ test.each<[unknown, boolean]>([
   expect(isNodeReport(message)).toBe(isReport);
 });
 
-test("a report that finds the channel closed is no error, and none is sent once that is known", () => {
+test("a report tolerates a closing channel, and none is sent once it is closed", () => {
   const send = vi.fn();
   replace(process, "send", send);
-  // Only for a moment: the test runner needs the channel of this process.
+  // The value is restored at once, because the test runner needs this process's channel.
   const { connected } = process;
   for (const now of [true, false]) {
     Reflect.set(process, "connected", now);
     reportToSupervisor({ kind: "listening" });
     Reflect.set(process, "connected", connected);
   }
-  // Without a callback, the error would be thrown at the process.
+  // Without a callback, the error would be emitted on the process.
   expect(send.mock.calls).toEqual([[{ kind: "listening" }, expect.any(Function)]]);
 });

@@ -1,4 +1,4 @@
-// Backups of applications' state machines: saved from running nodes, and restored into new clusters.
+// Backups of applications' state machines are saved from running nodes and restored into new clusters.
 
 import { join } from "node:path";
 import { expect, onTestFinished, test } from "vitest";
@@ -31,7 +31,7 @@ function membersFlag(members: readonly TestAddress[]): string[] {
   return ["--members", members.map(({ id, address }) => `${id}=${address}`).join(",")];
 }
 
-test("a cluster that is restored from a follower's backup has the state, and none of the old learners", async () => {
+test("restoring a follower's backup keeps the state and drops the old learners", async () => {
   const { addresses, nodes, leader } = await startGroup(2, 1);
   const learner = addresses[2];
   if (learner === undefined) throw new Error("there is a spare address");
@@ -67,7 +67,7 @@ test("a cluster that is restored from a follower's backup has the state, and non
   }
 });
 
-test("without a leader, only a backup that may be stale can be saved", async () => {
+test("without a leader, a backup requires allowStale", async () => {
   const { nodes, leader } = await startGroup(2);
   await leader.write("word", PATIENT);
   await nodes.find((each) => each !== leader)?.close();

@@ -1,4 +1,4 @@
-// Processes that were given different members or initial states for a group. Real LMDB and HTTP/2 on this machine.
+// Processes that were given different members or initial states for a group, with real LMDB and local HTTP/2.
 
 import { expect, onTestFinished, test } from "vitest";
 import { embedRaftNode } from "../../../src/embed/embed-raft-node.js";
@@ -8,7 +8,7 @@ import { byId, createEverywhere, membersOf, SHARD, start, startHosts, textOf } f
 
 const FAST = { ...SHARD, tickIntervalMs: 20 };
 
-test("a process that creates a group without its initial state gets that from its peer", async () => {
+test("a process that creates a group without the initial state gets it from its peer", async () => {
   const hosts = await startHosts(2);
   const members = membersOf(hosts);
   const empty = await byId(hosts, 2n).host.createGroup({ id: 8, members });
@@ -21,7 +21,7 @@ test("a process that creates a group without its initial state gets that from it
   expect(await empty.read(textOf)).toBe("split off, and more");
 });
 
-test("a replica that was created empty takes the initial state that it is given later", async () => {
+test("a replica that was created empty accepts an initial state later", async () => {
   const hosts = await startHosts(2);
   await byId(hosts, 2n).host.createGroup({ id: 8, members: membersOf(hosts) });
   const [, late] = await createEverywhere(hosts, 8, "split off");
@@ -39,7 +39,7 @@ test("doctor reports groups with the same id that were bootstrapped differently"
   expect(lines.join("\n")).toMatch(/problem +identity +group 7: .*bootstrapped .*: node 1 \| node 2/);
 });
 
-test("a single group reports a node that was started with other members, and takes it in once it is added", async () => {
+test("a single group reports a node with other initial members, and accepts it once added", async () => {
   const [first, second] = await addressesFor(2);
   if (first === undefined || second === undefined) throw new Error("there are two");
   const embed = async ({ id, address }: TestAddress, members: readonly TestAddress[]) => {

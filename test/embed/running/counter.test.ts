@@ -1,4 +1,4 @@
-// The example of a state machine that works on bytes, started on real disks.
+// The example of a byte-based state machine, run on real disks.
 
 import { expect, onTestFinished, test } from "vitest";
 import { startCounter } from "../../../examples/counter.js";
@@ -6,7 +6,7 @@ import { addressesFor, temporaryFolder } from "../../services/nodes.js";
 
 const deadlineMs = 20_000;
 
-test("the counter counts on any node, and counts on after a restart", async () => {
+test("the counter accepts writes on any node and survives a restart", async () => {
   const folder = temporaryFolder();
   const members = new Map((await addressesFor(3)).map(({ id, address }) => [Number(id), address]));
   const start = async (id: number) => {

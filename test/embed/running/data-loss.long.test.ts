@@ -1,5 +1,5 @@
-// A voter that comes back without its memory: with an empty data folder, or with an older copy of its own. It must neither
-// vote nor count, it stops and says what to do, and no acknowledged write is lost. Real LMDB files, real HTTP/2.
+// A voter restarts with an empty data folder or a stale copy of its own. It must not vote or count towards a quorum, it stops
+// with advice, and no acknowledged write is lost. These tests use real LMDB files and HTTP/2.
 
 import { cpSync, mkdtempSync, rmSync } from "node:fs";
 import { tmpdir } from "node:os";
@@ -49,7 +49,7 @@ class Group {
     return node;
   }
 
-  /** Nodes 1 to 3, led by the first; everybody has been heard by everybody. */
+  /** Starts nodes 1 to 3 with node 1 as the leader. Every node has heard from every other. */
   async startThree(): Promise<[Node, Node, Node]> {
     const nodes = await Promise.all([this.start(1n), this.start(2n), this.start(3n)]);
     for (const { node } of nodes) await node.leaderKnown(PATIENCE);
@@ -71,36 +71,33 @@ async function failureOf({ node }: Node): Promise<Error> {
 test.each([
   { title: "as it was started first", options: {} },
   { title: "as one that joins", options: { members: [] } },
-])(
-  "a voter whose folder is gone stops when it is started $title, and can be replaced",
-  async ({ options }) => {
-    const group = await Group.of(4);
-    const [leader, lost] = await group.startThree();
-    await lost.close();
-    rmSync(group.folder(2n), { recursive: true });
-    const blank = await group.start(2n, options);
-    const failure = await failureOf(blank);
-    expect(failure).toBeInstanceOf(DataLossDetected);
-    expect(failure.message).toMatch(
-      /node 2 has lost data .*: node \d knows node 2 with another data folder.*id that was never used/,
-    );
-    await blank.close();
-    expect(await say(leader, "b")).toBe("ab");
+])("a voter without its folder stops and can be replaced (started $title)", async ({ options }) => {
+  const group = await Group.of(4);
+  const [leader, lost] = await group.startThree();
+  await lost.close();
+  rmSync(group.folder(2n), { recursive: true });
+  const blank = await group.start(2n, options);
+  const failure = await failureOf(blank);
+  expect(failure).toBeInstanceOf(DataLossDetected);
+  expect(failure.message).toMatch(
+    /node 2 has lost data .*: node \d knows node 2 with another data folder.*id that was never used/,
+  );
+  await blank.close();
+  expect(await say(leader, "b")).toBe("ab");
 
-    const fresh = await group.start(4n, { members: [] });
-    await leader.node.addLearner(4n, group.address(4n), PATIENCE);
-    await expect.poll(() => fresh.stateMachine.text).toBe("ab");
-    await leader.node.promote(4n, PATIENCE);
-    const { voters } = await leader.node.removeNode(2n, PATIENCE);
-    expect(voters).toEqual([1n, 3n, 4n]);
-    expect(await say(leader, "c")).toBe("abc");
-  },
-);
+  const fresh = await group.start(4n, { members: [] });
+  await leader.node.addLearner(4n, group.address(4n), PATIENCE);
+  await expect.poll(() => fresh.stateMachine.text).toBe("ab");
+  await leader.node.promote(4n, PATIENCE);
+  const { voters } = await leader.node.removeNode(2n, PATIENCE);
+  expect(voters).toEqual([1n, 3n, 4n]);
+  expect(await say(leader, "c")).toBe("abc");
+});
 
-test("a blank voter helps nobody to lead who lacks what was acknowledged", async () => {
+test("a blank voter cannot help elect a node that lacks acknowledged writes", async () => {
   const group = await Group.of(3);
   const [first, second, third] = await group.startThree();
-  // Acknowledged by nodes 1 and 2 alone, and then 2 forgets it: only node 1 has it.
+  // Only nodes 1 and 2 acknowledge this write, and node 2 then loses it.
   await third.close();
   expect(await say(first, "b")).toBe("ab");
   await Promise.all([first.close(), second.close()]);
@@ -117,7 +114,7 @@ test("a blank voter helps nobody to lead who lacks what was acknowledged", async
   expect(await say(back, "c")).toBe("abc");
 });
 
-test("a voter with an older copy of its folder stops when it has forgotten a term that it was seen in", async () => {
+test("a voter with a stale folder stops if peers have seen it in a later term", async () => {
   const group = await Group.of(3);
   const [first, second, third] = await group.startThree();
   await second.close();
@@ -141,7 +138,7 @@ test("a voter with an older copy of its folder stops when it has forgotten a ter
   expect(await say(third, "c")).toBe("abc");
 });
 
-test("a voter with an older copy of its folder stops when its leader counts on entries that it lacks", async () => {
+test("a voter with a stale folder stops if the leader relies on entries that it lacks", async () => {
   const group = await Group.of(3);
   const [first, second] = await group.startThree();
   await second.close();
@@ -149,7 +146,7 @@ test("a voter with an older copy of its folder stops when its leader counts on e
   cpSync(group.folder(2n), copy, { recursive: true });
   const again = await group.start(2n);
   expect(await say(first, "b")).toBe("ab");
-  // It has acknowledged what it has applied.
+  // The node has acknowledged everything that it has applied.
   await again.node.readIndex(PATIENCE);
   await again.close();
 
@@ -160,7 +157,7 @@ test("a voter with an older copy of its folder stops when its leader counts on e
   expect(failure.message).toMatch(/node 1 sent commit index \d+, but this node's log ends at \d+/);
 });
 
-test("a founder that starts late, and a node that is given the id of one that was removed, are welcome", async () => {
+test("accepts a late initial member and a node that reuses a removed id", async () => {
   const group = await Group.of(3);
   const [first, second] = await Promise.all([group.start(1n), group.start(2n)]);
   await first.node.leaderKnown(PATIENCE);
@@ -176,7 +173,7 @@ test("a founder that starts late, and a node that is given the id of one that wa
   const successor = await group.start(2n, { members: [] });
   await first.node.addLearner(2n, group.address(2n), PATIENCE);
   await expect.poll(() => successor.stateMachine.text).toBe("a");
-  // Its state is there before the leader has heard so.
+  // The node has the state before the leader learns of that.
   const promoted = () => first.node.promote(2n, PATIENCE).then(() => "yes", String);
   await expect.poll(promoted).toBe("yes");
   await late.close();

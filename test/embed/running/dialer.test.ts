@@ -1,4 +1,4 @@
-// A dialler reaches the services wherever they are mounted: on a server of connect-node's own there are no exchanges.
+// A dialler reaches services wherever they are mounted, including on a plain connect-node server, which has no exchanges.
 
 import { createServer } from "node:http2";
 import { type AddressInfo, connect, createServer as createProxy, type Socket } from "node:net";
@@ -13,7 +13,7 @@ import { transportLimits } from "../../../src/transport/limits.js";
 import { listenHttp2 } from "../../../src/transport/listeners.js";
 import { freePorts } from "../../support/ports.js";
 
-test("calls go one by one to servers that serve no exchange", async () => {
+test("falls back to separate calls if the server has no exchange", async () => {
   const paths: string[] = [];
   const serve = connectNodeAdapter({
     routes: (router) => router.service(KvService, { exists: ({ key }) => ({ exists: key === "here" }) }),
@@ -42,7 +42,7 @@ test("calls go one by one to servers that serve no exchange", async () => {
   ]);
 });
 
-test("much that is read and much that is written at the same time are not in each other's way", async () => {
+test("large concurrent reads and writes do not block each other", async () => {
   const value = Buffer.alloc(1_000_000, "v");
   const listener = await listenHttp2({
     host: "127.0.0.1",
@@ -71,7 +71,7 @@ test("much that is read and much that is written at the same time are not in eac
   expect((await Promise.all(writes)).map(({ revision }) => revision)).toEqual(times.map(() => 1_000_000n));
 });
 
-test("who has to know what is there now need not wait until it is time to try again", async () => {
+test("dialAnew bypasses the reconnect backoff", async () => {
   const [port = 0] = await freePorts(1);
   const dialer = new ConnectDialer({ limits: { backoffMinMs: 60_000, backoffMaxMs: 60_000 } });
   onTestFinished(() => dialer.close());
@@ -91,7 +91,7 @@ test("who has to know what is there now need not wait until it is time to try ag
   expect(await exists(dialer.dialAnew(address))).toMatchObject({ exists: true });
 });
 
-test("every call shows what its node shows now, unless it brings its client's own", async () => {
+test("each call carries the node's current token, unless it has the client's own", async () => {
   const seen: (string | null)[] = [];
   const note = ({ requestHeader }: HandlerContext) => void seen.push(requestHeader.get("authorization"));
   const listener = await listenHttp2({
@@ -129,7 +129,7 @@ test("every call shows what its node shows now, unless it brings its client's ow
   }
 });
 
-/** Passes connections on to a port of this machine, and counts those that are open. */
+/** Proxies connections to a local port and tracks the open ones. */
 async function countingProxy(port: number) {
   const open = new Set<Socket>();
   const proxy = createProxy((socket) => {
@@ -147,7 +147,7 @@ async function countingProxy(port: number) {
   return { open, address: `127.0.0.1:${(proxy.address() as AddressInfo).port}` };
 }
 
-describe("no connection stays open", () => {
+describe("connection cleanup", () => {
   const { exists, set } = KvService.method;
   const call = { timeoutMs: 20_000 };
   const calls: Readonly<Record<string, (transport: Transport) => Promise<unknown>>> = {
@@ -179,15 +179,15 @@ describe("no connection stays open", () => {
     return countingProxy(listener.address.port);
   }
 
-  test.each(Object.keys(calls))("after a %s call", async (kind) => {
+  test.each(Object.keys(calls))("eviction and close() end the connection after a %s call", async (kind) => {
     const [one, other] = await Promise.all([serve(), serve()]);
-    // It would wait for ever.
+    // An idle connection that relied on the grace period would stay open forever.
     const limits = { closeGraceMs: Number.POSITIVE_INFINITY };
     const dialer = new ConnectDialer({ maxSessions: 1, limits });
     onTestFinished(() => dialer.close());
     await calls[kind]?.(dialer.dial(one.address));
     expect(one.open.size).toBeGreaterThan(0);
-    // There is room for one.
+    // The dialler keeps only one session.
     await calls[kind]?.(dialer.dial(other.address));
     await expect.poll(() => one.open.size, { interval: 5 }).toBe(0);
     expect(other.open.size).toBeGreaterThan(0);

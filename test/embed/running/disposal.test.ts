@@ -1,4 +1,4 @@
-// What is opened with `await using` is closed at the end of its block, whatever it is, and leaves nothing open.
+// Anything opened with `using` is closed at the end of its block and leaves nothing open.
 
 import { expect, test } from "vitest";
 import { startCounter } from "../../../examples/counter.js";
@@ -9,7 +9,7 @@ import { addressesFor, temporaryFolder } from "../../services/nodes.js";
 import { openFiles } from "../../support/open-files.js";
 import { TextStateMachine } from "../../support/text-state-machine.js";
 
-/** How many timers, ports and connections keep this process alive. */
+/** Counts the timers, ports and connections that keep this process alive. */
 function openHandles(): Readonly<Record<string, number>> {
   const counts: Record<string, number> = { Timeout: 0, TCPServerWrap: 0, TCPSocketWrap: 0 };
   for (const kind of process.getActiveResourcesInfo()) {
@@ -19,9 +19,9 @@ function openHandles(): Readonly<Record<string, number>> {
   return counts;
 }
 
-test("processes, their groups and their clients", async () => {
+test("disposal closes processes, their groups and their clients", async () => {
   let before = openHandles();
-  // Waiting takes timers, too: both times it is looked while somebody waits.
+  // Polling uses timers too, so both counts are taken while polling.
   await expect
     .poll(() => {
       before = openHandles();

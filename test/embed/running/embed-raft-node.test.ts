@@ -1,5 +1,5 @@
-// Starting and stopping a node by one call: what stands in the way is a sentence, nothing is left open behind it, and
-// what was acknowledged is found again. Real files and ports; a state machine of a few lines stands for an embedder's.
+// Starting and stopping a node with one call. A failed start gives a clear error and leaves nothing open, and acknowledged writes
+// survive a restart. These tests use real files and ports, and a minimal state machine.
 
 import { spawnSync } from "node:child_process";
 import { existsSync, mkdirSync, readdirSync, writeFileSync } from "node:fs";
@@ -26,8 +26,8 @@ async function say(embedded: Awaited<ReturnType<typeof embed>>, word: string): P
   return Buffer.from(result).toString();
 }
 
-describe("a node by one call", () => {
-  test("answers with what the embedder's state machine returned, and finds it again after a restart", async () => {
+describe("embedRaftNode", () => {
+  test("returns the state machine's result and keeps the state across a restart", async () => {
     const dataDir = temporaryFolder();
     const first = await embed({ dataDir });
     expect(await say(first, "one ")).toBe("one ");
@@ -38,7 +38,7 @@ describe("a node by one call", () => {
     expect(await say(second, "three")).toBe("one two three");
   });
 
-  test("chooses a port when asked to, and serves JSON over HTTP/1.1 beside HTTP/2", async () => {
+  test("picks a free port on request, and serves JSON over HTTP/1.1 too", async () => {
     const embedded = await embed({ dataDir: temporaryFolder(), http: { host: "127.0.0.1", port: 0 } });
     await embedded.node.leaderKnown();
     expect(embedded.address.port).toBeGreaterThan(0);
@@ -54,7 +54,7 @@ describe("a node by one call", () => {
     });
   });
 
-  test("tells what it counted: the runtime, every peer and RPC, and how late its timers are", async () => {
+  test("reports metrics for the runtime, the transport, the log and the event loop", async () => {
     const embedded = await embed({ dataDir: temporaryFolder() });
     await say(embedded, "word");
     const { node, transport, forwarded, log, eventLoopDelay } = embedded.metrics();
@@ -66,14 +66,14 @@ describe("a node by one call", () => {
     expect(eventLoopDelay.counts).toHaveLength(eventLoopDelay.boundsMs.length + 1);
   });
 
-  test("closing twice is closing once", async () => {
+  test("close is idempotent", async () => {
     const embedded = await embed({ dataDir: temporaryFolder() });
     await Promise.all([embedded.close(), embedded.close()]);
     await embedded.close();
   });
 });
 
-test("an option that is undefined stands for its default, wherever it is", async () => {
+test("an undefined option uses its default at any depth", async () => {
   const unset = (...names: string[]): object => Object.fromEntries(names.map((name) => [name, undefined]));
   const embedded = await embed({
     dataDir: temporaryFolder(),
@@ -94,7 +94,7 @@ class Broken extends TextStateMachine {
   }
 }
 
-test("a logger that throws harms nothing", async () => {
+test("a logger that throws does not affect the node", async () => {
   const log = () => {
     throw new Error("this logger is broken");
   };
@@ -106,7 +106,7 @@ test("a logger that throws harms nothing", async () => {
   expect((await broken.node.fatal).message).toContain("this state machine is broken");
 });
 
-test("a logger that writes JSON is told what went wrong", async () => {
+test("logged errors can be serialised as JSON with their details", async () => {
   const lines: string[] = [];
   const log = (fields: object, message: string) => lines.push(JSON.stringify({ ...fields, message }));
   const logger = { debug: log, info: log, warn: log, error: log };
@@ -123,7 +123,7 @@ test("a logger that writes JSON is told what went wrong", async () => {
   expect(JSON.parse(opened ?? "{}")).toMatchObject({ term: "1", file: expect.any(String) });
 });
 
-test.each(["cjs", "esm"] as const)("the package can be bundled (%s), with lmdb left out", async (format) => {
+test.each(["cjs", "esm"] as const)("the package can be bundled as %s with lmdb external", async (format) => {
   const contents = 'import { embedRaftNode } from "raft-node"; console.log(typeof embedRaftNode);';
   const { outputFiles } = await build({
     stdin: { contents, resolveDir: PROJECT_ROOT },
@@ -144,7 +144,7 @@ test.each(["cjs", "esm"] as const)("the package can be bundled (%s), with lmdb l
   expect([stdout, stderr]).toEqual(["function\n", ""]);
 });
 
-test("a timer that fires late shows how long the event loop stood still", async () => {
+test("a late timer measures how long the event loop stalled", async () => {
   const clock = new ManualClock();
   const delay = new EventLoopDelay(clock);
   await clock.advance(500);
@@ -155,7 +155,7 @@ test("a timer that fires late shows how long the event loop stood still", async 
 });
 
 describe("options", () => {
-  test("take ids as numbers, addresses as text, and members by id", async () => {
+  test("accepts numeric ids, string addresses and a Map of members", async () => {
     const embedded = await embed({
       dataDir: temporaryFolder(),
       id: 1,
@@ -167,7 +167,7 @@ describe("options", () => {
     expect([embedded.node.id, embedded.node.membership.voters]).toEqual([1n, [1n]]);
   });
 
-  test("take names of hosts as containers have them", async () => {
+  test("accepts container host names with underscores", async () => {
     const members = [{ id: 1, address: "shop_raft_1:7001" }];
     const embedded = await embed({ dataDir: temporaryFolder(), members, insecurePeers: true });
     expect(await say(embedded, "word")).toBe("word");
@@ -205,7 +205,7 @@ describe("options", () => {
     },
   );
 
-  test("members are not looked at any more once the node has a cluster", async () => {
+  test("ignores members once the node has a cluster", async () => {
     const dataDir = temporaryFolder();
     await (await embed({ dataDir })).close();
     const again = await embed({ dataDir, members: [{ id: 2, address: "127.0.0.1:7002" }] });
@@ -213,7 +213,7 @@ describe("options", () => {
   });
 });
 
-/** How the address of a member comes into a group that runs. */
+/** The ways to give a running group a member's address. */
 const GIVING: Readonly<Record<string, (node: RaftNode, address: string) => Promise<unknown>>> = {
   addLearner: (node, address) => node.addLearner(4, address),
   updateAddress: (node, address) => node.updateAddress(1, address),
@@ -221,7 +221,7 @@ const GIVING: Readonly<Record<string, (node: RaftNode, address: string) => Promi
   changeMembershipTo: (node, address) => node.changeMembershipTo([{ id: 1, address }]),
 };
 
-test("members come into a group only at addresses that can be dialled, in every form of these", async () => {
+test("every membership change requires a dialable address, in any valid form", async () => {
   const refused = {
     code: "invalidArgument",
     message: expect.stringContaining("is not host:port, as in 127.0.0.1:7001 or [::1]:7001"),
@@ -234,7 +234,7 @@ test("members come into a group only at addresses that can be dialled, in every 
     for (const [way, give] of Object.entries(GIVING))
       await expect(give(node, address), `${way} ${address}`).rejects.toMatchObject(refused);
   expect(node.status().lastIndex).toBe(lastIndex);
-  // Its own, so that nobody is dialled.
+  // The node updates its own address, so nothing is dialled.
   for (const address of ["127.0.0.1:80", "[::1]:7001", "shop_raft_1:7001", "node-1.example:65535"])
     expect((await node.updateAddress(1, address)).addresses.get(1n)).toBe(address);
 
@@ -244,8 +244,8 @@ test("members come into a group only at addresses that can be dialled, in every 
   expect((await blank.node.initialize(members, { deadlineMs: 20_000 })).voters).toEqual([1n]);
 });
 
-describe("what stands in the way is a sentence, and nothing is left open", () => {
-  test("a port that is in use, whichever it is", async () => {
+describe("start failures", () => {
+  test("rejects if any of its ports is in use", async () => {
     const ports = await freePorts(3);
     const addresses = ports.map((port) => ({ host: "127.0.0.1", port }));
     const [listen = "", http, clients] = addresses;
@@ -265,7 +265,7 @@ describe("what stands in the way is a sentence, and nothing is left open", () =>
   test.each([
     ["another node", { id: 2n, members: [{ id: 2n, address: "127.0.0.1:7002" }] }, /node 1/],
     ["another cluster", { clusterId: "strangers" }, /embedders/],
-  ])("a data folder of %s", async (_, change, message) => {
+  ])("rejects the data folder of %s", async (_, change, message) => {
     const dataDir = temporaryFolder();
     await (await embed({ dataDir })).close();
     await expect(embed({ dataDir, ...change })).rejects.toThrow(message);
@@ -273,7 +273,7 @@ describe("what stands in the way is a sentence, and nothing is left open", () =>
     expect(await say(again, "still mine")).toBe("still mine");
   });
 
-  test("a data folder that another node has open", async () => {
+  test("rejects a data folder that another node has open", async () => {
     const dataDir = temporaryFolder();
     const first = await embed({ dataDir });
     await expect(embed({ dataDir })).rejects.toThrow(/open|use/);
@@ -285,7 +285,7 @@ describe("what stands in the way is a sentence, and nothing is left open", () =>
     ["etcd", "snap/db"],
     ["Consul", "raft/raft.db"],
     ["ZooKeeper", "version-2"],
-  ])("a data folder of %s (%s), which stays untouched", async (product, marker) => {
+  ])("rejects a data folder of %s (%s) and leaves it untouched", async (product, marker) => {
     const dataDir = temporaryFolder();
     mkdirSync(join(dataDir, marker), { recursive: true });
     const before = readdirSync(dataDir);
@@ -296,14 +296,14 @@ describe("what stands in the way is a sentence, and nothing is left open", () =>
     expect(readdirSync(dataDir)).toEqual(before);
   });
 
-  test("but not the data of another product in a folder where the node has already run", async () => {
+  test("ignores another product's data in a folder where the node has already run", async () => {
     const dataDir = temporaryFolder();
     await (await embed({ dataDir })).close();
     mkdirSync(join(dataDir, "member/wal"), { recursive: true });
     expect(await say(await embed({ dataDir }), "still mine")).toBe("still mine");
   });
 
-  test("tokens, and none to show to other nodes, where there are or may be some", async () => {
+  test("rejects tokens without a peer token if the node may have peers", async () => {
     const dataDir = temporaryFolder();
     const access = { tokensFile: join(dataDir, "tokens.toml") };
     writeFileSync(access.tokensFile, tokenLines(createToken("shop", ["client"])).join("\n"));
@@ -316,7 +316,7 @@ describe("what stands in the way is a sentence, and nothing is left open", () =>
     expect(await say(await embed({ dataDir, access, members: [self] }), "alone")).toBe("alone");
   });
 
-  test("a plain state in the place of a state machine", async () => {
+  test("rejects a plain state object instead of a state machine", async () => {
     const dataDir = temporaryFolder();
     const plain: Readonly<Record<string, unknown>> = { stateMachine: () => new Tally() };
     await expect(embed(Object.assign({ dataDir }, plain))).rejects.toMatchObject({
@@ -333,7 +333,7 @@ describe("what stands in the way is a sentence, and nothing is left open", () =>
   test.each<readonly [string, Partial<EmbedOptions<TextStateMachine>>]>([
     ["a state machine that cannot be opened", { stateMachine: async () => fail() }],
     ["routes that cannot be mounted", { routes: () => fail }],
-  ])("%s", async (_, options) => {
+  ])("rejects %s and releases the folder", async (_, options) => {
     const dataDir = temporaryFolder();
     await expect(embed({ dataDir, ...options })).rejects.toThrow("the embedder's own words");
     const embedded = await embed({ dataDir });
@@ -347,7 +347,7 @@ describe("what stands in the way is a sentence, and nothing is left open", () =>
     [/keepEntries/, { compaction: { keepEntries: -1 } }],
     [/maxMessageBytes/, { transportLimits: { maxMessageBytes: 0 } }],
     [/quotaBytes/, { log: { space: { quotaBytes: -1 } } }],
-  ])("%s that cannot be, before the folder is touched", async (name, options) => {
+  ])("rejects an invalid %s before touching the folder", async (name, options) => {
     const dataDir = join(temporaryFolder(), "data");
     await expect(embed({ dataDir, ...options })).rejects.toThrow(name);
     expect(existsSync(dataDir)).toBe(false);

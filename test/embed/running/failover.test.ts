@@ -50,7 +50,7 @@ function portOf(address: string): number {
   return Number(address.split(":")[1]);
 }
 
-/** A node that has failed transfers no leadership when it closes. */
+/** Fails the node first, so that it does not transfer leadership when it closes. */
 function kill(replica: EmbeddedNode<TextStateMachine>): Promise<void> {
   replica.node.fail(new Error("killed"));
   return replica.close();
@@ -61,7 +61,7 @@ interface Member {
   readonly proxy: TcpProxy;
 }
 
-/** The first member leads. */
+/** Starts three members. The first one leads. */
 async function startMembers(): Promise<{ leader: Member; followers: Member[] }> {
   const addresses = await addressesFor(6);
   const members = addresses.slice(0, 3);
@@ -103,7 +103,7 @@ async function waitForTurns(followers: readonly Member[]): Promise<void> {
 test.each([
   { what: "closes the connections that it cannot pass on", stopsProxy: false },
   { what: "is gone too", stopsProxy: true },
-])("a leader that has ended is replaced at once when its proxy $what", async ({ stopsProxy }) => {
+])("a dead leader is replaced at once when its proxy $what", async ({ stopsProxy }) => {
   const { leader, followers } = await startMembers();
   await kill(leader.replica);
   if (stopsProxy) leader.proxy.stop();
@@ -111,7 +111,7 @@ test.each([
   expect(followers.filter(({ replica }) => replica.node.isLeader)).toHaveLength(1);
 });
 
-test("a leader is not deposed while the proxy or firewall in front of it rejects all connections", async () => {
+test("a leader is not deposed while its proxy or firewall rejects all connections", async () => {
   const { leader, followers } = await startMembers();
   const { term } = leader.replica.node;
   const leaderChanged = vi.fn();

@@ -1,5 +1,5 @@
-// Groups that are created, told how they begin, written to, cut, failed, opened again and removed, in any order and several at a time,
-// while their process is restarted: each is what its own history makes of it. Real LMDB.
+// Groups are created, bootstrapped, written to, compacted, failed, reopened and removed, concurrently, in any order and across
+// restarts. Each group's state must follow from its own history. These tests use real LMDB.
 
 import { mkdirSync } from "node:fs";
 import { join } from "node:path";
@@ -25,7 +25,7 @@ interface Step {
 }
 
 const step = fc.record({ id: fc.constantFrom(...IDS), kind: fc.constantFrom(...KINDS) });
-/** What happens between two starts of the process. */
+/** The steps between two starts of the process. */
 const runs = fc.array(fc.array(step, { maxLength: 12 }), { minLength: 1, maxLength: 3 });
 
 class TestProcess {
@@ -56,7 +56,7 @@ class TestProcess {
     return Object.assign(started, { host });
   }
 
-  /** Whoever has waited for the end of a process may delete its folder, or start the next. */
+  /** Once `close()` resolves, the caller may delete the folder or start the next process. */
   async close(host: RaftHost<TextStateMachine>): Promise<void> {
     this.#isClosing = true;
     await host.close();
@@ -67,7 +67,7 @@ class TestProcess {
     const machine = new TextStateMachine();
     const close = machine.close.bind(machine);
     machine.close = async () => {
-      // All else that a process closes has time to end before.
+      // Gives everything else that the process closes time to finish first.
       for (let turns = 0; this.#isClosing && turns < 1_000; turns += 1) await nextTurn();
       await close();
     };
@@ -77,7 +77,7 @@ class TestProcess {
 }
 
 class History {
-  /** Of a group that has begun. */
+  /** The expected text, once the group has been bootstrapped. */
   #text: string | undefined;
   #beganEmpty = false;
   #state: "absent" | "open" | "removed" = "absent";
@@ -93,7 +93,7 @@ class History {
     if (kind === "wait") await this.#open(host, { id }, undefined);
     else if (kind === "begin") await this.#open(host, begin, "");
     else if (kind === "split" && this.#beganEmpty && this.#state === "open") {
-      // Until it has a leader, it would still take the state.
+      // The group would still accept the state until it has a leader.
       await host.group(id)?.read(() => {});
       const split = host.createGroup({ ...begin, state: Buffer.from(SPLIT_OFF) });
       await expect(split).rejects.toThrow("has already begun without an initial state");
@@ -101,7 +101,7 @@ class History {
       await this.#open(host, { ...begin, state: Buffer.from(SPLIT_OFF) }, SPLIT_OFF);
     else if (kind === "remove") {
       const removed = host.removeGroup(id);
-      // One that never was here leaves its id free.
+      // Removing a group that never existed here leaves its id free.
       if (this.#state !== "absent") {
         this.#state = "removed";
         await expect(host.createGroup(begin)).rejects.toMatchObject({ code: "removed" });
@@ -123,7 +123,7 @@ class History {
     options: CreateGroupOptions,
     text: string | undefined,
   ): Promise<void> {
-    // Two who ask at the same time get the same.
+    // Concurrent calls get the same group.
     const both = Promise.all([host.createGroup(options), host.createGroup(options)]);
     if (this.#state === "removed") {
       await expect(both).rejects.toMatchObject({ code: "removed" });
@@ -152,7 +152,7 @@ class History {
   }
 }
 
-test("each group is what its own history makes of it", async () => {
+test("each group's state depends only on its own history", async () => {
   const [at] = await addressesFor(1);
   if (at === undefined) throw new Error("there is one");
   const property = fc.asyncProperty(runs, async (chosen) => {
@@ -176,7 +176,7 @@ test("each group is what its own history makes of it", async () => {
   await fc.assert(property, propertyRuns(30));
 });
 
-test("a group that is told how it begins keeps the vote that it gave before", async () => {
+test("bootstrapping a group keeps its earlier vote", async () => {
   const [at, other] = await addressesFor(2);
   if (at === undefined || other === undefined) throw new Error("there are two");
   const dataDir = temporaryFolder();
@@ -189,7 +189,7 @@ test("a group that is told how it begins keeps the vote that it gave before", as
   expect(node.status()).toMatchObject({ term: 5n, vote: 2n, commit: 1n });
 });
 
-test("a removal that a crash has cut short leaves a whole group, or none", async () => {
+test("a removal interrupted by a crash leaves a whole group or none", async () => {
   const [at] = await addressesFor(1);
   if (at === undefined) throw new Error("there is one");
   const dataDir = temporaryFolder();
@@ -203,7 +203,7 @@ test("a removal that a crash has cut short leaves a whole group, or none", async
   expect(await second.host.group(7)?.read(({ text }) => text)).toBe(SPLIT_OFF);
   await second.host.removeGroup(7);
   await second.host.close();
-  // The mark is on the disk, and the files are not gone yet.
+  // The tombstone is on disk, but the files have not been deleted yet.
   const folder = join(dataDir, "groups", "7");
   mkdirSync(folder);
 
@@ -212,7 +212,7 @@ test("a removal that a crash has cut short leaves a whole group, or none", async
   expect(() => mkdirSync(folder)).not.toThrow();
 });
 
-test("group 0 too begins with a state, and has it after a restart", async () => {
+test("group 0 accepts an initial state too, and keeps it across a restart", async () => {
   const [at] = await addressesFor(1);
   if (at === undefined) throw new Error("there is one");
   const dataDir = temporaryFolder();

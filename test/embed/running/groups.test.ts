@@ -1,5 +1,5 @@
-// Many groups in each of several processes: one listener, one log and one connection to each peer for all of them. Real LMDB and
-// HTTP/2 on this machine.
+// Many groups in each of several processes share one listener, one log and one connection per peer. These tests use real LMDB and
+// local HTTP/2.
 
 import { existsSync } from "node:fs";
 import { join } from "node:path";
@@ -27,7 +27,7 @@ import {
 } from "./hosts.js";
 
 describe("many groups in three processes", () => {
-  test("each has its own state, and all are there again after a process was restarted", async () => {
+  test("each group has its own state, and all survive a process restart", async () => {
     const hosts = await startHosts(3);
     const ids = [1, 2, 3, 4, 5];
     const groups = await Promise.all(ids.map((id) => createEverywhere(hosts, id)));
@@ -48,7 +48,7 @@ describe("many groups in three processes", () => {
     }
   });
 
-  test("one that fails or is removed leaves the others alone, and the first can be opened again", async () => {
+  test("failing or removing a group leaves the others running, and a failed one reopens", async () => {
     const hosts = await startHosts(1);
     const { host } = byId(hosts, 1n);
     const [[good], [bad]] = await Promise.all([createEverywhere(hosts, 1), createEverywhere(hosts, 2)]);
@@ -67,8 +67,8 @@ describe("many groups in three processes", () => {
   });
 });
 
-describe("operators of many groups", () => {
-  test("hear that a process is not ready before its groups have caught up after a restart", async () => {
+describe("operating many groups", () => {
+  test("a restarted process is not ready until its groups have caught up", async () => {
     const [at] = await addressesFor(1);
     if (at === undefined) throw new Error("no address");
     const { host, dataDir } = await start(at);
@@ -86,7 +86,7 @@ describe("operators of many groups", () => {
     expect(metrics).toContain("raftnode_server_out_of_space 0\n");
   });
 
-  test("see all processes and groups from any of them, and which are not well", async () => {
+  test("any process reports all processes and groups, including unhealthy ones", async () => {
     const hosts = await startHosts(2);
     for (const id of [1, 2]) await createEverywhere(hosts, id);
     const leaders = [await leaderOf(hosts, 1), await leaderOf(hosts, 2)];
@@ -127,7 +127,7 @@ describe("operators of many groups", () => {
     expect(none).toMatchObject({ status: 1, notes: "error: there is no group 3 on the nodes 1, 2" });
   });
 
-  test("change one group of many, whichever process they name", async () => {
+  test("commands change one group of many through any process", async () => {
     const hosts = await startHosts(2);
     await createEverywhere(hosts, 1);
     await createEverywhere(hosts.slice(0, 1), 2);
@@ -152,7 +152,7 @@ describe("operators of many groups", () => {
     expect([status, lines.map((line) => JSON.parse(line).id)]).toEqual([0, ["1", "2"]]);
   });
 
-  test("have a console, unless it is switched off", async () => {
+  test("serves the console unless it is turned off", async () => {
     const [at] = await addressesFor(1);
     const common = {
       id: 1,
@@ -175,7 +175,7 @@ describe("operators of many groups", () => {
     await expect(pageOf({ console: "yes" })).rejects.toThrow('console must be on, read-only, off, got "yes"');
   });
 
-  test("see a process with group 0 alone as any other node", async () => {
+  test("status shows a process with only group 0 as an ordinary node", async () => {
     const hosts = await startHosts(1);
     await createEverywhere(hosts, 0);
     await leaderOf(hosts, 0);
@@ -184,7 +184,7 @@ describe("operators of many groups", () => {
   });
 });
 
-test("what embedRaftNode has written is group 0, beside others", async () => {
+test("a host opens embedRaftNode's data as group 0, next to other groups", async () => {
   const [at] = await addressesFor(1);
   if (at === undefined) throw new Error("there is one");
   const dataDir = temporaryFolder();
@@ -206,8 +206,8 @@ test("what embedRaftNode has written is group 0, beside others", async () => {
   expect(await again.host.group(1)?.read(textOf)).toBe("new");
 });
 
-describe("a group", () => {
-  test("is brought to a process by its leader, leaves it, and cannot be created there again", async () => {
+describe("a group's lifecycle", () => {
+  test("a leader adds a group to a process, and it cannot be recreated after removal", async () => {
     const hosts = await startHosts(4);
     const fourth = byId(hosts, 4n);
     await createEverywhere(hosts.slice(0, 3), 7);
@@ -224,7 +224,7 @@ describe("a group", () => {
     await fourth.host.close();
     const { host } = await start(fourth.at, fourth.dataDir);
     expect(host.groups()).toMatchObject([{ id: 7n, state: "removed" }]);
-    // Whoever closes meanwhile waits for it.
+    // A concurrent close waits for the removal.
     await Promise.all([host.removeGroup(7), host.close()]);
     expect(existsSync(join(fourth.dataDir, "groups", "7"))).toBe(false);
     const again = await start(fourth.at, fourth.dataDir);
@@ -232,7 +232,7 @@ describe("a group", () => {
     await expect(again.host.createGroup({ id: 7 })).rejects.toMatchObject({ code: "removed" });
   });
 
-  test("begins with the state that was split off another one, also for members that come later", async () => {
+  test("a group's initial state also reaches members that join later", async () => {
     const hosts = await startHosts(3);
     const shards = await createEverywhere(hosts.slice(0, 2), 8, "split off, ");
     expect((await shards[1]?.write("gone on"))?.result.toString()).toBe("split off, gone on");
@@ -243,7 +243,7 @@ describe("a group", () => {
     expect(await again[0]?.read(textOf)).toBe("split off, gone on");
   });
 
-  test("that waits here, because a peer has brought it or a crash came early, begins when it is told how", async () => {
+  test("a group left waiting by a peer or an early crash can be bootstrapped later", async () => {
     const hosts = await startHosts(1);
     const { host, at, dataDir } = byId(hosts, 1n);
     await host.createGroup({ id: 8 });
@@ -253,7 +253,7 @@ describe("a group", () => {
     expect((await both?.[0]?.write("gone on"))?.result.toString()).toBe("split off, gone on");
   });
 
-  test("is not opened in a process that has lost its memory", async () => {
+  test("a process that has lost its data opens no group", async () => {
     const hosts = await startHosts(2);
     await createEverywhere(hosts, 7);
     await leaderOf(hosts, 7);
@@ -273,7 +273,7 @@ describe("a group", () => {
     await expect(empty.createGroup({ id: 10, members: [second.at] })).rejects.toThrow("another data folder");
   });
 
-  test("is brought by peers only where there is room for it", async () => {
+  test("a group from a peer is accepted only if there is free space", async () => {
     const [one, two] = await addressesFor(2);
     if (one === undefined || two === undefined) throw new Error("there are two");
     let freeBytes = 0;
@@ -292,7 +292,7 @@ describe("a group", () => {
     expect(full.host.groups()).toMatchObject([{ id: 7n, state: "running" }]);
   });
 
-  test("is named by clients in a header", async () => {
+  test("clients select a group with a header", async () => {
     const hosts = await startHosts(1);
     const { at } = byId(hosts, 1n);
     await createEverywhere(hosts, 9);
@@ -321,7 +321,7 @@ describe("a group", () => {
     [{ members: [{ id: 2, address: "127.0.0.1:1" }] }, "members lists 2 but not this node, 1"],
     [{ members: undefined, state: Buffer.from("state") }, "group 7 has an initial state, but no members"],
   ];
-  test.each(mistakes)("cannot be created with %o", async (change, message) => {
+  test.each(mistakes)("createGroup rejects %o", async (change, message) => {
     const hosts = await startHosts(1);
     const { host } = byId(hosts, 1n);
     const options = Object.assign({ id: 7, members: membersOf(hosts) }, change);

@@ -1,4 +1,4 @@
-// Processes with many groups, on real files and sockets, for tests.
+// Multi-group processes on real files and sockets.
 
 import { expect, onTestFinished } from "vitest";
 import type { GroupOptions } from "../../../src/embed/group/group-options.js";
@@ -8,7 +8,7 @@ import type { Command } from "../../../src/node/ports.js";
 import { addressesFor, type TestAddress, temporaryFolder } from "../../services/nodes.js";
 import { TextStateMachine } from "../../support/text-state-machine.js";
 
-/** Cannot bear one word. */
+/** Throws on the command "poison". */
 export class FailingTextStateMachine extends TextStateMachine {
   override apply(commands: readonly Command[], appliedIndex: bigint): ReturnType<TextStateMachine["apply"]> {
     if (commands.some(({ data }) => Buffer.from(data).toString() === "poison")) throw new Error("poisoned");
@@ -16,7 +16,7 @@ export class FailingTextStateMachine extends TextStateMachine {
   }
 }
 
-/** Elections on a busy machine are waited out. */
+/** The long deadline outlasts elections on a busy machine. */
 export const SHARD: GroupOptions<TextStateMachine> = {
   stateMachine: () => new FailingTextStateMachine(),
   callBudget: { defaultDeadlineMs: 20_000 },
@@ -45,7 +45,6 @@ export async function startHosts(count: number) {
   return Promise.all(addresses.map((at) => start(at)));
 }
 
-/** The host with this id. */
 export function byId(hosts: readonly TestHost[], id: bigint): TestHost {
   const found = hosts.find(({ at }) => at.id === id);
   if (found === undefined) throw new Error(`there is no host ${id}`);
@@ -67,7 +66,7 @@ export function createEverywhere(hosts: readonly TestHost[], id: number, state?:
 
 export const textOf = ({ text }: TextStateMachine) => text;
 
-/** The member that leads the group. */
+/** Waits for the group to have a leader, and returns that member. */
 export async function leaderOf(hosts: readonly TestHost[], id: number) {
   const leads = () => hosts.find(({ host }) => host.group(id)?.node.isLeader)?.host.group(id);
   await expect.poll(() => leads() !== undefined).toBe(true);

@@ -60,7 +60,7 @@ const DAMAGES: readonly ((file: string) => void)[] = [
   (file) => rmSync(file),
 ];
 
-test("replicas whose snapshot is damaged, truncated or missing fetch their state from the leader", async () => {
+test("replicas with a damaged, truncated or missing snapshot recover from the leader", async () => {
   const members = await addressesFor(3);
   const folders = members.map(() => temporaryFolder());
   const [first, second, third] = await Promise.all(members.map((at, n) => start(at, folders[n] ?? "")));

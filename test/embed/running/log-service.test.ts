@@ -1,11 +1,11 @@
-// The example of many groups, started on real disks: three processes' worth of it, asked over HTTP.
+// The multi-group example with three instances on real disks, queried over HTTP.
 
 import { expect, onTestFinished, test } from "vitest";
 import { startLogService } from "../../../examples/log-service.js";
 import { addressesFor, temporaryFolder } from "../../services/nodes.js";
 import { freePorts } from "../../support/ports.js";
 
-test("records are found on every process, by partition and offset, also after a restart", async () => {
+test("every process finds records by partition and offset, even after a restart", async () => {
   const folder = temporaryFolder();
   const members = new Map((await addressesFor(3)).map(({ id, address }) => [Number(id), address]));
   const ports = await freePorts(3);

@@ -1,4 +1,4 @@
-// What Prometheus makes of a node's metrics over a restart: counters begin at nothing, and what is on disk is no counter.
+// A node's Prometheus metrics across a restart. Counters start at zero, and persisted values are not counters.
 
 import { mkdtempSync, rmSync } from "node:fs";
 import { tmpdir } from "node:os";
@@ -22,7 +22,7 @@ async function start(dataDir: string): Promise<PlacementCenter> {
   return center;
 }
 
-/** Type and value of each metric without labels. */
+/** Returns the type and value of each metric that has no labels. */
 async function scrape({ httpAddress }: PlacementCenter): Promise<Map<string, string>> {
   const text = await (await fetch(`http://127.0.0.1:${httpAddress?.port}/metrics`)).text();
   const types = new Map(
@@ -36,7 +36,7 @@ async function scrape({ httpAddress }: PlacementCenter): Promise<Map<string, str
   );
 }
 
-test("positions in the log are gauges, and what was applied is counted anew after a restart", async () => {
+test("log positions are gauges, and the applied counter resets on a restart", async () => {
   const dataDir = mkdtempSync(join(tmpdir(), "raft-node-metrics-"));
   onTestFinished(() => rmSync(dataDir, { recursive: true, force: true }));
   const first = await start(dataDir);
@@ -56,7 +56,7 @@ test("positions in the log are gauges, and what was applied is counted anew afte
   expect(after.get("raftnode_server_entries_applied_total")).toMatch(/^counter \d$/);
 });
 
-test("a process has started once, whatever becomes of the clock", async () => {
+test("the process start time does not change with the wall clock", async () => {
   const dataDir = mkdtempSync(join(tmpdir(), "raft-node-metrics-"));
   onTestFinished(() => rmSync(dataDir, { recursive: true, force: true }));
   const center = await start(dataDir);

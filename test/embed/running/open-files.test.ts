@@ -1,4 +1,4 @@
-// A process that runs out of file descriptors says so, and when there are some again: a real one with a low limit.
+// A real process with a low limit logs when it runs out of file descriptors and when it has enough again.
 
 import { spawnSync } from "node:child_process";
 import { expect, test } from "vitest";
@@ -23,23 +23,26 @@ const SCRIPT = `
   console.log(JSON.stringify({ before, full, after: files.view, told }));
 `;
 
-test.skipIf(process.platform !== "linux")("file descriptors that run out are told of", () => {
-  const limited = [
-    "-c",
-    'ulimit -n 100 && exec "$0" --input-type=module --eval "$1"',
-    process.execPath,
-    SCRIPT,
-  ];
-  const { stdout, stderr } = spawnSync("/bin/sh", limited, { encoding: "utf8" });
-  expect(stderr).toBe("");
-  const { before, full, after, told } = JSON.parse(stdout);
-  expect(before.open).toBeGreaterThan(0);
-  expect(before.max).toBe(100);
-  expect(full).toEqual({ open: 100, max: 100 });
-  // Node.js opens and closes some of its own.
-  expect(after.open).toBeLessThan(50);
-  expect(told).toEqual([
-    expect.stringMatching(/^error: file descriptors are running out/),
-    "info: there are enough file descriptors again",
-  ]);
-});
+test.skipIf(process.platform !== "linux")(
+  "logs when file descriptors run out and when they are available again",
+  () => {
+    const limited = [
+      "-c",
+      'ulimit -n 100 && exec "$0" --input-type=module --eval "$1"',
+      process.execPath,
+      SCRIPT,
+    ];
+    const { stdout, stderr } = spawnSync("/bin/sh", limited, { encoding: "utf8" });
+    expect(stderr).toBe("");
+    const { before, full, after, told } = JSON.parse(stdout);
+    expect(before.open).toBeGreaterThan(0);
+    expect(before.max).toBe(100);
+    expect(full).toEqual({ open: 100, max: 100 });
+    // Node.js opens and closes some of its own.
+    expect(after.open).toBeLessThan(50);
+    expect(told).toEqual([
+      expect.stringMatching(/^error: file descriptors are running out/),
+      "info: there are enough file descriptors again",
+    ]);
+  },
+);

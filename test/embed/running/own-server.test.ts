@@ -150,7 +150,7 @@ describe.each(Object.entries(SERVERS))("on %s", (_, serve) => {
   });
 });
 
-test("the server's own services forward to the leader, and keep the errors of its interceptors", async () => {
+test("the server's own services forward to the leader and keep interceptor errors", async () => {
   const refusesAtLeader: Interceptor = (next) => (request) =>
     request.header.has("raft-forwarded") && request.method.name === "Touch"
       ? Promise.reject(new ConnectError("over quota", Code.ResourceExhausted))
@@ -175,7 +175,7 @@ test("the server's own services forward to the leader, and keep the errors of it
   expect(await errorOf(client.touch({}))).toMatchObject({ code: Code.ResourceExhausted, details: [] });
 });
 
-test("a server without `contextValues` refuses calls and names the option, but serves probes", async () => {
+test("without `contextValues`, calls fail naming the option, but probes work", async () => {
   const { at, replica } = await single();
   const { routes, fallback } = replica.adapterOptions();
   await closedWithTest(SERVERS.connectNodeAdapter({ routes, fallback }, portOf(at)));

@@ -1,4 +1,4 @@
-// createGroup with a number of replicas. Real LMDB and HTTP/2 on this machine.
+// createGroup with a number of replicas, on real LMDB and local HTTP/2.
 
 import { expect, test } from "vitest";
 import { runHostOperation } from "../../../src/admin/hosts/executor.js";
@@ -25,7 +25,7 @@ function holdersOf(hosts: readonly TestHost[], id: number): bigint[] {
   return hosts.filter(({ host }) => host.group(id) !== undefined).map(({ at }) => at.id);
 }
 
-test("concurrent calls on all processes create one group, with a replica in each zone", async () => {
+test("concurrent calls on all processes create one group with a replica per zone", async () => {
   const hosts = await cluster();
   for (const id of [1, 2, 3]) {
     const results = await Promise.all(hosts.map(({ host }) => host.createGroup({ id, ...PATIENT })));
@@ -54,7 +54,7 @@ test("a repeated call finds a group that has moved, and refuses one that was rem
   await expect(host.createGroup({ id: 7, ...PATIENT })).rejects.toThrow("group 7 was removed");
 });
 
-test("a group is created while one member is down, which opens it later, but not while two are down", async () => {
+test("creation succeeds with one member down, which opens it later, but not with two", async () => {
   const hosts = await cluster();
   const [third, fourth] = [byId(hosts, 3n), byId(hosts, 4n)];
   await third.host.createGroup({ id: 1, ...PATIENT });

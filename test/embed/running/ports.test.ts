@@ -1,5 +1,5 @@
-// Which port serves what: each asks who calls, finds groups by their name and has the pages of operators; peers come to one of them, and
-// browsers to another. A real process with all of its ports.
+// What each port of a real process serves. Every port authenticates callers, routes to groups and serves the operator pages. One
+// also serves peers, and another serves browsers.
 
 import { once } from "node:events";
 import { writeFileSync } from "node:fs";
@@ -17,7 +17,7 @@ import { TextStateMachine } from "../../support/text-state-machine.js";
 
 type Version = "1.1" | "2";
 
-/** The status of a page. */
+/** Returns a page's HTTP status. */
 async function pageOf(baseUrl: string, version: Version, path: string, headers: Record<string, string>) {
   if (version === "1.1") return (await fetch(`${baseUrl}${path}`, { headers, redirect: "manual" })).status;
   const session = connect(baseUrl);
@@ -34,7 +34,7 @@ async function codeOf(call: Promise<unknown>): Promise<string> {
   );
 }
 
-test("every port lets in whom it is for, to all that is for them", async () => {
+test("each port serves only its intended callers and routes", async () => {
   const dataDir = temporaryFolder();
   const token = createToken("operator", ["admin", "peer"]);
   const access = { tokensFile: join(dataDir, "tokens.toml"), peerTokenFile: join(dataDir, "peer.token") };
@@ -71,7 +71,7 @@ test("every port lets in whom it is for, to all that is for them", async () => {
       fromPeers: await codeOf(peers.sendRaftMessage({}, { headers: shown })),
       commandOfPeers: await codeOf(peers.sendRaftCommand({}, of("7"))),
       pages: [await page("/livez"), await page("/metrics"), await page("/metrics", shown)],
-      // Leads to the page behind the slash.
+      // Redirects to the path with a trailing slash.
       forBrowsers: await page("/playground", shown),
     };
   };

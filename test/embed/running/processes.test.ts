@@ -1,5 +1,5 @@
-// Processes with many groups, as their operators and programs deal with them as a whole: what one tells of the others, what is asked
-// without a group, and what is said when they start. Real LMDB and HTTP/2 on this machine.
+// Multi-group processes as a whole: what one reports about the others, requests without a group, and errors at startup. These
+// tests use real LMDB and local HTTP/2.
 
 import { readFileSync } from "node:fs";
 import type { DescMethod, DescMethodStreaming, DescMethodUnary } from "@bufbuild/protobuf";
@@ -46,7 +46,7 @@ async function startTwo(options: Partial<RaftHostOptions<TextStateMachine>> = {}
 const isUnary = (method: DescMethod): method is DescMethodUnary => method.methodKind === "unary";
 const isStreaming = (method: DescMethod): method is DescMethodStreaming => !isUnary(method);
 
-/** The reason for which an empty request is refused. */
+/** Returns the reason for which an empty request is rejected, or "answered". */
 async function outcomeOf(transport: Transport, method: DescMethod): Promise<string | undefined> {
   try {
     if (isUnary(method)) await transport.unary(method, undefined, 10_000, undefined, {});
@@ -63,14 +63,14 @@ async function outcomeOf(transport: Transport, method: DescMethod): Promise<stri
   }
 }
 
-test("one process tells what is wrong on the others, and which of them are silent", async () => {
+test("a process reports other processes' failed groups and which ones do not respond", async () => {
   const [one, two] = await startTwo();
   for (const { host } of [one, two]) await host.createGroup({ id: 1, members: [one.at, two.at] });
   for (const id of [2, 3]) await two.host.createGroup({ id, members: [two.at] });
   two.host.group(3)?.node.fail(new Error("poisoned"));
   await expect.poll(() => two.host.groups()[2]?.state).toBe("failed");
   const operators = createClient(RaftHostService, transportTo(one.at));
-  // By its former name, too.
+  // The option's former name works too.
   for (const unhealthy of [{ unhealthy: true }, { unwell: true }]) {
     await expect
       .poll(async () => (await operators.groups({ allProcesses: true, ...unhealthy })).groups)
@@ -92,7 +92,7 @@ test("one process tells what is wrong on the others, and which of them are silen
   expect(left.silentProcesses).toEqual([2n, 9n]);
 });
 
-test("a process tells of itself the same, whichever group is asked for, and whoever asks for none", async () => {
+test("a process reports the same facts about itself with or without a group", async () => {
   const [one, two] = await startTwo({ log: { space: { quotaBytes: 5_000_000_000 } } });
   const seen = vi.spyOn(DuplicateNodeDetector.prototype, "isNewest");
   const twice = vi.spyOn(DuplicateNodeDetector.prototype, "members", "get").mockReturnValue([9n]);
@@ -119,14 +119,14 @@ test("a process tells of itself the same, whichever group is asked for, and whoe
       usage: { logQuotaBytes: 5_000_000_000n },
     });
   }
-  // Peers show by the same word which run of theirs it is.
+  // Peers see the same incarnation.
   expect(seen.mock.calls).toContainEqual([1n, own.incarnation]);
 });
 
-test("a process names the address that its groups have for it, unless its program has named one", async () => {
+test("a process reports its address from its groups, unless advertise is set", async () => {
   const [at] = await addressesFor(1);
   if (at === undefined) throw new Error("one was made");
-  // Never dialled: the group has no other member.
+  // This address is never dialled, because the group has no other member.
   const member = { id: at.id, address: "localhost:7001" };
   for (const advertise of [undefined, "localhost:7002"]) {
     const { host } = await start(at, { advertise });
@@ -139,7 +139,7 @@ test("a process names the address that its groups have for it, unless its progra
   }
 });
 
-test("routes of a group that cannot be mounted are logged, and its other services answer", async () => {
+test("a group's failing routes are logged, and its other services still respond", async () => {
   const [at] = await addressesFor(1);
   if (at === undefined) throw new Error("one was made");
   const logger = new RecordingLogger();
@@ -158,7 +158,7 @@ test("routes of a group that cannot be mounted are logged, and its other service
   expect(logged).toMatchObject(["7", "8"].map((group) => ({ level: "error", fields: { group } })));
 });
 
-test("who names no group is told to, whatever is asked, where there is no group 0", async () => {
+test("without group 0, group requests that name no group fail with unknownGroup", async () => {
   const [at] = await addressesFor(1);
   if (at === undefined) throw new Error("one was made");
   await start(at);
@@ -166,7 +166,7 @@ test("who names no group is told to, whatever is asked, where there is no group 
     metrics: "answered",
     whoAmI: "answered",
     compact: "answered",
-    // It is one for all groups, and this program has not said how it is changed.
+    // The log level is shared by all groups, and this program provides no way to change it.
     logLevel: "unsupported",
   };
   for (const protocol of PROTOCOLS) {
@@ -180,7 +180,7 @@ test("who names no group is told to, whatever is asked, where there is no group 
   }
 });
 
-test("a process, or a group, that cannot be so is not begun", async () => {
+test("rejects invalid options for a process or a group", async () => {
   const [at] = await addressesFor(1);
   if (at === undefined) throw new Error("one was made");
   const { host } = await start(at, { group: () => ({ ...SHARD, raft: { electionTick: 1 } }) });
@@ -198,7 +198,7 @@ test("a process, or a group, that cannot be so is not begun", async () => {
   }
 });
 
-test("leaders are spread unless the program says that they stay", async () => {
+test("balances leaders unless balanceLeaders is false", async () => {
   const [at] = await addressesFor(1);
   if (at === undefined) throw new Error("one was made");
   const begun = vi.spyOn(LeaderBalance.prototype, "start");

@@ -1,5 +1,5 @@
-// What a node finds on its disk when it comes back: that it was removed, or that its state is gone and has to be rebuilt.
-// Real LMDB files, real HTTP/2 between nodes in one process.
+// A restarting node finds that it was removed, or that its state must be rebuilt. These tests use real LMDB files and HTTP/2
+// between nodes in one process.
 
 import { join } from "node:path";
 import { createClient } from "@connectrpc/connect";
@@ -34,7 +34,7 @@ async function embed(
   return embedded;
 }
 
-test("a node that was removed refuses to start again, and the group goes on", async () => {
+test("a removed node refuses to restart, and the group keeps working", async () => {
   const dataDir = temporaryFolder();
   const ports = await freePorts(3);
   const nodes = await Promise.all([1n, 2n, 3n].map((id) => embed(id, ports, dataDir)));
@@ -53,9 +53,9 @@ test("a node that was removed refuses to start again, and the group goes on", as
 });
 
 test.each([
-  ["the others remember it", false],
-  ["the others were started anew since", true],
-])("a node that was removed while it was down says so to everybody: %s", async (_, startAnew) => {
+  ["its peers kept running", false],
+  ["its peers have restarted", true],
+])("a node removed while down rejects calls with notMember: %s", async (_, startAnew) => {
   const dataDir = temporaryFolder();
   const ports = await freePorts(3);
   const nodes = await Promise.all([1n, 2n, 3n].map((id) => embed(id, ports, dataDir)));
@@ -86,14 +86,14 @@ test("a node whose state is gone rebuilds it from its own snapshot and log", asy
   const first = await embed(1n, ports, dataDir, options);
   await first.node.leaderKnown({ deadlineMs: 20_000 });
   let said = "";
-  // Until the log was compacted, however long the snapshots take.
+  // Writes until the log has been compacted, however long the snapshots take.
   for (let n = 0; n < 5_000 && first.node.metrics.counters.compactions === 0; n += 1) {
     await first.node.propose(Buffer.from(`${n} `));
     said += `${n} `;
   }
   expect(first.node.status().firstIndex).toBeGreaterThan(2n);
   await first.close();
-  // `TextStateMachine` keeps everything in memory: what it comes back with is nothing.
+  // `TextStateMachine` keeps everything in memory, so it restarts empty.
   const second = await embed(1n, ports, dataDir, options);
   await second.node.leaderKnown({ deadlineMs: 20_000 });
   const { result } = await second.node.propose(Buffer.from("end"));

@@ -1,4 +1,4 @@
-// Replicas that return to a process. Real LMDB and HTTP/2 on this machine.
+// Replicas that return to a process, with real LMDB and local HTTP/2.
 
 import { mkdirSync, readFileSync, writeFileSync } from "node:fs";
 import { dirname, join } from "node:path";
@@ -65,7 +65,7 @@ test("a replica that stops between applying its removal and its return starts ag
   await expect.poll(() => again.host.groups()).toMatchObject([{ state: "running", learners: [2n] }]);
 });
 
-test("a folder without bootstrap ids opens whole, and a group returns despite its empty tombstone", async () => {
+test("a folder without bootstrap ids opens, and a group returns despite an empty tombstone", async () => {
   const [first, second] = await addressesFor(2);
   if (first === undefined || second === undefined) throw new Error("there are two");
   const dataDir = temporaryFolder();
@@ -83,7 +83,7 @@ test("a folder without bootstrap ids opens whole, and a group returns despite it
   await expect.poll(() => old.group(7)?.stateMachine.text).toBe("back");
 });
 
-test("the whole folder of a host of an older version opens with its states, snapshots and later writes", async () => {
+test("an older host's folder opens with its states, snapshots and later writes", async () => {
   const [at] = await addressesFor(1);
   if (at === undefined) throw new Error("there is one");
   const dataDir = temporaryFolder();

@@ -1,5 +1,5 @@
-// An embedder's own server: every service of the package mounted on a Connect router that is not ours, on Node's HTTP/2
-// server, from what the package exports. A client of each protocol calls each of them.
+// Every service of the package is mounted on an embedder's own Connect router and Node's HTTP/2 server, using only public
+// exports. A client of each protocol calls each service.
 
 import { once } from "node:events";
 import { createServer } from "node:http2";
@@ -25,7 +25,7 @@ import {
 } from "../../../src/index.js";
 import { PROTOCOLS, startGroup, transportTo } from "../../services/nodes.js";
 
-test.each(PROTOCOLS)("every service answers on a router of the embedder's own, over %s", async (protocol) => {
+test.each(PROTOCOLS)("every service responds on an embedder's own router over %s", async (protocol) => {
   const { leader, members } = await startGroup(1);
   const { node, stateMachine } = leader;
   const dialer = new ConnectDialer();

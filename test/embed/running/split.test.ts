@@ -1,4 +1,4 @@
-// Splits of groups, with learners, members that are down, and restarts. Real LMDB and HTTP/2 on this machine.
+// Group splits with learners, members that are down, and restarts, on real LMDB and local HTTP/2.
 
 import { mkdirSync, rmSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
@@ -7,7 +7,7 @@ import { runInProcess } from "../../cli/recorded-output.js";
 import { addressesFor } from "../../services/nodes.js";
 import { type Process, start, wordsOf } from "./shards.js";
 
-/** Group 1, whose only voter is the first process; the others are its learners. */
+/** Starts group 1 with the first process as its only voter and the others as learners. */
 async function parentWithLearners(learners: number): Promise<{ voter: Process; others: Process[] }> {
   const [voter, ...others] = await Promise.all((await addressesFor(1 + learners)).map((at) => start(at)));
   if (voter === undefined) throw new Error("there is one");
@@ -18,7 +18,7 @@ async function parentWithLearners(learners: number): Promise<{ voter: Process; o
   return { voter, others };
 }
 
-test("a split reaches a learner, and a member that was down until the command had left the log", async () => {
+test("a split reaches a learner and a member that was down until after compaction", async () => {
   const { voter, others } = await parentWithLearners(2);
   const [learner, away] = others;
   if (learner === undefined || away === undefined) throw new Error("there are two");
@@ -40,7 +40,7 @@ test("a split reaches a learner, and a member that was down until the command ha
   expect(new Set([voter, learner, back].map(({ host }) => host.groups()[1]?.bootstrapId)).size).toBe(1);
 });
 
-test("a split that is applied again neither resets the new group nor brings it back once removed", async () => {
+test("a replayed split neither resets the new group nor revives it after removal", async () => {
   const { voter } = await parentWithLearners(0);
   await voter.host.group(1)?.write("split");
   await voter.host.group(2)?.write("y");
@@ -54,7 +54,7 @@ test("a split that is applied again neither resets the new group nor brings it b
   expect(wordsOf(last)).toEqual([["a", "b"]]);
 });
 
-test("a split whose state cannot be saved is not acknowledged, and is completed after a restart", async () => {
+test("a split that cannot be saved is not acknowledged, and completes after a restart", async () => {
   const { voter } = await parentWithLearners(0);
   const obstacle = join(voter.dataDir, "groups", "2");
   mkdirSync(join(voter.dataDir, "groups"), { recursive: true });
@@ -66,7 +66,7 @@ test("a split whose state cannot be saved is not acknowledged, and is completed 
   await expect.poll(() => wordsOf(again)).toEqual([["a"], ["z"]]);
 });
 
-test("a split into a group that has begun empty fails the parent instead of losing the state", async () => {
+test("a split into an empty-started group fails the parent instead of losing state", async () => {
   const { voter } = await parentWithLearners(0);
   await (await voter.host.createGroup({ id: 2, members: [voter.at] })).write("unrelated");
   await expect(voter.host.group(1)?.write("split")).rejects.toThrow(
@@ -88,7 +88,7 @@ test("a split outside of a command is rejected", async () => {
   expect(voter.host.groups()).toMatchObject([{ id: 1n, state: "running" }]);
 });
 
-test("createGroup with a state and only other members leaves this process waiting to be added", async () => {
+test("createGroup with a state but without this process as a member waits to be added", async () => {
   const { voter } = await parentWithLearners(0);
   const members = [{ id: 2, address: "127.0.0.1:1" }];
   const { node } = await voter.host.createGroup({ id: 2, members, state: Buffer.from("[]") });

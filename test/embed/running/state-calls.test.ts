@@ -1,5 +1,5 @@
-// Writes and reads by the program that embeds a node: from any node, over elections, with errors that say what may be
-// concluded. Real LMDB, real HTTP/2 between nodes in one process.
+// An embedding program's writes and reads, from any node and across elections. Errors say whether a write may have been applied.
+// These tests use real LMDB and HTTP/2 between nodes in one process.
 
 import { getEventListeners } from "node:events";
 import { writeFileSync } from "node:fs";
@@ -37,14 +37,14 @@ function followersOf(
   return [one, two] as const;
 }
 
-describe("in a group of three", () => {
-  test("any node writes, and reads what any other has written, also right after its leader has gone", async () => {
+describe("a group of three", () => {
+  test("any node writes and reads the latest state, even right after the leader stops", async () => {
     const { nodes, leader } = await startGroup(3);
     const [one, two] = followersOf(nodes, leader);
     expect((await one.write("one ", { deadlineMs })).result.toString()).toBe("one ");
     expect((await leader.write(Buffer.from("two "), { deadlineMs })).index).toBeGreaterThan(0n);
     expect(await two.read(({ text }) => text, { deadlineMs })).toBe("one two ");
-    // Whoever calls may use its memory again at once.
+    // The caller may reuse its buffer at once.
     const memory = Buffer.from("new ");
     const written = [leader, one].map((each) => each.write(memory, { deadlineMs }));
     memory.fill("x");
@@ -58,7 +58,7 @@ describe("in a group of three", () => {
     expect([late.code, late.mayBeApplied]).toEqual(["nodeStopped", false]);
   });
 
-  test("a command that another node sends on is taken from members of the same cluster only", async () => {
+  test("accepts forwarded commands only from the same cluster", async () => {
     const { leader } = await startGroup(3);
     const door = createClient(PlacementCenterService, transportTo(leader));
     await expect(door.sendRaftCommand({ command: Buffer.from("x") })).rejects.toThrow("raft-cluster-id");
@@ -70,7 +70,7 @@ describe("in a group of three", () => {
   });
 });
 
-test("with tokens, a node shows its own for the commands that it sends on", async () => {
+test("a node authenticates forwarded commands with its peer token", async () => {
   const folder = temporaryFolder();
   const peer = createToken("nodes", ["peer"]);
   const access = { tokensFile: join(folder, "tokens.toml"), peerTokenFile: join(folder, "peer.token") };
@@ -87,26 +87,32 @@ test.each([
   [Code.Unimplemented, "noLeader", /it runs an older version, which does not accept forwarded commands/],
   [Code.PermissionDenied, "noLeader", /the leader refused the command: its own words/],
   [Code.Internal, "outcomeUnknown", /lost/],
-] as const)("a command that a leader answers with code %i ends as %s", async (code, expected, message) => {
-  const group = await Group.led([1n, 2n, 3n]);
-  const { node, machine } = group.stations.find(({ node }) => !node.isLeader) ?? group.at(1n);
-  const transport = createRouterTransport((router) =>
-    router.rpc(PlacementCenterService.method.sendRaftCommand, () => {
-      throw new ConnectError("its own words", code);
-    }),
-  );
-  const clock = new ManualClock();
-  const calls = new LeaderCalls({ node, clock, dialer: { dial: () => transport, neverSent: () => false } });
-  const written = errorOf(new StateCalls({ node, calls, stateMachine: machine }).write("x", { deadlineMs }));
-  if (expected === "noLeader") await expect.poll(() => clock.timerCount, { interval: 5 }).toBeGreaterThan(0);
-  await clock.advance(expected === "noLeader" ? deadlineMs : 0);
-  const error = await written;
-  expect([error.code, error.mayBeApplied]).toEqual([expected, expected === "outcomeUnknown"]);
-  expect(error.message).toMatch(message);
-  await group.stop();
-});
+] as const)(
+  "a leader's error code %i for a forwarded command becomes %s",
+  async (code, expected, message) => {
+    const group = await Group.led([1n, 2n, 3n]);
+    const { node, machine } = group.stations.find(({ node }) => !node.isLeader) ?? group.at(1n);
+    const transport = createRouterTransport((router) =>
+      router.rpc(PlacementCenterService.method.sendRaftCommand, () => {
+        throw new ConnectError("its own words", code);
+      }),
+    );
+    const clock = new ManualClock();
+    const calls = new LeaderCalls({ node, clock, dialer: { dial: () => transport, neverSent: () => false } });
+    const written = errorOf(
+      new StateCalls({ node, calls, stateMachine: machine }).write("x", { deadlineMs }),
+    );
+    if (expected === "noLeader")
+      await expect.poll(() => clock.timerCount, { interval: 5 }).toBeGreaterThan(0);
+    await clock.advance(expected === "noLeader" ? deadlineMs : 0);
+    const error = await written;
+    expect([error.code, error.mayBeApplied]).toEqual([expected, expected === "outcomeUnknown"]);
+    expect(error.message).toMatch(message);
+    await group.stop();
+  },
+);
 
-test("everything that a node tells can be sent as JSON", async () => {
+test("results, status, metrics and events can be serialised as JSON", async () => {
   const { leader } = await startGroup(3);
   const events: string[] = [];
   leader.node.on("membership", (event) => events.push(JSON.stringify(event)));
@@ -123,7 +129,7 @@ test("everything that a node tells can be sent as JSON", async () => {
   expect(JSON.stringify(cause)).toContain("ErrorDetail");
 });
 
-test("a command that fits into no message to the others is refused, and holds nothing up", async () => {
+test("a command too large for a message is rejected without blocking later ones", async () => {
   const members = await addressesFor(3);
   const transportLimits = { maxMessageBytes: 300_000 };
   const nodes = await Promise.all(members.map((at) => startWords(at, { members, transportLimits })));
@@ -134,14 +140,14 @@ test("a command that fits into no message to the others is refused, and holds no
   expect(result).toHaveLength(298_000);
 });
 
-test.each(["заказы", "shop\n", "a\nb"])("a cluster may be called %j", async (clusterId) => {
+test.each(["заказы", "shop\n", "a\nb"])("accepts the cluster id %j", async (clusterId) => {
   const members = await addressesFor(2);
   const nodes = await Promise.all(members.map((at) => startWords(at, { members, clusterId })));
   for (const node of nodes) await node.write("word ", { deadlineMs });
   expect(await nodes[0]?.read(({ text }) => text, { deadlineMs })).toBe("word word ");
 });
 
-test("a node that has failed says so at once, to writes as to reads", async () => {
+test("a failed node rejects writes and reads at once", async () => {
   const { leader } = await startGroup(1);
   leader.node.fail(new Error("its disk is gone"));
   for (const error of await Promise.all([leader.write("x"), leader.read(() => 1)].map(errorOf))) {
@@ -150,7 +156,7 @@ test("a node that has failed says so at once, to writes as to reads", async () =
   }
 });
 
-test("a node that closes waits for who is looking at its state", async () => {
+test("close waits for reads in progress", async () => {
   const { leader } = await startGroup(1);
   const wasClosed = await leader.read(async (machine) => {
     void leader.close();
@@ -161,7 +167,7 @@ test("a node that closes waits for who is looking at its state", async () => {
   await expect(leader.read(() => 1)).rejects.toThrow();
 });
 
-test("without a majority a call ends at its deadline, and says that it can be made again", async () => {
+test("without a majority, a call fails at its deadline and is safe to retry", async () => {
   const [at, away] = await addressesFor(2);
   if (at === undefined || away === undefined) throw new Error("two were made");
   const isolated = await startWords(at, { members: [at, away] });
@@ -170,19 +176,19 @@ test("without a majority a call ends at its deadline, and says that it can be ma
   const read = await errorOf(isolated.read(() => 1, { deadlineMs: 300 }));
   expect([read.code, read.mayBeApplied]).toEqual(["noLeader", false]);
   expect(await isolated.read(({ text }) => text, { consistency: "serializable" })).toBe("");
-  // Nothing may be older than now: that takes a majority, too.
+  // A staleness of 0 needs a majority too.
   const strict = { consistency: "serializable", maxStalenessMs: 0, deadlineMs: 300 } as const;
   expect((await errorOf(isolated.read(() => 1, strict))).code).toBe("noLeader");
   const given = new AbortController();
   const { signal } = given;
   const waiting = Array.from({ length: 20 }, () => errorOf(isolated.write("x", { deadlineMs, signal })));
-  // From the eleventh on, Node.js warns of a leak.
+  // Node.js warns of a leak at the eleventh listener.
   await expect.poll(() => getEventListeners(signal, "abort").length).toBe(1);
   given.abort();
   for (const call of waiting) expect(await call).toMatchObject({ code: "aborted", mayBeApplied: false });
 });
 
-test("who gives up a command that is in the log is told that it may be applied", async () => {
+test("cancelling a command that is in the log reports mayBeApplied", async () => {
   const { leader } = await startGroup(1);
   const { stateMachine } = leader;
   const given = new AbortController();
@@ -194,7 +200,7 @@ test("who gives up a command that is in the log is told that it may be applied",
   const { signal } = given;
   const error = await errorOf(leader.write("x", { deadlineMs, signal }));
   expect([error.code, error.mayBeApplied]).toEqual(["aborted", true]);
-  // From now on nothing is begun.
+  // An already aborted signal starts no call.
   const late = [leader.write("y", { signal }), leader.read(() => 1, { signal, consistency: "serializable" })];
   for (const refused of await Promise.all(late.map(errorOf))) {
     expect(refused).toMatchObject({ code: "aborted", mayBeApplied: false });
@@ -202,7 +208,7 @@ test("who gives up a command that is in the log is told that it may be applied",
   expect(stateMachine.text).toBe("x");
 });
 
-test("a node that waits to be added says so at once", async () => {
+test("a node that is waiting to be added rejects calls at once", async () => {
   const [at] = await addressesFor(1);
   if (at === undefined) throw new Error("one was made");
   const waiting = await startWords(at);
@@ -210,7 +216,7 @@ test("a node that waits to be added says so at once", async () => {
   expect((await errorOf(waiting.read(() => 1))).code).toBe("notMember");
 });
 
-test("what makes no sense is refused with a sentence, and what the program throws is its own", async () => {
+test("rejects invalid arguments, and rethrows a read callback's own error", async () => {
   const { leader } = await startGroup(1);
   expect(await errorOf(leader.write(""))).toMatchObject({ code: "invalidArgument", mayBeApplied: false });
   expect((await errorOf(leader.write("x", { deadlineMs: 0 }))).message).toContain("deadlineMs");
@@ -224,7 +230,7 @@ test("what makes no sense is refused with a sentence, and what the program throw
   await expect(leader.read(look)).rejects.toBe(own);
 });
 
-describe("a state in memory", () => {
+describe("MemoryStateMachine", () => {
   async function start(dataDir: string, state: Tally = new Tally()) {
     const embedded = await embedRaftNode({
       dataDir,
@@ -240,12 +246,12 @@ describe("a state in memory", () => {
     return embedded;
   }
 
-  test("says whether anybody is told of what is applied", () => {
+  test("exposes the state's isWatched", () => {
     expect(new MemoryStateMachine(new Tally()).isWatched).toBeUndefined();
     expect(new MemoryStateMachine(Object.assign(new Tally(), { isWatched: false })).isWatched).toBe(false);
   });
 
-  test("has its log compacted up to snapshots, and is there again after a restart", async () => {
+  test("compacts its log up to snapshots and recovers after a restart", async () => {
     const dataDir = temporaryFolder();
     const first = await start(dataDir);
     let written = 0;
@@ -260,7 +266,7 @@ describe("a state in memory", () => {
     expect(await second.read(({ state }) => state.total, { deadlineMs })).toBe(written);
   });
 
-  test("a throw stops the node, and a program that bears the command goes on from there", async () => {
+  test("a throwing command stops the node, and a fixed program resumes from there", async () => {
     const dataDir = temporaryFolder();
     const first = await start(dataDir);
     await first.write("2", { deadlineMs });
@@ -275,13 +281,13 @@ describe("a state in memory", () => {
     expect((await second.write("3", { deadlineMs })).result.toString()).toBe("5");
   });
 
-  test("is given to one node, once", async () => {
+  test("rejects a state object that was already used", async () => {
     const state = new Tally();
     await (await start(temporaryFolder(), state)).close();
     await expect(start(temporaryFolder(), state)).rejects.toThrow("create a new one for every start");
   });
 
-  test("must answer at once", async () => {
+  test("fails the node if apply returns a promise", async () => {
     const state = new Tally();
     Object.assign(state, { apply: async () => "later" });
     const embedded = await start(temporaryFolder(), state);

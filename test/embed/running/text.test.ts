@@ -1,4 +1,4 @@
-// Text files as people's editors save them, at every place that reads one: settings, tokens, certificates.
+// Settings, token and certificate files are read in the encodings that editors use.
 
 import { mkdtempSync, readFileSync, rmSync, writeFileSync } from "node:fs";
 import { tmpdir } from "node:os";
@@ -13,7 +13,7 @@ const folder = mkdtempSync(join(tmpdir(), "raft-node-text-"));
 afterAll(() => rmSync(folder, { recursive: true, force: true }));
 
 const utf16 = (text: string) => Buffer.from(`\uFEFF${text}`, "utf16le");
-/** How editors save the same text. */
+/** The encodings in which editors save text. */
 const ENCODINGS: readonly (readonly [string, (text: string) => Buffer])[] = [
   ["UTF-8", (text) => Buffer.from(text)],
   ["UTF-8 with a mark", (text) => Buffer.from(`\uFEFF${text}`)],
@@ -28,12 +28,12 @@ function save(name: string, bytes: Buffer | string): string {
 }
 
 describe.each(ENCODINGS)("%s", (_, encode) => {
-  test("settings", () => {
+  test("reads settings", () => {
     const path = save("node.toml", encode('id = 1\r\ndata = "Müller 🦀"\r\n'));
     expect(gatherSettings(path, {}, new Map()).get("data")?.text).toBe("Müller 🦀");
   });
 
-  test("a file of tokens stays one when an entry is added", async () => {
+  test("a tokens file keeps its encoding when an entry is added", async () => {
     const entries = `# für alle\n${tokenLines(createToken("older", ["admin"])).join("\n")}`;
     const path = save("tokens.toml", encode(entries));
     const { status } = await runInProcess(
@@ -46,51 +46,47 @@ describe.each(ENCODINGS)("%s", (_, encode) => {
     expect(readFileSync(path).subarray(0, 3)).toEqual(encode(entries).subarray(0, 3));
   });
 
-  test("certificates", () => {
+  test("reads certificates", () => {
     const pem = "-----BEGIN CERTIFICATE-----\nMIIB\n-----END CERTIFICATE-----\n";
     expect(readPemSync(save("ca.pem", encode(pem)))).toBe(pem);
   });
 });
 
-test("settings of another code page are refused, with line and cause", () => {
+test("rejects settings in a legacy code page, with the line and the cause", () => {
   const path = save("node.toml", Buffer.from('id = 1\ndata = "schön"\n', "latin1"));
   const read = () => gatherSettings(path, {}, new Map());
   expect(read).toThrow(`${path}, line 2: the byte 0xF6 is not valid UTF-8`);
   expect(read).toThrow("save the file as UTF-8");
 });
 
-test("comments in another code page do no harm", async () => {
+test("tolerates comments in a legacy code page", async () => {
   const lines = ["# Köln", String.raw`data = "a # \" b" # für 'alle'`, 'id = 1 # "é', ""];
   const path = save("node.toml", Buffer.from(lines.join("\n"), "latin1"));
   expect(gatherSettings(path, {}, new Map()).get("data")?.text).toBe('a # " b');
   const quoted = Buffer.from('data = "# schön"', "latin1");
   expect(() => decodeText(quoted, "node.toml", { isToml: true })).toThrow("line 1: the byte 0xF6");
-  // A password, say.
+  // A file that is not TOML, such as a password, has no comments.
   expect(() => decodeText(Buffer.from("#schön", "latin1"), "password")).toThrow("line 1: the byte 0xF6");
 });
 
-test("notes in another code page beside a certificate do no harm", () => {
+test("tolerates text in a legacy code page around a certificate", () => {
   const path = save("ca.pem", Buffer.from("# Raíz\n-----BEGIN CERTIFICATE-----\n", "latin1"));
   expect(readPemSync(path)).toContain("\n-----BEGIN CERTIFICATE-----\n");
 });
 
 test.each([
+  ["a truncated UTF-8 character at the end", Buffer.from([0x61, 0x0a, 0xc3]), "line 2: the byte 0xC3"],
+  ["UTF-16 without a byte order mark", Buffer.from("id = 1\n", "utf16le"), "line 1: it has a NUL"],
   [
-    "a byte at the end that belongs to a character which is cut off",
-    Buffer.from([0x61, 0x0a, 0xc3]),
-    "line 2: the byte 0xC3",
-  ],
-  ["UTF-16 without its mark", Buffer.from("id = 1\n", "utf16le"), "line 1: it has a NUL"],
-  [
-    "half a character of UTF-16",
+    "half a UTF-16 code unit",
     utf16("id = 1").subarray(0, -1),
     "it begins like UTF-16 but is not valid UTF-16",
   ],
   [
-    "half a pair of UTF-16",
+    "half a UTF-16 surrogate pair",
     utf16("id = 1🦀").subarray(0, -2),
     "it begins like UTF-16 but is not valid UTF-16",
   ],
-])("%s is refused", (_, bytes, message) => {
+])("rejects %s", (_, bytes, message) => {
   expect(() => decodeText(bytes, "node.toml")).toThrow(message);
 });

@@ -1,5 +1,5 @@
-// Nodes with certificates, end to end: nodes, clients and forwarded calls over mutual TLS, certificates that are
-// replaced while a node runs, and the refusal to leave this machine in the clear. Certificates are made by the test.
+// End-to-end TLS: nodes, clients and forwarded calls over mutual TLS, certificate rotation at runtime, and the refusal to send
+// plaintext off this machine. The tests generate the certificates.
 
 import { once } from "node:events";
 import { writeFileSync } from "node:fs";
@@ -28,7 +28,7 @@ import { embed, temporaryFolder } from "../host.js";
 const authority = createAuthority("the cluster's authority");
 const otherAuthority = createAuthority("another authority");
 
-/** The files of one node; `write` replaces them. */
+/** Writes one node's files. `write` replaces them. */
 function identityFiles(dir: string, identity: Identity) {
   const files = {
     certFile: join(dir, "node.crt"),
@@ -44,20 +44,20 @@ function identityFiles(dir: string, identity: Identity) {
   return { files, write };
 }
 
-/** Asks a node over a new connection who it is: its cluster's name, or why not. */
+/** Returns a node's cluster id over a new connection, or the reason for the failure. */
 async function ask(port: number, tls: Partial<Identity>): Promise<string> {
   const client = new PlacementClient({ endpoints: [`127.0.0.1:${port}`], tls, deadlineMs: 1_000 });
   try {
     return (await client.members()).clusterId;
   } catch (error) {
-    // A busy machine is no refusal.
+    // A timeout on a busy machine is not a rejection.
     return String(error).includes("no response") ? ask(port, tls) : `refused: ${String(error)}`;
   } finally {
     await client.close();
   }
 }
 
-/** The status with which JSON is answered over a new connection. */
+/** Returns the HTTP status of a JSON call over a new connection. */
 function post(port: number | undefined, identity: Partial<Identity>): Promise<number | undefined> {
   return new Promise((resolve, reject) => {
     const call = request(
@@ -73,7 +73,7 @@ function post(port: number | undefined, identity: Partial<Identity>): Promise<nu
   });
 }
 
-/** Who has signed the certificate that is shown to a new connection. */
+/** Returns the issuer of the certificate that a new connection is shown. */
 async function signerAt(port: number | undefined): Promise<string | string[] | undefined> {
   const socket = connect({
     host: "127.0.0.1",
@@ -88,7 +88,7 @@ async function signerAt(port: number | undefined): Promise<string | string[] | u
 }
 
 describe("a cluster with mutual TLS", () => {
-  test("elects, replicates, forwards and answers clients of its authority", async () => {
+  test("elects, replicates, forwards and serves clients of its CA", async () => {
     const dir = temporaryFolder();
     const { files } = identityFiles(dir, authority.issue("node"));
     const cluster = await TestCluster.start(onTestFinished, 3, {
@@ -106,7 +106,7 @@ describe("a cluster with mutual TLS", () => {
     expect(await ask(follower.address.port, otherAuthority.issue("somebody"))).toMatch(/^refused/);
   });
 
-  test("lets clients in by its authority, peers by their name as well", async () => {
+  test("clients need its CA, and peers also need a listed name", async () => {
     const { files } = identityFiles(temporaryFolder(), authority.issue("node-1"));
     const { address } = await embed({ tls: { ...files, peerNames: ["node-1"] } });
     const speak = async (identity: Identity): Promise<unknown> => {
@@ -129,7 +129,7 @@ describe("a cluster with mutual TLS", () => {
     expect(await speak(authority.issue("a-client"))).toBe(Code.PermissionDenied);
   });
 
-  test("serves JSON over HTTPS to those with a certificate, and lets nobody else near its routes", async () => {
+  test("serves JSON over HTTPS only to callers with a trusted certificate", async () => {
     const { files } = identityFiles(temporaryFolder(), authority.issue("node-1"));
     const { httpAddress } = await embed({ tls: files, http: { host: "127.0.0.1", port: 0 } });
     const port = httpAddress?.port;
@@ -139,8 +139,8 @@ describe("a cluster with mutual TLS", () => {
   });
 });
 
-describe("a node with TLS and no authority for its clients", () => {
-  test("shows its certificate and asks for none", async () => {
+describe("a node with TLS but no client CA", () => {
+  test("presents its certificate and requires none", async () => {
     const { files } = identityFiles(temporaryFolder(), authority.issue("node-1"));
     const { certFile, keyFile } = files;
     const logger = new RecordingLogger();
@@ -153,8 +153,8 @@ describe("a node with TLS and no authority for its clients", () => {
   });
 });
 
-describe("certificates that are replaced", () => {
-  test("count for every connection from then on, without a restart", async () => {
+describe("certificate rotation", () => {
+  test("new connections use the new certificates without a restart", async () => {
     const { files, write } = identityFiles(temporaryFolder(), authority.issue("node-1"));
     const embedded = await embed({ tls: files });
     const { port } = embedded.address;
@@ -166,7 +166,7 @@ describe("certificates that are replaced", () => {
     expect(await ask(port, authority.issue("client"))).toMatch(/^refused/);
   });
 
-  test("are shown on every port", async () => {
+  test("every port presents the new certificate", async () => {
     const { files, write } = identityFiles(temporaryFolder(), authority.issue("node-1"));
     const anyPort = { host: "127.0.0.1", port: 0 };
     const embedded = await embed({ tls: files, http: anyPort, clients: anyPort });
@@ -178,7 +178,7 @@ describe("certificates that are replaced", () => {
     expect(await signers()).toEqual(Array(3).fill("another authority"));
   });
 
-  test("let those in who need none, on every port, also after they were replaced", async () => {
+  test("optional client certificates stay optional on every port", async () => {
     const { files, write } = identityFiles(temporaryFolder(), authority.issue("node-1"));
     const anyPort = { host: "127.0.0.1", port: 0 };
     const tls = { ...files, optionalClientCertificates: true };
@@ -195,7 +195,7 @@ describe("certificates that are replaced", () => {
     expect(await asked(otherAuthority.certificate)).toEqual(["embedders", "embedders", 200]);
   });
 
-  test("change nothing while only half of them is there, and are taken when the rest is", async () => {
+  test("keeps the old certificate until the new key is in place too", async () => {
     const { files, write } = identityFiles(temporaryFolder(), authority.issue("node-1"));
     const logger = new RecordingLogger();
     const embedded = await embed({ tls: files, logger });
@@ -210,7 +210,7 @@ describe("certificates that are replaced", () => {
     expect(await ask(embedded.address.port, authority.issue("client"))).toBe("embedders");
   });
 
-  test("are noticed by themselves, at the next look", async () => {
+  test("detects new files at the next periodic check", async () => {
     const { files, write } = identityFiles(temporaryFolder(), authority.issue("node-1"));
     const clock = new ManualClock();
     const certificates = await Certificates.load(
@@ -227,7 +227,7 @@ describe("certificates that are replaced", () => {
     expect(clock.timerCount).toBe(0);
   });
 
-  test("are wanted long before the old ones end: the log and the metrics say when that is", async () => {
+  test("the log and the metrics report the expiry well in advance", async () => {
     const { files, write } = identityFiles(temporaryFolder(), authority.issue("node-1"));
     const endMs = Date.UTC(2049, 0, 1);
     const dayMs = 86_400_000;
@@ -260,7 +260,7 @@ describe("certificates that are replaced", () => {
     expect(embedded.metrics().certificates).toEqual({ certificateMs: endMs, authorityMs: endMs });
   });
 
-  test("are used from when on they are valid, while authorities that come with them count at once", async () => {
+  test("a new certificate is used once it is valid, but a new CA at once", async () => {
     const { files, write } = identityFiles(temporaryFolder(), authority.issue("node-1"));
     let dateMs = Date.UTC(2030, 0, 1);
     const logger = new RecordingLogger();
@@ -283,13 +283,13 @@ describe("certificates that are replaced", () => {
     dateMs = Date.UTC(2030, 1, 2);
     expect(await certificates.reload()).toBe(true);
     expect(certificates.current).toEqual({ ...next, ca });
-    // Somebody put an old one back.
+    // An expired certificate is put back.
     write(authority.issue("node-1", { until: "250101" }));
     await certificates.reload();
     expect(certificates.current.cert).toBe(next.cert);
   });
 
-  test("are used from then on also where nobody looks at the files again", async () => {
+  test("switches to a certificate when it becomes valid, even without periodic checks", async () => {
     const { files, write } = identityFiles(temporaryFolder(), authority.issue("node-1"));
     const clock = new ManualClock();
     const startMs = Date.UTC(2030, 0, 31, 23, 59);
@@ -306,7 +306,7 @@ describe("certificates that are replaced", () => {
     expect(await renewed).toMatchObject({ cert: next.cert });
   });
 
-  test("are not waited for any more once the node is closed", async () => {
+  test("close cancels the wait for a certificate that is not valid yet", async () => {
     const { files, write } = identityFiles(temporaryFolder(), authority.issue("node-1"));
     const clock = new ManualClock();
     const options = { clock, logger: new RecordingLogger(), dateMs: () => Date.UTC(2030, 0, 1) };
@@ -324,7 +324,7 @@ describe("certificates that are replaced", () => {
     }
   });
 
-  test("are wanted as well while an authority that has expired is still in its file", () => {
+  test("warns of an expiring certificate even while the file has an expired CA", () => {
     const logger = new RecordingLogger();
     const nowMs = Date.UTC(2030, 0, 1);
     const dayMs = 86_400_000;
@@ -336,7 +336,7 @@ describe("certificates that are replaced", () => {
     ]);
   });
 
-  test("are asked for by a client at every new connection", async () => {
+  test("a client reads its certificates for every new connection", async () => {
     const { files } = identityFiles(temporaryFolder(), authority.issue("node-1"));
     const { address } = await embed({ tls: files });
     let identity = otherAuthority.issue("client");
@@ -352,30 +352,30 @@ describe("certificates that are replaced", () => {
   });
 });
 
-describe("what stands in the way is a sentence", () => {
+describe("invalid TLS configuration", () => {
   const pair = (change: Partial<TlsOptions> = {}, identity: Partial<Identity> = {}): TlsOptions => ({
     ...identityFiles(temporaryFolder(), { ...authority.issue("node-1"), ...identity }).files,
     ...change,
   });
 
   test.each([
+    ["a missing file", () => pair({ keyFile: "nowhere.key" }), /key cannot be read: ENOENT.*nowhere/],
     [
-      "a file that is not there",
-      () => pair({ keyFile: "nowhere.key" }),
-      /key cannot be read: ENOENT.*nowhere/,
+      "the key of a different certificate",
+      () => pair({}, { key: authority.issue("node-1").key }),
+      /private key/,
     ],
-    ["a key of another certificate", () => pair({}, { key: authority.issue("node-1").key }), /private key/],
-    ["a certificate that is none", () => pair({}, { cert: "hello" }), /no PEM certificate/],
-    ["authorities that are none", () => pair({}, { ca: "hello" }), /ca\.crt: it has no PEM certificate/],
-    ["names without an authority", () => ({ ...pair({ peerNames: ["a"] }), caFile: undefined }), /--tls-ca/],
-    ["an empty list of names", () => pair({ peerNames: [] }), /is empty/],
-  ])("%s", async (_, tls, message) => {
+    ["an invalid certificate", () => pair({}, { cert: "hello" }), /no PEM certificate/],
+    ["an invalid CA file", () => pair({}, { ca: "hello" }), /ca\.crt: it has no PEM certificate/],
+    ["peer names without a CA", () => ({ ...pair({ peerNames: ["a"] }), caFile: undefined }), /--tls-ca/],
+    ["an empty list of peer names", () => pair({ peerNames: [] }), /is empty/],
+  ])("rejects %s", async (_, tls, message) => {
     const refused = embed({ tls: tls() });
     await expect(refused).rejects.toThrow(TlsConfigInvalid);
     await expect(refused).rejects.toThrow(message);
   });
 
-  test("a client's certificate without its key", () => {
+  test("rejects a client certificate without its key", () => {
     const { cert, key, ca } = authority.issue("client");
     const clientWith = (tls: Partial<Identity>) => () =>
       new PlacementClient({ endpoints: ["127.0.0.1:7001"], tls });
@@ -385,7 +385,7 @@ describe("what stands in the way is a sentence", () => {
     expect(clientWith({ cert, key: other.key, ca })).toThrow("are not a certificate and its private key");
   });
 
-  test("a warning is enough for a node that is not on its own list, at its start and with a new certificate", async () => {
+  test("warns at startup and on rotation if the node is not in its own peer names", async () => {
     const logger = new RecordingLogger();
     const { files, write } = identityFiles(temporaryFolder(), authority.issue("node-1"));
     const embedded = await embed({ tls: { ...files, peerNames: ["node-2"] }, logger });
@@ -397,8 +397,8 @@ describe("what stands in the way is a sentence", () => {
   });
 });
 
-describe("without TLS", () => {
-  test("a node that can be reached from other machines does not start, unless that is wanted", async () => {
+describe("a node without TLS", () => {
+  test("refuses to start on a non-loopback address unless insecurePeers is set", async () => {
     const [port = 0] = await freePorts(1);
     const everywhere = { listen: { host: "0.0.0.0", port } };
     await expect(embed(everywhere)).rejects.toThrow(
@@ -419,7 +419,7 @@ describe("without TLS", () => {
     expect(await embedded.reloadTls()).toBe(false);
   });
 
-  test("this machine's own addresses are those of the loopback", () => {
+  test("only loopback addresses count as local", () => {
     const isAccepted = (host: string): boolean => {
       try {
         requireLoopback({ listen: { host, port: 1 } });
@@ -438,7 +438,7 @@ describe("without TLS", () => {
     ).toEqual([]);
   });
 
-  test("clients are sent to the host that is named for them, or to that of the node, and never to their own", () => {
+  test("clients are sent to the clients' host or the node's, never their own loopback", () => {
     const at = (address: string, host: string) =>
       clientsAddressAt(address, { clients: { host, port: 2379 } });
     expect(at("node-1:7001", "0.0.0.0")).toBe("node-1:2379");

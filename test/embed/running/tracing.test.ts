@@ -19,7 +19,7 @@ afterAll(() => {
 
 const PATIENT = { deadlineMs: 30_000 };
 
-/** Each finished span of a trace as `parent > name`, in the order in which they ended. */
+/** Returns each finished span of a trace as `parent > name`, in the order in which they ended. */
 function tree(traceId: string): string[] {
   const spans = exporter.getFinishedSpans().filter((span) => span.spanContext().traceId === traceId);
   const nameOf = (id: string | undefined) =>

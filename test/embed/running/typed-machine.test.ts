@@ -134,7 +134,7 @@ const journal = defineDurableMachine({
   queries: { all: ({ lines }) => [...lines.range()].map(([, line]) => line) },
 });
 
-test("a durable machine applies each command once while its leader fails, which then catches up from a snapshot", async () => {
+test("a durable machine applies each command once across a failover and a snapshot", async () => {
   const [folder, members] = [temporaryFolder(), await addressesFor(3)];
   const start = async ({ id, address }: (typeof members)[number]) => {
     const options = { id, clusterId: "journal", dataDir: `${folder}/${id}`, listen: address, members };

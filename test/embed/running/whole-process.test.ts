@@ -1,4 +1,4 @@
-// Commands that change all groups of a process. Real LMDB and HTTP/2 on this machine.
+// Commands that change all groups of a process, with real LMDB and local HTTP/2.
 
 import { existsSync, readFileSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
@@ -17,7 +17,7 @@ function startAt(at: TestAddress, dataDir?: string, zone?: string): Promise<Test
   return start(at, dataDir, () => FAST, { balanceLeaders: false, zone });
 }
 
-/** Three processes with all groups, and one more address. */
+/** Starts three processes with all groups, and reserves a spare address. */
 async function cluster(zones: readonly string[] = []) {
   const addresses = await addressesFor(4);
   const hosts = await Promise.all(addresses.slice(0, 3).map((at, nth) => startAt(at, undefined, zones[nth])));
@@ -30,7 +30,7 @@ async function cluster(zones: readonly string[] = []) {
     const { status, lines, notes } = await runInProcess(...args, "--endpoints", first.at.address);
     return { status, says: [...lines, notes].join("\n") };
   };
-  /** As an operator would: an election may be in progress. */
+  /** Retries as an operator would, because an election may be in progress. */
   const repeat = (...args: readonly string[]) => expect.poll(() => run(...args)).toMatchObject({ status: 0 });
   return { hosts, first, third: byId(hosts, 3n), spare: addresses[3]?.address ?? "", run, repeat, writeAll };
 }
@@ -41,7 +41,7 @@ function readAll({ host }: TestHost): Promise<unknown[]> {
 
 const WRITTEN = GROUPS.map((id) => `written to ${id};`);
 
-test("a lost process is replaced in all its groups, and an interrupted replacement is finished", async () => {
+test("replaces a lost process in all its groups, resuming a partial replacement", async () => {
   const { first, third, spare, run, repeat } = await cluster();
   await third.host.close();
   const fresh = await startAt({ id: 4n, address: spare });
@@ -60,7 +60,7 @@ test("a lost process is replaced in all its groups, and an interrupted replaceme
   await repeat("doctor");
 });
 
-test("doctor notices a process that has moved, and one command gives all its groups the new address", async () => {
+test("doctor detects a moved process, and member update fixes all its groups", async () => {
   const { third, spare, run, repeat } = await cluster();
   await third.host.close();
   const moved = await startAt({ id: 3n, address: spare }, third.dataDir);
@@ -77,7 +77,7 @@ test("doctor notices a process that has moved, and one command gives all its gro
   await repeat("doctor");
 });
 
-test("a replica with a damaged log, and one that was deleted, are rebuilt in place", async () => {
+test("rebuilds a replica with a damaged log and a deleted one in place", async () => {
   const { third, run, repeat } = await cluster();
   await readAll(third);
   await third.host.removeGroup(1);
@@ -98,7 +98,7 @@ test("a replica with a damaged log, and one that was deleted, are rebuilt in pla
   expect(last.host.groups().map(({ voters }) => voters.join())).toEqual(GROUPS.map(() => "1,2,3"));
 });
 
-test("an added process stays known, takes the replicas of a crowded zone, and is drained and removed", async () => {
+test("an added process is remembered, relieves a crowded zone, and can be drained and removed", async () => {
   const { first, spare, run, repeat } = await cluster(["a", "b", "b"]);
   const says = async (...args: readonly string[]) => (await run(...args)).says;
   expect(await run("member", "drain", "3")).toMatchObject({
@@ -132,7 +132,7 @@ test("an added process stays known, takes the replicas of a crowded zone, and is
   await repeat("compact", "--file");
 });
 
-test("an interrupted operation is reported by doctor, and running it again leaves three voters and no learner", async () => {
+test("doctor reports an interrupted operation, and a rerun completes it", async () => {
   const { first, third, spare, run, repeat } = await cluster();
   const options = { endpoints: [first.at.address], parallel: 1 };
   let open = (): void => {};
