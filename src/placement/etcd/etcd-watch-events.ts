@@ -13,7 +13,9 @@ import {
 } from "../../gen/etcd/rpc_pb.js";
 import { type WatchEvent, WatchEvent_Kind } from "../../gen/service_pb.js";
 import { sharedFieldEncoder, withEncoder } from "../../rpc/protocols/shared-encoding.js";
+import { encodeMessage } from "../../util/protobuf/codec.js";
 import { etcdKeyValue } from "../kv/commands/kv-etcd-range.js";
+import { concatInSlices } from "../kv/commands/sliced-protobuf.js";
 import type { Work } from "../kv/kv-work.js";
 
 /** etcd keeps fragments below its request limit plus this. */
@@ -22,6 +24,8 @@ const GRPC_OVERHEAD_BYTES = 512 * 1024;
 const HEAD_BYTES = 64;
 const NO_BYTES = new Uint8Array();
 const EVENTS_PER_STEP = 256;
+/** The events of a larger revision are not cached, because growing a WeakMap of that size blocks the event loop. */
+const MAX_SHARED_EVENTS = 16_384;
 const FRAGMENT_FLAG = toBinary(WatchResponseSchema, create(WatchResponseSchema, { fragment: true }));
 
 const encodeHeader = sharedFieldEncoder(WatchResponseSchema.field.header, ResponseHeaderSchema);
@@ -65,11 +69,12 @@ export class EventResponses {
     let events: Event[] = [];
     let fields: Uint8Array[] = [];
     let bytes = 0;
+    const isShared = changes.length <= MAX_SHARED_EVENTS;
     for (const [at, change] of changes.entries()) {
       if (at % EVENTS_PER_STEP === EVENTS_PER_STEP - 1) yield;
       if (!this.#isWanted(change)) continue;
-      const event = etcdEvent(change);
-      const field = encodeEvent(event);
+      const event = isShared ? sharedEvent(change) : etcdEvent(change);
+      const field = isShared ? encodeEvent(event) : encodeMessage(WatchResponseSchema, { events: [event] });
       if (bytes > 0 && bytes + field.length >= this.#fragmentBytes) {
         responses.push(this.#response(header, { events, encoded: Buffer.concat(fields) }, true));
         [events, fields, bytes] = [[], [], 0];
@@ -79,7 +84,7 @@ export class EventResponses {
       bytes += field.length;
     }
     if (events.length === 0) return responses;
-    const batch = { events, encoded: Buffer.concat(fields) };
+    const batch = { events, encoded: isShared ? Buffer.concat(fields) : yield* concatInSlices(fields) };
     if (events.length === changes.length) completeBatches.set(changes, batch);
     return [...responses, this.#response(header, batch, false)];
   }
@@ -107,14 +112,16 @@ export class EventResponses {
   }
 }
 
-function etcdEvent(change: WatchEvent): Event {
-  const known = translated.get(change);
-  if (known !== undefined) return known;
-  const { kind, entry, previous } = change;
+function sharedEvent(change: WatchEvent): Event {
+  const event = translated.get(change) ?? etcdEvent(change);
+  translated.set(change, event);
+  return event;
+}
+
+function etcdEvent({ kind, entry, previous }: WatchEvent): Event {
   const type = kind === WatchEvent_Kind.DELETE ? Event_EventType.DELETE : Event_EventType.PUT;
   const event: Event = { $typeName: "mvccpb.Event", type };
   if (entry !== undefined) event.kv = etcdKeyValue(entry.key, entry);
   if (previous !== undefined) event.prevKv = etcdKeyValue(previous.key, previous);
-  translated.set(change, event);
   return event;
 }

@@ -1,18 +1,24 @@
 // A stream of watches as a whole: when it ends, what is refused on it, and how its responses are cut.
 
-import { create } from "@bufbuild/protobuf";
+import { create, toBinary } from "@bufbuild/protobuf";
 import { Code, ConnectError, createClient } from "@connectrpc/connect";
 import { describe, expect, onTestFinished, test, vi } from "vitest";
 import {
   KV,
   RangeRequestSchema,
+  ResponseHeaderSchema,
   Watch,
   type WatchRequest,
   WatchRequestSchema,
+  WatchResponseSchema,
 } from "../../../src/gen/etcd/rpc_pb.js";
+import { WatchEventSchema } from "../../../src/gen/service_pb.js";
 import { EtcdStore } from "../../../src/placement/etcd/etcd-store.js";
 import { etcdWatch, filterWatchRequest } from "../../../src/placement/etcd/etcd-watch.js";
+import { EventResponses } from "../../../src/placement/etcd/etcd-watch-events.js";
 import { Outbox } from "../../../src/placement/etcd/outbox.js";
+import { finish } from "../../../src/placement/kv/kv-work.js";
+import { ownEncoding } from "../../../src/rpc/protocols/shared-encoding.js";
 import { type MemoryNode, NOTHING, soon, startMemoryNode, turnsUntil } from "../memory-node.js";
 import { directContext } from "./direct-call.js";
 import { Stream } from "./watch-stream.js";
@@ -233,4 +239,18 @@ test("a fragment has as many events as fit into etcd's limit; other clients get 
     return `${watchId}: ${keys}${fragment ? " and more" : ""}`;
   });
   expect(told.toSorted()).toEqual(["0: a and more", "0: bc and more", "0: de", "1: abcde"]);
+});
+
+test("a revision with too many events to cache is one response, whose encoding has all of them", () => {
+  const changes = Array.from({ length: 20_000 }, (_, at) =>
+    create(WatchEventSchema, { entry: { key: `k${at}` } }),
+  );
+  const responses = new EventResponses(1n, { filters: [], fragment: false }, KIB);
+  const [response = expect.fail(), ...others] = finish(
+    responses.build(create(ResponseHeaderSchema), changes),
+  );
+  expect([response.events.length, others]).toEqual([changes.length, []]);
+  expect(
+    Buffer.compare(ownEncoding(response) ?? expect.fail(), toBinary(WatchResponseSchema, response)),
+  ).toBe(0);
 });
