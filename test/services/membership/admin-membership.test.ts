@@ -142,7 +142,7 @@ describe("unsafe changes", () => {
     // Without the other follower, the quorum would need the stopped node.
     const members2 = [{ id: leader.node.id }, { id: gone.node.id }];
     const lost = await refusalOf(admin.changeMembership({ members: members2 }));
-    expect(lost.message).toContain("of the 2 voters after the change respond1 respond, and 2 are needed");
+    expect(lost.message).toContain("of the 2 voters after the change respond, and 2 are needed");
     const forced = await admin.changeMembership({
       members: [{ id: leader.node.id }, { id: left.node.id }],
       force: true,
