@@ -28,14 +28,14 @@ export type ResponseHeader = Message<"etcdserverpb.ResponseHeader"> & {
   clusterId: bigint;
 
   /**
-   * Of the node that answered.
+   * The id of the node that responded.
    *
    * @generated from field: uint64 member_id = 2;
    */
   memberId: bigint;
 
   /**
-   * Of the store, when the request was done.
+   * The revision of the store when the request was served.
    *
    * @generated from field: int64 revision = 3;
    */
@@ -69,14 +69,14 @@ export type RangeRequest = Message<"etcdserverpb.RangeRequest"> & {
   rangeEnd: Uint8Array;
 
   /**
-   * 0: no limit.
+   * The maximum number of keys, or 0 for no limit.
    *
    * @generated from field: int64 limit = 3;
    */
   limit: bigint;
 
   /**
-   * As the store was then; 0 or less: as it is.
+   * The revision to read. 0 or less reads the current state.
    *
    * @generated from field: int64 revision = 4;
    */
@@ -93,7 +93,7 @@ export type RangeRequest = Message<"etcdserverpb.RangeRequest"> & {
   sortTarget: RangeRequest_SortTarget;
 
   /**
-   * Answered from the asked node's own state, which may be stale.
+   * Reads the local state of the contacted node, which may be stale.
    *
    * @generated from field: bool serializable = 7;
    */
@@ -110,7 +110,7 @@ export type RangeRequest = Message<"etcdserverpb.RangeRequest"> & {
   countOnly: boolean;
 
   /**
-   * Bounds, both included; 0: none.
+   * Inclusive bounds on the revisions; 0 means no bound.
    *
    * @generated from field: int64 min_mod_revision = 10;
    */
@@ -216,14 +216,14 @@ export type RangeResponse = Message<"etcdserverpb.RangeResponse"> & {
   kvs: KeyValue[];
 
   /**
-   * There are more than the limit.
+   * True if the range has more keys than the limit.
    *
    * @generated from field: bool more = 3;
    */
   more: boolean;
 
   /**
-   * Keys within the range, whatever the limit and the bounds.
+   * The number of keys in the range, regardless of the limit and the bounds.
    *
    * @generated from field: int64 count = 4;
    */
@@ -281,7 +281,7 @@ export type PutRequest = Message<"etcdserverpb.PutRequest"> & {
   prevKv: boolean;
 
   /**
-   * Keeps what the key has; it must exist.
+   * Keeps the key's current value or lease. The key must exist.
    *
    * @generated from field: bool ignore_value = 5;
    */
@@ -513,7 +513,7 @@ export type Compare = Message<"etcdserverpb.Compare"> & {
   } | { case: undefined; value?: undefined };
 
   /**
-   * Every key of the range must compare so.
+   * The comparison must hold for every key of the range.
    *
    * @generated from field: bytes range_end = 64;
    */
@@ -604,7 +604,7 @@ export type TxnRequest = Message<"etcdserverpb.TxnRequest"> & {
   compare: Compare[];
 
   /**
-   * Done if all comparisons hold; else `failure` is.
+   * These operations run if all comparisons hold; otherwise `failure` runs.
    *
    * @generated from field: repeated etcdserverpb.RequestOp success = 2;
    */
@@ -739,21 +739,21 @@ export type WatchCreateRequest = Message<"etcdserverpb.WatchCreateRequest"> & {
   rangeEnd: Uint8Array;
 
   /**
-   * 0: from now on.
+   * The first revision to watch, or 0 for the next change.
    *
    * @generated from field: int64 start_revision = 3;
    */
   startRevision: bigint;
 
   /**
-   * An empty response now and then while nothing happens.
+   * Requests periodic empty responses while there are no events.
    *
    * @generated from field: bool progress_notify = 4;
    */
   progressNotify: boolean;
 
   /**
-   * What is not told.
+   * The event types to omit.
    *
    * @generated from field: repeated etcdserverpb.WatchCreateRequest.FilterType filters = 5;
    */
@@ -765,14 +765,14 @@ export type WatchCreateRequest = Message<"etcdserverpb.WatchCreateRequest"> & {
   prevKv: boolean;
 
   /**
-   * Chosen by the client; 0: by the server.
+   * The id that the client chooses, or 0 to let the server choose.
    *
    * @generated from field: int64 watch_id = 7;
    */
   watchId: bigint;
 
   /**
-   * Large revisions may be cut into several responses.
+   * Large revisions may be split into several responses.
    *
    * @generated from field: bool fragment = 8;
    */
@@ -847,7 +847,7 @@ export type WatchResponse = Message<"etcdserverpb.WatchResponse"> & {
   header?: ResponseHeader | undefined;
 
   /**
-   * -1: the response is about the stream, not about one watch.
+   * -1 if the response concerns the whole stream.
    *
    * @generated from field: int64 watch_id = 2;
    */
@@ -864,7 +864,7 @@ export type WatchResponse = Message<"etcdserverpb.WatchResponse"> & {
   canceled: boolean;
 
   /**
-   * Not 0: the watch was to begin before the first revision that is kept, which is this one.
+   * The oldest available revision if the watch started before it, and 0 otherwise.
    *
    * @generated from field: int64 compact_revision = 5;
    */
@@ -876,7 +876,7 @@ export type WatchResponse = Message<"etcdserverpb.WatchResponse"> & {
   cancelReason: string;
 
   /**
-   * More of the same revision follows.
+   * True if more events of the same revision follow.
    *
    * @generated from field: bool fragment = 7;
    */
@@ -900,14 +900,14 @@ export const WatchResponseSchema: GenMessage<WatchResponse> = /*@__PURE__*/
  */
 export type LeaseGrantRequest = Message<"etcdserverpb.LeaseGrantRequest"> & {
   /**
-   * Seconds.
+   * The time to live in seconds.
    *
    * @generated from field: int64 TTL = 1;
    */
   TTL: bigint;
 
   /**
-   * 0: chosen by the server.
+   * The lease id, or 0 to let the server choose.
    *
    * @generated from field: int64 ID = 2;
    */
@@ -1019,7 +1019,7 @@ export type LeaseKeepAliveResponse = Message<"etcdserverpb.LeaseKeepAliveRespons
   ID: bigint;
 
   /**
-   * 0: there is no such lease.
+   * The new time to live, or 0 if the lease does not exist.
    *
    * @generated from field: int64 TTL = 3;
    */
@@ -1070,7 +1070,7 @@ export type LeaseTimeToLiveResponse = Message<"etcdserverpb.LeaseTimeToLiveRespo
   ID: bigint;
 
   /**
-   * Seconds left; -1: there is no such lease.
+   * The remaining seconds, or -1 if the lease does not exist.
    *
    * @generated from field: int64 TTL = 3;
    */
@@ -1523,7 +1523,7 @@ export type StatusResponse = Message<"etcdserverpb.StatusResponse"> & {
   dbSize: bigint;
 
   /**
-   * 0: none is known.
+   * The id of the leader, or 0 if none is known.
    *
    * @generated from field: uint64 leader = 4;
    */
@@ -1999,7 +1999,7 @@ export type AuthenticateResponse = Message<"etcdserverpb.AuthenticateResponse"> 
   header?: ResponseHeader | undefined;
 
   /**
-   * Goes with every later call as the header `token` or `authorization`.
+   * The client sends it with every later call, in the header `token` or `authorization`.
    *
    * @generated from field: string token = 2;
    */

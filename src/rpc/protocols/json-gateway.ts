@@ -66,7 +66,7 @@ export const GATEWAY: Protocol = {
   },
 };
 
-/** For methods that take one request. An empty body is an empty message, and objects after the first are ignored. */
+/** Parses the body of a method that takes one request. An empty body is an empty message, and objects after the first are ignored. */
 export const GATEWAY_SINGLE: Protocol = {
   ...GATEWAY,
   reader: (maxBytes) => {

@@ -15,7 +15,7 @@ export interface AuthorizedCall extends CallOptions {
     /** Advanced when the call is found to be still authorized, so that its later commands are not denied. */
     rulesRevision: bigint | undefined;
   };
-  /** For writes that the state machine does not check. @throws RulesChanged if permissions have changed since the call arrived */
+  /** Guards writes that the state machine does not check. @throws RulesChanged if permissions have changed since the call arrived */
   readonly requireSameRules?: () => void;
 }
 

@@ -2,80 +2,16 @@
 // only after its body is complete, and the sender's runtime gets exactly one report per job.
 
 import { connect, type Socket } from "node:net";
-import { create } from "@bufbuild/protobuf";
-import { type Client, Code, ConnectError, createClient } from "@connectrpc/connect";
-import { createConnectTransport } from "@connectrpc/connect-node";
-import { afterEach, describe, expect, it } from "vitest";
-import type { Message } from "../../../src/gen/eraftpb_pb.js";
-import {
-  type InstallSnapshotRequest,
-  InstallSnapshotRequestSchema,
-  PlacementCenterService,
-} from "../../../src/gen/service_pb.js";
-import { RaftNodeError } from "../../../src/node/errors.js";
+import { describe, expect, it } from "vitest";
+import { PlacementCenterService } from "../../../src/gen/service_pb.js";
 import type { Clock } from "../../../src/node/ports.js";
 import { listenHttp2 } from "../../../src/transport/listeners.js";
-import { decodeMessage, encodeMessages } from "../../../src/transport/wire/envelope.js";
+import { decodeMessage } from "../../../src/transport/wire/envelope.js";
 import { inSimulatedTime } from "../../support/simulated-time.js";
 import { heartbeat, RecordingLogger, snapshotMessage, systemClock } from "../support/doubles.js";
-import { introduce, startTestNode, type TestNode, type TestNodeOptions } from "../support/pair.js";
+import { introduce, startTestNode } from "../support/pair.js";
 import { rawServer } from "../support/sockets.js";
-
-const MiB = 1024 * 1024;
-const cleanups: (() => Promise<void>)[] = [];
-
-afterEach(async () => {
-  for (const cleanup of cleanups.splice(0).reverse()) await cleanup();
-});
-
-async function pair(limits: TestNodeOptions["limits"] = {}): Promise<[TestNode, TestNode]> {
-  const both = [await startTestNode({ id: 1n, limits }), await startTestNode({ id: 2n, limits })] as const;
-  for (const node of both) cleanups.push(() => node.close());
-  introduce(...both);
-  return [...both];
-}
-
-/** The length is prime, so that consecutive chunks differ. */
-const PATTERN = Uint8Array.from({ length: 251 }, (_, at) => at);
-
-function body(bytes: number): Uint8Array {
-  return Buffer.alloc(bytes, PATTERN);
-}
-
-function clientOf(node: TestNode): Client<typeof PlacementCenterService> {
-  return createClient(
-    PlacementCenterService,
-    createConnectTransport({ baseUrl: `http://${node.address}`, httpVersion: "2" }),
-  );
-}
-
-const HEADERS = { "raft-cluster-id": "test-cluster", "raft-from": "1" };
-
-function header(message: Message, probe = false): InstallSnapshotRequest {
-  const [encoded] = encodeMessages([message]);
-  return create(InstallSnapshotRequestSchema, {
-    part: { case: "header", value: { message: encoded ?? new Uint8Array(0), probe } },
-  });
-}
-
-function chunk(offset: number, data: Uint8Array): InstallSnapshotRequest {
-  return create(InstallSnapshotRequestSchema, {
-    part: { case: "chunk", value: { offset: BigInt(offset), data } },
-  });
-}
-
-async function codeOf(work: Promise<unknown>): Promise<Code | "taken in"> {
-  try {
-    await work;
-  } catch (error) {
-    return ConnectError.from(error).code;
-  }
-  return "taken in";
-}
-
-async function* stream(...parts: readonly InstallSnapshotRequest[]): AsyncGenerator<InstallSnapshotRequest> {
-  yield* parts;
-}
+import { body, cleanups, MiB, pair } from "./snapshot-pair.js";
 
 describe("a snapshot", () => {
   it("arrives intact before its message is delivered", async () => {
@@ -416,7 +352,10 @@ describe("a snapshot transfer", () => {
   it("is inlined for a peer without InstallSnapshot, if the body fits", async () => {
     const taken: Uint8Array[] = [];
     const listener = await listenHttp2({
-      ...{ host: "127.0.0.1", port: 0, logger: new RecordingLogger(), shutdownGraceMs: 50 },
+      host: "127.0.0.1",
+      port: 0,
+      logger: new RecordingLogger(),
+      shutdownGraceMs: 50,
       routes: (router) =>
         router.rpc(PlacementCenterService.method.sendRaftMessage, ({ message }) => {
           taken.push(...message);
@@ -447,153 +386,5 @@ describe("a snapshot transfer", () => {
     expect(taken).toHaveLength(1);
     const { snapshot } = decodeMessage(taken[0] ?? new Uint8Array(), { self: 2n, sender: 1n });
     expect(Buffer.compare(snapshot?.data ?? new Uint8Array(), sent)).toBe(0);
-  });
-});
-
-describe("InstallSnapshot validation", () => {
-  const message = snapshotMessage(1n, 2n, "s-1", 100);
-  const refusals: { title: string; parts: InstallSnapshotRequest[]; code: Code }[] = [
-    { title: "an empty stream", parts: [], code: Code.InvalidArgument },
-    { title: "a stream that begins with a chunk", parts: [chunk(0, body(10))], code: Code.InvalidArgument },
-    {
-      title: "a header with another message",
-      parts: [header(heartbeat(1n, 2n))],
-      code: Code.InvalidArgument,
-    },
-    {
-      title: "a snapshot for another node",
-      parts: [header(snapshotMessage(1n, 3n, "s-1", 100))],
-      code: Code.InvalidArgument,
-    },
-    {
-      title: "a snapshot of another sender",
-      parts: [header(snapshotMessage(3n, 2n, "s-1", 100)), chunk(0, body(100))],
-      code: Code.InvalidArgument,
-    },
-    {
-      title: "a name that is a path",
-      parts: [header(snapshotMessage(1n, 2n, "../s-1", 100))],
-      code: Code.InvalidArgument,
-    },
-    {
-      title: "a size beyond the limit",
-      parts: [header(snapshotMessage(1n, 2n, "s-1", 1e9))],
-      code: Code.ResourceExhausted,
-    },
-    { title: "a second header", parts: [header(message), header(message)], code: Code.InvalidArgument },
-    {
-      title: "a gap between chunks",
-      parts: [header(message), chunk(0, body(10)), chunk(20, body(10))],
-      code: Code.InvalidArgument,
-    },
-    {
-      title: "more bytes than announced",
-      parts: [header(message), chunk(0, body(101))],
-      code: Code.ResourceExhausted,
-    },
-    {
-      title: "a stream that ends early",
-      parts: [header(message), chunk(0, body(99))],
-      code: Code.InvalidArgument,
-    },
-  ];
-
-  it.each(refusals)("rejects $title", async ({ parts, code }) => {
-    const [, two] = await pair({ maxSnapshotBytes: 1e8 });
-    expect(await codeOf(clientOf(two).installSnapshot(stream(...parts), { headers: HEADERS }))).toBe(code);
-    expect(two.inbox.stepped).toEqual([]);
-    expect(two.snapshots.finished).toEqual([]);
-  });
-
-  it("rejects a sender from another cluster before reading anything", async () => {
-    const [, two] = await pair();
-    const call = clientOf(two).installSnapshot(stream(header(message)), {
-      headers: { ...HEADERS, "raft-cluster-id": "other" },
-    });
-    expect(await codeOf(call)).toBe(Code.PermissionDenied);
-  });
-
-  it("rejects more concurrent snapshots than the limit", async () => {
-    const [, two] = await pair({ maxSnapshotReceives: 1 });
-    let release: () => void = () => {};
-    const held = new Promise<void>((resolve) => {
-      release = resolve;
-    });
-    let isHeld = false;
-    two.snapshots.beforeWrite = () => {
-      isHeld = true;
-      return held;
-    };
-    const client = clientOf(two);
-    const first = client.installSnapshot(stream(header(message), chunk(0, body(100))), { headers: HEADERS });
-    while (!isHeld) await new Promise((resolve) => setTimeout(resolve, 1));
-    const second = client.installSnapshot(stream(header(snapshotMessage(1n, 2n, "s-2", 100))), {
-      headers: HEADERS,
-    });
-    expect(await codeOf(second)).toBe(Code.ResourceExhausted);
-    release();
-    expect((await first).receivedBytes).toBe(100n);
-  });
-
-  it("rejects the message when the inbox is full, and a retry needs no body", async () => {
-    const [one, two] = await pair();
-    one.snapshots.bodies.set("s-1", body(100));
-    two.inbox.refusal = new RaftNodeError("inboxFull", "full");
-    one.transport.send([message]);
-    await one.inbox.until((inbox) => inbox.snapshotReports.length === 1);
-    two.inbox.refusal = undefined;
-    two.snapshots.writes.length = 0;
-    one.transport.send([message]);
-    await one.inbox.until((inbox) => inbox.snapshotReports.length === 2);
-    expect(one.inbox.snapshotReports).toMatchObject([{ delivered: false }, { delivered: true }]);
-    expect(two.snapshots.writes).toEqual([]);
-  });
-});
-
-describe("an abandoned stream", () => {
-  it("a waiting attempt is rejected if its group closes meanwhile", async () => {
-    const [, two] = await pair();
-    const client = clientOf(two);
-    const message = snapshotMessage(1n, 2n, "s-1", 100);
-    let release = (): void => {};
-    const held = new Promise<void>((resolve) => {
-      release = resolve;
-    });
-    let attempts = 0;
-    two.inbox.admitted = () => {
-      attempts += 1;
-      return true;
-    };
-    two.snapshots.beforeWrite = () => held;
-    const whole = () => stream(header(message), chunk(0, body(100)));
-    const first = codeOf(client.installSnapshot(whole(), { headers: HEADERS }));
-    while (attempts < 1) await new Promise((resolve) => setTimeout(resolve, 1));
-    const second = codeOf(client.installSnapshot(whole(), { headers: HEADERS }));
-    while (attempts < 2) await new Promise((resolve) => setTimeout(resolve, 1));
-    two.inbox.isClosed = true;
-    release();
-    await first;
-    expect(await second).toBe(Code.Unavailable);
-    expect(two.snapshots.writes).toHaveLength(1);
-  });
-
-  it("is superseded by the next attempt with the same snapshot", async () => {
-    const [, two] = await pair();
-    const client = clientOf(two);
-    const message = snapshotMessage(1n, 2n, "s-1", 100);
-    const never = new Promise<InstallSnapshotRequest>(() => {});
-    async function* abandoned(): AsyncGenerator<InstallSnapshotRequest> {
-      yield header(message);
-      yield chunk(0, body(40));
-      yield await never;
-    }
-    const first = codeOf(client.installSnapshot(abandoned(), { headers: HEADERS }));
-    while (two.snapshots.writes.length === 0) await new Promise((resolve) => setTimeout(resolve, 1));
-    const probe = await client.installSnapshot(stream(header(message, true)), { headers: HEADERS });
-    expect(probe.receivedBytes).toBe(40n);
-    expect(await first).toBe(Code.Aborted);
-    const rest = stream(header(message), chunk(40, body(100).subarray(40)));
-    expect((await client.installSnapshot(rest, { headers: HEADERS })).receivedBytes).toBe(100n);
-    expect(two.inbox.stepped).toHaveLength(1);
   });
 });

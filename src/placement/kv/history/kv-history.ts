@@ -82,7 +82,7 @@ export class KvHistory {
   #pending: KvEvent[] = [];
   #pendingBytes = 0;
   #pendingCount = 0;
-  /** For how many more revisions events are cached although no watch waits. */
+  /** The number of further revisions whose events are cached although no watch waits. */
   #revisionsToCache = 0;
   readonly #values = new ValueArena();
   #hasWoken = false;
