@@ -192,7 +192,8 @@ function checkLeaders(views: readonly GroupView[]): Finding[] {
       "check again in a moment; if this persists, the leaders cannot reach it: check the network between them";
     findings.push(warn("leader", named(groups), says, advice));
   }
-  return findings.length === 0 ? [ok("leader", ALL, "every group has a leader")] : findings;
+  const which = able.length === views.length ? "every group" : "every group with a majority";
+  return findings.length === 0 ? [ok("leader", ALL, `${which} has a leader`)] : findings;
 }
 
 function followedLeader({ processId, leaderId }: GroupReport): string {
