@@ -4,7 +4,11 @@ import { readFileSync, writeFileSync } from "node:fs";
 import { dirname, join } from "node:path";
 import { create } from "@bufbuild/protobuf";
 import { describe, expect, onTestFinished, test } from "vitest";
-import { type RecoverOptions, recoverNode } from "../../../src/admin/recovery/recover-node.js";
+import {
+  type RecoverOptions,
+  recoverNode,
+  reportSurvivor,
+} from "../../../src/admin/recovery/recover-node.js";
 import { newConfState, newHardState, newNormalEntry } from "../../../src/core/messages.js";
 import { EntryType, SnapshotMetadataSchema } from "../../../src/gen/eraftpb_pb.js";
 import type { MembershipRecord } from "../../../src/gen/records_pb.js";
@@ -169,6 +173,21 @@ describe("several survivors", () => {
       );
     },
   );
+});
+
+test("a survivor that has not applied a split yet gets a tombstone for the group that another one recovers", async () => {
+  const [first, second] = [await stoppedLog(), await logFolder()];
+  const logs = await openGroups(second, { nodeId: 2n });
+  const members = { ...MEMBERS, confState: newConfState({ voters: [1n, 2n, 3n, 4n] }) };
+  await openGroup(logs, 7n, { bootstrap: members });
+  await logs.close();
+  const survivors = await Promise.all([first, second].map((dir) => reportSurvivor(dirname(dir))));
+  const recover = () => recoverNode(dirname(first), { lost: [3, 4], survivors });
+  expect(await recover()).toMatchObject({ changes: [], isComplete: false });
+  expect(await recover()).toMatchObject({ isComplete: true });
+  const reopened = await openGroups(first);
+  expect(reopened.isRemoved(7n)).toBe(true);
+  expect(contents(await openGroup(reopened, 0n))).toEqual(numbered(2, 20, 3));
 });
 
 describe("runs that change nothing", () => {
