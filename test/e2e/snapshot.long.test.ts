@@ -115,7 +115,7 @@ test("what cannot be restored is refused, and the folder stays as it was", async
     expect([ended.status, ended.stderr]).toEqual([status, expect.stringMatching(said)]);
     expect(existsSync(data)).toBe(false);
   };
-  await refused(restoreArgs(file, { ...fresh, clusterId: "old" }, 1), 2, /of cluster old itself/);
+  await refused(restoreArgs(file, { ...fresh, clusterId: "old" }, 1), 2, /taken from cluster old/);
   await refused(restoreArgs(file, { ...fresh, members: "2=127.0.0.1:1" }, 1), 2, /but not this node, 1/);
   await refused(restoreArgs(join(old.folder, "none"), fresh, 1), 1, /cannot be read/);
 

@@ -19,7 +19,6 @@ import { readAgain, readClientTls, readToken } from "../client-files.js";
 import { CommandError, ExitStatus } from "../exit-status.js";
 import { queryHost } from "../groups/query-host.js";
 import { type Output, toJsonLine } from "../output.js";
-import { listenForStop } from "../processes/stop-signals.js";
 import { runBackupTask } from "./backup-task.js";
 
 interface Format {
@@ -34,7 +33,12 @@ interface SaveOptions
 }
 
 /** Returns false, and does nothing, if only one group is to be saved. */
-export async function saveCluster(folder: string, options: SaveOptions, output: Output): Promise<boolean> {
+export async function saveCluster(
+  folder: string,
+  options: SaveOptions,
+  signal: AbortSignal,
+  output: Output,
+): Promise<boolean> {
   const { from: endpoint, overwrite, parallel, except, deadlineMs, json = false } = options;
   const endpoints = endpoint === undefined ? options.endpoints : [endpoint];
   if (
@@ -66,10 +70,9 @@ export async function saveCluster(folder: string, options: SaveOptions, output: 
     if (json) output.line(toJsonLine({ file: folder, dryRun: true, ...plan }));
     return true;
   }
-  const stop = listenForStop();
   const backup = await withProgress((progress) =>
-    saveClusterBackup(cluster, folder, { ...settings, ...progress, onPlan, signal: stop.first }),
-  ).finally(() => stop.release());
+    saveClusterBackup(cluster, folder, { ...settings, ...progress, onPlan, signal }),
+  );
   output.line(json ? toJsonLine(backupJson(folder, backup)) : `${folder}: ${summary(backup)}`);
   return true;
 }

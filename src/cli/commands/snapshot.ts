@@ -89,20 +89,34 @@ function saveCommand(output: Output): Command {
       text.split(",").map((id) => parseGroupId(id)),
     );
   return addClientOptions(command).action(async (file: string, options: SaveOptions) => {
-    if (await (await clusterCommands()).saveCluster(file, options, output)) return;
-    const { from: endpoint, overwrite, deadlineMs } = options;
     const stop = listenForStop();
-    const saved = await withBackups(({ saveBackup }, onProgress) =>
-      withClient(options, (client) =>
-        saveBackup(client, file, { endpoint, overwrite, deadlineMs, signal: stop.first, onProgress }),
-      ),
-    ).finally(() => stop.release());
-    output.line(
-      options.json === true
-        ? toJsonLine({ file, endpoint: saved.endpoint, ...describe(saved) })
-        : `${file}: ${summary(saved)}, ${saved.sizeBytes} bytes, from ${saved.endpoint}`,
-    );
+    try {
+      const { saveCluster } = await clusterCommands();
+      if (!(await saveCluster(file, options, stop.first, output)))
+        await saveOne(file, options, stop.first, output);
+    } finally {
+      stop.release();
+    }
   });
+}
+
+async function saveOne(
+  file: string,
+  options: SaveOptions,
+  signal: AbortSignal,
+  output: Output,
+): Promise<void> {
+  const { from: endpoint, overwrite, deadlineMs } = options;
+  const saved = await withBackups(({ saveBackup }, onProgress) =>
+    withClient(options, (client) =>
+      saveBackup(client, file, { endpoint, overwrite, deadlineMs, signal, onProgress }),
+    ),
+  );
+  output.line(
+    options.json === true
+      ? toJsonLine({ file, endpoint: saved.endpoint, ...describe(saved) })
+      : `${file}: ${summary(saved)}, ${saved.sizeBytes} bytes, from ${saved.endpoint}`,
+  );
 }
 
 function statusCommand(output: Output): Command {
