@@ -1,6 +1,6 @@
-// What stands in deploy/ fits the code: settings and variables are read by the command itself, metrics are looked up in a
-// scrape of a real node, ports and grace periods are compared between the files. Nothing is built or applied here: that
-// takes Docker and Kubernetes.
+// Checks deploy/ against the code: the command itself parses the settings and variables, metrics are looked up in a scrape of a
+// real node, and ports and grace periods are compared across files. Nothing is built or applied, since that requires Docker and
+// Kubernetes.
 
 import { spawn } from "node:child_process";
 import { once } from "node:events";
@@ -19,7 +19,7 @@ import { filesUnder, PROJECT_ROOT, readText } from "./support/source-files.js";
 const PEER_PORT = "7001";
 const HTTP_PORT = "8001";
 const USER = "10001";
-/** What a node may need to stop: 30 s of its own, 2 s of its listeners. */
+/** The longest shutdown: 30 s for the node and 2 s for its listeners. */
 const LEAST_GRACE_SECONDS = 32;
 
 const dockerfile = readText("deploy/Dockerfile");
@@ -37,7 +37,7 @@ let baseUrl = "";
 beforeAll(async () => {
   folder = mkdtempSync(join(tmpdir(), "placement-center-deploy-"));
   const other = "127.0.0.1:1";
-  // The other member never answers: what is counted of peers is shown all the same.
+  // The other member never responds, but peer metrics are exported anyway.
   center = await startPlacementCenter({
     id: 1n,
     clusterId: "deploy",
@@ -57,19 +57,19 @@ afterAll(async () => {
   rmSync(folder, { recursive: true, force: true });
 });
 
-test("the package brings these files along", () => {
+test("the package includes deploy/", () => {
   const manifest: { files: string[] } = JSON.parse(readText("package.json"));
   expect(manifest.files).toContain("deploy");
 });
 
-describe("every file", () => {
+describe("deployment files", () => {
   test.each(files.filter((path) => path.endsWith(".yaml")))("%s is well-formed YAML", (path) => {
     const documents = parseAllDocuments(readText(path));
     expect(documents.length).toBeGreaterThan(0);
     expect(documents.flatMap(({ errors, warnings }) => [...errors, ...warnings])).toEqual([]);
   });
 
-  test("sets only variables that the command knows", () => {
+  test("only known environment variables are set", () => {
     const known = new Set([
       ...SETTING_NAMES.map((name) => environmentName(SETTINGS[name].key)),
       ...OTHER_VARIABLES,
@@ -83,7 +83,7 @@ describe("every file", () => {
     expect(wrong).toEqual([]);
   });
 
-  test("that starts a node gives the disk eight threads and the node time to stop", () => {
+  test("nodes get eight I/O threads and enough time to stop", () => {
     const threads = [dockerfile, compose, kubernetes, unit].map(
       (text) => /UV_THREADPOOL_SIZE(?:=|: |\n\s+value: )"?(\d+)/.exec(text)?.[1],
     );
@@ -98,11 +98,11 @@ describe("every file", () => {
   });
 });
 
-describe("the image", () => {
+describe("Docker image", () => {
   const stages = dockerfile.split(/^FROM /m).slice(1);
   const last = stages.at(-1) ?? "";
 
-  test("runs as a user who is not root, and whom Kubernetes and its own folder know by the same number", () => {
+  test("runs as a non-root user whose id matches its folder and Kubernetes", () => {
     const user = only(last, /^USER (\S+)$/gm);
     expect(user).toBe(`${USER}:${USER}`);
     expect(last.indexOf("\nUSER ")).toBeLessThan(last.indexOf("\nENTRYPOINT "));
@@ -114,7 +114,7 @@ describe("the image", () => {
     }
   });
 
-  test("runs on the image that it was built on, with locked packages and none for development", () => {
+  test("runs on its build image, with locked production dependencies only", () => {
     const [buildImage, runImage] = stages.map((stage) => stage.split(/\s/)[0]);
     expect(runImage).toBe(buildImage);
     expect(stages[0]).toContain("RUN npm ci\n");
@@ -122,7 +122,7 @@ describe("the image", () => {
     expect(last).not.toMatch(/npm|COPY (\.|src)/);
   });
 
-  test("copies only files that exist and that its .dockerignore lets in", () => {
+  test("copies only files that exist and that .dockerignore allows", () => {
     const allowed = readText("deploy/Dockerfile.dockerignore")
       .split("\n")
       .filter((line) => line.startsWith("!"))
@@ -153,7 +153,7 @@ describe("the image", () => {
   test.each([
     [200, 0],
     [503, 1],
-  ])("is as healthy as /readyz: after %i the check ends with %i", async (answer, status) => {
+  ])("the health check maps /readyz status %i to exit code %i", async (answer, status) => {
     const server = createServer((request, response) => {
       response.writeHead(request.url === "/readyz" ? answer : 404).end("as asked");
     }).listen(0, "127.0.0.1");
@@ -164,15 +164,15 @@ describe("the image", () => {
     expect(await healthcheck(`http://127.0.0.1:${port}/readyz`)).toBe(status);
   });
 
-  test("is not healthy while nobody listens, nor while a real node knows no leader", async () => {
+  test("the health check fails without a listener or without a leader", async () => {
     expect(await healthcheck("http://127.0.0.1:1/readyz")).toBe(1);
     expect(await healthcheck(`${baseUrl}/readyz`)).toBe(1);
     expect(await healthcheck(`${baseUrl}/livez`)).toBe(0);
   });
 });
 
-describe("the settings", () => {
-  test.each([1, 2, 3])("of node %i in compose.yaml are what a node would start with", async (id) => {
+describe("settings", () => {
+  test.each([1, 2, 3])("node %i in compose.yaml has valid settings", async (id) => {
     const environment = { ...variablesOf(blockOf(compose, "x-environment")), PLACEMENT_ID: `${id}` };
     expect(blockOf(compose, `  node-${id}`)).toContain(`PLACEMENT_ID: "${id}"`);
     expect(blockOf(compose, `  node-${id}`)).toContain(`hostname: node-${id}\n`);
@@ -182,7 +182,7 @@ describe("the settings", () => {
     expectUsualPorts(settings);
   });
 
-  test.each([0, 1, 2])("of pod %i are what a node would start with", async (pod) => {
+  test.each([0, 1, 2])("pod %i has valid settings", async (pod) => {
     const text = blockOf(kubernetes, `  placement-center-${pod}.toml`);
     const settings = await effective({}, fileWith(text.replace(/^ {4}/gm, "")));
     expect(settings["id"]).toBe(`${pod + 1}`);
@@ -194,7 +194,7 @@ describe("the settings", () => {
     expectUsualPorts(settings);
   });
 
-  test("of commands in a pod are its cluster's addresses and authority", async () => {
+  test("commands in a pod use the cluster's endpoints and CA", async () => {
     const settings = await effective(
       {},
       fileWith(blockOf(kubernetes, "  placement-center-0.toml").replace(/^ {4}/gm, "")),
@@ -205,17 +205,17 @@ describe("the settings", () => {
     expect(setTo("PLACEMENT_TLS_CA")).toBe(settings["tls-ca"]);
   });
 
-  test("of the machine under systemd are what a node would start with", async () => {
+  test("the systemd node has valid settings", async () => {
     const settings = await effective({}, fileWith(readText("deploy/systemd/node.toml")));
     expect(settings["members"]).toContain(`1=${settings["advertise"]}`);
-    // Whoever follows the files puts the names that others dial into the certificates.
+    // An operator who follows these files puts the dialled names into the certificates.
     const names = settings["members"]?.replaceAll(/\d+=|:\d+/g, "");
     expect(settings["tls-peer-names"]).toBe(names);
     expect(settings["data"]).toMatch(new RegExp(`^/var/lib/${only(unit, /^StateDirectory=(\S+)$/gm)}/`));
     expectUsualPorts(settings);
   });
 
-  test("that the image has are what a node would start with, once it has an id and a cluster in a network that is trusted", async () => {
+  test("the image's defaults are valid given ids, join and insecure peers", async () => {
     const set = [...dockerfile.matchAll(/(PLACEMENT_\w+)=(\S+)/g)].map(([, name = "", value = ""]) => [
       name,
       value,
@@ -229,13 +229,13 @@ describe("the settings", () => {
     });
     expectUsualPorts(settings);
     expect(settings["data"]).toContain(only(dockerfile, /^VOLUME (\S+)$/gm));
-    // Variables win over a file: where a file is mounted, each of them is taken back.
+    // Variables override the file, so a pod that mounts a file clears each of them.
     for (const [name] of set) expect(kubernetes).toContain(`- name: ${name}\n              value: ""\n`);
   });
 });
 
 describe("ports and probes", () => {
-  test("agree in all files", () => {
+  test("all files use the same ports", () => {
     expect(only(dockerfile, /^EXPOSE (.+)$/gm)).toBe(`${PEER_PORT} ${HTTP_PORT}`);
     expect([...kubernetes.matchAll(/(?:port|containerPort): (\d+)/g)].map(([, port]) => port)).toEqual([
       PEER_PORT,
@@ -252,7 +252,7 @@ describe("ports and probes", () => {
     expect(wrong).toEqual([]);
   });
 
-  test("ask for pages that a node has, over TLS where it has certificates", async () => {
+  test("probes use HTTPS and paths that a node serves", async () => {
     const paths = [
       ...kubernetes.matchAll(/(\w+)Probe:\n\s+httpGet:\n\s+path: (\S+)\n\s+port: http\n\s+scheme: HTTPS/g),
     ];
@@ -267,7 +267,7 @@ describe("ports and probes", () => {
 });
 
 describe("alerts and dashboard", () => {
-  /** The labels of every metric; these exist once something was received from a peer, with TLS, and with many groups. */
+  /** The labels of each metric. The initial entries are exported only after a message from a peer, with TLS, or with many groups. */
   const exported = new Map<string, ReadonlySet<string>>([
     ["raftnode_network_peer_received_failures_total", new Set(["From"])],
     ["raftnode_tls_certificate_expiry_timestamp_seconds", new Set(["file"])],
@@ -276,7 +276,7 @@ describe("alerts and dashboard", () => {
   ]);
 
   beforeAll(async () => {
-    // A peer is counted from the first message to it on: the node campaigns within seconds.
+    // A peer's metrics appear with the first message to it. The node campaigns within seconds.
     const scrape = await vi.waitFor(
       async () => {
         const text = await (await fetch(`${baseUrl}/metrics`)).text();
@@ -299,7 +299,7 @@ describe("alerts and dashboard", () => {
     expect([...named].filter((name) => !exported.has(name))).toEqual([]);
   });
 
-  test("the alerts are about what tells most", () => {
+  test("the alerts cover the key metrics", () => {
     for (const name of [
       "raftnode_server_has_leader",
       "raftnode_server_leader_changes_seen_total",
@@ -312,7 +312,7 @@ describe("alerts and dashboard", () => {
     }
   });
 
-  test("every rule has an expression, a severity, words and a scenario, under a name of its own", () => {
+  test("every rule has a unique name, expression, severity, annotations and test", () => {
     const rules = alerts.split(/^ {6}- alert: /m).slice(1);
     const names = rules.map((rule) => rule.split("\n")[0]);
     expect(new Set(names).size).toBe(names.length);
@@ -326,7 +326,7 @@ describe("alerts and dashboard", () => {
     for (const expression of alerts.match(/expr: .*/g) ?? []) expect(balanced(expression)).toBe(true);
   });
 
-  test("expressions, words and legends name only labels that these very metrics have", () => {
+  test("expressions, annotations and legends use only labels that their metrics have", () => {
     const { panels }: { panels: readonly Panel[] } = JSON.parse(dashboard);
     const queries = [
       ...alerts.split(/^ {6}- alert: /m).slice(1),
@@ -334,7 +334,7 @@ describe("alerts and dashboard", () => {
     ];
     const wrong = queries.flatMap((query) => {
       const labels = metricsIn(query).flatMap((name) => [...(exported.get(name) ?? [])]);
-      // Prometheus adds the first two to whatever it collects.
+      // Prometheus adds the first two to every scraped series.
       const had = ["job", "instance", ...labels];
       const grouped = [...query.matchAll(/\bby \(([^)]+)\)/g)].flatMap(([, names = ""]) => names.split(", "));
       const left = grouped.length > 0 && !query.includes("group_right") ? grouped : had;
@@ -348,7 +348,7 @@ describe("alerts and dashboard", () => {
     expect(wrong).toEqual([]);
   });
 
-  test("the dashboard's panels have ids, places and queries of their own", () => {
+  test("every panel has a unique id and position, and well-formed queries", () => {
     const { panels }: { panels: readonly Panel[] } = JSON.parse(dashboard);
     expect(new Set(panels.map(({ id }) => id)).size).toBe(panels.length);
     const places = panels.map(({ gridPos }) => `${gridPos.x},${gridPos.y}`);
@@ -372,7 +372,7 @@ function metricsIn(text: string): string[] {
   return [...text.matchAll(/\b(?:raftnode|process|nodejs)_\w+/g)].map(([name]) => name);
 }
 
-/** What `start --check-config` makes of variables and a file: it refuses what a node would refuse. */
+/** Returns the settings that `start --check-config` derives from variables and a file. It rejects whatever a node would reject. */
 async function effective(
   variables: Readonly<Record<string, string>>,
   file?: string,
@@ -393,7 +393,7 @@ function expectUsualPorts(settings: Readonly<Record<string, string | null>>): vo
   expect(settings["http"]).toBe(`0.0.0.0:${HTTP_PORT}`);
 }
 
-/** Every file that a pod's settings name lies in a folder that is mounted from a secret that the README makes. */
+/** Asserts that every file in a pod's settings is mounted from a secret that the README creates. */
 function expectMounted(settings: Readonly<Record<string, string | null>>): void {
   for (const key of ["tls-cert", "tls-key", "tls-ca", "tokens"]) {
     const [, path = "", file = ""] = /^(.+)\/([^/]+)$/.exec(settings[key] ?? "") ?? [];
@@ -422,7 +422,7 @@ async function healthcheck(url: string): Promise<unknown> {
   return status;
 }
 
-/** The lines below a key that are indented more than it is. */
+/** Returns the lines nested under a key. */
 function blockOf(yaml: string, key: string): string {
   const lines = yaml.split("\n");
   const start = lines.findIndex((line) => line.startsWith(`${key}:`));
@@ -438,7 +438,7 @@ function variablesOf(block: string): Record<string, string> {
   return Object.fromEntries(pairs.map(([, name = "", value = ""]) => [name, value]));
 }
 
-/** The one thing that a text says in this place. */
+/** Returns the capture of the only match, and asserts that there is exactly one. */
 function only(text: string, pattern: RegExp): string {
   const found = [...text.matchAll(pattern)].map(([, value = ""]) => value);
   expect(found, `${pattern}`).toHaveLength(1);

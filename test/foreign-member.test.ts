@@ -1,4 +1,4 @@
-// A group with a member that only serves and sends SendRaftMessage, behind a bare gRPC server: it counts like any other.
+// A member that only serves and sends SendRaftMessage, behind a bare gRPC server, counts like any other member.
 
 import { mkdtempSync, rmSync } from "node:fs";
 import { tmpdir } from "node:os";
@@ -16,7 +16,7 @@ import { TextStateMachine } from "./support/text-state-machine.js";
 
 const CLUSTER = "mixed";
 
-/** Nodes 1 and 2 are this project's; node 3 is started by the test. */
+/** Nodes 1 and 2 run raft-node. The test starts node 3 itself. */
 async function mixedGroup() {
   const ports = await freePorts(3);
   const members = ports.map((port, at) => ({ id: BigInt(at + 1), address: `127.0.0.1:${port}` }));
@@ -33,7 +33,7 @@ async function mixedGroup() {
       routes: clientRoutes,
       compaction: { snapshots: "always" },
       tickIntervalMs: 20,
-      // A busy machine is no failure.
+      // A slow machine must not fail the test.
       nodeLimits: { defaultDeadlineMs: 60_000 },
       shutdownGraceMs: 50,
     });
@@ -52,7 +52,7 @@ async function mixedGroup() {
   return { one, two, startForeign, addresses };
 }
 
-test("a member behind a bare gRPC server replicates, votes, leads and is followed", async () => {
+test("a foreign member replicates, votes and leads", async () => {
   const { one, two, startForeign, addresses } = await mixedGroup();
   const foreign = await startForeign();
   const isLed = () => {
@@ -69,7 +69,7 @@ test("a member behind a bare gRPC server replicates, votes, leads and is followe
   foreign.propose("b");
   await expect.poll(() => [one.stateMachine.text, two.stateMachine.text]).toEqual(["ab", "ab"]);
   await other.node.readIndex();
-  // It serves no calls of clients: who forwards one to it says so, and that nothing was written.
+  // The foreign leader serves no client calls. The forwarding node reports that, and that nothing was written.
   const dialer = new ConnectDialer();
   onTestFinished(() => dialer.close());
   const client = createClient(RaftClientService, dialer.dial(addresses.get(other.node.id) ?? ""));
@@ -79,7 +79,7 @@ test("a member behind a bare gRPC server replicates, votes, leads and is followe
 
   foreign.transferLeader(leader.node.id);
   await expect.poll(() => leader.node.isLeader).toBe(true);
-  // Two of three are left, and neither leads without the other's vote.
+  // Two of three members remain, and neither can lead without the other's vote.
   await leader.close();
   const goesOn = async () => {
     const { text } = other.stateMachine;
@@ -91,7 +91,7 @@ test("a member behind a bare gRPC server replicates, votes, leads and is followe
   await expect.poll(goesOn).toBe(true);
 });
 
-test("it is brought up by a snapshot inside a message when the log does not reach back", async () => {
+test("a foreign member catches up from an inline snapshot after log compaction", async () => {
   const { one, two, startForeign } = await mixedGroup();
   await one.node.leaderKnown();
   const leader = [one, two].find(({ node }) => node.isLeader) ?? one;

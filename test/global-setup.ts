@@ -1,4 +1,4 @@
-// Runs once before the tests: those that start real processes run dist/, so it must be what src/ says.
+// Runs once before all tests. Tests that start real processes run dist/, so it must be up to date with src/.
 
 import { ensureBuilt } from "../scripts/ensure-built.mjs";
 

@@ -1,4 +1,4 @@
-// What embedders import as `raft-node/testing` loads and runs in plain Node.js, built, without any test runner.
+// The built `raft-node/testing` entry point loads and runs in plain Node.js, without a test runner.
 
 import { spawnSync } from "node:child_process";
 import { fileURLToPath } from "node:url";

@@ -1,5 +1,5 @@
-// Holds the source tree to the rules that no linter knows: who may import whom, what the core may not touch, what must
-// not be left behind. A failure lists every offender and says what to do.
+// Enforces rules that no linter checks: import directions, what the core may use, and leftovers. A failure lists every offender
+// and says how to fix it.
 
 import { describe, expect, test } from "vitest";
 import {
@@ -10,7 +10,7 @@ import {
   sourceFiles,
 } from "./support/source-files.js";
 
-/** What each part of src/ may import, besides itself. Everything else is a wrong direction. */
+/** The other parts that each part of src/ may import. */
 const LAYERS: Readonly<Record<string, readonly string[]>> = {
   gen: [],
   util: [],
@@ -90,10 +90,10 @@ const LAYERS: Readonly<Record<string, readonly string[]>> = {
   ],
 };
 
-/** All that storage, rpc and transport know of the runtime, so that a simulator can run it on ports of its own. */
+/** The only runtime files that storage, rpc and transport may import, so that a simulator can supply its own ports. */
 const PORTS = new Set(["src/node/ports.ts", "src/node/errors.ts"]);
 
-/** Packages that only some parts may name. A package that is not listed is free for all above the core. */
+/** Packages that only some parts may import. Unlisted packages are allowed everywhere above the core. */
 const PACKAGE_HOMES: Readonly<Record<string, readonly string[]>> = {
   "@bufbuild/protobuf": Object.keys(LAYERS),
   "@connectrpc/connect": ["transport", "rpc", "services", "embed", "admin", "placement", "cli"],
@@ -103,10 +103,10 @@ const PACKAGE_HOMES: Readonly<Record<string, readonly string[]>> = {
   commander: ["cli"],
 };
 
-/** What runs in a browser, and is bundled with all that it needs: those packages are no dependencies of ours. */
+/** Parts that run in a browser. They are bundled, so their packages are not runtime dependencies. */
 const PAGES: readonly string[] = ["console", "playground"];
 
-/** Where reading may begin: what package.json exports and runs. */
+/** The files that package.json exports or runs. */
 const ENTRY_POINTS = [
   "src/index.ts",
   "src/core/index.ts",
@@ -121,7 +121,7 @@ const written = src.filter((file) => !file.path.startsWith("src/gen/"));
 const ours = [...written, ...sourceFiles("test", "bench", "examples", "scripts")];
 
 describe("imports", () => {
-  test("go down the layers only, never up and never sideways", () => {
+  test("imports only go down the layers", () => {
     const wrong = src.flatMap((file) =>
       file.imports.flatMap((imported) => {
         const from = partOf(file.path);
@@ -131,10 +131,10 @@ describe("imports", () => {
         return [`${file.path} imports ${imported.file}: ${from} may import ${list(LAYERS[from])}`];
       }),
     );
-    expect(wrong, "move the code down, or take what you need as a parameter").toEqual([]);
+    expect(wrong, "move the code to a lower layer, or pass it in as a parameter").toEqual([]);
   });
 
-  test("of storage, rpc and transport know the runtime's ports and errors, as types", () => {
+  test("storage, rpc and transport import only types of the runtime's ports and errors", () => {
     const wrong = src
       .filter((file) => ["storage", "rpc", "transport"].includes(partOf(file.path)))
       .flatMap((file) =>
@@ -149,7 +149,7 @@ describe("imports", () => {
     expect(wrong, `only \`import type\` of ${list([...PORTS])} is allowed`).toEqual([]);
   });
 
-  test("name files that exist, with the extension that runs", () => {
+  test("imports name existing files by their runtime extension", () => {
     const files = new Set([...filesUnder("src"), ...filesUnder("test"), ...filesUnder("scripts")]);
     const wrong = src.flatMap((file) =>
       file.imports
@@ -160,7 +160,7 @@ describe("imports", () => {
     expect(wrong).toEqual([]);
   });
 
-  test("of packages are declared dependencies, used where they belong", () => {
+  test("imported packages are declared dependencies, used only in the allowed parts", () => {
     const manifest: unknown = JSON.parse(readText("package.json"));
     const kinds = ["dependencies", "peerDependencies"] as const;
     const declared = new Set(kinds.flatMap((kind) => Object.keys(dependenciesOf(manifest, kind))));
@@ -177,14 +177,13 @@ describe("imports", () => {
     expect(wrong).toEqual([]);
   });
 
-  // Type-only imports are left out here: they are gone when the code runs, so they can neither leave a module
-  // half initialised nor tie two files together that could otherwise be loaded apart. Files that are started as a
-  // process are loaded apart anyway. The direction of both counts above.
-  test("form no cycle", () => {
+  // Type-only imports are ignored: they are erased at compile time, so they can neither leave a module half initialised nor force
+  // two files to load together. Files that are started as a process load separately anyway. The layering test above covers both.
+  test("there are no import cycles", () => {
     expect(findCycles(src), "move what both sides need into a file of its own").toEqual([]);
   });
 
-  test("reach every file from what the package exports or runs", () => {
+  test("every source file is reachable from an entry point", () => {
     const reached = reachableFrom(ENTRY_POINTS, src);
     const orphans = written.map((file) => file.path).filter((path) => !reached.has(path));
     expect(orphans, `nothing leads from ${list(ENTRY_POINTS)} to these files: use or remove them`).toEqual(
@@ -192,7 +191,7 @@ describe("imports", () => {
     );
   });
 
-  test("reach every helper of the tests", () => {
+  test("every test helper is used", () => {
     const tests = sourceFiles("test", "bench", "examples");
     const starts = tests.map((file) => file.path).filter((path) => !path.startsWith("test/support/"));
     const reached = reachableFrom(starts, tests);
@@ -210,7 +209,7 @@ describe("src/core", () => {
     [/(?<![.\w])(process|console|globalThis|Buffer|require|fetch)\s*[.([]/g, "reaches out of the core"],
   ];
 
-  test("has no clock, no chance, no input or output, and never waits", () => {
+  test("uses no clock, randomness, I/O or async code", () => {
     const wrong = src
       .filter((file) => file.path.startsWith("src/core/"))
       .flatMap((file) => [
@@ -226,8 +225,8 @@ describe("src/core", () => {
   });
 });
 
-describe("every file", () => {
-  test("is typed without a way around the types", () => {
+describe("source files", () => {
+  test("no file bypasses the type checker or the linter", () => {
     const pragmas = new RegExp(`${"@ts"}-(ignore|expect-error|nocheck)|${"biome"}-ignore`, "g");
     const wrong = ours.flatMap((file) => [
       ...(file.text.includes("as unknown") ? hits(file, file.code, /\bas\s+unknown\s+as\b/g) : []),
@@ -236,7 +235,7 @@ describe("every file", () => {
     expect(wrong, "narrow with a check, or describe the type").toEqual([]);
   });
 
-  test("names no path of one machine", () => {
+  test("no file contains a machine-specific path", () => {
     const machinePath = new RegExp(
       `(?<![\\w.~-])/(${["wo" + "rk", "fa" + "rm", "ro" + "ot", "ho" + "me"].join("|")})/\\w`,
       "g",
@@ -252,22 +251,22 @@ describe("every file", () => {
 describe("package-lock.json", () => {
   const packages = lockedPackages(JSON.parse(readText("package-lock.json")));
 
-  test("records no download address, so that it installs from any registry", () => {
+  test("records no download URLs, so that it installs from any registry", () => {
     const wrong = packages.filter(([, entry]) => "resolved" in entry).map(([name]) => name);
     expect(wrong, "keep omit-lockfile-registry-resolved=true in .npmrc and run `npm install` again").toEqual(
       [],
     );
   });
 
-  // A package for one platform may lack it: not every registry has those of all platforms, to take it from.
-  test("records a checksum for every package that all platforms share", () => {
+  // A platform-specific package may lack one, because not every registry has the packages of all platforms.
+  test("records a checksum for every platform-independent package", () => {
     const wrong = packages
       .filter(([, entry]) => !("integrity" in entry) && !("optional" in entry && "os" in entry))
       .map(([name]) => name);
     expect(wrong).toEqual([]);
   });
 
-  test("names the packages for every platform, without which `npm ci` refuses it everywhere", () => {
+  test("lists the optional packages of every platform, as `npm ci` requires", () => {
     const locked = new Set(packages.map(([name]) => name));
     const wrong = packages.flatMap(([name, entry]) =>
       Object.keys("optionalDependencies" in entry ? (entry.optionalDependencies ?? {}) : {})
@@ -278,7 +277,7 @@ describe("package-lock.json", () => {
   });
 });
 
-/** The part of src/ that a file belongs to: the folder, or the name of a file that stands alone. */
+/** Returns the part of src/ that a file belongs to: its folder, or its own name at the top level. */
 function partOf(path: string): string {
   return path.replace(/^src\//, "").replace(/\/.*$|\.tsx?$/, "");
 }

@@ -1,5 +1,4 @@
-// What `doctor` concludes from the answers of generated clusters, beside a plain list of rules: nothing is missed, and nothing is said that
-// is not so.
+// Compares the findings of `doctor` on generated clusters with a plain list of rules: no finding is missing and none is false.
 
 import { create } from "@bufbuild/protobuf";
 import fc from "fast-check";
@@ -11,7 +10,7 @@ import { propertyRuns } from "../support/property.js";
 
 type Kind = "voter" | "learner" | "stranger";
 
-/** Most nodes are as they should be. */
+/** Mostly generates the usual value, so that most nodes are healthy. */
 function seldom<T>(usual: T, ...others: readonly T[]) {
   return fc.oneof(
     { weight: 8, arbitrary: fc.constant(usual) },
@@ -22,37 +21,37 @@ function seldom<T>(usual: T, ...others: readonly T[]) {
 const NODE = fc.record({
   kind: seldom<Kind>("voter", "learner", "stranger"),
   up: seldom(true, false),
-  /** Runs at another address than the members know. */
+  /** Listens at an address other than the one in the membership. */
   moved: seldom(false, true),
-  /** Was asked at two addresses. */
+  /** Was queried at two addresses. */
   twice: seldom(false, true),
   lag: seldom(0n, 1_000n, 1_001n),
   pending: seldom(0n, 1_000n, 1_001n),
   clockMs: seldom(0, 2_500, -1),
   version: seldom("1", "2"),
-  /** Of the commands that it reads; the first ones did not say. */
+  /** The command format that it supports. The earliest versions did not report one. */
   format: seldom(1, 0, 2),
-  /** With what its data began; 0n: not with a backup, or it does not say. */
+  /** The origin of its data. 0n means not restored from a backup, or not reported. */
   origin: seldom(7n, 0n, 8n),
   full: seldom(false, true),
   /** Knows the leader. */
   follows: seldom(true, false),
-  /** Takes itself for the leader, of a term that is over. */
+  /** Believes that it is the leader, in a stale term. */
   deposed: seldom(false, true),
-  /** By the leader. */
+  /** The leader has heard from it recently. */
   heard: seldom(true, false),
   fed: seldom(false, true),
-  /** Has not heard of the newest change of the members. */
+  /** Has missed the latest membership change. */
   stale: seldom(false, true),
 });
 
 const CLUSTER = fc.record({
   nodes: fc.array(NODE, { minLength: 1, maxLength: 9 }),
   hasLeader: seldom(true, false),
-  /** Whom followers name where no leader answers. */
+  /** The leader that followers name when no leader responds. */
   namedLeader: fc.constantFrom(0n, 99n),
   joint: seldom(false, true),
-  /** How the answers are ordered. */
+  /** The order of the responses. */
   order: fc.infiniteStream(fc.nat()),
 });
 
@@ -64,7 +63,7 @@ function viewOf(cluster: Cluster) {
   const all = cluster.nodes.map((node, at) => ({ ...node, id: BigInt(at + 1) }));
   const first = cluster.hasLeader ? all.find(({ kind, up }) => kind === "voter" && up) : undefined;
   const { id } = first ?? all.find(({ up }) => up) ?? {};
-  // Somebody knows of the newest term.
+  // At least one node knows the latest term.
   const nodes = all.map((node) => (node.id === id ? { ...node, deposed: false } : node));
   const informed = nodes.find((node) => node.id === id);
   const leader = first && informed;
@@ -88,7 +87,7 @@ function answersOf(cluster: Cluster): NodeResult[] {
       .filter((peer) => peer !== node && peer.kind !== "stranger")
       .map((peer) => ({
         id: peer.id,
-        // A leader of old hears nobody any more.
+        // A deposed leader no longer hears from any peer.
         recentActive: isLeader && peer.heard,
         state: isLeader && peer.fed ? "Snapshot" : "Replicate",
       }));
@@ -124,7 +123,10 @@ function answersOf(cluster: Cluster): NodeResult[] {
     .map(({ result }) => result);
 }
 
-/** One rule a line: what is so, how bad it is, and of whom it is said. `passing`: a warning that `doctor --wait-ms` waits for. */
+/**
+ * Returns the expected findings, one rule per line: condition, severity and subject. `passing` is a warning that `doctor
+ * --wait-ms` waits out.
+ */
 function expectedOf(cluster: Cluster): string[] {
   const { nodes, leader, informed } = viewOf(cluster);
   const up = nodes.filter((node) => node.up);
@@ -174,7 +176,7 @@ function expectedOf(cluster: Cluster): string[] {
   return said.toSorted();
 }
 
-test("of any cluster, all is said that is so, and nothing else", () => {
+test("reports exactly the expected findings for any cluster", () => {
   fc.assert(
     fc.property(CLUSTER, (cluster) => {
       const findings = checkCluster(answersOf(cluster));
@@ -206,8 +208,8 @@ test("of any cluster, all is said that is so, and nothing else", () => {
 
 test.each([
   ["a voter", false],
-  ["nobody but a learner", true],
-])("a leader without space is to hand over if another voter has some: %s has", (_, learner) => {
+  ["a learner", true],
+])("advises a full leader to transfer only to a voter: %s has free space", (_, learner) => {
   const members = [
     { id: 1n, address: "h:1" },
     { id: 2n, address: "h:2", learner },
@@ -228,7 +230,7 @@ test.each([
   expect(advice?.startsWith("transfer leadership")).toBe(!learner);
 });
 
-test("a node that cannot serve is a problem", () => {
+test("a node that cannot serve is reported as a problem", () => {
   const membership = { members: [{ id: 1n, address: "h:1" }] };
   const metrics = create(MetricsResponseSchema, { id: 1n, membership, impairment: "apply hangs" });
   expect(checkCluster([{ endpoint: "h:1", metrics, clockAheadMs: 0 }])).toContainEqual(

@@ -21,7 +21,7 @@ export const KEYS = 5;
 export const INDEX = 10n;
 export const TERM = 3n;
 
-/** The same for all tests: to make it takes longer than most of them. */
+/** Shared by all tests, because building it takes longer than most of them run. */
 let body: Promise<Buffer> | undefined;
 
 function usualBody(): Promise<Buffer> {
@@ -33,7 +33,7 @@ async function newBody(): Promise<Buffer> {
   const folder = temporaryFolder(onTestFinished);
   const machine = await KvStateMachine.open({ dir: join(folder, "kv") });
   await applyAll(machine, [
-    // As the store of every cluster whose nodes all know the newest commands.
+    // Matches the store of a cluster whose nodes all support the newest commands.
     allowCommand(INDEX - BigInt(KEYS)),
     ...Array.from({ length: KEYS }, (_, at) =>
       setCommand(INDEX - BigInt(KEYS - 1 - at), `key-${at}`, `v${at}`),
@@ -44,7 +44,7 @@ async function newBody(): Promise<Buffer> {
   return bytes;
 }
 
-/** A file with a few keys, as `snapshot save` would write it, unless its description or its body is to be another. */
+/** Writes a backup of a few keys, as `snapshot save` would. The arguments override its description and body. */
 export async function newBackup(
   described: Partial<SnapshotInfo> = {},
   otherBody?: Buffer,

@@ -1,4 +1,4 @@
-// What stands behind a backup that etcd's tools fetch: they take it for complete by its length alone, whatever the store holds.
+// The trailer of a backup. etcd's tools judge by length alone whether a download is complete, whatever the store holds.
 
 import { crc32 } from "node:zlib";
 import { create, fromBinary } from "@bufbuild/protobuf";
@@ -13,7 +13,7 @@ import { SnapshotInfoSchema } from "../../../src/gen/service_pb.js";
 const SECTOR_BYTES = 512;
 const CHECKSUM_BYTES = 32;
 
-test("a backup of any size is a number of whole sectors and a checksum, and says what it is", () => {
+test("an etcd backup of any size is whole sectors plus a checksum, and stays readable", () => {
   const wrong: number[] = [];
   for (let size = 0; size <= 2 * SECTOR_BYTES; size += 1) {
     const info = create(SnapshotInfoSchema, { sizeBytes: BigInt(size), clusterId: "c".repeat(size % 7) });
@@ -27,7 +27,7 @@ test("a backup of any size is a number of whole sectors and a checksum, and says
 });
 
 test.each(Object.entries({ encodeBackupTrailer, encodeBackupTrailerForEtcd }))(
-  "a backup ends with its mark, and the length and the checksum of its description, for every version to find: %s",
+  "%s ends with the magic and the description's length and checksum",
   (_, encode) => {
     const trailer = Buffer.from(encode(create(SnapshotInfoSchema, { sizeBytes: 7n, clusterId: "c" })));
     const [description, footer] = [trailer.subarray(0, -16), trailer.subarray(-16)];

@@ -1,5 +1,5 @@
-// Saving and restoring a backup, with each step failing once: what was there before stays as it was, nothing else is left, and the same
-// again comes to what it would have come to at once. And while others try the same at each step: they are refused, and harm nothing.
+// Fails each step of saving and restoring a backup once: existing files stay intact, nothing is left behind, and a retry gives
+// the same result as a clean run. Concurrent attempts at each step are rejected and do no harm.
 
 import {
   existsSync,
@@ -46,7 +46,7 @@ interface Served {
   readonly body: Buffer;
 }
 
-/** What a node would send of the state that the backup holds. */
+/** Returns the snapshot that a node with the backup's state would send. */
 async function servedFrom(file: string): Promise<Served> {
   const backup = await BackupFile.open(file);
   const pieces: Uint8Array[] = [];
@@ -98,7 +98,7 @@ function saveOptions(more: SaveBackupOptions = {}): SaveBackupOptions {
 
 const quiet = () => {};
 
-/** How `other` ends before each file operation of `call`, from when that says that it has begun. */
+/** Runs `other` before each file operation of `call`, once `call` has signalled its start, and returns the outcomes. */
 async function outcomesDuring(
   call: (begun: () => void) => Promise<unknown>,
   other: () => Promise<unknown>,
@@ -126,7 +126,7 @@ async function outcomesDuring(
   return outcomes;
 }
 
-/** Those after which a power cut can take nothing back, and those that it could; many in a row count as one. */
+/** Returns the writes, syncs and renames of `call`, in order. Consecutive steps of one kind count as one. */
 async function stepsOf(call: () => Promise<unknown>): Promise<string[]> {
   const steps: string[] = [];
   await beforeFileOperations(call, (step) => {
@@ -136,10 +136,10 @@ async function stepsOf(call: () => Promise<unknown>): Promise<string[]> {
   return steps;
 }
 
-/** Linux tells; elsewhere nothing is found. */
+/** Lists the open files in a folder. Finds none outside Linux. */
 const openIn = (folder: string) => (process.platform === "linux" ? openFiles(realpathSync(folder)) : []);
 
-/** From now on: the paths whose names are flushed. */
+/** Records, from now on, the paths whose directory entries are flushed. */
 function flushedFolders(): string[] {
   const flushed: string[] = [];
   const { open } = fileSystem;
@@ -152,7 +152,7 @@ function flushedFolders(): string[] {
   return flushed;
 }
 
-/** What another command does, which ends just before this one has the lock. */
+/** Simulates another command that finishes just before this one acquires the lock. */
 function beforeLock(happens: () => void): void {
   const { acquire } = FolderLock;
   replace(FolderLock, "acquire", (path: string) => {
@@ -161,7 +161,7 @@ function beforeLock(happens: () => void): void {
   });
 }
 
-describe("a backup that is saved", () => {
+describe("saving a backup", () => {
   async function setUp() {
     const { folder, file: source } = await newBackup();
     const target = join(folder, "saved");
@@ -169,7 +169,7 @@ describe("a backup that is saved", () => {
     return { served: await servedFrom(source), source, target, file: join(target, "backup") };
   }
 
-  test("is a new snapshot of the leader, byte for byte as it was sent, or of the node that was named", async () => {
+  test("writes an exact copy of a new snapshot from the leader or a named node", async () => {
     const { served, source, target, file } = await setUp();
     const { client, asked } = clientOf(served);
     const progress: BackupProgress[] = [];
@@ -182,10 +182,10 @@ describe("a backup that is saved", () => {
     expect(progress.at(0)).toEqual({ step: "received", doneBytes: 50n, totalBytes: sizeBytes });
     expect(progress.at(-1)).toEqual({ step: "received", doneBytes: sizeBytes, totalBytes: sizeBytes });
     expect(readFileSync(file)).toEqual(readFileSync(source));
-    // It has every key and value, whoever may read them.
+    // The file holds every key and value, regardless of read permissions.
     expect(statSync(file).mode & 0o777).toBe(0o600);
 
-    // Whoever names a node wants what that has, however old.
+    // A named node's state is accepted even if it is stale.
     const { client: behind, asked: askedThen } = clientOf(served, { revision: REVISION + 1n });
     const request = saveOptions({ endpoint: "h:2" });
     expect((await saveBackup(behind, join(target, "other"), request)).endpoint).toBe("h:2");
@@ -193,7 +193,7 @@ describe("a backup that is saved", () => {
     expect(readdirSync(target).toSorted()).toEqual(["backup", "other"]);
   });
 
-  test("is on the disk before it has its name, and has that for good", async () => {
+  test("syncs before and after the rename", async () => {
     const { served, file } = await setUp();
     const save = () => saveBackup(clientOf(served).client, file, saveOptions());
     expect(await stepsOf(save)).toEqual(["write", "sync", "rename", "sync"]);
@@ -202,7 +202,7 @@ describe("a backup that is saved", () => {
     expect(flushed).toContain(file);
   });
 
-  test("asks for no more than the revision, and each question ends with the deadline or the signal", async () => {
+  test("reads only the revision, and passes on the deadline and the signal", async () => {
     const { served, file } = await setUp();
     const { client } = clientOf(served);
     const [range, leader, download] = (["range", "leader", "downloadSnapshot"] as const).map((name) =>
@@ -217,23 +217,23 @@ describe("a backup that is saved", () => {
   });
 
   test.each<[string, Store, string]>([
-    ["nobody leads", { leader: undefined }, "noLeader"],
-    ["the leader's address is not known", { address: "" }, "noLeader"],
+    ["there is no leader", { leader: undefined }, "noLeader"],
+    ["the leader's address is unknown", { address: "" }, "noLeader"],
     ["the leader is behind", { revision: REVISION + 1n }, "behind"],
-  ])("may be tried again by a script where %s", async (_, store, reason) => {
+  ])("fails with a retryable reason when %s", async (_, store, reason) => {
     const { served, file } = await setUp();
     const saved = saveBackup(clientOf(served, store).client, file, saveOptions());
     await expect(saved).rejects.toMatchObject({ reason });
   });
 
-  test("may have more than was acknowledged before, and takes nothing over from one that was killed", async () => {
+  test("accepts a newer revision, and does not reuse a leftover partial file", async () => {
     const { served, file } = await setUp();
     writeFileSync(`${file}.partial`, "left", { mode: 0o644 });
     await saveBackup(clientOf(served, { revision: REVISION - 1n }).client, file, saveOptions());
     expect(statSync(file).mode & 0o777).toBe(0o600);
   });
 
-  test("keeps its lock until what it has written is cleared away, and leaves that of another alone", async () => {
+  test("holds its lock until cleanup ends, and never releases another command's lock", async () => {
     const { served, file } = await setUp();
     const partial = `${file}.partial`;
     const { release } = FolderLock.prototype;
@@ -254,7 +254,7 @@ describe("a backup that is saved", () => {
     await other.release();
   });
 
-  test("leaves no lock behind where what it has written cannot be cleared away", async () => {
+  test("releases its lock when cleanup fails", async () => {
     const { served, target, file } = await setUp();
     const { rm } = fileSystem;
     replace(fileSystem, "rm", async (...args: Parameters<typeof rm>) => {
@@ -266,7 +266,7 @@ describe("a backup that is saved", () => {
     expect(readdirSync(target)).toEqual(["backup.partial"]);
   });
 
-  test("does not blame another command where its lock cannot be written", async () => {
+  test("does not report an unwritable lock as held by another command", async () => {
     const { served, target, file } = await setUp();
     replace(FolderLock, "acquire", () => Promise.reject(systemError("ENOSPC")));
     const saved = saveBackup(clientOf(served).client, file, saveOptions());
@@ -274,7 +274,7 @@ describe("a backup that is saved", () => {
     expect(readdirSync(target)).toEqual([]);
   });
 
-  test("takes no other file's place unless it was told to, and then asks nobody", async () => {
+  test("rejects an existing file without overwrite, before any request", async () => {
     const { served, file } = await setUp();
     writeFileSync(file, "older");
     const { client, asked } = clientOf(served);
@@ -284,7 +284,7 @@ describe("a backup that is saved", () => {
     expect(readFileSync(file, "utf8")).toBe("older");
   });
 
-  test("does not replace a file that another command has finished just before it has the lock", async () => {
+  test("does not replace a file that appears just before it acquires the lock", async () => {
     const { served, file } = await setUp();
     beforeLock(() => writeFileSync(file, "another"));
     const refused = saveBackup(clientOf(served).client, file, saveOptions({ overwrite: false }));
@@ -299,18 +299,18 @@ describe("a backup that is saved", () => {
     };
   test.each<[string, Store, RegExp]>([
     ["no leader is known", { leader: undefined }, /no leader/],
-    ["nothing comes", { parts: () => [] }, /sent no snapshot/],
-    ["it is cut off before it begins", { parts: cutAfter(0) }, /cut off/],
-    ["it is cut off after what it is", { parts: cutAfter(1) }, /cut off/],
-    ["it is cut off in the middle", { parts: cutAfter(2) }, /cut off/],
+    ["the stream is empty", { parts: () => [] }, /sent no snapshot/],
+    ["the stream breaks at once", { parts: cutAfter(0) }, /cut off/],
+    ["the stream breaks after the description", { parts: cutAfter(1) }, /cut off/],
+    ["the stream breaks in the body", { parts: cutAfter(2) }, /cut off/],
     ["a part is missing", { parts: (served) => [...allParts(served)].slice(0, -1) }, /damaged/],
     [
-      "what came is not what was announced",
+      "the body does not match its checksum",
       { parts: ({ info, body }) => allParts({ info, body: Buffer.from(body).fill(7, 60, 61) }) },
       /damaged/,
     ],
-    ["it lacks a write that was acknowledged before", { revision: REVISION + 1n }, /is behind/],
-  ])("where %s, the older one stays, and the next attempt succeeds", async (_, store, problem) => {
+    ["an acknowledged write is missing", { revision: REVISION + 1n }, /is behind/],
+  ])("keeps the old file and can be retried when %s", async (_, store, problem) => {
     const { served, target, file } = await setUp();
     writeFileSync(file, "older");
     await expect(saveBackup(clientOf(served, store).client, file, saveOptions())).rejects.toThrow(problem);
@@ -322,14 +322,14 @@ describe("a backup that is saved", () => {
     expect(openIn(target)).toEqual([]);
   });
 
-  test("needs a folder that is there", async () => {
+  test("fails if the folder does not exist", async () => {
     const { served, target } = await setUp();
     const saved = saveBackup(clientOf(served).client, join(target, "none", "backup"), saveOptions());
     await expect(saved).rejects.toMatchObject({ reason: "backupUnwritable" });
     expect(readdirSync(target)).toEqual([]);
   });
 
-  test("is whole although others save to the same file meanwhile", async () => {
+  test("is not corrupted by concurrent saves to the same file", async () => {
     const { served, target, file } = await setUp();
     const save = (onProgress: () => void) =>
       saveBackup(clientOf(served).client, file, saveOptions({ overwrite: false, onProgress }));
@@ -339,7 +339,7 @@ describe("a backup that is saved", () => {
     expect(await servedFrom(file)).toEqual(served);
   });
 
-  test("is given up by whoever asked for it, with nothing left", async () => {
+  test("leaves nothing behind when cancelled", async () => {
     const { served, target, file } = await setUp();
     const controller = new AbortController();
     const parts: Parts = function* (from) {
@@ -353,7 +353,7 @@ describe("a backup that is saved", () => {
     expect(readdirSync(target)).toEqual([]);
   });
 
-  test("is given up also when all of it has come, and the older one stays", async () => {
+  test("keeps the old file when cancelled after the download has finished", async () => {
     const { served, target, file } = await setUp();
     writeFileSync(file, "older");
     const controller = new AbortController();
@@ -369,13 +369,13 @@ describe("a backup that is saved", () => {
   });
 });
 
-describe("a node that is restored", () => {
+describe("restoring a backup", () => {
   const members = new Map([
     [1n, "127.0.0.1:1"],
     [2n, "127.0.0.1:2"],
   ]);
 
-  /** All that a node would begin with. */
+  /** Reads the complete state that a node would start with. */
   async function stateOf({ dataDir: folder, id, clusterId }: RestoreOptions) {
     const snapshots = await SnapshotFiles.open(join(folder, "snapshots"));
     const log = await LmdbStorage.open({
@@ -386,7 +386,7 @@ describe("a node that is restored", () => {
     });
     const store = await KvStateMachine.open({ dir: join(folder, "kv") });
     const { storage, membership } = log;
-    // What a member has that is added later, and is sent the snapshot.
+    // A member that is added later receives this snapshot.
     const latest = snapshots.latest();
     const { snapshotId } = fromBinary(SnapshotDescriptorSchema, latest?.data ?? new Uint8Array());
     const reader = await snapshots.openRead(snapshotId);
@@ -407,7 +407,7 @@ describe("a node that is restored", () => {
     return state;
   }
 
-  test("begins where every other member does, whatever failed before", async () => {
+  test("gives every member the same state, even after failed attempts", async () => {
     const { folder, file } = await newBackup();
     const first = restoreOptions(join(folder, "first"), { members });
     const steps: string[] = [];
@@ -437,7 +437,7 @@ describe("a node that is restored", () => {
       snapshot: { index: INDEX, term: TERM, confState: { voters: [1n, 2n] } },
       store: [INDEX, BigInt(KEYS)],
     });
-    // Clients of the old cluster may know revisions that came after the backup.
+    // Clients of the old cluster may have seen revisions newer than the backup.
     expect(state.revision).toBeGreaterThan(REVISION + 1_000_000n);
 
     const second = restoreOptions(join(folder, "second"), { members, id: 2n });
@@ -456,7 +456,7 @@ describe("a node that is restored", () => {
     expect(await stateOf(second)).toEqual(state);
   });
 
-  test("is whole although others restore into the same folder meanwhile, or are refused", async () => {
+  test("is not corrupted by concurrent restores into the same folder", async () => {
     const { folder, file } = await newBackup();
     const request = restoreOptions(join(folder, "node"), { members });
     let count = 0;
@@ -469,7 +469,7 @@ describe("a node that is restored", () => {
     expect(await stateOf(request)).toMatchObject({ last: INDEX, store: [INDEX, BigInt(KEYS)] });
   });
 
-  test("is refused where it would harm, with nothing changed", async () => {
+  test("rejects invalid or unsafe options and changes nothing", async () => {
     const { folder, file } = await newBackup();
     const data = join(folder, "node");
     const refusalOf = async (more: Partial<RestoreOptions>, path = data, from = file) => {
@@ -496,28 +496,25 @@ describe("a node that is restored", () => {
   test.each([
     { holds: [], reason: "folderUnusable" },
     { holds: ["lost+found"], reason: "folderNotEmpty" },
-  ])(
-    "is refused at once where a volume with $holds is mounted, and says where it can be",
-    async ({ holds, reason }) => {
-      const { folder, file } = await newBackup();
-      const volume = join(realpathSync(folder), "volume");
-      mkdirSync(volume);
-      for (const name of holds) mkdirSync(join(volume, name));
-      mountAt(volume);
-      const progress = vi.fn();
-      await expect(
-        restoreBackup(file, restoreOptions(volume, { members, onProgress: progress })),
-      ).rejects.toMatchObject({
-        reason,
-        message: expect.stringContaining(`--data ${join(volume, "data")}`),
-      });
-      expect(progress).not.toHaveBeenCalled();
-      await restoreBackup(file, restoreOptions(join(volume, "data"), { members }));
-      expect(readdirSync(volume).toSorted()).toEqual(["data", ...holds]);
-    },
-  );
+  ])("rejects a mount point that holds $holds, and suggests a subfolder", async ({ holds, reason }) => {
+    const { folder, file } = await newBackup();
+    const volume = join(realpathSync(folder), "volume");
+    mkdirSync(volume);
+    for (const name of holds) mkdirSync(join(volume, name));
+    mountAt(volume);
+    const progress = vi.fn();
+    await expect(
+      restoreBackup(file, restoreOptions(volume, { members, onProgress: progress })),
+    ).rejects.toMatchObject({
+      reason,
+      message: expect.stringContaining(`--data ${join(volume, "data")}`),
+    });
+    expect(progress).not.toHaveBeenCalled();
+    await restoreBackup(file, restoreOptions(join(volume, "data"), { members }));
+    expect(readdirSync(volume).toSorted()).toEqual(["data", ...holds]);
+  });
 
-  test("is where a link to an empty folder leads", async () => {
+  test("follows a symlink to an empty folder", async () => {
     const { folder, file } = await newBackup();
     const [link, real] = [join(folder, "link"), join(folder, "real")];
     mkdirSync(real);
@@ -530,7 +527,7 @@ describe("a node that is restored", () => {
   test.each([
     ["750", "750"],
     ["500", "700"],
-  ])("has the permissions of the empty folder, and all of them for its owner: %s", async (before, after) => {
+  ])("keeps an empty folder's mode %s, with full access for the owner", async (before, after) => {
     const { folder, file } = await newBackup();
     const data = join(folder, "node");
     mkdirSync(data, { mode: before });
@@ -538,22 +535,22 @@ describe("a node that is restored", () => {
     expect((statSync(data).mode & 0o777).toString(8)).toBe(after);
   });
 
-  test("has its folder for good", async () => {
+  test("syncs after the final rename", async () => {
     const { folder, file } = await newBackup();
     const steps = await stepsOf(() => restoreBackup(file, restoreOptions(join(folder, "node"))));
     expect(steps.slice(-2)).toEqual(["rename", "sync"]);
   });
 
-  test("has the folders above it made, for good too", async () => {
+  test("creates and syncs missing parent folders", async () => {
     const { folder, file } = await newBackup();
     const data = join(folder, "var", "lib", "node");
     const flushed = flushedFolders();
     await restoreBackup(file, restoreOptions(data));
     expect(flushed).toEqual(expect.arrayContaining([data, dirname(data), dirname(dirname(data))]));
-    expect(statSync(data).mode, "it is as open as any new folder").toBe(statSync(dirname(data)).mode);
+    expect(statSync(data).mode, "the folder has the default mode").toBe(statSync(dirname(data)).mode);
   });
 
-  test("does not take the place of a folder that has got something meanwhile", async () => {
+  test("does not replace a folder that gains a file during the restore", async () => {
     const { folder, file } = await newBackup();
     const data = join(folder, "node");
     mkdirSync(data);
@@ -565,7 +562,7 @@ describe("a node that is restored", () => {
     expect([readdirSync(folder), readdirSync(data)]).toEqual([["backup", "node"], ["mine"]]);
   });
 
-  test("does not replace what another command has finished just before it has the lock", async () => {
+  test("does not replace data that appears just before it acquires the lock", async () => {
     const { folder, file } = await newBackup();
     const data = join(folder, "node");
     beforeLock(() => mkdirSync(join(data, "log"), { recursive: true }));
@@ -574,11 +571,11 @@ describe("a node that is restored", () => {
     expect(openIn(folder)).toEqual([]);
   });
 
-  test("is only made where there is room for three times its size", async () => {
+  test("requires free space of three times the backup's size", async () => {
     const { folder, file } = await newBackup();
     const needed = 3 * (await servedFrom(file)).body.length;
     const real = await fileSystem.statfs(folder);
-    // Later steps look for themselves.
+    // Later steps check the free space again.
     const free = [needed - 1, needed].map((bavail) => ({ ...real, bsize: 1, bavail }));
     const disk = join(folder, "disk");
     replace(fileSystem, "statfs", async (path: string) => (path.startsWith(disk) && free.shift()) || real);
@@ -589,7 +586,7 @@ describe("a node that is restored", () => {
   });
 });
 
-/** All that is within the folder seems to be on another device: mounting a real one takes root. */
+/** Makes the folder's contents appear to be on another device, since a real mount requires root. */
 function mountAt(folder: string): void {
   const { stat } = fileSystem;
   replace(fileSystem, "stat", async (path: string) => {

@@ -1,5 +1,5 @@
-// Backup files without any cluster: whatever byte is damaged and wherever the file is cut off, it is refused; a node's own
-// snapshot files can be read too; and a restore that was cut short leaves nothing that a node would start with.
+// Backup files without a cluster: any corruption or truncation is rejected, a node's own snapshot files are readable, and an
+// interrupted restore leaves nothing that a node would start from.
 
 import { execFileSync } from "node:child_process";
 import { randomBytes } from "node:crypto";
@@ -37,7 +37,7 @@ import { replace, systemError } from "../../cli/surroundings.js";
 import { openFiles } from "../../support/open-files.js";
 import { INDEX, KEYS, newBackup, restoreOptions, TERM } from "./backup-files.js";
 
-/** The first frame of a body: its kind, length and checksum, and what it holds. */
+/** Builds the first frame of a body: kind, length, checksum and payload. */
 function headerOnly(header: MessageInitShape<typeof KvSnapshotHeaderSchema>): Buffer {
   const payload = toBinary(KvSnapshotHeaderSchema, create(KvSnapshotHeaderSchema, header));
   const head = Buffer.alloc(9, 1);
@@ -46,7 +46,7 @@ function headerOnly(header: MessageInitShape<typeof KvSnapshotHeaderSchema>): Bu
   return Buffer.concat([head, payload]);
 }
 
-test("a sound backup is told as what it is", async () => {
+test("a valid backup verifies and reports its contents", async () => {
   const { file } = await newBackup();
   expect((await verifyBackup(file)).store).toEqual({
     revision: BigInt(KEYS),
@@ -58,7 +58,7 @@ test("a sound backup is told as what it is", async () => {
   await backup.close();
 });
 
-test("snapshot status tells what a file is said to be, and only verify reads all of it", async () => {
+test("snapshot status prints the description, and only verify reads the whole file", async () => {
   const members = [
     { id: 1n, address: "a:1", learner: false },
     { id: 2n, address: "b:1", learner: true },
@@ -97,7 +97,7 @@ test("snapshot status tells what a file is said to be, and only verify reads all
   });
 });
 
-test("every damaged byte is noticed, and every place where the file may be cut off", async () => {
+test("corruption or truncation at any byte is detected", async () => {
   const { folder, file } = await newBackup();
   const bytes = readFileSync(file);
   const damaged = join(folder, "damaged");
@@ -118,7 +118,7 @@ test("every damaged byte is noticed, and every place where the file may be cut o
   if (process.platform === "linux") expect(openFiles(folder)).toEqual([]);
 });
 
-test("a long body comes in pieces that may be kept, and the last of them only if all of it is sound", async () => {
+test("a large body is read in stable chunks, the last only if the checksum matches", async () => {
   const body = randomBytes(2 * READ_BYTES + 1);
   const { file } = await newBackup({}, body);
   const backup = await BackupFile.open(file);
@@ -130,7 +130,7 @@ test("a long body comes in pieces that may be kept, and the last of them only if
     for await (const piece of backup.body((bytes) => progress.push(bytes))) pieces.push(piece);
   };
   await read();
-  expect(body.equals(Buffer.concat(pieces)), "it is what was written").toBe(true);
+  expect(body.equals(Buffer.concat(pieces)), "the body matches what was written").toBe(true);
   expect(progress).toEqual([READ_BYTES, 2 * READ_BYTES, body.length]);
 
   writeFileSync(file, body.subarray(1, 9), { flag: "r+" });
@@ -140,7 +140,7 @@ test("a long body comes in pieces that may be kept, and the last of them only if
   await expect(read()).rejects.toThrow(`it ends at byte ${READ_BYTES + 5}`);
 });
 
-test("a backup on a disk that fails is not called damaged, whichever read that is", async () => {
+test("an I/O error on any read is not reported as corruption", async () => {
   const { folder, file } = await newBackup();
   await restoreBackup(file, restoreOptions(join(folder, "node")));
   const snapshots = join(folder, "node", "snapshots");
@@ -164,7 +164,7 @@ test("a backup on a disk that fails is not called damaged, whichever read that i
 });
 
 test.each([100n, 1_000n])(
-  "a body that does not have the %d bytes that it is said to is noticed unread",
+  "a body that lacks its declared size of %d bytes is rejected on open",
   async (sizeBytes) => {
     const { file } = await newBackup({ sizeBytes }, Buffer.alloc(500));
     await expect(BackupFile.open(file)).rejects.toThrow(`its body has 500 bytes, not ${sizeBytes}`);
@@ -174,9 +174,9 @@ test.each([100n, 1_000n])(
 test.each([
   ["is empty", Buffer.alloc(0)],
   ["is text", Buffer.from("the state of an application")],
-  ["begins like an empty frame of the store", Buffer.concat([Buffer.of(1)], 80)],
-  ["begins like a frame of the store with a wrong checksum", Buffer.concat([Buffer.of(1, 0, 0, 0, 5)], 80)],
-])("a body that %s is an application's state, and only its checksum is verified", async (_, body) => {
+  ["starts like an empty store frame", Buffer.concat([Buffer.of(1)], 80)],
+  ["starts like a store frame with a wrong checksum", Buffer.concat([Buffer.of(1, 0, 0, 0, 5)], 80)],
+])("a body that %s is verified as opaque application state", async (_, body) => {
   expect(await verifyBackup((await newBackup({}, body)).file)).toMatchObject({
     index: INDEX,
     store: undefined,
@@ -185,7 +185,7 @@ test.each([
   await expect(verifyBackup(file)).rejects.toMatchObject({ reason: "backupDamaged" });
 });
 
-test("a body that lacked its end before it was described is noticed by reading all of it", async () => {
+test("verify detects a body that was truncated before its checksum was computed", async () => {
   const sound = await BackupFile.open((await newBackup()).file);
   await sound.close();
   const body = readFileSync(sound.path).subarray(0, Number(sound.info.sizeBytes) - 1);
@@ -193,14 +193,14 @@ test("a body that lacked its end before it was described is noticed by reading a
   await expect(verifyBackup(file)).rejects.toMatchObject({ reason: "backupDamaged" });
 });
 
-test("what a backup announces of itself is not mixed up", async () => {
+test("describeBackup reports the revision, key count and session count", async () => {
   const state = { revision: 9n, recordCount: 8n, sessionCount: 7n, commandFormat: 1 };
   const { file } = await newBackup({}, headerOnly({ formatVersion: 5, state }));
   expect((await describeBackup(file)).store).toEqual({ revision: 9n, keys: 8n, sessions: 7n });
 });
 
 test.each([{ index: INDEX + 1n }, { index: INDEX - 1n }, { sizeBytes: 100n }, { checksum: 1 }])(
-  "a description that does not fit the body is noticed: %o",
+  "a description that does not match the body is detected: %o",
   async (described) => {
     const { file } = await newBackup(described);
     await expect(verifyBackup(file)).rejects.toThrow(/this backup is damaged/);
@@ -210,23 +210,26 @@ test.each([{ index: INDEX + 1n }, { index: INDEX - 1n }, { sizeBytes: 100n }, { 
 test.each([
   { formatVersion: 1_000, commandFormat: 1 },
   { formatVersion: 5, commandFormat: NEWEST_COMMAND_FORMAT + 1 },
-])("a backup of a newer version is not called damaged: %o", async ({ formatVersion, commandFormat }) => {
-  const { file } = await newBackup({}, headerOnly({ formatVersion, state: { commandFormat } }));
-  for (const command of ["verify", "status"]) {
-    const { status, notes } = await runInProcess("snapshot", command, file);
-    expect(notes).not.toContain("damaged");
-    expect([status, notes]).toEqual([1, expect.stringContaining("use a newer version")]);
-  }
-});
+])(
+  "a backup from a newer version is not reported as damaged: %o",
+  async ({ formatVersion, commandFormat }) => {
+    const { file } = await newBackup({}, headerOnly({ formatVersion, state: { commandFormat } }));
+    for (const command of ["verify", "status"]) {
+      const { status, notes } = await runInProcess("snapshot", command, file);
+      expect(notes).not.toContain("damaged");
+      expect([status, notes]).toEqual([1, expect.stringContaining("use a newer version")]);
+    }
+  },
+);
 
 test.skipIf(process.platform !== "linux").each(["pipe", "folder"])(
-  "a %s in place of a backup is refused, and not called damaged",
+  "a %s is rejected as unreadable, not as damaged",
   async (kind) => {
     const path = join((await newBackup()).folder, kind);
     if (kind === "folder") mkdirSync(path);
     else {
       execFileSync("mkfifo", [path]);
-      // Whoever opens a pipe waits for a writer.
+      // Opening a pipe blocks until it has a writer.
       const writer = openSync(path, "r+");
       onTestFinished(() => closeSync(writer));
     }
@@ -237,7 +240,7 @@ test.skipIf(process.platform !== "linux").each(["pipe", "folder"])(
   },
 );
 
-test("verify and restore refuse a backup that is damaged at its end", async () => {
+test("verify and restore reject a backup whose last body byte is damaged", async () => {
   const { folder, file } = await newBackup();
   const said = async (...args: readonly string[]): Promise<unknown> => {
     const { status, notes } = await runInProcess("snapshot", ...args, "--json");
@@ -254,7 +257,7 @@ test("verify and restore refuse a backup that is damaged at its end", async () =
   expect(readdirSync(folder)).toEqual(["backup"]);
 });
 
-test("a snapshot from a node's own folder is read as well, and makes a node", async () => {
+test("a node can be restored from a snapshot file in a data folder", async () => {
   const { folder, file } = await newBackup();
   await restoreBackup(file, restoreOptions(join(folder, "first")));
   const [name = ""] = readdirSync(join(folder, "first", "snapshots"));
@@ -284,13 +287,13 @@ test("a snapshot from a node's own folder is read as well, and makes a node", as
   expect(center.node.status()).toMatchObject({ term: TERM, applied: INDEX });
   const client = new PlacementClient({ endpoints: formatAddress(center.address) });
   onTestFinished(() => client.close());
-  // By which others find out whether they were restored alike.
+  // Other nodes use the origin to check that they were restored the same way.
   const { stateOrigin } = await client.metrics(formatAddress(center.address));
   expect([stateOrigin, center.store.origin]).toEqual([center.store.revision, center.store.revision]);
   await expect.poll(() => center.node.isLeader).toBe(true);
 });
 
-test("what an earlier attempt has left behind is no obstacle, and what a folder holds is never touched", async () => {
+test("restore clears leftovers of an earlier attempt, but rejects a non-empty folder", async () => {
   const { folder, file } = await newBackup();
   const data = join(folder, "node");
   mkdirSync(`${data}.restoring/log`, { recursive: true });
@@ -304,7 +307,7 @@ test("what an earlier attempt has left behind is no obstacle, and what a folder 
   await expect(again).rejects.toThrow(/not empty/);
 });
 
-test("the id of the cluster that the backup is of has to be asked for", async () => {
+test("reusing the backup's cluster id requires reuseClusterId", async () => {
   const { folder, file } = await newBackup();
   const same = restoreOptions(join(folder, "node"), { clusterId: "old" });
   await expect(restoreBackup(file, same)).rejects.toThrow(/--reuse-cluster-id/);
@@ -312,7 +315,7 @@ test("the id of the cluster that the backup is of has to be asked for", async ()
   expect(existsSync(join(folder, "node", "log"))).toBe(true);
 });
 
-test("snapshot save asks the node that was named, replaces a file only when it is told to, and ends at a signal", async () => {
+test("snapshot save honours --from and --overwrite, and stops on a signal", async () => {
   const { folder, file } = await newBackup();
   const backup = await BackupFile.open(file);
   const { info } = backup;
@@ -348,7 +351,7 @@ test("snapshot save asks the node that was named, replaces a file only when it i
   expect(readdirSync(folder).toSorted()).toEqual(["backup", "saved"]);
 });
 
-test("snapshot restore makes every member of the same file, under the old name only when it is told to", async () => {
+test("snapshot restore honours --members and --reuse-cluster-id", async () => {
   const { folder, file } = await newBackup();
   const restore = async (id: string, clusterId: string, ...options: readonly string[]) => {
     const node = ["--id", id, "--data", join(folder, id), "--members", "1=a:1,2=b:1"];
@@ -370,7 +373,7 @@ test("snapshot restore makes every member of the same file, under the old name o
   expect(await restore("3", "new")).toEqual([2]);
 });
 
-test("a node that is restored of a file from which others were made begins behind all that these have given out", async () => {
+test("--restored-before starts above the revisions of earlier restores", async () => {
   const { folder, file } = await newBackup();
   const begun = [];
   for (const before of ["0", "1", "2"]) {

@@ -45,7 +45,7 @@ async function restoredWords(backup: string): Promise<(string[] | undefined)[]> 
   return wordsOf(await start(at, dataDir, "restored"));
 }
 
-test("one command saves groups that live on different processes, and one on each new process restores them", async () => {
+test("the CLI saves groups from several processes and restores them on new ones", async () => {
   const processes = await startCluster(3);
   await Promise.all([
     create(processes.slice(0, 2), 1, ["one"]),
@@ -100,7 +100,7 @@ test("one command saves groups that live on different processes, and one on each
   expect(await snapshot("status", backup)).toMatch(/^1: .*manifest.json is invalid/);
 });
 
-test("an interrupted backup resumes, and saves a group again that has split meanwhile", async () => {
+test("an interrupted backup resumes, and saves a group again if it has split since", async () => {
   const { only, access, backup } = await smallCluster();
   const stop = new AbortController();
   const interrupted = saveClusterBackup(access, backup, {
@@ -148,7 +148,7 @@ test.each(["before", "after"])(
   },
 );
 
-test("a group without a majority fails the backup, unless it is left out or saved from a named process", async () => {
+test("a group without quorum fails the backup unless excluded or read from a named node", async () => {
   const { only, access, backup } = await smallCluster();
   const [, absent] = await addressesFor(2);
   await only.host.createGroup({ id: 9, members: [only.at, absent ?? only.at] });

@@ -1,4 +1,4 @@
-// What an operation plans for a group, also after an earlier one was interrupted.
+// The plan of an operation for one group, including after an interrupted operation.
 
 import { create } from "@bufbuild/protobuf";
 import { expect, test } from "vitest";
@@ -15,7 +15,7 @@ import {
 
 interface Situation {
   readonly leaderId?: bigint;
-  /** What node 3 reports of the group. */
+  /** Node 3's report on the group. */
   readonly third?: { state: GroupState; damaged?: boolean; voters?: bigint[]; bootstrapId?: bigint };
   /** The source and the target of a move that an earlier operation has recorded. */
   readonly recorded?: readonly [bigint, bigint];
@@ -70,7 +70,7 @@ test.each<[string, Situation, RegExp]>([
   ["1,2,4|", { recorded: [3n, 4n] }, /^$/],
   ["1,2,5|4", {}, /^$/],
   ["1,2,3|", { leaderId: 0n }, /^there is no leader/],
-])("replacing node 3 with node 4 in a group of %s is planned (case %#)", (members, situation, expected) => {
+])("plans replacing node 3 with node 4 in a group of %s (case %#)", (members, situation, expected) => {
   expect(planned({ type: "replace", id: 3n, newId: 4n, address: "h4:1" }, members, situation)).toMatch(
     expected,
   );
@@ -113,7 +113,7 @@ test.each<[string, string, Situation, string]>([
     { third: STALE },
     "delete the data of the removed replica on node 3",
   ],
-  ["keeps a replica that began differently", "1,2,4|", { third: { ...STALE, bootstrapId: 9n } }, ""],
+  ["keeps a replica with a different bootstrap id", "1,2,4|", { third: { ...STALE, bootstrapId: 9n } }, ""],
   ["keeps a replica that waits to be added", "1,2,4|", { third: { state: GroupState.RUNNING } }, ""],
 ])("rebalancing %s", (_, members, situation, expected) => {
   expect(planned({ type: "rebalance" }, members, situation)).toBe(expected);

@@ -1,5 +1,3 @@
-// The replica planner, by itself.
-
 import fc from "fast-check";
 import { expect, test } from "vitest";
 import {
@@ -47,7 +45,7 @@ test("new processes get exactly their share, with the fewest moves", () => {
   expect(planReplicas(active(5), groups)).toEqual([]);
 });
 
-test("a replica that no process can take is dropped, and groups with too few voters get more", () => {
+test("a replica with no target is dropped, and under-replicated groups gain voters", () => {
   const leaving: PlannedProcess[] = [...active(2), { id: 3n, state: "leaving" }];
   expect(planReplicas(leaving, onFirstThree(1))).toEqual([{ group: 1n, from: 3n, to: 0n, learner: false }]);
   const single = ids(4).map((id) => ({ id, voters: [1n] }));
@@ -82,7 +80,7 @@ const clusters = fc.integer({ min: 3, max: 8 }).chain((count) =>
   ),
 );
 
-test("any plan empties leaving processes, spares frozen ones, and keeps replicas where it can", () => {
+test("a plan drains leaving processes, skips frozen ones and keeps replicas if it can", () => {
   fc.assert(
     fc.property(clusters, fc.boolean(), ([labels, members], rebalance) => {
       const processes = labels.map(([zone, state], at) => ({ id: BigInt(at + 1), zone, state }));
@@ -110,7 +108,7 @@ test("any plan empties leaving processes, spares frozen ones, and keeps replicas
   );
 });
 
-test("rebalancing spreads voters over all zones, is even without zones, and leaves nothing for a second run", () => {
+test("rebalancing spreads voters over zones or else evenly, and is idempotent", () => {
   fc.assert(
     fc.property(clusters, fc.boolean(), ([labels, members], hasZones) => {
       const processes = active(labels.length, (id) => (hasZones ? (labels[Number(id) - 1]?.[0] ?? "") : ""));

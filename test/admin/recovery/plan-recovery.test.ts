@@ -67,11 +67,11 @@ const SEVEN = { voters: "1236789" };
 
 // The survivors are the nodes 1, 2 and so on. The nodes 6 to 9 are lost.
 test.each<[string, readonly Survivor[], string]>([
-  ["a group with a majority stays", [{ voters: "129" }, { voters: "129" }], "unchanged"],
+  ["a group with a majority is unchanged", [{ voters: "129" }, { voters: "129" }], "unchanged"],
   ["a voter that has not opened the group counts", [{ voters: "129" }, "missing"], "unchanged"],
   ["a damaged voter does not count", [{ voters: "129" }, "damaged"], "voters 1, as of 9"],
   ["a deleted voter does not count", [{ voters: "129" }, "deleted"], "voters 1, as of 9"],
-  ["half of the voters are no majority", [{ voters: "1289" }, { voters: "1289" }], "voters 12, as of 9"],
+  ["half of the voters are not a majority", [{ voters: "1289" }, { voters: "1289" }], "voters 12, as of 9"],
   [
     "an outdated membership does not fork a group that has a majority",
     [{ voters: "189" }, { voters: "239", index: 5n }, { voters: "239", index: 5n }],
@@ -113,7 +113,7 @@ test.each<[string, readonly Survivor[], string]>([
   ],
   ["a learner continues if no voter survives", [{ voters: "789", learners: "1" }], "voters 1, as of 9"],
   [
-    "a replica that began differently gets no vote",
+    "a replica with a different bootstrap id gets no vote",
     [
       { ...FIVE, last: [1n, 1n], bootstrapId: 4n },
       { ...FIVE, last: [1n, 1n], bootstrapId: 7n },

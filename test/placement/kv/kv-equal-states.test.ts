@@ -1,5 +1,5 @@
-// A store that was loaded from disk, from a snapshot or from a backup does with every further command what one does that
-// never stopped: the same answers, the same changes for watchers, the same states of before, and the same bytes in a snapshot.
+// A store loaded from disk, a snapshot or a backup behaves like one that never stopped: the same results, watch events, past
+// states and snapshot bytes.
 
 import { create, toJson } from "@bufbuild/protobuf";
 import fc from "fast-check";
@@ -29,13 +29,13 @@ import { authCommand, entriesAt, inChunks, snapshotBytes, temporaryFolder, told 
 
 const HISTORY = { maxRevisions: 12, maxBytes: 30_000 };
 
-/** Commands, how many entries of the log without one lie before each, and whether the store writes to disk behind it. */
+/** Generates commands, each with the number of empty log entries before it and whether a flush follows it. */
 const steps = (maxLength: number) =>
   fc.array(
     fc.record({
       command: randomCommand,
       gap: fc.constantFrom(0, 0, 0, 2),
-      /** `begin`: what follows is applied while it goes on. */
+      /** With `begin`, later commands are applied while the flush is in flight. */
       flush: fc.constantFrom(...Array<"no">(10).fill("no"), "begin", "finish"),
     }),
     {
@@ -51,7 +51,7 @@ function open(dir: string): Promise<KvStateMachine> {
 
 const hex = (bytes: Uint8Array) => Buffer.from(bytes).toString("hex");
 
-/** Returns every answer, as it is sent. */
+/** Returns every result in its wire encoding. */
 async function run(machine: KvStateMachine, part: Steps, revisionOf?: (known: bigint) => bigint) {
   const answers = [];
   for (const { command, gap, flush } of part) {
@@ -65,7 +65,7 @@ async function run(machine: KvStateMachine, part: Steps, revisionOf?: (known: bi
   return answers;
 }
 
-/** All that can be asked of a store, from a revision on. */
+/** Returns everything observable about a store from a revision on. */
 function viewOf(machine: KvStateMachine, since = 0n) {
   const { history, leases, revision, recordCount, sessionCount, compactedRevision, commandFormats } = machine;
   const { floor, revisions } = told(history);
@@ -80,7 +80,7 @@ function viewOf(machine: KvStateMachine, since = 0n) {
   return { from, changes, states, lives, counts, format: commandFormats.allowed };
 }
 
-test("a store goes on alike whether it never stopped, was opened again, or had a snapshot installed", async () => {
+test("a store behaves the same after a restart or a snapshot install", async () => {
   await fc.assert(
     fc.asyncProperty(steps(40), steps(40), async (before, after) => {
       const dirs = [1, 2, 3].map(() => temporaryFolder(onTestFinished));
@@ -93,12 +93,12 @@ test("a store goes on alike whether it never stopped, was opened again, or had a
         await stopped.close();
         reopened = await open(dirs[1] ?? "");
         const base = running.revision;
-        // A file that earlier versions may have to open again has no history.
+        // A file that older versions may have to reopen has no history.
         const known = running.commandFormats.allowed > 1 ? 0n : base;
         expect(viewOf(reopened, known)).toEqual(viewOf(running, known));
         const body = await snapshotBytes(running);
         expect(body.equals(await snapshotBytes(reopened))).toBe(true);
-        // What it had before must leave no trace.
+        // The earlier state must leave no trace.
         const old = [encodeGrantLease(9n, 1_000), encodeSet("old", Buffer.from("old"), { leaseId: 9n })];
         await installed.apply(
           [...old.entries()].map(([at, data]) => ({ index: BigInt(at + 1), term: 1n, data })),
@@ -122,7 +122,7 @@ test("a store goes on alike whether it never stopped, was opened again, or had a
   );
 });
 
-test("nothing is left of what a store had when it is cleared, or gets the state of another", async () => {
+test("clearing or restoring a store leaves nothing of its old state", async () => {
   const machines = await Promise.all([1, 2, 3].map(() => open(temporaryFolder(onTestFinished))));
   const [fresh, cleared, installed] = machines;
   if (!(fresh && cleared && installed)) throw new Error("none");
@@ -133,7 +133,7 @@ test("nothing is left of what a store had when it is cleared, or gets the state 
     encodeSet(name, Buffer.from(name), { leaseId: 9n, ...write }),
     authCommand({ case: "userAdd", value: { name } }),
   ];
-  // Also restored from a backup, and with a past that is forgotten.
+  // The old state also includes a restore from a backup and a compacted history.
   for (const machine of [cleared, installed]) {
     await applyNext(machine, encodeAllowFormat(NEWEST_COMMAND_FORMAT));
     for (const data of [...commands("old"), encodeCompact(1n)]) await applyNext(machine, data);
@@ -151,13 +151,13 @@ test("nothing is left of what a store had when it is cleared, or gets the state 
   expect(others).toEqual([expected, expected]);
 });
 
-test("a store that is restored from a backup goes on as the first one did, at revisions of its own", async () => {
+test("a store restored from a backup behaves the same, with shifted revisions", async () => {
   await fc.assert(
     fc.asyncProperty(steps(30), steps(30), async (before, after) => {
       const first = await open(temporaryFolder(onTestFinished));
       const restored = await open(temporaryFolder(onTestFinished));
       try {
-        // No lease that the store has numbered is one that the commands name.
+        // Keeps the lease ids that the store assigns apart from those that the commands name.
         await first.apply([], 3n);
         await run(first, before);
         const base = first.revision;
@@ -186,8 +186,8 @@ test("a store that is restored from a backup goes on as the first one did, at re
 });
 
 /**
- * Stores that were restored from a backup in which "a/1" was written at revision 1, under lease 7: one that was started again, one
- * that got its snapshot, and one that was restored from a backup of that.
+ * Returns stores restored from a backup in which "a/1" was written at revision 1 under lease 7: one that was restarted, one that
+ * received its snapshot, and one restored from a backup of the second.
  */
 async function restoredStores() {
   const dirs = [1, 2, 3, 4].map(() => temporaryFolder(onTestFinished));
@@ -217,7 +217,7 @@ async function applyNext(machine: KvStateMachine, data: Uint8Array) {
   return decodeResult(result);
 }
 
-test("where a restore has undone the revision that a condition names, all that is there counts as written since", async () => {
+test("all keys count as newer than a revision that a restore has undone", async () => {
   const range = { range: { case: "prefix" as const, value: "a/" } };
   for (const machine of await restoredStores()) {
     const deleteUnchanged = (ifUnchangedSince: bigint) =>
@@ -246,12 +246,12 @@ test("where a restore has undone the revision that a condition names, all that i
   }
 });
 
-test("who restores a backup of a restored store gets higher revisions than that one has given out", async () => {
+test("restoring a backup of a restored store raises the revision again", async () => {
   const [restored, , again] = await restoredStores();
   expect((again?.revision ?? 0n) - (restored?.revision ?? 0n)).toBeGreaterThan(1_000_000n);
 });
 
-test("who restores the same backup once more, and says so, begins as with a backup of each store that was made of it", async () => {
+test("restoredBefore gives the same body as a chain of restores", async () => {
   const [restored] = await restoredStores();
   if (restored === undefined) throw new Error("none");
   const backup = await snapshotBytes(restored);
@@ -268,7 +268,7 @@ test("who restores the same backup once more, and says so, begins as with a back
   }
 });
 
-test("whatever a store says of itself in a snapshot is still so after further commands, and after a restart", async () => {
+test("every field of the store's state survives further commands and a restart", async () => {
   const dir = temporaryFolder(onTestFinished);
   const machine = await open(dir);
   const set = (client: number, knownRevision = 0n) => {
@@ -289,7 +289,7 @@ test("whatever a store says of itself in a snapshot is still so after further co
     await applyNext(machine, data);
   }
   await applyNext(machine, encodeCompact(1n));
-  // The first client is forgotten.
+  // The first client's session expires.
   await machine.apply([], machine.appliedIndex + BigInt(MAX_SESSION_IDLE_ENTRIES));
   await applyNext(machine, set(2, machine.revision));
   await machine.restore(machine.appliedIndex, bodyForNewStore(inChunks(await snapshotBytes(machine), 500)));
@@ -301,7 +301,7 @@ test("whatever a store says of itself in a snapshot is still so after further co
   for await (const part of readSnapshot(inChunks(body, 500))) {
     if (part.kind === "header") told.push(...Object.keys(Object(toJson(KvStoreStateSchema, part.state))));
   }
-  // What is 0 or empty is left out: a new field has to get a value above. One is about files alone.
+  // Zero and empty fields are omitted, so a new field must be given a value above. `fileFormat` applies only to files.
   const fields = KvStoreStateSchema.fields.map(({ jsonName }) => jsonName);
   expect(told.sort()).toEqual(fields.filter((name) => name !== "fileFormat").sort());
   const again = await open(dir);
@@ -309,7 +309,7 @@ test("whatever a store says of itself in a snapshot is still so after further co
   expect((await snapshotBytes(again)).equals(body)).toBe(true);
 });
 
-test("leases that came with a backup are told apart, and no number of a lease that it lacks is given again", async () => {
+test("restored leases are marked, and new lease ids skip those that a backup may lack", async () => {
   for (const machine of await restoredStores()) {
     const { leaseId } = await applyNext(machine, encodeGrantLease(0n, 1_000));
     expect(leaseId).toBeGreaterThan(1_000_000n);
@@ -321,7 +321,7 @@ test("leases that came with a backup are told apart, and no number of a lease th
   }
 });
 
-test("sessions are forgotten in the same order, at the same entries, however often they are loaded from disk", () => {
+test("sessions expire identically, however often they are reloaded from disk", () => {
   const limits = { maxSessions: 4, maxBytes: 4_000, maxIdleEntries: 12, maxResults: 3 };
   const step = fc.record({
     client: fc.nat(6),

@@ -1,5 +1,5 @@
-// What a call does to which keys, as tokens and users with limits are judged by it: whatever tells of a key reads it, and whatever
-// decides over a key writes it, by itself or within a transaction. And every such call with keys that are too long.
+// The keys that each call reads and writes, by which restricted tokens and users are authorized. Revealing anything about a key
+// is a read, and controlling it is a write, both alone and in a transaction. Also makes each call with overlong keys.
 
 import {
   create,
@@ -54,7 +54,7 @@ const lease = {
   checkpointMs: undefined,
 };
 const usesOf = kvKeyUses({ get: (id) => (id === LEASE ? lease : undefined) });
-/** Of whoever ends a lease, keeps it or hangs a key on it. */
+/** The uses of a call that revokes a lease, renews it or attaches a key to it. */
 const HOLDS = ["write", "write held/1", "write held/2"];
 const bytes = (text: string) => Buffer.from(text);
 
@@ -72,7 +72,7 @@ function shown(method: DescMethod, request: Message): readonly string[] | undefi
     .sort();
 }
 
-/** The type of a table's rows: what `create` takes. */
+/** Types the rows of a table as arguments of `create`. */
 const of = <D extends DescMessage>(_: D, ...cases: readonly (readonly [MessageInitShape<D>, string[]])[]) =>
   cases;
 
@@ -82,7 +82,7 @@ const interval = { range: { case: "interval", value: { start: "a", end: "c" } } 
 const etcdRange = { key: bytes("a"), rangeEnd: bytes("c") };
 const place = { name: bytes("n"), key: bytes("n/1") };
 
-/** What is alone in a request, and in a transaction one of its operations: the same uses. */
+/** Operations that have the same uses as a request and as a step of a transaction. */
 const OWN_OPERATIONS = {
   set: of(
     own.set.input,
@@ -131,7 +131,7 @@ const ETCD_OPERATIONS = {
   ),
 } satisfies Record<NonNullable<RequestOp["request"]["case"]>, readonly Case[]>;
 
-/** By name, every call that opens or changes keys. */
+/** Every call that reads or changes keys, by name. */
 const CALLS: Readonly<Record<string, readonly Case[]>> = {
   "KvService/Get": OWN_OPERATIONS.get,
   "KvService/Exists": of(
@@ -143,7 +143,7 @@ const CALLS: Readonly<Record<string, readonly Case[]>> = {
   "KvService/Watch": of(own.watch.input, [{ range: prefix }, ["read a/..a0"]]),
   "KvService/Set": [
     ...OWN_OPERATIONS.set,
-    // Whether a condition holds tells what is there.
+    // The outcome of a condition reveals the key's state.
     ...of(
       own.set.input,
       [{ key: "k", condition: { case: "ifAbsent", value: true } }, ["write k", "read k"]],
@@ -211,7 +211,7 @@ const ETCD_TXNS = Object.entries(ETCD_OPERATIONS).flatMap(([kind, cases]) =>
   cases.map(([value]): Case => [{ success: [{ request: { case: kind, value } }] }, []]),
 );
 
-/** Each key, bound and name, which are all the text and bytes that a case here has. */
+/** Pads every key, bound and name. The cases contain no other strings or bytes. */
 function lengthened<T>(part: T, length: number, filling: Buffer): T;
 function lengthened(part: unknown, length: number, filling: Buffer): unknown {
   if (typeof part === "string") return part.padEnd(length, filling.toString());
@@ -232,12 +232,12 @@ function lengthened(part: unknown, length: number, filling: Buffer): unknown {
 const METHODS = new Map(
   [KvService, KV, Watch, Lease, Lock, Election]
     .flatMap((service): readonly DescMethod[] => service.methods)
-    // Forgets the past of all keys: it is closed to whoever has limits.
+    // Compaction removes the history of all keys, so restricted callers may not use it.
     .filter((method) => method !== KV.method.compact)
     .map((method) => [`${method.parent.name}/${method.name}`, method]),
 );
 
-test("the uses of every call are known", () => {
+test("the table covers every call", () => {
   expect(Object.keys(CALLS).sort()).toEqual([...METHODS.keys()].sort());
 });
 
@@ -247,7 +247,7 @@ test.each([...METHODS])("%s is authorized by all keys that it reads or writes", 
   }
 });
 
-test("whoever may make a call may have each of its steps done by the leader", async () => {
+test("a call's permissions cover every step that is forwarded to the leader", async () => {
   const { parts, transport } = await startMemoryNode(onTestFinished);
   const { clock, machine, node } = parts;
   const usesInStore = kvKeyUses(machine.leases);
@@ -284,7 +284,7 @@ test("whoever may make a call may have each of its steps done by the leader", as
     if (!isUnary(method)) continue;
     for (const [init] of CALLS[name] ?? []) {
       if (method.parent === Lock || method.parent === Election) {
-        // Nobody else is to be waited for, and an earlier call may have ended the lease.
+        // Removes other holders, so that the call does not block, and grants the lease again in case an earlier call revoked it.
         await callUnary(transport, KV.method.deleteRange, { key: bytes("n/"), rangeEnd: bytes("n0") }, {});
         await callUnary(transport, Lease.method.leaseGrant, { ID: LEASE, TTL: 60n }, {}).catch(
           () => undefined,
@@ -293,7 +293,7 @@ test("whoever may make a call may have each of its steps done by the leader", as
       const request = make(method.input, init);
       given = usesInStore(method, request) ?? [];
       refused.length = 0;
-      // Some are refused for what is in the store: after the steps that show it.
+      // Some calls are rejected because of the store's contents, but only after their steps have been recorded.
       await callUnary(asked, method, request, {}).catch(() => undefined);
       expect([name, init, refused]).toEqual([name, init, []]);
     }
@@ -301,7 +301,7 @@ test("whoever may make a call may have each of its steps done by the leader", as
   expect([...steps]).toEqual(expect.arrayContaining(["Set", "Put", "Txn", "GrantLease", "DeleteRange"]));
 });
 
-test("no call ends the node or fails in it, however long its keys and bounds are, and whatever bytes are in them", async () => {
+test("long or binary keys and bounds never cause a crash or an internal error", async () => {
   const { transport } = await startMemoryNode(onTestFinished);
   const [kv, leases] = [createClient(KV, transport), createClient(Lease, transport)];
   const failures: unknown[] = [];
@@ -313,7 +313,7 @@ test("no call ends the node or fails in it, however long its keys and bounds are
         [1_978, Buffer.of(0xff)],
         [4_097, bytes("\u{1f600}")],
       ] as const) {
-        // Nobody is to be waited for, and an earlier call may have ended the lease.
+        // Removes all holders, so that the call does not block, and grants the lease again in case an earlier call revoked it.
         await soon(kv.deleteRange({ key: Buffer.of(0), rangeEnd: Buffer.of(0) }));
         await soon(leases.leaseGrant({ ID: LEASE, TTL: 60n }).catch(() => {}));
         const request = make(method.input, lengthened(init, length, filling));
@@ -327,7 +327,7 @@ test("no call ends the node or fails in it, however long its keys and bounds are
 
 const REFUSALS: readonly Code[] = [Code.InvalidArgument, Code.NotFound, Code.FailedPrecondition];
 
-/** Undefined: the call is answered, or goes on. */
+/** Returns the call's error code, or undefined if it succeeds or is still running. */
 async function codeOf(transport: Transport, method: DescMethod, request: Message): Promise<Code | undefined> {
   const leaving = new AbortController();
   const requests = async function* () {
@@ -354,7 +354,7 @@ function isStreaming(method: DescMethod): method is DescMethodStreaming {
   return !isUnary(method);
 }
 
-/** Whether who may do the one may do the other. */
+/** Returns whether permission for the first use implies permission for the second. */
 function covers(open: SpanUse, { span, leasedKeys, isWrite }: SpanUse): boolean {
   if (open.isWrite !== isWrite) return false;
   if (leasedKeys !== undefined)
@@ -365,7 +365,7 @@ function covers(open: SpanUse, { span, leasedKeys, isWrite }: SpanUse): boolean 
   return end === undefined || (span.end !== undefined && Buffer.compare(span.end, end) <= 0);
 }
 
-test("an operation of a transaction is authorized as it is by itself, on either branch and however deep", () => {
+test("an operation needs the same permissions in any branch of any nested transaction", () => {
   const branches = (operation: Message) => [{ success: [operation] }, { failure: [operation] }];
   for (const [name, cases] of Object.entries(OWN_OPERATIONS)) {
     for (const [value, uses] of cases) {
@@ -389,7 +389,7 @@ test("an operation of a transaction is authorized as it is by itself, on either 
   }
 });
 
-test("a lease whose id is negative in etcd's API is authorized by its keys, too", () => {
+test("a lease with a negative etcd id is authorized by its keys too", () => {
   const uses = kvKeyUses({ get: (id) => (id === 2n ** 64n - 1n ? lease : undefined) });
   const { leaseRevoke } = Lease.method;
   const keys = uses(leaseRevoke, create(leaseRevoke.input, { ID: -1n }))?.flatMap(({ leasedKeys = [] }) => [
@@ -410,7 +410,7 @@ test("a token may use a lease whose keys are spread over its prefixes", () => {
   ]);
 });
 
-test("of etcd's other calls, those that only tell how nodes are, and where, are open to whoever has limits", () => {
+test("of etcd's other calls, restricted callers may use only MemberList, Status, Alarm", () => {
   const others = [KV.method.compact, ...Cluster.methods, ...Maintenance.methods];
   const open = others.flatMap((method) => {
     const uses = shown(method, create(method.input));
@@ -419,13 +419,13 @@ test("of etcd's other calls, those that only tell how nodes are, and where, are 
   expect(Object.fromEntries(open)).toEqual({ MemberList: [], Status: [], Alarm: [] });
 });
 
-test("the name of a lock is checked by its bytes, also if it is no text", () => {
+test("a lock name is checked by its bytes, even if it is not UTF-8", () => {
   const [use] = usesOf(Lock.method.lock, create(Lock.method.lock.input, { name: Buffer.of(0xff) })) ?? [];
   expect(use?.span).toMatchObject({ start: Buffer.of(0xff, 0x2f), end: Buffer.of(0xff, 0x30) });
   expect(use?.isWithin("\ufffd")).toBe(false);
 });
 
-test("a key of etcd's is checked by its bytes, in every call that names one", () => {
+test("an etcd key is checked by its bytes in every call that names one", () => {
   const key = Buffer.of(0xff);
   for (const [method, init] of [
     [KV.method.put, { key }],
@@ -438,12 +438,12 @@ test("a key of etcd's is checked by its bytes, in every call that names one", ()
   }
 });
 
-test("what changes the store and no key is within every prefix", () => {
+test("a write that touches no key is within every prefix", () => {
   const [use] = usesOf(own.grantLease, create(own.grantLease.input)) ?? [];
   expect(use?.isWithin("mine/")).toBe(true);
 });
 
-test("a call is within a prefix if no key that it may concern begins otherwise", () => {
+test("a call is within a prefix only if every key that it may touch has that prefix", () => {
   const letters = ["a", "b", "c", "d"];
   const keys = letters.flatMap((a) => [
     a,

@@ -4,18 +4,18 @@ import { expect, test } from "vitest";
 import { keyBytes, keyText } from "../../../src/placement/kv/kv-key.js";
 import { propertyRuns } from "../../support/property.js";
 
-test("text stays text", () => {
+test("valid UTF-8 converts unchanged", () => {
   for (const text of ["", "a", "grüße/€/𝄞", "\u{1f480}", "\u0000", "ü".repeat(5_000)]) {
     expect(keyText(Buffer.from(text))).toBe(text);
     expect(keyBytes(text)).toEqual(Buffer.from(text));
   }
 });
 
-test("any bytes come back as they were, and no two keys have the same text", () => {
+test("any bytes round-trip, and distinct keys have distinct text", () => {
   const pieces = fc.oneof(
     fc.uint8Array({ maxLength: 4 }),
     fc.string({ unit: "binary", maxLength: 3 }).map((text) => Uint8Array.from(Buffer.from(text))),
-    // A character cut short, one too long, a surrogate in UTF-8, bytes that never occur.
+    // A truncated character, an overlong encoding, an encoded surrogate, and bytes that are never valid.
     fc
       .constantFrom([0xe2, 0x82], [0xc0, 0x80], [0xed, 0xb2, 0x80], [0xff, 0xfe])
       .map((bytes) => Uint8Array.from(bytes)),
@@ -42,7 +42,7 @@ test("bytes are decoded as text exactly where they are valid UTF-8", () => {
   }
 });
 
-test("text beside bytes that are none stays text, so that its prefixes find the key", () => {
+test("text next to invalid bytes stays text, so that prefixes still match", () => {
   const [text, stray] = ["aü€\ue000\uffff𝄞\u{10ffff}", Buffer.of(0xff)];
   const key = Buffer.concat([Buffer.from(text), stray, Buffer.from(text)]);
   expect(keyText(key)).toBe(`${text}${keyText(stray)}${text}`);

@@ -1,5 +1,3 @@
-// Every number that the store adds to a scrape is the one that its name says.
-
 import { statSync } from "node:fs";
 import { join } from "node:path";
 import { create } from "@bufbuild/protobuf";
@@ -12,7 +10,7 @@ import { KvStateMachine } from "../../../src/placement/kv/kv-state-machine.js";
 import { PrometheusText } from "../../../src/services/monitoring/prometheus-text.js";
 import { applyAll, setCommand, temporaryFolder } from "./support.js";
 
-test("a scrape tells how the store is", async () => {
+test("a scrape reports the correct value for each store metric", async () => {
   const dir = temporaryFolder(onTestFinished);
   const machine = await KvStateMachine.open({ dir, flushDelayMs: 3_600_000, history: { maxRevisions: 4 } });
   onTestFinished(() => machine.close());

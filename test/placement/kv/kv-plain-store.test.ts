@@ -1,4 +1,4 @@
-// Whatever commands come, the store answers them, and is afterwards, as a copy of all entries for every revision would be.
+// Compares the store's results and state, for random commands, with a model that copies all entries at every revision.
 
 import { create, fromBinary, toBinary, toJson } from "@bufbuild/protobuf";
 import fc from "fast-check";
@@ -24,11 +24,11 @@ const isNested = ({ command: { case: kind, value } }: KvCommand) =>
 function shown(entry: PlainEntry | undefined): string {
   if (entry === undefined) return "nothing";
   const { value, createRevision, modRevision, version, leaseId } = entry;
-  // All bytes of a value are alike.
+  // All bytes of a value are equal.
   return `${createRevision} ${modRevision} ${version} ${leaseId} ${value.length} ${value[0]} ${value.at(-1)}`;
 }
 
-/** What watchers hear of a revision: of a key that is written and deleted again, nothing has to come. */
+/** Returns the net watch events of a revision. A key that is written and deleted within it needs no event. */
 function told({ history }: KvState, revision: bigint): string[] {
   const net = new Map<string, readonly [string, string]>();
   for (const { key, previous, record } of eventsAt(history, revision)) {
@@ -46,7 +46,7 @@ function changes(former: State = new Map(), state: State): string[] {
     .sort();
 }
 
-test("every command has the answer, and every revision the entries, of a plain list", () => {
+test("every result and every revision matches a plain model", () => {
   const step = fc.record({ command: randomCommand, term: fc.constantFrom(1n, 1n, 1n, 2n) });
   fc.assert(
     fc.property(fc.array(step, { maxLength: 60, size: "max" }), (steps) => {
@@ -62,7 +62,7 @@ test("every command has the answer, and every revision the entries, of a plain l
         const answer = apply(data, term);
         const result = fromBinary(KvResultSchema, answer);
         const { rejected } = result;
-        // Which keys transactions within others may write is not known there.
+        // The model does not know which keys nested transactions may write.
         if (rejected.includes("duplicate key") && isNested(command)) continue;
         const expected = plain.apply(command, index, term);
         if (expected.rejected !== undefined && rejected !== "") expected.rejected = rejected;
@@ -97,7 +97,7 @@ test("every command has the answer, and every revision the entries, of a plain l
         expect(page.entries.map((entry) => `${hex(entry.key)} ${shown(entry)}`)).toEqual(
           [...entries].sort(([a], [b]) => (a < b ? -1 : 1)).map(([key, entry]) => `${key} ${shown(entry)}`),
         );
-        // What the compacted revision replaced is gone.
+        // The values that the compacted revision replaced are gone.
         if (revision > plain.compactedRevision)
           expect(told(state, revision)).toEqual(changes(plain.states[at - 1], entries));
       }

@@ -1,4 +1,4 @@
-// KvService on a node that always leads, without log, disk and network: what it takes and refuses, and what is left afterwards.
+// KvService on a node that always leads, without log, disk or network: validation, responses and the resulting state.
 
 import type { CallOptions } from "@connectrpc/connect";
 import { expect, test } from "vitest";
@@ -32,7 +32,7 @@ const setOf = (length: number) => ({
   operation: { case: "set" as const, value: { key: "k", value: bytes(length) } },
 });
 
-/** What is just within a limit, what is just beyond it, and what is said then. */
+/** For each limit: a size just within it, one just beyond it, and the reason of the error. */
 const LIMITS: Readonly<
   Record<
     string,
@@ -117,7 +117,7 @@ const LIMITS: Readonly<
 const JUDGED_IN_THE_LOG = ["client id", "longer client id", "first write of a client", "finished writes"];
 
 test.each(Object.entries(LIMITS))(
-  "what is allowed is taken up to its limit: %s",
+  "accepts a request at the limit and rejects one beyond it: %s",
   async (name, [ask, within, beyond, reason = "invalidArgument"]) => {
     const { client, state, apply, seen } = startService();
     apply(encodeAllowFormat(NEWEST_COMMAND_FORMAT));
@@ -132,7 +132,7 @@ test.each(Object.entries(LIMITS))(
   },
 );
 
-test("a value may have 1.5 MiB, unless the service is told otherwise", async () => {
+test("values are limited to 1.5 MiB by default", async () => {
   const { client } = startService({ maxValueBytes: undefined });
   expect(await outcomeOf(client.set({ key: "k", value: bytes(1_572_864) }))).toBe("ok");
   expect(await outcomeOf(client.set({ key: "k", value: bytes(1_572_865) }))).toBe("tooLarge");
@@ -141,7 +141,7 @@ test("a value may have 1.5 MiB, unless the service is told otherwise", async () 
 const write = { value: bytes(1), writeId: { clientId: bytes(16), sequence: 1n } };
 const remove = { operation: { case: "delete" as const, value: { key: "k" } } };
 
-/** Every call that writes, and whether it only makes room. */
+/** Every write call, and whether it only frees space. */
 const WRITES: Readonly<
   Record<
     string,
@@ -165,7 +165,7 @@ const WRITES: Readonly<
 };
 
 test.each(Object.entries(WRITES))(
-  "a write with an id is sent again when nobody knows what became of it, others are not: %s",
+  "a write with an unknown outcome is retried only if it has an id: %s",
   async (_, [ask, essential]) => {
     const { transport, state, apply, seen } = startService();
     const { client } = startService({}, transport);
@@ -178,7 +178,7 @@ test.each(Object.entries(WRITES))(
     expect(seen.essential).toEqual([essential, essential]);
     const { revision, leases } = state;
     const count = leases.count;
-    // What it did is known, and not done again.
+    // A repeat returns the stored result and is not applied again.
     expect(await ask(client, { writeId: write.writeId })).toEqual(answer);
     expect([state.revision, leases.count]).toEqual([revision, count]);
     seen.losesAnswers = 1;
@@ -186,7 +186,7 @@ test.each(Object.entries(WRITES))(
   },
 );
 
-/** Every call that is answered once. */
+/** Every unary call. */
 const CALLS: Readonly<
   Record<Exclude<keyof Client, "watch">, (client: Client, call: CallOptions) => Promise<unknown>>
 > = {
@@ -203,7 +203,7 @@ const CALLS: Readonly<
   leases: (client, call) => client.leases({}, call),
 };
 
-test.each(Object.entries(CALLS))("the node is given the time that its caller has: %s", async (_, ask) => {
+test.each(Object.entries(CALLS))("the caller's deadline is passed to the node: %s", async (_, ask) => {
   const leader = startService({ formats: { require: async () => {} } });
   const follower = startService({}, leader.transport);
   await leader.client.grantLease({ leaseId: 1n, ttlMs: 1_000 });
@@ -216,7 +216,7 @@ test.each(Object.entries(CALLS))("the node is given the time that its caller has
 });
 
 test.each(["keepLease", "leases"] as const)(
-  "what does no harm twice is sent again without an id when nobody knows what became of it: %s",
+  "an idempotent call with an unknown outcome is retried without an id: %s",
   async (name) => {
     const { transport, seen } = startService();
     const { client } = startService({}, transport);
@@ -229,7 +229,7 @@ test.each(["keepLease", "leases"] as const)(
   },
 );
 
-test.each(["get", "exists", "range"] as const)("%s is as fresh as it is asked to be", async (name) => {
+test.each(["get", "exists", "range"] as const)("%s honours the requested consistency", async (name) => {
   const { client, apply, seen, asked } = startService();
   seen.catchUp = () => apply(encodeSet("k", bytes(1)));
   const read = async (consistency: ReadConsistency, maxStalenessMs = 0) =>
@@ -241,14 +241,14 @@ test.each(["get", "exists", "range"] as const)("%s is as fresh as it is asked to
   expect(asked).toMatchObject([{ lease: false }, { lease: true }, { maxStalenessMs: 7 }]);
 });
 
-test("a page of a revision that this node has is given without asking the leader, where any state would do", async () => {
+test("a serializable read at a revision that the node has does not ask the leader", async () => {
   const { client, apply, asked } = startService();
   apply(encodeSet("a", bytes(1)));
   await client.range({ range: ALL, revision: 1n, consistency: ReadConsistency.SERIALIZABLE });
   expect(asked).toEqual([]);
 });
 
-test("every answer tells all that the store knows of it", async () => {
+test("responses include all fields of the store's result", async () => {
   const { client, apply } = startService();
   apply(encodeAllowFormat(NEWEST_COMMAND_FORMAT));
   for (const key of ["a", "b", "k", "k"]) await client.set({ key });
@@ -281,7 +281,7 @@ test.each([
   ["no comparison", [], "answerLost"],
   ["a comparison", [{ key: "k", target: { case: "exists" as const, value: true } }], "txnAnswerLost"],
 ])(
-  "a transaction with %s whose answer was too long to keep tells what is still known",
+  "a repeated transaction with %s reports that its large result was not kept",
   async (_, compare, reason) => {
     const { client } = startService();
     await client.set({ key: "k", value: bytes(MAX_VALUE_BYTES) });
@@ -291,7 +291,7 @@ test.each([
   },
 );
 
-test("the ranges of a transaction are cut to what an answer holds", async () => {
+test("ranges in a transaction are truncated to fit the response", async () => {
   const { client, apply } = startService();
   for (const key of ["a", "b"]) apply(encodeSet(key, bytes(2_100_000)));
   const { results } = await client.txn({
@@ -302,7 +302,7 @@ test("the ranges of a transaction are cut to what an answer holds", async () => 
   ).toEqual([[1, true]]);
 });
 
-test("a condition holds for the key as it is", async () => {
+test("conditions are evaluated against the key's current state", async () => {
   const { client } = startService();
   const ifAbsent = (value: boolean) => client.set({ key: "k", condition: { case: "ifAbsent", value } });
   const ifAt = (value: bigint) => client.set({ key: "k", condition: { case: "ifModRevision", value } });
@@ -323,7 +323,7 @@ test("a condition holds for the key as it is", async () => {
   expect(await client.exists({ key: "k" })).toMatchObject({ exists: false, revision: 4n });
 });
 
-test("a condition of revision 0 is one: nothing that exists is deleted by it", async () => {
+test("a condition on revision 0 is enforced and deletes no existing key", async () => {
   const { client, apply } = startService();
   apply(encodeAllowFormat(NEWEST_COMMAND_FORMAT));
   await client.set({ key: "k" });
@@ -331,7 +331,7 @@ test("a condition of revision 0 is one: nothing that exists is deleted by it", a
   expect(await client.deleteRange({ range: ALL, ifUnchangedSince: 0n })).toMatchObject({ refused: true });
 });
 
-test("the revision can be had without a word about any key", async () => {
+test("revisionOnly returns the revision and reveals nothing about the key", async () => {
   const { client } = startService();
   await client.set({ key: "k" });
   for (const key of ["k", ""]) {
@@ -339,7 +339,7 @@ test("the revision can be had without a word about any key", async () => {
   }
 });
 
-test("a transaction that is sent again has its first answer, whatever the other list would read by now", async () => {
+test("a retried transaction gets its first result, even if the other branch is too large", async () => {
   const { client, seen } = startService({ maxValueBytes: 2 ** 21 });
   const keys = ["a", "b", "c"];
   for (const key of keys) await client.set({ key, value: bytes(2 ** 21) });
@@ -357,7 +357,7 @@ test("a transaction that is sent again has its first answer, whatever the other 
   expect(await outcomeOf(client.txn({ success: [setOf(1), ...failure] })), "without an id").toBe("tooLarge");
 });
 
-test("leases are listed by id, in pages, with as many keys as are asked for", async () => {
+test("leases are listed by id, in pages, with the requested number of keys", async () => {
   const { client, clock } = startService();
   for (const leaseId of [3n, 1n, 2n]) await client.grantLease({ leaseId, ttlMs: 5_000 });
   for (const key of ["b", "a", "c"]) await client.set({ key, leaseId: 2n });
@@ -392,7 +392,7 @@ test("leases are listed by id, in pages, with as many keys as are asked for", as
   expect((await client.range({ range: ALL })).entries).toEqual([]);
 });
 
-test("pages of leases follow each other by the numbers of their ids, however high", async () => {
+test("lease pages are in numeric id order, even for large ids", async () => {
   const { client } = startService();
   const ids = [9n, 10n, 2n ** 53n, 2n ** 53n + 1n, 2n ** 64n - 1n];
   for (const leaseId of ids.toReversed()) await client.grantLease({ leaseId, ttlMs: 5_000 });
@@ -402,7 +402,7 @@ test("pages of leases follow each other by the numbers of their ids, however hig
   expect(pages.map(({ leases }) => leases[0]?.leaseId)).toEqual([...ids, undefined]);
 });
 
-test("of the keys of a lease a hundred are shown at most, and all are counted", async () => {
+test("a lease listing shows at most 100 keys, but counts all", async () => {
   const { client } = startService();
   await client.grantLease({ leaseId: 1n, ttlMs: 5_000 });
   const success = Array.from({ length: 101 }, (_, at) => ({
@@ -420,7 +420,7 @@ test("of the keys of a lease a hundred are shown at most, and all are counted", 
   }
 });
 
-test("a watch has one of so many places, and leaves it however it ends", async () => {
+test("a watch takes one of maxWatches slots and frees it however it ends", async () => {
   const { client, state, clock } = startService({ maxWatches: 2 });
   const idle = clock.timerCount;
   const watch = (fromRevision = 0n, signal?: AbortSignal) =>
@@ -435,12 +435,12 @@ test("a watch has one of so many places, and leaves it however it ends", async (
     leaving.abort();
     await Promise.all(ends);
     await expect.poll(() => [state.history.listeners, clock.timerCount]).toEqual([0, idle]);
-    // Refused after it had its place.
+    // These watches are rejected after they have taken a slot.
     for (let wrong = 0; wrong < 3; wrong += 1) expect(await outcomeOf(watch(9n).next())).toBe("compacted");
   }
 });
 
-test("what another node has told of is waited for, also where any state would do", async () => {
+test("a node catches up to a revision from another node, even for a serializable read", async () => {
   const { client, apply, seen } = startService();
   apply(encodeSet("a", bytes(1)));
   seen.catchUp = () => {
@@ -458,7 +458,7 @@ test("what another node has told of is waited for, also where any state would do
   expect(await firstOf(client.watch({ range: ALL, fromRevision: 4n }))).toMatchObject({ revision: 3n });
 });
 
-test("what earlier versions cannot read is written once all members can", async () => {
+test("commands in a newer format are written only once all members support it", async () => {
   const asked: number[] = [];
   const require = async (format: number) => void asked.push(format);
   const { client } = startService({ formats: { require } });
@@ -476,7 +476,7 @@ test("what earlier versions cannot read is written once all members can", async 
   expect(await outcomeOf(alone.client.deleteRange({ range: ALL }))).toBe("ok");
 });
 
-test("a node that has stopped counts the time of no lease", async () => {
+test("a stopped node has no lease timer", async () => {
   const { clock, seen } = startService();
   expect(clock.timerCount).toBe(1);
   seen.stop();

@@ -1,5 +1,5 @@
-// Writes that take effect once: a command that stands in the log several times is applied the first time, whatever
-// comes between, over restarts and snapshots; what is remembered is bounded, and what was forgotten is refused.
+// Exactly-once writes: a command that appears in the log several times is applied only the first time, across other writes,
+// restarts and snapshots. Sessions are bounded, and writes of an evicted session are rejected.
 
 import { create, fromBinary } from "@bufbuild/protobuf";
 import fc from "fast-check";
@@ -42,7 +42,7 @@ function writeId(
   return create(WriteIdSchema, { clientId, sequence, finishedBelow: 1n, ...rest });
 }
 
-/** Applies commands one by one, as entries that follow what is applied. */
+/** Applies the commands as the next log entries. */
 async function applyNext(machine: KvStateMachine, ...commands: Uint8Array[]) {
   const first = machine.appliedIndex + 1n;
   const entries = commands.map((data, at) => ({ index: first + BigInt(at), term: 1n, data }));
@@ -54,8 +54,8 @@ function set(key: string, value: string, id?: WriteId): Uint8Array {
   return encodeSet(key, Buffer.from(value), { writeId: id });
 }
 
-describe("a write that is in the log twice", () => {
-  test("is applied once: the second gets the first result, and does not undo what came between", async () => {
+describe("duplicate writes", () => {
+  test("a duplicate gets the first result and does not undo later writes", async () => {
     const { machine } = await openMachine();
     const id = writeId(1, 1n);
     const [first, between, second] = await applyNext(
@@ -69,7 +69,7 @@ describe("a write that is in the log twice", () => {
     expect(textOf(machine, "k")).toBe("yours");
   });
 
-  test("gets the first answer also where a second would have come to another: deletes, conditions, transactions", async () => {
+  test("duplicate deletes, conditional writes and transactions get the first result", async () => {
     const { machine } = await openMachine();
     await applyNext(machine, set("a", "1"), set("b", "1"));
     const txn: TxnRequest = create(TxnRequestSchema, {
@@ -96,7 +96,7 @@ describe("a write that is in the log twice", () => {
     expect(machine.revision).toBe(revision);
   });
 
-  test("is still known after a restart, and on a node that was brought up by a snapshot", async () => {
+  test("a duplicate is detected after a restart and after a snapshot restore", async () => {
     const { machine, dir } = await openMachine();
     const id = writeId(1, 7n);
     const [first] = await applyNext(machine, set("k", "1", id), set("k", "2"));
@@ -113,7 +113,7 @@ describe("a write that is in the log twice", () => {
     expect((await snapshotBytes(restored)).equals(await snapshotBytes(reopened))).toBe(true);
   });
 
-  test("is refused when it comes after its client has moved on: its answer is not kept", async () => {
+  test("a duplicate is rejected once its client has marked it finished", async () => {
     const { machine } = await openMachine();
     const late = set("k", "late", writeId(1, 1n));
     const [, , again] = await applyNext(
@@ -126,12 +126,12 @@ describe("a write that is in the log twice", () => {
     expect(textOf(machine, "k")).toBe("next");
   });
 
-  test("is refused when its client was forgotten in between, and has written something else since", async () => {
+  test("a duplicate is rejected if its session expired and was recreated since", async () => {
     const { machine, dir } = await openMachine();
     await applyNext(machine, encodeAllowFormat(NEWEST_COMMAND_FORMAT));
     const write = set("k", "mine", writeId(1, 1n));
     await applyNext(machine, write, set("k", "yours"));
-    // As if so much had been written by others.
+    // Simulates that many writes by other clients.
     await machine.apply([], machine.appliedIndex + BigInt(MAX_SESSION_IDLE_ENTRIES));
     const next = { knownRevision: machine.revision };
     const [other] = await applyNext(machine, set("other", "1", writeId(1, 2n, next)));
@@ -143,7 +143,7 @@ describe("a write that is in the log twice", () => {
     expect([later?.sessionProblem, textOf(reopened, "other")]).toEqual([SessionProblem.NONE, "2"]);
   });
 
-  test("does what it does on members of earlier versions as long as there may be some", async () => {
+  test("under the older format, a duplicate from a recreated session is applied again", async () => {
     const { machine } = await openMachine();
     await applyNext(machine, encodeAllowFormat(LINKED_SESSIONS - 1));
     const write = set("k", "mine", writeId(1, 1n));
@@ -153,7 +153,7 @@ describe("a write that is in the log twice", () => {
     expect(textOf(machine, "k")).toBe("mine");
   });
 
-  test("whose answer is too large to keep is known to have been applied", async () => {
+  test("a duplicate whose result was too large to keep is still not applied", async () => {
     const { machine } = await openMachine();
     await applyNext(machine, set("large", "x".repeat(20_000)));
     const command = encodeTxn(
@@ -171,7 +171,7 @@ describe("a write that is in the log twice", () => {
     expect(machine.get("k")?.version).toBe(1n);
   });
 
-  test("under a number that makes no sense is rejected and changes nothing", async () => {
+  test("an invalid write id is rejected and changes nothing", async () => {
     const { machine } = await openMachine();
     const results = await applyNext(
       machine,
@@ -189,10 +189,10 @@ describe("a write that is in the log twice", () => {
   });
 });
 
-describe("what is remembered", () => {
+describe("session limits", () => {
   const result = Buffer.from("result");
 
-  test("is limited in clients: the one that was used longest ago is forgotten, and refused unless it knows newer", () => {
+  test("evicts the least recently used session, and rejects writes that may belong to it", () => {
     const sessions = new KvSessions({ maxSessions: 2 });
     sessions.record(writeId(1, 1n), 1n, 10n, result);
     sessions.record(writeId(2, 1n), 2n, 11n, result);
@@ -202,12 +202,12 @@ describe("what is remembered", () => {
     expect(sessions.admit(writeId(1, 1n)).kind).toBe("known");
     expect(sessions.forgottenRevision).toBe(11n);
     expect(sessions.admit(writeId(2, 1n)).kind).toBe("expired");
-    // It has seen revision 11 before its first attempt, so what was forgotten cannot be that attempt.
+    // The client saw revision 11 before its first attempt, so the evicted session cannot include that attempt.
     expect(sessions.admit(writeId(2, 2n, { knownRevision: 11n })).kind).toBe("new");
     expect(sessions.admit(writeId(9, 1n, { knownRevision: 10n })).kind).toBe("expired");
   });
 
-  test("is limited in bytes and in results of one client", () => {
+  test("limits the total bytes and the results per client", () => {
     const sessions = new KvSessions({ maxBytes: 5_000, maxResults: 3 });
     for (let client = 1; client <= 20; client += 1) {
       sessions.record(writeId(client, 1n), BigInt(client), 1n, Buffer.alloc(500));
@@ -222,18 +222,18 @@ describe("what is remembered", () => {
     expect(kinds).toEqual(["expired", "expired", "known", "known", "known", "new"]);
   });
 
-  test("loses the lowest number first, in whatever order the writes came, and follows a leap at once", () => {
+  test("drops the lowest sequence first, and handles a large jump at once", () => {
     const sessions = new KvSessions({ maxResults: 3 });
     for (const sequence of [3n, 1n, 4n, 2n]) sessions.record(writeId(1, sequence), 1n, 1n, result);
     const kinds = () => [1n, 2n, 3n, 4n].map((sequence) => sessions.admit(writeId(1, sequence)).kind);
     expect(kinds()).toEqual(["expired", "known", "known", "known"]);
-    // No node could count that far.
+    // No node could iterate up to this number.
     const far = 2n ** 63n;
     sessions.record(writeId(1, far, { finishedBelow: far }), 2n, 2n, result);
     expect(new Set(kinds())).toEqual(new Set(["expired"]));
   });
 
-  test("is what the client has not finished, in whatever steps it moves on", () => {
+  test("keeps exactly the results that the client has not finished", () => {
     const step = fc.record({ skipped: fc.nat(5), open: fc.nat(12) });
     fc.assert(
       fc.property(fc.array(step, { maxLength: 30 }), (steps) => {
@@ -256,7 +256,7 @@ describe("what is remembered", () => {
     );
   });
 
-  test("is counted the same after it was loaded from disk: every node must forget at the same entry", () => {
+  test("counts the same bytes after a reload, so that all nodes evict alike", () => {
     const sessions = new KvSessions();
     for (let step = 1n; step <= 20n; step += 1n) {
       sessions.record(writeId(Number(step % 4n), step), step, step, Buffer.alloc(Number(step) * 10));
@@ -267,7 +267,7 @@ describe("what is remembered", () => {
     expect([loaded.count, loaded.bytes, loaded.forgottenRevision]).toEqual([4, sessions.bytes, 3n]);
   });
 
-  test("is forgotten in the same order on a node that a snapshot brought up, whoever wrote there last", () => {
+  test("evicts in the same order after a snapshot restore, whatever the earlier state", () => {
     const source = new KvSessions();
     for (const client of [1, 2, 3]) {
       source.record(writeId(client, 1n), BigInt(client), BigInt(client), Buffer.alloc(0));
@@ -289,7 +289,7 @@ describe("what is remembered", () => {
     ]);
   });
 
-  test("is forgotten at the same entry on a node that a snapshot brought up, whatever it knew before", () => {
+  test("expires at the same index after a snapshot restore, whatever the earlier state", () => {
     const source = new KvSessions();
     source.record(writeId(1, 1n), 95n, 95n, Buffer.alloc(0));
     const bodies = source.takeDirty().map(({ body }) => body ?? new Uint8Array());
@@ -306,7 +306,7 @@ describe("what is remembered", () => {
     }
   });
 
-  test("is limited in time, which is counted in entries of the log", () => {
+  test("expires a session after a number of idle log entries", () => {
     const sessions = new KvSessions({ maxIdleEntries: 100 });
     sessions.record(writeId(1, 1n), 5n, 1n, result);
     sessions.expire(105n);
@@ -316,11 +316,11 @@ describe("what is remembered", () => {
   });
 });
 
-test("clients are told apart by every byte of their ids, which are kept as they came", () => {
+test("client ids are compared by every byte and stored unchanged", () => {
   const sessions = new KvSessions();
   const idOf = (last: number) => Uint8Array.from({ length: 16 }, (_, at) => (at === 15 ? last : 0xff));
   const lasts = [0x00, 0x80, 0xfe, 0xff];
-  // Ids are parts of the log's entries, whose memory is not the store's.
+  // Ids are views into log entries, whose memory the store does not own.
   const entry = new Uint8Array(20);
   for (const last of lasts) {
     entry.set(idOf(last), 2);
@@ -335,7 +335,7 @@ test("clients are told apart by every byte of their ids, which are kept as they 
   expect(written).toEqual(lasts.map((last) => ({ id: idOf(last), clientId: idOf(last) })));
 });
 
-test("the disk is told once of each session that has changed or gone, and of none that a snapshot has replaced", () => {
+test("takeDirty reports each changed or removed session once, and none after a load", () => {
   const sessions = new KvSessions({ maxSessions: 2 });
   const record = (client: number) =>
     sessions.record(writeId(client, 1n), BigInt(client), 1n, new Uint8Array());
@@ -350,7 +350,7 @@ test("the disk is told once of each session that has changed or gone, and of non
   expect(changes()).toEqual([]);
 });
 
-test("all sessions that are idle for too long go at once, and the revision up to which some were forgotten never falls", () => {
+test("all idle sessions expire at once, and forgottenRevision never decreases", () => {
   const sessions = new KvSessions({ maxIdleEntries: 10 });
   sessions.load(create(KvStoreStateSchema, { forgottenRevision: 7n }), []);
   for (const client of [1, 2, 3]) sessions.record(writeId(client, 1n), BigInt(client), 5n, new Uint8Array());
@@ -358,7 +358,7 @@ test("all sessions that are idle for too long go at once, and the revision up to
   expect([sessions.count, sessions.forgottenRevision]).toEqual([1, 7n]);
 });
 
-test("every command of the log has idle sessions forgotten, also one that makes no sense", () => {
+test("even an invalid command expires idle sessions", () => {
   const { state, apply } = memoryStore();
   apply(set("k", "1", writeId(1, 1n)));
   finish(
@@ -367,7 +367,7 @@ test("every command of the log has idle sessions forgotten, also one that makes 
   expect([state.sessions.count, state.sessions.forgottenRevision]).toEqual([0, 1n]);
 });
 
-test("what a client has finished stays so when an earlier write of its own comes late", () => {
+test("a late write does not lower a client's finishedBelow", () => {
   const sessions = new KvSessions();
   for (const [sequence, finishedBelow] of [
     [1n, 1n],
@@ -383,7 +383,7 @@ test("what a client has finished stays so when an earlier write of its own comes
   ]);
 });
 
-test("a session is forgotten with the index and the revision of its last write, also after it was loaded", () => {
+test("a session expires by the index and revision of its last write, even after a load", () => {
   const running = new KvSessions({ maxIdleEntries: 10 });
   running.record(writeId(1, 1n), 1n, 3n, new Uint8Array());
   running.record(writeId(1, 2n), 5n, 4n, new Uint8Array());
@@ -401,13 +401,13 @@ test("a session is forgotten with the index and the revision of its last write, 
   }
 });
 
-test("the client that has just written is remembered, however much that takes", () => {
+test("the latest writer's session is kept even if it exceeds the byte limit", () => {
   const sessions = new KvSessions({ maxBytes: 1 });
   for (const client of [1, 2]) sessions.record(writeId(client, 1n), BigInt(client), 1n, new Uint8Array());
   expect([1, 2].map((client) => sessions.admit(writeId(client, 1n)).kind)).toEqual(["expired", "known"]);
 });
 
-test("a client that was forgotten is remembered again", () => {
+test("a client whose session expired gets a new one", () => {
   const sessions = new KvSessions({ maxIdleEntries: 10 });
   sessions.record(writeId(1, 1n), 5n, 1n, new Uint8Array(2));
   sessions.expire(16n);
@@ -419,7 +419,7 @@ test("a client that was forgotten is remembered again", () => {
   expect(sessions.count).toBe(0);
 });
 
-test("however attempts are repeated and mixed, restarts included, each write takes effect once", async () => {
+test("each write takes effect once under any mix of retries and restarts", async () => {
   const attempt = fc.record({
     client: fc.integer({ min: 1, max: 3 }),
     sequence: fc.integer({ min: 1, max: 6 }),

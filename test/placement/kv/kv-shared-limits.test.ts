@@ -1,6 +1,5 @@
-// What each member decides for itself when it applies a command, and all have to decide alike, whichever version they run. So the
-// numbers stand here, not those of the code: with other ones, members of this version would have another state than those of earlier
-// ones from then on. A limit that has to move needs a new format of commands (see kv-command.ts).
+// Limits that each member enforces when it applies a command. All versions must agree on them, or their states would diverge, so
+// the numbers are written out here instead of imported. Changing a limit requires a new command format (see kv-command.ts).
 
 import { create } from "@bufbuild/protobuf";
 import { expect, test } from "vitest";
@@ -18,10 +17,10 @@ import { KvSessions } from "../../../src/placement/kv/kv-sessions.js";
 import { KvAuth } from "../../../src/placement/users/auth.js";
 import { memoryStore } from "./support.js";
 
-/** Of which all values are a part. */
+/** All values are slices of this buffer. */
 const LARGE = Buffer.alloc(8 * 1024 * 1024);
 
-/** Applies a command to a store with keys of a letter and a number, whose values have so many bytes. */
+/** Applies a command to a store with keys k0, k1 and so on, whose values have the given sizes. */
 function applyTo(valueBytes: readonly number[], data: Uint8Array) {
   const { records, apply } = memoryStore();
   for (const [at, length] of valueBytes.entries()) {
@@ -41,7 +40,7 @@ const etcdReading = encodeEtcdTxn(
     success: [{ request: { case: "requestRange", value: { key: Buffer.from("k0") } } }],
   }),
 );
-/** As few values as it takes. */
+/** Splits a size into as few values as possible. */
 const inParts = (bytes: number) =>
   Array.from({ length: Math.ceil(bytes / LARGE.length) }, (_, at) =>
     Math.min(LARGE.length, bytes - at * LARGE.length),
@@ -53,7 +52,10 @@ const writeId = (client: number, sequence = 1n) => {
   return create(WriteIdSchema, { clientId, sequence, finishedBelow: 1n });
 };
 
-/** Whether the first client's write is still known after so many clients have written, each with an answer of so many bytes. */
+/**
+ * Returns whether the first client's write is still known after `clients` clients have written, each with a result of
+ * `answerBytes`.
+ */
 function isFirstKnown(clients: number, answerBytes: number): boolean {
   const sessions = new KvSessions();
   const answer = LARGE.subarray(0, answerBytes);
@@ -91,7 +93,7 @@ function usersOf(name: string) {
   return auth;
 }
 
-/** @param bytes of all users and roles, as they are kept */
+/** @param bytes the encoded size of all users and roles */
 function mayHaveUsersOf(bytes: number): boolean {
   const permission = (keyBytes: number) => {
     const auth = usersOf("r");
@@ -114,7 +116,7 @@ function keysOfLoginsAfter(added: number): number {
 
 const FIRST_AFTER_RESTORE = 3_000_000_000n;
 
-/** What is asked of a size, and the last one for which the answer is yes. */
+/** For each limit: a predicate on a size, and the largest size that satisfies it. */
 const DECISIONS: Readonly<Record<string, readonly [isSo: (size: number) => boolean, last: number]>> = {
   "keys that one revision loses": [
     (count) => applyTo(Array<number>(count).fill(0), deletion()).overLimit === "",
@@ -153,6 +155,6 @@ const DECISIONS: Readonly<Record<string, readonly [isSo: (size: number) => boole
   ],
 };
 
-test.each(Object.entries(DECISIONS))("all members draw the same line: %s", (_, [isSo, last]) => {
+test.each(Object.entries(DECISIONS))("the limit is the same in every version: %s", (_, [isSo, last]) => {
   expect({ atLine: isSo(last), beyond: isSo(last + 1) }).toEqual({ atLine: true, beyond: false });
 });

@@ -1,5 +1,5 @@
-// The key-value state machine on a real LMDB file: what commands do, what they answer when they make no sense, that
-// answers do not wait for the disk while memory is bounded, and that a reopened store goes on where it was.
+// The key-value state machine on a real LMDB file: valid and invalid commands, results that do not wait for the disk, bounded
+// memory, and reopening.
 
 import { statSync, truncateSync, writeFileSync } from "node:fs";
 import { open as openFile } from "node:fs/promises";
@@ -32,7 +32,7 @@ import {
   textOf,
 } from "./support.js";
 
-/** Never flushes by itself: the test says when. */
+/** Disables timed flushes, so that the test controls them. */
 const NO_TIMER = { flushDelayMs: 3_600_000 };
 
 async function openMachine(options: Partial<KvStateMachineOptions> = {}) {
@@ -43,7 +43,7 @@ async function openMachine(options: Partial<KvStateMachineOptions> = {}) {
 }
 
 describe("commands", () => {
-  test("every write raises the revision by one, and a record tells when it was made, changed and how often", async () => {
+  test("each write increments the revision and updates the record's revisions and version", async () => {
     const { machine } = await openMachine();
     const results = await applyAll(machine, [
       setCommand(5n, "a", "1"),
@@ -61,7 +61,7 @@ describe("commands", () => {
     expect(machine.recordCount).toBe(2n);
   });
 
-  test("the past is forgotten up to a revision that there is, and never twice", async () => {
+  test("compaction rejects future and already compacted revisions", async () => {
     const { machine } = await openMachine();
     await applyAll(
       machine,
@@ -86,7 +86,7 @@ describe("commands", () => {
     expect(machine.compactedRevision).toBe(3n);
   });
 
-  test("a delete answers whether the key was there, and only then makes a revision", async () => {
+  test("a delete reports whether the key existed, and only then creates a revision", async () => {
     const { machine } = await openMachine();
     const results = await applyAll(machine, [
       setCommand(1n, "a", "1"),
@@ -103,7 +103,7 @@ describe("commands", () => {
     expect(machine.get("a")).toMatchObject({ createRevision: 3n, modRevision: 3n, version: 1n });
   });
 
-  test("a key that was deleted is gone in memory, while being written, and on disk", async () => {
+  test("a deleted key is absent before, during and after the flush", async () => {
     const { machine } = await openMachine();
     await applyAll(machine, [setCommand(1n, "a", "1")]);
     await machine.flush();
@@ -116,7 +116,7 @@ describe("commands", () => {
     expect(machine.recordCount).toBe(0n);
   });
 
-  test("commands that make no sense answer why, change nothing, and do not hold up those behind them", async () => {
+  test("invalid commands are rejected with a reason and do not block later ones", async () => {
     const { machine } = await openMachine();
     const nonsense = (index: bigint, data: Uint8Array) => ({ index, term: 1n, data });
     const results = await applyAll(machine, [
@@ -142,7 +142,7 @@ describe("commands", () => {
     expect(textOf(machine, "é".repeat(512))).toBe("1,024 bytes");
   });
 
-  test("a value of any size is the store's own: it stays when the memory of its command is used again", async () => {
+  test("values of any size are copied out of the command's buffer", async () => {
     const { machine } = await openMachine();
     const values = [0, 1, 4_096, 4_096, 1, 4_097, 9_000].map((length, at) => `${at}`.repeat(length));
     const commands = values.map((value, at) => setCommand(BigInt(at + 1), `k${at}`, value));
@@ -151,7 +151,7 @@ describe("commands", () => {
     expect(values.map((_, at) => textOf(machine, `k${at}`))).toEqual(values);
   });
 
-  test("a blank store allows the first format of commands, and has no origin until it is restored from backups", async () => {
+  test("a new store allows format 1, and has no origin until restored from a backup", async () => {
     const { machine } = await openMachine();
     const { commandFormats } = machine;
     expect([commandFormats.allowed, machine.origin]).toEqual([1, 0n]);
@@ -160,7 +160,7 @@ describe("commands", () => {
     expect([commandFormats.allowed, machine.origin]).toEqual([NEWEST_COMMAND_FORMAT, 2_000_000_000n]);
   });
 
-  test("a snapshot carries the history, and a new cluster that is restored from it has none", async () => {
+  test("a snapshot includes the history, but a restore into a new cluster drops it", async () => {
     const { machine } = await openMachine();
     await applyAll(machine, [allowCommand(1n), setCommand(2n, "a", "1"), setCommand(3n, "a", "2")]);
     const body = await snapshotBytes(machine);
@@ -171,7 +171,7 @@ describe("commands", () => {
     for (const revision of [1n, 2n]) expect(() => entriesAt(machine, revision)).toThrow("was compacted");
   });
 
-  test("watches hear of what is applied when it can be read, and of the store's end", async () => {
+  test("watches are notified once changes are readable, and when the store closes", async () => {
     const { machine } = await openMachine();
     expect(machine.isWatched).toBe(false);
     const told: unknown[] = [];
@@ -187,7 +187,7 @@ describe("commands", () => {
     ]);
   });
 
-  test("entries without a command move the applied index", async () => {
+  test("entries without a command advance the applied index", async () => {
     const { machine } = await openMachine();
     expect(await machine.apply([], 9n)).toEqual([]);
     expect(machine.appliedIndex).toBe(9n);
@@ -195,7 +195,7 @@ describe("commands", () => {
     expect(machine.durableIndex).toBe(9n);
   });
 
-  test("applying what is already applied is a broken invariant", async () => {
+  test("applying an index twice violates an invariant", async () => {
     const { machine } = await openMachine();
     await applyAll(machine, [setCommand(3n, "a", "1")]);
     expect(() => machine.apply([setCommand(3n, "a", "1")], 4n)).toThrow(/already contains 3/);
@@ -204,7 +204,7 @@ describe("commands", () => {
 });
 
 describe("durability", () => {
-  test("an answer does not wait for the disk, and the durable index follows the write", async () => {
+  test("results do not wait for the disk, and the durable index follows the flush", async () => {
     const { machine } = await openMachine();
     const results = machine.apply([setCommand(1n, "a", "1")], 1n);
     expect(results).toHaveLength(1);
@@ -213,11 +213,11 @@ describe("durability", () => {
     expect(machine.durableIndex).toBe(1n);
   });
 
-  test("a change counts as durable when it is on the disk, and is read from memory until then", async () => {
+  test("a change is read from memory, and is not durable until its write completes", async () => {
     const { machine } = await openMachine({ history: { maxRevisions: 1 } });
     await applyAll(machine, [setCommand(1n, "a", "old")]);
     await machine.flush();
-    // What is written last is all that the history has.
+    // The history keeps only the last write.
     await applyAll(machine, [setCommand(2n, "a", "new"), setCommand(3n, "b", "1")]);
     const seen: unknown[] = [];
     const { write } = KvStore.prototype;
@@ -238,7 +238,7 @@ describe("durability", () => {
     ]);
   });
 
-  test("with too much in memory, apply waits until the disk has caught up", async () => {
+  test("apply waits for the disk when too much is unflushed", async () => {
     const { machine } = await openMachine({ maxUnflushedBytes: 1_000 });
     expect(machine.apply([setCommand(1n, "a", "x".repeat(2_000))], 1n)).toHaveLength(1);
     const waiting = machine.apply([setCommand(2n, "b", "1")], 2n);
@@ -248,7 +248,7 @@ describe("durability", () => {
     expect([machine.appliedIndex, machine.durableIndex]).toEqual([2n, 1n]);
   });
 
-  test("what is applied while a batch is being written goes into the next one", async () => {
+  test("changes applied during a write go into the next batch", async () => {
     const { machine } = await openMachine();
     await applyAll(machine, [setCommand(1n, "a", "old")]);
     const first = machine.flush();
@@ -261,13 +261,13 @@ describe("durability", () => {
 
   test.each<[string, Partial<KvStateMachineOptions>]>([
     ["at once", { flushDelayMs: 0 }],
-    ["after a moment", { flushDelayMs: 5 }],
-    ["when there are many", { flushBytes: 1_000 }],
-  ])("without being told, changes reach the disk by themselves, again and again: %s", async (_, options) => {
+    ["after a delay", { flushDelayMs: 5 }],
+    ["at a size threshold", { flushBytes: 1_000 }],
+  ])("changes are flushed automatically and repeatedly: %s", async (_, options) => {
     const { machine } = await openMachine(options);
     for (let index = 1n; index < 7n; index += 2n) {
       await applyAll(machine, [setCommand(index, "a", "x".repeat(2_000))]);
-      // It may come while the first is written, and nothing comes after it.
+      // This change may arrive while the first is being written, and no later one triggers its flush.
       await applyAll(machine, [setCommand(index + 1n, "b", "x".repeat(2_000))]);
       await expect.poll(() => machine.durableIndex, { interval: 1 }).toBe(index + 1n);
     }
@@ -289,7 +289,7 @@ describe("durability", () => {
     expect(await applyAll(again, [setCommand(4n, "c", "1")])).toMatchObject([{ revision: 4n }]);
   });
 
-  test("while one file takes the place of another, a read is told to come again", async () => {
+  test("a read during a file swap fails with readDropped", async () => {
     const { machine } = await openMachine();
     const outcomes: unknown[] = [];
     const { open } = KvStore;
@@ -307,7 +307,7 @@ describe("durability", () => {
     expect(machine.get("a")).toBeUndefined();
   });
 
-  test("what was compacted stays so in a store that is opened again", async () => {
+  test("a compaction survives a restart", async () => {
     const { dir, machine } = await openMachine();
     const sets = [2n, 3n, 4n].map((index) => setCommand(index, "a", `${index}`));
     await applyAll(machine, [allowCommand(1n), ...sets, { index: 5n, term: 1n, data: encodeCompact(2n) }]);
@@ -317,7 +317,7 @@ describe("durability", () => {
     expect(() => entriesAt(again, 1n)).toThrow("was compacted");
   });
 
-  test("neither changes that wait nor a write that is under way have a timer that keeps the process alive", async () => {
+  test("neither buffered changes nor a write in flight keep the process alive", async () => {
     const { machine } = await openMachine();
     const timers = () => process.getActiveResourcesInfo().filter((kind) => kind === "Timeout").length;
     const before = timers();
@@ -328,7 +328,7 @@ describe("durability", () => {
     await flushed;
   });
 
-  test("after close nothing is applied or read", async () => {
+  test("get and apply throw after close", async () => {
     const { machine } = await openMachine();
     await machine.close();
     expect(() => machine.get("a")).toThrow(/closed/);
@@ -336,8 +336,8 @@ describe("durability", () => {
   });
 });
 
-describe("a step that fails", () => {
-  /** What has been done is done: it is the answer that is bad. */
+describe("disk failures", () => {
+  /** Functions that make one step report a failure, even if it has taken effect. */
   const STEPS = {
     "writing changes": () => {
       const { write } = KvStore.prototype;
@@ -351,7 +351,7 @@ describe("a step that fails", () => {
       const { close } = KvStore.prototype;
       vi.spyOn(KvStore.prototype, "close").mockImplementation(async function (this: KvStore) {
         await close.call(this);
-        // The new one has another name until it takes its place.
+        // The new file has a different name until the swap.
         if (this.path.endsWith("state.mdb")) throw new Error("the disk is broken");
       });
     },
@@ -364,7 +364,7 @@ describe("a step that fails", () => {
   };
 
   test.each(Object.entries(STEPS))(
-    "%s ends every watch and everything else with its reason, and what was durable is there again",
+    "a failure in %s fails the store and its watches, but keeps durable data",
     async (_, breakStep) => {
       onTestFinished(() => {
         vi.restoreAllMocks();
@@ -390,7 +390,7 @@ describe("a step that fails", () => {
       await expect(machine.snapshot()).rejects.toThrow(reason);
       const unread = inChunks(body, 1_000);
       await expect(machine.restore(3n, unread)).rejects.toThrow(reason);
-      expect((await unread.next()).done, "a body was read for a store that has failed").toBe(false);
+      expect((await unread.next()).done, "a failed store read the snapshot body").toBe(false);
       expect(logger.lines).toMatchObject([{ level: "error", fields: { error: { message: reason } } }]);
       await machine.close();
       const { machine: again } = await openMachine({ dir });
@@ -399,7 +399,7 @@ describe("a step that fails", () => {
     },
   );
 
-  test("applying a command leaves nothing of those that were applied with it, which are applied again", async () => {
+  test("a failure during apply persists nothing of the batch, which can be applied again", async () => {
     onTestFinished(() => {
       vi.restoreAllMocks();
     });
@@ -420,7 +420,7 @@ describe("a step that fails", () => {
     expect(entriesAt(again, 3n)).toEqual(["a=a v1", "b=b v1", "c=c v1"]);
   });
 
-  test("the last write is told to who closes the store, which is closed all the same", async () => {
+  test("close rejects if the last write fails, and the store stays unusable", async () => {
     const { machine } = await openMachine();
     await applyAll(machine, [setCommand(1n, "a", "1")]);
     const writing = vi
@@ -434,13 +434,13 @@ describe("a step that fails", () => {
     expect(() => machine.get("b")).toThrow("the disk is broken");
   });
 
-  test("closing leaves no timer behind, whatever is applied meanwhile", async () => {
+  test("close leaves no timer, even if commands are applied meanwhile", async () => {
     vi.useFakeTimers({ toFake: ["setTimeout", "clearTimeout"] });
     onTestFinished(() => {
       vi.useRealTimers();
     });
     const { machine } = await openMachine();
-    // LMDB has some of its own.
+    // LMDB has timers of its own.
     const others = vi.getTimerCount();
     await applyAll(machine, [setCommand(1n, "a", "1")]);
     expect(vi.getTimerCount()).toBe(others + 1);
@@ -455,8 +455,8 @@ describe("damaged files", () => {
   test.each([
     ["empty", Buffer.alloc(0), /the file is too short \(0 bytes\)/],
     ["full of zeros", Buffer.alloc(64 * 1024), /meta page 0: /],
-    ["a text", Buffer.alloc(64 * 1024, "hello "), /meta page 0: /],
-  ])("a file that is %s is refused with a sentence, and the process lives", async (_, content, message) => {
+    ["text", Buffer.alloc(64 * 1024, "hello "), /meta page 0: /],
+  ])("a file that is %s is rejected with a clear error instead of a crash", async (_, content, message) => {
     const dir = temporaryFolder(onTestFinished);
     writeFileSync(join(dir, "state.mdb"), content);
     await expect(KvStateMachine.open({ dir })).rejects.toThrow(message);
@@ -465,7 +465,7 @@ describe("damaged files", () => {
     );
   });
 
-  test("a file that was cut short is refused: LMDB would read behind its end", async () => {
+  test("a truncated file is rejected before LMDB reads past its end", async () => {
     const { dir, machine } = await openMachine();
     await applyAll(machine, [setCommand(1n, "a", "x".repeat(500_000))]);
     await machine.close();
@@ -474,7 +474,7 @@ describe("damaged files", () => {
     await expect(KvStateMachine.open({ dir })).rejects.toThrow(/the file is too short/);
   });
 
-  test("a value that changed on disk is noticed when the store is opened", async () => {
+  test("a value corrupted on disk is detected when the store opens", async () => {
     const { dir, machine } = await openMachine();
     await applyAll(machine, [setCommand(1n, "a", "needle-in-the-file")]);
     await machine.close();
@@ -488,7 +488,7 @@ describe("damaged files", () => {
   });
 });
 
-test("an embedder reads records and read-only transactions without pausing", async () => {
+test("an embedder reads records and read-only transactions synchronously", async () => {
   const machine = await KvStateMachine.open({ dir: temporaryFolder(onTestFinished) });
   const writes = ["b/2", "a", "b/1"].map((key, at) => setCommand(BigInt(at + 3), key, "v"));
   await applyAll(machine, [allowCommand(2n), ...writes]);

@@ -1,4 +1,4 @@
-// The one way to the log for all services: when a command is proposed, and what the store's refusals become.
+// KvWriter is every service's path to the log: when it proposes a command, and how it maps the store's rejections to errors.
 
 import { setImmediate as nextTurn } from "node:timers/promises";
 import { create, type MessageInitShape, toBinary } from "@bufbuild/protobuf";
@@ -27,26 +27,23 @@ function writerOf(result: Result, formats: KvWriterOptions["formats"] = { requir
 }
 
 test.each<[string, Result, object]>([
-  ["makes no sense", { rejected: "nonsense" }, { code: "invalidArgument", message: "nonsense" }],
+  ["is invalid", { rejected: "nonsense" }, { code: "invalidArgument", message: "nonsense" }],
   ["is over a limit", { overLimit: "too many" }, { code: "tooLarge", message: "too many" }],
   [
-    "names no lease",
+    "names an unknown lease",
     { missingLeaseId: 9n },
     { reason: "leaseNotFound", message: expect.stringContaining("lease 9") },
   ],
-  ["is of a forgotten client", { sessionProblem: SessionProblem.EXPIRED }, { reason: "sessionExpired" }],
-  ["has lost its answer", { sessionProblem: SessionProblem.ANSWER_LOST }, { reason: "answerLost" }],
-])(
-  "a command that %s is an error, whether or not its format had to be asked for",
-  async (_, result, error) => {
-    const { writer } = writerOf(result);
-    for (const format of [ALLOWED, ALLOWED + 1]) {
-      await expect(writer.propose(COMMAND, CALL, format)).rejects.toMatchObject(error);
-    }
-  },
-);
+  ["has an expired session", { sessionProblem: SessionProblem.EXPIRED }, { reason: "sessionExpired" }],
+  ["has lost its result", { sessionProblem: SessionProblem.ANSWER_LOST }, { reason: "answerLost" }],
+])("a command that %s is rejected, with or without a format check", async (_, result, error) => {
+  const { writer } = writerOf(result);
+  for (const format of [ALLOWED, ALLOWED + 1]) {
+    await expect(writer.propose(COMMAND, CALL, format)).rejects.toMatchObject(error);
+  }
+});
 
-test("a command of a format that is allowed is proposed at once", () => {
+test("a command in an allowed format is proposed at once", () => {
   const require = vi.fn(async () => {});
   const { writer, propose } = writerOf({}, { require });
   void writer.propose(COMMAND, CALL, ALLOWED);
@@ -54,7 +51,7 @@ test("a command of a format that is allowed is proposed at once", () => {
   expect(require).not.toHaveBeenCalled();
 });
 
-test("one of a newer format is proposed when all members are known to read it, and not if one does not", async () => {
+test("a command in a newer format is proposed only once all members support it", async () => {
   let allow = () => {};
   const require = vi.fn(() => new Promise<void>((resolve) => (allow = resolve)));
   const { writer, propose } = writerOf({ revision: 5n }, { require });
@@ -69,7 +66,7 @@ test("one of a newer format is proposed when all members are known to read it, a
   expect(propose.mock.calls).toEqual([[encodeCompact(4n), { ...CALL, essential: true }]]);
 });
 
-test("a service that is given a writer writes by it, and counts the time of no lease by itself", async () => {
+test("a service uses the writer that it is given, and starts no lease timer", async () => {
   const { writer } = writerOf({ revision: 5n });
   const { client, clock } = startService({ writer });
   expect(await client.set({ key: "k" })).toMatchObject({ revision: 5n });

@@ -1,4 +1,4 @@
-// KvService on a node without log, disk and network, whose part a test plays.
+// KvService on a fake node without log, disk or network, which the test controls.
 
 import { EventEmitter } from "node:events";
 import { createClient, createRouterTransport, type Transport } from "@connectrpc/connect";
@@ -20,12 +20,12 @@ export const MAX_VALUE_BYTES = 20_000;
 export const ALL = { range: { case: "prefix", value: "" } } as const;
 export const bytes = (length: number) => new Uint8Array(length);
 
-/** @param leader where a node that does not lead sends its calls */
+/** @param leader the transport to which a follower forwards its calls */
 export function startService(options: Partial<KvRoutesOptions> = {}, leader?: Transport) {
   const { state, apply } = memoryStore();
   const clock = new ManualClock();
   const seen = { essential: [] as boolean[], losesAnswers: 0, catchUp: () => {}, stop: () => {} };
-  /** What came with each proposal, and with each question for the leader's index. */
+  /** The options of each `propose` and `readIndex` call. */
   const asked: (ProposeOptions | ReadIndexOptions)[] = [];
   const events = new EventEmitter();
   const stopped = new Promise<void>((resolve) => {
@@ -93,7 +93,7 @@ export function startService(options: Partial<KvRoutesOptions> = {}, leader?: Tr
 
 export type Client = ReturnType<typeof startService>["client"];
 
-/** `ok`, or why not. */
+/** Returns `ok`, or the reason of the error. */
 export async function outcomeOf(call: PromiseLike<unknown>): Promise<string> {
   try {
     await call;

@@ -1,5 +1,5 @@
-// The key-value store in its plainest form, for comparison: all entries of every revision, each a copy of the one before. A command
-// works on a copy of its own, which is thrown away if it cannot be done.
+// A reference model of the key-value store, which keeps a full copy of all entries for every revision. Each command works on its
+// own copy, which is discarded if the command fails.
 
 import type { MessageInitShape } from "@bufbuild/protobuf";
 import type {
@@ -22,7 +22,7 @@ import { keyText } from "../../../src/placement/kv/kv-key.js";
 
 type Answer = MessageInitShape<typeof KvResultSchema>;
 type EtcdAnswer = MessageInitShape<typeof EtcdTxnResponseSchema>;
-/** Of keys as hexadecimal bytes, which are ordered as the bytes are. */
+/** A predicate on hex-encoded keys, which sort like their bytes. */
 type Test = (key: string) => boolean;
 
 export interface PlainEntry {
@@ -47,7 +47,7 @@ function requireSense(makesSense: boolean): void {
   if (!makesSense) throw new NotDone({ rejected: "why" });
 }
 
-/** What a command changes, as long as it is not certain that it can be done. */
+/** A command's changes, held until it is known to succeed. */
 class Draft {
   readonly entries: Map<string, PlainEntry>;
   readonly leases: Map<bigint, number>;
@@ -56,7 +56,7 @@ class Draft {
 
   constructor(
     entries: ReadonlyMap<string, PlainEntry>,
-    /** Undefined: it does not matter which there are. */
+    /** Undefined disables the check that leases exist. */
     leases: ReadonlyMap<bigint, number> | undefined,
     readonly next: bigint,
   ) {
@@ -87,19 +87,19 @@ class Draft {
 }
 
 export class PlainStore {
-  /** By revision. */
+  /** The entries at each revision. */
   readonly states: ReadonlyMap<string, PlainEntry>[] = [new Map()];
   leases: ReadonlyMap<bigint, number> = new Map();
   compactedRevision = 0n;
   commandFormat = 1;
-  /** Revisions, and ids of leases, that restores from backups have left out. */
+  /** The number of revisions and lease ids skipped by restores from backups. */
   leftOut = 0n;
 
   get revision(): bigint {
     return this.leftOut + BigInt(this.states.length - 1);
   }
 
-  /** Where the answer is a sentence, another stands in its place. Users and write ids are not known here. */
+  /** Applies a command. Error messages are placeholders, and users and write ids are not modelled. */
   apply({ command }: KvCommand, index: bigint, term: bigint): Answer {
     const draft = new Draft(this.states.at(-1) ?? new Map(), this.leases, this.revision + 1n);
     try {
@@ -138,7 +138,7 @@ export class PlainStore {
         return { txn: ownTxn(draft, value) };
       case "etcdTxn":
         for (const list of [value.success, value.failure]) requireSingleWrites(list);
-        // That a key is missing is said before that a lease is.
+        // A missing key is reported before a missing lease.
         etcdTxn(new Draft(draft.entries, undefined, draft.next), draft.entries, value);
         return { etcdTxn: etcdTxn(draft, new Map(draft.entries), value) };
       case "grantLease": {
@@ -179,7 +179,7 @@ function requireUnchanged({ entries }: Draft, key: string, expected: bigint | un
   if (expected !== undefined && expected !== modRevision) throw new NotDone({ refused: true, modRevision });
 }
 
-/** Of a range that makes sense. */
+/** Returns the predicate for a range, and rejects an invalid one. */
 function testOf(asked: KeyRange | undefined): Test {
   const range = asked?.range;
   if (range?.case === "key") return (key) => key === hex(range.value);
@@ -272,7 +272,7 @@ const etcdEntry = ([key, { leaseId, ...entry }]: readonly [string, PlainEntry]) 
   lease: BigInt.asIntN(64, leaseId),
 });
 
-/** No key twice in one list. What transactions within it write is not looked at. */
+/** Rejects a list that writes a key twice. Nested transactions are not checked. */
 function requireSingleWrites(list: readonly RequestOp[]): void {
   const puts = list.flatMap(({ request }) => (request.case === "requestPut" ? [hex(request.value.key)] : []));
   const deleted = list.flatMap(({ request }) =>
@@ -281,7 +281,7 @@ function requireSingleWrites(list: readonly RequestOp[]): void {
   requireSense(new Set(puts).size === puts.length && !puts.some((key) => deleted.some((test) => test(key))));
 }
 
-/** @param before what all comparisons look at, those of transactions within it included */
+/** @param before the state that all comparisons see, including those of nested transactions */
 function etcdTxn(draft: Draft, before: ReadonlyMap<string, PlainEntry>, txn: EtcdTxnRequest): EtcdAnswer {
   const succeeded = txn.compare.every((compare) => {
     const found = [...before].filter(([key]) => etcdTest(compare)(key)).map(([, entry]) => entry);

@@ -1,5 +1,5 @@
-// Commands of every kind for property tests of the store: few keys, leases and clients, so that commands meet. A kind that is
-// added has to be given here, or this file has no types.
+// Generates commands of every kind for property tests of the store. It uses few keys, leases and clients, so that commands
+// collide. A new kind of command must be added here, or this file fails to type-check.
 
 import { create, type MessageInitShape, toBinary } from "@bufbuild/protobuf";
 import fc from "fast-check";
@@ -15,7 +15,7 @@ import {
 type Kind = NonNullable<KvCommand["command"]["case"]>;
 type CommandInit = MessageInitShape<typeof KvCommandSchema>;
 
-/** Stands before every number that is a revision, so that it can be told from others. */
+/** Added to every revision, to distinguish it from other numbers. */
 const REVISION_MARK = 1n << 50n;
 
 const key = fc.constantFrom("a", "a/1", "a/2", "a/ключ", "b", "b/\uffee", "b/\u{1f600}", "c");
@@ -91,7 +91,7 @@ const operations = fc.array(
   { maxLength: 4 },
 );
 
-/** Longer than any key there can be: a bound between "a/1" and "a/2". */
+/** A bound between "a/1" and "a/2" that is longer than any of the keys. */
 const tooLong = Buffer.concat([Buffer.from("a/1"), Buffer.alloc(2_000, 0xff)]);
 const etcdRange = fc.record({
   key: fc.oneof({ weight: 9, arbitrary: keyBytes }, { weight: 1, arbitrary: fc.constant(tooLong) }),
@@ -102,7 +102,7 @@ const etcdCompare = fc
   .record({
     range: etcdRange,
     result: fc.nat(3),
-    // As they are numbered.
+    // Each target is paired with its enum number.
     compared: fc.oneof(
       few.map((number) => [0, { case: "version", value: number }] as const),
       revision.map((number) => [1, { case: "createRevision", value: number }] as const),
@@ -144,7 +144,7 @@ const etcdOperation = fc.oneof(
     .record({
       range: etcdRange,
       limit: few,
-      // The last of each is not known.
+      // The highest value of each is not a known enum value.
       sortTarget: fc.nat(5),
       sortOrder: fc.nat(3),
       keysOnly: fc.boolean(),
@@ -241,10 +241,10 @@ const kinds: { readonly [K in Kind]: fc.Arbitrary<CommandInit["command"]> } = {
 
 const plainSet = fc.record({ key, value, leaseId }).map((init) => ({ case: "set" as const, value: init }));
 
-/** To be encoded by `encodeRandom`. */
+/** Encode these commands with `encodeRandom`. */
 export const randomCommand: fc.Arbitrary<CommandInit> = fc
   .record({
-    // Most are to change something: without a condition, and not known already.
+    // Most commands should change something, so they have no condition and are not duplicates.
     command: fc.oneof(plainSet, plainSet, plainSet, kinds.grantLease, ...Object.values(kinds)),
     writeId: fc.oneof({ weight: 2, arbitrary: fc.constant(undefined) }, { weight: 1, arbitrary: writeId }),
   })
@@ -253,7 +253,7 @@ export const randomCommand: fc.Arbitrary<CommandInit> = fc
     ...(id && { writeId: id }),
   }));
 
-/** @param revisionOf what the revisions that the command speaks of are called in this store */
+/** @param revisionOf maps the command's revisions to those of this store */
 export function encodeRandom(command: CommandInit, revisionOf = (known: bigint) => known): Uint8Array {
   const named = withNumbers(command, (number) =>
     number >= REVISION_MARK && number < 2n * REVISION_MARK ? revisionOf(number - REVISION_MARK) : number,
@@ -261,7 +261,7 @@ export function encodeRandom(command: CommandInit, revisionOf = (known: bigint) 
   return toBinary(KvCommandSchema, create(KvCommandSchema, named));
 }
 
-/** A copy in which every bigint, however deep, is what `change` makes of it. */
+/** Returns a deep copy with `change` applied to every bigint. */
 export function withNumbers<T>(part: T, change: (number: bigint) => bigint): T;
 export function withNumbers(part: unknown, change: (number: bigint) => bigint): unknown {
   if (typeof part === "bigint") return change(part);

@@ -1,4 +1,4 @@
-// Reads of the store without pauses, for tests and the simulator.
+// Synchronous reads of the store, for tests and the simulator.
 
 import type { TxnRequest, TxnResponse } from "../../../src/gen/etcd/rpc_pb.js";
 import type { RangeRequest, RangeResponse } from "../../../src/gen/service_pb.js";

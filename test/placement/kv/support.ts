@@ -1,4 +1,4 @@
-// What the tests of the key-value store share: commands by hand, folders of their own, snapshots as bytes.
+// Shared helpers for the key-value store's tests: commands, temporary folders and snapshots as bytes.
 
 import { mkdtempSync, rmSync } from "node:fs";
 import { tmpdir } from "node:os";
@@ -26,7 +26,7 @@ import { KvReader } from "../../../src/placement/kv/tables/kv-reader.js";
 import type { StoredRow } from "../../../src/placement/kv/tables/rows.js";
 import { eventsAt } from "./read-at-once.js";
 
-/** A folder that is gone when the test is over. */
+/** Creates a folder that is removed when the test ends. */
 export function temporaryFolder(onTestFinished: (run: () => void) => void): string {
   const dir = mkdtempSync(join(tmpdir(), "raft-node-kv-"));
   onTestFinished(() => rmSync(dir, { recursive: true, force: true }));
@@ -41,7 +41,7 @@ export function deleteCommand(index: bigint, key: string): Command {
   return { index, term: 1n, data: encodeDelete(key) };
 }
 
-/** Every member reads the newest format: what a leader finds out by itself where there is one. */
+/** Returns the command that allows the newest format. In a real cluster the leader proposes it once every member supports it. */
 export function allowCommand(index: bigint): Command {
   return { index, term: 1n, data: encodeAllowFormat(NEWEST_COMMAND_FORMAT) };
 }
@@ -52,7 +52,7 @@ export function authCommand(
   return encodeAuthChange(create(AuthCommandSchema, { change }).change);
 }
 
-/** Applies commands that follow each other, and returns what they came to. */
+/** Applies consecutive commands and returns their results. */
 export async function applyAll(machine: KvStateMachine, commands: readonly Command[]) {
   const results = await machine.apply(commands, commands.at(-1)?.index ?? machine.appliedIndex);
   return results.map((bytes) => {
@@ -76,7 +76,7 @@ export async function snapshotBytes(machine: KvStateMachine): Promise<Buffer> {
   return Buffer.concat(chunks);
 }
 
-/** `bytes` in chunks of `chunkBytes`, all in the same memory, as the store allows. */
+/** Yields `bytes` in chunks that all reuse one buffer, which the store allows. */
 export async function* inChunks(bytes: Uint8Array, chunkBytes: number): AsyncGenerator<Uint8Array> {
   const memory = new Uint8Array(chunkBytes);
   for (let offset = 0; offset < bytes.length; offset += chunkBytes) {
@@ -86,7 +86,7 @@ export async function* inChunks(bytes: Uint8Array, chunkBytes: number): AsyncGen
   }
 }
 
-/** Rows of the table of records; an undefined value deletes. */
+/** Returns rows for the records table. An undefined value deletes the keys. */
 export function recordRows(keys: Iterable<string>, value: string | undefined): StoredRow[] {
   const record =
     value === undefined ? undefined : create(KvRecordSchema, { value: Buffer.from(value), version: 1n });
@@ -99,7 +99,7 @@ export function appendEvents(history: KvHistory, events: readonly KvEvent[]): vo
   history.commit();
 }
 
-/** Everything that a watcher could be told. */
+/** Returns every event that a watcher could receive. */
 export function told(history: KvHistory) {
   const revisions: string[] = [];
   for (let revision = history.floor + 1n; revision <= history.head; revision += 1n) {
@@ -117,7 +117,7 @@ function shown(record: KvRecord | undefined): string {
   return `"${Buffer.from(value).toString()}" ${createRevision} ${modRevision} ${version} ${leaseId}`;
 }
 
-/** What the store had at a revision, as short texts. */
+/** Returns the store's entries at a revision, as short strings. */
 export function entriesAt(machine: KvStateMachine, revision: bigint): string[] {
   const { entries } = machine.range({
     span: keySpan(undefined),
@@ -129,7 +129,7 @@ export function entriesAt(machine: KvStateMachine, revision: bigint): string[] {
   return entries.map(({ key, value, version }) => `${key}=${Buffer.from(value).toString()} v${version}`);
 }
 
-/** The state without a disk: what it does with commands, and nothing else. */
+/** Creates the store's state without a disk, for testing commands alone. */
 export function memoryStore(history?: Partial<KvHistoryLimits>) {
   const state = new KvState(history);
   const all = () => [...new KvReader(state.versions).scan(keySpan(undefined))].flat();

@@ -1,4 +1,4 @@
-// Deleting every key of a range at one revision: on a real store, before and after its changes have reached the disk.
+// Range deletion on a real store, before and after its changes are flushed.
 
 import { create } from "@bufbuild/protobuf";
 import { expect, onTestFinished, test } from "vitest";
@@ -68,7 +68,7 @@ async function fill(machine: KvStateMachine, ...keys: readonly string[]): Promis
   );
 }
 
-test("a prefix goes at one revision, with its number, whether it is on disk or in memory", async () => {
+test("deletes flushed and unflushed keys of a prefix in one revision, and counts them", async () => {
   const machine = await openMachine();
   await fill(machine, "a/1", "a/2", "b");
   await machine.flush();
@@ -90,7 +90,7 @@ test("a prefix goes at one revision, with its number, whether it is on disk or i
   expect(machine.exists("a/1")).toBe(false);
 });
 
-test("a deletion that takes many turns reports its progress", async () => {
+test("a deletion that spans many event loop turns reports progress", async () => {
   const machine = await KvStateMachine.open({ dir: temporaryFolder(onTestFinished), flushBytes: 64 * 1024 });
   onTestFinished(() => machine.close());
   await applyAll(machine, [allowCommand(1n)]);
@@ -100,13 +100,13 @@ test("a deletion that takes many turns reports its progress", async () => {
   expect(machine.applyProgress).toBeGreaterThan(before + 2);
 });
 
-test("a range without keys makes no revision", async () => {
+test("deleting an empty range does not create a revision", async () => {
   const machine = await openMachine();
   await fill(machine, "a");
   expect(await applyOne(machine, deleteRange({ prefix: "b" }))).toMatchObject({ deleted: 0n, revision: 1n });
 });
 
-test("an interval ends before its end, and a limit leaves what comes behind it", async () => {
+test("the end of a range is exclusive, and a limit leaves the remaining keys", async () => {
   const machine = await openMachine();
   await fill(machine, "a", "b", "c", "d");
   expect(await applyOne(machine, deleteRange({ start: "b", end: "d" }, { limit: 1 }))).toMatchObject({
@@ -120,7 +120,7 @@ test("an interval ends before its end, and a limit leaves what comes behind it",
   expect(machine.recordCount).toBe(2n);
 });
 
-test("nothing is deleted when one of the keys was written after the revision of the condition", async () => {
+test("deletes nothing if a key was written after ifUnchangedSince", async () => {
   const machine = await openMachine();
   await fill(machine, "a", "b");
   expect(await applyOne(machine, deleteRange({ prefix: "" }, { ifUnchangedSince: 1n }))).toMatchObject({
@@ -135,7 +135,7 @@ test("nothing is deleted when one of the keys was written after the revision of 
   });
 });
 
-test("what was deleted comes back on request", async () => {
+test("returns the deleted entries on request", async () => {
   const machine = await openMachine();
   await fill(machine, "a", "b");
   const { entries } = await applyOne(machine, deleteRange({ prefix: "" }, { previousEntries: true }));
@@ -147,7 +147,7 @@ test("what was deleted comes back on request", async () => {
   ]);
 });
 
-test("a lease lets go of the keys that are deleted", async () => {
+test("deleted keys are detached from their lease", async () => {
   const machine = await openMachine();
   const { leaseId } = await applyOne(machine, encodeGrantLease(7n, 5_000));
   await applyOne(machine, encodeSet("a", Buffer.from("1"), { leaseId }));
@@ -156,7 +156,7 @@ test("a lease lets go of the keys that are deleted", async () => {
   expect([machine.leases.keyCount, machine.leases.get(7n)?.keys.size]).toEqual([0, 0]);
 });
 
-test("more keys than one revision can lose are refused as a whole, and go in parts with a limit", async () => {
+test("too many keys for one revision are rejected, but can be deleted with a limit", async () => {
   const machine = await openMachine();
   await fill(machine, ...Array.from({ length: MAX_DELETED_KEYS + 1 }, (_, at) => `k${at}`));
   const refusal = await applyOne(machine, deleteRange({ prefix: "k" }));
@@ -186,7 +186,7 @@ test.each([
   { api: "etcd's", keys: 11, valueBytes: 2 ** 20, fits: true },
   { api: "etcd's", keys: 12, valueBytes: 2 ** 20, fits: false },
 ])(
-  "from format 6 on, only its size limits a deletion that returns $keys entries through $api API",
+  "from format 6, only size limits a deletion that returns $keys entries via $api API",
   ({ api, keys, valueBytes, fits }) => {
     const { records, apply } = memoryStore();
     const record = create(KvRecordSchema, { value: Buffer.alloc(valueBytes) });
@@ -204,7 +204,7 @@ test.each([
   },
 );
 
-test("an answer with what was deleted fits into one message of 4 MiB", async () => {
+test("a response with deleted entries fits in one 4 MiB message", async () => {
   const machine = await openMachine();
   const value = Buffer.alloc(1024 * 1024);
   for (const key of ["a", "b", "c", "d"]) await applyOne(machine, encodeSet(key, value));
@@ -212,7 +212,7 @@ test("an answer with what was deleted fits into one message of 4 MiB", async () 
   expect((await applyOne(machine, whole)).overLimit).not.toBe("");
   const part = await applyOne(machine, deleteRange({ prefix: "" }, { previousEntries: true, limit: 10 }));
   expect([part.deleted, part.more]).toEqual([3n, true]);
-  // Without them there is no need for parts.
+  // Without previous entries, no limit is needed.
   expect(await applyOne(machine, deleteRange({ prefix: "" }))).toMatchObject({ deleted: 1n });
 });
 
@@ -234,7 +234,7 @@ test("a transaction deletes ranges at its own revision, and later steps see it",
   expect(eventsAt(machine.history, 4n).map(({ key }) => key)).toEqual(["a/1", "a/2", "c"]);
 });
 
-test("a transaction that writes a key which it also deletes with a range is refused", async () => {
+test("rejects a transaction that writes a key inside a range that it deletes", async () => {
   const machine = await openMachine();
   await fill(machine, "a/1");
   const answer = await applyOne(
@@ -245,7 +245,7 @@ test("a transaction that writes a key which it also deletes with a range is refu
   expect(machine.revision).toBe(1n);
 });
 
-test("which format of commands may be used is replicated: it outlives a restart, and comes with a snapshot", async () => {
+test("the allowed command format survives a restart and a snapshot restore", async () => {
   const dir = temporaryFolder(onTestFinished);
   const machine = await openMachine(dir);
   expect(machine.commandFormats.allowed).toBe(1);

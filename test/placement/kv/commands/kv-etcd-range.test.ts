@@ -1,4 +1,4 @@
-// What a RangeRequest of etcd's makes of the keys that are found.
+// How etcd's RangeRequest filters, sorts and limits the matching keys.
 
 import { create, type MessageInitShape } from "@bufbuild/protobuf";
 import fc from "fast-check";
@@ -63,22 +63,22 @@ function expectAsPlainList(
       Buffer.from(key).toString("hex"),
       create(KeyValueSchema, { key, ...record }),
     ]),
-    // A negative limit is none.
+    // A negative limit means no limit.
     { ...whole, limit: whole.limit < 0n ? 0n : whole.limit },
   );
   expect(rangeOf(entries, whole)).toEqual(create(RangeResponseSchema, plain));
 }
 
-test("a range has the keys, the count and the value of more that a plain list has", () => {
+test("a range returns the same keys, count and more flag as a plain list", () => {
   fc.assert(fc.property(fc.array(entry, { maxLength: 5 }), request, expectAsPlainList), propertyRuns(200));
 });
 
-test.each([1, 2])("a range that is too large to be sorted at once is sorted in order %i", (sortOrder) => {
+test.each([1, 2])("a range too large to sort in one step is sorted with sortOrder %i", (sortOrder) => {
   const records = fc.sample(entry, { seed: 1, numRuns: 5_000 });
   expectAsPlainList(records, { sortTarget: 4, sortOrder, limit: 3n });
 });
 
-test("keys descend by their bytes, and have the lease that etcd's clients know", () => {
+test("descending order is by bytes, and lease ids are signed as in etcd", () => {
   const keys = ["\uffee", "\u{1f600}"];
   const asked = create(RangeRequestSchema, { ...ALL_KEYS, sortOrder: RangeRequest_SortOrder.DESCEND });
   expect(
@@ -91,7 +91,7 @@ test("keys descend by their bytes, and have the lease that etcd's clients know",
   });
 });
 
-test("a request is a plain get unless one of its fields may change the answer for its key", () => {
+test("a request is a plain get unless a field can change the response", () => {
   const given = {
     minModRevision: 1n,
     maxModRevision: 1n,
@@ -114,8 +114,8 @@ test.each<[string, number[], number[], number[][]]>([
   ["begins with a zero byte", [0], [0, 1], [[0], [0, 0]]],
   ["is another byte", [0], [1], [[0], [0, 0]]],
   ["is before the key", [0xff], [1], []],
-  ["is what would end the prefix of the key as text", [0xff], [0xef, 0xbf, 0xbe], []],
-])("a range whose end %s has the keys that it has in etcd", (_, key, rangeEnd, expected) => {
+  ["is the key's prefix end as text", [0xff], [0xef, 0xbf, 0xbe], []],
+])("a range whose end %s selects the same keys as in etcd", (_, key, rangeEnd, expected) => {
   const span = etcdSpan(Buffer.from(key), Buffer.from(rangeEnd));
   const keys = [[0], [0, 0], [1], [1, 0], [0xff], [0xff, 0]];
   expect(keys.filter((each) => span.includes(keyText(Buffer.from(each))))).toEqual(expected);

@@ -1,4 +1,5 @@
-// What a transaction may delete, read and write is counted over all of it: in this project's API and in etcd's, with those within it.
+// Limits on deletes, reads and writes apply to a transaction as a whole, in both the native and the etcd API, including nested
+// transactions.
 
 import { create, type MessageInitShape } from "@bufbuild/protobuf";
 import { expect, test } from "vitest";
@@ -37,7 +38,7 @@ const etcdTxn = (...success: Operation[]) => create(EtcdTxnRequestSchema, { succ
 const ownTxn = (...steps: TxnStep[]) =>
   create(TxnRequestSchema, { success: steps.map((step) => operationMessage(step)) });
 
-/** @param count of keys below each prefix, all with the same value */
+/** @param count the number of keys under each prefix, all with the same value */
 function storeOf(prefixes: readonly string[], count: number, valueBytes: number) {
   const { state, records, apply } = memoryStore();
   const record = create(KvRecordSchema, { value: Buffer.alloc(valueBytes), version: 1n });
@@ -47,7 +48,7 @@ function storeOf(prefixes: readonly string[], count: number, valueBytes: number)
   return { state, records, run: (data: Uint8Array) => decodeResult(apply(data)) };
 }
 
-/** Deletes all below the prefixes, together. */
+/** Commands that delete all keys under the prefixes in one transaction. */
 const DELETIONS: Readonly<Record<string, (prefixes: readonly string[], isTold: boolean) => Uint8Array>> = {
   "this project's API": (prefixes, previousEntries) =>
     encodeTxn(
@@ -74,7 +75,7 @@ const DELETIONS: Readonly<Record<string, (prefixes: readonly string[], isTold: b
     ),
 };
 
-/** Each prefix alone is not too much. */
+/** Amounts that exceed a limit for two prefixes, but not for one. */
 const TOO_MUCH: Readonly<Record<string, readonly [count: number, valueBytes: number, isTold: boolean]>> = {
   "too many keys": [6_000, 0, false],
   "too large values": [40, MIB, false],
@@ -83,7 +84,7 @@ const TOO_MUCH: Readonly<Record<string, readonly [count: number, valueBytes: num
 
 test.each(
   Object.keys(DELETIONS).flatMap((api) => Object.keys(TOO_MUCH).map((amount) => [api, amount] as const)),
-)("all that a transaction deletes is one revision's, which may not lose so much: %s, %s", (api, amount) => {
+)("deletion limits apply to the whole transaction: %s, %s", (api, amount) => {
   const deletion = DELETIONS[api] ?? expect.fail();
   const [count, valueBytes, isTold] = TOO_MUCH[amount] ?? expect.fail();
   const { state, records, run } = storeOf(["a", "b"], count, valueBytes);
@@ -94,7 +95,7 @@ test.each(
   expect([state.revision, records.size]).toEqual([1n, count]);
 });
 
-test("all that a transaction of etcd's reads counts together if it writes", () => {
+test("the reads of an etcd write transaction share one size limit", () => {
   const { run } = storeOf(["a", "b"], 1, 3 * MIB);
   const both = [get("a0"), get("b0")];
   const cases: readonly (readonly [Operation[], boolean])[] = [
@@ -110,7 +111,7 @@ test("all that a transaction of etcd's reads counts together if it writes", () =
   }
 });
 
-test("a range in a transaction has a thousand entries at most", () => {
+test("a range in a transaction returns at most 1,000 entries", () => {
   const { run } = storeOf(["a"], 1_001, 0);
   for (const [limit, length] of [
     [0, 1_000],
@@ -127,7 +128,7 @@ test.each<[string, TxnStep]>([
   ["a key", { kind: "get", key: "a0" }],
   ["a range", { kind: "range", keys: { key: "a0" } }],
   ["what a deletion tells", { kind: "deleteRange", keys: { key: "a0" }, previousEntries: true }],
-])("a range in a transaction has the room that was left by those before it: %s", (name, before) => {
+])("a range in a transaction gets the capacity that earlier steps leave: %s", (name, before) => {
   const { run } = storeOf(["a", "b"], 6, MIB + 1_000);
   const { txn } = run(encodeTxn(ownTxn(before, { kind: "range", keys: { prefix: "b" } })));
   const length = name === "nothing large" ? 4 : 3;
@@ -156,7 +157,7 @@ test.each<[string, MessageInitShape<typeof TxnRequestSchema>]>([
   ],
   ["failure[0]: range is missing", { failure: [{ operation: { case: "deleteRange", value: {} } }] }],
   ["failure[0]: it has no operation", { failure: [{}] }],
-])("a transaction that makes no sense changes nothing, whichever list would be done: %s", (problem, txn) => {
+])("an invalid transaction changes nothing, whichever branch would run: %s", (problem, txn) => {
   const { state, run } = storeOf([], 0, 0);
   const success = [operationMessage({ kind: "set", key: "done", value: "" })];
   const { rejected } = run(
@@ -172,38 +173,38 @@ const putOf = (value: MessageInitShape<typeof PutRequestSchema>): Operation => (
 });
 
 test.each<[string, string, MessageInitShape<typeof EtcdTxnRequestSchema>]>([
-  ["compares no key", NO_KEY, { compare: [{}] }],
-  ["compares what is not known", "target 9 with result 0", { compare: [{ key, target: JSON.parse("9") }] }],
-  ["compares in an unknown way", "target 0 with result 9", { compare: [{ key, result: JSON.parse("9") }] }],
+  ["compares an empty key", NO_KEY, { compare: [{}] }],
+  ["compares an unknown target", "target 9 with result 0", { compare: [{ key, target: JSON.parse("9") }] }],
+  ["uses an unknown comparison", "target 0 with result 9", { compare: [{ key, result: JSON.parse("9") }] }],
   [
-    "compares one thing with another",
+    "compares mismatched targets",
     "of version is given lease",
     { compare: [{ key, targetUnion: { case: "lease", value: 1n } }] },
   ],
-  ["compares too much", "too many operations", { compare: Array(129).fill({ key }) }],
-  ["does too much", "too many operations", { failure: Array(129).fill(get("k")) }],
-  ["reads no key", NO_KEY, { failure: [get("")] }],
-  ["deletes no key", NO_KEY, { failure: [remove("", "")] }],
-  ["puts no key", NO_KEY, { failure: [put("")] }],
-  ["puts too long a key", "key has more than 1,024 bytes", { failure: [put("k".repeat(1_025))] }],
+  ["has too many comparisons", "too many operations", { compare: Array(129).fill({ key }) }],
+  ["has too many operations", "too many operations", { failure: Array(129).fill(get("k")) }],
+  ["reads an empty key", NO_KEY, { failure: [get("")] }],
+  ["deletes an empty key", NO_KEY, { failure: [remove("", "")] }],
+  ["puts an empty key", NO_KEY, { failure: [put("")] }],
+  ["puts an overlong key", "key has more than 1,024 bytes", { failure: [put("k".repeat(1_025))] }],
   ["puts a key twice", "duplicate key", { failure: [put("k"), put("k")] }],
   [
-    "gives a value to ignore",
+    "sets both value and ignoreValue",
     "value is provided",
     { failure: [putOf({ key, value: key, ignoreValue: true })] },
   ],
   [
-    "gives a lease to ignore",
+    "sets both lease and ignoreLease",
     "lease is provided",
     { failure: [putOf({ key, lease: -1n, ignoreLease: true })] },
   ],
   [
-    "leases too much",
+    "puts an oversized leased value",
     "value has 16,385 bytes",
     { failure: [putOf({ key, value: LEASED.value, lease: -1n })] },
   ],
-  ["does what is not known", "an operation that is not known here", { failure: [{}] }],
-])("a transaction of etcd's that %s changes nothing, wherever it stands", (_, problem, init) => {
+  ["has an unknown operation", "an operation that is not known here", { failure: [{}] }],
+])("rejects an etcd transaction that %s, even when nested", (_, problem, init) => {
   const { state, run } = storeOf([], 0, 0);
   const txn = create(EtcdTxnRequestSchema, init);
   const nested = etcdTxn(put("done"), otherwise({ request: { case: "requestTxn", value: txn } }));
@@ -211,13 +212,13 @@ test.each<[string, string, MessageInitShape<typeof EtcdTxnRequestSchema>]>([
   expect(state.revision).toBe(0n);
 });
 
-test("a comparison of etcd's that is given nothing to compare with takes zero, or the empty value", () => {
+test("an etcd comparison without an operand uses zero or the empty value", () => {
   const { run } = storeOf(["k"], 1, 0);
   const held = Object.entries({ version: 0, create: 1, mod: 2, value: 3, lease: 4 }).map(([name, target]) => {
     const txn = create(EtcdTxnRequestSchema, { compare: [{ key: bytes("k0"), target }] });
     return [name, run(encodeEtcdTxn(txn)).etcdTxn?.succeeded];
   });
-  // Its version is 1; it has neither revisions, nor a value, nor a lease.
+  // The key has version 1, but no revisions, value or lease.
   expect(Object.fromEntries(held)).toEqual({
     version: false,
     create: true,
@@ -227,7 +228,7 @@ test("a comparison of etcd's that is given nothing to compare with takes zero, o
   });
 });
 
-test("a range in a transaction has no entry when those before it have taken all room", () => {
+test("a range in a transaction is empty once earlier steps use up the size limit", () => {
   const { run } = storeOf(["a", "b"], 1, 4 * MIB);
   const { txn } = run(
     encodeTxn(ownTxn({ kind: "get", key: "a0" }, { kind: "range", keys: { prefix: "b" } })),
@@ -238,33 +239,29 @@ test("a range in a transaction has no entry when those before it have taken all 
 const DUPLICATE = "etcdserver: duplicate key given in txn request";
 
 test.each<[string, Operation[], boolean]>([
-  ["by the outer transaction and one within it", [put("b"), within(put("b"))], false],
-  ["by the outer one and a branch that may not be taken", [otherwise(put("b")), put("b")], false],
-  ["by two within it", [within(put("b")), within(put("b"))], false],
-  ["by one within it that deletes a range", [within(remove("a", "c")), put("b")], false],
-  ["by one within it, of a range that the outer one deletes", [remove("a", "c"), within(put("b"))], false],
+  ["outer and nested put", [put("b"), within(put("b"))], false],
+  ["outer put and put in a branch that may not run", [otherwise(put("b")), put("b")], false],
+  ["two nested puts", [within(put("b")), within(put("b"))], false],
+  ["nested range deletion and outer put", [within(remove("a", "c")), put("b")], false],
+  ["outer range deletion and nested put", [remove("a", "c"), within(put("b"))], false],
+  ["nested range deletion, then nested put", [within(remove("a", "c")), within(put("b"))], false],
+  ["range deletion in a nested failure branch and outer put", [otherwise(remove("a", "c")), put("b")], false],
+  ["two puts in a nested success branch", [within(put("b"), put("b"))], false],
+  ["two puts in a nested failure branch", [otherwise(put("b"), put("b"))], false],
+  ["distinct binary keys are allowed", [0xfe, 0xff].map((byte) => putOf({ key: Buffer.of(byte) })), true],
+  ["three levels deep", [put("b"), within(within(put("b")))], false],
   [
-    "by two within it, of which the first deletes a range",
-    [within(remove("a", "c")), within(put("b"))],
-    false,
+    "nested put, then nested deletion is allowed, as in etcd",
+    [within(put("b")), within(remove("a", "c"))],
+    true,
   ],
-  [
-    "by the other branch of one within it that deletes a range",
-    [otherwise(remove("a", "c")), put("b")],
-    false,
-  ],
-  ["twice by a branch of one within it", [within(put("b"), put("b"))], false],
-  ["twice by its other branch", [otherwise(put("b"), put("b"))], false],
-  ["keys that are no text are told apart", [0xfe, 0xff].map((byte) => putOf({ key: Buffer.of(byte) })), true],
-  ["three deep", [put("b"), within(within(put("b")))], false],
-  ["as in etcd, by a deletion behind a put within", [within(put("b")), within(remove("a", "c"))], true],
-  ["by deletions alone", [remove("a", "c"), within(remove("a", "c"))], true],
-  ["beside each other", [remove("a", "b"), within(put("b")), put("c")], true],
-])("a key may be written once, however deep: %s", (_, operations, isDone) => {
+  ["overlapping deletions are allowed", [remove("a", "c"), within(remove("a", "c"))], true],
+  ["adjacent writes are allowed", [remove("a", "b"), within(put("b")), put("c")], true],
+])("duplicate key check: %s", (_, operations, isDone) => {
   expect(storeOf([], 0, 0).run(encodeEtcdTxn(etcdTxn(...operations))).rejected).toBe(isDone ? "" : DUPLICATE);
 });
 
-test("what one list of operations takes, the transactions within it lack", () => {
+test("nested transactions share the operation limit with their parent", () => {
   const gets = (count: number) => Array.from({ length: count }, () => get("a"));
   for (const [outer, inner, isDone] of [
     [128, 0, true],

@@ -26,7 +26,7 @@ function bytesOf(length: number): Uint8Array {
   return Uint8Array.from({ length }, (_, at) => at * 31);
 }
 
-test("changes of the past are encoded as protobuf-es encodes them, and read back", () => {
+test("history changes encode as in protobuf-es and round-trip", () => {
   const previous = create(KvRecordSchema, { value: bytesOf(200), version: 1n, leaseId: 1n << 63n });
   for (const key of ["a", "k".repeat(128), "grüße/€/𝄞", keyText(Buffer.of(0x61, 0xff))]) {
     const changes = [undefined, previous, { ...previous, leaseId: 1n }].map((before, at) => ({
@@ -52,7 +52,7 @@ test("changes of the past are encoded as protobuf-es encodes them, and read back
   }
 });
 
-test("a field of a later version in a record or in a page of changes is passed over", () => {
+test("unknown fields in a record or a page of changes are skipped", () => {
   const later = [(14 << 3) | 2, 2, 4 << 3, 9];
   const record = create(KvRecordSchema, { version: 1n });
   expect(readRecord(Uint8Array.of(...toBinary(KvRecordSchema, record), ...later))).toMatchObject(record);
@@ -63,7 +63,7 @@ test("a field of a later version in a record or in a page of changes is passed o
   }
 });
 
-test("a record is encoded as protobuf-es encodes it, and read back, and its lease is found in it", () => {
+test("a record encodes as in protobuf-es and round-trips, including its lease id", () => {
   for (const [at, number] of NUMBERS.entries()) {
     const record = create(KvRecordSchema, {
       value: bytesOf(SIZES[at % SIZES.length] ?? 0),

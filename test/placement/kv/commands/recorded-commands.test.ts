@@ -1,6 +1,6 @@
-// Commands that an earlier version has applied, with its answers and what became of the store. Members are upgraded one by one, so each
-// version has to come to the same, also where it would do better: whoever changes what a command does needs a new format of commands
-// (see kv-command.ts), and leaves the old ones as they are. Then `RECORD_COMMANDS=format-N` adds a recording of the new one.
+// Replays commands recorded by earlier versions, and compares the results and the final store. Members are upgraded one by one,
+// so every version must produce the same outcome, even where it could do better. To change a command's behaviour, add a command
+// format (see kv-command.ts) and leave the old ones unchanged. Then `RECORD_COMMANDS=format-N` records the new one.
 
 import { createHash } from "node:crypto";
 import { readdirSync, readFileSync, writeFileSync } from "node:fs";
@@ -21,11 +21,11 @@ const FOLDER = new URL("../../left-behind/commands/", import.meta.url);
 const STORES = 40;
 const COMMANDS = 50;
 
-/** Of one store. In base64. */
+/** The recording of one store, with commands and results in base64. */
 interface Recording {
   readonly commands: readonly string[];
   readonly answers: readonly string[];
-  /** Of all that a snapshot would have. */
+  /** A hash of everything that a snapshot would contain. */
   readonly digest: string;
 }
 
@@ -52,7 +52,7 @@ function record(name: string): void {
   const script = fc.array(randomCommand, { minLength: COMMANDS, maxLength: COMMANDS, size: "max" });
   const recordings = fc.sample(script, { seed: 1, numRuns: STORES }).map((random, at): Recording => {
     const { apply, digest } = newStore();
-    // In every other one, members of earlier versions may still be there.
+    // Every other store stays on the first format, as if older members were still present.
     const formats = at % 2 === 0 ? [encodeAllowFormat(NEWEST_COMMAND_FORMAT)] : [];
     const commands = [...formats, ...random.map((command) => encodeRandom(command))];
     const answers = commands.map((command) => base64(apply(command)));
@@ -65,7 +65,7 @@ const asked = process.env["RECORD_COMMANDS"];
 if (asked !== undefined) record(asked);
 
 test.each(readdirSync(fileURLToPath(FOLDER)))(
-  "every version does the same by the same commands: %s",
+  "recorded commands give the same results and state: %s",
   (name) => {
     const recordings: readonly Recording[] = JSON.parse(
       gunzipSync(readFileSync(new URL(name, FOLDER))).toString(),

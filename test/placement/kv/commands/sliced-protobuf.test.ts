@@ -12,7 +12,7 @@ import { finish } from "../../../../src/placement/kv/kv-work.js";
 import { followerOf } from "../../etcd/follower.js";
 import { startMemoryNode } from "../../memory-node.js";
 
-test("a large result is encoded and decoded in slices exactly as at once", () => {
+test("encoding and decoding a large result in slices matches doing it at once", () => {
   const kvs = Array.from({ length: 1_100 }, (_, at) => ({
     key: Buffer.from(`k${at}`),
     value: new Uint8Array(at === 7 ? 70_000 : (at % 3) * 60).fill(at),
@@ -45,7 +45,7 @@ test("a large result is encoded and decoded in slices exactly as at once", () =>
   expect([...decodeInSlices(KvResultSchema, encoded)].length).toBeGreaterThan(4);
 });
 
-test("large responses reach the client whole through a follower", async () => {
+test("large responses reach the client intact through a follower", async () => {
   const { parts, transport } = await startMemoryNode(onTestFinished);
   await parts.node.propose(encodeAllowFormat(NEWEST_COMMAND_FORMAT));
   const follower = followerOf(transport, parts);

@@ -1,5 +1,5 @@
-// A process that the crash test kills: it applies commands, or restores one snapshot after the other, until then.
-// Arguments: the store's folder, then `apply`, or `restore` and the files of two snapshot bodies.
+// Applies commands, or restores snapshots in a loop, until the crash test kills it. Arguments: the store's folder, then `apply`,
+// or `restore` and the files of two snapshot bodies.
 
 import { createReadStream } from "node:fs";
 import {
@@ -18,7 +18,7 @@ const machine = await KvStateMachine.open({ dir, flushDelayMs: 0, flushBytes: 20
 if (mode === "apply") {
   for (let index = machine.appliedIndex + 1n; ; index += 1n) {
     await machine.apply([{ index, term: 1n, data: commandAt(index) }], index);
-    // Also lets the write under way report back.
+    // Yielding also lets the write in flight complete.
     await new Promise((resolve) => setImmediate(resolve));
     process.stdout.write(`${machine.durableIndex}\n`);
   }
@@ -30,10 +30,10 @@ if (mode === "apply") {
   }
 }
 
-/** The same in the test: every index has one command. */
+/** Returns the command for an index. The test models the same sequence. */
 function commandAt(index) {
   if (index === 1n) return encodeAllowFormat(MULTI_VERSION);
-  // It takes several transactions.
+  // This deletion takes several transactions.
   if (index % 150n === 0n) return encodeDeleteRange({ range: { range: { case: "prefix", value: "key-" } } });
   if (index % 101n === 0n) return encodeCompact(index / 2n);
   const key = `key-${index % 97n}`;

@@ -1,5 +1,5 @@
-// What piles up while the disk is slow goes there in several transactions. Each of them is a state that there was, whatever the moment
-// at which a crash comes; and a snapshot is as of its own moment, although nobody waits for the disk.
+// A backlog behind a slow disk is written in several transactions. Each leaves a state that really existed, so a crash is safe at
+// any moment. A snapshot reflects the moment it was taken, without blocking on the disk.
 
 import { copyFileSync } from "node:fs";
 import { join } from "node:path";
@@ -38,11 +38,11 @@ async function openMachine(options: Partial<KvStateMachineOptions> = {}) {
   return { dir, machine };
 }
 
-/** Has the stores wait before each transaction, as for a slow disk, until the test lets the next one go. */
+/** Simulates a slow disk: each transaction blocks until the test releases it. */
 function slowDisk() {
   const { write } = KvStore.prototype;
   const waiting: (() => void)[] = [];
-  /** How many keys each transaction has brought. */
+  /** The number of keys in each transaction. */
   const sizes: number[] = [];
   const writing = vi.spyOn(KvStore.prototype, "write").mockImplementation(async function (
     this: KvStore,
@@ -73,7 +73,7 @@ function sets(from: number, count: number, bytes = 1): Command[] {
   );
 }
 
-test("what piles up while the disk is slow goes there in several transactions, each with the index that it reaches", async () => {
+test("a backlog is written in several transactions that each advance the durable index", async () => {
   const { machine } = await openMachine({ flushBytes: 10_000 });
   const disk = slowDisk();
   for (const command of sets(1, 100, 1_000)) await applyAll(machine, [command]);
@@ -92,7 +92,7 @@ test("what piles up while the disk is slow goes there in several transactions, e
   expect(disk.sizes.reduce((sum, size) => sum + size)).toBe(100);
 });
 
-test("a key has its newest value at every moment, also when that has just come to the disk", async () => {
+test("a key reads as its newest value throughout a flush", async () => {
   const { machine } = await openMachine();
   for (let index = 1n; index <= 50n; index += 1n) {
     await applyAll(machine, [setCommand(index, "k", `${index}`)]);
@@ -109,14 +109,14 @@ test("a key has its newest value at every moment, also when that has just come t
   }
 });
 
-test("what batches hold of clients' sessions counts, too: commands wait for the disk before it takes up the memory", async () => {
+test("session data counts towards the limit on unflushed bytes", async () => {
   const { machine } = await openMachine({ flushBytes: 1_000, maxUnflushedBytes: 1_000_000 });
   await applyAll(machine, sets(1, 1, 10_000));
   await machine.flush();
   const disk = slowDisk();
   const clientId = Buffer.alloc(16, 1);
   let answer: ReturnType<KvStateMachine["apply"]> = [];
-  // The changes take next to nothing; what each of them is answered stays with the session.
+  // The changes are tiny, but the session keeps each response.
   for (let index = 2n; index <= 60n && !(answer instanceof Promise); index += 1n) {
     const txn = create(TxnRequestSchema, {
       success: [
@@ -154,7 +154,7 @@ async function copiesOfEachWrite(machine: KvStateMachine, commands: readonly Com
   return dirs;
 }
 
-test("a crash between two transactions leaves a state that there was, from which the store goes on alike", async () => {
+test("a store recovers to the same state after a crash between any two transactions", async () => {
   const options = { flushBytes: 700, history: { maxRevisions: 12 } };
   const crashAfterSome = async (random: readonly RandomCommand[], chosen: number): Promise<void> => {
     const all = [
@@ -182,11 +182,11 @@ test("a crash between two transactions leaves a state that there was, from which
     return last;
   });
   await fc.assert(property, propertyRuns(8));
-  // When its time is up, nobody waits for the last case, which would go on with the disk of the next test.
+  // On a timeout, fast-check abandons the last case, which would then use the next test's disk.
   await last;
 });
 
-test("a deletion that takes several transactions is seen whole or not at all, also after a crash", async () => {
+test("a deletion over several transactions is atomic, even after a crash", async () => {
   const { machine } = await openMachine({ flushBytes: 200_000 });
   await applyAll(machine, [allowCommand(1n), ...sets(2, 1_500, 10)]);
   await machine.flush();
@@ -218,7 +218,7 @@ test("a deletion that takes several transactions is seen whole or not at all, al
   expect((await snapshotBytes(crashed)).equals(await snapshotBytes(machine))).toBe(true);
 });
 
-test("a snapshot is as of its moment, and nobody waits for the disk before commands go on", async () => {
+test("a snapshot is point-in-time and does not block commands on the disk", async () => {
   const { machine: other } = await openMachine();
   const { machine } = await openMachine();
   const begun = sets(1, 50, 100);
@@ -250,7 +250,7 @@ test("a snapshot is as of its moment, and nobody waits for the disk before comma
   expect(Buffer.concat(chunks).equals(await snapshotBytes(other))).toBe(true);
 });
 
-test("a snapshot that is released before the disk has its state holds no file", async () => {
+test("a snapshot released before its state is flushed leaves no file open", async () => {
   const { machine, dir } = await openMachine();
   const open = openFiles(dir).length;
   await applyAll(machine, sets(1, 5));
@@ -262,7 +262,7 @@ test("a snapshot that is released before the disk has its state holds no file", 
   expect(openFiles(dir)).toHaveLength(open);
 });
 
-test("a snapshot whose state never gets to the disk ends with the reason", async () => {
+test("a snapshot rejects with the disk's error if its state cannot be flushed", async () => {
   const { machine } = await openMachine();
   await applyAll(machine, sets(1, 5));
   const writing = vi.spyOn(KvStore.prototype, "write").mockRejectedValueOnce(new Error("the disk is broken"));
@@ -273,10 +273,10 @@ test("a snapshot whose state never gets to the disk ends with the reason", async
 });
 
 test.each<[string, (machine: KvStateMachine, body: Buffer) => Promise<void>]>([
-  ["replaced by another", (machine, body) => machine.restore(5n, inChunks(body, 100))],
+  ["restored", (machine, body) => machine.restore(5n, inChunks(body, 100))],
   ["cleared", (machine) => machine.clear()],
   ["closed", (machine) => machine.close()],
-])("a snapshot that has just begun when its store is %s ends with an error", async (_, end) => {
+])("a new snapshot rejects when its store is %s", async (_, end) => {
   const { machine: other } = await openMachine();
   await applyAll(other, sets(1, 5));
   const body = await snapshotBytes(other);

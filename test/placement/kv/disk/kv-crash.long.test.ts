@@ -1,5 +1,5 @@
-// Kills a real process, by SIGKILL, while it applies commands or restores snapshots, then opens the same files: the
-// store must stand exactly at one index, no earlier than what was reported durable; a restore is whole or not at all.
+// Sends SIGKILL to a real process while it applies commands or restores snapshots, then opens its files. The store must be
+// exactly at one index, no earlier than the one reported as durable, and a restore must be atomic.
 
 import { spawn } from "node:child_process";
 import { once } from "node:events";
@@ -14,7 +14,7 @@ import { applyAll, setCommand, snapshotBytes, temporaryFolder } from "../support
 
 const CHILD = fileURLToPath(new URL("./crash-child.mjs", import.meta.url));
 
-/** Kills the child some milliseconds after it has printed at least `least`; returns the last number. */
+/** Kills the child `delayMs` after it prints a number of at least `least`. Returns the last number printed. */
 async function runAndKill(args: readonly string[], least: bigint, delayMs: number): Promise<bigint> {
   const child = spawn(process.execPath, [CHILD, ...args], { stdio: ["ignore", "pipe", "pipe"] });
   let last = 0n;
@@ -38,7 +38,7 @@ async function runAndKill(args: readonly string[], least: bigint, delayMs: numbe
   return last;
 }
 
-/** The store at each revision that the child's commands up to `applied` lead to. */
+/** Returns the expected store at each revision, for the child's commands up to `applied`. */
 function expectedStores(applied: bigint): readonly ReadonlyMap<string, Buffer>[] {
   const stores = [new Map<string, Buffer>()];
   for (let index = 2n; index <= applied; index += 1n) {
@@ -61,8 +61,8 @@ async function opened<T>(dir: string, look: (machine: KvStateMachine) => Promise
   }
 }
 
-describe("after SIGKILL", () => {
-  test("a store that was being written to holds exactly the records and the history up to its applied index", async () => {
+describe("recovery after SIGKILL", () => {
+  test("a store killed during writes has exactly the data up to its applied index", async () => {
     const dir = temporaryFolder(onTestFinished);
     let before = 0n;
     for (let round = 0; round < 6; round += 1) {
@@ -95,12 +95,12 @@ describe("after SIGKILL", () => {
     }
   });
 
-  test("a store that was being replaced by a snapshot is the one or the other", async () => {
+  test("a store killed during a restore has either the old or the new state", async () => {
     const dir = temporaryFolder(onTestFinished);
     const bodies: { readonly bytes: Buffer; readonly file: string }[] = [];
     for (const [at, name] of ["one", "two"].entries()) {
       const bytes = await opened(join(dir, name), async (machine) => {
-        // Body number n is as of index n; the bodies share no key.
+        // Body n is at index n. The bodies share no key.
         const { data } = setCommand(0n, name, name.repeat(500_000));
         if (at === 1) await machine.apply([], 1n);
         await applyAll(machine, [{ index: BigInt(at + 1), term: 1n, data }]);

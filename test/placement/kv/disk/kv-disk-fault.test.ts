@@ -1,6 +1,5 @@
-// The disk fails under the key-value store: a write that fails or that never comes back is an error that names the file
-// and what to do, and the store that is opened afterwards is the one that was acknowledged. A child process writes to
-// a real file through a shim that stands between it and the disk.
+// Disk faults under the key-value store. A write that fails or hangs gives an error that names the file and the remedy, and the
+// reopened store has the acknowledged state. A child process writes to a real file through a fault-injecting shim.
 
 import { spawnSync } from "node:child_process";
 import { writeFileSync } from "node:fs";
@@ -12,7 +11,7 @@ import { temporaryFolder } from "../../../storage/support.js";
 
 const STORE_MODULE = new URL("../../../../dist/placement/kv/disk/kv-store.js", import.meta.url).href;
 
-/** Writes a first state, then, once the disk fails, a second one. */
+/** Writes one state, arms the fault, then writes a second state. */
 const WRITER = `
   import { writeFileSync, writeSync } from "node:fs";
   const { KvStore } = await import(process.argv[1]);
@@ -46,7 +45,7 @@ test.for([
     says: "Input/output error",
   },
 ])(
-  "a write that $name is an error with a name, and lets the store be closed",
+  "a write that $name fails with an error code, and the store still closes",
   async ({ faults, code, says }, { skip }) => {
     const folder = await temporaryFolder();
     const library = buildShim(folder);
@@ -61,14 +60,14 @@ test.for([
     expect(said.code, run.stderr).toBe(code);
     expect(said.message).toContain(says);
     expect(said.message).toContain(path);
-    expect(said.hung, "closing hangs").toBeUndefined();
+    expect(said.hung, "close() hangs").toBeUndefined();
     const store = await KvStore.open(path);
     expect(store.readState().appliedIndex).toBe(1n);
     await store.close();
   },
 );
 
-test("a new store where nothing can be written is an error, not the end of the process", async () => {
+test("creating a store at an unwritable path rejects instead of crashing", async () => {
   const folder = await temporaryFolder();
   writeFileSync(join(folder, "file"), "");
   await expect(KvStore.create(join(folder, "file", "state.mdb"))).rejects.toThrow(/ENOTDIR/);

@@ -1,4 +1,4 @@
-// The steps in which a store's file is copied: how much each of them holds, how long others wait, and that it can be stopped at any.
+// The steps of file compaction: how much each copies, how long writers wait, and stopping at any step.
 
 import { readdirSync } from "node:fs";
 import fileSystem from "node:fs/promises";
@@ -17,7 +17,7 @@ const FILES = ["state.mdb", "state.mdb-lock"];
 
 const keysOf = (count: number) => Array.from({ length: count }, (_, at) => `k${at}`);
 
-/** A store with a few keys and free pages, and what makes it small. */
+/** Creates a store with a few keys and free pages, and its compaction. */
 async function start(freeBytes = 400_000) {
   const dir = temporaryFolder(onTestFinished);
   let store = await KvStore.create(join(dir, "state.mdb"));
@@ -28,7 +28,7 @@ async function start(freeBytes = 400_000) {
   });
   const { write } = KvStore.prototype;
   let appliedIndex = 0n;
-  /** @param bytes of each value; undefined deletes */
+  /** @param bytes the size of each value, or undefined to delete the keys */
   const change = async (keys: readonly string[], bytes?: number) => {
     const changes = recordRows(keys, bytes === undefined ? undefined : "x".repeat(bytes));
     appliedIndex += 1n;
@@ -68,7 +68,7 @@ async function start(freeBytes = 400_000) {
   return { dir, compaction, change, steps, hooks, store: () => store };
 }
 
-test("all who ask at a time share one copy, which has the state of the file and leaves nothing of that open", async () => {
+test("concurrent calls share one copy, which keeps the state and closes the old file", async () => {
   const { dir, compaction, store } = await start();
   const [state, open] = [store().readState(), openFiles(dir).length];
   const creating = vi.spyOn(KvStore, "create");
@@ -79,12 +79,12 @@ test("all who ask at a time share one copy, which has the state of the file and 
   expect([readdirSync(dir).sort(), openFiles(dir).length]).toEqual([FILES, open]);
 });
 
-test("a small file stays as it is, however much of it is free", async () => {
+test("a small file is not compacted, however much of it is free", async () => {
   const { compaction } = await start(150_000);
   expect(await compaction.run()).toBe(false);
 });
 
-test("the disk must have room for what is in use, and 64 mebibytes for the log", async () => {
+test("requires free space for the used bytes plus 64 MiB for the log", async () => {
   const { dir, compaction, store } = await start();
   const needed = store().usage().usedBytes + 64 * MIB;
   const disk = Object.assign(await fileSystem.statfs(dir), { bsize: 1, frsize: 1, bavail: needed - 1 });
@@ -95,7 +95,7 @@ test("the disk must have room for what is in use, and 64 mebibytes for the log",
   expect(await compaction.run()).toBe(true);
 });
 
-test("many changes are copied while others go on writing; they wait for the last few alone", async () => {
+test("writers block only while the last few changes are copied", async () => {
   const { compaction, change, steps, hooks } = await start();
   const meanwhile = [1_001, 0, 5];
   hooks.beforeStep = () => change(keysOf(meanwhile.shift() ?? 0), 1);
@@ -107,7 +107,7 @@ test("many changes are copied while others go on writing; they wait for the last
   ]);
 });
 
-test("a copy comes to an end also where more is written all the time than it keeps up with", async () => {
+test("compaction finishes even if writes outpace it", async () => {
   const { compaction, steps, hooks } = await start();
   const changes = recordRows(keysOf(1_001), undefined);
   hooks.beforeStep = async () => {
@@ -117,7 +117,7 @@ test("a copy comes to an end also where more is written all the time than it kee
   expect(await compaction.run()).toBe(true);
 });
 
-test("records and changes are copied about a mebibyte at a time", async () => {
+test("records and changes are copied about 1 MiB at a time", async () => {
   const { compaction, change, steps, hooks } = await start(6 * MIB);
   await change(keysOf(5), 0.6 * MIB);
   hooks.beforeStep = async () => {
@@ -128,11 +128,11 @@ test("records and changes are copied about a mebibyte at a time", async () => {
 });
 
 test.each([
-  ["its leases and sessions", 1],
-  ["its records", 2],
-  ["the changes of meanwhile", 3],
+  ["leases and sessions", 1],
+  ["records", 2],
+  ["concurrent changes", 3],
   ["the last changes", 4],
-])("a copy that is stopped at %s goes no further, and is gone when that is answered", async (_, nth) => {
+])("stopping during the copy of %s removes the copy before stop() resolves", async (_, nth) => {
   const { dir, compaction, change, steps, hooks, store } = await start();
   const [first, open] = [store(), openFiles(dir).length];
   let left: Promise<unknown> | undefined;
@@ -147,7 +147,7 @@ test.each([
   expect(store()).toBe(first);
 });
 
-test("a copy that is stopped among large changes copies no further ones", async () => {
+test("stopping amid large changes copies no more of them", async () => {
   const { compaction, change, steps, hooks } = await start();
   hooks.beforeStep = async () => {
     if (steps.length === 1) await change(keysOf(3), MIB);
@@ -157,7 +157,7 @@ test("a copy that is stopped among large changes copies no further ones", async 
   expect(steps.map(({ keys }) => keys)).toEqual([0, 3, 1]);
 });
 
-test("a copy that fails leaves no file open, and is no failure for who stops it", async () => {
+test("a failed copy leaves no file open and does not reject stop()", async () => {
   const { dir, compaction, hooks } = await start();
   const open = openFiles(dir).length;
   let stopped: Promise<void> | undefined;
@@ -172,10 +172,10 @@ test("a copy that fails leaves no file open, and is no failure for who stops it"
   const noted = vi.fn(changes[Symbol.iterator]);
   changes[Symbol.iterator] = noted;
   compaction.written(changes, create(KvStoreStateSchema));
-  expect(noted, "changes are still noted for the copy").not.toHaveBeenCalled();
+  expect(noted, "changes are still tracked for the copy").not.toHaveBeenCalled();
 });
 
-test("none begins while it is stopped, also if it was asked for before", async () => {
+test("no compaction starts while stopped, even if requested earlier", async () => {
   const { compaction, steps } = await start();
   const asked = compaction.run();
   await compaction.stop();
@@ -185,14 +185,14 @@ test("none begins while it is stopped, also if it was asked for before", async (
 });
 
 test.each(["before", "after"])(
-  "who still reads the old file is not waited for when the store is stopped %s the new one has its place",
+  "stopping %s the swap does not wait for readers of the old file",
   async (when) => {
     const { compaction, steps, hooks, store } = await start();
     const old = store();
     const pin = old.pin();
     const waiting = vi.spyOn(old, "closeWhenReleased");
     hooks.beforeStep = async () => {
-      // The last one, which nothing stops any more.
+      // This is the last step, which can no longer be cancelled.
       if (when === "before" && steps.length === 4) void compaction.stop();
     };
     const done = compaction.run();

@@ -1,4 +1,4 @@
-// A store's file that is made small again and again: whatever it has beside its keys stays in it, and a failure is in nobody's way.
+// Repeated file compaction keeps all metadata, and a failed compaction blocks nothing.
 
 import { readdirSync, statSync, writeFileSync } from "node:fs";
 import fileSystem from "node:fs/promises";
@@ -36,7 +36,7 @@ async function openMachine(dir = temporaryFolder(onTestFinished)) {
 
 type Opened = Awaited<ReturnType<typeof openMachine>>;
 
-/** Most of the file is free afterwards. */
+/** Leaves most of the file free. */
 async function makeRoom({ machine, apply }: Opened): Promise<void> {
   await apply(encodeSet("large", Buffer.alloc(1_000_000)));
   await machine.flush();
@@ -44,7 +44,7 @@ async function makeRoom({ machine, apply }: Opened): Promise<void> {
   await machine.flush();
 }
 
-/** Leases, sessions and users: new ones, changed ones, and one that goes. */
+/** Returns commands that create, change and remove metadata: leases, sessions and users. */
 function metadataOf(number: number): Uint8Array[] {
   const [id, other] = [BigInt(10 * number), BigInt(10 * number + 1)];
   const writeId = (client: number) =>
@@ -76,11 +76,11 @@ function whileCopying(run: () => Promise<void>): void {
   onTestFinished(() => copying.mockRestore());
 }
 
-test("leases, sessions and users stay, and whatever became of them while the file was copied, time and again", async () => {
+test("repeated compaction keeps leases, sessions, users and concurrent changes to them", async () => {
   const opened = await openMachine();
   const { machine, apply, dir } = opened;
   await apply(encodeAllowFormat(NEWEST_COMMAND_FORMAT));
-  // More than a thousand keys are copied before everybody has to wait for the rest.
+  // More than 1,000 changed keys are copied in an extra pass, before writers block for the rest.
   for (const [round, keys] of [3, 1_500, 3].entries()) {
     await makeRoom(opened);
     await apply(...metadataOf(3 * round + 1));
@@ -127,7 +127,7 @@ const FAILURES: Readonly<Record<string, () => { mockRestore(): void }>> = {
   },
 };
 
-/** Where a file takes the place of another, a power cut may bring back the old one until its folder is flushed. */
+/** Operations that replace the file. A power cut can bring back the old file until the folder is synced. */
 const REPLACEMENTS: Readonly<Record<string, (machine: KvStateMachine) => Promise<void>>> = {
   "made small": (machine) => machine.compactFile(),
   restored: async (machine) =>
@@ -136,7 +136,7 @@ const REPLACEMENTS: Readonly<Record<string, (machine: KvStateMachine) => Promise
 };
 
 test.skipIf(process.platform === "win32").each(Object.entries(REPLACEMENTS))(
-  "when a store was %s, its new file is there for good",
+  "the folder is synced after a store is %s",
   async (_, replace) => {
     const opened = await openMachine();
     await makeRoom(opened);
@@ -159,7 +159,7 @@ test.skipIf(process.platform === "win32").each(Object.entries(REPLACEMENTS))(
 );
 
 test.each(Object.entries(REPLACEMENTS))(
-  "when a store was %s, its file can be made small again",
+  "the file can be compacted again after a store is %s",
   async (_, replace) => {
     const opened = await openMachine();
     const { machine } = opened;
@@ -172,26 +172,23 @@ test.each(Object.entries(REPLACEMENTS))(
   },
 );
 
-test.each(["close", "clear"] as const)(
-  "who is to %s a store waits until a copy of its file is given up",
-  async (end) => {
-    const opened = await openMachine();
-    await makeRoom(opened);
-    const closing = vi.spyOn(KvStore.prototype, "close");
-    onTestFinished(() => closing.mockRestore());
-    let ended: Promise<void> | undefined;
-    whileCopying(async () => {
-      ended = opened.machine[end]();
-      await setImmediate();
-    });
-    await opened.machine.compactFile();
-    await ended;
-    const closed = closing.mock.contexts.map((store) => store instanceof KvStore && basename(store.path));
-    expect(closed.slice(0, 2)).toEqual([expect.stringMatching(/^compacted/), "state.mdb"]);
-  },
-);
+test.each(["close", "clear"] as const)("%s() waits until a running compaction is cancelled", async (end) => {
+  const opened = await openMachine();
+  await makeRoom(opened);
+  const closing = vi.spyOn(KvStore.prototype, "close");
+  onTestFinished(() => closing.mockRestore());
+  let ended: Promise<void> | undefined;
+  whileCopying(async () => {
+    ended = opened.machine[end]();
+    await setImmediate();
+  });
+  await opened.machine.compactFile();
+  await ended;
+  const closed = closing.mock.contexts.map((store) => store instanceof KvStore && basename(store.path));
+  expect(closed.slice(0, 2)).toEqual([expect.stringMatching(/^compacted/), "state.mdb"]);
+});
 
-test("a store that is cleared gives its room back before it needs any: the disk may be full", async () => {
+test("clear() frees the old file before it creates one, since the disk may be full", async () => {
   const { machine } = await openMachine();
   const { create: createStore } = KvStore;
   const sizes: number[] = [];
@@ -204,7 +201,7 @@ test("a store that is cleared gives its room back before it needs any: the disk 
   expect(sizes).toEqual([0]);
 });
 
-test.skipIf(process.platform === "win32")("the folder of a new store is there for good", async () => {
+test.skipIf(process.platform === "win32")("a new store syncs its folder and the parent folder", async () => {
   const parent = temporaryFolder(onTestFinished);
   const opening = vi.spyOn(fileSystem, "open");
   onTestFinished(() => {
@@ -216,7 +213,7 @@ test.skipIf(process.platform === "win32")("the folder of a new store is there fo
   expect(opening.mock.calls.map(([path]) => path)).toEqual(expect.arrayContaining([parent, dir]));
 });
 
-test("whoever reads the old file reads it to its end, also when others who did have left", async () => {
+test("a reader of the old file can finish after other readers have released it", async () => {
   const opened = await openMachine();
   const { machine } = opened;
   await opened.apply(encodeSet("kept", Buffer.alloc(3_000_000, "x")));
@@ -226,7 +223,7 @@ test("whoever reads the old file reads it to its end, also when others who did h
   const { fileBytes } = machine;
   const compacted = machine.compactFile();
   await expect.poll(() => machine.fileBytes, { interval: 1 }).toBeLessThan(fileBytes);
-  // When this is on the disk, the old file is only kept for the two.
+  // Once this is flushed, only the two snapshots keep the old file open.
   await opened.apply(encodeSet("later", Buffer.from("1")));
   await machine.flush();
   first.release();
@@ -238,7 +235,7 @@ test("whoever reads the old file reads it to its end, also when others who did h
   await compacted;
 });
 
-test("a file of which little is free stays as it is, however much that is", async () => {
+test("a file is not compacted while only a small share of it is free", async () => {
   const opened = await openMachine();
   const { machine, apply } = opened;
   await apply(encodeSet("kept", Buffer.alloc(7_000_000)));
@@ -257,7 +254,7 @@ test("a file of which little is free stays as it is, however much that is", asyn
   ]);
 });
 
-test("what is left of a copy that was cut short is removed when the store is opened", async () => {
+test("opening a store removes the leftovers of an interrupted compaction", async () => {
   const { machine, dir } = await openMachine();
   await machine.close();
   for (const name of ["compacted-7.mdb", "compacted-7.mdb-lock"])
@@ -267,7 +264,7 @@ test("what is left of a copy that was cut short is removed when the store is ope
 });
 
 test.skipIf(process.platform === "win32")(
-  "a swap that cannot be made durable ends the store, and loses nothing",
+  "a swap that cannot be synced fails the store without losing data",
   async () => {
     const opened = await openMachine();
     await opened.apply(encodeSet("a", Buffer.from("1")));
@@ -291,7 +288,7 @@ test.skipIf(process.platform === "win32")(
   },
 );
 
-test("a system that does not tell what is free has room", async () => {
+test("compaction proceeds if the free space cannot be determined", async () => {
   const opened = await openMachine();
   await makeRoom(opened);
   const before = opened.machine.fileBytes;
@@ -308,7 +305,7 @@ test("a system that does not tell what is free has room", async () => {
 });
 
 test.each(Object.entries(FAILURES))(
-  "when %s, that is said, nothing is left of it, and others have their turn",
+  "when %s, compaction rejects, cleans up and lets other stores proceed",
   async (_, fail) => {
     const stores = [await openMachine(), await openMachine()];
     for (const opened of stores) await makeRoom(opened);

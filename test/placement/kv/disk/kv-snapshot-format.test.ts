@@ -1,4 +1,4 @@
-// The body of a snapshot, frame by frame. Frames are made here by hand, as members and backups of other versions have them.
+// The frames of a snapshot body. They are built by hand, to match members and backups of other versions.
 
 import { setImmediate as nextTurn } from "node:timers/promises";
 import { crc32 } from "node:zlib";
@@ -96,7 +96,7 @@ async function partsOf(body: AsyncIterable<Uint8Array>) {
 }
 
 describe("writing", () => {
-  /** It has `CONTENT`, a record to a page. */
+  /** Returns a pin that holds `CONTENT`, with one record per page. */
   function pinOf(state: State): KvPin {
     const rows = [metadataRow("lease"), metadataRow("session"), recordRow("a"), recordRow("b")];
     return {
@@ -107,7 +107,7 @@ describe("writing", () => {
     };
   }
 
-  test("hands on each frame when the one before was taken, and ends when the last one is", async () => {
+  test("waits for each frame to be consumed, including the last", async () => {
     const steps: string[] = [];
     await writeSnapshot(pinOf(COUNTS), 0n, async (chunk) => {
       steps.push(Buffer.from(chunk).toString("hex"));
@@ -117,14 +117,14 @@ describe("writing", () => {
     expect(steps).toEqual(WHOLE.flatMap((each) => [each.toString("hex"), "taken"]));
   });
 
-  test("holds no more than half a mebibyte of records at a time", async () => {
+  test("holds at most 512 KiB of records at a time", async () => {
     const pin = pinOf(COUNTS);
     const page = vi.spyOn(pin, "page");
     await writeSnapshot(pin, 0n, async () => {});
     expect(new Set(page.mock.calls.map(([, , maxBytes]) => maxBytes))).toEqual(new Set([512 * 1024]));
   });
 
-  test.each(Object.keys(COUNTS))("gives no trailer to a store whose %s is wrong", async (count) => {
+  test.each(Object.keys(COUNTS))("writes no trailer if the store's %s is wrong", async (count) => {
     const kinds: unknown[] = [];
     const written = writeSnapshot(
       pinOf({ ...COUNTS, [count]: 7n }),
@@ -139,7 +139,7 @@ describe("writing", () => {
 });
 
 describe("reading", () => {
-  test.each([1, 2, 3, 4, 5, 6])("takes format version %i", async (version) => {
+  test.each([1, 2, 3, 4, 5, 6])("accepts format version %i", async (version) => {
     expect(await partsOf(bodyOf([header(COUNTS, version), ...CONTENT, trailer()]))).toEqual([
       { kind: "header", state: create(KvStoreStateSchema, COUNTS) },
       { kind: "row", row: metadataRow("lease") },
@@ -149,7 +149,7 @@ describe("reading", () => {
     ]);
   });
 
-  test("takes the longest key that there can be", async () => {
+  test("accepts a key of the maximum length", async () => {
     const counts = { recordCount: 1n };
     const key = "k".repeat(1_952);
     const [, part] = await partsOf(bodyOf([header(counts), record(key), trailer(counts)], 1_000));
@@ -164,27 +164,31 @@ describe("reading", () => {
     ["nothing", [], "ends before its trailer"],
     ["no header", WHOLE.slice(1), "must have one header"],
     ["two headers", [header(), ...WHOLE], "must have one header"],
-    ["a header of no version", [header(COUNTS, 0)], "has format version 0, this program reads 1 to 6"],
+    ["a header without a version", [header(COUNTS, 0)], "has format version 0, this program reads 1 to 6"],
     ["a header without a state", [frame(HEADER, Buffer.of(8, 3))], "has format version 3"],
     ["no trailer", WHOLE.slice(0, -1), "ends before its trailer"],
     ["two trailers", [...WHOLE, trailer()], "has data after its trailer"],
-    ["a record behind its trailer", [...WHOLE, record("c")], "has data after its trailer"],
-    ["a byte behind its trailer", [...WHOLE, Buffer.of(0)], "ends in the middle of a frame"],
+    ["a record after its trailer", [...WHOLE, record("c")], "has data after its trailer"],
+    ["a byte after its trailer", [...WHOLE, Buffer.of(0)], "ends in the middle of a frame"],
     ["a frame of an unknown kind", [header(), frame(7), ...WHOLE.slice(1)], "frame of unknown kind 7"],
-    ["a frame that was changed", [header(), wrongChecksum], "a frame fails its checksum"],
-    ["a frame that nobody could wait for", [header(), endless], "a frame is too long"],
+    ["a corrupt frame", [header(), wrongChecksum], "a frame fails its checksum"],
+    ["an oversized frame", [header(), endless], "a frame is too long"],
     ["records out of order", [header(), record("b"), record("a")], "not in key order"],
-    ["a record twice", [header(), record("a"), record("a")], "not in key order"],
+    ["a duplicate record", [header(), record("a"), record("a")], "not in key order"],
     ["a record of one byte", [header(), frame(RECORD, Buffer.of(0))], "without a valid key"],
     ["an empty key", [header(), record("")], "without a valid key"],
-    ["too long a key", [header(), record("k".repeat(1_953))], "without a valid key"],
-    ["half a key", [header(), frame(RECORD, bigEndian(2, 2), Buffer.from("k"))], "without a valid key"],
+    ["an overlong key", [header(), record("k".repeat(1_953))], "without a valid key"],
+    ["a truncated key", [header(), frame(RECORD, bigEndian(2, 2), Buffer.from("k"))], "without a valid key"],
     ["leases out of order", [header(), metadata("lease", 2), metadata("lease", 1)], NO_ORDER],
-    ["a session twice", [header(), metadata("session"), metadata("session")], NO_ORDER],
-    ["a lease behind a session", [header(), metadata("session"), metadata("lease", 2)], NO_ORDER],
-    ["a session behind a record", [header(), record("a"), metadata("session")], NO_ORDER],
-    ["an id for a lease", [header(), frame(LEASE, Buffer.alloc(8))], "a lease without a valid id"],
-    ["an id for a session", [header(), frame(SESSION, Buffer.alloc(16))], "a session without a valid id"],
+    ["a duplicate session", [header(), metadata("session"), metadata("session")], NO_ORDER],
+    ["a lease after a session", [header(), metadata("session"), metadata("lease", 2)], NO_ORDER],
+    ["a session after a record", [header(), record("a"), metadata("session")], NO_ORDER],
+    ["a lease that has only an id", [header(), frame(LEASE, Buffer.alloc(8))], "a lease without a valid id"],
+    [
+      "a session that has only an id",
+      [header(), frame(SESSION, Buffer.alloc(16))],
+      "a session without a valid id",
+    ],
     ...Object.keys(COUNTS).flatMap((count): [string, Buffer[], string][] => {
       const wrong = { ...COUNTS, [count]: 7n };
       return [
@@ -192,7 +196,7 @@ describe("reading", () => {
         [`a wrong ${count} at its end`, [header(), ...CONTENT, trailer(wrong)], "the end of the snapshot"],
       ];
     }),
-  ])("refuses a body with %s", async (_, frames, problem) => {
+  ])("rejects a body with %s", async (_, frames, problem) => {
     const reading = partsOf(bodyOf(frames));
     await expect(reading).rejects.toThrow(problem);
     await expect(reading).rejects.toBeInstanceOf(KvSnapshotInvalid);
@@ -203,19 +207,19 @@ describe("reading", () => {
     ["record", record("a", "b")],
     ["lease", metadata("lease", 1, 2)],
     ["session", metadata("session", 1, 2)],
-  ])("refuses a %s that was damaged before it got into its frame", async (_, damaged) => {
+  ])("rejects a %s that was corrupted before it was framed", async (_, damaged) => {
     await expect(partsOf(bodyOf([header(), damaged]))).rejects.toMatchObject({ code: "checksum" });
   });
 
   test.each([
     ["frames", header(COUNTS, 7)],
     ["commands", header({ commandFormat: NEWEST_COMMAND_FORMAT + 1 }, 5)],
-  ])("tells %s of a newer version from damage", async (_, first) => {
+  ])("reports %s of a newer version as too new, not as damaged", async (_, first) => {
     await expect(partsOf(bodyOf([first]))).rejects.toBeInstanceOf(KvSnapshotTooNew);
   });
 });
 
-describe("the body for a new store", () => {
+describe("bodyForNewStore", () => {
   const SKIPPED = 1_000_000_007n;
 
   test.each([
@@ -225,7 +229,7 @@ describe("the body for a new store", () => {
     { commandFormat: 3, revision: SKIPPED, restoredRevisions: [], restored: false },
     { commandFormat: 4, revision: SKIPPED, restoredRevisions: [SKIPPED], restored: true },
   ])(
-    "is what the versions that know commands of format $commandFormat make of it, in chunks of any size",
+    "converts as versions with command format $commandFormat do, for any chunk size",
     async ({ restored, ...begun }) => {
       const counts = { ...COUNTS, leaseCount: 2n };
       const first = header({ ...counts, commandFormat: begun.commandFormat, revision: 7n });

@@ -1,5 +1,5 @@
-// Snapshots of the key-value state machine on real LMDB files: what is restored equals what was pinned, whatever is
-// applied meanwhile; damaged bodies are refused and leave the state alone; leftovers of a restore are ignored.
+// Snapshots of the key-value state machine on real LMDB files. The restored state equals the pinned one despite concurrent
+// commands, damaged bodies are rejected and change nothing, and leftovers of a restore are ignored.
 
 import { existsSync, readdirSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
@@ -40,7 +40,7 @@ async function openMachine(dir = temporaryFolder(onTestFinished)) {
   return { dir, machine };
 }
 
-/** A store of `count` records of mixed sizes, the last index being `count`. */
+/** Creates a store with `count` records of mixed sizes, applied up to index `count`. */
 async function filled(count: number) {
   const { machine, dir } = await openMachine();
   const commands = Array.from({ length: count }, (_, number) =>
@@ -50,7 +50,7 @@ async function filled(count: number) {
   return { machine, dir };
 }
 
-test("a file is made small when most is deleted; what is written meanwhile is in it, and so is the recent past", async () => {
+test("compaction shrinks a mostly free file and keeps concurrent writes and history", async () => {
   const dir = temporaryFolder(onTestFinished);
   const history = { maxRevisions: 40 };
   const machine = await KvStateMachine.open({ dir, history });
@@ -71,7 +71,7 @@ test("a file is made small when most is deleted; what is written meanwhile is in
     machine,
     keys.slice(10).map((key) => deleteCommand(next(), key)),
   );
-  // What is forgotten of the past is free, too.
+  // Trimming the history frees space too.
   for (let nth = 0; nth < 50; nth += 1) {
     await applyAll(machine, [setCommand(next(), "again", `${nth}`)]);
     await machine.flush();
@@ -98,7 +98,7 @@ test("a file is made small when most is deleted; what is written meanwhile is in
   await again.close();
 });
 
-test("a snapshot that begins while one file takes the place of another stays what it was, whatever is written later", async () => {
+test("a snapshot taken during a file swap is unaffected by later writes", async () => {
   const machine = await KvStateMachine.open({
     dir: temporaryFolder(onTestFinished),
     history: { maxRevisions: 1 },
@@ -138,7 +138,7 @@ test("a snapshot that begins while one file takes the place of another stays wha
   await compaction;
 }, 20_000);
 
-/** What was used last is let go of some turns later. */
+/** Waits a few event loop turns, because recently used buffers are freed late. */
 async function heldBytes(): Promise<number> {
   for (let turn = 0; turn < 4; turn += 1) {
     collectGarbage();
@@ -147,7 +147,7 @@ async function heldBytes(): Promise<number> {
   return process.memoryUsage().arrayBuffers;
 }
 
-test("what is written after a file was made small stays in memory for nobody who still reads the old one", async () => {
+test("a reader of the old file does not keep writes after compaction in memory", async () => {
   const dir = temporaryFolder(onTestFinished);
   const machine = await KvStateMachine.open({ dir, history: { maxRevisions: 1 } });
   onTestFinished(() => machine.close());
@@ -170,7 +170,7 @@ test("what is written after a file was made small stays in memory for nobody who
   await compaction;
 });
 
-test("what is written while a file is copied does not have to fit into memory", async () => {
+test("writes during compaction are not buffered in memory", async () => {
   const dir = temporaryFolder(onTestFinished);
   let store = await KvStore.create(join(dir, "state.mdb"));
   onTestFinished(() => store.close());
@@ -193,7 +193,7 @@ test("what is written while a file is copied does not have to fit into memory", 
     store: () => store,
     betweenWrites: async (run) => {
       turns += 1;
-      // The records are copied, and the changes still to come.
+      // At this point the records have been copied, but the changes have not.
       if (turns === 2) await writeMuch();
       return run();
     },
@@ -207,7 +207,7 @@ test("what is written while a file is copied does not have to fit into memory", 
   expect(["large", "key-19"].map((key) => store.get("records", key) !== undefined)).toEqual([false, true]);
 });
 
-test("a store that is restored or closed while its file is made small has what it should have, and leaves nothing behind", async () => {
+test("restoring or closing during compaction keeps the state and leaves no files", async () => {
   const { machine, dir } = await filled(2_000);
   const body = await snapshotBytes(machine);
   const keys = Array.from({ length: 2_000 }, (_, number) => `key-${number % 97}-${number}`);
@@ -228,12 +228,12 @@ test("a store that is restored or closed while its file is made small has what i
 });
 
 test.runIf(process.platform === "linux")(
-  "a store is restored also when its file is to be made small while the last changes of the old one are written",
+  "a restore succeeds if compaction is requested during the old file's last flush",
   async () => {
     const { machine: source } = await filled(50);
     const body = await snapshotBytes(source);
     const dir = temporaryFolder(onTestFinished);
-    // What waits in memory is written when the new state is complete.
+    // The buffered changes are flushed once the new state is complete.
     const machine = await KvStateMachine.open({ dir, flushDelayMs: 3_600_000, flushBytes: 2 ** 30 });
     onTestFinished(() => machine.close().catch(() => undefined));
     const value = "x".repeat(1_000_000);
@@ -255,7 +255,7 @@ test.runIf(process.platform === "linux")(
   },
 );
 
-test("stores of one process are made small one after the other, for they may share a disk, and not for a few pages", async () => {
+test("stores in one process are compacted one at a time, and small ones are skipped", async () => {
   const small = await filled(10);
   await small.machine.flush();
   const smallBytes = small.machine.fileBytes;
@@ -288,7 +288,7 @@ test("stores of one process are made small one after the other, for they may sha
 });
 
 describe("snapshot and restore", () => {
-  test("a restored store is equal: records, revisions, count, applied index, and its own snapshot byte for byte", async () => {
+  test("a restored store equals the original, down to its snapshot's bytes", async () => {
     const { machine } = await filled(3_000);
     const body = await snapshotBytes(machine);
     const { machine: other } = await openMachine();
@@ -303,7 +303,7 @@ describe("snapshot and restore", () => {
     expect(await applyAll(other, [setCommand(3_001n, "next", "1")])).toMatchObject([{ revision: 3_001n }]);
   });
 
-  test("a store is replaced also while its last changes are on their way to the disk", async () => {
+  test("a store can be restored while a flush is in flight", async () => {
     const { machine } = await filled(200);
     const body = await snapshotBytes(machine);
     for (let time = 0; time < 5; time += 1) {
@@ -322,9 +322,9 @@ describe("snapshot and restore", () => {
     }
   });
 
-  test("users go along, in a format that versions without users refuse", async () => {
+  test("snapshots include users, in a format that versions without users reject", async () => {
     const { machine } = await openMachine();
-    // Behind the head of the first frame, and the tag of its first field.
+    // The version follows the first frame's head and the tag of its first field.
     const formatOf = (body: Buffer) => body[10];
     expect(formatOf(await snapshotBytes(machine))).toBe(3);
     const data = encodeAuthChange({
@@ -341,7 +341,7 @@ describe("snapshot and restore", () => {
     expect((await openMachine(dir)).machine.auth.state).toEqual(machine.auth.state);
   });
 
-  test("its format tells which versions would misread it: each refuses what is newer than itself", async () => {
+  test("the snapshot format version rises with the command format", async () => {
     const formats = [];
     for (const format of [1, 2, 3, 4]) {
       const { machine } = await openMachine();
@@ -351,7 +351,7 @@ describe("snapshot and restore", () => {
     expect(formats).toEqual([3, 3, 4, 5]);
   });
 
-  test("it does not matter how the body is cut into chunks", async () => {
+  test("a body can be restored from chunks of any size", async () => {
     const { machine } = await filled(40);
     const body = await snapshotBytes(machine);
     for (const chunkBytes of [1, 7, 1_000, body.length]) {
@@ -362,7 +362,7 @@ describe("snapshot and restore", () => {
   });
 
   test.skipIf(process.platform !== "linux")(
-    "a process does not grow by the store that it reads",
+    "taking a snapshot does not keep the store mapped in memory",
     async () => {
       const { machine, dir } = await filled(5_000);
       await machine.close();
@@ -390,7 +390,7 @@ describe("snapshot and restore", () => {
     const chunks: Uint8Array[] = [];
     await snapshot.write(async (chunk) => {
       chunks.push(Uint8Array.from(chunk));
-      // Twice, and on most pages: those that are free after the first time would be written to the second time.
+      // Rewrites most pages twice, because the second pass would reuse pages that the first one freed.
       for (let time = 0; time < 2; time += 1) {
         const changed = Array.from({ length: 500 }, (_, n) =>
           setCommand(++index, `key-${n % 97}-${n}`, "changed"),
@@ -409,7 +409,7 @@ describe("snapshot and restore", () => {
     expect(textOf(machine, "key-1-1")).toBe("changed");
   });
 
-  test("a pinned snapshot survives the store being restored only as an error, not as a crash", async () => {
+  test("a pinned snapshot rejects instead of crashing after the store is restored", async () => {
     const { machine } = await filled(100);
     const body = await snapshotBytes(machine);
     const pinned = await machine.snapshot();
@@ -418,7 +418,7 @@ describe("snapshot and restore", () => {
     pinned.release();
   });
 
-  test("no file stays open for a snapshot that was released, nor for a store that was replaced or closed", async () => {
+  test("released snapshots and replaced or closed stores leave no file open", async () => {
     const { machine, dir } = await filled(100);
     const body = await snapshotBytes(machine);
     const open = openFiles(dir).length;
@@ -437,7 +437,7 @@ describe("snapshot and restore", () => {
     expect(openFiles(dir)).toEqual([]);
   });
 
-  test("a store that is cleared gives its room back, and is blank until it is restored", async () => {
+  test("a cleared store frees its space and stays empty until it is restored", async () => {
     const { machine, dir } = await filled(1_000);
     const body = await snapshotBytes(machine);
     const before = machine.fileBytes;
@@ -451,7 +451,7 @@ describe("snapshot and restore", () => {
     expect((await snapshotBytes(again)).equals(body)).toBe(true);
   });
 
-  test("a restored store is found again after a restart", async () => {
+  test("a restored store survives a restart", async () => {
     const { machine } = await filled(50);
     const body = await snapshotBytes(machine);
     const { machine: other, dir } = await openMachine();
@@ -463,8 +463,8 @@ describe("snapshot and restore", () => {
   });
 });
 
-describe("what cannot be restored", () => {
-  test("a body that is cut off anywhere, or has any one byte changed, is refused and the state stays as it was", async () => {
+describe("failed restores", () => {
+  test("a truncated or corrupt body is rejected and the state is unchanged", async () => {
     const { machine } = await filled(12);
     const body = await snapshotBytes(machine);
     const { machine: other, dir } = await openMachine();
@@ -481,14 +481,14 @@ describe("what cannot be restored", () => {
     expect(other.appliedIndex).toBe(12n);
   });
 
-  test("a body of another index is refused", async () => {
+  test("a body with the wrong index is rejected", async () => {
     const { machine } = await filled(3);
     const body = await snapshotBytes(machine);
     const { machine: other } = await openMachine();
     await expect(other.restore(4n, inChunks(body, 50))).rejects.toThrow("is as of 3, expected 4");
   });
 
-  test("a source that fails half way leaves the state as it was", async () => {
+  test("a source that fails halfway leaves the state unchanged", async () => {
     const { machine } = await filled(500);
     const body = await snapshotBytes(machine);
     async function* failing() {
@@ -499,7 +499,7 @@ describe("what cannot be restored", () => {
     expect((await snapshotBytes(machine)).equals(body)).toBe(true);
   });
 
-  test("what an interrupted restore left behind is removed when the store is opened", async () => {
+  test("opening a store removes the leftovers of an interrupted restore", async () => {
     const { machine, dir } = await filled(5);
     await machine.close();
     writeFileSync(join(dir, "incoming.mdb"), "half a file");
@@ -510,7 +510,7 @@ describe("what cannot be restored", () => {
   });
 });
 
-test("where the members use commands of a newer version, a node stops instead of leaving them out", async () => {
+test("a node stops instead of skipping commands of a newer version", async () => {
   const state = create(KvStoreStateSchema, { appliedIndex: 1n, commandFormat: NEWEST_COMMAND_FORMAT + 1 });
   const refusal = /commands of a newer version/;
   const { machine, dir } = await openMachine();
@@ -523,7 +523,7 @@ test("where the members use commands of a newer version, a node stops instead of
   const apply = async () => machine.apply([setCommand(1n, "a", "1"), { index: 2n, term: 1n, data }], 2n);
   await expect(apply()).rejects.toThrow(refusal);
   await machine.close().catch(() => undefined);
-  // The version that knows them applies them all, once.
+  // Nothing was persisted, so a version that supports the commands applies each of them once.
   expect((await openMachine(dir)).machine.appliedIndex).toBe(0n);
 
   const later = temporaryFolder(onTestFinished);

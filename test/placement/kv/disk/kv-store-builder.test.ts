@@ -1,4 +1,4 @@
-// A store that is made of a snapshot's body: a part at a time, and of no use to anybody until it is whole.
+// Builds a store from a snapshot body in batches. The store is unusable until it is complete.
 
 import { readdirSync } from "node:fs";
 import { expect, onTestFinished, test, vi } from "vitest";
@@ -8,7 +8,7 @@ import { KvStateMachine } from "../../../../src/placement/kv/kv-state-machine.js
 import { openFiles } from "../../../support/open-files.js";
 import { applyAll, inChunks, setCommand, snapshotBytes, temporaryFolder } from "../support.js";
 
-test("a body is written about a mebibyte at a time, each part once, and the state with the last", async () => {
+test("writes a body in batches of about 1 MiB, with the state in the last one", async () => {
   const source = await KvStateMachine.open({ dir: temporaryFolder(onTestFinished) });
   onTestFinished(() => source.close());
   const sets = [2n, 3n, 4n, 5n, 6n].map((index) => setCommand(index, `k${index}`, "x".repeat(600_000)));
@@ -33,7 +33,7 @@ test("a body is written about a mebibyte at a time, each part once, and the stat
   expect(openFiles(builder.path)).toEqual([]);
 });
 
-test("a store is begun anew over what an earlier attempt has left, and leaves nothing when it is given up", async () => {
+test("discards an earlier attempt, and leaves nothing behind when abandoned", async () => {
   const dir = temporaryFolder(onTestFinished);
   const earlier = await KvStoreBuilder.begin(dir);
   await earlier.store.write([], { ...earlier.store.readState(), appliedIndex: 9n });

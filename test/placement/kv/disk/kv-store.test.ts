@@ -1,4 +1,4 @@
-// The store's file by itself: what a pin shows, in which pages, and what is noticed of a file that changes while it is open.
+// The store's file alone: pins, their pages, and detection of corruption while the file is open.
 
 import { closeSync, openSync, readFileSync, writeSync } from "node:fs";
 import { join } from "node:path";
@@ -32,7 +32,7 @@ function changeRow(revision: bigint, key: string) {
   return encodeRow(PAGE_CODEC, { key: positionKey(change), value: pageOf([change]) }, new RecordArena());
 }
 
-test("a pin has the state, the records and the leases of its moment, until it is released", async () => {
+test("a pin keeps a point-in-time view of state, records and leases until released", async () => {
   const store = await newStore();
   await store.write([...recordRows("ab", "old"), lease(1, "old"), lease(2, "old")], stateAt(1n));
   const pin = store.pin();
@@ -54,7 +54,7 @@ test.each([
   [1, ["a", "b", "c", "d", "e"]],
   [1_500, ["ab", "cd", "e"]],
   [10_000, ["abcde"]],
-])("a page of a pin ends with the record that makes it %i bytes", async (maxBytes, expected) => {
+])("a pin's page ends with the record that reaches %i bytes", async (maxBytes, expected) => {
   const store = await newStore();
   await store.write(recordRows("abcde", "x".repeat(1_000)), stateAt(1n));
   const pin = store.pin();
@@ -69,7 +69,7 @@ test.each([
   expect(pages).toEqual(expected);
 });
 
-test("what changes on the disk while the file is open is not taken for what was written, however it is read", async () => {
+test("every kind of read detects corruption that occurs while the file is open", async () => {
   const store = await newStore();
   const state = create(KvStoreStateSchema, { revision: 1n, auth: Buffer.from("needle") });
   await store.write([...recordRows("a", "needle"), lease(1, "needle"), changeRow(1n, "needle")], state);
@@ -86,13 +86,13 @@ test("what changes on the disk while the file is open is not taken for what was 
   expect(() => store.scan("past", { start: "", end: undefined }, 9)).toThrow(damage("\\u0000"));
 });
 
-test("a record that is too short for a checksum is damaged", () => {
+test("a record too short for a checksum is reported as corrupt", () => {
   expect(() => decodeRecord("file", Buffer.from("a"), Buffer.of(0, 0, 0))).toThrow(
     'file, key "a": the record is corrupt',
   );
 });
 
-test("a page of the file that is overwritten while a pin is read ends that, and is not left out", async () => {
+test("a pin throws on an overwritten page instead of skipping it", async () => {
   const store = await newStore();
   await store.write(recordRows("a", "needle"), stateAt(1n));
   const pin = store.pin();
@@ -104,9 +104,9 @@ test("a page of the file that is overwritten while a pin is read ends that, and 
 });
 
 test.each([
-  ["in between", [1n, 2n, 4n], "end at revision 2, the store is at 4"],
+  ["in the middle", [1n, 2n, 4n], "end at revision 2, the store is at 4"],
   ["at the end", [1n, 2n, 3n], "end at revision 3, the store is at 4"],
-])("a file whose history lacks a revision %s is refused", async (_, kept, problem) => {
+])("a file whose history lacks a revision %s is rejected", async (_, kept, problem) => {
   const store = await newStore();
   await store.write(
     kept.map((revision) => changeRow(revision, "a")),
@@ -116,7 +116,7 @@ test.each([
   await expect(KvStore.open(store.path)).rejects.toThrow(problem);
 });
 
-test("the pages that a pin has kept are used again when it is released", async () => {
+test("a pin's pages are reused after it is released", async () => {
   const store = await newStore();
   for (let index = 1n; index <= 20n; index += 1n) {
     await store.write(recordRows("a", "x".repeat(100_000)), stateAt(index));
@@ -125,7 +125,7 @@ test("the pages that a pin has kept are used again when it is released", async (
   expect(store.usage().fileBytes).toBeLessThan(1_200_000);
 });
 
-test("everybody who closes the store waits for the write that is under way", async () => {
+test("every close() call waits for the write in flight", async () => {
   const store = await newStore();
   const written = store.write(recordRows("a", "1"), stateAt(1n));
   const left = await Promise.all(
@@ -135,7 +135,7 @@ test("everybody who closes the store waits for the write that is under way", asy
   await written;
 });
 
-test("records, leases and recent changes all count as room that is in use", async () => {
+test("records, leases and history all count as used space", async () => {
   const store = await newStore();
   const large = "x".repeat(100_000);
   await store.write([...recordRows("a", large), lease(1, large), changeRow(1n, large)], stateAt(1n));

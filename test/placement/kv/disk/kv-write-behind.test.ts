@@ -1,4 +1,4 @@
-// When changes go to the disk, and who waits for that: with time that a test moves, and a disk that ends a write when it is told to.
+// When changes are flushed, and which callers wait for that. Uses fake timers and a disk whose writes the test completes.
 
 import { join } from "node:path";
 import { setImmediate as nextTurn } from "node:timers/promises";
@@ -56,7 +56,7 @@ async function start(limits: KvWriteLimits = {}) {
     store,
     failures,
     set: (key: string, bytes = 1) => apply(encodeSet(key, Buffer.alloc(bytes))),
-    /** The keys of each write that has begun. */
+    /** The keys of each write started so far. */
     begun: () => writing.mock.calls.map(([rows]) => rows.map(({ key }) => key).join("")),
     endWrite: async (error?: Error) => {
       const write = underWay.shift() ?? expect.fail("no write is under way");
@@ -67,7 +67,7 @@ async function start(limits: KvWriteLimits = {}) {
   };
 }
 
-/** Tells `waits`, `done` or the error. */
+/** Returns a function that reports `waits`, `done` or the error. */
 function progressOf(work: Promise<unknown>): () => string {
   let progress = "waits";
   work.then(
@@ -80,7 +80,7 @@ function progressOf(work: Promise<unknown>): () => string {
 test.each([
   [{}, 2_000],
   [{ flushDelayMs: 7 }, 7],
-])("with %o a change waits %i ms for company, however much of it comes", async (limits, delayMs) => {
+])("with %o, flushes %i ms after the first change despite later ones", async (limits, delayMs) => {
   const { set, begun, endWrite } = await start(limits);
   for (const before of [[], ["ab"]]) {
     await set("a");
@@ -102,7 +102,7 @@ test("without a delay a change is written as soon as the disk is free", async ()
   expect(begun()).toEqual(["a", "bc"]);
 });
 
-test("eight mebibytes wait for no company, nor for time when the disk is free again; what is left over does", async () => {
+test("flushes 8 MiB as soon as the disk is free, and the remainder after the delay", async () => {
   const { set, begun, endWrite } = await start();
   await set("a", 8 * MIB - 1_000);
   expect(begun()).toEqual([]);
@@ -116,7 +116,7 @@ test("eight mebibytes wait for no company, nor for time when the disk is free ag
   expect(begun()).toEqual(["ab", "cd", "e"]);
 });
 
-test("who waits for room does so until there is some, however many writes that takes, and no longer", async () => {
+test("waitForCapacity resolves as soon as enough writes have completed", async () => {
   const { writes, set, endWrite } = await start({ flushBytes: 1_000, maxUnflushedBytes: 2_000 });
   for (const key of "abc") await set(key, 1_000);
   const room = progressOf(writes.waitForCapacity());
@@ -126,7 +126,7 @@ test("who waits for room does so until there is some, however many writes that t
   expect(room()).toBe("done");
 });
 
-test("a flush waits for all that was applied before it, and for nothing that comes later", async () => {
+test("a flush waits only for changes applied before it", async () => {
   const { writes, set, endWrite } = await start({ flushDelayMs: 0 });
   for (const key of "ab") await set(key);
   const flush = progressOf(writes.flush());
@@ -137,7 +137,7 @@ test("a flush waits for all that was applied before it, and for nothing that com
   expect([flush(), writes.durableIndex]).toEqual(["done", 2n]);
 });
 
-test("what is done between writes has the file for itself, in the order in which it was asked for", async () => {
+test("betweenWrites tasks run exclusively and in order", async () => {
   const { writes, set, begun, endWrite } = await start({ flushDelayMs: 0 });
   await set("a");
   const running: (() => void)[] = [];
@@ -155,7 +155,7 @@ test("what is done between writes has the file for itself, in the order in which
   expect(begun()).toEqual(["a", "b"]);
 });
 
-test("what fails between writes is told to its caller alone, and causes no write", async () => {
+test("a failing betweenWrites task rejects only its caller and causes no write", async () => {
   const { writes, failures, begun } = await start();
   await expect(writes.betweenWrites(() => Promise.reject(new Error("no luck")))).rejects.toThrow("no luck");
   expect(await writes.betweenWrites(async () => "result")).toBe("result");
@@ -163,7 +163,7 @@ test("what fails between writes is told to its caller alone, and causes no write
   expect({ failures, begun: begun() }).toEqual({ failures: [], begun: [] });
 });
 
-test("a write that fails is the last one, and everybody who waits for a later one hears of it", async () => {
+test("a failed write stops further writes and rejects all waiters", async () => {
   const { writes, set, begun, endWrite } = await start({ flushDelayMs: 0, maxUnflushedBytes: 1 });
   const snapshots = [];
   for (const key of "abc") {
@@ -175,12 +175,12 @@ test("a write that fails is the last one, and everybody who waits for a later on
   await endWrite(new Error("the disk is broken"));
   expect(waiting.map((progress) => progress())).toEqual(waiting.map(() => "Error: the disk is broken"));
   await expect(writes.flush()).rejects.toThrow("the disk is broken");
-  // LMDB ends its read transaction by a timer.
+  // LMDB ends its read transaction with a timer.
   await vi.advanceTimersByTimeAsync(1);
   expect([writes.durableIndex, begun(), vi.getTimerCount()]).toEqual([0n, ["a"], 0]);
 });
 
-test("a snapshot that is given up before anybody writes it troubles nobody, and pins nothing", async () => {
+test("a snapshot released before it is written pins nothing and causes no failure", async () => {
   const { writes, store, failures, set, endWrite } = await start();
   const pinning = vi.spyOn(store, "pin");
   await set("a");
@@ -189,7 +189,7 @@ test("a snapshot that is given up before anybody writes it troubles nobody, and 
   expect([pinning.mock.calls, failures]).toEqual([[], []]);
 });
 
-test("a snapshot for which the file cannot be opened fails alone", async () => {
+test("a snapshot that cannot open the file does not fail the store", async () => {
   const { writes, store, failures, set, endWrite } = await start();
   vi.spyOn(store, "pin").mockImplementation(() => {
     throw new Error("too many open files");
@@ -200,7 +200,7 @@ test("a snapshot for which the file cannot be opened fails alone", async () => {
   expect([written(), writes.durableIndex, failures]).toEqual(["Error: too many open files", 1n, []]);
 });
 
-test("no snapshot is made of a file that has another state than it should", async () => {
+test("a snapshot fails if the file's state is not the expected one", async () => {
   const { writes, store, failures, set, endWrite } = await start();
   const release = vi.fn();
   vi.spyOn(store, "pin").mockReturnValue({

@@ -1,5 +1,5 @@
-// A store's file whose records are all intact is refused when they are not all that it should hold, or of a newer version: with what is
-// wrong, and what to do.
+// A store's file with intact records is still rejected if it is incomplete or from a newer version. The error names the problem
+// and the remedy.
 
 import { copyFileSync } from "node:fs";
 import { join } from "node:path";
@@ -47,7 +47,7 @@ async function filled(): Promise<string> {
 
 test.each<[string, Partial<KvStoreState>, string, RegExp[]]>([
   ["a lost key", { recordCount: 3n }, "inconsistent", [/should hold 3 records, and holds 2/, REBUILD]],
-  ["a key too many", { recordCount: 1n }, "inconsistent", [/should hold 1 records, and holds 2/, REBUILD]],
+  ["an extra key", { recordCount: 1n }, "inconsistent", [/should hold 1 records, and holds 2/, REBUILD]],
   ["a lost session", { sessionCount: 2n }, "inconsistent", [/should hold 2 sessions, and holds 1/, REBUILD]],
   ["a lost lease", { leaseCount: 2n }, "inconsistent", [/should hold 2 leases, and holds 1/, REBUILD]],
   ["lost changes", { revision: 5n }, "inconsistent", [/changes end at revision 2, .* is at 5/, REBUILD]],
@@ -57,7 +57,7 @@ test.each<[string, Partial<KvStoreState>, string, RegExp[]]>([
     "version",
     [/newer version of raft-node/, /start the node with that version/],
   ],
-])("a store with %s is refused", async (_name, lie, code, words) => {
+])("a store with %s is rejected", async (_name, lie, code, words) => {
   const dir = await filled();
   const store = await KvStore.open(join(dir, FILE));
   await store.write([], { ...store.readState(), ...lie });
@@ -83,9 +83,9 @@ test.each<[string, string, string, Buffer, string, string]>([
     "version",
     "in format 5; this one",
   ],
-  ["with metadata of another kind", "about", "other/12345678", Buffer.of(), "corrupt", "is out of place"],
-  ["with a lease of too short an id", "about", "lease/1234567", Buffer.of(), "corrupt", "is out of place"],
-  ["with a lease of too long an id", "about", "lease/123456789", Buffer.of(), "corrupt", "is out of place"],
+  ["with metadata of an unknown kind", "about", "other/12345678", Buffer.of(), "corrupt", "is out of place"],
+  ["with a lease id that is too short", "about", "lease/1234567", Buffer.of(), "corrupt", "is out of place"],
+  ["with a lease id that is too long", "about", "lease/123456789", Buffer.of(), "corrupt", "is out of place"],
   [
     "with a page of changes under a wrong key",
     "past",
@@ -94,7 +94,7 @@ test.each<[string, string, string, Buffer, string, string]>([
     "corrupt",
     "out of place",
   ],
-])("a file %s is refused before LMDB opens it", async (_name, database, name, body, code, problem) => {
+])("a file %s is rejected before LMDB opens it", async (_name, database, name, body, code, problem) => {
   const path = join(await filled(), FILE);
   const root = open<Buffer, Buffer>(environmentOptions(path));
   const key = Buffer.from(name);
@@ -105,7 +105,7 @@ test.each<[string, string, string, Buffer, string, string]>([
   await expect(KvStore.open(path)).rejects.toMatchObject({ code, message: expect.stringContaining(problem) });
 });
 
-/** At this, every version looks before it opens a file. */
+/** Reads the file format, which every version checks before it opens a file. */
 function fileFormatOf(path: string): number | undefined {
   const file = LmdbFile.open(path);
   try {
@@ -120,7 +120,7 @@ function fileFormatOf(path: string): number | undefined {
   }
 }
 
-test("a file tells the versions that would misread it to leave it alone, and no others", async () => {
+test("the file format rises only when older versions would misread the file", async () => {
   const dir = temporaryFolder(onTestFinished);
   const machine = await KvStateMachine.open({ dir });
   onTestFinished(() => machine.close());
@@ -138,6 +138,6 @@ test("a file tells the versions that would misread it to leave it alone, and no 
     await machine.flush();
     formats.push(fileFormatOf(join(dir, FILE)));
   }
-  // Nothing new; the past; users; sessions that know of earlier ones; the indexes of the past.
+  // In order: nothing new, history, users, sessions that track earlier ones, history indexes.
   expect(formats).toEqual([0, 1, 2, 3, 4]);
 });

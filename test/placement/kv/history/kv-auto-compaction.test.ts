@@ -1,4 +1,4 @@
-// What nodes forget by themselves, on a clock that the test moves: all that is older than they were told to keep, and nothing else.
+// Automatic compaction on a manual clock: it removes everything beyond the retention, and nothing else.
 
 import { expect, test } from "vitest";
 import {
@@ -34,7 +34,7 @@ function start(retention: AutoCompaction) {
   });
   const [first, second] = nodes;
   if (first === undefined || second === undefined) throw new Error("there are two nodes");
-  /** With a write in each minute: the revision is the number of minutes. */
+  /** Advances the clock with one write per minute, so the revision equals the number of minutes. */
   const passMinutes = async (minutes: number) => {
     for (let minute = 0; minute < minutes; minute += 1) {
       machine.revision += 1n;
@@ -47,7 +47,7 @@ function start(retention: AutoCompaction) {
   return { clock, machine, asked, refusals, stops, passMinutes, handOver };
 }
 
-test("a time is kept, and a tenth of it more at most, also over a change of leader", async () => {
+test("keeps the retention time plus at most 10%, even across a leader change", async () => {
   const { machine, asked, passMinutes, handOver } = start({ retentionMs: HOUR_MS });
   await passMinutes(65);
   expect(asked).toEqual([]);
@@ -60,7 +60,7 @@ test("a time is kept, and a tenth of it more at most, also over a change of lead
   expect(new Set(asked.map((line) => line.split(":")[0]))).toEqual(new Set(["1", "2"]));
 });
 
-test("a number of revisions is kept, and nothing is asked for when nothing was written", async () => {
+test("keeps a number of revisions, and does not compact without new writes", async () => {
   const { machine, asked, passMinutes } = start({ retentionRevisions: 7 });
   await passMinutes(5);
   expect(asked).toEqual([]);
@@ -71,7 +71,7 @@ test("a number of revisions is kept, and nothing is asked for when nothing was w
   expect(asked).toEqual(["1: 3"]);
 });
 
-test("what is refused is asked for again, for as long as the node runs", async () => {
+test("retries a rejected compaction until the node stops", async () => {
   const { clock, asked, refusals, stops, passMinutes } = start({ retentionRevisions: 7 });
   refusals.push(new Error("not now"), new Error("not now"));
   await passMinutes(20);

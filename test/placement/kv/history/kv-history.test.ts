@@ -48,7 +48,7 @@ async function withMachine<T>(
   }
 }
 
-test("changes that came while others were being written are told after a restart, too", async () => {
+test("changes applied during a flush are in the history after a restart", async () => {
   const dir = temporaryFolder(onTestFinished);
   const before = await withMachine({ dir }, async (machine) => {
     await applyAll(machine, [allowCommand(1n), setCommand(2n, "a", "one")]);
@@ -62,7 +62,7 @@ test("changes that came while others were being written are told after a restart
   expect(await withMachine({ dir }, ({ history }) => told(history))).toEqual(before);
 });
 
-test("what the history forgets is gone from the file too, whatever was written at once", async () => {
+test("trimmed history is removed from the file too, for any batch size", async () => {
   const dir = temporaryFolder(onTestFinished);
   const history = { maxRevisions: 100 };
   let index = 1n;
@@ -77,7 +77,7 @@ test("what the history forgets is gone from the file too, whatever was written a
       return told(machine.history);
     });
     expect(before.revisions).toHaveLength(Math.min(100, Number(index) - 1));
-    // More than is wanted would show with wider limits.
+    // Wider limits would reveal any excess revisions in the file.
     const wide = await withMachine({ dir }, (machine) => told(machine.history));
     expect(wide.revisions.slice(-before.revisions.length)).toEqual(before.revisions);
     expect(wide.revisions.length).toBeLessThan(before.revisions.length + 100);
@@ -85,7 +85,7 @@ test("what the history forgets is gone from the file too, whatever was written a
   }
 });
 
-test("the file stays as earlier versions know it until no member needs one; then it has all that is still known", async () => {
+test("history is persisted only once no member needs the old file format", async () => {
   const dir = temporaryFolder(onTestFinished);
   const shownOf = ({ history }: KvStateMachine) => [history.floor, history.head];
   await withMachine({ dir }, (machine) => applyAll(machine, [setCommand(1n, "a", "one")]));
@@ -105,7 +105,7 @@ async function apply(machine: KvStateMachine, data: Uint8Array) {
 }
 
 const LONG = "l".repeat(1_920);
-/** In key order. The long ones differ only beyond what LMDB takes as a key. */
+/** Sorted. The long keys differ only beyond LMDB's maximum key length. */
 const KEYS = [
   "a",
   "a\0",
@@ -141,7 +141,7 @@ class Model {
   readonly changed: (readonly number[])[] = [[]];
   compacted = 0;
 
-  /** Takes the step, and returns its command. */
+  /** Applies the step to the model and returns its command. */
   take(taken: Exclude<Step, string>): Uint8Array {
     const head = this.states.length - 1;
     if ("compactBack" in taken) {
@@ -222,7 +222,7 @@ function expectAsModel(
   }
 }
 
-test("every revision since the last compaction has the ranges, counts and events of a plain model", async () => {
+test("ranges, counts and events match a plain model at every retained revision", async () => {
   const run = async (steps: readonly Step[], bounds: readonly [number, number]): Promise<void> => {
     const options = { dir: temporaryFolder(onTestFinished) };
     const model = new Model();
@@ -265,7 +265,7 @@ test("compacted values are in neither a snapshot nor a rewritten file", async ()
   expect(readFileSync(join(dir, "state.mdb")).includes("secret")).toBe(false);
 });
 
-test("a read in progress keeps its revision although that is compacted", async () => {
+test("a read in progress keeps its revision through a compaction", async () => {
   await withMachine({ dir: temporaryFolder(onTestFinished) }, async (machine) => {
     await applyAll(machine, [allowCommand(1n), setCommand(2n, "a", "old")]);
     const reading = machine.read(function* ({ reader }) {
@@ -301,7 +301,7 @@ test("while disk space is short, even the newest revision is removed if it is la
   expect([state.history.floor, state.history.bytes]).toEqual([3n, 0]);
 });
 
-test("a revision that an earlier version stored without its replaced records is not served", () => {
+test("a revision that an older version stored without previous records is not served", () => {
   const history = new KvHistory();
   appendEvents(history, [{ key: "a", record: undefined, previous: undefined }]);
   history.load(1n);

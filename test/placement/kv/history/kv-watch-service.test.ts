@@ -1,11 +1,11 @@
-// What KvService adds to a watch: its defaults, the size of its responses, and that it ends on a node that hears of no more changes.
+// Watches in KvService: defaults, response sizes, and ending on a node that receives no more changes.
 
 import { expect, onTestFinished, test, vi } from "vitest";
 import type { WatchEvent, WatchRequest } from "../../../../src/gen/service_pb.js";
 import { encodeSet } from "../../../../src/placement/kv/commands/kv-command.js";
 import { ALL, bytes, firstOf, outcomeOf, startService } from "../memory-service.js";
 
-/** It has had its first response. */
+/** Starts a watch and consumes its first response. */
 async function startWatch(
   request: Partial<Pick<WatchRequest, "progressIntervalMs" | "previousValues">> = {},
 ) {
@@ -16,7 +16,7 @@ async function startWatch(
   const responses = service.client.watch({ range: ALL, ...request }, { signal: leaving.signal });
   const watch = responses[Symbol.asyncIterator]();
   await watch.next();
-  /** The outcome of the next response, when something happens while the watch waits for it. */
+  /** Runs `happen` while the watch waits, and returns the outcome of the next response. */
   const nextAfter = async (happen: () => unknown) => {
     const next = outcomeOf(watch.next());
     await expect.poll(() => service.state.history.listeners, { interval: 1 }).toBe(1);
@@ -30,7 +30,7 @@ test.each([
   [0, 10_000],
   [300, 300],
 ])(
-  "a watch that asks for progress every %i ms is told of it after %i",
+  "a watch with progressIntervalMs %i is notified of progress after %i ms",
   async (progressIntervalMs, afterMs) => {
     const { clock, timers, nextAfter } = await startWatch({ progressIntervalMs });
     const outcome = await nextAfter(() => {
@@ -41,24 +41,24 @@ test.each([
   },
 );
 
-test("a watch on a node without a leader ends at its second mark", async () => {
+test("a watch on a node without a leader ends at the second progress interval", async () => {
   const { clock, node, nextAfter } = await startWatch({ progressIntervalMs: 100 });
   node.leaderId = undefined;
   expect(await nextAfter(() => clock.advance(100))).toBe("ok");
   expect(await nextAfter(() => clock.advance(100))).toBe("noLeader");
 });
 
-test("a watch on a node that is removed ends at once", async () => {
+test("a watch ends at once when its node is removed", async () => {
   const { node, events, state, nextAfter } = await startWatch();
   const outcome = await nextAfter(() => {
     node.isMember = false;
     events.emit("membership", { removed: true });
-    expect(state.history.listeners, "watches that still wait").toBe(0);
+    expect(state.history.listeners, "watches still waiting").toBe(0);
   });
   expect(outcome).toBe("notMember");
 });
 
-test.each([true, false])("a watch tells earlier values if it is asked to: %s", async (previousValues) => {
+test.each([true, false])("a watch includes previous values only on request: %s", async (previousValues) => {
   const { watch, state, apply } = await startWatch({ previousValues });
   for (const length of [1, 2]) apply(encodeSet("k", bytes(length)));
   state.history.wake();
@@ -69,7 +69,7 @@ test.each([true, false])("a watch tells earlier values if it is asked to: %s", a
   ]);
 });
 
-test("changes that are too much for one response come in several", async () => {
+test("changes too large for one response are split into several", async () => {
   const { watch, state, apply } = await startWatch();
   apply(encodeSet("a", bytes(900_000)));
   apply(encodeSet("b", bytes(3_500_000)));
@@ -78,7 +78,7 @@ test("changes that are too much for one response come in several", async () => {
   expect((await watch.next()).value?.revision).toBe(2n);
 });
 
-test("a watch from the next revision, or an earlier one, begins without asking the leader", async () => {
+test("a watch from the next or an earlier revision starts without asking the leader", async () => {
   const { client, apply, asked } = startService();
   apply(encodeSet("a", bytes(1)));
   for (const fromRevision of [0n, 1n, 2n]) await firstOf(client.watch({ range: ALL, fromRevision }));

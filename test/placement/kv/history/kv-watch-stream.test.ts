@@ -1,4 +1,4 @@
-// A client that takes no more of a watch, over real HTTP/2: the node holds little for it, and forgets it when it leaves.
+// A client that stops reading a watch, over real HTTP/2: the node buffers little for it, and releases it when it disconnects.
 
 import { createClient } from "@connectrpc/connect";
 import { createGrpcTransport } from "@connectrpc/connect-node";
@@ -14,7 +14,7 @@ import { LeaderCalls } from "../../../../src/services/leader/leader-calls.js";
 import { listenHttp2 } from "../../../../src/transport/listeners.js";
 import { applyAll, setCommand, temporaryFolder } from "../support.js";
 
-/** A node that serves watches of its state, and that the test applies commands to. */
+/** Starts a node that serves watches. The test applies commands to it directly. */
 async function watchedMachine(maxWatches: number) {
   const machine = await KvStateMachine.open({ dir: temporaryFolder(onTestFinished) });
   const node = {
@@ -49,7 +49,7 @@ async function watchedMachine(maxWatches: number) {
 
 const EVERYTHING = { range: { range: { case: "prefix", value: "" } } } as const;
 
-test("a client that stops reading is not written to beyond its window, and its place is free when it has left", async () => {
+test("a stalled client gets backpressure, and frees its slot when it cancels", async () => {
   const { machine, client } = await watchedMachine(1);
   const leaving = new AbortController();
   const responses = client().watch(EVERYTHING, { signal: leaving.signal })[Symbol.asyncIterator]();
@@ -68,7 +68,7 @@ test("a client that stops reading is not written to beyond its window, and its p
     .toMatchObject({ revision: 40n });
 });
 
-test("a watch without news hears how far it was when its node drains", async () => {
+test("an idle watch receives its progress when the node drains", async () => {
   const { machine, calls, client } = await watchedMachine(1);
   const range = { range: { case: "key", value: "quiet" } } as const;
   const responses = client().watch({ range })[Symbol.asyncIterator]();

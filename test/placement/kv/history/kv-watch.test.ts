@@ -1,5 +1,4 @@
-// A single watch and the history behind it, step by step: what is forgotten and when, who is too slow, how a response
-// is cut.
+// A single watch and its history, step by step: trimming, slow watches and the splitting of responses.
 
 import { getEventListeners } from "node:events";
 import { create } from "@bufbuild/protobuf";
@@ -52,11 +51,11 @@ async function nextOf(watch: AsyncGenerator<WatchResponse>) {
   return [value?.revision, value?.events.length];
 }
 
-/** A history is full of a hundred small changes, by either. */
+/** Limits under which 100 small changes fill the history. */
 const HUNDRED: readonly Partial<KvHistoryLimits>[] = [{ maxRevisions: 100 }];
 
 test.each(HUNDRED)(
-  "a watch that falls back is ended while it can still go on elsewhere; one that begins far back may catch up: %o",
+  "a lagging watch is ended while it can still resume, and a new one catches up: %o",
   async (limits) => {
     const history = new KvHistory(limits);
     const watch = watchOf(history);
@@ -74,7 +73,7 @@ test.each(HUNDRED)(
   },
 );
 
-test("a watch tells nothing more once the node may not", async () => {
+test("a watch sends nothing more once the node stops serving", async () => {
   const history = new KvHistory();
   let problem: Error | undefined;
   const requireServing = () => {
@@ -90,7 +89,7 @@ test("a watch tells nothing more once the node may not", async () => {
   await expect(watchOf(history, { requireServing }).next()).rejects.toThrow("no longer a member");
 });
 
-test("nor does it say, when it is ended, how far it has come", async () => {
+test("a cancelled watch sends no final progress once the node stops serving", async () => {
   const clock = new ManualClock();
   const history = new KvHistory({}, clock);
   const controller = new AbortController();
@@ -104,7 +103,7 @@ test("nor does it say, when it is ended, how far it has come", async () => {
   await expect(last).rejects.toThrow("no longer a member");
 });
 
-test("a watch that waits hears at once of what a snapshot has brought, and of no earlier value unasked", async () => {
+test("a waiting watch gets a snapshot's changes at once, without previous values", async () => {
   const clock = new ManualClock();
   const history = new KvHistory({}, clock);
   const watch = watchOf(history, { clock });
@@ -121,7 +120,7 @@ test("a watch that waits hears at once of what a snapshot has brought, and of no
   ]);
 });
 
-test("the history knows whether anybody waits for what is applied", async () => {
+test("isWatched reports whether a watch waits for changes", async () => {
   const history = new KvHistory();
   append(history, "k1");
   expect(history.isWatched).toBe(false);
@@ -131,7 +130,7 @@ test("the history knows whether anybody waits for what is applied", async () => 
   const change = watch.next();
   expect(history.isWatched).toBe(true);
   append(history, "k2");
-  // It is busy with that one.
+  // The watch is busy with that change.
   expect([history.listeners, history.isWatched]).toEqual([0, true]);
   expect((await change).value?.events).toHaveLength(1);
   signal.abort();
@@ -140,7 +139,7 @@ test("the history knows whether anybody waits for what is applied", async () => 
   expect(history.isWatched).toBe(false);
 });
 
-test("a watch that has had everything is never too slow, however little the history holds", async () => {
+test("a caught-up watch is never too slow, however small the history", async () => {
   const clock = new ManualClock();
   const history = new KvHistory({ maxBytes: 100 }, clock);
   append(history, "k");
@@ -154,7 +153,7 @@ test("a watch that has had everything is never too slow, however little the hist
   }
 });
 
-test("a watch whose place was forgotten is told so", async () => {
+test("a watch fails if its next revision was compacted", async () => {
   const history = new KvHistory({ maxRevisions: 10 });
   const watch = watchOf(history);
   await watch.next();
@@ -166,7 +165,7 @@ test("a watch whose place was forgotten is told so", async () => {
   await expect(replaced.next()).rejects.toThrow(/keeps changes from 51 on/);
 });
 
-test("responses are cut between revisions, by number and by bytes", async () => {
+test("responses are split between revisions, by count and by size", async () => {
   const history = new KvHistory();
   for (let number = 0; number < 2_500; number += 1) append(history, number % 2 === 0 ? "k" : "other");
   const watch = watchOf(history);
@@ -180,7 +179,7 @@ test("responses are cut between revisions, by number and by bytes", async () => 
   expect(await nextOf(watch)).toEqual([2_507n, 2]);
 });
 
-test("a watch that has much to look through lets others have their turn, and finds what lies behind it without waiting", async () => {
+test("a long scan yields the event loop and continues without going idle", async () => {
   const clock = new ManualClock();
   const history = new KvHistory({}, clock);
   const other = { key: "other", record: undefined, previous: undefined };
@@ -193,14 +192,14 @@ test("a watch that has much to look through lets others have their turn, and fin
   expect(turns).toHaveBeenCalledTimes(3);
 });
 
-test("a watch that is ended while it waits for its turn tells nothing more, and counts until then", async () => {
+test("a watch waiting for its turn counts as active, and sends nothing if cancelled", async () => {
   const clock = new ManualClock();
   const history = new KvHistory({}, clock);
   append(history, "k");
   const controller = new AbortController();
   const watch = watchOf(history, { clock, signal: controller.signal });
   await watch.next();
-  // Another one takes all of this turn.
+  // Another watch uses up this turn.
   void history.turns.next();
   clock.jump(100);
   const next = watch.next();
@@ -210,14 +209,14 @@ test("a watch that is ended while it waits for its turn tells nothing more, and 
   expect((await next).done).toBe(true);
 });
 
-test("a watch from a revision that is forgotten is refused before it is told anything", async () => {
+test("a watch from a compacted revision is rejected before its first response", async () => {
   const history = new KvHistory({ maxRevisions: 2 });
   for (let number = 0; number < 3; number += 1) append(history, "k");
   await expect(watchOf(history).next()).rejects.toThrow("revision 1 was compacted");
   expect(await nextOf(watchOf(history, { fromRevision: 2n }))).toEqual([1n, 0]);
 });
 
-test("a watch is not too slow while the history has room, nor in the newer three quarters of a full one", () => {
+test("a watch is too slow only in the oldest quarter of a nearly full history", () => {
   const history = new KvHistory({ maxRevisions: 100 });
   const lastEndangered = (count: number) => {
     while (history.head < count) append(history, "k");
@@ -228,7 +227,7 @@ test("a watch is not too slow while the history has room, nor in the newer three
 });
 
 test.each(HUNDRED)(
-  "waiting watches are reminded after each quarter of the history, counted from where it was loaded: %o",
+  "idle watches are woken after each quarter of the history since it was loaded: %o",
   async (limits) => {
     const clock = new ManualClock();
     const history = new KvHistory(limits, clock);
@@ -240,12 +239,12 @@ test.each(HUNDRED)(
       clock.jump(1_000);
       append(history, "other");
     }
-    // Each has seen all before that revision.
+    // The watch has seen everything before each of these revisions.
     expect(told).toEqual([1_026n, 1_051n]);
   },
 );
 
-test("an event has the whole record that was written, or the revision of the deletion, and the whole record of before", async () => {
+test("an event has the full new record or deletion revision, and the previous record", async () => {
   const history = new KvHistory();
   const fields = { value: Uint8Array.of(1), createRevision: 5n, modRevision: 1n, version: 1n, leaseId: 7n };
   const record = create(KvRecordSchema, fields);
@@ -264,7 +263,7 @@ test("an event has the whole record that was written, or the revision of the del
   ]);
 });
 
-test("only what a watch would be told of counts for its limit of earlier values, and only that is said to be left out", async () => {
+test("only matching keys count towards the limit on previous values", async () => {
   const history = new KvHistory();
   const previous = create(KvRecordSchema, { value: Buffer.alloc(60), version: 1n });
   const deletions = (...keys: string[]) => keys.map((key) => ({ key, record: undefined, previous }));
@@ -282,7 +281,7 @@ test("only what a watch would be told of counts for its limit of earlier values,
   ]);
 });
 
-test("earlier values beyond a limit are left out, and said to be", async () => {
+test("previous values over the limit are omitted and flagged", async () => {
   const history = new KvHistory();
   const previous = create(KvRecordSchema, { value: Buffer.alloc(5 * 1024 * 1024) });
   appendEvents(
@@ -303,7 +302,7 @@ test("earlier values beyond a limit are left out, and said to be", async () => {
   ]);
 });
 
-test("a watch ends when its signal fires, when the store is closed, or when it is hindered", async () => {
+test("a watch ends on abort, on an interruption and when the store closes", async () => {
   const history = new KvHistory();
   const controller = new AbortController();
   const aborted = watchOf(history, { signal: controller.signal });
@@ -323,7 +322,7 @@ test("a watch ends when its signal fires, when the store is closed, or when it i
   await expect(waiting).rejects.toThrow("this node is stopping");
 });
 
-test("a node is cut off when it has no leader at two marks in a row, not when it had an election at each", () => {
+test("a node is isolated only if it has no leader at two consecutive checks", () => {
   const node: { leaderId: bigint | undefined } = { leaderId: 1n };
   const look = detectIsolation(node);
   const leaders = [undefined, 1n, undefined, 2n, undefined, 1n, undefined, undefined];
@@ -334,7 +333,7 @@ test("a node is cut off when it has no leader at two marks in a row, not when it
   expect(cutOffAtMarks).toEqual([7]);
 });
 
-test("a watch holds one timer and one listener, however many changes it has told, and nothing once it has ended", async () => {
+test("a watch holds one timer and one listener, and none once it has ended", async () => {
   const clock = new ManualClock();
   const history = new KvHistory({}, clock);
   const controller = new AbortController();
@@ -358,13 +357,13 @@ test("a watch holds one timer and one listener, however many changes it has told
 });
 
 test.each([
-  ["a change is", 0n],
-  ["what they have missed is", 1n],
-])("while %s news for many watches, others have their turn in between", async (_, fromRevision) => {
+  ["a new change", 0n],
+  ["a backlog", 1n],
+])("delivering %s to many watches yields the event loop", async (_, fromRevision) => {
   const clock = new ManualClock();
   const history = new KvHistory({}, clock);
   append(history, "k");
-  // Each look takes a millisecond.
+  // Each check takes 1 ms.
   const options = { clock, fromRevision, requireServing: () => clock.jump(1) };
   const watches = Array.from({ length: 100 }, () => watchOf(history, options));
   await Promise.all(watches.map((watch) => watch.next()));
@@ -378,10 +377,10 @@ test.each([
     await clock.settle();
     append(history, "k");
   }
-  // What can be done without another turn of the event loop.
+  // Runs everything that needs no further event loop turn.
   await new Promise((resolve) => setImmediate(resolve));
   expect(told).toBeLessThan(10);
-  // And so on in each turn that follows.
+  // The same bound holds in every later turn.
   const turns = [told];
   const look = () => {
     turns.push(told);
@@ -393,7 +392,7 @@ test.each([
   expect(Math.max(...turns.map((count, at) => count - (turns[at - 1] ?? 0))), `${turns}`).toBeLessThan(20);
 });
 
-test("watches that wait for their turn are told what a large revision has replaced, whatever comes meanwhile", async () => {
+test("queued watches get a large revision's previous values despite later writes", async () => {
   const clock = new ManualClock();
   const history = new KvHistory({ maxBytes: 20_000 }, clock);
   const options = { clock, fromRevision: 0n, previousValues: true, requireServing: () => clock.jump(1) };
@@ -416,7 +415,7 @@ test("watches that wait for their turn are told what a large revision has replac
   }
 });
 
-test("progress is told when nothing was for its interval, with all that was looked at", async () => {
+test("progress is sent after an idle interval and covers unrelated revisions", async () => {
   const clock = new ManualClock();
   const history = new KvHistory({}, clock);
   const watch = watchOf(history, { clock, progressIntervalMs: 1_000 });
@@ -437,7 +436,7 @@ test("progress is told when nothing was for its interval, with all that was look
   }
 });
 
-test("the interval until progress is told runs from the last change that was told, whatever wakes the watch", async () => {
+test("the progress interval runs from the last event, despite other wake-ups", async () => {
   const clock = new ManualClock();
   const history = new KvHistory({}, clock);
   const watch = watchOf(history, { clock, progressIntervalMs: 1_000 });
@@ -454,7 +453,7 @@ test("the interval until progress is told runs from the last change that was tol
 });
 
 test.each(HUNDRED)(
-  "a watch without news says how far it was when it is ended, and when much has changed elsewhere: %o",
+  "an idle watch reports progress after many unrelated changes and at its end: %o",
   async (limits) => {
     const clock = new ManualClock();
     const history = new KvHistory(limits, clock);
@@ -468,7 +467,7 @@ test.each(HUNDRED)(
       return { next };
     };
     expect(await (await change(25)).next).toEqual([25n, 0]);
-    // So soon it is not told again.
+    // Progress is not sent again this soon.
     const { next } = await change(30);
     await clock.advance(1_000);
     append(history, "other");
@@ -480,7 +479,7 @@ test.each(HUNDRED)(
   },
 );
 
-test("a watch tells what a plain list says from its revision on, also when that is still to come", async () => {
+test("a watch matches a plain list from any past or future revision", async () => {
   const step = fc.constantFrom("k1", "k2", "other", "time");
   const run = async (before: number, from: number, script: readonly string[]) => {
     const clock = new ManualClock();
@@ -495,7 +494,7 @@ test("a watch tells what a plain list says from its revision on, also when that 
       let known = BigInt(begin) - 1n;
       for await (const { revision, events } of watchOf(history, { clock, signal, fromRevision })) {
         for (const { entry } of events) told.push(`${entry?.modRevision} ${entry?.key}`);
-        expect(revision >= known, "time runs backwards").toBe(true);
+        expect(revision >= known, "the revision went backwards").toBe(true);
         known = revision;
       }
     };

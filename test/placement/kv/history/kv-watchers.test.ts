@@ -1,4 +1,4 @@
-// A change tells those who wait for its key, and nobody else, whoever has come and gone before.
+// A change notifies exactly the watchers of its key, after any sequence of additions and removals.
 
 import { create } from "@bufbuild/protobuf";
 import fc from "fast-check";
@@ -29,7 +29,7 @@ const step = fc.oneof(
   { weight: 1, arbitrary: fc.constant({ do: "tell all" } as const) },
 );
 
-test("who is told is who waits for a key of the change, with its first revision", () => {
+test("notifies exactly the watchers of changed keys, with the first matching revision", () => {
   fc.assert(
     fc.property(fc.array(step, { maxLength: 40, size: "max" }), (steps) => {
       const watchers = new KvWatchers();
@@ -48,7 +48,7 @@ test("who is told is who waits for a key of the change, with its first revision"
         } else if (each.do === "leave") {
           const [gone] = waiting.splice(each.who, 1);
           gone?.leave();
-          // Once more makes no difference.
+          // Leaving twice is harmless.
           gone?.leave();
         } else if (each.do === "tell all") {
           watchers.notifyAll();
@@ -74,7 +74,7 @@ test("who is told is who waits for a key of the change, with its first revision"
   );
 });
 
-test("an interval that ends behind its start's prefix is that prefix, as clients of etcd say it", () => {
+test("an interval in etcd's notation for a prefix is recognised as that prefix", () => {
   const span = keySpan(
     create(KeyRangeSchema, { range: { case: "interval", value: { start: "fo", end: "fp" } } }),
   );

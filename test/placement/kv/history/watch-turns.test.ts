@@ -1,4 +1,4 @@
-// Watches work for some milliseconds in each turn of the event loop, in the order in which they came.
+// Watches get a few milliseconds of each event loop turn, in arrival order.
 
 import { expect, test } from "vitest";
 import { WatchTurns } from "../../../../src/placement/kv/history/watch-turns.js";
@@ -18,7 +18,7 @@ function start() {
   return { clock, turns, work, done: () => done };
 }
 
-test("each turn of the event loop has five milliseconds for watches, also after a time without any", async () => {
+test("watches get 5 ms per event loop turn, even after an idle period", async () => {
   const { clock, turns, work, done } = start();
   for (const before of ["", "abcdefghijkl"]) {
     for (const name of "abcdefghijkl") void work(name);
@@ -36,7 +36,7 @@ test("each turn of the event loop has five milliseconds for watches, also after 
   }
 });
 
-test("a watch that comes while others wait has its turn behind them", async () => {
+test("a new watch queues behind those already waiting", async () => {
   const { clock, work, done } = start();
   for (const name of "abc") void work(name);
   void work("d").then(() => work("g"));
@@ -45,7 +45,7 @@ test("a watch that comes while others wait has its turn behind them", async () =
   expect(done()).toBe("abcdefg");
 });
 
-test("the round after one of many watches waits, so that their events accumulate", async () => {
+test("the round after a large one is delayed, so that events accumulate", async () => {
   const clock = new ManualClock();
   const turns = new WatchTurns(clock);
   for (let watch = 0; watch < 1_000; watch += 1) expect(turns.next()).toBeUndefined();

@@ -1,5 +1,5 @@
-// Leases as part of the replicated state: which keys go with them and when, in one revision; what is refused; and that all
-// of it is still there after a restart and on a node that was brought up by a snapshot.
+// Leases as replicated state: which keys a revocation deletes, which commands are rejected, and that leases survive a restart and
+// a snapshot restore.
 
 import { create, toBinary } from "@bufbuild/protobuf";
 import fc from "fast-check";
@@ -67,8 +67,8 @@ function seen(machine: KvStateMachine) {
   return [...machine.leases].map(({ id, ttlMs, keys }) => ({ id, ttlMs, keys: [...keys].sort() }));
 }
 
-describe("the keys of a lease", () => {
-  test("are deleted with it, all at one revision, as watchers see it; others stay", async () => {
+describe("leased keys", () => {
+  test("revoking a lease deletes only its keys, in one revision", async () => {
     const { machine } = await openMachine();
     await applyNext(machine, encodeGrantLease(7n, TTL_MS), set("b", 7n), set("a", 7n), set("mine"));
     expect(machine.get("a")).toMatchObject({ leaseId: 7n, createRevision: 2n });
@@ -86,7 +86,7 @@ describe("the keys of a lease", () => {
     expect([machine.recordCount, textOf(machine, "mine"), machine.leases.count]).toEqual([1n, "1", 0]);
   });
 
-  test("are those that were written under it last: another write takes them along, or frees them", async () => {
+  test("a key belongs to the lease of its last write", async () => {
     const { machine } = await openMachine();
     await applyNext(machine, encodeGrantLease(1n, TTL_MS), encodeGrantLease(2n, TTL_MS));
     await applyNext(machine, set("freed", 1n), set("moved", 1n), set("deleted", 1n), set("kept", 1n));
@@ -98,7 +98,7 @@ describe("the keys of a lease", () => {
     expect(left).toEqual(["freed", "moved"]);
   });
 
-  test("cannot be written under a lease that there is not, and then nothing of a transaction is done", async () => {
+  test("a write under an unknown lease is rejected, along with its whole transaction", async () => {
     const { machine } = await openMachine();
     await applyNext(machine, encodeGrantLease(1n, TTL_MS));
     const [single, several] = await applyNext(
@@ -111,8 +111,8 @@ describe("the keys of a lease", () => {
   });
 });
 
-describe("granting", () => {
-  test("gives a free id, or the one that was asked for unless it is taken", async () => {
+describe("granting a lease", () => {
+  test("assigns a free id, or the requested one unless it is taken", async () => {
     const { machine } = await openMachine();
     // The store would choose the index of the entry.
     const [own, chosen, taken] = await applyNext(
@@ -128,7 +128,7 @@ describe("granting", () => {
     ]);
   });
 
-  test("has limits: of time, of leases, of keys, of values", async () => {
+  test("enforces the limits on TTL and value size", async () => {
     const { machine } = await openMachine();
     const [short, long] = await applyNext(machine, encodeGrantLease(0n, 999), encodeGrantLease(0n, 2 ** 31));
     expect([short?.rejected, long?.rejected]).toEqual([
@@ -141,7 +141,7 @@ describe("granting", () => {
   });
 });
 
-/** @param counts how many keys each lease has, from lease 1 on; which they are makes no difference */
+/** @param counts the number of keys of each lease, from lease 1 on. Their names do not matter. */
 function storeWithLeases(counts: readonly number[]) {
   const { state, apply } = memoryStore();
   const names = Array.from({ length: MAX_KEYS_PER_LEASE }, (_, at) => `k${at}`);
@@ -201,7 +201,7 @@ test("an expiry does not revoke a later lease with the same id", async () => {
   expect(results.map(({ existed }) => existed)).toEqual([false, true]);
 });
 
-test("a grant without an id, as earlier versions propose it, derives the id from its log index", () => {
+test("a grant without an id, as older versions propose, derives one from its log index", () => {
   const { state, run } = storeWithLeases([]);
   const ids = [[], [5n], [5n, 9n]].map((restoredRevisions) => {
     state.restoredRevisions = restoredRevisions;
@@ -211,7 +211,7 @@ test("a grant without an id, as earlier versions propose it, derives the id from
 });
 
 test.each(Object.entries({ txnOf, etcdTxnOf }))(
-  "all that a transaction puts under leases counts together, with what is there: %s",
+  "limits on leased keys count a whole transaction plus existing keys: %s",
   (_, txn) => {
     const to = (leaseId: bigint, ...names: readonly string[]) => names.map((key) => ({ key, leaseId }));
     const one = storeWithLeases([MAX_KEYS_PER_LEASE - 1]);
@@ -287,13 +287,13 @@ test.each([
   expect(eventsAt(state.history, revision).map(({ key }) => key)).toEqual(keys);
 });
 
-test("a key that is written again under its lease keeps its place among the others", () => {
+test("rewriting a key under its lease keeps the order of the lease's keys", () => {
   const { state, run } = storeWithLeases([0]);
   for (const key of ["a", "b", "a"]) run(set(key, 1n));
   expect([...(state.leases.get(1n)?.keys ?? [])]).toEqual(["a", "b"]);
 });
 
-test("the disk is told once of each lease that has come or gone, and nothing stays of those that a snapshot has replaced", () => {
+test("takeDirty reports each granted or removed lease once, and none after a load", () => {
   const leases = new KvLeases();
   const changes = () => leases.takeDirty().map(({ id, body }) => `${id.at(-1)} ${body ? "kept" : "gone"}`);
   for (const id of [1n, 2n]) leases.grant(id, TTL_MS);
@@ -306,7 +306,7 @@ test("the disk is told once of each lease that has come or gone, and nothing sta
   expect([changes(), leases.count, leases.keyCount]).toEqual([[], 0, 0]);
 });
 
-test("a key that is no text goes with its lease after a restart, too", async () => {
+test("a binary key is deleted with its lease after a restart", async () => {
   const { machine, dir } = await openMachine();
   const put = { case: "requestPut", value: { key: Buffer.of(0xff), lease: 1n } } as const;
   const txn = encodeEtcdTxn(create(EtcdTxnRequestSchema, { success: [{ request: put }] }));
@@ -318,7 +318,7 @@ test("a key that is no text goes with its lease after a restart, too", async () 
   expect(again.recordCount).toBe(0n);
 });
 
-test("an expiry that was found in another term than its entry's has no effect", async () => {
+test("an expiry decided in a different term than its entry's has no effect", async () => {
   const { machine } = await openMachine();
   await applyNext(machine, encodeGrantLease(1n, TTL_MS), set("a", 1n));
   const [old] = await applyNext(machine, encodeRevokeLease(1n, undefined, TERM - 1n));
@@ -327,7 +327,7 @@ test("an expiry that was found in another term than its entry's has no effect", 
   expect({ revoked: now?.existed, hasKey: machine.exists("a") }).toEqual({ revoked: true, hasKey: false });
 });
 
-test("leases and their keys survive a restart and a snapshot, and everybody deletes the same in the same order", async () => {
+test("leases survive a restart and a snapshot, and delete their keys in the same order", async () => {
   const { machine, dir } = await openMachine();
   await applyNext(
     machine,

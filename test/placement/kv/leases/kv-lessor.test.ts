@@ -1,4 +1,4 @@
-// Lease expiry on a manual clock: a lease never ends before the time that was promised, and ends although leaders change.
+// Lease expiry on a manual clock: a lease never expires before its promised time, and does expire despite leader changes.
 
 import { create, toBinary } from "@bufbuild/protobuf";
 import fc from "fast-check";
@@ -22,16 +22,16 @@ import { propertyRuns } from "../../../support/property.js";
 import { memoryStore } from "../support.js";
 
 const TTL_MS = 5_000;
-/** How much longer than its time a lease may last. */
+/** How long a lease may outlive its TTL. */
 const SLACK_MS = 700;
 
-/** The store as every node has it, and who may change it: the leader of the newest term. */
+/** The store that all nodes share. Only the leader of the latest term can change it. */
 class World {
   readonly clock = new ManualClock();
   readonly store = memoryStore();
   readonly leases = this.store.state.leases;
   readonly seats = [new Seat(this, 1n), new Seat(this, 2n)] as const;
-  /** Not committed yet. */
+  /** Proposals that are not committed yet. */
   readonly proposed: (() => void)[] = [];
   term = 0n;
 
@@ -55,8 +55,8 @@ class World {
   }
 
   /**
-   * Others may not know it yet: they still believe to lead.
-   * @param inherits what the leader before had proposed is in the new one's log too, and committed with it
+   * Elects a leader. Earlier leaders are not notified and still believe that they lead. @param inherits whether the new leader
+   * has the previous leader's proposals in its log, and commits them
    */
   elect(at: 0 | 1, inherits = false): void {
     for (const commit of this.proposed.splice(0)) if (inherits) commit();
@@ -78,10 +78,10 @@ class Seat implements LessorNode {
   lessor: Lessor;
   /** Notifies the lessor of a leadership transfer. */
   announceTransfer = (): void => {};
-  /** How long a majority takes to answer. */
+  /** The round-trip time to a majority. */
   roundMs = 0;
   refusesProposals = false;
-  /** What it proposes may be committed later. */
+  /** Makes proposals fail with an unknown outcome. They may still be committed later. */
   losesAnswers = false;
 
   constructor(
@@ -115,7 +115,7 @@ class Seat implements LessorNode {
   async readIndex(): Promise<bigint> {
     await this.#travel();
     const isConfirmed = this.term === this.world.term;
-    // Who is elected while the answer is on its way is not known here.
+    // An election while the response is in flight goes unnoticed.
     await this.#travel();
     if (!isConfirmed) this.isLeader = false;
     return 0n;
@@ -129,7 +129,7 @@ class Seat implements LessorNode {
     const commit = () => this.world.apply(data, term);
     proposed.push(commit);
     if (this.losesAnswers) throw new RaftNodeError("outcomeUnknown", "nobody knows");
-    // There, to the disk, and back.
+    // Three legs: the request, the disk write and the response.
     for (let way = 0; way < 3; way += 1) await this.#travel();
     const at = proposed.indexOf(commit);
     // The log keeps the order of proposals.
@@ -151,7 +151,7 @@ async function outcomeOf(keeping: Promise<number>): Promise<number | string> {
   });
 }
 
-test("a leader that was replaced, and does not know it yet, tells nothing of leases", async () => {
+test("a deposed leader cannot list or find leases", async () => {
   for (const ask of [(lessor: Lessor) => lessor.list(), (lessor: Lessor) => lessor.find(1n)]) {
     const world = new World();
     await expect(ask(world.first.lessor)).resolves.toBeTruthy();
@@ -160,7 +160,7 @@ test("a leader that was replaced, and does not know it yet, tells nothing of lea
   }
 });
 
-test("an expiry is proposed once, and also while the disk is nearly full", async () => {
+test("an expiry is proposed once, even while the disk is nearly full", async () => {
   const world = new World(LINKED_SESSIONS);
   const propose = vi.spyOn(world.first, "propose");
   await world.clock.advance(TTL_MS);
@@ -171,7 +171,7 @@ test("an expiry is proposed once, and also while the disk is nearly full", async
   ]);
 });
 
-test("an end that has failed for an unknown reason may still come: its lease is not said to live", async () => {
+test("a lease cannot be renewed after its expiry fails with an unknown error", async () => {
   const world = new World();
   vi.spyOn(world.first, "propose").mockRejectedValue(new Error("something else"));
   await world.clock.advance(TTL_MS + SLACK_MS);
@@ -180,9 +180,9 @@ test("an end that has failed for an unknown reason may still come: its lease is 
 
 test.each<[string, (lessor: Lessor, call: CallOptions) => Promise<unknown>, unknown]>([
   ["renewed", (lessor, call) => lessor.keep(2n, call), TTL_MS],
-  ["looked for", (lessor, call) => lessor.find(2n, call), { lease: { id: 2n }, remainingMs: TTL_MS }],
+  ["looked up", (lessor, call) => lessor.find(2n, call), { lease: { id: 2n }, remainingMs: TTL_MS }],
   ["listed", (lessor, call) => lessor.list(call), [{ lease: { id: 1n } }, { lease: { id: 2n } }]],
-])("a lease that a new leader has yet to apply is there when it is %s", async (_, ask, expected) => {
+])("a new leader catches up on a granted lease before it is %s", async (_, ask, expected) => {
   const world = new World();
   const readIndex = vi.spyOn(world.first, "readIndex").mockImplementation(async () => {
     await world.clock.settle();
@@ -194,7 +194,7 @@ test.each<[string, (lessor: Lessor, call: CallOptions) => Promise<unknown>, unkn
   expect(readIndex.mock.calls).toEqual([[call]]);
 });
 
-test("leases that are over together leave room for other commands, and all of them end", async () => {
+test("a mass expiry limits its proposals in flight and revokes every lease", async () => {
   const world = new World();
   for (let id = 2n; id <= 1_000n; id += 1n) world.apply(encodeGrantLease(id, TTL_MS), world.term);
   world.first.roundMs = 10;
@@ -207,7 +207,7 @@ test("leases that are over together leave room for other commands, and all of th
   expect(world.leases.count).toBe(0);
 });
 
-test("ends that were refused are proposed again, however many there were", async () => {
+test("rejected expiries are proposed again, however many there are", async () => {
   const world = new World();
   for (let id = 2n; id <= 300n; id += 1n) world.apply(encodeGrantLease(id, TTL_MS), world.term);
   world.first.refusesProposals = true;
@@ -218,8 +218,8 @@ test("ends that were refused are proposed again, however many there were", async
   expect(world.leases.count).toBe(0);
 });
 
-describe("a lease", () => {
-  test("that nobody renews ends after its time, and not before", async () => {
+describe("lease lifetime", () => {
+  test("a lease that is not renewed expires after its TTL, and not before", async () => {
     const world = new World();
     await world.clock.advance(TTL_MS);
     expect(world.isThere).toBe(true);
@@ -228,7 +228,7 @@ describe("a lease", () => {
     expect(await outcomeOf(world.first.lessor.keep(1n))).toBe("leaseNotFound");
   });
 
-  test("that is renewed in time lives for its whole time again, and says how long it has left", async () => {
+  test("a renewal resets the remaining time to the full TTL", async () => {
     const world = new World();
     for (let round = 0; round < 5; round += 1) {
       await world.clock.advance(TTL_MS - 1);
@@ -240,13 +240,13 @@ describe("a lease", () => {
     ]);
   });
 
-  test("has nothing left, and no less, when its time is over and its end is still to come", async () => {
+  test("the remaining time is 0, not negative, while the expiry is pending", async () => {
     const world = new World();
     await world.clock.advance(TTL_MS + 400);
     expect(await world.first.lessor.list()).toMatchObject([{ lease: { id: 1n }, remainingMs: 0 }]);
   });
 
-  test("is not lost when the leader stood still and reads the renewals only afterwards", async () => {
+  test("a lease survives a leader stall that delays its renewal", async () => {
     const world = new World();
     await world.clock.advance(TTL_MS - 100);
     await world.clock.stall(60_000);
@@ -255,7 +255,7 @@ describe("a lease", () => {
     expect(world.isThere).toBe(true);
   });
 
-  test("is not lost while its renewal waits for a majority", async () => {
+  test("a lease does not expire while its renewal waits for a majority", async () => {
     const world = new World();
     await world.clock.advance(TTL_MS - 100);
     world.first.roundMs = 1_500;
@@ -264,7 +264,7 @@ describe("a lease", () => {
     expect([await keeping, world.isThere]).toEqual([TTL_MS, true]);
   });
 
-  test("gets its whole TTL from each new leader while a member cannot apply checkpoints", async () => {
+  test("each new leader resets the TTL while a member cannot apply checkpoints", async () => {
     const world = new World(LINKED_SESSIONS);
     await world.clock.advance(TTL_MS - 100);
     world.elect(1);
@@ -277,7 +277,7 @@ describe("a lease", () => {
     expect(world.isThere).toBe(false);
   });
 
-  test("is not said to live by a leader that was deposed, nor by one that leads in a later term again", async () => {
+  test("a renewal fails on a deposed leader, even if it is re-elected meanwhile", async () => {
     const world = new World();
     world.first.roundMs = 100;
     world.elect(1);
@@ -295,25 +295,22 @@ describe("a lease", () => {
   test.each([
     ["was revoked", TTL_MS - 100],
     ["has expired", TTL_MS + SLACK_MS],
-  ])(
-    "that is granted again after it %s is another one: it has its whole time, and is renewed",
-    async (_, afterMs) => {
-      const world = new World();
-      await world.clock.advance(afterMs);
-      const again = [
-        encodeRevokeLease(1n),
-        encodeGrantLease(1n, TTL_MS),
-        encodeSet("k", new Uint8Array(), { leaseId: 1n }),
-      ];
-      for (const data of again) world.apply(data, world.term);
-      await world.clock.advance(TTL_MS - 100);
-      expect([await outcomeOf(world.first.lessor.keep(1n)), world.isThere]).toEqual([TTL_MS, true]);
-      await world.clock.advance(TTL_MS + SLACK_MS);
-      expect(world.isThere).toBe(false);
-    },
-  );
+  ])("a lease id granted again after it %s gets a full TTL and can be renewed", async (_, afterMs) => {
+    const world = new World();
+    await world.clock.advance(afterMs);
+    const again = [
+      encodeRevokeLease(1n),
+      encodeGrantLease(1n, TTL_MS),
+      encodeSet("k", new Uint8Array(), { leaseId: 1n }),
+    ];
+    for (const data of again) world.apply(data, world.term);
+    await world.clock.advance(TTL_MS - 100);
+    expect([await outcomeOf(world.first.lessor.keep(1n)), world.isThere]).toEqual([TTL_MS, true]);
+    await world.clock.advance(TTL_MS + SLACK_MS);
+    expect(world.isThere).toBe(false);
+  });
 
-  test("that came with a backup cannot be renewed, and ends after its time", async () => {
+  test("a lease restored from a backup cannot be renewed, and expires after its TTL", async () => {
     const world = new World();
     const body = toBinary(
       KvLeaseSchema,
@@ -327,7 +324,7 @@ describe("a lease", () => {
     expect(world.isThere).toBe(false);
   });
 
-  test("is not said to live when nobody knows what became of its end, which may come as long as there are leaders", async () => {
+  test("a lease cannot be renewed while the outcome of its expiry is unknown", async () => {
     const world = new World();
     world.first.losesAnswers = true;
     await world.clock.advance(TTL_MS + SLACK_MS);
@@ -336,7 +333,7 @@ describe("a lease", () => {
     expect(world.isThere).toBe(false);
   });
 
-  test("cannot be renewed once its end is proposed; an end that was dropped is proposed again", async () => {
+  test("a dropped expiry is proposed again, and blocks renewals once proposed", async () => {
     const world = new World();
     world.first.refusesProposals = true;
     await world.clock.advance(TTL_MS + SLACK_MS);
@@ -352,7 +349,7 @@ describe("a lease", () => {
   });
 });
 
-describe("while leadership moves", () => {
+describe("leader changes", () => {
   /** Changes the leader at each interval, and returns how long the lease lived. */
   async function lifetimeMs(
     world: World,
@@ -379,7 +376,7 @@ describe("while leadership moves", () => {
     expect(livedMs).toBeLessThanOrEqual(ttlMs + extensionMs + SLACK_MS);
   });
 
-  test("a renewal after a checkpoint binds the next leader", async () => {
+  test("the next leader honours a renewal made after a checkpoint", async () => {
     const world = new World();
     await world.clock.advance(TTL_MS - 100);
     expect(await world.first.lessor.keep(1n)).toBe(TTL_MS);
@@ -388,7 +385,7 @@ describe("while leadership moves", () => {
     expect(world.isThere).toBe(true);
   });
 
-  test("a long lease keeps its progress over a restart of all nodes", async () => {
+  test("a long lease keeps its elapsed time across a restart of all nodes", async () => {
     const hourMs = 60 * 60_000;
     const world = new World(NEWEST_COMMAND_FORMAT, hourMs);
     world.second.lessor.stop();
@@ -400,7 +397,7 @@ describe("while leadership moves", () => {
   });
 });
 
-test("regular renewals write nothing, and those that follow each other closely share a confirmation", async () => {
+test("regular renewals propose nothing, and close ones share a read index", async () => {
   const world = new World();
   await world.clock.advance(500);
   await world.first.lessor.keep(1n);
@@ -412,7 +409,7 @@ test("regular renewals write nothing, and those that follow each other closely s
   expect([propose.mock.calls.length, readIndex.mock.calls.length]).toEqual([0, 6]);
 });
 
-/** What happens next, and how many milliseconds later. */
+/** Generates actions, each with the time that passes after it. */
 const steps = fc.array(
   fc.record({
     what: fc.constantFrom("keep", "keep", "keep", "elect", "transfer", "restart", "stall", "slow"),

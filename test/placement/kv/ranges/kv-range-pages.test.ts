@@ -1,5 +1,5 @@
-// The pages of a range: whatever an answer has no room for comes with the next one, also when it is the last, and also where another node
-// is asked for it.
+// Range pagination: entries that do not fit in a response come in the next one, including the last entry, and even if another
+// node serves it.
 
 import { create } from "@bufbuild/protobuf";
 import { expect, onTestFinished, test } from "vitest";
@@ -15,10 +15,10 @@ import { applyAll, memoryStore, setCommand, temporaryFolder } from "../support.j
 
 const MIB = 1024 * 1024;
 
-test("all pages together are all keys, however many fit into an answer", async () => {
+test("the pages contain every key, however many fit in a response", async () => {
   const machine = await KvStateMachine.open({ dir: temporaryFolder(onTestFinished) });
   onTestFinished(() => machine.close());
-  // The last ones are as long as keys may be.
+  // The last set has long keys of 1,024 bytes.
   const keysOf = (count: number) =>
     Array.from({ length: count }, (_, at) => `${count}/${at}`.padEnd(count === 5 ? 1_024 : 0, "."));
   let index = 0n;
@@ -41,7 +41,7 @@ test("all pages together are all keys, however many fit into an answer", async (
 
 const ALL = { range: { case: "prefix", value: "" } } as const;
 
-test("all pages are of the revision of the first, in the order of bytes, whatever is written between them", () => {
+test("all pages are in byte order at the first page's revision, despite later writes", () => {
   const { state, records, apply } = memoryStore();
   const keys = ["a", "\uffee", "\u{1f600}", keyText(Buffer.of(0xfe)), keyText(Buffer.of(0xff))];
   for (const key of keys) records.set(key, create(KvRecordSchema, { version: 1n }));
@@ -58,20 +58,20 @@ test("all pages are of the revision of the first, in the order of bytes, whateve
   expect(pageToken).toHaveLength(0);
 });
 
-test("the token of a page says where it begins, also when the request still names its revision", () => {
+test("the page token sets the start even if the request also names a revision", () => {
   const pageToken = encodePageToken({ revision: 2n, after: "a" });
   const request = create(RangeRequestSchema, { range: ALL, revision: 2n, pageToken });
   expect(checkRange(request)).toEqual({ revision: 2n, after: "a" });
 });
 
-test("a node of any version goes on where one of any other version has ended a page", () => {
+test("the page token format is stable across versions", () => {
   const start = { revision: 258n, after: "aé" };
   const token = Buffer.from("01000000000000010261c3a9", "hex");
   expect(Buffer.from(encodePageToken(start)).equals(token)).toBe(true);
   expect(decodePageToken(token)).toEqual(start);
 });
 
-test("the token of another range leads to no key outside of the one that is asked for", async () => {
+test("a token from another range returns no key outside the requested range", async () => {
   const machine = await KvStateMachine.open({ dir: temporaryFolder(onTestFinished) });
   onTestFinished(() => machine.close());
   const keys = ["a", "b", "mine/1", "mine/2", "mine/3", "z"];
@@ -79,7 +79,7 @@ test("the token of another range leads to no key outside of the one that is aske
     machine,
     keys.map((key, at) => setCommand(BigInt(at + 1), key, "v")),
   );
-  // Keys that are still in memory are found in another way than those in the file.
+  // Unflushed keys take a different code path than those in the file.
   await machine.flush();
   const range = { range: { case: "prefix", value: "mine/" } } as const;
   const pageAfter = (after: string) => {
@@ -96,8 +96,8 @@ test("the token of another range leads to no key outside of the one that is aske
 
 test.each([
   ["without a key", "010000000000000102"],
-  ["of another format", "02000000000000010261"],
-  ["with too long a key", `010000000000000102${"61".repeat(16_385)}`],
-])("a token %s is refused", (_, hex) => {
+  ["in an unknown format", "02000000000000010261"],
+  ["with an overlong key", `010000000000000102${"61".repeat(16_385)}`],
+])("a token %s is rejected", (_, hex) => {
   expect(() => decodePageToken(Buffer.from(hex, "hex"))).toThrow("page_token is invalid: use");
 });

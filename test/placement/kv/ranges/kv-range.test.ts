@@ -1,5 +1,4 @@
-// Ranges against a simple model: whatever was written, flushed or not, and however far back, a range gives what a sorted
-// map gives; transactions against the same model, all or nothing.
+// Compares ranges with a sorted map, for flushed and unflushed keys at any revision, and checks the comparisons of transactions.
 
 import { create } from "@bufbuild/protobuf";
 import fc from "fast-check";
@@ -81,7 +80,7 @@ function listed(
   return entries.map((entry) => `${entry.key}=${Buffer.from(entry.value).toString()}`);
 }
 
-test("a range gives what a sorted map gives, now and at every earlier revision, in whole or in pages", async () => {
+test("a range matches a sorted map at every revision, whole or in pages", async () => {
   const step = fc.oneof(
     { weight: 6, arbitrary: fc.record({ do: fc.constant("set" as const), key }) },
     { weight: 3, arbitrary: fc.record({ do: fc.constant("delete" as const), key }) },
@@ -136,7 +135,7 @@ test("a range gives what a sorted map gives, now and at every earlier revision, 
   );
 });
 
-test("counts stay right while thousands of keys come and go, and a count or a page reads few of them", async () => {
+test("counts stay correct over thousands of changes, and a counted page reads few rows", async () => {
   const machine = await openMachine();
   const model = new Set<string>();
   const names = Array.from({ length: 6_000 }, (_, at) => `k${String((at * 7_919) % 6_000).padStart(4, "0")}`);
@@ -175,7 +174,7 @@ test("counts stay right while thousands of keys come and go, and a count or a pa
   expect(rowsRead.reduce((sum, rows) => sum + rows)).toBeLessThan(600);
 });
 
-test("a page is cut at its bytes too, but never before its first entry", async () => {
+test("a page is limited by bytes too, but always has at least one entry", async () => {
   const machine = await openMachine();
   await applyAll(machine, [
     setCommand(1n, "a", "x".repeat(100)),
@@ -189,7 +188,7 @@ test("a page is cut at its bytes too, but never before its first entry", async (
   expect([keys.entries.map((entry) => entry.key), keys.more]).toEqual([["a", "b"], true]);
 });
 
-test("a comparison holds or not as the table of relations says, for keys that exist and for those that do not", async () => {
+test("comparisons give the expected result for existing and missing keys", async () => {
   const machine = await openMachine();
   await applyAll(machine, [setCommand(1n, "other", "x"), setCommand(2n, "k", "m"), setCommand(3n, "k", "m")]);
   const holds = async (name: string, relation: Compare_Relation, target: object) => {
@@ -205,7 +204,7 @@ test("a comparison holds or not as the table of relations says, for keys that ex
   };
   const { EQUAL, NOT_EQUAL, LESS, GREATER } = Compare_Relation;
   const table: [string, object, boolean[]][] = [
-    // EQUAL, NOT_EQUAL, LESS, GREATER: what the key has stands on the left.
+    // The columns are EQUAL, NOT_EQUAL, LESS and GREATER. The key's own value is the left operand.
     ["k", { case: "version", value: 2n }, [true, false, false, false]],
     ["k", { case: "version", value: 3n }, [false, true, true, false]],
     ["k", { case: "createRevision", value: 1n }, [false, true, false, true]],

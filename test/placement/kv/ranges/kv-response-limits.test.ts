@@ -1,4 +1,5 @@
-// Answers that are cut: every part fits into what a gRPC client takes, nothing is missing, and no more is cut than has to be.
+// Splitting and truncating responses: every part fits a gRPC client's message limit, nothing is lost, and no more is cut than
+// necessary.
 
 import { create, toBinary } from "@bufbuild/protobuf";
 import fc from "fast-check";
@@ -30,7 +31,7 @@ import { memoryStore } from "../support.js";
 
 const MIB = 1024 * 1024;
 const MAX_MESSAGE_BYTES = 4 * MIB;
-/** As high as they get: their bytes count, too. */
+/** The largest revision, since its encoded size counts too. */
 const HIGH = (1n << 63n) - 1n;
 
 const VALUES = new Map(
@@ -48,7 +49,7 @@ const entryOf = (valueBytes: number, modRevision = HIGH) =>
     leaseId: HIGH,
   });
 
-/** Of an event with both entries in a response, beside their values: lengths of larger ones take a few bytes more. */
+/** The encoded size of an event with both entries, without their values. The lengths of larger values take a few more bytes. */
 const EVENT_BYTES =
   32 +
   toBinary(
@@ -58,7 +59,7 @@ const EVENT_BYTES =
 const bytesOf = ({ entry, previous }: WatchEvent) =>
   EVENT_BYTES + (entry?.value.length ?? 0) + (previous?.value.length ?? 0);
 
-test("a watch's response comes in parts that fit, and whoever goes on behind one of them misses nothing", () => {
+test("a watch response is split into parts that fit, each safe to resume from", () => {
   const sizes = [0, 1_000, 500_000, MIB, 2 * MIB, 3 * MIB];
   const values = fc.record({
     value: fc.constantFrom(...sizes),
@@ -98,7 +99,7 @@ test("a watch's response comes in parts that fit, and whoever goes on behind one
   );
 });
 
-test("a value that is larger than a response has one of its own, and nothing is said to be left out of it", () => {
+test("a value larger than a response is sent alone, without an omission flag", () => {
   const events = [1n, 2n].map((revision) => create(WatchEventSchema, { entry: entryOf(5 * MIB, revision) }));
   const parts = [...splitResponse(create(WatchResponseSchema, { revision: 2n, events }))];
   expect(parts.map((part) => [part.revision, ...part.events.map((event) => event.previousOmitted)])).toEqual([
@@ -107,7 +108,7 @@ test("a value that is larger than a response has one of its own, and nothing is 
   ]);
 });
 
-test("many small changes fit, too", () => {
+test("many small changes are split into parts that fit", () => {
   const event = create(WatchEventSchema, { entry: entryOf(0), previous: entryOf(0) });
   const events = Array.from({ length: 50_000 }, () => event);
   const parts = [...splitResponse(create(WatchResponseSchema, { revision: HIGH, events }))];
@@ -116,7 +117,7 @@ test("many small changes fit, too", () => {
   expect(Math.max(...counts) * bytesOf(event)).toBeLessThan(MAX_MESSAGE_BYTES);
 });
 
-test("a page has as many entries as fit, and always one", () => {
+test("a page has as many entries as fit, and at least one", () => {
   const countOf = (sizes: readonly number[]) =>
     limitEntries(
       sizes.map((size) => entryOf(size)),
@@ -127,7 +128,7 @@ test("a page has as many entries as fit, and always one", () => {
   ).toEqual([0, 1, 1, 1, 2, 2, 1]);
 });
 
-test("a transaction that is let in has an answer that fits; one that is not would have had none", () => {
+test("a transaction is admitted only if its response will fit", () => {
   const key = fc.constantFrom("a1", "a2", "a3", "b1", "b2", "c");
   const range = fc
     .constantFrom("a", "b", "")
@@ -157,7 +158,7 @@ test("a transaction that is let in has an answer that fits; one that is not woul
       if (problem === undefined) {
         expect(toBinary(TxnResponseSchema, limitTxnResponse(answer)).length).toBeLessThan(MAX_MESSAGE_BYTES);
       } else if (operations.every((each) => each.operation.case !== "deleteRange")) {
-        // With one, a value may have been counted that was deleted before it was read.
+        // With a range deletion, the estimate may count a value that is deleted before it is read.
         expect(() => limitTxnResponse(answer)).toThrow(
           isMet ? /was applied; its reads exceed/ : /did not hold; its reads exceed/,
         );
@@ -176,31 +177,35 @@ const deletionOf = (prefix: string, previousEntries: boolean): TxnStep => ({
 });
 const THREE = ["a1", "a2", "a3"].map(get);
 
-// Each key has 1 MiB, of which an answer holds three; `huge` has 5 MiB.
+// Each value has 1 MiB, and a response holds three of them. `huge` has 5 MiB.
 test.each<[string, readonly TxnStep[], readonly string[] | "refused"]>([
   ["reads four keys", [...THREE, get("b1")], "refused"],
-  ["reads a fourth that it has deleted", [{ kind: "delete", key: "b1" }, ...THREE, get("b1")], []],
-  ["reads a fourth that it has made small", [{ kind: "set", key: "b1", value: "" }, ...THREE, get("b1")], []],
+  ["reads a fourth key that it has deleted", [{ kind: "delete", key: "b1" }, ...THREE, get("b1")], []],
   [
-    "reads a fourth that it has made",
+    "reads a fourth key that it has emptied",
+    [{ kind: "set", key: "b1", value: "" }, ...THREE, get("b1")],
+    [],
+  ],
+  [
+    "reads a fourth key that it has created",
     [{ kind: "set", key: "c", value: bytesOfSize(MIB) }, ...THREE, get("c")],
     "refused",
   ],
-  ["wants to hear of what it deletes", [...THREE, deletionOf("b", true)], "refused"],
-  ["does not want to hear of what it deletes", [...THREE, deletionOf("b", false)], []],
-  ["reads one value that is larger than an answer", [{ kind: "delete", key: "c" }, get("huge")], []],
-  ["lists one value that is larger than an answer", [rangeOf("huge")], ["1, all"]],
-  ["lists what fits", [rangeOf("b")], ["2, all"]],
+  ["deletes with previous entries", [...THREE, deletionOf("b", true)], "refused"],
+  ["deletes without previous entries", [...THREE, deletionOf("b", false)], []],
+  ["reads one oversized value", [{ kind: "delete", key: "c" }, get("huge")], []],
+  ["lists one oversized value", [rangeOf("huge")], ["1, all"]],
+  ["lists a range that fits", [rangeOf("b")], ["2, all"]],
   ["lists more than fits", [rangeOf("b"), rangeOf("a")], ["2, all", "1, more"]],
-  ["lists before it reads what fills the answer", [rangeOf("b"), ...THREE], ["0, more"]],
-  ["lists before it deletes what fills the answer", [rangeOf("b"), deletionOf("a", true)], ["0, more"]],
-  ["lists when the answer is full", [rangeOf("a"), rangeOf("b")], ["3, all", "0, more"]],
-])("a transaction that %s", (_, steps, expected) => {
+  ["lists before reads fill the response", [rangeOf("b"), ...THREE], ["0, more"]],
+  ["lists before a deletion fills the response", [rangeOf("b"), deletionOf("a", true)], ["0, more"]],
+  ["lists when the response is full", [rangeOf("a"), rangeOf("b")], ["3, all", "0, more"]],
+])("applies the response limit to a transaction that %s", (_, steps, expected) => {
   const { state, records, apply } = memoryStore();
   for (const name of ["a1", "a2", "a3", "b1", "b2", "huge"]) {
     records.set(name, create(KvRecordSchema, { value: bytesOfSize(name === "huge" ? 5 * MIB : MIB) }));
   }
-  // One comparison that fails is enough for the second list.
+  // One failed comparison is enough to select the failure branch.
   const compare = [true, false].map((value) => ({ key: "a1", target: { case: "exists" as const, value } }));
   const txn = create(TxnRequestSchema, { compare, failure: steps.map((step) => operationMessage(step)) });
   const problem = finish(state.read((view) => txnResponseProblem(view, txn)));
@@ -214,7 +219,7 @@ test.each<[string, readonly TxnStep[], readonly string[] | "refused"]>([
   expect(problem === undefined ? ranges() : "refused").toEqual(expected);
 });
 
-test("what a transaction would read is judged by the list that a restored store would do", () => {
+test("the size check uses the branch that a restored store would take", () => {
   const txn = create(TxnRequestSchema, {
     compare: [{ key: "a", relation: Compare_Relation.GREATER, target: { case: "modRevision", value: 5n } }],
     success: ["a", "b"].map((key) => operationMessage(get(key))),
