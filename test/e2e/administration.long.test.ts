@@ -1,5 +1,5 @@
-// Commands that change who is a member and where, take snapshots, cut logs, watch nodes and put a load on them: each with
-// real processes, once as text or as JSON.
+// Runs the commands for membership, snapshots, log compaction, status and benchmarking against real processes, with text or JSON
+// output.
 
 import { join } from "node:path";
 import { expect, test } from "vitest";
@@ -42,7 +42,7 @@ async function ok(nodes: readonly Node[], ...args: readonly string[]): Promise<s
   return stdout;
 }
 
-/** A leader that nobody follows yet, and a learner that lags, refuse for a moment. */
+/** Retries, because commands are briefly rejected while a leader has no followers yet or a learner lags. */
 async function untilItWorks(nodes: readonly Node[], ...args: readonly string[]): Promise<string> {
   const deadline = AbortSignal.timeout(30_000);
   const endpoints = nodes.map(({ address }) => address).join(",");
@@ -60,7 +60,7 @@ function jsonLines(text: string): Record<string, unknown>[] {
     .map((line) => JSON.parse(line));
 }
 
-test("a member moves to another address, and a set of members takes the place of another in one step", async () => {
+test("a member moves to a new address, and several voters are replaced in one step", async () => {
   const nodes = await newNodes(6);
   const [first, second, third, fourth, fifth, spare] = nodes;
   if (!first || !second || !third || !fourth || !fifth || !spare) throw new Error("six nodes were asked for");
@@ -80,7 +80,7 @@ test("a member moves to another address, and a set of members takes the place of
   });
   expect(await ok([spare], "get", "k")).toBe("v");
 
-  // Nodes 2 and 3 go, 4 and 5 come: more than one voter changes, so that two majorities have to agree.
+  // Nodes 4 and 5 replace 2 and 3. More than one voter changes, so this needs joint consensus.
   for (const node of [fourth, fifth]) {
     running.set(node, await startNode(node, []));
     await untilItWorks([first, second], "member", "add", String(node.id), node.address);
@@ -101,7 +101,7 @@ test("a member moves to another address, and a set of members takes the place of
   await moved.finished;
 });
 
-test("snapshots are taken and logs are compacted on every node that is named", async () => {
+test("snapshot take and compact run on every given endpoint", async () => {
   const nodes = await newNodes(2);
   for (const node of nodes) await startNode(node, nodes);
   const client = new PlacementClient({ endpoints: nodes.map(({ address }) => address), deadlineMs: 30_000 });
@@ -121,7 +121,7 @@ test("snapshots are taken and logs are compacted on every node that is named", a
   expect(await ok(nodes, "get", "key-7")).toBe("v");
 });
 
-test("status finds the members that were not named, and goes on with --watch until Ctrl-C", async () => {
+test("status discovers the other members, and --watch runs until Ctrl-C", async () => {
   const nodes = await newNodes(2);
   const [first, second] = nodes;
   if (first === undefined || second === undefined) throw new Error("two nodes were asked for");
@@ -142,20 +142,20 @@ test("status finds the members that were not named, and goes on with --watch unt
   expect(await watching.finished).toMatchObject({ status: 0, stderr: "" });
 });
 
-test("nodes that wait with empty folders are made a cluster by one command, once", async () => {
+test("member init forms a cluster from empty nodes, only once", async () => {
   const nodes = await newNodes(3);
   for (const node of nodes) await startNode(node, []);
   const words = nodes.map(({ id, address }) => `${id}=${address}`);
   expect(await untilItWorks(nodes, "member", "init", ...words)).toMatch(/^ *3 +\S+ +voter$/m);
   await ok(nodes, "put", "k", "v");
   expect(await ok(nodes.slice(2), "get", "k")).toBe("v");
-  // Whoever was cut off may say the same again; something else is refused.
+  // An interrupted init may be repeated, but one with different members is rejected.
   expect((await run(["member", "init", ...words])).status).toBe(0);
   const other = await run(["member", "init", ...words.slice(0, 2)]);
   expect(other).toMatchObject({ status: 1, stderr: expect.stringContaining("belongs to") });
 });
 
-test("a load is answered, told as a table and as JSON, and leaves nothing behind", async () => {
+test("bench reports as a table or as JSON, and deletes its keys", async () => {
   const [node] = await newNodes(1);
   if (node === undefined) throw new Error("a node was asked for");
   await startNode(node, [node]);

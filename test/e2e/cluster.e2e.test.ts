@@ -1,5 +1,4 @@
-// `placement-center cluster`, which `npm start` runs: three real processes with LMDB on disk; what it prints works
-// when pasted; it stops cleanly, finds its data again, and says in a sentence what keeps it from starting.
+// Tests `placement-center cluster`, which `npm start` runs: three real processes with LMDB on disk.
 
 import { existsSync, readdirSync, readFileSync, writeFileSync } from "node:fs";
 import { createServer } from "node:net";
@@ -29,8 +28,8 @@ async function newCluster(): Promise<Cluster> {
   return { folder, args, endpoints: [0, 1, 2].map((more) => `127.0.0.1:${port + more}`) };
 }
 
-describe("a cluster on this machine", () => {
-  test("elects a leader, serves the printed commands on every node, stops at Ctrl-C, and finds all data again", async () => {
+describe("a local cluster", () => {
+  test("runs the commands it prints, stops on Ctrl-C and keeps its data across a restart", async () => {
     const { args, endpoints, folder } = await newCluster();
     const first = start(args, { NODE_OPTIONS: `--import ${new URL("open-timers.mjs", import.meta.url)}` });
     await first.says(/node 1 \w+ term \d+ commit \d+ applied \d+ \| node 2 .* \| node 3 /);
@@ -80,7 +79,7 @@ describe("a cluster on this machine", () => {
     expect(refused.stderr).toMatch(/^error: node \d could not start: .*cluster.*\n$/);
   });
 
-  test("says so when a node dies, and how to start it again, and ends with a failure when all have died", async () => {
+  test("reports a dead node with its restart command, and fails when all nodes die", async () => {
     const { args, folder, endpoints } = await newCluster();
     const cluster = start(args);
     await cluster.says(/Ctrl-C stops/);
@@ -104,7 +103,7 @@ describe("a cluster on this machine", () => {
     expect(stderr).toContain("all nodes have exited");
   });
 
-  test("leaves no process behind when it is killed itself", async () => {
+  test("leaves no process behind when it is killed", async () => {
     const { args, folder } = await newCluster();
     const cluster = start(args);
     await cluster.says(/Ctrl-C stops/);
@@ -114,8 +113,8 @@ describe("a cluster on this machine", () => {
   });
 });
 
-describe("what keeps a cluster from starting is a sentence that says what to do", () => {
-  test("a port in use", async () => {
+describe("startup errors", () => {
+  test("reports a port that is in use", async () => {
     const { args, folder, endpoints } = await newCluster();
     const port = Number(endpoints[1]?.split(":")[1]);
     const other = createServer();
@@ -127,7 +126,7 @@ describe("what keeps a cluster from starting is a sentence that says what to do"
     expect(existsSync(folder)).toBe(false);
   });
 
-  test("a folder that holds something else", async () => {
+  test("rejects a folder that contains unrelated files", async () => {
     const { args, folder } = await newCluster();
     const parent = join(folder, "..");
     writeFileSync(join(parent, "letter.txt"), "dear");

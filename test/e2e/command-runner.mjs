@@ -1,5 +1,5 @@
-// Runs one command line of `placement-center` after the other, as its parent asks, and ends when that has gone: if nothing that a
-// command has left open keeps it.
+// Runs the `placement-center` command lines that the parent sends, one at a time. Exits when the parent disconnects, unless a
+// command has left a handle open.
 
 import { runProgram } from "../../dist/cli/program.js";
 

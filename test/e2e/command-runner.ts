@@ -1,5 +1,4 @@
-// Runs commands that end by themselves in a process that has run others before: loading the program takes longer than most
-// of them.
+// Runs short-lived commands in a reused process, because loading the program takes longer than most commands do.
 
 import { type ChildProcess, fork } from "node:child_process";
 import { once } from "node:events";
@@ -15,7 +14,7 @@ export interface Finished {
 }
 
 export class CommandRunner {
-  /** Several commands at once take several processes. */
+  /** Concurrent commands each use their own process. */
   readonly #idle: ChildProcess[] = [];
 
   async run(args: readonly string[], env: NodeJS.ProcessEnv = {}): Promise<Finished> {
@@ -37,7 +36,7 @@ export class CommandRunner {
     }
   }
 
-  /** Resolves with the exit statuses of the processes, which end by themselves unless a command has left something open. */
+  /** Resolves with the exit statuses of the processes. They exit unless a command has left a handle open. */
   async end(): Promise<(number | null)[]> {
     const children = this.#idle.splice(0);
     return Promise.all(
@@ -52,7 +51,7 @@ export class CommandRunner {
   }
 }
 
-/** It ends with this process. */
+/** The child exits when this process does. */
 function startChild(): ChildProcess {
   const child = fork(PROGRAM, {
     cwd: PROJECT_ROOT,

@@ -1,5 +1,5 @@
-// Every command that reads, writes or operates, once as text and once as JSON, with its exit status, against one
-// real cluster; and the ways to use them wrongly.
+// Runs the data and operations commands against one real cluster, and checks text output, JSON output, exit statuses and usage
+// errors.
 
 import { existsSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
@@ -44,8 +44,8 @@ function fails(...args: readonly string[]): Promise<Finished> {
   return run(args, env);
 }
 
-describe("reading and writing", () => {
-  test("put, get, exists and delete a key", async () => {
+describe("data commands", () => {
+  test("put, get, exists and delete work on a key", async () => {
     expect(await ok("put", "city", "Zürich")).toMatch(/^city: written at revision \d+\n$/);
     expect(await ok("get", "city")).toBe("Zürich");
     expect(await ok("exists", "city")).toBe("true\n");
@@ -55,7 +55,7 @@ describe("reading and writing", () => {
     expect(await fails("delete", "city")).toMatchObject({ status: 3, stderr: "city: no such key\n" });
   });
 
-  test("the same as JSON, with revisions that keep all their digits", async () => {
+  test("--json prints revisions as strings", async () => {
     const revision = expect.stringMatching(/^\d+$/);
     expect(await okJson("put", "k", "v")).toEqual({ key: "k", revision });
     const entry = { value: "dg==", text: "v", createRevision: revision, modRevision: revision, version: "1" };
@@ -66,7 +66,7 @@ describe("reading and writing", () => {
     expect([missing.status, JSON.parse(missing.stdout)]).toEqual([3, { key: "k", found: false }]);
   });
 
-  test("bytes that are no text come back as they were", async () => {
+  test("binary values round-trip unchanged", async () => {
     const bytes = Buffer.from([0, 255, 10, 13, 128]);
     writeFileSync(join(folder, "bytes"), bytes);
     await ok("put", "bytes", "--file", join(folder, "bytes"));
@@ -74,7 +74,7 @@ describe("reading and writing", () => {
     expect([value, text]).toEqual([bytes.toString("base64"), undefined]);
   });
 
-  test("a value may come from standard input", async () => {
+  test("put reads a value from standard input", async () => {
     const written = await paste(
       `printf 'from a pipe' | node '${MAIN}' put piped - -e ${endpoints.join(",")}`,
     );
@@ -82,7 +82,7 @@ describe("reading and writing", () => {
     expect(await ok("get", "piped")).toBe("from a pipe");
   });
 
-  test("a result that does not reach its file is a failure that says why", async () => {
+  test("fails with the error code when standard output cannot be written", async () => {
     writeFileSync(join(folder, "long"), "x".repeat(5_000));
     await ok("put", "long", "--file", join(folder, "long"));
     const get = `'${process.execPath}' '${MAIN}' get long -e ${endpoints.join(",")}`;
@@ -91,12 +91,12 @@ describe("reading and writing", () => {
       status: 1,
       stderr: expect.stringMatching(`^error: standard output cannot be written: ${code}.*\n$`),
     });
-    // The first part has room.
+    // The first part of the value fits under the file size limit.
     expect(await into(join(folder, "cut-off"))).toMatchObject(said("EFBIG"));
     if (existsSync("/dev/full")) expect(await into("/dev/full")).toMatchObject(said("ENOSPC"));
   });
 
-  test("who prints ends when nobody reads on, and a check with what it has found", async () => {
+  test("a closed output pipe ends status --watch, and doctor keeps its exit status", async () => {
     const command = (args: string) => `'${process.execPath}' '${MAIN}' ${args}`;
     const [dead = 0] = await freePorts(1);
     const unread = (args: string) => paste(`{ ${command(args)}; echo $? >&2; } | true`);
@@ -104,14 +104,14 @@ describe("reading and writing", () => {
     expect(await unread(`status --watch -e ${endpoints.join(",")}`)).toMatchObject({ stderr: "0\n" });
   });
 
-  test("a serializable read asks no leader", async () => {
+  test("a serializable read is served by every node", async () => {
     await ok("put", "stale", "fresh");
     for (const endpoint of endpoints) {
       expect((await run(["get", "stale", "--serializable", "-e", endpoint])).status).not.toBe(4);
     }
   });
 
-  test("range lists keys, txn writes several at once, and watch tells the changes", async () => {
+  test("range lists and watch reports the keys that txn writes", async () => {
     const watching = start(["watch", "txn/"], env);
     const counting = start(["watch", "txn/", "--count", "3"], env);
     for (const command of [watching, counting]) await command.says(/watching since/);
@@ -125,12 +125,12 @@ describe("reading and writing", () => {
     expect((await counting.finished).status).toBe(128 + 2);
   });
 
-  test("txn takes keys and values with spaces in quotes", async () => {
+  test("txn accepts quoted keys and values with spaces", async () => {
     await ok("txn", "--then", 'put "my key" "my value"');
     expect(await ok("get", "my key")).toBe("my value");
   });
 
-  test("lock says whether another client holds it, or nobody is there", async () => {
+  test("lock distinguishes a held lock from an unreachable cluster", async () => {
     await ok("put", "held/config", "an ordinary key");
     await ok("lock", "held", "--wait-ms", "0", "--", "true");
     const holder = start(["lock", "held", "--", "sleep", "60"], env);
@@ -145,7 +145,7 @@ describe("reading and writing", () => {
     expect((await fails(...late, "-e", `127.0.0.1:${dead}`, "--", "true")).status).toBe(4);
   });
 
-  test("who waits for a lock ends at a signal as others do, and queues up again when its place is lost", async () => {
+  test("a waiting lock command exits on a signal, and requeues when its lease is revoked", async () => {
     const waiting = ["lock", "queue", "--", "true"];
     const holder = start(["lock", "queue", "--", "sleep", "60"], env);
     await holder.says(/locked at revision/);
@@ -162,7 +162,7 @@ describe("reading and writing", () => {
     expect((await patient.finished).status).toBe(0);
   });
 
-  test("variables that are set to nothing count as not set", async () => {
+  test("empty environment variables count as unset", async () => {
     const nothing = { PLACEMENT_TLS_CA: "", PLACEMENT_TOKEN_FILE: "", PLACEMENT_CONFIG: "" };
     expect((await runAlone(["status"], { ...env, ...nothing })).status).toBe(0);
     const node = ["start", "--check-config", "--id", "1", "--cluster-id", "c", "--join"];
@@ -170,7 +170,7 @@ describe("reading and writing", () => {
     expect((await runAlone([...node, ...place], nothing)).status).toBe(0);
   });
 
-  test("delete removes every key of a prefix or an interval at one revision, with their number", async () => {
+  test("delete removes a prefix or a range and reports the number of keys", async () => {
     for (const key of ["gone/1", "gone/2", "gone0", "gone1"]) await ok("put", key, "x");
     expect(await ok("delete", "--prefix", "gone/")).toMatch(/^2 keys deleted at revision \d+\n$/);
     expect(await fails("delete", "--prefix", "gone/")).toMatchObject({ status: 3, stderr: "no such keys\n" });
@@ -198,8 +198,8 @@ describe("reading and writing", () => {
   });
 });
 
-describe("operating", () => {
-  test("status shows every node, also one that does not answer", async () => {
+describe("operations commands", () => {
+  test("status lists every node, including unreachable ones", async () => {
     const [dead = 0] = await freePorts(1);
     const asked = [...endpoints, `127.0.0.1:${dead}`].join(",");
     const table = await ok("status", "-e", asked);
@@ -225,11 +225,11 @@ describe("operating", () => {
     });
   });
 
-  test("doctor does not call a node healthy that refuses every write for want of space", async () => {
+  test("doctor reports a node that rejects writes for lack of disk space", async () => {
     const [listen = 0] = await freePorts(1);
     const address = `127.0.0.1:${listen}`;
     const place = ["--data", join(folder, "full"), "--listen", address, "--members", `1=${address}`];
-    // More must be free than the disk of a test has.
+    // Requires more free space than the test machine's disk has.
     const full = ["--min-free-bytes", String(1024 ** 4)];
     const node = start(["start", "--id", "1", "--cluster-id", "full", ...place, ...full]);
     await node.says(/the leader changed/);
@@ -240,13 +240,13 @@ describe("operating", () => {
     ]);
   });
 
-  test("leadership goes to the node that was named, or to any other", async () => {
+  test("leader transfer moves leadership to the given node, or to any other", async () => {
     expect(await ok("leader", "transfer", "2")).toBe("node 2 leads\n");
     const { leaderId } = JSON.parse(await ok("leader", "transfer", "--json"));
     expect(["1", "3"]).toContain(leaderId);
   });
 
-  test("a node joins as a learner, is promoted, and is removed again", async () => {
+  test("a node joins as a learner, is promoted and is removed", async () => {
     const [listen = 0] = await freePorts(1);
     const address = `127.0.0.1:${listen}`;
     const clusterId = (await cluster.says(/cluster ([0-9a-f-]{36})/))[1] ?? "";
@@ -267,8 +267,8 @@ describe("operating", () => {
   });
 });
 
-describe("what is refused says why", () => {
-  test("an empty key, and a value over the limit", async () => {
+describe("error messages", () => {
+  test("put rejects an empty key and an oversized value", async () => {
     expect(await fails("put", "", "x")).toMatchObject({
       status: 2,
       stderr: expect.stringContaining("key is empty"),
@@ -279,13 +279,13 @@ describe("what is refused says why", () => {
     expect(JSON.parse(large.stderr)).toMatchObject({ error: { reason: "tooLarge" } });
   });
 
-  test("a member that does not exist", async () => {
+  test("member promote rejects an unknown member", async () => {
     const { status, stderr } = await fails("member", "promote", "9");
     expect([status, stderr]).toEqual([1, expect.stringContaining("9")]);
   });
 
-  test("no node at all: unavailable", async () => {
-    // Of a write, the outcome would be unknown if the deadline passed in the middle of an attempt.
+  test("exits with status 4 when no node is reachable", async () => {
+    // Uses a read, because a write would have an unknown outcome if the deadline passed during an attempt.
     const [dead = 0] = await freePorts(1);
     const { status, stderr } = await fails("get", "k", "-e", `127.0.0.1:${dead}`, "--deadline-ms", "1500");
     expect([status, stderr]).toEqual([4, expect.stringContaining("ECONNREFUSED")]);
@@ -323,23 +323,23 @@ describe("what is refused says why", () => {
       /Allowed choices/,
     ],
     [["cluster", "--port", "99999"], /--port.*from 1 to 65533/],
-  ])("%j is wrong usage: status 2, and named", async (args, said) => {
+  ])("%j exits with status 2 and explains the usage error", async (args, said) => {
     const { status, stdout, stderr } = await fails(...args);
     expect({ status, stdout }).toEqual({ status: 2, stdout: "" });
     expect(stderr).toMatch(said);
   });
 
-  test("wrong endpoints in the environment are named as such", async () => {
+  test("names PLACEMENT_ENDPOINTS when its value is invalid", async () => {
     const { status, stderr } = await run(["get", "k"], { PLACEMENT_ENDPOINTS: "nowhere" });
     expect([status, stderr]).toEqual([2, expect.stringContaining("PLACEMENT_ENDPOINTS")]);
   });
 });
 
-test("the script of a shell's completion is printed", async () => {
+test("completion prints a shell script", async () => {
   expect((await run(["completion", "bash"])).stdout).toContain("snapshot");
 });
 
-test("help and version end with status 0", async () => {
+test("--help and --version exit with status 0", async () => {
   const help = await fails("--help");
   expect(help.status).toBe(0);
   for (const name of [
@@ -360,7 +360,7 @@ test("help and version end with status 0", async () => {
   expect((await fails("--version")).stdout).toMatch(/^\d+\.\d+\.\d+\n$/);
 });
 
-/** Of a prefix, one a line, when there are so many. */
+/** Waits until `count` keys have the prefix, and returns them one per line. */
 async function keysOf(prefix: string, count: number): Promise<string> {
   let keys = "";
   await expect
@@ -372,7 +372,7 @@ async function keysOf(prefix: string, count: number): Promise<string> {
   return keys;
 }
 
-/** A learner may be promoted when it has caught up; until then the cluster says that it has not. */
+/** Retries, because a learner cannot be promoted until it has caught up. */
 async function untilItWorks(...args: readonly string[]): Promise<string> {
   const deadline = AbortSignal.timeout(30_000);
   let last = await run(args, env);

@@ -1,5 +1,5 @@
-// A program of somebody else's: the example's counter is not built, so this one appends what it is given to a list. Started
-// as a process of its own, with a port and a folder.
+// A user's program that embeds a node. Runs as its own process and takes a port and a folder. The example's counter is not built,
+// so this state machine appends commands to a list instead.
 
 import { argv } from "node:process";
 import { clientRoutes, embedRaftNode } from "../../dist/index.js";

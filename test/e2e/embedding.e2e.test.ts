@@ -1,4 +1,4 @@
-// The service of examples/seats.mjs as it stands: three processes, asked over HTTP as its users would.
+// Runs examples/seats.mjs unmodified as three processes, and calls it over HTTP.
 
 import { mkdtempSync, rmSync } from "node:fs";
 import { tmpdir } from "node:os";
@@ -51,9 +51,9 @@ async function service() {
   return { start, stop, ask };
 }
 
-test("a service of three processes takes writes and reads on each, loses a leader, a majority, and nothing else", async () => {
+test("the seats example keeps its data through the loss of the leader and of quorum", async () => {
   const { start, stop, ask } = await service();
-  // Until the first election is over, however busy this machine is.
+  // Polls until the first election is over, which can be slow on a busy machine.
   await expect.poll(async () => (await ask(1, "/seats/1", "Ada")).status).toBe(200);
   expect(await ask(2, "/seats/1", "Ada")).toMatchObject({ status: 200, body: { seat: "1", name: "Ada" } });
   expect(await ask(3, "/seats/1", "Grace")).toMatchObject({

@@ -1,12 +1,11 @@
-// A program that was written for etcd, with the client that such programs use and all of its defaults: what it has begun goes
-// on when the leader's process is killed.
+// A program written for etcd, using the etcd3 client with its defaults, keeps working when the leader's process is killed.
 
 import { join } from "node:path";
 import { Etcd3, EtcdLockFailedError } from "etcd3";
 import { expect, onTestFailed, onTestFinished, test } from "vitest";
 import { clusterPorts, pidOfNode, processGone, start, temporaryFolder } from "./support.js";
 
-/** Begins something, waits until the leader was killed, and goes on with it. */
+/** Starts an operation, waits until the leader is killed, and then continues it. */
 type Habit = (connect: () => Etcd3, killed: () => Promise<void>) => Promise<void>;
 
 const HABITS: Readonly<Record<string, Habit>> = {
@@ -50,7 +49,7 @@ const HABITS: Readonly<Record<string, Habit>> = {
     });
     const write = async (value: number) => void (await etcd.put("watched/key").value(value));
     for (let value = 0; value < 5; value += 1) await write(value);
-    // The sixth is on its way when the leader dies: the client sends it again, and it may be seen twice.
+    // The sixth write is in flight when the leader dies. The client retries it, so it may be seen twice.
     await Promise.all([write(5), killed()]);
     for (let value = 6; value < 10; value += 1) await write(value);
     await all;
@@ -84,7 +83,7 @@ const HABITS: Readonly<Record<string, Habit>> = {
     const leading = await first.campaign("A").wait();
     const waiting = second.campaign("nobody yet");
     const won = waiting.wait();
-    // Resolves when its key is there. An etcd3 that has to send that again waits for itself, with any server.
+    // Resolves once the candidate's key exists. If etcd3 has to retry that write, it waits for itself, with any server.
     await waiting.proclaim("B");
     const observer = await second.observe();
     const succeeded = new Promise<void>((resolve, reject) => {
@@ -100,7 +99,7 @@ const HABITS: Readonly<Record<string, Habit>> = {
   },
 };
 
-test("etcd3 goes on with everything when the leader is killed", async () => {
+test("etcd3 operations continue after the leader is killed", async () => {
   const folder = join(temporaryFolder(), "data");
   const { port, httpPort } = await clusterPorts();
   const ports = ["--port", String(port), "--http-port", String(httpPort)];
@@ -117,7 +116,7 @@ test("etcd3 goes on with everything when the leader is killed", async () => {
     kill = () => {
       const pid = pidOfNode(folder, Number(leader));
       process.kill(pid, "SIGKILL");
-      // etcd3 has four attempts: two could go to the dead node, and two be sent on to it by nodes that do not know yet.
+      // etcd3 makes four attempts. Two could go to the dead node, and two be forwarded to it by nodes that have not noticed yet.
       resolve(processGone(pid));
     };
   });

@@ -1,5 +1,5 @@
-// Every command is run once, on one real cluster, and leaves nothing open that would keep its process. A table names all of them: a command that is
-// added without a line here fails, and so does one that prints data and knows no --json.
+// Runs every command once against one real cluster, and checks that none leaves a handle open. The tests fail for a command that
+// is missing from the table, or that prints data but has no --json.
 
 import { join } from "node:path";
 import { describe, expect, test } from "vitest";
@@ -13,17 +13,17 @@ const CLUSTER = "commands";
 const DEADLINE_MS = 60_000;
 
 interface Real {
-  /** `1=host:port`, of five nodes that wait to be members. */
+  /** The five nodes that wait to become members, as `1=host:port`. */
   readonly members: readonly string[];
   readonly addresses: readonly string[];
-  /** With `node-1` and so on. */
+  /** Contains the data folders `node-1`, `node-2` and so on. */
   readonly folder: string;
 }
 
-/** What stands behind the command, and what it must say. */
+/** A command's arguments and its expected output. */
 type Call = readonly [args: readonly string[], says: RegExp];
 
-/** In the order in which they are run: each finds what those before it have left. */
+/** Run in this order: each command depends on the state that earlier ones leave. */
 const CALLS: Readonly<Record<string, (real: Real) => Call>> = {
   "member init": ({ members }) => [members.slice(0, 3), /^ *3 +\S+ +voter$/m],
   put: () => [["k", "v"], /written at revision/],
@@ -67,7 +67,7 @@ const CALLS: Readonly<Record<string, (real: Real) => Call>> = {
   completion: () => [["bash"], /snapshot/],
 };
 
-/** They serve until they are stopped: this test needs the first, the others have files of their own. */
+/** Commands that run until stopped. This test uses `start`; the others have their own test files. */
 const SERVERS = ["start", "cluster", "demo"];
 /** These need a store with users, or nodes with many groups: see test/cli/token.test.ts and test/embed/running. */
 const ELSEWHERE = ["token login", "leader balance", "member rebuild"];
@@ -75,13 +75,13 @@ const ELSEWHERE = ["token login", "leader balance", "member rebuild"];
 const program = createProgram({ line: () => {}, bytes: () => {}, note: () => {} }, () => {});
 const commands = allCommands(commandTree(program)).filter(({ children }) => children.length === 0);
 
-describe("every command", () => {
-  test("is in the table", () => {
+describe("CLI commands", () => {
+  test("every command is listed in the table", () => {
     const listed = [...Object.keys(CALLS), ...SERVERS, ...ELSEWHERE];
     expect(listed.toSorted()).toEqual(commands.map(({ path }) => path).toSorted());
   });
 
-  test("does its work, and leaves nothing open that would keep its process", async () => {
+  test("every command succeeds and leaves no handle open", async () => {
     const runner = new CommandRunner();
     const folder = temporaryFolder();
     const addresses = (await freePorts(5)).map((port) => `127.0.0.1:${port}`);
@@ -106,12 +106,12 @@ describe("every command", () => {
     expect(await runner.end()).toEqual([0]);
   });
 
-  test("has --json, but for the one whose output is a script", () => {
+  test("every command except completion has --json", () => {
     const without = commands.filter(({ options }) => options.every(({ flag }) => flag !== "--json"));
     expect(without.map(({ path }) => path)).toEqual(["completion"]);
   });
 
-  test("says in a sentence what it does, and so does every option", () => {
+  test("every command and option has a summary", () => {
     for (const { path, summary, options } of commands) {
       expect(summary, path).not.toBe("");
       for (const option of options) expect(option.summary, `${path} ${option.flag}`).not.toBe("");
@@ -119,7 +119,7 @@ describe("every command", () => {
   });
 });
 
-/** A member is refused as long as it lags, and a new cluster has no leader yet. */
+/** Retries, because a lagging member is rejected and a new cluster has no leader yet. */
 async function untilItWorks(command: () => Promise<Finished>): Promise<Finished> {
   const untilMs = performance.now() + DEADLINE_MS;
   let last = await command();

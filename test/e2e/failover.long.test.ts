@@ -1,12 +1,12 @@
-// What `npm run demo` shows, as a test: a real cluster of three processes loses its leader to SIGKILL in the middle
-// of a run of writes, gets it back, grows by one, transfers leadership, shrinks, and has lost nothing. And it cleans up.
+// Tests `npm run demo`. The leader of three real processes is killed with SIGKILL during writes and restarted. The cluster then
+// grows by one node, transfers leadership and shrinks.
 
 import { readdirSync } from "node:fs";
 import { expect, test } from "vitest";
 import { readLockFile } from "../../src/cli/demo/records.js";
 import { runAlone, start, temporaryFolder } from "./support.js";
 
-test("nothing that was acknowledged is lost when the leader is killed, and nothing is left behind", async () => {
+test("the demo loses no acknowledged write when the leader is killed, and cleans up", async () => {
   const folder = temporaryFolder();
   const { status, stdout, stderr } = await runAlone(["demo", "--json"], { TMPDIR: folder });
   expect(stderr).toMatch(/killing the leader, node \d, with SIGKILL[\s\S]*writes resumed/);
@@ -23,7 +23,7 @@ test("nothing that was acknowledged is lost when the leader is killed, and nothi
   expect(readdirSync(folder)).toEqual([]);
 });
 
-test("a demonstration that is stopped by Ctrl-C ends with a failure and leaves nothing behind", async () => {
+test("the demo fails and cleans up on Ctrl-C", async () => {
   const folder = temporaryFolder();
   const demo = start(["demo"], { TMPDIR: folder });
   await demo.says(/acknowledged; killing the leader/);
@@ -34,7 +34,7 @@ test("a demonstration that is stopped by Ctrl-C ends with a failure and leaves n
   expect(readdirSync(folder)).toEqual([]);
 });
 
-test("an input that is no lock file is named", async () => {
+test("the demo rejects an input that is not a lock file", async () => {
   const { status, stderr } = await runAlone(["demo", "--input", "README.md"]);
   expect(status).toBe(2);
   expect(stderr).toContain("package-lock.json");

@@ -1,11 +1,11 @@
-// One round of hostile bytes for every listener, service and file of real nodes: both live, neither grows without bound, and
-// no caller without permission has changed anything. `npm run fuzz` goes on for as long as it is told to, with any seed.
+// Runs one round of malformed input against every listener, service and file of two real nodes. Both must survive with bounded
+// growth, and unauthorized callers must change nothing. `npm run fuzz` runs for any duration and seed.
 
 import { expect, test } from "vitest";
 import { fuzz } from "../fuzz/run.js";
 import { MAIN, temporaryFolder } from "./support.js";
 
-test("nodes live through hostile bytes, and nothing is changed by whoever may change nothing", async () => {
+test("nodes survive malformed input, and unauthorized callers change nothing", async () => {
   const { problem, suspects, inputs, accepted } = await fuzz({
     seed: 1,
     seconds: 1,
@@ -15,7 +15,7 @@ test("nodes live through hostile bytes, and nothing is changed by whoever may ch
   });
   expect(problem, suspects.join("\n")).toBe(undefined);
   expect(Object.values(inputs).every((count) => count > 0)).toBe(true);
-  // Otherwise everything was rejected before it reached a service.
+  // Guards against all input being rejected before it reaches a service.
   expect(accepted["calls of clients"]).toBeGreaterThan(0);
   expect(accepted["members gone mad"]).toBeGreaterThan(0);
   expect([accepted["calls of strangers"], accepted["peers that are none"]]).toEqual([0, 0]);

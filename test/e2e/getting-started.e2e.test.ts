@@ -1,5 +1,5 @@
-// The secure cluster of docs/getting-started.md, from clone to calls with tokens over TLS, pasted as it stands on the page
-// into one shell. Only the ports are other ones, that are free here, and `npm` is not really run: dist/ is built.
+// Runs the secure cluster section of docs/getting-started.md in one shell, from the clone to calls with tokens over TLS. The
+// ports are replaced with free ones, and `npm` is stubbed because dist/ is already built.
 
 import { mkdirSync, statSync, symlinkSync } from "node:fs";
 import { join } from "node:path";
@@ -9,10 +9,10 @@ import { binFolder, blocksOf, freeDecade, runScript } from "./script.js";
 import { temporaryFolder } from "./support.js";
 
 const DOCUMENT = readText("docs/getting-started.md");
-/** Only there are nodes started by hand, at addresses that begin so. */
+/** Identifies the section: no other one starts nodes by hand on addresses with this prefix. */
 const PEERS = "127.0.0.1:720";
 
-test("three nodes with TLS and tokens come about by pasting the page", async () => {
+test("the guide's commands start three nodes with TLS and tokens", async () => {
   const folder = temporaryFolder();
   const clone = join(folder, "clone");
   mkdirSync(clone);
@@ -36,6 +36,6 @@ test("three nodes with TLS and tokens come about by pasting the page", async () 
   expect(output).not.toContain("pct_");
   expect(output).toMatch(/has the role client, and \S+ needs admin/);
   expect(output).toContain('"code":"unauthenticated"');
-  // Every reader of a token can use it.
+  // Anyone who can read a token can use it.
   expect(statSync(join(clone, "secure", "shop.token")).mode & 0o777).toBe(0o600);
 });

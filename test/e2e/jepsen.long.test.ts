@@ -1,6 +1,6 @@
-// Five real processes, killed, frozen, cut off and rearranged for a minute while clients work: what these were told is
-// linearizable, nothing acknowledged is lost, watches see every change once and in order. Needs Linux, whose /proc tells
-// which node opened a connection. `npm run test:jepsen` runs it for longer, with any seed.
+// Kills, pauses, partitions and reconfigures five real processes for a minute under client load. The history must be
+// linearizable, no acknowledged write may be lost, and watches must see every change once and in order. Needs Linux, where /proc
+// shows which node opened a connection. `npm run test:jepsen` runs longer, with any seed.
 
 import { expect, test } from "vitest";
 import { runOnce } from "../jepsen/run.js";
@@ -12,7 +12,7 @@ const SEED = Number(process.env["JEPSEN_SEED"] ?? "1");
 const MENDING_MS = 240_000;
 
 test.skipIf(!canTellOwners())(
-  "a cluster of real processes stays linearizable whatever breaks",
+  "a cluster of real processes stays linearizable under faults",
   async () => {
     const story: string[] = [];
     const report = await runOnce({

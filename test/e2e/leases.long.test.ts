@@ -1,5 +1,4 @@
-// Leases and locks from the command line, with real processes that are killed: keys go after the time of their holder's
-// lease and not before, nobody loses a lease because the leader died, and a command never outlives its lock.
+// Tests the lease and lock commands against real processes, some of which are killed.
 
 import { join } from "node:path";
 import { afterAll, beforeAll, expect, onTestFinished, test } from "vitest";
@@ -7,7 +6,7 @@ import { PlacementClient } from "../../src/placement/client/client.js";
 import { deletedMs } from "../support/deletions.js";
 import { pidOfNode, type RunningCommand, run, type SharedCluster, start, startCluster } from "./support.js";
 
-/** Outlasts an election, also on a busy machine: nobody can renew a lease while there is no leader. */
+/** Longer than an election, even on a busy machine: leases cannot be renewed without a leader. */
 const TTL_MS = 10_000;
 
 let folder = "";
@@ -33,7 +32,7 @@ function newClient(): PlacementClient {
   return client;
 }
 
-test("a lease is granted, shown, renewed and revoked", async () => {
+test("a lease is granted, listed, renewed and revoked", async () => {
   const id = await ok("lease", "grant", "--ttl-ms", "60000");
   await ok("put", "under-lease", "1", "--lease", id);
   expect(JSON.parse(await ok("get", "under-lease", "--json"))).toMatchObject({ leaseId: id });
@@ -48,7 +47,7 @@ test("a lease is granted, shown, renewed and revoked", async () => {
   });
 });
 
-test("a command has the lock alone, its exit status is passed on, and it does not outlive its lock", async () => {
+test("a command under lock runs exclusively and is stopped when the lock is lost", async () => {
   const holder = start(
     [
       "lock",
@@ -82,7 +81,7 @@ test("a command has the lock alone, its exit status is passed on, and it does no
   expect((await next.finished).status).toBe(9);
 });
 
-test("the leader is killed and no lease is lost; a holder is killed and its keys go after its time, not before", async () => {
+test("leases survive a killed leader, and a killed holder's keys expire after the TTL", async () => {
   const client = newClient();
   const ids: string[] = [];
   const holders: RunningCommand[] = [];
@@ -110,7 +109,7 @@ test("the leader is killed and no lease is lost; a holder is killed and its keys
   const gone = deletedMs(client, "alive/one");
   const killedMs = performance.now();
   holders[0]?.signal("SIGKILL");
-  // It has renewed its lease when a third of the time had gone, at the latest.
+  // The holder's last renewal was at most a third of the TTL before the kill.
   expect((await gone) - killedMs).toBeGreaterThan(TTL_MS * 0.6);
   expect(await client.exists("alive/two")).toBe(true);
   holders[1]?.signal("SIGINT");

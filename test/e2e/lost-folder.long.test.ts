@@ -1,5 +1,5 @@
-// An operator's mistake, with real processes: a voter's data folder is emptied, and the node started as always. It ends
-// with a sentence, nothing is lost, and doing what the sentence says gives a healthy cluster of three again.
+// An operator empties a voter's data folder by mistake and starts the node as usual. The node exits with instructions, and
+// following them restores a healthy three-node cluster without data loss.
 
 import { rmSync } from "node:fs";
 import { join } from "node:path";
@@ -7,7 +7,7 @@ import { expect, test } from "vitest";
 import { freePorts } from "../support/ports.js";
 import { run, start, temporaryFolder } from "./support.js";
 
-test("a voter that lost its folder says what to do, and that is all that is to be done", async () => {
+test("a voter that lost its data folder prints instructions that repair the cluster", async () => {
   const folder = temporaryFolder();
   const ports = await freePorts(3);
   const addresses = ports.map((port) => `127.0.0.1:${port}`);

@@ -1,5 +1,5 @@
-// Loaded into a command before it begins: when it waits for no signal any more, it is done. If a timer keeps its process all the same,
-// this says so.
+// Preloaded into a command to report timers that keep its process alive after it is done. A command is done when it stops
+// listening for signals.
 
 process.on("removeListener", (event) => {
   if (event !== "SIGINT" || process.listenerCount(event) > 0) return;

@@ -1,5 +1,5 @@
-// The commands of docs/operations.md, run as they are written, from top to bottom, in one shell and an empty folder,
-// with real processes. Only the ports are other ones, that are free here.
+// Runs the commands of docs/operations.md from top to bottom, in one shell and an empty folder, with real processes. Only the
+// ports are replaced, with free ones.
 
 import { mkdirSync } from "node:fs";
 import { join } from "node:path";
@@ -13,7 +13,7 @@ const PORTS_IN_DOCUMENT = "710";
 const TIMEOUT_MS = 600_000;
 
 test(
-  "every command of docs/operations.md does what it says, in the order of the page",
+  "the commands of docs/operations.md succeed in order",
   async () => {
     const folder = temporaryFolder();
     const path = binFolder(folder);
@@ -26,7 +26,7 @@ test(
       .replaceAll(`127.0.0.1:${PORTS_IN_DOCUMENT}`, `127.0.0.1:${decade}`);
     const work = join(folder, "work");
     mkdirSync(work);
-    // The first command that fails ends it.
+    // The script stops at the first command that fails.
     const { status, output } = await runScript(script, {
       cwd: work,
       path,

@@ -1,4 +1,4 @@
-// A list that is replicated by a node inside the program's own server: `node own-server.mjs SERVER ID MEMBERS FOLDER`.
+// A replicated list whose node is mounted in the program's own server. Usage: `node own-server.mjs SERVER ID MEMBERS FOLDER`.
 
 import { createServer } from "node:http2";
 import { fastifyConnectPlugin } from "@connectrpc/connect-fastify";

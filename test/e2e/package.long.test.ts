@@ -1,4 +1,4 @@
-// The package as strangers have it: installed by npm into an empty project, from a release archive and from git.
+// Tests the package as users get it: installed by npm into an empty project, from a release archive and from git.
 
 import { execFileSync, spawnSync } from "node:child_process";
 import { cpSync, existsSync, mkdirSync, mkdtempSync, rmSync, symlinkSync } from "node:fs";
@@ -31,10 +31,10 @@ afterAll(() => {
   rmSync(releases, { recursive: true, force: true });
 });
 
-/** A node, a client and the command, as `docs/installing.md` shows them. */
+/** The example in `docs/installing.md`, which uses a node, a client and the command. */
 const MAIN_JOB = codeOf("docs/installing.md", "js");
 
-test("holds all that its documents and source maps lead to, and nothing that only building needs", () => {
+test("the package has all files that docs and source maps link to, and no build files", () => {
   const missing = packed.flatMap((path) =>
     linksOf(path)
       .filter((target) => !packed.some((file) => file === target || file.startsWith(`${target}/`)))
@@ -46,14 +46,14 @@ test("holds all that its documents and source maps lead to, and nothing that onl
   expect(packed.filter((path) => !known.test(path))).toEqual([]);
 });
 
-test("does its main job from a release archive, by its library and by its command", () => {
+test("the library and the command work when installed from a release archive", () => {
   project.write("main-job.js", MAIN_JOB);
   expect(project.node("main-job.js")).toBe("hello\n");
   expect(project.command("get", "--help")).toContain("placement-center get");
 });
 
 test(
-  "does its main job when it is installed from git",
+  "the library and the command work when installed from git",
   ({ skip }) => {
     skip(spawnSync("git", ["--version"]).status !== 0, "npm needs git for that");
     const repository = mkdtempSync(join(tmpdir(), "raft-node-git-"));
@@ -62,7 +62,7 @@ test(
       other.remove();
       rmSync(repository, { recursive: true, force: true });
     });
-    // What stands here now, committed or not.
+    // Copies the working tree, including uncommitted changes.
     for (const path of filesUnder("")) {
       mkdirSync(dirname(join(repository, path)), { recursive: true });
       cpSync(join(PROJECT_ROOT, path), join(repository, path));
@@ -84,7 +84,7 @@ test(
 );
 
 test(
-  "is complete after `npm run build` alone, of the files that the image is made of",
+  "`npm run build` produces every export from the files that the Dockerfile copies",
   () => {
     const copy = mkdtempSync(join(tmpdir(), "raft-node-build-"));
     onTestFinished(() => rmSync(copy, { recursive: true, force: true }));
@@ -105,10 +105,10 @@ test(
   INSTALLED_WITHIN_MS,
 );
 
-test("compiles under strict settings that look into declarations too, and runs", () => {
+test("the documented examples compile with --strict and without skipLibCheck, and run", () => {
   const pages = ["README.md", "docs/core.md"].map(readText).join("\n");
   const blocks = [...pages.matchAll(/```ts\n([\s\S]*?)```/g)].map(([, code = ""]) => code);
-  // The others go on from one of these.
+  // Blocks without imports continue one of these programs.
   const programs = blocks.filter((code) => /^import /m.test(code));
   expect(programs.length).toBeGreaterThan(0);
   programs.push('export { ManualClock } from "raft-node/testing";\n', LIBRARY);
@@ -131,12 +131,12 @@ test("compiles under strict settings that look into declarations too, and runs",
   for (const name of names) project.node(`${name}.js`);
 });
 
-test("bytes carried between nodes elect and commit, with nothing but raft-node/core", () => {
+test("raft-node/core alone elects a leader and commits over encoded messages", () => {
   project.write("carry.js", CARRY_BYTES);
   expect(project.node("carry.js")).toBe("1:hello,2:hello,3:hello\nvoters 1,2,3,4\n");
 });
 
-test("raft-node/core and raft-node/client load no storage, raft-node does", () => {
+test("raft-node loads LMDB, but raft-node/core and raft-node/client do not", () => {
   const loaded = (entry: string) =>
     project.node(
       "--input-type=module",
@@ -150,19 +150,19 @@ test("raft-node/core and raft-node/client load no storage, raft-node does", () =
   ]);
 });
 
-test("import and require share their classes", () => {
+test("import and require return the same classes", () => {
   project.write("both.cjs", BOTH_WAYS);
   expect(project.node("both.cjs")).toBe("true true\n");
 });
 
-test("does its main job where modules cannot be required, as under Jest", () => {
+test("the package works without require(esm), as under Jest", () => {
   const required = MAIN_JOB.replaceAll(/^import (.*) from (.*);$/gm, "const $1 = require($2);");
   project.write("main-job.cjs", `(async () => {${required}})();`);
   const sandbox = join(PROJECT_ROOT, "test/support/sandbox.cjs");
   expect(project.node("--no-experimental-require-module", sandbox, "main-job.cjs")).toBe("hello\n");
 });
 
-test("finds its own files there, too", () => {
+test("the package finds its own files without require(esm)", () => {
   project.write("own-files.cjs", OWN_FILES);
   const sandbox = join(PROJECT_ROOT, "test/support/sandbox.cjs");
   const { version } = JSON.parse(readText("package.json"));
@@ -182,7 +182,7 @@ function linksOf(path: string): string[] {
   return links.map(([, link = ""]) => posix.join(posix.dirname(path), link));
 }
 
-/** Passes on what it was given: its declarations have to name it. */
+/** Re-exports values of inferred types, so its generated declarations must be able to name those types. */
 const LIBRARY = `
 import type { EmbeddedNode, EmbedOptions, StateMachine } from "raft-node";
 import type { PlacementClient } from "raft-node/client";
@@ -248,7 +248,7 @@ for (let round = 0; round < 8; round++) work();
 console.log("voters", members[2].storage.initialState().confState.voters.join());
 `;
 
-/** The page of the console, and the version in the metrics. */
+/** Fetches the console page and the version in the metrics. */
 const OWN_FILES = `
 const { startRaftHost } = require("raft-node");
 const options = { id: 1, clusterId: "files", dataDir: "own-files", listen: "127.0.0.1:0", http: "127.0.0.1:0" };

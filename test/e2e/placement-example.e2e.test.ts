@@ -1,4 +1,4 @@
-// examples/placement-center as three processes, called with connect-node's own client.
+// Runs examples/placement-center as three processes, and calls it with connect-node's client.
 
 import { mkdirSync, mkdtempSync, rmSync, symlinkSync } from "node:fs";
 import { tmpdir } from "node:os";
@@ -70,7 +70,7 @@ async function eventually<T>(call: () => Promise<T>): Promise<T> {
   return results[0] as T;
 }
 
-test("a dead broker's partitions move exactly once although the leader is killed", async () => {
+test("a dead broker's partitions move exactly once even if the leader is killed", async () => {
   const nodes = await startNodes();
   const leaderId = await eventually(async () => {
     const { leaderId: id = 0n } = (await nodes[0]?.metrics.metrics({})) ?? {};

@@ -1,5 +1,5 @@
-// Lost quorum, with real processes: of three nodes two are lost with their folders; the third is recovered as a cluster
-// of one, has everything that was acknowledged, and grows again. And every way in which recover refuses.
+// Tests recovery from lost quorum with real processes. Two of three nodes are lost with their folders, and the third is recovered
+// as a single-node cluster. Also covers the cases that `recover` rejects.
 
 import { readdirSync, readFileSync, rmSync } from "node:fs";
 import { join } from "node:path";
@@ -44,7 +44,7 @@ async function untilItWorks(...args: readonly string[]): Promise<void> {
   expect(last.status, last.stderr).toBe(0);
 }
 
-test("a node whose cluster is lost goes on alone with all its data, and grows again", async () => {
+test("recover turns the surviving node into a cluster that keeps its data and can grow", async () => {
   const nodes = await newNodes(3);
   const [first, second, third, fourth] = nodes;
   if (!first || !second || !third || !fourth) throw new Error("four nodes were asked for");
@@ -53,7 +53,7 @@ test("a node whose cluster is lost goes on alone with all its data, and grows ag
   if (survivor === undefined) throw new Error("three nodes were started");
   const everywhere = nodes.map(({ address }) => address).join(",");
   for (let at = 0; at < 5; at += 1) await untilItWorks("put", `key-${at}`, `value-${at}`, "-e", everywhere);
-  // What the survivor lacks would be lost with the others: here it has everything.
+  // Makes sure that the survivor has every entry: any that it lacks would be lost with the other nodes.
   await untilItWorks("leader", "transfer", "1", "-e", everywhere);
   for (const [at, node] of lost.entries()) await lose(node, nodes[at + 1] ?? third);
 
@@ -96,7 +96,7 @@ test("a node whose cluster is lost goes on alone with all its data, and grows ag
     after: { membership: { members: [{ id: "1" }] } },
   });
 
-  // Started with the same arguments as before: --members only says how a new cluster begins.
+  // The same arguments still work, because --members only applies to a new cluster.
   await startNode(first);
   for (let at = 0; at < 5; at += 1) {
     expect(await run(["get", `key-${at}`, "-e", first.address])).toMatchObject({
@@ -118,7 +118,7 @@ test("a node whose cluster is lost goes on alone with all its data, and grows ag
   });
 });
 
-test("a folder of no node, and a node that never belonged to a cluster, are refused", async () => {
+test("recover rejects a folder without a node, and a node that never joined a cluster", async () => {
   const [alone] = await newNodes(0);
   if (alone === undefined) throw new Error("a node was asked for");
   expect((await run(["recover", alone.data, "--confirm", "lost"])).status).toBe(1);

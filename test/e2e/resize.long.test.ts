@@ -1,4 +1,4 @@
-// A cluster of real processes is resized by commands while it takes writes.
+// Resizes a cluster of real processes from the command line while it serves writes.
 
 import { fileURLToPath } from "node:url";
 import { expect, test } from "vitest";
@@ -8,7 +8,7 @@ import { temporaryFolder } from "./support.js";
 
 const GROUPS = 1_000;
 
-test("1,000 groups grow to five processes, survive the loss of one, and shrink to three without losing a write", async () => {
+test("1,000 groups lose no write while processes are added, replaced and removed", async () => {
   const { steps, acknowledged, lost } = await runScenario({
     root: fileURLToPath(new URL("../..", import.meta.url)),
     folder: temporaryFolder(),

@@ -1,5 +1,5 @@
-// Every RPC of proto/service.proto, and grpc.health.v1, is answered by a real process over HTTP/2. A table names all of
-// them: an RPC that is added without a line here fails.
+// Calls every RPC of proto/service.proto and grpc.health.v1 on a real process over HTTP/2. The tests fail for an RPC that is
+// missing from the table.
 
 import { join } from "node:path";
 import { fileURLToPath } from "node:url";
@@ -38,11 +38,11 @@ interface Real {
   readonly health: ReturnType<typeof createClient<typeof Health>>;
   readonly transport: Transport;
   readonly addresses: readonly string[];
-  /** Of a node by its number, over HTTP/1.1. */
+  /** Fetches the metrics of the node with this id over HTTP/1.1. */
   readonly scrape: (id: number) => Promise<string>;
 }
 
-/** In the order in which they are called: each finds what those before it have left. */
+/** Called in this order: each call depends on the state that earlier ones leave. */
 const CALLS: Readonly<Record<string, (real: Real) => Promise<void>>> = {
   "RaftAdminService.Initialize": async ({ admin, addresses }) => {
     const members = [{ id: 1n, address: addresses[0] ?? "" }];
@@ -155,7 +155,7 @@ const CALLS: Readonly<Record<string, (real: Real) => Promise<void>>> = {
   "RaftAdminService.PromoteLearner": async ({ admin }) => {
     await untilAccepted(() => admin.promoteLearner({ nodeId: 2n }));
   },
-  // What the new node has got: the log was compacted, so the state came first, and then messages.
+  // These two check what the new node received. The log was compacted, so a snapshot came first, and then messages.
   "PlacementCenterService.InstallSnapshot": async ({ scrape }) => {
     expect(await scrape(2)).toMatch(/^\w+network_snapshot_received_bytes_total\{[^}]*\} [1-9]/m);
   },
@@ -205,7 +205,7 @@ const CALLS: Readonly<Record<string, (real: Real) => Promise<void>>> = {
   },
 };
 
-/** The placement center has no commands of an embedder's own, and one group: processes of other embedders answer these. */
+/** The placement center has no custom commands and only one group, so other embedders' processes serve these RPCs. */
 const OF_OTHER_EMBEDDERS = [
   "RaftHostService.Groups",
   "RaftHostService.BalanceLeaders",
@@ -219,16 +219,16 @@ const OF_OTHER_EMBEDDERS = [
   "PlacementCenterService.SendRaftCommand",
 ];
 
-test("the table names every RPC that there is", () => {
+test("every RPC is listed in the table", () => {
   const known = [...file_service.services, Health].flatMap((service) =>
     service.methods.map((method) => `${service.name}.${method.name}`),
   );
   const listed = [...Object.keys(CALLS), ...OF_OTHER_EMBEDDERS];
-  // A health service of a later version may have more.
+  // A later version of the health service may have more methods.
   expect(listed.toSorted()).toEqual(known.filter((name) => name !== "Health.List").toSorted());
 });
 
-test("every RPC is answered by a real process", async () => {
+test("a real process serves every RPC", async () => {
   const folder = temporaryFolder();
   const ports = await freePorts(4);
   const addresses = ports.slice(0, 2).map((port) => `127.0.0.1:${port}`);
@@ -259,7 +259,7 @@ test("every RPC is answered by a real process", async () => {
   }
 });
 
-test("commands and queries of an embedder's own are answered by its process, also after it was killed", async () => {
+test("an embedder's process serves custom commands and queries, also after SIGKILL", async () => {
   const [port = 0] = await freePorts(1);
   const folder = temporaryFolder();
   const startEmbedder = async () => {
@@ -290,7 +290,7 @@ test("commands and queries of an embedder's own are answered by its process, als
   expect(read.applied).toBeGreaterThanOrEqual(written.index);
 });
 
-/** A learner is refused as long as it lags. */
+/** Retries while the learner is rejected for lagging. */
 async function untilAccepted(call: () => Promise<unknown>): Promise<void> {
   const untilMs = performance.now() + DEADLINE_MS;
   for (;;) {

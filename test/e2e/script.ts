@@ -1,5 +1,4 @@
-// Commands of a page, run as they are written: its blocks of shell in their order, one shell for all of them, with real
-// processes that end with the test.
+// Runs the shell blocks of a documentation page in order, in one shell. The processes that they start end with the test.
 
 import { spawn } from "node:child_process";
 import { chmodSync, mkdirSync, writeFileSync } from "node:fs";
@@ -9,12 +8,12 @@ import { freePorts } from "../support/ports.js";
 import { MAIN } from "./support.js";
 
 export interface Block {
-  /** The heading above it. */
+  /** The heading above the block. */
   readonly section: string;
   readonly commands: string;
 }
 
-/** The blocks marked as `sh`. */
+/** Returns the code blocks marked as `sh`. */
 export function blocksOf(text: string): Block[] {
   return text.split(/^## /m).flatMap((part) => {
     const [section = ""] = part.split("\n", 1);
@@ -25,13 +24,13 @@ export function blocksOf(text: string): Block[] {
   });
 }
 
-/** The first digits of ten ports in a row. */
+/** Returns the leading digits shared by ten consecutive free ports. */
 export async function freeDecade(): Promise<string> {
   const [first = 0] = await freePorts(10, 10);
   return String(first / 10);
 }
 
-/** Makes a folder for PATH with scripts in it, and `placement-center` besides. */
+/** Creates a folder for PATH that contains `placement-center` and the given scripts. */
 export function binFolder(folder: string, scripts: Readonly<Record<string, string>> = {}): string {
   const bin = join(folder, "bin");
   mkdirSync(bin);
@@ -52,7 +51,7 @@ export function runScript(
     cwd: options.cwd,
     detached: true,
     stdio: ["ignore", "pipe", "pipe"],
-    // Pages show what is usual, and a machine that does other work, too, may take longer.
+    // The docs rely on the usual deadline, which a busy machine may exceed.
     env: {
       ...process.env,
       PLACEMENT_DEADLINE_MS: "60000",
@@ -63,7 +62,7 @@ export function runScript(
     try {
       if (child.pid !== undefined) process.kill(-child.pid, "SIGKILL");
     } catch {
-      // Nobody of the group is left.
+      // The process group is already empty.
     }
   };
   onTestFinished(endGroup);

@@ -1,5 +1,5 @@
-// Backup and restore with real processes: a backup is saved from a cluster of three while writes go on, checked, and made
-// into another cluster of three, which has every key that was acknowledged before the backup was begun.
+// Tests backup and restore with real processes. A backup is saved from three nodes during writes, verified, and restored into a
+// new cluster, which must have every key acknowledged before the backup started.
 
 import { copyFileSync, existsSync, mkdirSync, readdirSync, readFileSync, writeFileSync } from "node:fs";
 import { createServer } from "node:http2";
@@ -43,7 +43,7 @@ function restoreArgs(file: string, { members, clusterId, folder }: Cluster, id: 
   return ["snapshot", "restore", file, ...own, "--cluster-id", clusterId];
 }
 
-test("a backup that was saved under writes becomes another cluster, with every key", async () => {
+test("a backup saved during writes restores into a new cluster with every key", async () => {
   const old = await newCluster("old");
   await startAll(old);
   const client = new PlacementClient({ endpoints: old.addresses, deadlineMs: 30_000 });
@@ -101,7 +101,7 @@ test("a backup that was saved under writes becomes another cluster, with every k
   expect((await run(["get", "after", "-e", old.addresses[0] ?? "", "--deadline-ms", "2000"])).status).toBe(3);
 });
 
-test("what cannot be restored is refused, and the folder stays as it was", async () => {
+test("a rejected restore leaves the data folder unchanged", async () => {
   const old = await newCluster("old");
   await startAll(old);
   const endpoints = old.addresses.join(",");
@@ -135,7 +135,7 @@ test("what cannot be restored is refused, and the folder stays as it was", async
   expect(readdirSync(data)).toEqual(["something"]);
 });
 
-test("nobody there to save from: unavailable, and no file", async () => {
+test("save exits with status 4 and writes no file when no node is reachable", async () => {
   const [port = 0] = await freePorts(1);
   const folder = temporaryFolder();
   const nobody = ["-e", `127.0.0.1:${port}`, "--deadline-ms", "500"];
@@ -146,9 +146,9 @@ test("nobody there to save from: unavailable, and no file", async () => {
   expect(readdirSync(folder)).toEqual([]);
 });
 
-test("a save that is interrupted leaves no file", async () => {
+test("an interrupted save leaves no file", async () => {
   const folder = temporaryFolder();
-  // Accepts the call and never says a word.
+  // Accepts the call and never responds.
   const silent = createServer();
   onTestFinished(() => void silent.close());
   const port = await new Promise<number>((resolve) => {
@@ -159,7 +159,7 @@ test("a save that is interrupted leaves no file", async () => {
   });
   const asked = new Promise<void>((resolve) => {
     silent.once("stream", (stream) => {
-      // However the call ends.
+      // Ignores how the call ends.
       stream.on("error", () => {});
       resolve();
     });

@@ -1,5 +1,4 @@
-// `placement-center start`: one real node as a process; what it keeps over a SIGKILL, how it ends, and what keeps it
-// from starting, as one sentence each.
+// Tests `placement-center start` with one real process: durability across SIGKILL, shutdown and startup errors.
 
 import { existsSync, writeFileSync } from "node:fs";
 import { createServer } from "node:net";
@@ -14,7 +13,7 @@ interface Node {
   readonly args: readonly string[];
 }
 
-/** A cluster of one. */
+/** Describes a single-node cluster. */
 async function newNode(): Promise<Node> {
   const [port = 0] = await freePorts(1);
   const data = join(temporaryFolder(), "node");
@@ -34,8 +33,8 @@ function replaced(args: readonly string[], flag: string, value: string): string[
   return args.map((arg, index) => (index === at + 1 ? value : arg));
 }
 
-describe("one node", () => {
-  test("keeps what it acknowledged although it is killed", async () => {
+describe("a single node", () => {
+  test("keeps acknowledged writes after SIGKILL", async () => {
     const { args, listen } = await newNode();
     const first = await startNode(args);
     expect(await run(["put", "kept", "yes", "-e", listen])).toMatchObject({ status: 0 });
@@ -46,7 +45,7 @@ describe("one node", () => {
   });
 
   test.each(["SIGTERM", "SIGINT"] as const)(
-    "goes on at SIGHUP and ends cleanly at %s, with logs that are JSON throughout",
+    "survives SIGHUP and exits cleanly on %s, logging only JSON",
     async (signal) => {
       const { args } = await newNode();
       const node = await startNode(args);
@@ -63,7 +62,7 @@ describe("one node", () => {
     },
   );
 
-  test.runIf(existsSync("/dev/full"))("goes on when the disk under its log is full", async () => {
+  test.runIf(existsSync("/dev/full"))("keeps running when its log output hits a full disk", async () => {
     const { args, listen } = await newNode();
     const line = [process.execPath, MAIN, ...args].map((word) => `'${word}'`).join(" ");
     const node = new RunningCommand("sh", ["-c", `exec ${line} > /dev/full`]);
@@ -73,13 +72,13 @@ describe("one node", () => {
     expect(await node.finished).toMatchObject({ status: 0, stderr: "" });
   });
 
-  test("takes its settings from a file, and logs as much as it is told while it runs", async () => {
+  test("reads its settings from a file, and changes its log level at run time", async () => {
     const { listen, data } = await newNode();
     const file = join(temporaryFolder(), "node.toml");
     const text = `id = 1\ncluster-id = "alone"\nlisten = "${listen}"\nmembers = { 1 = "${listen}" }\nlog-level = "warn"\nmax-value-bytes = 10\n`;
     writeFileSync(file, text);
     const node = start(["start", "--config", file, "--data", data]);
-    // It does not say when it listens.
+    // At level warn, the node does not log that it is listening.
     const first = await run(["put", "k", "0123456789", "-e", listen, "--deadline-ms", "30000"]);
     expect(first.status, first.stderr).toBe(0);
     expect((await run(["put", "k", "0123456789x", "-e", listen])).status).toBe(1);
@@ -99,7 +98,7 @@ describe("one node", () => {
     });
   });
 
-  test("with --join waits to be added, and says so at once", async () => {
+  test("started with --join, rejects writes until it is added to a cluster", async () => {
     const { args, listen } = await newNode();
     await startNode([...args.slice(0, args.indexOf("--members")), "--join"]);
     const { status, stderr } = await run(["put", "k", "v", "-e", listen]);
@@ -109,8 +108,8 @@ describe("one node", () => {
   });
 });
 
-describe("a node does not start, and one sentence says what to do,", () => {
-  test("when its port is in use", async () => {
+describe("startup errors", () => {
+  test("reports a port that is in use", async () => {
     const { args, listen } = await newNode();
     const other = createServer();
     await new Promise<void>((resolve) => other.listen(Number(listen.split(":")[1]), "127.0.0.1", resolve));
@@ -118,7 +117,7 @@ describe("a node does not start, and one sentence says what to do,", () => {
     expectOneSentence(await runAlone(args), /in use/);
   });
 
-  test("when its address is none of this machine", async () => {
+  test("reports a listen address that is not local", async () => {
     const { args } = await newNode();
     expectOneSentence(
       await runAlone([...replaced(args, "--listen", "203.0.113.1:7001"), "--insecure-peers"]),
@@ -126,7 +125,7 @@ describe("a node does not start, and one sentence says what to do,", () => {
     );
   });
 
-  test("when its folder is in use by another process, or belongs to another node or cluster", async () => {
+  test("reports a data folder that is in use, or belongs to another node or cluster", async () => {
     const { args, listen } = await newNode();
     const owner = await startNode(args);
     const [port = 0] = await freePorts(1);
@@ -140,7 +139,7 @@ describe("a node does not start, and one sentence says what to do,", () => {
     }
   });
 
-  test("when its folder is a file", async () => {
+  test("reports a data folder that is a file", async () => {
     const { args, data } = await newNode();
     writeFileSync(data, "");
     expectOneSentence(await runAlone(args), /node/);

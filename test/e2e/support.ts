@@ -1,4 +1,4 @@
-// Runs the `placement-center` command as a process of its own, as people and scripts do, and waits for what it says.
+// Helpers that run the `placement-center` command in a separate process and wait for its output.
 
 import { type ChildProcess, spawn } from "node:child_process";
 import { mkdtempSync, readFileSync, rmSync } from "node:fs";
@@ -14,7 +14,7 @@ export type { Finished };
 export const MAIN = join(PROJECT_ROOT, "dist", "cli", "main.js");
 const WAIT_MS = 90_000;
 
-/** A command under way. It is killed at the end of the test if it still runs then. */
+/** A running command. It is killed at the end of the test if it is still running. */
 export class RunningCommand {
   readonly child: ChildProcess;
   readonly finished: Promise<Finished>;
@@ -44,7 +44,7 @@ export class RunningCommand {
     });
   }
 
-  /** Resolves with the match when the command has written it, to standard output or standard error. */
+  /** Resolves with the match once it appears on standard output or standard error. */
   async says(pattern: RegExp): Promise<RegExpExecArray> {
     const look = (): RegExpExecArray | null => pattern.exec(this.stdout) ?? pattern.exec(this.stderr);
     let found = look();
@@ -66,7 +66,7 @@ export class RunningCommand {
     return found;
   }
 
-  /** At once, and without waiting for processes of its own that still hold its output. */
+  /** Kills the process without waiting for its children, which may still hold its output open. */
   async kill(): Promise<void> {
     this.signal("SIGKILL");
     this.child.stdout?.destroy();
@@ -83,7 +83,7 @@ export class RunningCommand {
   }
 }
 
-/** Starts the command; call it inside a test. */
+/** Starts the command. Must be called inside a test. */
 export function start(args: readonly string[], env: NodeJS.ProcessEnv = {}): RunningCommand {
   const running = new RunningCommand(process.execPath, [MAIN, ...args], PROJECT_ROOT, env);
   onTestFinished(() => running.kill());
@@ -92,36 +92,36 @@ export function start(args: readonly string[], env: NodeJS.ProcessEnv = {}): Run
 
 const runner = new CommandRunner();
 
-/** Runs the command to its end. Not for those that serve, or whose output is that of another program. */
+/** Runs the command to completion. Not for servers, or for commands whose output comes from another program. */
 export function run(args: readonly string[], env: NodeJS.ProcessEnv = {}): Promise<Finished> {
   return runner.run(args, env);
 }
 
-/** The same, in a process that begins and ends with it. */
+/** Like `run`, but in a fresh process. */
 export function runAlone(args: readonly string[], env: NodeJS.ProcessEnv = {}): Promise<Finished> {
   return new RunningCommand(process.execPath, [MAIN, ...args], PROJECT_ROOT, env).finished;
 }
 
-/** Runs a line as it would be pasted into a terminal in the project's folder. */
+/** Runs a shell line as if pasted into a terminal in the project's folder. */
 export function paste(line: string): Promise<Finished> {
   return new RunningCommand("sh", ["-c", line]).finished;
 }
 
-/** A folder that is gone after the test. */
+/** Creates a folder that is removed after the test. */
 export function temporaryFolder(): string {
   const folder = mkdtempSync(join(tmpdir(), "placement-center-test-"));
   onTestFinished(() => rmSync(folder, { recursive: true, force: true, maxRetries: 10 }));
   return folder;
 }
 
-/** `placement-center cluster`, for all tests of a file. */
+/** A `placement-center cluster` shared by all tests of a file. */
 export interface SharedCluster {
   readonly folder: string;
   readonly cluster: RunningCommand;
   readonly endpoints: readonly string[];
-  /** Of the first node. */
+  /** The HTTP base URL of the first node. */
   readonly httpBase: string;
-  /** Lets commands find it. */
+  /** Environment variables that point commands at the cluster. */
   readonly env: NodeJS.ProcessEnv;
   readonly stop: () => Promise<void>;
 }
@@ -148,13 +148,13 @@ export async function startCluster(): Promise<SharedCluster> {
   };
 }
 
-/** Three ports in a row, as `cluster` takes them, and three more for HTTP. */
+/** Finds three consecutive ports, as `cluster` needs, and three more for HTTP. */
 export async function clusterPorts(): Promise<{ port: number; httpPort: number }> {
   const [port = 0, , , httpPort = 0] = await freePorts(6);
   return { port, httpPort };
 }
 
-/** Resolves when no process has this id any more. */
+/** Resolves once the process no longer exists. */
 export async function processGone(pid: number): Promise<void> {
   const deadline = AbortSignal.timeout(WAIT_MS);
   while (isAlive(pid)) {
@@ -172,7 +172,7 @@ export function isAlive(pid: number): boolean {
   }
 }
 
-/** Of a local cluster with this folder: every line of a node's log has the id of the process that wrote it. */
+/** Returns the pid of a node of the local cluster in `folder`. Every line of a node's log includes its pid. */
 export function pidOfNode(folder: string, id: number): number {
   const log = readFileSync(join(folder, "logs", `node-${id}.jsonl`), "utf8");
   return Number([...log.matchAll(/"pid":(\d+)/g)].at(-1)?.[1]);

@@ -24,7 +24,7 @@ function runTests(cwd: string, ...words: string[]): string {
   return spawnSync(process.execPath, args, { cwd, encoding: "utf8" }).stdout;
 }
 
-test("the tests of docs/testing-your-machine.md pass, and the simulator finds the bug that the page plants", () => {
+test("the tests in docs/testing-your-machine.md pass, and catch the page's planted bug", () => {
   const folder = newProject();
   const files = [
     ...readText("docs/testing-your-machine.md").matchAll(/\sas\s+`([\w.]+\.mjs)`[^\n]*\n\n```js\n(.*?)```/gs),
@@ -80,7 +80,7 @@ describe("examples/placement-center", () => {
       replace: "$1[]",
       report: /seed \d+: the invariant is violated.*command expireBroker\(.*is on the dead broker/s,
     },
-  ])("its simulation finds $bug", ({ find, replace, report }) => {
+  ])("the simulation finds $bug", ({ find, replace, report }) => {
     const output = testExample(
       (machine) => machine.replace(find, replace),
       "--test-name-pattern=every partition",

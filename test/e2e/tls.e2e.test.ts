@@ -1,5 +1,5 @@
-// `placement-center` with certificates and tokens: nodes that take them as flags, clients that show theirs, and the refusal
-// to be reached from elsewhere without. Real processes; the certificates are made by the test.
+// Tests `placement-center` with certificates and tokens, and its refusal to listen on a public address without them. Uses real
+// processes and generated certificates.
 
 import { writeFileSync } from "node:fs";
 import { join } from "node:path";
@@ -31,7 +31,7 @@ async function nodeArgs(host: string): Promise<{ readonly args: string[]; readon
   return { args: ["start", ...own, "--listen", `${host}:${port}`, ...members], address: `127.0.0.1:${port}` };
 }
 
-test("a node with certificates answers commands that show one of the same authority, and says what is wrong with others", async () => {
+test("a node accepts client certificates from its CA and rejects others", async () => {
   const { args, address } = await nodeArgs("127.0.0.1");
   const node = start([...args, ...flagsOf(authority.issue("node-1")), "--tls-peer-names", "node-1,node-2"]);
   await node.says(/"msg":"listening"/);
@@ -48,7 +48,7 @@ test("a node with certificates answers commands that show one of the same author
   expect(stderr).not.toMatch(/start a node/);
 });
 
-test("a command with --tls alone trusts the authorities that Node.js trusts", async () => {
+test("--tls alone trusts the CAs that Node.js trusts", async () => {
   const { args, address } = await nodeArgs("127.0.0.1");
   const [, , , , , authorities = ""] = flagsOf(authority.issue("node-1"));
   const node = start([
@@ -64,7 +64,7 @@ test("a command with --tls alone trusts the authorities that Node.js trusts", as
   expect(refused.stderr).toMatch(/untrusted CA/);
 });
 
-test("a node without certificates does not start where other machines reach it, unless told to", async () => {
+test("listening on a public address without TLS requires --insecure-peers", async () => {
   const { args } = await nodeArgs("0.0.0.0");
   const { status, stderr } = await runAlone(args);
   expect(status).toBe(2);
@@ -75,7 +75,7 @@ test("a node without certificates does not start where other machines reach it, 
   expect((await node.finished).status).toBe(0);
 });
 
-test("a node that others reach does not start when nothing would tell who calls, and starts when that is wanted", async () => {
+test("listening on a public address without authentication requires --anonymous", async () => {
   const { args } = await nodeArgs("0.0.0.0");
   const certificate = flagsOf(authority.issue("node-1")).slice(0, 4);
   const { status, stderr } = await runAlone([...args, ...certificate]);
@@ -87,7 +87,7 @@ test("a node that others reach does not start when nothing would tell who calls,
   await node.says(/"msg":"listening"/);
 });
 
-test("nodes without mutual TLS know each other by the token in a file, and their clients by theirs", async () => {
+test("without mutual TLS, peers and clients authenticate with token files", async () => {
   const dir = temporaryFolder();
   const at = (name: string): string => join(dir, name);
   for (const [name, role] of [
@@ -113,7 +113,7 @@ test("nodes without mutual TLS know each other by the token in a file, and their
   expect(refused.stderr).toMatch(/this node requires an access token/);
 });
 
-test("files that are no certificates are named", async () => {
+test("an unreadable TLS file is named in the error", async () => {
   const { args } = await nodeArgs("127.0.0.1");
   const { status, stderr } = await runAlone([
     ...args,
@@ -122,7 +122,7 @@ test("files that are no certificates are named", async () => {
     "--tls-key",
     "nowhere.pem",
   ]);
-  // It may come yet: a supervisor tries again.
+  // The file may appear later, so the status lets a supervisor retry.
   expect(status).toBe(1);
   expect(stderr).toMatch(/^error: the TLS key cannot be read: .*nowhere\.pem.*\n$/);
 });

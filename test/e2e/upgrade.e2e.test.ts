@@ -1,5 +1,5 @@
-// A cluster that is upgraded node by node, with real nodes of an earlier version: OLDER_CHECKOUT names a built checkout of it.
-// Without that there is none to run, and the tests are skipped.
+// Tests rolling upgrades with real nodes of an earlier version. OLDER_CHECKOUT is the path of a built checkout of that version;
+// without it the tests are skipped.
 
 import { join } from "node:path";
 import { expect, onTestFinished, test } from "vitest";
@@ -36,7 +36,7 @@ async function groupOfThree(): Promise<Group> {
 }
 
 test.skipIf(OLDER_CHECKOUT === undefined)(
-  "while one node is of an earlier version, ranges are not deleted; afterwards they are, everywhere alike",
+  "range deletion is rejected until every node is upgraded",
   async () => {
     const { env, startNode } = await groupOfThree();
     const nodes = await Promise.all([MAIN, MAIN, OLDER_MAIN].map((main, at) => startNode(main, at + 1)));
@@ -65,7 +65,7 @@ test.skipIf(OLDER_CHECKOUT === undefined)(
 );
 
 test.skipIf(OLDER_CHECKOUT === undefined)(
-  "a node can go back to the earlier version until the last one is upgraded; then changes outlive restarts",
+  "a node can be downgraded until all are upgraded, then history survives restarts",
   async () => {
     const { env, startNode } = await groupOfThree();
     const nodes = new Map<number, RunningCommand>();
@@ -90,7 +90,7 @@ test.skipIf(OLDER_CHECKOUT === undefined)(
       await restart(id, main);
       await put(`${id}`);
     }
-    // What a node of this version hands out is read by one of the other.
+    // The older version must be able to read a backup from this version.
     const backup = join(temporaryFolder(), "backup");
     await run(["leader", "transfer", "3"], env);
     expect(await run(["snapshot", "save", backup], env)).toMatchObject({ status: 0 });

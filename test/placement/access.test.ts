@@ -1,5 +1,5 @@
-// Access control end to end: real nodes, and every way to reach them. Nobody gets around the tokens by choosing another
-// protocol; nodes know each other by token or certificate; what a follower forwards is authorized again by the leader.
+// Tests access control on real nodes over every protocol. Peers authenticate by token or certificate, and the leader authorizes
+// forwarded calls again.
 
 import { chmodSync, mkdtempSync, rmSync, writeFileSync } from "node:fs";
 import { request } from "node:http";
@@ -59,7 +59,7 @@ function temporaryFolder(): string {
 const textOf = (entries: Iterable<TokenEntry>): string =>
   [...entries].map((entry) => `${tokenLines(entry).join("\n")}\n`).join("\n");
 
-/** The files of a node: all roles have a token, and `peer`'s is the node's own. */
+/** Writes a node's access files: a token for every role, with the `peer` token as the node's own. */
 function accessFiles(entries: Iterable<TokenEntry> = made.values()) {
   const dir = temporaryFolder();
   const [tokensFile, peerTokenFile] = [join(dir, "tokens.toml"), join(dir, "peer.token")];
@@ -89,7 +89,7 @@ async function startOne(overrides: Partial<PlacementConfig> = {}) {
   return { center, address, ...files, http: `http://127.0.0.1:${center.httpAddress?.port}` };
 }
 
-/** `ok`, or the name of the code. */
+/** Resolves with `ok`, or the name of the error code. */
 async function outcome(call: Promise<unknown>): Promise<string> {
   try {
     await call;
@@ -128,7 +128,7 @@ describe("a node with tokens", () => {
     ["gRPC-Web over HTTP/1.1", (_, baseUrl) => createGrpcWebTransport({ baseUrl, httpVersion: "1.1" })],
   ];
 
-  test("asks for one in every protocol, of unary calls and of streams", async () => {
+  test("requires a token for unary calls and streams in every protocol", async () => {
     const { address, http } = await startOne();
     const seen: Record<string, Record<Role, string>> = {};
     for (const [name, open] of WAYS) {
@@ -156,7 +156,7 @@ describe("a node with tokens", () => {
     const expected = {
       client: "ok ok ok PermissionDenied",
       metrics: denied,
-      // Node 9 does not exist: the call came through to whoever knows that.
+      // Node 9 does not exist, so InvalidArgument shows that the call reached the handler.
       admin: "ok ok ok InvalidArgument",
       peer: denied,
       none: unknown,
@@ -165,7 +165,7 @@ describe("a node with tokens", () => {
     expect(seen).toEqual(Object.fromEntries(WAYS.map(([name]) => [name, expected])));
   });
 
-  test("asks for one on its pages, and leaves probes open", async () => {
+  test("requires a token for its pages, but not for probes", async () => {
     const { http } = await startOne();
     const status = async (path: string, role: Role, method = "GET") =>
       (await fetch(`${http}${path}`, { method, headers: headersOf(role) })).status;
@@ -184,7 +184,7 @@ describe("a node with tokens", () => {
     expect(scrape).toMatch(/^raftnode_access_tokens 4$/m);
   });
 
-  test("takes nothing from a peer that shows none: no message, no snapshot, no change of members", async () => {
+  test("rejects messages, snapshots and membership changes from unauthorized peers", async () => {
     const { address } = await startOne();
     const peers = createClient(
       PlacementCenterService,
@@ -199,7 +199,7 @@ describe("a node with tokens", () => {
           role,
           await outcome(peers.sendRaftMessage({ message: [new Uint8Array([255])] }, { headers })),
           await outcome(peers.installSnapshot(noParts, { headers })),
-          // Nothing in it: who gets so far hears that.
+          // The change is empty, so an authorized caller gets a different error.
           await outcome(peers.sendRaftConfChange({ message: change }, { headers })),
         ].join(" ");
       }),
@@ -217,7 +217,7 @@ describe("a node with tokens", () => {
     ]);
   });
 
-  test("ends a watch at once when its token is withdrawn, and keeps what it knew when the file breaks", async () => {
+  test("ends a watch when its token is revoked, and ignores a malformed tokens file", async () => {
     const { center, address, http, write } = await startOne({ logger: new RecordingLogger() });
     const client = new PlacementClient({ endpoints: [address], token: tokenOf("client"), deadlineMs: 5_000 });
     onTestFinished(() => client.close());
@@ -240,7 +240,7 @@ describe("a node with tokens", () => {
     });
   });
 
-  test("is followed by a client whose token is asked for at every call", async () => {
+  test("accepts a client that fetches its token for every call", async () => {
     const { address } = await startOne();
     let token = tokenOf("unknown");
     const client = new PlacementClient({ endpoints: [address], token: () => token });
@@ -253,7 +253,7 @@ describe("a node with tokens", () => {
 });
 
 describe("a cluster with tokens", () => {
-  test("elects by peer tokens, and a leader authorizes what a follower forwards by the caller's own token", async () => {
+  test("the leader authorizes a forwarded call with the caller's own token", async () => {
     const files = [1, 2, 3].map(() => accessFiles());
     const cluster = await TestCluster.start(onTestFinished, 3, {
       perNode: (id) => ({ access: files[Number(id) - 1]?.access }),
@@ -266,7 +266,7 @@ describe("a cluster with tokens", () => {
     });
     onTestFinished(() => client.close());
     await client.set("through", "a follower");
-    // A follower whose file is too generous: the leader still says no.
+    // The leader still denies the call when a follower's file grants too much.
     const generous = [...made.values()].map((entry) =>
       entry.name === "a-client" ? { ...entry, roles: ACCESS_ROLES } : entry,
     );
@@ -277,14 +277,14 @@ describe("a cluster with tokens", () => {
       outcome: "notApplied",
     });
     expect((await client.members()).members).toHaveLength(3);
-    // And a caller without any is not lent the follower's.
+    // A caller without a token does not inherit the follower's.
     const forged = createClient(KvService, new ConnectDialer().dial(cluster.address(leader)));
     expect(await outcome(forged.set({ key: "a" }, { headers: { "raft-forwarded": "2" } }))).toBe(
       "Unauthenticated",
     );
   });
 
-  test("lets in a node whose token came later, without a restart", async () => {
+  test("accepts a peer whose token is added later, without a restart", async () => {
     const withoutPeers = [...made.values()].filter(({ name }) => name !== "a-peer");
     const files = accessFiles(withoutPeers);
     const cluster = await TestCluster.start(onTestFinished, 2, { overrides: { access: files.access } });
@@ -294,7 +294,7 @@ describe("a cluster with tokens", () => {
     expect(await cluster.leader()).toBeGreaterThan(0n);
   });
 
-  test("knows nodes by their certificates where clients need none but a token", async () => {
+  test("authenticates peers by certificate and clients by token", async () => {
     const authority = createAuthority("the cluster's authority");
     const dir = temporaryFolder();
     const { cert, key, ca } = authority.issue("node");
@@ -324,7 +324,7 @@ describe("a cluster with tokens", () => {
     await expect(open({ tls: somebody }).get("a")).rejects.toMatchObject({ reason: "unauthenticated" });
     const stranger = { ...createAuthority("another").issue("node"), ca };
     await expect(open({ tls: stranger }).members()).rejects.toMatchObject({ reason: "unauthenticated" });
-    // A node's certificate opens what nodes ask each other, not the store.
+    // A node's certificate grants access to peer calls, but not to the store.
     expect((await open({ tls: authority.issue("node") }).members()).members).toHaveLength(2);
     await expect(open({ tls: authority.issue("node") }).get("a")).rejects.toMatchObject({
       reason: "permissionDenied",
@@ -332,8 +332,8 @@ describe("a cluster with tokens", () => {
   });
 });
 
-describe("a certificate", () => {
-  test("is not had by resuming a TLS session in which none was shown", async () => {
+describe("client certificates", () => {
+  test("resuming an anonymous TLS session does not authenticate the caller", async () => {
     const authority = createAuthority("the cluster's authority");
     const dir = temporaryFolder();
     const { cert, key, ca } = authority.issue("node");
@@ -372,8 +372,8 @@ describe("a certificate", () => {
   });
 });
 
-describe("without tokens", () => {
-  test("callers on this machine need nothing, and a header does no harm", async () => {
+describe("a node without tokens", () => {
+  test("accepts local callers and ignores their authorization header", async () => {
     const { address, http } = await startOne({ access: undefined });
     const transport = createConnectTransport({ baseUrl: `http://${address}`, httpVersion: "2" });
     const { clusterId } = await createClient(RaftMetricsService, transport).members(
@@ -391,8 +391,8 @@ describe("without tokens", () => {
   });
 });
 
-describe("without tokens, over HTTP/1.1", () => {
-  test("a caller on this machine is trusted only under a name of this machine: pages and proxies have others", async () => {
+describe("a node without tokens over HTTP/1.1", () => {
+  test("trusts a local caller only if the Host header names this machine", async () => {
     const { center } = await startOne({ access: undefined });
     const port = center.httpAddress?.port ?? 0;
     const status = (host: string, method: string, path: string) =>
@@ -425,7 +425,7 @@ describe("without tokens, over HTTP/1.1", () => {
   });
 });
 
-describe("a node does not start", () => {
+describe("access configuration errors", () => {
   const start = (overrides: Partial<PlacementConfig>) =>
     startPlacementCenter({
       id: 1n,
@@ -448,27 +448,27 @@ describe("a node does not start", () => {
 
   test.each<[string, () => Partial<PlacementConfig>, RegExp]>([
     [
-      "with tokens and nothing to show to other nodes",
+      "rejects tokens without a credential for authenticating to peers",
       () => ({ access: { tokensFile: accessFiles().access.tokensFile } }),
       /has none to authenticate to other nodes with.*--tls-ca.*--peer-token-file/,
     ],
     [
-      "where others reach it and nothing tells who calls",
+      "rejects a public address without authentication",
       () => ({ tls: certificate(), listen: "0.0.0.0:0" }),
       /^listen 0\.0\.0\.0:\d+ can be reached from other machines, but callers are not authenticated: .*--tokens.*--anonymous/,
     ],
     [
-      "without its file of tokens",
+      "rejects a missing tokens file",
       () => ({ access: { tokensFile: "nowhere.toml" } }),
       /nowhere\.toml|has none to authenticate/,
     ],
     [
-      "without the file of its own token",
+      "rejects a missing peer token file",
       () => ({ access: { ...accessFiles().access, peerTokenFile: "nowhere.token" } }),
       /the peer token file cannot be read: .*nowhere\.token/,
     ],
     [
-      "with certificates that are optional, and no authority",
+      "rejects optional client certificates without a CA",
       () => ({ tls: { ...certificate(), optionalClientCertificates: true } }),
       /--tls-ca/,
     ],
@@ -477,13 +477,13 @@ describe("a node does not start", () => {
   });
 });
 
-test("a node warns of what makes its tokens worth less", async () => {
+test("a node warns about settings that weaken its tokens", async () => {
   const logger = new RecordingLogger();
   const files = accessFiles([...made.values()].filter(({ name }) => name !== "a-peer"));
   chmodSync(files.access.peerTokenFile, 0o644);
   await startOne({ logger, access: { ...files.access, anonymous: true } });
   const warnings = logger.lines.filter(({ level }) => level === "warn").map(({ message }) => message);
-  // A busy machine gives a node more to warn of.
+  // A busy machine causes unrelated warnings.
   expect(warnings.filter((message) => /token|anonymous/.test(message))).toEqual([
     expect.stringMatching(/every user of this machine can read the peer token/),
     expect.stringMatching(/callers without a token have full access/),
@@ -491,8 +491,8 @@ test("a node warns of what makes its tokens worth less", async () => {
   ]);
 });
 
-describe("a watched file", () => {
-  test("is read again at its interval, told of when it changes, and let go when it is closed", async () => {
+describe("WatchedFile", () => {
+  test("reloads at its interval, reports changes and stops when closed", async () => {
     const path = join(temporaryFolder(), "file");
     const clock = new ManualClock();
     const logger = new RecordingLogger();
@@ -525,7 +525,7 @@ describe("a watched file", () => {
     expect(await file.reload()).toBe(true);
     const earlier = file.reload();
     writeFileSync(path, "four");
-    // Whatever the first one read.
+    // Exactly one of the two reloads reports the change, whichever content the first one read.
     expect([await earlier, await file.reload()].filter(Boolean)).toEqual([true]);
     expect({ seen, current: file.current, failures: file.failures }).toEqual({
       seen: ["two", "three", "four"],

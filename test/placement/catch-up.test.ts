@@ -1,6 +1,5 @@
-// A node that was away for longer than the log reaches back is brought up by a snapshot of the key-value store, while the
-// others go on; one that has lost its store builds it again
-// from its log. Real nodes, files and HTTP/2.
+// A node that falls behind the compacted log catches up from a snapshot of the key-value store, and a node that lost its store
+// rebuilds it from its log. Uses real nodes, files and HTTP/2.
 
 import { rmSync } from "node:fs";
 import { join } from "node:path";
@@ -12,7 +11,7 @@ import { snapshotBytes } from "./kv/support.js";
 
 const SHORT_LOG = { compaction: { afterEntries: 100, keepEntries: 20 } };
 
-test("a node that fell behind the log has the same store as the others afterwards, byte for byte", async () => {
+test("a node that catches up from a snapshot ends with a byte-identical store", async () => {
   const cluster = await TestCluster.start(onTestFinished, 3, { overrides: SHORT_LOG });
   const client = new PlacementClient({ endpoints: cluster.endpoints, deadlineMs: 20_000 });
   onTestFinished(() => client.close());
@@ -38,7 +37,7 @@ test("a node that fell behind the log has the same store as the others afterward
 
   const bodies: Buffer[] = [];
   const dirs = cluster.nodes.map(({ node }) => cluster.dataDir(node.id));
-  // Stopped one after the other, they may differ in entries without a command; in their records they may not.
+  // Nodes that stop one after another may differ in empty entries, but not in their records.
   for (const { node } of cluster.nodes) await cluster.stopNode(node.id);
   for (const dir of dirs) {
     const machine = await KvStateMachine.open({ dir: join(dir, "kv") });
@@ -47,10 +46,10 @@ test("a node that fell behind the log has the same store as the others afterward
     await machine.close();
   }
   const likeFirst = bodies.map((body) => (bodies[0]?.equals(body) ? "same" : `other, ${body.length} bytes`));
-  expect(likeFirst, "the store of each node, beside that of the first").toEqual(["same", "same", "same"]);
+  expect(likeFirst, "each node's store, compared with the first node's").toEqual(["same", "same", "same"]);
 });
 
-test("a node whose store is gone builds it again from its log", async () => {
+test("a node that lost its store rebuilds it from its log", async () => {
   const cluster = await TestCluster.start(onTestFinished, 1);
   const client = new PlacementClient({ endpoints: cluster.endpoints, deadlineMs: 20_000 });
   onTestFinished(() => client.close());

@@ -50,7 +50,7 @@ function put(transport: Transport, key: string, headers: Record<string, string> 
     );
 }
 
-/** Starts nodes with the users `root` and `node`, who may do everything, and `shop`. None has a password. */
+/** Starts nodes with the users `root` and `node`, which have full access, and `shop`. None has a password. */
 async function start(count: number, tls: TlsOptions): Promise<TestCluster> {
   const nodes = await TestCluster.start(onTestFinished, count, { overrides: { tls, etcd: "127.0.0.1:0" } });
   const auth = createClient(Auth, as("root", nodes.node(await nodes.leader())));
@@ -67,7 +67,7 @@ async function start(count: number, tls: TlsOptions): Promise<TestCluster> {
 test.each([
   ["names", clientCa, (): Partial<TlsOptions> => ({ peerNames: ["node"] })],
   ["a CA", peerCa, (): Partial<TlsOptions> => ({ peer: files(peerCa.issue("node")) })],
-])("certificates are users on every node if the nodes have %s of their own", async (_, nodesCa, peers) => {
+])("certificates identify users on every node if peers have %s of their own", async (_, nodesCa, peers) => {
   const nodes = await start(2, { ...files(clientCa.issue("node")), ...peers(), certificateUsers: true });
   const follower = await nodes.follower();
   await expect(createClient(Auth, as("shop", follower)).authEnable({})).rejects.toThrow("would lock you out");
@@ -113,7 +113,7 @@ test.each([
   await ended;
 });
 
-test("without the setting, a certificate is no user, and users cannot be enabled until root has a password", async () => {
+test("without certificateUsers, certificates are not users and root needs a password", async () => {
   const nodes = await start(1, { ...files(clientCa.issue("node")), peerNames: ["node"] });
   const root = as("root", nodes.node(1n));
   const auth = createClient(Auth, root);
@@ -124,7 +124,7 @@ test("without the setting, a certificate is no user, and users cannot be enabled
   expect(await put(as("node", nodes.node(1n)), "shop", AS_ROOT)).toBe(ANONYMOUS);
 });
 
-test("with separate CAs, each port accepts only its own, and the probes need no TLS", async () => {
+test("with separate CAs, each port accepts only its own, and probes need no TLS", async () => {
   const tls = { ...files(clientCa.issue("node")), peer: files(peerCa.issue("node")) };
   const overrides = { tls, etcd: "127.0.0.1:0", probes: "127.0.0.1:0" };
   const nodes = await TestCluster.start(onTestFinished, 1, { overrides });
@@ -148,7 +148,7 @@ test("with separate CAs, each port accepts only its own, and the probes need no 
     expect(await statusOf(path, post)).toBe(404);
 });
 
-test("a node does not start with certificates as users if clients could act as nodes", async () => {
+test("certificateUsers is rejected if clients could act as nodes", async () => {
   const shared = files(clientCa.issue("node"));
   const problemsOf = async (tls: TlsOptions): Promise<string> => {
     const node = { id: 1, clusterId: "c", dataDir: "unused", listen: "127.0.0.1:1" };

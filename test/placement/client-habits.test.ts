@@ -1,4 +1,4 @@
-// What programs do with a PlacementClient: the same cases for a cluster of three nodes and for the stand-in in memory.
+// Runs the same PlacementClient usage tests against a three-node cluster and against MemoryPlacementCenter.
 
 import { afterAll, beforeAll, describe, expect, onTestFinished, test } from "vitest";
 import { PlacementClient } from "../../src/placement/client/client.js";
@@ -40,7 +40,7 @@ describe.each(Object.entries(PLACES))("%s", (_, open) => {
     return client;
   }
 
-  /** Every case has keys of its own. */
+  /** Gives every test its own key prefix. */
   function setUp() {
     const whole = newClient();
     names += 1;
@@ -48,7 +48,7 @@ describe.each(Object.entries(PLACES))("%s", (_, open) => {
     return { whole, prefix, client: whole.namespace(prefix) };
   }
 
-  test("what cannot be sent is refused at once", async () => {
+  test("rejects values that cannot be encoded", async () => {
     const client = newClient();
     const refused = { reason: "invalidArgument", outcome: "notApplied" };
     const error = await client.grantLease({ ttlMs: 10_000 / 3 }).catch((thrown: unknown) => thrown);
@@ -58,7 +58,7 @@ describe.each(Object.entries(PLACES))("%s", (_, open) => {
     await expect(updates.next()).rejects.toMatchObject(refused);
   });
 
-  test("what a program has not got is no key, and of two ways to name keys none is passed over", async () => {
+  test("rejects undefined keys, ambiguous selections and malformed transactions", async () => {
     const { client } = setUp();
     await client.set("a", "1");
     const missing: { readonly name: string } = JSON.parse("{}");
@@ -92,7 +92,7 @@ describe.each(Object.entries(PLACES))("%s", (_, open) => {
     expect((await client.range({})).entries.map(({ key }) => key)).toEqual(["a"]);
   });
 
-  test("values are text, JSON or bytes, the same way wherever they come from", async () => {
+  test("values read as text, JSON or bytes from get, range, txn and watch", async () => {
     const { client } = setUp();
     await client.set("text", "grün");
     expect((await client.get("text"))?.text).toBe("grün");
@@ -127,7 +127,7 @@ describe.each(Object.entries(PLACES))("%s", (_, open) => {
     expect(await client.exists("lost")).toBe(false);
   });
 
-  test("a namespace adds its prefix to all that goes out, and takes it off all that comes back", async () => {
+  test("a namespace adds its prefix to requests and strips it from responses", async () => {
     const { whole, prefix, client } = setUp();
     await whole.set(`${prefix.slice(0, -1)}.outside`, "");
     await whole.set(`${prefix.slice(0, -1)}0`, "behind");
@@ -165,7 +165,7 @@ describe.each(Object.entries(PLACES))("%s", (_, open) => {
     await expect(client.set("", "")).rejects.toThrow("key is empty");
   });
 
-  test("locks, elections and leases live in a namespace, and end with it", async () => {
+  test("locks, elections and leases are scoped to a namespace and end when it closes", async () => {
     const { whole, prefix, client } = setUp();
     const lock = await client.lock("job");
     const held = await whole.range({ prefix: `${prefix}job/` });
@@ -198,7 +198,7 @@ describe.each(Object.entries(PLACES))("%s", (_, open) => {
     });
   });
 
-  test("the store can be read as it was, on every page, and nobody reads what is to come", async () => {
+  test("reads every page at a past revision, and rejects a future revision", async () => {
     const { client } = setUp();
     const keys = ["a", "b", "c"];
     for (const key of keys) await client.set(key, "old");
@@ -215,7 +215,7 @@ describe.each(Object.entries(PLACES))("%s", (_, open) => {
     await expect(future).rejects.toMatchObject({ reason: "invalidArgument" });
   });
 
-  test("a part that is closed ends its own leases, not those of the whole or of other parts", async () => {
+  test("closing a namespace ends its leases, but not its parent's or siblings'", async () => {
     const { whole, client } = setUp();
     const parts = [whole, client, client.namespace("inner/"), whole.namespace("other/")];
     const leases = await Promise.all(parts.map((part) => part.grantLease({ ttlMs: 60_000 })));
@@ -226,7 +226,7 @@ describe.each(Object.entries(PLACES))("%s", (_, open) => {
     expect(ended()).toEqual(["whole", "part", "inner", "other"]);
   });
 
-  test("a client that is closed ends its watches, and takes no more calls", async () => {
+  test("a closed client ends its watches and rejects new calls", async () => {
     const { whole, client } = setUp();
     const watch = client.watch({ prefix: "" });
     expect((await watch.next()).value).toMatchObject({ changes: [] });
@@ -236,7 +236,7 @@ describe.each(Object.entries(PLACES))("%s", (_, open) => {
     await expect(client.get("a")).rejects.toMatchObject({ outcome: "notApplied" });
   });
 
-  test("what the store refuses, it refuses in the same words", async () => {
+  test("reports the same reasons for requests that the store rejects", async () => {
     const { client } = setUp();
     await expect(client.set("k".repeat(20_000), "")).rejects.toMatchObject({ reason: "invalidArgument" });
     await expect(client.set("k", new Uint8Array(2 ** 21))).rejects.toMatchObject({ reason: "tooLarge" });
@@ -251,7 +251,7 @@ describe.each(Object.entries(PLACES))("%s", (_, open) => {
     const { modRevision } = await client.set("k", "1");
     expect(await client.set("k", "2", { ifModRevision: 0n })).toMatchObject({ refused: true, modRevision });
     expect((await client.get("k"))?.text).toBe("1");
-    // Under this, the log of the node has more about it.
+    // The request id leads to the details in the node's log.
     await expect(client.get("")).rejects.toMatchObject({
       requestId: expect.stringMatching(/^[0-9a-f]{16}$/),
     });

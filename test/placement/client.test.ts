@@ -1,6 +1,5 @@
-// What a client does when nodes fail: it goes on elsewhere, follows the leader, repeats only what cannot be done twice
-// by that, and says what may be concluded when it gives up. Real HTTP/2; servers that answer from a script where the
-// answer itself is the subject, a real cluster otherwise.
+// Tests how the client handles node failures: failover, following the leader, safe retries, and the outcome that it reports when
+// it gives up. Uses real HTTP/2, with scripted servers where the response matters and a real cluster otherwise.
 
 import { createServer, type Socket } from "node:net";
 import { Code, ConnectError, type ConnectRouter } from "@connectrpc/connect";
@@ -16,7 +15,7 @@ import { inSimulatedTime } from "../support/simulated-time.js";
 import { createAuthority, type Identity } from "../transport/support/certificates.js";
 import { freePorts, TestCluster } from "./cluster.js";
 
-/** A server whose `set`, `get` and `delete` answer from a script, then with success. */
+/** Starts a server whose `set`, `get` and `delete` follow a script, and succeed after it ends. */
 async function scripted(script: readonly (() => ConnectError | "hang")[] = [], tls?: Identity) {
   const calls: string[] = [];
   const next = async (name: string, signal: AbortSignal) => {
@@ -65,7 +64,7 @@ function answer(reason: ErrorReason, leaderAddress = "", retryAfterMs = 0): () =
     ]);
 }
 
-/** Asks the endpoints in the order in which they are given. */
+/** Creates a client that tries the endpoints in the given order. */
 function clientOf(
   endpoints: readonly string[],
   options: Partial<PlacementClientOptions> = {},
@@ -85,9 +84,9 @@ async function failureOf(call: Promise<unknown>): Promise<PlacementError> {
   throw new Error("the call succeeded");
 }
 
-describe("what is tried again", () => {
+describe("retries", () => {
   test.each(["notLeader", "proposalDropped", "noLeader", "inboxFull"] as const)(
-    "a write that ended with %s was not applied, and is sent to another node",
+    "retries a write on another node after %s",
     async (reason) => {
       const first = await scripted([answer(reason)]);
       const second = await scripted();
@@ -96,21 +95,21 @@ describe("what is tried again", () => {
     },
   );
 
-  test("nobody is asked again before the time that the answer advises has passed", async () => {
+  test("waits for retryAfterMs before retrying", async () => {
     const busy = await scripted([answer("inboxFull", "", 300)]);
     const startedMs = performance.now();
     await clientOf([busy.address]).set("k", "v");
     // The timer may be a millisecond early, never more.
     expect(performance.now() - startedMs).toBeGreaterThanOrEqual(299);
     expect(busy.calls).toEqual(["set", "set"]);
-    // Where that is too late for the call, it ends now.
+    // The call fails immediately if the delay would pass its deadline.
     const full = await scripted([answer("noSpace", "", 60_000)]);
     const failure = await failureOf(clientOf([full.address]).set("k", "v"));
     expect(failure).toMatchObject({ reason: "noSpace", outcome: "notApplied" });
     expect(full.calls).toEqual(["set"]);
   });
 
-  test("a write ends at once where every node says that it is no member, and goes on where one is", async () => {
+  test("a write fails fast only if every node reports notMember", async () => {
     const stranger = () => scripted(Array(20).fill(answer("notMember")));
     const [one, two] = [await stranger(), await stranger()];
     const failure = await failureOf(clientOf([one.address, two.address]).set("k", "v"));
@@ -120,7 +119,7 @@ describe("what is tried again", () => {
     expect(await clientOf([one.address, member.address]).set("k", "v")).toMatchObject({ revision: 7n });
   });
 
-  test("a call that only newer nodes know is sent on to one of them, and ends at once where there is none", async () => {
+  test("an unimplemented call is tried on each node once", async () => {
     const older = () => scripted(Array(20).fill(() => new ConnectError("not known", Code.Unimplemented)));
     const [one, two] = [await older(), await older()];
     const failure = await failureOf(clientOf([one.address, two.address]).set("k", "v"));
@@ -130,7 +129,7 @@ describe("what is tried again", () => {
     expect(await clientOf([one.address, newer.address]).set("k", "v")).toMatchObject({ revision: 7n });
   });
 
-  test("a call ends at once where every node shows a certificate that is not trusted here", async () => {
+  test("a call fails fast when no node's certificate is trusted", async () => {
     const authority = createAuthority("theirs");
     const nodes = await Promise.all([1, 2].map((id) => scripted([], authority.issue(`node-${id}`))));
     const addresses = nodes.map(({ address }) => address);
@@ -140,7 +139,7 @@ describe("what is tried again", () => {
     expect(failure.message).toMatch(/its certificate is signed by an untrusted CA/);
   });
 
-  test("a watch that was never answered ends where no node's certificate is trusted", async () => {
+  test("a new watch fails when no node's certificate is trusted", async () => {
     const authority = createAuthority("theirs");
     const nodes = await Promise.all([1, 2].map((id) => scripted([], authority.issue(`node-${id}`))));
     const addresses = nodes.map(({ address }) => address);
@@ -150,14 +149,14 @@ describe("what is tried again", () => {
     expect(failure.message).toMatch(/untrusted CA/);
   });
 
-  test("certificates that are renewed are used for the next connection", async () => {
+  test("uses renewed certificates for the next connection", async () => {
     const [ours, theirs] = [createAuthority("ours"), createAuthority("theirs")];
     const node = await scripted([], theirs.issue("node-1"));
     let ca = ours.certificate;
     const client = clientOf([node.address], { tls: () => ({ ca }) });
     expect(await failureOf(client.get("k"))).toMatchObject({ reason: "unreachable" });
     ca = theirs.certificate;
-    // What has just failed is not tried again at once.
+    // A failed connection is not retried immediately.
     const isServed = () =>
       client.get("k").then(
         () => true,
@@ -166,7 +165,7 @@ describe("what is tried again", () => {
     await expect.poll(isServed).toBe(true);
   });
 
-  test("a write goes straight to the leader that was named, even if it is no endpoint, and so does the next", async () => {
+  test("follows a leader hint outside its endpoints, and keeps using that leader", async () => {
     const leader = await scripted();
     const first = await scripted([answer("notLeader", leader.address)]);
     const client = clientOf([first.address]);
@@ -176,7 +175,7 @@ describe("what is tried again", () => {
   });
 
   test.each(["outcomeUnknown", "nodeStopped", "deadlineExceeded", "internal"] as const)(
-    "a write that ended with %s is not repeated without retryUnknown, and is said to be unknown",
+    "without retryUnknown, a write fails with an unknown outcome after %s",
     async (reason) => {
       const first = await scripted([answer(reason)]);
       const second = await scripted();
@@ -187,7 +186,7 @@ describe("what is tried again", () => {
     },
   );
 
-  test("by default it is repeated", async () => {
+  test("retries a write with an unknown outcome by default", async () => {
     const first = await scripted([answer("outcomeUnknown")]);
     const second = await scripted();
     const client = clientOf([first.address, second.address]);
@@ -195,7 +194,7 @@ describe("what is tried again", () => {
     expect(second.calls).toEqual(["set"]);
   });
 
-  test("a read is asked elsewhere whatever happened to it, also when a node does not answer at all", async () => {
+  test("retries a read on another node after an error or a hang", async () => {
     const first = await scripted([answer("nodeStopped"), () => "hang"]);
     const second = await scripted([answer("readDropped")]);
     const client = clientOf([first.address, second.address], { deadlineMs: 3_000 });
@@ -207,7 +206,7 @@ describe("what is tried again", () => {
   });
 
   test.each(["invalidArgument", "tooLarge", "membershipRefused"] as const)(
-    "%s would be the answer everywhere and is not asked for twice",
+    "does not retry after %s",
     async (reason) => {
       const first = await scripted([answer(reason)]);
       const second = await scripted();
@@ -217,7 +216,7 @@ describe("what is tried again", () => {
     },
   );
 
-  test("once an attempt may have been applied, the last word is unknown, even if the last attempt was not", async () => {
+  test("reports an unknown outcome if any attempt may have been applied", async () => {
     const first = await scripted([
       answer("outcomeUnknown"),
       ...Array.from({ length: 99 }, () => answer("noLeader")),
@@ -229,8 +228,8 @@ describe("what is tried again", () => {
   });
 });
 
-describe("nodes that are not there", () => {
-  test("an endpoint that refuses connections costs a write nothing but a moment", async () => {
+describe("unreachable nodes", () => {
+  test("a write skips an endpoint that refuses connections", async () => {
     const [dead] = await freePorts(1);
     const alive = await scripted();
     const client = clientOf([`127.0.0.1:${dead}`, alive.address]);
@@ -239,7 +238,7 @@ describe("nodes that are not there", () => {
     expect(alive.calls).toEqual(["set", "set"]);
   });
 
-  test("when nobody is there, the write was certainly not applied", async () => {
+  test("a write is reported as not applied when no node is reachable", async () => {
     const [dead] = await freePorts(1);
     const client = clientOf([`127.0.0.1:${dead}`], { deadlineMs: 300 });
     const failure = await failureOf(inSimulatedTime(() => client.set("k", "v")));
@@ -247,7 +246,7 @@ describe("nodes that are not there", () => {
     expect(failure.message).toMatch(/ECONNREFUSED/);
   });
 
-  test("what a node that runs has said is told, and not that others are gone", async () => {
+  test("reports a live node's error rather than a connection failure", async () => {
     const [dead] = await freePorts(1);
     const alive = await scripted(Array.from({ length: 99 }, () => answer("noLeader")));
     const client = clientOf([alive.address, `127.0.0.1:${dead}`], { deadlineMs: 300 });
@@ -255,7 +254,7 @@ describe("nodes that are not there", () => {
     expect(failure).toMatchObject({ reason: "noLeader", endpoint: alive.address });
   });
 
-  test("a silence at the end does not hide what a node said before", async () => {
+  test("a final timeout does not hide a node's earlier error", async () => {
     const node = await scripted([
       answer("noLeader"),
       ...Array.from({ length: 99 }, () => () => "hang" as const),
@@ -265,10 +264,10 @@ describe("nodes that are not there", () => {
     expect(failure).toMatchObject({ reason: "noLeader" });
   });
 
-  test("an attempt that the deadline cuts short does not hide why those before it failed", async () => {
+  test("an attempt cut short by the deadline does not hide earlier connection errors", async () => {
     const connections: Socket[] = [];
     const server = createServer((socket) => {
-      // The first is closed; nobody answers on the next.
+      // The first connection is closed, and later ones get no response.
       if (connections.push(socket) === 1) socket.destroy();
     });
     const [port = 0] = await freePorts(1);
@@ -283,14 +282,14 @@ describe("nodes that are not there", () => {
     expect(failure.message).not.toContain("no response");
   });
 
-  test("a write to a node that hangs ends at the deadline, unknown", async () => {
+  test("a write to a hung node fails at the deadline with an unknown outcome", async () => {
     const first = await scripted([() => "hang"]);
     const client = clientOf([first.address]);
     const failure = await failureOf(inSimulatedTime(() => client.set("k", "v", { deadlineMs: 200 })));
     expect(failure).toMatchObject({ reason: "deadlineExceeded", outcome: "unknown" });
   });
 
-  test("a call that its caller gives up ends at once", async () => {
+  test("an aborted call fails immediately", async () => {
     const first = await scripted([() => "hang"]);
     const controller = new AbortController();
     const call = failureOf(clientOf([first.address]).set("k", "v", { signal: controller.signal }));
@@ -299,7 +298,7 @@ describe("nodes that are not there", () => {
     expect(await call).toMatchObject({ reason: "aborted", outcome: "unknown" });
   });
 
-  test("a client that was closed says so, and asks nobody", async () => {
+  test("a closed client rejects calls without sending them", async () => {
     const first = await scripted([() => "hang"]);
     const client = clientOf([first.address]);
     await client.close();
@@ -311,7 +310,7 @@ describe("nodes that are not there", () => {
     expect(first.calls).toEqual([]);
   });
 
-  test("a token that cannot be had is asked for again, and nothing is sent without it", async () => {
+  test("sends nothing while the token function throws, and calls it again later", async () => {
     const first = await scripted();
     let isSealed = true;
     const token = () => {
@@ -330,7 +329,7 @@ describe("nodes that are not there", () => {
     expect(first.calls).toEqual(["set"]);
   });
 
-  test("a malformed or missing endpoint is named at once", () => {
+  test("the constructor rejects malformed or missing endpoints", () => {
     expect(() => new PlacementClient({ endpoints: ["nowhere"] })).toThrow(
       'endpoint "nowhere" has no port: write host:port, as in 127.0.0.1:7001',
     );
@@ -342,7 +341,7 @@ describe("nodes that are not there", () => {
 });
 
 describe("a cluster that loses nodes", () => {
-  test("writes go on while one node after another, the leader first, is stopped and started again", async () => {
+  test("writes continue during a rolling restart that begins with the leader", async () => {
     const cluster = await TestCluster.start(onTestFinished, 3);
     const client = clientOf(cluster.endpoints, {
       deadlineMs: 20_000,
@@ -372,7 +371,7 @@ describe("a cluster that loses nodes", () => {
     }
   });
 
-  test("a client that was given one node knows all of them after some trouble, and needs the one no more", async () => {
+  test("a client discovers all members after a failure, and outlives its seed node", async () => {
     const cluster = await TestCluster.start(onTestFinished, 3);
     const [dead] = await freePorts(1);
     const given = (await cluster.follower()).node.id;
@@ -386,7 +385,7 @@ describe("a cluster that loses nodes", () => {
     expect(await client.exists("before")).toBe(true);
   });
 
-  test("an orderly stop of the leader loses no answer: nothing has to be repeated as unknown", async () => {
+  test("no write fails during a graceful stop of the leader", async () => {
     const cluster = await TestCluster.start(onTestFinished, 3);
     const leader = await cluster.leader();
     const others = [...cluster.addresses].filter(([id]) => id !== leader).map(([, address]) => address);
@@ -409,7 +408,7 @@ describe("a cluster that loses nodes", () => {
   });
 });
 
-test("a client that asks nothing for minutes makes room for others, unless it watches, and is served again", async () => {
+test("an idle client releases its connection unless it is watching, and reconnects", async () => {
   let isWatched = false;
   const listener = await listenHttp2({
     host: "127.0.0.1",
@@ -447,7 +446,7 @@ test("a client that asks nothing for minutes makes room for others, unless it wa
   expect(await first.get("k")).toBeDefined();
 });
 
-test("the outcome of every reason is one that the client knows", () => {
+test("every error reason has an outcome that the client knows", () => {
   for (const { outcome } of Object.values(ERROR_TABLE)) {
     expect(ErrorDetail_Outcome[outcome]).toMatch(/^(NOT_APPLIED|UNKNOWN|APPLIED)$/);
   }

@@ -1,4 +1,4 @@
-// RaftMetricsService.Cluster: one node tells of all, whether there is a leader or not.
+// Tests RaftMetricsService.Cluster, with which one node reports on all nodes, with or without a leader.
 
 import { createClient } from "@connectrpc/connect";
 import { createGrpcTransport } from "@connectrpc/connect-node";
@@ -12,7 +12,7 @@ function ask(address: string) {
   return createClient(RaftMetricsService, transport).cluster({});
 }
 
-test("a follower tells what every node says of itself", async () => {
+test("a follower reports every node's metrics", async () => {
   const cluster = await TestCluster.start(onTestFinished, 3);
   const leader = await cluster.leader();
   const client = new PlacementClient({ endpoints: cluster.endpoints });
@@ -30,7 +30,7 @@ test("a follower tells what every node says of itself", async () => {
   expect(led?.usage?.certificatesEndMs).toBe(0n);
 });
 
-test("the last node that answers tells why there is no leader", async () => {
+test("the last running node reports the others as unreachable", async () => {
   const cluster = await TestCluster.start(onTestFinished, 3);
   await cluster.leader();
   await cluster.stopNode(1n);

@@ -1,4 +1,4 @@
-// A placement center of several nodes inside the test's process: real LMDB files, real HTTP/2 on ports of this machine.
+// A multi-node placement center inside the test process, with real LMDB files and real HTTP/2 on local ports.
 
 import { mkdtempSync, rmSync } from "node:fs";
 import { tmpdir } from "node:os";
@@ -14,13 +14,13 @@ export class TestCluster {
   readonly #running = new Map<bigint, PlacementCenter>();
 
   private constructor(
-    /** Of all nodes that the test may start, members or not. */
+    /** The addresses of all nodes that the test may start, including non-members. */
     readonly addresses: ReadonlyMap<bigint, string>,
     private readonly members: ReadonlyMap<bigint, string>,
     private readonly overrides: (id: bigint) => Partial<PlacementConfig>,
   ) {}
 
-  /** Starts nodes 1 to `count`; `spare` more get an address. Everything ends with the test. */
+  /** Starts nodes 1 to `count`, and reserves addresses for `spare` more. Everything stops when the test ends. */
   static async start(
     onTestFinished: (run: () => Promise<void>) => void,
     count: number,
@@ -66,7 +66,7 @@ export class TestCluster {
     return center;
   }
 
-  /** With `join`, it waits to be added. Without `at`, it has an address of its own. */
+  /** With `join`, the node waits to be added. `at` overrides its reserved address. */
   async startNode(
     id: bigint,
     options: { readonly join?: boolean; readonly at?: string } = {},
@@ -79,7 +79,7 @@ export class TestCluster {
       listen: options.at ?? this.address(id),
       members: options.join === true ? undefined : this.members,
       tickIntervalMs: 50,
-      // For clients that set no deadline: a busy machine is no failure.
+      // Keeps calls without a deadline from failing on a busy machine.
       limits: { defaultDeadlineMs: 60_000, ...limits },
       ...overrides,
     });
@@ -103,7 +103,7 @@ export class TestCluster {
     }
   }
 
-  /** A node that does not lead. */
+  /** Resolves with a node that is not the leader. */
   async follower(): Promise<PlacementCenter> {
     const leader = await this.leader();
     const follower = this.nodes.find(({ node }) => node.id !== leader);

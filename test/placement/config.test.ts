@@ -1,4 +1,4 @@
-// What people type to configure a node: what is taken, how every mistake is named, and which part of the node it reaches.
+// Tests node configuration: accepted input, error messages, and the component that each option reaches.
 
 import { existsSync, mkdirSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
@@ -31,7 +31,7 @@ describe("addresses", () => {
     ["node-1.example.com:443", { host: "node-1.example.com", port: 443 }],
     ["[::1]:7001", { host: "::1", port: 7001 }],
     ["localhost:0", { host: "localhost", port: 0 }],
-  ])("%s is taken", (text, parts) => {
+  ])("accepts %s", (text, parts) => {
     expect(parseAddress(text)).toEqual(parts);
   });
 
@@ -56,20 +56,20 @@ describe("addresses", () => {
       "host:7e3",
       '--listen "host:7e3" has no port between 0 and 65535: write host:port, as in 127.0.0.1:7001',
     ],
-  ])("%s is refused with what would be right", (text, message) => {
+  ])("rejects %s and shows the expected format", (text, message) => {
     expect(() => parseAddress(text, "--listen")).toThrow(message);
   });
 });
 
 describe("peers", () => {
-  test("a list of id=host:port is taken, spaces around its parts are not minded", () => {
+  test("accepts a list of id=host:port and ignores surrounding spaces", () => {
     expect([...parsePeers("1=127.0.0.1:7001, 2=127.0.0.1:7002")]).toEqual([
       [1n, "127.0.0.1:7001"],
       [2n, "127.0.0.1:7002"],
     ]);
   });
 
-  test("ids may be as high as they get, and addresses are spelled in one way", () => {
+  test("accepts the largest id and normalizes addresses", () => {
     expect([...parsePeers(" 18446744073709551615=h:007 ,1=[::1]:1")]).toEqual([
       [2n ** 64n - 1n, "h:7"],
       [1n, "[::1]:1"],
@@ -91,7 +91,7 @@ describe("peers", () => {
     ["1=h", '--members: address of node 1 "h" has no port'],
     ["1=h:0", '--members: address of node 1 "h:0" has port 0, which cannot be dialled'],
     ["1=h:1,", '"" is not id=host:port'],
-  ])("%j is refused", (text, message) => {
+  ])("rejects %j", (text, message) => {
     expect(() => parsePeers(text, "--members")).toThrow(message);
   });
 });
@@ -106,7 +106,7 @@ describe("endpoints", () => {
         { host: "::1", port: 2 },
       ],
     ],
-  ])("%j are taken", (given) => {
+  ])("accepts %j", (given) => {
     expect(parseEndpoints(given)).toEqual(["a:1", "[::1]:2"]);
   });
 
@@ -116,16 +116,16 @@ describe("endpoints", () => {
     ["a:1,b", 'endpoint "b" has no port'],
     [["a:1", "b:0"], 'endpoint "b:0" has port 0'],
     [[{ host: "a", port: 0 }], 'endpoint "a:0" has port 0'],
-  ])("%j are refused", (given, message) => {
+  ])("rejects %j", (given, message) => {
     expect(() => parseEndpoints(given)).toThrow(message);
     expect(() => parseEndpoints(given)).toThrow(PlacementConfigInvalid);
   });
 });
 
-describe("a configuration", () => {
+describe("node configuration", () => {
   const good: PlacementConfig = { id: 1n, clusterId: "c", dataDir: "d", listen: "127.0.0.1:7001" };
 
-  test("is completed with the defaults", () => {
+  test("fills in defaults", () => {
     expect(checkPlacementConfig(good)).toMatchObject({
       listen: { host: "127.0.0.1", port: 7001 },
       http: undefined,
@@ -141,17 +141,17 @@ describe("a configuration", () => {
     [{ http: "h:1" }, { http: { host: "h", port: 1 } }],
     [{ etcd: "h" }, { etcd: { host: "h", port: 2379 } }],
     [{ etcd: { host: "h", port: 1 } }, { etcd: { host: "h", port: 1 } }],
-  ])("takes %j", (given, expected) => {
+  ])("accepts %j", (given, expected) => {
     expect(checkPlacementConfig({ ...good, ...given })).toMatchObject(expected);
   });
 
-  test("may name members without this node once its folder has a log: they are not looked at any more", () => {
+  test("accepts members without this node once its folder has a log", () => {
     const dataDir = temporaryFolder(onTestFinished);
     mkdirSync(join(dataDir, "log"));
     expect(() => checkPlacementConfig({ ...good, dataDir, members: new Map([[2n, "h:1"]]) })).not.toThrow();
   });
 
-  test("takes ids as numbers, members as a list, and addresses in parts", () => {
+  test("accepts numeric ids, a member list and address objects", () => {
     const members = [
       { id: 1, address: "127.0.0.1:7001" },
       { id: 2n, address: "127.0.0.1:7002" },
@@ -195,7 +195,7 @@ describe("a configuration", () => {
       "maxValueBytes must be an integer from 1 to 8388608, got 0",
     ],
   ];
-  test.each(mistakes)("with %s is refused", (_, change, message) => {
+  test.each(mistakes)("rejects %s", (_, change, message) => {
     expect(() => checkPlacementConfig({ ...good, ...change })).toThrow(message);
     expect(() => checkPlacementConfig({ ...good, ...change })).toThrow(PlacementConfigInvalid);
   });
@@ -207,10 +207,10 @@ describe("a configuration", () => {
     [{ compaction: { keepEntries: -1 } }, "keepEntries"],
     [{ space: { quotaBytes: -1 } }, "quotaBytes"],
     [{ access: { tokensFile: "none.toml" } }, "this node requires tokens"],
-    // Both are read at once.
+    // Both files are read concurrently, so either may fail first.
     [{ tls: { certFile: "none.crt", keyFile: "none.key" } }, /none\.(crt|key)/],
   ];
-  test.each(passedOn)("with %o starts no node, and leaves no folder", async (change, message) => {
+  test.each(passedOn)("does not start or create a folder with %o", async (change, message) => {
     const dataDir = join(temporaryFolder(onTestFinished), "data");
     const config = { ...good, listen: "127.0.0.1:0", dataDir, ...change };
     await expect(startPlacementCenter(config)).rejects.toThrow(message);
@@ -225,22 +225,19 @@ describe("a configuration", () => {
       { members: MEMBERS, advertise: "localhost:9" },
       { hasPeers: true, addresses: { advertise: { port: 9 } } },
     ],
-  ])(
-    "with %j is checked for access without a start, by the addresses and peers that it would have",
-    async (change, checked) => {
-      const problem = new Error("not like this");
-      const loading = vi.spyOn(NodeAccess, "load").mockRejectedValue(problem);
-      onTestFinished(() => loading.mockRestore());
-      expect(await findPlacementProblems({ ...good, ...change })).toEqual([problem]);
-      expect(loading.mock.lastCall?.[0]).toMatchObject(checked);
-    },
-  );
+  ])("checks access for %j without starting a node", async (change, checked) => {
+    const problem = new Error("not like this");
+    const loading = vi.spyOn(NodeAccess, "load").mockRejectedValue(problem);
+    onTestFinished(() => loading.mockRestore());
+    expect(await findPlacementProblems({ ...good, ...change })).toEqual([problem]);
+    expect(loading.mock.lastCall?.[0]).toMatchObject(checked);
+  });
 
-  test("says how long calls may take that do not say it themselves", async () => {
+  test("applies defaultDeadlineMs to calls without a deadline", async () => {
     const center = await startPlacementCenter({
       ...good,
       listen: "127.0.0.1:0",
-      // The other one is not there, so that no leader is.
+      // The other member is not running, so there is no leader.
       members: await addressesFor(2),
       dataDir: join(temporaryFolder(onTestFinished), "data"),
       limits: { defaultDeadlineMs: 20 },
@@ -275,7 +272,7 @@ describe("a configuration", () => {
       1e12,
     ],
   ];
-  test.each(limits)("has %s up to its limits, and no further", (name, with_, least, most) => {
+  test.each(limits)("accepts %s only within its limits", (name, with_, least, most) => {
     for (const value of [least, most]) {
       const given = with_(value);
       expect(checkPlacementConfig({ ...good, ...given })).toMatchObject(given);
@@ -287,12 +284,12 @@ describe("a configuration", () => {
     }
   });
 
-  test("does not limit a history that is compacted automatically, unless a limit is given", () => {
+  test("does not limit history under auto-compaction unless a limit is given", () => {
     const config = { ...good, autoCompaction: { retentionMs: 60_000 }, limits: { historyBytes: 5 } };
     expect(checkPlacementConfig(config).limits).toMatchObject({ historyRevisions: 1e12, historyBytes: 5 });
   });
 
-  test("has the default of a limit that is left undefined", () => {
+  test("uses the default for an undefined limit", () => {
     const given: object = { maxValueBytes: undefined, historyRevisions: 7 };
     expect(checkPlacementConfig({ ...good, limits: { ...given } }).limits).toEqual({
       maxValueBytes: 1_572_864,
@@ -303,7 +300,7 @@ describe("a configuration", () => {
   });
 });
 
-test("the address for etcd's clients has their port unless it names one", () => {
+test("the etcd address defaults to port 2379", () => {
   expect(["10.0.0.1", "10.0.0.1:2399", "[::1]", "[::1]:0"].map((text) => parseEtcdAddress(text))).toEqual([
     { host: "10.0.0.1", port: 2379 },
     { host: "10.0.0.1", port: 2399 },
@@ -313,10 +310,10 @@ test("the address for etcd's clients has their port unless it names one", () => 
   expect(() => parseEtcdAddress(":2379", "--etcd")).toThrow(/--etcd ":2379" has no valid host/);
 });
 
-/** Every option, so that a new one is thought of here. */
+/** Requires every option, so that a new one must be added to the test. */
 type Complete = { readonly [Option in keyof Required<PlacementConfig>]: PlacementConfig[Option] };
 
-test("every option reaches the part of the node that it is for", async () => {
+test("every option reaches its component", async () => {
   const [at, away] = await addressesFor(2);
   if (at === undefined || away === undefined) throw new Error("two were made");
   const folder = temporaryFolder(onTestFinished);
@@ -372,7 +369,7 @@ test("every option reaches the part of the node that it is for", async () => {
     leaseReads,
     compaction,
     fastFailover: false,
-    // Members of earlier versions know nothing of sleep.
+    // Members on earlier versions do not support sleeping.
     liveness: undefined,
     limits: { defaultDeadlineMs: 700, maxProposalBytes: 3_000_000 + 64 * 1_024 },
   });
@@ -405,7 +402,7 @@ test("every option reaches the part of the node that it is for", async () => {
     value: new Uint8Array(3_000_001),
   });
   await expect(tooLarge).rejects.toThrow("the limit is 3,000,000");
-  // The other member is not there: who forwards would wait for a leader.
+  // The other member is not running, so a forwarding node would wait for a leader.
   expect((await refusalOf(createClient(KvService, transportTo(at)).set({ key: "k" }))).reason).toBe(
     "notLeader",
   );

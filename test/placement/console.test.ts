@@ -1,4 +1,4 @@
-// What browsers get at a node's HTTP address, and what pages of other sites do not.
+// Tests what browsers get from a node's HTTP address, and that cross-site pages are rejected.
 
 import { createClient } from "@connectrpc/connect";
 import { createConnectTransport } from "@connectrpc/connect-node";
@@ -15,7 +15,7 @@ async function start(mode?: ConsoleMode): Promise<string> {
 }
 
 describe("the console", () => {
-  test("is a page that loads nothing from elsewhere, and fits into 150 kB", async () => {
+  test("loads no external resources and fits in 150 kB", async () => {
     const url = await start();
     const page = await fetch(url);
     expect(page.headers.get("content-security-policy")).toContain("default-src 'none'; script-src 'self'");
@@ -45,31 +45,31 @@ describe("the console", () => {
     expect(bytes).toBeLessThan(150_000);
   });
 
-  test("leads to the playground, with or without the slash at its end", async () => {
+  test("redirects /playground to /playground/", async () => {
     const page = await fetch(`${await start()}/playground`);
     expect(new URL(page.url).pathname).toBe("/playground/");
     expect(await page.text()).toContain("Raft playground");
   });
 
-  test("says in its page that it is read-only", async () => {
+  test("marks its page as read-only in read-only mode", async () => {
     expect(await (await fetch(await start("read-only"))).text()).toContain('data-mode="read-only"');
   });
 
-  test("can be switched off, and leaves everything else as it is", async () => {
+  test("can be turned off without affecting the probes", async () => {
     const url = await start("off");
     expect((await fetch(url)).status).toBe(404);
     expect((await fetch(`${url}/console/main.js`)).status).toBe(404);
     expect((await fetch(`${url}/livez`)).status).toBe(200);
   });
 
-  test("hands out no other files", async () => {
+  test("serves no other files", async () => {
     const url = await start();
     for (const path of ["/console/..%2f..%2fpackage.json", "/console/main.tsx", "/index.js", "/console/"])
       expect((await fetch(`${url}${path}`)).status).toBe(404);
   });
 });
 
-test("pages of other sites change nothing unless they know a token", async () => {
+test("cross-site writes are rejected unless they carry a token", async () => {
   const url = await start();
   const { host } = new URL(url);
   const set = async (headers: Record<string, string>) => {
@@ -91,7 +91,7 @@ test("pages of other sites change nothing unless they know a token", async () =>
   expect(await set({})).toBe(200);
 });
 
-test("who needs no token may do everything, and is told so", async () => {
+test("WhoAmI reports every role when no token is required", async () => {
   const baseUrl = await start();
   const client = createClient(AccessService, createConnectTransport({ baseUrl, httpVersion: "1.1" }));
   const { tokenName, roles, readOnly } = await client.whoAmI({});

@@ -1,5 +1,5 @@
-// Streams from a node to a client that break off at any byte: a watch goes on as if nothing had been, and a backup is never
-// taken for whole.
+// Cuts streams from a node to a client at arbitrary bytes. A watch must resume without gaps, and a truncated backup must never
+// pass as complete.
 
 import { connect } from "node:net";
 import { expect, onTestFinished, test } from "vitest";
@@ -10,8 +10,8 @@ import { freePorts, TestCluster } from "./cluster.js";
 const VALUE_BYTES = 20_000;
 
 /**
- * A node behind a relay, which is the only way to it that clients learn of. Each connection is reset when the next of these
- * numbers of bytes has come from the node; when there are none left, connections stay.
+ * Starts a node behind a relay, whose address is the only one that clients discover. Each connection is reset after the node has
+ * sent the next number of bytes in `cuts`. When the cuts run out, connections stay open.
  */
 async function behindRelay(cuts: readonly number[]) {
   const [port = 0] = await freePorts(1);
@@ -42,7 +42,7 @@ async function behindRelay(cuts: readonly number[]) {
   return { left, relayed: clientOf(address), direct: clientOf(`127.0.0.1:${port}`), address };
 }
 
-test("a watch that is cut anywhere tells every change once, in order", async () => {
+test("a watch that is cut at any byte delivers every change once, in order", async () => {
   const cuts = [1, 40, 100, 300, 1_000, 17_000, 20_050, 40_100, 90_001, 150_000];
   const { left, relayed, direct } = await behindRelay(cuts);
   const last = 60n;
@@ -63,10 +63,10 @@ test("a watch that is cut anywhere tells every change once, in order", async () 
     if (told.at(-1) === last) break;
   }
   expect(told).toEqual(Array.from({ length: Number(last) }, (_, at) => BigInt(at) + 1n));
-  expect(left.length, "cuts that never came").toBeLessThan(cuts.length / 2);
+  expect(left.length, "unused cuts").toBeLessThan(cuts.length / 2);
 });
 
-test("a backup that is cut anywhere is never taken for whole", async () => {
+test("a backup that is cut at any byte is never accepted as complete", async () => {
   const cuts = [500, 5_000, 100_000, 190_000];
   const { left, relayed, direct, address } = await behindRelay(cuts);
   for (let number = 0; number < 10; number += 1) await direct.set(`k${number}`, Buffer.alloc(VALUE_BYTES));
@@ -78,9 +78,9 @@ test("a backup that is cut anywhere is never taken for whole", async () => {
     }
     sizes.push(bytes);
   };
-  // After each cut the client waits for a moment before it connects again.
+  // After each cut, the client waits briefly before it reconnects.
   const attempt = () => download().catch(() => undefined);
   await expect.poll(() => attempt().then(() => sizes.length), { interval: 50 }).toBe(1);
-  expect(left, "cuts that never came").toEqual([]);
+  expect(left, "unused cuts").toEqual([]);
   expect(sizes[0]).toBeGreaterThan(10 * VALUE_BYTES);
 });

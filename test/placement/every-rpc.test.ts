@@ -1,5 +1,5 @@
-// Every RPC of every service that has a description here, found by itself: none answers somebody without certificate, with an
-// unknown token, or with one of another role; and what nodes tell each other is asked for name, cluster and membership, too.
+// Discovers every RPC from the generated descriptors, and checks that it rejects callers without a certificate, with an unknown
+// token or with the wrong role. Peer RPCs must also check the caller's name, cluster and membership.
 
 import { mkdtempSync, readdirSync, rmSync, writeFileSync } from "node:fs";
 import { tmpdir } from "node:os";
@@ -24,11 +24,14 @@ import { createAuthority, type Identity } from "../transport/support/certificate
 import { TestCluster } from "./cluster.js";
 
 const GENERATED = new URL("../../src/gen/", import.meta.url);
-/** By this one callers get their token. */
+/** Callers get their token from this RPC. */
 const OPEN: readonly DescMethod[] = [Auth.method.authenticate];
-/** Not to be called here: for embedders' own commands and for many groups, and streams that carry calls, each of which is authorized. */
+/**
+ * Not callable here: the services for embedders' commands and for many groups, and the stream whose calls are authorized one by
+ * one.
+ */
 const NOT_SERVED: readonly DescService[] = [RaftClientService, RaftHostService, CallService];
-/** They do not say which node sends them. */
+/** These RPCs do not identify the sending node. */
 const NAMELESS: readonly DescMethod[] = [
   PlacementCenterService.method.sendRaftConfChange,
   PlacementCenterService.method.sendRaftCommand,
@@ -58,13 +61,13 @@ async function* one(request: Record<string, unknown>) {
 }
 
 const { sendRaftMessage, installSnapshot } = PlacementCenterService.method;
-/** Who may not speak to a group is turned away when it does, not before: a process may have many groups. */
+/** These requests carry a message, because access to a group is checked only when one arrives. A process may have many groups. */
 const REQUESTS = new Map<DescMethod, Record<string, unknown>>([
   [sendRaftMessage, { message: [new Uint8Array(1)] }],
   [installSnapshot, { part: { case: "header", value: { message: new Uint8Array(1) } } }],
 ]);
 
-/** The code with which a small request ends; `ok` if it is answered. */
+/** Sends a small request and returns its error code, or `ok`. */
 async function outcome(transport: Transport, method: DescMethod, headers: Record<string, string>) {
   try {
     const request = REQUESTS.get(method) ?? {};
@@ -110,7 +113,7 @@ async function start(nodes: number) {
   return { authority, cluster, tokens, open, bearer };
 }
 
-test("none answers without certificate or token, with an unknown token, or with one of another role", async () => {
+test("every RPC rejects missing credentials, unknown tokens and wrong roles", async () => {
   const { authority, tokens, open, bearer } = await start(1);
   const [stranger, somebody] = [open({}), open(authority.issue("somebody"))];
   const unknown = createToken("x", ["admin"]).token;
@@ -125,11 +128,11 @@ test("none answers without certificate or token, with an unknown token, or with 
       ...closed.map((role) => outcome(somebody, method, bearer(tokens.get(role)?.token))),
     ]);
     found[methodName(method)] = [uncertified === "ok", ...answers];
-    // etcd's clients would take the usual code for a login that is over, and try again and again.
+    // etcd's clients would treat the usual code as an expired login, and keep retrying.
     const nameless = /^(etcdserverpb|v3\w+pb)\./.test(method.parent.typeName)
       ? "InvalidArgument"
       : "Unauthenticated";
-    // They log in again for a watch alone after this code.
+    // Only this code makes them log in again for a watch.
     const invalid = method === Watch.method.watch ? "Unavailable" : "Unauthenticated";
     const refusals = [nameless, invalid, ...closed.map(() => "PermissionDenied")];
     const isServed = !NOT_SERVED.includes(method.parent);
@@ -141,7 +144,7 @@ test("none answers without certificate or token, with an unknown token, or with 
   expect(found).toEqual(expected);
 });
 
-test("what nodes tell each other is taken from those with a name, of this cluster, and not from removed members", async () => {
+test("peer RPCs require a peer name and the cluster id, and reject removed members", async () => {
   const { authority, cluster: nodes, tokens, open, bearer } = await start(2);
   const removed = (await nodes.follower()).node.id;
   const admin = new PlacementClient({

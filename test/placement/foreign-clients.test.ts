@@ -1,6 +1,5 @@
-// Clients that are not ours: connect-node over Connect and over gRPC, @grpc/grpc-js, curl where it is installed, and plain
-// HTTP. Each does every call of the store, sees errors with their details, sets deadlines, watches, and shows tokens and
-// certificates; real nodes, real TLS.
+// Tests third-party clients against real nodes with real TLS: connect-node over Connect and gRPC, @grpc/grpc-js, curl if it is
+// installed, and plain HTTP.
 
 import { mkdtempSync, rmSync, writeFileSync } from "node:fs";
 import { tmpdir } from "node:os";
@@ -37,7 +36,7 @@ const kv = KvService.method;
 
 let folder = "";
 const running: PlacementCenter[] = [];
-/** In the clear with tokens; TLS with tokens; mutual TLS without; and one that never gets a leader. */
+/** Four nodes: plaintext with tokens, TLS with tokens, mutual TLS without tokens, and one that never has a leader. */
 let plain: Target;
 let tls: Target;
 let mutual: Target;
@@ -92,7 +91,7 @@ afterAll(async () => {
 
 describe.each(CLIENTS)("%s", (name, create) => {
   const held = { token: token.token, deadlineMs: 20_000 };
-  /** Of this client alone. */
+  /** Returns a key that only this client uses. */
   const key = (suffix: string) => `${name}/${suffix}`;
 
   function open(target: Target): ForeignClient {
@@ -101,7 +100,7 @@ describe.each(CLIENTS)("%s", (name, create) => {
     return client;
   }
 
-  test("does every call of the store", async () => {
+  test("makes every call of the store", async () => {
     const client = open(plain);
     const value = Buffer.from("hello");
     const set = await client.unary(kv.set, { key: key("a"), value }, held);
@@ -140,7 +139,7 @@ describe.each(CLIENTS)("%s", (name, create) => {
     expect(status).toBe(HealthCheckResponse_ServingStatus.SERVING);
   });
 
-  test("sees errors with their details", async () => {
+  test("receives errors with their details", async () => {
     const client = open(plain);
     await expect(client.unary(kv.set, { key: "" }, held)).rejects.toMatchObject({
       code: "InvalidArgument",
@@ -153,10 +152,10 @@ describe.each(CLIENTS)("%s", (name, create) => {
     await expect(watch.next()).rejects.toMatchObject({ code: "InvalidArgument", reason: "invalidArgument" });
   });
 
-  test("is answered within its deadline by a node that has no leader", async () => {
+  test("fails within its deadline on a node without a leader", async () => {
     const client = open(alone);
     const refused = client.unary(kv.get, { key: "a" }, { deadlineMs: 300 });
-    // Whoever looks at the clock first: the node names the reason, a client of its own accord does not.
+    // The code depends on which side notices the deadline first. The node gives a reason, and the client does not.
     await expect(refused).rejects.toMatchObject({
       code: expect.stringMatching(/^(Unavailable|DeadlineExceeded)$/),
     });
@@ -164,7 +163,7 @@ describe.each(CLIENTS)("%s", (name, create) => {
     expect(await stale).toMatchObject({ found: false });
   });
 
-  test("watches: the mark that the watch is in place, then changes in order", async () => {
+  test("a watch receives an initial progress mark, then changes in order", async () => {
     const client = open(plain);
     const range = { range: { case: "prefix", value: key("watched") } } as const;
     const watch = client.stream(kv.watch, { range }, { token: token.token })[Symbol.asyncIterator]();
@@ -180,7 +179,7 @@ describe.each(CLIENTS)("%s", (name, create) => {
     await watch.return?.();
   });
 
-  test("shows a token in its metadata, and is told when that is missing or not enough", async () => {
+  test("sends a token in its metadata, and gets an error if it is missing or insufficient", async () => {
     const client = open(plain);
     const missing = { code: "Unauthenticated", reason: "unauthenticated" };
     await expect(client.unary(kv.get, { key: "a" })).rejects.toMatchObject(missing);
@@ -195,7 +194,7 @@ describe.each(CLIENTS)("%s", (name, create) => {
     });
   });
 
-  test("comes over TLS with a token, and over mutual TLS with a certificate", async () => {
+  test("connects over TLS with a token, and over mutual TLS with a certificate", async () => {
     await open(tls).unary(kv.set, { key: key("tls"), value: Buffer.from("x") }, held);
     await expect(open(tls).unary(kv.get, { key: key("tls") })).rejects.toMatchObject({
       code: "Unauthenticated",

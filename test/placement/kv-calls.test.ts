@@ -1,5 +1,4 @@
-// Range, transactions and conditional writes as clients meet them: three real nodes, real LMDB, real HTTP/2, asked
-// through any of them.
+// Tests ranges, transactions and conditional writes through any of three real nodes, with real LMDB and HTTP/2.
 
 import { expect, onTestFinished, test, vi } from "vitest";
 import { PlacementClient } from "../../src/placement/client/client.js";
@@ -34,14 +33,14 @@ async function collect<T>(items: AsyncIterable<T>): Promise<T[]> {
   return all;
 }
 
-test("a range sent to any node lists what was written through any other, in the order of bytes", async () => {
+test("a range on any node lists keys written through any other, in byte order", async () => {
   const cluster = await TestCluster.start(onTestFinished, 3);
   const clients = cluster.endpoints.map((endpoint) => clientOf([endpoint]));
   const keys = ["a", "a/1", "a/2", "a0", "b", "\u{1f600}", "\uffee"];
   for (const [at, key] of keys.entries()) await clients[at % 3]?.set(key, `${at}`);
   for (const client of clients) {
     const all = await client.range({ prefix: "" });
-    // U+1F600 comes behind U+FFEE in UTF-8, and before it in UTF-16.
+    // U+1F600 sorts after U+FFEE in UTF-8, but before it in UTF-16.
     expect(shown(all.entries)).toEqual(["a=0", "a/1=1", "a/2=2", "a0=3", "b=4", "\uffee=6", "\u{1f600}=5"]);
     expect(all.nextPageToken).toBeUndefined();
     expect(shown((await client.range({ prefix: "a/" })).entries)).toEqual(["a/1=1", "a/2=2"]);
@@ -50,7 +49,7 @@ test("a range sent to any node lists what was written through any other, in the 
   }
 });
 
-test("pages are of one revision, whatever is written between them and whoever is asked for the next", async () => {
+test("all pages have one revision, despite concurrent writes and different nodes", async () => {
   const cluster = await TestCluster.start(onTestFinished, 3);
   const clients = cluster.endpoints.map((endpoint) => clientOf([endpoint]));
   const writer = clientOf(cluster.endpoints);
@@ -74,7 +73,7 @@ test("pages are of one revision, whatever is written between them and whoever is
   expect(shown(now).slice(-3)).toEqual(["k37=old", "k37.5=inserted", "k39=new"]);
 });
 
-test("of two transactions that compare the same revision, one succeeds and both say so", async () => {
+test("only one of several transactions that compare the same revision succeeds", async () => {
   const cluster = await TestCluster.start(onTestFinished, 3);
   const clients = cluster.endpoints.map((endpoint) => clientOf([endpoint]));
   const client = clientOf(cluster.endpoints);
@@ -108,7 +107,7 @@ test("of two transactions that compare the same revision, one succeeds and both 
   expect(shown((await client.range({ prefix: "ticket/" })).entries)).toEqual([`ticket/${winner}=1`]);
 });
 
-test("a conditional write is done or refused, and tells the revision to try again with", async () => {
+test("a refused conditional write returns the revision to retry with", async () => {
   const cluster = await TestCluster.start(onTestFinished, 3);
   const client = clientOf(cluster.endpoints);
   const created = await client.set("lock", "mine", { ifModRevision: 0n });
@@ -124,7 +123,7 @@ test("a conditional write is done or refused, and tells the revision to try agai
   });
 });
 
-test("plain JSON over HTTP/1.1 does the same, with a stream of JSON for a watch", async () => {
+test("writes, transactions, ranges and watches work as JSON over HTTP/1.1", async () => {
   const cluster = await TestCluster.start(onTestFinished, 1, { overrides: { http: "127.0.0.1:0" } });
   await cluster.leader();
   const { httpAddress } = cluster.node(1n);
@@ -170,7 +169,7 @@ test("plain JSON over HTTP/1.1 does the same, with a stream of JSON for a watch"
   expect(text).toMatch(/"kind":"KIND_SET","entry":\{"key":"a","value":"MQ==".*"key":"b"/s);
 });
 
-test("bad ranges and transactions are refused with what is wrong", async () => {
+test("invalid ranges and transactions are rejected with a specific message", async () => {
   const cluster = await TestCluster.start(onTestFinished, 1);
   const client = clientOf(cluster.endpoints);
   const failures = await Promise.all(
@@ -204,7 +203,7 @@ test("bad ranges and transactions are refused with what is wrong", async () => {
   ]);
 });
 
-test("a prefix is deleted at one revision through any node, and every deleted key is told to who watches", async () => {
+test("a prefix is deleted at one revision through any node, and watchers see every key", async () => {
   const cluster = await TestCluster.start(onTestFinished, 3);
   const clients = cluster.endpoints.map((endpoint) => clientOf([endpoint]));
   const writer = clientOf(cluster.endpoints);
@@ -234,7 +233,7 @@ test("a prefix is deleted at one revision through any node, and every deleted ke
   expect(bad.reason).toBe("invalidArgument");
 });
 
-test("a range is deleted when the leader has found out that all members can, where the store does not say so yet", async () => {
+test("deleteRange asks the members for support if the store has not enabled it yet", async () => {
   const cluster = await TestCluster.start(onTestFinished, 1);
   vi.spyOn(cluster.node(1n).store.commandFormats, "allowed", "get").mockReturnValue(1);
   const asking = vi.spyOn(CommandFormatMonitor.prototype, "require").mockResolvedValue();

@@ -1,4 +1,4 @@
-// Leases, locks and elections as clients have them: three real nodes, real LMDB, real HTTP/2.
+// Tests leases, locks and elections through the client, with three real nodes, real LMDB and HTTP/2.
 
 import { createClient } from "@connectrpc/connect";
 import { createGrpcTransport } from "@connectrpc/connect-node";
@@ -10,7 +10,7 @@ import { deletedMs } from "../support/deletions.js";
 import { TestCluster } from "./cluster.js";
 
 const DEADLINE_MS = 15_000;
-/** Outlasts an election, also on a busy machine: nobody can renew a lease while there is no leader. */
+/** Longer than an election, even on a busy machine: leases cannot be renewed without a leader. */
 const STEADY_TTL_MS = 8_000;
 
 function clientOf(endpoints: readonly string[]): PlacementClient {
@@ -36,7 +36,7 @@ test("a leader commits the remaining time of its leases before it transfers lead
   expect(successor.store.leases.get(id)).toMatchObject({ ttlMs, checkpointMs: undefined });
 });
 
-test("the keys of a lease stay while its holder lives, whoever leads, and go when it has left, not before", {
+test("leased keys survive a leader change, and expire only after their holder leaves", {
   timeout: 90_000,
 }, async () => {
   const cluster = await TestCluster.start(onTestFinished, 3);
@@ -69,7 +69,7 @@ test("the keys of a lease stay while its holder lives, whoever leads, and go whe
   });
 });
 
-test("leases are listed in pages, with the first of their keys and how old these are", async () => {
+test("leases are listed in pages, with their first keys and create revisions", async () => {
   const cluster = await TestCluster.start(onTestFinished, 1);
   const client = clientOf(cluster.endpoints);
   for (const id of [1n, 2n]) await client.grantLease({ ttlMs: 60_000, id });
@@ -86,7 +86,7 @@ test("leases are listed in pages, with the first of their keys and how old these
   expect(last).toMatchObject({ more: false, leases: [{ leaseId: 2n, firstKeys: [] }] });
 });
 
-test("an id can be had once; revoking deletes the keys at one revision", async () => {
+test("a lease id is unique, and revoking deletes the lease's keys at one revision", async () => {
   const cluster = await TestCluster.start(onTestFinished, 1);
   const client = clientOf(cluster.endpoints);
   const lease = await client.grantLease({ ttlMs: 60_000, id: 42n });
@@ -115,7 +115,7 @@ test("an id can be had once; revoking deletes the keys at one revision", async (
 });
 
 describe("a lock", () => {
-  test("is had by one at a time, in the order of asking, with a token that rises; one release wakes one", async () => {
+  test("is granted to one waiter at a time, in request order, with a rising fencing token", async () => {
     const cluster = await TestCluster.start(onTestFinished, 3);
     const [first, second, third] = [1, 2, 3].map(() => clientOf(cluster.endpoints));
     if (first === undefined || second === undefined || third === undefined) throw new Error("no clients");
@@ -154,7 +154,7 @@ describe("a lock", () => {
     expect(had).toEqual(["a", "b", "c"]);
   });
 
-  test("does not wait for ordinary keys below its name, nor are they candidates", async () => {
+  test("ignores ordinary keys under its name", async () => {
     const cluster = await TestCluster.start(onTestFinished, 1);
     const client = clientOf(cluster.endpoints);
     await client.set("app/config", "x");
@@ -173,7 +173,7 @@ describe("a lock", () => {
     over.abort();
   });
 
-  test("of a client that has died is free after its time; everybody sees who leads an election", async () => {
+  test("is freed after the TTL of a dead holder, and observers see the new leader", async () => {
     const cluster = await TestCluster.start(onTestFinished, 1);
     const [dying, heir, observer] = [1, 2, 3].map(() => clientOf(cluster.endpoints));
     if (dying === undefined || heir === undefined || observer === undefined) throw new Error("no clients");

@@ -1,5 +1,5 @@
-// What earlier versions have left behind, each a node's folder and a backup, with what was written there by hand: one from before
-// there were formats of commands, one of format 3, and one of format 4 with a history. All of it opens whole.
+// Opens node folders and backups that earlier versions wrote, and checks their hand-written data. The fixtures are from before
+// command formats existed, from format 3, and from format 4 with history.
 
 import { mkdir, readFile, writeFile } from "node:fs/promises";
 import { join } from "node:path";
@@ -71,7 +71,7 @@ async function expectEverything(client: PlacementClient): Promise<void> {
   ]);
 }
 
-test("a node goes on in its folder, and keeps what it is told from then on", async () => {
+test("a node starts from a 0.1.0 folder, and keeps history from then on", async () => {
   const dataDir = await unpackFolder("version-0.1.0");
   const before = await startIn(dataDir);
   await expectEverything(before.client);
@@ -93,7 +93,7 @@ test("a node goes on in its folder, and keeps what it is told from then on", asy
   await updates.return(undefined);
 });
 
-test("a cluster begins from its backup", async () => {
+test("a cluster starts from a 0.1.0 backup", async () => {
   const { client } = await startIn(await restoreFrom("version-0.1.0"));
   await expectEverything(client);
 });
@@ -101,24 +101,21 @@ test("a cluster begins from its backup", async () => {
 test.each([
   ["folder", unpackFolder],
   ["backup", restoreFrom],
-])(
-  "a write in a %s of command format 3 is known when it is repeated, also after a restart",
-  async (_, take) => {
-    const dataDir = await take("command-format-3");
-    const writeId = { clientId: Buffer.alloc(16, 7), sequence: 1n, finishedBelow: 1n };
-    for (const _start of ["first", "second"]) {
-      const { center, client, stop } = await startIn(dataDir);
-      await expect.poll(() => center.store.commandFormats.allowed).toBeGreaterThan(3);
-      const { host, port } = center.address;
-      const kv = createClient(KvService, createGrpcTransport({ baseUrl: `http://${host}:${port}` }));
-      expect(await kv.set({ key: "counted", value: Buffer.from("mine"), writeId })).toMatchObject({
-        revision: 1n,
-      });
-      expect((await client.get("counted"))?.text).toBe("yours");
-      await stop();
-    }
-  },
-);
+])("a write in a %s of command format 3 is deduplicated, even after a restart", async (_, take) => {
+  const dataDir = await take("command-format-3");
+  const writeId = { clientId: Buffer.alloc(16, 7), sequence: 1n, finishedBelow: 1n };
+  for (const _start of ["first", "second"]) {
+    const { center, client, stop } = await startIn(dataDir);
+    await expect.poll(() => center.store.commandFormats.allowed).toBeGreaterThan(3);
+    const { host, port } = center.address;
+    const kv = createClient(KvService, createGrpcTransport({ baseUrl: `http://${host}:${port}` }));
+    expect(await kv.set({ key: "counted", value: Buffer.from("mine"), writeId })).toMatchObject({
+      revision: 1n,
+    });
+    expect((await client.get("counted"))?.text).toBe("yours");
+    await stop();
+  }
+});
 
 test("a folder of command format 4 keeps its history when it is upgraded", async () => {
   const dataDir = await unpackFolder("command-format-4");
@@ -136,7 +133,7 @@ test("a folder of command format 4 keeps its history when it is upgraded", async
   }
 });
 
-test("a cluster begins from a backup of command format 4", async () => {
+test("a cluster starts from a backup of command format 4", async () => {
   const { client } = await startIn(await restoreFrom("command-format-4"));
   expect((await client.range({ prefix: "" })).entries).toMatchObject([
     { key: "a", text: "three", version: 2n },

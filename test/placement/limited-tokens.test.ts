@@ -1,4 +1,4 @@
-// Tokens that open some keys only, or may only read: the same in every API, whichever node is asked.
+// Tokens that are limited to key prefixes or to reading behave the same in every API and on every node.
 
 import { mkdtempSync, rmSync, writeFileSync } from "node:fs";
 import { tmpdir } from "node:os";
@@ -55,7 +55,7 @@ function clientOf(cluster: TestCluster, token: string): PlacementClient {
   return client;
 }
 
-/** `ok`, or the code. */
+/** Resolves with `ok`, or the name of the error code. */
 async function outcome(call: PromiseLike<unknown>): Promise<string> {
   try {
     await call;
@@ -65,7 +65,7 @@ async function outcome(call: PromiseLike<unknown>): Promise<string> {
   }
 }
 
-test("a token opens the keys of its prefixes, to this project's own clients", async () => {
+test("a token gives native clients access only to its prefixes", async () => {
   const { cluster } = await start(1);
   const all = clientOf(cluster, made.all.token);
   const app = clientOf(cluster, made.app.token);
@@ -97,7 +97,7 @@ test("a token opens the keys of its prefixes, to this project's own clients", as
   expect(Buffer.from((await all.get("app/a"))?.value ?? []).toString()).toBe("1");
 });
 
-test("leases are open to whoever may write all of their keys", async () => {
+test("access to a lease requires write access to all of its keys", async () => {
   const { cluster } = await start(1);
   const transport = createGrpcTransport({ baseUrl: `http://${cluster.address(1n)}` });
   const [kv, lease] = [createClient(KV, transport), createClient(Lease, transport)];
@@ -137,7 +137,7 @@ test("a limited token cannot revoke a lease while the put of a foreign key is in
   expect(await all.exists("secret")).toBe(true);
 });
 
-test("etcd's clients log in with the name of a token and the token, on any node", async () => {
+test("etcd's clients log in on any node with a token's name and the token", async () => {
   const { cluster } = await start(3);
   const follower = await cluster.follower();
   const login = (username: string, password: string) => {
@@ -158,7 +158,7 @@ test("etcd's clients log in with the name of a token and the token, on any node"
   await expect(Promise.resolve(login("app", made.all.token).get("app/a"))).rejects.toThrow(
     "etcdserver: authentication failed, invalid user ID or password",
   );
-  // Who says nothing is told so. By "invalid auth token" clients would try again a hundred times.
+  // Anonymous callers get this error, because "invalid auth token" would make clients retry a hundred times.
   const baseUrl = `http://${cluster.address(1n)}`;
   const nobody = createClient(KV, createGrpcTransport({ baseUrl }));
   await expect(nobody.range({ key: bytes("app/a") })).rejects.toMatchObject({
@@ -167,7 +167,7 @@ test("etcd's clients log in with the name of a token and the token, on any node"
   });
 });
 
-test("without tokens etcd's clients hear that there is nothing to log in to", async () => {
+test("without tokens, a login reports that authentication is not enabled", async () => {
   const cluster = await TestCluster.start(onTestFinished, 1);
   const auth = createClient(Auth, createGrpcTransport({ baseUrl: `http://${cluster.address(1n)}` }));
   await expect(auth.authenticate({ name: "root", password: "x" })).rejects.toMatchObject({
@@ -176,7 +176,7 @@ test("without tokens etcd's clients hear that there is nothing to log in to", as
   });
 });
 
-test("every watch of a stream is authorized by itself, and the stream ends when the token's keys change", async () => {
+test("each watch is authorized separately, and a change of prefixes ends the stream", async () => {
   const { cluster, write } = await start(1);
   const transport = createGrpcTransport({ baseUrl: `http://${cluster.address(1n)}` });
   const [watch, kv] = [createClient(Watch, transport), createClient(KV, transport)];
@@ -211,7 +211,7 @@ test("every watch of a stream is authorized by itself, and the stream ends when 
   expect(await again()).toMatchObject({ watchId: 0n, created: true, canceled: false });
 });
 
-test("a stream that was asked for forbidden watches alone ends with its request", async () => {
+test("a stream with only forbidden watches ends when its requests do", async () => {
   const { cluster } = await start(1);
   const watch = createClient(Watch, createGrpcTransport({ baseUrl: `http://${cluster.address(1n)}` }));
   const asked = async function* () {
@@ -224,7 +224,7 @@ test("a stream that was asked for forbidden watches alone ends with its request"
   expect(told).toEqual([true]);
 });
 
-test("the JSON gateway takes a token with and without the word Bearer", async () => {
+test("the JSON gateway accepts a token with or without the Bearer prefix", async () => {
   const { http } = await start(1);
   const status = async (authorization: string, key: string) => {
     const body = JSON.stringify({ key: Buffer.from(key).toString("base64") });
@@ -237,7 +237,7 @@ test("the JSON gateway takes a token with and without the word Bearer", async ()
   expect(await status("nonsense", "app/a")).toBe(401);
 });
 
-describe("every request of the store", () => {
+describe("key checks for store requests", () => {
   const uses = kvKeyUses({ get: () => undefined });
   const methods = [KvService, KV, Watch, Lease, Lock, Election].flatMap((service) =>
     service.methods.map((method) => [`${service.typeName}/${method.name}`, method] as const),
@@ -247,7 +247,7 @@ describe("every request of the store", () => {
     expect(uses(method, create(method.input))).toBeDefined();
   });
 
-  test("that goes past the keys is closed to limited tokens", () => {
+  test("requests that bypass keys are denied to limited tokens", () => {
     for (const method of [KV.method.compact, RaftClientService.method.write]) {
       expect(uses(method, create(method.input))).toBeUndefined();
     }

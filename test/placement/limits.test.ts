@@ -1,4 +1,4 @@
-// The limits that a node is configured with hold in every API that it serves.
+// A node's configured limits apply in every API that it serves.
 
 import { type CallOptions, createClient } from "@connectrpc/connect";
 import { createGrpcTransport } from "@connectrpc/connect-node";
@@ -11,7 +11,7 @@ import { TestCluster } from "./cluster.js";
 const MIB = 1024 * 1024;
 const MAX_VALUE_BYTES = 3 * MIB;
 
-test("values are as large as they may be, and the past takes no more space than it may", async () => {
+test("the limits on value size and history are enforced", async () => {
   const limits = { maxValueBytes: MAX_VALUE_BYTES, historyBytes: 4 * MIB, historyRevisions: 5 };
   const cluster = await TestCluster.start(onTestFinished, 1, { overrides: { limits } });
   await cluster.leader();
@@ -33,7 +33,7 @@ test("values are as large as they may be, and the past takes no more space than 
   expect([store.revision, store.history.floor]).toEqual([10n, 5n]);
 });
 
-test("a call without a deadline has that of the node", async () => {
+test("a call without a deadline gets the node's default", async () => {
   const cluster = await TestCluster.start(onTestFinished, 2, {
     overrides: { limits: { defaultDeadlineMs: 300 } },
   });

@@ -1,4 +1,4 @@
-// One client with more watches than a connection takes, and how they come back when their node is gone.
+// Tests one client with more watches than a connection allows, and how they reconnect when their node is gone.
 
 import { setMaxListeners } from "node:events";
 import { createClient } from "@connectrpc/connect";
@@ -10,7 +10,7 @@ import { PlacementClient } from "../../src/placement/client/client.js";
 import { DEFAULT_TRANSPORT_LIMITS, transportLimits } from "../../src/transport/limits.js";
 import { listenHttp2 } from "../../src/transport/listeners.js";
 
-/** Answers watches when `admit` lets it, and holds them until it is closed. */
+/** Starts a server that responds to a watch once `admit` resolves, and holds it open until the server is closed. */
 async function watchedServer(maxConcurrentStreams: number, admit: () => Promise<void> = async () => {}) {
   const stopping = new AbortController();
   const listener = await listenHttp2({
@@ -48,7 +48,7 @@ function watchesOf(endpoint: string, count: number) {
   return { client, watches, stop, begun: Promise.all(watches.map((watch) => watch.next())) };
 }
 
-test("a client of another implementation, which has but one connection, holds thousands of watches and still calls", async () => {
+test("a third-party client holds thousands of watches on one connection and can still call", async () => {
   const { address } = await watchedServer(DEFAULT_TRANSPORT_LIMITS.maxConcurrentStreams);
   const kv = createClient(KvService, createGrpcTransport({ baseUrl: `http://${address}` }));
   const stop = new AbortController();
@@ -63,7 +63,7 @@ test("a client of another implementation, which has but one connection, holds th
   await ends;
 });
 
-test("watches beyond what one connection takes get another one, and calls go on beside them", async () => {
+test("watches beyond a connection's stream limit open another one, and calls continue", async () => {
   const { address } = await watchedServer(10);
   const warnings: Error[] = [];
   const note = (warning: Error) => warnings.push(warning);
@@ -78,7 +78,7 @@ test("watches beyond what one connection takes get another one, and calls go on 
   expect(warnings).toEqual([]);
 });
 
-test("watches that begin together ask a node a few at a time", async () => {
+test("watches that start together reach a node a few at a time", async () => {
   let waiting = 0;
   let open: () => void = () => {};
   const opened = new Promise<void>((resolve) => {
@@ -90,7 +90,7 @@ test("watches that begin together ask a node a few at a time", async () => {
   });
   const { client, begun } = watchesOf(address, 200);
   await expect.poll(() => waiting).toBe(64);
-  // Whatever was sent before this answer has arrived.
+  // Everything sent before this call has arrived once it returns.
   await client.get("k");
   expect(waiting).toBe(64);
   open();

@@ -1,9 +1,9 @@
-// The placement center in memory: its clients share a store, and nothing else.
+// Tests the in-memory placement center, whose clients share a store and nothing else.
 
 import { expect, onTestFinished, test, vi } from "vitest";
 import { MemoryPlacementCenter } from "../../src/testing.js";
 
-test("a client that is closed takes nothing from the others; the center ends them all", async () => {
+test("closing a client does not affect others, and closing the center closes all", async () => {
   const center = new MemoryPlacementCenter();
   onTestFinished(() => center.close());
   const [one, two] = [center.client(), center.client()];
@@ -18,7 +18,7 @@ test("a client that is closed takes nothing from the others; the center ends the
   await expect(two.get("a")).rejects.toMatchObject({ outcome: "notApplied" });
 });
 
-test("a center that is closed leaves no timer behind", async () => {
+test("a closed center leaves no timer behind", async () => {
   vi.useFakeTimers({ toFake: ["setInterval", "clearInterval", "setTimeout", "clearTimeout"] });
   onTestFinished(() => void vi.useRealTimers());
   const center = new MemoryPlacementCenter();
@@ -28,12 +28,12 @@ test("a center that is closed leaves no timer behind", async () => {
   expect(vi.getTimerCount()).toBe(0);
 });
 
-test("a client has the options that it is given", async () => {
+test("client() passes its options to the client", async () => {
   await using center = new MemoryPlacementCenter();
   expect(() => center.client({ deadlineMs: -1 })).toThrow("deadlineMs");
 });
 
-test("what is too large for a node's log is refused as a whole", async () => {
+test("a transaction too large for a node's log is rejected as a whole", async () => {
   await using center = new MemoryPlacementCenter();
   const client = center.client();
   const value = new Uint8Array(900_000);
@@ -42,7 +42,7 @@ test("what is too large for a node's log is refused as a whole", async () => {
   expect(await client.get("a")).toBeUndefined();
 });
 
-test("the id of a lease that has ended is not given again", async () => {
+test("the id of an ended lease is not reused", async () => {
   await using center = new MemoryPlacementCenter();
   const client = center.client();
   const first = await client.grantLease({ ttlMs: 60_000 });

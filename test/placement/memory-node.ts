@@ -1,4 +1,4 @@
-// One node of the placement center without sockets or a log on disk: all of its services are called in memory, and its time moves
+// A single placement center node without sockets or an on-disk log. Its services are called in memory, and its clock advances
 // only when a test moves it.
 
 import { createRouterTransport, type Transport } from "@connectrpc/connect";
@@ -20,14 +20,14 @@ import { bootstrapMembership } from "../support/node-harness.js";
 import { MemoryLog } from "../support/node-log.js";
 import { temporaryFolder } from "./kv/support.js";
 
-/** What needs no time happens by itself. */
+/** A manual clock whose `soon` callbacks run automatically. */
 class TimersByHand extends ManualClock {
   override soon(run: () => void): void {
     setImmediate(run);
   }
 }
 
-/** Those of calls: the node has some of its own. */
+/** Counts the timers of calls, separately from the node's own. */
 class CountedTimers implements Clock {
   readonly #running = new Set<Cancel>();
 
@@ -73,9 +73,12 @@ export interface MemoryNode {
   readonly transport: Transport;
   readonly parts: EtcdParts;
   readonly clock: ManualClock;
-  /** What calls hold here. */
+  /** Returns the resources that calls currently hold. */
   held(): Held;
-  /** What calls still hold here when all that can happen without time has happened: nothing, when their callers have gone. */
+  /**
+   * Returns the resources that calls still hold after all work that needs no time has run. There should be none once the callers
+   * have left.
+   */
   left(): Promise<Held>;
 }
 
@@ -84,10 +87,10 @@ interface Held {
   readonly watches: number;
 }
 
-/** What waits neither for time nor for disk, sockets or threads, and has not happened after so many turns of the event loop, never does. */
+/** Work that does not wait for timers, disk, sockets or threads finishes within this many event loop turns, or never. */
 const PATIENCE_TURNS = 5_000;
 
-/** Undefined: it does not come. */
+/** Resolves with the result, or with undefined if the promise does not settle soon. */
 export async function soon<T>(answer: Promise<T>): Promise<T | undefined> {
   let hasEnded = false;
   const end = () => {
@@ -107,14 +110,14 @@ export async function turnsUntil(isDone: () => boolean): Promise<void> {
 const TICK_MS = 1_000;
 export const NOTHING: Held = { timers: 0, watches: 0 };
 
-/** It leads already. Closed with the test. */
+/** Starts a node that is already the leader. It stops when the test ends. */
 export async function startMemoryNode(
   onTestFinished: (run: () => void | Promise<void>) => void,
   history: Partial<KvHistoryLimits> = {},
 ): Promise<MemoryNode> {
   const clock = new TimersByHand();
   const snapshots = new MemorySnapshots();
-  // It writes to its file when it is closed.
+  // The store writes to its file only when it is closed.
   const machine = await KvStateMachine.open({
     dir: temporaryFolder(onTestFinished),
     flushDelayMs: 2 ** 31 - 1,
@@ -128,7 +131,7 @@ export async function startMemoryNode(
     stateMachine: machine,
     transport: new MemoryNetwork(clock).connect(snapshots, () => {}),
     clock,
-    // Few, so that much time can pass at little cost.
+    // Long ticks make it cheap to advance the clock a long way.
     tickIntervalMs: TICK_MS,
   });
   onTestFinished(() => node.stop({ handOverMs: 0 }));
@@ -173,7 +176,7 @@ export async function startMemoryNode(
   return { transport, parts, clock, held, left };
 }
 
-/** A node whose members all support the newest format of commands. */
+/** Starts a node whose members all support the newest command format. */
 export async function startUpgradedNode(
   ...given: Parameters<typeof startMemoryNode>
 ): ReturnType<typeof startMemoryNode> {

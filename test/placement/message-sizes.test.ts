@@ -1,5 +1,5 @@
-// A gRPC client with default settings takes messages of up to 4 MiB. Every call that clients have is asked for the most that
-// it may answer, of a store whose values are as large as they may be and cannot be compressed.
+// A gRPC client with default settings accepts messages of up to 4 MiB. These tests request the largest possible response of every
+// client call, from a store of large, incompressible values.
 
 import { randomBytes } from "node:crypto";
 import type { DescMessage, DescMethod, DescMethodUnary, MessageInitShape } from "@bufbuild/protobuf";
@@ -36,7 +36,7 @@ async function fill(): Promise<void> {
   for (const key of KEYS) await client.unary(kv.set, { key, value: randomBytes(MIB) }, held);
 }
 
-/** At one revision. */
+/** Sets the keys to empty values at one revision. */
 function empty(keys: readonly string[]) {
   const success = keys.map((key) => ({ operation: { case: "set" as const, value: { key } } }));
   return client.unary(kv.txn, { success }, held);
@@ -89,7 +89,7 @@ async function watchedRevisions(): Promise<void> {
   })) {
     events.push(...response.events);
     if (response.events.length > 0) partial.push(response.partial);
-    // Whoever goes on from here gets the revision again until all of it has come.
+    // A client that resumes from here gets the revision again, until all of it has arrived.
     expect(response.revision).toBe(events.length < KEYS.length ? revision - 1n : revision);
     if (events.length === KEYS.length) break;
   }
@@ -104,7 +104,7 @@ async function downloaded(): Promise<void> {
   for await (const _part of client.stream(RaftAdminService.method.downloadSnapshot, { take: true }));
 }
 
-/** Answers of a few numbers and names, however much the store holds. */
+/** Marks responses of a few numbers and names, whatever the store's size. */
 const SMALL = "small";
 
 const LARGEST: Readonly<Record<string, (() => Promise<unknown>) | typeof SMALL>> = {
@@ -118,7 +118,7 @@ const LARGEST: Readonly<Record<string, (() => Promise<unknown>) | typeof SMALL>>
     expect(await everyPage(long, true)).toBe(4_480);
   },
   "KvService/Txn": async () => {
-    // Two values of 1 MiB are asked for by themselves, and leave room for one more.
+    // The two gets return 1 MiB each, which leaves space for one more value.
     const range = { operation: { case: "range" as const, value: { range: big } } };
     const { results } = await client.unary(
       kv.txn,
@@ -162,18 +162,18 @@ const METHODS = [KvService, RaftAdminService, RaftMetricsService, Health].flatMa
   ({ methods }): readonly DescMethod[] => methods,
 );
 
-test("it is known of every call how large its answer may be", () => {
+test("every RPC has a known largest response", () => {
   const names = METHODS.map(({ parent, name }) => `${parent.name}/${name}`);
   expect(Object.keys(LARGEST).toSorted()).toEqual(names.toSorted());
 });
 
-// In this order: one of them deletes what others read.
+// DeleteRange goes last, because it deletes keys that the others read.
 const ASKED = Object.entries(LARGEST)
   .filter(([name]) => name !== "KvService/DeleteRange")
   .concat(Object.entries(LARGEST).filter(([name]) => name === "KvService/DeleteRange"))
   .flatMap(([name, ask]) => (ask === SMALL ? [] : [{ name, ask }]));
 
-test.each(ASKED)("$name answers in messages that every client takes", async ({ ask }) => {
+test.each(ASKED)("$name responses fit gRPC's default message limit", async ({ ask }) => {
   await ask();
 });
 
@@ -196,7 +196,7 @@ test.each([
   expect(await client.unary(kv.exists, { key: "marker" }, held)).toMatchObject({ exists: false });
 });
 
-test("one that came to read too much while it was under way is said to be applied if its comparisons held", () => {
+test("a response that outgrows the limit is reported as applied if the comparisons held", () => {
   const entry = { key: "k", value: randomBytes(2 * MIB) };
   const results = [1, 2, 3].map(() => ({ result: { case: "get" as const, value: { entry } } }));
   const reasons = [true, false].map((succeeded) => {
@@ -207,7 +207,7 @@ test("one that came to read too much while it was under way is said to be applie
   expect(reasons[1]).toThrow(expect.objectContaining({ reason: "txnAnswerLost" }));
 });
 
-test("PlacementClient tells a revision as a whole, in however many messages it comes", async () => {
+test("PlacementClient delivers a revision whole, even if it spans several messages", async () => {
   const ours = new PlacementClient({ endpoints: cluster.endpoints, deadlineMs: 60_000 });
   cleanups.push(() => ours.close());
   const { revision } = await empty(KEYS);

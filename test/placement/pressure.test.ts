@@ -1,5 +1,5 @@
-// Clients that open a stream, ask for much, and read nothing: on every RPC that streams to clients. The memory of the node
-// stays bounded, others are served meanwhile, and a stream that ends in the middle leaves nothing behind.
+// Tests every RPC that streams to clients with clients that request a lot and read nothing. The node's memory must stay bounded,
+// other clients must be served, and a stream that ends midway must leave nothing behind.
 
 import { once } from "node:events";
 import { type ClientHttp2Session, connect } from "node:http2";
@@ -30,16 +30,16 @@ import { TestCluster } from "./cluster.js";
 const KIB = 1024;
 const MIB = 1024 * KIB;
 const VALUE = Buffer.alloc(128 * KIB, "v");
-/** All that is written while nobody reads: 12 MiB, for each of so many streams of each kind. */
+/** The number of writes while no client reads. They add up to 12 MiB for each of the `STREAMS` streams of each kind. */
 const WRITES = 100;
 const STREAMS = 8;
-/** Of a kind: a response or two for each stream. All that they do not read would be 100 or more. */
+/** The limit per kind of stream, which allows a response or two per stream. Buffering all unread data would take 100 MiB or more. */
 const BOUND_MIB = 60;
 const KEY = "p/1";
-/** Whose answers nobody reads: more are a matter of `maxCallMemoryBytes`. */
+/** The number of calls whose responses are never read. Larger numbers are limited by `maxCallMemoryBytes`. */
 const CALLS = 5;
 
-/** Encoded requests, each as a message of gRPC or Connect. */
+/** Encodes the requests, each as a gRPC or Connect message. */
 function framed<D extends DescMessage>(schema: D, ...requests: readonly MessageInitShape<D>[]): Buffer {
   const frames = requests.flatMap((request) => {
     const body = toBinary(schema, create(schema, request));
@@ -56,9 +56,9 @@ function times<T>(count: number, make: (at: number) => T): readonly T[] {
 
 interface Unread {
   readonly method: DescMethodStreaming;
-  /** All that the client sends. */
+  /** Everything that the client sends. */
   readonly requests: Buffer;
-  /** Whether it goes on to send: a stream of requests. */
+  /** Whether the client keeps its request stream open. */
   readonly staysOpen?: boolean;
 }
 
@@ -110,13 +110,13 @@ const UNREAD: readonly Unread[] = [
     requests: framed(RaftMetricsService.method.watchMetrics.input, { intervalMs: 100 }),
   },
 ];
-/** Only members may open it: test/transport/snapshots/snapshot-stream.test.ts. */
+/** Only members may open these. See test/transport/snapshots/snapshot-stream.test.ts. */
 const OF_PEERS: readonly DescMethodStreaming[] = [PlacementCenterService.method.installSnapshot];
 
 const isStreaming = (method: { readonly methodKind: string }): method is DescMethodStreaming =>
   method.methodKind !== "unary";
 
-test("every RPC that streams is put under pressure here", () => {
+test("every streaming RPC is listed", () => {
   const all = [file_service, file_etcd_rpc, file_etcd_election]
     .flatMap(({ services }) => services.flatMap(({ methods }) => methods))
     .filter(isStreaming);
@@ -130,7 +130,7 @@ function usedBytes(): number {
   return heapUsed + external;
 }
 
-/** Opened in a session of its own, answered, and never read. */
+/** Opens a stream in its own session, waits for the response headers, and never reads the body. */
 async function openUnread(address: string, { method, requests, staysOpen = false }: Unread) {
   const session = connect(`http://${address}`);
   session.on("error", () => undefined);
@@ -151,7 +151,7 @@ async function openUnread(address: string, { method, requests, staysOpen = false
   return session;
 }
 
-test("clients that read nothing cost little, and others are served", async () => {
+test("clients that never read use bounded memory, and others are still served", async () => {
   const cluster = await TestCluster.start(onTestFinished, 1, {
     overrides: { limits: { historyBytes: MIB } },
   });
@@ -166,7 +166,7 @@ test("clients that read nothing cost little, and others are served", async () =>
   }
   for (let number = 0; number < WRITES; number += 1) await client.set(KEY, VALUE);
   await memoryAtRest();
-  // What each kind of stream has cost shows when it is gone.
+  // The memory that is freed when streams close shows what they cost.
   const costs: Record<string, number> = {};
   for (const [{ method }, sessions] of open) {
     const before = usedBytes();
@@ -180,7 +180,7 @@ test("clients that read nothing cost little, and others are served", async () =>
   ).toEqual([]);
 });
 
-/** What was written is on disk, and has let go of its buffers. */
+/** Waits until the writes are on disk and their buffers are released. */
 async function memoryAtRest(): Promise<void> {
   let before = Number.POSITIVE_INFINITY;
   const isAtRest = () => {

@@ -1,4 +1,5 @@
-// A client may outlive its cluster. What it kept from the former store must not be valid in one that is rebuilt with empty folders.
+// A client may outlive its cluster. State that it kept from the old store must not be valid in a store that is rebuilt from empty
+// folders.
 
 import { createClient } from "@connectrpc/connect";
 import { expect, onTestFinished, test } from "vitest";
@@ -7,7 +8,7 @@ import { WriteIds } from "../../src/placement/client/write-ids.js";
 import { ALL, type Client, firstOf, outcomeOf } from "./kv/memory-service.js";
 import { startMemoryNode } from "./memory-node.js";
 
-/** Every such store has the same keys at the same revisions. */
+/** Starts a store. Every call gives the same keys at the same revisions. */
 async function startStore(): Promise<Client> {
   const { transport, parts } = await startMemoryNode(onTestFinished);
   const formats = parts.machine.commandFormats;
@@ -17,7 +18,7 @@ async function startStore(): Promise<Client> {
   return client;
 }
 
-test("a listing and a watch continue only in the store where they began", async () => {
+test("a listing or watch can be resumed only in the store where it began", async () => {
   const [former, rebuilt] = [await startStore(), await startStore()];
   const { nextPageToken: pageToken } = await former.range({ range: ALL, limit: 1 });
   const { storeId = 0n } = (await firstOf(former.watch({ range: ALL }))) ?? {};
@@ -29,7 +30,7 @@ test("a listing and a watch continue only in the store where they began", async 
   expect(await resume(rebuilt)).toEqual(["compacted", "compacted"]);
 });
 
-test("write ids stop naming a revision of the former store, which would hide an expired session", () => {
+test("write ids drop the old store's revision, which would hide an expired session", () => {
   const ids = new WriteIds();
   ids.learnRevision(1_000n);
   ids.learnWriteRevision(ids.begin().writeId, 3n);

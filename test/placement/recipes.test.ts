@@ -1,4 +1,4 @@
-// The recipes under examples/, as programs use them: each with clients of their own on a real node.
+// Tests the recipes under examples/ as programs use them, each with its own clients on a real node.
 
 import { expect, onTestFinished, test, vi } from "vitest";
 import { runIfDue } from "../../examples/cron.js";
@@ -22,7 +22,7 @@ async function twoClients(): Promise<readonly [PlacementClient, PlacementClient]
   return [newClient(), newClient()];
 }
 
-test("service registry: instances come, and go with their process", async () => {
+test("service registry: instances appear on registration and vanish with their process", async () => {
   const [one, other] = await twoClients();
   const seen = instances(other, "mail");
   const next = async () => (await seen.next()).value;
@@ -37,7 +37,7 @@ test("service registry: instances come, and go with their process", async () => 
   expect(await next()).toEqual([]);
 });
 
-test("leader election: one leads at a time, and the next one when it ends", async () => {
+test("leader election: one candidate leads at a time, and the next takes over", async () => {
   const [one, other] = await twoClients();
   const leading = new Set<string>();
   const had: string[] = [];
@@ -62,7 +62,7 @@ test("leader election: one leads at a time, and the next one when it ends", asyn
   await b.done;
 });
 
-test("leader election: who waited when the cluster fell silent stands again", async () => {
+test("leader election: a candidate campaigns again after an outage", async () => {
   vi.useFakeTimers(SIMULATED_TIMERS);
   onTestFinished(() => void vi.useRealTimers());
   const center = new MemoryPlacementCenter();
@@ -82,7 +82,7 @@ test("leader election: who waited when the cluster fell silent stands again", as
   await expect(leadWhenElected(client, "controller", "a", lead, signal)).rejects.toBe(refusal);
 });
 
-test("cron: of all who find a job due, one runs it, once in each period", async () => {
+test("cron: exactly one client runs a due job in each period", async () => {
   const clients = await twoClients();
   let runs = 0;
   const run = async () => {
@@ -96,7 +96,7 @@ test("cron: of all who find a job due, one runs it, once in each period", async 
   expect(runs).toBe(2);
 });
 
-test("who follows keys stops as soon as nobody wants them any more", async () => {
+test("follow ends as soon as its signal aborts", async () => {
   const center = new MemoryPlacementCenter();
   onTestFinished(() => center.close());
   const stop = new AbortController();
@@ -105,7 +105,7 @@ test("who follows keys stops as soon as nobody wants them any more", async () =>
   expect(await seen.next()).toMatchObject({ done: true });
 });
 
-test("configuration follows changes, and what is of no use leaves the last one", async () => {
+test("configuration: follows changes and keeps the last valid value", async () => {
   const [operator, program] = await twoClients();
   const problems: unknown[] = [];
   const parse = (value: unknown) => {

@@ -1,5 +1,5 @@
-// A program that watches while its store is restored from a backup, at the same addresses: the revisions and changes that it knows
-// of are not those of the store any more, whatever was written to it meanwhile.
+// Tests a client whose store is restored from a backup at the same addresses. The revisions and changes that the client knows
+// must no longer be valid, whatever has been written since.
 
 import { rmSync } from "node:fs";
 import { join } from "node:path";
@@ -11,7 +11,7 @@ import { temporaryFolder } from "./kv/support.js";
 
 const LOST = 5;
 
-/** Returns what restores the cluster from it, at the same address. */
+/** Saves a backup, and returns a function that restores the cluster from it at the same address. */
 async function backUp(cluster: TestCluster, client: PlacementClient) {
   const file = join(temporaryFolder(onTestFinished), "backup");
   await saveBackup(client, file, { deadlineMs: 15_000 });
@@ -33,7 +33,7 @@ async function clusterOfOne() {
   return { cluster, client };
 }
 
-test("it is told to read anew, also when it comes back late, and new revisions are higher than all of before", async () => {
+test("after a restore, old watches fail as compacted and new revisions exceed all old ones", async () => {
   const { cluster, client } = await clusterOfOne();
   await client.set("a/before", "");
   const restore = await backUp(cluster, client);
@@ -63,7 +63,7 @@ test("it is told to read anew, also when it comes back late, and new revisions a
   await anew.return(undefined);
 });
 
-test("leases are lost to their holders, whether the backup has them or not", async () => {
+test("after a restore, holders lose their leases, whether or not the backup has them", async () => {
   const { cluster, client } = await clusterOfOne();
   await expect.poll(() => cluster.node(1n).store.commandFormats.allowed).toBeGreaterThan(3);
   const ttlMs = 60_000;
@@ -79,7 +79,7 @@ test("leases are lost to their holders, whether the backup has them or not", asy
   expect(await client.keepLease(anew.id)).toMatchObject({ ttlMs });
 });
 
-test("a revision that the store has not reached yet is nobody's to go on from", async () => {
+test("a watch cannot resume from a revision that the store has not reached", async () => {
   const { client } = await clusterOfOne();
   const { revision } = await client.set("a", "");
   const next = client.watch({ prefix: "" }, { fromRevision: revision + 1n });

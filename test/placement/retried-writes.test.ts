@@ -1,5 +1,5 @@
-// A write whose answer is lost is sent again, through another node, and takes effect once: a real cluster, and a
-// proxy that swallows the answer of a write that has been applied.
+// A write whose response is lost is retried through another node and takes effect once. Uses a real cluster and a proxy that
+// drops the response to an applied write.
 
 import { connect, createServer, type Socket } from "node:net";
 import { expect, onTestFinished, test } from "vitest";
@@ -7,7 +7,7 @@ import { PlacementClient } from "../../src/placement/client/client.js";
 import { PlacementError } from "../../src/placement/client/error.js";
 import { freePorts, TestCluster } from "./cluster.js";
 
-/** Passes everything on, until it is told to keep the answers to itself. */
+/** Starts a proxy that forwards everything until it is told to drop responses. */
 async function answerSwallower(target: string) {
   const [port = 0] = await freePorts(1);
   const [host, targetPort] = target.split(":");
@@ -47,7 +47,7 @@ async function answerSwallower(target: string) {
   };
 }
 
-/** Writes "mine" to `k`, loses the answer, has somebody else write "theirs", and only then notices. */
+/** Writes "mine" to `k` and drops the response. Another client writes "theirs" before the first one notices. */
 async function loseAnswer(retryUnknown: boolean) {
   const cluster = await TestCluster.start(onTestFinished, 3);
   const [first = "", second = ""] = cluster.endpoints;
@@ -73,12 +73,12 @@ async function loseAnswer(retryUnknown: boolean) {
   return { outcome, before: theirs.revision - 1n };
 }
 
-test("it gets the first answer, and does not undo what somebody wrote in between", async () => {
+test("a retried write returns its first result and does not undo a later write", async () => {
   const { outcome, before } = await loseAnswer(true);
   expect(outcome).toMatchObject({ revision: before, refused: false });
 });
 
-test("without retryUnknown it is not sent again, and says that nobody knows", async () => {
+test("without retryUnknown, a write is not retried and reports an unknown outcome", async () => {
   const { outcome } = await loseAnswer(false);
   expect(outcome).toBeInstanceOf(PlacementError);
   expect(outcome).toMatchObject({ outcome: "unknown" });

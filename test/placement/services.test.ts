@@ -1,5 +1,4 @@
-// The services of a placement center as its clients see them: three real nodes, real LMDB, real HTTP/2. Writes and
-// membership changes sent to any node, reads from any node, and what bad input is told.
+// Tests the placement center's services through clients, with three real nodes, real LMDB and HTTP/2.
 
 import { Code, ConnectError, createClient } from "@connectrpc/connect";
 import { createConnectTransport } from "@connectrpc/connect-node";
@@ -52,7 +51,7 @@ async function failureOf(call: Promise<unknown>): Promise<PlacementError> {
 }
 
 describe("reads and writes", () => {
-  test("a write sent to any node is visible to a read on any other at once", async () => {
+  test("a write to any node is immediately visible on every other", async () => {
     const cluster = await TestCluster.start(onTestFinished, 3);
     const clients = cluster.endpoints.map((endpoint) => clientOf([endpoint]));
     let revision = 0n;
@@ -74,7 +73,7 @@ describe("reads and writes", () => {
     expect(await second?.delete("key")).toMatchObject({ deleted: false });
   });
 
-  test("a serializable read is served by a node that has lost the majority, a linearizable one and a write are not", async () => {
+  test("a node without quorum serves serializable reads, but not linearizable reads or writes", async () => {
     const cluster = await TestCluster.start(onTestFinished, 3);
     await clientOf(cluster.endpoints).set("key", "value");
     const survivor = await cluster.follower();
@@ -85,9 +84,9 @@ describe("reads and writes", () => {
     const kv = createClient(KvService, dialer().dial(cluster.address(survivor.node.id)));
     const stale = await kv.get({ key: "key", consistency: ReadConsistency.SERIALIZABLE });
     expect(Buffer.from(stale.value).toString()).toBe("value");
-    // Until the survivor knows that its leader is gone, an attempt may be on its way to nobody.
+    // Until the survivor notices that the leader is gone, it may forward a write to the dead node.
     await expect.poll(() => survivor.node.leaderId).toBeUndefined();
-    // As a header: on a busy machine, a client with a timer of its own might not wait for the node's words.
+    // The timeout is sent as a header only. On a busy machine, a client-side timer could fire before the node's error arrives.
     const headers = { "connect-timeout-ms": "500" };
     const baseUrl = `http://${cluster.address(survivor.node.id)}`;
     const patient = createClient(KvService, createConnectTransport({ baseUrl, httpVersion: "2" }));
@@ -96,11 +95,11 @@ describe("reads and writes", () => {
     expect(errorDetail(write)?.outcome).toBe(ErrorDetail_Outcome.NOT_APPLIED);
     expect(write.rawMessage).toMatch(/no leader accepted the call within \d+ ms/);
     const read = await errorOf(kv.get({ key: "key" }, { timeoutMs: 800 }));
-    // Where the node was late, the client has not waited for its words.
+    // If the node is late, the client's own deadline fires first.
     expect([Code.Unavailable, Code.DeadlineExceeded]).toContain(read.code);
   });
 
-  test("a call that was forwarded already is not sent on: the node says who leads", async () => {
+  test("an already forwarded call is rejected with a leader hint", async () => {
     const cluster = await TestCluster.start(onTestFinished, 3);
     const follower = await cluster.follower();
     const kv = createClient(KvService, dialer().dial(cluster.address(follower.node.id)));
@@ -115,7 +114,7 @@ describe("reads and writes", () => {
     });
   });
 
-  test("bad input is refused with what is wrong, on any node", async () => {
+  test("invalid keys and values are rejected with a specific message", async () => {
     const cluster = await TestCluster.start(onTestFinished, 1, {
       overrides: { limits: { maxValueBytes: 1_000 } },
     });
@@ -147,7 +146,7 @@ describe("reads and writes", () => {
 });
 
 describe("membership and leadership", () => {
-  test("a node is added as learner, promoted, given the leadership, and removed, asked of any node", async () => {
+  test("a node is added, promoted, made leader and removed through a follower", async () => {
     const cluster = await TestCluster.start(onTestFinished, 3, { spare: 1 });
     const follower = await cluster.follower();
     const client = clientOf([cluster.address(follower.node.id)]);
@@ -158,7 +157,7 @@ describe("membership and leadership", () => {
     expect(added.members).toContainEqual({ id: 4n, address: cluster.address(4n), learner: true });
     await expect.poll(() => cluster.node(4n).store.exists("before")).toBe(true);
     await expect.poll(() => client.promote(4n).then(({ members }) => members.length)).toBe(4);
-    // The node that is asked tells what it has applied itself, which may be a moment behind the leader.
+    // A node reports what it has applied itself, which may briefly lag the leader.
     const allVote = () => client.members().then(({ members }) => members.every(({ learner }) => !learner));
     await expect.poll(allVote).toBe(true);
 
@@ -174,7 +173,7 @@ describe("membership and leadership", () => {
     expect(await client.get("before")).toBeDefined();
   });
 
-  test("changes that make no sense are refused with a reason", async () => {
+  test("invalid membership changes are rejected with a reason", async () => {
     const cluster = await TestCluster.start(onTestFinished, 3);
     const client = clientOf(cluster.endpoints);
     const reasons = async (calls: readonly Promise<unknown>[]) =>
@@ -194,7 +193,7 @@ describe("membership and leadership", () => {
     }
   });
 
-  test("every node tells who leads and who belongs, without asking another", async () => {
+  test("every node reports the leader and the members locally", async () => {
     const cluster = await TestCluster.start(onTestFinished, 3);
     const leader = await cluster.leader();
     const connections = dialer();

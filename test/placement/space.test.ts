@@ -1,5 +1,5 @@
-// A placement center that runs out of space: its log is compacted in time, and where that is not enough writes are refused with
-// ResourceExhausted, everything else goes on, and writes are taken again by themselves. One real node, real LMDB, real HTTP/2.
+// Tests a placement center that runs out of space, with one real node, real LMDB and HTTP/2. The log is compacted in time. If
+// that is not enough, writes are rejected with ResourceExhausted until space is free, while other calls keep working.
 
 import { mkdtempSync, rmSync } from "node:fs";
 import { tmpdir } from "node:os";
@@ -16,12 +16,12 @@ import { formatAddress } from "../../src/services/address.js";
 import { freePorts } from "./cluster.js";
 
 const VALUE = "v".repeat(500_000);
-/** Less than a full node advises to wait, so that its refusal ends a call at once. */
+/** Shorter than the retry delay that a full node advises, so that its rejection ends a call at once. */
 const BEFORE_RETRY_MS = 4_900;
 const QUOTA_BYTES = 16 * 1024 * 1024;
 const DEADLINE_MS = 15_000;
 
-/** A node whose disk has as much room as `disk.free` says. */
+/** Starts a node whose free disk space is `disk.free`. */
 async function started(disk: { free: number }): Promise<EmbeddedNode<KvStateMachine>> {
   const dataDir = mkdtempSync(join(tmpdir(), "raft-node-space-"));
   const [port = 0] = await freePorts(1);
@@ -59,7 +59,7 @@ async function refusalOf(call: Promise<unknown>): Promise<PlacementError> {
   throw new Error(`the call was not refused: ${String(error)}`);
 }
 
-test("with a full disk writes are refused, and reads, deletes and administration go on", async () => {
+test("with a full disk, writes are rejected while reads and deletes still work", async () => {
   const disk = { free: 1024 ** 4 };
   const center = await started(disk);
   const client = clientOf(center);
@@ -91,7 +91,7 @@ test("with a full disk writes are refused, and reads, deletes and administration
   expect(await client.get("d")).toBeDefined();
 });
 
-test("a log of large values is compacted before it reaches its quota, so that nothing is refused", async () => {
+test("a log of large values is compacted before it reaches its quota", async () => {
   const center = await started({ free: 1024 ** 4 });
   const client = clientOf(center);
   const states: string[] = [];

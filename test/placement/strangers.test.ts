@@ -1,5 +1,5 @@
-// Nodes without a cluster, one that was removed and one that waits to be added: what they have is old, and they know of no new
-// state that would ever come. So they answer no read, at no level and in no protocol.
+// A removed node and a node that waits to be added have stale state and receive no updates. They therefore serve no reads, at any
+// consistency level or in any protocol.
 
 import { create } from "@bufbuild/protobuf";
 import { Code, createClient } from "@connectrpc/connect";
@@ -24,7 +24,7 @@ async function reasonOf(call: Promise<unknown>): Promise<string | undefined> {
   }
 }
 
-test("a node that was removed, or waits to be added, answers no read", async () => {
+test("a removed node and a node that waits to be added reject all reads", async () => {
   const cluster = await TestCluster.start(onTestFinished, 3, {
     spare: 1,
     overrides: { http: "127.0.0.1:0" },
@@ -38,7 +38,7 @@ test("a node that was removed, or waits to be added, answers no read", async () 
   onTestFinished(() => dialer.close());
   const kvOf = (id: bigint) => createClient(KvService, dialer.dial(cluster.address(id)));
 
-  // Begun while it was a member, with ten minutes to the next mark.
+  // This watch starts while the node is a member, and its next progress mark is ten minutes away.
   const watch = kvOf(removed).watch({ range, progressIntervalMs: 600_000 })[Symbol.asyncIterator]();
   expect((await watch.next()).value?.revision).toBe(1n);
   await onceAllAnswer(() => client.remove(removed));
@@ -57,13 +57,14 @@ test("a node that was removed, or waits to be added, answers no read", async () 
     ]);
     expect(reasons).toEqual(Array(reasons.length).fill("notMember"));
 
-    // Not even by way of the leader that it knew: whoever names this node alone should learn that it is the wrong one.
+    // The node does not redirect to its last known leader either. A client that lists only this node should learn that it is the
+    // wrong one.
     const misled = new PlacementClient({ endpoints: [cluster.address(id)] });
     onTestFinished(() => misled.close());
     const read = misled.get("k", { consistency: "serializable" });
     await expect(read).rejects.toMatchObject({ reason: "notMember", outcome: "notApplied" });
 
-    // etcd's clients go on at another node after this one, also with their watches.
+    // After this error, etcd's clients fail over to another node, including their watches.
     const stopped = { rawMessage: expect.stringContaining("use another node"), code: Code.Unavailable };
     const etcd = dialer.dial(cluster.address(id));
     const value = { key: Buffer.from("k") };

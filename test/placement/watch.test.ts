@@ -1,5 +1,5 @@
-// Watches of three real nodes over real HTTP/2: every change once and in order, with previous values and progress
-// marks, while nodes and leaders go and come back; what is too long ago is said to be.
+// Tests watches on three real nodes over HTTP/2: ordering, previous values, progress marks, restarts, leader changes and
+// compaction.
 
 import { createClient } from "@connectrpc/connect";
 import { expect, onTestFinished, test } from "vitest";
@@ -18,7 +18,7 @@ function clientOf(endpoints: readonly string[]): PlacementClient {
   return client;
 }
 
-/** Collects what a watch delivers, from the moment that it is in place until the test ends. */
+/** Collects a watch's updates from the moment it is established until the test ends. */
 async function watching(client: PlacementClient, keys: KeySelection, options: WatchClientOptions = {}) {
   const controller = new AbortController();
   const changes: WatchedChange[] = [];
@@ -50,7 +50,7 @@ function text(bytes: Uint8Array): string {
   return Buffer.from(bytes).toString();
 }
 
-test("every node tells the same changes in the same order, one revision of a transaction at a time", async () => {
+test("every node delivers the same changes in the same order", async () => {
   const cluster = await TestCluster.start(onTestFinished, 3);
   const writer = clientOf(cluster.endpoints);
   await writer.set("x/0", "before");
@@ -78,12 +78,12 @@ test("every node tells the same changes in the same order, one revision of a tra
     "-x/1@6 was two",
   ];
   for (const { changes } of watches) await expect.poll(() => changes.map(shown)).toEqual(expected);
-  // From an earlier revision the same events come again.
+  // A watch from an earlier revision replays the same events.
   const again = await watching(writer, { key: "x/1" }, { fromRevision: 1n });
   await expect.poll(() => again.changes.map(shown)).toEqual(["x/1=one@2 v1", "x/1=two@4 v2", "-x/1@6"]);
 });
 
-test("a watch of a key that nobody writes says how far it has come", async () => {
+test("a watch on an idle key reports progress", async () => {
   const cluster = await TestCluster.start(onTestFinished, 3);
   const client = clientOf(cluster.endpoints);
   const { changes, marks } = await watching(client, { key: "quiet" }, { progressIntervalMs: 100 });
@@ -93,12 +93,12 @@ test("a watch of a key that nobody writes says how far it has come", async () =>
   expect(changes).toEqual([]);
 });
 
-test("no change is lost or told twice while one node after another is stopped and started again", async () => {
+test("no change is lost or duplicated during a rolling restart", async () => {
   const cluster = await TestCluster.start(onTestFinished, 3);
   const writer = clientOf(cluster.endpoints);
   const watches = await Promise.all(
     cluster.endpoints.map((endpoint, at) =>
-      // Each begins at another node, and may go on at any.
+      // Each client lists a different node first, and may fail over to any.
       watching(clientOf([endpoint, ...cluster.endpoints.filter((_, other) => other !== at)]), {
         prefix: "n/",
       }),
@@ -128,7 +128,7 @@ test("no change is lost or told twice while one node after another is stopped an
   }
 });
 
-test("a rolling restart ends no watch that was up to date, however long nothing came for it", async () => {
+test("an idle, up-to-date watch survives a rolling restart", async () => {
   const cluster = await TestCluster.start(onTestFinished, 3);
   const writer = clientOf(cluster.endpoints);
   const areAllowed = () => cluster.nodes.every(({ store }) => store.commandFormats.allowed > 1);
@@ -149,7 +149,7 @@ test("a rolling restart ends no watch that was up to date, however long nothing 
   }
 });
 
-test("what no node keeps any more is compacted; what one of them keeps is had from there", async () => {
+test("a watch fails as compacted only if no node retains its revision", async () => {
   const cluster = await TestCluster.start(onTestFinished, 3, {
     perNode: (id) => ({ limits: { historyRevisions: id === 1n ? 1 : 10 } }),
   });
@@ -164,14 +164,14 @@ test("what no node keeps any more is compacted; what one of them keeps is had fr
   expect([failure.reason, failure.outcome]).toEqual(["compacted", "notApplied"]);
   expect(failure.message).toMatch(/revision 5 was compacted: this node keeps changes from \d+ on/);
 
-  // The first node that is asked keeps less than the others.
+  // The first node that is tried retains less history than the others.
   const client = new PlacementClient({ endpoints: cluster.endpoints, random: () => 0 });
   onTestFinished(() => client.close());
   const resumed = await watching(client, { prefix: "k" }, { fromRevision: 28n });
   await expect.poll(() => resumed.changes.map(shown)).toEqual(["k27=v@28 v1", "k28=v@29 v1", "k29=v@30 v1"]);
 });
 
-test("a watch that is too late is told so although nodes that it knows are gone", async () => {
+test("a watch fails as compacted even when some endpoints are unreachable", async () => {
   const cluster = await TestCluster.start(onTestFinished, 3, {
     overrides: { limits: { historyRevisions: 10 } },
   });
@@ -184,7 +184,7 @@ test("a watch that is too late is told so although nodes that it knows are gone"
   await expect(updates.next()).rejects.toMatchObject({ reason: "compacted", outcome: "notApplied" });
 });
 
-test("a client that does nothing but watch learns of members that it was not told of", async () => {
+test("a client that only watches discovers the other members", async () => {
   const cluster = await TestCluster.start(onTestFinished, 3);
   const [first = ""] = cluster.endpoints;
   const client = clientOf([first]);
@@ -192,7 +192,7 @@ test("a client that does nothing but watch learns of members that it was not tol
   await expect.poll(() => [...client.endpoints].sort()).toEqual([...cluster.endpoints].sort());
 });
 
-test("a node that has lost its group sends its watches elsewhere, and one that stops does so at once", async () => {
+test("a node ends its watches when it loses quorum, and at once when it stops", async () => {
   const cluster = await TestCluster.start(onTestFinished, 3);
   const survivor = (await cluster.follower()).node.id;
   const connections = new ConnectDialer();
@@ -224,7 +224,7 @@ test("a node that has lost its group sends its watches elsewhere, and one that s
   expect(await patient).toBe("shuttingDown");
 });
 
-test("a watch that cannot be right is refused with what is wrong", async () => {
+test("an invalid watch is rejected with a specific message", async () => {
   const cluster = await TestCluster.start(onTestFinished, 1);
   const client = clientOf(cluster.endpoints);
   const messages = await Promise.all(

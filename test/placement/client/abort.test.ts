@@ -1,10 +1,8 @@
-// Signals that are linked for a while.
-
 import { getEventListeners } from "node:events";
 import { expect, onTestFinished, test, vi } from "vitest";
 import { abortedWith } from "../../../src/placement/client/abort.js";
 
-test.each(["before", "after"])("a signal that fires %s it is linked passes its reason on", (when) => {
+test.each(["before", "after"])("a signal aborted %s linking propagates its reason", (when) => {
   const [quiet, firing] = [new AbortController(), new AbortController()];
   if (when === "before") firing.abort("why");
   const { signal } = abortedWith(quiet.signal, undefined, firing.signal);
@@ -13,7 +11,7 @@ test.each(["before", "after"])("a signal that fires %s it is linked passes its r
   expect(getEventListeners(quiet.signal, "abort")).toEqual([]);
 });
 
-test("one signal may end many calls without a warning of a leak", () => {
+test("one signal can be shared by many calls without a leak warning", () => {
   const warned = vi.spyOn(process, "emitWarning").mockImplementation(() => {});
   onTestFinished(() => warned.mockRestore());
   const { signal } = new AbortController();

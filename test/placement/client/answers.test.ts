@@ -1,4 +1,4 @@
-// What a node answers, and what the callers of the client get: every number under the name that belongs to it.
+// Checks that the client maps every field of a response to the right field of its result.
 
 import { create } from "@bufbuild/protobuf";
 import { createRouterTransport } from "@connectrpc/connect";
@@ -18,7 +18,7 @@ import { FaultyNetwork } from "./faulty-network.js";
 import { inOrder, scriptedClient } from "./scripted-nodes.js";
 
 const REVISION = 90n;
-/** As it is sent, and as callers have it. */
+/** An entry as it is sent. `SEEN` is the same entry as callers receive it. */
 const SENT = {
   key: "k",
   value: Buffer.from("v"),
@@ -29,7 +29,7 @@ const SENT = {
 };
 const SEEN = { text: "v", createRevision: 1n, modRevision: 2n, version: 3n, leaseId: 4n };
 const KEYED = { key: "k", ...SEEN };
-/** Without a lease, and without a value. */
+/** An entry without a lease or a value. */
 const BARE = { key: "bare", createRevision: 5n, modRevision: 6n, version: 7n };
 const MEMBERS = [
   { id: 1n, address: "h:1", learner: false },
@@ -172,18 +172,18 @@ const CALLS: Readonly<Record<string, readonly [ask: Ask, answer: unknown]>> = {
   ],
 };
 
-/** They make no call, or several that have tests of their own. */
+/** These members make no call, or make several and have their own tests. */
 const OTHERS = [
   ...["constructor", "endpoints", "namespace", "close", "entries", "lock", "campaign", "observe"],
   "downloadSnapshot",
 ];
 
-test("every call is among these", () => {
+test("every client method is listed", () => {
   const methods = Object.getOwnPropertyNames(PlacementClient.prototype);
   expect([...Object.keys(CALLS), ...OTHERS].sort()).toEqual(methods.sort());
 });
 
-test.each(Object.entries(CALLS))("%s", async (_, [ask, answer]) => {
+test.each(Object.entries(CALLS))("%s maps its response", async (_, [ask, answer]) => {
   const client = new PlacementClient({ endpoints: at, dialer: new FaultyNetwork(node()) });
   onTestFinished(() => client.close());
   const got = await ask(client);
@@ -191,7 +191,7 @@ test.each(Object.entries(CALLS))("%s", async (_, [ask, answer]) => {
   for (const view of viewsIn(got)) expect(JSON.parse(JSON.stringify(view))).toEqual(toJson(view));
 });
 
-/** Where a node has nothing to tell, and leaves every field out. */
+/** The expected results when a node leaves out every field. */
 const EMPTY: Readonly<Record<string, unknown>> = {
   set: { revision: 0n, refused: false, modRevision: 0n },
   delete: { deleted: false, revision: 0n, refused: false },
@@ -207,12 +207,12 @@ const EMPTY: Readonly<Record<string, unknown>> = {
   compact: { firstIndex: 0n, fileBytes: 0n, freeBytes: 0n, fileKept: false },
 };
 
-test.each(Object.entries(EMPTY))("%s, of an empty answer", async (name, answer) => {
+test.each(Object.entries(EMPTY))("%s maps an empty response", async (name, answer) => {
   const [ask] = CALLS[name] ?? expect.unreachable();
   expect(await ask(scriptedClient(() => ({})).client)).toEqual(answer);
 });
 
-test("a transaction in a namespace names every key without its prefix, and passes over results that it does not know", async () => {
+test("a namespaced transaction strips key prefixes and skips unknown results", async () => {
   const entries = [{ key: "n/k" }];
   const results = [
     ...[{ set: {} }, { delete: {} }, {}],
@@ -228,7 +228,7 @@ test("a transaction in a namespace names every key without its prefix, and passe
   ]);
 });
 
-/** What callers may log: the answer, and every change and entry that they take out of it. */
+/** Returns the objects that callers may log: the result, and every change and entry in it. */
 function viewsIn(answer: unknown): object[] {
   const isView = typeof answer === "object" && answer !== null;
   if (!isView || answer instanceof Uint8Array || answer instanceof Lease) return [];

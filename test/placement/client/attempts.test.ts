@@ -1,4 +1,4 @@
-// How long a client goes on with one call, how often it asks, and what it does not do twice.
+// Tests the client's deadlines and backoff, and which calls it must not retry.
 
 import { Code, ConnectError, createRouterTransport, type HandlerContext } from "@connectrpc/connect";
 import { afterEach, beforeEach, expect, onTestFinished, test, vi } from "vitest";
@@ -22,7 +22,7 @@ const AT = "a:1";
 
 function start(routes: Routes, options: Partial<PlacementClientOptions> = {}) {
   const network = new FaultyNetwork(createRouterTransport(routes));
-  /** Whom it calls, and when. */
+  /** The endpoint and time of each dial. */
   const dialled: { readonly endpoint: string; readonly atMs: number }[] = [];
   const dialer = {
     dial: (endpoint: string) => {
@@ -60,38 +60,35 @@ const forgetfulNode = (): Routes => (router) => {
   });
 };
 
-/** Each takes several calls for a write, or would. */
+/** Nodes on which one write takes, or would take, several calls. */
 const SLOW_NODES: Readonly<Record<string, () => Routes>> = {
   "never answers": () => (router) => router.service(KvService, { exists: silence, set: silence }),
   "has forgotten its client": forgetfulNode,
 };
 
-test.each(Object.entries(SLOW_NODES))(
-  "a write ends with its deadline, whatever it takes: at a node that %s",
-  async (_, routes) => {
-    for (const [usualMs, deadlineMs] of [
-      [5_000, 300],
-      [5_000, 1_200],
-      [1_500, undefined],
-    ] as const) {
-      const { client } = start(routes(), { deadlineMs: usualMs });
-      const begunMs = performance.now();
-      const written = client.set("k", "v", { deadlineMs });
-      await expect(inTime(written)).rejects.toMatchObject({ outcome: "unknown" });
-      const tookMs = performance.now() - begunMs - (deadlineMs ?? usualMs);
-      // As exact as time passes here.
-      expect(Math.abs(tookMs), `${deadlineMs} ms`).toBeLessThanOrEqual(60);
-    }
-  },
-);
+test.each(Object.entries(SLOW_NODES))("a write ends at its deadline on a node that %s", async (_, routes) => {
+  for (const [usualMs, deadlineMs] of [
+    [5_000, 300],
+    [5_000, 1_200],
+    [1_500, undefined],
+  ] as const) {
+    const { client } = start(routes(), { deadlineMs: usualMs });
+    const begunMs = performance.now();
+    const written = client.set("k", "v", { deadlineMs });
+    await expect(inTime(written)).rejects.toMatchObject({ outcome: "unknown" });
+    const tookMs = performance.now() - begunMs - (deadlineMs ?? usualMs);
+    // The tolerance is the resolution of the simulated time.
+    expect(Math.abs(tookMs), `${deadlineMs} ms`).toBeLessThanOrEqual(60);
+  }
+});
 
-test("a write that was refused is not sent again with so little time left that nobody could tell what became of it", async () => {
+test("a rejected write is not retried when too little time is left to learn the outcome", async () => {
   const { client } = start(forgetfulNode());
   const written = client.set("k", "v", { deadlineMs: 1_000 });
   await expect(inTime(written)).rejects.toMatchObject({ reason: "sessionExpired", outcome: "notApplied" });
 });
 
-test("a write whose client was forgotten ends with its deadline, also while the store's revision is learned anew", async () => {
+test("a write with an expired session ends at its deadline while refetching the revision", async () => {
   const { client } = start((router) =>
     router.service(KvService, {
       exists: () => ({ revision: 8n }),
@@ -109,11 +106,11 @@ test("a write whose client was forgotten ends with its deadline, also while the 
   expect(performance.now() - begunMs).toBeLessThan(900);
 });
 
-test.each([-1, Number.NaN])("no client is made with a deadline of %s ms", (deadlineMs) => {
+test.each([-1, Number.NaN])("the constructor rejects a deadline of %s ms", (deadlineMs) => {
   expect(() => start(() => {}, { deadlineMs })).toThrow(PlacementConfigInvalid);
 });
 
-test("while no node can be reached, each is asked once a round, and the rounds come less and less often", async () => {
+test("tries each unreachable node once per round, and backs off between rounds", async () => {
   const endpoints = ["a:1", "b:1", "c:1"];
   const { client, network, dialled } = start(() => {}, { endpoints, random: () => 0.5 });
   network.befall = () => "refused";
@@ -133,30 +130,27 @@ test("while no node can be reached, each is asked once a round, and the rounds c
 test.each([
   [0, 1_000],
   [0.8, 1_200],
-])(
-  "clients that were all told to wait a second come back at different times: by %d after %d ms",
-  async (random, ms) => {
-    const askedMs: number[] = [];
-    const get = () => {
-      askedMs.push(performance.now());
-      if (askedMs.length > 1) return {};
-      const { code, outcome } = ERROR_TABLE.inboxFull;
-      const value = { reason: "inboxFull", outcome, retryAfterMs: 1_000 };
-      throw new ConnectError("busy", code, undefined, [{ desc: ErrorDetailSchema, value }]);
-    };
-    const { client } = start((router) => router.service(KvService, { get }), { random: () => random });
-    await inTime(client.get("k"));
-    const [first = 0, second = 0] = askedMs;
-    expect(second - first).toBeGreaterThanOrEqual(ms);
-    expect(second - first).toBeLessThan(ms + 100);
-  },
-);
+])("adds jitter to a retry delay of one second: random %d waits %d ms", async (random, ms) => {
+  const askedMs: number[] = [];
+  const get = () => {
+    askedMs.push(performance.now());
+    if (askedMs.length > 1) return {};
+    const { code, outcome } = ERROR_TABLE.inboxFull;
+    const value = { reason: "inboxFull", outcome, retryAfterMs: 1_000 };
+    throw new ConnectError("busy", code, undefined, [{ desc: ErrorDetailSchema, value }]);
+  };
+  const { client } = start((router) => router.service(KvService, { get }), { random: () => random });
+  await inTime(client.get("k"));
+  const [first = 0, second = 0] = askedMs;
+  expect(second - first).toBeGreaterThanOrEqual(ms);
+  expect(second - first).toBeLessThan(ms + 100);
+});
 
 test.each([
   [0, "a:1"],
   [0.5, "b:1"],
   [0.99, "c:1"],
-])("clients begin at different nodes, with calls as with watches: by %d at %s", async (random, first) => {
+])("calls and watches start at a random node: random %d picks %s", async (random, first) => {
   const watch = async function* () {
     yield { revision: 1n };
   };
@@ -171,13 +165,13 @@ test.each([
   expect(new Set(dialled.map(({ endpoint }) => endpoint))).toEqual(new Set([first]));
 });
 
-/** Of answers that say no more than this: those after which nothing can have been done, and no other node does better. */
+/** Status codes that, without further detail, mean that nothing was applied and that no other node would do better. */
 const REFUSING: readonly string[] = [
   ...["InvalidArgument", "NotFound", "PermissionDenied", "Unauthenticated", "Unimplemented"],
   "ResourceExhausted",
 ];
 
-test("of an answer that is a mere code, it depends on that whether a write may be done, and a read is tried again", async () => {
+test("a bare status code determines a write's outcome and whether a read is retried", async () => {
   const codes = Object.values(Code).filter((code) => typeof code === "number");
   expect(codes.length).toBeGreaterThan(REFUSING.length);
   for (const code of codes) {
@@ -214,7 +208,7 @@ const CHANGES: Readonly<Record<string, (client: PlacementClient) => Promise<unkn
 };
 
 test.each(Object.entries(CHANGES))(
-  "%s is sent again when it was not sent, and not when its answer is lost: nothing would tell that it is the same",
+  "%s is retried if it was never sent, but not if its response is lost",
   async (method, change) => {
     const done = () => ({});
     const { client, network } = start((router) =>
@@ -248,7 +242,7 @@ test.each(Object.entries(CHANGES))(
   },
 );
 
-test("a node that is asked by its address needs a whole one", async () => {
+test("calls to a specific node reject an address without a port", async () => {
   const { client, dialled } = start(() => {});
   const calls: Readonly<Record<string, (endpoint: string) => Promise<unknown>>> = {
     metrics: (endpoint) => client.metrics(endpoint),

@@ -1,4 +1,4 @@
-// Where a client's calls go: which nodes it learns of and forgets, and that a call to one node is asked of no other.
+// Tests how the client routes calls: discovering and forgetting members, and keeping calls for a specific node on that node.
 
 import { createRouterTransport } from "@connectrpc/connect";
 import { afterEach, beforeEach, expect, onTestFinished, test, vi } from "vitest";
@@ -22,14 +22,14 @@ afterEach(() => {
 });
 
 const NO_LEADER = { leaderId: undefined, leaderAddress: undefined };
-/** Longer than a client waits before it asks for the members again. */
+/** Longer than the client's interval for refreshing the members. */
 const QUIET_MS = 61_000;
 
 async function* progressMarks() {
   for (;;) yield { revision: 1n };
 }
 
-/** Three nodes that answer everything, apart from what `befall` says of a node and a method. */
+/** Simulates three nodes that serve every call, unless `befall` injects a fault for a node and method. */
 function start(endpoints: readonly string[]) {
   const asked: string[] = [];
   const reads: object[] = [];
@@ -74,7 +74,10 @@ function start(endpoints: readonly string[]) {
   return { client, cluster, asked, reads };
 }
 
-/** Returns what tells a client, a minute later and by `use`, of these members. That returns the endpoints that it knows then. */
+/**
+ * Returns a function that sets the members, advances a minute and calls `use` so that the client learns them. That function
+ * returns the client's endpoints.
+ */
 function teacherOf(
   { client, cluster, asked }: ReturnType<typeof start>,
   use: () => Promise<unknown> = () => client.get("k"),
@@ -85,19 +88,19 @@ function teacherOf(
     const before = asked.length;
     await inTime(use());
     await turnsUntil(() => asked.slice(before).some((call) => call.endsWith("Members")));
-    // The answer is there a few turns after the question.
+    // The response arrives a few turns after the request.
     let turns = 0;
     await turnsUntil(() => turns++ === 20);
     return client.endpoints;
   };
 }
 
-test("a client knows the members as they are, beside the endpoints that it was given", async () => {
+test("a client tracks the current members in addition to its configured endpoints", async () => {
   const started = start(["a:1"]);
   const { cluster } = started;
   const learn = teacherOf(started);
   expect(await learn("a:1", "b:1")).toEqual(["a:1", "b:1"]);
-  // A node without an address is no place to go to.
+  // A member without an address is ignored.
   expect(await learn("b:1", "c:1", "")).toEqual(["a:1", "b:1", "c:1"]);
   expect(await learn("c:1")).toEqual(["a:1", "c:1"]);
   cluster.befall = (_, method) => (method === "Members" ? "refused" : undefined);
@@ -106,7 +109,7 @@ test("a client knows the members as they are, beside the endpoints that it was g
   expect(await learn("d:1")).toEqual(["a:1", "d:1"]);
 });
 
-test("one that only watches learns of new members, too, while its node stays", async () => {
+test("a client that only watches discovers new members without reconnecting", async () => {
   const started = start(["a:1"]);
   const updates = started.client.watch({ prefix: "" })[Symbol.asyncIterator]();
   const learn = teacherOf(started, () => updates.next());
@@ -116,7 +119,7 @@ test("one that only watches learns of new members, too, while its node stays", a
   await updates.return?.(undefined);
 });
 
-test("a node that lags behind makes a client forget no newer member; another cluster does", async () => {
+test("a stale member list removes no newer member, unless the cluster id changes", async () => {
   const started = start(["a:1"]);
   const { cluster } = started;
   const learn = teacherOf(started);
@@ -129,7 +132,10 @@ test("a node that lags behind makes a client forget no newer member; another clu
   expect(await learn("other:1")).toEqual(["a:1", "other:1"]);
 });
 
-/** How often a client calls, whether each call fails once, and how many questions for the members come of 24. */
+/**
+ * Each row has the endpoints, the call interval, whether each call fails once, and the minimum and maximum number of member
+ * requests in 24 calls.
+ */
 const QUESTIONS: readonly (readonly [
   endpoints: string[],
   everyMs: number,
@@ -143,7 +149,7 @@ const QUESTIONS: readonly (readonly [
 ];
 
 test.each(QUESTIONS)(
-  "of %j the members are asked for once a minute, and once a second while nodes fail: every %i ms, %s",
+  "limits member refreshes: endpoints %j, a call every %i ms, failures: %s",
   async (endpoints, everyMs, fails, least, most) => {
     const { client, cluster, asked } = start(endpoints);
     await inTime(client.get("k"));
@@ -164,7 +170,7 @@ test.each(QUESTIONS)(
   },
 );
 
-test("a node that does not say who the members are is asked once at a time, and not waited for for ever", async () => {
+test("only one member request is in flight at a time, and it times out", async () => {
   let asked = 0;
   const node = createRouterTransport(({ service }) => {
     service(KvService, { get: () => ({}) });
@@ -186,7 +192,7 @@ test("a node that does not say who the members are is asked once at a time, and 
   }
 });
 
-test("calls stay with the node that answered last, and leave it when it fails", async () => {
+test("calls stick to the last node that responded until it fails", async () => {
   const { client, cluster, asked } = start(["a:1", "b:1", "c:1"]);
   const askedWhileDown = async (...down: readonly string[]) => {
     cluster.befall = (endpoint) => (down.includes(endpoint) ? "refused" : undefined);
@@ -200,7 +206,7 @@ test("calls stay with the node that answered last, and leave it when it fails", 
   expect(await askedWhileDown()).toEqual(["a:1"]);
 });
 
-test("a call to one node is repeated there and nowhere else, whoever leads, and others go where they went before", async () => {
+test("a call to a specific node is retried only there, and does not redirect others", async () => {
   const { client, cluster, asked } = start(["a:1", "b:1", "c:1"]);
   const leader = { leaderId: 2n, leaderAddress: "b:1" };
   const calls: Readonly<Record<string, () => Promise<unknown>>> = {
@@ -226,7 +232,7 @@ test("a call to one node is repeated there and nowhere else, whoever leads, and 
   }
 });
 
-test("a write tells which answers its client has had, so that the store can forget them, and the newest revision that it knows", async () => {
+test("a write carries its sequence, the finished writes and the newest known revision", async () => {
   const told: unknown[] = [];
   const node = createRouterTransport((router) =>
     router.service(KvService, {
@@ -247,7 +253,7 @@ test("a write tells which answers its client has had, so that the store can forg
   await client.close();
 });
 
-test("a client is closed when its connections are, and begins no further attempt before that; a part leaves them open", async () => {
+test("a client rejects calls while closing, and a namespace leaves connections open", async () => {
   const network = new FaultyNetwork(createRouterTransport(() => {}));
   network.befall = () => "refused";
   const closed: unknown[] = [];
@@ -265,7 +271,7 @@ test("a client is closed when its connections are, and begins no further attempt
   expect(closed).toMatchObject([{ message: expect.stringContaining("the client was closed") }]);
 });
 
-/** A client of one node, which does with a write what it is told. */
+/** Creates a client for one node that handles writes with `set`. */
 function writerTo(set: () => Promise<{ revision: bigint }>) {
   const node = createRouterTransport((router) =>
     router.service(KvService, { set, exists: () => ({ revision: 1n }) }),
@@ -276,7 +282,7 @@ function writerTo(set: () => Promise<{ revision: bigint }>) {
 }
 
 test.each([1_000, Number.POSITIVE_INFINITY])(
-  "a write that is not to be sent twice is waited for as long as the deadline allows: %d ms",
+  "a write without retryUnknown waits for its whole deadline: %d ms",
   async (deadlineMs) => {
     const client = writerTo(async () => {
       await new Promise((resolve) => setTimeout(resolve, 900));
@@ -287,7 +293,7 @@ test.each([1_000, Number.POSITIVE_INFINITY])(
   },
 );
 
-test("it is not begun again shortly before the deadline, when it would end as nobody knows how", async () => {
+test("a write without retryUnknown is not retried shortly before its deadline", async () => {
   const sentMs: number[] = [];
   const client = writerTo(async () => {
     sentMs.push(performance.now());
@@ -306,13 +312,13 @@ const LEVELS: readonly (readonly [ReadOptions | undefined, ReadConsistency, numb
   [{ consistency: "leaderLease" }, LEADER_LEASE, 0],
   [{ consistency: "serializable" }, SERIALIZABLE, 0],
   [{ consistency: "serializable", maxStalenessMs: 500 }, SERIALIZABLE, 500],
-  // To the services, 0 would be any age.
+  // The services would treat 0 as unlimited staleness.
   [{ consistency: "serializable", maxStalenessMs: 0 }, LINEARIZABLE, 0],
   [{ consistency: "serializable", maxStalenessMs: -1 }, LINEARIZABLE, 0],
   [{ consistency: "serializable", maxStalenessMs: Number.NaN }, LINEARIZABLE, 0],
 ];
 
-test("every kind of read asks for the level that its caller wants", async () => {
+test("every kind of read sends the requested consistency level", async () => {
   const { client, reads } = start(["a:1"]);
   for (const [options, consistency, maxStalenessMs] of LEVELS) {
     reads.length = 0;

@@ -1,11 +1,11 @@
-// What a client shows of itself: values are checked when it is made, functions are asked each time.
+// Credentials given as values are validated when the client is created. Functions are called on each use.
 
 import { expect, test } from "vitest";
 import { TlsConfigInvalid } from "../../../src/embed/tls.js";
 import { PlacementClient } from "../../../src/placement/client/client.js";
 import { authorizationHeader, tlsForConnections } from "../../../src/placement/client/credentials.js";
 
-test("a token is shown as it is at each call, and none while there is none", () => {
+test("the authorization header uses the current token, or is omitted without one", () => {
   const tokens = ["one", undefined, "two"];
   const header = authorizationHeader(() => tokens.shift());
   expect([header(), header(), header()]).toEqual(["Bearer one", undefined, "Bearer two"]);
@@ -15,12 +15,12 @@ test("a token is shown as it is at each call, and none while there is none", () 
   ]);
 });
 
-test("options for TLS that are empty still mean TLS", () => {
+test("empty TLS options still enable TLS", () => {
   expect(tlsForConnections({})?.()).toEqual({});
   expect(tlsForConnections(undefined)).toBeUndefined();
 });
 
-test("certificates that are of no use are refused when the client is made; those of a function, when it connects", () => {
+test("invalid certificates throw in the constructor, or on connect if from a function", () => {
   const tls = { ca: "no certificate" };
   expect(() => new PlacementClient({ endpoints: "a:1", tls })).toThrow(TlsConfigInvalid);
   expect(tlsForConnections(() => tls)).toThrow(TlsConfigInvalid);

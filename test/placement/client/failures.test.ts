@@ -1,4 +1,4 @@
-// What a client makes of each way in which an attempt fails: where it goes next, when it gives up, and what it says then.
+// Tests how the client handles each kind of failed attempt: which node it tries next, when it gives up, and what it reports.
 
 import { Code, ConnectError } from "@connectrpc/connect";
 import { describe, expect, test, vi } from "vitest";
@@ -19,7 +19,7 @@ import {
 
 const endpoints = ["a:1", "b:1", "c:1"];
 
-/** `nowhere`: all nodes would say so. `elsewhere`: this one will always say so. `later`: it may pass. */
+/** `nowhere`: every node would return the error. `elsewhere`: this node always will. `later`: the error may be temporary. */
 const TRIED_AGAIN: Readonly<Record<ErrorReason, "nowhere" | "elsewhere" | "later">> = {
   invalidArgument: "nowhere",
   tooLarge: "nowhere",
@@ -56,17 +56,17 @@ const OUTCOMES = new Map([
 ]);
 
 describe.each(Object.keys(ERROR_TABLE).filter(isKnownReason))("%s", (reason) => {
-  test(`is tried again ${TRIED_AGAIN[reason]}`, async () => {
+  test(`a read is retried ${TRIED_AGAIN[reason]}`, async () => {
     const script = inOrder("Get", says(reason), says(reason), {});
     const { client, callsOf } = scriptedClient(script, { endpoints: "a:1,b:1" });
     await endOf(client.get("k"));
     expect(callsOf("Get").map(({ endpoint }) => endpoint)).toEqual(ASKED[TRIED_AGAIN[reason]]);
   });
 
-  // After this one a client begins anew: see forgotten-sessions.test.ts.
+  // The client starts a new session after this error; see forgotten-sessions.test.ts.
   if (reason === "sessionExpired") return;
 
-  test("is told of a write as the node has said it", async () => {
+  test("a write reports the node's reason and outcome", async () => {
     const cause = says(reason);
     const { client } = scriptedClient(inOrder("Set", cause), { deadlineMs: 10 });
     const error = await endOf(client.set("k", "v"));
@@ -76,7 +76,7 @@ describe.each(Object.keys(ERROR_TABLE).filter(isKnownReason))("%s", (reason) => 
   });
 });
 
-test("a reason that only newer nodes know ends the call, and a write that says nothing of its outcome may be applied", async () => {
+test("an unrecognized reason is not retried, and a missing outcome counts as unknown", async () => {
   const value = { reason: "tooHot", requestId: "17" };
   const cause = new ConnectError("too hot", Code.Unavailable, undefined, [
     { desc: ErrorDetailSchema, value },
@@ -87,17 +87,17 @@ test("a reason that only newer nodes know ends the call, and a write that says n
   expect(callsOf("Set")).toHaveLength(1);
 });
 
-describe("an error that is no node's own", () => {
+describe("transport errors", () => {
   const tooLarge = new TransportError("tooLarge", "the answer is too large");
 
   test.each([
-    ["no connection", REFUSED, false, "unreachable", true, true],
-    ["no connection in time", new DeadlineBeforeSending(5), false, "deadlineExceeded", true, true],
+    ["a refused connection", REFUSED, false, "unreachable", true, true],
+    ["a connect timeout", new DeadlineBeforeSending(5), false, "deadlineExceeded", true, true],
     ["a broken connection", LOST, true, "connectionLost", false, true],
-    ["no answer in time", new Error("late"), true, "deadlineExceeded", false, true],
-    ["an answer that is too large to be taken", tooLarge, true, "resourceexhausted", false, false],
-    ["a request that a proxy finds too large", new Error("no"), true, "resourceexhausted", true, false],
-  ])("is %s", (_, cause, wasSent, reason, notApplied, isRetryable) => {
+    ["a response timeout", new Error("late"), true, "deadlineExceeded", false, true],
+    ["an oversized response", tooLarge, true, "resourceexhausted", false, false],
+    ["a request that a proxy rejects as too large", new Error("no"), true, "resourceexhausted", true, false],
+  ])("classifies %s", (_, cause, wasSent, reason, notApplied, isRetryable) => {
     const codes = new Map([
       ["deadlineExceeded", Code.DeadlineExceeded],
       ["resourceexhausted", Code.ResourceExhausted],
@@ -105,18 +105,18 @@ describe("an error that is no node's own", () => {
     const error = new ConnectError("why", codes.get(reason) ?? Code.Unavailable, undefined, undefined, cause);
     const failure = (changes: boolean) => failureOf(error, "a:1", changes, () => !wasSent);
     const always = { reason, isRetryable, applied: false, isPermanentThere: false };
-    expect(failure(true), "of a write").toMatchObject({ ...always, notApplied });
-    expect(failure(false), "of a read").toMatchObject({ ...always, notApplied: true });
+    expect(failure(true), "write").toMatchObject({ ...always, notApplied });
+    expect(failure(false), "read").toMatchObject({ ...always, notApplied: true });
   });
 
-  test("names the node once", () => {
+  test("the message names the node once", () => {
     const told = (message: string) => failureOf(new ConnectError(message), "a:1", true, () => true).message;
     expect([told("it broke"), told("a:1 is down")]).toEqual(["a:1: it broke", "a:1 is down"]);
   });
 });
 
-describe("the way of a call", () => {
-  /** Whom a read asks, and when, if it gets these replies. */
+describe("retry order and backoff", () => {
+  /** Returns the node and time of each attempt of a read that gets these replies. */
   async function wayOf(...replies: readonly Reply[]): Promise<string[]> {
     const { client, callsOf } = scriptedClient(inOrder("Get", ...replies), { endpoints });
     await endOf(client.get("k"));
@@ -124,28 +124,28 @@ describe("the way of a call", () => {
   }
   const follows = (leaderAddress: string) => says("notLeader", { leaderAddress });
 
-  test("leads at once to the leader that is named, but not back to a node that was asked in this round", async () => {
+  test("follows a leader hint at once, unless that node was tried in this round", async () => {
     const way = await wayOf(follows("c:1"), follows("a:1"), {});
     expect(way).toEqual(["a:1 at 0", "c:1 at 0", "b:1 at 0"]);
   });
 
-  test("begins its next round at the leader that was named last", async () => {
+  test("starts the next round at the last hinted leader", async () => {
     const way = await wayOf(REFUSED, REFUSED, follows("b:1"), {});
     expect(way).toEqual(["a:1 at 0", "b:1 at 0", "c:1 at 0", "b:1 at 10"]);
   });
 
-  test("does not wait for a busy node while others are left, and then for as long as the last one advises", async () => {
+  test("honours retryAfterMs only after every node has been tried", async () => {
     const busy = says("inboxFull", { retryAfterMs: 700 });
     expect(await wayOf(busy, busy, busy, {})).toEqual(["a:1 at 0", "b:1 at 0", "c:1 at 0", "a:1 at 700"]);
   });
 
-  test("waits twice as long after each round, up to half a second, also where less is advised", async () => {
+  test("doubles the backoff each round up to 500 ms, even if a node advises less", async () => {
     const { client, callsOf } = scriptedClient(inOrder("Get", says("noLeader", { retryAfterMs: 1 })));
     await endOf(client.get("k", { deadlineMs: 1_000 }));
     expect(callsOf("Get").map(({ atMs }) => atMs)).toEqual([0, 10, 30, 70, 150, 310, 560, 810]);
   });
 
-  test("is another one for each client, so that those of a failed node do not all go to the same next", async () => {
+  test("randomizes the node order, to spread the clients of a failed node", async () => {
     const script = inOrder("Get", REFUSED, REFUSED, REFUSED, {});
     const { client, callsOf } = scriptedClient(script, { endpoints, random: () => 0.8 });
     await endOf(client.get("k"));
@@ -153,7 +153,7 @@ describe("the way of a call", () => {
     expect(way).toEqual(["c:1 at 0", "b:1 at 0", "a:1 at 0", "c:1 at 18"]);
   });
 
-  test("leads at once to members that were learned, too", async () => {
+  test("fails over to discovered members without backoff", async () => {
     const members = { membership: { members: [{ address: "new:1" }] } };
     const reads = inOrder("Get", REFUSED, {}, REFUSED, {});
     const { client, callsOf } = scriptedClient((call) => (call.method === "Members" ? members : reads(call)));
@@ -164,7 +164,7 @@ describe("the way of a call", () => {
     ]);
   });
 
-  test("goes on while one node of a round may get better, and ends with a round in which none can", async () => {
+  test("stops after a round in which every node fails permanently", async () => {
     const stranger = says("notMember");
     expect(await wayOf(REFUSED, stranger)).toEqual([
       ...["a:1 at 0", "b:1 at 0", "c:1 at 0"],
@@ -172,26 +172,26 @@ describe("the way of a call", () => {
     ]);
   });
 
-  test("leaves a silent node after half of the time that is left, but not within half a second", async () => {
+  test("times out an attempt after half the remaining time, but no sooner than 500 ms", async () => {
     expect(await wayOf("silence")).toEqual([
       ...["a:1 at 0", "b:1 at 2500", "c:1 at 3750"],
       ...["a:1 at 4385", "b:1 at 4885"],
     ]);
   });
 
-  test("has whole milliseconds for each attempt, and never 0, which would be no limit", async () => {
+  test("attempt timeouts are whole milliseconds and never 0, which means no limit", async () => {
     const { client, callsOf } = scriptedClient(inOrder("Get", {}));
     for (const deadlineMs of [0.2, 100.5, Number.POSITIVE_INFINITY]) await client.get("k", { deadlineMs });
     expect(callsOf("Get").map(({ timeoutMs }) => timeoutMs)).toEqual([1, 101, 2 ** 30]);
   });
 
-  test("of a write that may be repeated leaves a silent node, too, and goes on until its last moments", async () => {
+  test("a retryable write leaves a silent node and is retried until the deadline", async () => {
     const { client, callsOf } = scriptedClient(inOrder("Set", "silence"), { endpoints });
     await endOf(client.set("k", "v", { deadlineMs: 1_100 }));
     expect(callsOf("Set").map(({ atMs }) => atMs)).toEqual([0, 550, 1_050]);
   });
 
-  test("stays with the node that answers when a call to another one fails", async () => {
+  test("a failed call to a specific node does not change the preferred node", async () => {
     const script = inOrder("Metrics", says("invalidArgument"));
     let isDown = true;
     const { client, callsOf } = scriptedClient(
@@ -206,17 +206,29 @@ describe("the way of a call", () => {
   });
 });
 
-describe("when its time is over, a call tells", () => {
+describe("the error reported at the deadline", () => {
   test.each<[string, readonly Reply[], object]>([
     [
-      "the last thing that a node has said",
+      "reports the last error from a node",
       [says("inboxFull"), says("noLeader"), REFUSED],
       { reason: "noLeader" },
     ],
-    ["a broken connection before a silence", [LOST, "silence"], { reason: "connectionLost" }],
-    ["a certificate that is not trusted", [UNTRUSTED, REFUSED], { cause: UNTRUSTED }],
-    ["a long silence, and not the refusal before it", [REFUSED, "silence"], { reason: "deadlineExceeded" }],
-    ["a refusal after a silence", ["silence", REFUSED], { reason: "unreachable" }],
+    [
+      "reports a broken connection rather than a later timeout",
+      [LOST, "silence"],
+      { reason: "connectionLost" },
+    ],
+    [
+      "reports an untrusted certificate rather than a later refused connection",
+      [UNTRUSTED, REFUSED],
+      { cause: UNTRUSTED },
+    ],
+    [
+      "reports a long timeout rather than an earlier refused connection",
+      [REFUSED, "silence"],
+      { reason: "deadlineExceeded" },
+    ],
+    ["reports a refused connection that follows a timeout", ["silence", REFUSED], { reason: "unreachable" }],
   ])("%s", async (_, replies, told) => {
     const { client } = scriptedClient(inOrder("Get", ...replies), { endpoints, deadlineMs: 1_200 });
     const error = await endOf(client.get("k"));
@@ -224,17 +236,17 @@ describe("when its time is over, a call tells", () => {
   });
 });
 
-test("an attempt that had only the last moments of a call does not hide why those before it failed", async () => {
+test("a short final attempt does not hide the earlier errors", async () => {
   const { client } = scriptedClient(inOrder("Get", REFUSED, "silence"), { endpoints, deadlineMs: 499 });
   expect(await endOf(client.get("k"))).toMatchObject({ reason: "unreachable", endpoint: "a:1" });
 });
 
-describe("a caller that gives up", () => {
+describe("cancellation", () => {
   test.each([
     [REFUSED, { reason: "aborted", outcome: "notApplied" }],
     [LOST, { reason: "aborted", outcome: "unknown" }],
     [says("noLeader"), { reason: "noLeader", outcome: "notApplied" }],
-  ])("between two attempts ends the wait, and hears what became of the write: %s", async (reply, told) => {
+  ])("aborting between attempts ends the backoff and reports the outcome: %s", async (reply, told) => {
     const { client, callsOf, nowMs } = scriptedClient(inOrder("Set", reply));
     const leaving = new AbortController();
     setTimeout(() => leaving.abort(), 5);
@@ -248,42 +260,39 @@ describe("a caller that gives up", () => {
   test.each([
     [says("answerLost"), { outcome: "applied", message: "says answerLost" }],
     [REFUSED, { outcome: "notApplied", reason: "aborted" }],
-  ])(
-    "during an attempt goes to no other node, and hears what became of the write: %s",
-    async (reply, told) => {
-      const leaving = new AbortController();
-      const giveUp = () => {
-        leaving.abort();
-        return reply;
-      };
-      const { client, callsOf } = scriptedClient(({ method }) => (method === "Set" ? giveUp() : {}), {
-        endpoints,
-      });
-      expect(await endOf(client.set("k", "v", { signal: leaving.signal }))).toMatchObject(told);
-      expect(callsOf("Set")).toHaveLength(1);
-    },
-  );
+  ])("aborting during an attempt prevents retries and reports the outcome: %s", async (reply, told) => {
+    const leaving = new AbortController();
+    const giveUp = () => {
+      leaving.abort();
+      return reply;
+    };
+    const { client, callsOf } = scriptedClient(({ method }) => (method === "Set" ? giveUp() : {}), {
+      endpoints,
+    });
+    expect(await endOf(client.set("k", "v", { signal: leaving.signal }))).toMatchObject(told);
+    expect(callsOf("Set")).toHaveLength(1);
+  });
 });
 
-test("a write that may not be repeated ends with its last failure, and not with what a node said before", async () => {
+test("a non-retryable write reports its last failure, not an earlier node error", async () => {
   const { client } = scriptedClient(inOrder("Set", says("noLeader"), "silence"), { endpoints });
   const error = await endOf(client.set("k", "v", { retryUnknown: false }));
   expect(error).toMatchObject({ reason: "deadlineExceeded", outcome: "unknown", endpoint: "b:1" });
 });
 
-test("a write is called applied as soon as a node says so, whatever was unknown before", async () => {
+test("a write is reported as applied once a node says so, even after an unknown outcome", async () => {
   const { client } = scriptedClient(inOrder("Set", LOST, says("answerLost")));
   expect(await endOf(client.set("k", "v"))).toMatchObject({ reason: "answerLost", outcome: "applied" });
 });
 
-test("a write that has failed counts as finished in the next one, so that the store can forget it", async () => {
+test("the next write marks a failed write as finished, so the store can forget it", async () => {
   const { client, callsOf } = scriptedClient(inOrder("Set", says("tooLarge"), {}));
   await endOf(client.set("k", "v"));
   await client.set("k", "v");
   expect(callsOf("Set")[1]?.request).toMatchObject({ writeId: { sequence: "2", finishedBelow: "2" } });
 });
 
-test("a client asks for the members where it was answered after a failure, unless it was closed meanwhile", async () => {
+test("after a failover, a client refreshes the members from the new node unless closed", async () => {
   for (const isClosed of [false, true]) {
     const { client, callsOf } = scriptedClient(
       async ({ endpoint }) => {
@@ -303,14 +312,14 @@ describe.each(["watchMetrics", "downloadSnapshot"] as const)("%s", (name) => {
     [REFUSED, "unreachable"],
     [LOST, "connectionLost"],
     [says("nodeStopped"), "nodeStopped"],
-  ])("is tried nowhere else, and ends with what went wrong: %s", async (cause, reason) => {
+  ])("fails without trying another node: %s", async (cause, reason) => {
     const { client, sent } = scriptedClient(() => cause, { endpoints });
     const error = await endOf(client[name]("z:1").next());
     expect(error).toMatchObject({ reason, outcome: "notApplied", endpoint: "z:1", cause });
     expect([sent.length, vi.getTimerCount()]).toEqual([1, 0]);
   });
 
-  test("does not blame the node when the client was closed", async () => {
+  test("reports aborted, not a node failure, when the client is closed", async () => {
     const { client } = scriptedClient(() => client.close().then(() => LOST));
     const error = await endOf(client[name]("z:1").next());
     expect(error).toMatchObject({ reason: "aborted", message: "the client was closed" });

@@ -1,5 +1,5 @@
-// Every call of the client about keys, leases and locks, with each of its steps failing once, and with its caller leaving at each:
-// the same answers and the same store as if nothing had been, each write once, and nothing left over.
+// Injects a fault or a cancellation at each step of every key, lease and lock operation. A fault must not change the result or
+// the store, each write must be applied once, and nothing may leak.
 
 import { getEventListeners } from "node:events";
 import { createRouterTransport, type HandlerContext } from "@connectrpc/connect";
@@ -14,10 +14,10 @@ import { inTime, SIMULATED_TIMERS } from "../../support/simulated-time.js";
 import { NOTHING, soon, startMemoryNode, turnsUntil } from "../memory-node.js";
 import { type Fault, FaultyNetwork } from "./faulty-network.js";
 
-/** @param lease one that goes on when the operation has ended */
+/** @param lease A lease that outlives the operation. */
 type Operation = (client: PlacementClient, signal: AbortSignal, lease: Lease) => Promise<unknown>;
 
-/** Until then, who wants a lock stands behind the one who has it. */
+/** Enough turns for a waiter to queue behind the lock's holder. */
 const WAITING_TURNS = 60;
 
 async function firstOf<T>(items: AsyncIterable<T>, isWanted: (item: T) => boolean): Promise<T | undefined> {
@@ -123,7 +123,7 @@ const ITERATIONS: Readonly<Record<string, Iteration>> = {
   downloadSnapshot: (client, signal) => client.downloadSnapshot("node:1", { signal }),
 };
 
-/** Of each iteration it answers the first step, and then nothing. */
+/** Creates a node that responds to the first step of each iteration and then stays silent. */
 function silentNode() {
   async function* once<T>(answer: T, { signal }: HandlerContext) {
     yield answer;
@@ -146,7 +146,7 @@ function silentNode() {
   });
 }
 
-/** Those about nodes and users, and what makes no call. */
+/** Calls about nodes and users, and members that make no call. */
 const OTHERS = [
   ...["constructor", "endpoints", "namespace", "close", "login"],
   ...["members", "leader", "metrics", "watchMetrics", "initialize", "addLearner", "updateAddress"],
@@ -160,21 +160,21 @@ afterEach(() => {
   vi.useRealTimers();
 });
 
-/** So long, a question for the members may be under way, which a client asks after trouble. */
+/** How long the member refresh that follows a failure may be in flight. */
 const REFRESH_MS = 2_000;
-/** A lease that need not be renewed here. */
+/** A TTL so long that these tests need no renewal. */
 const LONG_MS = 86_400_000;
 
 async function start() {
   const node = await startMemoryNode(onTestFinished);
   const network = new FaultyNetwork(node.transport);
   const client = new PlacementClient({ endpoints: "node:1", dialer: network, random: () => 0 });
-  // With its first call, a client asks for the members, too.
+  // The client's first call also triggers a member refresh.
   const lease = await inTime(client.grantLease({ ttlMs: LONG_MS }));
   await vi.advanceTimersByTimeAsync(REFRESH_MS);
   const own = vi.getTimerCount();
   let runs = 0;
-  /** In a part of the store of its own, with two keys in it. */
+  /** Runs the operation in a fresh namespace that contains two keys. */
   const run = async (operation: Operation, signal: AbortSignal, befall: FaultyNetwork["befall"]) => {
     runs += 1;
     const part = client.namespace(`${runs}/`);
@@ -197,13 +197,13 @@ async function start() {
   return { run, client, network, lease };
 }
 
-test("every call is among these", () => {
+test("every client method is listed", () => {
   const methods = Object.getOwnPropertyNames(PlacementClient.prototype);
   expect([...Object.keys(OPERATIONS), ...OTHERS].sort()).toEqual(methods.sort());
 });
 
 test.each(Object.entries(OPERATIONS))(
-  "%s does the same whichever of its steps fails once",
+  "%s gives the same result when any one step fails once",
   async (_, operation) => {
     const { run } = await start();
     const { signal } = new AbortController();
@@ -228,7 +228,7 @@ test.each(Object.entries(OPERATIONS))(
 );
 
 test.each(Object.entries(OPERATIONS))(
-  "%s leaves nothing when its caller gives up at any step",
+  "%s leaves nothing behind when cancelled at any step",
   async (_, operation) => {
     const { run } = await start();
     for (const turns of [0, 3]) {
@@ -244,7 +244,7 @@ test.each(Object.entries(OPERATIONS))(
           return undefined;
         });
         isOver = step < last;
-        // Nobody has heard of a lease that was on its way: it ends in its time.
+        // A lease whose grant was in flight is unknown to the client, and is left to expire.
         expect(
           leases.filter(({ keys }) => keys > 0),
           `step ${last}`,
@@ -258,7 +258,7 @@ test.each(Object.entries(OPERATIONS))(
   },
 );
 
-test("no attempt begins when the deadline has passed, however late the wait before it ends", async () => {
+test("no attempt starts after the deadline, even if the backoff timer fires late", async () => {
   const { client, network } = await start();
   vi.useFakeTimers({ toFake: ["setTimeout", "clearTimeout"] });
   const now = vi.spyOn(performance, "now").mockReturnValue(0);
@@ -270,13 +270,13 @@ test("no attempt begins when the deadline has passed, however late the wait befo
   };
   const answer = client.get("a", { deadlineMs: 1_000 });
   await turnsUntil(() => vi.getTimerCount() > 0);
-  // The timer of the wait is late.
+  // The backoff timer fires late.
   now.mockReturnValue(1_000);
   await expect(inTime(answer)).rejects.toThrow("did not succeed within 1000 ms");
   expect(attempts).toBe(1);
 });
 
-test.each([0, -1, Number.NaN])("a deadline of %s ms is refused", async (deadlineMs) => {
+test.each([0, -1, Number.NaN])("a deadline of %s ms is rejected", async (deadlineMs) => {
   const { client, network } = await start();
   let attempts = 0;
   network.befall = () => {
@@ -289,7 +289,7 @@ test.each([0, -1, Number.NaN])("a deadline of %s ms is refused", async (deadline
   expect(attempts).toBe(0);
 });
 
-test("what is given up before it begins is not sent, and says so", async () => {
+test("a call with an already aborted signal is rejected without being sent", async () => {
   const { client, network } = await start();
   let attempts = 0;
   network.befall = () => {
@@ -304,7 +304,7 @@ test("what is given up before it begins is not sent, and says so", async () => {
 });
 
 test.each(Object.entries(ITERATIONS))(
-  "%s ends at once when it is left, whether or not its next step is awaited, and leaves no stream open",
+  "%s closes its stream at once on return or throw, even with next() pending",
   async (_, iterate) => {
     const network = new FaultyNetwork(silentNode());
     const client = new PlacementClient({ endpoints: "node:1", dialer: network });
@@ -329,7 +329,7 @@ test.each(Object.entries(ITERATIONS))(
 );
 
 test.each(["watch", "observe", "watchMetrics"])(
-  "%s ends with its signal, also at its beginning",
+  "%s ends when its signal aborts before the first result",
   async (name) => {
     const client = new PlacementClient({ endpoints: "node:1", dialer: new FaultyNetwork(silentNode()) });
     const ending = new AbortController();
@@ -339,7 +339,7 @@ test.each(["watch", "observe", "watchMetrics"])(
   },
 );
 
-test("a client that is closed waits for no other attempt", async () => {
+test("closing a client ends a call that is waiting to retry", async () => {
   const { client, network } = await start();
   const own = vi.getTimerCount();
   const refusal = new RaftNodeError("noSpace", "the disk is full");
@@ -354,11 +354,11 @@ test("a client that is closed waits for no other attempt", async () => {
     reason: "noSpace",
     outcome: "notApplied",
   });
-  // With the two of the lease.
+  // The lease's two timers are gone as well.
   expect(vi.getTimerCount()).toBe(own - 2);
 });
 
-test("nobody renews a lease that was granted while its client closed", async () => {
+test("a lease granted while its client closes is not renewed", async () => {
   const { client } = await start();
   const part = client.namespace("part/");
   for (const [closing, asking] of [
@@ -372,7 +372,7 @@ test("nobody renews a lease that was granted while its client closed", async () 
   }
 });
 
-test("a client that goes on holds none of the leases, locks and parts of itself that have ended", async () => {
+test("a client does not retain ended leases, locks and namespaces", async () => {
   const { client } = await start();
   const ended = new Map<string, WeakRef<object>>();
   const use = async () => {
@@ -392,13 +392,13 @@ test("a client that goes on holds none of the leases, locks and parts of itself 
   await client.close();
 });
 
-test("a lock or an election that cannot be had says why", async () => {
+test("a failed campaign reports the reason", async () => {
   const { client } = await start();
   const tooLarge = client.campaign("boss", "x".repeat(2 ** 21));
   await expect(inTime(tooLarge)).rejects.toMatchObject({ reason: "tooLarge", endpoint: "node:1" });
 });
 
-test("what was given up in an outage stands in nobody's way after it, although its lease lives on", async () => {
+test("locks given up during an outage are freed afterwards, although the lease lives on", async () => {
   const { client, network, lease } = await start();
   const held = await inTime(client.lock("job", { lease }));
   const leaving = new AbortController();
@@ -418,7 +418,7 @@ test("what was given up in an outage stands in nobody's way after it, although i
   expect([await queue(), lease.signal.aborted]).toEqual([0, false]);
 });
 
-test("nobody tries for ever to free a lock that may not be had, or whose lease has ended", async () => {
+test("releasing a lock is not retried after permissionDenied or after its lease ends", async () => {
   const { client, network, lease } = await start();
   const own = vi.getTimerCount();
   const refusal = new ServiceError("permissionDenied", "you may not");
@@ -434,11 +434,11 @@ test("nobody tries for ever to free a lock that may not be had, or whose lease h
   expect(vi.getTimerCount()).toBe(own + 1);
   lease.abandon();
   await pause(WAITING_TURNS);
-  // With the two of the lease.
+  // The lease's two timers are gone as well.
   expect(vi.getTimerCount()).toBe(own - 2);
 });
 
-test("nobody tries to free a lock whose client is closed, however long its lease lives", async () => {
+test("a closed client stops retrying a lock release, even if the lease lives on", async () => {
   const { client, network, lease } = await start();
   const own = vi.getTimerCount();
   const other = new PlacementClient({ endpoints: "node:1", dialer: network, random: () => 0 });

@@ -1,16 +1,17 @@
-// The way from a client to a node that is called in memory. A test says what befalls each call, and sees which are still open.
+// An in-memory network between a client and a node. Tests can inject a fault into each call and count the calls that are still
+// open.
 
 import { Code, ConnectError, type Transport } from "@connectrpc/connect";
 import type { ClientDialer } from "../../../src/placement/client/client.js";
 
 /**
- * - `refused`: it never reaches the node.
- * - `lost`: the node has done it, and its answer does not arrive. A stream breaks off behind its first message.
+ * With `refused`, the call never reaches the node. With `lost`, the node handles the call but the response does not arrive, and a
+ * stream breaks after its first message.
  */
 export type Fault = "refused" | "lost";
 
 export class FaultyNetwork implements ClientDialer {
-  /** Asked for every call, by the name of its method; may do something else, too. */
+  /** Called with the method name of every call. May have side effects. */
   befall: (method: string) => Fault | undefined = () => undefined;
   /** Calls and streams that have neither ended nor been cancelled. */
   open = 0;
@@ -62,7 +63,7 @@ export class FaultyNetwork implements ClientDialer {
     throw refusal;
   }
 
-  /** With a signal of its own, so that what listens to the given one is the client. */
+  /** Gives the call its own signal, so that any listener left on the given signal is the client's. */
   #enter(signal: AbortSignal | undefined) {
     const controller = new AbortController();
     this.open += 1;

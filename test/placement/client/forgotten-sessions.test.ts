@@ -1,4 +1,4 @@
-// A store forgets clients that were quiet for long. What that means for a write depends on whether it may have been applied before.
+// The store forgets the sessions of long-idle clients. The effect on a write depends on whether it may already have been applied.
 
 import { ConnectError, createClient, createRouterTransport } from "@connectrpc/connect";
 import { expect, onTestFinished, test, vi } from "vitest";
@@ -19,7 +19,7 @@ const OUTCOMES: readonly (readonly [Fault | undefined, readonly bigint[], unknow
 ];
 
 test.each(OUTCOMES)(
-  "a write whose first attempt was %s is sent under another number only if it cannot have been applied",
+  "a write gets a new sequence only if it cannot have been applied: first fault %s",
   async (fault, numbers, outcome) => {
     const sent: bigint[] = [];
     const { code, outcome: told } = ERROR_TABLE.sessionExpired;
@@ -39,7 +39,7 @@ test.each(OUTCOMES)(
     );
     const network = new FaultyNetwork(node);
     const client = new PlacementClient({ endpoints: "node:1", dialer: network, random: () => 0 });
-    // It learns the store's revision before it writes.
+    // The client learns the store's revision before it writes.
     await client.exists("a");
     let faults = fault === undefined ? [] : [fault];
     network.befall = () => {
@@ -64,13 +64,13 @@ const LOOKS: readonly (readonly [string, (request: ExistsRequest) => { revision:
 ];
 
 test.each(LOOKS)(
-  "%s takes the first write of a client, though the store has forgotten others",
+  "a client's first write succeeds despite expired sessions on %s",
   async (_, exists, attempts) => {
     let sent = 0;
     const node = createRouterTransport((router) =>
       router.service(KvService, {
         exists,
-        // What changes nothing and names no key is open to everybody, and the leader has it applied.
+        // An empty transaction needs no permission, and the leader applies it.
         txn: ({ compare, success, failure }) =>
           compare.length + success.length + failure.length === 0 ? { revision: 8n } : denied(),
         set: ({ writeId }) => {
@@ -94,7 +94,10 @@ function denied(): never {
 const FAULTS = [undefined, "refused", "lost"] as const;
 const NO_LEADER = { leaderId: undefined, leaderAddress: undefined };
 
-/** A leader that forgets what a write came to as soon as it is applied, as if the client had a thousand others under way. */
+/**
+ * Creates a leader that forgets a write's result as soon as it is applied, as if the client had a thousand other writes in
+ * flight.
+ */
 function forgetfulLeader() {
   const sessions = new KvSessions({ maxResults: 1 });
   let applied = 0;
@@ -117,7 +120,7 @@ function forgetfulLeader() {
   return { transport, applied: () => applied };
 }
 
-/** A node that passes every write on to the leader. */
+/** Creates a node that forwards every write to the leader. */
 function follower(dialer: FaultyNetwork) {
   const node = {
     id: 2n,
@@ -141,7 +144,7 @@ function follower(dialer: FaultyNetwork) {
   );
 }
 
-test("a forgotten write is applied once at most, and never called not applied when it was, whoever repeats it", async () => {
+test("a retried write with a forgotten result is applied once and never called notApplied", async () => {
   vi.useFakeTimers(SIMULATED_TIMERS);
   onTestFinished(() => void vi.useRealTimers());
   const toLeader = FAULTS.flatMap((first) => FAULTS.map((second) => [first, second] as const));

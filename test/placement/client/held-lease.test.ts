@@ -1,4 +1,4 @@
-// What the holder of a lease relies on, at nodes that answer late or never.
+// Tests the guarantees for a lease holder when nodes respond late or never.
 
 import { createRouterTransport } from "@connectrpc/connect";
 import { afterEach, beforeEach, expect, onTestFinished, test, vi } from "vitest";
@@ -21,7 +21,7 @@ const after = (ms: number) => new Promise<void>((resolve) => setTimeout(resolve,
 const never = (signal: AbortSignal) =>
   new Promise<void>((_, reject) => signal.addEventListener("abort", () => reject(signal.reason)));
 
-/** Of a node that grants a lease, and answers the renewals, as it is told. */
+/** Creates a client of a node that grants a lease after `grantingMs` and handles renewals with `keep`. */
 function clientOf(keep: (signal: AbortSignal) => Promise<void>, grantingMs = 0): PlacementClient {
   const node = createRouterTransport((router) =>
     router.service(KvService, {
@@ -41,7 +41,7 @@ function clientOf(keep: (signal: AbortSignal) => Promise<void>, grantingMs = 0):
   return client;
 }
 
-test("hears that its lease is lost before it can have expired, when nobody answers", async () => {
+test("a lease is reported lost before it can expire when no node responds", async () => {
   const client = clientOf(never);
   const askedMs = performance.now();
   const lease = await inTime(client.grantLease({ ttlMs: TTL_MS }));
@@ -53,39 +53,39 @@ test("hears that its lease is lost before it can have expired, when nobody answe
   expect(lease.remainingMs).toBe(0);
 });
 
-test("has most of the time before it, also when granting took long", async () => {
+test("a lease has most of its TTL left even after a slow grant", async () => {
   const client = clientOf(async () => {}, TTL_MS * 0.8);
   const lease = await inTime(client.grantLease({ ttlMs: TTL_MS }));
   expect(lease.remainingMs).toBeGreaterThan(TTL_MS / 2);
 });
 
-test("counts from when it asked, and not from when it was answered", async () => {
+test("a lease's remaining time counts from the request, not the response", async () => {
   const client = clientOf(() => after(TTL_MS / 2));
   const lease = await inTime(client.keepLease(1n));
   expect(lease.remainingMs).toBeLessThan(TTL_MS / 2);
   lease.abandon();
 });
 
-/** Of a node that takes so long to grant lease 1, and does the rest as it is told. */
+/** Creates a client of a node that grants lease 1 after `grantingMs` and handles other calls with `otherwise`. */
 function grantedAfter(grantingMs: number, otherwise: Script) {
   const grant = () => after(grantingMs).then(() => ({ leaseId: "1" }));
   return scriptedClient((call) => (call.method === "GrantLease" ? grant() : otherwise(call)));
 }
 
-test("is not handed a lease that has ended while it was long in coming", async () => {
+test("grantLease rejects when the lease expired during a slow grant", async () => {
   const { client } = grantedAfter(TTL_MS / 4, inOrder("KeepLease", says("leaseNotFound")));
   expect(await endOf(client.grantLease({ ttlMs: TTL_MS }))).toMatchObject({ reason: "leaseNotFound" });
   expect(vi.getTimerCount()).toBe(0);
 });
 
-test("hears that there is a lease which nobody renews, when its client was closed while that was long in coming", async () => {
+test("closing the client during a slow grant reports the lease as applied", async () => {
   const { client } = grantedAfter(TTL_MS / 2, inOrder("KeepLease", REFUSED));
   const granting = client.grantLease({ ttlMs: TTL_MS });
   await client.close();
   expect(await endOf(granting)).toMatchObject({ reason: "aborted", outcome: "applied", endpoint: "a:1" });
 });
 
-test("gets a lease at the deadline of its client, when granting took all of that and nobody renews it", async () => {
+test("a slowly granted lease is returned at the deadline if its renewal hangs", async () => {
   for (const grantingMs of [4_000, 5_000]) {
     const { client, nowMs } = grantedAfter(grantingMs, inOrder("KeepLease", "silence"));
     expect(await endOf(client.grantLease({ ttlMs: 10_000 }))).toMatchObject({ id: 1n });
@@ -93,7 +93,7 @@ test("gets a lease at the deadline of its client, when granting took all of that
   }
 });
 
-test("renews a lease at another node in time when one is silent, however long its client waits otherwise", async () => {
+test("a renewal fails over from a silent node in time, despite a long client deadline", async () => {
   const replies = inOrder("KeepLease", { ttlMs: TTL_MS }, "silence", { ttlMs: TTL_MS });
   const { client, callsOf } = scriptedClient(replies, { endpoints: "a:1,b:1", deadlineMs: 60_000 });
   const lease = await client.keepLease(1n);
@@ -105,21 +105,21 @@ test("renews a lease at another node in time when one is silent, however long it
   expect(lease.signal.aborted).toBe(false);
 });
 
-test("counts from the attempt that was answered, and not from those before", async () => {
+test("a lease's remaining time counts from the attempt that succeeded", async () => {
   const { client } = scriptedClient(inOrder("KeepLease", "silence", { ttlMs: TTL_MS }), {
     endpoints: "a:1,b:1",
   });
   expect(await endOf(client.keepLease(1n))).toMatchObject({ remainingMs: 1_800, marginMs: 200 });
 });
 
-test("has no time left of a lease that it has given up", async () => {
+test("an abandoned lease has no time left", async () => {
   const { client } = scriptedClient(inOrder("KeepLease", { ttlMs: TTL_MS }));
   const lease = await client.keepLease(1n);
   lease.abandon();
   expect(lease.remainingMs).toBe(0);
 });
 
-test("revokes a lease that it disposes of, waits for that, and does not mind if it fails", async () => {
+test("disposing of a lease awaits its revocation and ignores a failure", async () => {
   const refuse = () => after(100).then(() => says("permissionDenied"));
   const { client, callsOf, nowMs } = grantedAfter(0, ({ method }) =>
     method === "RevokeLease" ? refuse() : {},
@@ -134,7 +134,7 @@ test("revokes a lease that it disposes of, waits for that, and does not mind if 
   expect(nowMs()).toBe(100);
 });
 
-test("renews no lease of a client that it has disposed of, and revokes none", async () => {
+test("disposing of a client stops renewing its leases without revoking them", async () => {
   const { client, sent } = scriptedClient(inOrder("KeepLease", { ttlMs: TTL_MS }));
   const lease = await client.keepLease(1n);
   await client[Symbol.asyncDispose]();
@@ -142,7 +142,7 @@ test("renews no lease of a client that it has disposed of, and revokes none", as
   expect({ calls: sent.length, timers: vi.getTimerCount() }).toEqual({ calls: 1, timers: 0 });
 });
 
-test("has a lease ended by every client around the one that took it", async () => {
+test("closing any enclosing client or namespace ends a lease", async () => {
   for (const closed of [0, 1, 2]) {
     const { client } = scriptedClient(inOrder("KeepLease", { ttlMs: TTL_MS }));
     const part = client.namespace("a/");
@@ -153,7 +153,7 @@ test("has a lease ended by every client around the one that took it", async () =
   }
 });
 
-test("is told that a lease of its choice exists, and renews none", async () => {
+test("grantLease rejects an id that already exists, and starts no renewal", async () => {
   const { client } = scriptedClient(inOrder("GrantLease", { refused: true, leaseId: "3" }));
   const error = await endOf(client.grantLease({ id: 3n, ttlMs: TTL_MS }));
   expect(error).toMatchObject({
@@ -164,7 +164,7 @@ test("is told that a lease of its choice exists, and renews none", async () => {
   expect(vi.getTimerCount()).toBe(0);
 });
 
-test("ends the renewal of a lease that was long in coming when it gives up", async () => {
+test("aborting grantLease cancels the renewal that follows a slow grant", async () => {
   const { client, nowMs } = grantedAfter(TTL_MS / 2, inOrder("KeepLease", "silence"));
   const leaving = new AbortController();
   setTimeout(() => leaving.abort(), 1_100);
@@ -176,14 +176,11 @@ test("ends the renewal of a lease that was long in coming when it gives up", asy
 test.each([
   [0, 600],
   [0.5, 700],
-])(
-  "renews a lease that came in time no sooner than it is due, which differs by chance: by %d at %d ms",
-  async (random, atMs) => {
-    const { client, callsOf } = scriptedClient(inOrder("KeepLease", { ttlMs: 2_400 }), {
-      random: () => random,
-    });
-    await client.grantLease({ ttlMs: 2_400 });
-    await vi.advanceTimersByTimeAsync(800);
-    expect(callsOf("KeepLease")).toMatchObject([{ atMs: expect.closeTo(atMs, -1) }]);
-  },
-);
+])("the first renewal is scheduled with jitter: random %d renews at %d ms", async (random, atMs) => {
+  const { client, callsOf } = scriptedClient(inOrder("KeepLease", { ttlMs: 2_400 }), {
+    random: () => random,
+  });
+  await client.grantLease({ ttlMs: 2_400 });
+  await vi.advanceTimersByTimeAsync(800);
+  expect(callsOf("KeepLease")).toMatchObject([{ atMs: expect.closeTo(atMs, -1) }]);
+});

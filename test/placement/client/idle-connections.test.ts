@@ -1,4 +1,4 @@
-// A client's connections end when it has had no use for them from one look to the next, and only then.
+// A client closes its connections only if they were unused between two idle checks.
 
 import { createRouterTransport } from "@connectrpc/connect";
 import { afterEach, beforeEach, expect, test, vi } from "vitest";
@@ -20,7 +20,7 @@ afterEach(() => {
 
 const node = createRouterTransport((router) => router.service(KvService, { watch: async function* () {} }));
 
-/** Without sockets. A test says what it has counted. */
+/** A dialer without sockets, whose counters the test sets. */
 class CountingDialer extends ConnectDialer {
   calls = 0;
   inFlight = 0;
@@ -48,7 +48,7 @@ function start() {
     newest = new CountingDialer();
     return newest;
   });
-  /** Returns the dialer that has made it. */
+  /** Makes a call and returns the dialer that handled it. */
   const call = () => {
     connections.dial("a:1");
     newest.calls += 1;
@@ -68,7 +68,7 @@ async function isClosedAfter(looks: number, dialer: CountingDialer): Promise<boo
   return dialer.isClosed;
 }
 
-test("connections last while calls are made, end after a look without one, and so do the next ones", async () => {
+test("connections stay open while in use, and close after an idle interval", async () => {
   const { call } = start();
   for (const calls of [1, 1, 3]) {
     const dialer = call();
@@ -82,7 +82,7 @@ test("connections last while calls are made, end after a look without one, and s
   }
 });
 
-test("a call that is under way keeps them", async () => {
+test("a call in flight keeps the connections open", async () => {
   const dialer = start().call();
   dialer.inFlight = 1;
   expect(await isClosedAfter(3, dialer)).toBe(false);
@@ -90,7 +90,7 @@ test("a call that is under way keeps them", async () => {
   expect(await isClosedAfter(1, dialer)).toBe(true);
 });
 
-test("streams keep them until the last one has ended; one that was given up before it began does not", async () => {
+test("open streams keep the connections open, but an already aborted one does not", async () => {
   const { call, openStream } = start();
   const dialer = call();
   const streams = [new AbortController(), new AbortController()];
@@ -104,7 +104,7 @@ test("streams keep them until the last one has ended; one that was given up befo
 });
 
 test.each(["idle", "current"] as const)(
-  "closing waits for the %s connections, and leaves no timer",
+  "close waits for the %s connections and leaves no timer",
   async (slow) => {
     const { connections, call } = start();
     const idle = call();
@@ -127,7 +127,7 @@ test.each(["idle", "current"] as const)(
   },
 );
 
-test("the looks do not keep a process alive whose client was never closed", async () => {
+test("the idle check does not keep the process alive", async () => {
   vi.useRealTimers();
   const { connections, call } = start();
   const before = process.getActiveResourcesInfo();

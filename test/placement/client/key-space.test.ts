@@ -1,4 +1,4 @@
-// A namespace beside the plain rule: it has the keys that begin with its prefix, in the order of UTF-8, and no others.
+// Checks namespaces against a model: a namespace contains exactly the keys that start with its prefix, in UTF-8 order.
 
 import { create } from "@bufbuild/protobuf";
 import fc from "fast-check";
@@ -9,7 +9,7 @@ import type { KeySelection } from "../../../src/placement/client/kv.js";
 import { keySpan } from "../../../src/placement/kv/kv-key-range.js";
 import { propertyRuns } from "../../support/property.js";
 
-/** With those behind which the order of UTF-8 has a gap or an end. */
+/** Includes the characters after which UTF-8 order has a gap or ends. */
 const character = fc.constantFrom(
   "a",
   "b",
@@ -36,7 +36,7 @@ function isSelected(key: string, keys: KeySelection): boolean {
   return !isBefore(key, start) && (end === "" || isBefore(key, end));
 }
 
-test("a namespace selects what is selected of its own keys, and nothing outside", () => {
+test("a selection in a namespace matches only the namespace's own keys", () => {
   const compare = (prefix: string, keys: KeySelection, key: string, isInside: boolean) => {
     const space = new KeySpace(prefix);
     const stored = isInside ? prefix + key : key;
@@ -53,7 +53,7 @@ test.each([
   ["a\u{103ff}", "a\u{10400}"],
   ["a\u{10ffff}\u{10ffff}", "b"],
   ["\u{10ffff}", ""],
-])("an interval without an end ends where the namespace %j does: before %j", (prefix, end) => {
+])("an open-ended interval in namespace %j ends before %j", (prefix, end) => {
   const { range } = new KeySpace(prefix).range({ start: "s" });
   expect(range).toEqual({ case: "interval", value: { start: `${prefix}s`, end } });
 });
@@ -64,12 +64,12 @@ test.each([
   ['{ "strat": "a", "end": "b" }', "not by { strat, end }"],
   ['{ "start": "a", "end": null }', "end must be a string, got null"],
   ['{ "key": 1 }', "key must be a string, got 1"],
-])("%s selects no keys", (keys, problem) => {
+])("rejects the selection %s", (keys, problem) => {
   expect(() => new KeySpace("n/").range(JSON.parse(keys))).toThrow(problem);
 });
 
 test.each([{ key: "a" }, { prefix: "a" }, { start: "a", end: "b" }])(
-  "%j leaves no doubt, whatever else stands beside it",
+  "the selection %j ignores unrelated properties",
   (keys) => {
     const [space, more] = [new KeySpace("n/"), { ...keys, note: "" }];
     expect(space.range(more)).toEqual(space.range(keys));

@@ -1,5 +1,5 @@
-// The holder's side of a lease, with time by hand: it is renewed early enough, relied on no longer than every clock allows, and
-// leaves no timer behind.
+// Tests the holder's side of a lease with fake timers: it is renewed early enough, is trusted only as long as every clock allows,
+// and leaves no timer behind.
 
 import fc from "fast-check";
 import { afterEach, beforeEach, expect, test, vi } from "vitest";
@@ -8,7 +8,7 @@ import { Lease, readClocks } from "../../../src/placement/client/lease.js";
 import { propertyRuns } from "../../support/property.js";
 
 const TTL_MS = 10_000;
-/** A tenth is left for clocks that differ. */
+/** A tenth of the TTL is reserved for clock drift. */
 const RELIABLE_MS = 9_000;
 
 beforeEach(() => {
@@ -26,15 +26,15 @@ const answers = fc.array(
   { maxLength: 8 },
 );
 
-test("a lease is relied on for nine tenths of its time from the last request that was answered", async () => {
+test("a lease is trusted for 90% of its TTL from the last successful renewal request", async () => {
   const run = async (script: typeof answers extends fc.Arbitrary<infer T> ? T : never, random: number) => {
     const left = [...script];
     let endsMs = performance.now() + RELIABLE_MS;
-    // After a quarter to a third of its time, and after a failure again soon.
+    // A renewal is due after a quarter to a third of the TTL, and soon after a failure.
     const renewalMs = TTL_MS * (1 / 4 + random / 12);
     let dueMs = performance.now() + renewalMs;
     let revoked = 0;
-    /** Checked afterwards: a lease takes whatever `keep` throws for a failed renewal. */
+    /** Checked afterwards, because a lease treats anything that `keep` throws as a failed renewal. */
     const renewals: { id: bigint; deadlineMs: number; leftMs: number; sentMs: number; dueMs: number }[] = [];
     const keep = async (id: bigint, { deadlineMs }: { readonly deadlineMs: number }) => {
       const sent = readClocks();
@@ -72,7 +72,7 @@ test("a lease is relied on for nine tenths of its time from the last request tha
     expect(renewals).not.toEqual([]);
     for (const [at, { id, deadlineMs, leftMs, sentMs, dueMs }] of renewals.entries()) {
       expect([id, deadlineMs], `renewal ${at}`).toEqual([7n, expect.closeTo(leftMs)]);
-      // Each of its timers is rounded.
+      // Allows for the rounding of each timer.
       expect(Math.abs(sentMs - dueMs), `renewal ${at} is due at ${dueMs}`).toBeLessThan(20);
     }
     expect(Math.abs(lostMs - endsMs)).toBeLessThanOrEqual(1);
@@ -89,7 +89,7 @@ test("a lease is relied on for nine tenths of its time from the last request tha
 });
 
 test.each(["revoke", "abandon"] as const)(
-  "after %s nobody renews a lease, whatever was under way",
+  "a lease is not renewed after %s, even with a renewal in flight",
   async (end) => {
     for (const answer of ["kept", "failed"] as const) {
       let kept = 0;
@@ -119,7 +119,7 @@ test.each(["revoke", "abandon"] as const)(
   },
 );
 
-test("a lease whose revocation fails is not renewed either, and its holder knows before its keys may go", async () => {
+test("a lease is marked lost before it is revoked, and stays lost if that fails", async () => {
   const term = { id: 7n, ttlMs: TTL_MS, sent: readClocks() };
   let wasLost = false;
   const revoke = async () => {
@@ -131,16 +131,16 @@ test("a lease whose revocation fails is not renewed either, and its holder knows
   expect([wasLost, vi.getTimerCount()]).toEqual([true, 0]);
 });
 
-/** For the clock that shows the date, but for no timer. */
+/** The wall clock jumps by this much, while timers do not advance. */
 const SUSPENDED_MS = 60_000;
 
 test.each([
-  ["is lost soon when the cluster has ended it", "leaseNotFound", true],
-  ["is lost soon when nobody answers", "unreachable", true],
-  ["lives on when only the clock was set", undefined, false],
-])("after a machine was suspended, a lease %s", async (_, reason, isLost) => {
+  ["is soon lost if the cluster has ended it", "leaseNotFound", true],
+  ["is soon lost if no node responds", "unreachable", true],
+  ["survives if only the clock changed", undefined, false],
+])("after a system suspend, a lease %s", async (_, reason, isLost) => {
   const keep = async (id: bigint, { deadlineMs }: { readonly deadlineMs: number }) => {
-    // A client sends nothing without time for it.
+    // A real client sends nothing when no time is left.
     if (reason === undefined && deadlineMs > 0) return { id, ttlMs: TTL_MS, sent: readClocks() };
     throw new PlacementError("not kept", reason ?? "invalidArgument", "notApplied", undefined, undefined);
   };
@@ -156,7 +156,7 @@ test.each([
   expect(vi.getTimerCount()).toBe(0);
 });
 
-test("a clock that is set back gives a lease no more time", async () => {
+test("setting the clock back does not extend a lease", async () => {
   const term = { id: 7n, ttlMs: TTL_MS, sent: readClocks() };
   const lease = new Lease(term, { keep: async () => term, revoke: async () => {}, random: () => 0 });
   await vi.advanceTimersByTimeAsync(1_000);
@@ -165,12 +165,12 @@ test("a clock that is set back gives a lease no more time", async () => {
   lease.abandon();
 });
 
-test("a lease keeps its process alive while a renewal is under way, and says why it was lost", async () => {
+test("a lease keeps the process alive during a renewal, and reports why it was lost", async () => {
   const gone = new PlacementError("there is no such lease", "leaseNotFound", "notApplied", "a:1", undefined);
   vi.useRealTimers();
   const timers = () => process.getActiveResourcesInfo().filter((kind) => kind === "Timeout").length;
   const before = timers();
-  // It is due at once.
+  // The renewal is due immediately.
   const term = { id: 7n, ttlMs: TTL_MS, sent: { ...readClocks(), dateMs: Date.now() - TTL_MS / 2 } };
   const lease = new Lease(term, {
     keep: () => Promise.reject(gone),

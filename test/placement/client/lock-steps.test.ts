@@ -1,14 +1,14 @@
-// The steps of taking and freeing a lock, each at a node that is silent or refuses it.
+// Tests each step of acquiring and releasing a lock against a node that is silent or rejects the step.
 
 import { getEventListeners } from "node:events";
 import { describe, expect, test, vi } from "vitest";
 import { endOf, inOrder, type Script, says, scriptedClient } from "./scripted-nodes.js";
 
 const NEXT_PAGE = { nextPageToken: "AQ==" };
-/** Who was there first. */
+/** The contender that is first in the queue. */
 const HOLDER = { key: "job/holder", createRevision: "1", leaseId: "9" };
 
-/** A node at which the queue has the last key that was set, and does as `script` says where that says something. */
+/** Creates a client of a node whose queue contains the last key that was set. Non-empty replies from `script` take precedence. */
 function start(script: Script = () => ({})) {
   let key = "";
   return scriptedClient(async (call) => {
@@ -21,7 +21,7 @@ function start(script: Script = () => ({})) {
 }
 
 test.each(["GrantLease", "Set", "Range"])(
-  "who gives up does not wait for the answer to %s",
+  "an aborted lock call does not wait for the response to %s",
   async (method) => {
     const { client, nowMs } = start(inOrder(method, "silence"));
     const leaving = new AbortController();
@@ -30,7 +30,7 @@ test.each(["GrantLease", "Set", "Range"])(
   },
 );
 
-test("who waits for a lock reads no values of the others", async () => {
+test("a lock call reads the queue without values", async () => {
   const { client, callsOf } = start();
   await endOf(client.lock("job"));
   expect(callsOf("Range").map(({ request }) => request)).toEqual([
@@ -38,7 +38,7 @@ test("who waits for a lock reads no values of the others", async () => {
   ]);
 });
 
-test("a queue that is read again has nothing of the pages before", async () => {
+test("rereading the queue discards the pages read before", async () => {
   const { client, callsOf } = start(
     inOrder("Range", { entries: [HOLDER], ...NEXT_PAGE }, says("compacted"), {}),
   );
@@ -48,14 +48,14 @@ test("a queue that is read again has nothing of the pages before", async () => {
 });
 
 test.each([
-  ["its first page is called compacted", [says("compacted")], "compacted"],
-  ["a later page is refused", [NEXT_PAGE, says("permissionDenied")], "permissionDenied"],
-])("a queue is not read again when %s", async (_, pages, reason) => {
+  ["its first page is compacted", [says("compacted")], "compacted"],
+  ["a later page is denied", [NEXT_PAGE, says("permissionDenied")], "permissionDenied"],
+])("the queue is not reread when %s", async (_, pages, reason) => {
   const { client } = start(inOrder("Range", ...pages, {}));
   expect(await endOf(client.lock("job"))).toMatchObject({ reason });
 });
 
-describe.each(["lock", "campaign"] as const)("a %s under a lease of the caller's", (way) => {
+describe.each(["lock", "campaign"] as const)("a %s with a caller-provided lease", (way) => {
   async function holding(script: Script) {
     const started = start(script);
     const lease = await start().client.grantLease({ ttlMs: 600_000 });
@@ -66,7 +66,7 @@ describe.each(["lock", "campaign"] as const)("a %s under a lease of the caller's
     return { ...started, lease, lock };
   }
 
-  test("is freed once a second until that succeeds", async () => {
+  test("retries a failed release once a second until it succeeds", async () => {
     const failure = says("unauthenticated");
     const { lock, lease, callsOf } = await holding(
       inOrder("Delete", failure, says("txnAnswerLost"), failure, {}),
@@ -79,7 +79,7 @@ describe.each(["lock", "campaign"] as const)("a %s under a lease of the caller's
   });
 
   test.each(["invalidArgument", "permissionDenied", "tooLarge"] as const)(
-    "is not freed again after %s",
+    "does not retry a release after %s",
     async (reason) => {
       const { lock, callsOf } = await holding(inOrder("Delete", says(reason)));
       await expect(lock.release()).rejects.toMatchObject({ reason });
@@ -88,7 +88,7 @@ describe.each(["lock", "campaign"] as const)("a %s under a lease of the caller's
     },
   );
 
-  test("is not freed again by a client that was closed", async () => {
+  test("does not retry a release after the client is closed", async () => {
     const { client, lock, callsOf } = await holding(inOrder("Delete", says("unauthenticated")));
     await expect(lock.release()).rejects.toThrow();
     await client.close();

@@ -1,4 +1,4 @@
-// Locks and elections where the queue is long, changes under those who wait, or nobody remembers any more what became of it.
+// Tests locks and elections when the queue is long, changes while clients wait, or has its history compacted.
 
 import { afterEach, beforeEach, expect, onTestFinished, test, vi } from "vitest";
 import { PlacementClient } from "../../../src/placement/client/client.js";
@@ -20,7 +20,7 @@ async function start() {
   const network = new FaultyNetwork(transport);
   const client = new PlacementClient({ endpoints: "node:1", dialer: network, random: () => 0 });
   onTestFinished(() => client.close());
-  /** The next watch that is asked for hears that. Resolves when there is another one. */
+  /** Fails the next watch with `compacted`. The returned function resolves once another watch has started. */
   const forgetOnce = () => {
     let watches = 0;
     network.befall = (method) => {
@@ -33,7 +33,7 @@ async function start() {
   return { client, network, forgetOnce };
 }
 
-/** Before those of all contenders, and more than one page of a range holds. */
+/** Writes more than one page of keys that sort before all contenders' keys. */
 async function fillFirstPage(client: PlacementClient): Promise<void> {
   for (let part = 0; part < 10; part += 1) {
     const keys = Array.from({ length: 128 }, (_, at) => `job/!${part * 128 + at}`);
@@ -41,7 +41,7 @@ async function fillFirstPage(client: PlacementClient): Promise<void> {
   }
 }
 
-test("a lock without a name is nobody's, and takes no lease", async () => {
+test("a lock without a name is rejected before a lease is granted", async () => {
   const { client } = await start();
   const { name }: { readonly name: string } = JSON.parse("{}");
   const refusal = { reason: "invalidArgument", message: "name must be a string, got undefined" };
@@ -50,7 +50,7 @@ test("a lock without a name is nobody's, and takes no lease", async () => {
   expect(await inTime(client.leases())).toEqual([]);
 });
 
-test("a lock has one holder, however many other keys stand before its own", async () => {
+test("a lock has one holder even when its key is beyond the first page", async () => {
   const { client } = await start();
   await fillFirstPage(client);
   const held = await inTime(client.lock("job"));
@@ -65,7 +65,7 @@ test("a lock has one holder, however many other keys stand before its own", asyn
   expect((await inTime(next)).revision).toBeGreaterThan(held.revision);
 });
 
-test("who waits for a lock gets it, also when the past is forgotten meanwhile", async () => {
+test("a waiter gets the lock although its watch is compacted", async () => {
   const { client, forgetOnce } = await start();
   const held = await inTime(client.lock("job"));
   const forgotten = forgetOnce();
@@ -77,7 +77,7 @@ test("who waits for a lock gets it, also when the past is forgotten meanwhile", 
   expect((await inTime(next)).revision).toBeGreaterThan(held.revision);
 });
 
-test("a queue whose revision is forgotten between two of its pages is read again", async () => {
+test("the queue is reread when its revision is compacted between two pages", async () => {
   const { client, network } = await start();
   await fillFirstPage(client);
   let pages = 0;
@@ -90,7 +90,7 @@ test("a queue whose revision is forgotten between two of its pages is read again
   expect([outcome, pages]).toEqual(["held", 4]);
 });
 
-test("who observes an election hears of each leader once, also when the past is forgotten meanwhile", async () => {
+test("an observer sees each leader once although its watch is compacted", async () => {
   const { client, forgetOnce } = await start();
   const first = await inTime(client.campaign("boss", "first"));
   const forgotten = forgetOnce();
@@ -106,7 +106,7 @@ test("who observes an election hears of each leader once, also when the past is 
   await leaders.return(undefined);
 });
 
-test("who observes an election hears of each value of the leader, and of no other candidate's", async () => {
+test("an observer sees every value of the leader, and none of other candidates", async () => {
   const { client, forgetOnce } = await start();
   const leader = await inTime(client.campaign("boss", "one"));
   const { id: leaseId } = await inTime(client.grantLease({ ttlMs: 10_000 }));
@@ -115,7 +115,7 @@ test("who observes an election hears of each value of the leader, and of no othe
   const leaders = client.observe("boss");
   const next = async () => (await soon(leaders.next()))?.value?.text;
   expect(await next()).toBe("one");
-  // The first watch finds the past forgotten: this value is read, the later ones are watched.
+  // The first watch fails as compacted, so the first value is read and the later ones are watched.
   forgetOnce();
   for (const value of ["two", "three", "four"]) {
     await sayWaiting(`after ${value}`);
@@ -127,7 +127,7 @@ test("who observes an election hears of each value of the leader, and of no othe
   await leaders.return(undefined);
 });
 
-test("whose place in an election is written over without a lease is no candidate any more", async () => {
+test("a candidate whose key is overwritten without a lease leaves the election", async () => {
   const { client } = await start();
   const leader = await inTime(client.campaign("boss", "one"));
   const { id: leaseId } = await inTime(client.grantLease({ ttlMs: 10_000 }));
@@ -139,12 +139,12 @@ test("whose place in an election is written over without a lease is no candidate
   await leaders.return(undefined);
 });
 
-test("a lock goes to its waiters in the order in which they came, whatever their keys are", async () => {
+test("waiters get a lock in arrival order, not in key order", async () => {
   const { client } = await start();
   const holders: bigint[] = [];
   const first = await inTime(client.lock("job"));
   const turns: Promise<void>[] = [];
-  // A key begins with the id of its lease.
+  // A key starts with its lease id.
   for (const id of [9n, 5n, 7n]) {
     const lease = await inTime(client.grantLease({ id, ttlMs: 600_000 }));
     const isWaiting = new Promise((onWaiting) => {
@@ -161,7 +161,7 @@ test("a lock goes to its waiters in the order in which they came, whatever their
   expect(holders).toEqual([9n, 5n, 7n]);
 });
 
-test("who gives up waiting has left the queue when it is told so, and need not wait for that", async () => {
+test("an aborted waiter has left the queue by the time its call rejects", async () => {
   const { client } = await start();
   const held = await inTime(client.lock("job"));
   const waiting = new AbortController();
@@ -170,7 +170,7 @@ test("who gives up waiting has left the queue when it is told so, and need not w
   expect(await soon(leasesThen)).toMatchObject([{ id: held.lease.id }]);
 });
 
-test("who gives up before it has a lease hears its own reason, too", async () => {
+test("a lock call aborted before it has a lease rejects with the abort reason", async () => {
   const { client, network } = await start();
   const waiting = new AbortController();
   network.befall = (method) => {
@@ -180,7 +180,7 @@ test("who gives up before it has a lease hears its own reason, too", async () =>
   await expect(inTime(client.lock("job", { signal: waiting.signal }))).rejects.toBe("enough");
 });
 
-/** Resolves when it stands in the queue behind another one. */
+/** Requests the lock and resolves once the request is waiting behind another. */
 async function queueUp(client: PlacementClient, options: LockOptions = {}) {
   const waitedFor: string[] = [];
   const lock = client.lock("job", { ...options, onWaiting: (key) => waitedFor.push(key) });
@@ -192,7 +192,7 @@ async function queueUp(client: PlacementClient, options: LockOptions = {}) {
 const queueOf = async (client: PlacementClient) =>
   (await inTime(client.range({ prefix: "job/" }))).entries.map(({ key }) => key);
 
-test("a lock has a lease of ten seconds, or of the time that is asked for, and is not in the way of similar names", async () => {
+test("a lock's TTL defaults to ten seconds, and similar names do not conflict", async () => {
   const { client } = await start();
   const onWaiting = () => expect.unreachable("the lock is free");
   await inTime(client.lock("jobs", { onWaiting }));
@@ -202,7 +202,7 @@ test("a lock has a lease of ten seconds, or of the time that is asked for, and i
   expect(leases.map(({ ttlMs }) => ttlMs).toSorted()).toEqual([10_000, 20_000, 30_000]);
 });
 
-test("calls that share a lease do not share the lock, and none of them ends the lease", async () => {
+test("calls that share a lease neither share the lock nor end the lease", async () => {
   const { client } = await start();
   const lease = await inTime(client.grantLease({ ttlMs: 600_000 }));
   const first = await inTime(client.lock("job", { lease }));
@@ -214,7 +214,7 @@ test("calls that share a lease do not share the lock, and none of them ends the 
   expect(signal.aborted).toBe(false);
 });
 
-test("who stands behind one that gives up waits on, for the holder", async () => {
+test("a waiter whose predecessor aborts goes on to wait for the holder", async () => {
   const { client } = await start();
   const held = await inTime(client.lock("job"));
   const leaving = new AbortController();
@@ -226,7 +226,7 @@ test("who stands behind one that gives up waits on, for the holder", async () =>
   expect(last.waitedFor).toEqual([between, held.key]);
 });
 
-test("a holder that writes its key again keeps the lock, and wakes nobody", async () => {
+test("a holder that rewrites its key keeps the lock and wakes no waiter", async () => {
   const { client, network } = await start();
   const held = await inTime(client.campaign("job", "one"));
   const next = await queueUp(client);
@@ -239,14 +239,14 @@ test("a holder that writes its key again keeps the lock, and wakes nobody", asyn
   expect(next.waitedFor).toEqual([held.key]);
 });
 
-test("a release between the look at the queue and the watch is not missed, by those who wait or observe", async () => {
+test("a release between reading the queue and watching it is not missed", async () => {
   const { client, network } = await start();
   const held = await inTime(client.lock("job", { ttlMs: 600_000 }));
   const leaders = client.observe("job");
   expect((await inTime(leaders.next())).value?.key).toBe(held.key);
   network.befall = (method) => (method === "Watch" ? "refused" : undefined);
   const next = await queueUp(client);
-  // It comes in one update with this change.
+  // The release arrives in the same update as this change.
   await inTime(client.set(held.key, "last words", { leaseId: held.lease.id }));
   await inTime(held.release());
   network.befall = () => undefined;
@@ -257,7 +257,7 @@ test("a release between the look at the queue and the watch is not missed, by th
   await leaders.return(undefined);
 });
 
-test("whose key was deleted while it waited does not get the lock", async () => {
+test("a waiter whose key is deleted does not get the lock", async () => {
   const { client } = await start();
   const held = await inTime(client.lock("job"));
   const next = await queueUp(client);
@@ -266,7 +266,7 @@ test("whose key was deleted while it waited does not get the lock", async () => 
   expect(await inTime(client.leases())).toMatchObject([{ id: held.lease.id }]);
 });
 
-test("whose lease is lost stops waiting, and leaves the queue", async () => {
+test("a waiter that loses its lease stops waiting and leaves the queue", async () => {
   const { client } = await start();
   const held = await inTime(client.lock("job"));
   const lease = await inTime(client.grantLease({ ttlMs: 600_000 }));
@@ -276,7 +276,7 @@ test("whose lease is lost stops waiting, and leaves the queue", async () => {
   expect(await queueOf(client)).toEqual([held.key]);
 });
 
-test.each(["Range", "Watch"])("who waits or observes hears of a %s that is not allowed", async (refused) => {
+test.each(["Range", "Watch"])("lock and observe reject when a %s is denied", async (refused) => {
   const reason = "permissionDenied";
   const { client, network } = await start();
   const held = await inTime(client.lock("job"));
@@ -284,7 +284,7 @@ test.each(["Range", "Watch"])("who waits or observes hears of a %s that is not a
   network.befall = (method) => {
     if (method !== refused) return undefined;
     refusals += 1;
-    // Who asks again must not do so for ever.
+    // Ends the test instead of looping if the client keeps retrying.
     throw says(refusals <= 2 ? reason : "invalidArgument");
   };
   const leaders = client.observe("job");
@@ -294,7 +294,7 @@ test.each(["Range", "Watch"])("who waits or observes hears of a %s that is not a
   expect(await queueOf(client)).toEqual([held.key]);
 });
 
-test("who has given up before takes no place, and a lock that cannot be released is disposed of without an error", async () => {
+test("an already aborted lock call sends nothing, and disposal ignores a failed release", async () => {
   const { client, network } = await start();
   const held = await inTime(client.lock("job"));
   const calls = vi.spyOn(network, "befall").mockImplementation(() => {
@@ -308,7 +308,7 @@ test("who has given up before takes no place, and a lock that cannot be released
   expect(held.signal.aborted).toBe(true);
 });
 
-test("who observes an election that nobody stands in hears so at once, and ends with its client", async () => {
+test("observing an empty election yields undefined at once, and ends with the client", async () => {
   const { client, network } = await start();
   const leaders = client.observe("boss");
   expect(await soon(leaders.next())).toEqual({ done: false, value: undefined });

@@ -1,4 +1,4 @@
-// What a client sends for each of its calls: all that the caller has said, and nothing else.
+// Checks that each client call sends everything that the caller specified, and nothing else.
 
 import type { JsonObject } from "@bufbuild/protobuf";
 import { describe, expect, test, vi } from "vitest";
@@ -14,14 +14,14 @@ const SENT_MEMBERS = [{ id: "2", address: "h:2", learner: true }];
 
 interface Call {
   readonly method: string;
-  /** A `read` may be repeated as it is, a `write` by its number, a `change` not at all. */
+  /** A `read` can be retried as is, a `write` under its write id, and a `change` not at all. */
   readonly kind: "read" | "write" | "change";
   readonly ask: (client: PlacementClient, options: RequestOptions) => Promise<unknown>;
-  /** In the namespace `n/`. */
+  /** The expected request in the namespace `n/`. */
   readonly request: JsonObject;
-  /** Every option of its own, and what they add to the request. */
+  /** All options specific to the call, and the fields that they add to the request. */
   readonly full?: readonly [object, JsonObject];
-  /** It is about one node. */
+  /** The endpoint, if the call targets one node. */
   readonly at?: string;
 }
 
@@ -233,16 +233,16 @@ const STREAMS: Readonly<Record<string, Stream>> = {
   },
 };
 
-/** They make no call, or several that have tests of their own. */
+/** These members make no call, or make several and have their own tests. */
 const OTHERS = ["constructor", "endpoints", "namespace", "close", "lock", "campaign", "observe"];
 
-test("every call is among these", () => {
+test("every client method is listed", () => {
   const methods = Object.getOwnPropertyNames(PlacementClient.prototype);
   expect([...Object.keys(CALLS), ...Object.keys(STREAMS), ...OTHERS].sort()).toEqual(methods.sort());
 });
 
 const REPEATED = { read: "sent again", write: "sent again if that is wanted", change: "never sent again" };
-/** The option of the client, that of the call, and what follows for a write. */
+/** The client's option, the call's option, and whether a write is retried as a result. */
 const RETRY_UNKNOWN = [
   { usually: undefined, here: undefined, repeats: true },
   { usually: true, here: false, repeats: false },
@@ -253,7 +253,7 @@ const RETRY_UNKNOWN = [
 const succeed: Script = ({ method }) => (method === "KeepLease" ? { ttlMs: 60_000 } : {});
 
 describe.each(Object.entries(CALLS))("%s", (_, { method, kind, ask, request, full, at = "a:1" }) => {
-  test("sends what it is given, in its namespace and to its group", async () => {
+  test("sends its arguments with the namespace prefix and the group header", async () => {
     const { client, callsOf } = scriptedClient(succeed, { group: 7n });
     const [options, added] = full ?? [{}, {}];
     await ask(client.namespace("n/"), {});
@@ -266,7 +266,7 @@ describe.each(Object.entries(CALLS))("%s", (_, { method, kind, ask, request, ful
     ]);
   });
 
-  test("ends with its own deadline, else with the client's, and at once with its signal", async () => {
+  test("honours its signal, its own deadline and the client's default deadline", async () => {
     const { client, nowMs } = scriptedClient(inOrder(method, "silence"), { deadlineMs: 2_000 });
     const outcome = kind === "read" ? "notApplied" : "unknown";
     const leaving = new AbortController();
@@ -282,7 +282,7 @@ describe.each(Object.entries(CALLS))("%s", (_, { method, kind, ask, request, ful
     }
   });
 
-  test(`is ${REPEATED[kind]} when its answer is lost`, async () => {
+  test(`is ${REPEATED[kind]} when its response is lost`, async () => {
     for (const { usually, here, repeats } of RETRY_UNKNOWN) {
       const script = inOrder(method, LOST, method === "KeepLease" ? { ttlMs: 60_000 } : {});
       const { client, callsOf } = scriptedClient(script, { retryUnknown: usually });
@@ -299,7 +299,7 @@ describe.each(Object.entries(CALLS))("%s", (_, { method, kind, ask, request, ful
 });
 
 test.each(Object.entries(STREAMS))(
-  "%s sends what it is given, to its group and without a deadline",
+  "%s sends its arguments with the group header and no deadline",
   async (_, { method, at, open, request, full: [options, added] }) => {
     const { client, callsOf } = scriptedClient(inOrder(method, "silence"), { group: 7n });
     for (const given of [{}, options]) {
@@ -319,7 +319,7 @@ test.each(Object.entries(STREAMS))(
   },
 );
 
-test("entries asks for each further page as for the first, with the token of the one before", async () => {
+test("entries requests each page with the same options and the previous page's token", async () => {
   const page = (key: string, next: string) => ({ entries: [{ key }], nextPageToken: base64(next) });
   const { client, callsOf } = scriptedClient(inOrder("Range", page("a", "2"), page("b", "3"), page("c", "")));
   const keys: string[] = [];
@@ -366,7 +366,7 @@ const STEPS: readonly (readonly [TxnStep, JsonObject])[] = [
   [{ kind: "range", keys, limit: 2, keysOnly: true }, { range: { range, limit: 2, keysOnly: true } }],
 ];
 
-test("a transaction has every comparison, and every step of both lists, in its namespace", async () => {
+test("a transaction sends every comparison and both branches in its namespace", async () => {
   const { client, callsOf } = scriptedClient(succeed);
   const [steps, sentSteps] = [STEPS.map(([step]) => step), STEPS.map(([, sent]) => sent)];
   const compare = COMPARISONS.map(([comparison]) => comparison);
@@ -382,7 +382,7 @@ test("a transaction has every comparison, and every step of both lists, in its n
 test.each([
   ['{ "key": "k" }', "not nothing"],
   ['{ "key": "k", "exists": true, "relation": "toString" }', 'not "toString"'],
-])("the comparison %s is refused, and nothing is sent", async (comparison, problem) => {
+])("the comparison %s is rejected without sending anything", async (comparison, problem) => {
   const { client, sent } = scriptedClient(succeed);
   await expect(client.txn({ compare: [JSON.parse(comparison)] })).rejects.toMatchObject({
     reason: "invalidArgument",
@@ -392,7 +392,7 @@ test.each([
   expect(sent).toEqual([]);
 });
 
-describe("the store's revision, which each write names,", () => {
+describe("the known revision sent with each write", () => {
   const ofStore = [
     "get",
     "exists",
@@ -405,7 +405,7 @@ describe("the store's revision, which each write names,", () => {
     "revokeLease",
   ];
 
-  test.each(ofStore)("is learned from the answer to %s", async (name) => {
+  test.each(ofStore)("the client learns it from the response to %s", async (name) => {
     const { method, ask } = CALLS[name] ?? expect.unreachable();
     const { client, sent } = scriptedClient(inOrder(method, { revision: "9" }));
     await ask(client, {});
@@ -419,7 +419,7 @@ describe("the store's revision, which each write names,", () => {
     { reply: "silence", deadlineMs: 400, writtenMs: 200 },
     { reply: LOST, deadlineMs: 5_000, writtenMs: 0 },
   ] as const)(
-    "is asked of one node, once: of $deadlineMs ms, the write loses $writtenMs when that fails",
+    "a failed lookup is not retried, and uses $writtenMs ms of a $deadlineMs ms deadline",
     async ({ reply, deadlineMs, writtenMs }) => {
       const { client, sent } = scriptedClient(inOrder("Exists", reply), { endpoints: "a:1,b:1" });
       await endOf(client.set("k", "v", { deadlineMs }));
@@ -431,13 +431,13 @@ describe("the store's revision, which each write names,", () => {
     },
   );
 
-  test("takes half of the client's deadline at most, where the write has none", async () => {
+  test("the lookup takes at most half of the client's default deadline", async () => {
     const { client, callsOf } = scriptedClient(inOrder("Exists", "silence"), { deadlineMs: 400 });
     await endOf(client.set("k", "v"));
     expect(callsOf("Set")).toMatchObject([{ atMs: 200 }]);
   });
 
-  test("is not waited for by a caller that has given up", async () => {
+  test("an aborted write does not wait for the lookup", async () => {
     const { client, sent, nowMs } = scriptedClient(inOrder("Exists", "silence"));
     const leaving = new AbortController();
     setTimeout(() => leaving.abort(), 100);

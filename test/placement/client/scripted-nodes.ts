@@ -1,5 +1,4 @@
-// Nodes that do with each call what a test says, and note it. Nothing but timers takes time here, so with simulated timers every
-// moment is exact.
+// Fake nodes that record each call and reply from a script. Only timers take time here, so timings are exact under fake timers.
 
 import {
   create,
@@ -20,31 +19,31 @@ import { SIMULATED_TIMERS } from "../../support/simulated-time.js";
 export interface SentCall {
   readonly endpoint: string;
   readonly method: string;
-  /** Without the fields that have their default. */
+  /** Fields with default values are omitted. */
   readonly request: JsonValue;
   readonly timeoutMs: number | undefined;
   readonly headers: Headers;
   readonly signal: AbortSignal | undefined;
-  /** Since the client was made. */
+  /** Time since the client was created. */
   readonly atMs: number;
 }
 
-/** An answer, an error, or none until the call ends. */
+/** A response, an error, or silence until the call ends. */
 export type Reply = JsonObject | Error | "silence";
 
-/** Of a stream, all replies in order; it ends after the last. */
+/** A stream sends all returned replies in order and then ends. */
 export type Script = (call: SentCall) => Reply | Reply[] | Promise<Reply>;
 
 /** The call never reached the node. */
 export const REFUSED = new ConnectError("connection refused", Code.Unavailable);
-/** Nor did this one. */
+/** This call never reached the node either. */
 export const UNTRUSTED = Object.assign(new Error("the certificate has expired"), {
   code: "CERT_HAS_EXPIRED",
 });
-/** The call may have reached it. */
+/** The call may have reached the node. */
 export const LOST = new ConnectError("connection reset", Code.Unavailable);
 
-/** As a node answers a write. */
+/** Creates the error that a node returns for a write. */
 export function says(
   reason: ErrorReason,
   detail: { readonly leaderAddress?: string; readonly retryAfterMs?: number } = {},
@@ -54,13 +53,13 @@ export function says(
   return new ConnectError(`says ${reason}`, code, undefined, [{ desc: ErrorDetailSchema, value }]);
 }
 
-/** Replies to the calls of one method in this order, and like the last from then on. Other calls succeed. */
+/** Replies to calls of one method in this order, repeating the last reply. Other calls succeed. */
 export function inOrder(method: string, ...replies: readonly (Reply | Reply[])[]): Script {
   let calls = 0;
   return (call) => (call.method === method ? (replies[Math.min(calls++, replies.length - 1)] ?? {}) : {});
 }
 
-/** Simulates the timers until the test ends. The client asks the endpoints in their order. */
+/** Creates a client that tries its endpoints in order, and fakes timers until the test ends. */
 export function scriptedClient(script: Script, options: Partial<PlacementClientOptions> = {}) {
   if (!vi.isFakeTimers()) {
     vi.useFakeTimers(SIMULATED_TIMERS);
@@ -86,7 +85,7 @@ export function scriptedClient(script: Script, options: Partial<PlacementClientO
   return { client, sent, callsOf, nowMs };
 }
 
-/** Goes from timer to timer until the call has ended. Resolves with its answer or its error. */
+/** Advances from timer to timer until the call settles. Resolves with its result or its error. */
 export async function endOf(call: Promise<unknown>): Promise<unknown> {
   const outcomes: unknown[] = [];
   const note = (outcome: unknown) => outcomes.push(outcome);

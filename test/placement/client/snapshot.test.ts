@@ -1,4 +1,4 @@
-// A snapshot that a client downloads is whole, or the client says what is wrong with it.
+// A snapshot download either completes intact or fails with an error that names the problem.
 
 import type { MessageInitShape } from "@bufbuild/protobuf";
 import { createRouterTransport } from "@connectrpc/connect";
@@ -39,7 +39,7 @@ const STREAMS: Readonly<Record<string, readonly [parts: readonly Part[], problem
   "of which nothing comes": [[], "the node sent no snapshot"],
 };
 
-test.each(Object.entries(STREAMS))("a snapshot %s", async (_, [parts, problem]) => {
+test.each(Object.entries(STREAMS))("validates a snapshot %s", async (_, [parts, problem]) => {
   const node = createRouterTransport((router) =>
     router.service(RaftAdminService, {
       downloadSnapshot: async function* () {
@@ -63,7 +63,7 @@ test.each(Object.entries(STREAMS))("a snapshot %s", async (_, [parts, problem]) 
   else expect(outcome).toMatchObject({ reason: "snapshotDamaged", message: problem, endpoint: "node:1" });
 });
 
-/** It sends half of the body. */
+/** Creates a node that sends half of the body and then stalls. */
 function stallingNode() {
   return createRouterTransport((router) =>
     router.service(RaftAdminService, {
@@ -76,7 +76,7 @@ function stallingNode() {
   );
 }
 
-test("a node that is silent for ten minutes is given up, and a caller may take all the time it wants", async () => {
+test("a download times out after ten minutes of silence, but not for a slow consumer", async () => {
   vi.useFakeTimers(SIMULATED_TIMERS);
   onTestFinished(() => void vi.useRealTimers());
   const network = new FaultyNetwork(stallingNode());
@@ -101,7 +101,7 @@ test("a node that is silent for ten minutes is given up, and a caller may take a
   await client.close();
 });
 
-test("a download that its caller ends blames neither the node nor the connection", async () => {
+test("a download cancelled by the caller is reported as aborted", async () => {
   const client = new PlacementClient({ endpoints: "node:1", dialer: new FaultyNetwork(stallingNode()) });
   onTestFinished(() => client.close());
   const leaving = new AbortController();
@@ -112,13 +112,13 @@ test("a download that its caller ends blames neither the node nor the connection
   await expect(next).rejects.toMatchObject({ reason: "aborted", outcome: "notApplied" });
 });
 
-test("a node that never begins is given up after ten minutes, too", async () => {
+test("a download that never starts times out after ten minutes", async () => {
   const { client, nowMs } = scriptedClient(() => "silence");
   expect(await endOf(client.downloadSnapshot("a:1").next())).toMatchObject({ reason: "deadlineExceeded" });
   expect(nowMs()).toBe(600_000);
 });
 
-test("a download that is whole leaves no timer that would keep the process", async () => {
+test("a completed download leaves no timer behind", async () => {
   const { client } = scriptedClient(() => ({ snapshot: {} }));
   for await (const { kind } of client.downloadSnapshot("a:1")) expect(kind).toBe("info");
   expect(vi.getTimerCount()).toBe(0);

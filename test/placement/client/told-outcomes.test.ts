@@ -1,4 +1,4 @@
-// What a client says of a write that failed, beside what the store has come to.
+// Compares the outcome that the client reports for a failed write with what happened in the store.
 
 import { afterEach, beforeEach, expect, onTestFinished, test, vi } from "vitest";
 import { PlacementClient } from "../../../src/placement/client/client.js";
@@ -24,7 +24,7 @@ async function start() {
   return { client, network };
 }
 
-/** More than the store keeps of an answer. */
+/** Larger than the results that the store retains. */
 const LARGE = "x".repeat(20_000);
 const mark = { kind: "set", key: "mark", value: "1" } as const;
 const readLarge = { kind: "get", key: "large" } as const;
@@ -44,7 +44,7 @@ const TRANSACTIONS: readonly (readonly [string, Txn, string])[] = [
 ];
 
 test.each(TRANSACTIONS)(
-  "a transaction %s, whose large answer was lost, is called applied only if it must have done what was wanted",
+  "reports the outcome of a transaction %s when its large response is lost",
   async (_, txn, outcome) => {
     const { client, network } = await start();
     await inTime(client.set("large", LARGE));
@@ -63,7 +63,7 @@ test.each(TRANSACTIONS)(
 
 const TTL_MS = 10_000;
 
-/** How long the store takes to grant it, and how often nobody answers the renewal; `true`: the caller gives up instead. */
+/** Each row has the grant's duration and the number of failed renewals. With `true`, the caller aborts instead. */
 const GRANTS: readonly (readonly [string, number, number | true, unknown])[] = [
   ["that is renewed in time", 3_000, 1, { id: 7n }],
   ["with time left is handed over unrenewed", 3_000, Number.POSITIVE_INFINITY, { id: 7n }],
@@ -72,7 +72,7 @@ const GRANTS: readonly (readonly [string, number, number | true, unknown])[] = [
 ];
 
 test.each(GRANTS)(
-  "a lease that was long in coming is never called not applied, nor waited for beyond the deadline: one %s",
+  "a slow grant ends by its deadline and is never notApplied: a lease %s",
   async (_, grantingMs, failures, outcome) => {
     const { client, network } = await start();
     await inTime(client.exists("a"));
@@ -102,7 +102,7 @@ test.each(GRANTS)(
   },
 );
 
-/** What the last answer takes on its way. */
+/** The latency of the last response. */
 const SLOW_MS = 2_000;
 
 type Way = readonly [
@@ -131,7 +131,7 @@ const WAYS: Readonly<Record<string, Way>> = {
 };
 
 test.each(Object.entries(WAYS))(
-  "the time of a lease that %s runs from the request, however long the answer takes",
+  "the TTL of a lease that %s counts from the request, not the response",
   async (_, [slow, had]) => {
     const { client, network } = await start();
     await inTime(client.exists("a"));
@@ -143,7 +143,7 @@ test.each(Object.entries(WAYS))(
       return undefined;
     };
     const lease = await inTime(had(client, () => askedMs < performance.now()));
-    // A tenth is left for clocks that differ.
+    // A tenth of the TTL is reserved for clock drift.
     const leftMs = 0.9 * TTL_MS - SLOW_MS;
     expect(lease.remainingMs).toBeLessThanOrEqual(leftMs);
     expect(lease.remainingMs).toBeGreaterThan(leftMs - 500);

@@ -1,11 +1,11 @@
-// What the store has of a value is what was given, or it is refused.
+// A value is either stored faithfully or rejected.
 
 import fc from "fast-check";
 import { expect, test } from "vitest";
 import { StoredValue, toBytes, type ValueInput } from "../../../src/placement/client/values.js";
 import { propertyRuns } from "../../support/property.js";
 
-test("numbers, lists and objects are read as they were written", () => {
+test("numbers, arrays and objects round-trip", () => {
   const values = fc.oneof(fc.integer(), fc.boolean(), fc.array(fc.jsonValue()), fc.object());
   fc.assert(
     fc.property(values, (value) => {
@@ -23,39 +23,39 @@ test.each<[string, ValueInput, string]>([
   ["a date", new Date(0), '"1970-01-01T00:00:00.000Z"'],
   ["an instance with fields", new Point(), '{"x":1}'],
   ["an empty object", {}, "{}"],
-  ["an empty list", [], "[]"],
+  ["an empty array", [], "[]"],
   ["false", false, "false"],
   ["an empty object without a prototype", Object.create(null), "{}"],
-])("%s is stored as JSON has it", (_, value, text) => {
+])("%s is stored as JSON", (_, value, text) => {
   expect(new StoredValue(toBytes(value)).text).toBe(text);
 });
 
 test.each<[string, ValueInput]>([
-  ["not a number", Number.NaN],
-  ["more than any number", Number.POSITIVE_INFINITY],
-  ["less than any number", Number.NEGATIVE_INFINITY],
+  ["NaN", Number.NaN],
+  ["Infinity", Number.POSITIVE_INFINITY],
+  ["-Infinity", Number.NEGATIVE_INFINITY],
   ["a map", new Map([["a", 1]])],
   ["a set", new Set([1])],
   ["a promise", Promise.resolve(1)],
-  ["a buffer", new ArrayBuffer(2)],
-  ["numbers of two bytes", new Uint16Array(2)],
-  ["a view of a buffer", new DataView(new ArrayBuffer(2))],
+  ["an ArrayBuffer", new ArrayBuffer(2)],
+  ["a Uint16Array", new Uint16Array(2)],
+  ["a DataView", new DataView(new ArrayBuffer(2))],
   ["a function", () => 1],
   ["null", JSON.parse("null")],
-  ["an object that has nothing to say in JSON", { toJSON: () => undefined }],
+  ["an object whose toJSON returns undefined", { toJSON: () => undefined }],
   ["an object with a bigint", { revision: 1n }],
-])("%s is refused: JSON would keep something else", (_, value) => {
+])("%s is rejected because JSON cannot store it faithfully", (_, value) => {
   expect(() => toBytes(value)).toThrow(expect.objectContaining({ reason: "invalidArgument" }));
 });
 
-test("text is stored as UTF-8 and bytes as they are, and both are read from their own part of a buffer", () => {
+test("text is stored as UTF-8 and bytes unchanged, respecting subarray bounds", () => {
   expect([...toBytes('"ü')]).toEqual([0x22, 0xc3, 0xbc]);
   const part = Uint8Array.of(0xff, 0xc3, 0xbc, 0xff).subarray(1, 3);
   expect([...toBytes(part)]).toEqual([0xc3, 0xbc]);
   expect(new StoredValue(part).text).toBe("ü");
 });
 
-test("a value that is no JSON is told from one that its reader does not take", () => {
+test("json() distinguishes invalid JSON from an error thrown by the parser callback", () => {
   const unexpected = new TypeError("a list was expected");
   const parse = () => {
     throw unexpected;

@@ -1,4 +1,4 @@
-// A watch over nodes that cut it off at any point, in any way: every change comes once, in order, and whole revisions only.
+// Nodes interrupt a watch at any point and in any way. Every change must arrive once, in order, and in whole revisions.
 
 import { create } from "@bufbuild/protobuf";
 import { Code, ConnectError, createRouterTransport } from "@connectrpc/connect";
@@ -23,14 +23,14 @@ import { FaultyNetwork } from "./faulty-network.js";
 const ENDS = ["ends", "breaks", "watcherTooSlow", "shuttingDown", "compacted"] as const;
 
 const scripts = fc.record({
-  /** How many keys each revision changes; of none, only its number is told. */
+  /** The number of keys that each revision changes. With none, only the revision number is reported. */
   revisions: fc.array(fc.integer({ min: 0, max: 4 }), { minLength: 1, maxLength: 8 }),
-  /** After so many responses a stream ends like this; when there are none left, streams stay. */
+  /** Each cut ends a stream in the given way after that many responses. When the cuts run out, streams stay open. */
   cuts: fc.array(fc.tuple(fc.integer({ min: 0, max: 5 }), fc.constantFrom(...ENDS)), { maxLength: 6 }),
-  /** Of the events of one response, in turn. */
+  /** The number of events per response, used in rotation. */
   sizes: fc.array(fc.integer({ min: 1, max: 5 }), { minLength: 1, maxLength: 4 }),
   endpoints: fc.integer({ min: 1, max: 3 }),
-  /** Without a revision, a watch begins with what is written from then on. */
+  /** Without a revision, a watch starts with the next write. */
   fromRevision: fc.constantFrom(1n, undefined),
 });
 
@@ -49,7 +49,7 @@ function responseOf(changes: readonly Change[], revision: bigint, partial: boole
   return create(WatchResponseSchema, { revision, partial, events });
 }
 
-/** What a node sends from a revision on, in responses of these sizes. */
+/** Yields what a node sends starting at a revision, in responses of these sizes. */
 function* responsesFrom(from: bigint, changes: readonly Change[], head: bigint, sizes: readonly number[]) {
   yield responseOf([], from - 1n, false);
   const left = changes.filter(({ revision }) => revision >= from);
@@ -67,7 +67,7 @@ function errorOf(reason: ErrorReason): ConnectError {
   return new ConnectError(reason, code, undefined, [{ desc: ErrorDetailSchema, value: { reason, outcome } }]);
 }
 
-test("a watch waits before it tries again, also where no connection can even be begun", async () => {
+test("a watch backs off even when dialling throws", async () => {
   vi.useFakeTimers(SIMULATED_TIMERS);
   onTestFinished(() => {
     vi.useRealTimers();
@@ -97,7 +97,7 @@ test("a watch waits before it tries again, also where no connection can even be 
 test.each([
   { when: "it was answered before", endpoints: ["a:1"], answersFirst: true },
   { when: "another node is merely down", endpoints: ["a:1", "down:1"], answersFirst: false },
-])("a watch outlasts a certificate that is refused when $when", async ({ endpoints, answersFirst }) => {
+])("a watch keeps retrying after a rejected certificate when $when", async ({ endpoints, answersFirst }) => {
   vi.useFakeTimers(SIMULATED_TIMERS);
   onTestFinished(() => void vi.useRealTimers());
   async function* watch() {
@@ -123,7 +123,7 @@ test.each([
   await updates.return(undefined);
 });
 
-test("a watch leaves a node that is silent for two progress intervals, and gives its caller all the time it wants", async () => {
+test("a watch leaves a node after two silent progress intervals, but not for a slow consumer", async () => {
   vi.useFakeTimers(SIMULATED_TIMERS);
   onTestFinished(() => {
     vi.useRealTimers();
@@ -133,7 +133,7 @@ test("a watch leaves a node that is silent for two progress intervals, and gives
   async function* watch(_: WatchRequest, { signal }: { readonly signal: AbortSignal }) {
     streams += 1;
     const ended = new Promise((resolve) => signal.addEventListener("abort", resolve, { once: true }));
-    // The first one never says anything.
+    // The first stream never sends anything.
     if (streams === 1) await ended;
     for (let revision = 1n; !signal.aborted; revision += 1n) {
       yield responseOf([], revision, false);
@@ -156,7 +156,7 @@ test("a watch leaves a node that is silent for two progress intervals, and gives
   expect(await pass(9_900)).toBe(1);
   expect((await inTime(first)).value).toMatchObject({ revision: 1n });
   expect(streams).toBe(2);
-  // Nobody asks for the next update.
+  // The consumer does not request the next update.
   expect(await pass(60_000)).toBe(2);
   const second = updates.next();
   expect(await pass(9_900)).toBe(2);
@@ -169,7 +169,7 @@ test("a watch leaves a node that is silent for two progress intervals, and gives
   await updates.return(undefined);
 });
 
-test("a progress interval of 0 is the default one, to the client as to the node", async () => {
+test("a progress interval of 0 means the default", async () => {
   vi.useFakeTimers(SIMULATED_TIMERS);
   onTestFinished(() => void vi.useRealTimers());
   async function* watch(_: WatchRequest, { signal }: { readonly signal: AbortSignal }) {
@@ -190,7 +190,7 @@ test("a progress interval of 0 is the default one, to the client as to the node"
   await updates.return(undefined);
 });
 
-test("a change says whether its key was new, or what it had before was left out", async () => {
+test("a change distinguishes a new key from an omitted previous value", async () => {
   const entry = { key: "a", modRevision: 2n };
   async function* watch() {
     for (const previousOmitted of [true, false]) {
@@ -211,7 +211,7 @@ test("a change says whether its key was new, or what it had before was left out"
   await client.close();
 });
 
-test("a watch that is cut anywhere, by any node, tells every change once and in order", async () => {
+test("an interrupted watch delivers every change once and in order", async () => {
   vi.useFakeTimers(SIMULATED_TIMERS);
   const run = async ({
     revisions,
@@ -227,11 +227,11 @@ test("a watch that is cut anywhere, by any node, tells every change once and in 
     const left = [...cuts];
     const told: Change[] = [];
     let known: bigint | undefined;
-    /** Where each stream began, and where it should. */
+    /** The actual and expected start revision of each stream. */
     const begun: (readonly [bigint, bigint])[] = [];
     async function* watch({ fromRevision }: WatchRequest, { signal }: { readonly signal: AbortSignal }) {
       begun.push([fromRevision, known === undefined ? (first ?? 0n) : known + 1n]);
-      // Somebody writes between any two of them.
+      // A write happens between any two streams.
       const now = BigInt(Math.min(begun.length, revisions.length));
       const [after, end] = left.shift() ?? [Number.POSITIVE_INFINITY, "ends"];
       let sent = 0;
@@ -262,14 +262,14 @@ test("a watch that is cut anywhere, by any node, tells every change once and in 
           expect(modRevision > known && modRevision <= revision).toBe(true);
           told.push({ revision: modRevision, key });
         }
-        expect(revision >= known, "time runs backwards").toBe(true);
+        expect(revision >= known, "the revision went backwards").toBe(true);
         known = revision;
         if (known === head) return "all";
       }
       return "ended";
     };
     const outcome = await inTime(follow().catch((error: { readonly reason: string }) => error.reason));
-    // Where every node says so in a row, the changes are gone.
+    // The changes are gone only if every node in a row reports them as compacted.
     if (outcome !== "compacted") expect(outcome).toBe("all");
     else expect(cuts.filter(([, end]) => end === "compacted").length).toBeGreaterThanOrEqual(endpoints);
     const later = changes.filter(({ revision }) => since !== undefined && revision > since);

@@ -1,4 +1,4 @@
-// Where and when a watch goes on after a failure, and after which it does not.
+// Tests where and when a watch resumes after a failure, and which failures end it.
 
 import { describe, expect, test, vi } from "vitest";
 import { endOf, inOrder, LOST, REFUSED, type Reply, says, scriptedClient } from "./scripted-nodes.js";
@@ -6,7 +6,7 @@ import { endOf, inOrder, LOST, REFUSED, type Reply, says, scriptedClient } from 
 const MARK = { revision: "1" };
 const COMPACTED = says("compacted");
 
-/** Follows a watch of two nodes until it throws, or has had so many updates. */
+/** Follows a watch on two nodes until it throws or has delivered `updates` updates. */
 async function follow(updates: number, ...streams: readonly (Reply | Reply[])[]) {
   const { client, callsOf } = scriptedClient(inOrder("Watch", ...streams), { endpoints: "a:1,b:1" });
   const run = async () => {
@@ -18,14 +18,14 @@ async function follow(updates: number, ...streams: readonly (Reply | Reply[])[])
   return { end, way: callsOf("Watch").map(({ endpoint, atMs }) => `${endpoint} at ${atMs}`) };
 }
 
-test("each node is asked once a round, the rounds come less and less often, and an answer begins the count anew", async () => {
+test("a watch tries each node once per round with backoff, which a response resets", async () => {
   const { way } = await follow(2, ...Array(18).fill(REFUSED), [MARK, LOST], REFUSED, MARK);
   const rounds = [0, 10, 30, 70, 150, 310, 630, 1_130, 1_630, 2_130];
   expect(way).toEqual([...rounds.flatMap((ms) => [`a:1 at ${ms}`, `b:1 at ${ms}`]), "a:1 at 2140"]);
 });
 
 test.each(["invalidArgument", "unauthenticated", "permissionDenied"] as const)(
-  "a watch ends with %s, also after it was answered",
+  "an established watch ends on %s",
   async (reason) => {
     const { end, way } = await follow(2, [MARK, says(reason)]);
     expect(end).toMatchObject({ reason, outcome: "notApplied", endpoint: "a:1", message: `says ${reason}` });
@@ -33,27 +33,27 @@ test.each(["invalidArgument", "unauthenticated", "permissionDenied"] as const)(
   },
 );
 
-describe("changes are called compacted", () => {
-  test("when every node has said so, whatever else was in between", async () => {
+describe("compacted revisions", () => {
+  test("a watch fails once every node has reported compaction", async () => {
     const { end, way } = await follow(1, COMPACTED, REFUSED, REFUSED, COMPACTED);
     expect(end).toMatchObject({ reason: "compacted", endpoint: "b:1" });
     expect(way).toHaveLength(4);
   });
 
-  test("when one node has said so, and the other was down for four rounds", async () => {
+  test("a watch fails if one node reports compaction and the other is down for four rounds", async () => {
     const rounds = Array.from({ length: 9 }, () => [COMPACTED, REFUSED]);
     const { end, way } = await follow(1, ...rounds.flat());
     expect(end).toMatchObject({ reason: "compacted", endpoint: "a:1" });
     expect(way).toHaveLength(9);
   });
 
-  test("never for what a node has said before the watch got on", async () => {
+  test("a watch forgets compaction reports once it makes progress", async () => {
     const { end } = await follow(2, COMPACTED, [MARK, COMPACTED], MARK);
     expect(end).toBe("followed");
   });
 });
 
-test("a node has two seconds to say something, however short the progress interval is", async () => {
+test("a watch waits at least two seconds for a node, however short the progress interval", async () => {
   const { client, callsOf } = scriptedClient(inOrder("Watch", "silence", MARK), { endpoints: "a:1,b:1" });
   const updates = client.watch({ key: "k" }, { progressIntervalMs: 100 });
   await endOf(updates.next());
@@ -64,17 +64,17 @@ test("a node has two seconds to say something, however short the progress interv
   ]);
 });
 
-test("a node that falls silent in the middle of a revision is left, too", async () => {
+test("a watch leaves a node that goes silent in the middle of a revision", async () => {
   const { way } = await follow(2, [MARK, { revision: "2", partial: true }, "silence"], MARK);
   expect(way).toEqual(["a:1 at 0", "b:1 at 20000"]);
 });
 
-test("a watch whose client was closed ends without an error, whatever its node says last", async () => {
+test("a watch ends without an error when its client is closed", async () => {
   const { client } = scriptedClient(() => client.close().then(() => says("unauthenticated")));
   expect(await endOf(client.watch({ key: "k" }).next())).toEqual({ done: true });
 });
 
-test("a watch that goes on asks for the same as before, from the next revision, after a wait of its own", async () => {
+test("a watch resumes from the next revision with the same options, after a backoff", async () => {
   const script = inOrder("Watch", [{ revision: "7" }, LOST], { revision: "7" });
   const { client, callsOf } = scriptedClient(script, { random: () => 0.8 });
   const options = { previousValues: true, progressIntervalMs: 400 };
@@ -88,7 +88,7 @@ test("a watch that goes on asks for the same as before, from the next revision, 
   });
 });
 
-test("a watch that is answered again and again does not ask for the members each time", async () => {
+test("a watch does not refresh the members on every response", async () => {
   const { client, callsOf } = scriptedClient(inOrder("Watch", [MARK, MARK, MARK]));
   const updates = client.watch({ key: "k" });
   for (let marks = 0; marks < 3; marks += 1) {
@@ -99,7 +99,7 @@ test("a watch that is answered again and again does not ask for the members each
   expect(callsOf("Members")).toHaveLength(1);
 });
 
-test("a watch learns of the members from its first answer, and goes on at those", async () => {
+test("a watch discovers members after its first response, and fails over to them", async () => {
   const members = { membership: { members: [{ address: "new:1" }] } };
   const watches = inOrder("Watch", [MARK, "silence"], MARK);
   const { client, callsOf } = scriptedClient((call) => (call.method === "Members" ? members : watches(call)));
@@ -110,7 +110,7 @@ test("a watch learns of the members from its first answer, and goes on at those"
   expect(callsOf("Watch").map(({ endpoint }) => endpoint)).toEqual(["a:1", "new:1"]);
 });
 
-describe("of many watches", () => {
+describe("many watches", () => {
   const AT_ONCE = 64;
   const FIRST_WAIT_MS = 10;
 
@@ -122,11 +122,11 @@ describe("of many watches", () => {
     return { ...started, watches, firsts, leave };
   }
 
-  test("a few wait for their first answer at once, and the others are not timed meanwhile", async () => {
+  test("only a limited number start at once, and queued ones do not time out", async () => {
     const { callsOf, watches, leave } = start(AT_ONCE + 2, () => "silence");
     await vi.advanceTimersByTimeAsync(19_000);
     expect(callsOf("Watch")).toHaveLength(AT_ONCE);
-    // One that waits for its turn, and then one that has it.
+    // Ends a queued watch, and then one that has started.
     for (const watch of [watches.at(-1), watches[0]]) await endOf(Promise.resolve(watch?.return(undefined)));
     await vi.advanceTimersByTimeAsync(2_000);
     expect(callsOf("Watch")[AT_ONCE]).toMatchObject({ atMs: 19_000, signal: { aborted: false } });
@@ -134,7 +134,7 @@ describe("of many watches", () => {
     expect(vi.getTimerCount()).toBe(0);
   });
 
-  test("all go on without their waits as soon as one is answered", async () => {
+  test("all skip their backoff as soon as one gets a response", async () => {
     let reply: Reply = REFUSED;
     const { firsts, leave, nowMs } = start(3 * AT_ONCE, () => reply);
     await vi.advanceTimersByTimeAsync(0);
@@ -144,7 +144,7 @@ describe("of many watches", () => {
     await leave();
   });
 
-  test("those that wait for their turn end without their waits when the client is closed", async () => {
+  test("queued ones end without backoff when the client is closed", async () => {
     const { client, firsts, nowMs } = start(3 * AT_ONCE, () => REFUSED);
     await vi.advanceTimersByTimeAsync(0);
     await client.close();
@@ -153,7 +153,7 @@ describe("of many watches", () => {
   });
 });
 
-test("a watch that is left between two attempts makes no other, and leaves no timer", async () => {
+test("a watch ended between attempts does not retry and leaves no timer", async () => {
   const { client, callsOf } = scriptedClient(inOrder("Watch", REFUSED));
   const updates = client.watch({ key: "k" });
   void updates.next();
@@ -166,7 +166,7 @@ test("a watch that is left between two attempts makes no other, and leaves no ti
   });
 });
 
-test("a watch in a namespace names every key without its prefix, and passes over events that it does not know", async () => {
+test("a namespaced watch strips key prefixes and skips unknown events", async () => {
   const entry = { key: "n/k", modRevision: "2" };
   const events = [
     { kind: "KIND_SET", entry, previous: entry },

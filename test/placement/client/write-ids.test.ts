@@ -1,11 +1,11 @@
-// The numbers of a client's writes beside a plain set: the store may forget the answer of a write only when that has ended.
+// Checks write ids against a simple model. The store may forget a write's result only after the write has finished.
 
 import fc from "fast-check";
 import { expect, test } from "vitest";
 import { WriteIds } from "../../../src/placement/client/write-ids.js";
 import { propertyRuns } from "../../support/property.js";
 
-test("a write names the oldest one that is still under way, and the newest revision that is known", () => {
+test("a write id carries the oldest write in flight and the newest known revision", () => {
   const steps = fc.array(
     fc.oneof(fc.constant("begin" as const), fc.nat({ max: 5 }), fc.bigInt({ min: 0n, max: 9n })),
   );
@@ -32,7 +32,7 @@ test("a write names the oldest one that is still under way, and the newest revis
   fc.assert(fc.property(steps, run), propertyRuns(200));
 });
 
-test("all writes of a client have its id, and no other client has the same", () => {
+test("all writes of a client share a client id that is unique to it", () => {
   const [one, other] = [new WriteIds(), new WriteIds()];
   const [first, second, foreign] = [one, one, other].map((ids) => ids.begin().writeId.clientId);
   expect(first).toHaveLength(16);

@@ -1,10 +1,10 @@
-// Calls of a service itself, without a connection in between.
+// Supports calling a service's handlers directly, without a connection.
 
 import type { DescMethod } from "@bufbuild/protobuf";
 import { createContextValues, createHandlerContext, type HandlerContext } from "@connectrpc/connect";
 import { connectionKey } from "../../../src/rpc/calls/connection.js";
 
-/** @param remoteAddress from where it is said to come */
+/** @param remoteAddress The address that the call appears to come from. */
 export function directContext(method: DescMethod, remoteAddress = ""): HandlerContext {
   return createHandlerContext({
     service: method.parent,

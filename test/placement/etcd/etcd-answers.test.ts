@@ -1,4 +1,4 @@
-// Every call of etcd's API, once, as it succeeds: what is answered, who says so, and of which revision.
+// Makes every call of etcd's API once, successfully, and checks the response and its header.
 
 import {
   type DescMessage,
@@ -32,9 +32,9 @@ const bytes = (text: string) => Uint8Array.from(Buffer.from(text));
 
 interface Step {
   readonly method: DescMethod;
-  /** Resolves with the answer, or the first of them. */
+  /** Resolves with the response, or with the first one of a stream. */
   readonly ask: (transport: Transport) => Promise<unknown>;
-  /** Beside the header. */
+  /** The expected response, without the header. */
   readonly answer: object;
 }
 
@@ -72,7 +72,7 @@ const leader = { name: boss, key: bytes("boss/7"), rev: 10n, lease: LEASE };
 const perm = { key: a, rangeEnd: b, permType: Permission_Type.READ };
 const auth = Auth.method;
 
-/** In this order: each finds what those before it have left. */
+/** Run in this order: each step depends on the state that earlier ones leave. */
 const STEPS: readonly Step[] = [
   call(KV.method.put, { key: a, value: bytes("1") }),
   call(KV.method.put, { key: a, value: bytes("2"), prevKv: true }, { prevKv: { value: bytes("1") } }),
@@ -175,28 +175,28 @@ const STEPS: readonly Step[] = [
   ),
 ];
 
-/** Of clusters that are called `test`, for ever: programs notice by it that they are at another one. */
+/** The id of clusters named `test`. It must never change, because programs use it to detect a different cluster. */
 const CLUSTER_ID = 0x9f86d081884c7d65n;
-/** As in etcd. */
+/** These responses have no header, as in etcd. */
 const HEADLESS: readonly DescMethod[] = [
   KV.method.rangeStream,
   Maintenance.method.moveLeader,
   Maintenance.method.defragment,
 ];
-/** It takes more than one node, or is not there. */
+/** These calls need more than one node, or are not implemented. */
 const ELSEWHERE: readonly DescMethod[] = [
   ...[Cluster.method.memberAdd, Cluster.method.memberPromote, Cluster.method.memberUpdate],
   ...[Cluster.method.memberRemove, Maintenance.method.downgrade],
 ];
 
-test("every call is among these", () => {
+test("every etcd method is listed", () => {
   const services = [KV, Watch, Lease, Lock, Election, Auth, Maintenance, Cluster];
   const all = services.flatMap(({ methods }): readonly DescMethod[] => methods);
   const known = [...STEPS.map(({ method }) => method), ...ELSEWHERE];
   expect(all.filter((method) => !known.includes(method)).map(String)).toEqual([]);
 });
 
-/** Passwords take their time on purpose, but not here. */
+/** Mocks password hashing, which is deliberately slow. */
 function startNode() {
   const isRight = vi.spyOn(Passwords.prototype, "isRight").mockResolvedValue(true);
   const hash = vi.spyOn(Passwords.prototype, "hash").mockResolvedValue("a hash");
@@ -207,7 +207,7 @@ function startNode() {
   return startMemoryNode(onTestFinished);
 }
 
-test("each answers what was asked, and says which node speaks, in which term, and how far the store is", async () => {
+test("every response has the expected body, member id, term and revision", async () => {
   const { transport, parts } = await startNode();
   const { machine, node } = parts;
   for (const { method, ask, answer } of STEPS) {
@@ -220,7 +220,7 @@ test("each answers what was asked, and says which node speaks, in which term, an
   }
 });
 
-/** From which format of commands on members know one: those that do not would do nothing where others do something. */
+/** The command format that introduced each command. Members on an older format would ignore a command that the others apply. */
 const KNOWN_SINCE: Readonly<Record<string, number>> = {
   set: 1,
   delete: 1,
@@ -231,7 +231,7 @@ const KNOWN_SINCE: Readonly<Record<string, number>> = {
   auth: 3,
 };
 
-test("nothing is written before all members can read it, whichever call does", async () => {
+test("every write requires the command format that introduced its command", async () => {
   const { transport, parts } = await startNode();
   const proposed = vi.spyOn(parts.writer, "propose");
   for (const { ask } of STEPS) await ask(transport);
@@ -243,14 +243,14 @@ test("nothing is written before all members can read it, whichever call does", a
   expect(Object.fromEntries(asked)).toEqual(KNOWN_SINCE);
 });
 
-test("whatever a call has the node wait for ends with the call's deadline", async () => {
+test("every proposal and read index carries the call's deadline", async () => {
   const { transport, parts } = await startNode();
   const [proposed, confirmed] = [vi.spyOn(parts.node, "propose"), vi.spyOn(parts.node, "readIndex")];
   for (const { method, ask } of STEPS) {
     proposed.mockClear();
     confirmed.mockClear();
     await ask(transport);
-    // A key for logins is made for all who wait for it.
+    // A login key is created for all callers that wait for it, not for one call.
     const proposals = method === auth.authenticate ? [] : proposed.mock.calls.map(([, options]) => options);
     for (const options of [...proposals, ...confirmed.mock.calls.map(([options]) => options)]) {
       expect(options?.deadlineMs, `the deadline of ${method.name}`).toBeDefined();
@@ -258,7 +258,7 @@ test("whatever a call has the node wait for ends with the call's deadline", asyn
   }
 });
 
-/** Each is sent on to the leader as it is. */
+/** These calls are forwarded to the leader unchanged. */
 const WRITES: readonly DescMethod[] = [
   ...[KV.method.put, KV.method.txn, KV.method.deleteRange, KV.method.compact, Lock.method.unlock],
   ...[Lease.method.leaseGrant, Lease.method.leaseRevoke, Maintenance.method.moveLeader],
@@ -266,7 +266,7 @@ const WRITES: readonly DescMethod[] = [
   ...Auth.methods.filter(({ name }) => /Add|Delete|Grant|Revoke|Change|able$/.test(name)),
 ];
 
-test("a write is answered with its own revision, also by a node that has not applied it yet", async () => {
+test("a write's response has its own revision, even from a lagging follower", async () => {
   const { transport: leader, parts } = await startNode();
   const follower = followerOf(leader, (await startMemoryNode(onTestFinished)).parts);
   for (const { method, ask } of STEPS) {
@@ -277,7 +277,7 @@ test("a write is answered with its own revision, also by a node that has not app
   }
 });
 
-test("writes that are applied together are each answered with their own revision", async () => {
+test("writes applied in one batch each report their own revision", async () => {
   const kv = createClient(KV, (await startMemoryNode(onTestFinished)).transport);
   await kv.put({ key: job });
   const keys = ["a", "b", "c", "d"].map(bytes);
@@ -287,7 +287,7 @@ test("writes that are applied together are each answered with their own revision
   expect(answers.map(({ header }) => header?.revision)).toEqual(kvs.map(({ modRevision }) => modRevision));
 });
 
-test("a write whose answer was lost is not sent again: etcd's clients give theirs no numbers", async () => {
+test("a forwarded write is not retried after a lost response, as it has no write id", async () => {
   const { transport: leader, parts } = await startNode();
   let sent = 0;
   const unary: Transport["unary"] = async (...given) => {
@@ -310,13 +310,13 @@ test("a write whose answer was lost is not sent again: etcd's clients give their
   expect([...tried]).toHaveLength(new Set(WRITES).size);
 });
 
-/** Only the leader knows the time of leases, and checks passwords. */
+/** Only the leader tracks lease times and checks passwords. */
 const OF_THE_LEADER: readonly DescMethod[] = [
   ...[Lease.method.leaseKeepAlive, Lease.method.leaseTimeToLive],
   Auth.method.authenticate,
 ];
 
-test("what only the leader knows is answered the same by a node that knows nothing", async () => {
+test("a follower forwards lease renewals, TTL queries and logins to the leader", async () => {
   const { transport: leader } = await startNode();
   const follower = followerOf(leader, (await startMemoryNode(onTestFinished)).parts);
   for (const { method, ask, answer } of STEPS) {
@@ -325,10 +325,10 @@ test("what only the leader knows is answered the same by a node that knows nothi
   }
 });
 
-/** They tell how the asked node is, and so need no other. */
+/** These calls report on the node itself, so they need no other node. */
 const OF_THE_NODE: readonly DescMethod[] = [Maintenance.method.status, Maintenance.method.alarm];
 
-test("what is read of users, leases, leaders and members is read when the leader has confirmed it; how a node is, at once", async () => {
+test("reads of users, leases, elections and members are linearizable, but status is local", async () => {
   const { transport, parts } = await startNode();
   const { authStatus, userGet, userList, roleGet, roleList } = auth;
   const confirmed: readonly DescMethod[] = [
@@ -346,7 +346,7 @@ test("what is read of users, leases, leaders and members is read when the leader
   }
 });
 
-test("a node that stops refuses every call in etcd's words, by which clients go on at another one", async () => {
+test("a stopping node rejects calls with etcd's error, so that clients fail over", async () => {
   const { transport, parts } = await startNode();
   await parts.calls.drain(0);
   const { memberAdd, memberPromote, memberUpdate, memberRemove } = Cluster.method;
@@ -364,14 +364,14 @@ test("a node that stops refuses every call in etcd's words, by which clients go 
   }
 });
 
-test("what only makes room is taken while space is short, and so is whatever users need to get in", async () => {
+test("writes that free space or manage users are accepted when space is low", async () => {
   const { transport, parts } = await startMemoryNode(onTestFinished);
   const { compact, deleteRange, put, txn } = KV.method;
   const { leaseGrant, leaseRevoke } = Lease.method;
   const writing = { request: { case: "requestPut", value: { key: a } } } as const;
   const removal = { request: { case: "requestDeleteRange", value: { key: a } } } as const;
   const proposed = vi.spyOn(parts.node, "propose");
-  /** Each with whether it is essential. */
+  /** Each write, and whether it is essential. */
   const writes: readonly (readonly [Step, boolean])[] = [
     [call(put, { key: a }), false],
     [call(put, { key: a, prevKv: true }), false],
@@ -385,7 +385,7 @@ test("what only makes room is taken while space is short, and so is whatever use
     [call(leaseRevoke, { ID: LEASE }), true],
     [call(auth.userAdd, { name: "root", options: { noPassword: true } }), true],
   ];
-  // A new store begins with a key of its own.
+  // A new store first writes a key of its own.
   await call(put, { key: b }).ask(transport);
   for (const [at, [{ method, ask }, isEssential]] of writes.entries()) {
     proposed.mockClear();

@@ -1,4 +1,4 @@
-// Users and roles by etcd's Auth service: who may do what in every API of the store, on any node, and what is kept of passwords.
+// Tests users and roles of etcd's Auth service: permissions in every API and on every node, and how passwords are stored.
 
 import { readdirSync, readFileSync, rmSync, statSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
@@ -51,7 +51,7 @@ function clientsOf(address: string, token?: string, header = "token") {
   };
 }
 
-/** `root`, and `app`, which may do everything below `app/`, read `shared/`, and write `inbox/`. */
+/** Starts a cluster with the users `root` and `app`. The latter can read and write `app/`, read `shared/` and write `inbox/`. */
 async function start(
   nodes: number,
   options: {
@@ -96,7 +96,7 @@ async function start(
   return { cluster, login };
 }
 
-test("a token counts in either header that etcd's clients know", async () => {
+test("a token is accepted in both headers that etcd's clients use", async () => {
   const { cluster, login } = await start(1);
   const { token } = await login("app");
   for (const header of ["token", "authorization"]) {
@@ -106,7 +106,7 @@ test("a token counts in either header that etcd's clients know", async () => {
   }
 });
 
-test("a user may do what its roles open, by etcd's clients and by ours, on any node", async () => {
+test("role permissions apply to etcd and native clients on any node", async () => {
   const { cluster, login } = await start(3);
   const { id } = (await cluster.follower()).node;
   const app = await login("app", id);
@@ -144,7 +144,7 @@ test("a user may do what its roles open, by etcd's clients and by ours, on any n
   await expect(Promise.resolve(theirs.get("other"))).rejects.toThrow("etcdserver: permission denied");
 });
 
-test("whoever says nothing, or something wrong, is let in nowhere once users are enabled", async () => {
+test("missing or wrong credentials are rejected once authentication is enabled", async () => {
   const { cluster, login } = await start(1);
   const address = cluster.address(1n);
   const nobody = clientsOf(address);
@@ -174,20 +174,20 @@ test("whoever says nothing, or something wrong, is let in nowhere once users are
   expect((await root.kv.range(range)).count).toBe(1n);
   await root.auth.authDisable({});
   expect((await nobody.kv.range(range)).count).toBe(1n);
-  // Its client may know whom to log in as.
+  // The watch's client may have credentials to log in with.
   const watched = await watching(nobody);
   await nobody.auth.authEnable({});
   await expect(watched.next()).rejects.toMatchObject(loginAgain);
   await expect(watching(nobody)).rejects.toMatchObject({ code: Code.InvalidArgument });
 });
 
-/** Only after this code do etcd's clients try again; those for Java log in before that if the sentence begins so. */
+/** etcd's clients retry only after this code. The Java clients first log in again if the message has this prefix. */
 const loginAgain = {
   rawMessage: expect.stringMatching(/^etcdserver: permission denied/),
   code: Code.Unavailable,
 };
 
-/** Of `app/a`; it has begun. */
+/** Starts a watch on `app/a` and waits until it is created. */
 async function watching({ watch }: ReturnType<typeof clientsOf>) {
   const value = { key: bytes("app/a") };
   const asked = async function* () {
@@ -198,13 +198,13 @@ async function watching({ watch }: ReturnType<typeof clientsOf>) {
   return responses;
 }
 
-test("a watch outlives its login, for as long as the user is the same", async () => {
+test("a watch outlives its token as long as the user is unchanged", async () => {
   const { login } = await start(1);
   const app = await login("app");
   const watched = await watching(app);
   vi.setSystemTime(Date.now() + 13 * 60 * 60 * 1_000);
   onTestFinished(() => void vi.useRealTimers());
-  // With a new key for logins, and a change of users.
+  // This login creates a new login key, and the new role changes the auth state.
   const root = await login("root");
   await root.auth.roleAdd({ name: "others" });
   await expect(app.kv.range({ key: bytes("app/a") })).rejects.toThrow("invalid auth token");
@@ -215,7 +215,7 @@ test("a watch outlives its login, for as long as the user is the same", async ()
   await expect(watching(app)).rejects.toMatchObject(loginAgain);
 });
 
-test("a user who was changed can go on with nothing that it had", async () => {
+test("changing a user revokes its old permissions, watches and tokens", async () => {
   const { login } = await start(1);
   const [root, app] = [await login("root"), await login("app")];
   const get = () => app.kv.range({ key: bytes("app/a") });
@@ -234,7 +234,7 @@ test("a user who was changed can go on with nothing that it had", async () => {
   await expect((await login("app")).kv.range({ key: bytes("app/a") })).rejects.toMatchObject(denied);
 });
 
-test("a read that waits for the first revision of a store is authorized by the permissions at its end", async () => {
+test("a read that waits for a new store's first revision is authorized again afterwards", async () => {
   const cluster = await TestCluster.start(onTestFinished, 1);
   await cluster.leader();
   const { auth, kv } = clientsOf(cluster.address(1n));
@@ -252,7 +252,7 @@ test("a read that waits for the first revision of a store is authorized by the p
   await expect(kv.range({ key: bytes("a") })).rejects.toMatchObject({ code: Code.Unauthenticated });
 });
 
-test("a login that was under way when the user was replaced is worth nothing", async () => {
+test("a login in flight while its user is replaced yields an invalid token", async () => {
   const { cluster, login } = await start(1);
   const { auth } = await login("root");
   await auth.userAdd({ name: "late", password: "for late" });
@@ -268,7 +268,7 @@ test("a login that was under way when the user was replaced is worth nothing", a
   });
 });
 
-test("who is deleted while passwords are hashed changes none any more, and everybody else's changes are made", async () => {
+test("a user deleted during password hashing changes nothing, and other changes succeed", async () => {
   const cluster = await TestCluster.start(onTestFinished, 1);
   await cluster.leader();
   const { auth } = clientsOf(cluster.address(1n));
@@ -301,7 +301,7 @@ test("who is deleted while passwords are hashed changes none any more, and every
   const refused = { reason: { rawMessage: "etcdserver: invalid auth token", code: Code.Unauthenticated } };
   const done = { status: "fulfilled" };
   expect(await outcomes).toMatchObject([refused, refused, done, done]);
-  // With a new password, this login would have ended.
+  // A new password for root would have invalidated this login.
   expect((await root.userList({})).users).toEqual(["ann", "bob", "root"]);
 });
 
@@ -337,7 +337,7 @@ test("a user who is deleted while a new member's address is checked does not add
   expect(cluster.node(1n).node.membership.learners).toEqual([]);
 });
 
-test("a write that a change of users overtakes is applied, unless the change affects its caller", async () => {
+test("a write overtaken by an auth change is applied unless its caller is affected", async () => {
   const cluster = await TestCluster.start(onTestFinished, 1);
   await cluster.leader();
   const { auth } = clientsOf(cluster.address(1n));
@@ -369,7 +369,7 @@ test("a write that a change of users overtakes is applied, unless the change aff
   expect((await root.kv.range({ key })).kvs).toMatchObject([{ version: 1n }]);
 });
 
-test("each change of users is authorized once more when the leader is up to date, and proposed only then", async () => {
+test("every auth change is reauthorized after a read index and before it is proposed", async () => {
   const { parts } = await startMemoryNode(onTestFinished);
   const { node, writer } = parts;
   const steps: string[] = [];
@@ -412,7 +412,7 @@ test("each change of users is authorized once more when the leader is up to date
   }
 });
 
-test("the log gets only hashes that the node has made, and none of an empty password", async () => {
+test("only node-made password hashes reach the log, and empty passwords are rejected", async () => {
   const { transport, parts } = await startMemoryNode(onTestFinished);
   const auth = createClient(Auth, transport);
   const hash = vi.spyOn(Passwords.prototype, "hash").mockResolvedValue("a hash");
@@ -429,7 +429,7 @@ test("the log gets only hashes that the node has made, and none of an empty pass
   await expect.soft(auth.userChangePassword({ name: "ann" })).rejects.toThrow("the password is empty");
 });
 
-test("logins that come together share one key, and wrong passwords make none, so that they end no others", async () => {
+test("concurrent logins share one login key, and wrong passwords create none", async () => {
   const { transport, parts } = await startMemoryNode(onTestFinished);
   const { machine, writer } = parts;
   const auth = createClient(Auth, transport);
@@ -454,7 +454,7 @@ test("logins that come together share one key, and wrong passwords make none, so
   expect(new Set(logins.map(({ token }) => users.find(token)?.name))).toEqual(new Set(["root"]));
 });
 
-test("users outlive a restart, and no password is on disk", async () => {
+test("users survive a restart, and no plaintext password is on disk", async () => {
   const { cluster, login } = await start(1, { realHashes: true });
   const { token } = await login("app");
   await cluster.stopNode(1n);
@@ -472,7 +472,7 @@ test("users outlive a restart, and no password is on disk", async () => {
   await login("root");
 });
 
-test("a backup has the users in it", async () => {
+test("a backup includes the users", async () => {
   const { cluster, login } = await start(1);
   const root = await login("root");
   const blobs: Uint8Array[] = [];
@@ -490,7 +490,7 @@ test("a backup has the users in it", async () => {
   await expect(app.kv.range({ key: bytes("other") })).rejects.toMatchObject(denied);
 });
 
-test("tokens of the node go on beside users, and help when a password is lost", async () => {
+test("node tokens work alongside users, and can reset a lost password", async () => {
   const token = createToken("operator", ["admin"]);
   const tokensFile = join(temporaryFolder(onTestFinished), "tokens.toml");
   writeFileSync(tokensFile, tokenLines(token).join("\n"));
@@ -506,7 +506,7 @@ test("tokens of the node go on beside users, and help when a password is lost", 
   await expect((await login("app")).kv.range({ key: bytes("other") })).rejects.toMatchObject(denied);
 });
 
-test("a user or role that does not exist is not found, whichever others there are", async () => {
+test("an unknown user or role is reported as not found", async () => {
   const auth = createClient(Auth, (await startMemoryNode(onTestFinished)).transport);
   await auth.userAdd({ name: "ann", options: { noPassword: true } });
   await auth.roleAdd({ name: "readers" });
@@ -519,7 +519,7 @@ test("a user or role that does not exist is not found, whichever others there ar
   await expect(auth.userDelete({ name: "bob" })).rejects.toMatchObject(notFound("user"));
 });
 
-test("a node with tokens says that authentication is enabled, also without users", async () => {
+test("a node with tokens reports authentication as enabled, even without users", async () => {
   const { parts } = await startMemoryNode(onTestFinished);
   const tokens = new TokenTable([createToken("operator", ["admin"])]);
   const service = etcdAuth({ ...parts, tokens: () => tokens });
@@ -527,7 +527,7 @@ test("a node with tokens says that authentication is enabled, also without users
   expect(await createClient(Auth, withTokens).authStatus({})).toMatchObject({ enabled: true });
 });
 
-test("beside users, nodes get their tokens one after the other, and all of them go on", async () => {
+test("with users enabled, peer tokens can be rolled out one node at a time", async () => {
   const [operator, nodes] = [createToken("operator", ["admin"]), createToken("nodes", ["peer"])];
   const folder = temporaryFolder(onTestFinished);
   const [tokensFile, peerTokenFile] = [join(folder, "tokens.toml"), join(folder, "peer.token")];
@@ -544,7 +544,7 @@ test("beside users, nodes get their tokens one after the other, and all of them 
   await cluster.node(id).node.readIndex({ deadlineMs: 15_000 });
 });
 
-test("a node that lags lets a user in of whom it has not heard yet, by every way in", async () => {
+test("a lagging node admits a user that it has not applied yet, in every API", async () => {
   const { cluster, login } = await start(3);
   const root = await login("root", await cluster.leader());
   const { node, store } = await cluster.follower();

@@ -1,4 +1,4 @@
-// A program that was written for etcd, with the client that such programs use, on three nodes of ours.
+// Runs the etcd3 client against a three-node cluster, as a program written for etcd would.
 
 import { create } from "@bufbuild/protobuf";
 import { Code, createClient } from "@connectrpc/connect";
@@ -17,7 +17,7 @@ function clientOf(cluster: TestCluster, options: Partial<IOptions> = {}): Etcd3 
   return client;
 }
 
-test("keys are written, listed, compared and deleted as in etcd, and the store's own clients see the same", async () => {
+test("put, range, txn and delete work as in etcd, and native clients see the same keys", async () => {
   const cluster = await TestCluster.start(onTestFinished, 3);
   const etcd = clientOf(cluster);
   const own = new PlacementClient({ endpoints: cluster.endpoints });
@@ -46,7 +46,7 @@ test("keys are written, listed, compared and deleted as in etcd, and the store's
   expect(await own.exists("app/a")).toBe(false);
 });
 
-test("whoever is first in a new store wins its election", async () => {
+test("the first candidate in a new store wins the election", async () => {
   const etcd = clientOf(await TestCluster.start(onTestFinished, 1));
   const campaign = await etcd.election("boss").campaign("me").wait();
   expect(await etcd.election("boss").leader()).toBe("me");
@@ -54,7 +54,7 @@ test("whoever is first in a new store wins its election", async () => {
   expect(await etcd.getAll().keys()).toEqual([]);
 });
 
-test("a new store has a revision that programs can go on from, on every node, before anything is written", async () => {
+test("a watch on a follower of a new store starts at a usable revision", async () => {
   const cluster = await TestCluster.start(onTestFinished, 3);
   const follower = (await cluster.follower()).node.id;
   const transport = createGrpcTransport({ baseUrl: `http://${cluster.address(follower)}` });
@@ -71,7 +71,7 @@ test("a new store has a revision that programs can go on from, on every node, be
   expect(await kv.put({ key })).toMatchObject({ header: { revision: watched + 1n } });
 });
 
-test("the first read of a new store gives it a revision, and so does the first write", async () => {
+test("the first read or write gives a new store a revision", async () => {
   const key = Uint8Array.from(Buffer.from("a"));
   const kvOfNew = async () => {
     const cluster = await TestCluster.start(onTestFinished, 1);
@@ -82,7 +82,7 @@ test("the first read of a new store gives it a revision, and so does the first w
   expect((await written.put({ key })).header?.revision).toBeGreaterThan(1n);
 });
 
-test("more keys than one revision can lose are deleted, too", async () => {
+test("a range delete removes more keys than fit in one revision", async () => {
   const etcd = clientOf(await TestCluster.start(onTestFinished, 1));
   const [txns, each] = [80, 128];
   await etcd.put("many").value("stays");
@@ -98,7 +98,7 @@ test("more keys than one revision can lose are deleted, too", async () => {
   expect(await etcd.getAll().prefix("many").keys()).toEqual(["many"]);
 });
 
-test("a watch tells every change from a revision on, whoever made it", async () => {
+test("a watch delivers every change from a revision on, from either API", async () => {
   const cluster = await TestCluster.start(onTestFinished, 3);
   const etcd = clientOf(cluster);
   const own = new PlacementClient({ endpoints: cluster.endpoints });
@@ -121,7 +121,7 @@ test("a watch tells every change from a revision on, whoever made it", async () 
   expect(told).toEqual(["put w/1 first", "put w/2 second", "delete w/1 first", "delete w/2 second"]);
 });
 
-test("keys go with their lease, and a lock has one holder", async () => {
+test("keys are deleted with their lease, and a lock has one holder", async () => {
   const cluster = await TestCluster.start(onTestFinished, 3);
   const etcd = clientOf(cluster);
   const lease = etcd.lease(30);
@@ -146,7 +146,7 @@ test("keys go with their lease, and a lock has one holder", async () => {
   expect(holders).toEqual(["a in", "a out"]);
 });
 
-test("an address of its own serves clients, and no peers", async () => {
+test("the dedicated etcd address serves clients but not peers", async () => {
   const [port = 0] = await freePorts(1);
   await TestCluster.start(onTestFinished, 1, { overrides: { etcd: `127.0.0.1:${port}` } });
   const url = `http://127.0.0.1:${port}`;
@@ -164,7 +164,7 @@ test("an address of its own serves clients, and no peers", async () => {
   await expect(peers.sendRaftMessage({ message: [] })).rejects.toMatchObject({ code: Code.Unimplemented });
 });
 
-test("errors are those that etcd's clients know", async () => {
+test("errors match those of etcd", async () => {
   const cluster = await TestCluster.start(onTestFinished, 1);
   const etcd = clientOf(cluster);
   const failures = [

@@ -1,5 +1,4 @@
-// Membership by etcd's Cluster service: a node joins, votes, moves and leaves, with the guards of the node's own
-// administration.
+// Tests membership changes through etcd's Cluster service, which has the same safety checks as the native admin API.
 
 import { create } from "@bufbuild/protobuf";
 import { Code, createClient, createRouterTransport } from "@connectrpc/connect";
@@ -24,7 +23,7 @@ async function start() {
   return { nodes, cluster: createClient(Cluster, transport), maintenance, url };
 }
 
-test("a node that was started is added as a learner, moves, is promoted, leads for a while, and is removed", async () => {
+test("a running node is added as a learner, moved, promoted, made leader and removed", async () => {
   const { nodes, cluster, maintenance, url } = await start();
   await nodes.startNode(2n, { join: true });
   const added = await cluster.memberAdd({ peerURLs: [url(2n)], isLearner: true });
@@ -32,7 +31,7 @@ test("a node that was started is added as a learner, moves, is promoted, leads f
   expect(added.members.map(({ ID }) => ID)).toEqual([1n, 2n]);
   await nodes.stopNode(2n);
   await nodes.startNode(2n, { join: true, at: nodes.address(3n) });
-  // It hears of what it has missed at its new address alone.
+  // The node can only catch up through its new address.
   expect(await cluster.memberUpdate({ ID: 2n, peerURLs: [url(3n)] })).toMatchObject({
     members: [{ peerURLs: [url(1n)] }, { ID: 2n, peerURLs: [url(3n)], isLearner: true }],
   });
@@ -47,7 +46,7 @@ test("a node that was started is added as a learner, moves, is promoted, leads f
     rawMessage: "etcdserver: can only promote a learner member",
     code: Code.FailedPrecondition,
   });
-  // The second time, node 1 does not lead, and sends the call on.
+  // The second time, node 1 is not the leader and forwards the call.
   for (const targetID of [2n, 1n]) {
     await maintenance.moveLeader({ targetID });
     expect(await nodes.leader()).toBe(targetID);
@@ -57,7 +56,7 @@ test("a node that was started is added as a learner, moves, is promoted, leads f
   expect(await cluster.memberList({ linearizable: true })).toMatchObject({ members });
 });
 
-test("a linearizable list has the changes that the node learns of while it confirms the read", async () => {
+test("a linearizable member list includes changes applied during the read index", async () => {
   const { nodes, cluster, url } = await start();
   const { node } = nodes.node(1n);
   const readIndex = node.readIndex.bind(node);
@@ -69,10 +68,10 @@ test("a linearizable list has the changes that the node learns of while it confi
   expect(members.flatMap(({ peerURLs }) => peerURLs)).toEqual([url(1n), url(2n)]);
 });
 
-test("a member that the node has not heard of yet is not called unknown when its removal is refused", async () => {
+test("a lagging node does not report a new member as unknown when its removal is rejected", async () => {
   const { nodes, cluster } = await start();
   const { node } = nodes.node(1n);
-  // As a follower that lags sees it: first the leader's refusal, then the member.
+  // Simulates a lagging follower, which sees the leader's rejection before it sees the member.
   vi.spyOn(node, "removeNode").mockImplementationOnce(async () => {
     const readIndex = node.readIndex.bind(node);
     vi.spyOn(node, "readIndex").mockImplementationOnce(async (options) => {
@@ -84,7 +83,7 @@ test("a member that the node has not heard of yet is not called unknown when its
   await expect(cluster.memberRemove({ ID: 2n })).rejects.toThrow("another change is under way");
 });
 
-test("what the node's own administration refuses is refused, with what to do", async () => {
+test("invalid membership changes are rejected with a specific error", async () => {
   const { nodes, cluster, url } = await start();
   const add = (peerURLs: string[]) => cluster.memberAdd({ peerURLs, isLearner: true });
   await expect(add([url(1n)])).rejects.toThrow("etcdserver: Peer URLs already exists");
@@ -101,7 +100,7 @@ test("what the node's own administration refuses is refused, with what to do", a
   );
 });
 
-test("a voter that is added before it starts is promoted when it has caught up, and forgotten when it is removed", async () => {
+test("a voter added before it starts is promoted once caught up, and forgotten on removal", async () => {
   const { nodes, cluster, url } = await start();
   const { store } = nodes.node(1n);
   await expect.poll(() => store.commandFormats.allowed).toBeGreaterThanOrEqual(MEMBER_RECORDS);
@@ -118,13 +117,13 @@ test("a voter that is added before it starts is promoted when it has caught up, 
   await expect.poll(() => store.members.records).toEqual([]);
 });
 
-test("names and client addresses are listed while their node is down, and follow its settings", async () => {
+test("names and client URLs are listed while a node is down, and follow its settings", async () => {
   const [port] = await freePorts(1);
   const settings: Record<string, Partial<PlacementConfig>> = {
     1: { etcd: `127.0.0.1:${port}` },
     2: { name: "two", advertiseEtcd: "two.example:2379" },
   };
-  // Nodes publish their profiles even if they forward no calls of clients.
+  // Nodes publish their profiles even if they do not forward client calls.
   const overrides = { forwarding: "refuse" } as const;
   const nodes = await TestCluster.start(onTestFinished, 3, {
     overrides,
@@ -147,7 +146,7 @@ test("names and client addresses are listed while their node is down, and follow
   await expect.poll(listed).toEqual([first, `node-2 http://${nodes.address(2n)}`, third]);
 });
 
-describe("a node with TLS that has not applied a change yet", () => {
+describe("a lagging node with TLS", () => {
   const members = [
     { id: 1n, address: "" },
     { id: 2n, address: "h:2", learner: true },
@@ -181,7 +180,7 @@ describe("a node with TLS that has not applied a change yet", () => {
     return { node: parts.node, change, cluster: createClient(Cluster, createRouterTransport(routes)) };
   }
 
-  test("forces nothing, and answers with the members that the leader has named", async () => {
+  test("forces no change, and responds with the leader's member list", async () => {
     const { cluster, change } = await startLagging();
     const listed = {
       members: [{ ID: 1n, peerURLs: [], clientURLs: [] }, second, { ID: 3n, isLearner: false }],
@@ -201,7 +200,7 @@ describe("a node with TLS that has not applied a change yet", () => {
     ]);
   });
 
-  test("takes no new voter before the upgrade is complete, and no address without TLS, with codes after which clients do not try again", async () => {
+  test("rejects a voter during an upgrade and a non-TLS URL, with non-retryable codes", async () => {
     const { cluster } = await startLagging();
     await expect(cluster.memberAdd({ peerURLs })).rejects.toMatchObject({ code: Code.FailedPrecondition });
     await expect(cluster.memberUpdate({ ID: 2n, peerURLs: ["http://hh:2"] })).rejects.toMatchObject({
@@ -210,7 +209,7 @@ describe("a node with TLS that has not applied a change yet", () => {
     });
   });
 
-  test("calls a member unknown only if the change was refused, and the leader has confirmed that", async () => {
+  test("reports an unknown member only after a rejected change and a read index", async () => {
     const { cluster, change, node } = await startLagging();
     const failWith = (code: "membershipRefused" | "outcomeUnknown") =>
       change.mockRejectedValue(toConnectError(new RaftNodeError(code, code), "write", node));
@@ -220,7 +219,7 @@ describe("a node with TLS that has not applied a change yet", () => {
     await expect(cluster.memberUpdate({ ID: 2n, peerURLs })).rejects.toThrow("member not found");
     vi.spyOn(node, "readIndex").mockRejectedValue(new RaftNodeError("inboxFull", "too many wait"));
     await expect(cluster.memberRemove({ ID: 2n })).rejects.toThrow("membershipRefused");
-    // Who does not ask for more gets the list without a leader.
+    // A list that is not linearizable needs no leader.
     expect((await cluster.memberList({})).members).toMatchObject([{ ID: 1n }]);
   });
 });

@@ -1,4 +1,4 @@
-// What is forgotten by request is forgotten on every node, for good, and the nodes can be compared.
+// Compaction applies permanently on every node, and nodes can be compared by hash.
 
 import { Code, ConnectError, createClient } from "@connectrpc/connect";
 import { createGrpcTransport } from "@connectrpc/connect-node";
@@ -25,7 +25,7 @@ async function messageOf(call: Promise<unknown>): Promise<string> {
   }
 }
 
-test("no node tells what was before the revision, also after a restart", async () => {
+test("no node serves a compacted revision, even after a restart", async () => {
   const cluster = await TestCluster.start(onTestFinished, 3);
   const follower = (await cluster.follower()).node.id;
   const kv = kvOf(cluster, follower);
@@ -50,7 +50,7 @@ test("no node tells what was before the revision, also after a restart", async (
   await expect(watch.next()).rejects.toMatchObject({ reason: "compacted" });
 });
 
-test("the newest revision can be compacted once, and is not called a future one after that", async () => {
+test("compacting the newest revision twice reports compacted, not a future revision", async () => {
   const kv = createClient(KV, (await startMemoryNode(onTestFinished)).transport);
   await kv.put({ key: bytes("a") });
   const told: string[] = [];
@@ -58,7 +58,7 @@ test("the newest revision can be compacted once, and is not called a future one 
   expect(told).toEqual([COMPACTED, "ok", COMPACTED]);
 });
 
-test("nodes that are told how long to keep revisions forget them by themselves", async () => {
+test("auto-compaction removes revisions after the retention time", async () => {
   const overrides = { autoCompaction: { retentionMs: 1_000 } };
   const cluster = await TestCluster.start(onTestFinished, 3, { overrides });
   const kv = kvOf(cluster, 1n);
@@ -70,13 +70,13 @@ test("nodes that are told how long to keep revisions forget them by themselves",
   expect(await messageOf(kv.range({ key: bytes("a"), revision: 2n }))).toBe("ok");
 });
 
-test("nodes that hold the same have the same hash, at any revision", async () => {
+test("all nodes have the same hash at any revision", async () => {
   const cluster = await TestCluster.start(onTestFinished, 3);
   const kv = kvOf(cluster, 1n);
   for (const key of ["a", "b", "c"]) await kv.put({ key: bytes(key), value: bytes(key) });
   const hashes = async (revision: bigint) => {
     const found = cluster.nodes.map(async ({ node }) => {
-      // It has applied everything before it is asked.
+      // Makes sure that the node has applied everything first.
       await kvOf(cluster, node.id).range({ key: bytes("a") });
       const baseUrl = `http://${cluster.address(node.id)}`;
       return (await createClient(Maintenance, createGrpcTransport({ baseUrl })).hashKV({ revision })).hash;

@@ -1,5 +1,5 @@
-// etcd's clients decide by code and sentence whether to try again, log in again, or give up. These are those of etcd 3.5, in its
-// api/v3rpc/rpctypes/error.go.
+// etcd's clients use an error's code and message to decide whether to retry, log in again or give up. The expected values come
+// from api/v3rpc/rpctypes/error.go in etcd 3.5.
 
 import { Code, ConnectError } from "@connectrpc/connect";
 import { expect, test } from "vitest";
@@ -23,7 +23,7 @@ const { Unavailable, ResourceExhausted, OutOfRange, NotFound, FailedPrecondition
 
 const NOBODY = { leaderId: undefined, leaderAddress: undefined };
 
-/** Undefined: etcd has none for it, and it keeps its own. */
+/** Undefined means that etcd has no equivalent, so the error keeps its own code and message. */
 const KNOWN: Readonly<Record<ErrorReason, readonly [Code, string?] | undefined>> = {
   compacted: [OutOfRange, "etcdserver: mvcc: required revision has been compacted"],
   leaseNotFound: [NotFound, "etcdserver: requested lease not found"],
@@ -39,7 +39,7 @@ const KNOWN: Readonly<Record<ErrorReason, readonly [Code, string?] | undefined>>
   inboxFull: [ResourceExhausted, "etcdserver: too many requests"],
   unauthenticated: [Code.Unauthenticated, "etcdserver: invalid auth token"],
   permissionDenied: [Code.PermissionDenied, "etcdserver: permission denied"],
-  // They go on at another node.
+  // This code makes clients fail over to another node.
   notMember: [Unavailable],
   aborted: undefined,
   tooLarge: undefined,
@@ -54,7 +54,7 @@ const KNOWN: Readonly<Record<ErrorReason, readonly [Code, string?] | undefined>>
   internal: undefined,
 };
 
-test("every error has the code and the sentence that etcd's clients know it by, and still says what came of the call", async () => {
+test("every error maps to etcd's code and message, and keeps its reason and outcome", async () => {
   for (const [reason, row] of Object.entries(ERROR_TABLE)) {
     const known = Object.entries(KNOWN).find(([name]) => name === reason)?.[1];
     const [code, sentence = "why"] = known ?? [row.code];
@@ -72,7 +72,7 @@ test("every error has the code and the sentence that etcd's clients know it by, 
 });
 
 const OLD_RULES = "etcdserver: revision of auth store is old";
-/** What is wrong with a change of users, or was changed meanwhile. */
+/** The errors for an invalid auth change, or for auth state that changed concurrently. */
 const SENTENCES: Readonly<Record<string, Code>> = {
   "etcdserver: root user does not exist": FailedPrecondition,
   "etcdserver: root user does not have root role": FailedPrecondition,
@@ -86,11 +86,11 @@ const SENTENCES: Readonly<Record<string, Code>> = {
   "etcdserver: permission not given": Code.InvalidArgument,
   "etcdserver: permission is not granted to the role": FailedPrecondition,
   "etcdserver: invalid auth management": Code.InvalidArgument,
-  // After this one they log in again.
+  // Clients log in again after this error.
   [OLD_RULES]: Code.InvalidArgument,
 };
 
-test("what is wrong with a change of users has etcd's own code, too", async () => {
+test("auth management errors map to etcd's codes", async () => {
   const thrown = [
     ...Object.values(AUTH_PROBLEMS).map((problem) => new RaftNodeError("invalidArgument", problem)),
     new RulesChanged(),
@@ -105,7 +105,7 @@ test("what is wrong with a change of users has etcd's own code, too", async () =
 });
 
 test.each([KV.method.put, Lock.method.lock, Election.method.observe, Watch.method.watch])(
-  "who is not let in to $name hears it in etcd's words, and that nothing was done",
+  "a denied $name call gets etcd's error and is reported as not applied",
   (method) => {
     const told = (reason: "unauthenticated" | "permissionDenied", isAnonymous: boolean) => {
       const refusal = etcdRefusal(
@@ -126,7 +126,7 @@ test.each([KV.method.put, Lock.method.lock, Election.method.observe, Watch.metho
   },
 );
 
-test("refusals of the store's own services, and errors that name no reason, stay as they are", async () => {
+test("errors of native services and errors without a reason are unchanged", async () => {
   const refusal = toConnectError(new ServiceError("unauthenticated", "no"), "write", NOBODY);
   for (const isAnonymous of [true, false]) {
     expect(etcdRefusal(KvService.method.watch, refusal, isAnonymous)).toBe(refusal);

@@ -1,4 +1,4 @@
-// etcd's v3 API for programs that know HTTP and JSON only.
+// Tests the JSON gateway to etcd's v3 API.
 
 import { mkdtempSync, rmSync, writeFileSync } from "node:fs";
 import type { IncomingMessage } from "node:http";
@@ -38,7 +38,7 @@ async function read(response: Response): Promise<Readonly<Record<string, unknown
   return JSON.parse(await response.text());
 }
 
-test("keys are written and read with bytes in base64, long numbers as text and etcd's own names", async () => {
+test("uses base64 for bytes, strings for 64-bit integers and etcd's field names", async () => {
   const { call } = await start();
   expect(await call("kv/put", { key: base64("a"), value: base64("1"), prev_kv: true })).toEqual({
     header: expect.objectContaining({ revision: "2", member_id: "1", cluster_id: expect.any(String) }),
@@ -60,7 +60,7 @@ test("keys are written and read with bytes in base64, long numbers as text and e
   expect(await call("lease/timetolive", { ID })).toMatchObject({ ID, grantedTTL: "60" });
 });
 
-test("errors have the status, the code and the sentence that clients of etcd's gateway know", async () => {
+test("errors have the same status, code and message as in etcd's gateway", async () => {
   const { http, post } = await start();
   const cases = [
     ["kv/range", { key: base64("a"), revision: "99" }, 400, 11, /future revision/],
@@ -80,7 +80,7 @@ test("errors have the status, the code and the sentence that clients of etcd's g
   expect((await post("kv/nothing", {})).status).toBe(404);
 });
 
-test("a login must be small, under either prefix", async () => {
+test("rejects an oversized login under both path prefixes", async () => {
   const { http } = await start();
   const body = JSON.stringify({ name: "root", password: "x".repeat(10_000) });
   for (const prefix of ["v3", "v3beta"]) {
@@ -89,7 +89,7 @@ test("a login must be small, under either prefix", async () => {
   }
 });
 
-test("a page in somebody's browser cannot write when it is of another site", async () => {
+test("rejects writes from cross-site browser pages", async () => {
   const { post, call } = await start();
   const sent = (type: string, more: object = { origin: "http://elsewhere" }) =>
     post("kv/put", { key: base64("a") }, { headers: { "content-type": type, ...more } });
@@ -99,13 +99,13 @@ test("a page in somebody's browser cannot write when it is of another site", asy
   expect(await call("kv/range", { key: base64("a") })).not.toHaveProperty("count");
   expect((await sent("application/json")).status).toBe(403);
   expect((await sent("application/json", {})).status).toBe(200);
-  // What the browser asks before it sends JSON from elsewhere.
+  // The preflight request that a browser sends before cross-origin JSON.
   const asked = await post("kv/put", undefined, { method: "OPTIONS", body: null });
   expect(asked.ok, `status ${asked.status}`).toBe(false);
-  expect(asked.headers.get("access-control-allow-origin"), "the origin that is allowed").toBeNull();
+  expect(asked.headers.get("access-control-allow-origin"), "the allowed origin").toBeNull();
 });
 
-test("a watch answers with one object a line, for as long as the client listens", async () => {
+test("a watch streams one JSON object per line until the client disconnects", async () => {
   const { post, call } = await start();
   const gone = new AbortController();
   const watches = [{ key: base64("a") }, { key: base64("b"), watch_id: 5 }];
@@ -123,7 +123,7 @@ test("a watch answers with one object a line, for as long as the client listens"
   gone.abort();
 });
 
-test("the address for etcd's clients takes JSON and gRPC over TLS, by whichever version of HTTP", async () => {
+test("the etcd address serves JSON and gRPC over TLS, with either HTTP version", async () => {
   const { ca, ...identity } = createAuthority("authority").issue("node");
   const dir = mkdtempSync(join(tmpdir(), "raft-node-gateway-"));
   onTestFinished(() => rmSync(dir, { recursive: true }));
@@ -137,7 +137,7 @@ test("the address for etcd's clients takes JSON and gRPC over TLS, by whichever 
   const etcd = new Etcd3({ hosts: url, credentials: { rootCertificate: Buffer.from(ca) } });
   onTestFinished(() => etcd.close());
   await etcd.put("a").value("1");
-  // Clients that look up the members go on at these.
+  // Clients that discover members connect to these URLs.
   const { members } = await etcd.cluster.memberList({});
   expect(members.flatMap(({ clientURLs, peerURLs }) => [...clientURLs, ...peerURLs])).toEqual([
     expect.stringMatching(/^https:/),
@@ -146,7 +146,7 @@ test("the address for etcd's clients takes JSON and gRPC over TLS, by whichever 
   const body = JSON.stringify({ key: base64("a") });
   const found = { kvs: [expect.objectContaining({ value: base64("1") })], count: "1" };
 
-  // With "http/1.1" in the handshake, and without a word about it.
+  // Once with "http/1.1" in ALPN, and once without ALPN.
   for (const ALPNProtocols of [["http/1.1"], []]) {
     const createConnection = () => connectTls({ host: "127.0.0.1", port, ca, ALPNProtocols });
     const request = requestHttps(`${url}/v3/kv/range`, { createConnection, method: "POST" });
@@ -157,7 +157,7 @@ test("the address for etcd's clients takes JSON and gRPC over TLS, by whichever 
     expect(JSON.parse(await text(await response))).toMatchObject(found);
   }
 
-  // As curl does by itself.
+  // HTTP/2, which curl uses by default.
   const session = connect(url, { ca });
   onTestFinished(() => session.destroy());
   const stream = session.request({ ":method": "POST", ":path": "/v3/kv/range" });
@@ -165,7 +165,7 @@ test("the address for etcd's clients takes JSON and gRPC over TLS, by whichever 
   expect(JSON.parse(await text(stream))).toMatchObject(found);
 });
 
-test("probes of etcd are answered to everybody", async () => {
+test("/version and /health need no authentication", async () => {
   const { http } = await start();
   expect(await (await fetch(`http://${http}/version`)).json()).toEqual({
     etcdserver: "3.5.21",
@@ -180,7 +180,7 @@ test("probes of etcd are answered to everybody", async () => {
   }
 });
 
-test("a node that should get no clients says so, and why", async () => {
+test("/health returns 503 with the reason when the node is not ready", async () => {
   const { parts } = await startMemoryNode(onTestFinished);
   const probeDisk = () => Promise.reject(new Error("the disk is broken"));
   const page = await ETCD_GATEWAY.probes.get("/health")?.(new Readiness({ node: parts.node, probeDisk }));
@@ -198,7 +198,7 @@ test("every method has a path, except RangeStream, as in etcd", () => {
   expect(all.filter((method) => !served.includes(method))).toEqual([KV.method.rangeStream]);
 });
 
-test("leases are also where older clients look for them", () => {
+test("lease methods are also served at their legacy paths", () => {
   for (const path of ["lease/revoke", "lease/timetolive", "lease/leases"]) {
     expect(ETCD_GATEWAY.paths.get(`/v3/kv/${path}`)?.name, path).toBe(
       ETCD_GATEWAY.paths.get(`/v3/${path}`)?.name,
@@ -206,14 +206,14 @@ test("leases are also where older clients look for them", () => {
   }
 });
 
-/** Paths that have other words than their methods. */
+/** Paths whose words differ from their method's name. */
 const OTHER_WORDS = new Map([
   ["compaction", "compact"],
   ["userchangepw", "userchangepassword"],
   ["transfer-leadership", "moveleader"],
 ]);
 
-test("a path leads to the method that it names", () => {
+test("every path maps to the method that it names", () => {
   const wrong = [...ETCD_GATEWAY.paths].filter(([path, { name, parent }]) => {
     const [service, ...words] = path.replace(/^\/v3(beta)?\/(kv\/(?=lease))?/, "").split("/");
     const method = name.toLowerCase();

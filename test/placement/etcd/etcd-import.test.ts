@@ -1,5 +1,5 @@
-// Restores files that real etcds wrote, and compares the result with what those etcds told their clients. To record the files, see
-// test/etcd-migration/record.ts.
+// Restores snapshots that real etcd servers wrote, and compares the result with what those servers returned to their clients. To
+// record the files, see test/etcd-migration/record.ts.
 
 import { readdirSync, readFileSync, utimesSync, writeFileSync } from "node:fs";
 import { dirname, join } from "node:path";
@@ -72,7 +72,7 @@ async function renew({ lease }: EtcdApi, ID: bigint): Promise<bigint | undefined
   return undefined;
 }
 
-describe("a restored snapshot of etcd", () => {
+describe("a restored etcd snapshot", () => {
   test.each([
     ["3.4", 0n],
     ["3.5", COMPACTED],
@@ -111,13 +111,13 @@ describe("a restored snapshot of etcd", () => {
     },
   );
 
-  test("that is empty writes revision 2 first", async () => {
+  test("writes revision 2 first if the snapshot was empty", async () => {
     const api = connect(await serve("empty"));
     await api.kv.put({ key: Buffer.from("a") });
     expect(await firstEvent(api, 1n)).toBe(2n);
   });
 
-  test("reports history with a key that is too long as compacted", async () => {
+  test("reports history that contains an overlong key as compacted", async () => {
     const api = connect(await serve("long-key-deleted"));
     expect([await firstEvent(api, 3n), await firstEvent(api, 4n)]).toEqual(["compacted", 4n]);
   });
@@ -135,8 +135,8 @@ describe("a restored snapshot of etcd", () => {
   });
 });
 
-describe("a restore writes nothing", () => {
-  test("in a dry run, which lists what is not carried over", async () => {
+describe("dry runs and rejected restores", () => {
+  test("a dry run writes nothing and lists what would not be imported", async () => {
     const file = fileOf(recorded("3.5.db"));
     const { store, etcd } = await restoreBeside(file, { dryRun: true });
     expect(store).toMatchObject({ keys: 55n, revision: LAST_REVISION });
@@ -145,28 +145,28 @@ describe("a restore writes nothing", () => {
     expect(readdirSync(dirname(file))).toEqual(["snapshot.db"]);
   });
 
-  test("in a dry run with a backup of the store", async () => {
+  test("a dry run of a native backup writes nothing", async () => {
     const { folder, file } = await newBackup();
     const before = readdirSync(folder);
     expect((await restoreBeside(file, { dryRun: true })).store?.keys).toBe(5n);
     expect(readdirSync(folder)).toEqual(before);
   });
 
-  test.each([true, false])("if a key cannot be carried over (dry run: %s)", async (dryRun) => {
+  test.each([true, false])("rejects a key that cannot be imported (dry run: %s)", async (dryRun) => {
     const file = fileOf(recorded("long-key.db"));
     const message = expect.stringMatching(/key "k+\.\.\." has 16385 bytes/);
     await expect(restoreBeside(file, { dryRun })).rejects.toMatchObject({ reason: "notImportable", message });
     expect(readdirSync(dirname(file))).toEqual(["snapshot.db"]);
   });
 
-  test("if the file changes meanwhile, as that of a running etcd does", async () => {
+  test("rejects a file that changes while it is read, as a running etcd's does", async () => {
     const file = fileOf(recorded("3.7.db"));
     const restoring = restoreBeside(file, { onProgress: () => utimesSync(file, 1, 1) });
     await expect(restoring).rejects.toThrow("changed while it was read");
     expect(readdirSync(dirname(file))).toEqual(["snapshot.db"]);
   });
 
-  test("for a group other than 0", async () => {
+  test("rejects a group other than 0", async () => {
     const file = fileOf(recorded("empty.db"));
     const restoring = restoreGroups(new Map([[7, file]]), restoreOptions(join(dirname(file), "data")));
     await expect(restoring).rejects.toMatchObject({ reason: "usage" });
@@ -183,9 +183,9 @@ describe("a restore writes nothing", () => {
     Buffer.from(bytes.toString("latin1").replaceAll(from, to), "latin1").subarray(0, -32);
 
   test.each<[string, (bytes: Buffer) => Buffer, RegExp]>([
-    ["is cut at a page", (bytes) => bytes.subarray(0, 5 * PAGE_BYTES), /truncated/],
-    ["is cut in its SHA-256", (bytes) => bytes.subarray(0, -1), /truncated/],
-    ["is cut in its first page", (bytes) => bytes.subarray(0, 30), /truncated/],
+    ["is truncated at a page boundary", (bytes) => bytes.subarray(0, 5 * PAGE_BYTES), /truncated/],
+    ["is truncated in its SHA-256", (bytes) => bytes.subarray(0, -1), /truncated/],
+    ["is truncated in its first page", (bytes) => bytes.subarray(0, 30), /truncated/],
     ["has a changed byte", (bytes) => bytes.fill(1, 3_000, 3_001), /SHA-256 does not match/],
     ["has a damaged meta page", (bytes) => bytes.fill(1, PAGE_BYTES + 65, PAGE_BYTES + 66), /meta page/],
     ["has a cycle of pages", inPages(1, (page) => page.copy(page, 24, 0, 8)), /used twice/],
@@ -203,7 +203,7 @@ describe("a restore writes nothing", () => {
     ["has a name that is not UTF-8", replacing("certified", "certifie\xff"), /is not UTF-8/],
     ["is from a later etcd", replacing("3.6.0", "3.8.0"), /reads those up to 3\.7/],
     ["is from another program", replacing("meta", "mine"), /not one of etcd/],
-  ])("if the file %s", async (_, damage, message) => {
+  ])("rejects a file that %s", async (_, damage, message) => {
     const file = fileOf(damage(recorded("3.6.db")));
     await expect(restoreBeside(file)).rejects.toMatchObject({
       name: "BackupError",

@@ -1,4 +1,4 @@
-// etcd's Lease service: its times are seconds, its numbers may be below zero, and a client may ask for what has ended.
+// Tests etcd's Lease service, in which TTLs are in seconds, ids may be negative, and clients may ask about expired leases.
 
 import { Code, createClient } from "@connectrpc/connect";
 import { expect, onTestFinished, test, vi } from "vitest";
@@ -37,7 +37,7 @@ async function start() {
   };
 }
 
-test("a lease has the number that its client chooses, in every call, also one below zero", async () => {
+test("a client-chosen lease id works in every call, even if negative", async () => {
   const { kv, lock, lease, keepAlive } = await start();
   const key = bytes("k");
   for (const ID of [7n, (1n << 63n) - 1n, -5n, -(1n << 63n)]) {
@@ -46,7 +46,7 @@ test("a lease has the number that its client chooses, in every call, also one be
       rawMessage: "etcdserver: lease already exists",
       code: Code.FailedPrecondition,
     });
-    // A plain put goes another way than one that wants an answer.
+    // A plain put takes a different code path than one with `prevKv`.
     for (const prevKv of [false, true]) {
       await kv.put({ key, lease: ID, prevKv });
       expect((await kv.range({ key })).kvs).toMatchObject([{ lease: ID }]);
@@ -61,7 +61,7 @@ test("a lease has the number that its client chooses, in every call, also one be
   }
 });
 
-test("a lease lasts from one second to centuries", async () => {
+test("a lease TTL ranges from one second to centuries", async () => {
   const { lease, keepAlive, parts } = await start();
   await parts.node.propose(encodeAllowFormat(NEWEST_COMMAND_FORMAT));
   for (const [asked, given] of [
@@ -83,7 +83,7 @@ test("a lease lasts from one second to centuries", async () => {
   });
 });
 
-test("who keeps leases alive hears which of them have ended, and goes on with the others", async () => {
+test("a keep-alive stream reports expired leases and keeps renewing the others", async () => {
   const { lease, keepAlive, clock } = await start();
   const [{ ID }, { ID: short }] = [await lease.leaseGrant({ TTL: 10n }), await lease.leaseGrant({ TTL: 2n })];
   expect((await lease.leaseLeases({})).leases).toMatchObject([{ ID }, { ID: short }]);
@@ -96,14 +96,14 @@ test("who keeps leases alive hears which of them have ended, and goes on with th
   expect(await lease.leaseTimeToLive({ ID: short })).toMatchObject({ ID: short, TTL: -1n, grantedTTL: 0n });
 });
 
-test("a lease that cannot be kept just now is not called ended", async () => {
+test("a temporary renewal failure is not reported as an expired lease", async () => {
   const { lease, keepAlive, parts } = await start();
   const { ID } = await lease.leaseGrant({ TTL: 10n });
   vi.spyOn(parts.writer.lessor, "keep").mockRejectedValue(new RaftNodeError("inboxFull", "too many wait"));
   await expect(keepAlive(ID)).rejects.toMatchObject({ rawMessage: "etcdserver: too many requests" });
 });
 
-test("the keys of a lease are told to who asks for them, in order and whatever their bytes are", async () => {
+test("a lease's keys are returned on request, in order, including binary keys", async () => {
   const { kv, lease } = await start();
   const { ID } = await lease.leaseGrant({ TTL: 10n });
   const keys = [bytes("a"), bytes("b"), Uint8Array.of(0x63, 0xff)];
@@ -113,7 +113,7 @@ test("the keys of a lease are told to who asks for them, in order and whatever t
   expect((await lease.leaseTimeToLive({ ID })).keys).toEqual([]);
 });
 
-test("a lease of the store's own API may last a part of a second more, of which etcd's clients are not told", async () => {
+test("a native lease's TTL is rounded down to seconds for etcd's clients", async () => {
   const { lease, keepAlive, own } = await start();
   const { leaseId: ID } = await own.grantLease({ ttlMs: 2_900 });
   expect(await keepAlive(ID)).toEqual([2n]);

@@ -1,4 +1,4 @@
-// What a node still holds when the callers of etcd's API have gone, wherever they were: nothing.
+// Checks that a node holds no resources after callers of etcd's API have left, at whatever point they leave.
 
 import { Code, ConnectError, createClient } from "@connectrpc/connect";
 import { expect, onTestFinished, test, vi } from "vitest";
@@ -17,7 +17,7 @@ async function start() {
   const lease = createClient(Lease, node.transport);
   return {
     ...node,
-    /** Resolves when so many stand in the queue. */
+    /** Resolves once the queue has `length` keys. */
     queueOf: async (length: number) => {
       let found: string[] = [];
       for (let looks = 0; looks < PATIENCE_LOOKS; looks += 1) {
@@ -27,7 +27,7 @@ async function start() {
       }
       throw new Error(`not ${length} but ${found.length} are in the queue`);
     },
-    /** Somebody has the lock, and never loses it by itself. */
+    /** Takes the lock with a key that never expires. */
     occupy: () => kv.put({ key: bytes("job/first") }),
     free: () => kv.deleteRange({ key: bytes("job/first") }),
     grant: async () => (await lease.leaseGrant({ TTL: 3_600n })).ID,
@@ -44,7 +44,7 @@ const WAITS: readonly (readonly [string, Wait])[] = [
   ],
 ];
 
-test.each(WAITS)("who gives up waiting for %s leaves nothing, whenever that is", async (_, wait) => {
+test.each(WAITS)("cancelling a wait for %s at any point leaves nothing behind", async (_, wait) => {
   const node = await start();
   await node.occupy();
   for (let turns = 0; turns < 20; turns += 2) {
@@ -59,7 +59,7 @@ test.each(WAITS)("who gives up waiting for %s leaves nothing, whenever that is",
   }
 });
 
-test.each(WAITS)("who gives up waiting for %s under a lease of its own lets others pass", async (_, wait) => {
+test.each(WAITS)("cancelling a wait for %s under the caller's lease leaves the queue", async (_, wait) => {
   const node = await start();
   await node.occupy();
   const leaving = new AbortController();
@@ -72,25 +72,22 @@ test.each(WAITS)("who gives up waiting for %s under a lease of its own lets othe
   expect(await node.left()).toEqual(NOTHING);
 });
 
-test.each(WAITS)(
-  "who waits for %s without a lease keeps its place for as long as it waits",
-  async (_, wait) => {
-    const node = await start();
-    await node.occupy();
-    const waiting = wait(node.transport, 0n, new AbortController().signal);
-    const queue = await node.queueOf(2);
-    await node.clock.advance(150_000);
-    expect(await node.queueOf(2)).toEqual(queue);
-    await node.free();
-    expect(await soon(waiting)).toBeDefined();
-    expect(await node.left()).toEqual(NOTHING);
-    // From then on it lives for as long as its lease.
-    await node.clock.advance(55_000);
-    await node.queueOf(1);
-    await node.clock.advance(10_000);
-    await node.queueOf(0);
-  },
-);
+test.each(WAITS)("a caller without a lease keeps its place while it waits for %s", async (_, wait) => {
+  const node = await start();
+  await node.occupy();
+  const waiting = wait(node.transport, 0n, new AbortController().signal);
+  const queue = await node.queueOf(2);
+  await node.clock.advance(150_000);
+  expect(await node.queueOf(2)).toEqual(queue);
+  await node.free();
+  expect(await soon(waiting)).toBeDefined();
+  expect(await node.left()).toEqual(NOTHING);
+  // Once acquired, the key lasts only as long as its lease.
+  await node.clock.advance(55_000);
+  await node.queueOf(1);
+  await node.clock.advance(10_000);
+  await node.queueOf(0);
+});
 
 async function* forever<T>(first: T, signal: AbortSignal): AsyncGenerator<T> {
   yield first;
@@ -119,7 +116,7 @@ const STREAMS: readonly (readonly [string, Open])[] = [
   ["an observer of an election", observe],
 ];
 
-test("streams that are left hold nothing, whether or not they have said something", async () => {
+test("cancelled streams hold no resources, before or after their first response", async () => {
   const node = await start();
   const ID = await node.grant();
   for (const [, open] of STREAMS) {
@@ -137,7 +134,7 @@ test("streams that are left hold nothing, whether or not they have said somethin
   }
 });
 
-/** Resolves with the error, by which the client knows whether to go on at another node. */
+/** Resolves with the error, which tells the client whether to fail over. */
 const endOf = (call: Promise<unknown>) => call.then(() => "no error", ConnectError.from);
 
 function signalOfTest(): AbortSignal {
@@ -148,27 +145,24 @@ function signalOfTest(): AbortSignal {
 
 const STOPPED = { code: Code.Unavailable, rawMessage: "etcdserver: server stopped" };
 
-test.each(STREAMS)(
-  "%s ends as soon as the node stops, also while there is nothing to say",
-  async (_, open) => {
-    const node = await start();
-    await node.occupy();
-    const answers = open(node.transport, await node.grant(), signalOfTest())[Symbol.asyncIterator]();
-    await answers.next();
-    const end = endOf(answers.next());
-    let turn = 0;
-    await turnsUntil(() => turn++ === 10);
-    await node.parts.calls.drain(0);
-    expect(await soon(end)).toMatchObject(STOPPED);
-  },
-);
+test.each(STREAMS)("%s ends as soon as the node stops, even while idle", async (_, open) => {
+  const node = await start();
+  await node.occupy();
+  const answers = open(node.transport, await node.grant(), signalOfTest())[Symbol.asyncIterator]();
+  await answers.next();
+  const end = endOf(answers.next());
+  let turn = 0;
+  await turnsUntil(() => turn++ === 10);
+  await node.parts.calls.drain(0);
+  expect(await soon(end)).toMatchObject(STOPPED);
+});
 
 type Event = (node: MemoryNode) => unknown;
 
 test.each<[string, Event, object]>([
   ["stops", ({ parts }) => parts.calls.drain(0), STOPPED],
   [
-    "is cut off",
+    "is partitioned",
     ({ parts }) => vi.spyOn(parts.node, "leaderId", "get").mockReturnValue(undefined),
     { code: Code.Unavailable, rawMessage: "etcdserver: no leader" },
   ],
@@ -177,7 +171,7 @@ test.each<[string, Event, object]>([
     ({ parts }) => vi.spyOn(parts.node, "isMember", "get").mockReturnValue(false),
     { code: Code.Unavailable, rawMessage: expect.stringContaining("is not a member") },
   ],
-])("no client waits for a lock or an election at a node that %s", async (_, happen, expected) => {
+])("waits for locks and elections fail when the node %s", async (_, happen, expected) => {
   const node = await start();
   await node.occupy();
   const signal = signalOfTest();

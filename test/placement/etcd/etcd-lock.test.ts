@@ -1,4 +1,4 @@
-// Locks and elections that the node waits for, asked through different nodes.
+// Tests server-side locks and elections, requested through different nodes.
 
 import { createClient } from "@connectrpc/connect";
 import { createGrpcTransport } from "@connectrpc/connect-node";
@@ -26,7 +26,7 @@ async function clients() {
   });
 }
 
-/** Resolves when so many keys stand below the name. */
+/** Resolves once there are `count` keys under the name. */
 async function queued(
   kv: Awaited<ReturnType<typeof clients>>[number]["kv"] | undefined,
   name: string,
@@ -38,7 +38,7 @@ async function queued(
   }
 }
 
-test("a lock is had by one at a time, in the order of asking, and goes with its lease", async () => {
+test("a lock is granted in request order and released with its lease", async () => {
   const [a, b, c] = await clients();
   if (a === undefined || b === undefined || c === undefined) throw new Error("three nodes were started");
   const [first, second] = [await a.grant(), await b.grant()];
@@ -59,7 +59,7 @@ test("a lock is had by one at a time, in the order of asking, and goes with its 
   expect(had).toEqual(["a", "b", "c"]);
 });
 
-test("who gives up waiting lets the others pass", async () => {
+test("a cancelled waiter leaves the queue", async () => {
   const [a, b] = await clients();
   if (a === undefined || b === undefined) throw new Error("three nodes were started");
   const name = bytes("job");
@@ -75,7 +75,7 @@ test("who gives up waiting lets the others pass", async () => {
   await a.lock.lock({ name, lease: await a.grant() });
 });
 
-test("whose lease ends while it waits for a lock hears of it", async () => {
+test("a waiter whose lease ends gets an error", async () => {
   const [a, b] = await clients();
   if (a === undefined || b === undefined) throw new Error("three nodes were started");
   const name = bytes("job");
@@ -88,7 +88,7 @@ test("whose lease ends while it waits for a lock hears of it", async () => {
   expect(await lost).toContain("etcdserver: requested lease not found");
 });
 
-test("who campaigns without a lease is lent one, and waits like everybody", async () => {
+test("a candidate without a lease is granted one and waits its turn", async () => {
   const [a, b] = await clients();
   if (a === undefined || b === undefined) throw new Error("three nodes were started");
   const name = bytes("boss");
@@ -100,7 +100,7 @@ test("who campaigns without a lease is lent one, and waits like everybody", asyn
   expect((await later).leader?.lease).not.toBe(0n);
 });
 
-test("an election has one leader, whom everybody can see, and who alone may proclaim", async () => {
+test("an election has one leader, visible on every node, and only it may proclaim", async () => {
   const [a, b, c] = await clients();
   if (a === undefined || b === undefined || c === undefined) throw new Error("three nodes were started");
   const name = bytes("boss");

@@ -1,4 +1,4 @@
-// Many who log in at once, or show that they have, some of whom only guess.
+// Tests concurrent logins and token checks, including password guessing and forged tokens.
 
 import { connect } from "node:net";
 import { create, toBinary } from "@bufbuild/protobuf";
@@ -29,9 +29,9 @@ function madeUpLogin(): string {
   return `${Buffer.from(toBinary(KvLoginSchema, login)).toString("base64url")}.AA`;
 }
 
-/** Only Linux has more than one address of its own without being told so. */
+/** Only Linux has more than one loopback address by default. */
 test.skipIf(process.platform !== "linux")(
-  "whoever guesses passwords at a node that follows keeps nobody else there from logging in",
+  "password guessing through a follower does not block other clients' logins",
   async () => {
     const cluster = await TestCluster.start(onTestFinished, 3);
     const { id } = (await cluster.follower()).node;
@@ -53,13 +53,13 @@ test.skipIf(process.platform !== "linux")(
     );
     await guesses[0];
     await ann.authenticate({ name: "root", password: "for root" });
-    // Nearly all of them would come first. How many do depends on the machine.
+    // Without fair queuing, nearly all guesses would finish first. The exact number depends on the machine.
     expect(guessed).toBeLessThan(GUESSES - 2);
     await Promise.all(guesses);
   },
 );
 
-test("requests with made-up logins take up little while a node finds out whose they are", async () => {
+test("requests with forged tokens use bounded memory while they await verification", async () => {
   const cluster = await TestCluster.start(onTestFinished, 1, { overrides: { http: "127.0.0.1:0" } });
   await cluster.leader();
   const newConnection = () => createGrpcTransport({ baseUrl: `http://${cluster.address(1n)}` });
@@ -103,18 +103,18 @@ test("requests with made-up logins take up little while a node finds out whose t
   ).toEqual(new Set(["[unauthenticated] etcdserver: invalid auth token"]));
 });
 
-test("a node that waits to be added sends users on to another one at once", async () => {
+test("a node that is not a member yet rejects users at once with notMember", async () => {
   const cluster = await TestCluster.start(onTestFinished, 1, { spare: 1 });
   const { node } = await cluster.startNode(2n, { join: true });
   vi.spyOn(node, "readIndex").mockReturnValue(new Promise(() => {}));
   const kv = createClient(KvService, createGrpcTransport({ baseUrl: `http://${cluster.address(2n)}` }));
-  // As from another machine.
+  // Simulates a call from another machine.
   const headers = { host: "node-2.example", authorization: `Bearer ${madeUpLogin()}` };
   const error = await kv.get({ key: "a" }, { headers }).catch((thrown: unknown) => thrown);
   expect(errorDetail(error)?.reason).toBe("notMember");
 });
 
-/** A node with users and two ports. Every password is right, as soon as `letIn` was called. */
+/** Starts a node with users and two ports. Password checks block until `letIn` is called, and then all succeed. */
 async function startWithTwoPorts() {
   const { parts } = await startMemoryNode(onTestFinished);
   const routes = etcdRoutes(parts);
@@ -134,7 +134,7 @@ async function startWithTwoPorts() {
   return { parts, ports, isRight, letIn };
 }
 
-test("logins by all ports of a node share their limit, the queue of passwords and one key", async () => {
+test("all ports of a node share the login limit, the password queue and one login key", async () => {
   const { parts, ports, isRight, letIn } = await startWithTwoPorts();
   const logins = ports.flatMap((port) => [1, 2, 3].map(() => port.authenticate({ name: "root" })));
   await turnsUntil(() => isRight.mock.calls.length === logins.length);
@@ -145,7 +145,7 @@ test("logins by all ports of a node share their limit, the queue of passwords an
   expect(parts.machine.auth.state.loginKeys.length, "keys").toBe(1);
 });
 
-test("logins that another node sends on do not wait for each other: they are of many clients", async () => {
+test("forwarded logins do not share a per-address limit, as they come from many clients", async () => {
   const { ports, isRight, letIn } = await startWithTwoPorts();
   const headers = { [FORWARDED_HEADER]: "2" };
   const logins = Array.from({ length: 6 }, () => ports[0].authenticate({ name: "root" }, { headers }));
@@ -155,10 +155,10 @@ test("logins that another node sends on do not wait for each other: they are of 
   await Promise.all(logins);
 });
 
-test("a login is answered only when the asked node knows all that the leader did", async () => {
+test("a login succeeds only once the called node has caught up with the leader", async () => {
   const { parts, ports, letIn } = await startWithTwoPorts();
   letIn();
-  // The key is made by the first one.
+  // The first login creates the key.
   await ports[0].authenticate({ name: "root" });
   vi.spyOn(parts.node, "readIndex").mockRejectedValue(new RaftNodeError("noLeader", "it lags"));
   await expect(ports[0].authenticate({ name: "root" })).rejects.toMatchObject({ code: Code.Unavailable });
@@ -169,7 +169,7 @@ const WRONG = {
   rawMessage: "etcdserver: authentication failed, invalid user ID or password",
 };
 
-test("without users, a login says that none is needed; where the node has tokens, each is good for its own name alone", async () => {
+test("without users, a login succeeds only with a node token and its own name", async () => {
   const { parts, transport } = await startMemoryNode(onTestFinished);
   await expect(createClient(Auth, transport).authenticate({ name: "ann" })).rejects.toMatchObject({
     code: Code.FailedPrecondition,
@@ -185,11 +185,11 @@ test("without users, a login says that none is needed; where the node has tokens
   tokens = new TokenTable([bob]);
   await expect(
     auth.authenticate({ name: "ann", password: ann.token }),
-    "once it is withdrawn",
+    "after it is revoked",
   ).rejects.toMatchObject(WRONG);
 });
 
-test("every password waits in the turn of its caller's address, also that of a user who does not exist", async () => {
+test("password hashing is queued by caller address, even for an unknown user", async () => {
   const { parts, isRight, letIn } = await startWithTwoPorts();
   const hash = vi.spyOn(Passwords.prototype, "hash").mockResolvedValue("a hash");
   onTestFinished(() => hash.mockRestore());
@@ -216,7 +216,7 @@ test("every password waits in the turn of its caller's address, also that of a u
   ]);
 });
 
-test("logins that were ended with the users stay so, when others are signed after these are enabled again", async () => {
+test("logins ended by disabling authentication stay invalid after it is enabled again", async () => {
   const { parts, ports, letIn } = await startWithTwoPorts();
   const [auth] = ports;
   letIn();
@@ -231,7 +231,7 @@ test("logins that were ended with the users stay so, when others are signed afte
   });
 });
 
-test("a login that comes while a new key is on its way waits for it: its token is good at once", async () => {
+test("a login waits for a login key that is in flight, so its token is valid at once", async () => {
   const { parts, ports, letIn } = await startWithTwoPorts();
   letIn();
   const propose = parts.writer.propose.bind(parts.writer);
@@ -247,7 +247,7 @@ test("a login that comes while a new key is on its way waits for it: its token i
   expect([await login(), ...(await Promise.all(logins))]).toEqual(["root", "root"]);
 });
 
-test("a thousand logins of one address wait for their turn, more are refused, and other addresses do not wait", async () => {
+test("an address may queue 1,000 logins, and does not delay other addresses", async () => {
   const { parts, isRight } = await startWithTwoPorts();
   const { authenticate } = etcdAuth(parts);
   const method = Auth.method.authenticate;
@@ -263,7 +263,7 @@ test("a thousand logins of one address wait for their turn, more are refused, an
   ).toBeDefined();
 });
 
-test("a key for logins is written also while space is short: without one, nobody could make room", async () => {
+test("a login key is written even when space is low, so that users can free space", async () => {
   const { parts, ports, letIn } = await startWithTwoPorts();
   letIn();
   const proposed = vi.spyOn(parts.node, "propose");

@@ -1,4 +1,4 @@
-// What etcd's clients are told of a node and its disk.
+// Tests etcd's Maintenance service.
 
 import { create } from "@bufbuild/protobuf";
 import { Code, createClient, createRouterTransport } from "@connectrpc/connect";
@@ -20,7 +20,7 @@ const TOLD: Readonly<Record<SpaceState, object>> = {
   exhausted: NO_SPACE,
 };
 
-test.each(Object.entries(TOLD))("while space is %s", async (space, told) => {
+test.each(Object.entries(TOLD))("reports alarms and errors when space is %s", async (space, told) => {
   const { transport, parts } = await startMemoryNode(onTestFinished);
   const status = parts.node.status();
   vi.spyOn(parts.node, "status").mockReturnValue(Object.assign(status, { space }));
@@ -30,7 +30,7 @@ test.each(Object.entries(TOLD))("while space is %s", async (space, told) => {
   expect({ alarms, errors }).toMatchObject(told);
 });
 
-test("the status of a node is its own", async () => {
+test("status reports the node's own state", async () => {
   const { transport, parts } = await startMemoryNode(onTestFinished);
   const numbers = { leaderId: 9n, lastIndex: 8n, term: 7n, applied: 6n, promotable: false };
   const status = Object.assign(parts.node.status(), numbers);
@@ -53,7 +53,7 @@ test("the status of a node is its own", async () => {
   });
 });
 
-test("a node that is told to defragment gives back what is free of its file", async () => {
+test("defragment releases the free space in the store's file", async () => {
   const { transport, parts } = await startMemoryNode(onTestFinished);
   const { machine } = parts;
   const kv = createClient(KV, transport);
@@ -67,7 +67,7 @@ test("a node that is told to defragment gives back what is free of its file", as
   expect(machine.fileBytes).toBeLessThan(before / 2);
 });
 
-test("defragmenting may take minutes, unlike other calls", async () => {
+test("defragment has a deadline of ten minutes", async () => {
   const { transport, parts } = await startMemoryNode(onTestFinished);
   const compact = vi
     .spyOn(parts.node, "compact")
@@ -76,7 +76,7 @@ test("defragmenting may take minutes, unlike other calls", async () => {
   expect(compact.mock.calls[0]?.[0]?.deadlineMs).toBe(10 * 60_000);
 });
 
-test("there is no hash of a revision that is still to come", async () => {
+test("hashKV rejects a future revision", async () => {
   const { transport, parts } = await startMemoryNode(onTestFinished);
   const hashed = createClient(Maintenance, transport).hashKV({ revision: parts.machine.revision + 1n });
   await expect(hashed).rejects.toMatchObject({
@@ -85,11 +85,11 @@ test("there is no hash of a revision that is still to come", async () => {
   });
 });
 
-test("backups are counted together, by whichever port they are asked for", async () => {
+test("the limit on concurrent backups is shared by all ports", async () => {
   const { parts } = await startMemoryNode(onTestFinished);
   const routes = etcdRoutes(parts);
   const ports = [1, 2].map(() => createClient(Maintenance, createRouterTransport(routes)));
-  // None of them gets on.
+  // All backups hang.
   const open = vi.spyOn(parts.node, "openSnapshot").mockReturnValue(new Promise(() => {}));
   const begin = async (nth: number) => ports[nth % 2]?.snapshot({})[Symbol.asyncIterator]().next();
   for (let nth = 0; nth < 4; nth += 1) void begin(nth);
@@ -97,7 +97,7 @@ test("backups are counted together, by whichever port they are asked for", async
   await expect(soon(begin(4))).rejects.toThrow("etcdserver: too many requests");
 });
 
-test("each part of a backup says how much is still to come, and the backup is of the store as it is", async () => {
+test("a backup reflects the current store, and each chunk reports the remaining bytes", async () => {
   const { transport, parts } = await startMemoryNode(onTestFinished);
   const sizes: bigint[] = [];
   for (const key of ["a", "b"]) {
@@ -115,7 +115,7 @@ test("each part of a backup says how much is still to come, and the backup is of
   expect(sizes[1]).toBeGreaterThan(sizes[0] ?? 0n);
 });
 
-test("leadership is not said to be moved when that has failed", async () => {
+test("moveLeader reports a failed transfer", async () => {
   const { transport, parts } = await startMemoryNode(onTestFinished);
   const late = new RaftNodeError("deadlineExceeded", "it took too long");
   const transfer = vi.spyOn(parts.node, "transferLeadership").mockRejectedValue(late);
@@ -125,7 +125,7 @@ test("leadership is not said to be moved when that has failed", async () => {
   expect(transfer.mock.calls).toMatchObject([[1n, { deadlineMs: expect.any(Number) }]]);
 });
 
-test("a leader that cannot apply its log can still be told to give way", async () => {
+test("moveLeader works on a leader that cannot apply its log", async () => {
   const { parts, transport } = await startMemoryNode(onTestFinished);
   const { node, clock } = parts;
   const dialer = { dial: () => transport, neverSent: () => true };
@@ -135,7 +135,7 @@ test("a leader that cannot apply its log can still be told to give way", async (
   await expect(maintenance.moveLeader({ targetID: 1n })).resolves.toBeDefined();
 });
 
-test("a backup that is cut off by a stop has no trailer, by which it would pass for whole", async () => {
+test("a backup interrupted by a stop fails before its trailer is sent", async () => {
   const { parts, transport } = await startMemoryNode(onTestFinished);
   await createClient(KV, transport).put({ key: Buffer.from("a") });
   const { snapshot } = etcdMaintenance(parts, new EtcdStore(parts));
@@ -146,7 +146,7 @@ test("a backup that is cut off by a stop has no trailer, by which it would pass 
   await expect(blobs.next()).rejects.toThrow("etcdserver: server stopped");
 });
 
-test("each cluster has a number of its own, also beside another one in the same process", async () => {
+test("each cluster has its own id, even within one process", async () => {
   const { parts, transport } = await startMemoryNode(onTestFinished);
   const name = vi.spyOn(parts.node, "clusterId", "get");
   const numbers: unknown[] = [];

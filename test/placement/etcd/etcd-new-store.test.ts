@@ -1,4 +1,4 @@
-// A store in which nothing was ever written. etcd's clients never see its revision 0.
+// Tests a store that has never been written to. etcd's clients must never see its revision 0.
 
 import { type Client, createClient, createRouterTransport, type Transport } from "@connectrpc/connect";
 import { expect, onTestFinished, test, vi } from "vitest";
@@ -16,7 +16,7 @@ const rangeEnd = Uint8Array.of(0x62);
 
 type First = (kv: Client<typeof KV>) => Promise<{ readonly header?: ResponseHeader | undefined }>;
 
-/** Each with the number of keys that it writes. */
+/** Each call, and the number of keys that it writes. */
 const FIRST_CALLS: Readonly<Record<string, readonly [First, bigint]>> = {
   "a read": [(kv) => kv.range({ key }), 0n],
   "a read for which any state will do": [(kv) => kv.range({ key, rangeEnd, serializable: true }), 0n],
@@ -26,14 +26,17 @@ const FIRST_CALLS: Readonly<Record<string, readonly [First, bigint]>> = {
   "a put that wants an answer": [(kv) => kv.put({ key, prevKv: true }), 1n],
 };
 
-test.each(Object.entries(FIRST_CALLS))("%s finds it empty, at revision 1", async (_, [call, written]) => {
-  const { transport, parts } = await startUpgradedNode(onTestFinished);
-  const { header } = await call(createClient(KV, transport));
-  expect({ revision: header?.revision, keys: parts.machine.recordCount }).toEqual({
-    revision: 1n + written,
-    keys: written,
-  });
-});
+test.each(Object.entries(FIRST_CALLS))(
+  "%s finds a new store empty at revision 1",
+  async (_, [call, written]) => {
+    const { transport, parts } = await startUpgradedNode(onTestFinished);
+    const { header } = await call(createClient(KV, transport));
+    expect({ revision: header?.revision, keys: parts.machine.recordCount }).toEqual({
+      revision: 1n + written,
+      keys: written,
+    });
+  },
+);
 
 test("the first revision has no events, also after a snapshot is restored", async () => {
   const { transport, parts } = await startUpgradedNode(onTestFinished);
@@ -43,7 +46,7 @@ test("the first revision has no events, also after a snapshot is restored", asyn
   expect([1n, 2n].map((revision) => eventsAt(machine.history, revision).length)).toEqual([0, 1]);
 });
 
-test("before all members are upgraded, a watch of all keys begins at revision 2", async () => {
+test("before all members are upgraded, a watch of all keys starts at revision 2", async () => {
   const node = await startMemoryNode(onTestFinished);
   const stream = new Stream(node);
   stream.ask({ case: "createRequest", value: { rangeEnd: Uint8Array.of(0) } });
@@ -53,7 +56,7 @@ test("before all members are upgraded, a watch of all keys begins at revision 2"
   await stream.leave();
 });
 
-test("a new leader that has not applied all yet does not take the store for new", async () => {
+test("a new leader that is still applying its log does not treat the store as new", async () => {
   const { transport, parts } = await startMemoryNode(onTestFinished);
   const readIndex = parts.node.readIndex.bind(parts.node);
   vi.spyOn(parts.node, "readIndex").mockImplementationOnce(async (...given) => {
@@ -64,7 +67,7 @@ test("a new leader that has not applied all yet does not take the store for new"
   expect(parts.machine).toMatchObject({ revision: 1n, recordCount: 1n });
 });
 
-test("a node that follows has the leader begin it, by keys that its caller may read, and waits until it has applied that", async () => {
+test("a follower has the leader initialize the store with the caller's range, then catches up", async () => {
   const { parts } = await startMemoryNode(onTestFinished);
   const steps: unknown[] = [];
   const leader: Transport = createRouterTransport((router) =>
@@ -80,7 +83,7 @@ test("a node that follows has the leader begin it, by keys that its caller may r
   expect(steps).toMatchObject([{ key, rangeEnd, countOnly: true }, "caught up"]);
 });
 
-test("where it cannot be begun, it is read as it is", async () => {
+test("a store that cannot be initialized is read at revision 0", async () => {
   const { transport, parts } = await startMemoryNode(onTestFinished);
   vi.spyOn(parts.node, "propose").mockRejectedValue(new RaftNodeError("noSpace", "the disk is full"));
   expect(await createClient(KV, transport).range({ key })).toMatchObject({

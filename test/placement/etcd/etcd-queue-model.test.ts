@@ -1,4 +1,5 @@
-// An election beside a plain list of who stands in it: random campaigns, proclamations, resignations and ends of leases.
+// Checks an election against a plain list of candidates, with random campaigns, proclamations, resignations and lease
+// revocations.
 
 import { createClient } from "@connectrpc/connect";
 import fc from "fast-check";
@@ -13,9 +14,9 @@ const text = (value: Uint8Array | undefined) => Buffer.from(value ?? []).toStrin
 
 interface Candidate {
   readonly lease: bigint;
-  /** As it was told; undefined: it never had its turn. */
+  /** The key that the campaign returned, or undefined if the candidate has never led. */
   leader: LeaderKey | undefined;
-  /** How a campaign ended that nobody has looked at yet. */
+  /** The state of the candidate's latest campaign. */
   outcome: "waits" | "leads" | "lost" | undefined;
 }
 
@@ -27,7 +28,7 @@ const steps = fc.array(
   { minLength: 4, maxLength: 16 },
 );
 
-test("an election has the leader, the value and the order of a plain list", async () => {
+test("an election matches a plain list in leader, value and order", async () => {
   const node = await startMemoryNode(onTestFinished);
   const election = createClient(Election, node.transport);
   const leases = createClient(Lease, node.transport);
@@ -59,7 +60,7 @@ test("an election has the leader, the value and the order of a plain list", asyn
         const value = `${number} at ${at}`;
         const place = queue.findIndex((each) => each.who === who);
         const stands = queue[place];
-        // One that waits has nothing to say until it has its turn, but may lose its lease.
+        // A waiting candidate cannot act until its turn, but can lose its lease.
         if (who.outcome === "waits" && kind !== "revoke") continue;
         if (kind === "campaign") {
           if (stands === undefined) queue.push({ who, value });
@@ -68,7 +69,7 @@ test("an election has the leader, the value and the order of a plain list", asyn
           const before = stands === undefined ? undefined : who.leader;
           election.campaign({ name, lease: who.lease, value: bytes(value) }, { signal: leaving.signal }).then(
             ({ leader }) => {
-              // Who has a place keeps it.
+              // A candidate that is already queued keeps its place.
               if (before !== undefined) expect.soft(leader).toEqual(before);
               who.leader = leader;
               who.outcome = "leads";
@@ -120,7 +121,7 @@ test("an election has the leader, the value and the order of a plain list", asyn
   await fc.assert(fc.asyncProperty(steps, run), { ...propertyRuns(6), endOnFailure: true });
 });
 
-test("a resignation that comes again ends no leadership that was won since", async () => {
+test("a repeated resignation does not end a later leadership", async () => {
   const node = await startMemoryNode(onTestFinished);
   const election = createClient(Election, node.transport);
   const { ID: lease } = await createClient(Lease, node.transport).leaseGrant({ TTL: 3_600n });
@@ -132,7 +133,7 @@ test("a resignation that comes again ends no leadership that was won since", asy
   expect(text((await election.leader({ name })).kv?.value)).toBe("second");
 });
 
-test("an observer that is slow to read may miss what lies between, but not the last word", async () => {
+test("a slow observer may miss intermediate values, but not the last one", async () => {
   const node = await startMemoryNode(onTestFinished);
   const election = createClient(Election, node.transport);
   const name = bytes("election");
@@ -152,7 +153,7 @@ test("an observer that is slow to read may miss what lies between, but not the l
       const before = seen;
       const reading = read();
       await turnsUntil(() => seen !== before);
-      expect(seen, "what it is told after this").not.toBe(before);
+      expect(seen, "the next observed value").not.toBe(before);
       await reading;
     }
   }

@@ -1,4 +1,4 @@
-// Waiting for locks and elections on one node in memory: what it costs, and what calls of one client do to each other.
+// Tests waiting for locks and elections on one in-memory node: its cost, and how calls of one client affect each other.
 
 import { Code, createClient, type HandlerContext } from "@connectrpc/connect";
 import { expect, onTestFinished, test, vi } from "vitest";
@@ -24,7 +24,7 @@ async function start() {
     leases,
     lock: createClient(Lock, node.transport),
     election: createClient(Election, node.transport),
-    /** Who stands below the name. */
+    /** Returns the keys in the queue. */
     queue: async () => {
       const { kvs } = await kv.range({ key: bytes("job/"), rangeEnd: bytes("job0") });
       return kvs.map(({ key }) => Buffer.from(key).toString());
@@ -47,7 +47,7 @@ const WAITS: readonly (readonly [string, Wait])[] = [
   ],
 ];
 
-test.each(WAITS)("who waits for %s reads little, however long ago its holder came", async (_, wait) => {
+test.each(WAITS)("waiting for %s takes few reads, however old the holder's key is", async (_, wait) => {
   const node = await start();
   const reads = vi.spyOn(node.parts.node, "readIndex");
   for (const changes of [0, 9, 20]) {
@@ -63,7 +63,7 @@ test.each(WAITS)("who waits for %s reads little, however long ago its holder cam
   }
 });
 
-/** More than it takes to leave a queue. */
+/** More turns than leaving a queue takes. */
 const LEAVING_TURNS = 60;
 
 async function pause(turns: number): Promise<void> {
@@ -71,7 +71,7 @@ async function pause(turns: number): Promise<void> {
   await turnsUntil(() => turn++ === turns);
 }
 
-/** Two calls under one lease that wait behind somebody else, and so at one place. */
+/** Prepares two calls that share a lease, and therefore a place in the queue, behind another holder. */
 async function startTwoCalls(wait: Wait) {
   const node = await start();
   const lease = await node.grant();
@@ -95,7 +95,7 @@ async function startTwoCalls(wait: Wait) {
   return { ...node, lease, place, begin, free, clear };
 }
 
-test.each(WAITS)("who asks for %s again keeps the place when the earlier call ends", async (_, wait) => {
+test.each(WAITS)("a repeated request for %s keeps its place when the earlier call ends", async (_, wait) => {
   const node = await startTwoCalls(wait);
   const [earlier, later] = await node.begin();
   earlier?.end();
@@ -106,21 +106,18 @@ test.each(WAITS)("who asks for %s again keeps the place when the earlier call en
   expect(await node.queue()).toEqual([node.place]);
 });
 
-test.each(WAITS)(
-  "who waits for %s has lost its place when its key was deleted and made again",
-  async (_, wait) => {
-    const node = await startTwoCalls(wait);
-    const calls = await node.begin();
-    await node.kv.deleteRange({ key: bytes(node.place) });
-    await node.kv.put({ key: bytes("job/second") });
-    await node.kv.put({ key: bytes(node.place), lease: node.lease });
-    await node.free();
-    const outcomes = calls.map(async ({ isWon }) => ({ isWon: await isWon }));
-    expect(await soon(Promise.all(outcomes))).toEqual([{ isWon: false }, { isWon: false }]);
-  },
-);
+test.each(WAITS)("a waiter for %s loses its place when its key is deleted and recreated", async (_, wait) => {
+  const node = await startTwoCalls(wait);
+  const calls = await node.begin();
+  await node.kv.deleteRange({ key: bytes(node.place) });
+  await node.kv.put({ key: bytes("job/second") });
+  await node.kv.put({ key: bytes(node.place), lease: node.lease });
+  await node.free();
+  const outcomes = calls.map(async ({ isWon }) => ({ isWon: await isWon }));
+  expect(await soon(Promise.all(outcomes))).toEqual([{ isWon: false }, { isWon: false }]);
+});
 
-test.each(WAITS)("no call that ends takes away %s that another one has just got", async (_, wait) => {
+test.each(WAITS)("a cancelled call does not release %s that another call has just won", async (_, wait) => {
   const node = await startTwoCalls(wait);
   for (const ending of [0, 1]) {
     for (let turns = 0; turns < 12; turns += 2) {
@@ -137,23 +134,26 @@ test.each(WAITS)("no call that ends takes away %s that another one has just got"
   }
 });
 
-test.each(WAITS)("who has %s keeps it when a further call for it ends at any moment", async (_, wait) => {
-  const node = await start();
-  const lease = await node.grant();
-  await wait(node.transport, lease);
-  const before = await node.queue();
-  for (let turns = 0; turns < 16; turns += 1) {
-    const leaving = new AbortController();
-    const ended = wait(node.transport, lease, leaving.signal).catch(() => undefined);
-    await pause(turns);
-    leaving.abort();
-    await ended;
-    await pause(LEAVING_TURNS);
-    expect(await node.queue(), `after ${turns} turns`).toEqual(before);
-  }
-});
+test.each(WAITS)(
+  "the holder of %s keeps it when a repeated call is cancelled at any point",
+  async (_, wait) => {
+    const node = await start();
+    const lease = await node.grant();
+    await wait(node.transport, lease);
+    const before = await node.queue();
+    for (let turns = 0; turns < 16; turns += 1) {
+      const leaving = new AbortController();
+      const ended = wait(node.transport, lease, leaving.signal).catch(() => undefined);
+      await pause(turns);
+      leaving.abort();
+      await ended;
+      await pause(LEAVING_TURNS);
+      expect(await node.queue(), `after ${turns} turns`).toEqual(before);
+    }
+  },
+);
 
-test.each(WAITS)("when all calls for %s at one place have ended, others pass", async (_, wait) => {
+test.each(WAITS)("a place in the queue for %s is freed when all its calls have ended", async (_, wait) => {
   const node = await startTwoCalls(wait);
   for (const order of [[0, 1] as const, [1, 0] as const]) {
     const calls = await node.begin();
@@ -165,7 +165,7 @@ test.each(WAITS)("when all calls for %s at one place have ended, others pass", a
   }
 });
 
-test.each(WAITS)("only keys below its name stand in the way of %s", async (_, wait) => {
+test.each(WAITS)("only keys under its name block %s", async (_, wait) => {
   const node = await start();
   for (const key of ["job", "job.", "job0", "jobs/1"]) await node.kv.put({ key: bytes(key) });
   await node.leases.leaseGrant({ ID: -2n, TTL: 60n });
@@ -174,46 +174,40 @@ test.each(WAITS)("only keys below its name stand in the way of %s", async (_, wa
   expect((await node.election.leader({ name })).kv).toMatchObject({ lease: -2n });
 });
 
-test.each(WAITS)(
-  "of those who wait for %s, only the next one is woken, and only by a release",
-  async (_, wait) => {
-    const node = await start();
-    await node.kv.put({ key: bytes("job/first") });
-    const waiting: Promise<unknown>[] = [];
-    for (const count of [1, 2, 3]) {
-      waiting.push(wait(node.transport, await node.grant()).catch(() => undefined));
-      await turnsUntil(() => node.held().watches === count);
-    }
-    const reads = vi.spyOn(node.parts.node, "readIndex");
-    await node.kv.put({ key: bytes("job/first"), value: bytes("still mine") });
-    await node.kv.deleteRange({ key: bytes("job/first") });
-    expect(await soon(Promise.race(waiting))).toBeDefined();
-    // Whether anybody else is before it, and whether it still has its place.
-    expect(reads).toHaveBeenCalledTimes(2);
-    await node.parts.calls.drain(0);
-  },
-);
+test.each(WAITS)("only the next waiter for %s is woken, and only by a release", async (_, wait) => {
+  const node = await start();
+  await node.kv.put({ key: bytes("job/first") });
+  const waiting: Promise<unknown>[] = [];
+  for (const count of [1, 2, 3]) {
+    waiting.push(wait(node.transport, await node.grant()).catch(() => undefined));
+    await turnsUntil(() => node.held().watches === count);
+  }
+  const reads = vi.spyOn(node.parts.node, "readIndex");
+  await node.kv.put({ key: bytes("job/first"), value: bytes("still mine") });
+  await node.kv.deleteRange({ key: bytes("job/first") });
+  expect(await soon(Promise.race(waiting))).toBeDefined();
+  // One read checks for earlier waiters, and one that the waiter still has its place.
+  expect(reads).toHaveBeenCalledTimes(2);
+  await node.parts.calls.drain(0);
+});
 
-test.each(WAITS)(
-  "a lease that was lent for %s is revoked when the call fails, and no other is",
-  async (_, wait) => {
-    const node = await start();
-    const ID = await node.grant();
-    await node.kv.put({ key: bytes("other") });
-    const reads = vi
-      .spyOn(node.parts.node, "readIndex")
-      .mockRejectedValue(new RaftNodeError("inboxFull", "too many wait"));
-    for (const lease of [0n, ID]) {
-      await expect(wait(node.transport, lease)).rejects.toThrow("etcdserver: too many requests");
-      expect(node.parts.machine.recordCount, "it has left the queue by then").toBe(1n);
-    }
-    reads.mockRestore();
-    expect((await node.leases.leaseLeases({})).leases).toMatchObject([{ ID }]);
-    expect(await node.queue()).toEqual([]);
-  },
-);
+test.each(WAITS)("a failed call for %s revokes its implicit lease, but not the caller's", async (_, wait) => {
+  const node = await start();
+  const ID = await node.grant();
+  await node.kv.put({ key: bytes("other") });
+  const reads = vi
+    .spyOn(node.parts.node, "readIndex")
+    .mockRejectedValue(new RaftNodeError("inboxFull", "too many wait"));
+  for (const lease of [0n, ID]) {
+    await expect(wait(node.transport, lease)).rejects.toThrow("etcdserver: too many requests");
+    expect(node.parts.machine.recordCount, "the call has left the queue").toBe(1n);
+  }
+  reads.mockRestore();
+  expect((await node.leases.leaseLeases({})).leases).toMatchObject([{ ID }]);
+  expect(await node.queue()).toEqual([]);
+});
 
-test("a place keeps its lease whatever is said, and its value when it is asked for as a lock", async () => {
+test("a queue key keeps its lease on every update, and its value on a lock request", async () => {
   const { election, lock, grant } = await start();
   const lease = await grant();
   const { leader } = await election.campaign({ name, lease, value: bytes("one") });
@@ -225,7 +219,7 @@ test("a place keeps its lease whatever is said, and its value when it is asked f
   expect((await election.leader({ name })).kv).toMatchObject({ lease, value: bytes("") });
 });
 
-test("a leader is told the lease that was lent to it, and who unlocks frees no place whose key begins alike", async () => {
+test("a campaign returns its implicit lease, and unlock deletes only the exact key", async () => {
   const { lock, election, kv, queue } = await start();
   const { leader = expect.unreachable() } = await election.campaign({ name });
   expect((await election.leader({ name })).kv?.lease).toBe(leader.lease);
@@ -235,7 +229,7 @@ test("a leader is told the lease that was lent to it, and who unlocks frees no p
   expect(await queue()).toEqual(["job/10"]);
 });
 
-test("what an election refuses has etcd's code and words, and changes nothing", async () => {
+test("rejected election calls return etcd's errors and change nothing", async () => {
   const { election, lock, grant, queue } = await start();
   const noField = [Code.InvalidArgument, '"leader" field must be provided'] as const;
   const noLease = [Code.NotFound, "etcdserver: requested lease not found"] as const;
@@ -253,7 +247,7 @@ test("what an election refuses has etcd's code and words, and changes nothing", 
   expect(await queue()).toEqual([]);
 });
 
-test("what is cleaned up after a call that has ended is done in its caller's name, for a while, and may fail", async () => {
+test("cleanup after a call uses the caller's token, has a deadline and ignores errors", async () => {
   const ended = { ...directContext(Lock.method.lock), signal: AbortSignal.abort() };
   ended.requestHeader.set("token", "of ann");
   const seen: { context: HandlerContext; wasAborted: boolean }[] = [];
@@ -267,7 +261,7 @@ test("what is cleaned up after a call that has ended is done in its caller's nam
   expect(seen[0]?.context.timeoutMs()).toBeLessThanOrEqual(5_000);
 });
 
-/** Does something right after the node has next read the queue, before it watches it. */
+/** Runs `meanwhile` right after the node next reads the queue, before it starts to watch it. */
 function afterNextLook(meanwhile: () => Promise<unknown>): void {
   const { range } = EtcdStore.prototype;
   const look = vi.spyOn(EtcdStore.prototype, "range");
@@ -280,9 +274,9 @@ function afterNextLook(meanwhile: () => Promise<unknown>): void {
 }
 
 test.each([
-  ["is still kept", 0],
-  ["is forgotten", 20],
-])("a release right after a look at the queue is missed by nobody, when it %s", async (_, changes) => {
+  ["is still in the history", 0],
+  ["has been compacted", 20],
+])("a release right after the queue is read is not missed when it %s", async (_, changes) => {
   const { kv, lock, election, grant } = await start();
   const leave = (key: string) => async () => {
     await kv.put({ key: bytes(key), value: bytes("last words") });
@@ -303,7 +297,7 @@ test.each([
   expect(await soon(lock.lock({ name, lease }))).toBeDefined();
 });
 
-test.each(WAITS)("a lease that was lent for %s outlives a renewal that fails", async (_, wait) => {
+test.each(WAITS)("the implicit lease for %s survives a failed renewal", async (_, wait) => {
   const node = await start();
   await node.kv.put({ key: bytes("job/first") });
   const waiting = wait(node.transport, 0n);
@@ -312,7 +306,7 @@ test.each(WAITS)("a lease that was lent for %s outlives a renewal that fails", a
   keep.mockRejectedValueOnce(new RaftNodeError("inboxFull", "too many wait"));
   await node.clock.advance(70_000);
   expect(await node.queue()).toHaveLength(2);
-  // Without the last one, the client could not count on the whole time.
+  // Without the final renewal, the client could not rely on the full TTL.
   keep.mockRejectedValueOnce(new RaftNodeError("inboxFull", "too many wait"));
   await node.kv.deleteRange({ key: bytes("job/first") });
   await expect(soon(waiting)).rejects.toThrow("etcdserver: too many requests");

@@ -70,7 +70,7 @@ test("a stream keeps its revision while keys change, and ends if that is compact
   await expect(late.next()).rejects.toThrow(/compacted/);
 });
 
-test("sorting and revision bounds are refused, as in etcd", async () => {
+test("sorting and revision bounds are rejected, as in etcd", async () => {
   const { kv } = await start();
   for (const options of [{ sortOrder: RangeRequest_SortOrder.DESCEND }, { minModRevision: 3n }]) {
     await expect(chunksOf(kv.rangeStream({ ...ALL, ...options }))).rejects.toMatchObject({

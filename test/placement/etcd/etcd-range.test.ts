@@ -1,5 +1,5 @@
-// Ranges of many pages, and checksums of the whole store, while others write: all of an answer is of one revision. And ranges whose
-// bounds are longer than any key.
+// Multi-page ranges and store hashes must reflect a single revision during concurrent writes. Also covers range bounds that are
+// longer than any key.
 
 import { create, fromBinary, type MessageInitShape, toBinary } from "@bufbuild/protobuf";
 import { Code, createClient } from "@connectrpc/connect";
@@ -29,7 +29,7 @@ import { crc32 } from "../../../src/storage/checksum.js";
 import { startMemoryNode } from "../memory-node.js";
 
 const bytes = (text: string) => Uint8Array.from(Buffer.from(text));
-/** More than are read at once. */
+/** More keys than are read in one page. */
 const KEYS = 1_125;
 const KEYS_PER_TXN = 125;
 
@@ -44,7 +44,7 @@ async function start() {
     await kv.txn({ success: keys.slice(at, at + KEYS_PER_TXN).map((key) => put(key, "0")) });
   }
   let writes = 0;
-  /** Writes the first and the last key together, again and again, until the answer is there. */
+  /** Repeatedly writes the first and the last key in one transaction until `answer` settles. */
   const whileWriting = async <T>(answer: Promise<T>): Promise<T> => {
     let hasEnded = false;
     const end = () => {
@@ -76,7 +76,7 @@ const shown = ({ kvs, count, more }: RangeResponse) => [
   more,
 ];
 
-test("a range is of the revision that its answer names, whatever is written meanwhile", async () => {
+test("a range is consistent with its response's revision during concurrent writes", async () => {
   const { kv, whileWriting } = await start();
   for (const shape of SHAPES) {
     const request = { key: bytes("k"), rangeEnd: bytes("\0"), ...shape };
@@ -86,7 +86,7 @@ test("a range is of the revision that its answer names, whatever is written mean
   }
 });
 
-test("a range has as many keys as its limit allows, however many pages are read for them, and counts them all", async () => {
+test("a range respects its limit across pages, and counts all keys", async () => {
   const { kv } = await start();
   for (const limit of [1, 999, 1_000, 1_001, KEYS - 1, KEYS, KEYS + 1]) {
     const range = { key: bytes("k"), rangeEnd: bytes("l"), limit: BigInt(limit) };
@@ -100,7 +100,7 @@ test("a range has as many keys as its limit allows, however many pages are read 
   }
 });
 
-test("a range that is encoded as it is read has the bytes of one that is built as a message", async () => {
+test("a range encoded while it is read has the same bytes as the encoded message", async () => {
   const { transport, parts } = await startMemoryNode(onTestFinished);
   await parts.node.propose(encodeAllowFormat(NEWEST_COMMAND_FORMAT));
   const kv = createClient(KV, transport);
@@ -130,7 +130,7 @@ test("a range that is encoded as it is read has the bytes of one that is built a
   }
 });
 
-test("a range of more than 64 MiB is cut if it has a limit, and refused if it has none", async () => {
+test("a range over 64 MiB is truncated with a limit, and rejected without one", async () => {
   const { transport, parts } = await startMemoryNode(onTestFinished);
   const kv = createClient(KV, transport);
   await kv.put({ key: bytes("a") });
@@ -157,7 +157,7 @@ test("a range of more than 64 MiB is cut if it has a limit, and refused if it ha
     expect([kvs.length, more]).toEqual([8, true]);
 });
 
-test("a checksum is of the revision that its answer names, whatever is written meanwhile", async () => {
+test("a hash is consistent with its response's revision during concurrent writes", async () => {
   const { kv, maintenance, whileWriting } = await start();
   const { hash, hashRevision } = await whileWriting(maintenance.hashKV({}));
   expect(await maintenance.hashKV({ revision: hashRevision })).toMatchObject({ hash, hashRevision });
@@ -166,7 +166,7 @@ test("a checksum is of the revision that its answer names, whatever is written m
   expect((await maintenance.hash({})).hash).toBe((await maintenance.hashKV({ revision: now ?? 0n })).hash);
 });
 
-test("a checksum is that of all entries in order, because nodes of all versions must agree", async () => {
+test("the hash is the CRC-32 of all entries in order, so that all versions agree", async () => {
   const { transport } = await startMemoryNode(onTestFinished);
   const [kv, maintenance] = [createClient(KV, transport), createClient(Maintenance, transport)];
   for (const key of ["\0", "a", "b", "b\0", "c", "a"]) await kv.put({ key: bytes(key), value: bytes(key) });
@@ -175,7 +175,7 @@ test("a checksum is that of all entries in order, because nodes of all versions 
   expect(await maintenance.hash({})).toMatchObject({ hash });
 });
 
-test("an earlier revision is read under the header of the newest, one below 1 is the newest, and the next is not there yet", async () => {
+test("a range reads past revisions, treats one below 1 as current, and rejects a future one", async () => {
   const { transport } = await startMemoryNode(onTestFinished);
   const kv = createClient(KV, transport);
   const key = bytes("a");
@@ -198,12 +198,12 @@ test("an earlier revision is read under the header of the newest, one below 1 is
   });
 });
 
-/** Around the longest key that can be written, the longest that LMDB takes, and its memory for one. */
+/** Lengths around the longest writable key, LMDB's key limit, and the size of its key buffer. */
 const LENGTHS = [1_023, 1_024, 1_025, 1_977, 1_978, 4_096, 4_097];
-/** Where a length cuts a character in two, its beginning is left. */
+/** A length that splits a character leaves its leading bytes. */
 const FILLINGS = [bytes("k"), bytes("\u{1f600}"), Buffer.of(0xff)];
 
-test("keys and bounds of any length and any bytes may be asked for: what no key can be is not there", async () => {
+test("ranges accept keys and bounds of any length and any bytes", async () => {
   const { transport, parts } = await startMemoryNode(onTestFinished);
   const kv = createClient(KV, transport);
   const stored = [
@@ -213,7 +213,7 @@ test("keys and bounds of any length and any bytes may be asked for: what no key 
   ];
   stored.sort(Buffer.compare);
   for (const key of stored) await kv.put({ key });
-  // From here on they are read from the disk.
+  // From here on, the keys are read from disk.
   await parts.machine.flush();
   const hex = (keys: readonly Uint8Array[]) => keys.map((key) => Buffer.from(key).toString("hex"));
   for (const bound of LENGTHS.flatMap((length) => FILLINGS.map((filling) => Buffer.alloc(length, filling)))) {
@@ -250,7 +250,7 @@ test("keys and bounds of any length and any bytes may be asked for: what no key 
   });
 });
 
-test("only the sort options that there are can be asked for", async () => {
+test("invalid sort options are rejected", async () => {
   const { transport } = await startMemoryNode(onTestFinished);
   const kv = createClient(KV, transport);
   for (const options of [{ sortTarget: 5 }, { sortTarget: -1 }, { sortOrder: 3 }]) {

@@ -1,4 +1,4 @@
-// A backup that etcd's own tool fetches is one for the command of this project.
+// A snapshot fetched by etcd's own tool is a valid backup for this project's command.
 
 import { writeFile } from "node:fs/promises";
 import { join } from "node:path";
@@ -10,7 +10,7 @@ import { KV, Maintenance } from "../../../src/gen/etcd/rpc_pb.js";
 import { TestCluster } from "../cluster.js";
 import { temporaryFolder } from "../kv/support.js";
 
-test("a snapshot is a sound backup, and as long as etcd's tools want it", async () => {
+test("a snapshot is a valid backup and has a length that etcd's tools accept", async () => {
   const cluster = await TestCluster.start(onTestFinished, 1);
   const transport = createGrpcTransport({ baseUrl: `http://${cluster.address(1n)}` });
   const file = join(temporaryFolder(onTestFinished), "backup");
@@ -25,14 +25,14 @@ test("a snapshot is a sound backup, and as long as etcd's tools want it", async 
     }
     expect(remaining).toBe(0n);
     const backup = Buffer.concat(blobs);
-    // A whole number of sectors, and a SHA-256.
+    // Whole 512-byte sectors, followed by a SHA-256.
     expect(backup.length % 512).toBe(32);
     await writeFile(file, backup);
     expect(await verifyBackup(file)).toMatchObject({ store: { revision: header?.revision } });
   }
 });
 
-test("a node that waits to be added says that it has nothing to back up", async () => {
+test("a node that is not a member yet reports that it has nothing to back up", async () => {
   const cluster = await TestCluster.start(onTestFinished, 0, { spare: 1 });
   await cluster.startNode(1n, { join: true });
   const transport = createGrpcTransport({ baseUrl: `http://${cluster.address(1n)}` });

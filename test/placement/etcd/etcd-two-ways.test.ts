@@ -1,4 +1,4 @@
-// A key that is read or written by itself goes a shorter way than in a transaction. What comes of it is the same, and so is what is refused.
+// Single-key reads and writes take a faster path than transactions. Both paths must give the same results and errors.
 
 import type { MessageInitShape } from "@bufbuild/protobuf";
 import { ConnectError, createClient } from "@connectrpc/connect";
@@ -29,9 +29,9 @@ const RANGES: readonly MessageInitShape<typeof RangeRequestSchema>[] = [
   ),
 ];
 
-test("a key that is read has the same answer by itself and in a transaction, whatever is asked of it", async () => {
+test("a single-key read returns the same alone and in a transaction, with any options", async () => {
   const { kv } = await start();
-  // The first revisions are those of a new store.
+  // A new store uses up the first revisions.
   for (const value of ["old", "new"]) await kv.put({ key, value: bytes(value) });
   for (const options of RANGES) {
     for (const asked of [key, bytes("none")]) {
@@ -44,7 +44,7 @@ test("a key that is read has the same answer by itself and in a transaction, wha
   expect(await kv.range({ key, revision: 2n })).toMatchObject({ kvs: [], count: 0n });
 });
 
-test("a read for which any state will do asks no leader, whichever way it goes, and every other one does", async () => {
+test("only serializable reads skip the read index, alone or in a transaction", async () => {
   const { kv, node } = await start();
   await kv.put({ key });
   const asked = vi.spyOn(node, "readIndex");
@@ -73,7 +73,7 @@ test("a read for which any state will do asks no leader, whichever way it goes, 
       newestOnFailure: true,
     });
   }
-  // Whoever only compares wants to know how it is now.
+  // A transaction that only compares needs the current state.
   expect(await asksLeader(() => kv.txn({ compare: [{ key }] }))).toBe(true);
 });
 
@@ -92,31 +92,28 @@ const PUTS: Readonly<Record<string, MessageInitShape<typeof PutRequestSchema>>> 
   "a larger one under a lease": { key, value: Buffer.alloc(16_385), lease: LEASE },
 };
 
-test.each(Object.entries(PUTS))(
-  "what is written is there, or refused in the same words, whichever way it goes: %s",
-  async (_, value) => {
-    const { kv, lease } = await start();
-    await lease.leaseGrant({ ID: LEASE, TTL: 60n });
-    const put = { request: { case: "requestPut", value } } as const;
-    const ways = [
-      () => kv.put(value),
-      () => kv.put({ ...value, prevKv: true }),
-      () => kv.txn({ success: [put] }),
-      () => kv.txn({ success: [{ request: { case: "requestTxn", value: { success: [put] } } }] }),
-    ];
-    const outcomes: unknown[] = [];
-    for (const write of ways) {
-      await kv.deleteRange({ key: bytes("\0"), rangeEnd: bytes("\0") });
-      const refusal = await write().then(() => undefined, ConnectError.from);
-      const { kvs } = await kv.range({ key: bytes("\0"), rangeEnd: bytes("\0") });
-      const stored = kvs.map((entry) => [hex(entry.key), entry.value.length, entry.lease, entry.version]);
-      outcomes.push([refusal?.code, refusal?.rawMessage, stored]);
-    }
-    expect(outcomes).toEqual(outcomes.map(() => outcomes[0]));
-  },
-);
+test.each(Object.entries(PUTS))("a put has the same result or error on every path: %s", async (_, value) => {
+  const { kv, lease } = await start();
+  await lease.leaseGrant({ ID: LEASE, TTL: 60n });
+  const put = { request: { case: "requestPut", value } } as const;
+  const ways = [
+    () => kv.put(value),
+    () => kv.put({ ...value, prevKv: true }),
+    () => kv.txn({ success: [put] }),
+    () => kv.txn({ success: [{ request: { case: "requestTxn", value: { success: [put] } } }] }),
+  ];
+  const outcomes: unknown[] = [];
+  for (const write of ways) {
+    await kv.deleteRange({ key: bytes("\0"), rangeEnd: bytes("\0") });
+    const refusal = await write().then(() => undefined, ConnectError.from);
+    const { kvs } = await kv.range({ key: bytes("\0"), rangeEnd: bytes("\0") });
+    const stored = kvs.map((entry) => [hex(entry.key), entry.value.length, entry.lease, entry.version]);
+    outcomes.push([refusal?.code, refusal?.rawMessage, stored]);
+  }
+  expect(outcomes).toEqual(outcomes.map(() => outcomes[0]));
+});
 
-test("what was deleted comes back whole, or nothing is deleted", async () => {
+test("a delete with prevKv returns all previous values or deletes nothing", async () => {
   const { kv } = await start();
   const keys = ["a", "b", "c", "d"];
   for (const name of keys) await kv.put({ key: bytes(name), value: Buffer.alloc(MIB) });

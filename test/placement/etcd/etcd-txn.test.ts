@@ -1,4 +1,4 @@
-// Transactions by etcd's rules, on a real store without a cluster around it, and what a leader refuses before that.
+// Tests etcd's transaction semantics on a real store without a cluster, and the checks that a leader makes before proposing.
 
 import { create, type MessageInitShape } from "@bufbuild/protobuf";
 import { Code, createClient, createRouterTransport } from "@connectrpc/connect";
@@ -74,7 +74,7 @@ async function openStore() {
   return { machine, apply, txn, keys };
 }
 
-test("a range is bounded, sorted and cut as it is asked for, and counts every key", async () => {
+test("a range applies bounds, sorting and limits, and counts every key", async () => {
   const { txn, keys } = await openStore();
   await txn({ success: [put("a", "3"), put("b", "1"), put("c", "2")] });
   await txn({ success: [put("b", "9")] });
@@ -95,7 +95,7 @@ test("a range is bounded, sorted and cut as it is asked for, and counts every ke
   expect(await keys({ countOnly: true })).toEqual({ keys: [], more: false, count: 4 });
 });
 
-test("comparisons look at every key of a range; one that is not there has nothing but zeros", async () => {
+test("comparisons check every key in a range, and treat a missing key as zeros", async () => {
   const { txn, apply } = await openStore();
   const { leaseId } = await apply(encodeGrantLease(0n, 60_000));
   await txn({ success: [put("a", "x", { lease: leaseId }), put("b", "y")] });
@@ -124,7 +124,7 @@ test("comparisons look at every key of a range; one that is not there has nothin
   );
 });
 
-test("transactions within one are done with it, at one revision, by what was there before", async () => {
+test("nested transactions share one revision and compare against the initial state", async () => {
   const { txn, keys } = await openStore();
   await txn({ success: [put("a", "1")] });
   const isNew = {
@@ -135,7 +135,7 @@ test("transactions within one are done with it, at one revision, by what was the
   const { revision, responses } = await txn({
     success: [
       put("b", "outer"),
-      // "b" is there by now, and was not when the transaction began.
+      // "b" exists by now, but did not when the transaction began.
       within({
         compare: [isNew],
         success: [put("c", "new"), remove("a", "", { prevKv: true })],
@@ -156,7 +156,7 @@ test("transactions within one are done with it, at one revision, by what was the
   expect((await keys()).keys).toEqual(["b=outer", "c=new"]);
 });
 
-test("what cannot be done is refused as a whole, in etcd's words where it has some", async () => {
+test("an invalid transaction is rejected as a whole, with etcd's message if it has one", async () => {
   const { txn, keys, machine } = await openStore();
   await txn({ success: [put("a", "1")] });
   const duplicate = "etcdserver: duplicate key given in txn request";
@@ -175,12 +175,12 @@ test("what cannot be done is refused as a whole, in etcd's words where it has so
   expect((await txn(unleased)).missingLeaseId).toBe(3n);
   expect(machine.revision).toBe(1n);
   expect((await keys()).keys).toEqual(["a=1"]);
-  // Only one of two branches is done, so that both may write the same key.
+  // Only one branch runs, so both may write the same key.
   const both = within({ success: [put("x", "1")], failure: [put("x", "2")] });
   expect((await txn({ success: [both] })).rejected).toBe("");
 });
 
-test("a log is applied alike, at once or step by step, whatever earlier versions let into it", async () => {
+test("entries that earlier versions accepted apply the same in one batch or one by one", async () => {
   const long = "k".repeat(5_000);
   const requests: MessageInitShape<typeof TxnRequestSchema>[] = [
     { success: [put("a", "2"), put("b", "1")] },
@@ -205,7 +205,7 @@ test("a log is applied alike, at once or step by step, whatever earlier versions
   expect((await snapshotBytes(atOnce)).equals(await snapshotBytes(byStep))).toBe(true);
 });
 
-test("what only reads is answered without an entry in the log", async () => {
+test("a read-only transaction adds no log entry", async () => {
   const { transport, parts } = await startMemoryNode(onTestFinished);
   const kv = createClient(KV, transport);
   await kv.put({ key: bytes("a"), value: bytes("1") });
@@ -228,7 +228,7 @@ test("what only reads is answered without an entry in the log", async () => {
   expect(parts.node.status().lastIndex).toBe(lastIndex);
 });
 
-test("what is too large for the log is refused as etcd does", async () => {
+test("a transaction too large for the log is rejected with etcd's error", async () => {
   const { transport } = await startMemoryNode(onTestFinished);
   const success = ["a", "b"].map((key) => put(key, "x".repeat(1024 * 1024)));
   await expect(createClient(KV, transport).txn({ success })).rejects.toMatchObject({
@@ -237,7 +237,7 @@ test("what is too large for the log is refused as etcd does", async () => {
   });
 });
 
-test("a transaction may be as large as a command, to the byte", async () => {
+test("a transaction may be exactly as large as the command limit", async () => {
   const { parts } = await startMemoryNode(onTestFinished);
   const txn = (value: string) => create(TxnRequestSchema, { success: [put("a", value)] });
   const maxCommandBytes = encodeEtcdTxn(txn("1")).length;
@@ -246,7 +246,7 @@ test("a transaction may be as large as a command, to the byte", async () => {
   await expect(kv.txn(txn("12"))).rejects.toThrow("etcdserver: request is too large");
 });
 
-test("what is wrong by itself is refused before the log, also when it only reads", async () => {
+test("a malformed transaction is rejected before it is proposed, even if read-only", async () => {
   const { transport, parts } = await startMemoryNode(onTestFinished);
   const kv = createClient(KV, transport);
   await kv.put({ key: bytes("a") });
@@ -256,7 +256,7 @@ test("what is wrong by itself is refused before the log, also when it only reads
   expect(parts.node.status().lastIndex).toBe(lastIndex);
 });
 
-test("a transaction that is nested too deeply for its response is refused before it is proposed", async () => {
+test("a transaction nested too deeply is rejected before it is proposed", async () => {
   const { transport, parts } = await startMemoryNode(onTestFinished);
   const kv = createClient(KV, transport);
   await kv.put({ key: bytes("a"), value: bytes("1") });
@@ -268,7 +268,7 @@ test("a transaction that is nested too deeply for its response is refused before
   expect(parts.node.status().lastIndex).toBe(lastIndex);
 });
 
-test("a transaction whose previous values would not fit into its response is refused without effect", async () => {
+test("a transaction whose previous values exceed the response limit has no effect", async () => {
   const { transport, parts } = await startUpgradedNode(onTestFinished);
   const kv = createClient(KV, transport);
   const keys = [..."abcdefghijklm"];
@@ -282,7 +282,7 @@ test("a transaction whose previous values would not fit into its response is ref
 test.each([
   ["only reads", []],
   ["writes", [put("b", "")]],
-])("a range in a transaction that %s is of the revision that it names", async (_, writes) => {
+])("a range in a transaction that %s reads the requested revision", async (_, writes) => {
   const kv = createClient(KV, (await startUpgradedNode(onTestFinished)).transport);
   for (const value of ["old", "new", "newest"]) await kv.put({ key: bytes("a"), value: bytes(value) });
   const read = (revision: bigint) =>
@@ -299,7 +299,7 @@ test.each([
   expect((await kv.range({ key: bytes("b") })).header?.revision).toBe(before);
 });
 
-test("puts of long and binary keys with large leased values are read back as they were written", async () => {
+test("long and binary keys with large leased values round-trip", async () => {
   const { transport } = await startUpgradedNode(onTestFinished);
   const kv = createClient(KV, transport);
   const { ID: lease } = await createClient(Lease, transport).leaseGrant({ TTL: 60n });
@@ -315,7 +315,7 @@ test("puts of long and binary keys with large leased values are read back as the
   expect((await kv.range(all)).count).toBe(0n);
 });
 
-test("a put keeps the value or the lease that it is told to keep", async () => {
+test("a put honours ignoreValue and ignoreLease", async () => {
   const { txn, apply, machine } = await openStore();
   const { leaseId: lease } = await apply(encodeGrantLease(0n, 60_000));
   await txn({ success: [put("a", "1", { lease })] });

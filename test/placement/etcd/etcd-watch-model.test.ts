@@ -1,5 +1,5 @@
-// Watches of one stream, beside a plain list of all that was written: random creations, cancellations, writes and compactions. Each
-// watch is told what concerns it, once and in order, and nothing is held for a client that has gone.
+// Checks the watches of one stream against a plain list of all writes, with random creations, cancellations, writes and
+// compactions. Each watch must get its events once and in order, and nothing may be held for a client that has left.
 
 import { create, type MessageInitShape } from "@bufbuild/protobuf";
 import { Code, createClient } from "@connectrpc/connect";
@@ -26,7 +26,7 @@ const text = (value: Uint8Array | undefined) => value && Buffer.from(value).toSt
 const KEYS = ["a", "b", "c"];
 const { NOPUT, NODELETE } = WatchCreateRequest_FilterType;
 const PROGRESS_MS = 10_000;
-/** How long a new watch waits for what is past. */
+/** The delay before a new watch receives past events. */
 const CATCH_UP_MS = 100;
 
 interface Change {
@@ -38,7 +38,7 @@ interface Change {
 
 interface Wanted {
   readonly first: string;
-  /** Empty: one key. */
+  /** Empty for a single key. */
   readonly end: string;
   readonly filters: readonly WatchCreateRequest_FilterType[];
   readonly prevKv: boolean;
@@ -61,7 +61,7 @@ const steps = fc.array(
         kind: fc.constant("create" as const),
         wanted,
         id,
-        /** How far back it begins; undefined: now. */
+        /** How many revisions back the watch starts. Undefined means now. */
         back: fc.option(fc.integer({ min: -4, max: 12 }).map(BigInt), { nil: undefined }),
       }),
     },
@@ -80,12 +80,12 @@ const steps = fc.array(
   { minLength: 5, maxLength: 25 },
 );
 
-/** What the store was told, as a list. */
+/** A model that records every write to the store in a list. */
 class Store {
   readonly changes: Change[] = [];
-  /** Where a new store begins. */
+  /** The initial revision of a new store. */
   head = 2n;
-  /** The first revision that is kept. */
+  /** The oldest retained revision. */
   kept = 1n;
   readonly #kv;
 
@@ -126,7 +126,7 @@ function eventsOf({ events, header }: WatchResponse, prevKv: boolean): string[] 
   });
 }
 
-test("every watch of a stream is told what a plain list says, and leaves nothing behind", async () => {
+test("every watch of a stream matches the model and leaves nothing behind", async () => {
   const node = await startMemoryNode(onTestFinished);
   const store = new Store(node);
   const run = async (script: typeof steps extends fc.Arbitrary<infer T> ? T : never) => {
@@ -138,7 +138,7 @@ test("every watch of a stream is told what a plain list says, and leaves nothing
     for (const step of script) {
       const before = store.head;
       const { timers } = node.held();
-      /** By watch. */
+      /** The expected responses by watch id. */
       const expected = new Map<bigint, string[]>();
       if (step.kind === "create") {
         const { first, end, ...options } = step.wanted;
@@ -156,7 +156,7 @@ test("every watch of a stream is told what a plain list says, and leaves nothing
           expect(answer.cancelReason).toContain("duplicate watch ID");
         } else {
           expect(answer.canceled).toBe(false);
-          expect(open.has(answer.watchId), "the id is another watch's").toBe(false);
+          expect(open.has(answer.watchId), "the id is already in use").toBe(false);
           if (step.id !== 0n) expect(answer.watchId).toBe(step.id);
           const begin = startRevision === 0n ? before + 1n : startRevision;
           expect(answer.header?.revision).toBe(before);
@@ -246,7 +246,7 @@ test.each([500, 25_000])(
   },
 );
 
-test("what is past comes a moment after the answer that the watch is there, for clients that begin to listen only then", async () => {
+test("past events follow the created response after a delay, for clients that listen late", async () => {
   const node = await startMemoryNode(onTestFinished);
   await new Store(node).write("a", "1");
   const [one, two] = [new Stream(node), new Stream(node)];
@@ -269,7 +269,7 @@ test("what is past comes a moment after the answer that the watch is there, for 
   expect(await node.left()).toEqual(NOTHING);
 });
 
-test("a question for progress is answered when the only watch that is behind is cancelled", async () => {
+test("a progress request completes when the only lagging watch is cancelled", async () => {
   const node = await startMemoryNode(onTestFinished);
   await new Store(node).write("a", "1");
   const stream = new Stream(node);
@@ -277,7 +277,7 @@ test("a question for progress is answered when the only watch that is behind is 
   stream.ask({ case: "createRequest", value: { key: bytes("a"), watchId: 2n, startRevision: 1n } });
   for (const watchId of [1n, 2n]) expect(await stream.next()).toMatchObject({ watchId, created: true });
   stream.ask({ case: "progressRequest", value: {} });
-  // Refused, and not before the question has arrived.
+  // This request's rejection shows that the progress request has arrived.
   stream.ask({ case: "createRequest", value: { key: bytes("b"), watchId: 2n } });
   expect(await stream.next()).toMatchObject({ created: true, canceled: true });
   await node.clock.settle();
@@ -287,7 +287,7 @@ test("a question for progress is answered when the only watch that is behind is 
   await stream.leave();
 });
 
-test("whether progress can be told is looked at once a turn, however many watches get that far in it", async () => {
+test("progress is checked once per turn, however many watches catch up in it", async () => {
   const node = await startMemoryNode(onTestFinished);
   await new Store(node).write("a", "1");
   const stream = new Stream(node);
@@ -299,14 +299,14 @@ test("whether progress can be told is looked at once a turn, however many watche
   stream.ask({ case: "progressRequest", value: {} });
   const progress = stream.next();
   await turnsUntil(() => looks.mock.calls.length > 0);
-  // All of them go on in the same turn.
+  // All watches resume in the same turn.
   await node.clock.stall(CATCH_UP_MS);
   expect(await progress).toMatchObject({ watchId: -1n, events: [] });
   expect(looks.mock.calls.length).toBeLessThan(10);
   await stream.leave();
 });
 
-test("a watch that is read too slowly goes on where it was: every change comes once", async () => {
+test("a slowly read watch resumes where it was and delivers every change once", async () => {
   const node = await startMemoryNode(onTestFinished, { maxRevisions: 40 });
   const store = new Store(node);
   const stream = new Stream(node);
@@ -326,7 +326,7 @@ test("a watch that is read too slowly goes on where it was: every change comes o
   expect(await node.left()).toEqual(NOTHING);
 });
 
-test("a large revision comes to each watch without a gap, also when the watch is cancelled meanwhile", async () => {
+test("fragments of a large revision are contiguous per watch, even if it is cancelled", async () => {
   const node = await startMemoryNode(onTestFinished);
   const store = new Store(node);
   const keys = Array.from({ length: 6 }, (_, at) => `a${at}`);
@@ -342,7 +342,7 @@ test("a large revision comes to each watch without a gap, also when the watch is
   const told = [await stream.next()];
   stream.ask({ case: "cancelRequest", value: { watchId: 1n } });
   told.push(...(await stream.settled()));
-  // Clients drop what belongs to another watch while they collect fragments.
+  // Clients drop responses for other watches while they collect fragments.
   const parts = told.map(({ watchId, fragment }) => `${watchId}${fragment ? " and more" : ""}`);
   const whole = (id: number) => [...keys.slice(1).map(() => `${id} and more`), `${id}`];
   expect(parts).toEqual([...whole(1), ...whole(2), "1"]);
@@ -351,7 +351,7 @@ test("a large revision comes to each watch without a gap, also when the watch is
   expect(await node.left()).toEqual(NOTHING);
 });
 
-test("no watch gets the id of one that has ended, of which a slow client may not have heard yet", async () => {
+test("the id of an ended watch is not reused", async () => {
   const stream = new Stream(await startMemoryNode(onTestFinished));
   for (const watchId of [0n, 1n, 2n]) {
     stream.ask({ case: "createRequest", value: { key: bytes("a") } });
@@ -364,7 +364,7 @@ test("no watch gets the id of one that has ended, of which a slow client may not
 
 const MAX_WATCHES = 10_000;
 
-test("thousands of watches share a stream: each hears of its own key, and one that ends makes room for another", async () => {
+test("a stream serves up to 10,000 watches, and cancelling one frees a slot", async () => {
   const node = await startMemoryNode(onTestFinished);
   const store = new Store(node);
   await store.write("a", "1");
@@ -402,7 +402,7 @@ test("thousands of watches share a stream: each hears of its own key, and one th
   expect(await node.left()).toEqual(NOTHING);
 });
 
-test("every event says what was there before, if it is wanted, however much one revision deletes", async () => {
+test("with prevKv, every event has its previous value, however large the deletion", async () => {
   const node = await startMemoryNode(onTestFinished);
   const store = new Store(node);
   const keys = Array.from({ length: 9 }, (_, at) => `a${at}`);
@@ -417,12 +417,12 @@ test("every event says what was there before, if it is wanted, however much one 
   await stream.leave();
 });
 
-test("watches that a client asked for, but never heard of before it went, are not followed", async () => {
+test("watch requests still buffered when the client leaves start no watch", async () => {
   const node = await startMemoryNode(onTestFinished);
   let [read, isRead] = [0, false];
   let goOn = (): void => undefined;
   const value = { key: bytes("a") };
-  /** What has arrived can be read, whether or not the client is still there. */
+  /** Requests that have arrived stay readable after the client has left. */
   async function* requests() {
     try {
       for (; read < 10; read += 1) {
@@ -466,7 +466,7 @@ describe("a node without a leader", () => {
     return stream;
   }
 
-  test("ends watches so that clients go on elsewhere: at `no leader` they give up", async () => {
+  test("ends watches with `server stopped`, because clients give up on `no leader`", async () => {
     const { node, leaderId } = await start();
     const stream = await watching(node);
     leaderId.mockReturnValue(undefined);
@@ -480,7 +480,7 @@ describe("a node without a leader", () => {
     expect(await node.left()).toEqual(NOTHING);
   });
 
-  test("says so soon to clients that want to know, but not for short elections, however many there are", async () => {
+  test("fails hasleader streams soon, but not during repeated short elections", async () => {
     const { node, leaderId } = await start();
     const headers = { hasleader: "true" };
     const stream = await watching(node, headers);

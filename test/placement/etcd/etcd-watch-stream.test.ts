@@ -1,4 +1,4 @@
-// A stream of watches as a whole: when it ends, what is refused on it, and how its responses are cut.
+// Tests a watch stream as a whole: when it ends, which requests it rejects, and how its responses are split.
 
 import { create, toBinary } from "@bufbuild/protobuf";
 import { Code, ConnectError, createClient } from "@connectrpc/connect";
@@ -39,14 +39,14 @@ async function start(headers: HeadersInit = {}) {
   return { node, kv, open };
 }
 
-/** Lets a watch that begins in the past get to it. */
+/** Advances time so that a watch that starts in the past begins to catch up. */
 async function catchUp(node: MemoryNode): Promise<void> {
   await turnsUntil(() => node.held().timers > 0);
   await node.clock.advance(100);
 }
 
-describe("a client that has nothing more to ask", () => {
-  test("still hears of changes", async () => {
+describe("a half-closed stream", () => {
+  test("still delivers changes", async () => {
     const { kv, open } = await start();
     const stream = open();
     stream.ask({ case: "createRequest", value: { key } });
@@ -56,7 +56,7 @@ describe("a client that has nothing more to ask", () => {
     expect((await stream.next()).events).toHaveLength(1);
   });
 
-  test("sees the stream end when its only watch is refused", async () => {
+  test("ends when its only watch is rejected", async () => {
     const stream = (await start()).open();
     stream.ask({ case: "createRequest", value: { key: bytes("b"), rangeEnd: key } });
     stream.endRequests();
@@ -67,7 +67,7 @@ describe("a client that has nothing more to ask", () => {
     await expect(stream.next()).rejects.toThrow("the stream has ended");
   });
 
-  test("sees the stream end when its only watch is too late", async () => {
+  test("ends when its only watch starts at a compacted revision", async () => {
     const { node, kv, open } = await start();
     await kv.compact({ revision: 3n });
     const stream = open();
@@ -82,7 +82,7 @@ describe("a client that has nothing more to ask", () => {
   });
 });
 
-describe("at the service itself", () => {
+describe("the Watch handler", () => {
   const creation = (rangeEnd = new Uint8Array()) =>
     create(WatchRequestSchema, { requestUnion: { case: "createRequest", value: { key, rangeEnd } } });
   const responsesTo = ({ parts }: MemoryNode, requests: AsyncIterable<WatchRequest>) =>
@@ -90,7 +90,7 @@ describe("at the service itself", () => {
       .watch(requests, directContext(Watch.method.watch))
       [Symbol.asyncIterator]();
 
-  test("a watch that is not allowed is refused by itself, and the others go on", async () => {
+  test("rejects a forbidden watch without ending the stream", async () => {
     const { node } = await start();
     const denied = new ConnectError("etcdserver: permission denied", Code.PermissionDenied);
     const forbidden = creation();
@@ -112,7 +112,7 @@ describe("at the service itself", () => {
   });
 
   test.each(["begun", "refused", "forbidden"])(
-    "no further request is read until the client has heard that a watch is %s",
+    "reads no further request until the client has received that a watch is %s",
     async (what) => {
       const { node } = await start();
       let read = 0;
@@ -131,7 +131,7 @@ describe("at the service itself", () => {
     },
   );
 
-  test("changes that wait for a slow client are read when it has time, in one response and before any progress", async () => {
+  test("batches changes for a slow client into one response, ahead of progress", async () => {
     const { node, kv } = await start();
     const requests = new Outbox<WatchRequest>();
     void requests.push(creation());
@@ -147,7 +147,7 @@ describe("at the service itself", () => {
     await responses.return?.();
   });
 
-  test("requests that break off end the stream with their error, and all of its watches", async () => {
+  test("ends the stream and its watches when the request stream fails", async () => {
     const { node } = await start();
     async function* requests() {
       yield creation();
@@ -160,7 +160,7 @@ describe("at the service itself", () => {
   });
 });
 
-test("a node that was removed ends its watches and begins none, and does not blame a missing leader", async () => {
+test("a removed node ends and rejects watches as a non-member, not as leaderless", async () => {
   const { node, open } = await start({ hasleader: "true" });
   const notMember = { code: Code.Unavailable, rawMessage: expect.stringContaining("is not a member") };
   const earlier = open();
@@ -177,7 +177,7 @@ test("a node that was removed ends its watches and begins none, and does not bla
   await expect(later.next()).rejects.toMatchObject(notMember);
 });
 
-test("a node that has no leader for a moment begins watches for clients that do not ask for one", async () => {
+test("a briefly leaderless node starts watches for clients that do not require a leader", async () => {
   const { node, open } = await start({ hasleader: "false" });
   vi.spyOn(node.parts.node, "leaderId", "get").mockReturnValue(undefined);
   const stream = open();
@@ -187,12 +187,12 @@ test("a node that has no leader for a moment begins watches for clients that do 
   expect(await stream.settled()).toEqual([]);
 });
 
-test("a response to a watch that is behind names no revision of which changes are still to come", async () => {
+test("a response to a lagging watch names no revision whose events are still to come", async () => {
   const { node, kv, open } = await start();
   const value = new Uint8Array(1024 * KIB);
   for (let puts = 0; puts < 3; puts += 1) await kv.put({ key, value });
   const stream = open();
-  // The more watches a stream has, the smaller are their batches.
+  // The more watches a stream has, the smaller their batches are.
   for (let other = 0; other < 15; other += 1)
     stream.ask({ case: "createRequest", value: { key: bytes("other") } });
   await stream.settled();
@@ -207,7 +207,7 @@ test("a response to a watch that is behind names no revision of which changes ar
   );
 });
 
-test("a full batch of a watch that catches up names the current revision, as in etcd", async () => {
+test("a full catch-up batch names the current revision, as in etcd", async () => {
   const { node, kv, open } = await start();
   await Promise.all(Array.from({ length: 1_005 }, () => kv.put({ key })));
   const stream = open();
@@ -222,7 +222,7 @@ test("a full batch of a watch that catches up names the current revision, as in 
   ]);
 });
 
-test("a fragment has as many events as fit into etcd's limit; other clients get a revision whole", async () => {
+test("fragments fill etcd's size limit, and watches without fragment get whole revisions", async () => {
   const { kv, open } = await start();
   const sizes = { a: 1024 * KIB, b: 767 * KIB, c: 767 * KIB, d: 2 * KIB, e: 1 };
   for (const [name, size] of Object.entries(sizes))

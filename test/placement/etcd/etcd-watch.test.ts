@@ -1,4 +1,4 @@
-// Many watches on one stream, as etcd's own clients hold them.
+// Tests many watches on one stream, as etcd's own clients use them.
 
 import { create, type MessageInitShape } from "@bufbuild/protobuf";
 import { createClient } from "@connectrpc/connect";
@@ -42,7 +42,7 @@ async function connect(history = {}) {
 
 const shown = ({ events }: WatchResponse) => events.map(({ kv }) => Buffer.from(kv?.key ?? []).toString());
 
-test("watches begin and end as the client says, each with its own id and filters", async () => {
+test("watches are created and cancelled on request, each with its own id and filters", async () => {
   const { put, ask, next } = await connect();
   ask({ case: "createRequest", value: { key: bytes("a") } });
   expect(await next()).toMatchObject({ watchId: 0n, created: true });
@@ -67,7 +67,7 @@ test("watches begin and end as the client says, each with its own id and filters
   expect(await next()).toMatchObject({ watchId: 7n, events: [{ kv: { version: 2n } }] });
 });
 
-test("progress is told when every watch has had everything up to it", async () => {
+test("progress is reported only after every watch has received all earlier events", async () => {
   const { put, ask, next } = await connect();
   ask({ case: "createRequest", value: { key: bytes("a") } });
   ask({ case: "createRequest", value: { key: bytes("b") } });
@@ -84,7 +84,7 @@ test("progress is told when every watch has had everything up to it", async () =
   }
 });
 
-test("a watch from a revision that is forgotten hears which is the first that is kept", async () => {
+test("a watch from a compacted revision reports the oldest retained one", async () => {
   const { put, ask, next } = await connect({ historyRevisions: 5 });
   for (let revision = 0n; revision < 20n; ) revision = await put("a");
   ask({ case: "createRequest", value: { key: bytes("a"), startRevision: 3n } });
@@ -98,7 +98,7 @@ test("a watch from a revision that is forgotten hears which is the first that is
 test.each([
   [true, [2, 1]],
   [false, [3]],
-])("a watch that catches up with fragment = %s gets responses of etcd's sizes", async (fragment, counts) => {
+])("a watch that catches up with fragment = %s gets responses sized as in etcd", async (fragment, counts) => {
   const { put, ask, next } = await connect();
   const keys = ["a", "b", "c"];
   for (const key of keys) await put(key, key.repeat(900_000));

@@ -1,12 +1,10 @@
-// etcd's services at a node in memory that does not lead.
-
 import { createRouterTransport, type Transport } from "@connectrpc/connect";
 import { systemClock } from "../../../src/node/loop/system-clock.js";
 import { etcdRoutes } from "../../../src/placement/etcd/etcd-routes.js";
 import { LeaderCalls } from "../../../src/services/leader/leader-calls.js";
 import type { MemoryNode } from "../memory-node.js";
 
-/** A node with these parts that sends its writes on to the leader. */
+/** Serves etcd's API from an in-memory follower that uses these parts and forwards its writes to the leader. */
 export function followerOf(leader: Transport, parts: MemoryNode["parts"]): Transport {
   const dialer = { dial: () => leader, neverSent: () => false };
   const readIndex = () => parts.node.readIndex();

@@ -1,4 +1,4 @@
-// Many writers and one reader: writers wait for a slow reader, and for no reader that has gone.
+// An outbox has many writers and one reader. Writers wait for a slow reader, but not for one that has left.
 
 import { expect, test } from "vitest";
 import { Outbox } from "../../../src/placement/etcd/outbox.js";
@@ -7,7 +7,7 @@ const settle = () => new Promise((resolve) => setImmediate(resolve));
 
 function start() {
   const outbox = new Outbox<string>();
-  /** The items whose writers may go on. */
+  /** The items whose writers have been released. */
   const released: string[] = [];
   const push = (...items: readonly string[]) => {
     for (const item of items) void outbox.push(item).then(() => released.push(item));
@@ -15,7 +15,7 @@ function start() {
   return { outbox, push, released, reader: outbox[Symbol.asyncIterator]() };
 }
 
-test("items come in their order, and a writer goes on when the reader comes back for more", async () => {
+test("items arrive in order, and a writer is released when the reader asks for more", async () => {
   const { push, released, reader } = start();
   const first = reader.next();
   push("a", "b");
@@ -27,7 +27,7 @@ test("items come in their order, and a writer goes on when the reader comes back
   expect(released).toEqual(["a"]);
 });
 
-test("after the end, the reader gets what was there and nothing that comes later", async () => {
+test("after end(), the reader gets the queued items but no later ones", async () => {
   const { outbox, push, released, reader } = start();
   push("a", "b");
   outbox.end();
@@ -38,14 +38,14 @@ test("after the end, the reader gets what was there and nothing that comes later
   expect({ read, released }).toEqual({ read: ["a", "b"], released: ["late", "a", "b"] });
 });
 
-test("a reader that waits hears of the end", async () => {
+test("end() wakes a waiting reader", async () => {
   const { outbox, reader } = start();
   const next = reader.next();
   outbox.end();
   expect(await Promise.race([next, settle()])).toMatchObject({ done: true });
 });
 
-test("a reader that leaves keeps no writer waiting whose item it has not had, nor a later one", async () => {
+test("a reader that leaves releases the writers of unread and later items", async () => {
   const { push, released, reader } = start();
   push("had", "b", "c");
   await reader.next();

@@ -1,4 +1,4 @@
-// A client's end of a stream of etcd's Watch service, at a node in memory.
+// The client side of an etcd Watch stream to an in-memory node.
 
 import { create, type MessageInitShape } from "@bufbuild/protobuf";
 import { createClient } from "@connectrpc/connect";
@@ -26,7 +26,7 @@ export class Stream {
     void this.#requests.push(create(WatchRequestSchema, { requestUnion }));
   }
 
-  /** The client has nothing more to ask. */
+  /** Half-closes the stream. */
   endRequests(): void {
     this.#requests.end();
   }
@@ -37,7 +37,7 @@ export class Stream {
     return step.value;
   }
 
-  /** All that is said up to the answer to a question for progress, which every watch has to be ready for. */
+  /** Sends a progress request and returns all responses before its reply, which needs every watch to have caught up. */
   async settled(): Promise<readonly WatchResponse[]> {
     this.ask({ case: "progressRequest", value: {} });
     const said: WatchResponse[] = [];
@@ -48,7 +48,7 @@ export class Stream {
     }
   }
 
-  /** As `settled`, for a stream whose progress request is dropped. A watch from an invalid revision marks the end. */
+  /** Like `settled`, but for a stream whose progress request is dropped. A watch from an invalid revision marks the end. */
   async settledWithoutProgress(after?: Promise<void>): Promise<readonly WatchResponse[]> {
     this.ask({ case: "progressRequest", value: {} });
     void Promise.resolve(after)

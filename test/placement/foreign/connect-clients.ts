@@ -1,4 +1,4 @@
-// connect-node's own clients, over a transport of any kind.
+// Foreign clients built on connect-node's own transports.
 
 import type { Transport } from "@connectrpc/connect";
 import { createConnectTransport, createGrpcTransport } from "@connectrpc/connect-node";

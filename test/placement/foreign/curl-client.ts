@@ -1,4 +1,5 @@
-// JSON over HTTP/1.1: by curl, and by Node's own HTTP client with the same bytes, for machines without curl.
+// Clients for JSON over HTTP/1.1. One uses curl. The other sends the same bytes with Node's HTTP client, for machines without
+// curl.
 
 import { spawn, spawnSync } from "node:child_process";
 import { mkdtempSync, rmSync, writeFileSync } from "node:fs";
@@ -28,7 +29,7 @@ export const HAS_CURL = spawnSync("curl", ["--version"]).status === 0;
 const FRAME_PREFIX_BYTES = 5;
 const END_OF_STREAM = 2;
 
-/** Head and body of an answer, as they arrive. */
+/** The head and body of a response, as they arrive. */
 type Answer = AsyncIterable<Buffer>;
 type Post = (url: string, headers: Readonly<Record<string, string>>, body: Uint8Array) => Answer;
 
@@ -89,7 +90,7 @@ function withCurl(folder: string, tls: Target["tls"]): Post {
   }
   return async function* (url, headers, body) {
     const lines = Object.entries(headers).flatMap(([name, value]) => ["-H", `${name}: ${value}`]);
-    // 100-continue would add a head of its own.
+    // Disables 100-continue, which would add a second response head.
     const args = [
       "-s",
       "-N",
@@ -150,7 +151,7 @@ function frame(json: string): Buffer {
   return Buffer.concat([prefix, Buffer.from(json)]);
 }
 
-/** Connect's envelope: a flag, a length, and JSON; the last one says how it ended. */
+/** Parses Connect envelopes, each with a flag, a length and JSON. The last one says how the stream ended. */
 async function* readFrames<O extends DescMessage>(
   answer: Answer,
   output: O,

@@ -1,4 +1,4 @@
-// What the tests ask of every foreign client, and the refusal that each of them turns its own kind of error into.
+// The interface that every foreign client implements, and the common error type to which each converts its own errors.
 
 import type {
   DescMessage,
@@ -11,9 +11,9 @@ import { Code, ConnectError } from "@connectrpc/connect";
 import { errorDetail } from "../../../src/services/connect-errors.js";
 
 export interface Target {
-  /** The `--listen` of a node, as host:port. */
+  /** The node's `--listen` address, as host:port. */
   readonly address: string;
-  /** Its `--http`. */
+  /** The node's `--http` address. */
   readonly http: string;
   readonly tls?: { readonly ca: string; readonly cert?: string; readonly key?: string } | undefined;
 }
@@ -44,7 +44,7 @@ export class Refusal extends Error {
   override readonly name = "Refusal";
   constructor(
     readonly code: keyof typeof Code,
-    /** `ErrorDetail.reason`; empty without a detail. */
+    /** `ErrorDetail.reason`, or empty if the error has no detail. */
     readonly reason: string,
     message: string,
   ) {

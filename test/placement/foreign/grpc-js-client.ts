@@ -1,4 +1,4 @@
-// @grpc/grpc-js, the client that most programs for Node.js use. Its stubs are made from our descriptors.
+// A foreign client built on @grpc/grpc-js, which most Node.js programs use. Its stubs come from this project's descriptors.
 
 import { create, type DescMessage, fromBinary, type MessageShape, toBinary } from "@bufbuild/protobuf";
 import { ConnectError } from "@connectrpc/connect";
@@ -78,7 +78,7 @@ function isServiceError(error: unknown): error is ServiceError {
   return error instanceof Error && "metadata" in error && "details" in error;
 }
 
-/** The details travel in a trailer, as every gRPC client gets them. */
+/** Reads the error details from the trailer, where every gRPC client receives them. */
 function connectError({ code, details, metadata }: ServiceError): ConnectError {
   const trailer = new Headers({ "grpc-status": String(code), "grpc-message": encodeURIComponent(details) });
   for (const value of metadata.get("grpc-status-details-bin")) {

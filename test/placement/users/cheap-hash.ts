@@ -1,4 +1,5 @@
-// A real hash takes a fifth of a second on purpose. Each names its own cost, so a node checks a cheap one as it checks any other.
+// A real hash deliberately takes a fifth of a second. Each hash records its own cost, so a node verifies a cheap one like any
+// other.
 
 import { scryptSync } from "node:crypto";
 

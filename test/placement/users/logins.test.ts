@@ -1,4 +1,4 @@
-// Logging in where the store is full of users, and where there were many logins before.
+// Tests logins when the store is full of users, and after many earlier logins.
 
 import { create, type MessageInitShape } from "@bufbuild/protobuf";
 import { createClient } from "@connectrpc/connect";
@@ -11,7 +11,7 @@ import { Logins } from "../../../src/placement/users/logins.js";
 import { Passwords } from "../../../src/placement/users/passwords.js";
 import { startMemoryNode } from "../memory-node.js";
 
-test("of the keys for logins the newest are kept, and none that has ended", () => {
+test("only the newest unexpired login keys are kept", () => {
   const auth = new KvAuth();
   const add = (value: MessageInitShape<typeof KvLoginKeySchema>) =>
     auth.apply(create(AuthCommandSchema, { change: { case: "addLoginKey", value } }));
@@ -26,7 +26,7 @@ test("of the keys for logins the newest are kept, and none that has ended", () =
   expect(kept()).toEqual([...numbers.slice(5), 100]);
 });
 
-test("users and roles may be as many as leave room for logins, and go when others are to come", async () => {
+test("users and roles can fill the store but leave space for login keys", async () => {
   const { transport } = await startMemoryNode(onTestFinished);
   const auth = createClient(Auth, transport);
   const isRight = vi.spyOn(Passwords.prototype, "isRight").mockResolvedValue(true);
@@ -35,7 +35,7 @@ test("users and roles may be as many as leave room for logins, and go when other
   await auth.userGrantRole({ user: "root", role: "root" });
   await auth.roleAdd({ name: "r" });
   const grant = (from: string) => auth.roleGrantPermission({ name: "r", perm: { key: Buffer.from(from) } });
-  // Large ones, and then smaller ones, until hardly anything more fits.
+  // Grants ever smaller permissions until almost nothing fits.
   for (const bytes of [100_000, 10_000, 1_000, 100, 20]) {
     const fill = async () => {
       for (let at = 0; at < 100; at += 1) await grant(`${at}`.padStart(bytes, "-"));
@@ -49,13 +49,13 @@ test("users and roles may be as many as leave room for logins, and go when other
   await grant("one more".padStart(100));
 });
 
-/** Of ann, whose password is of revision 3, from the first second of 1970 on. */
+/** A login of the user ann, whose password was set at revision 3. It was issued at the Unix epoch. */
 const EARLIER_LOGIN =
   "CgNhbm4QAxiA3MwUIiwwKjAFBgMrZXADIQDLSum8jDXvUrdxgjAAbAuVKXGQiN_ltTcRJw1y6qJufA.QDdVCARnekr" +
   "7QIa7YbSWTYCIH7qYFNRlar8-KKCcALmAPyq4cbP1ki-NlfG36gRY3NMuLpKH9DUHkIioWq9GBQ";
 const EARLIER_KEY = "MCowBQYDK2VwAyEAy0rpvIw171K3cYIwAGwLlSlxkIjf5bU3EScNcuqibnw=";
 
-test("a login that an earlier version has signed lets its user in, for nodes are upgraded one by one", () => {
+test("a login signed by an earlier version is accepted during a rolling upgrade", () => {
   const publicKey = Buffer.from(EARLIER_KEY, "base64");
   const state = create(KvAuthSchema, {
     users: [{ name: "ann", since: 3n }],
@@ -65,7 +65,7 @@ test("a login that an earlier version has signed lets its user in, for nodes are
   expect([userAt(0), userAt(43_199_999), userAt(43_200_000)]).toEqual(["ann", "ann", undefined]);
 });
 
-test("a login ends with the key that has signed it, also where it was shown before", () => {
+test("a login is invalid without its signing key, even if it was verified before", () => {
   const logins = new Logins();
   const userWith = (keys: readonly string[]) => {
     const loginKeys = keys.map((key) => ({ publicKey: Buffer.from(key, "base64"), endsAtMs: 86_400_000n }));

@@ -1,10 +1,10 @@
-// What is kept of passwords, which are right, and who waits for whom while they are checked.
+// Tests how passwords are hashed, verified and queued.
 
 import { expect, test } from "vitest";
 import { Passwords } from "../../../src/placement/users/passwords.js";
 import { cheapHash } from "./cheap-hash.js";
 
-test("a password is right again and again, and what is kept of it is different each time", async () => {
+test("hashes of one password differ, and each verifies only that password", async () => {
   const passwords = new Passwords();
   const [one, other] = await Promise.all([passwords.hash("secret"), passwords.hash("secret")]);
   expect(one).not.toBe(other);
@@ -21,20 +21,20 @@ test("a password is right again and again, and what is kept of it is different e
   expect({ otherCase, emptyHash, noHash }).toEqual({ otherCase: false, emptyHash: false, noHash: false });
 });
 
-test("a hundred passwords wait to be checked, more are refused, and then there is room again", async () => {
+test("at most 100 password checks are queued, and the queue accepts more once it drains", async () => {
   const passwords = new Passwords();
-  // As cheap as scrypt gets.
+  // The cheapest scrypt parameters.
   const kept = `scrypt$2$1$1$c2FsdA$${Buffer.alloc(32).toString("base64url")}`;
   for (let time = 0; time < 2; time += 1) {
     const waiting = Array.from({ length: 100 }, (_, at) => passwords.isRight(`${at}`, kept, "ann"));
     await expect(passwords.isRight("x", kept, "ann")).rejects.toThrow(/retry later/);
-    // One that waits already takes no more room, however many clients send it.
+    // A duplicate of a queued check takes no extra slot, however many clients send it.
     waiting.push(...Array.from({ length: 1_000 }, () => passwords.isRight("7", kept, "ann")));
     expect(new Set(await Promise.all(waiting))).toEqual(new Set([false]));
   }
 });
 
-test("whoever guesses passwords keeps nobody else from logging in", async () => {
+test("a caller that guesses passwords does not block other logins", async () => {
   const passwords = new Passwords();
   const kept = `scrypt$2$1$1$c2FsdA$${Buffer.alloc(32).toString("base64url")}`;
   const ended: string[] = [];
@@ -52,13 +52,13 @@ test("whoever guesses passwords keeps nobody else from logging in", async () => 
   expect(ended.filter((caller) => caller === "guesser")).toHaveLength(98);
 });
 
-test("each password is checked for whom it is shown, also when several are at the same time", async () => {
+test("concurrent checks are each verified against their own hash", async () => {
   const passwords = new Passwords();
   const [one, other] = [cheapHash("one"), cheapHash("other")];
   for (let time = 0; time < 2; time += 1) {
     const asked = [
       passwords.isRight("one", one, "ann"),
-      // She has changed it meanwhile.
+      // The user has changed her password in the meantime.
       passwords.isRight("one", other, "ann"),
       passwords.isRight("other", other, "ann"),
       passwords.isRight("other", one, "bob"),
@@ -73,7 +73,7 @@ test("each password is checked for whom it is shown, also when several are at th
   }
 });
 
-test("while many passwords wait, who has been in gets in, and others come later, also where there is no such user", async () => {
+test("a full queue accepts cached passwords and rejects others, even for unknown users", async () => {
   const passwords = new Passwords();
   const [right, other] = [cheapHash("right"), cheapHash("other")];
   expect(await passwords.isRight("right", right, "ann")).toBe(true);
@@ -88,7 +88,7 @@ test("while many passwords wait, who has been in gets in, and others come later,
   expect(await passwords.isRight("late", other, "bob")).toBe(false);
 });
 
-test("a password that was right makes no other one right, nor itself for a hash that has replaced its own", async () => {
+test("a cached password does not validate other passwords or a replaced hash", async () => {
   const passwords = new Passwords();
   const [old, renewed] = [cheapHash("old"), cheapHash("new")];
   const checks = [
@@ -103,11 +103,11 @@ test("a password that was right makes no other one right, nor itself for a hash 
   }
 });
 
-test("no more than a thousand passwords that were right are remembered", async () => {
+test("at most 1,000 verified passwords are cached", async () => {
   const passwords = new Passwords();
   const check = (number: number) => passwords.isRight(`${number}`, cheapHash(`${number}`), "ann");
   for (let number = 0; number <= 1_000; number += 1) await check(number);
-  // Only those that are remembered need no place in the queue.
+  // Only cached passwords bypass the queue.
   const waiting = Array.from({ length: 100 }, (_, at) => check(2_000 + at));
   expect(await Promise.allSettled([check(0), check(1_000)])).toMatchObject([
     { status: "rejected" },
@@ -116,7 +116,7 @@ test("no more than a thousand passwords that were right are remembered", async (
   await Promise.all(waiting);
 });
 
-test("a check is shared only under one name, so that its time does not tell who has the same hash, or none", async () => {
+test("checks are shared only per user name, so timing does not reveal equal or missing hashes", async () => {
   const passwords = new Passwords();
   const kept = cheapHash("right");
   const waiting = Array.from({ length: 100 }, (_, at) =>
@@ -125,7 +125,7 @@ test("a check is shared only under one name, so that its time does not tell who 
   await expect(passwords.isRight("wrong", kept, "one more", "guesser")).rejects.toMatchObject({
     code: "inboxFull",
   });
-  // New passwords wait in the same turn.
+  // Hashing a new password uses the same queue.
   await expect(passwords.hash("new", "guesser")).rejects.toMatchObject({ code: "inboxFull" });
   expect(new Set(await Promise.all(waiting))).toEqual(new Set([false]));
 });

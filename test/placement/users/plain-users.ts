@@ -1,4 +1,4 @@
-// Users and roles as a few plain sets, for comparison: what etcd's rules come to, without a word about how.
+// A reference model of etcd's rules for users and roles, built from plain sets.
 
 import type { AuthCommand, KvAuth } from "../../../src/gen/records_pb.js";
 
@@ -9,9 +9,9 @@ const sorted = <T>(entries: Iterable<readonly [string, T]>) =>
   [...entries].sort(([a], [b]) => (a < b ? -1 : 1));
 
 export class PlainUsers {
-  /** By name, the roles. */
+  /** The roles of each user, by user name. */
   readonly #users = new Map<string, Set<string>>();
-  /** By name, the type of permission for each range. */
+  /** The permission type of each range, by role name. */
   readonly #roles = new Map<string, Map<string, number>>();
   #enabled = false;
 
@@ -23,13 +23,13 @@ export class PlainUsers {
     };
   }
 
-  /** Whose logins end with a change that is done. */
+  /** Returns the users whose logins end if the change is applied. */
   endedBy({ case: kind, value }: Change): readonly string[] {
     if (kind === "disable") return [...this.#users.keys()];
     return kind === "userDelete" || kind === "userChangePassword" ? [value.name] : [];
   }
 
-  /** Returns whether it can be done. */
+  /** Returns whether the change is accepted. */
   apply({ case: kind, value }: Change): boolean {
     const [users, roles] = [this.#users, this.#roles];
     const isLockout = (name: string) => this.#enabled && name === "root";
@@ -79,7 +79,7 @@ export class PlainUsers {
   }
 }
 
-/** What the store has, as `PlainUsers.view` shows it. */
+/** Converts the store's state to the shape of `PlainUsers.view`. */
 export function viewOf({ enabled, users, roles }: KvAuth): ReturnType<PlainUsers["view"]> {
   return {
     enabled,

@@ -1,4 +1,4 @@
-// Who waits for whom when many callers want something at once, beside plain lists.
+// Tests per-caller limits and fair queuing among many concurrent callers.
 
 import fc from "fast-check";
 import { expect, test } from "vitest";
@@ -20,10 +20,10 @@ const steps = fc.array(
   { maxLength: 40 },
 );
 
-test("of each caller a few pieces are under way, the next ones wait in their order, and more are refused", async () => {
+test("each caller runs a few tasks, queues the next in order, and has the rest rejected", async () => {
   const run = async (script: typeof steps extends fc.Arbitrary<infer T> ? T : never) => {
     const limit = new CallerLimit(MOST, MAX_WAITING, tooMuch);
-    /** Taken and not ended, in the order of their coming. */
+    /** The accepted, unfinished tasks in arrival order. */
     const open: { readonly id: number; readonly caller: string }[] = [];
     const begun = new Map<number, (fails: boolean) => void>();
     const outcomes = new Map<number, string>();
@@ -64,7 +64,7 @@ test("of each caller a few pieces are under way, the next ones wait in their ord
   await fc.assert(fc.asyncProperty(steps, run), propertyRuns(60));
 });
 
-test("callers take turns, and whoever has most there makes room for others", async () => {
+test("callers take turns, and a full queue evicts from the caller with the most tasks", async () => {
   const turns = new RoundRobin(4, tooMuch);
   const begun: string[] = [];
   const refused: string[] = [];
@@ -72,7 +72,7 @@ test("callers take turns, and whoever has most there makes room for others", asy
     const work = async () => {
       begun.push(name);
       await settle();
-      // What fails holds up nobody.
+      // A failed task does not block the others.
       if (name.endsWith("1")) throw new Error("failed");
     };
     return turns.take(name.slice(0, 1), work).catch((error: Error) => {
@@ -90,7 +90,7 @@ test("callers take turns, and whoever has most there makes room for others", asy
   }
 });
 
-test("one piece is done at a time, and a caller with many comes again behind all others", async () => {
+test("tasks run one at a time, and a caller with many goes behind all others each turn", async () => {
   const turns = new RoundRobin(10, tooMuch);
   const steps: string[] = [];
   const take = (name: string) =>
@@ -105,7 +105,7 @@ test("one piece is done at a time, and a caller with many comes again behind all
   expect(steps).toEqual(["a1", "a2", "b1", "c1", "a3", "b2", "a4"].flatMap((name) => [name, "done"]));
 });
 
-test("room is made by the caller with the most, wherever it stands, and not by one that would then have less", async () => {
+test("eviction picks the caller with the most tasks, unless it would then have fewer", async () => {
   const turns = new RoundRobin(6, tooMuch);
   const refused: string[] = [];
   const take = (name: string) => turns.take(name.slice(0, 1), settle).catch(() => refused.push(name));

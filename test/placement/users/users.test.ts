@@ -1,4 +1,4 @@
-// Users without a server: etcd's rules for changes, what roles open, and when logins end.
+// Tests users without a server: etcd's rules for changes, what roles grant, and when logins expire.
 
 import { create, type MessageInitShape } from "@bufbuild/protobuf";
 import fc from "fast-check";
@@ -50,7 +50,7 @@ const permit = (from: string, end: string, permType = READWRITE, name = "r"): No
   case: "roleGrantPermission",
   value: { name, perm: { key: key(from), rangeEnd: key(end), permType } },
 });
-/** Of one role and few ranges, so that many begin at the same key, or are the same. */
+/** Uses one role and few ranges, so that many ranges are equal or start at the same key. */
 const permissionChange = fc
   .record({ from: fc.constantFrom("a", "b"), end: fc.constantFrom("", "c", "\0"), type: fc.nat(2) })
   .chain(({ from, end, type }) => {
@@ -63,8 +63,8 @@ const permissionChange = fc
 const apply = (auth: KvAuth, ...changes: readonly Change[]) =>
   changes.map((change) => auth.apply(create(AuthCommandSchema, { ...(change && { change }) })));
 
-describe("changes", () => {
-  test("are refused as etcd refuses them, and then change nothing", () => {
+describe("auth changes", () => {
+  test("invalid changes are rejected as in etcd and have no effect", () => {
     const auth = new KvAuth();
     const P = AUTH_PROBLEMS;
     const steps: readonly (readonly [Change, string | undefined])[] = [
@@ -110,7 +110,7 @@ describe("changes", () => {
     }
   });
 
-  test("leave what a few plain lists would have, and end the logins of whom they concern", () => {
+  test("changes match the reference model and end the affected users' logins", () => {
     fc.assert(
       fc.property(fc.boolean(), fc.array(authChange, { maxLength: 60, size: "max" }), (isBegun, changes) => {
         const begin = isBegun ? ENABLED : [];
@@ -127,7 +127,7 @@ describe("changes", () => {
           const isDone = model.apply(change);
           expect([change, auth.apply(command) === undefined]).toEqual([change, isDone]);
           expect(viewOf(auth.state)).toEqual(model.view());
-          // Permissions that were cached with a revision must be noticed to be outdated.
+          // The revision must change, so that permissions cached under it are invalidated.
           const isAsBefore = users.revision === revision && auth.state.enabled;
           if (isDone && change.case !== "addLoginKey") expect(isAsBefore).toBe(false);
           expect(users.revision === undefined).toBe(!auth.state.enabled);
@@ -155,7 +155,7 @@ describe("changes", () => {
     );
   });
 
-  test("of one permission leave every other one of the role as it was", () => {
+  test("changing one permission leaves the role's others unchanged", () => {
     fc.assert(
       fc.property(fc.array(permissionChange, { maxLength: 12 }), (changes) => {
         const auth = new KvAuth();
@@ -170,7 +170,7 @@ describe("changes", () => {
     );
   });
 
-  test("are counted and told once they are made, apart from those that are refused; a login is not counted", () => {
+  test("applied changes notify listeners, and all but login keys bump the revision", () => {
     const auth = new KvAuth();
     const told: unknown[] = [];
     const stop = auth.onChange(() => told.push([auth.state.revision, auth.state.users.length]));
@@ -189,7 +189,7 @@ describe("changes", () => {
     ]);
   });
 
-  test("keep the permissions of a role in the order of their keys, and the newest password of a user", () => {
+  test("a role's permissions stay in key order, and a user has its newest password", () => {
     const auth = new KvAuth();
     apply(auth, addRole("r"), permit("b", ""), permit("c", ""), permit("a", "z"), addUser("u"), addUser("v"));
     apply(auth, { case: "userChangePassword", value: { name: "u", hashedPassword: "new" } });
@@ -197,7 +197,7 @@ describe("changes", () => {
     expect(auth.state.users.map(({ passwordHash }) => passwordHash)).toEqual(["new", "x"]);
   });
 
-  test("keep names in the order of their code units, which is the same on every machine", () => {
+  test("names are sorted by code unit, which is the same on every machine", () => {
     const auth = new KvAuth();
     const names = ["B", "a", "z", "ä"];
     for (const name of names.toReversed()) apply(auth, addUser(name), addRole(name), grantRole("ä", name));
@@ -205,7 +205,7 @@ describe("changes", () => {
     expect([...lists, auth.user("ä")?.roles]).toEqual([names, names, names]);
   });
 
-  test("are not made by asking whether there is room for them", () => {
+  test("checking space for a change does not apply it", () => {
     const auth = new KvAuth();
     apply(auth, addUser("u"), addRole("r"));
     const before = structuredClone(auth.state);
@@ -216,7 +216,7 @@ describe("changes", () => {
     expect(auth.state).toEqual(before);
   });
 
-  test("that would make it too large are refused", () => {
+  test("a change that exceeds the size limit is rejected", () => {
     const auth = new KvAuth();
     apply(auth, addRole("r"));
     const problems = Array.from(
@@ -227,14 +227,14 @@ describe("changes", () => {
     expect(apply(auth, { case: "roleDelete", value: { role: "r" } })).toEqual([undefined]);
   });
 
-  test("may fill the store to the byte, and a leader proposes them up to the room for logins", () => {
+  test("apply allows the exact size limit, while a leader reserves space for login keys", () => {
     const grant = (bytes: number) => create(AuthCommandSchema, { change: permit("k".repeat(bytes), "") });
     const withRole = () => {
       const auth = new KvAuth();
       apply(auth, addRole("r"));
       return auth;
     };
-    // The keys that are there take their own room.
+    // Existing login keys count against the reserved space.
     const withLogin = withRole();
     apply(withLogin, { case: "addLoginKey", value: new LoginKey(0).record });
     const sample = withRole();
@@ -247,7 +247,7 @@ describe("changes", () => {
     ).toEqual(outcomes);
   });
 
-  test("are made only as long as all keys of logins fit beside them", () => {
+  test("all login keys still fit after the last accepted change", () => {
     const auth = new KvAuth();
     const commands = Array.from({ length: 300 }, (_, at) =>
       create(AuthCommandSchema, {
@@ -267,7 +267,7 @@ describe("changes", () => {
     expect(auth.spaceProblem(deletion.change)).toBeUndefined();
   });
 
-  test("are followed by logins with a key that outlives them, and with no other", () => {
+  test("a login key is used only once stored, and while it outlives a new login", () => {
     const signer = new LoginKey(0);
     const auth = new KvAuth();
     expect(signer.serves(auth.state, 0)).toBe(false);
@@ -276,11 +276,11 @@ describe("changes", () => {
     expect(servedAt).toEqual([0, 12 * HOUR_MS]);
   });
 
-  test("of a password that takes the place of another are made in a full store, too", () => {
+  test("a password can be replaced in a full store", () => {
     const auth = new KvAuth();
     const hashedPassword = "x".repeat(1_000);
     const names = Array.from({ length: 300 }, (_, at) => `u${at}`);
-    // As leaders of earlier versions did it: up to the limit.
+    // Fills the store to the limit, as leaders of earlier versions did.
     apply(auth, ...names.map((name): Change => ({ case: "userAdd", value: { name, hashedPassword } })));
     const { change } = create(AuthCommandSchema, {
       change: { case: "userChangePassword", value: { name: "u0", hashedPassword } },
@@ -288,7 +288,7 @@ describe("changes", () => {
     expect(auth.spaceProblem(change)).toBeUndefined();
   });
 
-  test("of a role that goes are changes of its users", () => {
+  test("deleting a role removes it from its users", () => {
     const auth = new KvAuth();
     apply(auth, addRole("r"), addUser("u"), grantRole("u", "r"), {
       case: "roleDelete",
@@ -299,7 +299,7 @@ describe("changes", () => {
 });
 
 describe("a login", () => {
-  /** Of a user `u`, at hour 0. */
+  /** Logs in the user `u` at hour 0. */
   function login(...changes: readonly Change[]) {
     const auth = new KvAuth();
     let hour = 0;
@@ -317,7 +317,7 @@ describe("a login", () => {
     return { auth, token, users, userAt };
   }
 
-  test("opens what its roles open: ranges that meet are one", () => {
+  test("grants its roles' ranges, and merges adjacent ones", () => {
     const { userAt } = login(
       permit("a", "b"),
       permit("b", "c", READ),
@@ -333,26 +333,26 @@ describe("a login", () => {
     const open: [string, string?][] = [["a", "c"], ["b"], ["d"], ["a", "b\xff"]];
     expect(
       open.filter((ends) => !range(...ends)),
-      "ranges that are refused",
+      "denied ranges",
     ).toEqual([]);
     const shut: [string, string?][] = [["a", "d"], ["c"], ["d", "e"], ["x"], ["a", "\0"]];
     expect(
       shut.filter((ends) => range(...ends)),
-      "ranges that are allowed",
+      "allowed ranges",
     ).toEqual([]);
     expect(["a", "x", "\xff", "b", "c"].filter(put)).toEqual(["a", "x", "\xff"]);
     expect(limits?.refusal(KV.method.put, create(LeaseGrantRequestSchema))).toBeUndefined();
     expect(limits?.refusal(KV.method.put, create(AuthRoleListRequestSchema))).toContain("roles of user u");
   });
 
-  test("opens a range if each part of it is open, however the permissions lie", () => {
+  test("allows a range if permissions cover every part of it", () => {
     const point = fc.constantFrom("a", "a\0", "aa", "b", "b\xff", "c", "d");
     const end = fc.oneof(point, fc.constantFrom("", "\0"));
     const range = fc
       .tuple(fc.oneof(point, fc.constant("\0")), end)
       .filter(([from, to]) => to === "" || to === "\0" || from < to);
     const permission = fc.tuple(range, fc.constantFrom(READ, WRITE, READWRITE));
-    /** The end as a text behind all others, or behind the one key. */
+    /** Returns the exclusive end: a string after all others, or right after the single key. */
     const endOf = ([from, to]: readonly [string, string]) =>
       to === "" ? `${from}\0` : to === "\0" ? "\xff\xff" : to;
     fc.assert(
@@ -373,7 +373,7 @@ describe("a login", () => {
                   return permType !== other && span[0] <= at && at < endOf(span);
                 }),
               );
-            // No key is empty: from there on means from the first key on.
+            // No key is empty, so an empty start means the first key.
             for (const start of from === "\0" && to !== "" ? [from, ""] : [from]) {
               const span = { key: key(start), rangeEnd: key(to) };
               const refusals = [
@@ -392,9 +392,9 @@ describe("a login", () => {
 
   test.each([
     ["by one permission", [permit("\0", "\0")]],
-    ["beside some of them", [permit("\0", "\0"), permit("a/", "a0")]],
+    ["alongside a narrower permission", [permit("\0", "\0"), permit("a/", "a0")]],
     ["in two parts", [permit("\0", "b"), permit("b", "\0")]],
-  ])("opens whatever asks for all keys to whom they are granted %s", (_, permissions) => {
+  ])("allows requests for all keys when they are granted %s", (_, permissions) => {
     const limits = login(...permissions).userAt(0)?.limits;
     const { range, watch, deleteRange, leases } = KvService.method;
     const all = { range: { range: { case: "prefix", value: "" } } } as const;
@@ -413,7 +413,7 @@ describe("a login", () => {
     expect(limits?.prefixes).toBeUndefined();
   });
 
-  test("says roughly what it opens, and something else whenever that is changed", () => {
+  test("summarizes its limits, and the summary follows permission changes", () => {
     const { auth, userAt } = login(permit("a/", "a0"), permit("b", "", WRITE), permit("c", "d", READ));
     const before = userAt(0)?.limits;
     expect(before).toMatchObject({ prefixes: ["a/", "c"], readOnly: false });
@@ -425,7 +425,7 @@ describe("a login", () => {
     expect(userAt(0)).toMatchObject({ name: "u", limits: undefined });
   });
 
-  test("opens nothing by the roles of others, and shows its user only itself and its own roles", () => {
+  test("grants nothing from others' roles, and can read only its own user and roles", () => {
     const limits = login(addRole("other"), permit("a", "", READWRITE, "other")).userAt(0)?.limits;
     const { userGet, roleGet, userDelete, roleDelete } = Auth.method;
     const refusals = {
@@ -442,7 +442,7 @@ describe("a login", () => {
     expect(limits).toMatchObject({ prefixes: [], readOnly: true });
   });
 
-  test("opens a transaction only if all of its steps are open", () => {
+  test("allows a transaction only if all of its steps are allowed", () => {
     const limits = login(permit("a", "")).userAt(0)?.limits;
     const { txn } = KV.method;
     const refusal = (...keys: readonly string[]) =>
@@ -451,7 +451,7 @@ describe("a login", () => {
     expect(refusal("a", "b", "a")).toContain("roles of user u");
   });
 
-  test("is looked at again after changes by whoever listens, until that ends", () => {
+  test("notifies listeners of changes until they unsubscribe", () => {
     const { auth, users } = login();
     const listener = vi.fn();
     const stop = users.onChange(listener);
@@ -461,13 +461,13 @@ describe("a login", () => {
     expect(listener).toHaveBeenCalledTimes(1);
   });
 
-  test("has limits of another text for every other permission, and of the same for the same", () => {
+  test("has the same limits text exactly when the permissions are the same", () => {
     const permissions = [permit("a", "c"), permit("b", "c"), permit("a", "d"), permit("a", "c", READ)];
     const textsOf = () => permissions.map((permission) => login(permission).userAt(0)?.limits?.text);
     expect(new Set([...textsOf(), ...textsOf()]).size).toBe(permissions.length);
   });
 
-  test("that has ended goes on for a call that it began, with the roles of now, until its user is another one", () => {
+  test("stays valid for an open call after expiry, until its user is replaced", () => {
     const { auth, token, users, userAt } = login();
     const before = userAt(0);
     expect(userAt(12)).toBeUndefined();
@@ -477,7 +477,7 @@ describe("a login", () => {
     expect(users.find(token, before)).toBeUndefined();
   });
 
-  test("may be of a new user while this node lacks its key or that change, and it has not ended", () => {
+  test("may belong to a new user while the node lacks its key or revision, until it expires", () => {
     const { auth, token, users, userAt } = login();
     const user = auth.user("u") ?? expect.unreachable();
     const signer = new LoginKey(1_000 * HOUR_MS);
@@ -500,15 +500,15 @@ describe("a login", () => {
     expect(mayBeNew()).toEqual([]);
   });
 
-  test("of somebody who may only read makes no leases", () => {
+  test("cannot grant leases with read-only permissions", () => {
     const limits = login(permit("a", "b", READ)).userAt(0)?.limits;
     expect(limits?.refusal(KV.method.put, create(LeaseGrantRequestSchema))).toContain("roles of user u");
   });
 
-  test("ends by itself, and with whatever made the user another one", () => {
+  test("ends on expiry, password change, user deletion or disabling authentication", () => {
     const { userAt: atHour } = login();
     expect([atHour(11)?.name, atHour(12)]).toEqual(["u", undefined]);
-    // Nor is one let in that is shown for the first time then.
+    // A token that is first presented after its expiry is rejected too.
     expect(login().userAt(12)).toBeUndefined();
     for (const changes of [
       [{ case: "userChangePassword", value: { name: "u", hashedPassword: "x" } }],
@@ -525,7 +525,7 @@ describe("a login", () => {
     }
   });
 
-  test("from before the store was restored is nobody's, also when the users are changed as they were then", async () => {
+  test("is invalid after a restore, even if the same user changes are repeated", async () => {
     const open = () =>
       KvStateMachine.open({ dir: temporaryFolder(onTestFinished), flushDelayMs: 2 ** 31 - 1, history: {} });
     const [lost, restored] = [await open(), await open()];
@@ -563,7 +563,7 @@ describe("a login", () => {
     expect(restored.auth.state.users.map(({ name }) => name)).toEqual(["root", "u", "v"]);
   });
 
-  test("that somebody else has signed, or changed, is nobody's", () => {
+  test("is invalid if it is forged or modified", () => {
     const { auth, token, users } = login();
     const user = auth.user("u");
     const foreign = user === undefined ? "" : new LoginKey(0).sign(user, 1_000 * HOUR_MS);
@@ -578,7 +578,7 @@ describe("a login", () => {
       ".",
       "nonsense",
     ]) {
-      // Neither the right one nor an earlier look at this one may vouch for it.
+      // Neither the valid token nor an earlier check of this one may make it valid.
       expect([token, wrong, wrong].map((shown) => users.find(shown)?.name)).toEqual([
         "u",
         undefined,
