@@ -1,7 +1,6 @@
-// Six kinds of tests: what only computes, in seconds; parts with their disks, sockets and processes, and long random runs; groups of
-// nodes in one process; processes of their own; pages in a browser; and what takes long, because it breaks things again and again.
-// Each kind begins when the one before has ended. Tests wait for disks, sockets and timers, so more of them run at once than a
-// small machine has cores.
+// Six test projects, which run in sequence: fast unit tests; components with real disks, sockets and processes, and long random
+// runs; clusters in one process; end-to-end tests with separate processes; browser tests; and long fault-injection tests. Tests
+// wait for disks, sockets and timers, so there are more workers than a small machine has cores.
 
 import { fileURLToPath } from "node:url";
 import { defineConfig } from "vitest/config";
@@ -27,18 +26,18 @@ const PARTS = [
   "test/{deploy,embed/{host-options,hosted-groups},foreign-member,testing}.test.ts",
 ];
 
-/** What runs real processes takes them from dist/. */
+/** Tests that start real processes run them from dist/. */
 const BUILT = { globalSetup: "test/global-setup.ts" };
-/** Every core is busy with tests: garbage is collected less often, and without threads of its own. Sizes are in MiB. */
+/** Every core is busy with tests, so garbage is collected less often and without extra threads. Sizes are in MiB. */
 const CHEAP_GC = [
   "--min-semi-space-size=32",
   "--initial-old-space-size=512",
   "--max-semi-space-size=32",
   "--single-threaded-gc",
 ];
-/** A process of its own for each file, which loads all there is, would take longer than most of these tests. */
+/** Starting a process and loading all modules for each file would take longer than most of these tests. */
 const IN_PROCESS = { isolate: false, execArgv: CHEAP_GC };
-/** These only end what hangs: a machine that does other work, too, must not fail a test. */
+/** The timeouts only catch hangs, so that a busy machine does not fail a test. */
 const PATIENCE_MS = { testTimeout: 240_000, hookTimeout: 240_000, expect: { poll: { timeout: 60_000 } } };
 
 interface Project {
@@ -48,7 +47,7 @@ interface Project {
   readonly maxWorkers: number;
 }
 
-/** Vitest begins with what took longest the last time, but in a new checkout it does not know. */
+/** Vitest starts with the files that were slowest last time, but has no timings in a new checkout. */
 const LONGEST =
   /\/(operations|package|jepsen|cluster\.e2e|etcd-auth|watch|leases|group-logs|simulation|pairs)\.[^/]*test\.ts$/;
 
@@ -67,7 +66,7 @@ function inThisOrder(...steps: readonly (readonly Project[])[]) {
 }
 
 export default defineConfig({
-  // The examples name the package as its users do.
+  // The examples import the package by name, as users do.
   resolve: {
     alias: {
       "raft-node/client": fileURLToPath(new URL("src/client.ts", import.meta.url)),
@@ -79,7 +78,7 @@ export default defineConfig({
     ...PATIENCE_MS,
     pool: "forks",
     sequence: { sequencer: LongestFirst },
-    // All kinds load the same sources: each is compiled once, not once for each kind and run.
+    // All projects load the same sources, so each file is compiled once instead of once per project and run.
     experimental: { fsModuleCache: true },
     projects: inThisOrder(
       [

@@ -1,11 +1,11 @@
-// Another process of this very bundle, which does what a benchmark asks of it over IPC.
+// A child process that runs this bundle and serves a benchmark's calls over IPC.
 
 import { type ChildProcess, spawn } from "node:child_process";
 
-/** What can be asked, by name. */
+/** The calls that a process serves, by name. */
 export type CallMap = Readonly<Record<string, { readonly args: object; readonly answer: unknown }>>;
 
-/** How it is started: as JSON, in an environment variable. */
+/** Startup settings, passed as JSON in an environment variable. */
 export interface ProcessSettings {
   readonly id: number;
   readonly port: number;
@@ -33,7 +33,7 @@ export function ownSettings<Settings>(): Settings {
   return JSON.parse(process.env[SETTINGS_VARIABLE] ?? "{}");
 }
 
-/** Answers until the process is killed or its parent goes away. */
+/** Serves calls until the process is killed or its parent disconnects. */
 export function serveCalls<Calls extends CallMap>(handlers: Handlers<Calls>): void {
   const answer = async ({ callId, name, args }: Call): Promise<Answer> => {
     try {
@@ -75,7 +75,7 @@ export class BenchProcess<Calls extends CallMap> {
     });
   }
 
-  /** @param run the function that the bundle exports for it */
+  /** @param run the name of the bundle's export that the process runs */
   static async start<Calls extends CallMap>(
     run: string,
     settings: ProcessSettings,

@@ -1,5 +1,5 @@
-// Three RawNodes on memory storage in one process, and messages carried between them as object references: what the
-// core itself costs, without disk and network. The shape of etcd/raft's BenchmarkProposal3Nodes.
+// RawNodes on memory storage in one process, which pass messages by reference. This measures the core without disk or network,
+// like etcd/raft's BenchmarkProposal3Nodes.
 
 import { MemoryStorage, type Message, RawNode } from "../src/core/index.js";
 
@@ -11,7 +11,7 @@ interface Member {
 export class CoreCluster {
   readonly #members: readonly Member[];
   #inFlight: Message[] = [];
-  /** Entries that node 1 has handed out as committed. */
+  /** The number of entries that node 1 has returned as committed. */
   committed = 0;
 
   constructor(size: number) {
@@ -23,7 +23,7 @@ export class CoreCluster {
     });
   }
 
-  /** The one that {@link elect} makes leader. */
+  /** The node that {@link elect} makes leader. */
   get first(): RawNode {
     const [member] = this.#members;
     if (member === undefined) throw new Error("a cluster without nodes");
@@ -35,7 +35,7 @@ export class CoreCluster {
     this.settle();
   }
 
-  /** Works until nothing is left to say. */
+  /** Runs until no messages are in flight. */
   settle(): void {
     do {
       for (const message of this.#take()) this.#members[Number(message.to) - 1]?.node.step(message);
@@ -63,7 +63,7 @@ export class CoreCluster {
     }
   }
 
-  /** Forgets applied entries, as an embedder does: otherwise the log itself is what is measured. */
+  /** Discards applied entries, as an application would. Otherwise the growing log would dominate the measurement. */
   compact(): void {
     for (const { node, storage } of this.#members) storage.compact(node.raft.log.applied);
   }

@@ -1,5 +1,5 @@
-// What the consensus core costs by itself: proposals through three nodes, heartbeat rounds, a long log; with
-// etcd/raft's own benchmark beside it where Go is installed.
+// Measures the consensus core alone: proposals on three nodes, heartbeat rounds and long logs. Also runs etcd/raft's own
+// benchmark if Go is installed.
 
 import { MemoryStorage, newHardState, newNormalEntry, RawNode } from "../src/core/index.js";
 import { CoreCluster } from "./core-cluster.js";
@@ -24,7 +24,7 @@ export const core: Benchmark = {
   },
 };
 
-/** @returns microseconds for each proposal. */
+/** @returns microseconds per proposal */
 function proposals(report: Report, depth: number): number {
   const count = depth === 1 ? 40_000 : 200_000;
   const cluster = new CoreCluster(3);
@@ -41,7 +41,7 @@ function proposals(report: Report, depth: number): number {
   return us;
 }
 
-/** `depth` at a time, each time until all of them are applied everywhere. */
+/** Proposes in batches of `depth`, and waits until all nodes have applied each batch. */
 function propose(cluster: CoreCluster, depth: number, count: number): void {
   const before = cluster.committed;
   let done = 0;
@@ -53,7 +53,10 @@ function propose(cluster: CoreCluster, depth: number, count: number): void {
   if (cluster.committed - before !== done) throw new Error("not every proposal was committed");
 }
 
-/** Heap and buffers allocated by `work`. The young generation is large enough (see scripts/bench.mjs) to hold it. */
+/**
+ * Returns the heap and buffer bytes that `work` allocates. The young generation is large enough to hold them (see
+ * scripts/bench.mjs).
+ */
 function allocatedBytes(work: () => void): number {
   globalThis.gc?.();
   const before = process.memoryUsage();
@@ -62,7 +65,7 @@ function allocatedBytes(work: () => void): number {
   return after.heapUsed + after.arrayBuffers - before.heapUsed - before.arrayBuffers;
 }
 
-/** A round: the leader's tick, a heartbeat to every peer, every answer. */
+/** A round consists of the leader's tick, a heartbeat to every peer, and all responses. */
 function heartbeats(report: Report, peers: number): void {
   const rounds = Math.ceil(20_000 / peers);
   const cluster = new CoreCluster(peers);
@@ -76,7 +79,7 @@ function heartbeats(report: Report, peers: number): void {
   report("us-per-heartbeat-round", median(runs), "us", { peers });
 }
 
-/** What might depend on the length of the log, at a thousand entries and at a million. */
+/** Measures operations that might depend on the log's length, at a thousand and at a million entries. */
 function longLogs(report: Report): void {
   const logs = [1_000, 1_000_000].map(nodeWithLog);
   const costs: Cost[] = logs.flatMap(({ entries, config, storage, commit }) => {
@@ -104,7 +107,7 @@ function longLogs(report: Report): void {
       conflict(entries),
     ];
   });
-  // All of them in turn, again and again, so that neither what is compiled by then nor the time of day favours one.
+  // The runs are interleaved, so that neither JIT warm-up nor changing machine load favours one operation.
   const runs = costs.map((): number[] => []);
   for (let run = -1; run < RUNS; run += 1) {
     for (const [nth, { times, work }] of costs.entries()) {
@@ -123,7 +126,7 @@ interface Cost {
   readonly work: () => unknown;
 }
 
-/** What a node of a group of its own starts with whose log has a new term every hundred entries. */
+/** Returns the storage and config of a single-node group whose log has a new term every hundred entries. */
 function nodeWithLog(entries: number) {
   const storage = MemoryStorage.withConfState({ voters: [1n] });
   const termOf = (position: number): bigint => 1n + BigInt(Math.floor(position / 100));

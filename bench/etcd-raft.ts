@@ -11,7 +11,7 @@ const MODULE = "go.etcd.io/raft/v3";
 const VERSION = "v3.7.0";
 const TIMEOUT_MS = 180_000;
 
-/** Microseconds for each proposal; undefined, with a note why, where it cannot be run. */
+/** Returns microseconds per proposal. If the benchmark cannot run, notes the reason and returns undefined. */
 export async function benchmarkEtcdRaft(note: (text: string) => void): Promise<number | undefined> {
   const cwd = await mkdtemp(join(tmpdir(), "raft-node-etcd-"));
   const go = (...args: string[]) =>

@@ -95,7 +95,7 @@ async function withMembers(groups: number, work: (killLeader: KillLeader) => Pro
     const writer = survivors[kills % survivors.length];
     if (victim === undefined || writer === undefined) throw new Error("too few processes");
     const led = ledBy(victim);
-    // Another group each time: the groups of a process are not all notified at once.
+    // Picks different groups each time, because a process does not notify all its groups at once.
     const from = (kills * 101) % led.length;
     const positions = [...led.slice(from), ...led.slice(0, from)].slice(0, written);
     const killedMs = Date.now();

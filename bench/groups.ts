@@ -1,5 +1,5 @@
-// Many groups in each of three processes: what they take while nothing happens, what writes to many cost beside writes to one, and
-// how long groups are without a leader when a process is killed.
+// Measures many groups in each of three processes: idle cost, writes to many groups versus one, and the time without a leader
+// after a process is killed.
 
 import { mkdtemp, rm } from "node:fs/promises";
 import { tmpdir } from "node:os";
@@ -15,7 +15,7 @@ const BYTES = 256;
 const MIB = 1024 * 1024;
 const ELECTION_TIMEOUT_MS = 1_000;
 const WARM_UP_IN_FLIGHT = 256;
-/** Before each load. */
+/** The warm-up time before each load. */
 const SETTLING_MS = 1_000;
 
 type Host = BenchProcess<HostCalls>;
@@ -51,7 +51,7 @@ export const groups: Benchmark = {
       await Promise.all(hosts.map((host) => host.call("balance", {})));
       const led = (await counts(hosts)).map((each) => each.led);
       report("led-by-one-at-most", Math.max(...led), "groups", { groups: count });
-      // Thousands of writes pass until V8 has compiled what few at once need, and processes run for days.
+      // With few writes in flight, V8 needs thousands of them to optimize the code. Real processes run for days.
       note("warming up");
       await load(hosts, written, WARM_UP_IN_FLIGHT, (options["warm-up-seconds"] ?? 0) * 1_000);
       for (const inFlight of lists["groups-in-flight"] ?? []) {
@@ -66,7 +66,8 @@ async function idle(hosts: readonly Host[], seconds: number, count: number, repo
   note("waiting for rest");
   const startedMs = performance.now();
   const areAsleep = async () => (await counts(hosts)).every(({ asleep }) => asleep === count);
-  // Figures tell whether they sleep: a version that cannot is measured too.
+  // Continues even if the groups stay awake, so that a version without sleep can be measured. The results show whether they
+  // slept.
   await until("rest", async () => (await areAsleep()) || performance.now() - startedMs > 30_000);
   note(`resting for ${seconds} s`);
   const before = await counts(hosts);
@@ -98,7 +99,7 @@ interface Writes {
   readonly written: number;
 }
 
-/** To one group, to many, and to one again: the machine may have become slower meanwhile. */
+/** Writes to one group, then to many, then to one again, in case the machine has slowed down meanwhile. */
 async function writes(hosts: readonly Host[], options: Writes, report: Report, note: Note) {
   const rates: number[] = [];
   for (const spread of [1, options.written, 1]) {
@@ -139,7 +140,7 @@ async function writes(hosts: readonly Host[], options: Writes, report: Report, n
   report("write-rate-of-many-to-one", many / ((first + last) / 2), "x", params);
 }
 
-/** Each process writes to what it leads, with its share of what is under way. */
+/** Each process writes to the groups that it leads, with a proportional share of the writes in flight. */
 async function load(
   hosts: readonly Host[],
   groups: number,

@@ -1,4 +1,4 @@
-// `npm run bench [-- NAME] [--json] [--OPTION N]`: one benchmark, or all of them one after the other.
+// `npm run bench [-- NAME] [--json] [--OPTION N]` runs one benchmark, or all of them in sequence.
 
 import { core } from "./core.js";
 import { etcd } from "./etcd.js";
@@ -13,7 +13,7 @@ import { storage } from "./storage.js";
 import { store } from "./store.js";
 import { transport } from "./transport.js";
 
-// What the processes that a benchmark starts find in this bundle.
+// Entry points of the processes that benchmarks start from this bundle.
 export { runFailoverProcess } from "./failover/child.js";
 export { runGroupHost } from "./groups/child.js";
 export { runBenchNode } from "./node/child.js";

@@ -1,5 +1,5 @@
-// What one embedded node costs and gives: real processes with LMDB and real sockets on the loopback. Writes at several
-// depths, the loss of a leader, a follower that is slow, and a snapshot to a new node while writes go on.
+// Measures embedded nodes in real processes, with LMDB and loopback sockets: writes at several concurrency levels, leader
+// failover, a slow follower, and a snapshot transfer under load.
 
 import type { Latencies, Memory, TakenOver } from "./node/calls.js";
 import { BenchCluster, type BenchNode, sleep, until } from "./node/cluster.js";
@@ -83,7 +83,7 @@ async function writes(
   });
 }
 
-/** From the SIGKILL of the leader until another node leads, and until it has applied a proposal. */
+/** Measures the time from SIGKILL of the leader until another node is elected, and until that node has applied a proposal. */
 async function failover(report: Report, note: (text: string) => void, options: Options): Promise<void> {
   const kills = options["kills"] ?? 0;
   if (kills === 0) return note("no leader was killed");
@@ -122,7 +122,7 @@ function taken(answer: TakenOver | "gaveUp"): TakenOver {
   return answer;
 }
 
-/** A follower that runs for 10 of every 100 ms: what it costs the others, and the leader's memory. */
+/** Measures how a follower that runs for only 10 of every 100 ms affects writes and the leader's memory. */
 async function slowFollower(report: Report, note: (text: string) => void, options: Options): Promise<void> {
   note("a slow follower");
   await BenchCluster.with(3, {}, async (cluster) => {
@@ -164,7 +164,7 @@ function startThrottling(slow: BenchNode): { stop(): void } {
   };
 }
 
-/** A node without data joins while writes go on. */
+/** Adds an empty node while writes continue. */
 async function snapshot(report: Report, note: (text: string) => void, options: Options): Promise<void> {
   const mib = options["snapshot-mib"] ?? 0;
   if (mib === 0) return note("no snapshot was sent");
@@ -186,7 +186,7 @@ async function snapshot(report: Report, note: (text: string) => void, options: O
     await leader.call("addLearner", { id: learner.id, address: learner.address });
     await cluster.caughtUp(learner, leader);
     const tookMs = performance.now() - startedMs;
-    // It has the snapshot now, and all that was written meanwhile is still to come.
+    // The learner now has the snapshot, but still needs the entries written during the transfer.
     await cluster.caughtUp(learner, leader);
     report("snapshot-and-catch-up-seconds", (performance.now() - startedMs) / 1_000, "s", params);
     const disturbed = await leader.call("endLoad", {});

@@ -1,5 +1,5 @@
-// What the placement center gives its clients: nodes as operators start them, one process each, and clients in threads of
-// their own, over the loopback. One, three and five nodes; every kind of operation; and a store with a million keys.
+// Measures the placement center from its clients' side. Each node is a process started from the command line, and clients run in
+// worker threads. Covers one, three and five nodes, every kind of operation, and a store with a million keys.
 
 import { mkdir } from "node:fs/promises";
 import { join } from "node:path";
@@ -22,10 +22,10 @@ import type { Benchmark, Options, Report } from "./report.js";
 
 const BYTES = 256;
 const DEPTHS = [1, 16, 32, 64, 256, 1_024];
-/** How closely the most that is done within a limit is looked for. */
+/** The number of bisection steps in the search for the highest throughput within a latency limit. */
 const BISECTIONS = 3;
 const YARDSTICK_DEPTHS = [1, 64, 1_024];
-/** Of the loads; all of them exist before anything is measured. */
+/** The number of keys that the loads use. All are written before measuring starts. */
 const KEYS = 10_000;
 const WARM_UP_MS = 1_500;
 const FILL_IN_FLIGHT = 16;
@@ -35,7 +35,7 @@ const JOIN_LIMIT_MS = 120_000;
 const JOIN_POLL_MS = 50;
 const MEMORY_SAMPLE_MS = 50;
 
-/** Writes that one, three and five nodes have to take in a second at least, and the p99 in ms they have to keep. */
+/** The minimum writes per second and the maximum p99 latency, by cluster size. */
 const TARGETS: Readonly<Record<number, { readonly writes: number; readonly p99Ms: number }>> = {
   1: { writes: 1_000, p99Ms: 10 },
   3: { writes: 500, p99Ms: 50 },
@@ -75,7 +75,7 @@ async function operations(
   await withServers(size, serverOptions, async (servers) => {
     const leader = await leaderOf(servers);
     const endpoints = servers.map(({ endpoint }) => endpoint);
-    // Clients find the leader by themselves; a read that any node may answer goes to all of them.
+    // Clients find the leader by themselves. Serializable reads are spread over all nodes.
     const direct = new ClientThreads(options["clients"] ?? 1, [leader.endpoint], false);
     const spread = new ClientThreads(options["clients"] ?? 1, endpoints, true);
     try {
@@ -126,8 +126,8 @@ interface Tried {
 }
 
 /**
- * The most that is done with a p99 below the limit: between the last load that keeps it and the first that does not, in
- * ascending order, a few more are tried.
+ * Finds the highest throughput with a p99 below the limit, by bisecting between the last load within the limit and the first
+ * beyond it. `tried` must be in ascending order.
  */
 async function mostWithin(
   limitMs: number,
@@ -148,7 +148,7 @@ async function mostWithin(
   return best;
 }
 
-/** One node with many keys: how fast they come in, what they take, and how long it takes to start with them. */
+/** Measures one node with many keys: fill rate, memory and disk use, and restart time. */
 async function largeStore(
   report: Report,
   note: (text: string) => void,
@@ -216,13 +216,13 @@ async function largeStore(
   });
 }
 
-/** Resolves when the new node has everything. */
+/** Resolves when the new node has caught up. */
 async function joined(leader: Server, newNode: Server): Promise<void> {
   const clients = [leader, newNode].map(({ endpoint }) => new PlacementClient({ endpoints: [endpoint] }));
   const [there, here] = clients;
   try {
     await there?.addLearner(BigInt(newNode.id), newNode.endpoint);
-    // What a node answers linearizably it has applied. Before it knows that it was added, it refuses at once.
+    // A linearizable read succeeds only once the node has caught up. It fails at once until the node learns that it was added.
     for (const startedMs = performance.now(); ; ) {
       try {
         await here?.get("-", { deadlineMs: JOIN_LIMIT_MS });
@@ -237,7 +237,7 @@ async function joined(leader: Server, newNode: Server): Promise<void> {
   }
 }
 
-/** Returns by how much each has grown at most since the call, in bytes, and stops watching. */
+/** Starts sampling. The returned function stops it and returns each server's peak memory growth in bytes. */
 function watchMemory(servers: Readonly<Record<string, Server>>): () => Readonly<Record<string, number>> {
   const watched = Object.entries(servers).map(([name, server]) => {
     const { rssBytes } = server.memory();

@@ -1,12 +1,12 @@
-// What another process has used so far, as Linux tells it: CPU time says more than the clock on a machine that is busy.
+// Reads another process's resource usage from Linux's /proc. On a busy machine, CPU time is more reliable than wall-clock time.
 
 import { existsSync, readFileSync } from "node:fs";
 
-/** Of the figures in /proc; the same on every Linux that Node.js runs on. */
+/** The unit of CPU times in /proc. It is the same on every Linux that Node.js supports. */
 const TICKS_PER_SECOND = 100;
 const KIB = 1024;
 
-/** Since the process was started; NaN where there is no /proc. */
+/** Returns the CPU time since the process started, or NaN if there is no /proc. */
 export function cpuSecondsOf(pid: number | undefined): number {
   const fields = procFile(pid, "stat")
     ?.replace(/^.*\) /, "")
@@ -14,7 +14,7 @@ export function cpuSecondsOf(pid: number | undefined): number {
   return (Number(fields?.[11]) + Number(fields?.[12])) / TICKS_PER_SECOND;
 }
 
-/** What the process has in memory: all of it, and what is not pages of a mapped file. */
+/** Returns the process's resident memory: the total, and the part that is not file-backed. */
 export function memoryOf(pid: number | undefined): {
   readonly rssBytes: number;
   readonly anonymousBytes: number;

@@ -1,17 +1,17 @@
-// How a benchmark tells its figures: a table for people, one JSON object a line for scripts.
+// Reports benchmark results as a table, or as one JSON object per line for scripts.
 
-/** What a figure was measured with; part of its identity. */
+/** The parameters of a measurement. Together with its name, they identify it. */
 export type Params = Readonly<Record<string, string | number | boolean>>;
 
 export type Report = (name: string, value: number, unit: string, params?: Params) => void;
 
-/** What was chosen on the command line, or the defaults. */
+/** Option values from the command line, or their defaults. */
 export type Options = Readonly<Record<string, number>>;
 
-/** As `Options`, where several numbers make sense. */
+/** Like `Options`, for options that take several numbers. */
 export type Lists = Readonly<Record<string, readonly number[]>>;
 
-/** One benchmark: measures and reports; `note` says in words what is not a figure. */
+/** A benchmark passes its results to `report`, and progress and remarks to `note`. */
 export interface Benchmark {
   readonly title: string;
   /** Numbers that may be given as `--name N`. */
@@ -34,12 +34,12 @@ export const tableReport: Report = (name, value, unit, params = {}) => {
   console.log(`  ${name.padEnd(34)} ${String(rounded(value)).padStart(12)} ${unit.padEnd(12)} ${given}`);
 };
 
-/** Four significant digits: more would only be noise. */
+/** Rounds to four significant digits, because more would only be noise. */
 function rounded(value: number): number {
   return Number(value.toPrecision(4));
 }
 
-/** The middle of several runs: one run's noise must not decide. */
+/** Results use the median, so that one noisy run does not distort them. */
 export function median(values: readonly number[]): number {
   const sorted = [...values].sort((a, b) => a - b);
   return sorted[Math.floor(sorted.length / 2)] ?? Number.NaN;

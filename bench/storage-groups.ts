@@ -1,5 +1,4 @@
-// What it costs the durable log that writes are spread over many groups instead of one, and what a group costs in which nothing
-// happens.
+// Measures the durable log with many groups: the cost of spreading writes over them, and the cost of an idle group.
 
 import { join } from "node:path";
 import { create } from "@bufbuild/protobuf";
@@ -13,7 +12,7 @@ import { median, type Report } from "./report.js";
 const BYTES = 256;
 const IN_FLIGHT = 100;
 const QUIET_GROUPS = 1_000;
-/** Both take turns of so many rounds of writes, so that they meet the same noise. */
+/** Rounds of writes per turn. The two cases alternate, so that both see the same noise. */
 const TURN = 20;
 const WARM_UP_TURNS = 20;
 const MEMBERS = create(MembershipRecordSchema, {
@@ -35,7 +34,7 @@ async function open(dir: string, groups: number): Promise<Opened> {
   return { logs, groups: await Promise.all(opened) };
 }
 
-/** Every write is one entry, and is asked for when the one before it in its place is on disk. */
+/** Issues `IN_FLIGHT` single-entry writes and waits until all are on disk. */
 async function round(groups: readonly GroupLog[]): Promise<void> {
   const writes = Array.from({ length: IN_FLIGHT }, (_, at) => {
     const log = groups[at % groups.length];
@@ -63,7 +62,7 @@ async function turn(groups: readonly GroupLog[]): Promise<{ readonly us: number;
   return { us, cpuUs: (user + system) / writes };
 }
 
-/** The same number of writes in flight, in one group and over as many groups. */
+/** Compares the same number of concurrent writes to one group and to one group each. */
 export async function spreadWrites(report: Report, dir: string, turns: number): Promise<void> {
   const one = await open(join(dir, "one"), 1);
   const many = await open(join(dir, "many"), IN_FLIGHT);
@@ -90,7 +89,7 @@ function memoryBytes(): number {
   return heapUsed + external;
 }
 
-/** Groups that have written a little, opened again. */
+/** Measures the time and memory needed to reopen groups with short logs. */
 export async function quietGroups(report: Report, dir: string): Promise<void> {
   const before = await open(dir, QUIET_GROUPS);
   for (let nth = 0; nth < 5; nth += 1) {

@@ -1,5 +1,5 @@
-// What the durable log costs beside bare lmdb, opened the same way and measured in turns with it: appends, reads, opening
-// a long log with everything checked, and what compaction does to the appends beside it; and what many groups cost.
+// Compares the durable log with bare lmdb, opened with the same options and measured alternately: appends, reads, opening and
+// verifying a long log, appends during compaction, and the cost of many groups.
 
 import { spawnSync } from "node:child_process";
 import { mkdtemp, rm } from "node:fs/promises";
@@ -19,13 +19,13 @@ import { quietGroups, spreadWrites } from "./storage-groups.js";
 const BYTES = 256;
 const BATCHES = [1, 16, 64, 1_024];
 const READ_ENTRIES = 64;
-/** Bare lmdb and the log take turns of so many batches, so that both meet the same noise. */
+/** Batches per turn. Bare lmdb and the log alternate, so that both see the same noise. */
 const TURN = 10;
-/** A thousand batches each, until the compiler is done with both. */
+/** A thousand batches each, so that the JIT has optimized both. */
 const WARM_UP_TURNS = 100;
 const READ_ROUNDS = 7;
 const FILL_BATCH = 1_024;
-/** Of the appends, so many are as good as one turn of writes that are spread. */
+/** The spread-writes measurement runs one turn for this many appends. */
 const SPREAD_PART = 50;
 
 export const storage: Benchmark = {
@@ -58,8 +58,8 @@ export const storage: Benchmark = {
 };
 
 /**
- * lmdb as the log opens it, with nothing around it: one atomic batch that is on disk when it resolves. It is given records
- * of the size that the log writes, ready made: no checksum, no encoding, nothing kept in memory, no waiting for others.
+ * Bare lmdb with the log's options. Each append is one atomic batch that is on disk when it resolves. It receives prebuilt
+ * records of the size that the log writes, so there is no checksum, encoding, caching or waiting for other writes.
  */
 class BareLmdb {
   readonly #root: RootDatabase<Buffer, Buffer>;
@@ -88,7 +88,7 @@ class BareLmdb {
     });
   }
 
-  /** Bytes, so that nothing is left out. */
+  /** Returns the number of bytes read, so that no read is optimized away. */
   read(first: number, count: number): number {
     let bytes = 0;
     for (let index = first; index < first + count; index += 1) {
@@ -117,7 +117,7 @@ function keyOf(index: number): Buffer {
   return key;
 }
 
-/** What bare lmdb is given; made beforehand, as the entries that the log is given are. */
+/** Builds the records for bare lmdb. Like the log's entries, they are built before timing starts. */
 function valuesOf(first: number, count: number): (readonly [Buffer, Buffer])[] {
   return Array.from({ length: count }, (_, at) => {
     return [keyOf(first + at), Buffer.allocUnsafeSlow(ENTRY_HEADER_BYTES + BYTES).fill(first + at)] as const;
@@ -149,7 +149,7 @@ interface Cost {
   readonly cpuUs: number;
 }
 
-/** Medians of wall and processor time of one call, all threads of the process together. */
+/** Returns the median wall-clock time and the mean CPU time of one call. CPU time covers all threads of the process. */
 async function costOf(times: number, call: (nth: number) => Promise<void> | void): Promise<Cost> {
   const wall: number[] = [];
   const cpuBefore = process.cpuUsage();
@@ -173,7 +173,7 @@ async function appends(report: Report, dir: string, size: number, batches: numbe
     next += TURN * size;
     const values = firsts.map((first) => valuesOf(first, size));
     const writes = firsts.map((first) => writeOf(first, size));
-    // So that neither pays for what was made for both.
+    // Collects garbage first, so that neither side pays for the setup.
     globalThis.gc?.();
     const bareTurn = async (): Promise<void> => {
       theirs.push(await costOf(TURN, (nth) => bare.append(values[nth] ?? [])));
@@ -190,7 +190,7 @@ async function appends(report: Report, dir: string, size: number, batches: numbe
   const bareUs = median(theirs.map((cost) => cost.us));
   report("append-us", us, "us", params);
   report("append-bare-us", bareUs, "us", params);
-  // Turn by turn, so that what the machine did meanwhile cancels out.
+  // Compares turn by turn, so that changes in machine load cancel out.
   const ratio = (pick: (cost: Cost) => number): number =>
     median(ours.map((cost, at) => pick(theirs[at] ?? cost) / pick(cost)));
   report(
@@ -204,7 +204,7 @@ async function appends(report: Report, dir: string, size: number, batches: numbe
   report("append-cpu-of-bare", 1 / ratio((cost) => cost.cpuUs), "x", params);
 }
 
-/** A log of so many committed entries, and beside it the same in bare lmdb. */
+/** Writes `entries` committed entries to a log, and the same to bare lmdb. */
 async function fill(dir: string, entries: number): Promise<void> {
   const log = await openLog(dir);
   const bare = new BareLmdb(join(dir, "bare.mdb"));
@@ -250,13 +250,13 @@ async function reads(report: Report, dir: string, entries: number): Promise<void
 interface Opened {
   readonly ms: number;
   readonly cpuMs: number;
-  /** The most memory that the process ever had, beside what it had before. */
+  /** The growth of the process's peak resident memory. */
   readonly rssMib: number;
 }
 
 const OPEN_VARIABLE = "RAFT_NODE_BENCH_OPEN";
 
-/** In a process of its own: opens what the variable names, and prints an Opened. */
+/** Runs in its own process. Opens the database that the environment variable names, and prints an `Opened`. */
 export async function runStorageOpen(): Promise<void> {
   const [what = "", dir = ""] = (process.env[OPEN_VARIABLE] ?? "").split("|");
   const before = process.resourceUsage();
@@ -301,7 +301,7 @@ function openedBy(what: string, dir: string): Opened {
 const COMPACTION_APPEND = 16;
 const COMPACTION_SAMPLES = 1_000;
 
-/** Nine tenths of the log are compacted away, then its file, while appends go on one after the other. */
+/** Compacts nine tenths of the log, then its file, while sequential appends continue. */
 async function compaction(report: Report, dir: string, entries: number): Promise<void> {
   const log = await openLog(dir);
   let next = entries + 1;

@@ -1,4 +1,4 @@
-// Measures how long the largest requests block the event loop of any node, and how memory follows the size of the history.
+// Measures how long the largest requests block the event loop of any node, and how memory grows with the history.
 
 import { once } from "node:events";
 import { mkdtemp, rm } from "node:fs/promises";

@@ -1,5 +1,5 @@
-// What one unary call costs, on a stream that many share (an exchange) and on one of its own, served by our listener and by
-// connect-node: calls a second, and CPU time for each call in the process that serves and in the one that asks.
+// Measures a unary call on a shared stream (an exchange) and on its own stream, served by our listener and by connect-node.
+// Reports calls per second, and CPU time per call in the server and in the client.
 
 import { spawn } from "node:child_process";
 import { createServer } from "node:http2";
@@ -89,7 +89,7 @@ async function measure(
   }
 }
 
-/** @returns how many calls were answered. */
+/** @returns the number of completed calls */
 async function pump(caller: Caller, inFlight: number, ms: number): Promise<number> {
   const endsAtMs = performance.now() + ms;
   let calls = 0;
@@ -137,7 +137,10 @@ function callerOf(kind: ClientKind, port: number): Caller {
   return { call: () => client.sendRaftMessage(request, { timeoutMs: 5_000 }), close };
 }
 
-/** Answers with an empty message. Runs in a process of its own; tells its port, and its CPU time when asked. */
+/**
+ * Responds to every call with an empty message. Runs in its own process, and sends the parent its port and, on request, its CPU
+ * time.
+ */
 export async function runUnaryServer(kind: ServerKind): Promise<void> {
   const routes = (router: ConnectRouter): void => {
     router.service(PlacementCenterService, { sendRaftMessage: () => create(SendRaftMessageResponseSchema) });

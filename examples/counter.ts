@@ -1,14 +1,14 @@
-// A replicated counter: the smallest state worth embedding. `startCounter` runs one node of it.
+// A replicated counter, as a minimal example of embedding. `startCounter` runs one node.
 
 import { embedRaftNode, MemoryStateMachine } from "raft-node";
 
-/** Kept in memory: after a restart it is rebuilt from a snapshot and the log. */
+/** The state lives in memory. After a restart, it is rebuilt from a snapshot and the log. */
 export class Counter {
   total = 0;
 
   apply(command: Buffer) {
     const number = Number(command.toString());
-    // A throw would stop every node: what makes no sense gets an answer that says so.
+    // Throwing would stop every node, so an invalid command returns an error message instead.
     if (!Number.isSafeInteger(number)) return "not a whole number";
     this.total += number;
     return String(this.total);

@@ -1,8 +1,11 @@
-// Cron on one node: every process calls this every few seconds, and the job runs once in each period.
+// Distributed cron: every process calls `runIfDue` every few seconds, and only one of them runs the job in each period.
 
 import type { PlacementClient } from "raft-node/client";
 
-/** Resolves with whether the job ran here. If this process dies meanwhile, the job is not run again before the next period. */
+/**
+ * Runs the job if it is due, and returns whether it ran here. If this process dies during the job, it is not retried until the
+ * next period.
+ */
 export async function runIfDue(
   client: PlacementClient,
   job: string,
@@ -14,7 +17,7 @@ export async function runIfDue(
   const period = Math.floor(nowMs / periodMs);
   const last = await client.get(key);
   if (last !== undefined && Number(last.text) >= period) return false;
-  // Of those who find it due at the same time, one writes first.
+  // If several processes find the job due at the same time, only the first write succeeds.
   const { refused } = await client.set(key, period, { ifModRevision: last?.modRevision ?? 0n });
   if (refused) return false;
   await run();

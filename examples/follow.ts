@@ -1,8 +1,8 @@
-// Keys as they are, and again whenever one changes: what a registry and a configuration are made of.
+// Reads a set of keys and follows their changes. The service registry and the live configuration are built on this.
 
 import { type KeyedEntry, type KeySelection, type PlacementClient, PlacementError } from "raft-node/client";
 
-/** Gives all entries at once, then after every change. Ends with the signal. */
+/** Yields all entries immediately, and again after every change, until `signal` is aborted. */
 export async function* follow(
   client: PlacementClient,
   keys: KeySelection,
@@ -24,7 +24,7 @@ export async function* follow(
       return;
     } catch (error) {
       if (signal?.aborted === true) return;
-      // Cut off for so long that the changes are not kept any more: read everything again.
+      // After a long disconnection, the missed changes may have been compacted. In that case, read everything again.
       if (!(error instanceof PlacementError && error.reason === "compacted")) throw error;
     }
   }

@@ -1,15 +1,15 @@
-// Leader election: of all processes that call this, one at a time does the work.
+// Leader election: many processes call `leadWhenElected`, and one at a time does the work.
 
 import { type Lock, type PlacementClient, PlacementError } from "raft-node/client";
 
-/** The cluster did not answer, perhaps for so long that the candidate lost its place: it may answer again. */
+/** Errors that are worth a retry: the cluster did not respond, possibly for so long that the candidate's lease expired. */
 const SILENCE = new Set(["leaseLost", "noLeader", "unreachable", "connectionLost", "deadlineExceeded"]);
 const PAUSE_MS = 1_000;
 
 /**
- * Waits to be elected, leads, and campaigns again when leadership is lost, until `signal` fires.
- * @param lead has to end soon after its signal fires: another process leads from then on. What must never be done by two
- *   belongs into a transaction that compares `leadership.held`.
+ * Waits to be elected, calls `lead`, and campaigns again when leadership is lost, until `signal` is aborted.
+ * @param lead must return soon after its signal is aborted, because another process then takes over. Put writes that only one
+ *   leader may make into a transaction that compares `leadership.held`.
  */
 export async function leadWhenElected(
   client: PlacementClient,
@@ -31,7 +31,7 @@ export async function leadWhenElected(
     try {
       await lead(AbortSignal.any([signal, leadership.signal]), leadership);
     } finally {
-      // Where this fails, another process can lead when the lease expires.
+      // If the release fails, another process takes over when the lease expires.
       await leadership.release().catch(() => undefined);
     }
   }

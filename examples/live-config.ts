@@ -1,12 +1,12 @@
-// Configuration that follows changes: programs have a new value as soon as it is set.
+// Live configuration: programs receive a new value as soon as it is set.
 
 import type { PlacementClient } from "raft-node/client";
 import { follow } from "./follow.js";
 
 /**
- * The configuration under a key: now, and after every change.
- * @param parse checks what was set, and throws if it is of no use: then the last good value stays
- * @param report is told of what was thrown
+ * Yields the configuration stored under `key`, immediately and after every change.
+ * @param parse validates a value. If it throws, the last valid value stays in effect.
+ * @param report receives the errors that `parse` throws
  */
 export async function* configuration<T>(
   client: PlacementClient,

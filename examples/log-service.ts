@@ -1,9 +1,9 @@
-// A small replicated log service: a topic has partitions, and each is a raft group of its own, so that all processes share the work.
-// `startLogService` runs one process of it:
+// A small replicated log service. Each partition of a topic is its own Raft group, so that all processes share the work.
+// `startLogService` runs one process:
 //
-//   POST /topics/orders?partitions=8      makes a topic
-//   POST /topics/orders/records?key=7     appends the body; answers where it is
-//   GET  /topics/orders/3?from=100        reads on from an offset
+//   POST /topics/orders?partitions=8      creates a topic
+//   POST /topics/orders/records?key=7     appends the body, and returns its partition and offset
+//   GET  /topics/orders/3?from=100        reads partition 3 from an offset
 
 import { createServer, type IncomingMessage } from "node:http";
 import { MemoryStateMachine, type RaftGroup, type RaftHost, startRaftHost } from "raft-node";
@@ -14,12 +14,12 @@ const CATALOG = 0;
 const MAX_PARTITIONS = 100;
 const MAX_RECORDS = 1_000;
 
-/** Which groups hold the partitions of each topic. A group of its own, number 0. */
+/** Maps each topic to the groups that hold its partitions. The catalog itself is group 0. */
 class Catalog {
   readonly topics = new Map<string, readonly number[]>();
   #groups = 0;
 
-  /** @param onTopic also told again, after a restart */
+  /** @param onTopic called for each new topic, and again for existing topics after a restart */
   constructor(private readonly onTopic: (groups: readonly number[]) => void) {}
 
   apply(command: Buffer) {
@@ -49,7 +49,7 @@ class Catalog {
   }
 }
 
-/** Records by offset. A real one would keep them in files, and drop old ones. */
+/** Stores records by offset. A production service would keep them in files and delete old ones. */
 class Partition {
   records: string[] = [];
 
@@ -92,7 +92,7 @@ class LogService {
     );
   }
 
-  /** The same call on each member: the first call creates the group, the others join it. */
+  /** Every member makes the same call. The first call creates the group, and the others join it. */
   async #open(group: number | undefined): Promise<RaftGroup<Machine>> {
     if (group === undefined) throw new RangeError("there is no such partition");
     return this.host.createGroup({ id: group, members: this.members });

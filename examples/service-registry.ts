@@ -1,9 +1,12 @@
-// A service registry: an instance is listed while its process lives, and all clients see instances come and go.
+// A service registry: an instance is listed while its process is alive, and clients are notified when instances join or leave.
 
 import type { Lease, PlacementClient } from "raft-node/client";
 import { follow } from "./follow.js";
 
-/** Others see the instance until `revoke()`, or until `ttlMs` after this process has died. Register again when `signal` fires. */
+/**
+ * Lists the instance until `revoke()` is called, or until `ttlMs` after this process dies. Register again if the lease's `signal`
+ * is aborted.
+ */
 export async function register(
   client: PlacementClient,
   service: string,
@@ -15,13 +18,13 @@ export async function register(
     await client.set(`services/${service}/${address}`, "", { leaseId: lease.id });
     return lease;
   } catch (error) {
-    // It may have been set all the same, and would be listed for as long as the lease renews itself.
+    // The write may have succeeded anyway, and the key would then stay listed for as long as the lease is renewed.
     await lease.revoke().catch(() => {});
     throw error;
   }
 }
 
-/** The addresses of all instances: now, and after every change. */
+/** Yields the addresses of all instances, immediately and after every change. */
 export async function* instances(client: PlacementClient, service: string, signal?: AbortSignal) {
   const registered = client.namespace(`services/${service}/`);
   for await (const entries of follow(registered, { prefix: "" }, signal)) yield [...entries.keys()].sort();

@@ -1,5 +1,5 @@
-// `npm run bench -- NAME --json`: bundles bench/main.ts and runs it in a process of its own, with a young generation
-// large enough that allocations can be counted between two looks at the heap.
+// `npm run bench -- NAME --json` bundles bench/main.ts and runs it in its own process. The young generation is large enough that
+// allocations can be counted between two heap measurements.
 
 import { spawnSync } from "node:child_process";
 import { mkdirSync, rmSync } from "node:fs";
@@ -8,7 +8,7 @@ import { fileURLToPath, pathToFileURL } from "node:url";
 import { build } from "esbuild";
 
 const root = dirname(dirname(fileURLToPath(import.meta.url)));
-// Inside node_modules, so that the bundle finds the packages it leaves out.
+// The bundle is written inside node_modules, so that it can resolve its external packages.
 const folder = join(root, "node_modules", ".cache", "raft-node");
 const bundle = join(folder, `bench-${process.pid}.mjs`);
 mkdirSync(folder, { recursive: true });
@@ -18,12 +18,12 @@ try {
     outfile: bundle,
     bundle: true,
     packages: "external",
-    // The compiler is pointed to its types by a path, which the bundler would follow too.
+    // A path mapping points the compiler to lmdb's types, and the bundler would follow it too.
     external: ["lmdb"],
     platform: "node",
     format: "esm",
     target: "node20",
-    // tsconfig.json sends lmdb to its types.
+    // Ignores tsconfig.json, which maps lmdb to its types.
     tsconfigRaw: {},
     sourcemap: "inline",
     logLevel: "error",

@@ -1,5 +1,5 @@
-// Everything that must hold, in order, read-only: `npm run check`, which is also what CI runs.
-// Every step runs even if an earlier one failed, so that one run shows all there is to mend. The last line counts.
+// `npm run check` runs all checks in order without changing any source. CI runs it too. Every step runs even if an earlier one
+// failed, so that one run shows everything that needs fixing. The last line gives the totals.
 
 import { spawnSync } from "node:child_process";
 import { existsSync, mkdtempSync, readdirSync, readFileSync, rmSync } from "node:fs";
@@ -13,13 +13,13 @@ import { readTestReport } from "./test-report.mjs";
 
 const root = dirname(dirname(fileURLToPath(import.meta.url)));
 const scratch = mkdtempSync(join(tmpdir(), "raft-node-check-"));
-/** What a browser may have to load for the core, minified and gzipped, without the protobuf runtime. */
+/** The size limit of the core's browser bundle, minified and gzipped, without the protobuf runtime. */
 const coreLimitBytes = 40_000;
 const MAX_FAILURES_SHOWN = 10;
-/** Each folder with a buf.gen.yaml, and where that writes its code. */
+/** Maps each folder with a buf.gen.yaml to its output folder. */
 const GENERATED = { ".": "src/gen", "examples/placement-center": "gen" };
 
-/** Steps that run tests, and the npm scripts that do so. */
+/** Maps the steps that run tests to their npm scripts. */
 const TEST_SCRIPTS = {
   tests: "test",
   "end-to-end tests": "test:e2e",
@@ -27,7 +27,7 @@ const TEST_SCRIPTS = {
   "long tests": "test:long",
 };
 
-/** Each returns true when the step passed, and prints what a person needs to mend it when not. */
+/** Each step returns true if it passed. Otherwise it prints what is needed to fix the failure. */
 const steps = [
   ["generated code is up to date", generatedCodeIsUpToDate],
   ["proto files", () => runTool("@bufbuild/buf/bin/buf", ["lint"])],
@@ -69,7 +69,7 @@ async function runAll() {
   }
   const outcomes = results.map(outcomeOf);
   const failures = outcomes.flatMap((outcome) => outcome.failures);
-  // Again at the end: that is what people read, and all that some CI systems keep.
+  // Repeats the failures at the end, because that is what people read, and all that some CI systems keep.
   for (const failure of failures.slice(0, MAX_FAILURES_SHOWN)) console.log(`\nFAILED ${failure}`);
   const sum = (count) => outcomes.reduce((total, outcome) => total + outcome[count], 0);
   const skipped = sum("skipped") > 0 ? `, ${sum("skipped")} skipped` : "";
@@ -77,7 +77,7 @@ async function runAll() {
   return results.every((result) => result.passed) ? 0 : 1;
 }
 
-/** Tests are counted; another step that failed counts as one failure. */
+/** Test steps count each test. Any other failed step counts as one failure. */
 function outcomeOf({ title, passed }) {
   if (!(title in TEST_SCRIPTS)) return { passed: 0, skipped: 0, failures: passed ? [] : [title] };
   const outcome = readTestReport(reportOf(title), root);
@@ -93,7 +93,7 @@ function hasRightTypes(config) {
   return runTool("typescript/bin/tsc", ["--noEmit", "-p", config]);
 }
 
-/** What the npm script says, with a report for the last line. */
+/** Runs the command of the npm script, and adds a JSON report for the totals. */
 function runTests(title) {
   const { scripts } = JSON.parse(readFileSync(join(root, "package.json"), "utf8"));
   const [, ...args] = scripts[TEST_SCRIPTS[title]].split(" ");
@@ -119,8 +119,8 @@ function generatedCodeIsUpToDate() {
 }
 
 /**
- * `raft-node/core` as a browser loads it: a bundler for browsers refuses what only Node has, and what is left must come from
- * the core and its messages.
+ * Bundles `raft-node/core` for browsers. The bundler rejects Node.js built-ins, and all remaining inputs must belong to the core
+ * or its generated messages.
  */
 async function coreBundlesForBrowsers() {
   const { build } = await import("esbuild");

@@ -1,5 +1,4 @@
-// Changes code that is described by its shape: it is found in whichever file it stands, however it is laid out, and
-// whatever its variables are called.
+// Patches code by its structure, regardless of its file, formatting and variable names.
 
 const TOKEN = /"(?:[^"\\]|\\.)*"|\/\/.*|#?[A-Za-z_$][\w$]*|\d[\w.]*|\s+|[^\s\w]/g;
 const NAME = /^[a-z_$][\w$]*$/;
@@ -10,12 +9,12 @@ const KEYWORDS = new Set(
   ).split(" "),
 );
 
-/** @returns {{ text: string, isVariable: boolean }[]} what the code consists of, without blanks. */
+/** @returns {{ text: string, isVariable: boolean }[]} the tokens of the code, without whitespace */
 function tokensOf(code) {
   const texts = (code.match(TOKEN) ?? []).filter((text) => text.trim() !== "");
   return texts.map((text, at) => {
     const [before, after] = [texts[at - 1], texts[at + 1]];
-    // Fields, functions and keys keep their names: renaming them is rare, and changes many places anyway.
+    // Fields, functions and keys must match by name. Renaming them is rare, and changes many places anyway.
     const isVariable =
       NAME.test(text) && !KEYWORDS.has(text) && before !== "." && after !== "(" && after !== ":";
     return { text, isVariable };
@@ -29,7 +28,7 @@ function patternOf(find) {
   let previous = "";
   for (const { text, isVariable } of tokensOf(find)) {
     if (previous !== "") source += /\w$/.test(previous) && /^\w/.test(text) ? "\\s+" : "\\s*";
-    // The formatter adds one where it breaks a list into lines.
+    // The formatter adds a trailing comma when it breaks a list into lines.
     if (/^[)\]}]$/.test(text)) source += ",?\\s*";
     if (!isVariable) source += /^\w/.test(text) ? `\\b${escaped(text)}` : escaped(text);
     else if (groups.has(text)) source += `\\k<${groups.get(text)}>\\b`;
@@ -48,9 +47,9 @@ function escaped(text) {
 }
 
 /**
- * Finds the one place that looks like `find` and puts `replace` there; names of variables that stand in both are what
- * they are called in the place that was found.
- * @param {ReadonlyMap<string, string>} sources texts by path
+ * Replaces the only match of `find` with `replace`. Variables that appear in both take the names that they have in the matched
+ * code.
+ * @param {ReadonlyMap<string, string>} sources file contents by path
  * @param {{ find: string, replace: string }} change
  * @returns {{ path: string, contents: string }}
  */

@@ -1,16 +1,17 @@
-// Bundles the `placement-center` command, which so starts in half the time: Node.js would have to find and read 340 files.
+// Bundles the `placement-center` command. This halves its startup time, because Node.js would otherwise resolve and read 340
+// files.
 
 import { mkdirSync, readFileSync, rmSync, writeFileSync } from "node:fs";
 import { dirname, join, relative } from "node:path";
 import { licenses } from "./licenses.mjs";
 
-/** With binaries or worker threads of their own, or no modules: they stay dependencies. */
+/** These packages stay external, because they have their own binaries or worker threads, or are not ES modules. */
 const EXTERNAL_PACKAGES = ["lmdb", "pino", "commander"];
 
-/** The command; what tests run many times in one process; what the documents are compared with. */
+/** The command, the program that tests run repeatedly in one process, and the settings that the docs are checked against. */
 const ENTRY_POINTS = ["main.js", "program.js", "config/settings.js"];
 
-/** @param {string} root of the project, with dist/ as the compiler left it */
+/** @param {string} root the project root, with the compiler's output in dist/ */
 export async function bundleCommand(root) {
   const { build } = await import("esbuild");
   const folder = join(root, "dist", "cli");
@@ -37,7 +38,7 @@ export async function bundleCommand(root) {
   writeFileSync(join(folder, "licenses.txt"), licenses(root, Object.keys(metafile.inputs)));
 }
 
-/** Modules that look for files beside themselves find them from the bundle, too. */
+/** Rewrites `import.meta.url`, so that bundled modules still find files relative to their original location. */
 function keepPlaces(bundler, folder) {
   bundler.onLoad({ filter: /[\\/]dist[\\/].*\.js$/ }, ({ path }) => {
     const place = JSON.stringify(relative(folder, path).replaceAll("\\", "/"));

@@ -1,25 +1,25 @@
-// Writes the package once more, as CommonJS, for loaders that know no other form: Jest's, above all. One file holds it, whose
-// parts run when they are first asked for, so that all entry points share their classes, and `raft-node/client` loads no
-// storage. Node.js itself never loads it: package.json leads its `require()` to the modules, which `import` shares.
+// Writes a CommonJS copy of the package for loaders that support nothing else, mainly Jest's. It is a single file whose modules
+// are evaluated lazily, so that all entry points share their classes and `raft-node/client` loads no storage. Node.js itself
+// never loads it: package.json resolves `require()` to the same ES modules as `import`.
 
 import { readFileSync, writeFileSync } from "node:fs";
 import { basename, join } from "node:path";
 import { licenses } from "./licenses.mjs";
 
 const BUNDLE = "dist/commonjs.cjs";
-/** Packages that exist as modules only: they go into the bundle, with their licenses. All others stay dependencies. */
+/** ESM-only packages are bundled, with their licenses. All others stay external. */
 const MODULE_ONLY = /^(p-queue|p-timeout|eventemitter3)$/;
 
 /**
- * Jest gives each test file globals of its own: errors of Node.js itself are no `Error` there. The module that looks for the package's
- * files lies one folder below dist/.
+ * Jest gives each test file its own globals, so errors from Node.js itself are not `instanceof Error` there. `moduleUrl` is one
+ * folder below dist/, like the module that locates the package's files.
  */
 const HEAD = `"use strict";
 const { types } = require("node:util");
 const moduleUrl = new URL("folder/module.js", require("node:url").pathToFileURL(__filename)).href;
 const AnyError = { [Symbol.hasInstance]: (value) => value instanceof Error || types.isNativeError(value) };`;
 
-/** @param {string} root of the project, with dist/ built */
+/** @param {string} root the project root, with dist/ built */
 export async function writeCommonJs(root) {
   const { build } = await import("esbuild");
   const { exports } = JSON.parse(readFileSync(join(root, "package.json"), "utf8"));

@@ -1,5 +1,5 @@
-// `npm run test:crash [-- --kills N] [--seed S]`: kills a process that writes to the log N times, and checks after each
-// that nothing acknowledged is lost. Prints progress and the seed; the exit status tells whether all was well.
+// `npm run test:crash [-- --kills N] [--seed S]` kills a process N times while it writes to the log, and checks each time that no
+// acknowledged write is lost. Prints progress and the seed, and exits with a non-zero status on failure.
 
 import { spawnSync } from "node:child_process";
 import { dirname, join } from "node:path";

@@ -1,5 +1,5 @@
-// `npm run datadriven -- PATH`: bundles test/core/datadriven-main.ts in memory and runs it, so that TypeScript needs
-// no build step. A path is taken from where npm was called.
+// `npm run datadriven -- PATH` bundles test/core/datadriven-main.ts in memory and runs it, so that no build step is needed. PATH
+// is relative to the directory in which npm was run.
 
 import { dirname, join } from "node:path";
 import { fileURLToPath } from "node:url";

@@ -1,5 +1,5 @@
-// What the pages must agree on with the program, wherever they say it: links lead somewhere, scripts exist, and each
-// name that users meet is explained. `npm run check` calls it; with --write it writes the table of settings anew.
+// Checks the docs against the program: links resolve, npm scripts exist, and every user-facing name is documented. `npm run
+// check` calls it. With --write, it regenerates the table of settings.
 
 import { existsSync, readdirSync, readFileSync, writeFileSync } from "node:fs";
 import { dirname, join, relative, sep } from "node:path";
@@ -7,7 +7,7 @@ import { fileURLToPath, pathToFileURL } from "node:url";
 import { ensureBuilt } from "./ensure-built.mjs";
 
 const root = dirname(dirname(fileURLToPath(import.meta.url)));
-/** The table stands between them, on whichever page. */
+/** The markers around the table of settings, which can be on any page. */
 const [TABLE_BEGINS, TABLE_ENDS] = ["<!-- settings: npm run fix -->\n", "\n<!-- end of settings -->"];
 
 function read(path) {
@@ -27,7 +27,7 @@ function load(path) {
   return import(pathToFileURL(join(root, "dist", path)).href);
 }
 
-/** What users meet, and need an explanation for. */
+/** Returns the user-facing names that the docs must explain. */
 async function namesToExplain() {
   const [services, errors, faults] = await Promise.all([
     load("gen/service_pb.js"),
@@ -57,7 +57,7 @@ async function settingsTable() {
   return ["| setting | default | meaning |", "| --- | --- | --- |", ...rows].join("\n");
 }
 
-/** @returns {string | undefined} the page as it should be; undefined: it has no table of settings. */
+/** @returns {string | undefined} the page with the current table of settings, or undefined if it has no such table */
 function withTable(text, table) {
   const start = text.indexOf(TABLE_BEGINS);
   const end = text.indexOf(TABLE_ENDS, start);
@@ -80,14 +80,14 @@ function missingScripts(path, text) {
     .map((name) => `${path} names npm run ${name}, which package.json does not have`);
 }
 
-/** @returns {Promise<boolean>} whether all is well; prints what is not. */
+/** @returns {Promise<boolean>} whether all checks passed; problems are printed */
 export async function checkDocs({ write = false } = {}) {
   await ensureBuilt();
   const table = await settingsTable();
   const pages = new Map(pagePaths().map((path) => [path, read(path)]));
   const problems = [...pages].flatMap(([path, text]) => [
     ...brokenLinks(path, text),
-    // What is over may name scripts that are gone.
+    // The changelog may mention scripts that no longer exist.
     ...(path === "CHANGELOG.md" ? [] : missingScripts(path, text)),
   ]);
   const all = [...pages].flatMap(([path, text]) => (path.startsWith("docs/") ? [text] : [])).join("\n");

@@ -1,5 +1,5 @@
-// Builds dist/ when it is missing or no longer what src/ says, and is quick when there is nothing to do.
-// Run by `npm start` and `npm run demo`; test/global-setup.ts imports it. Several may run at once.
+// Builds dist/ if it is missing or out of date, and returns quickly otherwise. `npm start` and `npm run demo` run it, and
+// test/global-setup.ts imports it. Concurrent runs are safe.
 
 import { spawnSync } from "node:child_process";
 import { createHash } from "node:crypto";
@@ -15,16 +15,16 @@ const root = dirname(dirname(fileURLToPath(import.meta.url)));
 const distDir = join(root, "dist");
 const stampFile = join(distDir, ".built-from");
 const compiler = join(root, "node_modules", "typescript", "bin", "tsc");
-// Outside dist/, so that removing dist/ never removes a lock that is held.
+// The lock is outside dist/, so that removing dist/ never removes a lock that is held.
 const lockDir = join(root, "node_modules", ".raft-node-build-lock");
 const LOCK_POLL_MS = 100;
 const LOCK_WAIT_MS = 120_000;
 
 /**
- * @param {{ tolerateTypeErrors?: boolean }} [options] `tolerateTypeErrors`: the compiler writes its output all the
- *   same; use it, and say so. For test runs while the sources are in the middle of a change.
- * @returns {Promise<{ built: boolean, message: string }>} what was done, in one line.
- * @throws Error with the compiler's own words when the build failed.
+ * @param {{ tolerateTypeErrors?: boolean }} [options] `tolerateTypeErrors` uses the compiler's output despite type errors, and
+ *   reports them. This lets tests run in the middle of a change.
+ * @returns {Promise<{ built: boolean, message: string }>} whether a build ran, and a one-line summary
+ * @throws Error with the compiler's output if the build fails
  */
 export async function ensureBuilt({ tolerateTypeErrors = false } = {}) {
   if (!existsSync(compiler)) {
@@ -33,7 +33,7 @@ export async function ensureBuilt({ tolerateTypeErrors = false } = {}) {
   if (isFresh()) return { built: false, message: "dist/ is up to date" };
   const release = await takeLock();
   try {
-    // The process that held the lock may have built exactly this.
+    // The process that held the lock may have just built the same sources.
     if (isFresh()) return { built: false, message: "dist/ is up to date" };
     return await build(tolerateTypeErrors);
   } finally {
@@ -132,7 +132,7 @@ function ownerIsGone(ownerFile) {
 if (process.argv[1] === fileURLToPath(import.meta.url)) {
   try {
     const { message } = await ensureBuilt();
-    // Standard output belongs to the command that follows.
+    // Standard output is reserved for the command that runs next.
     console.error(message);
   } catch (error) {
     console.error(error.message);

@@ -1,4 +1,4 @@
-// `npm run compare:etcd`: the same requests to a real etcd and to a node of ours; see test/etcd-compare.
+// `npm run compare:etcd` sends the same requests to a real etcd and to raft-node. See test/etcd-compare.
 
 import { runTestProgram } from "./test-program.mjs";
 

@@ -1,4 +1,4 @@
-// `npm run test:migration`: moves a real etcd to nodes of ours; see test/etcd-migration.
+// `npm run test:migration` migrates a real etcd to raft-node. See test/etcd-migration.
 
 import { runTestProgram } from "./test-program.mjs";
 

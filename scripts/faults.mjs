@@ -1,6 +1,6 @@
-// `npm run test:faults [-- --cuts N] [--mutations N]`: files that are damaged in N ways, and disks that fail: flushes, page
-// writes, meta writes, a full disk, a slow disk, power cuts. A shim between process and disk makes it fail, which needs
-// Linux and a C compiler: without them only damage is tested, and that is said as loudly as it can be.
+// `npm run test:faults [-- --cuts N] [--mutations N]` tests corrupted files and failing disks: failed flushes, page writes and
+// meta writes, a full disk, a slow disk, and power cuts. A shim injects the disk faults, and needs Linux and a C compiler.
+// Without them, only corruption is tested and a prominent warning is printed.
 
 import { spawnSync } from "node:child_process";
 import { dirname, join } from "node:path";

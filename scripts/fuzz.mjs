@@ -1,4 +1,4 @@
-// `npm run fuzz`: hostile bytes at every port and protocol of real nodes; see test/fuzz.
+// `npm run fuzz` sends malformed input to every port and protocol of real nodes. See test/fuzz.
 
 import { runTestProgram } from "./test-program.mjs";
 

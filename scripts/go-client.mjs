@@ -1,4 +1,4 @@
-// `npm run test:go`: etcd's Go client on nodes of ours; see test/go-client.
+// `npm run test:go` runs etcd's Go client against raft-node. See test/go-client.
 
 import { runTestProgram } from "./test-program.mjs";
 

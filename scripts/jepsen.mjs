@@ -1,4 +1,4 @@
-// `npm run test:jepsen`: a real cluster is broken in every way while its clients are heard; see test/jepsen.
+// `npm run test:jepsen` injects faults into a real cluster while it records the clients' history. See test/jepsen.
 
 import { runTestProgram } from "./test-program.mjs";
 

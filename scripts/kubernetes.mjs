@@ -1,4 +1,4 @@
-// `npm run test:kubernetes`: a real kube-apiserver on three nodes; see test/kubernetes.
+// `npm run test:kubernetes` runs a real kube-apiserver against three nodes. See test/kubernetes.
 
 import { runTestProgram } from "./test-program.mjs";
 

@@ -1,12 +1,12 @@
-// What the authors of bundled code want passed on: the licenses of their packages, and what their files begin with.
+// Collects the notices that bundled code requires: package licenses and copyright headers.
 
 import { readdirSync, readFileSync } from "node:fs";
 import { join } from "node:path";
 
 /**
- * @param {string} root of the project
- * @param {readonly string[]} files that a bundle is made of, as esbuild's `metafile.inputs` names them
- * @returns {string} a paragraph or more for each package among them
+ * @param {string} root the project root
+ * @param {string[]} files the bundle's inputs, as named in esbuild's `metafile.inputs`
+ * @returns {string} the notices of all packages among them
  */
 export function licenses(root, files) {
   const others = files.filter((file) => file.startsWith("node_modules/"));

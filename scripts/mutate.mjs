@@ -1,7 +1,7 @@
-// `npm run mutate [-- [--again] FILE|FOLDER ...]`: changes the code in thousands of small ways, one at a time, and
-// sees whether a test fails each time. Prints the mutants that no test noticed, and the score of each folder. With `--report` it
-// only prints the score of what was run last for each file; with `--again` it tries only those that were not noticed
-// then or are new. Ends with 1 if a part misses what mutation/parts.mjs asks of it.
+// `npm run mutate [-- [--again] FILE|FOLDER ...]` runs mutation tests: it makes thousands of small changes to the code, one at a
+// time, and checks that each makes a test fail. Prints the surviving mutants and the score of each folder. `--report` only prints
+// the scores from each file's last run. `--again` runs only new mutants and previous survivors. Exits with 1 if a part misses its
+// requirement in mutation/parts.mjs.
 
 import { existsSync, mkdirSync, readdirSync, readFileSync, statSync, writeFileSync } from "node:fs";
 import { dirname, join, relative, resolve, sep } from "node:path";
@@ -39,7 +39,7 @@ async function main(args) {
   return conclude(results, chosen);
 }
 
-/** @returns what became of each mutant; undefined when tests fail without any. */
+/** @returns the result of each mutant, or undefined if tests fail on the unmutated code */
 async function mutate(part, mutated, again) {
   const sources = mutableFiles(part);
   const tests = part.tests
@@ -60,7 +60,7 @@ async function mutate(part, mutated, again) {
     for (const file of mutated) {
       const ofFile = mutants.filter((mutant) => mutant.file === file);
       const noticed = new Map(again ? noticedBefore(file) : []);
-      // The switches of the other files would only slow the tests down.
+      // Instruments only this file, because the switches in other files would slow the tests down.
       await bench.use(await bundle(new Map([[file, contents.get(file)]])));
       const fresh = await runMutants(bench, ofFile, noticed);
       results.push(...fresh);
@@ -73,7 +73,7 @@ async function mutate(part, mutated, again) {
   }
 }
 
-/** Prints what the results for these files come to. @returns the exit code. */
+/** Prints the summary for these files and returns the exit code. */
 function conclude(results, files) {
   const explanations = readExplanations(join(root, EXPLANATIONS));
   console.log(renderSummary(results, explanations));
@@ -106,7 +106,7 @@ async function runMutants(bench, mutants, noticed) {
   return results;
 }
 
-/** What noticed the mutants of a file when it was run last, by their keys. */
+/** Returns the results of the mutants that were detected in the file's last run, by key. */
 function noticedBefore(file) {
   const before = readReport().filter((result) => result.file === file);
   return withKeys(before)
@@ -114,7 +114,7 @@ function noticedBefore(file) {
     .map(([key, { status, by, tests }]) => [key, { status, by, tests }]);
 }
 
-/** A key is the same as long as the function is: what is changed into what, for which time. */
+/** A key is stable while the function is unchanged. It consists of the mutation and its occurrence number. */
 function withKeys(mutants) {
   const times = new Map();
   return mutants.map((mutant) => {
@@ -126,7 +126,7 @@ function withKeys(mutants) {
   });
 }
 
-/** What the last run of each file came to, so that a long job can be done in parts. */
+/** Reads the results of each file's last run, so that a long job can be done in parts. */
 function readReport() {
   const path = join(root, REPORT);
   if (!existsSync(path)) return [];
@@ -147,7 +147,7 @@ function isAmong(paths, file) {
   return paths.some((path) => file === path || file.startsWith(`${path}/`));
 }
 
-/** The files that an argument names. Says what is wrong with an argument that names none. */
+/** Returns the files that an argument matches, and prints an error if there are none. */
 function targetFiles(target) {
   const path = relative(root, resolve(process.env.INIT_CWD ?? process.cwd(), target))
     .split(sep)

@@ -1,5 +1,5 @@
-// Bundles what runs in a browser: each folder of src/ that has a page (`index.html`, `main.tsx`) becomes a folder of dist/ with
-// that page, `main.js` and `main.css`, which need nothing else.
+// Bundles the browser apps. Each folder of src/ with a page (`index.html`, `main.tsx`) becomes a self-contained folder of dist/
+// with that page, `main.js` and `main.css`.
 
 import { copyFileSync, existsSync, mkdirSync, readdirSync, readFileSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
@@ -7,10 +7,10 @@ import { licenses } from "./licenses.mjs";
 
 /** Folders of src/ that hold code for browsers. */
 export const PAGES = ["console", "playground"];
-/** What pages load besides: copied as it is. */
+/** Static assets, which are copied unchanged. */
 const COPIED = /\.(html|svg)$/;
 
-/** @param {string} root of the project */
+/** @param {string} root the project root */
 export async function buildPages(root) {
   for (const name of PAGES) {
     if (existsSync(join(root, "src", name, "index.html")))
@@ -19,9 +19,9 @@ export async function buildPages(root) {
 }
 
 /**
- * @param {string} root of the project
- * @param {string} name of the folder in src/
- * @param {string} to the folder that is to hold the page
+ * @param {string} root the project root
+ * @param {string} name the folder in src/
+ * @param {string} to the output folder
  */
 export async function buildPage(root, name, to) {
   const { build } = await import("esbuild");
@@ -46,7 +46,7 @@ export async function buildPage(root, name, to) {
   writeFileSync(join(to, "licenses.txt"), licenses(root, Object.keys(metafile.inputs)));
 }
 
-/** The texts of test/scenarios by name, without what the commands show: the page plays them itself. */
+/** Returns the scripts in test/scenarios by name, without their expected output, because the page runs them itself. */
 function stories(root) {
   const folder = join(root, "test", "scenarios");
   const names = readdirSync(folder).filter((name) => name.endsWith(".txt"));

@@ -1,4 +1,4 @@
-// `npm run playground`: builds the playground into a folder that any web server can offer, and offers it on this machine if asked.
+// `npm run playground` builds the playground as a static site, and optionally serves it locally.
 
 import { readFileSync, statSync } from "node:fs";
 import { readFile } from "node:fs/promises";
@@ -51,12 +51,12 @@ if (serve === true || port > 0 || story !== undefined) {
   const server = createServer(async ({ url }, response) => {
     const name = (url ?? "/").split("?", 1)[0].slice(1) || "index.html";
     const type = TYPES[extname(name)];
-    // Only what lies in the folder itself: that is all there is.
+    // Serves only files directly in the folder, which has no subfolders.
     const body =
       /^[\w.-]+$/.test(name) && type ? await readFile(join(folder, name)).catch(() => undefined) : undefined;
     response.writeHead(body === undefined ? 404 : 200, { "content-type": type ?? "text/plain" }).end(body);
   });
-  // As the page packs it.
+  // Uses the same encoding as the page.
   const fragment =
     story === undefined ? "" : `#play=${deflateRawSync(readFileSync(story)).toString("base64url")}`;
   server.on("error", (error) => {

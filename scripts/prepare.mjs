@@ -1,5 +1,5 @@
-// Builds dist/ when npm runs `prepare`: after `npm ci`, before the package is packed, and in the clone that npm makes of a git
-// dependency. npm also does so where there is nothing to build from or with, which must not end an installation.
+// Builds dist/ when npm runs `prepare`: after `npm ci`, before packing, and in npm's clone of a git dependency. npm also runs it
+// when the sources or build tools are missing, which must not fail the installation.
 
 import { existsSync } from "node:fs";
 import { dirname, join } from "node:path";
@@ -10,7 +10,7 @@ const root = dirname(dirname(fileURLToPath(import.meta.url)));
 const has = (...path) => existsSync(join(root, ...path));
 
 if (!has("tsconfig.build.json") || !has("src")) {
-  // An image gets its dependencies before its sources.
+  // A container image installs its dependencies before it copies the sources.
   console.error("dist/ is not built: there are no sources");
 } else if (!has("node_modules", "typescript")) {
   console.error("dist/ is not built: that takes the development dependencies, which `npm ci` installs");

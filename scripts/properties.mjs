@@ -1,5 +1,5 @@
-// `npm run test:properties`: all property tests, round after round, each round with a random seed, for `--minutes N` (default 5);
-// a word chooses files by their path. Ends at the first round that finds something, with what repeats it.
+// `npm run test:properties` runs all property tests in rounds, each with a random seed, for `--minutes N` (default 5). Other
+// arguments filter files by path. Stops at the first failing round, and prints how to reproduce it.
 
 import { spawn } from "node:child_process";
 import { randomInt } from "node:crypto";
@@ -10,11 +10,11 @@ import { parseArgs } from "node:util";
 
 const USAGE = "usage: npm run test:properties -- [--minutes N] [--seed N] [WORD IN A FILE'S PATH]...";
 /**
- * How many times as often as in `npm test` each property runs in a round, at most. The first round tells how long once takes. Runs
- * and not seconds: a run that is cut off by time goes on beside the next test, and fails that.
+ * The maximum number of runs per property in a round, as a multiple of that in `npm test`. The first round measures the base
+ * duration. The limit counts runs, not seconds, because a run that times out continues alongside the next test and makes it fail.
  */
 const MAX_FACTOR = 20;
-/** A counterexample takes time to be made smaller. */
+/** Shrinking a counterexample takes time. */
 const TIMEOUT_MS = 10 * 60_000;
 const root = dirname(dirname(fileURLToPath(import.meta.url)));
 
@@ -28,7 +28,7 @@ function readArguments() {
   return { minutes, seed, words: positionals };
 }
 
-/** Whatever takes its runs from test/support/property.ts. */
+/** Returns the test files that get their number of runs from test/support/property.ts. */
 function propertyFiles(words) {
   const names = readdirSync(join(root, "test"), { recursive: true });
   return names
@@ -40,7 +40,7 @@ function propertyFiles(words) {
 
 let running;
 
-/** Resolves with whether all held. */
+/** Resolves with whether all properties held. */
 function round(files, seed, factor) {
   const vitest = join(root, "node_modules", "vitest", "vitest.mjs");
   const words = ["run", ...files, "--testTimeout", String(TIMEOUT_MS), "--reporter", "dot"];

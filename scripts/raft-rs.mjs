@@ -1,4 +1,4 @@
-// `npm run compare:raft-rs`: groups of our nodes and of raft-rs's; see test/raft-rs.
+// `npm run compare:raft-rs` runs groups of raft-node and raft-rs nodes. See test/raft-rs.
 
 import { runTestProgram } from "./test-program.mjs";
 

@@ -1,4 +1,4 @@
-// `npm run scenarios [-- --rewrite]`: plays the transcripts under test/scenarios, or writes what happens into them.
+// `npm run scenarios [-- --rewrite]` runs the transcripts in test/scenarios, or rewrites their expected output.
 
 import { spawnSync } from "node:child_process";
 import { dirname, join } from "node:path";

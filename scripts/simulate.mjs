@@ -1,6 +1,6 @@
-// `npm run simulate`: builds the simulator and runs it; with `--mutants [NAME]`, once for each known bug that is put
-// back, until a seed has found it, at most `--seeds` seeds and `--minutes` minutes for each: seeds as they are, or of the
-// directed theme that the mutant names. Prints a table of them.
+// `npm run simulate` builds and runs the simulator. With `--mutants [NAME]`, it reintroduces each known bug and runs seeds until
+// one detects it, for at most `--seeds` seeds and `--minutes` minutes per bug, then prints a table. A mutant that names a theme
+// is run with that theme.
 
 import { spawn } from "node:child_process";
 import { readdirSync, readFileSync, rmSync } from "node:fs";
@@ -11,7 +11,7 @@ import { bundleSimulator, root } from "./simulator-bundle.mjs";
 
 const MUTANT_SEEDS = 500;
 const MUTANT_MINUTES = 30;
-/** A seed takes a few seconds; one that takes so long will never end. */
+/** A seed takes a few seconds, so one that is silent for this long has hung. */
 const SILENCE_MS = 120_000;
 const args = process.argv.slice(2);
 
@@ -42,7 +42,7 @@ async function withBundle(replaced, run) {
   }
 }
 
-/** In a process of its own: a bug may well make it spin for ever. */
+/** Runs seeds in a child process, because a bug may cause an infinite loop. */
 function hunt(url, theme, { seeds, minutes }) {
   const words = ["--seeds", String(seeds), "--first", "--tail", "0"];
   if (theme !== undefined) words.push("--theme", theme);
@@ -81,7 +81,7 @@ function hunt(url, theme, { seeds, minutes }) {
   });
 }
 
-/** Where each bug belongs; says which have no place any more, because the code was written anew. */
+/** Locates each bug in the sources, and reports those that no longer match because the code has changed. */
 function placesOf(mutants) {
   const paths = readdirSync(join(root, "src"), { recursive: true }).map((name) => `src/${name}`);
   const texts = paths
@@ -113,7 +113,7 @@ async function huntAll(mutants, limits) {
   return found === mutants.length ? 0 : 1;
 }
 
-/** The number after this word among the arguments, which lose both. */
+/** Removes a flag and its number from the arguments, and returns the number. */
 function takeNumber(word, otherwise) {
   const at = args.indexOf(word);
   return at < 0 ? otherwise : Number(args.splice(at, 2)[1]);

@@ -1,5 +1,5 @@
-// Builds the simulator: the production code with LMDB, files and HTTP/2 replaced by the simulated ones, and, if that is
-// asked for, with other contents in one file.
+// Builds the simulator: the production code with simulated replacements for LMDB, files and HTTP/2, and optionally with one file
+// patched.
 
 import { existsSync, mkdirSync, readFileSync } from "node:fs";
 import { dirname, join, relative, sep } from "node:path";
@@ -8,7 +8,7 @@ import { build } from "esbuild";
 
 export const root = dirname(dirname(fileURLToPath(import.meta.url)));
 
-/** What the simulator replaces: in which folder it is imported, the file or module that is imported, what takes its place. */
+/** Each row names the importing folder or file, the imported file or module, and its simulated replacement. */
 const SIMULATED = [
   ["src/", "src/core/json-view.ts", "plain-views.ts"],
   ["src/storage/", "src/storage/log/loading/open-log.ts", "disk/open-log.ts"],
@@ -41,14 +41,14 @@ const SIMULATED = [
 ];
 
 function simulatedModules() {
-  // A file that was moved would silently not be replaced any more.
+  // Without this check, a moved file would silently stop being replaced.
   const missing = SIMULATED.flat().filter((path) => path.startsWith("src/") && !existsSync(join(root, path)));
   if (missing.length > 0) throw new Error(`the simulator replaces files that are not there: ${missing}`);
   return {
     name: "simulated-modules",
     setup(building) {
       building.onResolve({ filter: /./ }, ({ path, importer }) => {
-        // tsconfig.json leads to its types.
+        // tsconfig.json maps lmdb to its types.
         if (path === "lmdb") return { path, external: true };
         const from = inProject(importer);
         const imported = path.startsWith(".")
@@ -65,13 +65,13 @@ function inProject(path) {
   return relative(root, path).split(sep).join("/");
 }
 
-/** The product's client has no clock of its own: it uses these globals. */
+/** The product's client has no injectable clock, and uses these globals. */
 const CLIENT = "src/placement/client/";
 const CLIENT_GLOBALS = `import { clearTimeout, Date, performance, setTimeout } from ${JSON.stringify(
   join(root, "test", "simulation", "client", "surroundings.ts"),
 )};`;
 
-/** Other contents for one file, if that is asked for, and simulated globals for those of the client. */
+/** Applies the optional file replacement, and injects simulated globals into the client's files. */
 function changedFiles(replaced) {
   return {
     name: "changed-files",
@@ -91,7 +91,7 @@ function changedFiles(replaced) {
  * @param {{ entry: string, outfile: string, replaced?: { path: string, contents: string } }} options
  */
 export async function bundleSimulator({ entry, outfile, replaced }) {
-  // Inside node_modules, so that the bundle finds the packages it leaves out.
+  // The bundle is written inside node_modules, so that it can resolve its external packages.
   const folder = join(root, "node_modules", ".cache", "raft-node");
   mkdirSync(folder, { recursive: true });
   const path = join(folder, outfile);

@@ -1,4 +1,4 @@
-// Builds the command, and a program of test/ that runs it as real processes, and hands over to that program.
+// Builds the command, then bundles and runs a program in test/ that starts the command as real processes.
 
 import { mkdirSync } from "node:fs";
 import { join } from "node:path";
@@ -13,7 +13,7 @@ import { root } from "./simulator-bundle.mjs";
  */
 export async function runTestProgram(folder) {
   await ensureBuilt();
-  // Inside node_modules, so that the bundle finds the packages it leaves out.
+  // The bundle is written inside node_modules, so that it can resolve its external packages.
   const cache = join(root, "node_modules", ".cache", "raft-node");
   mkdirSync(cache, { recursive: true });
   const outfile = join(cache, `${folder}.mjs`);

@@ -1,4 +1,4 @@
-// What the benchmark asks of a process with many groups, and what it is answered.
+// The IPC calls between the benchmark and a process that hosts many groups.
 
 import type { ProcessSettings } from "../bench-process.js";
 import type { Latencies, Memory } from "../node/calls.js";
@@ -20,15 +20,15 @@ export interface HostCounts {
 export type HostCalls = {
   /** Creates groups 1 to `count`; resolves with how long that took, in milliseconds. */
   createGroups: { args: { readonly count: number }; answer: number };
-  /** Resolves when all groups here are led by another process than `lost`, with the time: milliseconds since the epoch. */
+  /** Resolves when every local group has a leader other than `lost`. Returns the time in milliseconds since the epoch. */
   allLed: { args: { readonly lost: number }; answer: number };
   counts: { args: object; answer: HostCounts };
-  /** After garbage was collected. */
+  /** Memory use after a garbage collection. */
   memory: { args: object; answer: Memory };
   balance: { args: object; answer: true };
-  /** How many of groups 1 to `groups` are led here. */
+  /** Counts the groups from 1 to `groups` that this process leads. */
   ledOf: { args: { readonly groups: number }; answer: number };
-  /** Writes to those of groups 1 to `groups` that are led here. Always as many at once, until `endLoad`. */
+  /** Writes to the groups from 1 to `groups` that this process leads, keeping `inFlight` writes in flight until `endLoad`. */
   startLoad: {
     args: { readonly groups: number; readonly inFlight: number; readonly bytes: number };
     answer: true;

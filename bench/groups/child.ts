@@ -1,4 +1,4 @@
-// One process with many groups; it does what the benchmark asks over IPC.
+// A process that hosts many groups and serves the benchmark's calls over IPC.
 
 import { readdirSync } from "node:fs";
 import type { RaftHost } from "../../src/embed/host/raft-host.js";

@@ -1,4 +1,4 @@
-// What the benchmark asks of a node in another process, and what it is answered.
+// The IPC calls between the benchmark and a node's process.
 
 import type { ProcessSettings } from "../bench-process.js";
 
@@ -11,12 +11,12 @@ export interface Latencies {
   readonly maxMs: number;
 }
 
-/** Since the process started. */
+/** Totals since the process started. */
 export interface Counts {
   readonly cpuSeconds: number;
-  /** Batches of the log: one fsync each. */
+  /** The number of log batches, each of which takes one fsync. */
   readonly fsyncs: number;
-  /** Envelopes that were sent to peers. */
+  /** The number of envelopes sent to peers. */
   readonly rpcs: number;
 }
 
@@ -27,25 +27,25 @@ export interface Position {
 
 export interface Memory {
   readonly rssBytes: number;
-  /** Of it, what is not a file: the log is mapped into memory, and the system takes its pages back at will. */
+  /** Resident memory that is not file-backed. The log is memory-mapped, and the OS can reclaim its pages at any time. */
   readonly ownBytes: number;
 }
 
-/** Milliseconds since the epoch: of the processes of one machine. */
+/** Times in milliseconds since the epoch, which processes on one machine can compare. */
 export interface TakenOver {
   readonly ledAtMs: number;
   readonly appliedAtMs: number;
 }
 
 export type Calls = {
-  /** Proposes as leader, always `inFlight` at once, until `endLoad`. */
+  /** Proposes on the leader, keeping `inFlight` proposals in flight until `endLoad`. */
   startLoad: { args: { readonly inFlight: number; readonly bytes: number }; answer: true };
   endLoad: { args: object; answer: Latencies };
   counts: { args: object; answer: Counts };
   position: { args: object; answer: Position };
   /** The highest memory use since the last call. */
   peakMemory: { args: object; answer: Memory };
-  /** Resolves when a proposal of this node was applied here: it leads. */
+  /** Resolves when this node has become leader and applied a proposal of its own. */
   proposeWhenLeading: { args: object; answer: TakenOver | "gaveUp" };
   giveUp: { args: object; answer: true };
   addLearner: { args: { readonly id: number; readonly address: string }; answer: true };
@@ -58,14 +58,13 @@ export type Calls = {
  */
 export type WorkloadName = "propose" | "raw" | "json" | "typed" | "durable";
 
-/** How a node is started. */
 export interface NodeSettings extends ProcessSettings {
   readonly workload: WorkloadName;
   readonly dataDir: string;
-  /** Empty: waits to be added. */
+  /** If empty, the node waits to be added. */
   readonly members: readonly { readonly id: number; readonly address: string }[];
   /** The size of the state, which snapshots carry. */
   readonly stateBytes: number;
-  /** The state claims to survive a crash, so that the log is compacted. Not for nodes that are restarted. */
+  /** Reports the state as durable, so that the log is compacted. Do not use for nodes that are restarted. */
   readonly durableState: boolean;
 }

@@ -1,4 +1,4 @@
-// One node in a process of its own, as an embedder would run it; it does what the benchmark asks over IPC.
+// A process that embeds one node, as an application would, and serves the benchmark's calls over IPC.
 
 import { readFileSync } from "node:fs";
 import { type Handlers, ownSettings, serveCalls } from "../bench-process.js";
@@ -8,10 +8,10 @@ import { startWorkload, type Workload } from "./workloads.js";
 
 const MEMORY_SAMPLE_MS = 50;
 
-/** Runs until the process is killed or its parent goes away. */
+/** Runs until the process is killed or its parent disconnects. */
 export async function runBenchNode(): Promise<void> {
   const settings = ownSettings<NodeSettings>();
-  // The durable workload reports the memory of its start too.
+  // The durable workload also reports peak memory during startup.
   const memory = new PeakMemory();
   if (settings.workload === "durable") memory.take();
   const options = {
@@ -60,7 +60,7 @@ function handlersOf({ node, metrics, writer }: Workload, memory: PeakMemory): Ha
             await node.propose(new Uint8Array(256));
             return { ledAtMs, appliedAtMs: Date.now() };
           } catch {
-            // Led for a moment only: the next leader may be this one again.
+            // The node lost leadership, but may be elected again.
           }
         }
         await new Promise((resolve) => setTimeout(resolve, 1));
@@ -93,7 +93,7 @@ class PeakMemory {
   }
 }
 
-/** As Linux counts it; elsewhere all of it counts as own. */
+/** Reads the memory use from Linux. On other systems, all resident memory counts as `ownBytes`. */
 export function memoryNow(): Memory {
   const rssBytes = process.memoryUsage.rss();
   if (process.platform !== "linux") return { rssBytes, ownBytes: rssBytes };

@@ -1,4 +1,4 @@
-// Real processes, each with one node, its LMDB files and its sockets on the loopback.
+// A cluster of real processes, each with one node, LMDB files and loopback sockets.
 
 import { mkdtemp, rm } from "node:fs/promises";
 import { createServer } from "node:net";
@@ -28,7 +28,7 @@ export class BenchCluster {
     private readonly options: ClusterOptions,
   ) {}
 
-  /** Starts the nodes, has `work` done with them, and removes every trace. */
+  /** Runs `work` with a new cluster, then stops the cluster and deletes its data. */
   static async with<Result>(
     size: number,
     options: ClusterOptions,
@@ -63,7 +63,7 @@ export class BenchCluster {
     return node;
   }
 
-  /** A node that has none of the data and waits to be added. */
+  /** Starts an empty node that waits to be added. */
   startSpare(): Promise<BenchNode> {
     return this.start(this.members.length + 1);
   }
@@ -84,7 +84,7 @@ export class BenchCluster {
     return [...this.nodes.values()].filter((other) => other !== node);
   }
 
-  /** Resolves when `node` has applied what `source` has applied now. */
+  /** Resolves when `node` has reached the current applied index of `source`. */
   async caughtUp(node: BenchNode, source: BenchNode): Promise<void> {
     const { applied } = await source.call("position", {});
     await until(

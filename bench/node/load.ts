@@ -1,8 +1,8 @@
-// A closed loop of proposals: so many at once, the next one as soon as one is answered.
+// A closed-loop load: a fixed number of proposals are in flight, and each response triggers the next proposal.
 
 import type { Latencies } from "./calls.js";
 
-/** A RaftNode fits. */
+/** RaftNode satisfies this interface. */
 export interface Writer {
   propose(data: Uint8Array): Promise<unknown>;
 }
@@ -15,7 +15,7 @@ export class Load {
   #ended = false;
 
   constructor(
-    /** Leaders, written to in turn. */
+    /** The leaders, which are written to round-robin. */
     private readonly nodes: readonly Writer[],
     inFlight: number,
     bytes: number,
@@ -54,7 +54,7 @@ export class Load {
   }
 }
 
-/** The smallest value that is not exceeded by this part of all; of sorted values. */
+/** Returns the nearest-rank quantile of sorted values. */
 export function quantile(sorted: Float64Array, part: number): number {
   return sorted[Math.max(0, Math.ceil(sorted.length * part) - 1)] ?? Number.NaN;
 }

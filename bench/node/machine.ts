@@ -1,4 +1,4 @@
-// A state machine that costs nothing, so that what is measured is the rest; with a body of any size for snapshots.
+// A no-op state machine, so that only the rest of the node is measured. Its snapshot size is configurable.
 
 import type { Command, SnapshotSink, StateMachine, StateMachineSnapshot } from "../../src/node/ports.js";
 

@@ -1,4 +1,4 @@
-// What typed machines cost: their commands beside `write`, and the restart and snapshot of a large durable state.
+// Measures typed machines: their commands compared with `write`, and the restart and snapshot of a large durable state.
 
 import type { Options, Report } from "../report.js";
 import type { Latencies, Memory, WorkloadName } from "./calls.js";

@@ -1,4 +1,4 @@
-// The state machines that a benchmark node can run, each with the way in which a program writes to it.
+// The state machines that a benchmark node can run, each with its write path.
 
 import { z } from "zod";
 import type { EmbedOptions } from "../../src/embed/embed-options.js";

@@ -1,4 +1,4 @@
-// What this machine can do at best, measured in the same run: a bare fsync, and a bare HTTP/2 call to another process.
+// Baselines for this machine, measured in the same run: a bare fsync, and a bare HTTP/2 call to another process.
 
 import { spawn } from "node:child_process";
 import { mkdtemp, open, rm } from "node:fs/promises";
@@ -40,7 +40,7 @@ async function bareFsync(report: Report): Promise<void> {
   }
 }
 
-/** Answers every call with an empty body. Runs in a process of its own. */
+/** Responds to every call with an empty body. Runs in its own process. */
 export function runEchoServer(): void {
   const server = createServer();
   server.on("stream", (stream) => {

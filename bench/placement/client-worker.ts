@@ -1,5 +1,5 @@
-// Clients in threads of their own, so that neither the benchmark's main thread nor one client's event loop is what is
-// measured. Each thread has one PlacementClient.
+// Runs each PlacementClient in its own thread, so that neither the main thread nor a single client's event loop is the
+// bottleneck.
 
 import type { RecordableHistogram } from "node:perf_hooks";
 import { parentPort, Worker, workerData } from "node:worker_threads";
@@ -9,7 +9,7 @@ import { PlacementClient } from "../../src/placement/client/client.js";
 
 interface WorkerSettings {
   readonly endpoints: readonly string[];
-  /** Any endpoint is as good as another one: each thread keeps to one of them. */
+  /** Pins each thread to one of the endpoints, for requests that any node can serve. */
   readonly spread: boolean;
   readonly nth: number;
 }
@@ -36,14 +36,14 @@ export interface Outcome {
   readonly seconds: number;
   readonly latencies: RecordableHistogram;
   readonly failures: readonly (readonly [string, number])[];
-  /** How busy this thread was, from 0 to 1. */
+  /** The thread's event loop utilization, from 0 to 1. */
   readonly busy: number;
 }
 
 const PREFIX = "bench/";
 const FILL_DEADLINE_MS = 120_000;
 
-/** What a thread of this bundle runs. */
+/** The entry point of a worker thread. */
 export function runClientWorker(): void {
   const { endpoints, spread, nth }: WorkerSettings = workerData;
   const own = endpoints[nth % endpoints.length] ?? "";
@@ -96,14 +96,14 @@ async function fill(
   return { seconds: (performance.now() - startedMs) / 1_000, latencies, failures: [] };
 }
 
-/** Not the same in every record, and not worth a system call each. */
+/** Values only need to differ between records, which is not worth a system call each. */
 function randomBytesOf(length: number): Uint8Array {
   const bytes = new Uint8Array(length);
   for (let at = 0; at < length; at += 1) bytes[at] = Math.random() * 256;
   return bytes;
 }
 
-/** Some threads with clients of the same cluster. */
+/** A pool of threads with clients of the same cluster. */
 export class ClientThreads {
   readonly #workers: readonly Worker[];
 
@@ -119,7 +119,7 @@ export class ClientThreads {
     return this.#workers.length;
   }
 
-  /** One order for each thread, in parallel. */
+  /** Runs one order on each thread, in parallel. */
   run(orders: readonly Order[]): Promise<Outcome[]> {
     return Promise.all(
       orders.map((order, nth) => {

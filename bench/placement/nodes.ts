@@ -1,4 +1,4 @@
-// The nodes of a placement center as an operator runs them: `placement-center start`, each a process of its own.
+// Runs placement center nodes as an operator would: one `placement-center start` process each.
 
 import { type ChildProcess, spawn, spawnSync } from "node:child_process";
 import { existsSync } from "node:fs";
@@ -16,11 +16,11 @@ const STOP_LIMIT_MS = 30_000;
 const LEADER_LIMIT_MS = 60_000;
 
 export interface ServerOptions {
-  /** Where to leave a CPU profile of each node when it stops. */
+  /** The directory to which each node writes a CPU profile when it stops. */
   readonly profileDir?: string | undefined;
-  /** Leaves out the settings of Node.js that the files in deploy/ recommend. */
+  /** Omits the Node.js settings that the files in deploy/ recommend. */
   readonly untuned?: boolean;
-  /** Further flags of `start`. */
+  /** Extra flags for `start`. */
   readonly flags?: readonly string[] | undefined;
 }
 
@@ -31,7 +31,7 @@ export class Server {
     readonly id: number,
     readonly endpoint: string,
     readonly dataDir: string,
-    /** As the flag takes them; undefined: it waits to be added. */
+    /** The value of `--members`. If undefined, the node waits to be added. */
     private readonly members: string | undefined,
     private readonly options: ServerOptions,
   ) {}
@@ -55,7 +55,7 @@ export class Server {
     });
   }
 
-  /** As Ctrl-C does; by force if that takes too long. */
+  /** Stops the node gracefully, and kills it if that takes too long. */
   async stop(): Promise<void> {
     const child = this.#process;
     if (child === undefined || child.exitCode !== null || child.signalCode !== null) return;
@@ -74,7 +74,7 @@ export class Server {
     this.#process?.kill(signal);
   }
 
-  /** Since it was started. */
+  /** CPU time since the process started. */
   cpuSeconds(): number {
     return cpuSecondsOf(this.#process?.pid);
   }
@@ -93,8 +93,8 @@ export class Server {
 }
 
 /**
- * Starts the nodes of a cluster, has `work` done with them, and removes every trace. `startAnother` starts a node that
- * waits to be added.
+ * Runs `work` with a new cluster, then stops the cluster and deletes its data. `startAnother` starts a node that waits to be
+ * added.
  */
 export async function withServers<Result>(
   size: number,
@@ -124,7 +124,7 @@ export async function withServers<Result>(
   }
 }
 
-/** Resolves when one node leads and has answered a linearizable read. */
+/** Resolves with the leader once it has served a linearizable read. */
 export async function leaderOf(servers: readonly Server[]): Promise<Server> {
   const client = new PlacementClient({ endpoints: servers.map(({ endpoint }) => endpoint) });
   try {
@@ -138,7 +138,7 @@ export async function leaderOf(servers: readonly Server[]): Promise<Server> {
   }
 }
 
-/** The nodes run from dist/: what is measured must be what the sources say. */
+/** The nodes run from dist/, so it must be up to date with the sources. */
 export function requireBuild(): void {
   const script = join(projectRoot(), "scripts", "ensure-built.mjs");
   const { status } = spawnSync(process.execPath, [script], { stdio: ["ignore", "ignore", "inherit"] });
@@ -149,7 +149,7 @@ function commandFile(): string {
   return join(projectRoot(), "dist", "cli", "main.js");
 }
 
-/** The bundle lies somewhere in the project. */
+/** Searches upwards from the bundle, which is inside the project. */
 export function projectRoot(): string {
   let dir = dirname(fileURLToPath(import.meta.url));
   while (!existsSync(join(dir, "package.json"))) dir = dirname(dir);

@@ -1,4 +1,4 @@
-// What a placement center's writes stand on, measured in the same run: bare lmdb with as many puts waiting at once.
+// The baseline for the placement center's writes, measured in the same run: bare lmdb with the same number of concurrent puts.
 
 import { mkdtemp, rm } from "node:fs/promises";
 import { tmpdir } from "node:os";
@@ -8,7 +8,7 @@ import { open } from "lmdb";
 import { percentileMs } from "../../src/cli/load/load.js";
 import type { Report } from "../report.js";
 
-/** Each put is awaited until it is on disk, as a write to the store is. */
+/** Waits until each put is on disk, as the store does for a write. */
 export async function bareLmdbPuts(
   report: Report,
   depths: readonly number[],

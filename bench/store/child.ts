@@ -101,7 +101,7 @@ function* commandsOf({ from, to, keys, perRevision, lease }: Writes): Generator<
   for (let first = from; first < to; first += perRevision) {
     const success = Array.from({ length: Math.min(perRevision, to - first) }, (_, at) => {
       const value = Buffer.alloc(VALUE_BYTES);
-      // The values are in another order than the keys.
+      // Scrambles the values, so that their order differs from that of the keys.
       value.writeInt32BE(Math.imul(first + at, 0x9e3779b1));
       const put = { key: keyAt((first + at) % keys), value, lease: BigInt(lease) };
       return { request: { case: "requestPut", value: put } } as const;
@@ -110,7 +110,10 @@ function* commandsOf({ from, to, keys, perRevision, lease }: Writes): Generator<
   }
 }
 
-/** Measures the gaps of a timer, which a heartbeat would see too. The returned function takes the longest one. */
+/**
+ * Measures the gaps between timer ticks, which would delay a heartbeat too. The returned function returns and resets the longest
+ * gap.
+ */
 function watchTurns(onTurn: () => void): () => Turn {
   const file = existsSync(THREAD_STATISTICS) ? openSync(THREAD_STATISTICS, "r") : undefined;
   const text = Buffer.alloc(64);

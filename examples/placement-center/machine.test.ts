@@ -28,7 +28,7 @@ test("a topic's partitions are spread over the brokers, and survive the loss of 
   });
 });
 
-test("a dead broker's partitions move exactly once, even if the leader is cut off meanwhile", async () => {
+test("a dead broker's partitions move exactly once, even if the leader is partitioned", async () => {
   const heartbeats = new Map<bigint, HeartbeatTracker>();
   const cluster = await testCluster({
     machine,

@@ -86,7 +86,7 @@ export function allPlacements(state: State): Placement[] {
   return [...state.topics.values()].flat();
 }
 
-/** Gives each partition without a live broker to the least loaded one, and returns the placements that changed. */
+/** Assigns each partition without a live broker to the least loaded broker, and returns the placements that changed. */
 function place(state: State): Placement[] {
   const placements = allPlacements(state);
   const load = new Map<number, number>();

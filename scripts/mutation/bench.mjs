@@ -1,11 +1,11 @@
-// Where mutants are tried: keeps a worker, knows which tests come by which mutant, and ends those that do not end.
+// Runs mutants in a worker. Tracks which tests cover each mutant, and terminates tests that hang.
 
 import { fileURLToPath } from "node:url";
 import { Worker } from "node:worker_threads";
 
 const WORKER = fileURLToPath(new URL("worker.mjs", import.meta.url));
 const LOOK_EVERY_MS = 200;
-/** A test that takes this long, or so many times as long as without a mutant, will not end. */
+/** A test counts as hung when it exceeds both this time and `TIME_FACTOR` times its unmutated duration. */
 const MIN_TEST_MS = 3_000;
 const TIME_FACTOR = 5;
 /** A new worker compiles all code first. */
@@ -19,23 +19,23 @@ export class Bench {
   #bundle;
   #worker;
   #mutantsOfWorker = 0;
-  /** Which test of the present mutant runs; -1: code is being loaded. */
+  /** The index of the running test for the current mutant, or -1 while code is loading. */
   #progress = new Int32Array(new SharedArrayBuffer(4));
   #tests = [];
   #coverage = { static: {}, perTest: {} };
-  /** How many mutants each test has seen through: those that saw most are asked first. */
+  /** The number of mutants that each test has killed. Tests with more kills run earlier. */
   #kills = new Map();
   #env;
 
-  /** @param env the variables that tests see */
+  /** @param env the environment variables for the tests */
   constructor(env) {
     this.#env = env;
   }
 
   /**
-   * Must come first. Runs the tests twice, the second time as if for a mutant: a test that only the first run of a
-   * process passes would be taken for one that sees mutants.
-   * @returns the number of tests, and those that fail as it is.
+   * Must be called first. Runs the tests twice, the second time as for a mutant, because a test that passes only once per process
+   * would seem to kill mutants.
+   * @returns the number of tests, and those that fail on the unmutated code
    */
   async runUnchanged(bundle) {
     await this.use(bundle);
@@ -49,7 +49,7 @@ export class Bench {
     return { count: tests.length, failures };
   }
 
-  /** The mutants from now on are those of this bundle, which has the tests of the one before it. */
+  /** Switches to the mutants of another bundle, which must have the same tests as the previous one. */
   async use(bundle) {
     await this.close();
     this.#bundle = bundle;
@@ -77,7 +77,10 @@ export class Bench {
     await worker?.terminate();
   }
 
-  /** Cheapest first, but before them those that have seen through many. What the core does on loading concerns all. */
+  /**
+   * Returns the tests that cover a mutant, ordered by duration per kill. A mutant in code that runs at load time affects all
+   * tests.
+   */
   #testsOf(mutant) {
     const { static: onLoading, perTest } = this.#coverage;
     const isStatic = onLoading[mutant] !== undefined;
@@ -89,7 +92,7 @@ export class Bench {
       .map(({ test }) => test);
   }
 
-  /** @returns the answer; undefined when a test did not end, or the worker did not survive it. */
+  /** @returns the worker's response, or undefined if a test hung or crashed the worker */
   #ask(task, tests) {
     this.#worker ??= new Worker(WORKER, {
       workerData: { bundle: this.#bundle, progress: this.#progress },

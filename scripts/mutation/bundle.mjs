@@ -1,4 +1,4 @@
-// One script of all tests of a part, over its mutated code, in which every test file is a function to be called.
+// Bundles all tests of a part with its mutated code into one script, in which each test file is a function.
 
 import { readFileSync } from "node:fs";
 import { dirname, join, relative, sep } from "node:path";
@@ -8,12 +8,11 @@ import { build } from "esbuild";
 const TEST_API = join(dirname(fileURLToPath(import.meta.url)), "test-api.mjs");
 
 /**
- * @param root folder of the project.
- * @param sourceFiles from the root.
- * @param testFiles likewise.
- * @param contents what stands in place of some files, by their path from the root.
- * @returns CommonJS code that exports `loadSources`, `files`, a record of functions by path, and `collect`, see
- *   test-api.mjs.
+ * @param root the project root
+ * @param sourceFiles paths relative to the root
+ * @param testFiles paths relative to the root
+ * @param contents replacement file contents, by path relative to the root
+ * @returns CommonJS code that exports `loadSources`, `files` (functions by path) and `collect` (see test-api.mjs)
  */
 export async function bundleTests(root, sourceFiles, testFiles, contents) {
   const loads = testFiles.map((file) => `${JSON.stringify(file)}: () => require("./${file}"),`);
@@ -40,7 +39,7 @@ export async function bundleTests(root, sourceFiles, testFiles, contents) {
 
 function replaceFiles(plugin, root, contents) {
   plugin.onResolve({ filter: /^vitest$/ }, () => ({ path: TEST_API }));
-  // What is no code of the project is loaded once, not for every mutant.
+  // Third-party code is loaded once, not for every mutant.
   plugin.onResolve({ filter: /^(@vitest|@sinonjs|@bufbuild|@connectrpc|fast-check|lmdb$)/ }, ({ path }) => ({
     path,
     external: true,

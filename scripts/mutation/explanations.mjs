@@ -1,10 +1,10 @@
-// Which mutants no test can notice, and why: read from the page that explains them to people.
+// Reads the page that explains which mutants no test can detect, and why.
 
 import { existsSync, readFileSync } from "node:fs";
 
 const FILE = /^## `([^`]+)`$/;
 const ITEM = /^- `([^`]+)`: (.*)$/;
-/** What is changed, and all that it is changed into. */
+/** Matches the original code and all its replacements. */
 const PAIR = /`([^`]+)` → ((?:`[^`]+`(?! →)(?:, )?)+)/g;
 
 /**
@@ -41,7 +41,7 @@ function explanation(explained) {
   };
 }
 
-/** Items and headings with their continuation lines joined. */
+/** Returns the items and headings, with their continuation lines joined. */
 function itemsOf(markdown) {
   return markdown.replaceAll(/\n {2,}(?=\S)/g, " ").split("\n");
 }
@@ -51,7 +51,7 @@ function pattern(text) {
   return new RegExp(`^${parts.join(".*")}$`);
 }
 
-/** Code as it is written on the page. */
+/** Formats code as it is written on the page. */
 export function inOneLine(code) {
   return code.replaceAll(/\s+/g, " ").replaceAll("`", "'");
 }

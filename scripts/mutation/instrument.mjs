@@ -1,5 +1,4 @@
-// Puts all mutants of a part into its code at once, each behind a switch. The mutants are Stryker's, and left-out
-// statements.
+// Inserts all mutants of a part into its code at once, each behind a switch. The mutants are Stryker's, plus statement deletions.
 
 import { readFileSync } from "node:fs";
 import { join } from "node:path";
@@ -8,8 +7,8 @@ import { braceStatements, statementLeftOut } from "./statements.mjs";
 
 const SILENT = { isDebugEnabled: () => false, debug() {}, info() {}, warn: console.warn };
 /**
- * Not mutated: what an error says to people (tests hold to its class and its code, which has no spaces), what is logged, and
- * the end of an exhaustive switch, which the compiler has shown to be out of reach.
+ * Excludes error messages (tests check the class and the code, which has no spaces), logging, and the default case of an
+ * exhaustive switch, which the compiler has proved unreachable.
  */
 const NOT_THE_POINT = {
   shouldIgnore(path) {
@@ -23,9 +22,9 @@ const TOP_LEVEL = /^(?:export )?(?:async )?(?:function|const|let|(class)) (\w+)/
 const MEMBER = /^ {2}(?:(?:static|async|readonly|get|set) )*(#?\w+)\b/;
 
 /**
- * @param root folder of the project.
- * @param files all files of the part, from the root.
- * @param mutated those of them that are to get mutants.
+ * @param root the project root
+ * @param files all files of the part, relative to the root
+ * @param mutated the files to mutate
  */
 export async function instrument(root, files, mutated) {
   const unbraced = files.map((name) => ({
@@ -65,13 +64,13 @@ function isText(path) {
   );
 }
 
-/** Throws or makes an error, or hands its text to `invariant`. */
+/** Whether the node throws or creates an error, or calls `invariant`. */
 function raises(path) {
   if (path.isNewExpression()) return /Error$/.test(path.node.callee.name ?? "");
   return path.isThrowStatement() || (path.isCallExpression() && path.node.callee.name === "invariant");
 }
 
-/** A call of a logger, or a block with nothing else in it. */
+/** Whether the node is a logger call, or a block that contains only logger calls. */
 function logs(path) {
   if (path.isBlockStatement()) return path.node.body.length > 0 && path.get("body").every(logs);
   if (path.isExpressionStatement()) return logs(path.get("expression"));
@@ -86,7 +85,7 @@ function isOutOfReach(path) {
   return call?.type === "CallExpression" && call.callee.name === "assertNever";
 }
 
-/** The function, method or constant that a line belongs to. Formatting decides where they begin. */
+/** Returns the name of the function, method or constant that contains a line. Relies on the formatting to find where they begin. */
 function enclosing(lines, line) {
   let member = "";
   for (let at = line; at >= 0; at--) {

@@ -1,15 +1,15 @@
-// What is mutated, and which tests have to notice it. It pays for code whose tests need no socket, process or real time: thousands of
-// runs then take minutes.
+// The code to mutate, and the tests that must detect the mutants. Mutation testing suits code whose tests need no sockets,
+// processes or real time, because thousands of runs then take only minutes.
 
 /**
- * - `notMutated`, `notRun`: files and folders of `sources` and `tests` that are left out.
- * - `env`: shortens long tests. A mutant that lives takes every test that comes by it.
- * - `minScore`: the share of the mutants that tests must notice. Without it, each of the others must be explained in survivors.md.
+ * - `notMutated`, `notRun`: files and folders to exclude from `sources` and `tests`.
+ * - `env`: shortens long tests, because a surviving mutant runs every test that covers it.
+ * - `minScore`: the share of mutants that tests must detect. Without it, every survivor must be explained in survivors.md.
  */
 export const PARTS = [
   {
     sources: "src/core",
-    // Checks the core from outside in every test, so that its own mistakes are not the core's.
+    // This file checks the core from outside in every test, so its bugs are not bugs of the core.
     notMutated: ["src/core/raft/invariants.ts"],
     tests: ["test/core", "test/scenarios"],
     // Starts processes, and does not test the core.
@@ -20,7 +20,7 @@ export const PARTS = [
     sources: "src/node",
     notMutated: ["src/node/loop/system-clock.ts"],
     tests: ["test/node"],
-    // The first needs Vitest's timers. The others pass all code, so each survivor would wait for them.
+    // The first needs Vitest's timers. The others cover all code, so they would slow down every survivor.
     notRun: [
       "test/node/loop/system-clock.test.ts",
       "test/node/pairs/pairs.test.ts",
@@ -39,7 +39,7 @@ export const PARTS = [
   },
   {
     sources: "src/placement/kv",
-    // A mutant of the first two could delete files. The tests of the others are elsewhere, or not run here.
+    // A mutant of the first two could delete files. The tests for the others are in another folder, or are not run here.
     notMutated: [
       "src/placement/kv/disk",
       "src/placement/kv/tables",
@@ -52,7 +52,7 @@ export const PARTS = [
       "src/placement/kv/kv-service.ts",
     ],
     tests: ["test/placement/kv"],
-    // The first start processes, the other needs many runs.
+    // The first starts processes, and the second needs many runs.
     notRun: ["test/placement/kv/disk", "test/placement/kv/commands/kv-wire.test.ts"],
     env: { PROPERTY_RUNS: "15" },
     minScore: 0.86,

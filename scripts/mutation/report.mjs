@@ -1,15 +1,15 @@
-// Renders what became of the mutants for people.
+// Formats the results of mutation testing.
 
 import { inOneLine } from "./explanations.mjs";
 
 const MAX_SHOWN = 160;
 
-/** Every test passes with this mutant. */
+/** Whether all tests pass with this mutant. */
 export function isUnnoticed({ status }) {
   return status === "survived" || status === "not covered";
 }
 
-/** One mutant in two lines: where, and what it made of what. */
+/** Renders a mutant in two lines: its location and its change. */
 export function renderMutant({ file, within, line, column, mutator, status, original, replacement, tests }) {
   const shown = (text) => inOneLine(text).slice(0, MAX_SHOWN);
   return [
@@ -18,10 +18,7 @@ export function renderMutant({ file, within, line, column, mutator, status, orig
   ].join("\n");
 }
 
-/**
- * A Markdown table, with a row for each folder and one for all, and below it the explanations that
- * explain nothing any more.
- */
+/** Renders a Markdown table with a row for each folder and a total, followed by the explanations that no longer match a survivor. */
 export function renderSummary(results, explanations) {
   const groups = new Map();
   for (const result of results) {
@@ -42,12 +39,12 @@ export function renderSummary(results, explanations) {
   return table.join("\n");
 }
 
-/** The share of the mutants that tests have noticed. */
+/** Returns the share of mutants that tests detected. */
 export function score(results) {
   return 1 - results.filter(isUnnoticed).length / results.length;
 }
 
-/** The survivors that no explanation fits. */
+/** Returns the survivors that have no explanation. */
 export function unexplained(results, explanations) {
   return results.filter(isUnnoticed).filter((result) => !isExplained(result, explanations));
 }

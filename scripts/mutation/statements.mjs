@@ -1,5 +1,4 @@
-// A mutant that Stryker does not know: a statement that is left out. Braces around a statement make it a block, and
-// those Stryker empties.
+// Adds a mutation that Stryker lacks: deleting a statement. Braces turn the statement into a block, which Stryker then empties.
 
 import { Instrumenter } from "@stryker-mutator/instrumenter";
 
@@ -11,7 +10,7 @@ export async function braceStatements(logger, sources) {
   const found = new Map(sources.map(({ name }) => [name, []]));
   for (const source of sources.filter(({ mutate }) => mutate)) {
     const places = found.get(source.name);
-    // Ignores nothing, only looks; the mutants of this round are thrown away.
+    // This ignorer only collects positions. The mutants of this pass are discarded.
     const look = {
       shouldIgnore(path) {
         if (isOneOfSeveral(path)) places.push([path.node.start, path.node.end]);
@@ -27,7 +26,7 @@ export async function braceStatements(logger, sources) {
   }));
 }
 
-/** What a mutant changed, as it stands in the source, and what it is now. */
+/** Returns a mutant's original code and its replacement, without the added braces. */
 export function statementLeftOut({ mutatorName, original, replacement }) {
   if (mutatorName !== "BlockStatement" || !original.startsWith(OPENING)) {
     return {
@@ -51,7 +50,7 @@ function withBraces(text, places) {
   let result = "";
   let from = 0;
   for (const [start, end] of places.sort(([a], [b]) => a - b)) {
-    // One inside of another, as in a callback, goes without.
+    // Skips a statement that is nested in another, such as in a callback.
     if (start < from) continue;
     result += `${text.slice(from, start)}${OPENING}${text.slice(start, end)}${CLOSING}`;
     from = end;

@@ -1,5 +1,5 @@
-// As much of Vitest as the tests of the mutated parts use, without its runner: thousands of runs in one process have to be
-// cheap, and a test is nothing but a name and a function here. The assertions are Vitest's own.
+// The subset of Vitest that the tests of the mutated parts use. It omits the runner, because thousands of runs in one process
+// must be cheap, so a test is just a name and a function. The assertions are Vitest's own.
 
 import { setTimeout as sleep } from "node:timers/promises";
 import { chai, JestAsymmetricMatchers, JestChaiExpect, JestExtend, setState } from "@vitest/expect";
@@ -12,7 +12,7 @@ const POLL_MS = 20;
 let tests = [];
 /** Names and hooks of the file and of the enclosing `describe`s. */
 let suites = [];
-/** What the running test has asked to be done at its end. */
+/** The `onTestFinished` hooks of the running test. */
 let finishers = [];
 
 export function onTestFinished(hook) {
@@ -55,7 +55,7 @@ export function test(name, ...rest) {
   });
 }
 
-/** Both give the row to `define` once for each; `spread` as arguments of their own if it is an array. */
+/** Implements `each` and `for` by calling `define` once per row. With `spread`, an array row is passed as separate arguments. */
 function repeated(define, spread) {
   return (rows) =>
     (name, ...rest) => {
@@ -94,7 +94,7 @@ export function expect(value, message) {
 Object.assign(expect, chai.expect, { soft: expect, poll });
 setState({ assertionCalls: 0, isExpectingAssertions: false, expectedAssertionsNumber: null }, expect);
 
-/** Without a time limit of its own: the bench ends what takes too long. */
+/** Has no timeout, because the bench terminates tests that take too long. */
 function poll(read) {
   const until =
     (matcher) =>

@@ -29,7 +29,7 @@ export const vi = {
   advanceTimersByTimeAsync: (ms) => clock.tickAsync(ms),
   async advanceTimersToNextTimerAsync() {
     await clock.nextAsync();
-    // Also the others that are due at that moment.
+    // Also fires the other timers that are due at the same moment.
     clock.tick(0);
   },
 };

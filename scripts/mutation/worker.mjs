@@ -1,27 +1,30 @@
-// Runs tests in a thread of its own: what a mutant does to time or memory ends with the thread.
+// Runs tests in a worker thread, which can be terminated if a mutant hangs or exhausts memory.
 
 import { createRequire } from "node:module";
 import { setImmediate as nextTurn } from "node:timers/promises";
 import { Script } from "node:vm";
 import { parentPort, workerData } from "node:worker_threads";
 
-/** How often a test may come by a mutant, for each time that it comes by without it. */
+/** A test may hit a mutated location at most this many times as often as it does without the mutant. */
 const HITS_FACTOR = 100;
 const { bundle, progress } = workerData;
 const require = createRequire(import.meta.url);
 const script = new Script(`(function (exports, require) {${bundle}\n})`, { filename: "tests.cjs" });
-/** Where the mutants look up which of them is switched on, and where they count. */
+/** Instrumented code reads the active mutant from this object, and counts its hits here. */
 const switches = {};
 globalThis.__stryker__ = switches;
 Error.stackTraceLimit = 0;
-// What a failed test has left behind is not to end the thread.
+// Rejections that a failed test leaves behind must not end the thread.
 process.on("unhandledRejection", () => {}).on("rejectionHandled", () => {});
 
 parentPort.on("message", async (task) => {
   parentPort.postMessage(task.kind === "unchanged" ? await runAll() : await runMutant(task));
 });
 
-/** Fails as under Vitest: also by a rejection that nobody handles, and by waiting for what can no longer happen. */
+/**
+ * Runs a test. Like Vitest, it also fails the test on an unhandled rejection, or if it waits for something that can no longer
+ * happen.
+ */
 async function runToEnd(run) {
   let fail;
   const failed = new Promise((_, reject) => {
@@ -39,14 +42,14 @@ async function runToEnd(run) {
   }
 }
 
-/** Loads everything anew, so that no mutant sees what another one left behind. */
+/** Reloads everything, so that no mutant sees state left by another. */
 function load() {
   const exports = {};
   script.runInThisContext()(exports, require);
   return exports;
 }
 
-/** Every test once without a mutant. @returns what each took, covered, and why those failed that did. */
+/** Runs every test once without a mutant. Returns the durations, the coverage and the failures. */
 async function runAll() {
   const coverage = { static: {}, perTest: {} };
   Object.assign(switches, { activeMutant: undefined, hitCount: undefined, mutantCoverage: coverage });
@@ -55,7 +58,7 @@ async function runAll() {
   const tests = [];
   const failures = [];
   for (const [file, loadFile] of Object.entries(files)) {
-    // What a file does before its tests concerns its tests only.
+    // Code that runs while a file loads counts as covered by that file's tests only.
     switches.currentTestId = file;
     const defined = collect(loadFile);
     for (const [position, { name, run }] of defined.entries()) {
@@ -74,7 +77,7 @@ async function runAll() {
   return { tests, coverage, failures };
 }
 
-/** The given tests until one fails. @returns its name, or undefined if none did. */
+/** Runs the tests until one fails. Returns its name in `failed`, or undefined if all pass. */
 async function runMutant({ mutant, tests }) {
   Object.assign(switches, { activeMutant: mutant, hitCount: 0, hitLimit: Number.POSITIVE_INFINITY });
   const collected = new Map();

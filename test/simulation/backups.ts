@@ -1,5 +1,5 @@
-// Whoever keeps backups: takes one after the other while everything goes on, and makes a new cluster out of any when theirs is gone, as
-// `placement-center snapshot` does. Code of the command, without its files.
+// Takes backups continuously while the cluster runs, and restores one into a new cluster when the old one is lost. Uses the code
+// of `placement-center snapshot`, without real files.
 
 import { type RestoredMember, withRestoredLog } from "../../src/admin/backup/restore-backup.js";
 import type { KvStoreState } from "../../src/gen/records_pb.js";
@@ -24,16 +24,16 @@ interface SavedStore {
 }
 
 export interface Backup extends SavedStore {
-  /** How many clusters there had been, the one that it is of included. */
+  /** The number of clusters so far, including the one that was backed up. */
   readonly clusters: number;
-  /** By those who know what there was in that one. */
+  /** Reports to the invariants of the backed-up cluster, which know its state. */
   readonly observe: (observation: Observation) => void;
 }
 
-/** What is left of clusters that are gone. */
+/** State that outlives a cluster. */
 export class Legacy {
   readonly backups: Backup[] = [];
-  /** What clients take for theirs alone. */
+  /** Values that clients rely on to be unique. */
   readonly given = new Set<string>();
   clusters = 0;
 }
@@ -79,7 +79,7 @@ export class BackupKeeper {
       const what = `node ${host.id} gave one of revision ${revision}, after ${least} was acknowledged`;
       violated("a backup has all that was acknowledged before", what);
     }
-    // Of a store that earlier versions may write to, less is promised.
+    // A store that earlier versions may write to has weaker guarantees.
     if (commandFormat === NEWEST_COMMAND_FORMAT) backups.push({ ...answer.value, clusters, observe });
   }
 }
@@ -94,15 +94,15 @@ async function save({ node, clock }: Up): Promise<SavedStore> {
     else if (part.case === "chunk") pieces.push(part.value.data);
   }
   let state: KvStoreState | undefined;
-  // To its end, where it shows whether it is complete.
+  // Reads to the end, where an incomplete snapshot is detected.
   for await (const part of readSnapshot(inPieces(pieces))) if (part.kind === "header") state = part.state;
   if (info === undefined || state === undefined) throw new Error("the backup is empty");
   return { info, pieces, state };
 }
 
 /**
- * Makes the folder of a member of a new cluster, whose store must be what there was in the old one, but for its revision
- * and its lease checkpoints. Returns the store, to be closed.
+ * Creates the folder of a member of a new cluster. Its store must equal the backed-up one, except for the revision and the lease
+ * checkpoints. The caller closes the returned store.
  */
 export async function restore(dir: string, member: RestoredMember, backup: Backup): Promise<KvStateMachine> {
   const { info, pieces, state, observe } = backup;

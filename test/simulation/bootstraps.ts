@@ -15,12 +15,15 @@ import type { Observation } from "./observation.js";
 
 const INITIAL_VALUE = "from before the split";
 
-/** Wrong member lists for `self`. With none of them is it a majority by itself: that would be a second group, which nothing prevents. */
+/**
+ * Returns wrong member lists for `self`. None makes it a majority by itself, because that would form a second group, which
+ * nothing prevents.
+ */
 export function otherMembers(ids: readonly NodeId[], self: NodeId): readonly (readonly NodeId[])[] {
   return [[...ids, 99n], ...ids.filter((id) => id !== self).map((id) => [id, self])];
 }
 
-/** Writes the folder of a member whose group begins with a key. Returns its store, to be closed. */
+/** Writes the folder of a member whose group starts with one key. The caller closes the returned store. */
 export async function writeInitialState(
   dir: string,
   host: Host,
@@ -46,7 +49,7 @@ export async function writeInitialState(
   return machine;
 }
 
-/** What a member was bootstrapped with may differ from the others, until it applies an entry. */
+/** A member's bootstrap state may differ from that of the others until it applies an entry. */
 export function isOfBootstrap(observation: Observation): boolean {
   if (observation.type === "stateIs") return observation.appliedIndex === BOOTSTRAP_INDEX;
   return observation.type === "membership" && observation.membership.index === BOOTSTRAP_INDEX;

@@ -1,4 +1,4 @@
-// The simulator as `npm run simulate` builds it, for the tests of a file.
+// Builds the simulator for a test file, in the same way as `npm run simulate`.
 
 import { rmSync } from "node:fs";
 import { pathToFileURL } from "node:url";
@@ -14,7 +14,7 @@ export interface Simulator {
   readonly main: typeof main;
 }
 
-/** Call it once in a file; what it returns gives the simulator to each test. */
+/** Call this once per file. Tests get the simulator from the returned function. */
 export function builtSimulator(): () => Simulator {
   let bundle = "";
   let simulator: Simulator | undefined;
@@ -29,7 +29,7 @@ export function builtSimulator(): () => Simulator {
   };
 }
 
-/** Every promise is kept under the faults of this seed, and the group serves again when all is mended. */
+/** Asserts that all invariants hold under this seed's faults, and that the group recovers once they are healed. */
 export async function expectPromisesKept(
   { simulate }: Simulator,
   seed: number,

@@ -1,5 +1,4 @@
-// Calls of clients into the processes of nodes: they take time on their way, do not get through to a process that is frozen,
-// and may never be answered.
+// Simulates client calls to node processes. Calls have latency, do not reach a frozen process, and may never get a response.
 
 import { RaftNodeError, type RaftNodeErrorCode } from "../../src/node/errors.js";
 import { ServiceError } from "../../src/services/connect-errors.js";
@@ -14,10 +13,10 @@ export type Answer<T> =
       readonly kind: "refused";
       readonly code: RaftNodeErrorCode | ServiceError["reason"];
       readonly leaderHint: bigint | undefined;
-      /** Of a write; false: it never will be. */
+      /** False if the write is certain never to be applied. */
       readonly mayBeApplied: boolean;
     }
-  /** Nobody knows what became of it. */
+  /** The outcome is unknown. */
   | { readonly kind: "lost" };
 
 export interface CallWorld {

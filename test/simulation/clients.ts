@@ -1,4 +1,4 @@
-// Clients that read, write, delete and compare-and-set, through nodes that come and go, and remember what they saw.
+// Clients that read, write, delete and compare-and-set through nodes that come and go, and record the results.
 
 import { create } from "@bufbuild/protobuf";
 import { SessionProblem } from "../../src/gen/records_pb.js";
@@ -18,7 +18,7 @@ import { drawTransaction, transact } from "./transactions.js";
 
 const ATTEMPTS = 6;
 const PATIENCE_MS = 4_000;
-/** Of one who only reads: asks again rather than wait. */
+/** The timeout of a read-only client, which retries rather than waits. */
 const GLANCE_MS = 200;
 
 export interface ClientWorld {
@@ -30,13 +30,13 @@ export interface ClientWorld {
   readonly violated: (invariant: string, what: string) => void;
 }
 
-/** What all clients together were told. */
+/** The calls and results of all clients. */
 export class History {
   readonly byKey = new Map<string, HistoryCall[]>();
   readonly outcomes = new Map<string, number>();
-  /** Writes under way: what has begun may take effect, even if nobody waits for its end. */
+  /** Writes in flight. A write that has started may take effect even if its caller stops waiting. */
   readonly #open = new Map<string, { readonly key: string; readonly call: HistoryCall }>();
-  /** When the highest revision of the store grew that was acknowledged to anybody. */
+  /** The times at which the highest acknowledged revision increased. */
   readonly #acknowledged: { readonly atMs: number; readonly revision: bigint }[] = [];
   #points = 0;
 
@@ -61,12 +61,12 @@ export class History {
     this.#open.set(call.who, { key, call });
   }
 
-  /** Whatever this client had begun has come to an end, remembered or certain not to have happened. */
+  /** Ends the client's open write, which is either recorded separately or certain not to have been applied. */
   end(who: string): void {
     this.#open.delete(who);
   }
 
-  /** Takes in what is still under way, as calls of unknown outcome. */
+  /** Records the writes that are still in flight as calls with an unknown outcome. */
   close(): void {
     for (const { key, call } of this.#open.values()) this.add(key, call);
     this.#open.clear();
@@ -83,7 +83,7 @@ export class History {
   }
 }
 
-/** All that the clients of a seed work on. */
+/** Returns all registers that the clients of a seed use. */
 export function registersOf({ keys, transactions }: Swarm): readonly Register[] {
   const single = Array.from({ length: keys }, (_, at) => singleKey(`key-${at}`));
   return transactions ? [...single, keysTogether("together")] : single;
@@ -97,7 +97,7 @@ export class Client {
   #writes = 0;
   #knownRevision = 0n;
   #stopped = false;
-  /** Ended calls, for the test that time is not wasted. */
+  /** The number of completed calls, which shows that the run made progress. */
   served = 0;
 
   constructor(
@@ -133,14 +133,14 @@ export class Client {
     return this.write(register, this.random.chance(0.1), known);
   }
 
-  /** Reads again and again: from whoever takes itself for the leader, never waiting for long, or from followers. */
+  /** Reads repeatedly, either from followers, or with a short timeout from any node that believes it is the leader. */
   async watch(): Promise<void> {
     const { scheduler, hosts, swarm } = this.world;
     while (!this.#stopped) {
       await scheduler.sleep(this.random.between(5, 60) + this.#restMs());
       const asked = hosts().filter(({ up }) => up !== undefined && up.node.isLeader !== swarm.watchFollowers);
       if (this.#stopped || asked.length === 0) continue;
-      // How old an answer is can only be told by clocks that go right.
+      // Staleness can only be checked if the clocks are accurate.
       if (swarm.leaseReads && this.random.chance(0.2)) {
         await this.#readOlder(this.random.pick(asked));
         continue;
@@ -154,7 +154,7 @@ export class Client {
     }
   }
 
-  /** All clients rest at the same time: until then, when it is such a time. */
+  /** All clients pause at the same time. Returns the remaining time of the current pause, or 0. */
   #restMs(): number {
     const { swarm, scheduler } = this.world;
     const sinceMs = scheduler.nowMs % (swarm.workMs + swarm.restMs);
@@ -173,7 +173,7 @@ export class Client {
     return false;
   }
 
-  /** As etcd's clients do. The checker compares the answer with all entries of the log. */
+  /** Runs an etcd transaction. The checker compares the response with the entries of the log. */
   async #transact(): Promise<boolean> {
     const { scheduler, observe } = this.world;
     const host = this.#choose();
@@ -205,7 +205,7 @@ export class Client {
     return true;
   }
 
-  /** Takes what may be out of date, but not by more than it says. */
+  /** Makes a stale read, and checks that it is within its staleness bound. */
   async #readOlder(host: Host): Promise<void> {
     const { scheduler, observe } = this.world;
     const maxStalenessMs = this.random.pick([20, 200, 1_000]);
@@ -237,7 +237,7 @@ export class Client {
     return true;
   }
 
-  /** With `expected`: compare-and-set. */
+  /** With `expected`, the write is a compare-and-set. */
   async write(register: Register, deletes: boolean, expected?: Held): Promise<boolean> {
     const { scheduler, swarm } = this.world;
     this.#writes += 1;
@@ -316,7 +316,7 @@ export class Client {
 
   #acknowledged({ run, node, log }: Up, index: bigint): void {
     const { storage } = log;
-    // What is compacted was durable long ago.
+    // A compacted entry has long been durable.
     if (index < storage.firstIndex()) return;
     const term = storage.term(index);
     const holders = this.world.hosts().filter((host) => host.holds(index, term));

@@ -1,5 +1,5 @@
-// Everything that the cores of a simulation are given, in order. Recording takes memory and time, so only a seed that has failed is
-// run again for it.
+// Records all inputs to the cores of a simulation, in order. Recording costs memory and time, so it is done only when a failed
+// seed is rerun.
 
 import {
   type ConfChange,
@@ -14,7 +14,7 @@ import {
 } from "../../src/core/index.js";
 
 type What =
-  /** With what its disk held. */
+  /** Carries the last index on the node's disk. */
   | { readonly kind: "start"; readonly lastIndex: LogIndex }
   | { readonly kind: "tick"; readonly startsElection: boolean }
   | { readonly kind: "message"; readonly message: Message }
@@ -22,13 +22,13 @@ type What =
   | { readonly kind: "confChange"; readonly change: ConfChange | ConfChangeV2 }
   | { readonly kind: "read" | "snapshotRequest" }
   | { readonly kind: "transfer" | "unreachable"; readonly peer: NodeId }
-  /** Handed out, or known to be on disk: the Ready of this number and all before it. */
+  /** The Ready with this number and all earlier ones were handed out, or persisted. */
   | { readonly kind: "ready" | "persisted"; readonly number: number };
 
 export type CoreInput = What & {
-  /** Another one after each start. */
+  /** A new instance after each restart. */
   readonly node: RawNode;
-  /** What the node was afterwards. */
+  /** The node's role after the input. */
   readonly role: StateRole;
   readonly term: Term;
 };

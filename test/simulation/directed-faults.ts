@@ -1,4 +1,4 @@
-// Faults that take several things at the right moment, which chance alone brings about too seldom.
+// Faults that need several precisely timed events, which random faults produce too rarely.
 
 import { isJoint } from "../../src/node/membership/membership.js";
 import type { Random } from "../../src/testing/time/random.js";
@@ -27,7 +27,7 @@ export class DirectedFaults {
     private readonly isStopped: () => boolean,
   ) {}
 
-  /** False: it cannot be done now. */
+  /** Returns false if the fault cannot be injected now. */
   do(fault: DirectedFault, host: Host): boolean {
     switch (fault) {
       case "transferUnseen":
@@ -51,7 +51,7 @@ export class DirectedFaults {
     }
   }
 
-  /** The leader transfers leadership, and is cut off before it can see what comes of it. */
+  /** The leader transfers leadership, and is partitioned before it learns the result. */
   #transferUnseen(): boolean {
     const { operator } = this.world;
     const leader = operator.leader();
@@ -63,8 +63,8 @@ export class DirectedFaults {
   }
 
   /**
-   * One voter misses its leader until it campaigns; then the leader is cut off from those who have just vouched for it,
-   * some of whom are started anew.
+   * One voter is partitioned from the leader until it campaigns. Then the leader is partitioned from the voters that have just
+   * acknowledged it, which may also be restarted.
    */
   #isolatedVoter(): boolean {
     const leader = this.world.operator.leader();
@@ -84,7 +84,7 @@ export class DirectedFaults {
     return this.#healAfter(patienceMs + 1.5 * this.#electionMs());
   }
 
-  /** Whoever leads a joint change is cut off, with the new node, from those who do not know yet that it is committed. */
+  /** Partitions the leader of a joint change and the new node from the members that do not yet know that the change is committed. */
   #partInJoint(): boolean {
     const { operator } = this.world;
     const leader = operator.leader();
@@ -116,7 +116,7 @@ export class DirectedFaults {
     return true;
   }
 
-  /** Two voters more, asked for at once; then those who do not know that either is committed are left to themselves. */
+  /** Adds two voters at once, then partitions off the members that do not know that either change is committed. */
   #twoChanges(): boolean {
     const { operator } = this.world;
     const leader = operator.leader();
@@ -140,7 +140,7 @@ export class DirectedFaults {
     return true;
   }
 
-  /** All that one follower hears of its leader comes later than it waits for the answer to a read. */
+  /** Delays all messages from the leader to one follower by more than the follower's read timeout. */
   #lateAnswers(): boolean {
     const { operator, network, trace } = this.world;
     const leader = operator.leader();
@@ -154,8 +154,8 @@ export class DirectedFaults {
   }
 
   /**
-   * One that needs a snapshot gets it slowly, writes it slowly, and whoever sent it believes that it was lost: the same is
-   * sent again, and arrives when the log has gone on.
+   * A lagging node receives and writes a snapshot slowly, and the sender believes that it was lost. The same snapshot is sent
+   * again, and arrives after the log has advanced.
    */
   #snapshotAgain(): boolean {
     const { operator, network, trace } = this.world;
@@ -184,7 +184,7 @@ export class DirectedFaults {
     return true;
   }
 
-  /** What is written to the log or to the state comes late, and then the machine dies. */
+  /** Delays writes to the log or the state, then crashes the machine. */
   #late(host: Host, kind: "log" | "state"): boolean {
     const { health } = host.disk;
     if (host.state !== "up" || health.late !== undefined) return false;
@@ -199,7 +199,7 @@ export class DirectedFaults {
     return true;
   }
 
-  /** Every disk has said that it holds what was written, and none does. */
+  /** Cuts the power to all machines, whose disks lose writes that they have acknowledged. */
   #loseAllPower(): true {
     for (const host of this.world.hosts()) {
       host.losePower();

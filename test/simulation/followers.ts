@@ -1,4 +1,4 @@
-// Users of watches: each keeps a copy of the whole store by following its changes, on one node after the other.
+// Watch clients. Each keeps a copy of the whole store by watching its changes, and moves from node to node.
 
 import { detectIsolation, watchChanges } from "../../src/placement/kv/history/kv-watch.js";
 import { keySpan } from "../../src/placement/kv/kv-key-range.js";
@@ -11,7 +11,7 @@ import { ALL, type ChangeBook, StoreCopy } from "./store-copy.js";
 
 const PATIENCE_MS = 2_000;
 const PROGRESS_MS = 500;
-/** Another node may still know what one has forgotten. */
+/** Another node may still have the history that one has compacted. */
 const TRIES_BEFORE_READING = 3;
 
 export interface FollowerWorld extends CallWorld {
@@ -50,7 +50,7 @@ export class Follower {
         continue;
       }
       const ending = new AbortController();
-      // Nobody stays for ever.
+      // Each watch ends after a random time.
       const patienceMs = this.random.skewed(300, 10_000);
       const answer = await callHost(this.world, this.random, host, patienceMs, (up) =>
         this.#watch(up, ending.signal),
@@ -64,7 +64,7 @@ export class Follower {
   async #watch({ node, machine, clock, process }: Up, signal: AbortSignal): Promise<void> {
     const fromRevision = this.copy.revision + 1n;
     if (fromRevision > machine.revision + 1n) await node.readIndex({ deadlineMs: PATIENCE_MS });
-    // It has gone on meanwhile, and may have been told of more elsewhere.
+    // The client has moved on meanwhile, and may have received newer changes from another node.
     if (signal.aborted) return;
     this.copy.requireNothingLost(machine.revision, `node ${node.id}`);
     const changes = watchChanges({
@@ -81,7 +81,7 @@ export class Follower {
       interruption: detectIsolation(node),
     });
     for await (const response of changes) {
-      // On its way: if the process ends meanwhile, it never arrives.
+      // The response is in flight, and is lost if the process ends meanwhile.
       await new Promise<void>((resolve) => {
         this.world.scheduler.after(this.random.skewed(0.1, 40), process, resolve);
       });
@@ -91,7 +91,7 @@ export class Follower {
     }
   }
 
-  /** What it has seen, nobody has to keep for it. */
+  /** Compacts the history that this client has already seen. */
   async #letForget(host: Host): Promise<void> {
     const revision = this.copy.revision;
     await callHost(this.world, this.random, host, PATIENCE_MS, ({ writer }) =>

@@ -1,5 +1,4 @@
-// One group of a simulation, with those who work on it, and with what is seen of it: its nodes, its clients, whoever runs it, what goes
-// wrong, and every promise that it has to keep.
+// One simulated group: its nodes, clients, operator, faults and invariants.
 
 import { isJoint, isMember, type Membership, memberIds } from "../../src/node/membership/membership.js";
 import type { KvStateMachine } from "../../src/placement/kv/kv-state-machine.js";
@@ -29,7 +28,7 @@ import { Operator } from "./operator.js";
 import { ChangeBook, type StoreCopy } from "./store-copy.js";
 import type { Swarm } from "./swarm.js";
 
-/** Farewell to machines that are no members: long enough for what they know to have spread. */
+/** The delay before non-members are retired, which is long enough for their state to have spread. */
 const RETIRE_AFTER_MS = 3_000;
 
 export interface GroupWorld {
@@ -46,14 +45,14 @@ export class Group {
   readonly hosts: Host[] = [];
   readonly history = new History();
   readonly nemesis: Nemesis;
-  /** The key that `serveEverything` is at. */
+  /** The key that `serveEverything` is working on. */
   unserved: string | undefined;
   /** False until the split that creates it. */
   exists = true;
   readonly #wiring: Wiring;
   readonly #observers: readonly (readonly [string, Observer])[];
   readonly #clients: readonly Client[];
-  /** Begins when the others have stopped. */
+  /** Starts after the other clients have stopped. */
   readonly #lastClient: Client;
   readonly #holders: readonly Holder[];
   readonly #followers: readonly Follower[];
@@ -66,7 +65,7 @@ export class Group {
   constructor(
     private readonly world: GroupWorld,
     private readonly random: Random,
-    /** Undefined: the only one. */
+    /** Undefined if this is the only group. */
     private readonly number: number | undefined,
     private readonly legacy: Legacy,
   ) {
@@ -127,7 +126,7 @@ export class Group {
     this.#work();
   }
 
-  /** Every machine has a place for a replica of every group. */
+  /** Every machine gets a slot for a replica of every group. */
   async #beginHosted(machines: number, voters: readonly bigint[]): Promise<void> {
     const { scheduler, groupOf, violated } = this.world;
     const groupId = BigInt(this.number ?? 1);
@@ -145,7 +144,7 @@ export class Group {
       const world = { wiring: this.#wiring, random: this.random.fork(`replica ${id}`), onSplit, violated };
       host.replica = new Replica(groupId, host, host.machine.hosted, world);
     }
-    // The other groups add their places first.
+    // Lets the other groups add their slots first.
     await scheduler.sleep(0);
     for (const host of this.hosts) host.start();
     if (this.exists) this.#work();
@@ -161,7 +160,7 @@ export class Group {
     this.#work();
   }
 
-  /** As after a split that the last member has missed. */
+  /** Starts as if after a split that the last member missed. */
   async #beginWithState(ids: readonly bigint[]): Promise<void> {
     for (const id of ids.slice(0, -1)) {
       const host = this.#newHost();
@@ -174,7 +173,7 @@ export class Group {
     this.#work();
   }
 
-  /** As a new cluster, which has what there was in an old one. */
+  /** Starts as a new cluster, restored from a backup of an old one. */
   async beginWith(backup: Backup): Promise<void> {
     const ids = this.#firstIds();
     const members = new Map(ids.map((id) => [id, addressOf(id)]));
@@ -189,7 +188,7 @@ export class Group {
     this.#work();
   }
 
-  /** Everything is lost. */
+  /** Destroys the cluster. */
   end(): void {
     for (const user of [...this.#followers, this.#keeper]) user.stop();
     for (const application of this.#applications) application.end();
@@ -200,7 +199,7 @@ export class Group {
     return Array.from({ length: this.world.swarm.voters }, (_, at) => BigInt(at + 1));
   }
 
-  /** What is in the store from the beginning counts as written by one who had no company. */
+  /** Records the initial contents of the store as writes that overlap with no other call. */
   #takeOver(machine: KvStateMachine): void {
     const { history, world } = this;
     this.#observe({ type: "restored", machine });
@@ -223,7 +222,7 @@ export class Group {
     void this.nemesis.work();
   }
 
-  /** Takes the next step towards a group of machines that all work. Returns whether all members agree. */
+  /** Takes the next step towards a healthy group. Returns whether all members agree. */
   mend(): boolean {
     const { scheduler } = this.world;
     for (const host of this.hosts) host.start();
@@ -235,7 +234,7 @@ export class Group {
     return this.#agrees();
   }
 
-  /** Resolves when every key was written and read. */
+  /** Resolves when every key has been written and read. */
   async serveEverything(): Promise<void> {
     const { swarm, scheduler } = this.world;
     for (const register of registersOf(swarm)) {
@@ -250,12 +249,12 @@ export class Group {
     return this.#operator.leader();
   }
 
-  /** The others are a majority without any one of its voters. */
+  /** Whether the group keeps a majority after losing any one voter. */
   get survivesOne(): boolean {
     return (this.leader?.up?.node.membership.voters.length ?? 0) > 2;
   }
 
-  /** With the keys under them; without a leader nobody can say. */
+  /** Describes the remaining leases and their keys. Without a leader, it reports that instead. */
   get leasesLeft(): readonly string[] {
     const leases = this.leader?.up?.machine.leases;
     if (leases === undefined) return ["there is no leader"];
@@ -265,7 +264,7 @@ export class Group {
     return lines.length === 0 && leases.keyCount > 0 ? [`${leases.keyCount} keys under no lease`] : lines;
   }
 
-  /** Of the store, which are not what the leader has. */
+  /** The clients' copies of the store that differ from the leader's state. */
   get copiesBehind(): readonly StoreCopy[] {
     const machine = this.leader?.up?.machine;
     const members = this.#members().flatMap((host) => host?.id ?? []);
@@ -278,7 +277,7 @@ export class Group {
     return this.#members().every((host) => host?.up?.node.status().asleep === true);
   }
 
-  /** Returns how many keys had a history that was too hard to check. */
+  /** Checks linearizability. Returns the number of keys whose history was too complex to check. */
   checkHistory(): number {
     this.history.close();
     let undecided = 0;
@@ -346,7 +345,7 @@ export class Group {
     return host;
   }
 
-  /** One leader, one membership, one log, all of it applied. */
+  /** Whether all members have the same leader and membership, and have applied the whole log. */
   #agrees(): boolean {
     const leader = this.leader?.up;
     if (leader === undefined || isJoint(leader.node.membership)) return false;
@@ -364,7 +363,7 @@ export class Group {
     });
   }
 
-  /** As their leader knows them; undefined: one that is nowhere. */
+  /** Returns the members according to the leader, with undefined for a member that has no host. */
   #members(): readonly (Host | undefined)[] {
     const membership = this.leader?.up?.node.membership;
     if (membership === undefined) return [undefined];

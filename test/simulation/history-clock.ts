@@ -1,5 +1,5 @@
-// Takes the place of src/node/loop/system-clock.ts for the recent changes of the store, and for those who watch them; and of
-// node:timers/promises for who copies the log.
+// Replaces src/node/loop/system-clock.ts for the store's history and watches, and node:timers/promises for the code that copies
+// the log.
 
 import type { KvHistory } from "../../src/placement/kv/history/kv-history.js";
 import type { Scheduler } from "../../src/testing/time/scheduler.js";
@@ -17,7 +17,7 @@ export const systemClock: NonNullable<ConstructorParameters<typeof KvHistory>[1]
   },
 };
 
-/** In the process that asks, if it lives until then. */
+/** Resolves in the calling process, if it is still alive. */
 export function setImmediate(): Promise<void> {
   return new Promise((resolve) => scheduler?.soon(scheduler.current, resolve));
 }

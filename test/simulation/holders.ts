@@ -1,5 +1,5 @@
-// Users of leases and locks: each takes its turn at the one lock, by a key under a lease of its own, and trusts the lease
-// as the client of the product does. While a lease lives its key is there; the lock has one holder.
+// Lease and lock clients. Each queues for a single lock with a key under its own lease, and trusts the lease as the product's
+// client does. They check that a key exists while its lease is alive, and that the lock has one holder.
 
 import { create } from "@bufbuild/protobuf";
 import { RangeRequestSchema } from "../../src/gen/service_pb.js";
@@ -16,7 +16,7 @@ import { type Answer, type CallWorld, callHost } from "./calls.js";
 import type { Host, Up } from "./host.js";
 import type { Observation } from "./observation.js";
 
-/** As in src/placement/client/lease.ts: who has not renewed its lease by then does not trust it any more. */
+/** The share of the TTL for which a lease is trusted without renewal, as in src/placement/client/lease.ts. */
 const TRUSTED_SHARE = 0.9;
 const LOCK = "lock/";
 const PATIENCE_MS = 500;
@@ -28,12 +28,12 @@ export interface HolderWorld extends CallWorld {
   readonly count: (what: string) => void;
 }
 
-/** Who says that it has the lock, and until when it is sure of that. */
+/** Tracks which client claims the lock, and until when. */
 export class LockBook {
   #holder: string | undefined;
   #untilMs = 0;
 
-  /** @returns who else has it */
+  /** @returns the other holder, if there is one */
   enter(who: string, nowMs: number, untilMs: number): string | undefined {
     if (this.#holder !== undefined && this.#holder !== who && nowMs < this.#untilMs) return this.#holder;
     this.#holder = who;
@@ -92,7 +92,7 @@ export class Holder {
     const set = await this.#ask((writer) =>
       writer.propose(encodeSet(key, value, { leaseId: lease.id }), CALL),
     );
-    // Where nobody knows whether it is in the queue it does not stay there for longer than the lease.
+    // If the write's outcome is unknown, the key stays in the queue at most until the lease expires.
     if (set.kind !== "answered") return;
     this.world.observe({ type: "given", what: `revision ${set.value.modRevision}` });
     let looks = this.random.int(1, 20);
@@ -104,13 +104,13 @@ export class Holder {
       await this.#renew(lease);
       await scheduler.sleep(this.random.between(5, 150));
     }
-    // Whoever dies leaves it to the lease.
+    // Sometimes simulates a crash, which leaves the lock held until the lease expires.
     this.book.leave(this.name);
     if (this.random.chance(0.6))
       await this.#ask((writer) => writer.propose(encodeRevokeLease(lease.id), CALL));
   }
 
-  /** Looks at the queue, on any node. */
+  /** Checks the queue on a random node. */
   async #hasTurn(lease: HeldLease, key: string): Promise<boolean> {
     const { scheduler, violated } = this.world;
     const host = this.#someHost();
@@ -157,10 +157,10 @@ export class Holder {
     return this.world.scheduler.nowMs < trustedUntilMs;
   }
 
-  /** Of whoever takes itself for the leader. */
+  /** Calls a node that believes it is the leader. */
   async #ask<T>(run: (writer: KvWriter) => Promise<T>): Promise<Answer<T>> {
     const leading = this.world.hosts().filter(({ up }) => up?.node.isLeader === true);
-    // Mostly the same, as long as it says that it leads: it may be the last to know better.
+    // Mostly stays with the same node while it claims to lead, because it may be a stale leader.
     const isKnown = this.#leader !== undefined && leading.includes(this.#leader) && this.random.chance(0.95);
     const host = isKnown ? this.#leader : leading.length > 0 ? this.random.pick(leading) : this.#someHost();
     this.#leader = host;

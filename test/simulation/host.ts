@@ -1,4 +1,4 @@
-// One member of a group on one machine: a disk that stays, and a process that comes and goes, with the production node in it.
+// One member of a group on one machine: a persistent disk, and a restartable process that runs the production node.
 
 import type { TraceEvent } from "../../src/core/trace.js";
 import { type LogIndex, maxOf, minOf, type NodeId, type Term } from "../../src/core/types.js";
@@ -33,7 +33,7 @@ import type { Swarm } from "./swarm.js";
 import { traceLogger } from "./trace-logger.js";
 
 export interface HostWorld {
-  /** Undefined: there is one group only. */
+  /** Undefined if there is only one group. */
   readonly group: number | undefined;
   readonly scheduler: Scheduler;
   readonly random: Random;
@@ -45,7 +45,7 @@ export interface HostWorld {
   readonly violated: (invariant: string, what: string) => void;
 }
 
-/** A process in which the node is up. */
+/** A process whose node is running. */
 export interface Up {
   readonly run: Run;
   readonly process: Process;
@@ -56,7 +56,7 @@ export interface Up {
   readonly writer: KvWriter;
 }
 
-/** `lost`: the disk is gone or must not be used any more. `retired`: no member, and switched off. */
+/** `lost`: the disk is gone or must no longer be used. `retired`: no longer a member, and shut down. */
 export type HostState = "down" | "starting" | "up" | "lost" | "retired";
 
 const TRACED = new Set<TraceEvent["type"]>([
@@ -73,7 +73,7 @@ const TRACED = new Set<TraceEvent["type"]>([
 
 export const CLUSTER_ID = "simulation";
 
-/** A disk may hang for a while, and the clock that this is measured by run fast. */
+/** Generous, because a disk may hang for a while and the process's clock may run fast. */
 const MAX_CLOSING_MS = 600_000;
 
 export class Host implements Tenant {
@@ -84,19 +84,19 @@ export class Host implements Tenant {
   readonly #random: Random;
   readonly #priority: bigint;
   state: HostState = "down";
-  /** A record on its disk is not what was written: it must refuse to start. */
+  /** Whether a record on disk is corrupted, in which case the node must refuse to start. */
   damaged = false;
-  /** What its disk held when it was last started, and the term of that. */
+  /** The disk's contents and term at the last start. */
   #copied: { readonly image: ReturnType<Disk["copy"]>; term: Term | undefined } | undefined;
-  /** What its disk held before that was replaced. Since then it counts as lost, and must stop when it is spoken to. */
+  /** The disk's contents before it was replaced. From then on, the node counts as lost, and must stop when a peer contacts it. */
   #forgotten: LogAndSnapshots | undefined;
   /** The logs and snapshots of its deleted replicas. Their acknowledgements may still be in flight. */
   readonly #deleted: LogAndSnapshots[] = [];
   /** Set if the production host opens and closes this node. Its process then runs even while there is no replica. */
   replica: Replica | undefined;
-  /** How fast the clock of its processes runs. */
+  /** The speed of the process's clock, where 1 is accurate. */
   clockRate = 1;
-  /** Uses of disk and network until the process ends in the middle of one. */
+  /** The number of disk and network operations until the process crashes in the middle of one. */
   usesLeft = Number.POSITIVE_INFINITY;
   #process: Process | undefined;
   #clock: ProcessClock | undefined;
@@ -104,13 +104,13 @@ export class Host implements Tenant {
   #runs = 0;
   #checkedCommit: LogIndex = 0n;
   #checkedPersisted: LogIndex = 0n;
-  /** As its core tells it. */
+  /** The term in which the node leads, according to its core's trace events. */
   #leadsTerm: Term | undefined;
-  /** Whom its core takes for members; undefined: it has just been given a snapshot. */
+  /** The core's configuration, or undefined if it has just received a snapshot. */
   #confState: ConfState | undefined;
-  /** The latest that it was seen in. */
+  /** The latest term that was observed. */
   #term: Term = 0n;
-  /** What it counts on each peer, as a leader of `#term`. */
+  /** The matched index of each peer while this node leads in `#term`. */
   readonly #counted = new Map<NodeId, LogIndex>();
 
   constructor(
@@ -155,13 +155,13 @@ export class Host implements Tenant {
     this.#clock?.setRate(rate);
   }
 
-  /** Runs a command that writes to its folder, before its first start. */
+  /** Runs a command that writes to the data folder before the first start. */
   async prepare<T>(command: (dir: string) => Promise<T>): Promise<T> {
     this.disk.attach(new Process(this.#name, this.world.scheduler));
     return command(this.dir);
   }
 
-  /** With all other groups of the machine. */
+  /** Starts the machine, including the nodes of its other groups. */
   start(): void {
     if (this.state === "down") this.machine.start();
   }
@@ -212,12 +212,12 @@ export class Host implements Tenant {
     return { id: this.id, number: this.#runs };
   }
 
-  /** The process ends, now and without a word, and with it the nodes of all groups. */
+  /** Kills the process immediately, including the nodes of all groups. */
   crash(why: string): void {
     if (this.#process?.alive === true) this.machine.crash(why);
   }
 
-  /** As for an upgrade: the node may transfer leadership and finish what it has begun. Its process ends when it has stopped. */
+  /** Stops gracefully, as for an upgrade: the node may transfer leadership and finish its work. Then the process exits. */
   stop(ended: () => void = () => {}): void {
     const up = this.#up;
     if (up === undefined) return;
@@ -238,7 +238,7 @@ export class Host implements Tenant {
     });
   }
 
-  /** For good. */
+  /** Shuts the node down permanently. */
   retire(why: string): void {
     this.leave(why);
     this.state = "retired";
@@ -254,19 +254,19 @@ export class Host implements Tenant {
     if (this.state !== "lost" && this.state !== "retired") this.state = "down";
   }
 
-  /** The term that its disk held when it was last started; undefined: it never got so far. */
+  /** The term on disk at the last start, or undefined if the log was never opened. */
   get copiedTerm(): Term | undefined {
     return this.#copied?.term;
   }
 
-  /** To be started with an empty disk, as if it had never been, or with what was there when it was last started. */
+  /** Crashes the node, and empties its disk or rolls it back to the last start. */
   forget(what: "everything" | "last run"): void {
     this.crash(`its disk forgets ${what}`);
     this.#forgotten = { log: this.disk.log, snapshots: this.disk.snapshots };
     this.disk.replaceBy(what === "last run" ? this.#copied?.image : undefined);
   }
 
-  /** Whether its folder has a log, or gets one when it is first opened. */
+  /** Whether the folder has a log, or gets one when it is first opened. */
   get hasLog(): boolean {
     return this.disk.log !== undefined || this.bootstrap !== undefined;
   }
@@ -277,20 +277,23 @@ export class Host implements Tenant {
     this.bootstrap = undefined;
   }
 
-  /** Its disk only said that it had kept what was written since the last start. */
+  /** Crashes the node, and drops all writes since the last start, although the disk acknowledged them. */
   losePower(): void {
     this.crash("its power is cut, and its disk has lied");
     this.disk.replaceBy(this.#copied?.image);
   }
 
-  /** The newest term of `other` that its disk speaks of; undefined: it does not know the folder that `other` has. */
+  /**
+   * Returns the latest term of `other` recorded on this disk, or undefined if the disk does not know the current folder of
+   * `other`.
+   */
   termKnownOf(other: Host): Term | undefined {
     const named = new RegExp(`[;,]${other.id}=([0-9a-f]+)\\.([0-9]+)`);
     const [known, actual] = [this, other].map(({ disk }) => named.exec([...disk.texts.values()].join()));
     return known?.[1] === actual?.[1] && known?.[2] !== undefined ? BigInt(known[2]) : undefined;
   }
 
-  /** To be called after each event of its process. */
+  /** Must be called after each event of the process. */
   inspect(): void {
     const up = this.#up;
     if (up === undefined || !up.process.alive) return;
@@ -298,7 +301,7 @@ export class Host implements Tenant {
     const status = node.status();
     const { storage } = log;
     const firstIndex = storage.firstIndex();
-    // Beyond what is persisted, the storage may still serve what is about to be replaced.
+    // Beyond the persisted index, the storage may still return entries that are about to be replaced.
     const known = minOf(status.commit, minOf(status.persisted, storage.lastIndex()));
     if (this.#term !== status.term || status.role !== "leader") this.#counted.clear();
     this.#term = status.term;
@@ -339,7 +342,7 @@ export class Host implements Tenant {
     this.world.observe({ type: "counted", run, term: this.#term, peer, index, isHeld });
   }
 
-  /** The entry is on its disk, or was when that was replaced, or is part of what a snapshot or compaction has left there. */
+  /** Whether the entry is on disk, was there before the disk was replaced, or is covered by a snapshot or a compaction. */
   holds(index: LogIndex, term: Term): boolean {
     return [this.#forgotten ?? this.disk, ...this.#deleted].some((disk) => holds(disk, index, term));
   }
@@ -496,7 +499,7 @@ export class Host implements Tenant {
     if (event.type !== "becameLeader") return;
     this.#leadsTerm = event.term;
     const confState = this.#confState;
-    // Its log is only in the storage when the Ready has been taken.
+    // The log reaches the storage only when the Ready is processed.
     scheduler.soon(this.#process, () => {
       const { storage } = log;
       observe({
@@ -566,7 +569,7 @@ export class Host implements Tenant {
   #observedTransport(run: Run, transport: PeerTransport): PeerTransport {
     return {
       send: (messages) => {
-        // Before: the process may end in the middle of it, with the vote under way.
+        // Records votes first, because the process may crash during the send, with a vote already in flight.
         if (this.#process?.alive === true) for (const message of messages) this.#noteVote(run, message);
         transport.send(messages);
       },
@@ -576,7 +579,7 @@ export class Host implements Tenant {
     };
   }
 
-  /** Those of one who has forgotten others are no votes: a leader who needs them was not elected. */
+  /** Ignores the votes of a node that has lost data, because a leader that needs them was not validly elected. */
   #noteVote(run: Run, { msgType, term, to, reject }: Message): void {
     if (this.forgetful) return;
     if (msgType === MessageType.MsgRequestVote) {

@@ -1,14 +1,14 @@
-// Finds out where slow disks and power cuts made a difference: a story is told of those writes only.
+// Finds the writes that slow disks or power cuts affected. Only those appear in a playground story.
 
 import type { NodeId, RawNode } from "../../src/core/index.js";
 import type { CoreInput } from "./core-inputs.js";
 
-/** A disk that takes so long is told of; others are instant. */
+/** Writes that take at least this many ticks count as late. All others count as instant. */
 const LATE_TICKS = 2;
 
 /**
- * Inputs whose consequences were on disk only after a few ticks, or never because the process ended before; and what was
- * persisted while others were still being written.
+ * Returns the inputs whose effects reached the disk late, or never because the process ended. Also includes the completions of
+ * writes while others were still in flight.
  */
 export function withLateWrites(inputs: readonly CoreInput[]): ReadonlySet<CoreInput> {
   const late = new Set<CoreInput>();
@@ -26,7 +26,7 @@ export function withLateWrites(inputs: readonly CoreInput[]): ReadonlySet<CoreIn
 }
 
 class NodeWrites {
-  /** Since the last Ready. */
+  /** The inputs since the last Ready. */
   #inputs: CoreInput[] = [];
   #writing: { readonly number: number; readonly inputs: readonly CoreInput[]; readonly atTick: number }[] =
     [];

@@ -1,21 +1,21 @@
-// What the group as a whole has decided, as far as anybody was seen to know it: the one log that all must agree on.
+// The committed log of the whole group, as observed on any node. All nodes must agree with it.
 
 import type { LogIndex, Term } from "../../src/core/types.js";
 
 interface Decision {
   readonly term: Term;
-  /** No later than in this term it was committed. */
+  /** The entry was committed in this term or earlier. */
   readonly knownInTerm: Term;
 }
 
 export class Ledger {
-  /** @param given what clients take for theirs alone, whichever cluster gave it to them */
+  /** @param given values that must be unique across all clusters */
   constructor(readonly given: Set<string>) {}
 
   readonly #committed = new Map<LogIndex, Decision>();
   #highest: LogIndex = 0n;
 
-  /** Undefined when this is the first that is heard of `index`, or it agrees with what was heard before. */
+  /** Records a committed entry. Returns the term recorded earlier for `index` if it differs, and undefined otherwise. */
   commit(index: LogIndex, term: Term, knownInTerm: Term): Term | undefined {
     const known = this.#committed.get(index);
     if (known !== undefined) return known.term === term ? undefined : known.term;

@@ -1,5 +1,5 @@
-// Shows that the checker of histories accepts what a register may do and nothing else: histories known good and bad,
-// and histories of a real register with calls that overlap, as they are and with one answer changed.
+// Tests that the checker accepts exactly the histories that a register can produce. Uses known good and bad histories, and
+// concurrent histories of a real register, both unchanged and with one wrong result.
 
 import { describe, expect, test } from "vitest";
 import { Random } from "../../src/testing/time/random.js";
@@ -86,7 +86,7 @@ const BAD: readonly (readonly [string, readonly HistoryCall[]])[] = [
   ],
 ];
 
-/** Calls of several clients on a real register, each taking effect at some point between its beginning and its end. */
+/** Generates calls of several clients on a real register. Each takes effect at some point between its start and its end. */
 function realHistory(seed: number): HistoryCall[] {
   const random = new Random(seed);
   const calls: HistoryCall[] = [];
@@ -148,7 +148,7 @@ function applied(operation: Operation, value: string | undefined): { value: stri
   }
 }
 
-/** A few calls with answers by chance; values are mostly written once. */
+/** Generates a few calls with random results. Most values are written only once. */
 function anyHistory(random: Random): HistoryCall[] {
   const values = [undefined, "a", "b", "c", "d"];
   return Array.from({ length: random.int(2, 8) }, (_, at) => {
@@ -165,22 +165,22 @@ function anyHistory(random: Random): HistoryCall[] {
   });
 }
 
-describe("the checker of histories", () => {
+describe("the linearizability checker", () => {
   test.each(GOOD)("accepts %s", (_, calls) => {
     expect(checkRegister(calls)).toEqual({ kind: "linearizable" });
   });
 
-  test.each(BAD)("refuses %s", (_, calls) => {
+  test.each(BAD)("rejects %s", (_, calls) => {
     expect(checkRegister(calls).kind).toBe("violation");
   });
 
-  test("accepts whatever a real register does", () => {
+  test("accepts the histories of a real register", () => {
     for (let seed = 1; seed <= 200; seed += 1) {
       expect(checkRegister(realHistory(seed)).kind, `seed ${seed}`).toBe("linearizable");
     }
   });
 
-  test("notices one answer that nobody could have got", () => {
+  test("detects a single impossible read", () => {
     for (let seed = 1; seed <= 100; seed += 1) {
       const calls = realHistory(seed);
       const at = calls.findIndex(({ operation }) => operation.kind === "read");
@@ -192,7 +192,7 @@ describe("the checker of histories", () => {
     }
   });
 
-  test("says of histories by chance what trying every order says", () => {
+  test("agrees with a brute-force search on random histories", () => {
     const random = new Random(1);
     const verdicts = { linearizable: 0, violation: 0, undecided: 0 };
     for (let round = 0; round < 4_000; round += 1) {
@@ -205,7 +205,7 @@ describe("the checker of histories", () => {
     expect(Math.min(verdicts.linearizable, verdicts.violation)).toBeGreaterThan(400);
   });
 
-  test("decides quickly about thousands of calls, many of them of unknown outcome", () => {
+  test("decides a history of thousands of calls, many with an unknown outcome", () => {
     const random = new Random(7);
     const calls: HistoryCall[] = [];
     for (let at = 0; at < 3_000; at += 1) {
@@ -218,7 +218,7 @@ describe("the checker of histories", () => {
     expect(checkRegister(calls).kind).not.toBe("undecided");
   });
 
-  test("gives up rather than search for ever", () => {
+  test("returns undecided when it reaches its step limit", () => {
     expect(checkRegister(realHistory(1), 3).kind).toBe("undecided");
   });
 });

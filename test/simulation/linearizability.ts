@@ -1,6 +1,6 @@
-// Whether a history of calls on one register could have been produced by a register that handles one call at a time, each
-// somewhere between its beginning and its end. The search of Wing and Gong with the memory of Lowe: which calls are
-// placed and what the value then is need to be tried only once.
+// Checks whether a history of calls on one register is linearizable, that is, whether each call can take effect atomically
+// between its start and its end. Uses Wing and Gong's search with Lowe's memoization: each combination of placed calls and
+// resulting value is tried only once.
 
 import { Random } from "../../src/testing/time/random.js";
 import { Timeline } from "./timeline.js";
@@ -9,7 +9,7 @@ import { Timeline } from "./timeline.js";
 export type Operation =
   | { readonly kind: "read"; readonly saw: string | undefined }
   | { readonly kind: "write"; readonly value: string | undefined }
-  /** Writes `value` if the key holds `expected`. `succeeded` is undefined when nobody knows. */
+  /** Writes `value` if the key holds `expected`. `succeeded` is undefined if the outcome is unknown. */
   | {
       readonly kind: "compareAndSet";
       readonly expected: string | undefined;
@@ -19,9 +19,9 @@ export type Operation =
 
 export interface HistoryCall {
   readonly operation: Operation;
-  /** Points in time, all different. */
+  /** The start time. All times in a history are distinct. */
   readonly begun: number;
-  /** Undefined: it may take effect at any time from `begun` on, or never. */
+  /** Undefined if the call may take effect at any time after `begun`, or never. */
   readonly ended: number | undefined;
   readonly who: string;
 }
@@ -33,7 +33,7 @@ export type Verdict =
       readonly longest: readonly HistoryCall[];
       readonly stuck: readonly HistoryCall[];
     }
-  /** The search was given up. */
+  /** The search reached its step limit. */
   | { readonly kind: "undecided" };
 
 const MAX_STEPS = 1_000_000;
@@ -43,8 +43,8 @@ export function checkRegister(calls: readonly HistoryCall[], maxSteps = MAX_STEP
 }
 
 /**
- * A write of unknown outcome that nobody saw can be left out, since it may never have happened; unless a
- * compare-and-set failed, which may be all that shows of it.
+ * Drops writes with an unknown outcome that no call observed, because they may never have happened. They are kept if a
+ * compare-and-set failed, since that may be their only visible effect.
  */
 function withoutUnseen(calls: readonly HistoryCall[]): readonly HistoryCall[] {
   const seen = new Set<string | undefined>();
@@ -64,7 +64,7 @@ function withoutUnseen(calls: readonly HistoryCall[]): readonly HistoryCall[] {
   });
 }
 
-/** A write of unknown outcome whose value somebody saw did happen, and before the first that saw it had ended. */
+/** A write with an unknown outcome whose value was observed did happen, and did so before the first observing call ended. */
 function withDeadlines(calls: readonly RelevantCall[]): readonly RelevantCall[] {
   const writers = new Map<string, number>();
   const firstSeen = new Map<string, number>();
@@ -79,7 +79,7 @@ function withDeadlines(calls: readonly RelevantCall[]): readonly RelevantCall[] 
     const { operation, begun, ended } = call;
     if (ended !== undefined || operation.kind === "read" || operation.value === undefined) return call;
     const deadline = firstSeen.get(operation.value);
-    // Two writers of one value: whose it is that was seen remains open.
+    // If two calls wrote the same value, it is unknown which one was observed.
     if (deadline === undefined || deadline < begun || writers.get(operation.value) !== 1) return call;
     const succeeded: Operation = operation.kind === "write" ? operation : { ...operation, succeeded: true };
     return { ...call, operation: succeeded, ended: deadline };
@@ -92,26 +92,26 @@ function sawOf(operation: Operation): string | undefined {
 }
 
 interface RelevantCall extends HistoryCall {
-  /** Nobody saw what it wrote: it can only be what made a compare-and-set fail. */
+  /** No call observed this write, so it matters only if it made a compare-and-set fail. */
   readonly isUnseen?: boolean;
 }
 
 interface Placed {
   readonly call: number;
   readonly before: string | undefined;
-  /** Nothing else needs to be tried in its place. */
+  /** No alternative needs to be tried at this position. */
   readonly isForced: boolean;
 }
 
 class Search {
   readonly #calls: readonly RelevantCall[];
-  /** Beginnings and ends of the calls that are not placed, in the order of time, as a linked list. */
+  /** The starts and ends of the unplaced calls, as a linked list in time order. */
   readonly #timeline: Timeline;
   readonly #codes: readonly (readonly [number, number])[];
-  /** Sets of placed calls by what their codes add up to, with the value they lead to. */
+  /** The visited states: the XOR of the placed calls' codes, and the resulting value. */
   readonly #memory = new Set<string>();
   readonly #isPlaced: boolean[];
-  /** Of the same effect, equally free to happen, begun earlier: that one goes first. */
+  /** Maps a write with an unknown outcome to the previous such write with the same effect, which must be placed first. */
   readonly #twins: readonly (number | undefined)[];
   readonly #stack: Placed[] = [];
   #codeHigh = 0;
@@ -124,7 +124,6 @@ class Search {
     calls: readonly RelevantCall[],
     private readonly maxSteps: number,
   ) {
-    // Calls that may never have happened are tried when nothing else goes.
     this.#calls = [...calls].sort((a, b) => a.begun - b.begun);
     this.#timeline = new Timeline(this.#calls);
     const random = new Random(this.#calls.length);
@@ -151,11 +150,11 @@ class Search {
     return { kind: "linearizable" };
   }
 
-  /** What can come next and leads to something that was not tried yet; after this call, if one is given. */
+  /** Returns a call after `afterCall` that can come next and leads to an unvisited state. */
   #nextPlaceable(afterCall: number): Omit<Placed, "before"> | undefined {
     const candidates = this.#timeline.mayComeNext();
     if (afterCall === BEFORE_ALL) {
-      // What changes nothing and fits now fits here as well as anywhere later.
+      // A call that fits now and changes nothing can be placed here as well as at any later position.
       const call = candidates.find((at) => this.#isIdle(at));
       if (call !== undefined) return { call, isForced: true };
     }
@@ -177,7 +176,7 @@ class Search {
     if (call === undefined || !fits(call.operation, this.#value)) return false;
     const value = after(call.operation, this.#value);
     if (call.ended === undefined) {
-      // A call of unknown outcome that changes nothing need not happen.
+      // A call with an unknown outcome that changes nothing need not be placed.
       if (value === this.#value) return false;
       const twin = this.#twins[at];
       if (twin !== undefined && this.#isPlaced[twin] !== true) return false;
@@ -186,7 +185,7 @@ class Search {
     return this.#remember(at, value);
   }
 
-  /** A failed compare-and-set that would have succeeded now. */
+  /** Whether the call is a failed compare-and-set that would succeed with the current value. */
   #failsBut(at: number): boolean {
     const operation = this.#calls[at]?.operation;
     return (
@@ -212,7 +211,7 @@ class Search {
     if (call !== undefined) this.#value = after(call.operation, this.#value);
   }
 
-  /** Takes back as much as leaves something else to try; the call that it was tried with. */
+  /** Undoes placements back to the last one that has alternatives, and returns its call. */
   #backtrack(): number | undefined {
     if (this.#stack.length > this.#longest.length) this.#longest = [...this.#stack];
     for (let last = this.#stack.pop(); last !== undefined; last = this.#stack.pop()) {

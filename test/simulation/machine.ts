@@ -1,5 +1,5 @@
-// One machine: its process holds a node of each group, and all of them come and go together. What the process knows of the others is
-// the same for all groups.
+// A machine whose process holds one node of each group. The nodes start and crash together, and share the liveness information
+// about other processes.
 
 import type { NodeId } from "../../src/core/types.js";
 import type { PeerLiveness } from "../../src/node/ports.js";
@@ -12,9 +12,9 @@ import { MachineLiveness } from "./network/process-liveness.js";
 
 /** The node of one group, in the process of this machine. */
 export interface Tenant {
-  /** Does nothing unless it is down. */
+  /** Does nothing unless the node is down. */
   open(): void;
-  /** It is gone without a word. */
+  /** Ends the node abruptly. */
   leave(why: string): void;
   readonly process: Process | undefined;
   runAt(rate: number): void;
@@ -24,7 +24,7 @@ export interface MachineWorld {
   readonly scheduler: Scheduler;
   readonly network: Network;
   readonly random: Random;
-  /** How long silence takes to mean that a process is lost; undefined: nobody asks. */
+  /** The silence after which a process counts as lost. Undefined disables liveness tracking. */
   readonly lostAfterMs: number | undefined;
 }
 
@@ -60,17 +60,17 @@ export class Machine {
     for (const tenant of this.#tenants) tenant.open();
   }
 
-  /** The process ends, now and without a word. */
+  /** Kills the process immediately. */
   crash(why: string): void {
     this.#process?.end();
     for (const tenant of this.#tenants) tenant.leave(why);
     if (this.#tenants.length < 2) return;
-    // Whoever has it crash for the sake of one group knows nothing of the others.
+    // Restarts by itself, because the group that caused the crash knows nothing about the other groups.
     const { scheduler, random } = this.world;
     scheduler.after(random.between(1, MAX_RESTART_MS), undefined, () => this.start());
   }
 
-  /** Its process stands still until the returned function is called. */
+  /** Suspends the process until the returned function is called. */
   freeze(): () => void {
     const processes = this.#processes();
     for (const process of processes) process.freeze();

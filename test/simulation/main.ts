@@ -1,4 +1,4 @@
-// `npm run simulate`: one seed, or many, or as many as fit into some minutes. Prints how to replay what it finds.
+// `npm run simulate` runs one seed, several, or as many as fit into a time limit. Prints how to replay each failure.
 
 import { writeFileSync } from "node:fs";
 import { tmpdir } from "node:os";
@@ -16,9 +16,9 @@ interface Arguments {
   readonly seeds: number;
   readonly minutes: number;
   readonly tail: number;
-  /** Print only what failed. */
+  /** Prints only failures. */
   readonly quiet: boolean;
-  /** End with the first failure. */
+  /** Stops at the first failure. */
   readonly first: boolean;
   /** The directed or hopeless theme that every seed follows. */
   readonly theme: string | undefined;
@@ -66,7 +66,7 @@ function parse(args: readonly string[]): Arguments | string {
   return { firstSeed, seeds, minutes, tail, quiet, first, theme };
 }
 
-/** The exit status: 0 when nothing was found. */
+/** Returns the exit status, which is 0 if no seed failed. */
 export async function main(args: readonly string[]): Promise<number> {
   const parsed = parse(args);
   if (typeof parsed === "string") {
@@ -107,7 +107,7 @@ export async function main(args: readonly string[]): Promise<number> {
   return failed.length === 0 ? 0 : 1;
 }
 
-/** Runs the seed again, to write down what its nodes were given. */
+/** Reruns the seed to record the inputs of its nodes. */
 async function tellInPlayground({ seed, violation }: Outcome, theme: string | undefined): Promise<string> {
   const inputs: CoreInput[] = [];
   const stop = recordCoreInputs(inputs);

@@ -1,22 +1,22 @@
-// Bugs that others have had, or that are easily made, each as a change of the source: the simulator must find every
-// one of them. `npm run simulate -- --mutants` puts them back one by one. Only that command looks for the code, by its
-// shape (scripts/code-patch.mjs): it may move, and its variables may have other names.
+// Known or likely bugs, each as a source patch. The simulator must find all of them. `npm run simulate -- --mutants` reintroduces
+// them one by one. Only that command locates the code, and it matches by structure (scripts/code-patch.mjs), so the code may move
+// and its variables may be renamed.
 //
-// Two bugs of others cannot show here. Compaction without a commit index: every batch of the log carries the latest one. A follower that
-// commits or acknowledges up to the end of its log, not of what it has compared: the first append that it accepts of a leader begins where
-// their logs part, and takes away whatever differs.
+// Two bugs of other implementations cannot occur here. One is compaction without a commit index: every log batch carries the
+// latest one. The other is a follower that commits or acknowledges up to the end of its log instead of the matched prefix: the
+// first append that it accepts from a leader starts where their logs diverge, and truncates the conflicting entries.
 
 import type { DirectedTheme } from "./swarm.js";
 
 export interface Mutant {
   readonly name: string;
-  /** What it breaks, or where it was seen. */
+  /** The bug's effect, or where it was seen. */
   readonly why: string;
-  /** Code that stands once in src/. */
+  /** Code that occurs exactly once in src/. */
   readonly find: string;
-  /** Uses only variables that `find` names, too. */
+  /** May only use variables that also appear in `find`. */
   readonly replace: string;
-  /** The directed theme that it is hunted with; without: the seeds as they are. */
+  /** The directed theme used to find the bug. Without one, ordinary seeds are run. */
   readonly theme?: DirectedTheme;
 }
 

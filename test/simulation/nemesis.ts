@@ -1,4 +1,4 @@
-// Whatever goes wrong: draws one fault after another of those that the seed uses, and mends them all in the end.
+// Injects random faults from the seed's set, one after another, and heals them all at the end.
 
 import { isMember, isVoter } from "../../src/node/membership/membership.js";
 import type { Random } from "../../src/testing/time/random.js";
@@ -56,7 +56,7 @@ export class Nemesis {
     }
   }
 
-  /** No more faults; what can be mended is. Machines that are lost stay lost. */
+  /** Stops injecting faults, and heals those that can be healed. Lost machines stay lost. */
   stop(): void {
     this.#stopped = true;
     const { network } = this.world;
@@ -85,7 +85,7 @@ export class Nemesis {
     }
   }
 
-  /** False: it cannot be done now. */
+  /** Returns false if the fault cannot be injected now. */
   #do(fault: Fault): boolean {
     const { network, operator, swarm, trace } = this.world;
     const host = this.#someHost();
@@ -129,7 +129,7 @@ export class Nemesis {
         host.crash("killed");
         return this.#restartLater(host);
       case "stop":
-        // With it, the other groups of the machine would have to stop.
+        // The machine's other groups would have to stop too.
         if (swarm.groups > 1 || host.state !== "up") return false;
         host.stop(() => this.#restartLater(host));
         return true;
@@ -175,7 +175,7 @@ export class Nemesis {
         this.#later(() => {
           host.disk.health.freeBytes = PLENTY_BYTES;
         }, 4_000);
-        // Without any space writes fail, and the process ends.
+        // With no free space, writes fail and the process exits.
         return this.#restartLater(host);
       case "damagedDisk":
         if (!this.#mayLose(host)) return false;
@@ -205,7 +205,7 @@ export class Nemesis {
         return this.#restartLater(host);
       case "oldState":
         if (host.disk.hasCopiedStores) {
-          // First: what it was writing belongs to the state that goes.
+          // Crashes first, because writes in flight belong to the state that is discarded.
           host.crash("its state is put back to an older one");
           host.disk.restoreStores();
         } else host.disk.copyStores();
@@ -234,7 +234,7 @@ export class Nemesis {
     return this.#part(hosts.slice(0, size), hosts.slice(size), 4_000);
   }
 
-  /** Whoever leads, alone or with one other, for about as long as it takes to elect another. */
+  /** Partitions the leader, alone or with one other node, for about as long as an election takes. */
   #isolateLeader(): boolean {
     const leader = this.world.operator.leader();
     if (leader === undefined) return false;
@@ -298,8 +298,9 @@ export class Nemesis {
   }
 
   /**
-   * Only if every other member would notice: that a disk is empty, because it knows the old folder; that it is an older
-   * copy, because it has heard of a newer term. Without pre-votes such a node may reach that term again by itself.
+   * Empties or rolls back a disk, but only if every other member would detect it. They detect an empty disk if they know the old
+   * folder, and an older copy if they have seen a later term. Without pre-vote, a rolled-back node could reach that term again by
+   * itself.
    */
   #forget(host: Host): boolean {
     const { operator, hosts, swarm } = this.world;
@@ -318,10 +319,7 @@ export class Nemesis {
     return this.world.hosts().filter(isLost);
   }
 
-  /**
-   * A group survives the loss of machines for good only if the others are a majority of every membership that there
-   * is, or may be about to be.
-   */
+  /** A group survives the permanent loss of machines only if the rest are a majority of every current or pending membership. */
   #mayLose(host: Host): boolean {
     const { operator, hosts } = this.world;
     const node = operator.leader()?.up?.node;
@@ -329,7 +327,7 @@ export class Nemesis {
     const { membership } = node;
     const { commit } = node.status();
     if (membership.votersOutgoing.length > 0) return false;
-    // A leader that was deposed long ago does not know what the membership is.
+    // A leader that was deposed long ago may not know the current membership.
     const isLatest = hosts().every(
       (other) =>
         !hasConfChangeAfter(other.disk, membership.index) &&

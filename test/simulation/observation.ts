@@ -1,4 +1,4 @@
-// What invariants are told, in the order in which it happens.
+// The events that invariants observe, in the order in which they happen.
 
 import type { LogIndex, NodeId, Term } from "../../src/core/types.js";
 import type { ConfState, Entry, HardState } from "../../src/gen/eraftpb_pb.js";
@@ -10,7 +10,7 @@ import type { NodeStatus } from "../../src/node/status.js";
 import type { KvStateMachine } from "../../src/placement/kv/kv-state-machine.js";
 import type { Ledger } from "./ledger.js";
 
-/** One run of a node: a number that grows with every restart. */
+/** One run of a node. `number` increases with every restart. */
 export interface Run {
   readonly id: NodeId;
   readonly number: number;
@@ -20,20 +20,20 @@ export type Observation =
   /** The group is created by a split. `parent` is the membership of its parent at that command. */
   | { readonly type: "splitOff"; readonly parent: Membership }
   | { readonly type: "started"; readonly run: Run; readonly hardState: HardState }
-  /** Told somebody that it votes like this: for another node, or by asking for votes, for itself. */
+  /** The node sent a vote for another node, or voted for itself by requesting votes. */
   | { readonly type: "voted"; readonly run: Run; readonly term: Term; readonly candidate: NodeId }
   | {
       readonly type: "becameLeader";
       readonly run: Run;
       readonly term: Term;
-      /** Its log, as a function that throws outside of `[firstIndex - 1, lastIndex]`. */
+      /** Reads the leader's log. Throws outside `[firstIndex - 1, lastIndex]`. */
       readonly termAt: (index: LogIndex) => Term;
       readonly firstIndex: LogIndex;
       readonly lastIndex: LogIndex;
-      /** Whom its core takes for members; undefined: it has just been given a snapshot. */
+      /** The core's configuration, or undefined if it has just received a snapshot. */
       readonly confState: ConfState | undefined;
     }
-  /** As a leader, by counting. */
+  /** A leader committed an entry by counting replicas. */
   | {
       readonly type: "leaderCommitted";
       readonly run: Run;
@@ -46,12 +46,12 @@ export type Observation =
   | {
       readonly type: "appended";
       readonly run: Run;
-      /** Undefined: this node does not lead. */
+      /** Undefined if this node is not the leader. */
       readonly leadsTerm: Term | undefined;
       readonly entries: readonly Entry[];
       readonly snapshotIndex: LogIndex | undefined;
       readonly hardState: HardState | undefined;
-      /** Of the entry before the first one. */
+      /** The term of the entry before the first one. */
       readonly previousTerm: Term | undefined;
       readonly lastIndexBefore: LogIndex;
     }
@@ -61,7 +61,7 @@ export type Observation =
       readonly run: Run;
       readonly index: LogIndex;
       readonly term: Term;
-      /** The node's own. */
+      /** The node's own term. */
       readonly currentTerm: Term;
     }
   | {
@@ -72,14 +72,14 @@ export type Observation =
       readonly data: Uint8Array;
       readonly answer: Uint8Array;
     }
-  /** A client was told this of a transaction that it has made as etcd's clients do. */
+  /** A client received this result for an etcd transaction. */
   | { readonly type: "transacted"; readonly txn: TxnRequest; readonly result: KvResult }
-  /** A client takes this for its own: the id of a lease, or a revision, which is a fencing token. */
+  /** A client received a value that must be unique: a lease id, or a revision, which serves as a fencing token. */
   | { readonly type: "given"; readonly what: string }
-  /** The store is not blank in the beginning. */
+  /** The store starts with existing data. */
   | { readonly type: "restored"; readonly machine: KvStateMachine }
   | { readonly type: "stateIs"; readonly run: Run; readonly appliedIndex: LogIndex; readonly digest: string }
-  /** What a node reads at a revision that it keeps. */
+  /** The state that a node reads at a retained revision. */
   | { readonly type: "revisionIs"; readonly run: Run; readonly revision: bigint; readonly digest: string }
   | {
       readonly type: "restoredStateIs";
@@ -98,12 +98,15 @@ export type Observation =
   | {
       readonly type: "read";
       readonly run: Run;
-      /** Of the state that was read. */
+      /** The revision of the state that was read. */
       readonly revision: bigint;
-      /** The highest revision that was acknowledged to anybody before the read began, or so long before as it bears. */
+      /**
+       * The highest revision acknowledged to any client before the read began. For a stale read, the cutoff is earlier by its
+       * staleness bound.
+       */
       readonly floor: bigint;
     }
-  /** A leader takes this peer, perhaps itself, to have the entry on its disk. */
+  /** A leader counts the entry as persisted on this peer, which may be the leader itself. */
   | {
       readonly type: "counted";
       readonly run: Run;
@@ -112,20 +115,20 @@ export type Observation =
       readonly index: LogIndex;
       readonly isHeld: boolean;
     }
-  /** Takes its own log for persisted up to here. */
+  /** The node considers its log persisted up to this index. */
   | { readonly type: "persisted"; readonly run: Run; readonly index: LogIndex; readonly isHeld: boolean }
   | { readonly type: "membership"; readonly run: Run; readonly membership: Membership }
   | {
       readonly type: "status";
       readonly run: Run;
       readonly status: NodeStatus;
-      /** Of the entry at its commit index, if that is on its disk and still in its log. */
+      /** The term of the entry at the commit index, if that entry is persisted and still in the log. */
       readonly commitTerm: Term | undefined;
       readonly limits: NodeLimits;
     };
 
-/** Returns what is wrong, as a sentence; undefined when nothing is. */
+/** Returns a sentence that describes the violation, or undefined if there is none. */
 export type Observer = (observation: Observation) => string | undefined;
 
-/** Begins to watch one simulation. */
+/** Creates the observer for one simulation. */
 export type Invariant = (ledger: Ledger) => Observer;

@@ -1,4 +1,4 @@
-// The state machine of a node, which tells the invariants what it was given, and what it made of that.
+// Wraps a node's state machine, and reports its inputs, results and state to the invariants.
 
 import { maxOf } from "../../src/core/types.js";
 import type { Command, StateMachine } from "../../src/node/ports.js";
@@ -9,7 +9,7 @@ import { digestAt, digestOf } from "./state-digest.js";
 export interface MachineObserver {
   readonly observe: (observation: Observation) => void;
   readonly note: (what: string) => void;
-  /** May return work to do when all earlier commands are applied, and this one is not yet. */
+  /** May return work to run after all earlier commands are applied, and before this one is. */
   readonly beforeCommand: (command: Command) => (() => Promise<void>) | undefined;
 }
 

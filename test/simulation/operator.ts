@@ -1,5 +1,5 @@
-// The operator of the cluster: adds, promotes, removes and replaces members, transfers leadership. Also the one that
-// mends a group after a machine was lost.
+// The cluster's operator: adds, promotes, removes and replaces members, transfers leadership, and repairs a group after a machine
+// is lost.
 
 import { RaftNodeError } from "../../src/node/errors.js";
 import {
@@ -30,7 +30,7 @@ export interface OperatorWorld {
   readonly scheduler: Scheduler;
   readonly trace: Trace;
   readonly hosts: () => readonly Host[];
-  /** A new machine, blank and running. */
+  /** Starts a new, empty machine. */
   readonly addHost: () => Host;
 }
 
@@ -42,12 +42,12 @@ export class Operator {
     private readonly random: Random,
   ) {}
 
-  /** Something was asked lately that may still happen. */
+  /** Whether a recently requested membership change may still take effect. */
   get isChanging(): boolean {
     return this.#changing > 0;
   }
 
-  /** As it sees itself; more than one may. */
+  /** Several nodes may believe that they lead. Returns the one with the highest term. */
   leader(): Host | undefined {
     const leaders = this.world
       .hosts()
@@ -57,12 +57,12 @@ export class Operator {
     )[0];
   }
 
-  /** One change of membership, drawn by chance. */
+  /** Submits a random membership change. */
   changeSomething(): void {
     const leader = this.leader();
     const membership = leader?.up?.node.membership;
     if (leader === undefined || membership === undefined || isJoint(membership)) return;
-    // It leads by the snapshot that its state machine is still taking in.
+    // The leader's membership comes from a snapshot that its state machine is still restoring.
     if (membership.voters.length === 0) return;
     const change = this.#drawChange(membership);
     if (change !== undefined) this.#submit(leader, change, this.random.chance(0.2));
@@ -81,7 +81,7 @@ export class Operator {
     this.#run(leader, `transfer to ${to}`, (node) => node.transferLeadership(to, { deadlineMs: 1_000 }));
   }
 
-  /** Puts a new machine in a voter's place, in one joint change. */
+  /** Replaces a voter with a new machine in one joint change. */
   replace(leader: Host, voter: bigint): Host {
     const host = this.#spare();
     this.#submit(
@@ -101,7 +101,7 @@ export class Operator {
     return host;
   }
 
-  /** Some time soon, and as often as it takes: what is asked of a leader that goes may be lost. */
+  /** Enables the newest format after a random delay. Retries, because a proposal may be lost when the leader changes. */
   async useNewestFormat(withinMs: number): Promise<void> {
     const { scheduler } = this.world;
     await scheduler.sleep(this.random.between(0, withinMs));
@@ -120,7 +120,7 @@ export class Operator {
     this.#run(this.random.pick(followers), "request a snapshot", (node) => node.requestSnapshot());
   }
 
-  /** Wherever: makes a snapshot, or compacts the log as far as that may be. A leader also compacts the history. */
+  /** Takes a snapshot or compacts the log on a random node. A leader also compacts the history. */
   tidy(): void {
     const host = this.random.pick(this.world.hosts());
     if (this.random.chance(0.5))
@@ -133,7 +133,7 @@ export class Operator {
     this.#run(host, "compact the history", (leader) => leader.propose(command));
   }
 
-  /** Takes the next step towards a group without lost machines. True: there is none left to take. */
+  /** Takes the next step towards a group without lost machines. Returns true if there is nothing left to do. */
   mend(): boolean {
     const leader = this.leader();
     const membership = leader?.up?.node.membership;
@@ -184,7 +184,7 @@ export class Operator {
     return { type: "addVoter", id, address: addressOf(id) };
   }
 
-  /** A machine that is running and in no membership, or a new one. */
+  /** Returns a running machine that has never been a member, or a new one. */
   #spare(): Host {
     const known = this.leader()?.up?.node.membership;
     const waiting = this.world

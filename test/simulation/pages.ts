@@ -1,5 +1,5 @@
-// Reads several keys as users list them: in small pages, each from another node, which may be behind or ahead of the one
-// before. All pages together must be one state.
+// Lists several keys in small pages, each from a random node that may be behind or ahead of the previous one. All pages must come
+// from the same state.
 
 import { create } from "@bufbuild/protobuf";
 import { type KeyValue, RangeRequestSchema } from "../../src/gen/service_pb.js";
@@ -16,7 +16,7 @@ export interface PagesWorld extends CallWorld {
   readonly hosts: () => readonly Host[];
 }
 
-/** Undefined: no node could answer, or what was there has been forgotten meanwhile. */
+/** Returns undefined if no node responded, or if the revision was compacted meanwhile. */
 export async function readInPages(
   world: PagesWorld,
   random: Random,

@@ -1,4 +1,4 @@
-// Takes the place of src/core/json-view.ts: nobody makes JSON of what simulated nodes tell, and each is asked after every event.
+// Replaces src/core/json-view.ts. The status of a simulated node is read after every event, and is never serialized.
 
 export * from "../../src/core/json-view.js";
 

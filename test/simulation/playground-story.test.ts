@@ -1,10 +1,8 @@
-// What is said of the story of a seed that has failed.
-
 import { expect, test } from "vitest";
 import { MAX_STEPS } from "../../src/playground/session/session.js";
 import { howToOpen } from "./playground-story.js";
 
-test("a story that the page opens comes with the command for it, and a longer one with the reason", () => {
+test("prints the command that opens a story, or the step limit if it is too long", () => {
   const path = "/tmp/seed.txt";
   expect(howToOpen({ steps: MAX_STEPS, likeness: 0.999 }, path)).toBe(
     `playground: npm run playground -- --story ${path} (${MAX_STEPS} steps; in 99 % of them a node is in the role and term that it had here)`,

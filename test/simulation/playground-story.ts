@@ -1,5 +1,5 @@
-// Tells what the cores of a simulation were given as a story that the playground opens. Disks, snapshots and the runtime around the
-// cores are others there, so now and then a message is missing, and the story may go its own way from there.
+// Converts the recorded inputs of a simulation's cores into a playground story. The playground has different disks, snapshots and
+// runtime, so a message is sometimes missing, and the story may diverge from there.
 
 import {
   asV2,
@@ -18,19 +18,19 @@ import { type Flight, selectorOf } from "../../src/playground/story/wire.js";
 import type { CoreInput } from "./core-inputs.js";
 import { withLateWrites } from "./late-writes.js";
 
-/** Messages that never arrive are taken off the wire when there are so many of a kind. */
+/** Messages that never arrive are dropped once this many of one kind are in flight. */
 const MANY_LOST = 4;
-/** No node of the story stands for election by itself: it is told to when it did in the simulation. */
+/** Nodes in the story never campaign by themselves, only at the points where they did in the simulation. */
 const NEVER_TICKS = 1_000_000;
 
 export interface PlaygroundStory {
   readonly text: string;
   readonly steps: number;
-  /** How often a node was in the role and term that it had in the simulation, between 0 and 1. */
+  /** The share of steps, from 0 to 1, in which a node had the same role and term as in the simulation. */
   readonly likeness: number;
 }
 
-/** For whoever has a story's file in front of them. */
+/** Returns instructions for opening a story file. */
 export function howToOpen({ steps, likeness }: Omit<PlaygroundStory, "text">, path: string): string {
   if (steps > MAX_STEPS) {
     return (
@@ -49,7 +49,7 @@ export function playgroundStory(
   voters: number,
   inputs: readonly CoreInput[],
 ): PlaygroundStory {
-  // Once to see which messages arrive, then again to take the others away.
+  // The first pass finds the messages that arrive, and the second drops the others.
   const arriving = new Set<number>();
   new Teller(voters, inputs, arriving, false);
   const { lines, alike, compared, endedBy } = new Teller(voters, inputs, arriving, true);
@@ -63,7 +63,7 @@ class Teller {
   readonly lines: Line[] = [];
   alike = 0;
   compared = 0;
-  /** What the core threw: the failure itself, with some luck. */
+  /** The error that the core threw, which may be the original failure. */
   endedBy: string | undefined;
   readonly #stage = new Stage();
   #written = 0;
@@ -86,7 +86,7 @@ class Teller {
     }
   }
 
-  /** `initialNodes`: those whose first start is part of the story already. */
+  /** `initialNodes` are the nodes whose first start is already part of the story. */
   #tell(inputs: readonly CoreInput[], initialNodes: Set<NodeId>): void {
     const late = withLateWrites(inputs);
     for (const input of inputs) {
@@ -121,7 +121,7 @@ class Teller {
     }
     const { raft } = this.#stage.node(id);
     const { unsyncedCount } = this.#stage.machine(id);
-    // The disk had written it, and only the answer was lost.
+    // The write reached the disk, and only its acknowledgement was lost.
     if (unsyncedCount > 0 && raft.term === term && raft.log.lastIndex() === lastIndex) this.#do(`sync ${id}`);
     this.#do(`restart ${id}`);
   }
@@ -158,7 +158,7 @@ class Teller {
     }
   }
 
-  /** The one on the wire that is most like it; if there is none, the story does without. */
+  /** Delivers the most similar message in flight, or skips the step if there is none. */
   #deliver(message: Message): void {
     const alike = this.#stage.flights.filter(({ message: other }) => isAlike(other, message));
     const best = alike.toSorted((a, b) => likeness(b.message, message) - likeness(a.message, message))[0];
@@ -167,7 +167,7 @@ class Teller {
     this.#do(`deliver ${selectorOf(this.#stage.flights, best)}`);
   }
 
-  /** Where nothing but such messages are on the wire, many of a kind. */
+  /** Drops a kind of message once many are in flight and none of them ever arrives. */
   #dropLost(): void {
     const kinds = new Map<string, Flight[]>();
     for (const flight of this.#stage.flights) {

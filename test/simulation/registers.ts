@@ -1,5 +1,5 @@
-// What clients read and write as if it were one register: a key, or several keys that only transactions touch, always
-// together. How a call on it is encoded, and what it has said.
+// Encodes the calls on a register and decodes their results. A register is a single key, or several keys that transactions always
+// write together.
 
 import { create } from "@bufbuild/protobuf";
 import type { KvRecord, KvResult } from "../../src/gen/records_pb.js";
@@ -16,7 +16,7 @@ import {
   encodeTxn,
 } from "../../src/placement/kv/commands/kv-command.js";
 
-/** What a register held; `modRevision` is 0 when it held nothing. */
+/** A register's contents. `modRevision` is 0 if it was empty. */
 export interface Held {
   readonly value: string | undefined;
   readonly modRevision: bigint;
@@ -26,14 +26,14 @@ export interface WriteOutcome {
   /** The condition did not hold, and nothing was changed. */
   readonly refused: boolean;
   readonly modRevision: bigint;
-  /** A refused transaction says what is there instead. */
+  /** The current contents, which a refused transaction returns. */
   readonly found?: Held;
 }
 
 export interface WriteRequest {
-  /** Undefined deletes. */
+  /** Undefined deletes the value. */
   readonly value: string | undefined;
-  /** Only if the register was last written at this revision; 0: only if it holds nothing. */
+  /** Writes only if the register was last written at this revision, or, with 0, only if it is empty. */
   readonly ifModRevision: bigint | undefined;
   readonly writeId: WriteId | undefined;
 }
@@ -43,7 +43,7 @@ export interface Register {
   readonly hasSeveralKeys: boolean;
   encode(request: WriteRequest): Uint8Array;
   outcomeOf(result: KvResult): WriteOutcome;
-  /** The keys that belong to it begin with its name. */
+  /** A register's keys start with its name. */
   read(get: (key: string) => Entry | undefined): Held;
 }
 
@@ -97,7 +97,7 @@ export function keysTogether(name: string): Register {
       return encodeTxn(request);
     },
     outcomeOf: ({ revision, txn }) => {
-      // A range that is deleted is no transaction.
+      // A range deletion has no transaction result.
       if (txn === undefined || txn.succeeded) return { refused: false, modRevision: revision };
       const found = txn.results.map(({ result }) =>
         heldIn(result.case === "get" ? result.value.entry : undefined),

@@ -1,5 +1,5 @@
-// Takes the place of src/placement/kv/kv-limits.ts for the sessions of clients: so few are remembered, for so short, that
-// clients meet again what was forgotten.
+// Replaces the session limits of src/placement/kv/kv-limits.ts with tiny ones, so that clients often find their sessions or
+// results evicted.
 
 export * from "../../src/placement/kv/kv-limits.js";
 export const MAX_SESSIONS = 2;

@@ -1,15 +1,15 @@
-// Simulated faults of many seeds, which are always the same.
+// Runs the simulator on a fixed set of seeds.
 
 import { test } from "vitest";
 import { builtSimulator, expectPromisesKept, SEED_TIMEOUT_MS } from "./built-simulator.js";
 
-/** Twenty in a row, and those that once found something. */
+/** The first twenty seeds, plus those that once found a bug. */
 const SEEDS = [...Array.from({ length: 20 }, (_, at) => at + 1), 150, 342, 506, 102_266];
 
 const simulator = builtSimulator();
 
 test.each(SEEDS)(
-  "a group of seed %i violates no safety property, and serves again when all is mended",
+  "seed %i violates no safety property, and recovers once its faults are healed",
   async (seed) => {
     await expectPromisesKept(simulator(), seed);
   },
@@ -25,7 +25,7 @@ test.each(["missed initial states", "other initial members", "moving replicas", 
 );
 
 test.each(["fast failovers", "fetched states"])(
-  "a group violates no safety property through %s",
+  "a group violates no safety property during %s",
   async (theme) => {
     await expectPromisesKept(simulator(), 1, theme);
   },

@@ -1,5 +1,5 @@
-// Shows that a group keeps its promises under simulated faults, that a seed decides everything, and that promises which
-// cannot be kept are found broken. simulation.long.test.ts runs more seeds, `npm run simulate` any.
+// Tests that invariants hold under simulated faults, that runs are deterministic, and that violations are detected.
+// simulation.long.test.ts runs more seeds, and `npm run simulate` runs any seed.
 
 import { readFileSync, rmSync } from "node:fs";
 import { describe, expect, test, vi } from "vitest";
@@ -11,7 +11,7 @@ const simulator = builtSimulator();
 
 describe("a simulated group", () => {
   test(
-    "keeps them beside others on the same machines, which all sleep while there is nothing to do",
+    "violates no invariant when it shares machines with other groups that sleep when idle",
     async () => {
       await expectPromisesKept(simulator(), 2, "sleeping groups");
     },
@@ -19,7 +19,7 @@ describe("a simulated group", () => {
   );
 
   test(
-    "keeps every promise, and does the same again for the same seed, and something else for another",
+    "violates no invariant, and its trace is determined by the seed",
     async () => {
       const first = await expectPromisesKept(simulator(), 2);
       const again = await expectPromisesKept(simulator(), 2);
@@ -32,9 +32,9 @@ describe("a simulated group", () => {
   );
 });
 
-describe("more than can be survived", () => {
+describe("an invariant violation", () => {
   test(
-    "is told with the last events, and with the command that replays it to the same end",
+    "is reported with the last events and a command that reproduces it",
     async () => {
       const said = vi.spyOn(console, "log").mockImplementation(() => {});
       const linesOf = async (args: readonly string[]): Promise<string> => {

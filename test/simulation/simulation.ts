@@ -1,4 +1,4 @@
-// One seed from beginning to end: groups are created, run under faults, and must converge and serve once these have ended.
+// Runs one seed: groups are created and run under faults, and must converge and serve requests once the faults end.
 
 import { DEFAULT_LIMITS } from "../../src/node/options.js";
 import { encodeSet } from "../../src/placement/kv/commands/kv-command.js";
@@ -14,25 +14,28 @@ import { Machine } from "./machine.js";
 import { Network } from "./network/network.js";
 import { drawSwarm, type Swarm } from "./swarm.js";
 
-/** How many election timeouts a healed group may take until everybody agrees and serves. */
+/** The election timeouts that a healed group may take to converge and serve requests. */
 const LIVENESS_ELECTIONS = 80;
-/** How many a group without work may be awake, and how many it may then be without a leader that is lost. */
+/** The election timeouts that an idle group may stay awake, and that it may then stay leaderless after losing its leader. */
 const AWAKE_ELECTIONS = 10;
 const LEADERLESS_ELECTIONS = 3;
-/** A leader that is asked to stop has a successor before anybody could miss it. */
+/** A stopping leader must have a successor before any follower's election timeout. */
 const RESTART_TRANSFER_ELECTIONS = 0.5;
-/** What was proposed before may still end, and the disk has to have all. */
+/** Allows earlier proposals to finish, and all writes to reach the disk. */
 const STOPPING_ELECTIONS = 4;
-/** A leader that has led for a minute makes way when its disk hangs for an election timeout, or when the next look finds no room. */
+/**
+ * After leading for a minute, a leader transfers leadership if its disk hangs for an election timeout, or if the next check finds
+ * it low on space.
+ */
 const LONG_LED_MS = 61_000;
 const SPACE_CHECK_MS = 1_000;
 const TRANSFER_ELECTIONS = 2;
 const LOW_SPACE_BYTES = 200 * 1024 ** 2;
-/** The longest lease, what its leader waits beyond that, and a change of leader. */
+/** Covers the longest lease, the leader's grace period, and a change of leader. */
 const LEASES_END_MS = 15_000;
-/** Whoever follows the store may have to be told first, on several nodes, that its place is forgotten. */
+/** A watcher may first need several nodes to report that its revision is compacted. */
 const FOLLOWED_MS = 30_000;
-/** How long faults happen to a cluster that was made out of a backup. */
+/** How long faults are injected into a restored cluster. */
 const RESTORED_MS = 8_000;
 
 export interface Violation {
@@ -49,13 +52,13 @@ export interface Outcome {
   readonly events: number;
   readonly outcomes: ReadonlyMap<string, number>;
   readonly faults: readonly string[];
-  /** Keys whose history was too hard to check. */
+  /** The number of keys whose history was too complex to check. */
   readonly undecided: number;
   readonly tail: readonly string[];
   readonly swarm: Swarm;
 }
 
-/** With the name of a directed theme: as if the seed followed it. */
+/** `theme` names a directed theme that the seed must follow. */
 export async function simulate(seed: number, tailLines = 60, theme?: string): Promise<Outcome> {
   unmountAll();
   const simulation = new Simulation(seed, theme);
@@ -70,7 +73,7 @@ class Simulation {
   readonly #trace = new Trace();
   /** Includes those that have not been split off yet. */
   #allGroups: readonly Group[];
-  /** Whose machines are gone. */
+  /** Groups whose machines have been destroyed. */
   readonly #lost: Group[] = [];
   readonly #legacy = new Legacy();
   #violation: Violation | undefined;
@@ -98,7 +101,7 @@ class Simulation {
     return this.#allGroups.filter(({ exists }) => exists);
   }
 
-  /** With machines and a network of its own. */
+  /** Creates a world with its own machines and network. */
   #newWorld(): GroupWorld {
     const network = new Network(this.#scheduler, this.#random.fork("network"), this.#trace);
     const machines = new Map<bigint, Machine>();
@@ -134,7 +137,7 @@ class Simulation {
     for (const group of this.#groups) this.#undecided += group.checkHistory();
   }
 
-  /** The cluster is gone for good; a new one begins with any of the backups. */
+  /** Destroys the cluster, and starts a new one from a random backup. */
   async #restore(): Promise<void> {
     const { backups, clusters } = this.#legacy;
     if (this.#violation !== undefined || backups.length === 0) return;
@@ -149,7 +152,7 @@ class Simulation {
     await this.#breakAndMend(RESTORED_MS);
   }
 
-  /** Writing a folder also waits for the real event loop, and meanwhile there may be nothing else to do. */
+  /** Writing a folder also waits for the real event loop, so the scheduler may be idle meanwhile. */
   async #prepare(beginning: Promise<unknown>): Promise<void> {
     let hasBegun = false;
     void beginning.then(() => {
@@ -241,7 +244,7 @@ class Simulation {
     await this.#failDiskOfLeader();
   }
 
-  /** Nothing changes any more: every copy of the store becomes what the store is. */
+  /** Once writes have stopped, every watcher's copy must catch up with the store. */
   async #seeFollowersArrive(): Promise<void> {
     const behind = () => this.#groups.flatMap(({ copiesBehind }) => copiesBehind);
     const haveArrived = (): boolean => behind().length === 0;
@@ -252,7 +255,7 @@ class Simulation {
     this.#violated("whoever follows the store arrives", what.join("\n"));
   }
 
-  /** Nobody renews any: the last ends when its time is over, and takes its key with it. */
+  /** Without renewals, every lease must expire, and its keys must be deleted. */
   async #seeLeasesEnd(): Promise<void> {
     const haveEnded = (): boolean => this.#groups.every(({ leasesLeft }) => leasesLeft.length === 0);
     if (this.#violation !== undefined || haveEnded()) return;
@@ -262,11 +265,11 @@ class Simulation {
     this.#violated("leases end", `${LEASES_END_MS} ms later there are: ${left}`);
   }
 
-  /** As an upgrade does, node by node: nobody has to wait for an election. */
+  /** Restarts the leader gracefully, as a rolling upgrade does. Clients must not have to wait for an election. */
   async #restartLeader(): Promise<void> {
     const [group] = this.#groups;
     const stopped = group?.leader;
-    // One that others have a higher priority than may refuse.
+    // With priorities, a node that others outrank may refuse the transfer.
     if (group === undefined || stopped === undefined || !group.survivesOne || this.#swarm.priorities) return;
     stopped.stop();
     const isReplaced = (): boolean => group.leader !== undefined && group.leader !== stopped;
@@ -279,14 +282,14 @@ class Simulation {
     stopped.start();
   }
 
-  /** The others can do better, so that nobody has to wait for its disk. */
+  /** A leader with a bad disk must transfer leadership, so that clients do not wait for that disk. */
   async #failDiskOfLeader(): Promise<void> {
     const [group] = this.#groups;
     const { sleeps, priorities, failsLeadersDisk } = this.#swarm;
     if (!failsLeadersDisk) return;
     const before = group?.leader;
     if (this.#violation !== undefined || before === undefined || sleeps || priorities) return;
-    // If it stands still with fewer writes under way it cannot transfer leadership, and the others hold an election.
+    // With a lower limit on writes in flight, the leader stalls and cannot transfer leadership, so the others hold an election.
     if (before.limits.maxReadysInFlight < DEFAULT_LIMITS.maxReadysInFlight) return;
     const term = before.up?.node.term;
     await this.#runUntil(this.#scheduler.nowMs + LONG_LED_MS);
@@ -294,7 +297,7 @@ class Simulation {
     if (group?.survivesOne !== true || up?.node.isLeader !== true || up.node.term !== term) return;
     const hangs = this.#random.chance(0.5);
     Object.assign(disk.health, hangs ? { hanging: true } : { freeBytes: LOW_SPACE_BYTES });
-    // Only a write shows that a disk hangs.
+    // Only a write reveals that a disk hangs.
     this.#scheduler.soon(up.process, () => {
       up.node.propose(encodeSet("last", Buffer.from("word"))).catch(() => {});
     });
@@ -304,7 +307,7 @@ class Simulation {
     this.#notAlive(`the disk of node ${id} ${hangs ? "hangs" : "has no room"}, and it still leads`);
   }
 
-  /** Groups without work sleep. If a machine dies then that leads some of them, those soon have another leader. */
+  /** Idle groups must sleep. If their leader's machine then dies, they must soon elect another leader. */
   async #loseSleepingLeader(): Promise<void> {
     const areAsleep = (): boolean => this.#groups.every(({ isAsleep }) => isAsleep);
     const haveLeaders = (): boolean => this.#groups.every(({ leader }) => leader !== undefined);
@@ -315,7 +318,7 @@ class Simulation {
     const lost = this.#groups[0]?.leader;
     if (lost === undefined || this.#groups.some(({ survivesOne }) => !survivesOne)) return;
     lost.crash("killed while its groups sleep");
-    // A candidate of low priority is refused, and disturbs the others if it does not ask before.
+    // A low-priority candidate is rejected, and without pre-vote it disrupts the others.
     const elections = this.#swarm.priorities ? AWAKE_ELECTIONS : LEADERLESS_ELECTIONS;
     if (!(await this.#happensWithin(elections, haveLeaders))) {
       this.#notAlive(`a sleeping group has no leader ${elections} election timeouts after it lost one`);

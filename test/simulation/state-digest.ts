@@ -1,4 +1,4 @@
-// All that the members of a group must have in common, in lines that say what is different where something is.
+// Digests the state that all members must share. It is line-based, so that differences can be reported.
 
 import type { KvStateMachine } from "../../src/placement/kv/kv-state-machine.js";
 import { finish } from "../../src/placement/kv/kv-work.js";
@@ -6,7 +6,7 @@ import { crc32 } from "../../src/storage/checksum.js";
 
 const CHECKPOINT = "a checkpoint of lease";
 
-/** @param revision instead of its own */
+/** @param revision overrides the machine's revision in the digest */
 export function digestOf(machine: KvStateMachine, revision = machine.revision): string {
   const { sessionCount, compactedRevision, commandFormats } = machine;
   const leases = [...machine.leases].flatMap(({ id, ttlMs, keys, checkpointMs }) => [
@@ -39,7 +39,7 @@ export function afterRestore(digest: string): string {
     .join("\n");
 }
 
-/** Lines that only one of them has. */
+/** Describes the lines that only one of the digests has. */
 export function differencesOf(digest: string, other: string): string {
   const [lines, others] = [digest, other].map((each) => new Set(each.split("\n")));
   const only = (some = new Set<string>(), rest = new Set<string>()) =>

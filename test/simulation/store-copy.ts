@@ -1,5 +1,5 @@
-// A copy of the whole store, kept by following its changes, as caches and controllers do. Everybody is told every change once and in
-// order, and all are told the same. What a watch has told, no read takes back.
+// A copy of the whole store, kept up to date by a watch, as caches and controllers do. Checks that all watchers receive the same
+// changes, exactly once and in order, and that no read is older than a change already delivered.
 
 import { create } from "@bufbuild/protobuf";
 import { type KeyValue, RangeRequestSchema, WatchEvent_Kind } from "../../src/gen/service_pb.js";
@@ -8,11 +8,11 @@ import { readRange } from "../placement/kv/read-at-once.js";
 
 export const ALL = create(RangeRequestSchema, { range: { range: { case: "prefix", value: "" } } });
 
-/** What each revision changed, as the first who followed it was told. */
+/** The changes of each revision, as the first watcher received them. */
 export class ChangeBook {
   readonly #changes = new Map<bigint, string>();
 
-  /** @returns what the others were told, if that is something else */
+  /** @returns the changes that other watchers received, if they differ */
   enter(revision: bigint, changes: string): string | undefined {
     const known = this.#changes.get(revision);
     if (known === undefined) this.#changes.set(revision, changes);
@@ -22,7 +22,7 @@ export class ChangeBook {
 
 type CopiedEntry = Pick<KeyValue, "key" | "value" | "version" | "modRevision">;
 
-/** What a watch says, as far as it is used here. */
+/** The parts of a watch response that are used here. */
 export interface ToldChanges {
   readonly revision: bigint;
   readonly events: readonly {
@@ -35,7 +35,7 @@ export interface ToldChanges {
 
 export class StoreCopy {
   #entries = new Map<string, CopiedEntry>();
-  /** All up to here is in the copy. */
+  /** The copy contains all changes up to this revision. */
   #revision = 0n;
 
   constructor(
@@ -48,7 +48,7 @@ export class StoreCopy {
     return this.#revision;
   }
 
-  /** The copy is what this node has. */
+  /** Whether the copy equals this node's state. */
   agreesWith(machine: Pick<KvStateMachine, "read" | "revision">): boolean {
     if (machine.revision !== this.#revision) return false;
     const { entries } = readRange(machine, ALL);
@@ -62,7 +62,7 @@ export class StoreCopy {
     return `${this.owner} has followed the store up to revision ${this.#revision}, with ${this.#entries.size} keys`;
   }
 
-  /** Begins anew with what was read. */
+  /** Replaces the copy with the result of a read. */
   replace(entries: readonly CopiedEntry[], revision: bigint, readFrom: string): void {
     this.requireNothingLost(revision, readFrom);
     this.#entries = new Map(entries.map((entry) => [entry.key, entry]));
@@ -94,14 +94,14 @@ export class StoreCopy {
       const others = this.book.enter(at, words);
       if (others !== undefined) this.#wrong(`${words} at revision ${at}, where others were told ${others}`);
     }
-    // There is no revision that has changed nothing.
+    // Every revision changes at least one key.
     if (revision !== this.#revision + BigInt(changes.size)) {
       this.#wrong(`${changes.size} revisions between ${this.#revision} and ${revision}`);
     }
     this.#revision = revision;
   }
 
-  /** The copy has what the key had before, or a change in between was never told. */
+  /** Applies a change. The copy must hold the key's previous value, or else a change was missed. */
   #change({ kind, previous, previousOmitted }: ToldChanges["events"][number], entry: CopiedEntry): void {
     const { key, version, modRevision } = entry;
     const known = this.#entries.get(key);

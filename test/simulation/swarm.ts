@@ -1,5 +1,5 @@
-// Which faults a seed uses, and how the nodes are set up: every seed draws its own mixture, so that each fault meets
-// every other one, and some meet none.
+// Chooses a seed's faults and node settings. Every seed draws its own mix, so that each fault is tested with every other fault,
+// and sometimes alone.
 
 import type { NodeLimits, RaftOptions } from "../../src/node/options.js";
 import type { CompactionOptions } from "../../src/node/snapshots/snapshotting.js";
@@ -37,10 +37,10 @@ export const FAULTS = [
 
 export type Fault = (typeof FAULTS)[number] | DirectedFault | "lostStateAndSnapshot" | "split";
 
-/** A few faults, one soon after the other: what takes several in a row is met more often than in the great mixture. */
+/** A few faults in quick succession. This triggers bugs that need a sequence of faults more often than the full mix does. */
 export interface Theme {
   readonly faults: readonly Fault[];
-  /** Settings that it needs; the others are drawn. */
+  /** The settings that the theme needs. The others are random. */
   readonly needs?: Partial<Omit<Swarm, "faults" | "raft">>;
   readonly raft?: RaftOptions;
 }
@@ -56,7 +56,7 @@ const THEMES: readonly Theme[] = [
   { faults: ["membership", "transfer", "slowDisk", "loss"] },
   { faults: ["transfer", "freeze", "slowLink", "clockSkew"] },
   { faults: ["crash", "requestSnapshot", "slowNetwork"] },
-  // Old leaders with long ends of their logs that nobody else has, found out entry by entry.
+  // Old leaders with long divergent log tails, whose conflicts are found entry by entry.
   {
     faults: ["isolatedLeader", "crash", "loss"],
     needs: { voters: 3, thinkMs: 40, compaction: LONG_LOG },
@@ -73,18 +73,18 @@ const THEMES: readonly Theme[] = [
     needs: { voters: 3, thinkMs: 40, leaseReads: true, watchers: 2 },
     raft: { checkQuorum: true, heartbeatTick: 1 },
   },
-  // Answers that come when another leads already.
+  // Responses that arrive after another node has become leader.
   {
     faults: ["transfer", "slowLink", "slowNetwork"],
     needs: { voters: 3, thinkMs: 40, leaseReads: false, watchers: 2 },
     raft: { checkQuorum: false },
   },
-  // Peers that need snapshots all the time.
+  // Peers that constantly need snapshots.
   {
     faults: ["isolatedLeader", "crash", "crashInMidCall", "doubling", "requestSnapshot"],
     needs: { voters: 3, thinkMs: 40, compaction: SHORT_LOG },
   },
-  // One change of membership upon another, by leaders that come and go.
+  // Back-to-back membership changes under changing leaders.
   {
     faults: ["membership", "isolatedLeader", "partition"],
     needs: { thinkMs: 100 },
@@ -123,7 +123,10 @@ const HOSTED = {
   failsLeadersDisk: false,
 };
 
-/** Clients work for a while, and rest for longer than it takes to fall asleep. Who holds a lock, or follows the store, never rests. */
+/**
+ * In `SLEEP`, clients work for a while, then pause long enough for their group to fall asleep. Lock holders and watchers never
+ * pause.
+ */
 const AWAKE = { sleeps: false, workMs: Number.POSITIVE_INFINITY, restMs: 0 };
 const SLEEP = {
   sleeps: true,
@@ -135,14 +138,14 @@ const SLEEP = {
   restores: 0,
 };
 
-/** What takes several faults at the right moment. Every seventh seed follows one of them. */
+/** Scenarios that need several precisely timed faults. Every seventh seed follows one of them. */
 const DIRECTED_THEMES = {
   "deposed leaders": {
     faults: ["isolatedLeader"],
     needs: { ...LONG_LEASES, voters: 3, thinkMs: 100, calmMs: 2_000, holders: 3 },
     raft: LEASES,
   },
-  // Without the check of the quorum, a leader that is cut off takes itself for one for as long as that lasts.
+  // Without check-quorum, a partitioned leader believes that it leads for as long as the partition lasts.
   "stale leaders": {
     faults: ["isolatedLeader"],
     needs: { ...LONG_LEASES, tickIntervalMs: 200, voters: 3, thinkMs: 100, calmMs: 4_000, holders: 3 },
@@ -153,7 +156,7 @@ const DIRECTED_THEMES = {
     needs: { ...LONG_LEASES, voters: 3, thinkMs: 100, calmMs: 2_000 },
     raft: LEASES,
   },
-  // Writes are few: an isolated voter must not miss one, or it gets no votes.
+  // Writes are rare, because an isolated voter that misses one gets no votes.
   "isolated voters": {
     faults: ["isolatedVoter"],
     needs: {
@@ -179,7 +182,7 @@ const DIRECTED_THEMES = {
     needs: { voters: 3, thinkMs: 100, calmMs: 2_000, leaseReads: false, electionTick: 5 },
     raft: { skipBcastCommit: true },
   },
-  // Answers to reads that come when the reader has given them up and asked again.
+  // Read responses that arrive after the reader has timed out and retried.
   "late answers": {
     faults: ["lateAnswers"],
     needs: {
@@ -200,7 +203,7 @@ const DIRECTED_THEMES = {
     faults: ["lostDisk", "crash", "partition", "membership"],
     needs: { thinkMs: 100, calmMs: 400, safetyMs: 40_000 },
   },
-  // Groups that fall asleep and are woken all the time, and lose their leaders meanwhile.
+  // Groups that constantly fall asleep and wake up, and lose their leaders meanwhile.
   "sleeping groups": {
     faults: ["crash", "isolatedLeader", "partition", "freeze", "loss", "transfer"],
     needs: {
@@ -218,7 +221,7 @@ const DIRECTED_THEMES = {
     faults: ["crash", "requestSnapshot", "transfer"],
     needs: { voters: 3, thinkMs: 100, holders: 3, newestFormat: true, restores: 2, safetyMs: 15_000 },
   },
-  // Programs that use the product's own client, and lose the node that they talk to all the time.
+  // Programs that use the product's client, and constantly lose the node that they are connected to.
   programs: {
     faults: ["crash", "isolatedLeader", "partition", "transfer"],
     needs: { voters: 3, thinkMs: 100, calmMs: 1_000, clients: 2, watchers: 0, keys: 2, applications: 2 },
@@ -229,12 +232,12 @@ const DIRECTED_THEMES = {
     needs: { voters: 3, thinkMs: 40, calmMs: 400, compaction: SHORT_LOG, compactFileBytes: 1 },
     raft: { checkQuorum: false },
   },
-  // Nodes that are stopped in order while much is under way.
+  // Nodes that are stopped gracefully while many requests are in flight.
   "orderly stops": {
     faults: ["stop", "slowDisk", "slowNetwork"],
     needs: { voters: 3, thinkMs: 40, calmMs: 400 },
   },
-  // When all is mended, the disk of the leader fails it once more.
+  // After all faults are healed, the leader's disk fails once more.
   "leaders with bad disks": {
     faults: ["hangingDisk", "fullDisk"],
     needs: {
@@ -246,7 +249,7 @@ const DIRECTED_THEMES = {
       failsLeadersDisk: true,
     },
   },
-  // A minority is bootstrapped differently, and crashes while it adopts what its group began with.
+  // A minority is bootstrapped differently, and crashes while it adopts the group's initial state.
   "missed initial states": {
     faults: BOOTSTRAP_FAULTS,
     needs: { ...EARLY_FAULTS, oddBootstrap: "no state" },
@@ -261,7 +264,7 @@ const DIRECTED_THEMES = {
     needs: { ...LONG_LEASES, voters: 3, thinkMs: 40, calmMs: 1_000, safetyMs: 8_000 },
     raft: { ...LEASES, preVote: true },
   },
-  // One member after the other loses its state, and has no snapshot of its own.
+  // Members lose their state one after another, and have no snapshot of their own.
   "fetched states": {
     faults: ["lostStateAndSnapshot", "crash", "isolatedLeader", "transfer"],
     needs: { voters: 3, thinkMs: 100, calmMs: 600, compaction: SHORT_LOG, safetyMs: 8_000, restores: 0 },
@@ -281,7 +284,7 @@ const DIRECTED_THEMES = {
 
 export type DirectedTheme = keyof typeof DIRECTED_THEMES;
 
-/** More than the product promises to survive. A seed follows one of them only when it is named: it must fail then. */
+/** Faults beyond what the product promises to survive. A seed follows one only if it is named, and must then fail. */
 const HOPELESS_THEMES: Readonly<Record<string, Theme>> = {
   "lying disks": { faults: ["lyingDisks"], needs: { voters: 3, thinkMs: 40, calmMs: 2_000 } },
 };
@@ -291,32 +294,32 @@ export const THEME_NAMES: readonly string[] = [...NAMED_THEMES.keys()];
 
 export interface Swarm {
   readonly faults: ReadonlySet<Fault>;
-  /** Between two faults, on average. */
+  /** The average time between two faults. */
   readonly calmMs: number;
   readonly voters: number;
-  /** What the last voter is bootstrapped with, unlike the others. Undefined: the same. */
+  /** How the last voter's bootstrap differs from that of the others, if at all. */
   readonly oddBootstrap?: "no state" | "other members";
   readonly safetyMs: number;
   readonly clients: number;
-  /** Who only read, from whoever takes itself for the leader, or from the others. */
+  /** The number of read-only clients. They read from nodes that believe they lead, or from followers. */
   readonly watchers: number;
   readonly watchFollowers: boolean;
-  /** Clocks run so much alike that leases live as long as is promised. */
+  /** Whether clock drift is small enough for leases to last as long as promised. */
   readonly trustsClocks: boolean;
-  /** Programs that use the product's own client. */
+  /** The number of programs that use the product's client. */
   readonly applications: number;
-  /** Who take turns at a lock, each under a lease. */
+  /** The number of clients that take turns at a lock, each under a lease. */
   readonly holders: number;
-  /** Who keep a copy of the store by watches. */
+  /** The number of clients that keep a copy of the store by watching it. */
   readonly followers: number;
-  /** Recent revisions that each node keeps for them. */
+  /** The number of recent revisions that each node keeps for watches. */
   readonly keptRevisions: number;
   /** The members agree to use commands that older versions do not know. */
   readonly newestFormat: boolean;
   readonly keys: number;
   readonly thinkMs: number;
   readonly sessions: boolean;
-  /** Some calls are transactions over two keys. */
+  /** Whether some calls are multi-key transactions. */
   readonly transactions: boolean;
   readonly tickIntervalMs: number;
   readonly electionTick: number;
@@ -325,45 +328,45 @@ export interface Swarm {
   readonly raft: RaftOptions;
   readonly priorities: boolean;
   readonly compaction: CompactionOptions;
-  /** The log's file is written anew when so much in it is free. */
+  /** The log file is rewritten when it has this many free bytes. */
   readonly compactFileBytes: number;
-  /** In the end, when the leader has led for more than a minute. */
+  /** Whether the leader's disk fails at the end, after it has led for more than a minute. */
   readonly failsLeadersDisk: boolean;
-  /** How often everything is lost but the backups. */
+  /** The number of times that the cluster is destroyed and restored from a backup. */
   readonly restores: number;
   readonly limits: Partial<NodeLimits>;
-  /** Each machine has a node of each, unless `machines` is set. */
+  /** The number of groups. Each machine has a node of every group, unless `machines` is set. */
   readonly groups: number;
   /**
    * A fixed number of machines, on which the production host opens and deletes replicas. Only the first group exists at the start;
    * the others are split off.
    */
   readonly machines?: number;
-  /** Groups sleep while their clients rest. */
+  /** Whether groups sleep while their clients pause. */
   readonly sleeps: boolean;
   readonly workMs: number;
   readonly restMs: number;
 }
 
 const DIRECTED_EVERY = 7;
-/** Of the other seeds, every fourth has groups that sleep. */
+/** Every fourth seed has sleeping groups, unless it follows a directed theme. */
 const SLEEP_EVERY = 4;
-/** A clock of the group that promises leases may run so much faster than another. */
+/** The maximum clock skew in a group that uses leases. */
 export const MAX_LEASE_SKEW = 0.04;
 
-/** With the name of a directed or hopeless theme: as a seed that follows it. */
+/** `directed` names a directed or hopeless theme that the seed must follow. */
 export function drawSwarm(random: Random, seed: number, directed?: string): Swarm {
   const density = random.pick([0.15, 0.4, 0.7, 1]);
   const drawn = random.chance(0.5) ? random.pick(THEMES) : undefined;
   const theme = directedTheme(random, seed, directed) ?? drawn;
   const faults = new Set(theme?.faults ?? FAULTS.filter(() => random.chance(density)));
-  // A state that is lost is rebuilt only where snapshots are always made, and not while space is short.
+  // A lost state can only be rebuilt if snapshots are always taken and disk space is not low.
   const losesState = faults.has("lostState") || faults.has("oldState");
   const keepsSnapshots = losesState || random.chance(0.4);
   if (losesState) faults.delete("fullDisk");
   const checkQuorum = theme?.raft?.checkQuorum ?? random.chance(0.8);
   const leaseReads = checkQuorum && (theme?.needs?.leaseReads ?? random.chance(0.4));
-  // A clock that stops keeps its lease for ever: that is outside of what leases promise.
+  // A stopped clock would keep its lease forever, which is outside the guarantees of leases.
   if (leaseReads) faults.delete("clockStop");
   const trustsClocks = leaseReads || !faults.has("clockSkew");
   const maxSizePerMsg = theme?.raft?.maxSizePerMsg ?? random.pick([0, 256, 4_096, 65_536]);

@@ -1,5 +1,4 @@
-// Beginnings and ends of calls in the order of time: a doubly linked list from which calls are taken out, and into which
-// they are put back in the opposite order.
+// The starts and ends of calls in time order, as a doubly linked list. Calls are removed from it, and restored in reverse order.
 
 import type { HistoryCall } from "./linearizability.js";
 
@@ -8,11 +7,11 @@ export class Timeline {
   readonly #next: Int32Array;
   readonly #size: number;
 
-  /** `calls` in the order in which they began: call n begins at node n and ends at node n + `calls.length`. */
+  /** `calls` must be sorted by start time. Call n starts at node n and ends at node n + `calls.length`. */
   constructor(calls: readonly HistoryCall[]) {
     this.#size = calls.length;
     const head = 2 * calls.length;
-    // What is not in the list is linked to itself.
+    // A node that is not in the list links to itself.
     this.#previous = Int32Array.from({ length: head + 1 }, (_, node) => node);
     this.#next = Int32Array.from(this.#previous);
     const nodes = calls
@@ -29,7 +28,7 @@ export class Timeline {
     this.#link(last, head);
   }
 
-  /** The calls that have begun before any other that is not placed has ended. */
+  /** Returns the calls that start before any unplaced call ends. */
   mayComeNext(): number[] {
     const result: number[] = [];
     const head = 2 * this.#size;

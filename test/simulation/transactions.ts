@@ -1,4 +1,4 @@
-// Transactions as etcd's clients make them: comparisons, then one of two lists of operations.
+// Generates etcd transactions: comparisons, followed by one of two lists of operations.
 
 import { create, type MessageInitShape } from "@bufbuild/protobuf";
 import {
@@ -16,13 +16,13 @@ import type { Random } from "../../src/testing/time/random.js";
 import { readTxn } from "../placement/kv/read-at-once.js";
 import type { Up } from "./host.js";
 
-/** Few, so that transactions meet. */
+/** Few keys, so that transactions conflict. */
 const KEYS = ["txn/a", "txn/b", "txn/c", "txn/d"].map((key) => Buffer.from(key));
 const ALL = { key: Buffer.from("txn/"), rangeEnd: Buffer.from("txn0") };
 
 /**
- * @param revision that the client knows: it compares keys with that
- * @param value that it puts
+ * @param revision the client's latest known revision, which keys are compared with
+ * @param value the value to put
  */
 export function drawTransaction(random: Random, revision: bigint, value: Uint8Array): TxnRequest {
   return create(TxnRequestSchema, {
@@ -67,7 +67,7 @@ function operation(request: NonNullable<MessageInitShape<typeof RequestOpSchema>
   return create(RequestOpSchema, { request });
 }
 
-/** As a node does for etcd's clients: what only reads is answered from its own state. */
+/** Runs a transaction as a node does for etcd clients, serving a read-only one from its own state. */
 export async function transact(
   { node, machine, writer }: Up,
   txn: TxnRequest,

@@ -1,5 +1,6 @@
-// Programs that use the product's own client, as its users write them. Several parts of each call at once, over one client: they work on
-// the same keys as everybody, take turns at a lock, and follow the store. What the client says of a failed write has to be true.
+// Simulated applications that use the product's client. Each has several concurrent parts that share one client: they use the
+// same keys as other clients, take turns at a lock, and watch the store. The outcome that the client reports for a failed write
+// must be correct.
 
 import { PlacementClient } from "../../../src/placement/client/client.js";
 import { PlacementError } from "../../../src/placement/client/error.js";
@@ -19,7 +20,7 @@ import { Subscriber } from "./subscriber.js";
 const PARTS = 3;
 const LOCK = "job";
 const JOB_STATE = "job-state";
-/** Thrown by the client as it was given. */
+/** An abort reason, which the client throws unchanged. */
 const GIVEN_UP = { reason: "given up", outcome: "notApplied" } as const;
 
 export interface ApplicationWorld extends ConnectionsWorld {
@@ -27,7 +28,7 @@ export interface ApplicationWorld extends ConnectionsWorld {
   readonly observe: (observation: Observation) => void;
 }
 
-/** What all parts of all programs share. */
+/** State shared by all parts of all applications. */
 export interface SharedByApplications {
   readonly connections: Connections;
   readonly history: History;
@@ -59,7 +60,7 @@ export class Application {
     return this.#subscriber.copy;
   }
 
-  /** False: all nodes that its client has heard of were replaced, faster than it could learn of others. */
+  /** False if all nodes that the client knows were replaced before it could discover others. */
   knowsOneOf(members: readonly bigint[]): boolean {
     return this.#client.endpoints.some((address) => members.includes(nodeIdAt(address)));
   }
@@ -68,7 +69,7 @@ export class Application {
     await Promise.all([...this.#parts, this.#subscriber].map((part) => part.work()));
   }
 
-  /** It changes nothing any more, and still follows what others do. */
+  /** Stops writing, but keeps watching the changes of others. */
   stop(): void {
     for (const part of this.#parts) part.stop();
   }
@@ -154,7 +155,7 @@ class Part {
     }
   }
 
-  /** At work that only one may do at a time, and whose result has to survive whoever comes too late. */
+  /** Takes the lock for exclusive work, whose result a former holder must not overwrite. */
   async #takeTurn(): Promise<void> {
     const { scheduler, violated } = this.world;
     const { book, history } = this.shared;
@@ -179,7 +180,7 @@ class Part {
       await scheduler.sleep(this.random.between(5, 150));
     }
     book.leave(this.name);
-    // Whoever dies leaves it to the lease.
+    // Simulates a crash, which leaves the lock held until the lease expires.
     if (this.random.chance(0.3)) lock.lease.abandon();
     else await this.#ask("release", lock.release());
   }

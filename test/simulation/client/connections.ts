@@ -1,5 +1,5 @@
-// The way of calls to the services of simulated nodes, from clients and from other nodes: they take time, reach nobody where no process
-// listens, and are reset when one ends.
+// Carries calls from clients and nodes to the services of simulated nodes. Calls have latency, are refused if no process listens,
+// and are reset when the process ends.
 
 import {
   create,
@@ -26,7 +26,7 @@ export interface ConnectionsWorld extends CallWorld {
   readonly hosts: () => readonly Host[];
 }
 
-/** A node, which a partition may cut off from others; undefined: a client. */
+/** The calling node, which may be partitioned from others, or undefined for a client. */
 type Caller = { readonly id: bigint; readonly process: Process } | undefined;
 
 interface Listener {
@@ -86,7 +86,7 @@ export class Connections {
     };
   }
 
-  /** Each answer is fetched when it is wanted. */
+  /** Fetches each response on demand. */
   async *#stream(
     address: string,
     caller: Caller,
@@ -119,7 +119,7 @@ export class Connections {
     }
   }
 
-  /** What `serve` gives in the process that is found when the call arrives. */
+  /** Runs `serve` in the process that is listening when the call arrives, and returns its result. */
   #ask<T>(
     find: () => Listener | undefined,
     caller: Caller,
@@ -214,7 +214,7 @@ export class Connections {
   }
 }
 
-/** Where a node has moved to, it is the same. 0: the address of none. */
+/** Returns the id of the node at an original or moved address, or 0 if the address belongs to no node. */
 export function nodeIdAt(address: string): bigint {
   return BigInt(/^(?:node|moved)-(\d+)/.exec(address)?.[1] ?? 0);
 }

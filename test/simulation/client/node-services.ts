@@ -1,4 +1,4 @@
-// The services of a simulated node, as its clients and the other nodes call them: production code, without what frames the calls.
+// The services of a simulated node, as clients and other nodes call them. This is the production code without the wire framing.
 
 import { create, type DescMessage, type DescMethod, fromBinary, toBinary } from "@bufbuild/protobuf";
 import {
@@ -21,9 +21,9 @@ export interface ReceivedCall {
   readonly method: DescMethod;
   readonly request: Uint8Array;
   readonly headers: HeadersInit | undefined;
-  /** Undefined: it has no deadline. */
+  /** Undefined if the call has no deadline. */
   readonly timeoutMs: number | undefined;
-  /** Fires when nobody waits for the answer any more. */
+  /** Aborted when the caller no longer waits for the response. */
   readonly signal: AbortSignal;
 }
 
@@ -55,7 +55,7 @@ export class NodeServices {
     metricsRoutes({ node, calls, clock, version: "simulated" })(router);
   }
 
-  /** Resolves with the encoded answer. @throws ConnectError, and what nobody foresaw */
+  /** Resolves with the encoded response. @throws ConnectError, or any unexpected error */
   async answer(call: ReceivedCall): Promise<Uint8Array> {
     const spec = this.#find(call.method);
     if (spec.kind !== "unary") throw new Error(`${call.method.name} streams`);
@@ -63,7 +63,7 @@ export class NodeServices {
     return encode(spec.method.output, answer);
   }
 
-  /** The encoded answers. @throws as `answer` */
+  /** Yields the encoded responses. @throws the same errors as `answer` */
   async *answers(call: ReceivedCall): AsyncGenerator<Uint8Array> {
     const spec = this.#find(call.method);
     if (spec.kind !== "server_streaming") throw new Error(`${call.method.name} does not stream its answers`);

@@ -1,4 +1,4 @@
-// Whoever keeps a copy of the store by one watch of the product's client, which has to go on over the failures of all nodes.
+// Keeps a copy of the store with one watch of the product's client, which must survive the failure of any node.
 
 import { WatchEvent_Kind } from "../../../src/gen/service_pb.js";
 import type { PlacementClient } from "../../../src/placement/client/client.js";
@@ -45,7 +45,7 @@ export class Subscriber {
     }
   }
 
-  /** Until it is left: nobody stays for ever. */
+  /** Watches for a random time, then leaves. */
   async #watch(): Promise<void> {
     const { scheduler } = this.world;
     const leftAtMs = scheduler.nowMs + this.random.skewed(1_000, 60_000);

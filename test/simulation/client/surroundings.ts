@@ -1,5 +1,5 @@
-// Takes the place of time and chance for the product's client: of the globals that it uses, of src/node/loop/system-clock.ts, and of
-// node:crypto. Its programs never stand still, and their clocks go right.
+// Replaces time and randomness for the product's client: its globals, src/node/loop/system-clock.ts and node:crypto. Client
+// programs are never frozen, and their clocks do not drift.
 
 import type { Clock } from "../../../src/node/ports.js";
 import type { Event, Scheduler } from "../../../src/testing/time/scheduler.js";
@@ -16,7 +16,7 @@ export const performance = { now: (): number => scheduler?.nowMs ?? 0 };
 
 export { performance as Date };
 
-/** No timer of Node.js fires any earlier. */
+/** The minimum delay of a Node.js timer. */
 const SHORTEST_MS = 1;
 
 export function setTimeout(run: () => void, delayMs: number): Event | undefined {
@@ -35,7 +35,7 @@ export const systemClock: Pick<Clock, "nowMs" | "after"> = {
   },
 };
 
-/** Never the same twice: that is all that is asked of it. */
+/** Returns a counter, because callers only need unique values. */
 export function randomBytes(size: number): Buffer {
   drawn += 1;
   const bytes = Buffer.alloc(size);

@@ -1,6 +1,6 @@
-// The disk of one machine: what is on it survives its processes. A write is on its way for a while; if the process dies
-// or the write fails meanwhile, chance decides whether it is there afterwards, but it is there whole or not at all, as
-// LMDB sees to; only a disk that lies to LMDB leaves a batch torn, which must be refused.
+// The disk of one machine, whose contents outlive its processes. Writes take time. If the process dies or the write fails
+// meanwhile, the write is randomly kept or lost, but always atomically, as LMDB guarantees. Only a disk that lies to LMDB leaves
+// a torn batch, which the node must reject.
 
 import type { Snapshot } from "../../../src/gen/eraftpb_pb.js";
 import type { TableName } from "../../../src/placement/kv/tables/rows.js";
@@ -11,23 +11,23 @@ import type { Trace } from "../../../src/testing/time/trace.js";
 export interface LogImage {
   readonly records: Map<string, Buffer>;
   readonly entries: Map<bigint, Buffer>;
-  /** That it ever had at a time: a file does not shrink. */
+  /** The peak number of entries, because a file does not shrink. */
   mostEntries: number;
 }
 
-/** Keys as latin1, so that they sort as their bytes do. */
+/** Keys are latin1 strings, so that they sort in byte order. */
 export type StoreImage = Map<TableName, Map<string, Buffer>>;
 
 interface SnapshotImage {
   readonly complete: Map<string, Uint8Array>;
-  /** Complete as well, but not installed yet. */
+  /** Bodies that are complete, but not installed yet. */
   readonly received: Map<string, Uint8Array>;
   readonly partial: Map<string, Uint8Array>;
   latest: Snapshot | undefined;
   created: number;
 }
 
-/** All that is on a disk. */
+/** The entire contents of a disk. */
 interface DiskImage {
   readonly log: LogImage | undefined;
   readonly stores: ReadonlyMap<string, StoreImage>;
@@ -43,12 +43,12 @@ const BLANK: DiskImage = {
 };
 
 interface DiskHealth {
-  /** Of one write, in milliseconds; `slowest` is rare. */
+  /** The latency range of a write. Values near `slowestMs` are rare. */
   fastestMs: number;
   slowestMs: number;
-  /** The next write fails, and all after it in the same process. */
+  /** Fails all further writes of the current process. */
   failing: boolean;
-  /** Writes do not end. */
+  /** Writes never complete. */
   hanging: boolean;
   freeBytes: number;
   /** Writes of this kind take up to `lateMs` longer. */
@@ -78,20 +78,20 @@ export class Disk {
     late: undefined,
     lateMs: 0,
   };
-  /** A write has failed, or never ended: the process that asked for it may stop working. */
+  /** Whether a write has failed or hung, in which case the process is allowed to stop working. */
   hasFailed = false;
-  /** Asked when the next batch for the log arrives; if it says yes, half of the batch is what is left. */
+  /** Called for the next log batch. If it returns true, the batch is torn. */
   mayTear: (() => boolean) | undefined;
   readonly #underWay = new Set<() => void>();
-  /** Of the log, in a file without its name. */
+  /** A copy of the log, in a file that has not been renamed yet. */
   #logCopy: LogImage | undefined;
-  /** What had the log's name before its copy, for as long as a crash may bring it back. */
+  /** The log that the copy replaced, kept while a crash could still bring it back. */
   #replacedLog: LogImage | undefined;
   #copiedStores: ReadonlyMap<string, StoreImage> | undefined;
   #process: Process | undefined;
   /** Runs before each use of the disk; may end the process. */
   onUse: () => void = () => {};
-  /** Half of a batch is there: the process ends. */
+  /** Called after a batch is torn, to end the process. */
   onTorn: () => void = () => {};
 
   constructor(
@@ -101,7 +101,7 @@ export class Disk {
     private readonly trace: Trace,
   ) {}
 
-  /** A new process finds what is there; nothing that the last one asked for happens any more. */
+  /** Attaches a new process. Pending writes of the previous process never complete. */
   attach(process: Process): void {
     this.#process = process;
     this.hasFailed = false;
@@ -109,7 +109,7 @@ export class Disk {
     this.health.failing = false;
   }
 
-  /** The process has died: of what was under way, some is there and some is not. */
+  /** Handles the death of the process: each write in flight is randomly kept or lost. */
   crash(): void {
     for (const perform of this.#underWay) if (this.random.chance(0.5)) perform();
     this.#underWay.clear();
@@ -128,7 +128,7 @@ export class Disk {
     this.log = this.#logCopy;
   }
 
-  /** For good. */
+  /** Makes the replacement of the log durable. */
   keepLog(): void {
     this.#replacedLog = undefined;
   }
@@ -143,7 +143,7 @@ export class Disk {
     };
   }
 
-  /** Nothing is left of what was written; an older copy takes its place, which is used up by that, or nothing. */
+  /** Replaces all contents with an older copy, or with nothing. The copy cannot be used again. */
   replaceBy({ log, stores, texts, snapshots }: DiskImage = BLANK): void {
     this.log = log;
     this.stores.clear();
@@ -154,7 +154,7 @@ export class Disk {
     this.#copiedStores = undefined;
   }
 
-  /** Keeps a copy of the state machine's files, to be put back some day. */
+  /** Keeps a copy of the state machine's files, to be restored later. */
   copyStores(): void {
     this.#copiedStores = copyOf(this.stores);
   }
@@ -168,7 +168,7 @@ export class Disk {
     for (const [path, image] of copyOf(this.#copiedStores ?? new Map())) this.stores.set(path, image);
   }
 
-  /** Resolves when `perform` has happened and will not be undone. `tear` leaves a half of it, in a way that shows. */
+  /** Resolves once `perform` has run and is durable. `tear` performs part of the write, in a detectable way. */
   write(
     what: string,
     perform: () => void,
@@ -216,7 +216,7 @@ export class Disk {
     return true;
   }
 
-  /** A moment that costs time and changes nothing. */
+  /** Simulates I/O that takes time but changes nothing. */
   pause(): Promise<void> {
     this.onUse();
     const process = this.#process;
@@ -226,7 +226,7 @@ export class Disk {
     });
   }
 
-  /** Changes one byte of something that must not change. False: there is nothing to damage. */
+  /** Flips one bit of a live entry or a record. Returns false if there is nothing to damage. */
   damage(): boolean {
     const { log } = this;
     if (log === undefined) return false;
@@ -276,7 +276,7 @@ function copyOf(stores: ReadonlyMap<string, StoreImage>): Map<string, StoreImage
 
 const disks = new Map<string, Disk>();
 
-/** Where the files of this disk seem to be. */
+/** Returns the path under which this disk's files appear. */
 export function mount(disk: Disk): string {
   const root = `/simulated/${disk.name}`;
   disks.set(root, disk);
@@ -287,7 +287,7 @@ export function unmountAll(): void {
   disks.clear();
 }
 
-/** The disk that a path lies on. */
+/** Returns the disk that holds a path. */
 export function diskOf(path: string): Disk {
   const root = path.split("/").slice(0, 3).join("/");
   const disk = disks.get(root);

@@ -1,5 +1,5 @@
-// Takes the place of src/storage/lmdb/environment.ts: the entries and records of a log in a file on a simulated disk, sealed as they
-// are in LMDB. Only of group 0: every simulated node has a log of its own.
+// Replaces src/storage/lmdb/environment.ts. Stores a log's entries and records on a simulated disk, sealed as in LMDB. Supports
+// only group 0, because every simulated node has its own log.
 
 import { entrySize } from "../../../src/core/messages.js";
 import type { GroupId, LogIndex } from "../../../src/core/types.js";
@@ -32,7 +32,7 @@ export class LogEnvironment {
     private readonly image: LogImage,
   ) {}
 
-  /** A new file, as a copy of the log begins with. */
+  /** Creates an empty file for a copy of the log. */
   static open(file: string): LogEnvironment {
     const disk = diskOf(file);
     return new LogEnvironment(file, disk, disk.beginLogCopy());
@@ -59,11 +59,11 @@ export class LogEnvironment {
       for (const [index, record] of entries) image.entries.set(index, record);
       finish();
     };
-    /** All that is about the entries is there, but not all of the entries. */
+    /** Writes all the metadata, but loses or truncates one of the entries. */
     const tear = (random: Random): void => {
       const torn = random.pick(entries);
       const [index, record] = torn;
-      // Where it takes another's place, that one would still be there, and nothing would show.
+      // Losing an entry that overwrites another would leave the old one in place, which is undetectable.
       const isLost = random.chance(0.5) && !image.entries.has(index);
       for (const entry of entries) if (entry !== torn) image.entries.set(...entry);
       if (!isLost) image.entries.set(index, record.subarray(0, random.int(0, record.length)));
@@ -115,7 +115,7 @@ export class LogEnvironment {
     });
   }
 
-  /** As if each entry had a page of its own. */
+  /** Counts one page per entry. */
   stats(): FileUsage {
     const { entries, mostEntries } = this.image;
     const usedBytes = (1 + entries.size) * PAGE_BYTES;

@@ -1,5 +1,5 @@
-// Takes the place of the file system for the state machine: its files lie on a simulated disk, where a rename is
-// atomic and durable at once.
+// Replaces the file system for the state machine. Its files are on a simulated disk, where a rename is atomic and immediately
+// durable.
 
 import { diskOf } from "./disk.js";
 
@@ -15,7 +15,6 @@ export function statSync(path: string): { readonly size: number } | undefined {
   return existsSync(path) ? { size: 4096 } : undefined;
 }
 
-/** Of the file system. */
 export async function statfs(path: string): Promise<{ readonly bavail: number; readonly bsize: number }> {
   return { bavail: diskOf(path).health.freeBytes, bsize: 1 };
 }

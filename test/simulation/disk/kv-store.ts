@@ -1,5 +1,5 @@
-// Takes the place of src/placement/kv/disk/kv-store.ts: the store's tables on a simulated disk, with the rows that LMDB would
-// have. They are checked as a file is.
+// Replaces src/placement/kv/disk/kv-store.ts. Keeps the store's tables on a simulated disk, with the same rows as in LMDB, and
+// verifies them like a real file.
 
 import { create, fromBinary, toBinary } from "@bufbuild/protobuf";
 import { type KvStoreState, KvStoreStateSchema } from "../../../src/gen/records_pb.js";

@@ -1,5 +1,5 @@
-// Takes the place of src/storage/lmdb/lmdb-verify.ts, and of the file that this is given: walks the records on a simulated disk. Pages
-// there are none to check.
+// Replaces src/storage/lmdb/lmdb-verify.ts and the file that it reads. Visits the records on a simulated disk, which has no pages
+// to check.
 
 import type { LmdbRecordVisitor } from "../../../src/storage/lmdb/lmdb-verify.js";
 import { ENTRIES_DATABASE, entryKey } from "../../../src/storage/log/records/keys.js";

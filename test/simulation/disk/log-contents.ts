@@ -1,4 +1,4 @@
-// Reads what a simulated disk holds of a log, independently of the production code that wrote it.
+// Reads a log from a simulated disk, independently of the production code that wrote it.
 
 import { type LogIndex, maxOf, type Term } from "../../../src/core/types.js";
 import type { Disk } from "./disk.js";

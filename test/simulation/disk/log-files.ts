@@ -1,5 +1,5 @@
-// Takes the place of the file system for who copies the log into a new file. That one has the log's name at once, but a crash may bring
-// the old file back until the folder is flushed. Lists of readers there are none.
+// Replaces the file system for the code that copies the log to a new file. The rename takes effect at once, but a crash may bring
+// the old file back until the folder is synced. LMDB's lock files are not simulated.
 
 import { diskOf } from "./disk.js";
 

@@ -1,4 +1,4 @@
-// Takes the place of src/storage/log/loading/open-log.ts: the log lies on a simulated disk, and is checked as a real one is.
+// Replaces src/storage/log/loading/open-log.ts. The log is on a simulated disk, and is verified like a real one.
 
 import { initialRecords, type LoadedFile, loadLogFile } from "../../../src/storage/log/loading/load-log.js";
 import type { LogFolder } from "../../../src/storage/log/loading/open-log.js";

@@ -1,5 +1,4 @@
-// The bodies of snapshots on a simulated disk: a name stands for a complete and durable body, and what a transfer has
-// brought may be cut short by a crash.
+// Stores snapshot bodies on a simulated disk. A named body is complete and durable, while a crash may cut a transfer short.
 
 import { create, fromBinary, toBinary } from "@bufbuild/protobuf";
 import { snapshotPosition } from "../../../src/core/messages.js";
@@ -53,7 +52,7 @@ export class SimulatedSnapshots implements SnapshotStore {
   }
 
   async openRead(snapshotId: string): Promise<SnapshotReader> {
-    // From here on it stays for this reader, whatever takes its place.
+    // The reader keeps this body even if another snapshot replaces it.
     const body = this.disk.snapshots.complete.get(snapshotId);
     if (body === undefined) throw new Error(`there is no snapshot ${snapshotId}`);
     await this.disk.pause();
@@ -109,7 +108,7 @@ export class SimulatedSnapshots implements SnapshotStore {
     });
   }
 
-  /** The newest stays, whichever came last. */
+  /** Keeps the newest snapshot, regardless of the order of arrival. */
   #adopt(snapshot: Snapshot, body: Uint8Array): void {
     const images = this.disk.snapshots;
     images.complete.set(idOf(snapshot), body);
@@ -120,7 +119,7 @@ export class SimulatedSnapshots implements SnapshotStore {
   }
 }
 
-/** Takes the place of src/storage/snapshots/snapshot-files.ts for who restores a backup. */
+/** Replaces src/storage/snapshots/snapshot-files.ts for the code that restores a backup. */
 export const SnapshotFiles = { open: async (dir: string) => new SimulatedSnapshots(diskOf(dir)) };
 
 function isBefore(a: Snapshot, b: Snapshot): boolean {

@@ -1,4 +1,4 @@
-// Takes the place of the file system for a folder's own small texts, and of the chance that gives each folder its id.
+// Replaces the file system for a data folder's small text files, and the randomness that generates folder ids.
 
 import { diskOf } from "./disk.js";
 
@@ -6,7 +6,7 @@ export * from "node:crypto";
 
 let folders = 0;
 
-/** Never the same twice: that is all that is asked of it. */
+/** Returns a counter, because callers only need unique values. */
 export function randomBytes(size: number): Buffer {
   folders += 1;
   const bytes = Buffer.alloc(size);
@@ -20,7 +20,7 @@ export async function readFile(path: string): Promise<string> {
   throw Object.assign(new Error(`there is no ${path}`), { code: "ENOENT" });
 }
 
-/** Only to be written anew. */
+/** Supports only overwriting the whole file. */
 export async function open(path: string): Promise<{
   writeFile(text: string): Promise<void>;
   sync(): Promise<void>;

@@ -75,7 +75,7 @@ export class HostedProcess implements Tenant {
     return splitGroup(this.#running.host, this.#running.groups, split);
   }
 
-  /** Has only the parts of a process that the simulated code uses. */
+  /** Builds only the parts of a process that the simulated code uses. */
   #host(): HostProcess {
     const { replicas, logger, scheduler } = this;
     const logs: Logs = {

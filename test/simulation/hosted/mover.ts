@@ -31,7 +31,7 @@ export class Mover {
     const { world, random } = this;
     const leader = world.leader();
     if (leader?.replica === undefined || leader.replica.groupId >= world.swarm.groups) return false;
-    // Most splits should meet a group that has already moved.
+    // Most splits should happen after the group has moved.
     if (random.chance(0.3)) return false;
     void callHost(world, random, leader, DEADLINE_MS, ({ node }) => node.propose(SPLIT_COMMAND));
     return true;
@@ -79,7 +79,7 @@ export class Mover {
     return [{ type: "addLearner", id, address: addressOf(id) }];
   }
 
-  /** Resolves when the replica is deleted, or its process has ended. The machine is not added again before. */
+  /** Resolves when the replica is deleted or its process has ended. The machine is not added again until then. */
   async #delete({ id, replica }: Host): Promise<void> {
     const { scheduler, trace, count } = this.world;
     const process = replica?.hosted.process;

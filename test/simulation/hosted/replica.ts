@@ -1,5 +1,5 @@
-// The place of one group on one machine: it holds a replica, a tombstone, or nothing. Each simulated node has a log file of its
-// own, so this stands in for the part of `GroupLogs` that keeps tombstones.
+// The slot of one group on one machine, which holds a replica, a tombstone or nothing. Each simulated node has its own log file,
+// so this replaces the part of `GroupLogs` that keeps tombstones.
 
 import { create } from "@bufbuild/protobuf";
 import type { GroupBootstrap } from "../../../src/embed/group/group-startup.js";
@@ -88,7 +88,8 @@ export class Replica {
     if (!this.exists || host.disk.log === undefined) return;
     const log = (await loadLogFile(`${host.dir}/raft.mdb`)).groups.get(0n);
     const whole = log === undefined ? create(TombstoneSchema) : tombstoneFor(log);
-    // A damaged log leaves no end. The term is always kept, because the invariants identify a voter by its node id.
+    // The tombstone of a damaged log has no last position. The term is always kept, because the invariants identify a voter by
+    // its node id.
     const tombstone = this.world.random.chance(0.3) ? { ...whole, lastIndex: 0n, lastTerm: 0n } : whole;
     await host.disk.write("a tombstone", () => {
       host.deleteLog();
@@ -100,7 +101,7 @@ export class Replica {
     const { disk } = this.host;
     await this.#alive();
     await disk.write("the deletion of a replica", () => {
-      // Real snapshots have random ids, which a later replica does not use again.
+      // Keeps the counter, because real snapshots have random ids, which a later replica never reuses.
       const { created } = disk.snapshots;
       disk.replaceBy(undefined);
       disk.snapshots.created = created;

@@ -1,10 +1,10 @@
-// Takes the place of the files and the network around the production `HostedGroups`: it opens and deletes simulated replicas.
+// Replaces the files and the network around the production `HostedGroups`, so that it opens and deletes simulated replicas.
 
 import type { GroupBootstrap } from "../../../src/embed/group/group-startup.js";
 import type { HostedProcess } from "./hosted-process.js";
 import type { OpenReplica } from "./replica.js";
 
-/** The simulated process takes the place of the path of its data folder. */
+/** The simulated process is passed in place of its data folder's path. */
 type DataDir = HostedProcess;
 
 export function openGroup(

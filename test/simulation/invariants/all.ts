@@ -1,4 +1,4 @@
-// Everything that must hold, whatever happens.
+// The invariants that must hold under any faults.
 
 import type { Invariant } from "../observation.js";
 import { boundedMemory } from "./bounded-memory.js";

@@ -1,4 +1,4 @@
-// Nothing that a node keeps grows beyond its limit.
+// A node's queues never exceed their limits.
 
 import type { Invariant } from "../observation.js";
 
@@ -9,7 +9,7 @@ export const boundedMemory: Invariant = () => (observation) => {
     ["proposals wait", status.pendingProposals, limits.maxPendingProposals],
     ["reads wait", status.pendingReads, limits.maxPendingReads],
     ["messages wait", status.inboxMessages, Math.max(limits.inboxCapacityMessages, MAX_ENVELOPE)],
-    // Twice as many while leadership is transferred.
+    // The limit doubles during a leadership transfer.
     ["Readys are on their way to the disk", status.readysInFlight, 2 * limits.maxReadysInFlight],
   ];
   for (const [what, value, limit] of over) {
@@ -18,5 +18,5 @@ export const boundedMemory: Invariant = () => (observation) => {
   return undefined;
 };
 
-/** An empty inbox takes any one envelope. */
+/** An empty inbox accepts one envelope of any size. */
 const MAX_ENVELOPE = 1_024;

@@ -1,12 +1,12 @@
-// A leader counts replicas of entries of its own term only: those of earlier terms become committed with one of them, not
-// by themselves (paper §5.4.2).
+// A leader commits by counting replicas only for entries of its own term. Entries of earlier terms are committed indirectly
+// (paper §5.4.2).
 
 import type { LogIndex, Term } from "../../../src/core/types.js";
 import type { Invariant } from "../observation.js";
 
 interface Leadership {
   readonly term: Term;
-  /** What it knew to be committed when it began. */
+  /** The commit index when the leadership began. */
   readonly commitBefore: LogIndex;
 }
 

@@ -1,5 +1,4 @@
-// What a leader commits, and what is acknowledged, is on the disks of a majority at that moment, and stays committed for
-// ever after.
+// An entry is on a majority of disks when it is committed or acknowledged, and it stays committed.
 
 import type { NodeId } from "../../../src/core/types.js";
 import type { Invariant } from "../observation.js";
@@ -30,7 +29,7 @@ export const durability: Invariant = () => {
     }
     if (observation.type !== "acknowledged") return undefined;
     const { run, index, holders, membership } = observation;
-    // It was committed under the membership of that time, which may be one that has just been left.
+    // The entry may have been committed under a membership that has just been replaced.
     const candidates = [...memberships, membership];
     if (candidates.some((halves) => isMajorityOfBoth(halves, holders))) return undefined;
     return (

@@ -1,4 +1,4 @@
-// What a client takes for its own is given to nobody else, also not by a cluster that was made out of a backup.
+// A value that must be unique is never given to two clients, even by a cluster restored from a backup.
 
 import type { Invariant } from "../observation.js";
 

@@ -8,7 +8,7 @@ export const leaderAppendOnly: Invariant = () => (observation) => {
   if (snapshotIndex !== undefined)
     return `leader ${run.id} of term ${leadsTerm} replaced its log by a snapshot`;
   const first = entries[0];
-  // What it took in as a follower of an earlier term may only now be written.
+  // Entries that the node received as a follower in an earlier term may only be written now.
   if (first === undefined || first.term < leadsTerm || first.index > lastIndexBefore) return undefined;
   return `leader ${run.id} of term ${leadsTerm} overwrote entry ${first.index}; its log ended at ${lastIndexBefore}`;
 };

@@ -1,4 +1,4 @@
-// Every leader holds all that was committed in earlier terms (paper §5.4).
+// Every leader has all entries committed in earlier terms (paper §5.4).
 
 import type { Invariant } from "../observation.js";
 

@@ -1,5 +1,5 @@
-// Entries of the same index and term are the same, and so is all that precedes them (paper §5.3). By induction it is
-// enough that each entry has one predecessor, whoever holds it.
+// Entries with the same index and term are identical, and so are all preceding entries (paper §5.3). By induction, it is enough
+// to check that each entry has the same predecessor on every node.
 
 import { crc32 } from "../../../src/storage/checksum.js";
 import type { Invariant } from "../observation.js";

@@ -1,8 +1,8 @@
-// Majorities, counted here once more and without the code under test.
+// Computes majorities independently of the code under test.
 
 import type { NodeId } from "../../../src/core/types.js";
 
-/** Of no voters everybody is a majority, as of the outgoing half of a membership that is not joint. */
+/** Any set is a majority of zero voters, such as the outgoing half of a non-joint membership. */
 export function isMajority(voters: readonly NodeId[], side: ReadonlySet<NodeId>): boolean {
   return voters.length === 0 || voters.filter((id) => side.has(id)).length * 2 > voters.length;
 }

@@ -1,5 +1,5 @@
-// All nodes agree on which membership each entry brought about, and every two that follow on each other share a voter in
-// any two majorities (thesis §4.1).
+// All nodes agree on the membership that each entry produces, and any majorities of two consecutive memberships share a voter
+// (thesis §4.1).
 
 import type { Membership } from "../../../src/node/membership/membership.js";
 import type { Invariant } from "../observation.js";
@@ -35,7 +35,7 @@ function describe({ voters, votersOutgoing, learners, learnersNext }: Membership
   return `[${voters.join()}][${votersOutgoing.join()}] learners [${learners.join()}][${learnersNext.join()}]`;
 }
 
-/** Whether no majority of one misses every majority of the other: tries every set of voters as one side's. */
+/** Whether every majority of `a` intersects every majority of `b`. Tries every way to split the voters. */
 function overlap(a: Membership, b: Membership): boolean {
   const all = [...new Set([...a.voters, ...a.votersOutgoing, ...b.voters, ...b.votersOutgoing])];
   for (let chosen = 0; chosen < 2 ** all.length; chosen += 1) {

@@ -1,5 +1,5 @@
-// Term, commit index and applied index of a node never go back while it runs, terms not even across restarts; what is
-// applied is committed, and what is committed is in the log.
+// A node's term, commit index and applied index never decrease while it runs, and it never restarts in a term before its last
+// vote. Its commit index never exceeds its last index.
 
 import type { Invariant } from "../observation.js";
 

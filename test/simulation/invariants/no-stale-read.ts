@@ -1,5 +1,5 @@
-// A linearizable read sees everything that was acknowledged before it began (thesis §6.4); one that bears a state of some
-// age, everything that was acknowledged so long before.
+// A linearizable read sees every write acknowledged before it began (thesis §6.4). A read with a staleness bound sees every write
+// acknowledged at least that long before.
 
 import type { Invariant } from "../observation.js";
 

@@ -1,4 +1,4 @@
-// What a node takes for persisted is on its own disk.
+// A node's disk holds its log up to the index that it considers persisted.
 
 import type { Invariant } from "../observation.js";
 

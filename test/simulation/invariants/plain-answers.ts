@@ -1,5 +1,5 @@
-// Every node answers every command as a plain list of all entries would, and a command that is sent again takes effect once. What a
-// client is told of a transaction is what that list says at this revision.
+// Every node returns the same result for each command as a simple model of the store, and a retried command takes effect once. A
+// client's transaction result matches the model at that revision.
 
 import { create, fromBinary, toBinary, toJsonString } from "@bufbuild/protobuf";
 import type { LogIndex } from "../../../src/core/types.js";
@@ -18,22 +18,22 @@ type Transacted = Extract<Observation, { type: "transacted" }>;
 export const plainAnswers: Invariant = () => {
   const plain = new PlainStore();
   const answers = new Map<LogIndex, Uint8Array>();
-  /** By the id of the write. */
+  /** The first result of each write, by write id. */
   const firstAnswers = new Map<string, { readonly answer: Uint8Array; readonly isFinal: boolean }>();
 
   const answerToNext = ({ index, term, data, answer }: Applied): Uint8Array => {
     const command = fromBinary(KvCommandSchema, data);
     const { writeId } = command;
     if (writeId === undefined) return encode(plain.apply(command, index, term));
-    // What is forgotten of a client is not known here, only that nothing may be changed then.
+    // The model does not know which sessions were evicted, only that such a command must change nothing.
     if (decodeResult(answer).sessionProblem !== SessionProblem.NONE) return answer;
     const id = `${Buffer.from(writeId.clientId).toString("hex")} ${writeId.sequence}`;
     const first = firstAnswers.get(id);
-    // What has changed nothing is done anew once it is forgotten: it still takes effect once.
+    // A write that changed nothing runs again once its result is evicted, so it still takes effect only once.
     if (first !== undefined && (first.isFinal || isSame(first.answer, answer))) return first.answer;
     const { revision } = plain;
     const next = encode(plain.apply(command, index, term));
-    // Sessions that began in older formats do not know that their client was forgotten before: there a write may take effect twice.
+    // Sessions created in older formats cannot tell that their client was evicted before, so a write may take effect twice.
     const isFinal = plain.revision > revision && plain.commandFormat >= LINKED_SESSIONS;
     firstAnswers.set(id, { answer: next, isFinal });
     return next;
@@ -50,7 +50,7 @@ export const plainAnswers: Invariant = () => {
   const checkTransacted = ({ txn, result }: Transacted): string | undefined => {
     const command = create(KvCommandSchema, { command: { case: "etcdTxn", value: txn } });
     const told = encode(result);
-    // Either it has made this revision, or it came upon it and changed nothing.
+    // The transaction either created this revision, or ran at this revision and changed nothing.
     const possible = [result.revision - 1n, result.revision]
       .filter((revision) => revision >= 0n)
       .map((revision) => encode(asOf(plain, revision).apply(command, 0n, 0n)));
@@ -65,7 +65,7 @@ export const plainAnswers: Invariant = () => {
   };
 };
 
-/** The store as it was then, to be written to by itself. */
+/** Returns an independent copy of the store at a revision. */
 function asOf({ states, leftOut }: PlainStore, revision: bigint): PlainStore {
   return Object.assign(new PlainStore(), {
     states: states.slice(0, Number(revision - leftOut) + 1),
@@ -73,7 +73,7 @@ function asOf({ states, leftOut }: PlainStore, revision: bigint): PlainStore {
   });
 }
 
-/** Nobody asks for what there was before. */
+/** Builds the model from a restored store. Earlier revisions are never read, so they get the same state. */
 function asFound(machine: KvStateMachine): Partial<PlainStore> {
   const { revision, restoredRevisions, compactedRevision, commandFormats } = machine;
   const leftOut = BigInt(restoredRevisions.length) * SKIPPED_REVISIONS;

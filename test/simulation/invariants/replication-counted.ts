@@ -1,5 +1,5 @@
-// What a leader counts as replicated is on the disk of that peer, the same entry as its own (paper §5.3), as long as the
-// peer has not gone on to a later term.
+// If a leader counts an entry as replicated on a peer, the same entry is on that peer's disk, unless the peer has moved to a
+// later term (paper §5.3).
 
 import type { Invariant } from "../observation.js";
 

@@ -1,5 +1,5 @@
-// A group that is split off begins with the voters and learners that its parent has at the command, on every member. A joint
-// configuration counts as left.
+// On every member, a group created by a split starts with its parent's voters and learners as of the split command. A joint
+// configuration is treated as if it had been left.
 
 import { sortedIds } from "../../../src/core/types.js";
 import { BOOTSTRAP_INDEX, type Membership } from "../../../src/node/membership/membership.js";

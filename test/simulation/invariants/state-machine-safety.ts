@@ -1,5 +1,5 @@
-// No two nodes apply different entries at the same index, and nobody applies what is not committed; where two states
-// contain the same entries, they are the same (paper §5.4.3).
+// No two nodes commit or apply different entries at the same index, and states that have applied the same entries are equal
+// (paper §5.4.3).
 
 import { crc32 } from "../../../src/storage/checksum.js";
 import type { Invariant } from "../observation.js";

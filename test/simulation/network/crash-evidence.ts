@@ -1,4 +1,4 @@
-// What the nodes of a group learn from connections that close or are refused: the production detector on the simulated network.
+// Runs the production crash detector on the simulated network, where nodes learn of crashes from closed or refused connections.
 
 import type { NodeId } from "../../../src/core/types.js";
 import type { Clock, PeerInbox } from "../../../src/node/ports.js";
@@ -45,7 +45,7 @@ export class CrashEvidence {
     return detector;
   }
 
-  /** The process has ended. Its peers notice that only if the network carries the end of its connections. */
+  /** Handles the end of a process. Its peers notice only if the network delivers the closing of its connections. */
   end(id: NodeId): void {
     if (!this.#observers.delete(id)) return;
     for (const peer of this.#observers.keys()) {

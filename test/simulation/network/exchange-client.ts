@@ -1,4 +1,4 @@
-// Takes the place of src/rpc/exchange/exchange-client.ts: calls of the production peer sender go over the simulated network.
+// Replaces src/rpc/exchange/exchange-client.ts, so that the production peer sender's calls use the simulated network.
 
 import type { ExchangeClientOptions } from "../../../src/rpc/exchange/exchange-client.js";
 import type { UnaryCall } from "../../../src/rpc/exchange/pending-call.js";

@@ -1,4 +1,4 @@
-// What lies between the nodes: it delays, loses, doubles and reorders what it carries, and can be cut, both ways or one.
+// The simulated network. It delays, drops, duplicates and reorders messages, and links can be cut in one or both directions.
 
 import type { Random } from "../../../src/testing/time/random.js";
 import type { Scheduler } from "../../../src/testing/time/scheduler.js";
@@ -9,7 +9,7 @@ export interface NetworkWeather {
   slowestMs: number;
   lossProbability: number;
   doubleProbability: number;
-  /** That a peer has taken a snapshot, and its sender learns of a failure. */
+  /** The probability that a snapshot is delivered, but its sender sees a failure. */
   deafProbability: number;
 }
 
@@ -67,7 +67,7 @@ export class Network {
     return this.#cut.has(`${from}>${to}`);
   }
 
-  /** `arrive` runs once, twice, or, with `lose` in its place, never. */
+  /** Calls `arrive` once or twice, or calls `lose` instead. */
   carry(from: bigint, to: bigint, arrive: () => void, lose: () => void): void {
     const { lossProbability, doubleProbability } = this.weather;
     if (this.isCut(from, to) || this.random.chance(lossProbability)) {
@@ -90,7 +90,7 @@ export class Network {
     const { fastestMs, slowestMs } = this.weather;
     const delayMs = this.random.skewed(fastestMs, slowestMs) + (this.#slow.get(`${from}>${to}`) ?? 0);
     this.scheduler.after(delayMs, undefined, () => {
-      // A cut also stops what is on its way.
+      // A cut also drops messages in flight.
       if (!this.isCut(from, to)) arrive();
     });
   }

@@ -1,4 +1,4 @@
-// What a process knows of others: the production code, whose heartbeats travel on the simulated network.
+// Runs the production process liveness tracker, with its heartbeats on the simulated network.
 
 import type { NodeId } from "../../../src/core/types.js";
 import type { Cancel, Clock, PeerLiveness } from "../../../src/node/ports.js";
@@ -8,22 +8,22 @@ import type { Network } from "./network.js";
 
 export interface MachineLivenessOptions {
   readonly id: NodeId;
-  /** Grows with every start of the process. */
+  /** Increases with every start of the process. */
   readonly run: number;
   readonly process: Process;
   readonly clock: Clock;
   readonly network: Network;
   readonly lostAfterMs: number;
-  /** Of each machine, that of the run which lives or was the last. */
+  /** Returns the tracker of each other machine's current or last run. */
   readonly others: () => readonly MachineLiveness[];
 }
 
-/** A call fails that has no answer by the next heartbeat. */
+/** A heartbeat fails if it has no response by the time the next one is due. */
 const HEARTBEATS_IN_TIME = 4;
 
 export class MachineLiveness implements PeerLiveness {
   readonly #liveness: ProcessLiveness;
-  /** The newest run of each that was heard. */
+  /** The latest run seen of each peer. */
   readonly #runs = new Map<NodeId, number>();
 
   constructor(private readonly options: MachineLivenessOptions) {
@@ -68,7 +68,7 @@ export class MachineLiveness implements PeerLiveness {
     );
   }
 
-  /** As the transport does when a request shows who has sent it. */
+  /** Records the sender of a request, as the transport does. */
   #hear(from: NodeId, run: number): void {
     const known = this.#runs.get(from) ?? run;
     if (run < known) return;

@@ -1,5 +1,5 @@
-// How a node's messages get onto the simulated network: through the production peer sender, envelope by envelope, or
-// each by itself, which lets them overtake each other.
+// Puts a node's messages on the simulated network, either in envelopes through the production peer sender, or individually, so
+// that they can be reordered.
 
 import { fromBinary } from "@bufbuild/protobuf";
 import type { NodeId } from "../../../src/core/types.js";
@@ -22,16 +22,16 @@ const LIMITS = transportLimits({ envelopeDeadlineMs: 1_000, maxQueuedControlMess
 const CHUNK_BYTES = 512;
 const SNAPSHOT_PATIENCE_MS = 3_000;
 
-/** A node that is running, as the network knows it. */
+/** A running node, as the network sees it. */
 export interface Station {
   readonly inbox: PeerInbox;
   readonly process: Process;
   readonly snapshots: SnapshotStore;
   readonly clock: Clock;
   readonly logger: Logger;
-  /** Goes with every call to another node. */
+  /** Sent with every call to another node. */
   readonly identityHeader: () => string;
-  /** Why one who introduces himself like this must not be listened to. */
+  /** Returns the reason to reject a peer with this identity, or undefined to accept it. */
   readonly verifyPeer: (from: NodeId, identityHeader: string) => string | undefined;
   /** Runs before each use of the network; may end the process. */
   readonly onUse: () => void;
@@ -57,7 +57,7 @@ export class Wiring {
 
   constructor(
     private readonly network: Network,
-    /** True: through the production peer sender. */
+    /** Whether messages go through the production peer sender. */
     private readonly inEnvelopes: boolean,
     private readonly group: number | undefined,
   ) {
@@ -168,7 +168,7 @@ export class Wiring {
           run();
         });
       };
-      // What a partition swallows ends at the deadline; what is lost shows as a reset.
+      // A call dropped by a partition ends at its deadline. Any other loss appears as a reset.
       const lost = (): void => {
         if (this.network.isCut(fromId, toId) || this.network.isCut(toId, fromId)) return;
         end(() => reject(new TransportError("reset", "the stream was reset")));
@@ -243,7 +243,7 @@ export class Wiring {
     );
   }
 
-  /** The body in pieces, then the message, as the production snapshot stream does it. */
+  /** Sends the body in chunks, then the message, like the production snapshot stream. */
   async #carrySnapshot(from: Station, message: Message): Promise<void> {
     const fromId = from.inbox.id;
     const toId = message.to;
@@ -273,7 +273,7 @@ export class Wiring {
     this.network.scheduler.soon(from.process, () => from.inbox.reportSnapshot(toId, delivered));
   }
 
-  /** The peer has the snapshot; whether the sender learns of it is another matter. */
+  /** Carries the acknowledgement of a delivered snapshot, which may be lost. */
   #answer(from: Station, toId: NodeId): Promise<void> {
     return new Promise((resolve, reject) => {
       const fail = (): void => reject(new TransportError("reset", "the stream was reset"));
@@ -283,7 +283,7 @@ export class Wiring {
     });
   }
 
-  /** A peer that dies in the middle of something never ends it. */
+  /** Adds a timeout, because a step never completes if the peer dies during it. */
   #inTime<T>(from: Station, step: Promise<T>): Promise<T> {
     return new Promise((resolve, reject) => {
       this.network.scheduler.after(SNAPSHOT_PATIENCE_MS, from.process, () =>
@@ -293,7 +293,7 @@ export class Wiring {
     });
   }
 
-  /** Resolves in an event of the peer's process. @throws when it is not there, or no longer the same. */
+  /** Resolves in an event of the peer's process. @throws if the peer is down or has restarted */
   #reach(from: Station, toId: NodeId, same?: Station): Promise<Station> {
     const identityHeader = from.identityHeader();
     return new Promise((resolve, reject) => {
