@@ -25,7 +25,10 @@ const { groups, ...options } = JSON.parse(process.argv[2]);
 const host = await startRaftHost({
   ...options,
   clusterId: "resize",
-  group: () => ({ stateMachine: () => new MemoryStateMachine(new Words()) }),
+  // Five processes share this machine, so they tick at half the usual rate.
+  electionTimeoutMs: 2_000,
+  group: () => ({ tickIntervalMs: 200, stateMachine: () => new MemoryStateMachine(new Words()) }),
+  transportLimits: { maxSnapshotSends: 4, maxSnapshotReceives: 16 },
 });
 void host.fatal.then((error) => {
   console.error(`process ${host.id} failed`, error);

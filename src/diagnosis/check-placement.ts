@@ -7,6 +7,7 @@ import {
   type ProcessReport,
   ProcessState,
 } from "../gen/service_pb.js";
+import { isRunningAt } from "../util/operation-lease.js";
 import { type HostFacts, someOf } from "./check-groups.js";
 import { countOf, type Finding, passing, problem, warning } from "./finding.js";
 import { groupBy } from "./group-by.js";
@@ -16,16 +17,8 @@ export interface HostSurvey extends HostFacts {
   readonly directory?: ProcessDirectory | undefined;
 }
 
-/** A running operation publishes its record every two seconds. */
-const SILENT_MS = 15_000n;
-
-export function isInProgress(
-  { ended, updatedMs }: OperationRecord,
-  processes: readonly ProcessReport[],
-): boolean {
-  return (
-    !ended && processes.some(({ metrics }) => metrics !== undefined && metrics.nowMs - updatedMs < SILENT_MS)
-  );
+export function isInProgress(operation: OperationRecord, processes: readonly ProcessReport[]): boolean {
+  return processes.some(({ metrics }) => metrics !== undefined && isRunningAt(operation, metrics.nowMs));
 }
 
 export function isComplete({ ended, changed, total }: OperationRecord): boolean {
@@ -68,14 +61,17 @@ function checkOperation({ directory, processes }: HostSurvey): Finding[] {
   ];
 }
 
-function checkDraining({ directory, groups }: HostSurvey): Finding[] {
+function checkDraining({ directory, groups, processes }: HostSurvey): Finding[] {
   const draining = directory?.entries.filter(({ state }) => state === ProcessState.DRAINING) ?? [];
   return draining.map(({ id, address }) => {
-    const left = groups.filter(({ members }) => members.some((member) => member.id === id)).length;
+    // The survey may cover a single group, and a process that is down counts nothing itself.
+    const left =
+      processes.find((process) => process.id === id)?.groups?.running ??
+      groups.filter(({ members }) => members.some((member) => member.id === id)).length;
     return warning(
       "operation",
       `node ${id}`,
-      `it is ${left === 0 ? "drained" : `draining, and still a member of ${countOf(left, "group")}`}`,
+      `it is ${left === 0 ? "drained" : `draining, and still has replicas of ${countOf(left, "group")}`}`,
       `remove it: placement-center member remove ${id}; or use it again: placement-center member add ${id} ${address}`,
     );
   });

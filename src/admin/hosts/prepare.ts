@@ -2,7 +2,7 @@
 
 import { createClient } from "@connectrpc/connect";
 import type { NodeId } from "../../core/types.js";
-import { isInProgress } from "../../diagnosis/check-placement.js";
+import { type HostSurvey, isInProgress } from "../../diagnosis/check-placement.js";
 import { firstEntry } from "../../embed/host/directory/directory.js";
 import { readGroupId, readId, requireDialable, shown } from "../../embed/node-options.js";
 import { type DirectoryEntry, ProcessState, RaftHostService } from "../../gen/service_pb.js";
@@ -19,6 +19,7 @@ export interface Connection {
   readonly deadlineMs: number;
 }
 
+const SURVEY_ATTEMPTS = 3;
 const TYPES = ["add", "rebalance", "drain", "remove", "replace", "update", "promote", "rebuild"];
 
 export function invalid(message: string): HostOperationError {
@@ -52,10 +53,7 @@ export async function prepare(
   connection: Connection,
   ownRun: bigint | undefined,
 ): Promise<ClusterState> {
-  const { dialer, endpoints, deadlineMs } = connection;
-  const survey = await surveyHosts(dialer, endpoints, "all", deadlineMs);
-  if (survey === undefined)
-    throw new HostOperationError("unreachable", `${endpoints.join(", ")}: no node with many groups responds`);
+  const survey = await surveyPatiently(connection);
   if (new Set(survey.processes.flatMap(({ metrics }) => metrics?.clusterId ?? [])).size > 1)
     throw refused("the endpoints belong to several clusters: name those of one");
   const state = clusterStateOf(survey);
@@ -97,6 +95,20 @@ export async function prepare(
     default:
       if (subject.isUp) return state;
       throw refused(`node ${operation.id} does not respond: start it, or name it with --endpoints`);
+  }
+}
+
+/** A busy process may miss one survey. Planning without it would move replicas to the wrong places, or refuse to. */
+async function surveyPatiently({ dialer, endpoints, deadlineMs }: Connection): Promise<HostSurvey> {
+  for (let attempt = 1; ; attempt += 1) {
+    const survey = await surveyHosts(dialer, endpoints, "all", deadlineMs);
+    if (survey === undefined)
+      throw new HostOperationError(
+        "unreachable",
+        `${endpoints.join(", ")}: no node with many groups responds`,
+      );
+    const isComplete = survey.processes.every(({ id, metrics }) => id === 0n || metrics !== undefined);
+    if (isComplete || attempt === SURVEY_ATTEMPTS) return survey;
   }
 }
 

@@ -7,6 +7,7 @@ import { NO_MEMBERSHIP } from "../../node/membership/membership.js";
 import { readInvitation } from "../../node/membership/readmission.js";
 import type { StateMachine } from "../../node/ports.js";
 import type { Routes } from "../../rpc/calls/routing.js";
+import { isRunningAt } from "../../util/operation-lease.js";
 import { isSameAddress } from "../../util/same-address.js";
 import type { RaftGroup } from "../embedded-node.js";
 import type { GroupSettings } from "../group/group-options.js";
@@ -77,12 +78,12 @@ export async function startRaftHost<M extends StateMachine>(
     };
     const groups = new HostedGroups(host, settingsOf);
     const views = () => groups.list().map(viewOf);
-    const balance = balanceOf(host, groups);
     const directory = await Directory.open(host, {
       zone: options.zone ?? "",
       seeds: readMembers(options.peers, invalid),
       memberAddress: () => memberAddress(host, groups),
     });
+    const balance = balanceOf(host, groups, directory);
     const replicas = new ReplicaRequests(host, groups, directory);
     const managed = { groups: views, directory, replicas, balanceLeaders: () => balance.run() };
     const listeners = await serveGroups(host, groups, managed, options.console);
@@ -155,13 +156,18 @@ function checkOwnOptions<M extends StateMachine>({
   }
 }
 
-function balanceOf<M extends StateMachine>(host: HostProcess, groups: HostedGroups<M>): LeaderBalance {
+function balanceOf<M extends StateMachine>(
+  host: HostProcess,
+  groups: HostedGroups<M>,
+  directory: Directory,
+): LeaderBalance {
   const { clock, logger, network, options } = host;
   const { liveness } = network.transport;
   const nodes = () => groups.list().flatMap(({ id, open }) => (open ? { id, node: open.started.node } : []));
   const balance = new LeaderBalance({
     self: options.id,
     groups: nodes,
+    areReplicasMoving: () => isRunningAt(directory.current.operation, BigInt(Date.now())),
     addresses: () => network.transport.members,
     liveness,
     clock,

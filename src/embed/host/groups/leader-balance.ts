@@ -32,6 +32,8 @@ export interface LeaderBalanceOptions {
   readonly groups: () => readonly BalancedGroup[];
   /** Returns the addresses of the other processes. */
   readonly addresses: () => ReadonlyMap<NodeId, string>;
+  /** Periodic rounds wait while replicas move, because each move may change a group's preferred leader again. */
+  readonly areReplicasMoving?: () => boolean;
   readonly liveness: PeerLiveness;
   readonly clock: Clock;
   readonly logger: Logger;
@@ -108,7 +110,7 @@ export class LeaderBalance {
       const nowMs = clock.nowMs();
       const isBusy = nowMs - dueMs > BUSY_DELAY_MS;
       dueMs = nowMs + ROUND_INTERVAL_MS;
-      if (isBusy || !this.#isSettled(this.#startedMs)) return;
+      if (isBusy || this.#options.areReplicasMoving?.() === true || !this.#isSettled(this.#startedMs)) return;
       void this.#run((id) => liveness.isAlive(id) && this.#isSettled(this.#aliveSinceMs.get(id) ?? 0));
     });
   }
