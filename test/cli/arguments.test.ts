@@ -141,7 +141,7 @@ describe("numeric limits", () => {
     "lock --wait-ms": [0n, 2n ** 31n - 1n],
     "doctor --wait-ms": [0n, DAY_MS, 0],
     "--wait-ms": [0n, DAY_MS, 600_000],
-    "--parallel": [1n, 64n, 8],
+    "--parallel": [1n, 256n, 8],
     "--replicas": [1n, 100n],
     "status --interval-ms": [100n, 600_000n, 1_000],
     "--seconds": [1n, 86_400n, 10],

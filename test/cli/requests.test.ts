@@ -131,12 +131,15 @@ const CALLS: Readonly<Record<string, readonly object[]>> = {
   status: [{ Processes: {} }, { Metrics: {} }, { Metrics: {} }],
   "leader transfer": [{ TransferLeader: {} }],
   "leader transfer 3": [{ TransferLeader: { nodeId: "3" } }],
-  "member list": [{ Members: {} }],
-  "member add 4 h:4": [{ AddLearner: { nodeId: "4", address: "h:4" } }],
-  "member add 4 h:4 --force": [{ AddLearner: { nodeId: "4", address: "h:4", force: true } }],
-  "member promote 4": [{ PromoteLearner: { nodeId: "4" } }],
+  "member list": [{ Processes: {} }, { Members: {} }],
+  "member add 4 h:4": [{ Processes: {} }, { AddLearner: { nodeId: "4", address: "h:4" } }],
+  "member add 4 h:4 --force": [
+    { Processes: {} },
+    { AddLearner: { nodeId: "4", address: "h:4", force: true } },
+  ],
+  "member promote 4": [{ Processes: {} }, { PromoteLearner: { nodeId: "4" } }],
   "member promote 4 --force": [{ PromoteLearner: { nodeId: "4", force: true } }],
-  "member remove 4": [{ RemoveNode: { nodeId: "4" } }],
+  "member remove 4": [{ Processes: {} }, { RemoveNode: { nodeId: "4" } }],
   "member remove 4 --force": [{ RemoveNode: { nodeId: "4", force: true } }],
   "member update 4 h:5": [{ Processes: {} }, { UpdateAddress: { nodeId: "4", address: "h:5" } }],
   "member update 4 h:5 --force": [
@@ -191,6 +194,19 @@ const ELSEWHERE: readonly string[] = [
   ...["status --watch", "status --interval-ms"],
   ...["member update --dry-run", "member update --parallel", "member rebuild"],
   ...["member replace --dry-run", "member replace --parallel"],
+  ...[
+    "member drain",
+    "member rebalance",
+    "member add --dry-run",
+    "member remove --shrink",
+    "member remove --wait-ms",
+  ],
+  ...[
+    "member promote --dry-run",
+    "member promote --parallel",
+    "member remove --dry-run",
+    "member remove --parallel",
+  ],
 ];
 
 const MEMBERSHIP = {

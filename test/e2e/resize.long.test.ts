@@ -7,6 +7,7 @@ import { freePorts } from "../support/ports.js";
 import { temporaryFolder } from "./support.js";
 
 const GROUPS = 1_000;
+const EVEN = (3 * GROUPS) / 5;
 
 test("1,000 groups lose no write while processes are added, replaced and removed", async () => {
   const { steps, acknowledged, lost } = await runScenario({
@@ -17,11 +18,11 @@ test("1,000 groups lose no write while processes are added, replaced and removed
     parallel: 64,
   });
   expect(Object.fromEntries(steps.map(({ name, replicas }) => [name, replicas]))).toMatchObject({
-    add: { 1: 1_000, 2: 1_000, 3: 1_000, 4: 0, 5: 0 },
-    rebalance: { 1: 600, 2: 600, 3: 600, 4: 600, 5: 600 },
-    replace: { 1: 600, 3: 600, 4: 600, 5: 600, 6: 600 },
+    add: { 1: GROUPS, 2: GROUPS, 3: GROUPS, 4: 0, 5: 0 },
+    rebalance: { 1: EVEN, 2: EVEN, 3: EVEN, 4: EVEN, 5: EVEN },
+    replace: { 1: EVEN, 3: EVEN, 4: EVEN, 5: EVEN, 6: EVEN },
     "remove-3": { 3: 0 },
-    "remove-4": { 1: 1_000, 4: 0, 5: 1_000, 6: 1_000 },
+    "remove-4": { 1: GROUPS, 4: 0, 5: GROUPS, 6: GROUPS },
   });
   for (const { name, writesMs } of steps.slice(2)) expect(writesMs.length, name).toBeGreaterThan(0);
   expect(lost, `of ${acknowledged} acknowledged writes`).toEqual([]);
