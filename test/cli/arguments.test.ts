@@ -142,6 +142,7 @@ describe("numeric limits", () => {
     "doctor --wait-ms": [0n, DAY_MS, 0],
     "--wait-ms": [0n, DAY_MS, 600_000],
     "--parallel": [1n, 256n, 8],
+    "snapshot save --parallel": [1n, 256n],
     "--replicas": [1n, 100n],
     "status --interval-ms": [100n, 600_000n, 1_000],
     "--seconds": [1n, 86_400n, 10],

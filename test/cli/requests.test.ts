@@ -285,7 +285,9 @@ async function run(line: string, node: Transport | undefined, ...options: readon
   const words = line.match(/'[^']*'|\S+/g) ?? [];
   const args = [...words.map((word) => word.replaceAll("'", "")), "-e", "h:1", ...options];
   const ran = await leavesNothing(() => inTime(runInProcess(...args)), line);
-  return { ...ran, asked: asked.filter((question, at) => !isAside(question, at)) };
+  // The member commands first check whether the nodes have many groups.
+  const probes = asked[0]?.method === "Processes" ? 1 : 0;
+  return { ...ran, asked: asked.filter((question, at) => !isAside(question, Math.max(0, at - probes))) };
 }
 
 const ERASED_LINE = "\r\u001b[K";
