@@ -104,6 +104,7 @@ export class SingleCalls {
     const controller = new AbortController();
     let stream: ClientHttp2Stream | undefined;
     let head: ResponseHead | undefined;
+    let grpcStatus: IncomingHttpHeaders[string];
     call.onAbandoned = () => {
       // connect-node would end the request before it cancels it, and an empty request is a valid message.
       if (stream?.writableEnded === false) stream.destroy();
@@ -115,6 +116,9 @@ export class SingleCalls {
         head = received;
         if (isSupported(received, protocol)) this.#protocol = protocol;
         else controller.abort();
+      });
+      stream.once("trailers", (trailers: IncomingHttpHeaders) => {
+        grpcStatus = trailers["grpc-status"];
       });
       if (call.isOver) call.onAbandoned(false);
       return stream;
@@ -137,11 +141,10 @@ export class SingleCalls {
       if (stream === undefined) throw ConnectError.from(error).cause ?? error;
       if (head !== undefined && !isSupported(head, protocol)) return head[":status"] ?? 0;
       if (head === undefined) throw noResponse(stream);
-      // connect-es reports an incomplete response with this code.
-      const { code, details, rawMessage } = ConnectError.from(error);
-      throw code === Code.Internal && details.length === 0
-        ? new TransportError("reset", rawMessage, error)
-        : error;
+      if (head[":status"] !== 200 || (grpcStatus ?? head["grpc-status"] ?? "0") !== "0") throw error;
+      // The peer reported no error, so the call may have succeeded, whatever code connect-es has chosen.
+      const { code, rawMessage } = ConnectError.from(error);
+      throw new TransportError(code === Code.ResourceExhausted ? "tooLarge" : "reset", rawMessage, error);
     }
   }
 }

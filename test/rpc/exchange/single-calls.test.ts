@@ -18,7 +18,7 @@ import { EXCHANGE_PATH } from "../../../src/rpc/exchange/exchange-codec.js";
 import { SingleCalls } from "../../../src/rpc/exchange/single-calls.js";
 import { Http2Session } from "../../../src/rpc/sessions/http2-session.js";
 import type { StreamSource } from "../../../src/rpc/sessions/stream-source.js";
-import { classifyFailure } from "../../../src/rpc/transport-errors.js";
+import { classifyFailure, TransportError } from "../../../src/rpc/transport-errors.js";
 import { ManualClock } from "../../../src/testing/manual-clock.js";
 import { DEFAULT_TRANSPORT_LIMITS } from "../../../src/transport/limits.js";
 import { systemClock } from "../../transport/support/doubles.js";
@@ -225,14 +225,17 @@ test.each([
   ["gRPC", { grpc: byGrpc }, GRPC],
   ["Connect", { connect: byConnect }, CONNECT],
 ])("a truncated %s response fails the call", async (_, answers, type) => {
-  const { call, answers: served } = await peer(answers);
-  await call("a");
-  const breakOff: Answer = (stream) => {
-    stream.respond({ ":status": 200, "content-type": type });
-    stream.write(framed(Buffer.from("x")), () => stream.session?.destroy());
-  };
-  Object.assign(served, { grpc: breakOff, connect: breakOff });
-  expect(["killed", "reset"]).toContain(classifyFailure(await failure(call("b"))));
+  const whole = framed(Buffer.from("\n\x01x"));
+  for (const sent of [whole, whole.subarray(0, -1), whole.subarray(5), whole.subarray(0, 0)]) {
+    const { call, answers: served } = await peer(answers);
+    await call("a");
+    const breakOff: Answer = (stream) => {
+      stream.respond({ ":status": 200, "content-type": type });
+      stream.write(sent, () => stream.session?.destroy());
+    };
+    Object.assign(served, { grpc: breakOff, connect: breakOff });
+    expect(await failure(call("b"))).toBeInstanceOf(TransportError);
+  }
 });
 
 test("an oversized response is not read to the end", async () => {
