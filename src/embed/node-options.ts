@@ -36,7 +36,7 @@ export type CreateError = (message: string) => Error;
 
 const MAX_MEMBERS = 100;
 /** Folder names that the node uses itself, so the state machine cannot. */
-const OWN_FOLDERS: readonly unknown[] = ["log", "snapshots", "groups"];
+const OWN_FOLDERS: readonly unknown[] = ["log", "snapshots"];
 const MAX_ID = (1n << 64n) - 1n;
 
 /** Accepts `unknown`, because callers may be plain JavaScript. */

@@ -45,11 +45,7 @@ const MISTAKES: readonly (readonly [kind: keyof typeof CHECKS, change: object, m
   ["host", { transportLimits: { maxMessageBytes: 0 } }, "maxMessageBytes"],
   ["host", { log: { space: { quotaBytes: -1 } } }, "quotaBytes"],
   ["group", { stateMachine: "words" }, "stateMachine must be a function that returns a state machine"],
-  [
-    "group",
-    { stateDir: "groups" },
-    "stateDir must not be log, snapshots, groups: the node uses those folders",
-  ],
+  ["group", { stateDir: "log" }, "stateDir must not be log, snapshots: the node uses those folders"],
   ["group", { stateDir: "" }, 'stateDir must be the name of a folder for the state machine, got ""'],
   ["group", { forwarding: "perhaps" }, 'forwarding must be forward or refuse, got "perhaps"'],
   [

@@ -286,7 +286,9 @@ class WatchStream {
       span: watch.span,
       previousValues: watch.request.prevKv,
       maxPreviousBytes: MAX_PREVIOUS_BYTES,
-      responseBytes: () => Math.max(MIN_BATCH_BYTES, STREAM_BATCH_BYTES / this.#watches.size),
+      // Without fragments, a large batch would exceed the 4 MiB that most gRPC clients accept.
+      responseBytes: () =>
+        Math.max(MIN_BATCH_BYTES, watch.request.fragment ? STREAM_BATCH_BYTES / this.#watches.size : 0),
       progressIntervalMs,
       clock,
       signal: watch.controller.signal,

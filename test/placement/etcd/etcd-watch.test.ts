@@ -95,24 +95,24 @@ test("a watch from a compacted revision reports the oldest retained one", async 
   expect((await next()).events.map(({ kv }) => kv?.modRevision)).toEqual([16n, 17n, 18n, 19n, 20n]);
 });
 
-test.each([
-  [true, [2, 1]],
-  [false, [3]],
-])("a watch that catches up with fragment = %s gets responses sized as in etcd", async (fragment, counts) => {
-  const { put, ask, next } = await connect();
-  const keys = ["a", "b", "c"];
-  for (const key of keys) await put(key, key.repeat(900_000));
-  ask({
-    case: "createRequest",
-    value: { key: bytes("a"), rangeEnd: bytes("d"), startRevision: 1n, fragment },
-  });
-  await next();
-  const seen: string[] = [];
-  for (const count of counts) {
-    const response = await next();
-    expect(response.events).toHaveLength(count);
-    seen.push(...shown(response));
-    expect(response.fragment).toBe(seen.length < keys.length);
-  }
-  expect(seen).toEqual(keys);
-});
+test.each([true, false])(
+  "a watch that catches up gets responses below 4 MiB (fragment: %s)",
+  async (fragment) => {
+    const { put, ask, next } = await connect();
+    const keys = ["a", "b", "c"];
+    for (const key of keys) await put(key, key.repeat(900_000));
+    ask({
+      case: "createRequest",
+      value: { key: bytes("a"), rangeEnd: bytes("d"), startRevision: 1n, fragment },
+    });
+    await next();
+    const seen: string[] = [];
+    for (const count of [2, 1]) {
+      const response = await next();
+      expect(response.events).toHaveLength(count);
+      seen.push(...shown(response));
+      expect(response.fragment).toBe(fragment && seen.length < keys.length);
+    }
+    expect(seen).toEqual(keys);
+  },
+);

@@ -383,7 +383,7 @@ describe("a tokens file", () => {
       return () => parseTokens(tokenLines(createToken("a", ["client"], { prefixes })).join("\n"), "t");
     };
     expect(many(64)().entries[0]?.prefixes).toHaveLength(64);
-    expect(many(65)).toThrow("prefixes must be a list of 1 to 64 texts");
+    expect(many(65)).toThrow("prefixes must be a list of 1 to 64 strings");
   });
 
   test.each<[string, string, RegExp]>([

@@ -46,7 +46,7 @@ export async function placeGroup<M extends StateMachine>(
   const { replicas, deadlineMs = DEFAULT_DEADLINE_MS } = options;
   const id = readId(options.id, "the id of a group with `replicas`", invalid);
   if (!Number.isInteger(replicas) || replicas < 1 || replicas > MAX_REPLICAS)
-    throw invalid(`replicas must be a whole number from 1 to ${MAX_REPLICAS}, got ${shown(replicas)}`);
+    throw invalid(`replicas must be an integer from 1 to ${MAX_REPLICAS}, got ${shown(replicas)}`);
   if (!(deadlineMs > 0)) throw invalid(`deadlineMs must be greater than 0, got ${shown(deadlineMs)}`);
   if (options.members !== undefined || options.state !== undefined)
     throw invalid("replicas cannot be combined with members or state: write the state once the group exists");
