@@ -72,7 +72,7 @@ function NodeRow({ node, commit, isAsked, isMember }: RowProps) {
       <tr class="silent">
         {name}
         <td data-name="Role">
-          <span class="badge bad">no answer</span>
+          <span class="badge bad">no response</span>
         </td>
         <td colSpan={6} class="why">
           {problem}

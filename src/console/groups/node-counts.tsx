@@ -61,7 +61,7 @@ function NodeRow({
       <tr class="silent">
         {name}
         <td colSpan={8} class="why">
-          <span class="badge bad">no answer</span> {problem}
+          <span class="badge bad">no response</span> {problem}
         </td>
       </tr>
     );
