@@ -38,7 +38,7 @@ export function serveCalls<Calls extends CallMap>(handlers: Handlers<Calls>): vo
   const answer = async ({ callId, name, args }: Call): Promise<Answer> => {
     try {
       const handler = handlers[name];
-      if (handler === undefined) throw new Error(`there is no call ${name}`);
+      if (handler === undefined) throw new Error(`unknown call ${name}`);
       return { callId, answer: await handler(args) };
     } catch (error) {
       return { callId, error: String(error) };

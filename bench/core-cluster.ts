@@ -26,7 +26,7 @@ export class CoreCluster {
   /** The node that {@link elect} makes leader. */
   get first(): RawNode {
     const [member] = this.#members;
-    if (member === undefined) throw new Error("a cluster without nodes");
+    if (member === undefined) throw new Error("the cluster has no nodes");
     return member.node;
   }
 

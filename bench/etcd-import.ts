@@ -92,6 +92,6 @@ async function measure(
     peak.anonymousBytes = Math.max(peak.anonymousBytes, anonymousBytes || 0);
   }, SAMPLE_MS);
   const [status] = await once(child, "exit").finally(() => clearInterval(sampler));
-  if (status !== 0) throw new Error(`${args.join(" ")} ended with status ${status}`);
+  if (status !== 0) throw new Error(`${args.join(" ")} exited with status ${status}`);
   return { ...peak, seconds: (performance.now() - startedMs) / 1_000 };
 }

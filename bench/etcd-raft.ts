@@ -27,7 +27,7 @@ export async function benchmarkEtcdRaft(note: (text: string) => void): Promise<n
       "-benchtime=2s",
     );
     const [, nanoseconds] = /([\d.]+) ns\/op/.exec(stdout) ?? [];
-    if (nanoseconds === undefined) throw new Error("its output names no ns/op");
+    if (nanoseconds === undefined) throw new Error("its output contains no ns/op");
     return Number(nanoseconds) / 1_000;
   } catch (error) {
     const missing = error instanceof Error && "code" in error && error.code === "ENOENT";

@@ -36,7 +36,7 @@ export const etcd: Benchmark = {
     shorten: { text: "divides the number of keys and of requests", default: SIZES.shorten },
     tls: { text: "1: use mutual TLS for clients and peers", default: 0 },
     follower: { text: "1: send the requests to a follower instead of the leader", default: 0 },
-    alone: { text: "1: leave etcd out", default: 0 },
+    alone: { text: "1: skip etcd", default: 0 },
     profile: { text: "1: write CPU profiles of the nodes to reports/profiles", default: 0 },
   },
   lists: {

@@ -19,10 +19,10 @@ const PATIENT = { deadlineMs: 30_000 };
 type Member = BenchProcess<FailoverCalls>;
 
 export const failover: Benchmark = {
-  title: "from SIGKILL of the leader to the next write: the store, embedded nodes and many groups",
+  title: "time from SIGKILL of the leader to the next write: the store, embedded nodes and many groups",
   options: {
-    failovers: { text: "how many leaders are killed in each case", default: 7 },
-    groups: { text: "how many groups each process hosts", default: 1_000 },
+    failovers: { text: "number of leaders to kill in each case", default: 7 },
+    groups: { text: "number of groups per process", default: 1_000 },
   },
   async run(report, note, { failovers: kills = 0, groups = 0 }) {
     note("the store, through its client");
@@ -93,7 +93,7 @@ async function withMembers(groups: number, work: (killLeader: KillLeader) => Pro
     const [victim, ...survivors] = all.toSorted((a, b) => ledBy(b).length - ledBy(a).length);
     kills += 1;
     const writer = survivors[kills % survivors.length];
-    if (victim === undefined || writer === undefined) throw new Error("too few processes");
+    if (victim === undefined || writer === undefined) throw new Error("at least two processes are required");
     const led = ledBy(victim);
     // Picks different groups each time, because a process does not notify all its groups at once.
     const from = (kills * 101) % led.length;
@@ -121,7 +121,7 @@ async function settle(members: readonly Member[], groups: number): Promise<reado
   }
   await sleep(REST_MS);
   for (const member of members) {
-    await until("leaders and sleep", async () => {
+    await until("all groups to elect a leader and sleep", async () => {
       leaders = await member.call("leaders", {});
       return !leaders.includes(0) && (groups === 0 || (await member.call("awake", {})) === 0);
     });

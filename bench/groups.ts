@@ -23,17 +23,17 @@ type Host = BenchProcess<HostCalls>;
 export const groups: Benchmark = {
   title: "many groups in each of three processes, idle and busy",
   options: {
-    groups: { text: "how many there are", default: 1_000 },
-    "idle-seconds": { text: "how long their rest is measured", default: 20 },
+    groups: { text: "number of groups", default: 1_000 },
+    "idle-seconds": { text: "duration of the idle measurement", default: 20 },
     "warm-up-seconds": {
-      text: "how long all processes are written to before anything counts",
+      text: "duration of the warm-up writes to all processes",
       default: 10,
     },
-    seconds: { text: "how long each load is measured", default: 5 },
-    "written-groups": { text: "over how many the writes are spread", default: 100 },
+    seconds: { text: "duration of each measurement", default: 5 },
+    "written-groups": { text: "number of groups that receive writes", default: 100 },
   },
   lists: {
-    "groups-in-flight": { text: "how many writes are under way at once, in all", default: [256, 8_192] },
+    "groups-in-flight": { text: "total number of writes in flight", default: [256, 8_192] },
   },
   async run(report, note, options, lists) {
     const { groups: count = 0, seconds = 0, "idle-seconds": idleSeconds = 0 } = options;
@@ -63,12 +63,15 @@ export const groups: Benchmark = {
 };
 
 async function idle(hosts: readonly Host[], seconds: number, count: number, report: Report, note: Note) {
-  note("waiting for rest");
+  note("waiting for the groups to sleep");
   const startedMs = performance.now();
   const areAsleep = async () => (await counts(hosts)).every(({ asleep }) => asleep === count);
   // Continues even if the groups stay awake, so that a version without sleep can be measured. The results show whether they
   // slept.
-  await until("rest", async () => (await areAsleep()) || performance.now() - startedMs > 30_000);
+  await until(
+    "the groups to sleep",
+    async () => (await areAsleep()) || performance.now() - startedMs > 30_000,
+  );
   note(`resting for ${seconds} s`);
   const before = await counts(hosts);
   await sleep(seconds * 1_000);
@@ -167,14 +170,14 @@ async function failover(
   report: Report,
   note: Note,
 ) {
-  note("one process is killed");
+  note("killing one process");
   const [lost, ...others] = hosts;
   if (lost === undefined) return;
   const led = (await lost.call("counts", {})).led;
   const startedMs = Date.now();
   await lost.kill();
   const ledAtMs = await Promise.all(others.map((host) => host.call("allLed", { lost: lost.id })));
-  note("and started again");
+  note("restarting the process");
   const startedAgainMs = performance.now();
   const again = await startAgain(lost.id);
   report("open-all", performance.now() - startedAgainMs, "ms", { groups: count });

@@ -89,14 +89,14 @@ function parse(args: readonly string[]): Parsed {
           options,
           lists,
           json,
-          problem: `${arg} is no option with a number behind it; ${usage()}`,
+          problem: `${arg} is not a known option, or its value is invalid; ${usage()}`,
         };
       }
       if (isList(key)) lists[key] = values;
       else options[key] = value;
     } else {
       if (BENCHMARKS[arg] === undefined) {
-        return { names, options, lists, json, problem: `there is no benchmark "${arg}"; ${usage()}` };
+        return { names, options, lists, json, problem: `unknown benchmark "${arg}"; ${usage()}` };
       }
       names.push(arg);
     }
@@ -125,5 +125,5 @@ function usage(): string {
     ].map(({ key, takes, text, usual }) => `\n    --${key} ${takes}  ${text} (${usual})`);
     return `\n  ${name}${lines.join("")}`;
   });
-  return `there are:${each.join("")}`;
+  return `available benchmarks:${each.join("")}`;
 }

@@ -15,26 +15,26 @@ const MIB = 1024 * 1024;
 const STEADY_DEPTH = 64;
 
 export const node: Benchmark = {
-  title: "embedded nodes in processes of their own: LMDB, HTTP/2 on the loopback, proposals of 256 bytes",
+  title: "embedded nodes in separate processes: LMDB, HTTP/2 on the loopback, proposals of 256 bytes",
   options: {
-    seconds: { text: "how long each load is measured", default: 5 },
-    kills: { text: "leaders that are killed", default: 30 },
-    "snapshot-mib": { text: "size of the state that a new node is given", default: 1_024 },
+    seconds: { text: "duration of each measurement", default: 5 },
+    kills: { text: "number of leaders to kill", default: 30 },
+    "snapshot-mib": { text: "size of the state that is sent to a new node", default: 1_024 },
     "durable-keys": {
-      text: "keys in the durable machine that restarts and sends its snapshot",
+      text: "number of keys in the durable machine that restarts and sends its snapshot",
       default: 1_000_000,
     },
   },
   lists: {
-    nodes: { text: "sizes of the groups that are written to", default: [1, 3, 5] },
-    "in-flight": { text: "how many proposals are under way at once", default: [1, 64, 256, 1_024] },
+    nodes: { text: "group sizes to measure", default: [1, 3, 5] },
+    "in-flight": { text: "number of proposals in flight", default: [1, 64, 256, 1_024] },
     "typed-in-flight": {
-      text: "concurrent typed commands that are compared with `write`",
+      text: "number of typed commands in flight, for comparison with `write`",
       default: [1, 64, 1_024],
     },
   },
   async run(report, note, options, lists) {
-    note("what the machine can do");
+    note("measuring the hardware baseline");
     await yardsticks(report);
     for (const size of (lists["nodes"] ?? []).filter((nodes) => nodes > 0)) {
       await writes(size, lists["in-flight"] ?? [], report, note, options);
@@ -174,7 +174,7 @@ async function snapshot(report: Report, note: (text: string) => void, options: O
     note("snapshot: filling and compacting the log");
     // The log is compacted after 10,000 entries; only then does a new node need a snapshot.
     await leader.call("startLoad", { inFlight: 256, bytes: BYTES });
-    await until("a log that was compacted", async () => (await leader.call("position", {})).applied > 20_000);
+    await until("the log to be compacted", async () => (await leader.call("position", {})).applied > 20_000);
     await leader.call("endLoad", {});
     const undisturbed = await measure(leader, STEADY_DEPTH, seconds(options));
     note(`snapshot: ${mib} MiB to a new learner`);

@@ -43,12 +43,12 @@ const TARGETS: Readonly<Record<number, { readonly writes: number; readonly p99Ms
 };
 
 export const placement: Benchmark = {
-  title: `the placement center: nodes and clients in processes and threads of their own, values of ${BYTES} bytes`,
+  title: `the placement center: nodes and clients in separate processes and threads, values of ${BYTES} bytes`,
   options: {
-    seconds: { text: "how long each load is measured", default: 2 },
-    keys: { text: "in the large store; 0 leaves it out", default: 1_000_000 },
-    clients: { text: "threads with a client each", default: 2 },
-    profile: { text: "1: leave CPU profiles of the nodes in reports/profiles", default: 0 },
+    seconds: { text: "duration of each measurement", default: 2 },
+    keys: { text: "number of keys in the large store; 0 skips it", default: 1_000_000 },
+    clients: { text: "number of client threads", default: 2 },
+    profile: { text: "1: write CPU profiles of the nodes to reports/profiles", default: 0 },
   },
   lists: { nodes: { text: "sizes of the clusters", default: [1, 3, 5] } },
   async run(report, note, options, lists) {
@@ -156,7 +156,7 @@ async function largeStore(
   serverOptions: ServerOptions,
 ): Promise<void> {
   const keys = options["keys"] ?? 0;
-  if (keys === 0) return note("no large store was made");
+  if (keys === 0) return note("the large store was not created");
   await withServers(1, serverOptions, async (servers, startAnother) => {
     const server = await leaderOf(servers);
     const params = { nodes: 1, keys, bytes: BYTES };

@@ -12,8 +12,8 @@ export const resize: Benchmark = {
   title:
     "three processes with many groups grow to five, replace a lost one, and shrink to three, under writes",
   options: {
-    groups: { text: "the number of groups", default: 1_000 },
-    parallel: { text: "how many groups are moved at a time", default: 64 },
+    groups: { text: "number of groups", default: 1_000 },
+    parallel: { text: "number of groups to move concurrently", default: 64 },
   },
   async run(report, _note, { groups = 0, parallel = 0 }) {
     requireBuild();

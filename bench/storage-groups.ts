@@ -38,7 +38,7 @@ async function open(dir: string, groups: number): Promise<Opened> {
 async function round(groups: readonly GroupLog[]): Promise<void> {
   const writes = Array.from({ length: IN_FLIGHT }, (_, at) => {
     const log = groups[at % groups.length];
-    if (log === undefined) throw new Error("there are groups");
+    if (log === undefined) throw new Error("at least one group is required");
     const index = log.storage.lastIndex() + 1n;
     const entries = [newNormalEntry(1n, index, new Uint8Array(BYTES))];
     return log.append({

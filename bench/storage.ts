@@ -29,9 +29,9 @@ const FILL_BATCH = 1_024;
 const SPREAD_PART = 50;
 
 export const storage: Benchmark = {
-  title: `the durable log on LMDB, entries of ${BYTES} bytes, bare lmdb beside it`,
+  title: `the durable log on LMDB, entries of ${BYTES} bytes, compared with plain lmdb`,
   options: {
-    appends: { text: "durable batches of each size, half of them through bare lmdb", default: 3_000 },
+    appends: { text: "number of durable batches of each size; half of them use plain lmdb", default: 3_000 },
     entries: { text: "length of the log that is opened and compacted", default: 1_000_000 },
   },
   async run(report, note, options) {

@@ -38,9 +38,9 @@ interface StoreNode {
 export const store: Benchmark = {
   title: "the longest turn of the event loop during the largest requests, and memory as the history grows",
   options: {
-    "large-keys": { text: "number of keys that the requests cover; 0 leaves them out", default: 1_000_000 },
+    "large-keys": { text: "number of keys that the requests cover; 0 skips them", default: 1_000_000 },
     "cluster-size": { text: "number of nodes for these requests, at least 2", default: 3 },
-    revisions: { text: "length of the history; 0 leaves it out", default: 1_000_000 },
+    revisions: { text: "length of the history; 0 skips it", default: 1_000_000 },
   },
   async run(report, _, { "large-keys": keys = 0, "cluster-size": size = 0, revisions = 0 }) {
     if (keys > 0) await withNodes(size, (nodes) => measureRequests(nodes, keys, report));

@@ -36,7 +36,9 @@ interface Caller {
 
 export const transport: Benchmark = {
   title: `one unary call of ${MESSAGE_BYTES} bytes between two processes`,
-  options: { "call-seconds": { text: "how long each pair of client and server is measured", default: 2 } },
+  options: {
+    "call-seconds": { text: "duration of the measurement for each client and server pair", default: 2 },
+  },
   async run(report, _note, options) {
     for (const server of SERVERS) {
       for (const client of CLIENTS) {
@@ -60,7 +62,7 @@ async function measure(
   const ask = (): Promise<number> =>
     new Promise((resolve, reject) => {
       child.once("message", (message) => resolve(Number(message)));
-      child.once("exit", (code) => reject(new Error(`the server ended with ${code}`)));
+      child.once("exit", (code) => reject(new Error(`the server exited with code ${code}`)));
     });
   try {
     const port = await ask();

@@ -74,7 +74,7 @@ export async function checkApi({ write = false } = {}) {
         mkdirSync(dirname(join(root, path)), { recursive: true });
         writeFileSync(join(root, path), text);
       } else {
-        console.error(`${path} is out of date: run npm run fix, and check that its diff breaks no program`);
+        console.error(`${path} is out of date: run npm run fix, and check the diff for breaking changes`);
       }
     }
     return write || outdated.length === 0;

@@ -113,7 +113,7 @@ function generatedCodeIsUpToDate() {
       if (committed.get(name) !== expected.get(name)) stale.push(join(project, folder, name));
     }
   }
-  for (const path of stale) console.error(`${path} is not what its .proto file generates`);
+  for (const path of stale) console.error(`${path} does not match its .proto file`);
   if (stale.length > 0) console.error("Run `npm run generate` and commit the result.");
   return stale.length === 0;
 }
@@ -141,7 +141,7 @@ async function coreBundlesForBrowsers() {
   const unexpected = Object.keys(metafile.inputs).filter(
     (path) => !path.startsWith("src/core/") && !path.startsWith("src/gen/"),
   );
-  for (const path of unexpected) console.error(`the core must not need ${path}`);
+  for (const path of unexpected) console.error(`the core must not import ${path}`);
   const bytes = outputFiles[0]?.contents ?? new Uint8Array();
   const gzippedBytes = gzipSync(bytes).length;
   console.log(

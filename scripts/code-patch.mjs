@@ -61,7 +61,7 @@ export function patch(sources, { find, replace }) {
   const [place, ...others] = places;
   if (place === undefined || others.length > 0) {
     const where = places.map(({ path }) => path).join(", ");
-    throw new Error(`${place === undefined ? "no code looks like" : `${where} all look like`} ${find}`);
+    throw new Error(`${place === undefined ? "no code matches" : `${where} all match`} ${find}`);
   }
   const { path, text, match } = place;
   const names = new Map([...groups].map(([name, group]) => [name, match.groups?.[group] ?? name]));
@@ -69,7 +69,7 @@ export function patch(sources, { find, replace }) {
   const unknown = tokensOf(replace).filter(
     ({ text, isVariable }) => isVariable && !names.has(text) && !declared.has(text),
   );
-  if (unknown.length > 0) throw new Error(`nothing says what ${unknown[0]?.text} is in ${replace}`);
+  if (unknown.length > 0) throw new Error(`unknown variable ${unknown[0]?.text} in ${replace}`);
   const put = replace.replaceAll(TOKEN, (token, at) => {
     const isField = replace[at - 1] === "." || /^\s*[(:]/.test(replace.slice(at + token.length));
     return isField ? token : (names.get(token) ?? token);

@@ -12,7 +12,7 @@ const DEFAULT_KILLS = "2000";
 function wholeNumber(name, text, least) {
   const value = Number(text);
   if (Number.isSafeInteger(value) && value >= least) return value;
-  throw new Error(`--${name} must be an integer, ${least} or more; it is "${text}"`);
+  throw new Error(`--${name} must be an integer of at least ${least}, got "${text}"`);
 }
 
 function run() {
@@ -36,7 +36,7 @@ function run() {
       env: { ...process.env, CRASH_KILLS: String(kills), CRASH_SEED: String(seed), CRASH_PROGRESS: "1" },
     },
   );
-  if (status !== 0) console.error(`FAILED: repeat it with --kills ${kills} --seed ${seed}`);
+  if (status !== 0) console.error(`FAILED: reproduce with --kills ${kills} --seed ${seed}`);
   return status ?? 1;
 }
 

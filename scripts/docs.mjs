@@ -69,7 +69,7 @@ function brokenLinks(path, text) {
   return [...text.matchAll(/\]\(([^):#\s]+)(?:#[^)]*)?\)/g)]
     .map(([, link]) => link)
     .filter((link) => !existsSync(join(root, dirname(path), link)))
-    .map((link) => `${path} links to ${link}, which is not there`);
+    .map((link) => `${path} links to ${link}, which does not exist`);
 }
 
 function missingScripts(path, text) {
@@ -77,7 +77,7 @@ function missingScripts(path, text) {
   return [...text.matchAll(/npm run (\w[\w:-]*)/g)]
     .map(([, name]) => name)
     .filter((name) => scripts[name] === undefined)
-    .map((name) => `${path} names npm run ${name}, which package.json does not have`);
+    .map((name) => `${path} mentions npm run ${name}, which package.json does not define`);
 }
 
 /** @returns {Promise<boolean>} whether all checks passed; problems are printed */
@@ -100,7 +100,7 @@ export async function checkDocs({ write = false } = {}) {
   if (tables.length === 0) problems.push(`no page has the table of settings: ${TABLE_BEGINS.trim()}`);
   for (const { path, wanted } of tables.filter((page) => page.text !== page.wanted)) {
     if (write) writeFileSync(join(root, path), wanted);
-    else problems.push(`${path} has an old table of settings: npm run fix`);
+    else problems.push(`${path} has an outdated table of settings: run npm run fix`);
   }
   for (const problem of problems) console.error(problem);
   return problems.length === 0;

@@ -113,7 +113,7 @@ async function takeLock() {
     }
     if (Date.now() > deadline) {
       throw new Error(
-        `Another build has not finished in ${LOCK_WAIT_MS / 1000} s. If none runs, remove ${lockDir}`,
+        `Another build has not finished in ${LOCK_WAIT_MS / 1000} s. If no build is running, remove ${lockDir}`,
       );
     }
     await sleep(LOCK_POLL_MS);

@@ -33,7 +33,7 @@ function run() {
   });
   const reason = whyNot();
   if (reason !== undefined) {
-    const line = `!!! SKIPPED: nothing is tested with a failing disk: ${reason} !!!`;
+    const line = `!!! SKIPPED: the disk fault tests cannot run: ${reason} !!!`;
     console.error(`${"!".repeat(line.length)}\n${line}\n${"!".repeat(line.length)}`);
   }
   const files = reason === undefined ? [...DAMAGE, ...SHIMMED] : DAMAGE;

@@ -89,11 +89,13 @@ function conclude(results, files) {
 function problemsOf(part, results, explanations, isWhole) {
   if (part.minScore === undefined) {
     const open = unexplained(results, explanations).map(renderMutant);
-    return open.length === 0 ? [] : [`neither noticed nor explained, ${open.length}:\n${open.join("\n")}`];
+    return open.length === 0
+      ? []
+      : [`surviving mutants without an explanation (${open.length}):\n${open.join("\n")}`];
   }
   // The score of a few files says little about the whole.
   if (!isWhole || score(results) >= part.minScore) return [];
-  return [`tests notice less than ${100 * part.minScore} % of the mutants of ${part.sources}`];
+  return [`tests detect less than ${100 * part.minScore} % of the mutants of ${part.sources}`];
 }
 
 async function runMutants(bench, mutants, noticed) {
@@ -154,7 +156,7 @@ function targetFiles(target) {
     .join("/");
   const files = PARTS.flatMap(mutableFiles).filter((file) => isAmong([path], file));
   const folders = PARTS.map(({ sources }) => sources).join(" or ");
-  if (files.length === 0) console.error(`${target} names no file of ${folders} that can be mutated`);
+  if (files.length === 0) console.error(`${target} matches no file in ${folders} that can be mutated`);
   return files;
 }
 

@@ -30,12 +30,12 @@ function options() {
     });
     const port = Number(values.port ?? 0);
     if (!Number.isInteger(port) || port < 0 || port > 65_535)
-      console.error(`--port is a number up to 65535, not ${values.port}`);
+      console.error(`--port must be a number up to 65535, got ${values.port}`);
     else if (
       values.story !== undefined &&
       statSync(values.story, { throwIfNoEntry: false })?.isFile() !== true
     )
-      console.error(`there is no file ${values.story}`);
+      console.error(`file not found: ${values.story}`);
     else return { ...values, port };
   } catch (error) {
     console.error(`${error.message}\n${USAGE}`);
@@ -60,10 +60,10 @@ if (serve === true || port > 0 || story !== undefined) {
   const fragment =
     story === undefined ? "" : `#play=${deflateRawSync(readFileSync(story)).toString("base64url")}`;
   server.on("error", (error) => {
-    console.error(`it cannot be offered at port ${port}: ${error.message}`);
+    console.error(`cannot listen on port ${port}: ${error.message}`);
     process.exitCode = 1;
   });
   server.listen(port, "127.0.0.1", () =>
-    console.log(`open http://127.0.0.1:${server.address().port}/${fragment} (Ctrl-C ends it)`),
+    console.log(`open http://127.0.0.1:${server.address().port}/${fragment} (press Ctrl-C to stop)`),
   );
 }

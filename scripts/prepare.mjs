@@ -13,7 +13,9 @@ if (!has("tsconfig.build.json") || !has("src")) {
   // A container image installs its dependencies before it copies the sources.
   console.error("dist/ is not built: there are no sources");
 } else if (!has("node_modules", "typescript")) {
-  console.error("dist/ is not built: that takes the development dependencies, which `npm ci` installs");
+  console.error(
+    "dist/ is not built: building requires the development dependencies, which `npm ci` installs",
+  );
 } else {
   try {
     const { message } = await ensureBuilt({ tolerateTypeErrors: true });

@@ -73,7 +73,7 @@ async function main({ minutes, seed: first, words }) {
     console.log(`seed ${seed}: ${files.length} files, ${factor} × the usual runs`);
     if (!(await round(files, seed, factor))) {
       console.error(
-        `seed ${seed}: FAILED. Again: PROPERTY_SEED=${seed} PROPERTY_RUNS=N npx vitest run FILE, N from "Property failed after N tests"; keep what it finds as a case of its own`,
+        `seed ${seed}: FAILED. Reproduce with: PROPERTY_SEED=${seed} PROPERTY_RUNS=N npx vitest run FILE, N from "Property failed after N tests"; add the counterexample as a regression test`,
       );
       return 1;
     }

@@ -8,7 +8,7 @@ const root = dirname(dirname(fileURLToPath(import.meta.url)));
 const args = process.argv.slice(2);
 const unknown = args.filter((arg) => arg !== "--rewrite");
 if (unknown.length > 0) {
-  console.error(`unknown argument ${unknown[0]}; the only one is --rewrite`);
+  console.error(`unknown argument ${unknown[0]}; only --rewrite is supported`);
   process.exit(2);
 }
 const { status } = spawnSync(

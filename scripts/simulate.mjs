@@ -74,8 +74,8 @@ function hunt(url, theme, { seeds, minutes }) {
       const tried = [...output.matchAll(/^seed \d+: ok/gm)].length;
       const crashed = status !== 0 && status !== null;
       if (seed !== undefined) resolve({ seeds: Number(seed), by: /^violated: ([^:\n]+)/m.exec(output)?.[1] });
-      else if (isSpinning) resolve({ seeds: tried + 1, by: "it never ends" });
-      else if (crashed) resolve({ seeds: tried + 1, by: "the process ended" });
+      else if (isSpinning) resolve({ seeds: tried + 1, by: "infinite loop" });
+      else if (crashed) resolve({ seeds: tried + 1, by: "process crash" });
       else resolve({ seeds: tried, by: undefined });
     });
   });
@@ -94,7 +94,7 @@ function placesOf(mutants) {
     try {
       places.set(mutant, patch(sources, mutant));
     } catch (error) {
-      console.error(`${mutant.name}: ${error.message}; describe it anew in test/simulation/mutants.ts`);
+      console.error(`${mutant.name}: ${error.message}; update it in test/simulation/mutants.ts`);
     }
   }
   return places;
@@ -129,6 +129,6 @@ process.exitCode = await withBundle(undefined, async (url) => {
   const name = args[args.indexOf("--mutants") + 1];
   const chosen = MUTANTS.filter((mutant) => name === undefined || mutant.name.includes(name));
   if (chosen.length > 0) return huntAll(chosen, limits);
-  console.error(`no known bug is called ${name}; without a name all are put back`);
+  console.error(`no known bug matches ${name}; omit the name to run all of them`);
   return 2;
 });

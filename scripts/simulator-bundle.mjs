@@ -43,7 +43,7 @@ const SIMULATED = [
 function simulatedModules() {
   // Without this check, a moved file would silently stop being replaced.
   const missing = SIMULATED.flat().filter((path) => path.startsWith("src/") && !existsSync(join(root, path)));
-  if (missing.length > 0) throw new Error(`the simulator replaces files that are not there: ${missing}`);
+  if (missing.length > 0) throw new Error(`the simulator replaces files that do not exist: ${missing}`);
   return {
     name: "simulated-modules",
     setup(building) {

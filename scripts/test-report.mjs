@@ -10,7 +10,7 @@ const FOREIGN_FRAME = /^\s+at .*(node_modules|<anonymous>|node:)/;
 
 /** Returns the numbers of passed and skipped tests, and a few lines for each failure. File names are relative to `root`. */
 export function readTestReport(path, root) {
-  if (!existsSync(path)) return { passed: 0, skipped: 0, failures: ["Vitest ended without a report"] };
+  if (!existsSync(path)) return { passed: 0, skipped: 0, failures: ["Vitest exited without a report"] };
   const report = JSON.parse(readFileSync(path, "utf8"));
   return {
     passed: report.numPassedTests,

@@ -97,7 +97,7 @@ export class BenchCluster {
 export async function until(what: string, condition: () => Promise<boolean>): Promise<void> {
   const startedMs = performance.now();
   while (!(await condition())) {
-    if (performance.now() - startedMs > SETTLE_LIMIT_MS) throw new Error(`waited in vain for ${what}`);
+    if (performance.now() - startedMs > SETTLE_LIMIT_MS) throw new Error(`timed out waiting for ${what}`);
     await sleep(SETTLE_POLL_MS);
   }
 }

@@ -60,7 +60,7 @@ function measure(
 /** Fills a durable machine on one node, kills and restarts that node, and lets it send its snapshot to a new one. */
 export async function durableState(report: Report, note: Note, options: Options): Promise<void> {
   const keys = options["durable-keys"] ?? 0;
-  if (keys === 0) return note("no durable state was filled");
+  if (keys === 0) return note("the durable state was not filled");
   const params = { keys, bytes: BYTES };
   const reportPeak = async (name: string, node: BenchNode): Promise<void> => {
     const peak: Memory = await node.call("peakMemory", {});
@@ -71,7 +71,7 @@ export async function durableState(report: Report, note: Note, options: Options)
     note(`durable state: writing ${keys} keys`);
     const first = await cluster.leader();
     await first.call("startLoad", { inFlight: FILL_DEPTH, bytes: BYTES });
-    await until("a full state", async () => (await first.call("position", {})).applied > keys);
+    await until("the state to be filled", async () => (await first.call("position", {})).applied > keys);
     const fill = await first.call("endLoad", {});
     report("durable-write-ops-per-second", fill.ops / fill.seconds, "1/s", params);
     report("durable-write-p99", fill.p99Ms, "ms", params);
@@ -82,7 +82,10 @@ export async function durableState(report: Report, note: Note, options: Options)
     await first.kill();
     let startedMs = performance.now();
     const restarted = await cluster.start(first.id);
-    await until("a recovered state", async () => (await restarted.call("position", {})).applied >= applied);
+    await until(
+      "the state to be recovered",
+      async () => (await restarted.call("position", {})).applied >= applied,
+    );
     report("durable-restart-seconds", (performance.now() - startedMs) / 1_000, "s", params);
     await reportPeak("durable-restart", restarted);
 

@@ -64,7 +64,7 @@ export async function bareHttp2(report: Report, depths: readonly number[]): Prom
     const port = await new Promise<number>((resolve, reject) => {
       child.once("message", (message) => resolve(Number(message)));
       child.once("error", reject);
-      child.once("exit", (code) => reject(new Error(`the HTTP/2 server ended with ${code}`)));
+      child.once("exit", (code) => reject(new Error(`the HTTP/2 server exited with code ${code}`)));
     });
     const session = connect(`http://127.0.0.1:${port}`);
     for (const inFlight of depths) {

@@ -124,7 +124,7 @@ export class ClientThreads {
     return Promise.all(
       orders.map((order, nth) => {
         const worker = this.#workers[nth];
-        if (worker === undefined) throw new RangeError("more orders than threads");
+        if (worker === undefined) throw new RangeError("there are more workloads than client threads");
         return new Promise<Outcome>((resolve, reject) => {
           const end = () => {
             worker.off("message", onMessage);

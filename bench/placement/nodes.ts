@@ -131,7 +131,7 @@ export async function leaderOf(servers: readonly Server[]): Promise<Server> {
     await client.get("-", { deadlineMs: LEADER_LIMIT_MS });
     const { id } = await client.leader({ deadlineMs: LEADER_LIMIT_MS });
     const leader = servers.find((server) => BigInt(server.id) === id);
-    if (leader === undefined) throw new Error(`the leader ${id} is none of the nodes`);
+    if (leader === undefined) throw new Error(`the leader ${id} is not one of the started nodes`);
     return leader;
   } finally {
     await client.close();

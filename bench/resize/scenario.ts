@@ -152,7 +152,9 @@ class Host {
   }
 
   async #response<T>(): Promise<T> {
-    const ended = this.#exited.then(() => Promise.reject(new Error("a process of the scenario has ended")));
+    const ended = this.#exited.then(() =>
+      Promise.reject(new Error("a process of the scenario exited unexpectedly")),
+    );
     const [response] = await Promise.race([once(this.#child, "response"), ended]);
     return response;
   }

@@ -44,7 +44,7 @@ export class Bench {
     this.#coverage = coverage;
     if (failures.length === 0) {
       const { failed } = await this.#ask({ kind: "mutant", mutant: NO_MUTANT, tests });
-      if (failed !== undefined) failures.push(`${failed}: only when it runs again`);
+      if (failed !== undefined) failures.push(`${failed}: fails only on a second run`);
     }
     return { count: tests.length, failures };
   }

@@ -12,9 +12,9 @@ const SILENT = { isDebugEnabled: () => false, debug() {}, info() {}, warn: conso
  */
 const NOT_THE_POINT = {
   shouldIgnore(path) {
-    if (isText(path) && path.findParent(raises) !== null) return "text of an error";
-    if (logs(path)) return "a line of the log";
-    if (isOutOfReach(path)) return "out of reach";
+    if (isText(path) && path.findParent(raises) !== null) return "error message";
+    if (logs(path)) return "log message";
+    if (isOutOfReach(path)) return "unreachable code";
     return undefined;
   },
 };

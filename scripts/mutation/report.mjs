@@ -35,7 +35,8 @@ export function renderSummary(results, explanations) {
   const idle = idleExplanations(results, explanations).map(
     ({ file, within, original, replacement }) => `${file} ${within}: ${original}  →  ${replacement}`,
   );
-  if (idle.length > 0) table.push("", `explained, but no survivor, ${idle.length}:`, ...idle);
+  if (idle.length > 0)
+    table.push("", `explanations that match no surviving mutant (${idle.length}):`, ...idle);
   return table.join("\n");
 }
 

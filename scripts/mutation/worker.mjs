@@ -30,7 +30,7 @@ async function runToEnd(run) {
   const failed = new Promise((_, reject) => {
     fail = reject;
   });
-  const stuck = () => fail(new Error("the test waits, and nothing is left to happen"));
+  const stuck = () => fail(new Error("the test is still waiting, but the event loop is empty"));
   process.on("unhandledRejection", fail).on("beforeExit", stuck);
   parentPort.unref();
   try {
