@@ -7,34 +7,34 @@ import { CommandError, ExitStatus } from "./exit-status.js";
 import { formatTable, type Output, toJsonLine } from "./output.js";
 import { progressOn } from "./progress.js";
 
-export interface EndpointCall<Answer extends object> {
-  ask(client: PlacementClient, endpoint: string): Promise<Answer>;
+export interface EndpointCall<Result extends object> {
+  ask(client: PlacementClient, endpoint: string): Promise<Result>;
   /** The column headings. All columns are numeric. */
   readonly columns: readonly string[];
-  row(answer: Answer): readonly string[];
+  row(response: Result): readonly string[];
   /** Returns a remark to print below the table. */
-  note?(answer: Answer): string | undefined;
+  note?(response: Result): string | undefined;
 }
 
 const CONNECT_DEADLINE_MS = 2_000;
 
-type EndpointResult<Answer> =
-  | { readonly endpoint: string; readonly answer: Answer }
+type EndpointResult<Result> =
+  | { readonly endpoint: string; readonly response: Result }
   | { readonly endpoint: string; readonly problem: CommandError };
 
 /**
  * Calls the endpoints one at a time. Sets exit status 1 if some of them fail.
  * @throws CommandError of the first endpoint if all fail
  */
-export async function callEachEndpoint<Answer extends object>(
+export async function callEachEndpoint<Result extends object>(
   options: ClientOptions,
   output: Output,
   end: (status: ExitStatus) => void,
-  call: EndpointCall<Answer>,
+  call: EndpointCall<Result>,
 ): Promise<void> {
   const progress = progressOn();
   const results = await withClient(options, async (client) => {
-    const all: EndpointResult<Answer>[] = [];
+    const all: EndpointResult<Result>[] = [];
     for (const [at, endpoint] of options.endpoints.entries()) {
       progress.show(`${endpoint}: ${at} of ${options.endpoints.length} nodes are done`);
       all.push(await callEndpoint(client, endpoint, options, call));
@@ -48,16 +48,16 @@ export async function callEachEndpoint<Answer extends object>(
   if (problem !== undefined) end(ExitStatus.failed);
 }
 
-async function callEndpoint<Answer extends object>(
+async function callEndpoint<Result extends object>(
   client: PlacementClient,
   endpoint: string,
   { deadlineMs }: ClientOptions,
-  call: EndpointCall<Answer>,
-): Promise<EndpointResult<Answer>> {
+  call: EndpointCall<Result>,
+): Promise<EndpointResult<Result>> {
   try {
     // The call may have a long deadline, so probe first to detect a stopped node quickly.
     await client.metrics(endpoint, { deadlineMs: Math.min(deadlineMs, CONNECT_DEADLINE_MS) });
-    return { endpoint, answer: await call.ask(client, endpoint) };
+    return { endpoint, response: await call.ask(client, endpoint) };
   } catch (error) {
     const problem = toCommandError(error);
     if (problem instanceof CommandError) return { endpoint, problem };
@@ -65,28 +65,28 @@ async function callEndpoint<Answer extends object>(
   }
 }
 
-function toTable<Answer extends object>(
-  results: readonly EndpointResult<Answer>[],
-  { columns, row, note }: EndpointCall<Answer>,
+function toTable<Result extends object>(
+  results: readonly EndpointResult<Result>[],
+  { columns, row, note }: EndpointCall<Result>,
 ): string[] {
   const rows = results.map((one) =>
-    "problem" in one ? [one.endpoint, "failed"] : [one.endpoint, ...row(one.answer)],
+    "problem" in one ? [one.endpoint, "failed"] : [one.endpoint, ...row(one.response)],
   );
   const remarks = results.flatMap((one) => {
     if ("problem" in one) return [one.problem.message];
-    const said = note?.(one.answer);
+    const said = note?.(one.response);
     return said === undefined ? [] : [`${one.endpoint}: ${said}`];
   });
   const table = formatTable(["endpoint", ...columns], rows, new Set(columns));
   return remarks.length === 0 ? table : [...table, "", ...remarks];
 }
 
-function toJson<Answer extends object>(results: readonly EndpointResult<Answer>[]): string[] {
+function toJson<Result extends object>(results: readonly EndpointResult<Result>[]): string[] {
   return results.map((one) =>
     toJsonLine(
       "problem" in one
         ? { endpoint: one.endpoint, problem: one.problem.message, reason: one.problem.reason }
-        : { endpoint: one.endpoint, ...one.answer },
+        : { endpoint: one.endpoint, ...one.response },
     ),
   );
 }

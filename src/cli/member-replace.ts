@@ -23,7 +23,7 @@ export type MembershipClient = Pick<
 const POLL_INTERVAL_MS = 250;
 /** The attempts to find a leader span more time than an election takes. */
 const MAX_ATTEMPTS = 40;
-const ANSWER_DEADLINE_MS = 2_000;
+const RESPONSE_DEADLINE_MS = 2_000;
 
 /**
  * Runs a replacement, and resolves with the new membership.
@@ -79,11 +79,12 @@ async function metricsOfLeader(
 ): Promise<MetricsResponse> {
   let failure: PlacementError | undefined;
   for (let attempt = 0; attempt < MAX_ATTEMPTS; attempt += 1) {
-    const { answers, failures } = await metricsOf(client, endpoints);
+    const { responses, failures } = await metricsOf(client, endpoints);
     const leader =
-      newestLeader(answers) ?? newestLeader((await metricsOf(client, leaderAddresses(answers))).answers);
+      newestLeader(responses) ??
+      newestLeader((await metricsOf(client, leaderAddresses(responses))).responses);
     if (leader !== undefined) return leader;
-    failure = answers.length === 0 ? failures[0] : undefined;
+    failure = responses.length === 0 ? failures[0] : undefined;
     const refusals = failures.filter(({ reason }) => REFUSALS.has(reason));
     if (refusals.length === endpoints.length) break;
     await sleep(POLL_INTERVAL_MS);
@@ -94,24 +95,24 @@ async function metricsOfLeader(
 
 async function metricsOf(client: MembershipClient, endpoints: readonly string[]) {
   const asked = await Promise.allSettled(
-    endpoints.map((endpoint) => client.metrics(endpoint, { deadlineMs: ANSWER_DEADLINE_MS })),
+    endpoints.map((endpoint) => client.metrics(endpoint, { deadlineMs: RESPONSE_DEADLINE_MS })),
   );
   return {
-    answers: asked.flatMap((answer) => (answer.status === "fulfilled" ? [answer.value] : [])),
-    failures: asked.flatMap((answer) =>
-      answer.status === "rejected" && answer.reason instanceof PlacementError ? [answer.reason] : [],
+    responses: asked.flatMap((outcome) => (outcome.status === "fulfilled" ? [outcome.value] : [])),
+    failures: asked.flatMap((outcome) =>
+      outcome.status === "rejected" && outcome.reason instanceof PlacementError ? [outcome.reason] : [],
     ),
   };
 }
 
-function newestLeader(answers: readonly MetricsResponse[]): MetricsResponse | undefined {
-  const leaders = answers.filter(({ role }) => role === Role.LEADER);
+function newestLeader(responses: readonly MetricsResponse[]): MetricsResponse | undefined {
+  const leaders = responses.filter(({ role }) => role === Role.LEADER);
   return leaders.sort((a, b) => (a.term < b.term ? 1 : -1))[0];
 }
 
 /** Returns the leader addresses that the followers report. */
-function leaderAddresses(answers: readonly MetricsResponse[]): string[] {
-  const addresses = answers.flatMap(({ leaderId, membership }) =>
+function leaderAddresses(responses: readonly MetricsResponse[]): string[] {
+  const addresses = responses.flatMap(({ leaderId, membership }) =>
     (membership?.members ?? []).filter(({ id }) => id === leaderId).map(({ address }) => address),
   );
   return [...new Set(addresses)];

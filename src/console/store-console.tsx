@@ -29,7 +29,7 @@ export function StoreConsole({ rights, onLogIn, onLeave }: ConsoleProps) {
   const isOld = useIsOld();
   const pages = PAGES.filter(({ isOpen }) => isOpen(rights));
   const page = pages.find(({ path }) => path === route.page) ?? pages[0];
-  const clusterId = cluster.answer?.nodes.find(({ metrics }) => metrics)?.metrics?.clusterId;
+  const clusterId = cluster.response?.nodes.find(({ metrics }) => metrics)?.metrics?.clusterId;
   return (
     <Frame {...{ rights, pages, page, clusterId, onLogIn, onLeave }}>
       {page === undefined && (
@@ -51,8 +51,8 @@ interface ErrorNoticeProps {
 }
 
 /** Warns about problems that users should know of before they act. */
-function ErrorNotice({ cluster: { answer, problem }, isOld }: ErrorNoticeProps) {
-  const isLed = answer === undefined || leaderOf(answer) !== undefined;
+function ErrorNotice({ cluster: { response, problem }, isOld }: ErrorNoticeProps) {
+  const isLed = response === undefined || leaderOf(response) !== undefined;
   if (problem === undefined && isLed) {
     return isOld ? <p class="notice bad trouble">No leader has responded: this data may be stale.</p> : null;
   }

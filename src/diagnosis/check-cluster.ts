@@ -10,7 +10,7 @@ import {
   checkOrigins,
 } from "./check-identity.js";
 import { countOf, type Finding, ok, passing, problem, warning } from "./finding.js";
-import { hasAnswered, leadersAmong, type NodeAnswer, type NodeResult, newestTerm } from "./node-result.js";
+import { hasResponded, leadersAmong, type NodeResponse, type NodeResult, newestTerm } from "./node-result.js";
 
 /** Maximum clock skew. Raft does not need synchronized clocks, but certificates and comparing logs do. */
 const MAX_SKEW_MS = 2_500;
@@ -21,34 +21,34 @@ const MANY_VOTERS = 7;
 const CLUSTER = "cluster";
 
 export function checkCluster(results: readonly NodeResult[]): Finding[] {
-  const allAnswers = results.filter(hasAnswered);
-  const answers = firstOfEachNode(allAnswers);
-  const [first] = answers;
+  const allResponses = results.filter(hasResponded);
+  const responses = firstOfEachNode(allResponses);
+  const [first] = responses;
   if (first === undefined) {
     return results.map(({ endpoint, ...rest }) =>
       problem("reachable", endpoint, "why" in rest ? rest.why : "no response", START_ADVICE),
     );
   }
-  const mixed = checkClusterIds(allAnswers);
+  const mixed = checkClusterIds(allResponses);
   if (mixed !== undefined) return [mixed];
-  const members = newestMembers(answers);
+  const members = newestMembers(responses);
   // Writes depend only on voters, so `doctor --wait-ms` does not wait for other members.
   const voters = new Set(members.filter(({ learner }) => !learner).map(({ id }) => id));
   return [
     ok("identity", CLUSTER, `${first.metrics.clusterId}, ${countOf(members.length, "member")}`),
     ...checkDuplicates(results),
-    ...checkOrigins(answers),
-    ...checkBootstrap(answers),
-    ...checkReachability(results, answers, members),
+    ...checkOrigins(responses),
+    ...checkBootstrap(responses),
+    ...checkReachability(results, responses, members),
     ...checkAddresses(results, members),
-    ...checkMembership(answers, members),
-    ...checkQuorum(answers, members),
-    ...checkLeader(answers, voters),
-    ...checkImpairments(answers),
-    ...checkProgress(answers, members, voters),
-    ...checkSpace(answers, voters),
-    ...checkVersions(answers),
-    ...checkClocks(answers),
+    ...checkMembership(responses, members),
+    ...checkQuorum(responses, members),
+    ...checkLeader(responses, voters),
+    ...checkImpairments(responses),
+    ...checkProgress(responses, members, voters),
+    ...checkSpace(responses, voters),
+    ...checkVersions(responses),
+    ...checkClocks(responses),
   ];
 }
 
@@ -63,19 +63,20 @@ export const IMPAIRMENT_ADVICE =
 
 export const SNAPSHOT_ADVICE = "wait for it to finish before you stop other nodes";
 
-function firstOfEachNode(answers: readonly NodeAnswer[]): NodeAnswer[] {
-  const byId = new Map<bigint, NodeAnswer>();
-  for (const answer of answers) if (!byId.has(answer.metrics.id)) byId.set(answer.metrics.id, answer);
+function firstOfEachNode(responses: readonly NodeResponse[]): NodeResponse[] {
+  const byId = new Map<bigint, NodeResponse>();
+  for (const response of responses)
+    if (!byId.has(response.metrics.id)) byId.set(response.metrics.id, response);
   return [...byId.values()];
 }
 
-function nodeName({ metrics }: NodeAnswer): string {
+function nodeName({ metrics }: NodeResponse): string {
   return `node ${metrics.id}`;
 }
 
-function newestMembers(answers: readonly NodeAnswer[]): readonly Member[] {
-  let newest = answers[0]?.metrics.membership;
-  for (const { metrics } of answers) {
+function newestMembers(responses: readonly NodeResponse[]): readonly Member[] {
+  let newest = responses[0]?.metrics.membership;
+  for (const { metrics } of responses) {
     if ((metrics.membership?.index ?? 0n) > (newest?.index ?? 0n)) newest = metrics.membership;
   }
   return newest?.members ?? [];
@@ -83,13 +84,13 @@ function newestMembers(answers: readonly NodeAnswer[]): readonly Member[] {
 
 function checkReachability(
   results: readonly NodeResult[],
-  answers: readonly NodeAnswer[],
+  responses: readonly NodeResponse[],
   members: readonly Member[],
 ): Finding[] {
-  const answered = new Set(answers.map(({ metrics }) => metrics.id));
-  const silent = results.filter((each) => !hasAnswered(each));
+  const responded = new Set(responses.map(({ metrics }) => metrics.id));
+  const silent = results.filter((each) => !hasResponded(each));
   const missing = members
-    .filter(({ id }) => !answered.has(id))
+    .filter(({ id }) => !responded.has(id))
     .map(({ id, address }) => {
       const why = silent.find(({ endpoint }) => endpoint === address);
       const says =
@@ -107,24 +108,24 @@ function checkReachability(
   return [...all, ...others];
 }
 
-function checkMembership(answers: readonly NodeAnswer[], members: readonly Member[]): Finding[] {
+function checkMembership(responses: readonly NodeResponse[], members: readonly Member[]): Finding[] {
   const ids = new Set(members.map(({ id }) => id));
-  return answers
+  return responses
     .filter(({ metrics }) => !ids.has(metrics.id))
-    .map((answer) =>
+    .map((response) =>
       warning(
         "members",
-        nodeName(answer),
-        `it runs at ${answer.endpoint} but is not a member`,
+        nodeName(response),
+        `it runs at ${response.endpoint} but is not a member`,
         "if it was removed, stop it; if it is new, add it: placement-center member add",
       ),
     );
 }
 
-function checkQuorum(answers: readonly NodeAnswer[], members: readonly Member[]): Finding[] {
+function checkQuorum(responses: readonly NodeResponse[], members: readonly Member[]): Finding[] {
   const voters = members.filter(({ learner }) => !learner);
-  const answered = new Set(answers.map(({ metrics }) => metrics.id));
-  const up = voters.filter(({ id }) => answered.has(id)).length;
+  const responded = new Set(responses.map(({ metrics }) => metrics.id));
+  const up = voters.filter(({ id }) => responded.has(id)).length;
   const needed = Math.floor(voters.length / 2) + 1;
   if (voters.length === 0) {
     const advice = "add it on a node of the cluster: placement-center member add ID HOST:PORT";
@@ -164,9 +165,9 @@ function checkQuorum(answers: readonly NodeAnswer[], members: readonly Member[])
   return findings;
 }
 
-function checkLeader(answers: readonly NodeAnswer[], voters: ReadonlySet<bigint>): Finding[] {
-  const newest = newestTerm(answers);
-  const leaders = leadersAmong(answers);
+function checkLeader(responses: readonly NodeResponse[], voters: ReadonlySet<bigint>): Finding[] {
+  const newest = newestTerm(responses);
+  const leaders = leadersAmong(responses);
   const [leader] = leaders;
   if (leaders.length > 1) {
     const says = `${leaders.map(nodeName).join(" and ")} both lead term ${newest}`;
@@ -180,22 +181,22 @@ function checkLeader(answers: readonly NodeAnswer[], voters: ReadonlySet<bigint>
     ];
   }
   if (leader !== undefined) {
-    const apart = answers.filter(({ metrics }) => metrics.leaderId !== leader.metrics.id);
+    const apart = responses.filter(({ metrics }) => metrics.leaderId !== leader.metrics.id);
     return [
       ok("leader", CLUSTER, `${nodeName(leader)} leads term ${newest}`),
-      ...apart.map((answer) =>
-        (voters.has(answer.metrics.id) ? passing : warning)(
+      ...apart.map((response) =>
+        (voters.has(response.metrics.id) ? passing : warning)(
           "leader",
-          nodeName(answer),
-          answer.metrics.leaderId === 0n
+          nodeName(response),
+          response.metrics.leaderId === 0n
             ? "it knows no leader"
-            : `it considers node ${answer.metrics.leaderId} the leader of term ${answer.metrics.term}`,
+            : `it considers node ${response.metrics.leaderId} the leader of term ${response.metrics.term}`,
           "check again in a moment; if this persists, the leader cannot reach it: check the network between them",
         ),
       ),
     ];
   }
-  const known = answers.find(({ metrics }) => metrics.leaderId !== 0n);
+  const known = responses.find(({ metrics }) => metrics.leaderId !== 0n);
   if (known !== undefined) {
     const says = `node ${known.metrics.leaderId} is reported as the leader, but could not be reached from here`;
     return [
@@ -218,29 +219,29 @@ function checkLeader(answers: readonly NodeAnswer[], voters: ReadonlySet<bigint>
   ];
 }
 
-function checkImpairments(answers: readonly NodeAnswer[]): Finding[] {
-  return answers
+function checkImpairments(responses: readonly NodeResponse[]): Finding[] {
+  return responses
     .filter(({ metrics }) => metrics.impairment !== "")
-    .map((answer) =>
+    .map((response) =>
       problem(
         "serving",
-        nodeName(answer),
-        `it cannot serve: ${answer.metrics.impairment}`,
+        nodeName(response),
+        `it cannot serve: ${response.metrics.impairment}`,
         IMPAIRMENT_ADVICE,
       ),
     );
 }
 
 function checkProgress(
-  answers: readonly NodeAnswer[],
+  responses: readonly NodeResponse[],
   members: readonly Member[],
   voters: ReadonlySet<bigint>,
 ): Finding[] {
-  const leader = leadersAmong(answers)[0]?.metrics;
-  const commit = answers.reduce((most, { metrics }) => maxOf(most, metrics.commit), 0n);
+  const leader = leadersAmong(responses)[0]?.metrics;
+  const commit = responses.reduce((most, { metrics }) => maxOf(most, metrics.commit), 0n);
   const findings: Finding[] = [];
-  for (const answer of answers) {
-    const { id, applied, pendingProposals } = answer.metrics;
+  for (const response of responses) {
+    const { id, applied, pendingProposals } = response.metrics;
     const lag = commit - applied;
     const learner = members.find((member) => member.id === id)?.learner === true;
     const name = `${learner ? "learner" : "node"} ${id}`;
@@ -276,7 +277,7 @@ function checkProgress(
   }
   if (findings.length === 0)
     findings.push(ok("lag", CLUSTER, `every node has applied all committed entries, up to ${commit}`));
-  const changing = answers.filter(({ metrics }) => metrics.membership?.joint === true);
+  const changing = responses.filter(({ metrics }) => metrics.membership?.joint === true);
   if (changing.length > 0) {
     const advice =
       "it should complete automatically; if not, check for unreachable voters in the old or the new membership";
@@ -288,46 +289,46 @@ function checkProgress(
 }
 
 /** A full leader blocks all writes. Any other full node is a problem only once it becomes the leader. */
-function checkSpace(answers: readonly NodeAnswer[], voters: ReadonlySet<bigint>): Finding[] {
+function checkSpace(responses: readonly NodeResponse[], voters: ReadonlySet<bigint>): Finding[] {
   const advice =
     "free space on its disk, or raise log-quota-bytes (docs/operations.md, Full disk); deletes are still accepted";
-  const hasOther = answers.some(({ metrics }) => !metrics.outOfSpace && voters.has(metrics.id));
+  const hasOther = responses.some(({ metrics }) => !metrics.outOfSpace && voters.has(metrics.id));
   const handOver = hasOther
     ? "transfer leadership to a node with free space (placement-center leader transfer), then "
     : "";
-  const leaders = leadersAmong(answers);
-  return answers
+  const leaders = leadersAmong(responses);
+  return responses
     .filter(({ metrics }) => metrics.outOfSpace)
-    .map((answer) =>
-      leaders.includes(answer)
+    .map((response) =>
+      leaders.includes(response)
         ? problem(
             "space",
-            nodeName(answer),
+            nodeName(response),
             "it leads and refuses every write: its log or its disk is full",
             `${handOver}${advice}`,
           )
         : warning(
             "space",
-            nodeName(answer),
+            nodeName(response),
             "as the leader it would refuse every write: its log or its disk is full",
             advice,
           ),
     );
 }
 
-export function checkVersions(answers: readonly NodeAnswer[]): Finding[] {
-  const versions = new Set(answers.map(({ metrics }) => metrics.version));
+export function checkVersions(responses: readonly NodeResponse[]): Finding[] {
+  const versions = new Set(responses.map(({ metrics }) => metrics.version));
   // Two different builds may report the same version.
-  const formats = new Set(answers.map(({ metrics }) => Math.max(metrics.commandFormat, 1)));
+  const formats = new Set(responses.map(({ metrics }) => Math.max(metrics.commandFormat, 1)));
   if (versions.size === 1 && formats.size === 1) {
     return [ok("version", CLUSTER, `every node runs version ${[...versions].join()}`)];
   }
   const newest = Math.max(...formats);
-  const each = answers
-    .map((answer) => {
-      const { version, commandFormat } = answer.metrics;
+  const each = responses
+    .map((response) => {
+      const { version, commandFormat } = response.metrics;
       const isBehind = Math.max(commandFormat, 1) < newest;
-      return `${nodeName(answer)} runs ${version}${isBehind ? ", which cannot read everything that the newest version can" : ""}`;
+      return `${nodeName(response)} runs ${version}${isBehind ? ", which cannot read everything that the newest version can" : ""}`;
     })
     .join("; ");
   return [
@@ -340,8 +341,8 @@ export function checkVersions(answers: readonly NodeAnswer[]): Finding[] {
   ];
 }
 
-export function checkClocks(answers: readonly NodeAnswer[]): Finding[] {
-  const byClock = answers.toSorted((a, b) => a.clockAheadMs - b.clockAheadMs);
+export function checkClocks(responses: readonly NodeResponse[]): Finding[] {
+  const byClock = responses.toSorted((a, b) => a.clockAheadMs - b.clockAheadMs);
   const [slowest, fastest] = [byClock[0], byClock.at(-1)];
   if (slowest === undefined || fastest === undefined) return [];
   const skewMs = fastest.clockAheadMs - slowest.clockAheadMs;

@@ -17,7 +17,7 @@ import { checkFailures, checkQuorums } from "./check-recovery.js";
 import { countOf, type Finding, ok, passing, problem, warning } from "./finding.js";
 import { groupBy } from "./group-by.js";
 import { type GroupView, isRunning, named, viewOf } from "./group-view.js";
-import { hasAnswered, type NodeResult } from "./node-result.js";
+import { hasResponded, type NodeResult } from "./node-result.js";
 
 export { causeOf, someOf } from "./group-view.js";
 
@@ -35,11 +35,11 @@ const UNEVEN_GROUPS = 10;
 
 export function checkGroups({ processes, groups }: HostFacts): Finding[] {
   const results = processes.map(nodeResult);
-  const answers = results.filter(hasAnswered);
-  const mixed = checkClusterIds(answers);
+  const responses = results.filter(hasResponded);
+  const mixed = checkClusterIds(responses);
   if (mixed !== undefined) return [mixed];
   const views = [...groupBy(groups, ({ id }) => id).values()].map(viewOf);
-  const clusterId = answers[0]?.metrics.clusterId ?? "";
+  const clusterId = responses[0]?.metrics.clusterId ?? "";
   return [
     ok(
       "identity",
@@ -60,8 +60,8 @@ export function checkGroups({ processes, groups }: HostFacts): Finding[] {
     ...checkSnapshots(views),
     ...checkSpread(processes, views),
     ...checkSpace(processes),
-    ...checkVersions(answers),
-    ...checkClocks(answers),
+    ...checkVersions(responses),
+    ...checkClocks(responses),
   ];
 }
 

@@ -3,16 +3,16 @@
 import type { Member } from "../gen/service_pb.js";
 import { type Finding, problem } from "./finding.js";
 import { groupBy } from "./group-by.js";
-import { hasAnswered, leadersAmong, type NodeAnswer, type NodeResult } from "./node-result.js";
+import { hasResponded, leadersAmong, type NodeResponse, type NodeResult } from "./node-result.js";
 
 const DUPLICATE_ADVICE =
   "stop the one that is not at the member's address, and never start that copy of the data folder again";
 
 /** Returns a problem if the nodes belong to several clusters. Other checks are meaningless then, because node ids are per cluster. */
-export function checkClusterIds(answers: readonly NodeAnswer[]): Finding | undefined {
-  const clusterIds = new Set(answers.map(({ metrics }) => metrics.clusterId));
+export function checkClusterIds(responses: readonly NodeResponse[]): Finding | undefined {
+  const clusterIds = new Set(responses.map(({ metrics }) => metrics.clusterId));
   if (clusterIds.size <= 1) return undefined;
-  const each = answers
+  const each = responses
     .map(({ endpoint, metrics }) => `${endpoint} belongs to ${metrics.clusterId}`)
     .join(", ");
   return problem(
@@ -25,15 +25,16 @@ export function checkClusterIds(answers: readonly NodeAnswer[]): Finding | undef
 
 /** Finds node ids that two processes use, whether both responded here or another node received messages from both. */
 export function checkDuplicates(results: readonly NodeResult[]): Finding[] {
-  const answers = results.filter(hasAnswered);
+  const responses = results.filter(hasResponded);
   const found = new Map<bigint, string>();
-  for (const { metrics } of answers) {
+  for (const { metrics } of responses) {
     for (const id of metrics.duplicateNodes)
       found.set(id, `two processes run as this node: node ${metrics.id} receives messages from both`);
   }
-  for (const { endpoint, metrics } of answers) {
-    const other = answers.find(
-      (answer) => answer.metrics.id === metrics.id && answer.metrics.incarnation !== metrics.incarnation,
+  for (const { endpoint, metrics } of responses) {
+    const other = responses.find(
+      (response) =>
+        response.metrics.id === metrics.id && response.metrics.incarnation !== metrics.incarnation,
     );
     if (other === undefined || metrics.incarnation === "" || other.metrics.incarnation === "") continue;
     const where = [endpoint, other.endpoint].sort().join(" and ");
@@ -43,8 +44,8 @@ export function checkDuplicates(results: readonly NodeResult[]): Finding[] {
 }
 
 /** Finds members that were restored from different backups, or with different numbers of earlier restores. */
-export function checkOrigins(answers: readonly NodeAnswer[]): Finding[] {
-  const restored = answers.filter(({ metrics }) => metrics.stateOrigin !== 0n);
+export function checkOrigins(responses: readonly NodeResponse[]): Finding[] {
+  const restored = responses.filter(({ metrics }) => metrics.stateOrigin !== 0n);
   const alike = groupBy(restored, ({ metrics }) => metrics.stateOrigin);
   if (alike.size <= 1) return [];
   const each = [...alike.values()].map((some) => some.map(({ metrics }) => `node ${metrics.id}`).join(", "));
@@ -87,8 +88,8 @@ export function bootstrapMismatch(replicas: readonly ReplicaBootstrap[]): string
   return `the members were bootstrapped with different members or initial states, so their logs are unrelated: ${each.join(" | ")}`;
 }
 
-export function checkBootstrap(answers: readonly NodeAnswer[]): Finding[] {
-  const says = bootstrapMismatch(answers.map(({ metrics }) => metrics));
+export function checkBootstrap(responses: readonly NodeResponse[]): Finding[] {
+  const says = bootstrapMismatch(responses.map(({ metrics }) => metrics));
   return says === undefined ? [] : [problem("identity", "cluster", says, BOOTSTRAP_ADVICE)];
 }
 
@@ -97,11 +98,11 @@ export function checkBootstrap(answers: readonly NodeAnswer[]): Finding[] {
  * because this client may see different addresses than the cluster's own network does.
  */
 export function checkAddresses(results: readonly NodeResult[], members: readonly Member[]): Finding[] {
-  const answers = results.filter(hasAnswered);
-  const silent = new Set(results.filter((each) => !hasAnswered(each)).map(({ endpoint }) => endpoint));
-  const leader = leadersAmong(answers)[0]?.metrics;
+  const responses = results.filter(hasResponded);
+  const silent = new Set(results.filter((each) => !hasResponded(each)).map(({ endpoint }) => endpoint));
+  const leader = leadersAmong(responses)[0]?.metrics;
   const moved = members.flatMap(({ id, address, learner }) => {
-    const found = answers.find(({ metrics }) => metrics.id === id);
+    const found = responses.find(({ metrics }) => metrics.id === id);
     const isReached =
       leader?.id === id || leader?.peers.find((peer) => peer.id === id)?.recentActive === true;
     return found === undefined || !silent.has(address) || isReached ? [] : [{ id, address, learner, found }];

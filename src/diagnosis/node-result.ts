@@ -3,7 +3,7 @@
 import { maxOf } from "../core/types.js";
 import { type MetricsResponse, Role } from "../gen/service_pb.js";
 
-export interface NodeAnswer {
+export interface NodeResponse {
   readonly endpoint: string;
   readonly metrics: MetricsResponse;
   /** How far the node's clock is ahead of this machine's. Accurate to half the round-trip time. */
@@ -17,18 +17,18 @@ export interface NodeFailure {
   readonly reason?: string;
 }
 
-export type NodeResult = NodeAnswer | NodeFailure;
+export type NodeResult = NodeResponse | NodeFailure;
 
-export function hasAnswered(asked: NodeResult): asked is NodeAnswer {
+export function hasResponded(asked: NodeResult): asked is NodeResponse {
   return "metrics" in asked;
 }
 
 /** Returns the leaders of the newest term; there must never be two. An isolated former leader may not know that it was deposed. */
-export function leadersAmong(answers: readonly NodeAnswer[]): readonly NodeAnswer[] {
-  const newest = newestTerm(answers);
-  return answers.filter(({ metrics }) => metrics.role === Role.LEADER && metrics.term === newest);
+export function leadersAmong(responses: readonly NodeResponse[]): readonly NodeResponse[] {
+  const newest = newestTerm(responses);
+  return responses.filter(({ metrics }) => metrics.role === Role.LEADER && metrics.term === newest);
 }
 
-export function newestTerm(answers: readonly NodeAnswer[]): bigint {
-  return answers.reduce((newest, { metrics }) => maxOf(newest, metrics.term), 0n);
+export function newestTerm(responses: readonly NodeResponse[]): bigint {
+  return responses.reduce((newest, { metrics }) => maxOf(newest, metrics.term), 0n);
 }

@@ -66,9 +66,9 @@ export class MemoryStateMachine<S extends MemoryState = MemoryState> implements 
   }
 
   apply(commands: readonly Command[], appliedIndex: LogIndex): readonly Uint8Array[] {
-    const answers = commands.map((command) => this.#applyOne(command));
+    const results = commands.map((command) => this.#applyOne(command));
     this.#appliedIndex = appliedIndex;
-    return answers;
+    return results;
   }
 
   async snapshot(): Promise<StateMachineSnapshot> {

@@ -468,7 +468,7 @@ export class Runtime implements NodeContext {
       maxInFlight: this.settings.limits.maxReadysInFlight,
       tickIntervalMs: this.settings.tickIntervalMs,
       appendMonitor: this.#delays.appends,
-      isTransferringLeadership: () => this.requests.transfers.underWay,
+      isTransferringLeadership: () => this.requests.transfers.inProgress,
       isEligibleAsLeader: () => this.#health.isFitToLead && !this.isLeaving,
       isAwaited: () => this.options.isAwaited?.() ?? true,
       mark: (messages) => {
@@ -537,7 +537,7 @@ export class Runtime implements NodeContext {
     this.#health.check();
     try {
       this.#loop.beginTurn();
-      if (this.#loop.hasRoom) this.#feed.feed();
+      if (this.#loop.hasCapacity) this.#feed.feed();
       this.#loop.endTurn();
     } catch (error) {
       this.fail(error);

@@ -18,8 +18,8 @@ import { ServiceError } from "./connect-errors.js";
 import {
   type ChangedNode,
   type MembershipCallsOptions,
-  membershipAnswer,
   membershipCalls,
+  membershipResponse,
   requireAddress,
   requireId,
 } from "./membership/membership-calls.js";
@@ -67,7 +67,7 @@ export function adminRoutes(options: AdminRoutesOptions): (router: ConnectRouter
             address: requireAddress(address),
             learner,
           }));
-          return membershipAnswer(await node.initialize(members, options));
+          return membershipResponse(await node.initialize(members, options));
         }),
       ...membershipCalls(options),
       transferLeader: (request, context) =>

@@ -28,9 +28,9 @@ export async function queryPeer<T>(
   address: string,
   { timeoutMs }: QueryOptions,
   ask: () => Promise<T>,
-): Promise<{ readonly answer: T } | { readonly problem: string }> {
+): Promise<{ readonly response: T } | { readonly problem: string }> {
   try {
-    return { answer: await ask() };
+    return { response: await ask() };
   } catch (error) {
     const { code, rawMessage } = ConnectError.from(error);
     const why = code === Code.DeadlineExceeded ? `no response within ${timeoutMs} ms` : rawMessage;

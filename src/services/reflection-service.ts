@@ -25,7 +25,7 @@ export interface ReflectionRoutesOptions {
 }
 
 /** A response that fits both versions. */
-type Answer =
+type ReflectionResult =
   | { readonly case: "listServicesResponse"; readonly value: { service: { name: string }[] } }
   | { readonly case: "fileDescriptorResponse"; readonly value: { fileDescriptorProto: Uint8Array[] } }
   | { readonly case: "allExtensionNumbersResponse"; readonly value: { baseTypeName: string } }
@@ -40,7 +40,7 @@ export function reflectionRoutes(options: ReflectionRoutesOptions): (router: Con
   const { calls, services, maxStreams = DEFAULT_MAX_STREAMS } = options;
   let streams = 0;
 
-  async function* answer<T extends { readonly host: string; readonly messageRequest: AnyVersionRequest }>(
+  async function* respond<T extends { readonly host: string; readonly messageRequest: AnyVersionRequest }>(
     questions: AsyncIterable<T>,
     signal: AbortSignal,
   ) {
@@ -54,7 +54,7 @@ export function reflectionRoutes(options: ReflectionRoutesOptions): (router: Con
         yield {
           validHost: question.host,
           originalRequest: question,
-          messageResponse: index.answer(question.messageRequest),
+          messageResponse: index.respond(question.messageRequest),
         };
       }
     } finally {
@@ -65,11 +65,11 @@ export function reflectionRoutes(options: ReflectionRoutesOptions): (router: Con
   return (router) => {
     router.service(ServerReflection, {
       serverReflectionInfo: (questions, context) =>
-        calls.stream(context, (signal) => answer(questions, signal)),
+        calls.stream(context, (signal) => respond(questions, signal)),
     });
     router.service(ServerReflectionAlpha, {
       serverReflectionInfo: (questions, context) =>
-        calls.stream(context, (signal) => answer(questions, signal)),
+        calls.stream(context, (signal) => respond(questions, signal)),
     });
   };
 }
@@ -93,7 +93,7 @@ class DescriptorIndex {
     this.#registry = createRegistry(...this.#files.values());
   }
 
-  answer(question: AnyVersionRequest): Answer {
+  respond(question: AnyVersionRequest): ReflectionResult {
     const name = typeof question.value === "string" ? question.value : "";
     switch (question.case) {
       case "listServices":
@@ -102,9 +102,9 @@ class DescriptorIndex {
           value: { service: this.#services.map(({ typeName }) => ({ name: typeName })) },
         };
       case "fileByFilename":
-        return fileAnswer(this.#files.get(name), `there is no file ${JSON.stringify(name)} here`);
+        return fileResponse(this.#files.get(name), `there is no file ${JSON.stringify(name)} here`);
       case "fileContainingSymbol":
-        return fileAnswer(
+        return fileResponse(
           this.#symbols.get(name.replace(/^\./, "")),
           `there is no symbol ${JSON.stringify(name)} here`,
         );
@@ -155,7 +155,7 @@ function symbolsOfEnum(scope: string, { name, value }: EnumDescriptorProto): str
 }
 
 /** Responds with the file and all its transitive imports. */
-function fileAnswer(file: DescFile | undefined, otherwise: string): Answer {
+function fileResponse(file: DescFile | undefined, otherwise: string): ReflectionResult {
   if (file === undefined) return refusal(Code.NotFound, otherwise);
   const files = new Set<DescFile>();
   const add = (each: DescFile): void => {
@@ -171,6 +171,6 @@ function fileAnswer(file: DescFile | undefined, otherwise: string): Answer {
   };
 }
 
-function refusal(code: Code, message: string): Answer {
+function refusal(code: Code, message: string): ReflectionResult {
   return { case: "errorResponse", value: { errorCode: code, errorMessage: message } };
 }

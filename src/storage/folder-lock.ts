@@ -118,7 +118,7 @@ async function isAlive(file: string): Promise<boolean> {
 
 async function isListening(file: string): Promise<boolean> {
   const dir = join(file, "..");
-  const answer = await withShortPath(dir, file, (path) => {
+  const outcome = await withShortPath(dir, file, (path) => {
     return new Promise<boolean>((resolve) => {
       const socket = createConnection({ path });
       // A suspended process still has its socket, so anything but a clear refusal counts as alive.
@@ -133,7 +133,7 @@ async function isListening(file: string): Promise<boolean> {
       });
     });
   });
-  return answer ?? true;
+  return outcome ?? true;
 }
 
 /** Calls `use` with a path that fits into a socket address. Returns undefined if there is no such path. */

@@ -88,7 +88,7 @@ export class SpaceGuard implements SpaceWatch {
   }
 
   /** Whether there is enough space that no action is needed. */
-  get hasRoom(): boolean {
+  get hasSpace(): boolean {
     return this.#state === "ok" && !this.#isLogLarge;
   }
 
@@ -144,14 +144,14 @@ export class SpaceGuard implements SpaceWatch {
       this.#freeBytes = undefined;
     }
     if (this.#stopped) return;
-    const hadSpace = this.hasRoom;
+    const hadSpace = this.hasSpace;
     const [used, free] = [this.#options.usedBytes(), this.#freeBytes ?? Number.POSITIVE_INFINITY];
     const { quotaBytes, minFreeBytes } = this.#limits;
     this.#state = this.#stateFor(used, free);
     this.#isLogLarge = used >= Math.min(quotaBytes * LARGE_LOG, Math.max(free - minFreeBytes, 0));
     this.#isLogNearLimit =
       this.#isLogLarge && (used >= quotaBytes * LOG_NEAR_LIMIT || free < minFreeBytes * FREE_NEAR_LIMIT);
-    if (hadSpace && this.hasRoom) return;
+    if (hadSpace && this.hasSpace) return;
     for (const listener of [...this.#listeners]) listener(this.#state);
   }
 

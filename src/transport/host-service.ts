@@ -103,9 +103,9 @@ class HostService {
         return ALL_ACCEPTED;
       }
     } catch (error) {
-      const answer = toPeerError(error);
-      counted.end(answer);
-      throw answer;
+      const peerError = toPeerError(error);
+      counted.end(peerError);
+      throw peerError;
     }
     const rejected: GroupRejection[] = [];
     for (const { groupId, message } of [{ groupId: 0n, message: own }, ...groups]) {
@@ -113,9 +113,9 @@ class HostService {
       try {
         counted.took(this.#take(groupId, message, sender));
       } catch (error) {
-        const answer = toPeerError(error);
-        counted.refuse(answer);
-        rejected.push(groupRejection(groupId, answer));
+        const peerError = toPeerError(error);
+        counted.refuse(peerError);
+        rejected.push(groupRejection(groupId, peerError));
       }
     }
     counted.end();

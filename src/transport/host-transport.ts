@@ -288,7 +288,7 @@ class SharedTransport implements HostTransport, GroupServices {
     const { liveness } = this;
     return {
       sent: (id) => liveness.sent(id),
-      answered: (id) => liveness.answered(id),
+      responded: (id) => liveness.responded(id),
       failed: (id, failure) => {
         if (failure === "refused") this.#crashes.refused(id);
         // While the peer is still connected, a refusal comes from a proxy or a firewall.

@@ -167,9 +167,9 @@ export class RpcMetrics {
     const startedAtMs = this.clock.nowMs();
     this.#inFlight += 1;
     try {
-      const answer = await call();
+      const response = await call();
       if (isPrompt) this.#duration.record(this.clock.nowMs() - startedAtMs);
-      return answer;
+      return response;
     } catch (error) {
       addOne(this.#failures, this.classify(error));
       throw error;

@@ -141,7 +141,7 @@ describe("runLoad", () => {
       inFlight: 3,
       durationMs: 12,
       next: () => (begun++ % 3 === 0 ? "get" : "set"),
-      onAnswer: (count) => answered.push(count),
+      onResponse: (count) => answered.push(count),
     });
     const counts = [...result.kinds].map(([kind, { latencies }]) => `${latencies.count} ${kind}`);
     expect([counts, answered]).toEqual([
@@ -163,11 +163,11 @@ describe("runLoad", () => {
     const { client } = standInForStore();
     const refused = new PlacementError("no", "noLeader", "notApplied", undefined, undefined);
     vi.spyOn(client, "set").mockRejectedValue(refused).mockRejectedValueOnce(new TypeError("odd"));
-    const onAnswer = vi.fn();
-    const { result, atMs } = await start(client, { maxOperations: 3, onAnswer });
+    const onResponse = vi.fn();
+    const { result, atMs } = await start(client, { maxOperations: 3, onResponse });
     const { failures = [], latencies } = result.kinds.get("set") ?? {};
     expect(Object.fromEntries(failures)).toEqual({ noLeader: 2, "TypeError: odd": 1 });
-    expect([latencies && percentileMs(latencies, 50), onAnswer.mock.calls, atMs]).toEqual([
+    expect([latencies && percentileMs(latencies, 50), onResponse.mock.calls, atMs]).toEqual([
       Number.NaN,
       [],
       30,

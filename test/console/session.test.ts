@@ -282,7 +282,7 @@ test("falls back to serializable reads without a leader, and tries again after 1
   const page = await openPage(() => {});
   // An early time makes the module's fallback period expire before the next test begins.
   vi.setSystemTime(0);
-  const { leaderHasAnswered, readFresh } = await import("../../src/console/keys/read-fresh.js");
+  const { leaderHasResponded, readFresh } = await import("../../src/console/keys/read-fresh.js");
   const { LINEARIZABLE, SERIALIZABLE } = ReadConsistency;
   const nobody = { leaderId: undefined, leaderAddress: undefined };
   const noLeader = toConnectError(new RaftNodeError("noLeader", "nobody leads"), "read", nobody);
@@ -308,7 +308,7 @@ test("falls back to serializable reads without a leader, and tries again after 1
   // After a successful write, the user must be able to read it.
   problem = noLeader;
   expect(await asked()).toEqual(["read", LINEARIZABLE, SERIALIZABLE]);
-  leaderHasAnswered();
+  leaderHasResponded();
   problem = refused;
   expect(await asked()).toEqual([refused, LINEARIZABLE]);
   problem = undefined;

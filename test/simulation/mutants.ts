@@ -105,13 +105,13 @@ export const MUTANTS: readonly Mutant[] = [
     why: "a group commit that answers first",
     find: "await this.#options.commit(changes, limit);",
     replace:
-      "for (const { resolve } of this.#underWay) resolve();\n      await this.#options.commit(changes, limit);",
+      "for (const { resolve } of this.#inFlight) resolve();\n      await this.#options.commit(changes, limit);",
   },
   {
     name: "failed write taken for a good one",
     why: "fsyncgate: the error is swallowed and the node goes on",
-    find: "const failure = this.#writeFailed(isKnown ? await cause : error); this.fail(failure);",
-    replace: "const failure = this.#writeFailed(isKnown ? await cause : error);",
+    find: "const failure = this.#writeFailed(await commitCause(error, this.#options.clock)); this.fail(failure);",
+    replace: "const failure = this.#writeFailed(await commitCause(error, this.#options.clock));",
   },
   {
     name: "entry of an earlier term committed by counting",
@@ -437,9 +437,9 @@ export const MUTANTS: readonly Mutant[] = [
   {
     name: "range read as it is on disk",
     why: "what waits for the disk is missing, and that is something else on each node",
-    find: "return mergeChunks(this.#buffered(bounds, limit), { rows: stored, more }, bounds);",
+    find: "return this.#withBuffered({ rows: stored, more }, bounds, limit, (row) => this.#decode(row));",
     replace:
-      'if (this.isPersistent && this.#codec.table === "records") return { rows: stored, more };\nreturn mergeChunks(this.#buffered(bounds, limit), { rows: stored, more }, bounds);',
+      'if (this.isPersistent && this.#codec.table === "records") return { rows: stored, more };\nreturn this.#withBuffered({ rows: stored, more }, bounds, limit, (row) => this.#decode(row));',
   },
   {
     name: "leader stops without handing over",
@@ -503,8 +503,8 @@ export const MUTANTS: readonly Mutant[] = [
   {
     name: "new file of the log without a flushed name",
     why: "a power cut brings the old file back, and with it the log of that time",
-    find: "await this.#takeName(environment.file);\n    try {\n      await syncFolder(dir);",
-    replace: "await this.#takeName(environment.file);\n    try {\n      void dir;",
+    find: "await syncFolder(dirname(file)).catch(",
+    replace: "await Promise.resolve(file).catch(",
   },
   {
     name: "backup of an earlier snapshot",

@@ -22,7 +22,7 @@ function setUp() {
     peers: () => members,
     sendHeartbeat: (to) => {
       peer.asked += 1;
-      if (peer.answers) clock.after(1, () => liveness.answered(to));
+      if (peer.answers) clock.after(1, () => liveness.responded(to));
       else clock.after(800, () => liveness.failed(to, "deadline"));
     },
   });
@@ -93,7 +93,7 @@ describe("a peer process", () => {
     const { asked } = peer;
     clock.every(100, () => {
       liveness.sent(2n);
-      liveness.answered(2n);
+      liveness.responded(2n);
     });
     await clock.advance(5_000);
     expect(peer.asked - asked).toBeLessThan(2);
@@ -444,10 +444,10 @@ describe("notifications to a thousand groups", () => {
 });
 
 describe("random events with two peers", () => {
-  const outcomes: Readonly<Record<FailureClass, "answered" | "refused" | undefined>> = {
-    busy: "answered",
-    tooLarge: "answered",
-    rejected: "answered",
+  const outcomes: Readonly<Record<FailureClass, "responded" | "refused" | undefined>> = {
+    busy: "responded",
+    tooLarge: "responded",
+    rejected: "responded",
     refused: "refused",
     closing: undefined,
     killed: undefined,
@@ -462,7 +462,7 @@ describe("random events with two peers", () => {
   const step = fc.oneof(
     often(5, fc.record({ does: fc.constant("tick" as const) })),
     often(4, fc.record({ does: fc.constant("heard" as const), id })),
-    often(4, fc.record({ does: fc.constant("answered" as const), id })),
+    often(4, fc.record({ does: fc.constant("responded" as const), id })),
     often(3, fc.record({ does: fc.constant("failed" as const), id, failure: fc.constantFrom(...failures) })),
     often(
       2,
@@ -474,7 +474,7 @@ describe("random events with two peers", () => {
     often(1, fc.record({ does: fc.constant("members" as const), ids: fc.subarray([2n, 3n]) })),
     often(1, fc.record({ does: fc.constant("watch" as const) })),
   );
-  type Sign = "tick" | "heard" | "answered" | "refused";
+  type Sign = "tick" | "heard" | "responded" | "refused";
 
   /** Returns whether both directions worked within the last four ticks, with no refused connection since the last response. */
   function lives(history: readonly Sign[] = []): boolean {
@@ -482,8 +482,8 @@ describe("random events with two peers", () => {
       const at = history.lastIndexOf(sign);
       return at >= 0 && history.slice(at).filter((each) => each === "tick").length <= 4;
     };
-    const isRefused = history.lastIndexOf("refused") > history.lastIndexOf("answered");
-    return isRecent("heard") && isRecent("answered") && !isRefused;
+    const isRefused = history.lastIndexOf("refused") > history.lastIndexOf("responded");
+    return isRecent("heard") && isRecent("responded") && !isRefused;
   }
 
   it("peers are alive while both directions work, and are probed when idle", async () => {
@@ -532,10 +532,10 @@ describe("random events with two peers", () => {
           const { id } = todo;
           const history = histories.get(id);
           const sign = todo.does === "failed" ? outcomes[todo.failure] : todo.does;
-          if (sign === "answered" || todo.does === "failed") underWay.delete(id);
+          if (sign === "responded" || todo.does === "failed") underWay.delete(id);
           if (sign === "disconnected" && lives(history)) underWay.delete(id);
           if (sign === "sent" && history !== undefined) sent.add(id);
-          if (sign === "heard" || sign === "answered" || sign === "refused") history?.push(sign);
+          if (sign === "heard" || sign === "responded" || sign === "refused") history?.push(sign);
           if (todo.does === "failed") liveness.failed(id, todo.failure);
           else liveness[todo.does](id);
         }

@@ -96,7 +96,7 @@ export async function runHostOperation(
     throw invalid("endpoints must list at least one host:port");
   for (const endpoint of endpoints) requireDialable(endpoint, "an endpoint", invalid);
   if (!Number.isInteger(parallel) || parallel < 1 || parallel > MAX_PARALLEL)
-    throw invalid(`parallel must be a whole number from 1 to ${MAX_PARALLEL}, got ${shown(parallel)}`);
+    throw invalid(`parallel must be an integer from 1 to ${MAX_PARALLEL}, got ${shown(parallel)}`);
   if (!(waitMs >= 0 && deadlineMs > 0))
     throw invalid("waitMs must be 0 or more, and deadlineMs greater than 0");
   const tls = options.tls && clientTls(options.tls);

@@ -33,7 +33,7 @@ export function readOperation(given: HostOperation): HostOperation<bigint> {
   if (given.type === "rebalance") {
     const { replicas = 1 } = given;
     if (Number.isInteger(replicas) && replicas > 0) return given;
-    throw invalid(`replicas must be a whole number, 1 or higher, got ${shown(replicas)}`);
+    throw invalid(`replicas must be a positive integer, got ${shown(replicas)}`);
   }
   const id = readId(given.id, "id", invalid);
   if (given.type === "add" || given.type === "update" || given.type === "replace")

@@ -16,10 +16,10 @@ import type { PeerDialer } from "../../services/leader/forwarding.js";
 import { isSameAddress } from "../../util/same-address.js";
 import { HostOperationError } from "./operation.js";
 
-interface HostAnswer {
+interface HostResponse {
   readonly endpoint: string;
   readonly client: Client<typeof RaftHostService>;
-  readonly answer: ProcessesResponse;
+  readonly response: ProcessesResponse;
 }
 
 interface Listing {
@@ -42,42 +42,42 @@ export async function surveyHosts(
   timeoutMs: number,
 ): Promise<HostSurvey | undefined> {
   const silent: ProcessReport[] = [];
-  const ask = async (endpoint: string): Promise<HostAnswer[]> => {
+  const ask = async (endpoint: string): Promise<HostResponse[]> => {
     const client = createClient(RaftHostService, dialer.dial(endpoint));
     try {
-      return [{ endpoint, client, answer: await client.processes({}, { timeoutMs }) }];
+      return [{ endpoint, client, response: await client.processes({}, { timeoutMs }) }];
     } catch (error) {
       silent.push(create(ProcessReportSchema, { address: endpoint, problem: problemOf(error, endpoint) }));
       return [];
     }
   };
-  const answers = (await Promise.all([...new Set(endpoints)].map(ask))).flat();
+  const responses = (await Promise.all([...new Set(endpoints)].map(ask))).flat();
   // Prefer the endpoint that reached the most processes. A process without groups knows no peers.
-  const [best] = answers.toSorted((a, b) => answered(b) - answered(a));
+  const [best] = responses.toSorted((a, b) => respondingCount(b) - respondingCount(a));
   if (best === undefined) return undefined;
   if (typeof selection === "string" && !(await hasSeveralGroups(best, timeoutMs))) return undefined;
-  const others = answers.filter((other) => other !== best && clusterOf(other) === clusterOf(best));
-  const list = (host: HostAnswer) => groupsOf(host, selection, timeoutMs);
+  const others = responses.filter((other) => other !== best && clusterOf(other) === clusterOf(best));
+  const list = (host: HostResponse) => groupsOf(host, selection, timeoutMs);
   const { groups, silent: late, discovered } = await groupsOfAll([best, ...others], list, ask);
   // Nodes of different clusters may have the same ids.
-  const known = [...groupBy([...answers, ...discovered], clusterOf)].flatMap(([clusterId, some]) => {
+  const known = [...groupBy([...responses, ...discovered], clusterOf)].flatMap(([clusterId, some]) => {
     const reports = together(some);
     return clusterId === clusterOf(best) ? reports.map((report) => withoutLate(report, late)) : reports;
   });
   const unreachable = silent.filter(({ address }) => known.every((report) => report.address !== address));
-  return { processes: [...unreachable, ...known], groups, directory: best.answer.directory };
+  return { processes: [...unreachable, ...known], groups, directory: best.response.directory };
 }
 
-function clusterOf({ answer: { id, processes } }: HostAnswer): string | undefined {
+function clusterOf({ response: { id, processes } }: HostResponse): string | undefined {
   return processes.find((report) => report.id === id)?.metrics?.clusterId;
 }
 
-function answered({ answer }: HostAnswer): number {
-  return answer.processes.filter(({ metrics }) => metrics !== undefined).length;
+function respondingCount({ response }: HostResponse): number {
+  return response.processes.filter(({ metrics }) => metrics !== undefined).length;
 }
 
-async function hasSeveralGroups({ client, endpoint, answer }: HostAnswer, timeoutMs: number) {
-  if (!answer.processes.some(hasGroups)) return true;
+async function hasSeveralGroups({ client, endpoint, response }: HostResponse, timeoutMs: number) {
+  if (!response.processes.some(hasGroups)) return true;
   const request = { fromId: 1n, limit: 1, allProcesses: true };
   return (await orFail(endpoint, client.groups(request, { timeoutMs }))).groups.length > 0;
 }
@@ -92,24 +92,24 @@ function hasGroups({ groups }: ProcessReport): boolean {
  * @param endpoints endpoints of one cluster; the first is always queried
  */
 async function groupsOfAll(
-  endpoints: readonly HostAnswer[],
-  list: (host: HostAnswer) => Promise<Listing>,
-  ask: (address: string) => Promise<HostAnswer[]>,
-): Promise<Listing & { readonly discovered: readonly HostAnswer[] }> {
+  endpoints: readonly HostResponse[],
+  list: (host: HostResponse) => Promise<Listing>,
+  ask: (address: string) => Promise<HostResponse[]>,
+): Promise<Listing & { readonly discovered: readonly HostResponse[] }> {
   // The loop appends to this array while iterating over it.
   const hosts = [...endpoints];
   const listed = new Set<bigint>();
   const pages: (readonly GroupReport[])[] = [];
   const silent = new Set<bigint>();
   for (const host of hosts) {
-    const unlisted = host.answer.processes.filter(({ id }) => !listed.has(id));
+    const unlisted = host.response.processes.filter(({ id }) => !listed.has(id));
     if (host !== hosts[0] && !unlisted.some(hasGroups)) continue;
     const listing = await list(host);
     const reports = listing.groups.filter(({ processId }) => !listed.has(processId));
     pages.push(reports);
     for (const id of listing.silent) if (!listed.has(id)) silent.add(id);
     for (const { id } of unlisted) listed.add(id);
-    const known = new Set(hosts.flatMap(({ answer }) => answer.processes.map(({ id }) => id)));
+    const known = new Set(hosts.flatMap(({ response }) => response.processes.map(({ id }) => id)));
     const knowingMore = new Set(
       reports
         .filter(({ voters, learners }) => [...voters, ...learners].some((id) => !known.has(id)))
@@ -123,7 +123,7 @@ async function groupsOfAll(
 }
 
 async function groupsOf(
-  { client, endpoint }: HostAnswer,
+  { client, endpoint }: HostResponse,
   selection: GroupSelection,
   timeoutMs: number,
 ): Promise<Listing> {
@@ -155,17 +155,17 @@ function withoutLate(report: ProcessReport, late: ReadonlySet<bigint>): ProcessR
  * Merges the reports into one per process. If a process responds at an endpoint while its peers dial another address, its report
  * gets that endpoint as its address and the peers' error as its `problem`.
  */
-function together(hosts: readonly HostAnswer[]): readonly ProcessReport[] {
+function together(hosts: readonly HostResponse[]): readonly ProcessReport[] {
   const known = new Map<bigint, ProcessReport>();
-  for (const { answer } of hosts) {
-    for (const report of answer.processes) {
-      if (report.id !== answer.id && known.get(report.id)?.metrics === undefined)
+  for (const { response } of hosts) {
+    for (const report of response.processes) {
+      if (report.id !== response.id && known.get(report.id)?.metrics === undefined)
         known.set(report.id, report);
     }
   }
-  for (const { endpoint, answer } of hosts) {
-    const own = answer.processes.find(({ id }) => id === answer.id);
-    const byPeers = known.get(answer.id);
+  for (const { endpoint, response } of hosts) {
+    const own = response.processes.find(({ id }) => id === response.id);
+    const byPeers = known.get(response.id);
     if (own === undefined || byPeers?.metrics !== undefined) continue;
     const hasMoved = byPeers !== undefined && !isSameAddress(byPeers.address, endpoint);
     known.set(own.id, hasMoved ? { ...own, address: endpoint, problem: byPeers.problem } : own);
@@ -173,9 +173,9 @@ function together(hosts: readonly HostAnswer[]): readonly ProcessReport[] {
   return [...known.values()].sort((a, b) => Number(a.id - b.id));
 }
 
-async function orFail<T>(endpoint: string, answer: Promise<T>): Promise<T> {
+async function orFail<T>(endpoint: string, response: Promise<T>): Promise<T> {
   try {
-    return await answer;
+    return await response;
   } catch (error) {
     throw new HostOperationError("unreachable", problemOf(error, endpoint));
   }

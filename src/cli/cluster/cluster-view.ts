@@ -41,7 +41,7 @@ function formatNode(node: NodeView): string {
 function describeNode(node: NodeView): string {
   switch (node.kind) {
     case "silent":
-      return "not answering";
+      return "not responding";
     case "stopped":
       return node.how;
     case "running":

@@ -90,9 +90,9 @@ async function bench(client: PlacementClient, options: BenchOptions): Promise<Lo
       durationMs: seconds * 1_000,
       maxOperations: options.operations,
       signal: stop.first,
-      onAnswer: (answered) => {
+      onResponse: (completed) => {
         const elapsed = Math.floor((performance.now() - startedMs) / 1_000);
-        progress.show(`${elapsed} of ${seconds} s, ${answered} operations`);
+        progress.show(`${elapsed} of ${seconds} s, ${completed} operations`);
       },
     });
   } finally {

@@ -151,8 +151,8 @@ async function confirm(
   // Ctrl-C, Ctrl-D and end of input count as "no".
   const closed = once(terminal, "close").then(() => "");
   const question = terminal.question("Type yes to continue: ").catch(() => "");
-  const answer = await Promise.race([question, closed]).finally(() => terminal.close());
-  if (answer.trim().toLowerCase() === "yes") return "typed";
+  const typed = await Promise.race([question, closed]).finally(() => terminal.close());
+  if (typed.trim().toLowerCase() === "yes") return "typed";
   throw new CommandError(ExitStatus.failed, "nothing was changed", "notConfirmed");
 }
 

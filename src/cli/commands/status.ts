@@ -7,8 +7,8 @@ import { delay } from "../../util/delay.js";
 import { messageOf } from "../../util/thrown.js";
 import { addClientOptions, type ClientOptions, groupOption, parseCount } from "../arguments.js";
 import { toCommandError, withClient } from "../client-session.js";
-import { noAnswer } from "../doctor/no-answer.js";
-import { type NodeAnswer, nodeJson, nodeLine, nodeTable } from "../doctor/node-table.js";
+import { noResponse } from "../doctor/no-response.js";
+import { type NodeResponse, nodeJson, nodeLine, nodeTable } from "../doctor/node-table.js";
 import { queryNodes } from "../doctor/query-nodes.js";
 import { CommandError, ExitStatus } from "../exit-status.js";
 import { queryGroup } from "../groups/query-group.js";
@@ -59,32 +59,36 @@ export function statusCommand(output: Output): Command {
       for (const line of json ? hostJson(host) : hostTable(host)) output.line(line);
       return;
     }
-    const answers = results.map(
-      (asked): NodeAnswer => ("why" in asked ? { endpoint: asked.endpoint, problem: asked.why } : asked),
+    const responses = results.map(
+      (asked): NodeResponse => ("why" in asked ? { endpoint: asked.endpoint, problem: asked.why } : asked),
     );
     const failures = results.flatMap((asked) => ("why" in asked ? asked : []));
     if (members === undefined && failures.length === results.length) {
-      if (json === true) for (const answer of answers) output.line(nodeJson(answer));
-      throw noAnswer(failures, options);
+      if (json === true) for (const response of responses) output.line(nodeJson(response));
+      throw noResponse(failures, options);
     }
-    if (isWatch === true) return watch(answers, options, output);
-    for (const line of json ? answers.map(nodeJson) : nodeTable(answers)) output.line(line);
+    if (isWatch === true) return watch(responses, options, output);
+    for (const line of json ? responses.map(nodeJson) : nodeTable(responses)) output.line(line);
   });
 }
 
 /** Prints changes until Ctrl-C. */
-async function watch(answers: readonly NodeAnswer[], options: StatusOptions, output: Output): Promise<void> {
+async function watch(
+  responses: readonly NodeResponse[],
+  options: StatusOptions,
+  output: Output,
+): Promise<void> {
   const stop = listenForStop();
   const unread = new AbortController();
   const signal = AbortSignal.any([stop.first, unread.signal]);
-  const width = Math.max(...answers.map(({ endpoint }) => endpoint.length));
-  const tell = (answer: NodeAnswer): void => {
-    output.line(options.json === true ? nodeJson(answer) : nodeLine(answer, width));
+  const width = Math.max(...responses.map(({ endpoint }) => endpoint.length));
+  const tell = (response: NodeResponse): void => {
+    output.line(options.json === true ? nodeJson(response) : nodeLine(response, width));
     output.drained?.().catch((error: unknown) => unread.abort(error));
   };
   try {
     await withClient(options, (client) =>
-      Promise.all(answers.map(({ endpoint }) => watchNode(client, endpoint, options, signal, tell))),
+      Promise.all(responses.map(({ endpoint }) => watchNode(client, endpoint, options, signal, tell))),
     );
     unread.signal.throwIfAborted();
   } finally {
@@ -97,7 +101,7 @@ async function watchNode(
   endpoint: string,
   { intervalMs }: StatusOptions,
   signal: AbortSignal,
-  tell: (answer: NodeAnswer) => void,
+  tell: (response: NodeResponse) => void,
 ): Promise<void> {
   let isSilent = false;
   while (!signal.aborted) {

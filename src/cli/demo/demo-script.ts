@@ -244,14 +244,14 @@ class Demo {
 
   /** Returns the metrics of the nodes that respond. */
   async #metricsOf(ids: readonly number[]) {
-    const answers = await Promise.all(
+    const responses = await Promise.all(
       ids.map((id) =>
         this.#client
           .metrics(this.#cluster.address(id), { deadlineMs: METRICS_DEADLINE_MS })
           .catch(() => undefined),
       ),
     );
-    return answers.filter((answer) => answer !== undefined);
+    return responses.filter((response) => response !== undefined);
   }
 
   /** Retries a call until it succeeds. The call must be safe to repeat. */

@@ -6,7 +6,7 @@ import { REFUSALS } from "../client-session.js";
 import { CommandError, ExitStatus } from "../exit-status.js";
 
 /** @param failures one for each node that was queried */
-export function noAnswer(
+export function noResponse(
   failures: readonly NodeFailure[],
   { endpoints, group }: Pick<ClientOptions, "endpoints" | "group">,
 ): CommandError {

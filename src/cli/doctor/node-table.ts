@@ -4,7 +4,7 @@ import type { MetricsResponse } from "../../gen/service_pb.js";
 import { formatTable, toJsonLine } from "../output.js";
 import { roleName } from "../roles.js";
 
-export type NodeAnswer =
+export type NodeResponse =
   | { readonly endpoint: string; readonly metrics: MetricsResponse }
   | {
       readonly endpoint: string;
@@ -16,12 +16,12 @@ export type NodeAnswer =
 
 const NUMBERS = ["id", "term", "leader", "first", "last", "commit", "applied", "snapshot"];
 
-export function nodeTable(answers: readonly NodeAnswer[]): string[] {
-  const rows = answers.map((answer) => [answer.endpoint, ...cellsOf(answer)]);
+export function nodeTable(responses: readonly NodeResponse[]): string[] {
+  const rows = responses.map((response) => [response.endpoint, ...cellsOf(response)]);
   const heading = ["endpoint", "id", "role", ...NUMBERS.slice(1), "version"];
   const table = formatTable(heading, rows, new Set(NUMBERS));
-  const problems = answers.flatMap((answer) =>
-    "problem" in answer ? [answer.problem] : impairmentOf(answer.metrics),
+  const problems = responses.flatMap((response) =>
+    "problem" in response ? [response.problem] : impairmentOf(response.metrics),
   );
   return problems.length === 0 ? table : [...table, "", ...problems];
 }
@@ -30,9 +30,9 @@ function impairmentOf({ id, impairment }: MetricsResponse): string[] {
   return impairment === "" ? [] : [`node ${id} cannot serve: ${impairment}`];
 }
 
-function cellsOf(answer: NodeAnswer): string[] {
-  if ("problem" in answer) return [String(answer.id ?? ""), answer.state ?? "no response"];
-  const { metrics } = answer;
+function cellsOf(response: NodeResponse): string[] {
+  if ("problem" in response) return [String(response.id ?? ""), response.state ?? "no response"];
+  const { metrics } = response;
   return [
     String(metrics.id),
     roleName(metrics.role),
@@ -48,19 +48,19 @@ function cellsOf(answer: NodeAnswer): string[] {
 }
 
 /** Formats one node as a labelled line, for streamed output that cannot be aligned as a table. */
-export function nodeLine(answer: NodeAnswer, width: number): string {
-  const endpoint = answer.endpoint.padEnd(width);
-  if ("problem" in answer) return `${endpoint}  no response: ${answer.problem}`;
-  const { id, role, term, leaderId, lastIndex, commit, applied } = answer.metrics;
+export function nodeLine(response: NodeResponse, width: number): string {
+  const endpoint = response.endpoint.padEnd(width);
+  if ("problem" in response) return `${endpoint}  no response: ${response.problem}`;
+  const { id, role, term, leaderId, lastIndex, commit, applied } = response.metrics;
   const leader = leaderId === 0n ? "none" : String(leaderId);
   return `${endpoint}  node ${id}  ${roleName(role)}  term ${term}  leader ${leader}  last ${lastIndex}  commit ${commit}  applied ${applied}`;
 }
 
-export function nodeJson(answer: NodeAnswer): string {
-  if ("problem" in answer) return toJsonLine(answer);
-  const { $typeName, $unknown, role, membership, peers, ...numbers } = answer.metrics;
+export function nodeJson(response: NodeResponse): string {
+  if ("problem" in response) return toJsonLine(response);
+  const { $typeName, $unknown, role, membership, peers, ...numbers } = response.metrics;
   return toJsonLine({
-    endpoint: answer.endpoint,
+    endpoint: response.endpoint,
     ...numbers,
     role: roleName(role),
     members: membership?.members.map(({ id, address, learner }) => ({ id, address, learner })) ?? [],

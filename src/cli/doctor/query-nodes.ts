@@ -2,7 +2,7 @@
 
 import { createClient } from "@connectrpc/connect";
 import type { GroupId } from "../../core/types.js";
-import { hasAnswered, type NodeResult } from "../../diagnosis/node-result.js";
+import { hasResponded, type NodeResult } from "../../diagnosis/node-result.js";
 import { groupDialer } from "../../embed/group/group-dialer.js";
 import { RaftMetricsService } from "../../gen/service_pb.js";
 import { failureOf } from "../../placement/client/error.js";
@@ -33,7 +33,7 @@ export function queryNodes(
     const query = (endpoints: readonly string[], timeoutMs = deadlineMs) =>
       Promise.all(endpoints.map((endpoint) => queryNode(toGroup, endpoint, timeoutMs)));
     let results = await query(options.endpoints);
-    if (patientMs > 0 && !results.some(hasAnswered) && results.some(isLate)) {
+    if (patientMs > 0 && !results.some(hasResponded) && results.some(isLate)) {
       results = await query(options.endpoints, patientMs);
     }
     return [...results, ...(await query(unqueriedMembers(results, everyAddress)))];
@@ -41,18 +41,18 @@ export function queryNodes(
 }
 
 function isLate(result: NodeResult): boolean {
-  return !hasAnswered(result) && result.reason === "deadlineExceeded";
+  return !hasResponded(result) && result.reason === "deadlineExceeded";
 }
 
 /** Returns the addresses of members that have not been queried yet. */
-function unqueriedMembers(results: readonly NodeResult[], alsoAnswered: boolean): string[] {
-  const answered = results.filter(hasAnswered);
-  const ids = new Set(answered.map(({ metrics }) => metrics.id));
+function unqueriedMembers(results: readonly NodeResult[], includeResponders: boolean): string[] {
+  const responded = results.filter(hasResponded);
+  const ids = new Set(responded.map(({ metrics }) => metrics.id));
   const known = new Set(results.map(({ endpoint }) => endpoint));
   const others = new Set<string>();
-  for (const { metrics } of answered) {
+  for (const { metrics } of responded) {
     for (const { id, address } of metrics.membership?.members ?? []) {
-      if ((alsoAnswered || !ids.has(id)) && !known.has(address) && address !== "") others.add(address);
+      if ((includeResponders || !ids.has(id)) && !known.has(address) && address !== "") others.add(address);
     }
   }
   return [...others];

@@ -5,7 +5,7 @@ import { problemOf } from "../../admin/hosts/survey.js";
 import { RaftHostService } from "../../gen/service_pb.js";
 import type { ClientOptions } from "../arguments.js";
 import { withDialer } from "../client-session.js";
-import { noAnswer } from "../doctor/no-answer.js";
+import { noResponse } from "../doctor/no-response.js";
 import { queryNodes } from "../doctor/query-nodes.js";
 import { CommandError, ExitStatus } from "../exit-status.js";
 import { queryHost } from "./query-host.js";
@@ -27,7 +27,7 @@ export async function balanceLeaders(options: ClientOptions): Promise<readonly B
   if (host === undefined) {
     const nodes = await queryNodes(options);
     const failures = nodes.flatMap((asked) => ("why" in asked ? asked : []));
-    if (failures.length === nodes.length) throw noAnswer(failures, options);
+    if (failures.length === nodes.length) throw noResponse(failures, options);
     const advice = "`placement-center leader transfer` chooses the leader of a single group";
     throw new CommandError(
       ExitStatus.failed,

@@ -1,10 +1,10 @@
 // Queries the state of each member of one group, or the reason why it is unavailable.
 
 import type { GroupId } from "../../core/types.js";
-import { hasAnswered } from "../../diagnosis/node-result.js";
+import { hasResponded } from "../../diagnosis/node-result.js";
 import { GroupState } from "../../gen/service_pb.js";
 import type { ClientOptions } from "../arguments.js";
-import type { NodeAnswer } from "../doctor/node-table.js";
+import type { NodeResponse } from "../doctor/node-table.js";
 import { queryNodes } from "../doctor/query-nodes.js";
 import { queryOneGroup } from "./query-host.js";
 import { stateName } from "./show-host.js";
@@ -13,7 +13,7 @@ import { stateName } from "./show-host.js";
  * Returns one result per member, or undefined if the nodes have only group 0.
  * @throws CommandError if no node has the group
  */
-export async function queryGroup(options: ClientOptions, id: GroupId): Promise<NodeAnswer[] | undefined> {
+export async function queryGroup(options: ClientOptions, id: GroupId): Promise<NodeResponse[] | undefined> {
   const host = await queryOneGroup(options, id);
   if (host === undefined) return undefined;
   const { processes, groups } = host;
@@ -27,9 +27,9 @@ export async function queryGroup(options: ClientOptions, id: GroupId): Promise<N
   const results = await queryNodes({ ...options, endpoints }, { group: id });
   return processes
     .filter((process) => members.has(process.id))
-    .map(({ id: nodeId, address: endpoint, metrics, problem }): NodeAnswer => {
+    .map(({ id: nodeId, address: endpoint, metrics, problem }): NodeResponse => {
       const asked = running.has(nodeId) ? results.find((result) => result.endpoint === endpoint) : undefined;
-      if (asked !== undefined && hasAnswered(asked)) return { endpoint, metrics: asked.metrics };
+      if (asked !== undefined && hasResponded(asked)) return { endpoint, metrics: asked.metrics };
       const common = { endpoint, id: nodeId };
       if (asked !== undefined) return { ...common, problem: asked.why };
       if (metrics === undefined) return { ...common, problem };

@@ -16,7 +16,7 @@ export interface LoadOptions extends OperationTarget {
   readonly signal?: AbortSignal | undefined;
   /** Ends the load after this many operations have started. Default: no limit. */
   readonly maxOperations?: number | undefined;
-  readonly onAnswer?: ((answered: number) => void) | undefined;
+  readonly onResponse?: ((completed: number) => void) | undefined;
 }
 
 /** The results for one kind of operation. Latencies are in microseconds. */
@@ -45,7 +45,7 @@ export async function runLoad(options: LoadOptions): Promise<LoadResult> {
   const startedMs = performance.now();
   const endsAtMs = startedMs + options.durationMs;
   let begun = 0;
-  let answered = 0;
+  let completed = 0;
   const goesOn = (): boolean =>
     performance.now() < endsAtMs &&
     options.signal?.aborted !== true &&
@@ -63,8 +63,8 @@ export async function runLoad(options: LoadOptions): Promise<LoadResult> {
       try {
         await runOperation(kind, options);
         result.latencies.record(toMicroseconds(performance.now() - beganMs));
-        answered += 1;
-        options.onAnswer?.(answered);
+        completed += 1;
+        options.onResponse?.(completed);
       } catch (error) {
         const reason = error instanceof PlacementError ? error.reason : String(error);
         result.failures.set(reason, (result.failures.get(reason) ?? 0) + 1);

@@ -8,15 +8,15 @@ import { NodeTable } from "./node-table.js";
 import { askedOf, type ClusterState, leaderOf } from "./reports.js";
 
 export function ClusterPage({ cluster }: { readonly cluster: ClusterState }) {
-  const { answer, problem } = cluster;
-  if (answer === undefined) {
+  const { response, problem } = cluster;
+  if (response === undefined) {
     return problem === undefined ? (
       <p class="loading">Querying the nodes …</p>
     ) : (
       <p class="notice bad">{problem}</p>
     );
   }
-  const leader = leaderOf(answer);
+  const leader = leaderOf(response);
   return (
     <div class={problem === undefined ? "stack" : "stack stale"}>
       <AsOf polled={cluster} />
@@ -26,9 +26,9 @@ export function ClusterPage({ cluster }: { readonly cluster: ClusterState }) {
           findings below say why.
         </p>
       )}
-      <Findings findings={checkCluster(askedOf(answer))} />
-      <NodeTable answer={answer} />
-      <LoadGraphs answer={answer} />
+      <Findings findings={checkCluster(askedOf(response))} />
+      <NodeTable response={response} />
+      <LoadGraphs response={response} />
     </div>
   );
 }

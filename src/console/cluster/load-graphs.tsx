@@ -7,8 +7,8 @@ import { type Load, recentLoad } from "./load.js";
 const WIDTH = 300;
 const HEIGHT = 56;
 
-export function LoadGraphs({ answer }: { readonly answer: ClusterResponse }) {
-  const loads = recentLoad(answer);
+export function LoadGraphs({ response }: { readonly response: ClusterResponse }) {
+  const loads = recentLoad(response);
   const valuesOf = (value: (load: Load) => number | undefined) => loads.map((load) => load && value(load));
   return (
     <section class="graphs" aria-label="Load over the last five minutes">

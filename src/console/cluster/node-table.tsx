@@ -16,9 +16,9 @@ const ROLE_NAMES: Readonly<Record<Role, string>> = {
 const DAY_MS = 86_400_000;
 const SOON_MS = 14 * DAY_MS;
 
-export function NodeTable({ answer }: { readonly answer: ClusterResponse }) {
-  const commit = leaderOf(answer)?.commit;
-  const members = new Set(membersOf(answer).map(({ id }) => id));
+export function NodeTable({ response }: { readonly response: ClusterResponse }) {
+  const commit = leaderOf(response)?.commit;
+  const members = new Set(membersOf(response).map(({ id }) => id));
   return (
     <section class="panel">
       <table class="cards">
@@ -35,12 +35,12 @@ export function NodeTable({ answer }: { readonly answer: ClusterResponse }) {
           </tr>
         </thead>
         <tbody>
-          {answer.nodes.map((node) => (
+          {response.nodes.map((node) => (
             <NodeRow
               key={`${node.id}`}
               node={node}
               commit={commit}
-              isAsked={node.id === answer.id}
+              isAsked={node.id === response.id}
               isMember={members.has(node.id)}
             />
           ))}

@@ -1,6 +1,6 @@
 // The metrics of all nodes of a group.
 
-import { hasAnswered, type NodeResult } from "../../diagnosis/node-result.js";
+import { hasResponded, type NodeResult } from "../../diagnosis/node-result.js";
 import { type ClusterResponse, type Member, type MetricsResponse, Role } from "../../gen/service_pb.js";
 import { metrics } from "../calls.js";
 import { type Polled, usePolled } from "../parts/use-polled.js";
@@ -13,23 +13,23 @@ export function useCluster(isOpen: boolean): ClusterState {
 
 /** Converts the reports to the form that the checks of `doctor` take. */
 export function askedOf({ nodes }: ClusterResponse): NodeResult[] {
-  return nodes.map(({ address: endpoint, metrics: answer, clockAheadMs, problem }) =>
-    answer === undefined
+  return nodes.map(({ address: endpoint, metrics: response, clockAheadMs, problem }) =>
+    response === undefined
       ? { endpoint, why: problem }
-      : { endpoint, metrics: answer, clockAheadMs: Number(clockAheadMs) },
+      : { endpoint, metrics: response, clockAheadMs: Number(clockAheadMs) },
   );
 }
 
 /** Returns the members of the newest membership that any node knows. */
 export function membersOf({ nodes }: ClusterResponse): readonly Member[] {
-  const known = nodes.flatMap(({ metrics: answer }) => (answer?.membership ? [answer.membership] : []));
+  const known = nodes.flatMap(({ metrics: response }) => (response?.membership ? [response.membership] : []));
   return known.reduce((a, b) => (b.index > a.index ? b : a), known[0] ?? { index: 0n, members: [] }).members;
 }
 
-export function leaderOf(answer: ClusterResponse): MetricsResponse | undefined {
-  return askedOf(answer)
-    .filter(hasAnswered)
-    .map(({ metrics: answer }) => answer)
+export function leaderOf(response: ClusterResponse): MetricsResponse | undefined {
+  return askedOf(response)
+    .filter(hasResponded)
+    .map(({ metrics: response }) => response)
     .filter(({ role }) => role === Role.LEADER)
     .sort((a, b) => Number(b.term - a.term))[0];
 }

@@ -40,10 +40,11 @@ export function GroupPage({ id, nodes, isAway }: GroupPageProps) {
     const cluster = isHere ? await metrics.cluster({}, { ...call, ...toGroup(id) }) : undefined;
     return { reports, metrics: cluster?.nodes.flatMap((node) => node.metrics ?? []) ?? [] };
   }, []);
-  const { answer, problem } = polled;
-  if (answer === undefined) return <p class={problem ? "notice bad" : "loading"}>{problem ?? "Loading …"}</p>;
-  if (answer.reports.length === 0) return <p class="notice">No reachable node has a group {`${id}`}.</p>;
-  const commit = answer.metrics.find((own) => own.id === own.leaderId)?.commit;
+  const { response, problem } = polled;
+  if (response === undefined)
+    return <p class={problem ? "notice bad" : "loading"}>{problem ?? "Loading …"}</p>;
+  if (response.reports.length === 0) return <p class="notice">No reachable node has a group {`${id}`}.</p>;
+  const commit = response.metrics.find((own) => own.id === own.leaderId)?.commit;
   return (
     <section class="panel section">
       <h2>Group {`${id}`}</h2>
@@ -60,7 +61,7 @@ export function GroupPage({ id, nodes, isAway }: GroupPageProps) {
           </tr>
         </thead>
         <tbody>
-          {membersOf(nodes, answer.reports, answer.metrics).map((member) => (
+          {membersOf(nodes, response.reports, response.metrics).map((member) => (
             <MemberRow key={`${member.id}`} member={member} commit={commit} />
           ))}
         </tbody>
@@ -72,7 +73,7 @@ export function GroupPage({ id, nodes, isAway }: GroupPageProps) {
 function membersOf(
   { processes }: ProcessesResponse,
   reports: readonly GroupReport[],
-  answers: readonly MetricsResponse[],
+  responses: readonly MetricsResponse[],
 ): readonly Member[] {
   const leader = reports.find(({ leaderId, processId }) => leaderId === processId);
   const known = leader ?? reports.find(({ voters }) => voters.length > 0);
@@ -87,7 +88,7 @@ function membersOf(
     if (report === undefined && role === undefined) return [];
     const why =
       isThere === undefined ? problem : report === undefined ? "It does not have the group." : report.problem;
-    const own = answers.find((answer) => answer.id === id);
+    const own = responses.find((response) => response.id === id);
     return { id, address, role: role ?? "no member", report, metrics: own, problem: why };
   });
 }

@@ -15,28 +15,30 @@ const GROUPS: Page = { path: "groups", name: "Groups", isOpen: ({ seesCluster })
 
 export function GroupsConsole({ rights, onLogIn, onLeave }: ConsoleProps) {
   const isOpen = GROUPS.isOpen(rights);
-  const { answer, problem } = usePolled((call) => host.processes({}, call), [], { isOpen });
+  const { response, problem } = usePolled((call) => host.processes({}, call), [], { isOpen });
   const { rest } = useRoute();
   const groupId = groupIdOf(rest);
-  const clusterId = answer?.processes.find(({ metrics }) => metrics)?.metrics?.clusterId;
+  const clusterId = response?.processes.find(({ metrics }) => metrics)?.metrics?.clusterId;
   return (
     <Frame {...{ rights, clusterId, onLogIn, onLeave }} pages={isOpen ? [GROUPS] : []} page={GROUPS}>
       {!isOpen && <p class="notice">To see the groups, a token needs the role metrics or admin.</p>}
       {problem !== undefined && <p class="notice bad trouble">{problem} Other nodes serve this page too.</p>}
-      {isOpen && answer === undefined && problem === undefined && <p class="loading">Querying the nodes …</p>}
-      {answer !== undefined && (
+      {isOpen && response === undefined && problem === undefined && (
+        <p class="loading">Querying the nodes …</p>
+      )}
+      {response !== undefined && (
         <div class={problem === undefined ? "stack" : "stack stale"}>
           <GroupSearch key={rest} shown={rest} />
           {groupId !== undefined ? (
-            <GroupPage key={rest} id={groupId} nodes={answer} isAway={problem !== undefined} />
+            <GroupPage key={rest} id={groupId} nodes={response} isAway={problem !== undefined} />
           ) : (
             <>
-              <OperationProgress answer={answer} />
+              <OperationProgress response={response} />
               <UnhealthyGroups
-                led={answer.processes.reduce((sum, { groups }) => sum + (groups?.led ?? 0), 0)}
+                led={response.processes.reduce((sum, { groups }) => sum + (groups?.led ?? 0), 0)}
                 isAway={problem !== undefined}
               />
-              <NodeCounts answer={answer} />
+              <NodeCounts response={response} />
             </>
           )}
         </div>

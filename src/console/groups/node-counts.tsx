@@ -3,7 +3,11 @@
 import { type ProcessesResponse, type ProcessReport, ProcessState } from "../../gen/service_pb.js";
 import { bytes, count } from "../parts/format.js";
 
-export function NodeCounts({ answer: { id, processes, directory } }: { readonly answer: ProcessesResponse }) {
+export function NodeCounts({
+  response: { id, processes, directory },
+}: {
+  readonly response: ProcessesResponse;
+}) {
   const draining = directory?.entries.filter(({ state }) => state === ProcessState.DRAINING) ?? [];
   return (
     <section class="panel">

@@ -5,9 +5,9 @@ import type { ProcessesResponse } from "../../gen/service_pb.js";
 import { count } from "../parts/format.js";
 
 export function OperationProgress({
-  answer: { directory, processes },
+  response: { directory, processes },
 }: {
-  readonly answer: ProcessesResponse;
+  readonly response: ProcessesResponse;
 }) {
   const operation = directory?.operation;
   if (operation === undefined || isComplete(operation)) return null;

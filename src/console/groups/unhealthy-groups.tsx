@@ -30,9 +30,10 @@ export function UnhealthyGroups({ led, isAway }: UnhealthyGroupsProps) {
     },
     [fromId],
   );
-  const { answer, problem } = polled;
-  if (answer === undefined) return <p class={problem ? "notice bad" : "loading"}>{problem ?? "Loading …"}</p>;
-  const { page, from } = answer;
+  const { response, problem } = polled;
+  if (response === undefined)
+    return <p class={problem ? "notice bad" : "loading"}>{problem ?? "Loading …"}</p>;
+  const { page, from } = response;
   const groups = [...groupBy(page.groups, ({ id }) => id)];
   if (groups.length === 0 && from === 0n) {
     return (

@@ -4,7 +4,7 @@ import { useEffect, useRef, useState } from "preact/hooks";
 import { kv, messageOf } from "../calls.js";
 import { focusOnMount, useFocusBeside } from "../parts/focus.js";
 import { type Draft, draftOf, dropDraft, keepDraft, type SeenEntry } from "./drafts.js";
-import { leaderHasAnswered } from "./read-fresh.js";
+import { leaderHasResponded } from "./read-fresh.js";
 import { withLineEnds } from "./value-forms.js";
 
 const DECODER = new TextDecoder("utf-8", { ignoreBOM: true });
@@ -46,14 +46,14 @@ function useDraft({ entry: seen, name, onSaved }: Omit<KeyEditorProps, "onCancel
     setProblem(undefined);
     const whole = withLineEnds({ text, lineEnd: entry?.lineEnd ?? "\n" });
     const write = async (modRevision: bigint) => {
-      const answer = await kv.set({
+      const response = await kv.set({
         key,
         value: new TextEncoder().encode(whole),
         leaseId: entry?.leaseId ?? 0n,
         condition: { case: "ifModRevision", value: modRevision },
       });
-      leaderHasAnswered();
-      return answer;
+      leaderHasResponded();
+      return response;
     };
     // A user who returns to the draft before the response arrives continues from this state.
     const sent = change({ inDoubt: [...inDoubt, `${key}\0${whole}`] });

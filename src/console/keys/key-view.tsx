@@ -12,7 +12,7 @@ import { draftOf, type SeenEntry } from "./drafts.js";
 import { KeyChanges } from "./key-changes.js";
 import { KeyEditor } from "./key-editor.js";
 import { visibleName } from "./key-names.js";
-import { leaderHasAnswered, readFresh } from "./read-fresh.js";
+import { leaderHasResponded, readFresh } from "./read-fresh.js";
 import { editableOf } from "./value-forms.js";
 import { ValueView } from "./value-view.js";
 
@@ -64,7 +64,7 @@ export function KeyView({ name, mayWrite, onDeleted }: KeyViewProps) {
   const isOld = entry.kind !== "ready";
   const remove = async ({ signal }: ActionContext) => {
     const { refused } = await kv.delete({ key: name, ifModRevision: modRevision }, { signal });
-    leaderHasAnswered();
+    leaderHasResponded();
     // An earlier attempt may have deleted the key without getting a response.
     if (refused && (await kv.get({ key: name }, { signal })).found) {
       setChanged(true);

@@ -24,22 +24,22 @@ export async function readFresh<T>(
 ): Promise<T> {
   if (Date.now() >= withoutLeaderUntilMs) {
     try {
-      const answer = await read(ReadConsistency.LINEARIZABLE, LEADER_TIMEOUT_MS);
+      const response = await read(ReadConsistency.LINEARIZABLE, LEADER_TIMEOUT_MS);
       tell(false);
-      return answer;
+      return response;
     } catch (error) {
       const isLate = ConnectError.from(error).code === Code.DeadlineExceeded;
       if (!isLate && reasonOf(error) !== "noLeader") throw error;
       withoutLeaderUntilMs = Date.now() + WITHOUT_LEADER_MS;
     }
   }
-  const answer = await read(ReadConsistency.SERIALIZABLE, TIMEOUT_MS);
+  const response = await read(ReadConsistency.SERIALIZABLE, TIMEOUT_MS);
   tell(true);
-  return answer;
+  return response;
 }
 
 /** Ends the fallback to stale reads. Call it after a write, so that users read what they wrote. */
-export function leaderHasAnswered(): void {
+export function leaderHasResponded(): void {
   withoutLeaderUntilMs = 0;
 }
 

@@ -70,9 +70,10 @@ interface TablesProps {
 }
 
 function Tables({ polled, onRevoke, onMore }: TablesProps) {
-  const { answer, problem } = polled;
-  if (answer === undefined) return <p class={problem ? "notice bad" : "loading"}>{problem ?? "Loading …"}</p>;
-  const { leases, more } = answer;
+  const { response, problem } = polled;
+  if (response === undefined)
+    return <p class={problem ? "notice bad" : "loading"}>{problem ?? "Loading …"}</p>;
+  const { leases, more } = response;
   const locks = locksOf(leases);
   return (
     <div class={problem === undefined ? "stack" : "stack stale"}>

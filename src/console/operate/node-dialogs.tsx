@@ -23,8 +23,8 @@ export interface TransferDialogProps extends NodeDialogProps {
 export function TransferDialog({ members, leaderId, onDone, onClose }: TransferDialogProps) {
   const [to, setTo] = useState("0");
   const transfer = async ({ signal }: ActionContext) => {
-    const answer = await admin.transferLeader({ nodeId: BigInt(to) }, { signal });
-    onDone(`Node ${answer.leaderId} leads.`);
+    const response = await admin.transferLeader({ nodeId: BigInt(to) }, { signal });
+    onDone(`Node ${response.leaderId} leads.`);
   };
   return (
     <Dialog title="Transfer leadership" action="Transfer" onConfirm={transfer} onClose={onClose}>

@@ -14,7 +14,7 @@ type Question =
   | { readonly kind: "transfer"; readonly leaderId: bigint }
   | { readonly kind: "promote" | "remove" | "replace"; readonly member: Member };
 
-export function OperatePage({ cluster: { answer, problem } }: { readonly cluster: ClusterState }) {
+export function OperatePage({ cluster: { response, problem } }: { readonly cluster: ClusterState }) {
   const [question, setQuestion] = useState<Question>();
   const [done, setDone] = useState<string>();
   const told = useRef<HTMLParagraphElement>(null);
@@ -23,9 +23,10 @@ export function OperatePage({ cluster: { answer, problem } }: { readonly cluster
     if (done !== undefined) told.current?.scrollIntoView({ block: "nearest" });
   }, [done]);
   // The error is already shown above every page.
-  if (answer === undefined) return problem === undefined ? <p class="loading">Querying the nodes …</p> : null;
-  const members = membersOf(answer);
-  const leaderId = leaderOf(answer)?.id;
+  if (response === undefined)
+    return problem === undefined ? <p class="loading">Querying the nodes …</p> : null;
+  const members = membersOf(response);
+  const leaderId = leaderOf(response)?.id;
   const ask = (next: Question) => () => {
     setDone(undefined);
     setQuestion(next);
@@ -50,7 +51,7 @@ export function OperatePage({ cluster: { answer, problem } }: { readonly cluster
                 key={`${member.id}`}
                 member={member}
                 isLeader={member.id === leaderId}
-                isSilent={answer.nodes.some(({ id, metrics }) => id === member.id && metrics === undefined)}
+                isSilent={response.nodes.some(({ id, metrics }) => id === member.id && metrics === undefined)}
                 ask={ask}
               />
             ))}
@@ -79,7 +80,7 @@ export function OperatePage({ cluster: { answer, problem } }: { readonly cluster
       </section>
       <section class="panel section">
         <h2>
-          Node {`${answer.id}`}
+          Node {`${response.id}`}
           <span class="hint"> this page</span>
         </h2>
         <Task name="Log" says="Remove entries that the state has on disk, to free space.">
@@ -125,7 +126,7 @@ function MemberRow({ member, isLeader, isSilent, ask }: MemberRowProps) {
           <span class={isLeader ? "badge accent" : "badge"}>
             {isLeader ? "leader" : learner ? "learner" : "voter"}
           </span>{" "}
-          {isSilent && <span class="badge bad">no answer</span>}
+          {isSilent && <span class="badge bad">no response</span>}
         </span>
       </td>
       <td class="number wide">

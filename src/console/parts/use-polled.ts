@@ -9,7 +9,7 @@ const TIMEOUT_MS = 5_000;
 
 export interface Polled<T> {
   /** The latest response. Undefined until the first one arrives. */
-  readonly answer: T | undefined;
+  readonly response: T | undefined;
   readonly atMs: number;
   /** Why the latest poll failed, if it did. */
   readonly problem: string | undefined;
@@ -28,7 +28,7 @@ export function usePolled<T>(
   inputs: readonly unknown[],
   { isOpen = true, pauseMs }: PollOptions = {},
 ): Polled<T> {
-  const [state, setState] = useState<Polled<T>>({ answer: undefined, atMs: 0, problem: undefined });
+  const [state, setState] = useState<Polled<T>>({ response: undefined, atMs: 0, problem: undefined });
   useEffect(() => {
     if (!isOpen) return;
     const end = new AbortController();
@@ -36,8 +36,8 @@ export function usePolled<T>(
     const poll = async () => {
       while (!signal.aborted) {
         try {
-          const answer = await ask({ signal, timeoutMs: TIMEOUT_MS });
-          if (!signal.aborted) setState({ answer, atMs: Date.now(), problem: undefined });
+          const response = await ask({ signal, timeoutMs: TIMEOUT_MS });
+          if (!signal.aborted) setState({ response, atMs: Date.now(), problem: undefined });
         } catch (error) {
           if (signal.aborted) return;
           setState((before) => ({ ...before, problem: messageOf(error) }));

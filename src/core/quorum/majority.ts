@@ -81,9 +81,9 @@ export class MajorityConfig extends NodeIdSet {
     let granted = 0;
     let missing = 0;
     for (const id of this.ids()) {
-      const answer = vote(id);
-      if (answer === true) granted++;
-      else if (answer === undefined) missing++;
+      const isGranted = vote(id);
+      if (isGranted === true) granted++;
+      else if (isGranted === undefined) missing++;
     }
     const needed = majorityOf(this.size);
     if (granted >= needed) return "won";

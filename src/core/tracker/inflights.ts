@@ -20,7 +20,7 @@ export class Inflights {
   /**
    * @param capacity the maximum number of messages. With 0, the window is always full.
    * @param maxBytes the maximum entry bytes, which only the last message may exceed. `NO_LIMIT` or 0 limits messages only.
-   * @throws ConfigInvalid for a capacity that is not a whole number.
+   * @throws ConfigInvalid if the capacity is not a non-negative integer.
    */
   constructor(capacity: number, maxBytes: number) {
     requireCapacity(capacity);
@@ -109,7 +109,7 @@ export class Inflights {
   /**
    * Changes the maximum number of messages in flight, without dropping any. After a reduction, the window stays full until
    * acknowledgements bring it below the new capacity, and the buffer shrinks once it is empty.
-   * @throws ConfigInvalid unless `capacity` is a whole number. The capacity is left unchanged.
+   * @throws ConfigInvalid unless `capacity` is a non-negative integer. The capacity is left unchanged.
    */
   setCapacity(capacity: number): void {
     requireCapacity(capacity);

@@ -4,7 +4,7 @@ import type { Cancel, Clock } from "../../node/ports.js";
 
 export class Reloader {
   readonly #stop: Cancel;
-  #underWay: Promise<boolean> | undefined;
+  #inFlight: Promise<boolean> | undefined;
 
   /** @param look resolves with true if something has changed. It must not reject. */
   constructor(
@@ -13,16 +13,16 @@ export class Reloader {
     private readonly look: () => Promise<boolean>,
   ) {
     this.#stop = clock.every(intervalMs, () => {
-      if (this.#underWay === undefined) void this.reload();
+      if (this.#inFlight === undefined) void this.reload();
     });
   }
 
   async reload(): Promise<boolean> {
     // A check in flight may have read the file before it changed, so run another one after it.
-    const underWay = (this.#underWay ?? Promise.resolve(false)).then(() => this.look());
-    this.#underWay = underWay;
-    const isNew = await underWay;
-    if (this.#underWay === underWay) this.#underWay = undefined;
+    const inFlight = (this.#inFlight ?? Promise.resolve(false)).then(() => this.look());
+    this.#inFlight = inFlight;
+    const isNew = await inFlight;
+    if (this.#inFlight === inFlight) this.#inFlight = undefined;
     return isNew;
   }
 

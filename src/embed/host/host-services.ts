@@ -39,9 +39,9 @@ export interface ManagedHost {
 
 const NO_LEADER = { leaderId: undefined, leaderAddress: undefined };
 
-async function answered<T>(answer: () => T | Promise<T>): Promise<T> {
+async function respondWith<T>(respond: () => T | Promise<T>): Promise<T> {
   try {
-    return await answer();
+    return await respond();
   } catch (error) {
     throw toConnectError(error, "write", NO_LEADER);
   }
@@ -56,7 +56,7 @@ export function hostServiceRoutes(host: HostProcess, managed: ManagedHost): Rout
       handle: (request: Request) => Promise<Response>,
     ) =>
     (request: Request): Promise<Response> =>
-      answered(() => {
+      respondWith(() => {
         if (request.recipient?.processId === id && request.recipient.clusterId === clusterId)
           return handle(request);
         throw invalid(`the request is for another process: this is process ${id} of cluster ${clusterId}`);
@@ -74,7 +74,7 @@ export function hostServiceRoutes(host: HostProcess, managed: ManagedHost): Rout
           id: process.id,
           asked: await queryPeer(process.address, options, () => client.groups(query, options)),
         }));
-        const pages = others.flatMap(({ asked }) => ("answer" in asked ? asked.answer : []));
+        const pages = others.flatMap(({ asked }) => ("response" in asked ? asked.response : []));
         const { groups, nextId } = mergePages([own, ...pages], maxGroups);
         const silentProcesses = others.flatMap(({ id, asked }) => ("problem" in asked ? id : []));
         return create(GroupsResponseSchema, { groups: [...groups], nextId, silentProcesses });
@@ -113,7 +113,7 @@ export function routesWithoutGroup(host: HostProcess, groups: CompactedGroups): 
       watchMetrics: refuse,
     });
     router.service(RaftAdminService, {
-      logLevel: ({ level }) => answered(() => changeLogLevel(host.options.logLevel, level)),
+      logLevel: ({ level }) => respondWith(() => changeLogLevel(host.options.logLevel, level)),
       addLearner: refuse,
       promoteLearner: refuse,
       removeNode: refuse,
@@ -123,10 +123,10 @@ export function routesWithoutGroup(host: HostProcess, groups: CompactedGroups): 
       transferLeader: refuse,
       takeSnapshot: refuse,
       downloadSnapshot: refuse,
-      compact: (request, { signal }) => answered(() => compactGroups(host, groups, request, signal)),
+      compact: (request, { signal }) => respondWith(() => compactGroups(host, groups, request, signal)),
     });
     router.rpc(AccessService.method.whoAmI, (_, context) =>
-      answered(() => callerView(host.access.identify(context))),
+      respondWith(() => callerView(host.access.identify(context))),
     );
   };
 }

@@ -204,11 +204,11 @@ export class Applier {
     const commands = batch.filter((entry) => entry.data.length > 0 && entry.index > contained);
     const results = await this.#callStateMachine(commands, upTo);
     if (this.#halted) return;
-    let answered = 0;
+    let commandIndex = 0;
     for (const entry of batch) {
-      const isCommand = entry === commands[answered];
-      observer.entryApplied(entry, isCommand ? results[answered] : undefined);
-      if (isCommand) answered += 1;
+      const isCommand = entry === commands[commandIndex];
+      observer.entryApplied(entry, isCommand ? results[commandIndex] : undefined);
+      if (isCommand) commandIndex += 1;
     }
     this.#advanceTo(upTo, batch.length);
   }
@@ -220,10 +220,10 @@ export class Applier {
     const isFull = commands.length >= this.#batchEntries;
     const measurement = applyMonitor.begin();
     this.#operation = { hangsAs: "applyHangs", progressMs: measurement.startedMs, isBulk: false };
-    const answer = stateMachine.apply(commands, upTo);
+    const applying = stateMachine.apply(commands, upTo);
     if (commands.length > 0)
       this.#limitBatch(commands.length, this.context.clock.nowMs() - measurement.startedMs);
-    const results = await answer;
+    const results = await applying;
     for (const extension of this.#extensions ?? []) await extension;
     this.#extensions = undefined;
     this.#operation = undefined;

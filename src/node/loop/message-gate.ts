@@ -48,8 +48,8 @@ export class MessageGate {
     const { msgType, from } = message;
     // A forwarded request names the node that made it, not the node that sent it.
     if (message.term !== 0n && msgType !== MessageType.MsgTransferLeader) peers.recordContact(from);
-    const hasRoom = acceptsLeadership(message);
-    if (hasRoom !== undefined) peers.spaceReported(from, hasRoom);
+    const hasSpace = acceptsLeadership(message);
+    if (hasSpace !== undefined) peers.spaceReported(from, hasSpace);
     if (message.snapshot !== undefined && !isComplete(message.snapshot)) {
       const remedy =
         "transfer the leadership to a node that runs raft-node, or have this leader keep its whole log";
@@ -62,7 +62,7 @@ export class MessageGate {
       peers.refuse(from);
       return false;
     }
-    return !this.#withholdsVote(message) && this.#hasRoomFor(message);
+    return !this.#withholdsVote(message) && this.#hasSpaceFor(message);
   }
 
   /** A leader never sends a commit index beyond the entries that the follower has acknowledged to that leader. */
@@ -107,7 +107,7 @@ export class MessageGate {
   }
 
   /** The leader resends dropped entries until they fit. That is better than a failed write, which would stop the node. */
-  #hasRoomFor({ msgType, entries }: Message): boolean {
+  #hasSpaceFor({ msgType, entries }: Message): boolean {
     const bringsEntries = msgType === MessageType.MsgAppend && entries.length > 0;
     return !bringsEntries || this.context.space !== "exhausted";
   }

@@ -81,7 +81,7 @@ export class ReadyLoop {
   }
 
   /** Whether the loop has capacity for more work. */
-  get hasRoom(): boolean {
+  get hasCapacity(): boolean {
     const { maxInFlight, isTransferringLeadership } = this.parts;
     const isFull = this.#inFlight.length >= maxInFlight;
     // A node whose disk hangs can still transfer leadership and learn of the next leader. Its core accepts no commands meanwhile.
@@ -120,7 +120,7 @@ export class ReadyLoop {
     try {
       while (this.#again && !this.#halted) {
         this.#again = false;
-        while (!this.#halted && this.hasRoom && this.parts.node.hasReady() && this.#bodyIsInstalled()) {
+        while (!this.#halted && this.hasCapacity && this.parts.node.hasReady() && this.#bodyIsInstalled()) {
           this.#take();
         }
       }
@@ -176,7 +176,7 @@ export class ReadyLoop {
 
   #persistedLater(flight: InFlight): void {
     if (this.#halted) return;
-    const wasFull = !this.hasRoom;
+    const wasFull = !this.hasCapacity;
     try {
       this.#persisted(flight);
     } catch (error) {

@@ -92,12 +92,12 @@ export async function initialize(
   for (const member of members)
     requireAddress(member.id, member.address, (address) => context.addressProblem(address));
   // Open the call first, so that nothing changes if it cannot start.
-  const answer = nextMembership(context, wanted, options);
+  const initialized = nextMembership(context, wanted, options);
   // If the next step throws, no caller holds this promise.
-  answer.catch(() => {});
+  initialized.catch(() => {});
   // A node that has already heard from a group, or was initialized twice, waits for the pending membership.
   context.bootstrap(bootstrapSnapshot(record));
-  return answer;
+  return initialized;
 }
 
 function nextMembership(

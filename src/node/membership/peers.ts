@@ -102,8 +102,8 @@ export class Peers {
     if (isMember(this.#membership, id)) this.#lastContactMs.set(id, this.#awakeMs());
   }
 
-  spaceReported(id: NodeId, hasRoom: boolean): void {
-    if (hasRoom) this.#outOfSpace.delete(id);
+  spaceReported(id: NodeId, hasSpace: boolean): void {
+    if (hasSpace) this.#outOfSpace.delete(id);
     else if (isMember(this.#membership, id)) this.#outOfSpace.add(id);
   }
 

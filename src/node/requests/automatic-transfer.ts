@@ -41,7 +41,7 @@ export class AutomaticTransfer {
     const { clock, isAsleep, isLeader, ledForMs, logger, options, peers, settings } = this.context;
     const nowMs = clock.nowMs();
     // There are no writes while the group sleeps.
-    if (!isLeader || nowMs < this.#notBeforeMs || isAsleep || this.transfers.underWay) return;
+    if (!isLeader || nowMs < this.#notBeforeMs || isAsleep || this.transfers.inProgress) return;
     if ((reason === "outOfSpace" || reason === "logWriteHangs") && ledForMs < MIN_LEADERSHIP_MS) return;
     // This node's own vote would also be blocked by the disk.
     if (reason === "logWriteHangs" && !hasQuorumWithout(options.id, peers)) return;

@@ -56,7 +56,7 @@ export class Requests {
     this.confChanges.flush(node);
     this.reads.flush(node);
     this.transfers.flush(node);
-    if (this.transfers.underWay) this.reads.forfeitLease();
+    if (this.transfers.inProgress) this.reads.forfeitLease();
   }
 
   /** @param result undefined for an entry that carries no command */

@@ -27,7 +27,7 @@ export class Transfers {
     private readonly retryMs: number,
   ) {}
 
-  get underWay(): boolean {
+  get inProgress(): boolean {
     return this.#current !== undefined;
   }
 
@@ -155,6 +155,6 @@ export async function transferLeadership(
     throw new RaftNodeError("invalidArgument", `node ${target} is not a voter and cannot lead`);
   }
   if (leaderId === target) return target;
-  if (context.isLeader && !requests.transfers.underWay) context.events.emit("transfer", { to: target });
+  if (context.isLeader && !requests.transfers.inProgress) context.events.emit("transfer", { to: target });
   return requests.transfers.submit(target, options);
 }

@@ -65,7 +65,7 @@ export class Agreement {
   }
 
   /** Handles a heartbeat response. Returns whether its sender is asleep or ready to sleep. */
-  answered(message: Message): boolean {
+  responded(message: Message): boolean {
     const { from } = message;
     const round = readAsleep(message);
     if (round === undefined && !says(message, READY)) {

@@ -42,7 +42,7 @@ export class Sleep {
   /** True if something other than a queued message or a pending call requires waking up. */
   #isInterrupted = false;
   /** The context of this node's heartbeat responses while it sleeps. */
-  #answer = NO_MARK;
+  #asleepMark = NO_MARK;
 
   constructor(
     private readonly context: Pick<NodeContext, "calls" | "wake">,
@@ -77,7 +77,8 @@ export class Sleep {
   heard(message: Message): void {
     const { raft } = this.parts.node;
     const isOfTerm = message.term === raft.term;
-    if (isOfTerm && message.msgType === MessageType.MsgHeartbeatResponse && this.#isAnswered(message)) return;
+    if (isOfTerm && message.msgType === MessageType.MsgHeartbeatResponse && this.#handleResponse(message))
+      return;
     const isLeaders = isFromLeader(this.parts.node, message);
     if (isLeaders && this.#sleepsOnRequest(message)) return;
     this.#wakeUp(isLeaders || says(message, WAKE_UP));
@@ -93,7 +94,7 @@ export class Sleep {
     }
     // A node that waits to be added, or was removed, sleeps until a message arrives.
     if (this.parts.isRemoved() || (raft.tracker.ids().length === 0 && this.#isIdle())) {
-      this.#answer = NO_MARK;
+      this.#asleepMark = NO_MARK;
       this.#fallAsleep();
       return;
     }
@@ -105,7 +106,7 @@ export class Sleep {
     for (const message of messages) {
       if (confirmsRead(message)) continue;
       if (message.msgType === MessageType.MsgHeartbeat) message.context = this.#agreement.mark ?? NO_MARK;
-      if (message.msgType === MessageType.MsgHeartbeatResponse) message.context = this.#ownAnswer();
+      if (message.msgType === MessageType.MsgHeartbeatResponse) message.context = this.#ownMark();
     }
   }
 
@@ -153,7 +154,7 @@ export class Sleep {
   }
 
   /** Handles a heartbeat response. Returns false if this node must wake because the sender is awake. */
-  #isAnswered(message: Message): boolean {
+  #handleResponse(message: Message): boolean {
     const { raft } = this.parts.node;
     const isWakeUp = says(message, WAKE_UP);
     if (raft.role.kind !== "leader") {
@@ -162,7 +163,7 @@ export class Sleep {
     }
     // An awake leader sends its next heartbeat soon anyway.
     if (isWakeUp) return !this.#isAsleep;
-    if (!this.#agreement.answered(message)) return false;
+    if (!this.#agreement.responded(message)) return false;
     if (!this.#isAsleep && this.#isIdle() && this.#agreement.isComplete) this.#fallAsleep();
     return true;
   }
@@ -170,14 +171,14 @@ export class Sleep {
   #sleepsOnRequest(message: Message): boolean {
     const rest = message.msgType === MessageType.MsgHeartbeat ? readSleepRequest(message) : undefined;
     if (rest === undefined || !this.#maySleep()) return false;
-    this.#answer = encodeAsleep(rest.round);
+    this.#asleepMark = encodeAsleep(rest.round);
     this.parts.failover.nameSuccessor(rest.successor);
     if (!this.#isAsleep) this.#fallAsleep();
     return true;
   }
 
-  #ownAnswer(): Uint8Array {
-    if (this.#isAsleep) return this.#answer;
+  #ownMark(): Uint8Array {
+    if (this.#isAsleep) return this.#asleepMark;
     return this.#maySleep() ? READY : NO_MARK;
   }
 

@@ -124,9 +124,9 @@ export class ClientCalls {
       const timeoutMs = Math.max(1, Math.ceil(isOneShot ? remainingMs : attemptMs(remainingMs)));
       const call = signal === undefined ? { timeoutMs } : { timeoutMs, signal };
       const attempt = await this.#attempt(endpoint, plan, call, send);
-      if ("answer" in attempt) {
+      if ("response" in attempt) {
         this.refreshMembersWhenDue(endpoint, round.tried.size > 0 || round.number > 0);
-        return attempt.answer;
+        return attempt.response;
       }
       failures.add(attempt, timeoutMs);
       this.#requireWanted(attempt, failures.outcome, signal);
@@ -229,12 +229,12 @@ export class ClientCalls {
     plan: CallPlan,
     call: CallOptions,
     send: (transport: Transport, call: CallOptions) => Promise<T>,
-  ): Promise<Failure | { readonly answer: T }> {
+  ): Promise<Failure | { readonly response: T }> {
     const { dialer } = this.#options;
     try {
-      const answer = await send(dialer.dial(endpoint), call);
+      const response = await send(dialer.dial(endpoint), call);
       if (plan.endpoint === undefined) this.#preferred = endpoint;
-      return { answer };
+      return { response };
     } catch (error) {
       if (this.#preferred === endpoint) this.#preferred = undefined;
       return failureOf(error, endpoint, plan.changes, (failed) => dialer.neverSent(failed));

@@ -37,7 +37,7 @@ export class ClientChannel {
   readonly #retryUnknown: boolean;
   readonly #writeIds = new WriteIds();
   readonly #openingWatches = new PQueue({ concurrency: MAX_OPENING_WATCHES });
-  #watchAnsweredMs = Number.NEGATIVE_INFINITY;
+  #watchRespondedMs = Number.NEGATIVE_INFINITY;
 
   /** @throws PlacementConfigInvalid, TlsConfigInvalid */
   constructor(options: PlacementClientOptions) {
@@ -76,11 +76,11 @@ export class ClientChannel {
       endpoints: () => this.calls.endpoints,
       dialer: this.#dialer,
       opening: this.#openingWatches,
-      answeredMs: () => this.#watchAnsweredMs,
+      respondedMs: () => this.#watchRespondedMs,
       random: this.random,
       isClosed: () => this.calls.closed,
       onResponse: (endpoint, isFirst) => {
-        if (isFirst) this.#watchAnsweredMs = performance.now();
+        if (isFirst) this.#watchRespondedMs = performance.now();
         this.calls.refreshMembersWhenDue(endpoint, isFirst);
       },
     };
@@ -106,9 +106,9 @@ export class ClientChannel {
     options: CallLimits | undefined,
     send: Send<T>,
   ): Promise<T> {
-    const answer = await this.read(options, send);
-    this.#writeIds.learnRevision(answer.revision);
-    return answer;
+    const response = await this.read(options, send);
+    this.#writeIds.learnRevision(response.revision);
+    return response;
   }
 
   async write<T extends { readonly revision: bigint }>(
@@ -139,11 +139,11 @@ export class ClientChannel {
     const retryUnknown = options.retryUnknown ?? this.#retryUnknown;
     const { writeId, end } = this.#writeIds.begin();
     try {
-      const answer = await this.calls.run({ changes: true, retryUnknown }, options, (transport, call) =>
+      const response = await this.calls.run({ changes: true, retryUnknown }, options, (transport, call) =>
         send(transport, call, writeId),
       );
-      this.#writeIds.learnWriteRevision(writeId, answer.revision);
-      return answer;
+      this.#writeIds.learnWriteRevision(writeId, response.revision);
+      return response;
     } finally {
       end();
     }

@@ -154,10 +154,10 @@ export class PlacementClient implements AsyncDisposable {
    */
   async deleteRange(keys: KeySelection, options?: DeleteRangeOptions): Promise<DeletedRange> {
     const request = deletionRequest(keys, options ?? {}, this.#space);
-    const answer = await this.#channel.write(options, (transport, call, writeId) =>
+    const response = await this.#channel.write(options, (transport, call, writeId) =>
       callUnary(transport, KvService.method.deleteRange, { ...request, writeId }, call),
     );
-    return withShallowJson(deletedRange(answer, this.#space));
+    return withShallowJson(deletedRange(response, this.#space));
   }
 
   /**
@@ -173,10 +173,10 @@ export class PlacementClient implements AsyncDisposable {
       success: success.map((step) => operationMessage(step, this.#space)),
       failure: failure.map((step) => operationMessage(step, this.#space)),
     };
-    const answer = await this.#channel.write(options, (transport, call, writeId) =>
+    const response = await this.#channel.write(options, (transport, call, writeId) =>
       callUnary(transport, KvService.method.txn, { ...request, writeId }, call),
     );
-    return withJson(txnOutcome(answer, this.#space));
+    return withJson(txnOutcome(response, this.#space));
   }
 
   /**
@@ -185,10 +185,10 @@ export class PlacementClient implements AsyncDisposable {
    */
   async get(key: string, options?: ReadOptions): Promise<KvEntry | undefined> {
     const request = { key: this.#space.toStored(key), ...levelOf(options) };
-    const answer = await this.#channel.readStore(options, (transport, call) =>
+    const response = await this.#channel.readStore(options, (transport, call) =>
       callUnary(transport, KvService.method.get, request, call),
     );
-    return answer.found ? withJson(kvEntry(answer)) : undefined;
+    return response.found ? withJson(kvEntry(response)) : undefined;
   }
 
   /**
@@ -197,10 +197,10 @@ export class PlacementClient implements AsyncDisposable {
    */
   async exists(key: string, options?: ReadOptions): Promise<boolean> {
     const request = { key: this.#space.toStored(key), ...levelOf(options) };
-    const answer = await this.#channel.readStore(options, (transport, call) =>
+    const response = await this.#channel.readStore(options, (transport, call) =>
       callUnary(transport, KvService.method.exists, request, call),
     );
-    return answer.exists;
+    return response.exists;
   }
 
   /**
@@ -217,14 +217,14 @@ export class PlacementClient implements AsyncDisposable {
       revision,
       ...levelOf(options),
     };
-    const answer = await this.#channel.readStore(options, (transport, call) =>
+    const response = await this.#channel.readStore(options, (transport, call) =>
       callUnary(transport, KvService.method.range, request, call),
     );
-    const isLast = answer.nextPageToken.length === 0;
+    const isLast = response.nextPageToken.length === 0;
     return withShallowJson({
-      entries: withShallowJson(keyedEntries(answer.entries, this.#space)),
-      revision: answer.revision,
-      nextPageToken: isLast ? undefined : answer.nextPageToken,
+      entries: withShallowJson(keyedEntries(response.entries, this.#space)),
+      revision: response.revision,
+      nextPageToken: isLast ? undefined : response.nextPageToken,
     });
   }
 

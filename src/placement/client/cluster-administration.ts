@@ -34,25 +34,25 @@ export class ClusterAdministration {
   constructor(private readonly channel: ClientChannel) {}
 
   async members(options?: RequestOptions): Promise<ClusterMembers & { readonly clusterId: string }> {
-    const answer = await this.channel.read(options, (transport, call) =>
+    const response = await this.channel.read(options, (transport, call) =>
       callUnary(transport, RaftMetricsService.method.members, {}, call),
     );
-    return withJson({ ...clusterMembers(answer), clusterId: answer.clusterId });
+    return withJson({ ...clusterMembers(response), clusterId: response.clusterId });
   }
 
   async leader(options?: RequestOptions): Promise<ClusterLeader> {
-    const answer = await this.channel.read(options, (transport, call) =>
+    const response = await this.channel.read(options, (transport, call) =>
       callUnary(transport, RaftMetricsService.method.leader, {}, call),
     );
-    const id = answer.leaderId === 0n ? undefined : answer.leaderId;
-    return withJson({ id, address: answer.leaderAddress, term: answer.term });
+    const id = response.leaderId === 0n ? undefined : response.leaderId;
+    return withJson({ id, address: response.leaderAddress, term: response.term });
   }
 
   async metrics(endpoint: string, options?: RequestOptions): Promise<MetricsResponse> {
-    const answer = await this.channel.readNode(endpoint, options, (transport, call) =>
+    const response = await this.channel.readNode(endpoint, options, (transport, call) =>
       callUnary(transport, RaftMetricsService.method.metrics, {}, call),
     );
-    return withJson(answer);
+    return withJson(response);
   }
 
   watchMetrics(
@@ -64,10 +64,10 @@ export class ClusterAdministration {
       // Watches have no deadline, which a timeout of 0 expresses.
       const call = { timeoutMs: 0, signal: ending.signal };
       try {
-        const answers = channel.stream(endpoint, signal, (transport) =>
+        const responses = channel.stream(endpoint, signal, (transport) =>
           createClient(RaftMetricsService, transport).watchMetrics({ intervalMs }, call),
         );
-        for await (const answer of answers) yield withJson(answer);
+        for await (const response of responses) yield withJson(response);
       } catch (error) {
         if (!ending.signal.aborted) throw error;
       }
@@ -119,17 +119,17 @@ export class ClusterAdministration {
   }
 
   async transfer(to?: NodeId, options?: RequestOptions): Promise<NodeId> {
-    const answer = await this.channel.administer(options, (transport, call) =>
+    const response = await this.channel.administer(options, (transport, call) =>
       callUnary(transport, method.transferLeader, { nodeId: to ?? 0n }, call),
     );
-    return answer.leaderId;
+    return response.leaderId;
   }
 
   async takeSnapshot(endpoint: string, options?: RequestOptions): Promise<SnapshotInfo | undefined> {
-    const answer = await this.channel.administerNode(endpoint, options, (transport, call) =>
+    const response = await this.channel.administerNode(endpoint, options, (transport, call) =>
       callUnary(transport, method.takeSnapshot, {}, call),
     );
-    return answer.snapshot && withJson(answer.snapshot);
+    return response.snapshot && withJson(response.snapshot);
   }
 
   downloadSnapshot(
@@ -145,10 +145,10 @@ export class ClusterAdministration {
 
   async compact(endpoint: string, options?: CompactNodeLogOptions): Promise<CompactedNodeLog> {
     const request = { upToIndex: options?.upToIndex ?? 0n, file: options?.file ?? false };
-    const answer = await this.channel.administerNode(endpoint, options, (transport, call) =>
+    const response = await this.channel.administerNode(endpoint, options, (transport, call) =>
       callUnary(transport, method.compact, request, call),
     );
-    const { firstIndex, fileBytes, freeBytes, fileKept } = answer;
+    const { firstIndex, fileBytes, freeBytes, fileKept } = response;
     return withJson({ firstIndex, fileBytes, freeBytes, fileKept });
   }
 

@@ -119,8 +119,8 @@ export function failureOf(
   }
   if (REFUSING_CODES.has(code)) {
     // A response that is too large for the client does not mean that the server rejected the call.
-    const isAnswered = error instanceof ConnectError && error.cause instanceof TransportError;
-    const refused = { ...common, reason: Code[code].toLowerCase(), notApplied: !changes || !isAnswered };
+    const hasResponse = error instanceof ConnectError && error.cause instanceof TransportError;
+    const refused = { ...common, reason: Code[code].toLowerCase(), notApplied: !changes || !hasResponse };
     // During a rolling upgrade, another node may already support the call.
     if (code === Code.Unimplemented) return { ...refused, isRetryable: true, isPermanentThere: true };
     return { ...refused, isRetryable: false };

@@ -183,8 +183,8 @@ export function deletionRequest(
   return { range: space.range(keys), previousEntries, limit: limit ?? 0, ...condition };
 }
 
-export function deletedRange(answer: DeleteRangeResponse, space: KeySpace): DeletedRange {
-  const { deleted, revision, refused, entries, more } = answer;
+export function deletedRange(response: DeleteRangeResponse, space: KeySpace): DeletedRange {
+  const { deleted, revision, refused, entries, more } = response;
   return { deleted: Number(deleted), revision, refused, entries: keyedEntries(entries, space), more };
 }
 

@@ -48,10 +48,10 @@ export class ClientLeases {
   }
 
   async revoke(id: bigint, options?: RequestOptions): Promise<boolean> {
-    const answer = await this.channel.write(options, (transport, call, writeId) =>
+    const response = await this.channel.write(options, (transport, call, writeId) =>
       callUnary(transport, KvService.method.revokeLease, { leaseId: id, writeId }, call),
     );
-    return answer.revoked;
+    return response.revoked;
   }
 
   async list(options?: RequestOptions): Promise<readonly LeaseView[]> {

@@ -121,14 +121,14 @@ export async function acquireLock(
   const key = `${prefix}${lease.id.toString(16)}-${randomBytes(8).toString("hex")}`;
   const free = () =>
     shared === undefined ? lease.revoke() : deleteWithRetries(client, key, shared.signal, closing);
-  const giveUp = abortedWith(signal, lease.signal);
+  const cancellation = abortedWith(signal, lease.signal);
   try {
-    const { modRevision } = await client.set(key, value, { leaseId: lease.id, signal: giveUp.signal });
-    await waitForTurn(client, name, key, giveUp.signal, onWaiting);
+    const { modRevision } = await client.set(key, value, { leaseId: lease.id, signal: cancellation.signal });
+    await waitForTurn(client, name, key, cancellation.signal, onWaiting);
     return new Lock(key, modRevision, lease, free);
   } catch (error) {
     // Read the reason first. Freeing revokes the lock's own lease, which would be mistaken for the reason.
-    const why: unknown = giveUp.signal.aborted ? giveUp.signal.reason : error;
+    const why: unknown = cancellation.signal.aborted ? cancellation.signal.reason : error;
     const freed = new AbortController();
     void free()
       .catch(() => undefined)
@@ -136,7 +136,7 @@ export async function acquireLock(
     await delay(systemClock, LEAVE_QUEUE_MS, freed.signal);
     throw why;
   } finally {
-    giveUp.abort();
+    cancellation.abort();
   }
 }
 

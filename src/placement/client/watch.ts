@@ -64,7 +64,7 @@ export interface WatchContext {
   /** Limits the watches that wait for their first response, because a failed node can leave thousands to reconnect at once. */
   readonly opening: PQueue;
   /** The `performance.now()` time at which a watch of this client last got its first response. */
-  readonly answeredMs: () => number;
+  readonly respondedMs: () => number;
   readonly space: KeySpace;
   readonly random: () => number;
   readonly isClosed: () => boolean;
@@ -192,14 +192,14 @@ class WatchFailures {
  * node responds, thousands of watches retry no more often than a few would. Once one gets a response, all of them continue.
  */
 async function* inTurn(
-  { opening, answeredMs, isClosed }: WatchContext,
+  { opening, respondedMs, isClosed }: WatchContext,
   stream: WatchStream,
   { failedMs, waitMs }: { readonly failedMs: number; readonly waitMs: number },
   watch: () => AsyncIterable<WatchResponse>,
 ): AsyncGenerator<WatchResponse> {
   const { responses, first } = await opening.add(
     async () => {
-      const isDelayed = waitMs > 0 && answeredMs() <= failedMs && !isClosed();
+      const isDelayed = waitMs > 0 && respondedMs() <= failedMs && !isClosed();
       if (isDelayed) await delay(systemClock, waitMs, stream.signal);
       stream.signal.throwIfAborted();
       stream.startTimer();

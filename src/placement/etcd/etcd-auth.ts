@@ -76,8 +76,8 @@ export function etcdAuth(parts: EtcdParts): ServiceImpl<typeof Auth> {
         return { header: header() };
       });
 
-  const reads = <T>(context: HandlerContext, answer: () => T) =>
-    withEtcdErrors(() => calls.read(context, {}, () => ({ header: header(), ...answer() })));
+  const reads = <T>(context: HandlerContext, respond: () => T) =>
+    withEtcdErrors(() => calls.read(context, {}, () => ({ header: header(), ...respond() })));
 
   /** Returns the fields that replace the password in the log. */
   const hashed = async (password: string, context: HandlerContext) => {

@@ -52,9 +52,9 @@ export function etcdElection(parts: EtcdParts, store: EtcdStore): ServiceImpl<ty
   const proclaim = async (leader: LeaderKey | undefined, value: Uint8Array, context: HandlerContext) => {
     const { key, revision, lease } = queueEntryOf(leader);
     const put = create(PutRequestSchema, { key, value, lease });
-    const answer = await queue.ifCreatedAt(revision, key, { case: "requestPut", value: put }, context);
-    if (!answer.succeeded) throw new ConnectError("election: not leader", Code.FailedPrecondition);
-    return headerOf(answer);
+    const response = await queue.ifCreatedAt(revision, key, { case: "requestPut", value: put }, context);
+    if (!response.succeeded) throw new ConnectError("election: not leader", Code.FailedPrecondition);
+    return headerOf(response);
   };
 
   return {

@@ -204,8 +204,8 @@ export class EtcdStore {
   }
 
   async #putByTxn(request: PutRequest, context: HandlerContext): Promise<PutResponse> {
-    const answer = await this.single({ case: "requestPut", value: request }, context);
-    if (answer.case === "responsePut") return answer.value;
+    const response = await this.single({ case: "requestPut", value: request }, context);
+    if (response.case === "responsePut") return response.value;
     throw new Error("the store responded to a put with another operation");
   }
 

@@ -25,7 +25,7 @@ export class RoundRobin {
     return new Promise((resolve, reject) => {
       const refuse = (): void => reject(this.refusal());
       const own = this.#waiting.get(caller) ?? [];
-      if (this.#count >= this.maxCount && !this.#makeRoom(own.length)) {
+      if (this.#count >= this.maxCount && !this.#freeCapacity(own.length)) {
         refuse();
         return;
       }
@@ -40,7 +40,7 @@ export class RoundRobin {
    * Evicts the newest task of the longest queue, if that is fair. Returns true if it did.
    * @param ownCount the queue length of the caller that needs the capacity
    */
-  #makeRoom(ownCount: number): boolean {
+  #freeCapacity(ownCount: number): boolean {
     let most: Waiting[] = [];
     for (const list of this.#waiting.values()) if (list.length > most.length) most = list;
     if (most.length <= ownCount + 1) return false;

@@ -33,7 +33,7 @@ export class Narrator implements StageObserver {
     this.#remarks.push(explainArrival(message, receiver));
   }
 
-  answered({ id, raft }: RawNode, outcome: StepOutcome): void {
+  responded({ id, raft }: RawNode, outcome: StepOutcome): void {
     if (!outcome.accepted) {
       // A refused campaign is already explained by the node's trace event. For a proposal, the two remarks are identical and get
       // merged.

@@ -93,7 +93,7 @@ function Message({ playground, flight, way, fate }: MessageProps) {
     if (current === null || isStill) return;
     // A paused message stays where it is.
     if (arrivesAtMs === undefined && fate === undefined && hasFlown.current === true) return;
-    const isAnswer =
+    const isResponse =
       hasFlown.current === undefined && playground.finished.some(({ hasArrived }) => hasArrived);
     hasFlown.current = arrivesAtMs !== undefined;
     const from = getComputedStyle(current).translate;
@@ -104,8 +104,8 @@ function Message({ playground, flight, way, fate }: MessageProps) {
           ? [resting, TO_REST_MS]
           : [way(1), Math.max(arrivesAtMs - performance.now(), 0)];
     const flying = current.animate(
-      { translate: [from, goal], opacity: fate !== undefined ? [1, 1, 0] : isAnswer ? [0, 1, 1] : 1 },
-      { duration, delay: isAnswer ? LAST_WAY_MS : 0, easing: "linear", fill: "both" },
+      { translate: [from, goal], opacity: fate !== undefined ? [1, 1, 0] : isResponse ? [0, 1, 1] : 1 },
+      { duration, delay: isResponse ? LAST_WAY_MS : 0, easing: "linear", fill: "both" },
     );
     return () => {
       if (current.isConnected) flying.commitStyles();

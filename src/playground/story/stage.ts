@@ -29,7 +29,7 @@ export interface StageObserver {
   /** Called before the receiver handles the message. `receiver` is undefined if the message is lost. */
   arrived(message: Message, receiver: RawNode | undefined): void;
   /** Called with the outcome of a request to a node. */
-  answered(node: RawNode, outcome: StepOutcome): void;
+  responded(node: RawNode, outcome: StepOutcome): void;
   /** Called with the number of in-flight messages that a command selected. */
   chose(count: number): void;
   /** Called when a requested read is confirmed. */
@@ -123,8 +123,8 @@ export class Stage {
     return this.machine(id).node;
   }
 
-  answer(node: RawNode, outcome: StepOutcome): void {
-    this.observer?.answered(node, outcome);
+  respond(node: RawNode, outcome: StepOutcome): void {
+    this.observer?.responded(node, outcome);
     if (!outcome.accepted) this.say(`dropped: ${outcome.reason}`);
     else if (outcome.appended !== undefined) {
       this.say(`appended at ${outcome.appended.index}/${outcome.appended.term}`);

@@ -11,7 +11,7 @@ import type { Flight } from "./wire.js";
 type Verb = (stage: Stage, command: Arguments) => void;
 
 function ask(stage: Stage, command: Arguments, question: (node: RawNode) => StepOutcome): void {
-  stage.act(command.node, (node) => stage.answer(node, question(node)));
+  stage.act(command.node, (node) => stage.respond(node, question(node)));
 }
 
 function targetsOf(stage: Stage, command: Arguments): NodeId[] {

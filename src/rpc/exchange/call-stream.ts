@@ -36,7 +36,7 @@ export const EXCHANGE_CONTENT_TYPE = "application/connect+proto";
 
 /** One stream and its calls in flight. */
 export class CallStream {
-  readonly #underWay = new RingMap<PendingCall>();
+  readonly #inFlight = new RingMap<PendingCall>();
   readonly #reader: FrameReader;
   #heardAtMs: number;
   #isStuck = false;
@@ -86,7 +86,7 @@ export class CallStream {
   send(calls: readonly PendingCall[]): void {
     const sentAtMs = this.options.clock.nowMs();
     for (const call of calls) {
-      this.#underWay.set(call.id, call);
+      this.#inFlight.set(call.id, call);
       call.isSent = true;
       call.onAbandoned = (timedOut) => this.#abandon(call, timedOut, sentAtMs);
     }
@@ -109,13 +109,13 @@ export class CallStream {
 
   /** Handles a call that was cancelled or has timed out. */
   #abandon({ id }: PendingCall, timedOut: boolean, sentAtMs: number): void {
-    if (!this.#underWay.delete(id)) return;
+    if (!this.#inFlight.delete(id)) return;
     // The peer knows the deadline.
     if (!timedOut && !this.stream.writableEnded) this.#write(encodeRequest([], [id]));
     // Nothing was received since the call was sent, so later calls use a new stream.
     if (timedOut && this.#heardAtMs < sentAtMs) this.#isStuck = true;
     if (!this.#isStuck) return;
-    if (this.#underWay.size === 0) this.stream.close(NGHTTP2_CANCEL);
+    if (this.#inFlight.size === 0) this.stream.close(NGHTTP2_CANCEL);
     this.events.onCapacity();
   }
 
@@ -135,11 +135,11 @@ export class CallStream {
 
   #settle(response: Uint8Array): void {
     for (const { id, failed, body } of readResponse(response)) {
-      const call = this.#underWay.get(id);
+      const call = this.#inFlight.get(id);
       if (failed) call?.fail(connectErrorOf(fromBinary(CallErrorSchema, body)));
       else call?.succeed(body);
       // The call is removed only now, so that it fails with the stream if its error cannot be decoded.
-      this.#underWay.delete(id);
+      this.#inFlight.delete(id);
     }
   }
 
@@ -172,8 +172,8 @@ export class CallStream {
 
   /** The calls are in the order in which they were made. */
   #takeAll(): readonly PendingCall[] {
-    const calls = this.#underWay.values().sort((a, b) => a.id - b.id);
-    this.#underWay.clear();
+    const calls = this.#inFlight.values().sort((a, b) => a.id - b.id);
+    this.#inFlight.clear();
     return calls;
   }
 }

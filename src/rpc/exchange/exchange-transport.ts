@@ -51,7 +51,7 @@ export async function callByExchange<I extends DescMessage, O extends DescMessag
   const path = `/${method.parent.typeName}/${method.name}`;
   const deadlineMs = timeoutMs === undefined || timeoutMs <= 0 ? undefined : timeoutMs;
   try {
-    const answer = await exchange.call({ path, headers, body, deadlineMs, signal });
+    const response = await exchange.call({ path, headers, body, deadlineMs, signal });
     return {
       stream: false,
       service: method.parent,
@@ -59,7 +59,7 @@ export async function callByExchange<I extends DescMessage, O extends DescMessag
       header: NO_HEADERS,
       trailer: NO_HEADERS,
       // The bytes are copied, so that a retained field does not keep the other responses of the message in memory.
-      message: fromBinary(method.output, new Uint8Array(answer)),
+      message: fromBinary(method.output, new Uint8Array(response)),
     };
   } catch (error) {
     throw ConnectError.from(error, signal?.aborted === true ? Code.Canceled : codeOfFailure(error));

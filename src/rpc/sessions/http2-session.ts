@@ -71,7 +71,7 @@ interface Ready {
   readonly session: ClientHttp2Session;
   readonly stopPings: Cancel;
   heardAtMs: number;
-  hasAnswered: boolean;
+  hasResponded: boolean;
 }
 
 interface BackingOff {
@@ -177,7 +177,7 @@ export class Http2Session {
     const state = this.#state;
     if (state.kind !== "ready" || stream.session !== state.session) return;
     state.heardAtMs = this.#options.clock.nowMs();
-    state.hasAnswered = true;
+    state.hasResponded = true;
     this.#failuresInARow = 0;
   }
 
@@ -301,7 +301,7 @@ export class Http2Session {
     const state = this.#state;
     if (this.#current() !== session) return;
     const error = this.#lossError(state, cause);
-    if (state.kind === "ready" && state.hasAnswered && cause === undefined) this.#enter(IDLE);
+    if (state.kind === "ready" && state.hasResponded && cause === undefined) this.#enter(IDLE);
     else this.#enter(this.#backOff(error));
     if (state.kind === "connecting") state.settle(error);
     destroySoon(session, error);
@@ -381,27 +381,27 @@ function readyState(
   limits: Http2SessionLimits,
   onSilence: (ready: Ready) => void,
 ): Ready {
-  let cancelAnswerTimeout: Cancel | undefined;
+  let cancelPingTimeout: Cancel | undefined;
   const stopWaiting = (): void => {
-    cancelAnswerTimeout?.();
-    cancelAnswerTimeout = undefined;
+    cancelPingTimeout?.();
+    cancelPingTimeout = undefined;
   };
   const cancelInterval = clock.every(limits.pingIntervalMs, () => {
-    if (cancelAnswerTimeout !== undefined) return;
+    if (cancelPingTimeout !== undefined) return;
     if (session.destroyed) {
       onSilence(ready);
       return;
     }
     if (clock.nowMs() - ready.heardAtMs < limits.pingIntervalMs) return;
-    let answered = false;
-    cancelAnswerTimeout = clock.after(limits.pingTimeoutMs, () => {
+    let responded = false;
+    cancelPingTimeout = clock.after(limits.pingTimeoutMs, () => {
       // After a stall of our own, the response may be waiting in the socket, and must be read first.
       clock.soon(() => {
-        if (!answered) onSilence(ready);
+        if (!responded) onSilence(ready);
       });
     });
     session.ping((error) => {
-      answered = true;
+      responded = true;
       stopWaiting();
       if (error === null) ready.heardAtMs = clock.nowMs();
     });
@@ -414,7 +414,7 @@ function readyState(
       stopWaiting();
     },
     heardAtMs: clock.nowMs(),
-    hasAnswered: false,
+    hasResponded: false,
   };
   return ready;
 }

@@ -23,10 +23,10 @@ export function mayBeApplied(error: unknown): boolean {
 /** An error of the last attempt says nothing about earlier attempts, unless it comes from the state machine. */
 export function asUnknownOutcome(last: unknown): unknown {
   const reason = errorDetail(last)?.reason ?? reasonOf(last);
-  const isAnswer = !isKnownReason(reason) || reason === "leaseNotFound";
+  const isResponse = !isKnownReason(reason) || reason === "leaseNotFound";
   // The client would attribute this to its own first attempt, and send the write again under a new id.
   const isForgotten = reason === "sessionExpired";
-  if (isAnswer || (!isForgotten && outcomeOf(last) !== ErrorDetail_Outcome.NOT_APPLIED)) {
+  if (isResponse || (!isForgotten && outcomeOf(last) !== ErrorDetail_Outcome.NOT_APPLIED)) {
     return last;
   }
   const why = last instanceof ConnectError ? last.rawMessage : messageOf(last);

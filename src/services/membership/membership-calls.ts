@@ -90,7 +90,7 @@ export function membershipCalls({
     changed: (options: ForceOptions) => Promise<Membership>,
   ) =>
     calls.write(context, {
-      here: async (call) => membershipAnswer(await changed({ ...call, force: request.force })),
+      here: async (call) => membershipResponse(await changed({ ...call, force: request.force })),
       there: (transport, options) => callUnary(transport, method, request, options),
     });
   const { addLearner, promoteLearner, removeNode, changeMembership, updateAddress } = RaftAdminService.method;
@@ -130,7 +130,7 @@ export function membershipCalls({
   };
 }
 
-export function membershipAnswer(membership: Membership): MembershipResponse {
+export function membershipResponse(membership: Membership): MembershipResponse {
   return create(MembershipResponseSchema, { membership: membershipMessage(membership) });
 }
 

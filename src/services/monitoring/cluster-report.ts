@@ -51,7 +51,7 @@ async function ask(
     createClient(RaftMetricsService, dialer.dial(address)).metrics({ withLoad: true }, options),
   );
   if ("problem" in asked) return create(NodeReportSchema, { id, address, ...asked });
-  const { answer: metrics } = asked;
+  const { response: metrics } = asked;
   if (metrics.id !== id) {
     return create(NodeReportSchema, { id, address, problem: `node ${metrics.id} responds at ${address}` });
   }

@@ -175,9 +175,9 @@ export class LogFile {
 
   /** Reclaims space after entries were dropped from a log, and compacts the file if that is worthwhile. */
   async entriesWereDropped(): Promise<void> {
-    if (!this.guard.hasRoom) this.loaded.shared.collectAll();
+    if (!this.guard.hasSpace) this.loaded.shared.collectAll();
     await this.writer.garbageCollected();
-    if (!this.guard.hasRoom) await this.guard.check();
+    if (!this.guard.hasSpace) await this.guard.check();
     this.#compaction.maybeRun();
   }
 

@@ -55,7 +55,7 @@ export class LogWriter {
   #stopping = false;
   #exclusiveTasks: ExclusiveTask[] = [];
   /** The batch in flight, or the running exclusive task. */
-  #underWay: readonly (QueuedChange | ExclusiveTask)[] = [];
+  #inFlight: readonly (QueuedChange | ExclusiveTask)[] = [];
   readonly #watchdog: WriteWatchdog;
   #garbageWaiters: (() => void)[] = [];
   #idleWaiters: (() => void)[] = [];
@@ -145,8 +145,8 @@ export class LogWriter {
     if (this.#failure !== undefined) return;
     this.#failure = error;
     this.#watchdog.stop();
-    const waiting = [...this.#underWay, ...this.#queue, ...this.#exclusiveTasks];
-    this.#underWay = [];
+    const waiting = [...this.#inFlight, ...this.#queue, ...this.#exclusiveTasks];
+    this.#inFlight = [];
     this.#queue = [];
     this.#exclusiveTasks = [];
     try {
@@ -183,16 +183,16 @@ export class LogWriter {
   }
 
   async #runExclusiveTask(exclusiveTask: ExclusiveTask): Promise<void> {
-    this.#underWay = [exclusiveTask];
+    this.#inFlight = [exclusiveTask];
     this.#watchdog.begin();
     await exclusiveTask.run();
     this.#watchdog.end();
-    this.#underWay = [];
+    this.#inFlight = [];
   }
 
   async #writeBatch(): Promise<void> {
     const batch = this.#takeBatch();
-    this.#underWay = batch;
+    this.#inFlight = batch;
     const limit = this.#stopping ? 0 : batch.length > 0 ? BUSY_GARBAGE_LIMIT : IDLE_GARBAGE_LIMIT;
     const groups = this.#groupsOf(batch);
     const changes = groups.map((group) => group.plan(limit));
@@ -210,7 +210,7 @@ export class LogWriter {
     for (const [at, change] of changes.entries()) groups[at]?.written(change);
     this.#options.onBatch?.(batch.reduce((bytes, queued) => bytes + queued.bytes, 0));
     for (const { resolve } of batch) resolve();
-    this.#underWay = [];
+    this.#inFlight = [];
     if (!this.#hasGarbage) this.#releaseGarbageWaiters();
   }
 

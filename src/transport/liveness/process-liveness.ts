@@ -21,7 +21,7 @@ export interface ProcessLivenessOptions {
   readonly electionTimeoutMs: number;
   /** Returns the processes to watch. */
   readonly peers: () => Iterable<NodeId>;
-  /** Sends an empty request. Its outcome is reported through `answered` or `failed`. */
+  /** Sends an empty request. Its outcome is reported through `responded` or `failed`. */
   readonly sendHeartbeat: (to: NodeId) => void;
 }
 
@@ -96,7 +96,7 @@ export class ProcessLiveness implements PeerLiveness {
   }
 
   /** Records a response from the peer, successful or not. */
-  answered(id: NodeId): void {
+  responded(id: NodeId): void {
     const peer = this.#peers.get(id);
     if (peer === undefined) return;
     peer.ticksSinceResponse = 0;
@@ -108,7 +108,7 @@ export class ProcessLiveness implements PeerLiveness {
     const peer = this.#peers.get(id);
     if (peer === undefined) return;
     peer.isProbing = false;
-    if (failure === "busy" || failure === "tooLarge" || failure === "rejected") this.answered(id);
+    if (failure === "busy" || failure === "tooLarge" || failure === "rejected") this.responded(id);
     else if (failure === "refused") this.#markLost(id, peer);
   }
 

@@ -7,7 +7,7 @@ import type { Message } from "../../gen/eraftpb_pb.js";
 import type { Queued, SendingGroup } from "./group-queues.js";
 import { type Envelope, SendQueue, type SendQueueOptions } from "./send-queue.js";
 
-export interface AppendQueuesOptions extends Omit<SendQueueOptions, "deliver" | "onAnswered"> {
+export interface AppendQueuesOptions extends Omit<SendQueueOptions, "deliver" | "onResponded"> {
   /** Both deliver one envelope, like `SendQueueOptions.deliver`. */
   readonly deliverSmall: (envelope: Envelope) => Promise<void>;
   readonly deliverBulk: (envelope: Envelope) => Promise<void>;
@@ -34,7 +34,7 @@ export class AppendQueues {
     this.#small = new SendQueue({
       ...options,
       deliver: options.deliverSmall,
-      onAnswered: (group) => this.#finishMove(group),
+      onResponded: (group) => this.#finishMove(group),
     });
     this.#bulk = new SendQueue({ ...options, deliver: options.deliverBulk });
   }

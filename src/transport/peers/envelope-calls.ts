@@ -33,7 +33,7 @@ export interface EnvelopeCallsOptions {
 export interface PeerContact {
   /** Called when something other than a heartbeat is sent. */
   sent(): void;
-  answered(): void;
+  responded(): void;
   failed(failure: FailureClass): void;
 }
 
@@ -67,8 +67,8 @@ export class EnvelopeCalls {
       for (const message of messages) if (isHeartbeat(message)) heartbeats += 1;
       return { group, messages: messages.length, heartbeats };
     });
-    return this.#deliverBody(exchange, { body, deferrable }, parts).then(({ isAnswered, lost }) => {
-      if (isAnswered) this.#memory.release(memory);
+    return this.#deliverBody(exchange, { body, deferrable }, parts).then(({ hasResponse, lost }) => {
+      if (hasResponse) this.#memory.release(memory);
       return lost.map(({ group, heartbeats }) => {
         this.#lostHeartbeats += heartbeats;
         return group;
@@ -84,9 +84,9 @@ export class EnvelopeCalls {
     const parts = [{ group, messages: [message] }];
     const memory = Buffer.allocUnsafe(envelopeBytesBound(parts, messageBytesBound(message)));
     const body = encodeEnvelope(parts, memory);
-    const answer = await this.#callOnceMoreIfClosing(exchange, { body, deferrable: false });
+    const response = await this.#callOnceMoreIfClosing(exchange, { body, deferrable: false });
     // Group 0 is rejected by an error of the whole call.
-    const rejection = group.id === 0n ? undefined : readRejections(answer).get(group.id);
+    const rejection = group.id === 0n ? undefined : readRejections(response).get(group.id);
     if (rejection !== undefined) throw rejection;
   }
 
@@ -102,12 +102,12 @@ export class EnvelopeCalls {
     const { failures, contact, to } = this.#options;
     if (parts.length > 0) contact?.sent();
     try {
-      const answer = await this.#callOnceMoreIfClosing(exchange, envelope);
-      contact?.answered();
+      const response = await this.#callOnceMoreIfClosing(exchange, envelope);
+      contact?.responded();
       failures.recovered();
-      const lost = this.#rejectedParts(answer, parts);
+      const lost = this.#rejectedParts(response, parts);
       this.metrics.sent(countMessages(parts) - countMessages(lost), envelope.body.length);
-      return { isAnswered: true, lost };
+      return { hasResponse: true, lost };
     } catch (error) {
       const failure = classifyFailure(error);
       failures.record(error);
@@ -117,14 +117,14 @@ export class EnvelopeCalls {
         if (group.id === 0n && isRemovedError(error)) group.reportRemoved();
         if (failure !== "stopped") group.reportUnreachable(to);
       }
-      return { isAnswered: false, lost: parts };
+      return { hasResponse: false, lost: parts };
     }
   }
 
-  #rejectedParts(answer: Uint8Array, parts: readonly SentPart[]): readonly SentPart[] {
+  #rejectedParts(response: Uint8Array, parts: readonly SentPart[]): readonly SentPart[] {
     // Ignore the response if only group 0 sent messages: other implementations may put anything in it.
-    if (answer.length === 0 || parts.every(({ group }) => group.id === 0n)) return [];
-    const rejections = readRejections(answer);
+    if (response.length === 0 || parts.every(({ group }) => group.id === 0n)) return [];
+    const rejections = readRejections(response);
     return parts.filter(({ group }) => {
       const error = rejections.get(group.id);
       if (error === undefined) return false;
@@ -173,7 +173,7 @@ interface SentPart {
 
 interface Delivery {
   /** True if the peer responded, so the envelope's buffer is no longer in use. */
-  readonly isAnswered: boolean;
+  readonly hasResponse: boolean;
   readonly lost: readonly SentPart[];
 }
 

@@ -17,8 +17,8 @@ export function groupRejection(groupId: GroupId, error: unknown): GroupRejection
 }
 
 /** Returns the error of each rejected group in an encoded SendRaftMessageResponse. */
-export function readRejections(answer: Uint8Array): ReadonlyMap<GroupId, ConnectError> {
-  const { rejected } = fromBinary(SendRaftMessageResponseSchema, answer);
+export function readRejections(response: Uint8Array): ReadonlyMap<GroupId, ConnectError> {
+  const { rejected } = fromBinary(SendRaftMessageResponseSchema, response);
   return new Map(
     rejected.map(({ groupId, error }) => [groupId, connectErrorOf(error ?? create(CallErrorSchema))]),
   );

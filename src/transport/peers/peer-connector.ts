@@ -31,7 +31,7 @@ export interface PeerConnectorOptions extends CallHeadersOptions {
   readonly random?: (() => number) | undefined;
   readonly tls?: (() => SecureClientSessionOptions) | undefined;
   /** Observes all traffic to peers, except snapshot bodies. */
-  readonly liveness: Pick<ProcessLiveness, "sent" | "answered" | "failed" | "disconnected">;
+  readonly liveness: Pick<ProcessLiveness, "sent" | "responded" | "failed" | "disconnected">;
 }
 
 export class PeerConnector {
@@ -67,7 +67,7 @@ export class PeerConnector {
     const session = this.#openSession(address, () => liveness.disconnected(id));
     const contact = {
       sent: () => liveness.sent(id),
-      answered: () => liveness.answered(id),
+      responded: () => liveness.responded(id),
       failed: (failure: FailureClass) => liveness.failed(id, failure),
     };
     const sender = new PeerSender({ to: id, session, headers, limits, clock, failures, contact });

@@ -27,7 +27,7 @@ export interface SendQueueOptions extends GroupQueuesLimits {
   /** Whether envelopes that follow each other closely should wait for responses, to become larger. Default: always. */
   readonly isPaced?: (() => boolean) | undefined;
   /** Called when a group has no more messages in flight. */
-  readonly onAnswered?: ((group: SendingGroup) => void) | undefined;
+  readonly onResponded?: ((group: SendingGroup) => void) | undefined;
 }
 
 export interface Envelope {
@@ -54,7 +54,7 @@ export class SendQueue {
   #awaited = 0;
   #inFlight = 0;
   /** Each group's bytes in flight. */
-  readonly #underWay = new Map<SendingGroup, number>();
+  readonly #inFlightBytes = new Map<SendingGroup, number>();
   #sentAtMs = Number.NEGATIVE_INFINITY;
   #measuredAtMs = Number.NEGATIVE_INFINITY;
   #cancelSpacing: Cancel | undefined;
@@ -90,7 +90,7 @@ export class SendQueue {
 
   /** Returns the group's bytes that are queued or in flight. */
   bytesOf(group: SendingGroup): number {
-    return this.#waiting.bytesOf(group) + (this.#underWay.get(group) ?? 0);
+    return this.#waiting.bytesOf(group) + (this.#inFlightBytes.get(group) ?? 0);
   }
 
   /** Removes and returns all of a group's queued messages, to move them to another queue. */
@@ -140,13 +140,13 @@ export class SendQueue {
     const deferrable = this.#mayDefer(batches);
     // Keep only counts until the response arrives, because the messages may hold many entries.
     const sent = batches.map(({ group, messages: { length }, bytes: ownBytes }) => {
-      this.#underWay.set(group, (this.#underWay.get(group) ?? 0) + ownBytes);
+      this.#inFlightBytes.set(group, (this.#inFlightBytes.get(group) ?? 0) + ownBytes);
       this.#inFlight += length;
       return { group, messages: length, bytes: ownBytes };
     });
     this.#envelopes += 1;
     this.#awaited += deferrable ? 0 : 1;
-    void this.#options.deliver({ batches, bytes, deferrable }).then(() => this.#answered(sent, deferrable));
+    void this.#options.deliver({ batches, bytes, deferrable }).then(() => this.#responded(sent, deferrable));
   }
 
   #mayDefer(batches: readonly GroupBatch[]): boolean {
@@ -162,18 +162,18 @@ export class SendQueue {
     return isQuiet && this.#envelopes - this.#awaited < Math.min(MAX_DEFERRABLE, maxEnvelopesInFlight - 1);
   }
 
-  #answered(sent: readonly SentBatch[], deferrable: boolean): void {
+  #responded(sent: readonly SentBatch[], deferrable: boolean): void {
     this.#envelopes -= 1;
     this.#awaited -= deferrable ? 0 : 1;
     for (const { group, messages, bytes } of sent) {
       this.#inFlight -= messages;
-      const left = (this.#underWay.get(group) ?? 0) - bytes;
+      const left = (this.#inFlightBytes.get(group) ?? 0) - bytes;
       if (left > 0) {
-        this.#underWay.set(group, left);
+        this.#inFlightBytes.set(group, left);
         continue;
       }
-      this.#underWay.delete(group);
-      this.#options.onAnswered?.(group);
+      this.#inFlightBytes.delete(group);
+      this.#options.onResponded?.(group);
     }
     const isDue = this.#isDue;
     this.#isDue = false;

@@ -81,9 +81,9 @@ export class IncomingSnapshots {
       counted.end();
       return create(InstallSnapshotResponseSchema, { receivedBytes: BigInt(receivedBytes) });
     } catch (error) {
-      const answer = toPeerError(error);
-      counted.end(answer);
-      throw answer;
+      const peerError = toPeerError(error);
+      counted.end(peerError);
+      throw peerError;
     } finally {
       watch.stop();
     }

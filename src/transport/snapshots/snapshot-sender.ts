@@ -64,7 +64,7 @@ interface Job {
 const CHUNKS_PER_STALL = 8;
 const INSTALL_SNAPSHOT_PATH = `/${PlacementCenterService.typeName}/${PlacementCenterService.method.installSnapshot.name}`;
 /** The space reserved for member ids and framing. */
-const ROOM_FOR_METADATA_BYTES = 16 * 1024;
+const METADATA_RESERVE_BYTES = 16 * 1024;
 /** A response is a number, or an error with its details. */
 const MAX_RESPONSE_BYTES = 64 * 1024;
 
@@ -200,7 +200,7 @@ export class SnapshotSender {
   ): Promise<number> {
     const { maxMessageBytes } = this.#options.limits;
     const size = reader?.sizeBytes ?? 0;
-    if (size > maxMessageBytes - ROOM_FOR_METADATA_BYTES) {
+    if (size > maxMessageBytes - METADATA_RESERVE_BYTES) {
       throw new TransportError(
         "tooLarge",
         `node ${target.to} does not serve InstallSnapshot, and a snapshot of ${size} bytes does not fit into a ` +
@@ -238,8 +238,8 @@ export class SnapshotSender {
         maxResponseBytes: MAX_RESPONSE_BYTES,
         signal: watch.signal,
       };
-      const answer = fromBinary(InstallSnapshotResponseSchema, await upload(session, call, messages));
-      return Number(answer.receivedBytes);
+      const response = fromBinary(InstallSnapshotResponseSchema, await upload(session, call, messages));
+      return Number(response.receivedBytes);
     };
     try {
       if (descriptor === undefined || reader === undefined) {

@@ -46,11 +46,11 @@ export async function upload(
   const abort = () => stream.close(NGHTTP2_CANCEL);
   signal.addEventListener("abort", abort, { once: true });
   if (signal.aborted) abort();
-  const answer = responseOn(source, stream, maxResponseBytes);
+  const response = responseOn(source, stream, maxResponseBytes);
   try {
     const { status, contentType, body } = await Promise.race([
-      answer,
-      sendAll(stream, messages).then(() => answer),
+      response,
+      sendAll(stream, messages).then(() => response),
     ]);
     if (status !== 200) throw errorOfResponse(status, body);
     // A gRPC server reports an unknown path and content type with status 200.
@@ -134,10 +134,10 @@ function messageIn(body: Buffer): Uint8Array {
 
 const NOT_SERVED: ReadonlySet<number> = new Set([404, 405, 415, 501]);
 
-function notServed(answer: string): ConnectError {
+function notServed(response: string): ConnectError {
   const question = "is its address that of a raft-node --listen?";
   return new ConnectError(
-    `the peer does not serve this call (it responded ${answer}): ${question}`,
+    `the peer does not serve this call (it responded ${response}): ${question}`,
     Code.Unimplemented,
   );
 }

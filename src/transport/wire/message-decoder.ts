@@ -91,7 +91,7 @@ function readEntry(reader: PlainReader): Entry {
         entry.context = reader.bytes(reader.end());
         break;
       default:
-        reader.giveUp();
+        reader.abandon();
     }
   });
   return Object.freeze(entry);

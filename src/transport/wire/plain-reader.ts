@@ -24,7 +24,7 @@ export class PlainReader {
   }
 
   /** Marks the input as unsupported, which ends every reading loop. */
-  giveUp(): void {
+  abandon(): void {
     this.isPlain = false;
     this.position = Number.POSITIVE_INFINITY;
   }
@@ -33,11 +33,11 @@ export class PlainReader {
   fields(end: number, read: (tag: number) => void): void {
     for (let last = 0; this.position < end; ) {
       const tag = this.varint();
-      if (tag <= last) this.giveUp();
+      if (tag <= last) this.abandon();
       else read(tag);
       last = tag;
     }
-    if (this.position !== end) this.giveUp();
+    if (this.position !== end) this.abandon();
   }
 
   varint(): number {
@@ -49,7 +49,7 @@ export class PlainReader {
       value += (byte & 0x7f) * factor;
       if (byte < 0x80 && value <= Number.MAX_SAFE_INTEGER) return value;
     }
-    this.giveUp();
+    this.abandon();
     return 0;
   }
 
@@ -59,7 +59,7 @@ export class PlainReader {
 
   enumeration(): number {
     const value = this.varint();
-    if (value > MAX_ENUM) this.giveUp();
+    if (value > MAX_ENUM) this.abandon();
     return value;
   }
 
@@ -67,7 +67,7 @@ export class PlainReader {
   end(): number {
     const length = this.varint();
     const end = this.position + length;
-    if (end > this.#bytes.length) this.giveUp();
+    if (end > this.#bytes.length) this.abandon();
     return end;
   }
 
@@ -104,7 +104,7 @@ export class PlainReader {
     this.position = end;
     const { buffer, byteOffset } = this.#bytes;
     const text = Buffer.from(buffer, byteOffset + start, end - start).toString("latin1");
-    if (!ASCII.test(text)) this.giveUp();
+    if (!ASCII.test(text)) this.abandon();
     return text;
   }
 }

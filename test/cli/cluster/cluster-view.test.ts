@@ -106,7 +106,7 @@ describe("piped output", () => {
     display.show([follower(1), follower(2), { kind: "silent", id: 3 }], 0);
     display.show([leader(1), follower(2), killed], 500);
     expect(screen.written).toEqual([
-      "node 1 follower term 2 commit 5 applied 4 | node 2 follower term 2 commit 5 applied 4 | node 3 not answering\n",
+      "node 1 follower term 2 commit 5 applied 4 | node 2 follower term 2 commit 5 applied 4 | node 3 not responding\n",
       "node 1 leader term 2 commit 5 applied 5 | node 2 follower term 2 commit 5 applied 4 | node 3 was killed by SIGKILL\n",
     ]);
   });

@@ -8,7 +8,7 @@ import { afterEach, expect, onTestFinished, test, vi } from "vitest";
 import { paintFor } from "../../../src/cli/colours.js";
 import { checkMetrics } from "../../../src/cli/doctor/check-metrics.js";
 import { getPage } from "../../../src/cli/doctor/get-page.js";
-import { noAnswer } from "../../../src/cli/doctor/no-answer.js";
+import { noResponse } from "../../../src/cli/doctor/no-response.js";
 import { printFindings } from "../../../src/cli/doctor/print-findings.js";
 import { queryNodes } from "../../../src/cli/doctor/query-nodes.js";
 import { ok, problem, warning } from "../../../src/diagnosis/finding.js";
@@ -122,12 +122,12 @@ test("response latency does not count as clock skew", async () => {
 test("reports each distinct rejection once, or unavailability if a node is down", () => {
   const refused = { endpoint: "h:1", why: "who are you?", reason: "unauthenticated" };
   const denied = { endpoint: "h:2", why: "not you", reason: "permissionDenied" };
-  expect(noAnswer([refused, refused, denied], TWO_NODES)).toMatchObject({
+  expect(noResponse([refused, refused, denied], TWO_NODES)).toMatchObject({
     exitStatus: 1,
     reason: "unauthenticated",
     message: "who are you?\nnot you",
   });
-  expect(noAnswer([refused, { endpoint: "h:2", why: "it is away" }], TWO_NODES)).toMatchObject({
+  expect(noResponse([refused, { endpoint: "h:2", why: "it is away" }], TWO_NODES)).toMatchObject({
     exitStatus: 4,
     message: "no node responded: is one running at h:1, h:2?\nwho are you?\nit is away",
   });

@@ -2,15 +2,15 @@
 
 import { create } from "@bufbuild/protobuf";
 import { expect, test } from "vitest";
-import { type NodeAnswer, nodeJson, nodeLine, nodeTable } from "../../../src/cli/doctor/node-table.js";
+import { type NodeResponse, nodeJson, nodeLine, nodeTable } from "../../../src/cli/doctor/node-table.js";
 import { MetricsResponseSchema, Role } from "../../../src/gen/service_pb.js";
 
-const ALONE: NodeAnswer = {
+const ALONE: NodeResponse = {
   endpoint: "h:1",
   metrics: create(MetricsResponseSchema, { id: 1n, role: Role.FOLLOWER, term: 7n, version: "1.0.0" }),
 };
-const AWAY: NodeAnswer = { endpoint: "h:2", problem: "h:2 is away" };
-const FAILED: NodeAnswer = { endpoint: "h:3", id: 3n, state: "failed", problem: "node 3 failed: torn" };
+const AWAY: NodeResponse = { endpoint: "h:2", problem: "h:2 is away" };
+const FAILED: NodeResponse = { endpoint: "h:3", id: 3n, state: "failed", problem: "node 3 failed: torn" };
 
 test("each node gets a row with what is known, and errors follow the table", () => {
   expect(nodeTable([ALONE, AWAY, FAILED])).toEqual([

@@ -79,7 +79,7 @@ test("invalid placements are refused", async () => {
   const { host } = await start(at);
   const cases = [
     [{ id: 1, replicas: 3 }, "needs 3 processes, but only 1"],
-    [{ id: 1, replicas: 0 }, "replicas must be a whole number"],
+    [{ id: 1, replicas: 0 }, "replicas must be a positive integer"],
     [{ id: 0, replicas: 1 }, "must be 1 or higher"],
     [{ id: 1, replicas: 1, members: [at] }, "cannot be combined"],
   ] as const;

@@ -107,7 +107,7 @@ test("signals, watches and routing retain no finished calls, listeners or groups
     clock,
     electionTimeoutMs: 1_000,
     peers: () => [2n],
-    sendHeartbeat: (to) => liveness.answered(to),
+    sendHeartbeat: (to) => liveness.responded(to),
   });
   const stopWatching = liveness.watch(() => undefined);
   await clock.advance(1);

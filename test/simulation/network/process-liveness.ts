@@ -56,7 +56,7 @@ export class MachineLiveness implements PeerLiveness {
       tell();
     };
     const nothing = (): void => {};
-    const answered = end(() => this.#liveness.answered(id));
+    const answered = end(() => this.#liveness.responded(id));
     const arrive = (): void => {
       other.#hear(self, run);
       network.carry(id, self, () => network.scheduler.soon(process, answered), nothing);

@@ -65,7 +65,7 @@ function open(...answers: readonly Answer[]) {
     headers: () => ({ attempt: String(exchange.calls.length + 1) }),
     contact: {
       sent: () => contact.push("sent"),
-      answered: () => contact.push("answered"),
+      responded: () => contact.push("answered"),
       failed: (failure) => contact.push(failure),
     },
   });

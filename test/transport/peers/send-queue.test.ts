@@ -222,9 +222,9 @@ describe("a send queue", () => {
     expect(sent.map(({ deferrable }) => deferrable)).toEqual([false]);
   });
 
-  it("calls onAnswered and resolves idle() only after the last response", async () => {
+  it("calls onResponded and resolves idle() only after the last response", async () => {
     const answered: SendingGroup[] = [];
-    const { queue, clock, sent } = queueOf({ onAnswered: (group) => answered.push(group) });
+    const { queue, clock, sent } = queueOf({ onResponded: (group) => answered.push(group) });
     push(queue, 1);
     push(queue, 2);
     const idle = [queue.idle(), queue.idle()];
@@ -313,7 +313,7 @@ describe("a send queue under random operations", () => {
       const sumOf = (indexes: readonly number[]) =>
         indexes.reduce((sum, index) => sum + (bytesOf.get(index) ?? 0), 0);
       const { queue, clock } = queueOf({
-        onAnswered: (group) => answered.push(group),
+        onResponded: (group) => answered.push(group),
         deliver: ({ batches, bytes }) => {
           const messages = batches.flatMap(({ group, messages: own }) =>
             own.map(({ index }) => ({ group, index: Number(index) })),

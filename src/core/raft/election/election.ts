@@ -112,8 +112,8 @@ function poll(raft: RaftState, candidate: CandidateRole, from: NodeId, granted: 
 
 /** Handles a vote or pre-vote response on a candidate. */
 export function handleVoteResponse(raft: RaftState, candidate: CandidateRole, message: Message): StepOutcome {
-  const answersPreVote = message.msgType === MessageType.MsgRequestPreVoteResponse;
-  if (answersPreVote !== (candidate.kind === "preCandidate")) {
+  const isPreVoteResponse = message.msgType === MessageType.MsgRequestPreVoteResponse;
+  if (isPreVoteResponse !== (candidate.kind === "preCandidate")) {
     emitTrace(raft, {
       type: "messageIgnored",
       msgType: message.msgType,

@@ -147,7 +147,7 @@ async function callEach<Response>(
     ),
   );
   return {
-    responses: results.flatMap((result) => ("answer" in result ? [result.answer] : [])),
+    responses: results.flatMap((result) => ("response" in result ? [result.response] : [])),
     problems: results.flatMap((result) => ("problem" in result ? result.problem : [])),
   };
 }

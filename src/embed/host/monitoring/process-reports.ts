@@ -67,12 +67,12 @@ export function reportsOfOthers(
         ...asked,
         advertisedAddress: newAddressOf(host, id, address),
       });
-    const [report] = asked.answer.processes;
+    const [report] = asked.response.processes;
     if (report?.id !== id) {
       const problem = `process ${report?.id} responds at ${address}`;
       return create(ProcessReportSchema, { id, address, problem });
     }
-    if (report.metrics?.clusterId === host.options.clusterId) directory.learn(asked.answer.directory);
+    if (report.metrics?.clusterId === host.options.clusterId) directory.learn(asked.response.directory);
     return Object.assign(report, {
       address,
       clockAheadMs: clockAheadMs(report.metrics?.nowMs ?? 0n, queriedAtMs),

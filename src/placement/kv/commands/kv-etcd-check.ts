@@ -77,17 +77,19 @@ function hasDuplicateKey(operations: readonly RequestOp[]): boolean {
   return mayConflict && writesOf(operations) === undefined;
 }
 
-/** @param room the maximum length of each list. Nested transactions get what their parent's longest list leaves. */
+/** @param maxLength the maximum length of each list. Nested transactions get what their parent's longest list leaves. */
 function shapeProblem(
   { compare, success, failure }: TxnRequest,
-  room: number,
+  maxLength: number,
   limits: CommandLimits,
 ): string | undefined {
   const longest = Math.max(compare.length, success.length, failure.length);
-  if (longest > room) return TOO_MANY_OPERATIONS;
+  if (longest > maxLength) return TOO_MANY_OPERATIONS;
   return (
     firstProblem(compare, compareProblem) ??
-    firstProblem([...success, ...failure], (operation) => operationProblem(operation, room - longest, limits))
+    firstProblem([...success, ...failure], (operation) =>
+      operationProblem(operation, maxLength - longest, limits),
+    )
   );
 }
 
@@ -101,7 +103,11 @@ function compareProblem({ key, result, target, targetUnion }: Compare): string |
   return `a comparison of ${expected} is given ${targetUnion.case}`;
 }
 
-function operationProblem({ request }: RequestOp, room: number, limits: CommandLimits): string | undefined {
+function operationProblem(
+  { request }: RequestOp,
+  maxLength: number,
+  limits: CommandLimits,
+): string | undefined {
   switch (request.case) {
     case "requestRange":
     case "requestDeleteRange":
@@ -114,7 +120,7 @@ function operationProblem({ request }: RequestOp, room: number, limits: CommandL
       return keyLengthProblem(key.length, limits) ?? leasedValueProblem(lease, value, limits);
     }
     case "requestTxn":
-      return shapeProblem(request.value, room, limits);
+      return shapeProblem(request.value, maxLength, limits);
     case undefined:
       return "the transaction has an operation that is not known here";
   }

@@ -73,7 +73,7 @@ function readRecordFields(reader: PlainReader, end: number): KvRecord {
     else if (tag === RECORD_VERSION) record.version = reader.bigint();
     else if (tag === RECORD_LEASE_ID) record.leaseId = reader.bigint();
     else if (tag === RECORD_LONG_KEY) record.longKey = reader.view(reader.end());
-    else reader.giveUp();
+    else reader.abandon();
   });
   return record;
 }
@@ -148,7 +148,7 @@ export function readHistoryChanges(bytes: Uint8Array): readonly HistoryChange[] 
   const reader = new PlainReader(bytes);
   const changes: HistoryChange[] = [];
   while (reader.position < bytes.length) {
-    if (reader.varint() !== HISTORY_CHANGE) reader.giveUp();
+    if (reader.varint() !== HISTORY_CHANGE) reader.abandon();
     else changes.push(readHistoryChange(reader, reader.end()));
   }
   if (reader.isPlain) return changes;
@@ -167,7 +167,7 @@ function readHistoryChange(reader: PlainReader, end: number): HistoryChange {
     if (tag === HISTORY_REVISION) revision = reader.bigint();
     else if (tag === HISTORY_KEY) key = keyText(reader.view(reader.end()));
     else if (tag === HISTORY_PREVIOUS) previous = readRecordFields(reader, reader.end());
-    else reader.giveUp();
+    else reader.abandon();
   });
   return { revision, key, previous };
 }

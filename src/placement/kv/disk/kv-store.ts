@@ -185,7 +185,7 @@ export class KvStore implements TableFile {
   pin(): KvPin {
     const file = this.#file.readAgain();
     this.#root.resetReadTxn();
-    // As long as it is open, no page that is in use now is overwritten.
+    // While it is open, no page that is in use now is overwritten.
     const transaction = this.#root.useReadTransaction();
     let released = false;
     const pin: KvPin = {

@@ -56,7 +56,7 @@ export class LogRewrite {
   #copied: LogIndex = 0n;
   /** The first index that the batch in flight writes. */
   #changing: LogIndex | undefined;
-  #batchIsUnderWay = false;
+  #batchIsInFlight = false;
   #wake: () => void = () => {};
   #sliceEntries = MIN_SLICE_ENTRIES;
 
@@ -67,13 +67,13 @@ export class LogRewrite {
   /** Must be called before every batch is written. */
   batchBegins(changes: readonly GroupChange[]): void {
     const first = changes.find(({ groupId }) => groupId === 0n)?.entries[0]?.index;
-    this.#batchIsUnderWay = true;
+    this.#batchIsInFlight = true;
     this.#changing = first;
     if (first !== undefined) this.#copied = minOf(this.#copied, first - 1n);
   }
 
   batchEnded(): void {
-    this.#batchIsUnderWay = false;
+    this.#batchIsInFlight = false;
     this.#changing = undefined;
     this.#wake();
   }
@@ -152,7 +152,7 @@ export class LogRewrite {
    * @throws StorageFault `gap`, synchronously, if no batch is in flight to explain the missing entry
    */
   #batchIsDone(): Promise<void> {
-    if (!this.#batchIsUnderWay) throw this.#gap();
+    if (!this.#batchIsInFlight) throw this.#gap();
     return new Promise((resolve) => {
       this.#wake = resolve;
     });
