@@ -86,7 +86,7 @@ export interface PlaceGroupOptions {
   readonly id: IdOption;
   /** The number of voters, usually 3. Every call for one group must give the same number. */
   readonly replicas: number;
-  /** How long to keep trying while too few processes respond. Default 10,000. */
+  /** How long to keep trying while a process does not respond. Default 10,000. */
   readonly deadlineMs?: number | undefined;
 }
 

@@ -54,24 +54,28 @@ test("a repeated call finds a group that has moved, and refuses one that was rem
   await expect(host.createGroup({ id: 7, ...PATIENT })).rejects.toThrow("group 7 was removed");
 });
 
-test("creation succeeds with one member down, which opens it later, but not with two", async () => {
+test("a group is not created while a process that may hold its only replica is down", async () => {
   const hosts = await cluster();
-  const [third, fourth] = [byId(hosts, 3n), byId(hosts, 4n)];
+  const [first, third] = [byId(hosts, 1n), byId(hosts, 3n)];
   await third.host.createGroup({ id: 1, ...PATIENT });
-  await fourth.host.close();
-  const { replica } = await third.host.createGroup({ id: 2, ...PATIENT });
-  await replica?.write("written");
-
-  await byId(hosts, 1n).host.close();
-  await expect(third.host.createGroup({ id: 3, replicas: 3, deadlineMs: 1 })).rejects.toMatchObject({
+  await (await first.host.createGroup({ id: 2, members: [first.at] })).write("kept");
+  await first.host.close();
+  await expect(third.host.createGroup({ id: 2, replicas: 3, deadlineMs: 1 })).rejects.toMatchObject({
     code: "deadlineExceeded",
-    message: expect.stringContaining("too many processes do not respond"),
+    message: expect.stringContaining("may exist on a process that does not respond"),
   });
-  expect(holdersOf([third], 3)).toEqual([]);
+  expect(holdersOf(hosts.slice(1), 2)).toEqual([]);
 
-  await start(byId(hosts, 1n).at, byId(hosts, 1n).dataDir, () => FAST, { zone: "a" });
-  const back = await start(fourth.at, fourth.dataDir, () => FAST, { zone: "c" });
-  await expect.poll(() => back.host.group(2)?.read(textOf)).toBe("written");
+  await start(first.at, first.dataDir, () => FAST, { zone: "a" });
+  expect((await third.host.createGroup({ id: 2, ...PATIENT })).members).toEqual([first.at]);
+});
+
+test("a repeated call finds a group while one member and another process are down", async () => {
+  const hosts = await cluster();
+  const { host } = byId(hosts, 3n);
+  const { members } = await host.createGroup({ id: 1, ...PATIENT });
+  await Promise.all(hosts.slice(0, 2).map((each) => each.host.close()));
+  expect((await host.createGroup({ id: 1, replicas: 3 })).members).toEqual(members);
 });
 
 test("invalid placements are refused", async () => {
@@ -79,7 +83,7 @@ test("invalid placements are refused", async () => {
   const { host } = await start(at);
   const cases = [
     [{ id: 1, replicas: 3 }, "needs 3 processes, but only 1"],
-    [{ id: 1, replicas: 0 }, "replicas must be a positive integer"],
+    [{ id: 1, replicas: 0 }, "replicas must be an integer from 1"],
     [{ id: 0, replicas: 1 }, "must be 1 or higher"],
     [{ id: 1, replicas: 1, members: [at] }, "cannot be combined"],
   ] as const;

@@ -100,10 +100,9 @@ async function findOrCreate(parts: Parts, group: GroupId, count: number): Promis
       `group ${group} needs ${count} processes, but only ${placed.length} can take replicas: name more in the option peers, or add them with \`placement-center member add\``,
     );
   }
-  const majority = Math.floor(count / 2) + 1;
-  // The group might already exist on a majority that does not respond.
-  if (probed.problems.length >= majority)
-    return `too many processes do not respond; start them, or remove them if they are lost (${probed.problems.join("; ")})`;
+  // An existing group may have fewer voters than this call asks for, so any one process may hold its only replica.
+  if (existing === undefined && probed.problems.length > 0)
+    return `it may exist on a process that does not respond; start that process, or remove it if it is lost (${probed.problems.join("; ")})`;
 
   const self = host.options.id;
   const addressOf = (id: NodeId): string =>
@@ -115,7 +114,7 @@ async function findOrCreate(parts: Parts, group: GroupId, count: number): Promis
     callEach(host, others, (client, recipient) => client.createReplica({ recipient, group, members }, CALL)),
     placed.includes(self) && replicas.create({ group, members }),
   ]);
-  return count - problems.length >= majority ? chosen : problems.join("; ");
+  return problems.length < count / 2 ? chosen : problems.join("; ");
 }
 
 function newestMembership(found: readonly ProbeGroupResponse[]): ProbeGroupResponse["membership"] {
