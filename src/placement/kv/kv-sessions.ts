@@ -87,7 +87,8 @@ export class KvSessions {
     result: Uint8Array,
     { keepsForgottenRevision = true }: { readonly keepsForgottenRevision?: boolean } = {},
   ): void {
-    const kept = result.length <= MAX_KEPT_RESULT_BYTES ? result : answerLost(revision);
+    // The result may be a view of the buffer pool, which the session must not retain.
+    const kept = result.length <= MAX_KEPT_RESULT_BYTES ? new Uint8Array(result) : answerLost(revision);
     this.#sessions.record(
       namedId(id),
       index,

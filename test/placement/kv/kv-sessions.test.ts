@@ -69,6 +69,16 @@ describe("duplicate writes", () => {
     expect(textOf(machine, "k")).toBe("yours");
   });
 
+  test("a kept result does not retain the memory around it", () => {
+    const sessions = new KvSessions();
+    const id = writeId(1, 1n);
+    sessions.record(id, 1n, 1n, Buffer.alloc(8_192, 7).subarray(0, 2));
+    const admission = sessions.admit(id);
+    const kept = admission.kind === "known" ? admission.result.buffer : new ArrayBuffer(0);
+    expect(kept.byteLength).toBe(2);
+    expect([...new Uint8Array(kept)]).toEqual([7, 7]);
+  });
+
   test("duplicate deletes, conditional writes and transactions get the first result", async () => {
     const { machine } = await openMachine();
     await applyNext(machine, set("a", "1"), set("b", "1"));

@@ -229,8 +229,7 @@ export function* applyEncodedCommand(
     case "new": {
       const result = yield* encodeAnyResult(yield* apply(view, command, index, term));
       const keepsForgottenRevision = view.commandFormat >= LINKED_SESSIONS;
-      // The copy does not keep the buffer pool alive.
-      sessions.record(writeId, index, view.revision, result.slice(), { keepsForgottenRevision });
+      sessions.record(writeId, index, view.revision, result, { keepsForgottenRevision });
       return result;
     }
     default:
