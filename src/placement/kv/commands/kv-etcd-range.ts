@@ -17,6 +17,9 @@ import type { KeyRecord } from "../tables/kv-reader.js";
 /** The estimated size of an encoded KeyValue, in addition to its key and value. */
 export const ETCD_ENTRY_BYTES = 40;
 
+/** See `RangeQuery.sortValueBytes`. */
+const SORT_VALUE_BYTES = 64 * 1024 * 1024;
+
 const SORTS: Readonly<Partial<Record<RangeRequest_SortTarget, RangeQuery["sortBy"]>>> = {
   [RangeRequest_SortTarget.VERSION]: (a, b) => Number(a.version - b.version),
   [RangeRequest_SortTarget.CREATE]: (a, b) => Number(a.createRevision - b.createRevision),
@@ -71,6 +74,7 @@ export function etcdRangeQuery(request: RangeRequest, entryBytes: number): Range
     counts: true,
     filter: hasBounds(request) ? (record) => isWithinBounds(request, record) : undefined,
     sortBy: SORTS[sortTarget],
+    sortValueBytes: sortTarget === RangeRequest_SortTarget.VALUE ? SORT_VALUE_BYTES : undefined,
     descending: sortOrder === RangeRequest_SortOrder.DESCEND,
   };
 }

@@ -23,6 +23,11 @@ export interface RangeQuery {
   readonly filter?: ((record: KvRecord) => boolean) | undefined;
   /** Equal records stay in ascending key order. Default: by key. */
   readonly sortBy?: ((a: KvRecord, b: KvRecord) => number) | undefined;
+  /**
+   * Must be set if `sortBy` reads values. With `keysOnly`, the sort holds about twice this size of values at most, and scans the
+   * span again if it needs more. It does not affect the result.
+   */
+  readonly sortValueBytes?: number | undefined;
   readonly descending?: boolean | undefined;
 }
 
@@ -52,10 +57,10 @@ export function* readRange(reader: KvReader, query: RangeQuery): Work<RangeResul
 
 function* fillByKey(
   reader: KvReader,
-  { span, limit, filter, descending }: RangeQuery,
+  { span, limit, keysOnly, filter, descending }: RangeQuery,
   page: Page,
 ): Work<void> {
-  const detach = detacher();
+  const detach = keysOnly ? withoutValue : detacher();
   for (const chunk of reader.scan(span, { reverse: descending, expected: limit + 1 })) {
     const wanted = filter === undefined ? chunk : chunk.filter(({ record }) => filter(record)).map(detach);
     if (!wanted.every((entry) => page.add(entry))) return;
@@ -63,28 +68,50 @@ function* fillByKey(
   }
 }
 
-/** Keeps only the entries that may still belong to the result. */
 function* fillSorted(
   reader: KvReader,
   query: RangeQuery,
   sortBy: NonNullable<RangeQuery["sortBy"]>,
   page: Page,
 ): Work<void> {
-  const { span, limit, maxBytes, filter, descending } = query;
+  const { keysOnly, sortValueBytes, descending } = query;
   const compare = (a: KeyRecord, b: KeyRecord): number =>
     descending === true ? sortBy(b.record, a.record) : sortBy(a.record, b.record);
-  const detach = detacher();
+  // The size of the result does not limit values that only the sort needs, so those may take several passes.
+  const pass =
+    keysOnly && sortValueBytes !== undefined
+      ? { ...query, keysOnly: false, maxBytes: sortValueBytes }
+      : query;
+  let last: KeyRecord | undefined;
+  do {
+    const { entries, more } = yield* firstSorted(reader, pass, compare, last);
+    yield* mapInSlices(entries, (entry) => page.add(entry));
+    last = more ? entries.at(-1) : undefined;
+  } while (last !== undefined && !page.more);
+}
+
+/** Returns the first entries that sort behind `after`: all of them, or more than the query's limits allow. */
+function* firstSorted(
+  reader: KvReader,
+  query: RangeQuery,
+  compare: (a: KeyRecord, b: KeyRecord) => number,
+  after: KeyRecord | undefined,
+): Work<Pick<RangeResult, "entries" | "more">> {
+  const { span, limit, maxBytes, keysOnly, filter } = query;
+  const detach = keysOnly ? withoutValue : detacher();
+  const isRemaining = after === undefined ? undefined : sortsBehind(after, compare);
+  const alwaysDetaches = keysOnly || filter !== undefined || after !== undefined;
   let found: KeyRecord[] = [];
   let bytes = 0;
   /** The first entry that is known not to belong to the result. Those that sort after it need not be kept. */
   let excluded: KeyRecord | undefined;
   for (const chunk of reader.scan(span)) {
     for (const entry of chunk) {
-      if (filter?.(entry.record) === false || (excluded !== undefined && compare(entry, excluded) >= 0))
-        continue;
-      // Once few entries are kept, each would retain the memory of its neighbours until the next cut.
-      found.push(excluded === undefined ? entry : detach(entry));
-      bytes += page.sizeOf(entry);
+      if (filter?.(entry.record) === false || isRemaining?.(entry) === false) continue;
+      if (excluded !== undefined && compare(entry, excluded) >= 0) continue;
+      // An entry would retain memory that `bytes` does not count: its unwanted value, or that of skipped neighbours.
+      found.push(alwaysDetaches || excluded !== undefined ? detach(entry) : entry);
+      bytes += sizeOf(entry, query);
     }
     yield;
     if (found.length <= 2 * limit + UNSORTED_ENTRIES && bytes <= 2 * maxBytes) continue;
@@ -96,7 +123,29 @@ function* fillSorted(
     if (first.more) excluded = found.at(-1);
     bytes = first.bytes;
   }
-  yield* mapInSlices(yield* sortInSlices(found, compare), (entry) => page.add(entry));
+  return { entries: yield* sortInSlices(found, compare), more: excluded !== undefined };
+}
+
+/** Returns a predicate that must be called in key order, because that is the order of equal records. */
+function sortsBehind(
+  after: KeyRecord,
+  compare: (a: KeyRecord, b: KeyRecord) => number,
+): (entry: KeyRecord) => boolean {
+  let isPastKey = false;
+  return (entry) => {
+    const order = compare(entry, after);
+    const isBehind = order > 0 || (order === 0 && isPastKey);
+    isPastKey ||= entry.key === after.key;
+    return isBehind;
+  };
+}
+
+function withoutValue({ key, record }: KeyRecord): KeyRecord {
+  return { key, record: { ...record, value: NO_BYTES } };
+}
+
+function sizeOf({ key, record }: KeyRecord, { entryBytes = 0, keysOnly }: RangeQuery): number {
+  return entryBytes + key.length + (keysOnly ? 0 : record.value.length);
 }
 
 /** Returns a function that copies an entry. Records that are read together share memory, which a few of them must not retain. */
@@ -122,13 +171,8 @@ class Page {
     const { limit, maxBytes, keysOnly } = this.query;
     this.more = this.entries.length >= limit || this.bytes >= maxBytes;
     if (this.more) return false;
-    this.entries.push(keysOnly ? { key: entry.key, record: { ...entry.record, value: NO_BYTES } } : entry);
-    this.bytes += this.sizeOf(entry);
+    this.entries.push(keysOnly ? withoutValue(entry) : entry);
+    this.bytes += sizeOf(entry, this.query);
     return true;
-  }
-
-  sizeOf({ key, record }: KeyRecord): number {
-    const { entryBytes = 0, keysOnly } = this.query;
-    return entryBytes + key.length + (keysOnly ? 0 : record.value.length);
   }
 }

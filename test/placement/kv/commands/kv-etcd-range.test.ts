@@ -6,16 +6,18 @@ import { expect, test } from "vitest";
 import {
   type RangeRequest,
   RangeRequest_SortOrder,
+  RangeRequest_SortTarget,
   RangeRequestSchema,
   type RangeResponse,
   RangeResponseSchema,
 } from "../../../../src/gen/etcd/rpc_pb.js";
-import { KvRecordSchema } from "../../../../src/gen/records_pb.js";
+import { type KvRecord, KvRecordSchema } from "../../../../src/gen/records_pb.js";
 import { KeyValueSchema } from "../../../../src/gen/service_pb.js";
 import { readEtcdRange } from "../../../../src/placement/etcd/etcd-reads.js";
-import { etcdSpan, isPlainGet } from "../../../../src/placement/kv/commands/kv-etcd-range.js";
+import { etcdRangeQuery, etcdSpan, isPlainGet } from "../../../../src/placement/kv/commands/kv-etcd-range.js";
 import { keyText } from "../../../../src/placement/kv/kv-key.js";
 import { finish } from "../../../../src/placement/kv/kv-work.js";
+import { type RangeQuery, readRange } from "../../../../src/placement/kv/ranges/kv-range.js";
 import { propertyRuns } from "../../../support/property.js";
 import { etcdRange } from "../plain-store.js";
 import { memoryStore } from "../support.js";
@@ -76,6 +78,60 @@ test("a range returns the same keys, count and more flag as a plain list", () =>
 test.each([1, 2])("a range too large to sort in one step is sorted with sortOrder %i", (sortOrder) => {
   const records = fc.sample(entry, { seed: 1, numRuns: 5_000 });
   expectAsPlainList(records, { sortTarget: 4, sortOrder, limit: 3n });
+});
+
+const { MOD, VALUE } = RangeRequest_SortTarget;
+
+/** Translates the request, and allows a sort by value to hold only `sortValueBytes` of values. */
+function queryOf(asked: Partial<RangeRequest>, sortValueBytes: number): RangeQuery {
+  const query = etcdRangeQuery({ ...create(RangeRequestSchema, ALL_KEYS), ...asked }, 0);
+  return query.sortValueBytes === undefined ? query : { ...query, sortValueBytes };
+}
+
+test.each<[string, Partial<RangeRequest>, number, number]>([
+  ["the neighbours of filtered records", { sortTarget: MOD, minModRevision: 99n }, 10, 50_000],
+  ["values that it does not return", { sortTarget: MOD, keysOnly: true }, 1_000, 50_000],
+  // One step may compare the records of two scanned chunks, which are half of the 2 MB.
+  ["all values to order their keys", { sortTarget: VALUE, keysOnly: true }, 1_000, 1_500_000],
+])("a sorted range does not retain %s", (_, asked, length, maxBytes) => {
+  const { records, state } = memoryStore();
+  let shared = Buffer.alloc(0);
+  for (let at = 0; at < 1_000; at += 1) {
+    // Rows that are read from LMDB share memory in this way.
+    if (at % 8 === 0) shared = Buffer.alloc(16_000, at);
+    const value = shared.subarray((at % 8) * 2_000).subarray(0, 2_000);
+    records.set(`k${1_000 + at}`, create(KvRecordSchema, { value, modRevision: BigInt(at % 100) }));
+  }
+  state.history.commit();
+  const query = queryOf(asked, 100_000);
+  // So few records are sorted in one step, which therefore compares all that are retained.
+  const compared = new Set<ArrayBufferLike>();
+  const sortBy = (a: KvRecord, b: KvRecord): number => {
+    compared.add(a.value.buffer).add(b.value.buffer);
+    return query.sortBy?.(a, b) ?? 0;
+  };
+  const work = state.read(({ reader }) => readRange(reader, { ...query, sortBy }));
+  for (let isDone = false; !isDone; compared.clear()) {
+    const step = work.next();
+    expect([...compared].reduce((sum, { byteLength }) => sum + byteLength, 0)).toBeLessThan(maxBytes);
+    isDone = step.done === true;
+    if (step.done === true) expect(step.value.entries).toHaveLength(length);
+  }
+});
+
+test("keys that are sorted by value in several passes are the same as in one pass", () => {
+  const held = fc.integer({ min: 1, max: 6 });
+  const property = fc.property(fc.array(entry), request, held, fc.nat(40), (all, asked, bytes, maxBytes) => {
+    const { records, state } = memoryStore();
+    for (const [at, record] of all.entries()) records.set(`k${at}`, create(KvRecordSchema, record));
+    for (const _ of [1, 2, 3]) state.history.commit();
+    const read = (sortValueBytes: number) => {
+      const query = queryOf({ ...asked, sortTarget: VALUE, keysOnly: true }, sortValueBytes);
+      return finish(state.read(({ reader }) => readRange(reader, { ...query, maxBytes })));
+    };
+    expect(read(bytes)).toEqual(read(Number.POSITIVE_INFINITY));
+  });
+  fc.assert(property, propertyRuns(200));
 });
 
 test("descending order is by bytes, and lease ids are signed as in etcd", () => {
