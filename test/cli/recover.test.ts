@@ -286,7 +286,7 @@ test.each([
   expect(notes).toMatch(/^node 1 of cluster test-cluster, log up to 9, commit 6, term 3$/m);
   expect(notes).toMatch(/^Writes that only node 2, 3 had are lost/m);
   expect(notes).toMatch(
-    /^current members: 1 at node-1:4001 \(voter\), 2 at .*\nmembers then: 1 at node-1:4001 \(voter\)$/m,
+    /^current members: 1 at node-1:4001 \(voter\), 2 at .*\nnew members: +1 at node-1:4001 \(voter\)$/m,
   );
   if (expected === 0) {
     const [name = ""] = audits(folder);
@@ -309,7 +309,7 @@ test("the prompt names the group and the new cluster id, and says if nothing is 
   expect(await told("--group", "0", "--new-cluster-id", "reborn")).toEqual([
     expect.stringMatching(/^node 1 of cluster test-cluster, /),
     expect.stringMatching(/^current members: 1 at node-1:4001 /),
-    "members then: 1 at a:1 (voter), 2 at b:1 (voter), 3 at c:1 (voter), as cluster reborn",
+    "new members:     1 at a:1 (voter), 2 at b:1 (voter), 3 at c:1 (voter), as cluster reborn",
     expect.stringMatching(/^Nothing is lost/),
     "error: nothing was changed",
   ]);

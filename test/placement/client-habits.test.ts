@@ -74,7 +74,7 @@ describe.each(Object.entries(PLACES))("%s", (_, open) => {
       "not by { prefix, end }": () => client.deleteRange(both),
       "not by { prefx }": () => client.deleteRange(misspelt),
       "not by { start, ned }": () => client.deleteRange(halfMisspelt),
-      "not of version and value": () => client.txn({ compare, success: [{ kind: "delete", key: "a" }] }),
+      "not version and value": () => client.txn({ compare, success: [{ kind: "delete", key: "a" }] }),
       'a relation must be equal, notEqual, less, greater, not ">"': () =>
         client.txn({ compare: [JSON.parse('{ "key": "a", "relation": ">", "exists": true }')], success: [] }),
       'a step must be set, delete, deleteRange, get or range, not "put"': () =>
@@ -245,7 +245,7 @@ describe.each(Object.entries(PLACES))("%s", (_, open) => {
       client.txn({ success: ["a", "b"].map((key) => ({ kind: "set", key, value })) }),
     ).rejects.toMatchObject({
       reason: "tooLarge",
-      message: expect.stringContaining("a command may have 1638400 bytes"),
+      message: expect.stringContaining("a command may have at most 1638400 bytes"),
     });
     await expect(client.keepLease(404n)).rejects.toMatchObject({ reason: "leaseNotFound" });
     const { modRevision } = await client.set("k", "1");
