@@ -114,6 +114,8 @@ export class EtcdQueue {
     };
     try {
       for await (const _ of this.parts.calls.stream(context, wait.bind(this))) return;
+      // A stream ends without an error if its client has left.
+      throw new ConnectError("the client cancelled the call", Code.Canceled);
     } catch (error) {
       await this.#leave(name, place, context);
       throw error;
