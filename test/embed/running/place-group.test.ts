@@ -78,6 +78,18 @@ test("a repeated call finds a group while one member and another process are dow
   expect((await host.createGroup({ id: 1, replicas: 3 })).members).toEqual(members);
 });
 
+test("a group that began with a state gets no empty replicas on members that lag", async () => {
+  const peers = await addressesFor(3);
+  // Without ticks, no leader can give the other members the state.
+  const idle = { ...SHARD, tickIntervalMs: 60_000 };
+  const hosts = await Promise.all(peers.map((at) => start(at, undefined, () => idle, { peers })));
+  const { host } = byId(hosts, 1n);
+  const { node } = await host.createGroup({ id: 2, members: peers, state: Buffer.from("split off") });
+  expect((await host.createGroup({ id: 2, ...PATIENT })).members).toEqual(peers);
+  const begun = hosts.flatMap((each) => each.host.group(2)?.node.membership.bootstrapId ?? []);
+  expect(new Set(begun)).toEqual(new Set([node.membership.bootstrapId]));
+});
+
 test("invalid placements are refused", async () => {
   const [at = { id: 1n, address: "" }] = await addressesFor(1);
   const { host } = await start(at);

@@ -83,11 +83,13 @@ async function findOrCreate(parts: Parts, group: GroupId, count: number): Promis
   const found = [own, ...probed.responses].filter(({ exists }) => exists);
   const placed = initialMembers(group, count, entries);
   const existing = newestMembership(found);
-  const isUnfinished = existing?.index === 1n && idsOf(existing.members) === placed.join();
-  if (
-    existing !== undefined &&
-    (!isUnfinished || found.length >= count || found.some(({ deleted }) => deleted))
-  )
+  // A group with an initial state was not created here. Empty replicas would make its split fail on members that lag.
+  const isUnfinished =
+    existing?.index === 1n &&
+    idsOf(existing.members) === placed.join() &&
+    found.length < count &&
+    !found.some(({ deleted, hasInitialState }) => deleted || hasInitialState);
+  if (existing !== undefined && !isUnfinished)
     return existing.members.map(({ id, address }) => ({ id, address }));
   if (existing === undefined && found.length > 0) {
     if (found.every(({ deleted }) => deleted) && probed.problems.length === 0)

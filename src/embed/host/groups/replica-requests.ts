@@ -9,6 +9,7 @@ import {
   ProbeGroupResponseSchema,
 } from "../../../gen/service_pb.js";
 import { BootstrapMismatch } from "../../../node/errors.js";
+import { hasInitialState, NO_BOOTSTRAP_ID } from "../../../node/membership/bootstrap-id.js";
 import { refused } from "../../../node/membership/membership-change.js";
 import type { StateMachine } from "../../../node/ports.js";
 import { membershipMessage } from "../../../services/membership/membership-message.js";
@@ -37,6 +38,7 @@ export class ReplicaRequests {
       exists: deleted || logs.hasBegun(group) || replica?.state === "opening",
       deleted,
       membership: membership?.voters.length ? membershipMessage(membership) : undefined,
+      hasInitialState: hasInitialState(membership?.bootstrapId ?? NO_BOOTSTRAP_ID),
     });
   }
 
