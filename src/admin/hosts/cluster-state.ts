@@ -80,8 +80,21 @@ export function isRunning({ state }: GroupReport): boolean {
  * Returns the processes that still hold the data of a replica that was removed from the group. A replica that began with other
  * members or another state is not included: it may hold the only copy of its data.
  */
-export function leftoversOf({ id, members, reports: [leader, ...others] }: ClusterGroup): NodeId[] {
-  if (members === undefined || id === 0n) return [];
+export function leftoversOf(group: ClusterGroup): NodeId[] {
+  return group.id === 0n ? [] : obsoleteReplicasOf(group);
+}
+
+/** Returns the groups of which a process holds data that may still be needed, or undefined if it does not respond. */
+export function groupsKeptBy({ processes, groups }: ClusterState, id: NodeId): GroupId[] | undefined {
+  if (processes.get(id)?.isUp !== true) return undefined;
+  return groups
+    .filter(({ reports }) => reports.some(({ processId }) => processId === id))
+    .filter((group) => !obsoleteReplicasOf(group).includes(id))
+    .map((group) => group.id);
+}
+
+function obsoleteReplicasOf({ members, reports: [leader, ...others] }: ClusterGroup): NodeId[] {
+  if (members === undefined) return [];
   return others
     .filter(({ processId }) => members.every((member) => member.id !== processId))
     .filter(({ state, damaged, voters, bootstrapId }) => {

@@ -5,14 +5,14 @@ import { randomInt } from "node:crypto";
 import { setTimeout as sleep } from "node:timers/promises";
 import { create } from "@bufbuild/protobuf";
 import { ConnectError } from "@connectrpc/connect";
-import type { GroupId } from "../../core/types.js";
+import type { GroupId, NodeId } from "../../core/types.js";
 import { groupBy } from "../../diagnosis/group-by.js";
 import { requireDialable, shown } from "../../embed/node-options.js";
 import { ConnectDialer } from "../../embed/peer-dialer.js";
 import { type ClientTls, clientTls } from "../../embed/tls.js";
 import { OperationRecordSchema, ProcessState } from "../../gen/service_pb.js";
 import { bearer } from "../../services/access/access-tokens.js";
-import type { ClusterState } from "./cluster-state.js";
+import { type ClusterState, groupsKeptBy } from "./cluster-state.js";
 import { runTask } from "./group-task.js";
 import {
   commandOf,
@@ -58,6 +58,11 @@ export interface HostOperationResult {
   /** The number of groups that still need a change. The operation is complete if this is 0. */
   readonly remaining: number;
   readonly problems: readonly GroupProblem[];
+  /**
+   * The groups whose data a removed or replaced process still holds. Delete its folder only if this is empty. Undefined if the
+   * process did not respond, and for other operations.
+   */
+  readonly keptGroups: readonly GroupId[] | undefined;
 }
 
 export const DEFAULT_PARALLEL = 8;
@@ -111,6 +116,10 @@ export async function runHostOperation(
   } finally {
     await dialer.close();
   }
+}
+
+function removedBy(operation: HostOperation<bigint>): NodeId | undefined {
+  return operation.type === "remove" || operation.type === "replace" ? operation.id : undefined;
 }
 
 class Run {
@@ -192,20 +201,19 @@ class Run {
   }
 
   #result({ problems }: TaskPlan): HostOperationResult {
+    const removed = removedBy(this.operation);
     return {
       changed: this.#changed,
       remaining: this.#total - this.#changed,
       problems: [...problems, ...this.#failures],
+      keptGroups: removed === undefined ? undefined : groupsKeptBy(this.#processes.state, removed),
     };
   }
 
   #forgetProcess(): void {
-    const { operation } = this;
     const { state } = this.#processes;
-    const process =
-      operation.type === "remove" || operation.type === "replace"
-        ? state.processes.get(operation.id)
-        : undefined;
+    const removed = removedBy(this.operation);
+    const process = removed === undefined ? undefined : state.processes.get(removed);
     if (process !== undefined)
       this.#processes.state = withEntry(state, process, { state: ProcessState.REMOVED });
   }

@@ -44,13 +44,14 @@ export async function operate(
   output: Output,
 ): Promise<void> {
   const { json = false, dryRun = false } = options;
-  const { changed, remaining, problems } = await run(operation, options, output);
+  const result = await run(operation, options, output);
+  const { changed, remaining, problems } = result;
   for (const [problem, groups] of groupBy(problems, (each) => each.problem))
     output.note(`${named(groups)}: ${problem}`);
   const isDone = problems.length === 0 && (dryRun || remaining === 0);
   const summary = [
     `${countOf(changed, "group")} changed`,
-    ...(isDone && !dryRun ? nextStep(operation, changed) : []),
+    ...(isDone && !dryRun ? nextStep(operation, result) : []),
   ];
   output.line(json ? toJsonLine({ changed, remaining }) : summary.join("; "));
   if (isDone) return;
@@ -125,7 +126,7 @@ function planAsText({ changes, processes }: HostOperationPlan): string[] {
   ];
 }
 
-function nextStep(operation: HostOperation<bigint>, changed: number): string[] {
+function nextStep(operation: HostOperation<bigint>, { changed, keptGroups }: HostOperationResult): string[] {
   const share = "`placement-center member rebalance` gives it its share of the replicas";
   switch (operation.type) {
     case "add":
@@ -136,10 +137,17 @@ function nextStep(operation: HostOperation<bigint>, changed: number): string[] {
       return [`node ${operation.id} has no replicas, and receives none until it is added again`];
     case "remove":
     case "replace":
-      return [`node ${operation.id} is removed from all groups: stop it, and delete its folder`];
+      return [removalAdvice(operation.id, keptGroups)];
     default:
       return [];
   }
+}
+
+function removalAdvice(id: NodeId, keptGroups: HostOperationResult["keptGroups"]): string {
+  if (keptGroups === undefined)
+    return `node ${id} is removed from all known groups, but keep its folder: it did not respond, and may hold the only copy of other groups`;
+  if (keptGroups.length === 0) return `node ${id} is removed from all groups: stop it, and delete its folder`;
+  return `node ${id} is removed, but keep its folder: it still holds data of ${named(keptGroups.map((group) => ({ group })))}, which may be the only copy`;
 }
 
 function named(groups: readonly { readonly group: GroupId }[]): string {

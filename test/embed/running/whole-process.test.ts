@@ -53,7 +53,7 @@ test("replaces a lost process in all its groups, resuming a partial replacement"
   expect(fresh.host.groups()).toEqual([]);
 
   await repeat("member", "add", "4", spare, "--group", "1");
-  await repeat(...replace);
+  await expect.poll(async () => (await run(...replace)).says).toContain("keep its folder");
   expect(await readAll(fresh)).toEqual(WRITTEN);
   const members = () => first.host.groups().map(({ voters, learners }) => `${voters}|${learners}`);
   await expect.poll(members).toEqual(GROUPS.map(() => "1,2,4|"));
@@ -126,7 +126,7 @@ test("an added process is remembered, relieves a crowded zone, and can be draine
   expect(fresh.host.groups()).toEqual([]);
   expect(existsSync(join(fresh.dataDir, "groups", "1"))).toBe(false);
   expect(await says("doctor")).toContain("node 4: it is drained");
-  await repeat("member", "remove", "4");
+  await expect.poll(() => says("member", "remove", "4")).toContain("stop it, and delete its folder");
   await fresh.host.close();
   await repeat("doctor");
   await repeat("compact", "--file");
@@ -169,4 +169,18 @@ test("removing a process from one group deletes only that replica", async () => 
     .poll(async () => (await run("member", "remove", "3", "--group", "2")).says)
     .toContain("node 3 keeps its other groups, and its data of group 2 is deleted");
   expect(third.host.groups().map(({ id }) => id)).toEqual([1n, 3n]);
+});
+
+test("removal warns about a replica that began differently, and keeps it", async () => {
+  const { first, third, run } = await cluster();
+  await third.host.createGroup({ id: 9, members: [third.at] });
+  await first.host.createGroup({ id: 9, members: [first.at] });
+  // The higher term makes this side the group that the operation sees.
+  await first.host.close();
+  const again = await startAt(first.at, first.dataDir);
+  await again.host.group(9)?.write("other");
+  await expect
+    .poll(async () => (await run("member", "remove", "3", "--shrink")).says)
+    .toMatch(/keep its folder.*group 9/);
+  expect(third.host.groups().map(({ id }) => id)).toEqual([9n]);
 });
