@@ -4,6 +4,7 @@ import { Command, Option } from "commander";
 import { DEFAULT_PARALLEL, DEFAULT_WAIT_MS, MAX_PARALLEL } from "../../admin/hosts/executor.js";
 import type { HostOperation } from "../../admin/hosts/operation.js";
 import type { HostSurvey } from "../../diagnosis/check-placement.js";
+import { ProcessState } from "../../gen/service_pb.js";
 import type { ClusterMember, ClusterMembers, PlacementClient } from "../../placement/client/client.js";
 import {
   addClientOptions,
@@ -91,7 +92,7 @@ function addCommandsForOne(command: Command, show: Show, output: Output): void {
     .action(async (id: bigint, address: string, options: ForceOptions) => {
       const { force = false } = options;
       const host = await hostsOf(options);
-      if (host !== undefined && !hasGroup0(host))
+      if (host !== undefined && (!hasGroup0(host) || isDraining(host, id)))
         return operate({ type: "add", id, address }, options, output);
       refuseDryRun(options);
       await show(options, (client) => client.addLearner(id, address, { force }));
@@ -257,6 +258,10 @@ async function hostsOf(options: ClientOptions): Promise<HostSurvey | undefined> 
 /** The commands that add and list members apply to group 0 where there is one. */
 function hasGroup0({ groups }: HostSurvey): boolean {
   return groups.length > 0;
+}
+
+function isDraining({ directory }: HostSurvey, id: bigint): boolean {
+  return directory?.entries.find((entry) => entry.id === id)?.state === ProcessState.DRAINING;
 }
 
 /** Returns false, without changing anything, if the nodes have a single group or --group selects one. */

@@ -184,3 +184,14 @@ test("removal warns about a replica that began differently, and keeps it", async
     .toMatch(/keep its folder.*group 9/);
   expect(third.host.groups().map(({ id }) => id)).toEqual([9n]);
 });
+
+test("member add reactivates a drained process of a cluster with a group 0", async () => {
+  const { hosts, spare, run, repeat } = await cluster();
+  await startAt({ id: 4n, address: spare });
+  await repeat("member", "add", "4", spare);
+  await createEverywhere(hosts, 0);
+  await repeat("member", "drain", "4");
+  expect((await run("doctor")).says).toContain("node 4: it is drained");
+  await repeat("member", "add", "4", spare);
+  expect((await run("doctor")).says).not.toContain("drained");
+});
