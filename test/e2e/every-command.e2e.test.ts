@@ -34,7 +34,7 @@ const CALLS: Readonly<Record<string, (real: Real) => Call>> = {
   watch: () => [["t", "--from-revision", "1", "--count", "1"], /t/],
   delete: () => [["t"], /deleted at revision/],
   "lease grant": () => [["--id", "5"], /^5$/m],
-  "lease keep": () => [["5", "--once"], /kept for/],
+  "lease keep": () => [["5", "--once"], /renewed for/],
   "lease list": () => [[], /^ *5 /m],
   "lease revoke": () => [["5"], /revoked/],
   lock: () => [["jobs", "--", "echo", "locked"], /^locked$/m],

@@ -36,7 +36,7 @@ test("a lease is granted, listed, renewed and revoked", async () => {
   const id = await ok("lease", "grant", "--ttl-ms", "60000");
   await ok("put", "under-lease", "1", "--lease", id);
   expect(JSON.parse(await ok("get", "under-lease", "--json"))).toMatchObject({ leaseId: id });
-  expect(await ok("lease", "keep", id, "--once")).toBe(`lease ${id}: kept for 60000 ms`);
+  expect(await ok("lease", "keep", id, "--once")).toBe(`lease ${id}: renewed for 60000 ms`);
   expect(await ok("lease", "list")).toMatch(new RegExp(`^ *${id} +60000 +\\d+ +1$`, "m"));
   expect(await ok("lease", "revoke", id)).toBe(`lease ${id}: revoked`);
   expect((await run(["get", "under-lease"], env)).status).toBe(3);
@@ -88,7 +88,7 @@ test("leases survive a killed leader, and a killed holder's keys expire after th
   for (const name of ["one", "two"]) {
     const id = await ok("lease", "grant", "--ttl-ms", String(TTL_MS));
     const holder = start(["lease", "keep", id], env);
-    await holder.says(/kept for/);
+    await holder.says(/renewed for/);
     await client.set(`alive/${name}`, id, { leaseId: BigInt(id) });
     ids.push(id);
     holders.push(holder);
