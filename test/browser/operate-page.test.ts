@@ -23,7 +23,7 @@ test.runIf(hasBrowser)(
     const row = (id: bigint) => page.getByRole("row", { name: `Node ${id}` });
 
     await page.getByRole("button", { name: "Transfer" }).click();
-    await dialog.getByText(`Node ${first} leads.`).waitFor();
+    await dialog.getByText(`Node ${first} is the leader.`).waitFor();
     await dialog.getByRole("combobox").selectOption(`${asked}`);
     // The page may see no leader during a transfer.
     await page.route("**/*RaftMetricsService/Cluster", async (route) => {
