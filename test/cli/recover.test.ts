@@ -161,8 +161,13 @@ test("a rejected recovery changes nothing and leaves the folder usable", async (
 
 test("repeating a recovery that has completed changes nothing", async () => {
   const folder = await stoppedNode();
-  const recover = () => runInProcess("recover", folder, "--confirm", CLUSTER, "--new-cluster-id", "reborn");
+  const recover = (...options: readonly string[]) =>
+    runInProcess("recover", folder, "--confirm", CLUSTER, "--new-cluster-id", "reborn", ...options);
   await recover();
+  expect(JSON.parse((await recover("--json")).lines.join())).toMatchObject({
+    term: "4",
+    members: [{ id: "1", address: "node-1:4001", role: "voter" }],
+  });
   expect(await recover()).toMatchObject({ status: 0, lines: ["node 1 needs no change"] });
   expect(await stateOf(folder)).toEqual({ ...ALONE, clusterId: "reborn" });
   expect(audits(folder)).toHaveLength(1);

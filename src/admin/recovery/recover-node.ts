@@ -69,6 +69,8 @@ export interface RecoveryPlan {
   readonly newClusterId: string;
   /** The only group concerned. Undefined if the plan covers a whole process. */
   readonly group: GroupId | undefined;
+  /** The term and the members of `group` after the recovery, even if they do not change. */
+  readonly result: { readonly term: Term; readonly membership: Membership } | undefined;
   readonly lost: readonly NodeId[];
   /** The nodes that must be recovered with the same options, including this one. */
   readonly survivors: readonly NodeId[];
@@ -159,11 +161,21 @@ function describePlan(folder: MembershipRewrite, target: FolderPlan): RecoveryPl
     clusterId,
     newClusterId: target.clusterId,
     group: target.single?.group,
+    result: target.single && resultOf(folder, target, target.single.group),
     lost,
     survivors,
     changes,
     unrecoverable,
     isComplete: changes.length + target.tombstones.length === 0 && target.clusterId === clusterId,
+  };
+}
+
+function resultOf(folder: MembershipRewrite, target: FolderPlan, group: GroupId): RecoveryPlan["result"] {
+  const { membership, hardState } = folder.logOf(group);
+  const changed = target.memberships.get(group);
+  return {
+    term: hardState.term + (changed === undefined ? 0n : 1n),
+    membership: fromRecord(changed ?? membership),
   };
 }
 

@@ -1,6 +1,6 @@
 // Formats the plan of `recover`, and the steps that follow it, as text and as JSON.
 
-import type { GroupRecovery, RecoveryPlan } from "../../admin/recovery/recover-node.js";
+import type { RecoveryPlan } from "../../admin/recovery/recover-node.js";
 import { countOf } from "../../diagnosis/finding.js";
 import { groupBy } from "../../diagnosis/group-by.js";
 import { someOf } from "../../diagnosis/group-view.js";
@@ -54,15 +54,14 @@ export function nextStep({ nodeId, clusterId, newClusterId, group, lost, survivo
 }
 
 export function planJson(plan: RecoveryPlan): object {
-  const { nodeId, newClusterId: clusterId, group, changes, lost, survivors, unrecoverable } = plan;
-  const [only] = changes;
-  if (group !== undefined) return { nodeId, clusterId, ...(only && changeJson(only)) };
-  const groups = changes.map((change) => ({ id: change.group, ...changeJson(change) }));
+  const { nodeId, newClusterId: clusterId, result, changes, lost, survivors, unrecoverable } = plan;
+  if (result !== undefined) return { nodeId, clusterId, ...groupJson(result.term, result.membership) };
+  const groups = changes.map(({ group, term, after }) => ({ id: group, ...groupJson(term + 1n, after) }));
   return { nodeId, clusterId, lost, survivors, groups, unrecoverable };
 }
 
-function changeJson({ term, after }: GroupRecovery): object {
-  return { term: term + 1n, members: membersOf(toRecord(after)) };
+function groupJson(term: bigint, membership: Membership): object {
+  return { term, members: membersOf(toRecord(membership)) };
 }
 
 function list(membership: Membership): string {
