@@ -1,7 +1,7 @@
 // Lists the groups of a running cluster and downloads their backups, over one connection to each process.
 
 import { BackupError } from "../admin/backup/backup-error.js";
-import type { GroupListing, GroupSource } from "../admin/backup/cluster/save-groups.js";
+import { type GroupListing, type GroupSource, openingGroups } from "../admin/backup/cluster/save-groups.js";
 import { surveyHosts } from "../admin/hosts/survey.js";
 import { type SaveBackupOptions, saveBackup } from "../backup.js";
 import type { NodeId } from "../core/types.js";
@@ -19,7 +19,7 @@ import { messageOf } from "../util/thrown.js";
 export type ClusterAccess = Pick<PlacementClientOptions, "endpoints" | "tls" | "token" | "deadlineMs">;
 
 const DEFAULT_DEADLINE_MS = 5_000;
-const LEADER_POLL_MS = 100;
+const POLL_MS = 100;
 
 export async function withGroupSource<T>(
   cluster: ClusterAccess,
@@ -35,7 +35,7 @@ export async function withGroupSource<T>(
   };
   const addresses = new Map<NodeId, string>();
 
-  const list = async (): Promise<GroupListing> => {
+  const listNow = async (): Promise<GroupListing> => {
     const survey = await surveyHosts(shared, endpoints, "all", deadlineMs).catch((error: unknown) => {
       throw new BackupError("unreachable", messageOf(error));
     });
@@ -60,6 +60,15 @@ export async function withGroupSource<T>(
       replicas: survey.groups.filter(({ processId }) => processId === only.id),
       unreachable: [],
     };
+  };
+
+  const list = async (): Promise<GroupListing> => {
+    const untilMs = systemClock.nowMs() + deadlineMs;
+    for (;;) {
+      const listing = await listNow();
+      if (openingGroups(listing.replicas).length === 0 || systemClock.nowMs() >= untilMs) return listing;
+      await delay(systemClock, POLL_MS, signal);
+    }
   };
 
   const save: GroupSource["save"] = async (group, replicas, file) => {
@@ -87,5 +96,5 @@ async function awaitLeader(
 ): Promise<void> {
   const untilMs = systemClock.nowMs() + deadlineMs;
   while ((await client.leader({ signal })).id === undefined && systemClock.nowMs() < untilMs)
-    await delay(systemClock, LEADER_POLL_MS, signal);
+    await delay(systemClock, POLL_MS, signal);
 }

@@ -17,9 +17,9 @@ import { someOf } from "../../diagnosis/group-view.js";
 import type { ClientOptions } from "../arguments.js";
 import { readAgain, readClientTls, readToken } from "../client-files.js";
 import { CommandError, ExitStatus } from "../exit-status.js";
-import { queryHost } from "../groups/query-host.js";
 import { type Output, toJsonLine } from "../output.js";
 import { runBackupTask } from "./backup-task.js";
+import { hasManyGroups } from "./has-many-groups.js";
 
 interface Format {
   readonly json?: boolean;
@@ -32,23 +32,29 @@ interface SaveOptions
   readonly dryRun?: boolean;
 }
 
-/** Returns false, and does nothing, if only one group is to be saved. */
+/** Saves all groups, or calls `saveOne` if only one group is to be saved. */
 export async function saveCluster(
   folder: string,
   options: SaveOptions,
   signal: AbortSignal,
   output: Output,
-): Promise<boolean> {
+  saveOne: () => Promise<void>,
+): Promise<void> {
   const { from: endpoint, overwrite, parallel, except, deadlineMs, json = false } = options;
   const endpoints = endpoint === undefined ? options.endpoints : [endpoint];
-  if (
-    options.group !== undefined ||
-    (await queryHost({ ...options, endpoints }, "unhealthy")) === undefined
-  ) {
-    if (options.dryRun !== true && except === undefined) return false;
-    const problem =
-      "--dry-run and --except apply to all groups of a cluster: omit them, or check --group and --endpoints";
-    throw new CommandError(ExitStatus.usage, problem);
+  const hasMany = options.group === undefined && (await hasManyGroups({ ...options, endpoints }, signal));
+  if (hasMany !== true) {
+    if (options.dryRun === true || except !== undefined) {
+      const problem =
+        "--dry-run and --except apply to all groups of a cluster: omit them, or check --group and --endpoints";
+      throw new CommandError(ExitStatus.usage, problem);
+    }
+    await saveOne();
+    if (hasMany === undefined)
+      output.note(
+        "no node responded to the query for groups, so only group 0 was saved: if the cluster has other groups, repeat the command",
+      );
+    return;
   }
   const cluster = {
     endpoints,
@@ -68,13 +74,12 @@ export async function saveCluster(
     const plan = await runBackupTask(() => planClusterBackup(cluster, folder, settings));
     onPlan(plan);
     if (json) output.line(toJsonLine({ file: folder, dryRun: true, ...plan }));
-    return true;
+    return;
   }
   const backup = await withProgress((progress) =>
     saveClusterBackup(cluster, folder, { ...settings, ...progress, onPlan, signal }),
   );
   output.line(json ? toJsonLine(backupJson(folder, backup)) : `${folder}: ${summary(backup)}`);
-  return true;
 }
 
 export async function describeCluster(folder: string, { json }: Format, output: Output): Promise<void> {

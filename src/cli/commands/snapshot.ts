@@ -92,8 +92,7 @@ function saveCommand(output: Output): Command {
     const stop = listenForStop();
     try {
       const { saveCluster } = await clusterCommands();
-      if (!(await saveCluster(file, options, stop.first, output)))
-        await saveOne(file, options, stop.first, output);
+      await saveCluster(file, options, stop.first, output, () => saveOne(file, options, stop.first, output));
     } finally {
       stop.release();
     }

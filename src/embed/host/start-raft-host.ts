@@ -77,7 +77,7 @@ export async function startRaftHost<M extends StateMachine>(
       return settings;
     };
     const groups = new HostedGroups(host, settingsOf);
-    const views = () => groups.list().map(viewOf);
+    const views = () => groups.listAll().map(viewOf);
     const directory = await Directory.open(host, {
       zone: options.zone ?? "",
       seeds: readMembers(options.peers, invalid),

@@ -1,7 +1,9 @@
 // Backups of all groups of a cluster, by command and from code, with real processes.
 
+import { EventEmitter, once } from "node:events";
 import { copyFileSync, existsSync, mkdirSync, readdirSync, rmSync, utimesSync, writeFileSync } from "node:fs";
 import { dirname, join } from "node:path";
+import { createClient } from "@connectrpc/connect";
 import { expect, test } from "vitest";
 import { placeRestored } from "../../../src/admin/backup/cluster/place-restored.js";
 import { type GroupSource, saveGroups } from "../../../src/admin/backup/cluster/save-groups.js";
@@ -11,9 +13,10 @@ import {
   saveClusterBackup,
 } from "../../../src/backup/cluster-backup.js";
 import { withGroupSource } from "../../../src/backup/group-source.js";
+import { GroupState, RaftHostService } from "../../../src/gen/service_pb.js";
 import { runInProcess } from "../../cli/recorded-output.js";
 import { type Process, start, wordsOf } from "../../embed/running/shards.js";
-import { addressesFor, temporaryFolder } from "../../services/nodes.js";
+import { addressesFor, temporaryFolder, transportTo } from "../../services/nodes.js";
 
 async function startCluster(count: number): Promise<Process[]> {
   return Promise.all((await addressesFor(count)).map((at) => start(at)));
@@ -112,9 +115,10 @@ test("an interrupted backup resumes, and saves a group again if it has split sin
   expect(existsSync(backup)).toBe(false);
   await expect(restoredWords(`${backup}.partial`)).rejects.toMatchObject({ reason: "incomplete" });
 
-  utimesSync(`${backup}.partial`, 0, 0);
+  const savedFile = join(`${backup}.partial`, "group-1.backup");
+  utimesSync(savedFile, 0, 0);
   expect((await planClusterBackup(access, backup)).saved, "an old attempt is not resumed").toEqual([]);
-  utimesSync(`${backup}.partial`, new Date(), new Date());
+  utimesSync(savedFile, new Date(), new Date());
   expect((await planClusterBackup(access, backup)).saved).toEqual([1n]);
 
   await only.host.group(1)?.write("split");
@@ -175,10 +179,66 @@ test("a group without quorum fails the backup unless excluded or read from a nam
     message: expect.stringContaining("group 9: "),
   });
   expect(await planClusterBackup(access, backup)).toMatchObject({ saved: [1n, 5n], unreachable: [2n] });
+  const savedFile = join(`${backup}.partial`, "group-1.backup");
+  utimesSync(savedFile, 0, 0);
+  expect((await planClusterBackup(access, backup)).saved, "one old file expires the attempt").toEqual([]);
   expect([...(await saveClusterBackup(access, backup, { except: [9] })).groups.keys()]).toEqual([1n, 5n]);
   const stale = await saveClusterBackup(access, backup, { overwrite: true, endpoint: only.at.address });
   expect([...stale.groups.keys()]).toEqual([1n, 5n, 9n]);
 });
+
+test("a backup does not miss the groups that a starting process has not opened yet", async () => {
+  const { only, access, backup } = await smallCluster();
+  // More groups than a process opens at once.
+  await Promise.all(Array.from({ length: 16 }, (_, at) => create([only], 10 + at, [])));
+  await only.host.close();
+  const gate = new EventEmitter();
+  const [reached, released] = [once(gate, "reached"), once(gate, "released")];
+  const starting = start(only.at, only.dataDir, "shards", async () => {
+    gate.emit("reached");
+    await released;
+  });
+  await reached;
+  const { groups } = await createClient(RaftHostService, transportTo(only.at)).groups({});
+  const saving = saveClusterBackup(access, backup);
+  gate.emit("released");
+  await starting;
+  expect((await saving).groups.size).toBe(18);
+  expect(groups.filter(({ state }) => state === GroupState.OPENING)).toHaveLength(18);
+});
+
+test.each(["is still opening", "was unreachable at first"])(
+  "a backup does not omit a group that %s",
+  async (problem) => {
+    const { access, backup } = await smallCluster();
+    const isOpening = problem === "is still opening";
+    let listings = 0;
+    const saving = withGroupSource(access, {}, ({ list, save }) => {
+      const late: GroupSource["list"] = async () => {
+        const listing = await list();
+        listings += 1;
+        if (listings === 1) return { ...listing, replicas: listing.replicas.slice(0, 1), unreachable: [1n] };
+        const state = isOpening ? GroupState.OPENING : GroupState.RUNNING;
+        return {
+          ...listing,
+          replicas: listing.replicas.map((each) => (each.id === 5n ? { ...each, state } : each)),
+        };
+      };
+      const quiet = { signal: undefined, onPlan: () => {}, onProgress: () => {} };
+      const source = { list: late, save };
+      return saveGroups({
+        ...quiet,
+        folder: backup,
+        source,
+        overwrite: false,
+        except: new Set(),
+        parallel: 1,
+      });
+    });
+    if (isOpening) await expect(saving).rejects.toThrow(/still opening \(5\)/);
+    else expect(await saving.then(() => readdirSync(backup))).toContain("group-5.backup");
+  },
+);
 
 test("a folder that is not a backup is never replaced", async () => {
   const folder = join(temporaryFolder(), "photos");

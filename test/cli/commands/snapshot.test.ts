@@ -3,11 +3,17 @@
 
 import { readFileSync } from "node:fs";
 import { join } from "node:path";
-import { createRouterTransport } from "@connectrpc/connect";
+import { Code, ConnectError, createRouterTransport } from "@connectrpc/connect";
 import { afterEach, expect, onTestFinished, test, vi } from "vitest";
 import { BackupFile } from "../../../src/admin/backup/backup-file.js";
 import { ExitStatus } from "../../../src/cli/exit-status.js";
-import { KvService, RaftAdminService, RaftMetricsService } from "../../../src/gen/service_pb.js";
+import {
+  GroupState,
+  KvService,
+  RaftAdminService,
+  RaftHostService,
+  RaftMetricsService,
+} from "../../../src/gen/service_pb.js";
 import { KvStateMachine } from "../../../src/placement/kv/kv-state-machine.js";
 import { StorageFault } from "../../../src/storage/storage-fault.js";
 import { newBackup } from "../../admin/backup/backup-files.js";
@@ -81,6 +87,41 @@ test("each step from save to restore reports the backup's contents and its progr
   });
   const { lines } = await told("restore", saved, "--data", `${node}-2`, ...NODE, "--json");
   expect(JSON.parse(lines.join())).toMatchObject({ data: `${node}-2`, nodeId: "7", ...contents });
+});
+
+test.each([
+  ["plans all groups if a second query finds some", true, /^save 2 groups/],
+  ["warns if it saves only group 0", false, /only group 0 was saved/],
+])("after its query for groups has timed out, save %s", async (_, recovers, expected) => {
+  const data = await twoKeys();
+  const { folder, file } = await newBackup({}, data);
+  const backup = await BackupFile.open(file);
+  await backup.close();
+  let queries = 0;
+  const respond = <T>(response: T): T => {
+    queries += 1;
+    if (queries === 1 || !recovers) throw new ConnectError("timed out", Code.DeadlineExceeded);
+    return response;
+  };
+  const groups = [0n, 7n].map((id) => ({ id, processId: 1n, state: GroupState.RUNNING, voters: [1n] }));
+  callInMemory(() =>
+    createRouterTransport(({ service }) => {
+      service(RaftHostService, {
+        processes: () =>
+          respond({ id: 1n, processes: [{ id: 1n, address: "h:1", metrics: { clusterId: "c" } }] }),
+        groups: () => respond({ groups }),
+      });
+      service(RaftAdminService, {
+        downloadSnapshot: async function* () {
+          yield { part: { case: "snapshot", value: backup.info } };
+          yield { part: { case: "chunk", value: { data } } };
+        },
+      });
+    }),
+  );
+  const save = ["save", join(folder, "saved"), "--from", "h:1", ...(recovers ? ["--dry-run"] : [])];
+  const { status, lines, notes } = await runInProcess("snapshot", ...save);
+  expect([status, `${lines.join()}${notes}`]).toEqual([ExitStatus.ok, expect.stringMatching(expected)]);
 });
 
 test("status prints all eight checksum digits and marks an unknown cluster", async () => {

@@ -47,6 +47,7 @@ export async function start(
   at: TestAddress,
   dataDir = temporaryFolder(),
   clusterId = "shards",
+  beforeOpen: () => Promise<void> = async () => {},
 ): Promise<Process> {
   const host: ShardHost = await startRaftHost<MemoryStateMachine<Shard>>({
     id: at.id,
@@ -55,7 +56,7 @@ export async function start(
     clusterId,
     balanceLeaders: false,
     group: (id, own) => ({
-      stateMachine: () => new MemoryStateMachine(new Shard(id, own)),
+      stateMachine: () => beforeOpen().then(() => new MemoryStateMachine(new Shard(id, own))),
       tickIntervalMs: 50,
       compaction: { keepEntries: 0 },
       callBudget: { defaultDeadlineMs: 20_000 },

@@ -1,7 +1,7 @@
 // The folder of a backup of many groups while it is being saved. It outlives a failed attempt, so that the next one can resume,
 // and gets its final name only when it is complete.
 
-import { existsSync } from "node:fs";
+import { existsSync, statSync } from "node:fs";
 import { mkdir, readdir, rename, rm, stat } from "node:fs/promises";
 import { basename, dirname, join } from "node:path";
 import { type GroupId, sortedIds } from "../../../core/types.js";
@@ -11,8 +11,10 @@ import { BackupFile } from "../backup-file.js";
 import { requireNoFile } from "../save-backup.js";
 import { groupFile, MANIFEST_FILE, type Manifest, readManifest, writeManifest } from "./manifest.js";
 
-/** An older draft is discarded, so that a daily job does not complete yesterday's backup. */
+/** A draft is discarded if no group was saved for this long, so that a daily job does not complete yesterday's backup. */
 const MAX_IDLE_MS = 60 * 60_000;
+/** The maximum age of any group's file. Without it, retries that each save a new group would keep a draft forever. */
+const MAX_AGE_MS = 12 * MAX_IDLE_MS;
 
 export class BackupDraft {
   /** The groups that the backup must contain. */
@@ -34,9 +36,13 @@ export class BackupDraft {
     const folder = BackupDraft.folderOf(target);
     const manifest = await readManifest(folder).catch(() => undefined);
     if (manifest?.clusterId !== clusterId) return undefined;
-    return Date.now() - (await stat(folder)).mtimeMs > MAX_IDLE_MS
-      ? undefined
-      : new BackupDraft(target, manifest);
+    // Every attempt modifies the folder, so only the groups' files show how old the data is.
+    const ages = [...manifest.groups.keys()].flatMap((group) => {
+      const file = statSync(groupFile(folder, group), { throwIfNoEntry: false });
+      return file === undefined ? [] : Date.now() - file.mtimeMs;
+    });
+    const isRecent = ages.some((ms) => ms <= MAX_IDLE_MS) && ages.every((ms) => ms <= MAX_AGE_MS);
+    return isRecent ? new BackupDraft(target, manifest) : undefined;
   }
 
   static async create(target: string, clusterId: string, startedAt: Date): Promise<BackupDraft> {

@@ -3,6 +3,7 @@
 
 import { resolve } from "node:path";
 import { type GroupId, type NodeId, sortedIds } from "../../../core/types.js";
+import { someOf } from "../../../diagnosis/group-view.js";
 import { type GroupReport, GroupState } from "../../../gen/service_pb.js";
 import { bootstrapIdOf, hasInitialState, splitStateId } from "../../../node/membership/bootstrap-id.js";
 import { forEachConcurrently } from "../../../util/for-each-concurrently.js";
@@ -99,11 +100,12 @@ async function fill(draft: BackupDraft, first: GroupListing, request: SaveGroups
   let hasProgressed = true;
   for (let round = 0; ; round += 1) {
     const groups = groupsIn(listing, request.except);
-    // A group that is created empty during the backup holds no earlier write.
+    // A group that is created empty during the backup holds no earlier write. A group on a process that did not respond at first
+    // may have existed before.
+    const mayHoldWrites = ({ bootstrapId, processId }: GroupReport): boolean =>
+      hasInitialState(bootstrapId) || first.unreachable.includes(processId);
     const added = [...groups].filter(
-      ([id, replicas]) =>
-        !draft.groups.has(id) &&
-        (round === 0 || replicas.some(({ bootstrapId }) => hasInitialState(bootstrapId))),
+      ([id, replicas]) => !draft.groups.has(id) && (round === 0 || replicas.some(mayHoldWrites)),
     );
     for (const id of draft.groups) {
       const isRemoved = !groups.has(id) && !draft.isSaved(id) && listing.unreachable.length === 0;
@@ -154,8 +156,27 @@ async function saveEach(
   return failures;
 }
 
-/** A replica that was removed, or that waits to be added, does not show that its group exists. */
+/** Returns the groups whose members and origin are unknown, because a replica is still opening and no member runs. */
+export function openingGroups(replicas: readonly GroupReport[]): GroupId[] {
+  const ids = new Set(replicas.flatMap(({ id, state }) => (state === GroupState.OPENING ? id : [])));
+  for (const { id, state, voters } of replicas) {
+    if (state === GroupState.RUNNING && voters.length > 0) ids.delete(id);
+  }
+  return [...ids];
+}
+
+/**
+ * A replica that was removed, or that waits to be added, does not show that its group exists.
+ * @throws BackupError if a group is still opening
+ */
 function groupsIn({ replicas }: GroupListing, except: ReadonlySet<GroupId>): Groups {
+  const opening = openingGroups(replicas).filter((id) => !except.has(id));
+  if (opening.length > 0) {
+    throw new BackupError(
+      "incomplete",
+      `some groups are still opening (${someOf(opening)}): repeat the command once their processes are ready`,
+    );
+  }
   const groups = new Map<GroupId, readonly GroupReport[]>();
   for (const replica of replicas) {
     const { id, state, voters } = replica;

@@ -182,6 +182,14 @@ export class HostedGroups<M extends StateMachine> {
     return sortedIds(this.#places.keys()).flatMap((id) => this.#places.get(id) ?? []);
   }
 
+  /** Like `list`, but includes the groups on disk that startup has not reached yet, as `opening`. */
+  listAll(): readonly HostedGroup<M>[] {
+    if (!this.isOpening) return this.list();
+    return sortedIds(new Set([...this.#places.keys(), ...this.#host.logs.groupIds])).map(
+      (id) => this.#places.get(id) ?? { id, state: "opening", error: undefined, open: undefined },
+    );
+  }
+
   /** Removes a group and leaves a tombstone, so that only an invitation brings it back. Idempotent. */
   remove(id: GroupId): Promise<void> {
     return this.#removing.get(id) ?? this.#whileRemoving(id, () => this.#remove(id));
