@@ -178,6 +178,8 @@ async function flood(way: Way, what: Flood): Promise<() => void> {
     }
     await new Promise((resolve) => {
       call.once("close", resolve);
+      // An evicted call gets a response, and then neither closes nor finishes its write while that is unread.
+      call.once("response", resolve);
       if (way.http === "2" && what.isIncomplete !== true) call.end(body, () => resolve(undefined));
       else call.write(body, resolve);
     });

@@ -16,11 +16,19 @@ type Options = Partial<JsonWriteOptions>;
 const SLICE_WEIGHT = 4_096;
 const BYTES_PER_WEIGHT = 32;
 const COPIED_BYTES_PER_TURN = 4 * 1024 * 1024;
+/** The memory budget counts a response only once it is encoded. Further messages are therefore encoded in one turn. */
+const MAX_IN_PROGRESS = 2;
+
+let inProgress = 0;
 
 /** Returns a promise only for a large message, which must not change until then. Its largest fields come last. */
 export function encodeJson(message: ReflectMessage, options: Options): Uint8Array | Promise<Uint8Array> {
-  if (isLarge(message)) return join(piecesOfMessage(message, options));
-  return Buffer.from(toJsonString(message.desc, message.message, options));
+  if (inProgress >= MAX_IN_PROGRESS || !isLarge(message))
+    return Buffer.from(toJsonString(message.desc, message.message, options));
+  inProgress += 1;
+  return join(piecesOfMessage(message, options)).finally(() => {
+    inProgress -= 1;
+  });
 }
 
 async function join(texts: Iterable<string>): Promise<Uint8Array> {
