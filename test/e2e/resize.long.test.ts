@@ -6,10 +6,11 @@ import { runScenario } from "../../bench/resize/scenario.js";
 import { freePorts } from "../support/ports.js";
 import { temporaryFolder } from "./support.js";
 
-const GROUPS = 1_000;
+/** A multiple of 5. With 1,000 groups, the test takes two cores for two minutes. */
+const GROUPS = Number(process.env["RESIZE_GROUPS"] ?? 100);
 const EVEN = (3 * GROUPS) / 5;
 
-test("1,000 groups lose no write while processes are added, replaced and removed", async () => {
+test("groups lose no write while processes are added, replaced and removed", async () => {
   const { steps, acknowledged, lost } = await runScenario({
     root: fileURLToPath(new URL("../..", import.meta.url)),
     folder: temporaryFolder(),
