@@ -7,14 +7,28 @@ const SMALL_BYTES = 1_024;
 const USED_SHARE = 0.25;
 /** The size of a Buffer object. */
 const PIECE_BYTES = 128;
+/** Small copies share chunks of this size. Node's own pool is as large as a socket read in recent versions. */
+const CHUNK_BYTES = 8 * 1_024;
+
+let chunk = Buffer.allocUnsafeSlow(0);
+let chunkUsed = 0;
 
 /** Returns the same bytes, copied if they would keep a much larger buffer alive. */
 export function compacted(piece: Buffer): Buffer;
 export function compacted(piece: Uint8Array): Uint8Array;
 export function compacted(piece: Uint8Array): Uint8Array {
   const { byteLength } = piece.buffer;
-  // A copy of a small piece would only move to another of Node's pooled buffers.
-  return byteLength > Buffer.poolSize && piece.length < byteLength * USED_SHARE ? Buffer.from(piece) : piece;
+  if (byteLength <= CHUNK_BYTES || piece.length >= byteLength * USED_SHARE) return piece;
+  const copy = allocate(piece.length);
+  copy.set(piece);
+  return copy;
+}
+
+function allocate(bytes: number): Buffer {
+  if (bytes >= CHUNK_BYTES / 2) return Buffer.allocUnsafeSlow(bytes);
+  if (chunkUsed + bytes > chunk.length) [chunk, chunkUsed] = [Buffer.allocUnsafeSlow(CHUNK_BYTES), 0];
+  chunkUsed += bytes;
+  return chunk.subarray(chunkUsed - bytes, chunkUsed);
 }
 
 /** Appends a piece, and merges small ones in nearly linear time. Returns by how much the memory of the list has grown. */
@@ -26,7 +40,7 @@ export function addPiece(pieces: Buffer[], piece: Buffer): number {
     if (before === undefined || before.length >= SMALL_BYTES || before.length > last.length) break;
     freed += memoryOfLast(pieces);
     pieces.pop();
-    if (before.length > 0) last = Buffer.concat([before, last]);
+    if (before.length > 0) last = compacted(Buffer.concat([before, last]));
   }
   pieces.push(last);
   return memoryOfLast(pieces) - freed;

@@ -76,7 +76,9 @@ export class PlainReader {
     if (!this.isPlain || end <= this.#keptTo) return;
     this.#keptFrom = this.position;
     this.#keptTo = Math.max(end, Math.min(this.position + ARENA_CHUNK_BYTES, this.#bytes.length));
-    this.#kept = Buffer.allocUnsafe(this.#keptTo - this.#keptFrom);
+    const length = this.#keptTo - this.#keptFrom;
+    // Recent versions of Node would take a whole chunk from their pool, and it would keep a much larger buffer alive.
+    this.#kept = length < ARENA_CHUNK_BYTES / 2 ? Buffer.allocUnsafe(length) : Buffer.allocUnsafeSlow(length);
     this.#kept.set(this.#bytes.subarray(this.#keptFrom, this.#keptTo));
   }
 

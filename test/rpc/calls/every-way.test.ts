@@ -81,8 +81,7 @@ describe.each(WAYS)("a call by %s", (_, way) => {
     decision.abort();
     const isRefused = /no entry/.test(wordsOf(await ended));
     expect({ begun: begun.length, isRefused }).toEqual({ begun: isServed ? 1 : 0, isRefused: !isServed });
-    await settle();
-    expect(held()).toBe(0);
+    await expect.poll(held).toBe(0);
   });
 
   test("the message of an unexpected error is logged and hidden from the caller", async () => {

@@ -95,7 +95,8 @@ class BridgeSocket extends Duplex {
   }
 
   override _write(piece: Buffer, _encoding: string, done: () => void): void {
-    if (this.#other === undefined) {
+    // An empty piece would never be read, so its write would never complete.
+    if (this.#other === undefined || piece.length === 0) {
       done();
       return;
     }
