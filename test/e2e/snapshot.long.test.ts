@@ -158,8 +158,8 @@ test("an interrupted save leaves no file", async () => {
     });
   });
   const asked = new Promise<void>((resolve) => {
-    silent.once("stream", (stream) => {
-      // Ignores how the call ends.
+    silent.on("stream", (stream) => {
+      // Ignores how the calls end.
       stream.on("error", () => {});
       resolve();
     });
