@@ -170,7 +170,7 @@ describe("numeric limits", () => {
     expect(options.length).toBeGreaterThan(60);
     for (const [name, option] of options) {
       const [least, most, usual] = LIMITS[name] ?? LIMITS[option.long ?? ""] ?? [];
-      if (least === undefined || most === undefined) throw new Error(`say in LIMITS what ${name} takes`);
+      if (least === undefined || most === undefined) throw new Error(`${name} has no row in LIMITS`);
       const parse = (number: bigint) => String(option.parseArg?.(`${number}`, undefined));
       expect([parse(least), parse(most)], name).toEqual([`${least}`, `${most}`]);
       for (const beyond of [least - 1n, most + 1n])

@@ -60,6 +60,6 @@ export function callInMemory(nodeAt: (endpoint: string) => Transport | undefined
 
 function shown(request: JsonValue): JsonValue {
   if (typeof request !== "object" || request === null || Array.isArray(request)) return request;
-  const { writeId: _, ...said } = request;
-  return said;
+  const { writeId: _, ...printed } = request;
+  return printed;
 }

@@ -25,11 +25,11 @@ describe("advice after a failure", () => {
   const CHECK = /^it failed; it may or may not have taken effect: check before you retry$/;
   const NONE = /^it failed$/;
   const otherName = Object.assign(new Error("another name"), { code: "ERR_TLS_CERT_ALTNAME_INVALID" });
-  const nobody = { leaderId: undefined, leaderAddress: undefined };
-  const answer = toConnectError(
-    new ServiceError("permissionDenied", "you may not"),
+  const noLeaderHint = { leaderId: undefined, leaderAddress: undefined };
+  const response = toConnectError(
+    new ServiceError("permissionDenied", "access denied"),
     "write",
-    nobody,
+    noLeaderHint,
     "order-7",
   );
   const expired = createAuthority("authority").issue("me", { until: "210101" }).cert;
@@ -47,7 +47,7 @@ describe("advice after a failure", () => {
     ["a response is lost", failed("connectionLost", "unknown"), ExitStatus.outcomeUnknown, CHECK, CHECK],
     [
       "a node rejects the call",
-      failed("permissionDenied", "notApplied", answer),
+      failed("permissionDenied", "notApplied", response),
       ExitStatus.failed,
       NONE,
       NONE,
@@ -59,13 +59,13 @@ describe("advice after a failure", () => {
     (_, error, exitStatus, usually, withExpiredCertificate) => {
       const tlsCert = join(temporaryFolder(onTestFinished), "crt");
       writeFileSync(tlsCert, expired);
-      const told = (message: RegExp) => ({
+      const printed = (message: RegExp) => ({
         exitStatus,
         reason: error.reason,
         message: expect.stringMatching(message),
       });
-      expect(describeFailure(error, REACH)).toMatchObject(told(usually));
-      expect(describeFailure(error, { ...REACH, tlsCert })).toMatchObject(told(withExpiredCertificate));
+      expect(describeFailure(error, REACH)).toMatchObject(printed(usually));
+      expect(describeFailure(error, { ...REACH, tlsCert })).toMatchObject(printed(withExpiredCertificate));
     },
   );
 });
@@ -85,7 +85,7 @@ describe("a partly completed task", () => {
   });
 
   test("passes on command errors and unexpected errors unchanged", () => {
-    for (const error of [new CommandError(ExitStatus.usage, "said so"), new TypeError("x")]) {
+    for (const error of [new CommandError(ExitStatus.usage, "the cause"), new TypeError("x")]) {
       expect(partlyDone(error, "half is done")).toBe(error);
     }
   });

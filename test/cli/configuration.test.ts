@@ -1,14 +1,14 @@
 // A node's settings come from the file, the environment and flags, in rising precedence. An unknown name gets a suggestion, and
 // --check-config shows each value with its origin.
 
-import fs, { mkdirSync, mkdtempSync, rmSync, writeFileSync } from "node:fs";
-import { tmpdir } from "node:os";
+import fs, { mkdirSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { describe, expect, onTestFinished, test, vi } from "vitest";
 import { parseRetention, readAutoCompaction } from "../../src/cli/config/auto-compaction.js";
 import { gatherSettings, settingValue, withoutSettings } from "../../src/cli/config/configuration.js";
 import { environmentName, SETTINGS } from "../../src/cli/config/settings.js";
 import { closestWord } from "../../src/cli/config/suggestion.js";
+import { temporaryFolder } from "../placement/kv/support.js";
 import { type Ran, runInProcess } from "./recorded-output.js";
 import { replace, systemError } from "./surroundings.js";
 
@@ -16,9 +16,7 @@ const COMPLETE = 'id = 1\ncluster-id = "c"\ndata = "d"\nmembers = "1=127.0.0.1:1
 const NO_FLAGS = new Map<string, string>();
 
 function configFile(text: string): string {
-  const folder = mkdtempSync(join(tmpdir(), "placement-center-config-"));
-  onTestFinished(() => rmSync(folder, { recursive: true, force: true }));
-  const file = join(folder, "node.toml");
+  const file = join(temporaryFolder(onTestFinished), "node.toml");
   writeFileSync(file, text);
   return file;
 }
@@ -216,7 +214,7 @@ describe("--check-config", () => {
   });
 
   test("only warns about a file that belongs to another user", async () => {
-    const file = configFile(`${COMPLETE}tokens = "of-another-user"`);
+    const file = configFile(`${COMPLETE}tokens = "unreadable"`);
     replace(fs.promises, "readFile", () => Promise.reject(systemError("EACCES")));
     expect(await check(file)).toMatchObject({
       status: 0,
@@ -225,8 +223,7 @@ describe("--check-config", () => {
   });
 
   test("accepts initial members without this node once it has data", async () => {
-    const data = mkdtempSync(join(tmpdir(), "placement-center-config-"));
-    onTestFinished(() => rmSync(data, { recursive: true, force: true }));
+    const data = temporaryFolder(onTestFinished);
     const flags = ["--id", "4", "--data", data];
     expect((await check(configFile(COMPLETE), ...flags)).notes).toMatch(/but not this node, 4/);
     mkdirSync(join(data, "log"));
@@ -253,10 +250,10 @@ test("warns when a client's certificate variable overrides the node's file", asy
 test("warns when a variable, but not a flag, overrides the node's key or CA", async () => {
   withEnvironment({ PLACEMENT_TLS_KEY: "me.key", PLACEMENT_TLS_CA: "my.crt", PLACEMENT_ID: "1" });
   const withTls = configFile(`${COMPLETE}tls-cert = "node.crt"\ntls-key = "node.key"\ntls-ca = "ca.crt"\n`);
-  const toldOf = async (...flags: readonly string[]) =>
+  const overridden = async (...flags: readonly string[]) =>
     (await check(withTls, ...flags)).notes.match(/(?<=^warning: )\S+(?= is .* which overrides)/gm);
-  expect(await toldOf()).toEqual(["tls-key", "tls-ca"]);
-  expect(await toldOf("--tls-key", "other.key")).toEqual(["tls-ca"]);
+  expect(await overridden()).toEqual(["tls-key", "tls-ca"]);
+  expect(await overridden("--tls-key", "other.key")).toEqual(["tls-ca"]);
 });
 
 test("commands other than start warn about a misspelt variable", async () => {
@@ -380,10 +377,10 @@ describe("configuration errors", () => {
       `${COMPLETE}auto-compaction-retention = "1ms"`,
       /autoCompaction.retentionMs must be an integer from 1000/,
     ],
-  ])("reports %s", async (_, text, said) => {
+  ])("reports %s", async (_, text, printed) => {
     const { status, lines, notes } = await check(configFile(text));
     expect({ status, lines }).toEqual({ status: 2, lines: [] });
-    expect(notes).toMatch(said);
+    expect(notes).toMatch(printed);
   });
 
   test("names the origins of conflicting members and join", async () => {

@@ -25,7 +25,7 @@ const CALL: EndpointCall<{ readonly term: number }> = {
     vi.advanceTimersByTime(100);
     if (endpoint === "bug:1") throw new TypeError("x is not a function");
     if (endpoint === "full:1")
-      throw new PlacementError("no room", "noSpace", "notApplied", endpoint, undefined);
+      throw new PlacementError("disk full", "noSpace", "notApplied", endpoint, undefined);
     return { term: Number(endpoint.split(":")[1]) };
   },
   columns: ["its term"],
@@ -55,7 +55,7 @@ test("prints the other nodes' results and exits with 1 if some nodes fail", asyn
       "gone:1      failed",
       "full:1      failed",
       "h:7              7",
-      ...["", gone, "no room", "h:7: that is late"],
+      ...["", gone, "disk full", "h:7: that is late"],
     ],
   });
   const { status, lines } = await ask(endpoints, true);
@@ -63,7 +63,7 @@ test("prints the other nodes' results and exits with 1 if some nodes fail", asyn
     ExitStatus.failed,
     { endpoint: "h:6", term: 6 },
     { endpoint: "gone:1", problem: gone, reason: "unreachable" },
-    { endpoint: "full:1", problem: "no room", reason: "noSpace" },
+    { endpoint: "full:1", problem: "disk full", reason: "noSpace" },
     { endpoint: "h:7", term: 7 },
   ]);
 });

@@ -1,21 +1,16 @@
 // `lease`, `lock` and `bench` against an in-memory store: exit statuses for missing and lost leases and for locked commands, and
 // cleanup. Simulated time advances only when nothing else happens.
 
-import { afterEach, beforeEach, expect, onTestFinished, test, vi } from "vitest";
+import { expect, onTestFinished, test, vi } from "vitest";
 import { ExitStatus } from "../../src/cli/exit-status.js";
 import { runProgram } from "../../src/cli/program.js";
 import { startMemoryNode, turnsUntil } from "../placement/memory-node.js";
-import { inTime, SIMULATED_TIMERS } from "../support/simulated-time.js";
+import { inTime } from "../support/simulated-time.js";
 import { callInMemory } from "./called-nodes.js";
 import { runInProcess } from "./recorded-output.js";
+import { simulateTimeInEachTest } from "./surroundings.js";
 
-beforeEach(() => {
-  vi.useFakeTimers(SIMULATED_TIMERS);
-});
-afterEach(() => {
-  vi.useRealTimers();
-  vi.restoreAllMocks();
-});
+simulateTimeInEachTest();
 
 const TO_NODE = ["-e", "node:1"];
 
@@ -31,8 +26,8 @@ async function newStore() {
 async function runUntilLost(pattern: RegExp, ...args: readonly string[]) {
   const lines: string[] = [];
   const notes: string[] = [];
-  const into = (told: string[]) => (text: string) => {
-    told.push(text);
+  const into = (printed: string[]) => (text: string) => {
+    printed.push(text);
     if (pattern.test(text)) void revokeAll();
   };
   const status = await inTime(runProgram(args, { line: into(lines), bytes: () => {}, note: into(notes) }));
@@ -132,18 +127,18 @@ test("a waiter names the holder, requeues if its key is lost, and gets the lock 
     bytes: () => {},
     note: (text) => {
       if (next !== undefined) return;
-      const said: { key: string } = JSON.parse(text);
-      expect(said).toEqual({
+      const messages: { key: string } = JSON.parse(text);
+      expect(messages).toEqual({
         name: "jobs",
         key: expect.stringMatching(/^jobs\//),
         revision: expect.stringMatching(/^\d+$/),
       });
-      holding = `${BigInt(`0x${/^jobs\/(\w+)-/.exec(said.key)?.[1]}`)}`;
+      holding = `${BigInt(`0x${/^jobs\/(\w+)-/.exec(messages.key)?.[1]}`)}`;
       next = wait();
     },
   });
   expect(await inTime(holder)).toBe(ExitStatus.lost);
-  expect(await inTime(next ?? Promise.reject(new Error("nobody has waited")))).toBe(0);
+  expect(await inTime(next ?? Promise.reject(new Error("the second client never started")))).toBe(0);
   const waiting = expect.stringMatching(/^jobs: waiting until the holder of jobs\/\S+ releases the lock$/);
   expect(notes).toEqual([waiting, waiting, expect.stringMatching(/^jobs: locked at revision \d+$/)]);
   expect((await command("range jobs/")).lines).toEqual([]);

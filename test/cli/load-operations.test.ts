@@ -19,19 +19,19 @@ function standInForStore() {
   const client = new PlacementClient({ endpoints: ["h:1"] });
   onTestFinished(() => client.close());
   const store = { client, keys: new Set<string>(), calls: [] as unknown[][], txnSizes: [] as number[] };
-  const answer = (name: keyof PlacementClient, of: (...args: never[]) => unknown = () => {}) =>
+  const stub = (name: keyof PlacementClient, of: (...args: never[]) => unknown = () => {}) =>
     replace(client, name, async (...args: never[]) => {
       store.calls.push([name, ...args]);
       await delay(systemClock, CALL_MS);
       return of(...args);
     });
-  answer("set");
-  answer("get");
-  answer("txn", ({ success }: { success: readonly { kind: string; key: string }[] }) => {
+  stub("set");
+  stub("get");
+  stub("txn", ({ success }: { success: readonly { kind: string; key: string }[] }) => {
     store.txnSizes.push(success.length);
     for (const { kind, key } of success) store.keys[kind === "delete" ? "delete" : "add"](key);
   });
-  answer("range", ({ prefix }: { prefix: string }, { limit }: { limit: number }) => {
+  stub("range", ({ prefix }: { prefix: string }, { limit }: { limit: number }) => {
     const found = [...store.keys].filter((key) => key.startsWith(prefix));
     return { entries: found.slice(0, limit).map((key) => ({ key })) };
   });
@@ -136,15 +136,15 @@ describe("runLoad", () => {
     const { client } = standInForStore();
     await vi.advanceTimersByTimeAsync(1_000);
     let begun = 0;
-    const answered: number[] = [];
+    const responded: number[] = [];
     const { result } = await start(client, {
       inFlight: 3,
       durationMs: 12,
       next: () => (begun++ % 3 === 0 ? "get" : "set"),
-      onResponse: (count) => answered.push(count),
+      onResponse: (count) => responded.push(count),
     });
     const counts = [...result.kinds].map(([kind, { latencies }]) => `${latencies.count} ${kind}`);
-    expect([counts, answered]).toEqual([
+    expect([counts, responded]).toEqual([
       ["3 get", "6 set"],
       [1, 2, 3, 4, 5, 6, 7, 8, 9],
     ]);

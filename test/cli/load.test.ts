@@ -49,15 +49,13 @@ test("bench can be stopped during setup, and explains how to remove leftover key
 test("a failed setup transaction waits for those in flight and starts no more", async () => {
   const client = new PlacementClient({ endpoints: ["h:1"] });
   onTestFinished(() => client.close());
-  const underWay: (() => void)[] = [];
+  const pending: (() => void)[] = [];
   const txn = vi
     .spyOn(client, "txn")
-    .mockRejectedValueOnce(new Error("no room"))
+    .mockRejectedValueOnce(new Error("disk full"))
     .mockImplementation(
       () =>
-        new Promise((resolve) =>
-          underWay.push(() => resolve({ revision: 1n, succeeded: true, results: [] })),
-        ),
+        new Promise((resolve) => pending.push(() => resolve({ revision: 1n, succeeded: true, results: [] }))),
     );
   const written = writeLoadKeys(
     client,
@@ -69,8 +67,8 @@ test("a failed setup transaction waits for those in flight and starts no more", 
   );
   expect(await soon(written.catch(String)), "it settled before its other transactions").toBeUndefined();
   const begun = txn.mock.calls.length;
-  for (const end of underWay.splice(0)) end();
-  expect(await soon(written.catch(String))).toBe("Error: no room");
+  for (const end of pending.splice(0)) end();
+  expect(await soon(written.catch(String))).toBe("Error: disk full");
   expect(txn).toHaveBeenCalledTimes(begun);
 });
 
@@ -127,7 +125,7 @@ test("bench prints a row per operation, honours --reads, and fails if one kind f
   });
   let writes = 0;
   let operations = 0;
-  const answerAfter = (ms: number) => {
+  const respondAfter = (ms: number) => {
     vi.advanceTimersByTime(ms);
     operations += 1;
   };
@@ -138,11 +136,11 @@ test("bench prints a row per operation, honours --reads, and fails if one kind f
     txn: () => ({ revision: 1n, succeeded: true }),
     set: () => {
       writes += 1;
-      answerAfter(writes);
+      respondAfter(writes);
       return { revision: 1n };
     },
     get: () => {
-      answerAfter(0);
+      respondAfter(0);
       throw new ConnectError("no", Code.PermissionDenied);
     },
   });

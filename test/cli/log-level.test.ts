@@ -65,7 +65,7 @@ test("polls once a second without keeping the process alive, and reports only ch
   expect(options).toEqual({ interval: 1_000, persistent: false });
   const texts = ["info", "debug", "debug"];
   replace(fs.promises, "readFile", async () => texts.shift());
-  for (let looks = texts.length; looks > 0; looks -= 1) {
+  for (let polls = texts.length; polls > 0; polls -= 1) {
     onChange?.();
     await nextTurn();
   }

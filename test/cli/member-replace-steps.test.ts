@@ -16,7 +16,7 @@ beforeEach(simulateTime);
 type Step = "addLearner" | "changeMembership" | "promote" | "transfer" | "remove";
 
 /** How a mutating call fails: the request never arrives, or its response is lost. */
-type Cut = "request" | "answer";
+type Cut = "request" | "response";
 
 const addressOf = (id: bigint) => `h:${id}`;
 const voter = (id: bigint): ClusterMember => ({ id, address: addressOf(id), learner: false });
@@ -47,7 +47,7 @@ class Group implements MembershipClient {
 
   async metrics(endpoint: string, _options?: RequestOptions): Promise<MetricsResponse> {
     const found = this.members.find(({ address }) => address === endpoint);
-    if (found === undefined || this.down.includes(found.id)) throw new Error("nobody answers");
+    if (found === undefined || this.down.includes(found.id)) throw new Error("no response");
     const { id } = found;
     if (this.leaderless > 0) {
       this.leaderless -= 1;
@@ -117,7 +117,7 @@ class Group implements MembershipClient {
     this.members = members.map(({ id, address, learner }) => ({ id, address, learner }));
     this.steps.push(step);
     this.voters.push(this.members.filter(({ learner }) => !learner).length);
-    if (cut === "answer")
+    if (cut === "response")
       throw new PlacementError("cut off", "connectionLost", "unknown", undefined, undefined);
     return { members: this.members, index: 1n, joint: false };
   }
@@ -141,7 +141,7 @@ const CASES: readonly Case[] = [
     least: 3,
   },
   {
-    what: "one that is down",
+    what: "a member that is down",
     group: () => new Group(1n, [3n]),
     address: addressOf(4n),
     steps: ["addLearner", "promote", "remove"],
@@ -155,7 +155,7 @@ const CASES: readonly Case[] = [
     least: 3,
   },
   {
-    what: "one whose machine the new one has",
+    what: "a member whose address the new node reuses",
     group: () => new Group(1n, [3n]),
     address: addressOf(3n),
     steps: ["changeMembership", "promote"],
@@ -166,19 +166,19 @@ const CASES: readonly Case[] = [
 const ENDPOINTS = [1n, 2n].map(addressOf);
 
 async function replace(group: Group, address: string, more: { newId?: bigint; waitMs?: number } = {}) {
-  const said: string[] = [];
+  const printed: string[] = [];
   const { newId = 4n, waitMs = 0 } = more;
-  const [answer] = await Promise.all([
+  const [response] = await Promise.all([
     replaceMember(
       group,
       ENDPOINTS,
       { oldId: 3n, newId, address, waitMs },
-      { done: (step) => void said.push(step), waiting: (what) => void said.push(`waiting: ${what}`) },
+      { done: (step) => void printed.push(step), waiting: (what) => void printed.push(`waiting: ${what}`) },
     ),
     vi.runAllTimersAsync(),
   ]);
-  expect(answer).toMatchObject({ members: group.members, index: 1n, joint: false });
-  return said;
+  expect(response).toMatchObject({ members: group.members, index: 1n, joint: false });
+  return printed;
 }
 
 describe.each(CASES)("replacing $what", ({ group: newGroup, address, steps, least }) => {
@@ -186,16 +186,16 @@ describe.each(CASES)("replacing $what", ({ group: newGroup, address, steps, leas
 
   test("takes and reports the expected steps, and keeps enough voters", async () => {
     const group = newGroup();
-    const said = await replace(group, address);
+    const printed = await replace(group, address);
     expect(group.members).toEqual(wanted);
     expect(group.steps).toEqual(steps);
-    expect(said).toHaveLength(steps.length);
+    expect(printed).toHaveLength(steps.length);
     expect(Math.min(...group.voters)).toBe(least);
     expect(await replace(group, address)).toEqual([]);
     expect(group.steps).toEqual(steps);
   });
 
-  test.each<Cut>(["request", "answer"])("a rerun completes it after any %s is lost", async (at) => {
+  test.each<Cut>(["request", "response"])("a rerun completes it after any %s is lost", async (at) => {
     const nothingChanged = { exitStatus: ExitStatus.unavailable };
     const isBegun = { exitStatus: ExitStatus.failed, message: expect.stringMatching(/repeat this command/) };
     const isInDoubt = { exitStatus: ExitStatus.outcomeUnknown };
@@ -203,7 +203,7 @@ describe.each(CASES)("replacing $what", ({ group: newGroup, address, steps, leas
       const group = newGroup();
       group.cut = { step, at };
       const error = toCommandError(await replace(group, address).catch((thrown) => thrown));
-      expect(error).toMatchObject(at === "answer" ? isInDoubt : step === 0 ? nothingChanged : isBegun);
+      expect(error).toMatchObject(at === "response" ? isInDoubt : step === 0 ? nothingChanged : isBegun);
       group.cut = undefined;
       await replace(group, address);
       expect(group.members, steps[step]).toEqual(wanted);
@@ -228,8 +228,8 @@ describe.each(CASES)("replacing $what", ({ group: newGroup, address, steps, leas
 test("waits for a new member that lags briefly", async () => {
   const group = new Group(1n);
   group.lag = 1;
-  const said = await replace(group, addressOf(4n), { waitMs: 60_000 });
-  expect(said[1]).toBe("waiting: it lags");
+  const printed = await replace(group, addressOf(4n), { waitMs: 60_000 });
+  expect(printed[1]).toBe("waiting: it lags");
   expect(group.members.map(({ id }) => id)).toEqual([1n, 2n, 4n]);
 });
 
@@ -278,9 +278,9 @@ test("transfers leadership if the old member has become the leader meanwhile", a
 describe("leader discovery", () => {
   const [down, denied] = [refusal("it is down", "unreachable"), refusal("no", "permissionDenied")];
   const follower = create(MetricsResponseSchema, { role: Role.FOLLOWER });
-  type Answer = PlacementError | MetricsResponse;
+  type Reply = PlacementError | MetricsResponse;
 
-  test.each<[string, readonly Answer[], string, number]>([
+  test.each<[string, readonly Reply[], string, number]>([
     ["after ten seconds if there is no leader", [follower, follower], "noLeader", 10_000],
     [
       "after ten seconds if one node is down and the other knows no leader",
@@ -302,12 +302,12 @@ describe("leader discovery", () => {
       10_000,
     ],
     ["at once if all nodes deny access", [denied, denied], "permissionDenied", 0],
-  ])("fails %s", async (_, answers, reason, afterMs) => {
+  ])("fails %s", async (_, responses, reason, afterMs) => {
     const group = new Group(1n);
     const metrics = vi.spyOn(group, "metrics").mockImplementation(async (endpoint) => {
-      const answer = answers[ENDPOINTS.indexOf(endpoint)] ?? down;
-      if (answer instanceof PlacementError) throw answer;
-      return answer;
+      const response = responses[ENDPOINTS.indexOf(endpoint)] ?? down;
+      if (response instanceof PlacementError) throw response;
+      return response;
     });
     await expect(replace(group, addressOf(4n))).rejects.toMatchObject({ reason, outcome: "notApplied" });
     expect(performance.now()).toBe(afterMs);

@@ -46,9 +46,13 @@ describe("exit statuses", () => {
     ["membershipRefused", "notApplied", ExitStatus.failed],
     ["tooLarge", "notApplied", ExitStatus.failed],
   ])("a call that failed with %s (%s) exits with %i", (reason, outcome, status) => {
-    const error = toCommandError(new PlacementError("said so", reason, outcome, undefined, undefined));
+    const error = toCommandError(new PlacementError("the cause", reason, outcome, undefined, undefined));
     expect(error).toBeInstanceOf(CommandError);
-    expect(error).toMatchObject({ exitStatus: status, reason, message: expect.stringContaining("said so") });
+    expect(error).toMatchObject({
+      exitStatus: status,
+      reason,
+      message: expect.stringContaining("the cause"),
+    });
   });
 
   test("an unapplied change exits with 4 if a retry or another node may succeed", () => {
@@ -65,7 +69,9 @@ describe("exit statuses", () => {
       ...["readDropped", "inboxFull", "nodeStopped", "shuttingDown", "deadlineExceeded", "outcomeUnknown"],
     ];
     const statuses = Object.keys(ERROR_TABLE).map((reason) => {
-      const error = toCommandError(new PlacementError("said so", reason, "notApplied", undefined, undefined));
+      const error = toCommandError(
+        new PlacementError("the cause", reason, "notApplied", undefined, undefined),
+      );
       return [reason, error instanceof CommandError ? error.exitStatus : undefined];
     });
     const usual = { invalidArgument: ExitStatus.usage, leaseNotFound: ExitStatus.notFound };
@@ -87,7 +93,7 @@ describe("exit statuses", () => {
     expect(toCommandError(bug)).toBe(bug);
     const message = "EACCES: permission denied, open 'x'";
     const file = Object.assign(new Error(message), { code: "EACCES", syscall: "open", path: "x" });
-    for (const [error, said] of [
+    for (const [error, printed] of [
       [bug, bug.stack],
       [file, message],
     ] as const) {
@@ -97,14 +103,14 @@ describe("exit statuses", () => {
       };
       const output = { line, bytes: () => {}, note: (text: string) => void notes.push(text) };
       expect(await runProgram(["completion", "bash"], output)).toBe(ExitStatus.failed);
-      expect(notes).toEqual([`error: ${said}`]);
+      expect(notes).toEqual([`error: ${printed}`]);
     }
   });
 
   test("an internal error refers to the details in the node's log", () => {
-    const nobody = { leaderId: undefined, leaderAddress: undefined };
-    const answer = toConnectError(new TypeError("x"), "read", nobody, "order-7");
-    const error = new PlacementError("it broke", "internal", "notApplied", "h:1", answer);
+    const noLeaderHint = { leaderId: undefined, leaderAddress: undefined };
+    const response = toConnectError(new TypeError("x"), "read", noLeaderHint, "order-7");
+    const error = new PlacementError("it broke", "internal", "notApplied", "h:1", response);
     expect(toCommandError(error)).toMatchObject({
       message: "it broke (the node's log has details under order-7)",
     });

@@ -2,7 +2,7 @@
 
 import type { MessageInitShape } from "@bufbuild/protobuf";
 import { createRouterTransport } from "@connectrpc/connect";
-import { afterEach, beforeEach, expect, test, vi } from "vitest";
+import { expect, test } from "vitest";
 import { ExitStatus } from "../../src/cli/exit-status.js";
 import { OutputClosed } from "../../src/cli/output.js";
 import { runProgram } from "../../src/cli/program.js";
@@ -13,26 +13,13 @@ import {
   Role,
   WatchEvent_Kind,
 } from "../../src/gen/service_pb.js";
-import { inTime, SIMULATED_TIMERS } from "../support/simulated-time.js";
+import { inTime } from "../support/simulated-time.js";
 import { callInMemory } from "./called-nodes.js";
+import { simulateTimeInEachTest } from "./surroundings.js";
 
-beforeEach(() => {
-  vi.useFakeTimers(SIMULATED_TIMERS);
-});
-afterEach(() => {
-  vi.useRealTimers();
-  vi.restoreAllMocks();
-});
+simulateTimeInEachTest();
 
 import { ENTRY, type Kv, nodeWith, run } from "./scripted-node.js";
-
-beforeEach(() => {
-  vi.useFakeTimers(SIMULATED_TIMERS);
-});
-afterEach(() => {
-  vi.useRealTimers();
-  vi.restoreAllMocks();
-});
 
 const METRICS: MessageInitShape<typeof MetricsResponseSchema> = {
   id: 7n,
@@ -95,16 +82,12 @@ test("status prints each metric in its column, and the leader only if known", as
   leaderId = 0n;
   expect(await rowOf()).toEqual({ ...known, leader: "none" });
   const others = [
-    ...([
-      [Role.LEADER, "leader"],
-      [Role.CANDIDATE, "candidate"],
-      [Role.PRE_CANDIDATE, "pre-candidate"],
-    ] as const),
-    ...([
-      [Role.LEARNER, "learner"],
-      [Role.UNSPECIFIED, "unknown"],
-    ] as const),
-  ];
+    [Role.LEADER, "leader"],
+    [Role.CANDIDATE, "candidate"],
+    [Role.PRE_CANDIDATE, "pre-candidate"],
+    [Role.LEARNER, "learner"],
+    [Role.UNSPECIFIED, "unknown"],
+  ] as const;
   for (const [other, name] of others) {
     role = other;
     expect(await rowOf()).toMatchObject({ role: name });

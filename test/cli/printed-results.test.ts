@@ -1,25 +1,11 @@
-import { afterEach, beforeEach, expect, test, vi } from "vitest";
+import { expect, test } from "vitest";
 import { ExitStatus } from "../../src/cli/exit-status.js";
 import { WatchEvent_Kind } from "../../src/gen/service_pb.js";
-import { SIMULATED_TIMERS } from "../support/simulated-time.js";
+import { simulateTimeInEachTest } from "./surroundings.js";
 
-beforeEach(() => {
-  vi.useFakeTimers(SIMULATED_TIMERS);
-});
-afterEach(() => {
-  vi.useRealTimers();
-  vi.restoreAllMocks();
-});
+simulateTimeInEachTest();
 
 import { ENTRY, type Kv, nodeWith, run } from "./scripted-node.js";
-
-beforeEach(() => {
-  vi.useFakeTimers(SIMULATED_TIMERS);
-});
-afterEach(() => {
-  vi.useRealTimers();
-  vi.restoreAllMocks();
-});
 
 const REVISIONS = { createRevision: "11", modRevision: "12", version: "13", leaseId: "14" };
 const SHOWN = { key: "k", value: "dg==", text: "v", ...REVISIONS };
@@ -30,7 +16,7 @@ const MEMBERS = [
   { id: "12", address: "h:12", learner: true },
 ];
 
-interface Said {
+interface Expected {
   /** Default 0. */
   readonly status?: number;
   readonly text: readonly string[];
@@ -39,7 +25,7 @@ interface Said {
   readonly json: readonly object[];
 }
 
-const CASES: readonly (readonly [line: string, answers: Kv, said: Said])[] = [
+const CASES: readonly (readonly [line: string, responses: Kv, messages: Expected])[] = [
   [
     "put k v",
     { set: () => ({ revision: 21n, modRevision: 22n }) },
@@ -370,11 +356,11 @@ const CASES: readonly (readonly [line: string, answers: Kv, said: Said])[] = [
   ],
 ];
 
-test.each(CASES)("%s", async (line, answers, { status = ExitStatus.ok, text, isNote, json }) => {
-  const node = nodeWith(answers);
-  const told = await run(line, node);
+test.each(CASES)("%s", async (line, responses, { status = ExitStatus.ok, text, isNote, json }) => {
+  const node = nodeWith(responses);
+  const printed = await run(line, node);
   const expected = isNote ? { lines: [], notes: text.join("\n") } : { lines: text, notes: "" };
-  expect(told).toMatchObject({ status, ...expected });
+  expect(printed).toMatchObject({ status, ...expected });
   const asJson = await run(line, node, "--json");
   expect(asJson).toMatchObject({ status, notes: "" });
   expect(asJson.lines.map((each): unknown => JSON.parse(each))).toEqual(json);

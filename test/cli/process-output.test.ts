@@ -50,7 +50,7 @@ describe("output to a pipe", () => {
   });
 
   test.each([
-    ["resumes", undefined, "room"],
+    ["resumes", undefined, "drained"],
     ["closes the pipe", systemError("EPIPE"), new OutputClosed()],
   ])("a command waits until a slow reader %s", async (_, error, expected) => {
     const pipe = new Pipe();
@@ -58,7 +58,7 @@ describe("output to a pipe", () => {
     pipe.isRead = false;
     output.bytes(new Uint8Array(pipe.writableHighWaterMark));
     const drained = output.drained().then(
-      () => "room",
+      () => "drained",
       (thrown: unknown) => thrown,
     );
     expect(await soon(drained)).toBeUndefined();
@@ -88,13 +88,13 @@ describe("output to a pipe", () => {
 
 describe("output to a file", () => {
   /** Accepts three bytes per write until the space runs out. */
-  function standardOutputFile(room: number) {
-    const disk = { text: "", room };
+  function standardOutputFile(free: number) {
+    const disk = { text: "", free };
     recordStream("stdout");
     recordStream("stderr");
     replace(fs, "writeSync", (descriptor: number, bytes: Buffer, from = 0) => {
       if (descriptor !== 1) throw systemError("EBADF");
-      if (disk.text.length >= disk.room) throw systemError("ENOSPC");
+      if (disk.text.length >= disk.free) throw systemError("ENOSPC");
       const part = String(bytes).slice(from, from + 3);
       disk.text += part;
       return part.length;
@@ -115,7 +115,7 @@ describe("output to a file", () => {
     const disk = standardOutputFile(6);
     const output = new ProcessOutput();
     output.line("first line");
-    disk.room = 100;
+    disk.free = 100;
     output.line("second line");
     await expect(output.drained()).rejects.toMatchObject({
       exitStatus: ExitStatus.failed,

@@ -13,8 +13,8 @@ import { runInProcess } from "./recorded-output.js";
 const TO_NODE = ["-e", "h:1", "--deadline-ms", "600000"];
 
 beforeEach(() => {
-  const answers = { exists: () => ({ exists: false, revision: 1n }), set: () => ({ revision: 1n }) };
-  callInMemory(() => createRouterTransport(({ service }) => service(KvService, answers)));
+  const responses = { exists: () => ({ exists: false, revision: 1n }), set: () => ({ revision: 1n }) };
+  callInMemory(() => createRouterTransport(({ service }) => service(KvService, responses)));
 });
 afterEach(() => {
   vi.restoreAllMocks();
@@ -117,13 +117,17 @@ describe("a command that exits with status 3", () => {
   });
 
   const bug = new TypeError("x is not a function");
-  const ofSocket = Object.assign(new Error("read ECONNRESET"), { code: "ECONNRESET", syscall: "read" });
-  const ofFile = Object.assign(new Error("EACCES: open 'x'"), { code: "EACCES", syscall: "open", path: "x" });
+  const socketError = Object.assign(new Error("read ECONNRESET"), { code: "ECONNRESET", syscall: "read" });
+  const fileError = Object.assign(new Error("EACCES: open 'x'"), {
+    code: "EACCES",
+    syscall: "open",
+    path: "x",
+  });
   test.each<[string, unknown, string | undefined]>([
-    ["ENOSPC", new CommandError(ExitStatus.failed, "no room", "ENOSPC"), "no room"],
-    ["EACCES", ofFile, ofFile.message],
+    ["ENOSPC", new CommandError(ExitStatus.failed, "disk full", "ENOSPC"), "disk full"],
+    ["EACCES", fileError, fileError.message],
     ["unexpected", bug, bug.stack],
-    ["unexpected", ofSocket, ofSocket.stack],
+    ["unexpected", socketError, socketError.stack],
     ["unexpected", "no error at all", "no error at all"],
   ])("exits with 1 and the reason %s if writing its output fails: %s", async (reason, error, message) => {
     const failing = { drained: () => Promise.reject(error) };

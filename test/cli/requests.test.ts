@@ -175,13 +175,12 @@ const CALLS: Readonly<Record<string, readonly object[]>> = {
     },
   ],
   "member replace 3 --with 4=h:4 --wait-ms 0": [
-    ...[
-      { Processes: {} },
-      { Metrics: {} },
-      { AddLearner: { nodeId: "4", address: "h:4" } },
-      { PromoteLearner: { nodeId: "4" } },
-    ],
-    ...[{ Metrics: {} }, { RemoveNode: { nodeId: "3" } }],
+    { Processes: {} },
+    { Metrics: {} },
+    { AddLearner: { nodeId: "4", address: "h:4" } },
+    { PromoteLearner: { nodeId: "4" } },
+    { Metrics: {} },
+    { RemoveNode: { nodeId: "3" } },
   ],
   compact: [{ Metrics: {} }, { Compact: {} }],
   "compact --up-to 7 --file": [{ Metrics: {} }, { Compact: { upToIndex: "7", file: true } }],
@@ -219,7 +218,7 @@ const MEMBERSHIP = {
 };
 
 /** Returns a leader that accepts every request. */
-function willingNode(): Transport {
+function acceptingNode(): Transport {
   const revision = 9n;
   const member = () => MEMBERSHIP;
   return createRouterTransport((router) => {
@@ -258,7 +257,7 @@ function willingNode(): Transport {
 }
 
 /** Returns a node that rejects every request. */
-function refusingNode(refusal: Error = new ServiceError("permissionDenied", "you may not")): Transport {
+function refusingNode(refusal: Error = new ServiceError("permissionDenied", "access denied")): Transport {
   const refuse = () => {
     throw toConnectError(refusal, "write", { leaderId: undefined, leaderAddress: undefined });
   };
@@ -275,7 +274,7 @@ afterEach(() => {
 });
 
 /** Whether the client sent this request on its own. */
-function isAside({ method, request }: Question, at: number): boolean {
+function isImplicit({ method, request }: Question, at: number): boolean {
   const isRevision = typeof request === "object" && request !== null && "revisionOnly" in request;
   return isRevision || (method === "Members" && at > 0);
 }
@@ -287,7 +286,7 @@ async function run(line: string, node: Transport | undefined, ...options: readon
   const ran = await leavesNothing(() => inTime(runInProcess(...args)), line);
   // The member commands first check whether the nodes have many groups.
   const probes = asked[0]?.method === "Processes" ? 1 : 0;
-  return { ...ran, asked: asked.filter((question, at) => !isAside(question, Math.max(0, at - probes))) };
+  return { ...ran, asked: asked.filter((question, at) => !isImplicit(question, Math.max(0, at - probes))) };
 }
 
 const ERASED_LINE = "\r\u001b[K";
@@ -338,7 +337,7 @@ test("the table covers every command that calls a cluster, and all its options",
 });
 
 test.each(Object.entries(CALLS))("%s", async (line, expected) => {
-  const { status, notes, asked } = await run(line, willingNode());
+  const { status, notes, asked } = await run(line, acceptingNode());
   expect(status, notes).toBe(ExitStatus.ok);
   expect(asked.map(({ method, request }) => ({ [method]: request }))).toEqual(expected);
   expect(new Set(asked.map(({ group }) => group))).toEqual(new Set(["0"]));
@@ -351,7 +350,7 @@ test("large revisions, indexes and ids are sent exactly", async () => {
   const lines = Object.entries(CALLS).filter(([, expected]) => /"[57]"/.test(JSON.stringify(expected)));
   expect(lines.length).toBeGreaterThan(10);
   for (const [line, expected] of lines) {
-    const { asked } = await run(line.replaceAll(/(?<=[ ,])[57]\b/g, LARGE), willingNode());
+    const { asked } = await run(line.replaceAll(/(?<=[ ,])[57]\b/g, LARGE), acceptingNode());
     expect(
       asked.map(({ method, request }) => ({ [method]: request })),
       line,
@@ -378,7 +377,7 @@ test("--json keeps the exit status and prints only JSON to standard output", asy
   const statuses = new Set<number>();
   // These two commands would keep waiting on such a node.
   for (const line of Object.keys(CALLS).filter((each) => !/^(watch|member replace)/.test(each))) {
-    for (const node of [willingNode, emptyNode]) {
+    for (const node of [acceptingNode, emptyNode]) {
       const { status } = await run(line, node());
       const asJson = await run(line, node(), "--json");
       expect(asJson.status, `${line}, at ${node.name}`).toBe(status);
@@ -390,7 +389,7 @@ test("--json keeps the exit status and prints only JSON to standard output", asy
 });
 
 test("member init calls the first listed member, regardless of --endpoints", async () => {
-  const { status, asked } = await run("member init 5=h:5 6=h:6", willingNode());
+  const { status, asked } = await run("member init 5=h:5 6=h:6", acceptingNode());
   expect([status, asked.map(({ endpoint }) => endpoint)]).toEqual([ExitStatus.ok, ["h:5"]]);
 });
 
@@ -400,16 +399,16 @@ test("--group is sent with every group request", async () => {
   );
   expect(lines.length).toBeGreaterThan(8);
   for (const line of lines) {
-    const { asked } = await run(line, willingNode(), "--group", "7");
+    const { asked } = await run(line, acceptingNode(), "--group", "7");
     // Processes is a request to the process, not to a group.
-    const ofGroups = asked.filter(({ method }) => method !== "Processes");
-    expect(new Set(ofGroups.map(({ group }) => group)), line).toEqual(new Set(["7"]));
+    const groupRequests = asked.filter(({ method }) => method !== "Processes");
+    expect(new Set(groupRequests.map(({ group }) => group)), line).toEqual(new Set(["7"]));
   }
 });
 
 test("calls respect --deadline-ms, and long operations have a longer default", async () => {
   const longest = async (line: string, ...options: readonly string[]) => {
-    const { asked } = await run(line, willingNode(), ...options);
+    const { asked } = await run(line, acceptingNode(), ...options);
     return Math.max(...asked.map(({ timeoutMs = 0 }) => timeoutMs));
   };
   for (const line of SIMPLEST) {
@@ -420,9 +419,9 @@ test("calls respect --deadline-ms, and long operations have a longer default", a
   }
   // The reachability check has a short timeout, however long the operation may take.
   for (const line of ["status", "compact", "snapshot take"]) {
-    const { asked } = await run(line, willingNode(), "--deadline-ms", "50000");
-    const looks = asked.filter(({ method }) => method === "Metrics" || method === "Processes");
-    expect(Math.max(...looks.map(({ timeoutMs = 0 }) => timeoutMs)), line).toBeLessThanOrEqual(3_000);
+    const { asked } = await run(line, acceptingNode(), "--deadline-ms", "50000");
+    const polls = asked.filter(({ method }) => method === "Metrics" || method === "Processes");
+    expect(Math.max(...polls.map(({ timeoutMs = 0 }) => timeoutMs)), line).toBeLessThanOrEqual(3_000);
   }
   for (const isSet of [false, true]) {
     if (isSet) vi.stubEnv("PLACEMENT_DEADLINE_MS", "50000");
@@ -446,7 +445,7 @@ test("a rejected command exits with 1 and the reason", async () => {
     const { status, notes } = await run(words, refusingNode(), ...options);
     expect([status, JSON.parse(notes)], line).toEqual([
       ExitStatus.failed,
-      { error: { reason: "permissionDenied", message: expect.stringContaining("you may not") } },
+      { error: { reason: "permissionDenied", message: expect.stringContaining("access denied") } },
     ]);
   }
 });
@@ -493,7 +492,7 @@ test.runIf(process.platform === "linux")("tokens and certificates may come from 
     );
     expect([status, [...lines, notes].join()], line).toEqual([
       ExitStatus.failed,
-      expect.stringContaining("you may not"),
+      expect.stringContaining("access denied"),
     ]);
   }
 });
@@ -522,17 +521,17 @@ test("an oversized value is neither read in full nor sent", async () => {
   const file = join(temporaryFolder(onTestFinished), "value");
   writeFileSync(file, "");
   truncateSync(file, MAX_VALUE_BYTES);
-  expect((await run("put k", willingNode(), "--file", file)).status).toBe(ExitStatus.ok);
+  expect((await run("put k", acceptingNode(), "--file", file)).status).toBe(ExitStatus.ok);
   truncateSync(file, MAX_VALUE_BYTES + 1);
   for (const source of [file, ...(process.platform === "win32" ? [] : ["/dev/zero"])]) {
-    const { status, notes, asked } = await run("put k", willingNode(), "--file", source, "--json");
+    const { status, notes, asked } = await run("put k", acceptingNode(), "--file", source, "--json");
     expect([status, asked.length], source).toEqual([ExitStatus.failed, 0]);
     expect(JSON.parse(notes)).toMatchObject({ error: { reason: "tooLarge" } });
   }
 });
 
 test("doctor clears its progress line when its options are invalid", async () => {
-  const { status, notes } = await run("doctor --tls-cert package.json", willingNode());
+  const { status, notes } = await run("doctor --tls-cert package.json", acceptingNode());
   expect([status, notes]).toEqual([ExitStatus.usage, expect.stringContaining("certificate")]);
 });
 
@@ -557,9 +556,9 @@ test.each(Object.entries(WAITING))(
   "%s exits promptly on a signal, even if no node responds",
   async (line, expected) => {
     // Measured from the first call, because simulated time advances for as long as the command's code is loading.
-    let givenUpMs = Number.NaN;
+    let cancelledAtMs = Number.NaN;
     callInMemory(() => {
-      if (Number.isNaN(givenUpMs)) givenUpMs = performance.now();
+      if (Number.isNaN(cancelledAtMs)) cancelledAtMs = performance.now();
       process.emit("SIGHUP", "SIGHUP");
       return undefined;
     });
@@ -567,6 +566,6 @@ test.each(Object.entries(WAITING))(
     const command = line.startsWith("lock") ? ["--", "true"] : [];
     const { status, notes } = await leavesNothing(() => inTime(runInProcess(...args, ...command)), line);
     expect(status, notes).toBe(expected);
-    expect(performance.now() - givenUpMs).toBeLessThan(2_000);
+    expect(performance.now() - cancelledAtMs).toBeLessThan(2_000);
   },
 );

@@ -16,12 +16,12 @@ const RUN_NODE = "../../src/cli/run-node.js";
 const SIGNALS = ["SIGTERM", "SIGINT", "SIGHUP"] as const;
 
 /** The calls to the node and the log messages, in order. */
-let said: string[] = [];
+let printed: string[] = [];
 let logged: object[] = [];
 let exits: unknown[] = [];
 let startedWith: PlacementConfig | undefined;
 let whileStarting = (): void => {};
-let tellDropped = (_: number): void => {};
+let reportDropped = (_: number): void => {};
 let startFailure: Error | undefined;
 let fail = (_: Error): void => {};
 let finishStop = (_?: Error): void => {};
@@ -37,10 +37,10 @@ async function startPlacementCenter(config: PlacementConfig) {
     fatal: new Promise<Error>((resolve) => {
       fail = resolve;
     }),
-    reloadTls: async () => said.push("certificates"),
-    reloadAccess: async () => said.push("tokens"),
+    reloadTls: async () => printed.push("certificates"),
+    reloadAccess: async () => printed.push("tokens"),
     stop: () => {
-      said.push("stop");
+      printed.push("stop");
       return new Promise<void>((resolve, reject) => {
         finishStop = (error) => (error === undefined ? resolve() : reject(error));
       });
@@ -53,14 +53,14 @@ beforeEach(() => {
   vi.doMock(SERVER, () => ({ startPlacementCenter }));
   const write = (line: string) => {
     logged.push(JSON.parse(line));
-    said.push(JSON.parse(line).msg);
+    printed.push(JSON.parse(line).msg);
   };
-  const logToStandardOutput = (onResume: typeof tellDropped) => {
-    tellDropped = onResume;
+  const logToStandardOutput = (onResume: typeof reportDropped) => {
+    reportDropped = onResume;
     return { write };
   };
   vi.doMock(LOG_OUTPUT, () => ({ logToStandardOutput }));
-  [said, logged, exits, startFailure, whileStarting] = [[], [], [], undefined, () => {}];
+  [printed, logged, exits, startFailure, whileStarting] = [[], [], [], undefined, () => {}];
   // The node has no supervisor, and its exit must not end the test.
   replace(process, "send", undefined);
   replace(process, "disconnect", () => {});
@@ -76,7 +76,7 @@ afterEach(() => {
 
 /** Waits without a limit on turns, because disk I/O takes an unknown number of them. */
 async function says(what: string): Promise<void> {
-  while (!said.includes(what)) await new Promise((resolve) => setImmediate(resolve));
+  while (!printed.includes(what)) await new Promise((resolve) => setImmediate(resolve));
 }
 
 const listeners = () => [...SIGNALS, "message", "disconnect"].map((event) => process.listenerCount(event));
@@ -105,15 +105,15 @@ const NOTHING = [0, 0, 0, 0, 0];
 test("SIGHUP reloads files; SIGTERM awaits the stop and forces an exit 5 s later", async () => {
   const { ended, leaves } = await start();
   process.emit("SIGHUP", "SIGHUP");
-  expect(said.slice(-3)).toEqual(["reloading certificates and tokens", "certificates", "tokens"]);
+  expect(printed.slice(-3)).toEqual(["reloading certificates and tokens", "certificates", "tokens"]);
   process.emit("SIGTERM", "SIGTERM");
   await says("stop");
-  await turnsUntil(() => said.includes("stopped"));
-  expect(said.slice(-2)).toEqual(["stopping", "stop"]);
+  await turnsUntil(() => printed.includes("stopped"));
+  expect(printed.slice(-2)).toEqual(["stopping", "stop"]);
   finishStop();
-  expect([await ended, said.at(-1), leaves()]).toEqual(["ended", "stopped", NOTHING]);
+  expect([await ended, printed.at(-1), leaves()]).toEqual(["ended", "stopped", NOTHING]);
   process.emit("SIGHUP", "SIGHUP");
-  expect(said.at(-1)).toBe("stopped");
+  expect(printed.at(-1)).toBe("stopped");
   vi.advanceTimersByTime(4_999);
   expect(exits).toEqual([]);
   vi.advanceTimersByTime(1);
@@ -135,9 +135,9 @@ describe("a supervised node", () => {
 
   type Supervisor = ReturnType<typeof supervise>;
   const ENDS = Object.entries<(supervisor: Supervisor) => void>({
-    "at SIGTERM": () => process.emit("SIGTERM", "SIGTERM"),
-    "when that asks for it": ({ send }) => send({ kind: "stop" }),
-    "when that is gone": ({ disconnect }) => disconnect(),
+    "on SIGTERM": () => process.emit("SIGTERM", "SIGTERM"),
+    "on the supervisor's request": ({ send }) => send({ kind: "stop" }),
+    "when the supervisor disconnects": ({ disconnect }) => disconnect(),
   });
 
   test.each(ENDS)("leaves terminal signals to its supervisor, and stops %s", async (_, end) => {
@@ -152,7 +152,7 @@ describe("a supervised node", () => {
       vi.advanceTimersByTime(1_000);
       await new Promise((resolve) => setImmediate(resolve));
     }
-    expect([said.includes("stopping"), exits]).toEqual([false, []]);
+    expect([printed.includes("stopping"), exits]).toEqual([false, []]);
     end(supervisor);
     await stopsCleanly();
     expect(supervisor.reports).toEqual([{ kind: "listening" }, "disconnects"]);
@@ -168,7 +168,7 @@ describe("a supervised node", () => {
     const { disconnect } = supervise();
     const { stopsCleanly } = await start();
     process.emit("SIGHUP", "SIGHUP");
-    expect(said.slice(-2)).toEqual(["certificates", "tokens"]);
+    expect(printed.slice(-2)).toEqual(["certificates", "tokens"]);
     disconnect();
     await stopsCleanly();
   });
@@ -185,13 +185,13 @@ test.each(["stdout", "stderr"] as const)("SIGHUP stops the node if %s is a termi
   replace(process[name], "isTTY", true);
   const { stopsCleanly } = await start();
   process.emit("SIGHUP", "SIGHUP");
-  await turnsUntil(() => said.includes("stop"));
-  expect(said).toEqual(["listening", "stopping", "stop"]);
+  await turnsUntil(() => printed.includes("stop"));
+  expect(printed).toEqual(["listening", "stopping", "stop"]);
   await stopsCleanly();
 });
 
 test.each([
-  { isTerminal: true, asJson: false, form: "words" },
+  { isTerminal: true, asJson: false, form: "plain text" },
   { isTerminal: true, asJson: true, form: "JSON" },
   { isTerminal: false, asJson: false, form: "JSON" },
 ])("logs in $form (terminal: $isTerminal, --json: $asJson)", async ({ isTerminal, asJson, form }) => {
@@ -199,7 +199,7 @@ test.each([
   replace(process.stdout, "isTTY", isTerminal);
   replace(process.stdout, "write", (text: string) => {
     shown.push(text);
-    if (text.includes("listening")) said.push("listening");
+    if (text.includes("listening")) printed.push("listening");
   });
   const { stopsCleanly } = await start("info", asJson);
   const words = /info {3}listening {2}address=127.0.0.1:1 httpAddress=127.0.0.1:2 etcdAddress=127.0.0.1:3\n$/;
@@ -213,20 +213,20 @@ test.each([
 
 test("logs at the configured level until another is requested", async () => {
   const watchers = new Set<() => void>();
-  replace(fs, "watchFile", (_: string, _options: object, look: () => void) => watchers.add(look));
-  replace(fs, "unwatchFile", (_: string, look: () => void) => watchers.delete(look));
+  replace(fs, "watchFile", (_: string, _options: object, poll: () => void) => watchers.add(poll));
+  replace(fs, "unwatchFile", (_: string, poll: () => void) => watchers.delete(poll));
   const { config, stopsCleanly } = await start("debug");
   expect(startedWith).toMatchObject(config);
   const changeTo = async (level: string) => {
-    said = [];
+    printed = [];
     await startedWith?.logLevel?.change(level);
-    for (const look of watchers) look();
+    for (const poll of watchers) poll();
     await says("log level changed");
   };
   startedWith?.logger?.debug({}, "at first");
   await changeTo("warn");
-  startedWith?.logger?.info({}, "not worth a line");
-  tellDropped(7);
+  startedWith?.logger?.info({}, "below the level");
+  reportDropped(7);
   await changeTo("configured");
   startedWith?.logger?.debug({}, "again");
   expect(logged).toMatchObject([
@@ -264,10 +264,10 @@ test("a fatal error is reported at once, even if stopping hangs", async () => {
   const error = await ended;
   expect(error).toBeInstanceOf(CommandError);
   expect(error).toMatchObject({ exitStatus: ExitStatus.failed, message: expect.stringContaining("no disk") });
-  expect([said.slice(-2), leaves()]).toEqual([["the node has failed permanently", "stop"], NOTHING]);
+  expect([printed.slice(-2), leaves()]).toEqual([["the node has failed permanently", "stop"], NOTHING]);
   expect(logged.at(-1)).toMatchObject({ level: 50, err: { message: "no disk" } });
   // Nothing awaits the stop any more, so this must not become an unhandled rejection.
-  finishStop(new Error("it cannot be closed either"));
+  finishStop(new Error("closing failed too"));
 });
 
 test("a failed start reports its cause and leaves no listeners", async () => {
@@ -279,5 +279,5 @@ test("a failed start reports its cause and leaves no listeners", async () => {
     reason: "EACCES",
     message: "the data folder cannot be used: EACCES: permission denied",
   });
-  expect([said, leaves()]).toEqual([[], NOTHING]);
+  expect([printed, leaves()]).toEqual([[], NOTHING]);
 });

@@ -1,20 +1,11 @@
 // Runs commands against a node whose responses the test provides.
 
 import { createRouterTransport, type ServiceImpl, type Transport } from "@connectrpc/connect";
-import { afterEach, beforeEach, vi } from "vitest";
 import { Auth } from "../../src/gen/etcd/rpc_pb.js";
 import { KvService, RaftAdminService, RaftMetricsService } from "../../src/gen/service_pb.js";
-import { inTime, SIMULATED_TIMERS } from "../support/simulated-time.js";
+import { inTime } from "../support/simulated-time.js";
 import { callInMemory } from "./called-nodes.js";
 import { runInProcess } from "./recorded-output.js";
-
-beforeEach(() => {
-  vi.useFakeTimers(SIMULATED_TIMERS);
-});
-afterEach(() => {
-  vi.useRealTimers();
-  vi.restoreAllMocks();
-});
 
 export type Kv = Partial<ServiceImpl<typeof KvService>>;
 
@@ -26,9 +17,9 @@ const MEMBERSHIP = {
   index: 31n,
 };
 
-export function nodeWith(answers: Kv): Transport {
+export function nodeWith(responses: Kv): Transport {
   return createRouterTransport((router) => {
-    router.service(KvService, { exists: () => ({ exists: true }), ...answers });
+    router.service(KvService, { exists: () => ({ exists: true }), ...responses });
     router.service(Auth, { authenticate: ({ name, password }) => ({ token: `${name}.${password.length}` }) });
     router.service(RaftMetricsService, { members: () => ({ membership: MEMBERSHIP }) });
     router.service(RaftAdminService, {
@@ -42,9 +33,9 @@ export async function run(line: string, node: Transport, ...options: readonly st
   const asked = callInMemory(() => node);
   const words = line.match(/'[^']*'|\S+/g) ?? [];
   const args = words.map((word) => word.replaceAll("'", ""));
-  const told = await inTime(runInProcess(...args, "-e", "h:1", ...options));
+  const printed = await inTime(runInProcess(...args, "-e", "h:1", ...options));
   // Clients discover the members on their own.
-  return { ...told, asked: asked.filter(({ method }) => method !== "Members") };
+  return { ...printed, asked: asked.filter(({ method }) => method !== "Members") };
 }
 
 export const ENTRY = {

@@ -174,25 +174,25 @@ test("a failing node sets the exit status, after the client certificate warning"
   });
 });
 
-const NO_SWITCH = ["yes", "1", "TRUE"];
-const NO_ADDRESS = ["h", "7001"];
+const INVALID_BOOLEAN = ["yes", "1", "TRUE"];
+const INVALID_ADDRESS = ["h", "7001"];
 /** Invalid values other than the empty string. Numeric limits are tested in arguments.test.ts. */
 const WRONG_TEXTS: Readonly<Partial<Record<SettingName, readonly string[]>>> = {
-  listen: NO_ADDRESS,
-  http: NO_ADDRESS,
-  advertise: NO_ADDRESS,
+  listen: INVALID_ADDRESS,
+  http: INVALID_ADDRESS,
+  advertise: INVALID_ADDRESS,
   etcd: ["h:", "a b"],
   name: ["a,b", "a=b", "a b", "x".repeat(254)],
-  join: NO_SWITCH,
-  tlsOptionalClientCerts: NO_SWITCH,
-  insecurePeers: NO_SWITCH,
-  anonymous: NO_SWITCH,
-  leaseReads: NO_SWITCH,
+  join: INVALID_BOOLEAN,
+  tlsOptionalClientCerts: INVALID_BOOLEAN,
+  insecurePeers: INVALID_BOOLEAN,
+  anonymous: INVALID_BOOLEAN,
+  leaseReads: INVALID_BOOLEAN,
   tlsPeerNames: ["a,,b", "a, "],
   console: ["true", "readonly"],
   forwarding: ["redirect"],
   logLevel: ["trace", "configured"],
-  fastFailover: NO_SWITCH,
+  fastFailover: INVALID_BOOLEAN,
   autoCompactionMode: ["hourly"],
   autoCompactionRetention: ["1d", "h", "-1h", "1h30", "1h 30m", "1000000000"],
 };

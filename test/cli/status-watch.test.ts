@@ -1,19 +1,14 @@
 // `status --watch` reports each outage of a node once, and again if the node has recovered in between.
 
 import { Code, ConnectError, createRouterTransport } from "@connectrpc/connect";
-import { afterEach, beforeEach, expect, test, vi } from "vitest";
+import { expect, test } from "vitest";
 import { RaftMetricsService, Role } from "../../src/gen/service_pb.js";
-import { inTime, SIMULATED_TIMERS } from "../support/simulated-time.js";
+import { inTime } from "../support/simulated-time.js";
 import { callInMemory } from "./called-nodes.js";
 import { runInProcess } from "./recorded-output.js";
+import { simulateTimeInEachTest } from "./surroundings.js";
 
-beforeEach(() => {
-  vi.useFakeTimers(SIMULATED_TIMERS);
-});
-afterEach(() => {
-  vi.useRealTimers();
-  vi.restoreAllMocks();
-});
+simulateTimeInEachTest();
 
 test.each(["text", "json"])("reports each change in a node's availability once, as %s", async (form) => {
   const attempts = ["up", "down", "down", "up", "down", "stop"];

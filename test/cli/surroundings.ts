@@ -2,7 +2,7 @@
 
 import { syncBuiltinESMExports } from "node:module";
 import timers from "node:timers/promises";
-import { onTestFinished, vi } from "vitest";
+import { afterEach, beforeEach, onTestFinished, vi } from "vitest";
 import { systemClock } from "../../src/node/loop/system-clock.js";
 import { delay } from "../../src/util/delay.js";
 import { SIMULATED_TIMERS } from "../support/simulated-time.js";
@@ -29,6 +29,12 @@ export function simulateTime(): void {
   });
 }
 
+/** Runs every test of the calling file with fake timers, and restores all mocks after each. */
+export function simulateTimeInEachTest(): void {
+  beforeEach(() => void vi.useFakeTimers(SIMULATED_TIMERS));
+  afterEach(() => void vi.useRealTimers().restoreAllMocks());
+}
+
 /**
  * Isolates events that the test runner also listens to, such as `exit` and `message`.
  * @returns a function that emits the event only to listeners added from now on, which are removed when the test ends
@@ -47,5 +53,5 @@ export function emitterOf(event: string): (...args: readonly unknown[]) => void 
 
 /** Returns an error shaped like a system error. */
 export function systemError(code: string): Error {
-  return Object.assign(new Error(`${code}: as the test wants it`), { code, syscall: "test" });
+  return Object.assign(new Error(`${code}: injected by the test`), { code, syscall: "test" });
 }

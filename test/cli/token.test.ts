@@ -25,6 +25,7 @@ import { RaftMetricsService } from "../../src/gen/service_pb.js";
 import { type PlacementCenter, startPlacementCenter } from "../../src/placement/server.js";
 import { createToken, parseTokens, tokenLines } from "../../src/services/access/access-tokens.js";
 import { freePorts, TestCluster } from "../placement/cluster.js";
+import { temporaryFolder } from "../placement/kv/support.js";
 import { createAuthority } from "../transport/support/certificates.js";
 import { callInMemory } from "./called-nodes.js";
 import { runInProcess } from "./recorded-output.js";
@@ -32,9 +33,7 @@ import { replace, systemError } from "./surroundings.js";
 
 let folder = "";
 beforeEach(() => {
-  folder = mkdtempSync(join(tmpdir(), "placement-center-token-"));
-  const made = folder;
-  onTestFinished(() => rmSync(made, { recursive: true, force: true }));
+  folder = temporaryFolder(onTestFinished);
 });
 
 const ENDED_LOGIN = `${"a-_".repeat(13)}.${"b-".repeat(42)}_c\n`;
@@ -86,9 +85,9 @@ describe("token new", () => {
       ...options,
     );
     const token = readFileSync(at("shop.token"), "utf8").trim();
-    const told = [...lines, notes].join("\n");
-    expect(told).not.toContain(token);
-    expect(told).toContain(at("shop.token"));
+    const printed = [...lines, notes].join("\n");
+    expect(printed).not.toContain(token);
+    expect(printed).toContain(at("shop.token"));
     expect(lines.join("\n")).toContain(createHash("sha256").update(token).digest("hex"));
   });
 

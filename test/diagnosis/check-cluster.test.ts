@@ -70,7 +70,7 @@ function viewOf(cluster: Cluster) {
   return { nodes, leader, informed };
 }
 
-function answersOf(cluster: Cluster): NodeResult[] {
+function responsesOf(cluster: Cluster): NodeResult[] {
   const { nodes, leader, informed } = viewOf(cluster);
   const members = nodes
     .filter(({ kind }) => kind !== "stranger")
@@ -110,10 +110,10 @@ function answersOf(cluster: Cluster): NodeResult[] {
           ? { index: 1n, members: [{ id: 77n, address: "h:77" }] }
           : { index: 2n, members, joint: cluster.joint },
     });
-    const answer = (endpoint: string) => ({ endpoint, metrics, clockAheadMs: clockMs });
+    const response = (endpoint: string) => ({ endpoint, metrics, clockAheadMs: clockMs });
     return [
-      ...(node.moved ? [silent, answer(`moved:${id}`)] : [answer(`h:${id}`)]),
-      ...(node.twice ? [answer(`also:${id}`)] : []),
+      ...(node.moved ? [silent, response(`moved:${id}`)] : [response(`h:${id}`)]),
+      ...(node.twice ? [response(`also:${id}`)] : []),
     ];
   });
   const places = cluster.order;
@@ -135,9 +135,9 @@ function expectedOf(cluster: Cluster): string[] {
   const votersUp = voters.filter((node) => node.up).length;
   const needed = Math.floor(voters.length / 2) + 1;
   const clocks = up.map(({ clockMs }) => clockMs);
-  const said: string[] = [];
+  const printed: string[] = [];
   const say = (isSo: boolean, what: string) => {
-    if (isSo) said.push(what);
+    if (isSo) printed.push(what);
   };
   for (const node of nodes) {
     const { id, kind } = node;
@@ -173,13 +173,13 @@ function expectedOf(cluster: Cluster): string[] {
   const builds = up.map(({ version, format }) => `${version} ${format < 2}`);
   say(new Set(builds).size > 1, "warning version cluster");
   say(Math.max(...clocks) - Math.min(...clocks) > 2_500, "warning clock cluster");
-  return said.toSorted();
+  return printed.toSorted();
 }
 
 test("reports exactly the expected findings for any cluster", () => {
   fc.assert(
     fc.property(CLUSTER, (cluster) => {
-      const findings = checkCluster(answersOf(cluster));
+      const findings = checkCluster(responsesOf(cluster));
       const complaints = findings.filter(({ severity }) => severity !== "ok");
       expect(
         complaints
@@ -204,30 +204,6 @@ test("reports exactly the expected findings for any cluster", () => {
     }),
     propertyRuns(200),
   );
-});
-
-test.each([
-  ["a voter", false],
-  ["a learner", true],
-])("advises a full leader to transfer only to a voter: %s has free space", (_, learner) => {
-  const members = [
-    { id: 1n, address: "h:1" },
-    { id: 2n, address: "h:2", learner },
-  ];
-  const answers = members.map(({ id, address }) => {
-    const role = id === 1n ? Role.LEADER : Role.FOLLOWER;
-    const membership = { index: 1n, members };
-    const metrics = create(MetricsResponseSchema, {
-      id,
-      role,
-      leaderId: 1n,
-      outOfSpace: id === 1n,
-      membership,
-    });
-    return { endpoint: address, metrics, clockAheadMs: 0 };
-  });
-  const advice = checkCluster(answers).find(({ check }) => check === "space")?.advice;
-  expect(advice?.startsWith("transfer leadership")).toBe(!learner);
 });
 
 test("a node that cannot serve is reported as a problem", () => {

@@ -1,16 +1,16 @@
 // A local cluster's cluster.json is reused at the next start, and an unrelated folder is never taken over. These tests use real
 // folders.
 
-import fs, { existsSync, mkdirSync, mkdtempSync, readFileSync, rmSync, writeFileSync } from "node:fs";
-import { tmpdir } from "node:os";
+import fs, { existsSync, mkdirSync, readFileSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
-import { afterEach, beforeEach, expect, test } from "vitest";
+import { beforeEach, expect, onTestFinished, test } from "vitest";
 import {
   type ClusterFile,
   type ClusterPorts,
   findCluster,
   saveCluster,
 } from "../../../src/cli/cluster/cluster-file.js";
+import { temporaryFolder } from "../../placement/kv/support.js";
 import { replace, systemError } from "../surroundings.js";
 
 const DEFAULT_PORTS = { port: undefined, httpPort: undefined };
@@ -23,10 +23,8 @@ function openClusterFile(folder: string, ports: ClusterPorts): ClusterFile {
 }
 
 beforeEach(() => {
-  parent = mkdtempSync(join(tmpdir(), "cluster-file-"));
+  parent = temporaryFolder(onTestFinished);
 });
-
-afterEach(() => rmSync(parent, { recursive: true }));
 
 test("the first start creates three nodes and a unique id, and the next reuses them", () => {
   const folder = join(parent, "not", "there", "yet");

@@ -65,12 +65,12 @@ test("a signal stops all nodes", async () => {
 
 test("kills all nodes if one cannot start", async () => {
   const started: Behaviour["started"] = (node) => {
-    if (node.id === 2) node.say({ kind: "failed", message: "no room", exitStatus: 1 });
+    if (node.id === 2) node.say({ kind: "failed", message: "disk full", exitStatus: 1 });
     else node.say({ kind: "listening" });
   };
   const { status, events, notes, endings } = await run({ started }, () => {});
   expect([status, events, endings]).toEqual([1, [], ["SIGKILL", "SIGKILL", "SIGKILL"]]);
-  expect(notes).toContain("node 2 could not start: no room");
+  expect(notes).toContain("node 2 could not start: disk full");
 });
 
 test("kills and reports a node that does not stop within ten seconds", async () => {

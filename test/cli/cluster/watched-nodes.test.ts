@@ -22,13 +22,13 @@ afterEach(() => {
 const NODES = [1, 2, 3].map((id) => ({ id, listen: `h:${id}`, http: `web:${id}` }));
 const FIGURES = { term: 5n, commit: 7n, applied: 6n };
 
-/** `answering` maps each address to the node that responds there, regardless of which processes run. */
+/** `responding` maps each address to the node that responds there, regardless of which processes run. */
 async function start(behaviour: Behaviour = {}) {
   simulateTime();
   const nodes = standInForNodes(behaviour);
-  const answering = new Map(NODES.map(({ id, listen }) => [listen, id]));
+  const responding = new Map(NODES.map(({ id, listen }) => [listen, id]));
   const asked = callInMemory((endpoint) => {
-    const id = answering.get(endpoint);
+    const id = responding.get(endpoint);
     if (id === undefined) return undefined;
     const metrics = () => ({ id: BigInt(id), role: Role.FOLLOWER, ...FIGURES });
     return createRouterTransport(({ service }) => service(RaftMetricsService, { metrics }));
@@ -36,7 +36,7 @@ async function start(behaviour: Behaviour = {}) {
   const folder = temporaryFolder(onTestFinished);
   const cluster = await LocalCluster.start(folder, { clusterId: "c", nodes: NODES });
   onTestFinished(async () => void (await cluster.stop(AbortSignal.abort())));
-  return { cluster, folder, nodes, answering, asked };
+  return { cluster, folder, nodes, responding, asked };
 }
 
 test("nodes have their own addresses, folder and log, and the same initial members", async () => {
@@ -54,20 +54,20 @@ test("if the last node cannot start, the others exit before the error is thrown"
   const ended: number[] = [];
   const started: Behaviour["started"] = (node) => {
     node.child.once("exit", () => ended.push(node.id));
-    node.say(node.id < 3 ? { kind: "listening" } : { kind: "failed", message: "no room", exitStatus: 1 });
+    node.say(node.id < 3 ? { kind: "listening" } : { kind: "failed", message: "disk full", exitStatus: 1 });
   };
-  await expect(start({ started })).rejects.toThrow("node 3 could not start: no room");
+  await expect(start({ started })).rejects.toThrow("node 3 could not start: disk full");
   expect(ended).toEqual([1, 2, 3]);
 });
 
 test("shows a node's metrics if it responds, and its process state otherwise", async () => {
-  const { cluster, nodes, answering, asked } = await start();
+  const { cluster, nodes, responding, asked } = await start();
   const running = (id: number) => ({ kind: "running", id, role: "follower", ...FIGURES });
   expect(await cluster.nodeViews()).toEqual([1, 2, 3].map(running));
   expect(Math.max(...asked.map(({ timeoutMs }) => timeoutMs ?? Number.NaN))).toBeLessThan(1_000);
 
   for (const node of nodes.slice(1)) node.end(7);
-  for (const address of ["h:1", "h:2"]) answering.delete(address);
+  for (const address of ["h:1", "h:2"]) responding.delete(address);
   expect(await inTime(soon(cluster.allExited()).then(() => cluster.nodeViews()))).toEqual([
     { kind: "silent", id: 1 },
     { kind: "stopped", id: 2, how: "exited with status 7" },
@@ -76,8 +76,8 @@ test("shows a node's metrics if it responds, and its process state otherwise", a
 });
 
 test("ignores a response from a different node at the same address", async () => {
-  const { cluster, answering } = await start();
-  answering.set("h:1", 9);
+  const { cluster, responding } = await start();
+  responding.set("h:1", 9);
   expect((await cluster.nodeViews())[0]).toEqual({ kind: "silent", id: 1 });
 });
 
@@ -86,7 +86,7 @@ test("reports an unexpected exit with its log, and keeps the other nodes running
   const died = vi.fn();
   cluster.onUnexpectedExit(died);
   nodes[1]?.end(0);
-  expect(await soon(cluster.allExited().then(() => "all have ended"))).toBeUndefined();
+  expect(await soon(cluster.allExited().then(() => "all exited"))).toBeUndefined();
 
   const close = vi.spyOn(ConnectDialer.prototype, "close");
   const { signal } = new AbortController();
@@ -107,13 +107,13 @@ test("nodes stop concurrently, with a ten-second timeout", async () => {
 });
 
 test.each([
-  ["between two looks", [0, 500, 1_000]],
-  ["during a look", [0, 500]],
+  ["between two polls", [0, 500, 1_000]],
+  ["during a poll", [0, 500]],
 ])("polls once per period and stops at once when aborted %s", async (when, expected) => {
   const { cluster } = await start();
   const over = new AbortController();
   vi.spyOn(cluster, "nodeViews").mockImplementation(async () => {
-    if (when === "during a look" && performance.now() >= 1_000) over.abort();
+    if (when === "during a poll" && performance.now() >= 1_000) over.abort();
     return [];
   });
   const seenAtMs: number[] = [];

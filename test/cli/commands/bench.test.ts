@@ -1,23 +1,18 @@
 // `placement-center bench` against a minimal store: its load, its report and the cleanup of its keys.
 
 import { Code, ConnectError, createRouterTransport, type ServiceImpl } from "@connectrpc/connect";
-import { afterEach, beforeEach, expect, test, vi } from "vitest";
+import { expect, test, vi } from "vitest";
 import { ExitStatus } from "../../../src/cli/exit-status.js";
 import { KvService } from "../../../src/gen/service_pb.js";
 import { PlacementClient } from "../../../src/placement/client/client.js";
 import { PlacementError } from "../../../src/placement/client/error.js";
-import { inTime, SIMULATED_TIMERS } from "../../support/simulated-time.js";
+import { inTime } from "../../support/simulated-time.js";
 import { callInMemory } from "../called-nodes.js";
 import { runInProcess } from "../recorded-output.js";
 import { recordProgress } from "../streams.js";
+import { simulateTimeInEachTest } from "../surroundings.js";
 
-beforeEach(() => {
-  vi.useFakeTimers(SIMULATED_TIMERS);
-});
-afterEach(() => {
-  vi.useRealTimers();
-  vi.restoreAllMocks();
-});
+simulateTimeInEachTest();
 
 const DONE = { revision: 1n };
 const hangUp = () => void process.emit("SIGHUP", "SIGHUP");
@@ -26,7 +21,7 @@ const refuse = (code = Code.PermissionDenied): never => {
 };
 
 /** @returns the keys that transactions have left in the store */
-function storeWith(answers: Partial<ServiceImpl<typeof KvService>>): ReadonlySet<string> {
+function storeWith(responses: Partial<ServiceImpl<typeof KvService>>): ReadonlySet<string> {
   const keys = new Set<string>();
   const node = createRouterTransport(({ service }) =>
     service(KvService, {
@@ -40,7 +35,7 @@ function storeWith(answers: Partial<ServiceImpl<typeof KvService>>): ReadonlySet
         }
         return { ...DONE, succeeded: true };
       },
-      ...answers,
+      ...responses,
     }),
   );
   callInMemory(() => node);

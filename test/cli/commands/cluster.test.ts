@@ -37,14 +37,14 @@ const clusterIn = (folder: string) => [
 async function live(folder: string, ...options: readonly string[]) {
   simulateTime();
   const nodes = standInForNodes();
-  let looks = 0;
+  let polls = 0;
   callInMemory((endpoint) => {
     const id = nodes.find(({ listen }) => listen === endpoint)?.id ?? 0;
     const metrics = () => {
-      if (id === 1) looks += 1;
-      if (looks === 3) nodes[1]?.end("SIGSEGV");
-      if (looks === 4) process.emit("SIGHUP", "SIGHUP");
-      return { id: BigInt(id), role: id === 1 && looks > 1 ? Role.LEADER : Role.FOLLOWER };
+      if (id === 1) polls += 1;
+      if (polls === 3) nodes[1]?.end("SIGSEGV");
+      if (polls === 4) process.emit("SIGHUP", "SIGHUP");
+      return { id: BigInt(id), role: id === 1 && polls > 1 ? Role.LEADER : Role.FOLLOWER };
     };
     return createRouterTransport(({ service }) => service(RaftMetricsService, { metrics }));
   });
@@ -66,11 +66,9 @@ test("--json reports ready once a leader exists, and reports a node's death", as
     nodes: all.map((role, at) => ({ id: at + 1, role })),
   });
   expect(events.slice(0, 3)).toMatchObject([
-    ...[
-      roles("follower", "follower", "follower"),
-      roles("leader", "follower", "follower"),
-      { event: "ready" },
-    ],
+    roles("follower", "follower", "follower"),
+    roles("leader", "follower", "follower"),
+    { event: "ready" },
   ]);
   expect(events.slice(3).filter(({ event }) => event !== "nodes")).toEqual([
     {

@@ -9,16 +9,16 @@ import { inTime } from "../../support/simulated-time.js";
 import { SharedStore, type Troubles } from "../demo/shared-store.js";
 import { runInProcess } from "../recorded-output.js";
 
-const CONTENT = "\nNo acknowledged write was lost.";
+const CONFIRMATION = "\nNo acknowledged write was lost.";
 
 /** @param happened is called at each start and each membership change */
-async function demo(troubles: Troubles, happened = () => {}) {
+async function demo(troubles: Troubles, happened = () => {}, ...options: readonly string[]) {
   new SharedStore(1, happened, troubles);
   const file = join(temporaryFolder(onTestFinished), "package-lock.json");
   const packages = Array.from({ length: 12 }, (_, at) => [`r${at}`, { version: "1" }]);
   writeFileSync(file, JSON.stringify({ packages: Object.fromEntries(packages) }));
   const listeners = process.listenerCount("SIGHUP");
-  const ran = await inTime(runInProcess("demo", "--input", file));
+  const ran = await inTime(runInProcess("demo", "--input", file, ...options));
   expect(process.listenerCount("SIGHUP")).toBe(listeners);
   return ran;
 }
@@ -29,13 +29,21 @@ test("ends with a summary and confirms that no write was lost", async () => {
   expect([lines[0], ...lines.slice(-2)]).toEqual([
     expect.stringContaining("starting 3 nodes"),
     expect.stringMatching(/^\nrecords: 12\nacknowledged: 12\nlost: 0\n/),
-    CONTENT,
+    CONFIRMATION,
   ]);
 });
 
 test("fails without that confirmation if a write was lost", async () => {
   const { status, lines } = await demo({ loss: (_, key) => (key === "r0" ? "" : undefined) });
   expect([status, lines.at(-1)]).toEqual([ExitStatus.failed, expect.stringContaining("\nlost: 1\n")]);
+});
+
+test.each([0, 1])("--json reports %d lost records and sets the exit status", async (lost) => {
+  const loss: Troubles["loss"] = (node, key) => (lost > 0 && node === 4 && key === "r7" ? "{}" : undefined);
+  const { status, lines, notes } = await demo({ loss }, () => {}, "--json");
+  expect(status, notes).toBe(lost);
+  expect(JSON.parse(lines[0] ?? "")).toMatchObject({ records: 12, acknowledged: 12, lost });
+  if (lost > 0) expect(notes).toContain(`"reason":"lost","message":"1 acknowledged records are lost"`);
 });
 
 test("a signal stops the demo", async () => {

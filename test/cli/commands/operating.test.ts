@@ -79,19 +79,19 @@ test("doctor omits healthy findings from its timeout message", async () => {
 
 test("doctor examines all groups, or a named group on each of its members", async () => {
   const processes = [{ id: 1n, address: "h:1", metrics: { id: 1n }, groups: { running: 2 } }];
-  const ofHost = createRouterTransport(({ service }) =>
+  const host = createRouterTransport(({ service }) =>
     service(RaftHostService, {
       processes: () => ({ id: 1n, processes }),
       groups: () => ({ groups: [{ id: 7n }] }),
     }),
   );
-  const asked = callInMemory(() => ofHost);
+  const asked = callInMemory(() => host);
   await run("doctor");
   expect(asked.findLast(({ method }) => method === "Groups")?.request).toEqual({ allProcesses: true });
   const from = asked.length;
   await run("doctor --group 7");
-  const looks = asked.slice(from).filter(({ method }) => method === "Metrics");
-  expect(new Set(looks.map(({ group }) => group))).toEqual(new Set(["7"]));
+  const polls = asked.slice(from).filter(({ method }) => method === "Metrics");
+  expect(new Set(polls.map(({ group }) => group))).toEqual(new Set(["7"]));
 });
 
 test("doctor on a folder shows progress and rejects --group, even 0", async () => {

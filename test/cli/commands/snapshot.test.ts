@@ -56,7 +56,7 @@ test("each step from save to restore reports the backup's contents and its progr
       });
     }),
   );
-  const told = async (...args: readonly string[]) => {
+  const printed = async (...args: readonly string[]) => {
     const shown = recordProgress();
     const { status, lines, notes } = await runInProcess("snapshot", ...args);
     expect([status, notes, shown().at(-1) ?? ""]).toEqual([ExitStatus.ok, "", ""]);
@@ -64,20 +64,23 @@ test("each step from save to restore reports the backup's contents and its progr
   };
   const [saved, node] = [join(folder, "saved"), join(folder, "node")];
   const checked = expect.stringMatching(new RegExp(`^\\d+ of ${data.length} bytes checked$`));
-  expect(await told("save", saved, "-e", "h:1", "--deadline-ms", "600000")).toEqual({
+  expect(await printed("save", saved, "-e", "h:1", "--deadline-ms", "600000")).toEqual({
     shown: `9 of ${data.length} bytes received`,
     lines: [`${saved}: 2 keys as of revision 3, ${data.length} bytes, from h:2`],
   });
   expect(asked.find(({ method }) => method === "Range")?.timeoutMs).toBeGreaterThan(60_000);
-  const again = await told("save", saved, "-e", "h:1", "--deadline-ms", "600000", "--overwrite", "--json");
+  const again = await printed("save", saved, "-e", "h:1", "--deadline-ms", "600000", "--overwrite", "--json");
   const contents = { keys: "2", revision: "3", sessions: "0" };
   expect(JSON.parse(again.lines.join())).toMatchObject({ file: saved, endpoint: "h:2", ...contents });
-  expect((await told("status", saved)).lines.slice(1, 3)).toEqual([
+  expect((await printed("status", saved)).lines.slice(1, 3)).toEqual([
     "as of     entry 10 of term 3, revision 3",
     "holds     2 keys, the last writes of 0 clients",
   ]);
-  expect(await told("verify", saved)).toEqual({ shown: checked, lines: ["valid: 2 keys as of revision 3"] });
-  expect(await told("restore", saved, "--data", node, ...NODE)).toEqual({
+  expect(await printed("verify", saved)).toEqual({
+    shown: checked,
+    lines: ["valid: 2 keys as of revision 3"],
+  });
+  expect(await printed("restore", saved, "--data", node, ...NODE)).toEqual({
     shown: checked,
     lines: [
       `${node}: node 7 of cluster new, 2 keys as of revision 3`,
@@ -85,7 +88,7 @@ test("each step from save to restore reports the backup's contents and its progr
       expect.stringContaining("pass --restored-before 1,"),
     ],
   });
-  const { lines } = await told("restore", saved, "--data", `${node}-2`, ...NODE, "--json");
+  const { lines } = await printed("restore", saved, "--data", `${node}-2`, ...NODE, "--json");
   expect(JSON.parse(lines.join())).toMatchObject({ data: `${node}-2`, nodeId: "7", ...contents });
 });
 
@@ -149,7 +152,7 @@ test.runIf(process.platform === "linux")("status closes the file even if it is u
 
 test("reports a storage fault with its message and code", async () => {
   const { folder, file } = await newBackup();
-  const fault = new StorageFault("noSpace", { file: "kv", problem: "it is full", remedy: "make room" });
+  const fault = new StorageFault("noSpace", { file: "kv", problem: "it is full", remedy: "free some space" });
   vi.spyOn(KvStateMachine, "open").mockRejectedValue(fault);
   const restore = ["snapshot", "restore", file, "--data", join(folder, "node"), ...NODE, "--json"];
   const { status, notes } = await runInProcess(...restore);

@@ -2,22 +2,17 @@
 
 import { once } from "node:events";
 import { createRouterTransport } from "@connectrpc/connect";
-import { afterEach, beforeEach, expect, test, vi } from "vitest";
+import { expect, test, vi } from "vitest";
 import { CommandError, ExitStatus } from "../../../src/cli/exit-status.js";
 import { OutputClosed } from "../../../src/cli/output.js";
 import { runProgram } from "../../../src/cli/program.js";
 import { GroupState, RaftHostService, RaftMetricsService } from "../../../src/gen/service_pb.js";
-import { inTime, SIMULATED_TIMERS } from "../../support/simulated-time.js";
+import { inTime } from "../../support/simulated-time.js";
 import { callInMemory } from "../called-nodes.js";
 import { runInProcess } from "../recorded-output.js";
+import { simulateTimeInEachTest } from "../surroundings.js";
 
-beforeEach(() => {
-  vi.useFakeTimers(SIMULATED_TIMERS);
-});
-afterEach(() => {
-  vi.useRealTimers();
-  vi.restoreAllMocks();
-});
+simulateTimeInEachTest();
 
 const status = (options: string) =>
   inTime(runInProcess("status", "--deadline-ms", "100", ...options.split(" ")));
@@ -119,7 +114,7 @@ test("restarts an ended watch after one second, for the same group", async () =>
 
 test.each([
   ["is closed", new OutputClosed(), ExitStatus.ok],
-  ["cannot be written", new CommandError(ExitStatus.failed, "no room"), ExitStatus.failed],
+  ["cannot be written", new CommandError(ExitStatus.failed, "disk full"), ExitStatus.failed],
 ])("a watch whose output %s exits and removes its signal listeners", async (_, error, expected) => {
   const { watchedAtMs } = oneNode();
   const listeners = process.listenerCount("SIGHUP");

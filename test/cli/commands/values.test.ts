@@ -15,7 +15,7 @@ import { runInProcess } from "../recorded-output.js";
 import { replace } from "../surroundings.js";
 
 const TO_NODE = ["-e", "h:1", "--deadline-ms", "600000"];
-const NO_TEXT = Buffer.of(0xff, 0, 0xc3, 0x0a);
+const BINARY = Buffer.of(0xff, 0, 0xc3, 0x0a);
 
 let stored: Buffer | undefined;
 
@@ -24,7 +24,7 @@ beforeEach(() => {
   const node = createRouterTransport(({ service }) =>
     service(KvService, {
       exists: () => ({ revision: 1n }),
-      get: () => ({ found: true, value: stored ?? NO_TEXT }),
+      get: () => ({ found: true, value: stored ?? BINARY }),
       set: ({ value }) => {
         stored = Buffer.from(value);
         return { revision: 1n };
@@ -50,15 +50,15 @@ test.each(["", " größe 😀\n"])("the argument %j is written as UTF-8", async 
   expect(stored).toEqual(Buffer.from(text));
 });
 
-test.each([NO_TEXT, Buffer.alloc(0)])("a file is written byte for byte: %j", async (value) => {
+test.each([BINARY, Buffer.alloc(0)])("a file is written byte for byte: %j", async (value) => {
   await put("-f", fileWith(value));
   expect(stored).toEqual(value);
 });
 
 test("reads standard input to the end, across chunks", async () => {
-  replace(process, "stdin", Readable.from([NO_TEXT.subarray(0, 3), NO_TEXT.subarray(3)]));
+  replace(process, "stdin", Readable.from([BINARY.subarray(0, 3), BINARY.subarray(3)]));
   await put("-");
-  expect(stored).toEqual(NO_TEXT);
+  expect(stored).toEqual(BINARY);
 });
 
 test("rejects oversized standard input instead of truncating it", async () => {
@@ -71,7 +71,7 @@ test("rejects oversized standard input instead of truncating it", async () => {
 });
 
 test("writes nothing if given two values or an unreadable file", async () => {
-  const file = fileWith(NO_TEXT);
+  const file = fileWith(BINARY);
   for (const [args, message] of [
     [["v", "--file", file], "either as an argument or with --file"],
     [["", "--file", file], "either as an argument or with --file"],
@@ -86,11 +86,11 @@ test("writes nothing if given two values or an unreadable file", async () => {
   expect(stored).toBeUndefined();
 });
 
-test.each([NO_TEXT, Buffer.alloc(0)])("get prints exactly the value's bytes: %j", async (value) => {
+test.each([BINARY, Buffer.alloc(0)])("get prints exactly the value's bytes: %j", async (value) => {
   stored = value;
   const written: unknown[] = [];
-  const tell = (text: string) => void written.push(text);
+  const print = (text: string) => void written.push(text);
   const bytes = (got: Uint8Array) => void written.push(Buffer.from(got));
-  const status = await runProgram(["get", "k", ...TO_NODE], { line: tell, note: tell, bytes });
+  const status = await runProgram(["get", "k", ...TO_NODE], { line: print, note: print, bytes });
   expect({ status, written }).toEqual({ status: ExitStatus.ok, written: [value] });
 });

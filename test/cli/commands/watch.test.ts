@@ -2,27 +2,22 @@
 
 import { once } from "node:events";
 import { createRouterTransport } from "@connectrpc/connect";
-import { afterEach, beforeEach, expect, test, vi } from "vitest";
+import { expect, test } from "vitest";
 import { ExitStatus } from "../../../src/cli/exit-status.js";
 import { KvService, WatchEvent_Kind } from "../../../src/gen/service_pb.js";
 import { RaftNodeError } from "../../../src/node/errors.js";
 import { ServiceError, toConnectError } from "../../../src/services/connect-errors.js";
-import { inTime, SIMULATED_TIMERS } from "../../support/simulated-time.js";
+import { inTime } from "../../support/simulated-time.js";
 import { callInMemory } from "../called-nodes.js";
 import { runInProcess } from "../recorded-output.js";
+import { simulateTimeInEachTest } from "../surroundings.js";
 
-beforeEach(() => {
-  vi.useFakeTimers(SIMULATED_TIMERS);
-});
-afterEach(() => {
-  vi.useRealTimers();
-  vi.restoreAllMocks();
-});
+simulateTimeInEachTest();
 
 const watch = (...options: readonly string[]) => inTime(runInProcess("watch", "-e", "h:1", ...options));
 
 /** Sends one response per number, with that many changes, starting at revision 1. A signal arrives after all are printed. */
-function nodeThatTells(changes: readonly number[], range = () => ({})): void {
+function nodeThatSends(changes: readonly number[], range = () => ({})): void {
   const node = createRouterTransport(({ service }) =>
     service(KvService, {
       range,
@@ -46,13 +41,13 @@ test.each([
   [[0, 0, 1, 0], "watching since revision 1"],
   [[1, 0], ""],
 ])("only the first response can announce the start revision (changes: %j)", async (changes, notes) => {
-  nodeThatTells(changes);
+  nodeThatSends(changes);
   const lines = [`${changes.indexOf(1) + 1}\tdelete\tk`];
   expect(await watch()).toEqual({ status: ExitStatus.ok, lines, notes });
 });
 
 test("the exit status shows a signal that arrives before --count changes", async () => {
-  nodeThatTells([1]);
+  nodeThatSends([1]);
   expect(await watch("--count", "2")).toEqual({ status: 128 + 1, lines: ["1\tdelete\tk"], notes: "" });
 });
 
@@ -62,16 +57,16 @@ test("a signal ends the watch without a warning while no node responds", async (
 });
 
 test.each([
-  [new ServiceError("permissionDenied", "you may not"), ExitStatus.failed],
-  [new RaftNodeError("invalidArgument", "you may not"), ExitStatus.usage],
+  [new ServiceError("permissionDenied", "access denied"), ExitStatus.failed],
+  [new RaftNodeError("invalidArgument", "access denied"), ExitStatus.usage],
 ])("fails without retrying if the cluster rejects the keys: %s", async (refusal, status) => {
-  nodeThatTells([1], () => {
-    const nobody = { leaderId: undefined, leaderAddress: undefined };
-    throw toConnectError(refusal, "read", nobody);
+  nodeThatSends([1], () => {
+    const noLeaderHint = { leaderId: undefined, leaderAddress: undefined };
+    throw toConnectError(refusal, "read", noLeaderHint);
   });
   expect(await watch()).toEqual({
     status,
     lines: [],
-    notes: expect.stringMatching(/^error: .*you may not$/),
+    notes: expect.stringMatching(/^error: .*access denied$/),
   });
 });

@@ -12,9 +12,9 @@ afterEach(() => {
 const CONFLICT = /cannot be used with option/;
 const ONE_SELECTION = /give either a prefix, or --from and --to/;
 const ONE_WATCHED = /give either --key, or a prefix/;
-const NO_KEY = /is invalid.*put variables in quotes/;
-const NO_ADDRESS = /is invalid.*127\.0\.0\.1:7001/;
-const NO_ID = /A node id/;
+const INVALID_KEY = /is invalid.*put variables in quotes/;
+const INVALID_ADDRESS = /is invalid.*127\.0\.0\.1:7001/;
+const INVALID_ID = /A node id/;
 
 /** `''` stands for an empty argument, such as a quoted empty variable. */
 const MISTAKES: Readonly<Record<string, RegExp>> = {
@@ -31,7 +31,7 @@ const MISTAKES: Readonly<Record<string, RegExp>> = {
   "delete --prefix k --to b": ONE_SELECTION,
   "delete --from b --to ''": /--to is empty: omit it/,
   "delete --from '' --to b": /--from is empty: omit it/,
-  "delete --from --to b": NO_KEY,
+  "delete --from --to b": INVALID_KEY,
   "delete --prefix k --if-mod-revision 7": CONFLICT,
   "delete --from a --if-mod-revision 7": CONFLICT,
   "delete --to b --if-mod-revision 7": CONFLICT,
@@ -41,9 +41,9 @@ const MISTAKES: Readonly<Record<string, RegExp>> = {
   "delete k --in-parts": /are for ranges/,
   "range k --from ''": ONE_SELECTION,
   "range '' --from a": ONE_SELECTION,
-  "range --from a --to --endpoints=h:1": NO_KEY,
-  "range --from -e": NO_KEY,
-  "watch --key --previous": NO_KEY,
+  "range --from a --to --endpoints=h:1": INVALID_KEY,
+  "range --from -e": INVALID_KEY,
+  "watch --key --previous": INVALID_KEY,
   "watch --key k jobs/": ONE_WATCHED,
   "watch --key k --from a": ONE_WATCHED,
   "watch --key k --to a": ONE_WATCHED,
@@ -52,18 +52,18 @@ const MISTAKES: Readonly<Record<string, RegExp>> = {
   "lease keep five": /A lease id/,
   "lease revoke 0": /A lease id/,
   "lock jobs": /missing required argument 'command'/,
-  "leader transfer 0": NO_ID,
-  "member add 0 h:4": NO_ID,
-  "member add 4 h": NO_ADDRESS,
-  "member promote 0": NO_ID,
-  "member remove 0": NO_ID,
-  "member update 0 h:4": NO_ID,
-  "member update 4 h": NO_ADDRESS,
-  "member set 1,two": NO_ID,
-  "member set 1 --learners 2,": NO_ID,
+  "leader transfer 0": INVALID_ID,
+  "member add 0 h:4": INVALID_ID,
+  "member add 4 h": INVALID_ADDRESS,
+  "member promote 0": INVALID_ID,
+  "member remove 0": INVALID_ID,
+  "member update 0 h:4": INVALID_ID,
+  "member update 4 h": INVALID_ADDRESS,
+  "member set 1,two": INVALID_ID,
+  "member set 1 --learners 2,": INVALID_ID,
   "member init 1=h:1 2": /id=host:port/,
   "member init 1=h:1,2=h:2": /one id=host:port/,
-  "member replace 0 --with 4=h:4": NO_ID,
+  "member replace 0 --with 4=h:4": INVALID_ID,
   "member replace 3": /required option '--with/,
   "member replace 3 --with 4": /id=host:port/,
   "token login me": /required option '--password-file/,

@@ -36,7 +36,7 @@ describe.each(SHELLS)("%s", (shell) => {
 });
 
 /** For each shell, a command that prints its completions for these words, one per line. */
-const ASKING: Readonly<Record<string, (words: readonly string[]) => string>> = {
+const COMPLETION_COMMANDS: Readonly<Record<string, (words: readonly string[]) => string>> = {
   bash: (words) => {
     const typed = ["placement-center", ...words].map((word) => `'${word}'`).join(" ");
     return `COMP_WORDS=(${typed}); COMP_CWORD=${words.length}; _placement_center; printf '%s\\n' "\${COMPREPLY[@]}"`;
@@ -44,9 +44,12 @@ const ASKING: Readonly<Record<string, (words: readonly string[]) => string>> = {
   fish: (words) => `complete -C '${["placement-center", ...words].join(" ")}' | string replace -r '\\t.*' ''`,
 };
 
-describe.each(Object.keys(ASKING))("completions in %s", (shell) => {
+describe.each(Object.keys(COMPLETION_COMMANDS))("completions in %s", (shell) => {
   function complete(...words: readonly string[]): string[] {
-    const { stdout } = spawnSync(shell, ["-c", `${scripts.get(shell)}\n${ASKING[shell]?.(words)}`]);
+    const { stdout } = spawnSync(shell, [
+      "-c",
+      `${scripts.get(shell)}\n${COMPLETION_COMMANDS[shell]?.(words)}`,
+    ]);
     const begun = words.at(-1) ?? "";
     // With few or no prefix matches, fish also offers fuzzy matches.
     return String(stdout)

@@ -1,15 +1,13 @@
 // The demo on fake nodes. It does what it prints, succeeds only if every member has every acknowledged write, and always cleans
 // up.
 
-import { appendFileSync, existsSync, writeFileSync } from "node:fs";
+import { appendFileSync, existsSync } from "node:fs";
 import { dirname, join } from "node:path";
 import { Code, ConnectError } from "@connectrpc/connect";
-import { describe, expect, onTestFinished, test, vi } from "vitest";
+import { describe, expect, test, vi } from "vitest";
 import { runDemo } from "../../../src/cli/demo/demo-script.js";
 import { ConnectDialer } from "../../../src/embed/peer-dialer.js";
-import { temporaryFolder } from "../../placement/kv/support.js";
 import { inTime } from "../../support/simulated-time.js";
-import { runInProcess } from "../recorded-output.js";
 import type { StandIn } from "../stand-ins.js";
 import { SharedStore, STEP_MS, type Troubles } from "./shared-store.js";
 
@@ -21,17 +19,19 @@ interface Circumstances extends Troubles {
   readonly signal?: AbortSignal;
 }
 
-/** `story` holds the printed lines and, prefixed with `>`, what happens to the nodes. */
+/** `transcript` holds the printed lines and, prefixed with `>`, what happens to the nodes. */
 async function run({ firstLeader = 2, count = RECORDS, signal, ...troubles }: Circumstances = {}) {
-  const story: string[] = [];
-  const store = new SharedStore(firstLeader, (what) => story.push(`> ${what}`), troubles);
-  const tell = (line: string) => {
+  const transcript: string[] = [];
+  const store = new SharedStore(firstLeader, (what) => transcript.push(`> ${what}`), troubles);
+  const print = (line: string) => {
     const lagging = /caught up|compared/.test(line) ? store.lagging() : [];
-    story.push(line.replace(/^ *\d+\.\d s {2}/, "") + lagging.map((id) => `, but node ${id} lags`).join(""));
+    transcript.push(
+      line.replace(/^ *\d+\.\d s {2}/, "") + lagging.map((id) => `, but node ${id} lags`).join(""),
+    );
   };
   const close = vi.spyOn(ConnectDialer.prototype, "close");
   const records = Array.from({ length: count }, (_, at) => ({ key: `r${at}`, value: Uint8Array.of(at) }));
-  const ended = runDemo(records, tell, signal ?? new AbortController().signal);
+  const ended = runDemo(records, print, signal ?? new AbortController().signal);
   const outcome = await inTime(ended).catch((error: unknown) => error);
   // Lets the killed processes exit.
   await new Promise((resolve) => setImmediate(resolve));
@@ -46,17 +46,17 @@ async function run({ firstLeader = 2, count = RECORDS, signal, ...troubles }: Ci
     clients: 0,
     hasFolder: false,
   });
-  return { outcome, story, nodes };
+  return { outcome, transcript, nodes };
 }
 
 const folderOf = ([first]: readonly StandIn[]) => dirname(first?.after("--data") ?? "");
-const changesIn = (story: readonly string[]) => story.filter((line) => /^> (?!node)/.test(line));
+const changesIn = (transcript: readonly string[]) => transcript.filter((line) => /^> (?!node)/.test(line));
 const CHANGES = ["> add 4 where node 4 is", "> promote 4", "> transfer to 4", "> remove 3"];
 const refusal = () => new ConnectError("not now", Code.PermissionDenied);
 
 test("each step starts after the previous one has completed", async () => {
-  const { outcome, story, nodes } = await run();
-  expect(story).toEqual([
+  const { outcome, transcript, nodes } = await run();
+  expect(transcript).toEqual([
     "starting 3 nodes, each a process of its own, with LMDB on disk",
     ...["> node 1 starts", "> node 2 starts", "> node 3 starts"],
     "node 2 leads",
@@ -98,8 +98,10 @@ test("each step starts after the previous one has completed", async () => {
 });
 
 test("does not remove the killed node, whose data must still be compared", async () => {
-  const { story } = await run({ firstLeader: 3 });
-  expect(story).toEqual(expect.arrayContaining(["> remove 2", "node 3: 16 records read back and compared"]));
+  const { transcript } = await run({ firstLeader: 3 });
+  expect(transcript).toEqual(
+    expect.arrayContaining(["> remove 2", "node 3: 16 records read back and compared"]),
+  );
 });
 
 test.each<[string, NonNullable<Troubles["loss"]>, number]>([
@@ -114,16 +116,16 @@ test("retries a rejected or undone change, but not one whose response was lost",
   const attempts: string[] = [];
   const attemptsAt = (change: string) => attempts.filter((attempt) => attempt === change).length;
   const isChecked = (change: string) => /^(transfer|remove)/.test(change);
-  const { outcome, story } = await run({
+  const { outcome, transcript } = await run({
     before: (change) => {
       attempts.push(change);
       if (attemptsAt(change) === 1) throw refusal();
     },
     isUndone: (change) => isChecked(change) && attemptsAt(change) === 2,
-    losesAnswer: isChecked,
+    losesResponse: isChecked,
   });
   expect(outcome).toMatchObject({ lost: 0 });
-  expect(changesIn(story)).toEqual(CHANGES);
+  expect(changesIn(transcript)).toEqual(CHANGES);
 });
 
 describe("failures", () => {
@@ -138,7 +140,7 @@ describe("failures", () => {
 
   test("fails when a node exits unexpectedly, and prints the end of each log", async () => {
     const lines = Array.from({ length: 21 }, (_, at) => `line ${at}`);
-    const { outcome, story } = await run({
+    const { outcome, transcript } = await run({
       before: whilePromoting((nodes) => {
         if (nodes[2]?.ending !== undefined) return;
         appendFileSync(join(folderOf(nodes), "logs", "node-3.jsonl"), `${lines.join("\n")}\n`);
@@ -147,7 +149,7 @@ describe("failures", () => {
     });
     expect(outcome).toMatchObject(failure("node 3 exited unexpectedly"));
     const heading = (id: number) => `--- end of the log of node ${id}`;
-    expect(story.slice(story.indexOf(heading(1))).filter((line) => line !== "")).toEqual([
+    expect(transcript.slice(transcript.indexOf(heading(1))).filter((line) => line !== "")).toEqual([
       ...[heading(1), heading(2), heading(3), ...lines.slice(1), heading(4)],
     ]);
   });
@@ -174,9 +176,12 @@ describe("failures", () => {
 
   test("fails without printing the logs when it is cancelled", async () => {
     const over = new AbortController();
-    const { outcome, story } = await run({ signal: over.signal, before: whilePromoting(() => over.abort()) });
+    const { outcome, transcript } = await run({
+      signal: over.signal,
+      before: whilePromoting(() => over.abort()),
+    });
     expect(outcome).toMatchObject(failure("stopped while waiting for promoting it"));
-    expect(story.at(-1)).toContain("promoting it to a voter");
+    expect(transcript.at(-1)).toContain("promoting it to a voter");
   });
 
   test("fails when no write starts after the kill", async () => {
@@ -185,20 +190,3 @@ describe("failures", () => {
     );
   });
 });
-
-test.each([0, 1])(
-  "the command writes a lock file's packages and fails if any is lost (lost: %d)",
-  async (lost) => {
-    new SharedStore(1, () => {}, {
-      loss: (node, key) => (lost > 0 && node === 4 && key === "r7" ? "{}" : undefined),
-    });
-    const file = join(temporaryFolder(onTestFinished), "package-lock.json");
-    const packages = Array.from({ length: RECORDS }, (_each, at) => [`r${at}`, { version: `${at}` }]);
-    writeFileSync(file, JSON.stringify({ packages: Object.fromEntries(packages) }));
-    const { status, lines, notes } = await inTime(runInProcess("demo", "--json", "--input", file));
-    expect(status, notes).toBe(lost === 0 ? 0 : 1);
-    expect(JSON.parse(lines[0] ?? "")).toMatchObject({ records: RECORDS, acknowledged: RECORDS, lost });
-    if (lost > 0)
-      expect(notes).toContain(`"reason":"lost","message":"${lost} acknowledged records are lost"`);
-  },
-);

@@ -35,7 +35,7 @@ export interface Troubles {
   /** If true, the change is acknowledged but has no effect, as if another leader had undone it. */
   readonly isUndone?: (change: string) => boolean;
   /** If true, the change takes effect but the response is an error. */
-  readonly losesAnswer?: (change: string) => boolean;
+  readonly losesResponse?: (change: string) => boolean;
 }
 
 export class SharedStore {
@@ -72,10 +72,10 @@ export class SharedStore {
     });
     const transports = new Map<StandIn, Transport>();
     // Acts like an unrelated server at the address, so that clients fail without waiting.
-    const nobody = createRouterTransport(() => {});
+    const unrelated = createRouterTransport(() => {});
     callInMemory((endpoint) => {
       const node = this.#answering().find(({ listen }) => listen === endpoint);
-      if (node === undefined) return nobody;
+      if (node === undefined) return unrelated;
       if (!transports.has(node)) transports.set(node, this.#serve(node));
       return transports.get(node);
     });
@@ -127,7 +127,7 @@ export class SharedStore {
     this.happened(change);
     apply();
     this.#log.push({ atMs: performance.now() });
-    if (this.troubles.losesAnswer?.(change) === true) throw new ConnectError("lost", Code.PermissionDenied);
+    if (this.troubles.losesResponse?.(change) === true) throw new ConnectError("lost", Code.PermissionDenied);
     return { membership: this.#membership() };
   }
 

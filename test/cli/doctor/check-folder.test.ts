@@ -75,7 +75,7 @@ function damage(file: string, ...texts: readonly string[]): void {
 }
 
 /** Returns all findings except the disk's, which depends on the machine. */
-async function allSaidOf(data: string, progress: (what: string) => void = quiet): Promise<string[]> {
+async function allFindingsOf(data: string, progress: (what: string) => void = quiet): Promise<string[]> {
   const findings = await checkFolder(data, progress);
   return findings.flatMap(({ severity, check, says }) =>
     check === "disk" ? [] : `${severity} ${check}: ${says}`,
@@ -95,13 +95,10 @@ async function complaintsAbout(data: string): Promise<string[]> {
 const FOLDERS: Readonly<
   Record<string, readonly [change: (data: string) => unknown, says: readonly string[]]>
 > = {
-  "with all that it was made with": [() => {}, []],
-  "whose snapshot is gone, which the state needs no more": [removeSnapshots, []],
-  "whose state is gone, which the snapshot has": [
-    (data) => rmSync(join(data, "kv"), { recursive: true }),
-    [],
-  ],
-  "whose state's file is gone, and the snapshot as well": [
+  "with intact files": [() => {}, []],
+  "without a snapshot, but with a current state": [removeSnapshots, []],
+  "without a state, but with a snapshot": [(data) => rmSync(join(data, "kv"), { recursive: true }), []],
+  "without its state file and its snapshot": [
     (data) => {
       rmSync(join(data, "kv", "state.mdb"));
       removeSnapshots(data);
@@ -110,7 +107,7 @@ const FOLDERS: Readonly<
       `problem state: it is missing and cannot be rebuilt: the log begins after ${INDEX}, and no snapshot covers the earlier entries`,
     ],
   ],
-  "without any state, which may be that of another program": [
+  "without a state folder or snapshot, which may belong to another program": [
     (data) => {
       rmSync(join(data, "kv"), { recursive: true });
       removeSnapshots(data);
@@ -119,14 +116,14 @@ const FOLDERS: Readonly<
       `warning state: it is missing and cannot be rebuilt: the log begins after ${INDEX}, and no snapshot covers the earlier entries`,
     ],
   ],
-  "of another program, which keeps its state itself": [
+  "of another program that keeps its state in its own folder": [
     (data) => {
       renameSync(join(data, "kv"), join(data, "state"));
       removeSnapshots(data);
     },
     [],
   ],
-  "whose state is behind the log, and the snapshot is not": [(data) => replaceState(data, 0n), []],
+  "whose state is behind the log, with a current snapshot": [(data) => replaceState(data, 0n), []],
   "whose state is behind the log, without a snapshot": [
     async (data) => {
       await replaceState(data, 4n);
@@ -134,7 +131,7 @@ const FOLDERS: Readonly<
     },
     [`problem state: the state ends at 4, but the log begins after ${INDEX} and no snapshot covers the gap`],
   ],
-  "whose state is behind the log, and so is its only snapshot": [
+  "whose state and only snapshot are behind the log": [
     async (data) => {
       await replaceState(data, 4n);
       removeSnapshots(data);
@@ -142,7 +139,7 @@ const FOLDERS: Readonly<
     },
     [`problem state: the state ends at 4, but the log begins after ${INDEX} and no snapshot covers the gap`],
   ],
-  "whose state is further than where the log begins, and is all that is left of that": [
+  "without a snapshot, whose state is past the start of the log": [
     async (data) => {
       const log = await openLog(join(data, "log"), { clusterId: "new" });
       await log.append(writeOf(entriesOf(11, 12, 3), 12, 3));
@@ -152,28 +149,28 @@ const FOLDERS: Readonly<
     },
     [],
   ],
-  "whose state is gone, and whose snapshot is damaged": [
+  "without a state and with a damaged snapshot": [
     (data) => {
       rmSync(join(data, "kv", "state.mdb"));
       damage(join(data, "snapshots", ...readdirSync(join(data, "snapshots"))), "key-1");
     },
     [expect.stringMatching(/^problem snapshot: /), expect.stringMatching(/^problem state: it is missing/)],
   ],
-  "whose state is gone, which the newest of several snapshots has": [
+  "without a state, where only the newest of several snapshots reaches the log": [
     async (data) => {
       rmSync(join(data, "kv"), { recursive: true });
       for (const name of ["!first.snap", "~last.snap"]) await addSnapshot(data, 4n, name);
     },
     [],
   ],
-  "that has applied a snapshot, which its log was about to take over": [
+  "that has applied a snapshot that its log has not recorded yet": [
     async (data) => {
       await replaceState(data, INDEX + 1n);
       await addSnapshot(data, INDEX + 1n, "newer.snap");
     },
     [],
   ],
-  "whose state is ahead of its log, and of a snapshot that is, too": [
+  "whose state is ahead of both its log and its newest snapshot": [
     async (data) => {
       await replaceState(data, INDEX + 2n);
       await addSnapshot(data, INDEX + 1n, "newer.snap");
@@ -182,7 +179,7 @@ const FOLDERS: Readonly<
       `problem state: the state contains ${INDEX + 2n}, but the log ends at ${INDEX}: the files of two nodes are mixed, or the log has lost its end`,
     ],
   ],
-  "whose snapshot is beside one that is still being written, and one that has just been replaced": [
+  "with a valid, a half-written and a just deleted snapshot": [
     (data) => {
       writeFileSync(join(data, "snapshots", "next.snap.tmp"), "half");
       symlinkSync(join(data, "nowhere"), join(data, "snapshots", "!gone.snap"));
@@ -215,7 +212,7 @@ test("reports every part of a stopped node and leaves nothing open or locked", a
   await addSnapshot(data, 6n, "a.snap");
   const before = readdirSync(data);
   const steps: string[] = [];
-  expect(await allSaidOf(data, (what) => steps.push(what))).toEqual([
+  expect(await allFindingsOf(data, (what) => steps.push(what))).toEqual([
     "ok lock: no process uses it",
     "ok identity: node 1 of cluster new, format version 1",
     "ok checksums: log: 4 entries up to 14, term 7, commit 12; all pages and checksums are correct",
@@ -255,7 +252,7 @@ describe.each(["EACCES", "EPERM", "EROFS"])("a read-only folder (%s)", (code) =>
     const data = await restoredNode();
     makeReadOnly();
     expect(await complaintsAbout(data)).toEqual([]);
-    expect(await allSaidOf(data, quiet)).toContain(STATE);
+    expect(await allFindingsOf(data, quiet)).toContain(STATE);
   });
 
   test("reports a damaged state", async () => {
@@ -273,7 +270,7 @@ describe.each(["EACCES", "EPERM", "EROFS"])("a read-only folder (%s)", (code) =>
     replace(fileSystem, "access", async (_: string, mode: number) => {
       if (mode === constants.W_OK) throw systemError(code);
     });
-    expect(await allSaidOf(data)).toContainEqual(expect.stringMatching(/^ok log: not read/));
+    expect(await allFindingsOf(data)).toContainEqual(expect.stringMatching(/^ok log: not read/));
     expect(await complaintsAbout(data)).toEqual([]);
   });
 
@@ -334,7 +331,9 @@ test("an unreadable log does not hide the other findings and their advice", asyn
   ]);
   if (process.platform === "linux") expect(openFiles(data)).toEqual([]);
   rmSync(join(data, "kv"), { recursive: true });
-  expect((await allSaidOf(data)).at(-1)).toBe("ok state: there is none yet: it will be built from the log");
+  expect((await allFindingsOf(data)).at(-1)).toBe(
+    "ok state: there is none yet: it will be built from the log",
+  );
 });
 
 describe("a node with an uncompacted log", () => {
@@ -362,10 +361,11 @@ describe("a node with an uncompacted log", () => {
       ...MEMBERS,
       confState: newConfState({ voters: [1n, 2n], learners: [3n] }),
     });
-    const ofMembers = async () => (await allSaidOf(data)).filter((said) => said.includes(" members: "));
-    expect(await ofMembers()).toEqual(["ok members: voters 1, 2, as of index 1"]);
+    const memberFindings = async () =>
+      (await allFindingsOf(data)).filter((printed) => printed.includes(" members: "));
+    expect(await memberFindings()).toEqual(["ok members: voters 1, 2, as of index 1"]);
     damage(join(data, "log", "raft.mdb"), "node-3:4001");
-    expect(await ofMembers()).toEqual([]);
+    expect(await memberFindings()).toEqual([]);
   });
 
   test.each([5, 6])(
@@ -377,7 +377,7 @@ describe("a node with an uncompacted log", () => {
       );
       const damaged = indexes.filter((at) => at % 2 === 0).slice(0, count);
       damage(join(data, "log", "raft.mdb"), ...damaged.map((at) => `<${at}>`));
-      expect((await allSaidOf(data)).filter((said) => said.includes("checksums:"))).toEqual([
+      expect((await allFindingsOf(data)).filter((printed) => printed.includes("checksums:"))).toEqual([
         ...damaged
           .slice(0, 5)
           .map((at) => expect.stringContaining(`problem checksums: log, /raft/entry/${at}: `)),
@@ -398,7 +398,7 @@ test.each([
   for (const name of ["recovery-1.json", "recovery-2.json.tmp", "no-recovery-3.json"]) {
     writeFileSync(join(data, name), "{}");
   }
-  expect((await allSaidOf(data)).slice(2)).toEqual([
+  expect((await allFindingsOf(data)).slice(2)).toEqual([
     `ok checksums: log: ${log}; all pages and checksums are correct`,
     expect.stringMatching(members),
     "ok recovery: the membership was rewritten manually: see recovery-1.json",
@@ -408,12 +408,12 @@ test.each([
 test("reports a single problem for a file or an inaccessible folder", async () => {
   const data = temporaryFolder(onTestFinished);
   writeFileSync(join(data, "log"), "");
-  expect(await allSaidOf(join(data, "log"))).toEqual(["problem folder: it is not a folder"]);
+  expect(await allFindingsOf(join(data, "log"))).toEqual(["problem folder: it is not a folder"]);
   // The error is faked because permissions do not stop root.
   replace(fileSystem, "access", async (_: string, mode: number) => {
     if ((mode & constants.X_OK) !== 0) throw systemError("EACCES");
   });
-  expect(await allSaidOf(data)).toEqual([
+  expect(await allFindingsOf(data)).toEqual([
     expect.stringMatching(/^problem folder: it cannot be read: EACCES/),
   ]);
 });
@@ -431,16 +431,16 @@ test("checks group snapshots and reports a rewritten membership", async () => {
   const groups = ["7", "8"].map((id) => join(data, "groups", id, "snapshots"));
   for (const folder of groups) cpSync(join(data, "snapshots"), folder, { recursive: true });
   writeFileSync(join(data, "recovery-2026.json"), "{}");
-  const saidOf = async (check: string) =>
+  const messagesOf = async (check: string) =>
     (await checkFolder(data, quiet)).flatMap((finding) => (finding.check === check ? [finding.says] : []));
-  expect((await saidOf("snapshot")).at(-1)).toBe("2 snapshots of groups; the checksums are correct");
-  expect(await saidOf("recovery")).toEqual([expect.stringContaining("see recovery-2026.json")]);
+  expect((await messagesOf("snapshot")).at(-1)).toBe("2 snapshots of groups; the checksums are correct");
+  expect(await messagesOf("recovery")).toEqual([expect.stringContaining("see recovery-2026.json")]);
   const [first = "", second = ""] = groups;
   const [name = ""] = readdirSync(first);
   const damaged = expect.stringMatching(/^problem snapshot: /);
   writeFileSync(join(first, name), "no snapshot");
   expect(await complaintsAbout(data)).toEqual([damaged]);
-  expect((await saidOf("snapshot")).at(-1)).toBe("1 snapshot of groups; the checksums are correct");
+  expect((await messagesOf("snapshot")).at(-1)).toBe("1 snapshot of groups; the checksums are correct");
   writeFileSync(join(second, name), "no snapshot");
   expect(await complaintsAbout(data)).toEqual([damaged, damaged]);
 });

@@ -17,7 +17,7 @@ describe("findings from metrics", () => {
   test.each<[string, string, readonly string[]]>([
     ["no samples", "# HELP x y\n", []],
     [
-      "fast",
+      "fast disk",
       histogram(fsync, [
         ["0.001", 98],
         ["0.008", 100],
@@ -51,7 +51,7 @@ describe("findings from metrics", () => {
     ],
     ["running with free space", "raftnode_server_running 1\nraftnode_server_out_of_space 0\n", []],
     [
-      "failed",
+      "failed node",
       "raftnode_server_running 0\n",
       ["problem node it has failed and will not recover automatically"],
     ],

@@ -41,13 +41,13 @@ test("queries unlisted members at their known address; doctor tries every addres
         })
       : undefined,
   );
-  const askedBy = async (command: string) => {
+  const queriedBy = async (command: string) => {
     const from = asked.length;
     await runInProcess(command, "-e", "h:3,h:1");
     return asked.slice(from).flatMap(({ method, endpoint }) => (method === "Metrics" ? [endpoint] : []));
   };
-  expect(await askedBy("status")).toEqual(["h:3", "h:1", "h:2"]);
-  expect(await askedBy("doctor")).toEqual(["h:3", "h:1", "h:2", "old:3"]);
+  expect(await queriedBy("status")).toEqual(["h:3", "h:1", "h:2"]);
+  expect(await queriedBy("doctor")).toEqual(["h:3", "h:1", "h:2", "old:3"]);
 });
 
 test("retries with the rest of the deadline if no node responds quickly", async () => {
@@ -97,10 +97,10 @@ test.each<[string, Record<string, number>, number]>([
   ["does not retry once one node has responded", { "h:1": 0, "h:2": 2_500 }, 2],
   ["does not retry when all nodes are unreachable", {}, 2],
   ["retries when one node is unreachable and the other is slow", { "h:2": 2_500 }, 4],
-])("queryNodes %s", async (_, msOf, questions) => {
+])("queryNodes %s", async (_, msOf, queries) => {
   const asked = nodesThatTake(msOf);
   expect(await inTime(queryNodes(TWO_NODES))).toMatchObject([{ endpoint: "h:1" }, { endpoint: "h:2" }]);
-  expect(asked).toHaveLength(questions);
+  expect(asked).toHaveLength(queries);
 });
 
 test("queries each address once for the given group, and skips empty addresses", async () => {
@@ -120,16 +120,16 @@ test("response latency does not count as clock skew", async () => {
 });
 
 test("reports each distinct rejection once, or unavailability if a node is down", () => {
-  const refused = { endpoint: "h:1", why: "who are you?", reason: "unauthenticated" };
-  const denied = { endpoint: "h:2", why: "not you", reason: "permissionDenied" };
+  const refused = { endpoint: "h:1", why: "missing token", reason: "unauthenticated" };
+  const denied = { endpoint: "h:2", why: "wrong role", reason: "permissionDenied" };
   expect(noResponse([refused, refused, denied], TWO_NODES)).toMatchObject({
     exitStatus: 1,
     reason: "unauthenticated",
-    message: "who are you?\nnot you",
+    message: "missing token\nwrong role",
   });
-  expect(noResponse([refused, { endpoint: "h:2", why: "it is away" }], TWO_NODES)).toMatchObject({
+  expect(noResponse([refused, { endpoint: "h:2", why: "it is down" }], TWO_NODES)).toMatchObject({
     exitStatus: 4,
-    message: "no node responded: is one running at h:1, h:2?\nwho are you?\nit is away",
+    message: "no node responded: is one running at h:1, h:2?\nmissing token\nit is down",
   });
 });
 
@@ -158,7 +158,7 @@ async function serve(listener: RequestListener) {
     server.close();
   });
   const address = server.address();
-  if (address === null || typeof address === "string") throw new Error("it listens on a port");
+  if (address === null || typeof address === "string") throw new Error("expected a TCP address");
   return `127.0.0.1:${address.port}`;
 }
 
@@ -207,20 +207,20 @@ test("compares counters between two scrapes, and reports why a page was refused"
   const name = "raftnode_disk_wal_fsync_duration_seconds";
   const pageWith = (fast: number, slow: number) =>
     `${name}_bucket{le="0.008"} ${fast}\n${name}_bucket{le="+Inf"} ${fast + slow}\n${name}_count ${fast + slow}\n`;
-  const answers: (readonly [status: number, text: string])[] = [];
-  const askedAtMs: number[] = [];
+  const responses: (readonly [status: number, text: string])[] = [];
+  const requestedAtMs: number[] = [];
   const timeout = vi.spyOn(AbortSignal, "timeout").mockReturnValue(new AbortController().signal);
   const address = await serve(({ headers }, response) => {
     if (headers.authorization !== "me") return void response.writeHead(401).end();
-    askedAtMs.push(performance.now());
-    const [status, text] = answers.shift() ?? [500, ""];
+    requestedAtMs.push(performance.now());
+    const [status, text] = responses.shift() ?? [500, ""];
     response.writeHead(status).end(text);
   });
   vi.useFakeTimers(SIMULATED_TIMERS);
-  const findingsIn = async (...pages: typeof answers) => {
-    answers.splice(0, answers.length, ...pages);
+  const findingsIn = async (...pages: typeof responses) => {
+    responses.splice(0, responses.length, ...pages);
     const findings = await inTime(checkMetrics(address, { tls: undefined, authorization: "me" }));
-    expect(answers).toEqual([]);
+    expect(responses).toEqual([]);
     return findings.map(({ severity, says, advice = "" }) => `${severity}: ${says} (${advice})`);
   };
   // A process with many groups has a long page.
@@ -229,14 +229,14 @@ test("compares counters between two scrapes, and reports why a page was refused"
     expect.stringMatching(/^warning: .* above the largest/),
   ]);
   expect(timeout.mock.calls).toEqual([[2_000], [2_000]]);
-  const [firstMs = 0, secondMs = 0] = askedAtMs;
+  const [firstMs = 0, secondMs = 0] = requestedAtMs;
   expect(secondMs - firstMs).toBeGreaterThanOrEqual(2_000);
   expect(await findingsIn([200, before], [503, ""])).toEqual([
     expect.stringMatching(/^ok: .* 8 ms, since its start/),
   ]);
   for (const status of [401, 403]) {
-    expect(await findingsIn([status, "who are you?\n"])).toEqual([
-      expect.stringMatching(/^problem: who are you\? \(.*token/),
+    expect(await findingsIn([status, "missing token\n"])).toEqual([
+      expect.stringMatching(/^problem: missing token \(.*token/),
     ]);
   }
   expect(await findingsIn([404, "no"])).toEqual([

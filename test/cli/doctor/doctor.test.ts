@@ -16,6 +16,7 @@ import { type MetricsResponse, MetricsResponseSchema, Role } from "../../../src/
 import { type PlacementCenter, startPlacementCenter } from "../../../src/placement/server.js";
 import { FolderLock } from "../../../src/storage/folder-lock.js";
 import { SnapshotFiles } from "../../../src/storage/snapshots/snapshot-files.js";
+import { temporaryFolder } from "../../placement/kv/support.js";
 import { freePorts } from "../../support/ports.js";
 import { expectKnownCommands } from "../advice.js";
 import { runInProcess } from "../recorded-output.js";
@@ -34,7 +35,11 @@ function members(voters: readonly bigint[], learners: readonly bigint[] = []) {
   return [...voters, ...learners].map((id) => ({ id, address: `h:${id}`, learner: learners.includes(id) }));
 }
 
-function answer(id: bigint, { membership, peers = [], ...facts }: Facts = {}, clockAheadMs = 0): NodeResult {
+function response(
+  id: bigint,
+  { membership, peers = [], ...facts }: Facts = {},
+  clockAheadMs = 0,
+): NodeResult {
   const metrics = create(MetricsResponseSchema, {
     id,
     clusterId: "c",
@@ -60,7 +65,7 @@ function silent(id: bigint): NodeResult {
   return { endpoint: `h:${id}`, why: "connect ECONNREFUSED" };
 }
 
-const HEALTHY = [answer(1n), answer(2n), answer(3n)];
+const HEALTHY = [response(1n), response(2n), response(3n)];
 
 /**
  * Formats every finding that is not ok as `problem quorum cluster: says`. `passing` marks a transient warning that `--wait-ms`
@@ -95,7 +100,7 @@ describe("cluster findings", () => {
     ],
     [
       "one of three nodes is down",
-      [answer(1n), answer(2n), silent(3n)],
+      [response(1n), response(2n), silent(3n)],
       [
         /^problem reachable node 3: no response: connect/,
         /^warning quorum .*2 of 3 voters respond, 2 are needed: the next failure/,
@@ -103,7 +108,7 @@ describe("cluster findings", () => {
     ],
     [
       "a majority is down",
-      [answer(1n, { role: Role.FOLLOWER, leaderId: 0n }), silent(2n), silent(3n)],
+      [response(1n, { role: Role.FOLLOWER, leaderId: 0n }), silent(2n), silent(3n)],
       [
         /reachable node 2/,
         /reachable node 3/,
@@ -113,12 +118,12 @@ describe("cluster findings", () => {
     ],
     [
       "a known member was not queried",
-      [answer(1n, five), answer(2n, five), answer(3n, five), answer(4n, five)],
+      [response(1n, five), response(2n, five), response(3n, five), response(4n, five)],
       [/^problem reachable node 5: no response at h:5/],
     ],
     [
       "the leader is out of space",
-      [answer(1n, { outOfSpace: true }), answer(2n, { outOfSpace: true }), answer(3n)],
+      [response(1n, { outOfSpace: true }), response(2n, { outOfSpace: true }), response(3n)],
       [
         /^problem space node 1: it leads and refuses every write/,
         /^warning space node 2: as the leader it would refuse/,
@@ -126,18 +131,23 @@ describe("cluster findings", () => {
     ],
     [
       "two processes respond with the same node id",
-      [answer(1n), answer(2n), answer(3n, { incarnation: "a" }), at("h:9", answer(3n, { incarnation: "b" }))],
+      [
+        response(1n),
+        response(2n),
+        response(3n, { incarnation: "a" }),
+        at("h:9", response(3n, { incarnation: "b" })),
+      ],
       [/^problem identity node 3: two processes run as this node: h:3 and h:9$/],
     ],
     [
       "a member receives messages from two processes with the same node id",
-      [answer(1n, { duplicateNodes: [3n] }), answer(2n), answer(3n)],
+      [response(1n, { duplicateNodes: [3n] }), response(2n), response(3n)],
       [/^problem identity node 3: two processes run as this node: node 1 receives messages from both$/],
     ],
     [
       "all nodes restarted at new addresses",
       [1n, 2n, 3n].flatMap((id) => [
-        at(`new:${id}`, answer(id, { role: Role.FOLLOWER, leaderId: 0n })),
+        at(`new:${id}`, response(id, { role: Role.FOLLOWER, leaderId: 0n })),
         silent(id),
       ]),
       [
@@ -149,97 +159,101 @@ describe("cluster findings", () => {
     ],
     [
       "two nodes lead the same term",
-      [answer(1n), answer(2n, { role: Role.LEADER, leaderId: 2n }), answer(3n)],
+      [response(1n), response(2n, { role: Role.LEADER, leaderId: 2n }), response(3n)],
       [/^problem leader cluster: node 1 and node 2 both lead term 5/],
     ],
     [
       "a node follows another leader",
-      [answer(1n), answer(2n), answer(3n, { leaderId: 2n, term: 4n })],
+      [response(1n), response(2n), response(3n, { leaderId: 2n, term: 4n })],
       [/^passing leader node 3: it considers node 2 the leader of term 4/],
     ],
     [
       "the client cannot reach the leader",
-      [answer(2n, { leaderId: 1n }), answer(3n), silent(1n)],
+      [response(2n, { leaderId: 1n }), response(3n), silent(1n)],
       [/reachable node 1/, /quorum/, /^passing leader cluster: node 1 is reported as the leader/],
     ],
     [
       "a node lags",
-      [answer(1n), answer(2n), answer(3n, { applied: 10n })],
+      [response(1n), response(2n), response(3n, { applied: 10n })],
       [/^passing lag node 3: it has applied 10 of 5000/],
     ],
     [
       "a learner has caught up",
       [
-        answer(1n, learner),
-        answer(2n, learner),
-        answer(3n, learner),
-        answer(4n, { ...learner, role: Role.LEARNER }),
+        response(1n, learner),
+        response(2n, learner),
+        response(3n, learner),
+        response(4n, { ...learner, role: Role.LEARNER }),
       ],
       [/^warning lag learner 4: it has caught up/],
     ],
     [
       "a learner lags",
       [
-        answer(1n, learner),
-        answer(2n, learner),
-        answer(3n, learner),
-        answer(4n, { ...learner, applied: 1n }),
+        response(1n, learner),
+        response(2n, learner),
+        response(3n, learner),
+        response(4n, { ...learner, applied: 1n }),
       ],
       [/^warning lag learner 4: it has applied 1 of 5000/],
     ],
     [
       "there are four voters",
-      [1n, 2n, 3n, 4n].map((id) => answer(id, four)),
+      [1n, 2n, 3n, 4n].map((id) => response(id, four)),
       [/^warning members .*4 voters survive as many failures as 3 would: 1/],
     ],
     [
       "the leader has lost contact with a follower",
-      [answer(1n, { peers: [{ ...peer, recentActive: false }] }), answer(2n), answer(3n)],
+      [response(1n, { peers: [{ ...peer, recentActive: false }] }), response(2n), response(3n)],
       [/^problem peer node 3: the leader has not heard/],
     ],
     [
       "a follower is catching up from a snapshot",
-      [answer(1n, { peers: [{ ...peer, state: "Snapshot", pendingSnapshot: 77n }] }), answer(2n), answer(3n)],
+      [
+        response(1n, { peers: [{ ...peer, state: "Snapshot", pendingSnapshot: 77n }] }),
+        response(2n),
+        response(3n),
+      ],
       [/^passing peer node 3: .*snapshot at index 77/],
     ],
     [
       "writes pile up",
-      [answer(1n, { pendingProposals: 5_000n }), answer(2n), answer(3n)],
+      [response(1n, { pendingProposals: 5_000n }), response(2n), response(3n)],
       [/^warning load node 1: 5000 writes are waiting/],
     ],
     [
       "versions differ",
-      [answer(1n), answer(2n), answer(3n, { version: "1.1.0" })],
+      [response(1n), response(2n), response(3n, { version: "1.1.0" })],
       [/^warning version .*node 3 runs 1.1.0/],
     ],
     [
       "a clock is skewed",
-      [answer(1n), answer(2n, {}, -3_000), answer(3n, {}, 60_000)],
+      [response(1n), response(2n, {}, -3_000), response(3n, {}, 60_000)],
       [/^warning clock .*node 3 is about 63 s ahead of that of node 2/],
     ],
     [
       "the endpoints belong to two clusters",
-      [answer(1n), answer(2n, { clusterId: "d" })],
+      [response(1n), response(2n, { clusterId: "d" })],
       [/^problem identity .*h:1 belongs to c, h:2 belongs to d/],
     ],
     [
       "nodes of two clusters have the same id",
-      [...HEALTHY, at("h:9", answer(3n, { clusterId: "d", incarnation: "another" }))],
+      [...HEALTHY, at("h:9", response(3n, { clusterId: "d", incarnation: "another" }))],
       [/^problem identity .*h:9 belongs to d/],
     ],
     [
       "a running node is not a member",
-      [...HEALTHY, answer(9n)],
+      [...HEALTHY, response(9n)],
       [/^warning members node 9: it runs at h:9 but is not a member/],
     ],
     [
       "no member is known",
-      [answer(1n, { membership: { members: [] }, role: Role.FOLLOWER, leaderId: 0n })],
+      [response(1n, { membership: { members: [] }, role: Role.FOLLOWER, leaderId: 0n })],
       [/not a member/, /^problem quorum .*belong to no cluster/, /leader/],
     ],
     [
       "there is only one voter",
-      [answer(1n, { membership: { members: members([1n]), index: 1n } })],
+      [response(1n, { membership: { members: members([1n]), index: 1n } })],
       [/^warning quorum .*there is only one voter: the next failure stops all writes/],
     ],
   ])("%s", (_, asked, expected) => {
@@ -252,14 +266,15 @@ describe("advice", () => {
   const adviceOf = (wanted: string, asked: readonly NodeResult[]) =>
     checkCluster(asked).flatMap(({ check, advice = "" }) => (check === wanted ? [advice] : []));
   const leaderless = { role: Role.FOLLOWER, leaderId: 0n };
-  const moved = (id: bigint, facts: Facts = {}) => [at(`new:${id}`, answer(id, facts)), silent(id)];
+  const moved = (id: bigint, facts: Facts = {}) => [at(`new:${id}`, response(id, facts)), silent(id)];
 
   test("suggests member update for a moved node, or recover if a majority has moved", () => {
     const update = (id: number) => `placement-center member update ${id} new:${id}`;
     const recover = expect.stringMatching(/old addresses; or stop all of them.* recover FOLDER --members/);
-    expect(adviceOf("address", [answer(1n), ...moved(2n), ...moved(3n)])).toEqual([update(2), update(3)]);
-    const [one, two, three] = [1n, 2n, 3n].map((id) => answer(id, leaderless));
-    if (one === undefined || two === undefined || three === undefined) throw new Error("there are three");
+    expect(adviceOf("address", [response(1n), ...moved(2n), ...moved(3n)])).toEqual([update(2), update(3)]);
+    const [one, two, three] = [1n, 2n, 3n].map((id) => response(id, leaderless));
+    if (one === undefined || two === undefined || three === undefined)
+      throw new Error("expected three nodes");
     expect(adviceOf("address", [one, two, ...moved(3n, leaderless)])).toEqual([update(3)]);
     expect(adviceOf("address", [one, ...moved(2n, leaderless), ...moved(3n, leaderless)])).toEqual([
       recover,
@@ -267,29 +282,32 @@ describe("advice", () => {
     ]);
     // A learner is not needed for a quorum.
     const membership = { members: members([1n], [2n]), index: 1n };
-    const alone = answer(1n, { ...leaderless, membership });
+    const alone = response(1n, { ...leaderless, membership });
     expect(adviceOf("address", [alone, ...moved(2n, { ...leaderless, membership })])).toEqual([update(2)]);
   });
 
   test("suggests a leadership transfer only if another voter has free space", () => {
     const full = { outOfSpace: true };
-    const handOver = expect.stringMatching(
+    const transfer = expect.stringMatching(
       /^transfer leadership to a node with free space .*, then free space/,
     );
-    const makeRoom = expect.stringMatching(/^free space/);
-    expect(adviceOf("space", [answer(1n, full), answer(2n, full), answer(3n)])).toEqual([handOver, makeRoom]);
-    expect(adviceOf("space", [answer(1n, full), answer(2n, full)])).toEqual([makeRoom, makeRoom]);
+    const freeSpace = expect.stringMatching(/^free space/);
+    expect(adviceOf("space", [response(1n, full), response(2n, full), response(3n)])).toEqual([
+      transfer,
+      freeSpace,
+    ]);
+    expect(adviceOf("space", [response(1n, full), response(2n, full)])).toEqual([freeSpace, freeSpace]);
     const membership = { members: members([1n], [2n]), index: 1n };
-    expect(adviceOf("space", [answer(1n, { ...full, membership }), answer(2n, { membership })])).toEqual([
-      makeRoom,
+    expect(adviceOf("space", [response(1n, { ...full, membership }), response(2n, { membership })])).toEqual([
+      freeSpace,
     ]);
   });
 
   test("suggests restarting voters that are down, or else adding members", () => {
-    expect(adviceOf("quorum", [answer(1n), answer(2n), silent(3n)])).toEqual([
+    expect(adviceOf("quorum", [response(1n), response(2n), silent(3n)])).toEqual([
       "restart the other voters, or replace them",
     ]);
-    expect(adviceOf("quorum", [answer(1n, { membership: { members: members([1n]) } })])).toEqual([
+    expect(adviceOf("quorum", [response(1n, { membership: { members: members([1n]) } })])).toEqual([
       "add members: three voters survive one failure",
     ]);
   });
@@ -453,8 +471,7 @@ describe("data folder findings", () => {
   });
 
   test("reports a missing folder and a folder without a node", async () => {
-    const empty = await mkdtemp(join(tmpdir(), "placement-center-doctor-"));
-    onTestFinished(() => rm(empty, { recursive: true, force: true }));
+    const empty = temporaryFolder(onTestFinished);
     expect(problemsOf((await examineFolder(empty)).findings)).toEqual([
       expect.stringContaining("no log in it"),
     ]);

@@ -55,20 +55,20 @@ describe("--wait-ms", () => {
     const findings = [found.fine, found.passing, found.problem];
     const steps: string[] = [];
     const check = async () => {
-      steps.push(`looks at ${clock.nowMs() - startMs}`);
+      steps.push(`checks at ${clock.nowMs() - startMs}`);
       return findings;
     };
     const examined = examine(check, { waitMs: 700, clock, onWait: ({ says }) => steps.push(says) });
     await clock.advance(5_000);
     expect(await examined).toEqual({ findings, left: findings.slice(1) });
     const waits = found.passing.says;
-    expect(steps).toEqual(["looks at 0", waits, "looks at 500", waits, "looks at 700"]);
+    expect(steps).toEqual(["checks at 0", waits, "checks at 500", waits, "checks at 700"]);
   });
 
   test.each([new CommandError(ExitStatus.usage, "no such file"), new TypeError("a bug")])(
     "rejects at once on an error that waiting cannot fix: %s",
     async (error) => {
-      const onWait = () => expect.unreachable("it waits");
+      const onWait = () => expect.unreachable("it must not wait");
       const examined = examine(() => Promise.reject(error), {
         waitMs: 700,
         clock: new ManualClock(),
@@ -80,8 +80,8 @@ describe("--wait-ms", () => {
 
   test("the command fails on a timeout and reports what it was waiting for", async () => {
     const [closedPort] = await freePorts(1);
-    const nobody = `127.0.0.1:${closedPort}`;
-    const { status, lines, notes } = await runInProcess("doctor", "-e", nobody, "--wait-ms", "1");
+    const closedAddress = `127.0.0.1:${closedPort}`;
+    const { status, lines, notes } = await runInProcess("doctor", "-e", closedAddress, "--wait-ms", "1");
     expect([status, lines.at(-1)]).toEqual([1, "not healthy: 1 problem, 0 warnings"]);
     expect(notes).toMatch(/^timed out after 1 ms: 127.0.0.1:\d+: .*ECONNREFUSED/);
   });

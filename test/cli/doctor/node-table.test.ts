@@ -9,7 +9,7 @@ const ALONE: NodeResponse = {
   endpoint: "h:1",
   metrics: create(MetricsResponseSchema, { id: 1n, role: Role.FOLLOWER, term: 7n, version: "1.0.0" }),
 };
-const AWAY: NodeResponse = { endpoint: "h:2", problem: "h:2 is away" };
+const AWAY: NodeResponse = { endpoint: "h:2", problem: "h:2 is down" };
 const FAILED: NodeResponse = { endpoint: "h:3", id: 3n, state: "failed", problem: "node 3 failed: torn" };
 
 test("each node gets a row with what is known, and errors follow the table", () => {
@@ -19,7 +19,7 @@ test("each node gets a row with what is known, and errors follow the table", () 
     "h:2           no response",
     "h:3        3  failed",
     "",
-    "h:2 is away",
+    "h:2 is down",
     "node 3 failed: torn",
   ]);
   expect(nodeTable([ALONE])).toHaveLength(2);

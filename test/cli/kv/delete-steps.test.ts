@@ -8,7 +8,7 @@ import { deleteInParts } from "../../../src/cli/kv/delete-in-parts.js";
 import { PlacementError } from "../../../src/placement/client/error.js";
 
 /** The request never arrives, or its response is lost. */
-type Cut = "request" | "answer";
+type Cut = "request" | "response";
 
 const KEYS = 25_000;
 const PARTS = [10_000, 10_000, 5_000];
@@ -25,7 +25,8 @@ class Store {
     if (cut === "request") throw new PlacementError("no leader", "noLeader", "notApplied", "h:1", undefined);
     const deleted = Math.min(limit, this.left);
     this.left -= deleted;
-    if (cut === "answer") throw new PlacementError("cut off", "connectionLost", "unknown", "h:1", undefined);
+    if (cut === "response")
+      throw new PlacementError("cut off", "connectionLost", "unknown", "h:1", undefined);
     return { deleted, revision: BigInt(this.#calls), refused: false, more: this.left > 0, entries: [] };
   }
 }
@@ -45,7 +46,7 @@ test("continues while the store reports more keys, even after a short part", asy
   });
 });
 
-test.each<Cut>(["request", "answer"])(
+test.each<Cut>(["request", "response"])(
   "reports accurately when any %s is lost, and a rerun deletes the rest",
   async (at) => {
     for (const part of PARTS.keys()) {
@@ -53,10 +54,10 @@ test.each<Cut>(["request", "answer"])(
       const error = toCommandError(await deleteInParts(store, { prefix: "k" }).catch((thrown) => thrown));
       const before = PARTS.slice(0, part).reduce((sum, keys) => sum + keys, 0);
       const certain = before === 0 ? ExitStatus.unavailable : ExitStatus.failed;
-      const said = `${before} keys were already deleted`;
+      const printed = `${before} keys were already deleted`;
       expect(error).toMatchObject({
-        exitStatus: at === "answer" ? ExitStatus.outcomeUnknown : certain,
-        message: before === 0 ? expect.not.stringContaining("deleted") : expect.stringContaining(said),
+        exitStatus: at === "response" ? ExitStatus.outcomeUnknown : certain,
+        message: before === 0 ? expect.not.stringContaining("deleted") : expect.stringContaining(printed),
       });
       const { left } = store;
       expect(await deleteInParts(store, { prefix: "k" })).toMatchObject({ deleted: left, more: false });

@@ -15,8 +15,8 @@ test("escapes every control character", () => {
 
 test("quotes keys with control characters so that they cannot mimic other keys", () => {
   const value = Buffer.from("1");
-  const told = ["tmp/x\nprod/config", "tmp/\u001b[2J"].map((key) => entryLine({ key, value }, true));
-  expect(told).toEqual(['"tmp/x\\nprod/config"', '"tmp/\\u001b[2J"']);
+  const printed = ["tmp/x\nprod/config", "tmp/\u001b[2J"].map((key) => entryLine({ key, value }, true));
+  expect(printed).toEqual(['"tmp/x\\nprod/config"', '"tmp/\\u001b[2J"']);
   expect(entryLine({ key: "a\tb", value })).toBe('"a\\tb"\t1');
   expect(entryLine({ key: "jobs/größe 1", value }, true)).toBe("jobs/größe 1");
 });

@@ -142,7 +142,7 @@ test("watch warns that no node is reachable and keeps waiting", async () => {
   await cluster.stopNode(1n);
   const lines: string[] = [];
   const notes: string[] = [];
-  let isBack: Promise<unknown> | undefined;
+  let restarted: Promise<unknown> | undefined;
   const status = await runProgram(
     ["watch", "k", "--from-revision", "1", "--count", "1", "-e", endpoint, "--deadline-ms", "100"],
     {
@@ -150,11 +150,11 @@ test("watch warns that no node is reachable and keeps waiting", async () => {
       bytes: () => {},
       note: (text) => {
         notes.push(text);
-        isBack ??= cluster.startNode(1n);
+        restarted ??= cluster.startNode(1n);
       },
     },
   );
-  await isBack;
+  await restarted;
   expect(notes[0]).toMatch(/^warning: .*start a node there, or name others/);
   expect({ status, lines }).toEqual({ status: 0, lines: [expect.stringMatching(/\tset\tk\tv$/)] });
 });

@@ -8,13 +8,13 @@ import { LogOutput, logToStandardOutput } from "../../../src/cli/log/log-output.
 import { emitterOf, replace, simulateTime, systemError } from "../surroundings.js";
 
 test("drops lines while the disk is full and reports the count afterwards", async () => {
-  let room = 12;
+  let free = 12;
   let text = "";
   const output = new LogOutput(
     async (bytes) => {
-      if (room === 0) throw Object.assign(new Error("no space left on device"), { code: "ENOSPC" });
-      const part = bytes.subarray(0, room);
-      room -= part.length;
+      if (free === 0) throw Object.assign(new Error("no space left on device"), { code: "ENOSPC" });
+      const part = bytes.subarray(0, free);
+      free -= part.length;
       text += part.toString();
       return part.length;
     },
@@ -27,15 +27,15 @@ test("drops lines while the disk is full and reports the count afterwards", asyn
   await write("first line\n");
   await write("second line\n");
   await write("third line\n");
-  room = 1_000;
+  free = 1_000;
   await write("fourth line\n");
   expect(text).toBe("first line\nsecond line\nfourth line\n1 dropped\n");
   // The count starts from zero again.
-  room = 0;
+  free = 0;
   text = "";
   await write("fifth line\n");
   await write("sixth line\n");
-  room = 1_000;
+  free = 1_000;
   await write("seventh line\n");
   expect(text).toBe("seventh line\n2 dropped\n");
 });
@@ -45,63 +45,63 @@ test("buffers up to 1 MiB for a slow reader", async () => {
   const line = `${"x".repeat(99)}\n`;
   let text = "";
   let isBusy = true;
-  const told: number[] = [];
+  const printed: number[] = [];
   const output = new LogOutput(
     async (bytes) => {
       if (isBusy) throw Object.assign(new Error("try again"), { code: "EAGAIN" });
       text += bytes.toString();
       return bytes.length;
     },
-    (dropped) => void told.push(dropped),
+    (dropped) => void printed.push(dropped),
   );
   output.write("first\n");
   for (let count = 0; count < 20_000; count += 1) output.write(line);
   isBusy = false;
   await vi.advanceTimersByTimeAsync(100);
-  expect(told).toHaveLength(1);
+  expect(printed).toHaveLength(1);
   const [first, ...others] = text.trimEnd().split("\n");
   expect(first).toBe("first");
   expect(others.length * line.length).toBeGreaterThan(1024 * 1024);
   expect(others.length * line.length).toBeLessThanOrEqual(1024 * 1024 + line.length);
-  expect(others.length + (told[0] ?? 0)).toBe(20_000);
+  expect(others.length + (printed[0] ?? 0)).toBe(20_000);
 });
 
 test("each line is written whole and once, or counted, wherever the space runs out", async () => {
   const lines = ["één\n", "two\n", "three\n", "four\n", "five\n"];
   for (let first = 0; first <= Buffer.byteLength(lines.join("")); first += 1) {
     for (const second of [0, 1, 7]) {
-      let room = first;
+      let free = first;
       const written: number[] = [];
-      const told: number[] = [];
+      const printed: number[] = [];
       const output = new LogOutput(
         async (bytes) => {
-          if (room === 0) throw systemError("ENOSPC");
-          const part = bytes.subarray(0, Math.min(room, 3));
-          room -= part.length;
+          if (free === 0) throw systemError("ENOSPC");
+          const part = bytes.subarray(0, Math.min(free, 3));
+          free -= part.length;
           written.push(...part);
           return part.length;
         },
-        (dropped) => void told.push(dropped),
+        (dropped) => void printed.push(dropped),
       );
       // All lines after the first are buffered and written together.
       for (const line of lines.slice(0, -1)) output.write(line);
       await nextTurn();
-      room += second;
+      free += second;
       output.write("five\n");
       await nextTurn();
-      room = 1_000;
+      free = 1_000;
       output.write("last\n");
       await nextTurn();
       const found = Buffer.from(written)
         .toString()
         .split(/(?<=\n)/);
-      const where = `with room for ${first} bytes, and then ${second}`;
+      const where = `with ${first} free bytes, and then ${second} more`;
       expect(found, where).toEqual([...lines.filter((line) => found.includes(line)), "last\n"]);
       expect(
-        told.reduce((sum, dropped) => sum + dropped, found.length),
+        printed.reduce((sum, dropped) => sum + dropped, found.length),
         where,
       ).toBe(lines.length + 1);
-      expect(told, where).not.toContain(0);
+      expect(printed, where).not.toContain(0);
     }
   }
 });

@@ -2,11 +2,9 @@
 // membership changes are decoded.
 
 import { readFileSync, writeFileSync } from "node:fs";
-import { mkdtemp, rm } from "node:fs/promises";
-import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { create, fromBinary, type MessageInitShape, toBinary } from "@bufbuild/protobuf";
-import { describe, expect, onTestFinished, test } from "vitest";
+import { describe, expect, test } from "vitest";
 import { entryTypeName, summarizePayload } from "../../../src/cli/log/payload.js";
 import { OutputClosed } from "../../../src/cli/output.js";
 import { runProgram } from "../../../src/cli/program.js";
@@ -25,7 +23,7 @@ import {
 } from "../../../src/gen/records_pb.js";
 import { encodeDelete, encodeSet } from "../../../src/placement/kv/commands/kv-command.js";
 import { membersOf } from "../../../src/storage/tools/member-roles.js";
-import { MEMBERS, openGroup, openGroups, openLog, writeOf } from "../../storage/support.js";
+import { MEMBERS, openGroup, openGroups, openLog, temporaryFolder, writeOf } from "../../storage/support.js";
 import { runInProcess } from "../recorded-output.js";
 
 const change = create(ConfChangeV2Schema, {
@@ -42,10 +40,17 @@ const ENTRIES = [
   newNormalEntry(2n, 5n, encodeDelete("city")),
 ];
 
+/** Corrupts the last occurrence of the text in the folder's log file. */
+function damage(folder: string, text: string): void {
+  const file = join(folder, "log", "raft.mdb");
+  const bytes = readFileSync(file);
+  bytes.writeUInt8(0, bytes.lastIndexOf(text));
+  writeFileSync(file, bytes);
+}
+
 /** Returns the data folder of a stopped node with entries 2 to 5. The last one is uncommitted. */
 async function stoppedNode(): Promise<string> {
-  const folder = await mkdtemp(join(tmpdir(), "placement-center-log-"));
-  onTestFinished(() => rm(folder, { recursive: true, force: true }));
+  const folder = await temporaryFolder();
   const log = await openLog(join(folder, "log"), { bootstrap: MEMBERS });
   await log.append(writeOf(ENTRIES, 4, 2));
   await log.close();
@@ -117,10 +122,7 @@ describe("log dump", () => {
 
   test("lists damaged records, continues, and exits with 1", async () => {
     const folder = await stoppedNode();
-    const file = join(folder, "log", "raft.mdb");
-    const bytes = readFileSync(file);
-    bytes.writeUInt8(0, bytes.lastIndexOf("Zürich"));
-    writeFileSync(file, bytes);
+    damage(folder, "Zürich");
     const { status, lines } = await runInProcess("log", "dump", folder);
     expect(status).toBe(1);
     expect(lines.slice(-4)).toEqual([
@@ -143,10 +145,7 @@ describe("log dump", () => {
 
   test("also counts damaged metadata", async () => {
     const folder = await stoppedNode();
-    const file = join(folder, "log", "raft.mdb");
-    const bytes = readFileSync(file);
-    bytes.writeUInt8(0, bytes.lastIndexOf("node-3:4001"));
-    writeFileSync(file, bytes);
+    damage(folder, "node-3:4001");
     const { status, lines } = await runInProcess("log", "dump", folder);
     expect([status, lines.at(-1)]).toEqual([1, "4 entries, 1 damaged"]);
     expect(lines).toContainEqual(expect.stringMatching(/^DAMAGED +\/raft\/conf_state: /));
@@ -175,8 +174,7 @@ describe("log verify and log stats", () => {
   });
 
   test("fail with a hint for a folder without a log", async () => {
-    const folder = await mkdtemp(join(tmpdir(), "placement-center-log-"));
-    onTestFinished(() => rm(folder, { recursive: true, force: true }));
+    const folder = await temporaryFolder();
     const { status, notes } = await runInProcess("log", "verify", folder);
     expect([status, notes]).toEqual([1, expect.stringMatching(/no log here.*--data/)]);
     expect((await runInProcess("log", "dump")).status).toBe(2);
@@ -186,8 +184,7 @@ describe("log verify and log stats", () => {
 
 describe("logs of a multi-group process", () => {
   async function stoppedHost(): Promise<string> {
-    const folder = await mkdtemp(join(tmpdir(), "placement-center-log-"));
-    onTestFinished(() => rm(folder, { recursive: true, force: true }));
+    const folder = await temporaryFolder();
     const logs = await openGroups(join(folder, "log"));
     for (const groupId of [0n, 7n, 8n]) {
       const log = await openGroup(logs, groupId);
@@ -230,10 +227,7 @@ describe("logs of a multi-group process", () => {
     expect(verified.lines).toEqual([
       expect.stringMatching(/^valid: 2 entries, and those of 2 other groups, /),
     ]);
-    const file = join(folder, "log", "raft.mdb");
-    const bytes = readFileSync(file);
-    bytes.writeUInt8(0, bytes.lastIndexOf("in 8"));
-    writeFileSync(file, bytes);
+    damage(folder, "in 8");
     const damaged = await runInProcess("log", "verify", folder);
     expect(damaged.status).toBe(1);
     expect(damaged.lines[1]).toMatch(/^ +\/group\/8\/raft\/entry\/2: the checksum does not match/);
@@ -304,24 +298,24 @@ describe("entry summaries", () => {
       "users: userDelete",
     ],
     [{ case: "auth", value: {} }, "users: unknown command"],
-  ])("describes the store command %o", (command, said) => {
+  ])("describes the store command %o", (command, printed) => {
     const data = toBinary(KvCommandSchema, create(KvCommandSchema, { command }));
-    expect(summarizePayload(newNormalEntry(1n, 1n, data))).toBe(said);
+    expect(summarizePayload(newNormalEntry(1n, 1n, data))).toBe(printed);
   });
 
   test("describes membership changes and member roles", () => {
     const { AddNode, RemoveNode } = ConfChangeType;
-    const said = (...changes: { type: ConfChangeType; nodeId: bigint }[]) => {
+    const printed = (...changes: { type: ConfChangeType; nodeId: bigint }[]) => {
       const data = toBinary(ConfChangeV2Schema, create(ConfChangeV2Schema, { changes }));
       return summarizePayload({
         ...newNormalEntry(1n, 1n, data),
         entryType: EntryType.EntryConfChangeV2,
       });
     };
-    expect(said({ type: AddNode, nodeId: 4n }, { type: RemoveNode, nodeId: 3n })).toBe(
+    expect(printed({ type: AddNode, nodeId: 4n }, { type: RemoveNode, nodeId: 3n })).toBe(
       "add voter 4, remove 3",
     );
-    expect(said()).toBe("leave the joint configuration");
+    expect(printed()).toBe("leave the joint configuration");
     const record = create(MembershipRecordSchema, {
       confState: { voters: [1n, 4n], votersOutgoing: [1n, 2n], learners: [5n], learnersNext: [2n] },
       addresses: [{ id: 1n, address: "h:1" }],
@@ -333,19 +327,19 @@ describe("entry summaries", () => {
   });
 
   test("describes legacy changes, per-member addresses and undecodable contexts", () => {
-    const said = (entryType: EntryType, data: Uint8Array) =>
+    const printed = (entryType: EntryType, data: Uint8Array) =>
       `${entryTypeName(entryType)}: ${summarizePayload({ ...newNormalEntry(1n, 1n, data), entryType })}`;
     const [older, newer] = [EntryType.EntryConfChange, EntryType.EntryConfChangeV2];
     const removal = create(ConfChangeSchema, { changeType: ConfChangeType.RemoveNode, nodeId: 3n });
-    expect(said(older, toBinary(ConfChangeSchema, removal))).toBe("change: remove 3");
+    expect(printed(older, toBinary(ConfChangeSchema, removal))).toBe("change: remove 3");
     const { changes } = create(ConfChangeV2Schema, { changes: [{ nodeId: 5n }, ...change.changes] });
     const withContext = (context: Uint8Array) =>
       toBinary(ConfChangeV2Schema, { ...change, changes, context });
-    expect(said(newer, withContext(change.context))).toBe(
+    expect(printed(newer, withContext(change.context))).toBe(
       "change2: add voter 5, add learner 4 at node-4:4001",
     );
-    expect(said(newer, withContext(Uint8Array.of(0xff)))).toBe("change2: add voter 5, add learner 4");
-    expect(said(newer, Uint8Array.of(0xff))).toBe("change2: not decodable, 1 bytes: ff");
+    expect(printed(newer, withContext(Uint8Array.of(0xff)))).toBe("change2: add voter 5, add learner 4");
+    expect(printed(newer, Uint8Array.of(0xff))).toBe("change2: not decodable, 1 bytes: ff");
   });
 
   test("tolerates an unknown entry type", () => {

@@ -58,10 +58,3 @@ test.each<[unknown, string]>([
 test.each(["words\n", "7\n", "null\n"])("passes through a line that is not a JSON object: %j", (line) => {
   expect(prettyLine(line, PLAIN)).toBe(line);
 });
-
-test("uses colours only on a terminal that supports them", () => {
-  expect(paintFor({ isTTY: true, hasColors: () => true })("red", "x")).toBe("\u001b[31mx\u001b[0m");
-  for (const screen of [{}, { isTTY: true }, { isTTY: true, hasColors: () => false }]) {
-    expect(paintFor(screen)("red", "x")).toBe("x");
-  }
-});

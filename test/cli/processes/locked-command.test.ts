@@ -35,7 +35,7 @@ function start(script: string, { marginMs = LONG_MS, fired, ownSession = true }:
 
 const UNTIL_KILLED = "touch ready; while :; do sleep 0.02; done";
 const CLEANS_UP = `trap 'echo clean > out; exit 3' TERM; ${UNTIL_KILLED}`;
-const GOES_ON = `trap 'touch asked' TERM; ${UNTIL_KILLED}`;
+const IGNORES_SIGTERM = `trap 'touch asked' TERM; ${UNTIL_KILLED}`;
 
 test("the command gets the lock's variables, and its exit status is returned", async () => {
   const { folder, ended } = start("echo $PLACEMENT_LOCK_KEY $PLACEMENT_LOCK_REVISION > out; exit 9");
@@ -57,7 +57,7 @@ test("a command that cannot be run is a usage error", async () => {
 
 describe("graceful termination", () => {
   test.each(["lost", "first"] as const)(
-    "children exit before the lock is released when the %s signal is aborted",
+    "the command can clean up when the %s signal is aborted",
     async (name) => {
       const command = start(CLEANS_UP);
       await command.isReady();
@@ -107,14 +107,14 @@ test("waits for a command that it may not signal, as under sudo", async () => {
 
 describe.each([true, false])("own session: %s", (ownSession) => {
   test("kills the command after the lock is lost, before another client can get it", async () => {
-    const command = start(GOES_ON, { marginMs: 200, ownSession });
+    const command = start(IGNORES_SIGTERM, { marginMs: 200, ownSession });
     await command.isReady();
     command.lost.abort();
     expect(await command.ended).toBe(128 + 9);
   });
 
   test("kills the command if the lock is lost after a stop request", async () => {
-    const command = start(GOES_ON, { marginMs: 200, ownSession });
+    const command = start(IGNORES_SIGTERM, { marginMs: 200, ownSession });
     await command.isReady();
     command.first.abort();
     command.lost.abort();
@@ -129,7 +129,7 @@ describe.each([true, false])("own session: %s", (ownSession) => {
   );
 
   test("a second stop request kills the command", async () => {
-    const command = start(GOES_ON, { ownSession });
+    const command = start(IGNORES_SIGTERM, { ownSession });
     await command.isReady();
     command.first.abort();
     await vi.waitFor(() => expect(existsSync(join(command.folder, "asked"))).toBe(true), LONG_MS);

@@ -111,8 +111,8 @@ describe("a fake child process", () => {
       { UV_THREADPOOL_SIZE: "2", NODE_OPTIONS: "--max-semi-space-size=1" },
       { UV_THREADPOOL_SIZE: "2", NODE_OPTIONS: "--max-semi-space-size=32 --max-semi-space-size=1" },
     ],
-  ])("tunes the environment for a node, but the user's values win: %o", (byHand: NodeJS.ProcessEnv, env) => {
-    for (const name of Object.keys(env)) vi.stubEnv(name, byHand[name]);
+  ])("tunes the environment for a node, but the user's values win: %o", (userEnv: NodeJS.ProcessEnv, env) => {
+    for (const name of Object.keys(env)) vi.stubEnv(name, userEnv[name]);
     onTestFinished(() => void vi.unstubAllEnvs());
     const { args, options } = start().standIn;
     const [, log] = options.stdio ?? [];
@@ -181,11 +181,11 @@ describe("a fake child process", () => {
   test.each([
     [16 * 1024 * 1024, false],
     [16 * 1024 * 1024 + 1, true],
-  ])("rotates a log of %d bytes: %s", async (bytes, isPutAside) => {
+  ])("rotates a log of %d bytes: %s", async (bytes, isRotated) => {
     const { node } = start();
     truncateSync(node.logFile, bytes);
     await NodeProcess.start({ name: "node 1", args: [], logFile: node.logFile }).kill();
-    expect(existsSync(`${node.logFile}.old`)).toBe(isPutAside);
+    expect(existsSync(`${node.logFile}.old`)).toBe(isRotated);
   });
 
   test("kill() waits for the exit and does not count it as unexpected", async () => {

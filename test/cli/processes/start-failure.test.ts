@@ -1,7 +1,7 @@
 // A node's start failure reaches the operator as a message without a stack trace.
 
 import { expect, test } from "vitest";
-import { CommandError, ExitStatus } from "../../../src/cli/exit-status.js";
+import { ExitStatus } from "../../../src/cli/exit-status.js";
 import { describeFatalFailure, describeStartFailure } from "../../../src/cli/processes/start-failure.js";
 import { NodeAccess } from "../../../src/embed/access.js";
 import { Certificates } from "../../../src/embed/tls.js";
@@ -57,22 +57,10 @@ test.each(["EACCES", "EPERM", "ENOTDIR", "EEXIST", "EROFS", "ENOSPC", "EMFILE"])
   },
 );
 
-test("a removed node explains how to bring its machine back", () => {
-  const described = describeStartFailure(new NodeRemoved(3n, 17n));
-  expect(described).toBeInstanceOf(CommandError);
-  expect(described).toMatchObject({
-    exitStatus: ExitStatus.failed,
-    message:
-      "node 3 was removed from its group by the membership change at index 17 and must not start again: the group continues " +
-      "without it. To bring this machine back, add it to the group as a new node, with an id that was never used " +
-      "and an empty data folder",
-  });
-});
-
 test("a node that has lost its data explains how to replace it", () => {
-  const described = describeFatalFailure(new DataLossDetected(2n, "its folder is another"));
+  const described = describeFatalFailure(new DataLossDetected(2n, "its folder was replaced"));
   expect(described.message).toMatch(
-    /^the node has failed permanently: node 2 has lost data .*its folder is another/,
+    /^the node has failed permanently: node 2 has lost data .*its folder was replaced/,
   );
   expect(described.message).toMatch(/placement-center member replace 2 --with NEW-ID=HOST:PORT$/);
   expect(described).toMatchObject({ exitStatus: ExitStatus.failed, reason: "memoryLost" });

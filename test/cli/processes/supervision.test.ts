@@ -4,7 +4,7 @@ import { expect, test, vi } from "vitest";
 import { isNodeReport, reportToSupervisor } from "../../../src/cli/processes/supervision.js";
 import { replace } from "../surroundings.js";
 
-const FAILED = { kind: "failed", message: "no room", exitStatus: 1 };
+const FAILED = { kind: "failed", message: "disk full", exitStatus: 1 };
 
 test.each<[unknown, boolean]>([
   [{ kind: "listening" }, true],
