@@ -25,8 +25,8 @@ export function kindOf(value: object): ObjectKind {
   );
 }
 
-export function notPlainData(what: string): TypeError {
-  return new TypeError(`${what} is not plain data: use only ${SUPPORTED}`);
+export function notPlainData(description: string): TypeError {
+  return new TypeError(`${description} is not plain data: use only ${SUPPORTED}`);
 }
 
 /** @throws TypeError if the value is not plain data, or has more than `maxDepth` levels */

@@ -2,7 +2,6 @@
 // unknown command would diverge from the others.
 
 import type { NodeId } from "../core/types.js";
-import { RaftMetricsService } from "../gen/service_pb.js";
 import { RaftNodeError } from "../node/errors.js";
 import type { NodeEvents } from "../node/events.js";
 import { type Membership, memberIds } from "../node/membership/membership.js";
@@ -10,7 +9,7 @@ import type { Cancel, Clock, CommandFormats, Logger } from "../node/ports.js";
 import type { ProposeOptions } from "../node/requests/proposals.js";
 import { ServiceError } from "./connect-errors.js";
 import type { PeerDialer } from "./leader/forwarding.js";
-import { callUnary } from "./unary.js";
+import { memberMetrics } from "./query-peer.js";
 
 /** The part of a RaftNode that the monitor uses. */
 export interface ProposingMember {
@@ -120,14 +119,8 @@ export class CommandFormatMonitor {
 
   async #formatOf(id: NodeId, address: string | undefined): Promise<MemberFormat> {
     if (address === undefined) return { id, format: undefined };
-    try {
-      const there = this.#options.dialer.dial(address);
-      const call = { timeoutMs: RESPONSE_TIMEOUT_MS };
-      const response = await callUnary(there, RaftMetricsService.method.metrics, {}, call);
-      // Versions that predate formats report 0.
-      return { id, format: response.id === id ? Math.max(response.commandFormat, 1) : undefined };
-    } catch {
-      return { id, format: undefined };
-    }
+    const metrics = await memberMetrics(this.#options.dialer, id, address, RESPONSE_TIMEOUT_MS);
+    // Versions that predate formats report 0.
+    return { id, format: metrics && Math.max(metrics.commandFormat, 1) };
   }
 }

@@ -91,9 +91,6 @@ export const RETRY_ADVICE: Readonly<Partial<Record<ErrorReason, number>>> = {
   noSpace: 5_000,
 };
 
-/** The advice while an election is in progress. */
-export const NO_LEADER_RETRY_MS = 250;
-
 const { APPLIED, NOT_APPLIED, UNKNOWN, UNSPECIFIED } = ErrorDetail_Outcome;
 
 /** Maps each error reason to its Connect code, the outcome of a write, and whether the error is transient. */
@@ -135,6 +132,8 @@ export interface LeaderView {
   readonly leaderAddress: string | undefined;
 }
 
+export const NO_LEADER: LeaderView = { leaderId: undefined, leaderAddress: undefined };
+
 /** Converts anything that was thrown during a call to the error that its client receives. */
 export function toConnectError(
   error: unknown,
@@ -145,7 +144,7 @@ export function toConnectError(
   if (error instanceof ConnectError) return copyOfPeerError(error);
   const reason = reasonOf(error);
   const row = ERROR_TABLE[reason];
-  return new ConnectError(sentenceOf(error), row.code, undefined, [
+  return new ConnectError(clientMessageOf(error), row.code, undefined, [
     {
       desc: ErrorDetailSchema,
       value: {
@@ -161,8 +160,8 @@ export function toConnectError(
 }
 
 function retryAfterMs(reason: ErrorReason, { leaderId }: LeaderView): number {
-  if (reason === "notLeader") return leaderId === undefined ? NO_LEADER_RETRY_MS : 0;
-  return RETRY_ADVICE[reason] ?? 0;
+  const isElection = reason === "notLeader" && leaderId === undefined;
+  return RETRY_ADVICE[isElection ? "noLeader" : reason] ?? 0;
 }
 
 /** The closest RaftNodeError codes for reasons that only the services have. */
@@ -205,8 +204,8 @@ export function isRetryable(error: unknown): boolean {
   const detail = errorDetail(error);
   if (detail === undefined || !isKnownReason(detail.reason)) return false;
   // The leader stopped before it started the call, so the next leader can take it.
-  const isLeft = detail.reason === "nodeStopped" && detail.outcome === NOT_APPLIED;
-  return isLeft || ERROR_TABLE[detail.reason].passes;
+  const isNotStarted = detail.reason === "nodeStopped" && detail.outcome === NOT_APPLIED;
+  return isNotStarted || ERROR_TABLE[detail.reason].passes;
 }
 
 /** Returns the outcome of a failed write. An outcome stated by the error itself takes precedence over its reason. */
@@ -250,7 +249,7 @@ export function reasonOf(error: unknown): ErrorReason {
   return error instanceof ServiceError ? error.reason : "internal";
 }
 
-function sentenceOf(error: unknown): string {
+function clientMessageOf(error: unknown): string {
   if (reasonOf(error) !== "internal" && error instanceof Error) return error.message;
   return `internal error: ${messageOf(error)}`;
 }

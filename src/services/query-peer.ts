@@ -1,12 +1,15 @@
-// Queries other nodes on behalf of a client. The failure of a node is part of the result.
+// Queries other nodes. The failure of a node is part of the result.
 
 import { Code, ConnectError, type HandlerContext } from "@connectrpc/connect";
-import { clientHeadersOf, type ForwardOptions } from "./leader/forwarding.js";
+import type { NodeId } from "../core/types.js";
+import { type MetricsResponse, RaftMetricsService } from "../gen/service_pb.js";
+import { clientHeadersOf, type ForwardOptions, type PeerDialer } from "./leader/forwarding.js";
+import { callUnary } from "./unary.js";
 
 /** A healthy node of the cluster responds within this time. */
 const MAX_WAIT_MS = 2_000;
 /** The share of the caller's deadline that a query may use, so that the other nodes' results still arrive in time. */
-const SHARE = 0.8;
+const MAX_DEADLINE_SHARE = 0.8;
 
 export type QueryOptions = Partial<ForwardOptions> & { readonly timeoutMs: number };
 
@@ -19,22 +22,42 @@ export function queryOptions(
   deadlineMs = MAX_WAIT_MS,
   signal: AbortSignal | undefined = undefined,
 ): QueryOptions {
-  const timeoutMs = Math.max(1, Math.floor(Math.min(MAX_WAIT_MS, deadlineMs * SHARE)));
+  const timeoutMs = Math.max(1, Math.floor(Math.min(MAX_WAIT_MS, deadlineMs * MAX_DEADLINE_SHARE)));
   return { timeoutMs, headers: clientHeadersOf(context), ...(signal && { signal }) };
+}
+
+/** Returns a member's metrics, or undefined if it does not respond or another node has its address. */
+export async function memberMetrics(
+  dialer: PeerDialer,
+  id: NodeId,
+  address: string,
+  timeoutMs: number,
+): Promise<MetricsResponse | undefined> {
+  try {
+    const metrics = await callUnary(
+      dialer.dial(address),
+      RaftMetricsService.method.metrics,
+      {},
+      { timeoutMs },
+    );
+    return metrics.id === id ? metrics : undefined;
+  } catch {
+    return undefined;
+  }
 }
 
 /** Never throws. */
 export async function queryPeer<T>(
   address: string,
   { timeoutMs }: QueryOptions,
-  ask: () => Promise<T>,
+  query: () => Promise<T>,
 ): Promise<{ readonly response: T } | { readonly problem: string }> {
   try {
-    return { response: await ask() };
+    return { response: await query() };
   } catch (error) {
     const { code, rawMessage } = ConnectError.from(error);
-    const why = code === Code.DeadlineExceeded ? `no response within ${timeoutMs} ms` : rawMessage;
-    return { problem: why.includes(address) ? why : `${address}: ${why}` };
+    const problem = code === Code.DeadlineExceeded ? `no response within ${timeoutMs} ms` : rawMessage;
+    return { problem: problem.includes(address) ? problem : `${address}: ${problem}` };
   }
 }
 

@@ -14,6 +14,7 @@ import { ServerReflection as ServerReflectionAlpha } from "../gen/grpc/reflectio
 import { RaftNodeError } from "../node/errors.js";
 import { untilAborted } from "../util/until-aborted.js";
 import type { LeaderCalls } from "./leader/leader-calls.js";
+import { StreamLimit } from "./stream-limit.js";
 
 /** The options of `reflectionRoutes`. */
 export interface ReflectionRoutesOptions {
@@ -31,52 +32,45 @@ type ReflectionResult =
   | { readonly case: "allExtensionNumbersResponse"; readonly value: { baseTypeName: string } }
   | { readonly case: "errorResponse"; readonly value: { errorCode: number; errorMessage: string } };
 
-type Question = ServerReflectionRequest["messageRequest"];
-
 const DEFAULT_MAX_STREAMS = 100;
 
 /** Mounts grpc.reflection.v1 and v1alpha on a Connect router; their calls need HTTP/2. */
 export function reflectionRoutes(options: ReflectionRoutesOptions): (router: ConnectRouter) => void {
   const { calls, services, maxStreams = DEFAULT_MAX_STREAMS } = options;
-  let streams = 0;
+  const limit = new StreamLimit(
+    maxStreams,
+    () => new RaftNodeError("inboxFull", `${maxStreams} reflection streams are open on this node`),
+  );
 
   async function* respond<T extends { readonly host: string; readonly messageRequest: AnyVersionRequest }>(
-    questions: AsyncIterable<T>,
+    requests: AsyncIterable<T>,
     signal: AbortSignal,
   ) {
-    if (streams >= maxStreams) {
-      throw new RaftNodeError("inboxFull", `${streams} reflection streams are open on this node`);
-    }
-    streams += 1;
-    try {
-      const index = new DescriptorIndex([...services(), ServerReflection, ServerReflectionAlpha]);
-      for await (const question of untilAborted(questions, signal)) {
-        yield {
-          validHost: question.host,
-          originalRequest: question,
-          messageResponse: index.respond(question.messageRequest),
-        };
-      }
-    } finally {
-      streams -= 1;
+    const index = new DescriptorIndex([...services(), ServerReflection, ServerReflectionAlpha]);
+    for await (const request of untilAborted(requests, signal)) {
+      yield {
+        validHost: request.host,
+        originalRequest: request,
+        messageResponse: index.respond(request.messageRequest),
+      };
     }
   }
 
   return (router) => {
     router.service(ServerReflection, {
-      serverReflectionInfo: (questions, context) =>
-        calls.stream(context, (signal) => respond(questions, signal)),
+      serverReflectionInfo: (requests, context) =>
+        calls.stream(context, (signal) => limit.run(respond(requests, signal))),
     });
     router.service(ServerReflectionAlpha, {
-      serverReflectionInfo: (questions, context) =>
-        calls.stream(context, (signal) => respond(questions, signal)),
+      serverReflectionInfo: (requests, context) =>
+        calls.stream(context, (signal) => limit.run(respond(requests, signal))),
     });
   };
 }
 
 /** The two versions differ in the names of their types only. */
 type AnyVersionRequest = {
-  readonly case: Question["case"];
+  readonly case: ServerReflectionRequest["messageRequest"]["case"];
   readonly value?: unknown;
 };
 
@@ -93,9 +87,9 @@ class DescriptorIndex {
     this.#registry = createRegistry(...this.#files.values());
   }
 
-  respond(question: AnyVersionRequest): ReflectionResult {
-    const name = typeof question.value === "string" ? question.value : "";
-    switch (question.case) {
+  respond(request: AnyVersionRequest): ReflectionResult {
+    const name = typeof request.value === "string" ? request.value : "";
+    switch (request.case) {
       case "listServices":
         return {
           case: "listServicesResponse",
@@ -110,12 +104,12 @@ class DescriptorIndex {
         );
       case "allExtensionNumbersOfType":
         return this.#registry.getMessage(name) === undefined
-          ? refusal(Code.NotFound, `there is no type ${JSON.stringify(name)} here`)
+          ? errorResponse(Code.NotFound, `there is no type ${JSON.stringify(name)} here`)
           : { case: "allExtensionNumbersResponse", value: { baseTypeName: name } };
       case "fileContainingExtension":
-        return refusal(Code.NotFound, "there are no extensions here");
+        return errorResponse(Code.NotFound, "there are no extensions here");
       case undefined:
-        return refusal(Code.InvalidArgument, "the request is empty");
+        return errorResponse(Code.InvalidArgument, "the request is empty");
     }
   }
 
@@ -155,8 +149,8 @@ function symbolsOfEnum(scope: string, { name, value }: EnumDescriptorProto): str
 }
 
 /** Responds with the file and all its transitive imports. */
-function fileResponse(file: DescFile | undefined, otherwise: string): ReflectionResult {
-  if (file === undefined) return refusal(Code.NotFound, otherwise);
+function fileResponse(file: DescFile | undefined, notFoundMessage: string): ReflectionResult {
+  if (file === undefined) return errorResponse(Code.NotFound, notFoundMessage);
   const files = new Set<DescFile>();
   const add = (each: DescFile): void => {
     for (const imported of each.dependencies) add(imported);
@@ -171,6 +165,6 @@ function fileResponse(file: DescFile | undefined, otherwise: string): Reflection
   };
 }
 
-function refusal(code: Code, message: string): ReflectionResult {
+function errorResponse(code: Code, message: string): ReflectionResult {
   return { case: "errorResponse", value: { errorCode: code, errorMessage: message } };
 }

@@ -16,6 +16,7 @@ import type { CallOptions } from "../node/requests/calls.js";
 import type { OpenSnapshot, OpenSnapshotOptions } from "../node/requests/maintenance.js";
 import { ServiceError } from "./connect-errors.js";
 import { membershipMessage } from "./membership/membership-message.js";
+import { StreamLimit } from "./stream-limit.js";
 
 /** The part of a RaftNode that downloads use. */
 export interface SnapshottedNode {
@@ -57,7 +58,10 @@ export function snapshotInfo(snapshot: Snapshot, clusterId: string): SnapshotInf
 }
 
 export class SnapshotDownloads {
-  #open = 0;
+  readonly #limit = new StreamLimit(
+    MAX_DOWNLOADS,
+    () => new RaftNodeError("inboxFull", `${MAX_DOWNLOADS} snapshots are being downloaded from this node`),
+  );
 
   constructor(
     private readonly node: SnapshottedNode,
@@ -70,7 +74,7 @@ export class SnapshotDownloads {
    *   StorageFault instead of the last chunk of a damaged body
    */
   async *download(take: boolean, signal: AbortSignal): AsyncGenerator<DownloadSnapshotResponse> {
-    const parts = this.#read(take, signal);
+    const parts = this.#limit.run(this.#read(take, signal));
     let isAbandoned = false;
     const abandon = (): void => {
       isAbandoned = true;
@@ -93,27 +97,19 @@ export class SnapshotDownloads {
   }
 
   async *#read(take: boolean, signal: AbortSignal): AsyncGenerator<DownloadSnapshotResponse> {
-    if (this.#open >= MAX_DOWNLOADS) {
-      throw new RaftNodeError("inboxFull", `${MAX_DOWNLOADS} snapshots are being downloaded from this node`);
-    }
-    this.#open += 1;
+    const deadlineMs = LONG_WORK_BUDGET.maxDeadlineMs;
+    const { snapshot, body } = await this.node.openSnapshot({ take, signal, deadlineMs });
     try {
-      const deadlineMs = LONG_WORK_BUDGET.maxDeadlineMs;
-      const { snapshot, body } = await this.node.openSnapshot({ take, signal, deadlineMs });
-      try {
-        const info = snapshotInfo(snapshot, this.node.clusterId);
-        yield create(DownloadSnapshotResponseSchema, { part: { case: "snapshot", value: info } });
-        for (let offset = 0; offset < body.sizeBytes && !signal.aborted; ) {
-          const data = await body.read(offset, CHUNK_BYTES);
-          const chunk = { offset: BigInt(offset), data };
-          yield create(DownloadSnapshotResponseSchema, { part: { case: "chunk", value: chunk } });
-          offset += data.length;
-        }
-      } finally {
-        await body.close();
+      const info = snapshotInfo(snapshot, this.node.clusterId);
+      yield create(DownloadSnapshotResponseSchema, { part: { case: "snapshot", value: info } });
+      for (let offset = 0; offset < body.sizeBytes && !signal.aborted; ) {
+        const data = await body.read(offset, CHUNK_BYTES);
+        const chunk = { offset: BigInt(offset), data };
+        yield create(DownloadSnapshotResponseSchema, { part: { case: "chunk", value: chunk } });
+        offset += data.length;
       }
     } finally {
-      this.#open -= 1;
+      await body.close();
     }
   }
 }

@@ -18,8 +18,8 @@ export class RingMap<T> {
   readonly #overflow = new Map<number, T>();
   #size = 0;
 
-  /** @param mostSlots The usual maximum distance between the oldest and newest key. Within it, the map is as cheap as an array. */
-  constructor(private readonly mostSlots = DEFAULT_SLOTS) {
+  /** @param maxSlots The usual maximum distance between the oldest and newest key. Within it, the map is as cheap as an array. */
+  constructor(private readonly maxSlots = DEFAULT_SLOTS) {
     this.#makeSlots(FIRST_SLOTS);
   }
 
@@ -34,7 +34,7 @@ export class RingMap<T> {
 
   set(key: number, value: T): void {
     if (this.get(key) === undefined) this.#size += 1;
-    while (this.#isTakenFrom(key) && this.#keys.length < this.mostSlots) this.#grow();
+    while (this.#isSlotTaken(key) && this.#keys.length < this.maxSlots) this.#grow();
     this.#overflow.delete(key);
     this.#place(key, value);
   }
@@ -65,7 +65,7 @@ export class RingMap<T> {
   }
 
   /** Whether another key occupies this key's slot. */
-  #isTakenFrom(key: number): boolean {
+  #isSlotTaken(key: number): boolean {
     const taken = this.#keys[key % this.#keys.length];
     return taken !== FREE && taken !== key;
   }
@@ -89,7 +89,7 @@ export class RingMap<T> {
   }
 
   #makeSlots(count: number): void {
-    const slots = Math.min(count, this.mostSlots);
+    const slots = Math.min(count, this.maxSlots);
     this.#keys = new Array<number>(slots).fill(FREE);
     this.#values = new Array<undefined>(slots).fill(undefined);
   }

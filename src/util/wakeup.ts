@@ -9,7 +9,7 @@ export class Wakeup {
     });
   }
 
-  /** Does nothing if nobody waits. Resolving a promise a second time is slow, because Node.js reports it as an event. */
+  /** Does nothing if no consumer is waiting. Resolving a promise a second time is slow, because Node.js reports it as an event. */
   wake(): void {
     const resolve = this.#resolve;
     this.#resolve = undefined;

@@ -154,7 +154,7 @@ test.each<[string, unknown]>([
   ["an instance of Promise", new Map([[1, Promise.resolve()]])],
   ["an iterator", new Map().values()],
   ["a frozen object", Object.freeze({})],
-])("a command that stores %s fails, so that snapshots keep working", async (what, value) => {
+])("a command that stores %s fails, so that snapshots keep working", async (description, value) => {
   const machine = defineMachine({
     initial: { value: 0 as unknown },
     commands: {
@@ -168,7 +168,7 @@ test.each<[string, unknown]>([
   const { commands, stateMachine } = await standalone(machine);
   await expect(commands.store()).rejects.toMatchObject({
     name: "CommandFailed",
-    message: expect.stringContaining(what),
+    message: expect.stringContaining(description),
   });
   expect(stateMachine.state).toEqual({ value: 0 });
 });

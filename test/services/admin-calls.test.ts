@@ -2,13 +2,7 @@
 // and how downloads release their resources.
 
 import { create, type MessageInitShape, toBinary } from "@bufbuild/protobuf";
-import {
-  type Client,
-  createClient,
-  createHandlerContext,
-  createRouterTransport,
-  type Transport,
-} from "@connectrpc/connect";
+import { type Client, createClient, createRouterTransport, type Transport } from "@connectrpc/connect";
 import { describe, expect, onTestFinished, test, vi } from "vitest";
 import { newConfState, newSnapshot } from "../../src/core/messages.js";
 import { SnapshotDescriptorSchema } from "../../src/gen/records_pb.js";
@@ -28,6 +22,7 @@ import { membershipCalls } from "../../src/services/membership/membership-calls.
 import { SnapshotDownloads } from "../../src/services/snapshot-download.js";
 import { crc32 } from "../../src/storage/checksum.js";
 import { ManualClock } from "../../src/testing/manual-clock.js";
+import { contextOf } from "./fakes.js";
 import { refusalOf } from "./nodes.js";
 
 const IDS = [1n, 2n, 3n];
@@ -49,17 +44,17 @@ const reader: SnapshotReader = {
 };
 
 /** A fake node that only records its calls. */
-function nodeStandIn(id: bigint) {
+function recordingNode(id: bigint) {
   const done: string[] = [];
-  const did = async <T>(answer: T, what: string, ...given: readonly unknown[]): Promise<T> => {
+  const record = async <T>(response: T, method: string, ...given: readonly unknown[]): Promise<T> => {
     const shown = JSON.stringify(given, (name, value: unknown) => {
       if (["signal", "ending", "$typeName"].includes(name)) return undefined;
       // Slow operations get a longer deadline than ordinary calls.
       if (name === "deadlineMs") return Number(value) > 60_000 ? "long" : undefined;
       return typeof value === "bigint" ? `${value}` : value;
     });
-    done.push(`${what} ${shown}`);
-    return answer;
+    done.push(`${method} ${shown}`);
+    return response;
   };
   const node: AdministeredNode & WritableNode & RoutedNode = {
     id,
@@ -70,29 +65,29 @@ function nodeStandIn(id: bigint) {
     membership: MEMBERSHIP,
     on: () => () => {},
     readIndex: async () => 9n,
-    initialize: (...given) => did(MEMBERSHIP, "initialize", ...given),
-    addLearner: (...given) => did(MEMBERSHIP, "addLearner", ...given),
-    promote: (...given) => did(MEMBERSHIP, "promote", ...given),
-    removeNode: (...given) => did(MEMBERSHIP, "removeNode", ...given),
-    updateAddress: (...given) => did(MEMBERSHIP, "updateAddress", ...given),
-    changeMembershipTo: (...given) => did(MEMBERSHIP, "changeMembershipTo", ...given),
-    transferLeadership: (...given) => did(2n, "transferLeadership", ...given),
-    takeSnapshot: (...given) => did(SNAPSHOT, "takeSnapshot", ...given),
-    openSnapshot: (...given) => did({ snapshot: SNAPSHOT, body: reader }, "openSnapshot", ...given),
-    compact: (...given) => did({ firstIndex: 4n, fileBytes: 5, freeBytes: 6 }, "compact", ...given),
-    propose: (data) => did({ index: 9n, result: data }, "propose", [...data]),
+    initialize: (...given) => record(MEMBERSHIP, "initialize", ...given),
+    addLearner: (...given) => record(MEMBERSHIP, "addLearner", ...given),
+    promote: (...given) => record(MEMBERSHIP, "promote", ...given),
+    removeNode: (...given) => record(MEMBERSHIP, "removeNode", ...given),
+    updateAddress: (...given) => record(MEMBERSHIP, "updateAddress", ...given),
+    changeMembershipTo: (...given) => record(MEMBERSHIP, "changeMembershipTo", ...given),
+    transferLeadership: (...given) => record(2n, "transferLeadership", ...given),
+    takeSnapshot: (...given) => record(SNAPSHOT, "takeSnapshot", ...given),
+    openSnapshot: (...given) => record({ snapshot: SNAPSHOT, body: reader }, "openSnapshot", ...given),
+    compact: (...given) => record({ firstIndex: 4n, fileBytes: 5, freeBytes: 6 }, "compact", ...given),
+    propose: (data) => record({ index: 9n, result: data }, "propose", [...data]),
   };
   return { node, done };
 }
 
-interface Answering {
+interface ProbedNode {
   readonly id: bigint;
   readonly clusterId?: string;
   readonly commandFormat?: number;
 }
 
-/** Creates a group of leader 1 and follower 2. `answering` decides what responds at a probed address. */
-function groupOf(answering: (address: string) => Answering | undefined = () => undefined) {
+/** Creates a group of leader 1 and follower 2. `nodeAt` returns the node at a probed address. */
+function groupOf(nodeAt: (address: string) => ProbedNode | undefined = () => undefined) {
   const dialed: string[] = [];
   const transports = new Map<string, Transport>();
   const dial = (address: string): Transport => transports.get(address) ?? createRouterTransport(() => {});
@@ -103,9 +98,9 @@ function groupOf(answering: (address: string) => Answering | undefined = () => u
       return createRouterTransport(({ service }) => {
         service(RaftMetricsService, {
           metrics: () => {
-            const answer = answering(address);
-            if (answer === undefined) throw new Error("nobody is there");
-            return { clusterId: "c", ...answer };
+            const response = nodeAt(address);
+            if (response === undefined) throw new Error("no node responds");
+            return { clusterId: "c", ...response };
           },
         });
       });
@@ -114,7 +109,7 @@ function groupOf(answering: (address: string) => Answering | undefined = () => u
   };
   const stateMachine = { appliedIndex: 9n, query: async (query: Uint8Array) => query };
   const members = [1n, 2n].map((id) => {
-    const { node, done } = nodeStandIn(id);
+    const { node, done } = recordingNode(id);
     let level = "info";
     const logLevel = {
       levels: ["info", "debug"],
@@ -139,25 +134,19 @@ function groupOf(answering: (address: string) => Answering | undefined = () => u
     return { done, transport, openPort, changes, admin: createClient(RaftAdminService, transport) };
   });
   const [leader, follower] = members;
-  if (leader === undefined || follower === undefined) throw new Error("two were made");
+  if (leader === undefined || follower === undefined) throw new Error("the group needs two members");
   return { leader, follower, dialed, stateMachine };
 }
 
-const newContext = () =>
-  createHandlerContext({
-    service: RaftAdminService,
-    method: RaftAdminService.method.addLearner,
-    protocolName: "connect",
-    requestMethod: "POST",
-    url: "http://localhost/",
-  });
-
-const everybody = (address: string): Answering => ({ id: BigInt(address.slice(1, -2)), commandFormat: 3 });
+const expectedNode = (address: string): ProbedNode => ({
+  id: BigInt(address.slice(1, -2)),
+  commandFormat: 3,
+});
 
 type Admin = Client<typeof RaftAdminService>;
 
 interface AdminCall {
-  readonly by: "leader" | "whoever is asked";
+  readonly runsOn: "leader" | "called node";
   readonly call: (admin: Admin) => Promise<unknown>;
   readonly done: string;
 }
@@ -165,7 +154,7 @@ interface AdminCall {
 const at = (id: bigint) => ({ nodeId: id, address: addressOf(id) });
 const CALLS: Readonly<Record<string, AdminCall>> = {
   initialize: {
-    by: "whoever is asked",
+    runsOn: "called node",
     call: (admin) =>
       admin.initialize({
         members: [
@@ -176,52 +165,52 @@ const CALLS: Readonly<Record<string, AdminCall>> = {
     done: 'initialize [[{"id":"1","address":"h1:1","learner":false},{"id":"2","address":"h2:1","learner":true}],{}]',
   },
   addLearner: {
-    by: "leader",
+    runsOn: "leader",
     call: (admin) => admin.addLearner(at(4n)),
     done: 'addLearner ["4","h4:1",{"force":false}]',
   },
   promoteLearner: {
-    by: "leader",
+    runsOn: "leader",
     call: (admin) => admin.promoteLearner({ nodeId: 3n, force: true }),
     done: 'promote ["3",{"force":true}]',
   },
   removeNode: {
-    by: "leader",
+    runsOn: "leader",
     call: (admin) => admin.removeNode({ nodeId: 2n, force: true }),
     done: 'removeNode ["2",{"force":true,"handOver":true}]',
   },
   changeMembership: {
-    by: "leader",
+    runsOn: "leader",
     call: (admin) => admin.changeMembership({ members: [{ id: 1n }] }),
     done: 'changeMembershipTo [[{"id":"1","address":"","learner":false}],{"force":false,"handOver":true}]',
   },
   updateAddress: {
-    by: "leader",
+    runsOn: "leader",
     call: (admin) => admin.updateAddress({ ...at(2n), force: true }),
     done: 'updateAddress ["2","h2:1",{"force":true}]',
   },
   transferLeader: {
-    by: "leader",
+    runsOn: "leader",
     call: (admin) => admin.transferLeader({ nodeId: 2n }),
     done: 'transferLeadership ["2",{}]',
   },
   takeSnapshot: {
-    by: "whoever is asked",
+    runsOn: "called node",
     call: (admin) => admin.takeSnapshot({}),
     done: 'takeSnapshot [{"deadlineMs":"long"}]',
   },
   compact: {
-    by: "whoever is asked",
+    runsOn: "called node",
     call: (admin) => admin.compact({ upToIndex: 8n, file: true }),
     done: 'compact [{"deadlineMs":"long","upTo":"8","file":true}]',
   },
   logLevel: {
-    by: "whoever is asked",
+    runsOn: "called node",
     call: (admin) => admin.logLevel({ level: "debug" }),
     done: "logLevel debug",
   },
   downloadSnapshot: {
-    by: "whoever is asked",
+    runsOn: "called node",
     call: async (admin) => {
       const parts: unknown[] = [];
       for await (const { part } of admin.downloadSnapshot({ take: true })) parts.push(part.case);
@@ -236,22 +225,22 @@ describe("an administrative call", () => {
     "%s runs once, on the right node",
     async (name) => {
       const known = CALLS[name];
-      if (known === undefined) throw new Error(`say in CALLS who does ${name}`);
-      const { by, call, done } = known;
-      const direct = groupOf(everybody);
-      const answer = await call(direct.leader.admin);
+      if (known === undefined) throw new Error(`CALLS has no entry for ${name}`);
+      const { runsOn, call, done } = known;
+      const direct = groupOf(expectedNode);
+      const response = await call(direct.leader.admin);
       expect([direct.leader.done, direct.follower.done]).toEqual([[done], []]);
 
-      const asked = groupOf(everybody);
-      expect(await call(asked.follower.admin)).toEqual(answer);
-      const doer = by === "leader" ? asked.leader : asked.follower;
-      expect(doer.done).toEqual([done]);
-      expect([...asked.leader.done, ...asked.follower.done]).toHaveLength(1);
+      const viaFollower = groupOf(expectedNode);
+      expect(await call(viaFollower.follower.admin)).toEqual(response);
+      const runner = runsOn === "leader" ? viaFollower.leader : viaFollower.follower;
+      expect(runner.done).toEqual([done]);
+      expect([...viaFollower.leader.done, ...viaFollower.follower.done]).toHaveLength(1);
     },
   );
 
   test("treats an omitted index as all entries, and an omitted target as any voter", async () => {
-    const { leader, follower } = groupOf(everybody);
+    const { leader, follower } = groupOf(expectedNode);
     await leader.admin.transferLeader({});
     await follower.admin.compact({});
     await follower.admin.downloadSnapshot({})[Symbol.asyncIterator]().next();
@@ -268,15 +257,20 @@ describe("an administrative call", () => {
   });
 
   test("is rejected before it reaches a node if an argument is invalid", async () => {
-    const { leader, dialed } = groupOf(everybody);
+    const { leader, dialed } = groupOf(expectedNode);
     const nowhere = { nodeId: 4n, address: "nowhere" };
     const { admin, done } = leader;
     for (const call of [
       admin.initialize({ members: [{ id: 0n, address: "h1:1" }] }),
       admin.initialize({ members: [{ id: 1n, address: "nowhere" }] }),
-      ...[admin.addLearner(nowhere), admin.addLearner(at(0n)), admin.addLearner({ ...nowhere, force: true })],
-      ...[admin.updateAddress(nowhere), admin.updateAddress(at(0n))],
-      ...[admin.promoteLearner({}), admin.removeNode({}), admin.changeMembership({})],
+      admin.addLearner(nowhere),
+      admin.addLearner(at(0n)),
+      admin.addLearner({ ...nowhere, force: true }),
+      admin.updateAddress(nowhere),
+      admin.updateAddress(at(0n)),
+      admin.promoteLearner({}),
+      admin.removeNode({}),
+      admin.changeMembership({}),
       admin.changeMembership({ members: [{ id: 1n }, { id: 2n, address: "nowhere" }], force: true }),
       admin.logLevel({ level: "loud" }),
     ]) {
@@ -318,8 +312,8 @@ describe("a member's address", () => {
     expect([leader.done, dialed]).toEqual([[`updateAddress ["3","${OLD_ADDRESS}",{"force":false}]`], []]);
   });
 
-  test.each<[string, Answering | undefined, RegExp, "may be forced" | "never"]>([
-    ["nobody", undefined, /does not identify itself as a node/, "may be forced"],
+  test.each<[string, ProbedNode | undefined, RegExp, "may be forced" | "never"]>([
+    ["a server that is not a node", undefined, /does not identify itself as a node/, "may be forced"],
     ["another node", { id: 5n, commandFormat: 3 }, /node 5 responds there/, "may be forced"],
     [
       "a node of another cluster",
@@ -329,8 +323,8 @@ describe("a member's address", () => {
     ],
     ["an older version", { id: 4n, commandFormat: 2 }, /runs an older version/, "never"],
     ["a version that reports no format", { id: 4n }, /runs an older version/, "never"],
-  ])("is rejected by every call if it belongs to %s", async (_, answering, problem, whenForced) => {
-    const { leader } = groupOf(() => answering);
+  ])("is rejected by every call if it belongs to %s", async (_, nodeAt, problem, whenForced) => {
+    const { leader } = groupOf(() => nodeAt);
     const { admin, done } = leader;
     const calls = (force: boolean) => [
       admin.addLearner({ ...at(4n), force }),
@@ -345,8 +339,8 @@ describe("a member's address", () => {
     }
     expect(done).toEqual([]);
     // A lookup by address alone accepts any node of this cluster.
-    const found = leader.changes.idAt(addressOf(4n), newContext());
-    if (answering?.id === 5n) expect(await found).toBe(5n);
+    const found = leader.changes.idAt(addressOf(4n), contextOf());
+    if (nodeAt?.id === 5n) expect(await found).toBe(5n);
     else expect((await refusalOf(found)).message).toMatch(problem);
     if (whenForced === "never") return;
     await Promise.all(calls(true));
@@ -379,9 +373,9 @@ describe("a query", () => {
 });
 
 describe("a download that ends early", () => {
-  type Step = "snapshot" | "description" | "first piece" | "last piece";
-  const STEPS: readonly Step[] = ["snapshot", "description", "first piece", "last piece"];
-  const AT_A_TIME = 4;
+  type Step = "snapshot" | "description" | "first chunk" | "last chunk";
+  const STEPS: readonly Step[] = ["snapshot", "description", "first chunk", "last chunk"];
+  const MAX_DOWNLOADS = 4;
 
   function setUp() {
     const state = { failing: undefined as Step | undefined, open: 0 };
@@ -391,17 +385,17 @@ describe("a download that ends early", () => {
     const body: SnapshotReader = {
       ...reader,
       read: async (offset, maxBytes) => {
-        const piece = await reader.read(offset, maxBytes);
-        if (offset === 0) failAt("first piece");
-        if (offset + piece.length === BODY.length) failAt("last piece");
-        return piece;
+        const chunk = await reader.read(offset, maxBytes);
+        if (offset === 0) failAt("first chunk");
+        if (offset + chunk.length === BODY.length) failAt("last chunk");
+        return chunk;
       },
       close: async () => {
         state.open -= 1;
       },
     };
     const node = {
-      ...nodeStandIn(1n).node,
+      ...recordingNode(1n).node,
       openSnapshot: async () => {
         failAt("snapshot");
         state.open += 1;
@@ -411,11 +405,11 @@ describe("a download that ends early", () => {
     };
     const downloads = new SnapshotDownloads(node);
     const download = async (signal = new AbortController().signal) => {
-      const pieces: Uint8Array[] = [];
+      const chunks: Uint8Array[] = [];
       for await (const { part } of downloads.download(false, signal)) {
-        if (part.case === "chunk") pieces.push(part.value.data);
+        if (part.case === "chunk") chunks.push(part.value.data);
       }
-      return Buffer.concat(pieces);
+      return Buffer.concat(chunks);
     };
     return { state, downloads, download };
   }
@@ -423,7 +417,7 @@ describe("a download that ends early", () => {
   test("frees its slot for a fifth download, which is refused while four are open", async () => {
     const { downloads } = setUp();
     const begin = () => downloads.download(false, new AbortController().signal);
-    const open = Array.from({ length: AT_A_TIME }, begin);
+    const open = Array.from({ length: MAX_DOWNLOADS }, begin);
     for (const stream of open) await stream.next();
     await expect(begin().next()).rejects.toMatchObject({ code: "inboxFull" });
     await open[0]?.return(undefined);
@@ -431,10 +425,10 @@ describe("a download that ends early", () => {
     await expect(begin().next()).rejects.toMatchObject({ code: "inboxFull" });
   });
 
-  test.each(STEPS)("because there is no %s releases its file and only its own slot", async (step) => {
+  test.each(STEPS)("after failing to read the %s releases its file and only its own slot", async (step) => {
     const { state, download } = setUp();
     state.failing = step;
-    for (let time = 0; time <= AT_A_TIME; time += 1) {
+    for (let time = 0; time <= MAX_DOWNLOADS; time += 1) {
       const error = await download().catch((thrown: unknown) => thrown);
       expect(error).toBeInstanceOf(Error);
       expect(error).not.toMatchObject({ code: "inboxFull" });
@@ -447,7 +441,7 @@ describe("a download that ends early", () => {
 
   test("because its client disconnected releases its file and slot, at any point", async () => {
     const { state, downloads, download } = setUp();
-    for (let taken = 1; taken <= AT_A_TIME; taken += 1) {
+    for (let taken = 1; taken <= MAX_DOWNLOADS; taken += 1) {
       const controller = new AbortController();
       const stream = downloads.download(false, controller.signal);
       for (let part = 0; part < taken; part += 1) await stream.next();
@@ -469,8 +463,8 @@ test("downloads on all ports share one limit", async () => {
   onTestFinished(() => read.mockRestore());
   const ports = [leader.admin, createClient(RaftAdminService, leader.openPort())];
   const begin = async (nth: number) => {
-    const answer = await ports[nth % 2]?.downloadSnapshot({})[Symbol.asyncIterator]().next();
-    return answer?.value?.part.case;
+    const response = await ports[nth % 2]?.downloadSnapshot({})[Symbol.asyncIterator]().next();
+    return response?.value?.part.case;
   };
   for (let nth = 0; nth < 4; nth += 1) expect(await begin(nth)).toBe("snapshot");
   for (const port of [0, 1]) expect((await refusalOf(begin(port))).reason).toBe("inboxFull");

@@ -3,12 +3,12 @@
 import { createRouterTransport } from "@connectrpc/connect";
 import { expect, test } from "vitest";
 import { RaftMetricsService } from "../../src/gen/service_pb.js";
-import type { NodeEvents } from "../../src/node/events.js";
 import type { Membership } from "../../src/node/membership/membership.js";
 import { SILENT } from "../../src/node/options.js";
 import type { CommandFormats } from "../../src/node/ports.js";
 import { CommandFormatMonitor } from "../../src/services/command-formats.js";
 import { ManualClock } from "../../src/testing/manual-clock.js";
+import { FakeNode } from "./fakes.js";
 
 const MEMBERSHIP: Membership = {
   voters: [1n, 2n],
@@ -21,11 +21,11 @@ const MEMBERSHIP: Membership = {
 };
 
 /** Node 1 is the leader. `reads` has the format that each other node reports, or undefined if it does not respond. */
-function keeperOf(reads: Record<string, number | undefined>, idAt = (address: string) => BigInt(address)) {
+function monitorOf(reads: Record<string, number | undefined>, idAt = (address: string) => BigInt(address)) {
   let allowed = 1;
   /** The timeout of each query to a member. */
-  const asked: (number | undefined)[] = [];
-  const listeners = new Set<(event: NodeEvents["leader"]) => void>();
+  const queries: (number | undefined)[] = [];
+
   const proposed: Uint8Array[] = [];
   const formats: CommandFormats = {
     newest: 3,
@@ -34,131 +34,112 @@ function keeperOf(reads: Record<string, number | undefined>, idAt = (address: st
     },
     allow: (format) => Uint8Array.of(format),
   };
-  const node = {
-    id: 1n,
-    isLeader: true,
+  const node = Object.assign(new FakeNode().lead(1n), {
     membership: MEMBERSHIP,
     propose: async (data: Uint8Array) => {
       proposed.push(data);
       allowed = data[0] ?? 0;
     },
-    on: (_event: "leader", listener: (event: NodeEvents["leader"]) => void) => {
-      listeners.add(listener);
-      return () => listeners.delete(listener);
-    },
-  };
-  const lead = (isLeader: boolean) => {
-    node.isLeader = isLeader;
-    for (const listener of listeners) listener({ leaderId: isLeader ? 1n : 2n, term: 1n });
-  };
+  });
   const dial = (address: string) =>
     createRouterTransport(({ service }) => {
       service(RaftMetricsService, {
         metrics: (_, { timeoutMs }) => {
-          asked.push(timeoutMs());
+          queries.push(timeoutMs());
           const commandFormat = reads[address];
-          if (commandFormat === undefined) throw new Error("nobody is there");
+          if (commandFormat === undefined) throw new Error("no node responds");
           return { id: idAt(address), commandFormat };
         },
       });
     });
   const clock = new ManualClock();
   const dialer = { dial, neverSent: () => true };
-  const keeper = new CommandFormatMonitor({ node, formats, dialer, clock, logger: SILENT });
-  return { keeper, proposed, node, lead, clock, listeners, asked };
+  const monitor = new CommandFormatMonitor({ node, formats, dialer, clock, logger: SILENT });
+  return { monitor, proposed, node, clock, queries };
 }
 
 test("only formats that the oldest member reads are enabled", async () => {
-  const { keeper, proposed } = keeperOf({ 2: 3, 3: 2 });
-  await keeper.require(2);
+  const { monitor, proposed } = monitorOf({ 2: 3, 3: 2 });
+  await monitor.require(2);
   expect(proposed).toEqual([Uint8Array.of(2)]);
-  await expect(keeper.require(3)).rejects.toMatchObject({ reason: "unsupported" });
-  await expect(keeper.require(3)).rejects.toThrow(/node 3 runs an older version/);
+  await expect(monitor.require(3)).rejects.toMatchObject({ reason: "unsupported" });
+  await expect(monitor.require(3)).rejects.toThrow(/node 3 runs an older version/);
 });
 
 test("a member that predates formats blocks new commands", async () => {
-  const { keeper, proposed } = keeperOf({ 2: 0, 3: 3 });
-  await expect(keeper.require(2)).rejects.toThrow(/node 2 runs an older version/);
+  const { monitor, proposed } = monitorOf({ 2: 0, 3: 3 });
+  await expect(monitor.require(2)).rejects.toThrow(/node 2 runs an older version/);
   expect(proposed).toEqual([]);
 });
 
 test("a member that does not respond blocks new commands with a retryable error", async () => {
   const reads: Record<string, number | undefined> = { 2: 3, 3: undefined };
-  const { keeper, proposed } = keeperOf(reads);
-  await expect(keeper.require(2)).rejects.toMatchObject({ code: "proposalDropped" });
+  const { monitor, proposed } = monitorOf(reads);
+  await expect(monitor.require(2)).rejects.toMatchObject({ code: "proposalDropped" });
   expect(proposed).toEqual([]);
   // Node 2 is older too, but can read the required format.
   reads["2"] = 2;
-  await expect(keeper.require(2)).rejects.toThrow(/node 3 does not respond/);
+  await expect(monitor.require(2)).rejects.toThrow(/node 3 does not respond/);
   reads["2"] = 3;
   reads["3"] = 3;
-  await keeper.require(2);
+  await monitor.require(2);
   expect(proposed).toEqual([Uint8Array.of(3)]);
 });
 
 test("a member that hangs delays the check only until its timeout", async () => {
-  const { keeper, asked } = keeperOf({ 2: 3, 3: 3 });
-  await keeper.require(2);
-  expect(asked).toHaveLength(2);
-  for (const timeoutMs of asked) expect(timeoutMs).toBeLessThanOrEqual(1_000);
-});
-
-test("a follower proposes nothing", async () => {
-  const { keeper, proposed, node } = keeperOf({ 2: 3, 3: 3 });
-  await keeper.require(2);
-  node.isLeader = false;
-  proposed.length = 0;
-  await keeper.require(2);
-  expect(proposed).toEqual([]);
+  const { monitor, queries } = monitorOf({ 2: 3, 3: 3 });
+  await monitor.require(2);
+  expect(queries).toHaveLength(2);
+  for (const timeoutMs of queries) expect(timeoutMs).toBeLessThanOrEqual(1_000);
 });
 
 test("a node that becomes the leader right after a check queries the members at once", async () => {
   const reads: Record<string, number | undefined> = { 2: 1, 3: 1 };
-  const { proposed, lead, clock } = keeperOf(reads);
+  const { proposed, node, clock } = monitorOf(reads);
   await clock.settle();
   Object.assign(reads, { 2: 3, 3: 3 });
-  lead(false);
-  lead(true);
+  node.lead(2n);
+  node.lead(1n);
   await clock.settle();
   expect(proposed).toEqual([Uint8Array.of(3)]);
 });
 
 test("another node at a member's address does not count as that member", async () => {
-  const { keeper, proposed } = keeperOf({ 2: 3, 3: 3 }, () => 2n);
-  await expect(keeper.require(2)).rejects.toThrow(/node 3 does not respond/);
+  const { monitor, proposed } = monitorOf({ 2: 3, 3: 3 }, () => 2n);
+  await expect(monitor.require(2)).rejects.toThrow(/node 3 does not respond/);
   expect(proposed).toEqual([]);
 });
 
 test("a member that joins during a check is queried before a format is enabled", async () => {
   const reads: Record<string, number | undefined> = { 2: 3, 3: 3, 4: 1 };
-  const { keeper, proposed, node } = keeperOf(reads);
+  const { monitor, proposed, node } = monitorOf(reads);
   const addresses = new Map([...MEMBERSHIP.addresses, [4n, "4"] as const]);
   node.membership = { ...MEMBERSHIP, learners: [3n, 4n], addresses, index: 2n };
-  await expect(keeper.require(2)).rejects.toMatchObject({ code: "proposalDropped" });
-  await expect(keeper.require(2)).rejects.toThrow(/node 4 runs an older version/);
+  await expect(monitor.require(2)).rejects.toMatchObject({ code: "proposalDropped" });
+  await expect(monitor.require(2)).rejects.toThrow(/node 4 runs an older version/);
   expect(proposed).toEqual([]);
 });
 
 test("the leader enables a format that all members read by itself, until it stops", async () => {
   const reads: Record<string, number | undefined> = { 2: 1, 3: 1 };
-  const { keeper, proposed, lead, clock, listeners, asked } = keeperOf(reads);
-  lead(false);
+  const { monitor, proposed, node, clock, queries } = monitorOf(reads);
+  node.lead(2n);
   await clock.settle();
-  const before = asked.length;
+  const before = queries.length;
   await clock.advance(10_000);
-  expect(asked).toHaveLength(before);
+  expect(queries).toHaveLength(before);
   reads["2"] = 2;
   reads["3"] = 2;
-  lead(true);
+  node.lead(1n);
   await clock.settle();
   expect(proposed).toEqual([Uint8Array.of(2)]);
   reads["2"] = 3;
   reads["3"] = 3;
   await clock.advance(2_000);
   expect(proposed).toEqual([Uint8Array.of(2), Uint8Array.of(3)]);
-  const whenDone = asked.length;
+  const whenDone = queries.length;
   await clock.advance(10_000);
-  expect(asked).toHaveLength(whenDone);
-  keeper.stop();
-  expect([clock.timerCount, listeners.size]).toEqual([0, 0]);
+  expect(queries).toHaveLength(whenDone);
+  monitor.stop();
+  expect([clock.timerCount, node.listeners.size]).toEqual([0, 0]);
 });

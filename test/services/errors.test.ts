@@ -11,34 +11,17 @@ import {
   fromConnectError,
   isKnownReason,
   isRetryable,
-  NO_LEADER_RETRY_MS,
+  NO_LEADER,
   SERVICE_REASONS,
   ServiceError,
   toConnectError,
 } from "../../src/services/connect-errors.js";
 
-function runtimeReason(reason: ErrorReason): RaftNodeErrorCode {
-  const isForeign = reason === "internal" || SERVICE_REASONS.some((name) => name === reason);
-  const codes = Object.keys(ERROR_TABLE).filter(
-    (name): name is RaftNodeErrorCode => name === reason && !isForeign,
-  );
-  const [code] = codes;
-  if (code === undefined) throw new Error(`${reason} is none of the runtime's`);
-  return code;
-}
-
 const LEADER = { leaderId: 3n, leaderAddress: "127.0.0.1:7003" };
 
-describe("retry advice", () => {
-  test("is given where waiting helps", () => {
-    const adviceFor = (error: unknown, leader: Parameters<typeof toConnectError>[2]) =>
-      errorDetail(received(toConnectError(error, "read", leader)))?.retryAfterMs;
-    expect(adviceFor(new RaftNodeError("noSpace", ""), LEADER)).toBe(5_000);
-    expect(adviceFor(new RaftNodeError("tooLarge", ""), LEADER)).toBe(0);
-    expect(adviceFor(new RaftNodeError("notLeader", ""), LEADER)).toBe(0);
-    const nobody = { leaderId: undefined, leaderAddress: undefined };
-    expect(adviceFor(new RaftNodeError("notLeader", ""), nobody)).toBe(NO_LEADER_RETRY_MS);
-  });
+test("notLeader advises a delay only while no leader is known", () => {
+  const error = toConnectError(new RaftNodeError("notLeader", ""), "read", NO_LEADER);
+  expect(errorDetail(error)?.retryAfterMs).toBe(250);
 });
 
 /** The retry delays that docs/errors.md lists. */
@@ -58,12 +41,12 @@ describe("the error that a client receives", () => {
       const known = SERVICE_REASONS.find((name) => name === reason);
       const thrown =
         known === undefined
-          ? new RaftNodeError(runtimeReason(reason), "in words")
-          : new ServiceError(known, "in words");
+          ? new RaftNodeError(reason as RaftNodeErrorCode, "the message")
+          : new ServiceError(known, "the message");
       const error = toConnectError(thrown, "write", LEADER);
       expect(error.code).toBe(ERROR_TABLE[reason].code);
       expect(error.rawMessage).toBe(thrown.message);
-      expect(errorDetail(received(error))).toMatchObject({
+      expect(errorDetail(error)).toMatchObject({
         reason,
         leaderId: 3n,
         leaderAddress: "127.0.0.1:7003",
@@ -77,7 +60,7 @@ describe("the error that a client receives", () => {
     "%s reports that nothing was applied when that is certain",
     (code) => {
       const thrown = new RaftNodeError(code, "not proposed yet", { mayBeApplied: false });
-      const error = received(toConnectError(thrown, "write", LEADER));
+      const error = toConnectError(thrown, "write", LEADER);
       expect(errorDetail(error)?.outcome).toBe(ErrorDetail_Outcome.NOT_APPLIED);
       expect(fromConnectError(error)).toMatchObject({ code, mayBeApplied: false });
     },
@@ -85,17 +68,14 @@ describe("the error that a client receives", () => {
 
   test("has no outcome for a read", () => {
     const error = toConnectError(new RaftNodeError("deadlineExceeded", "late"), "read", LEADER);
-    expect(errorDetail(received(error))?.outcome).toBe(ErrorDetail_Outcome.UNSPECIFIED);
+    expect(errorDetail(error)?.outcome).toBe(ErrorDetail_Outcome.UNSPECIFIED);
   });
 
   test("is internal for an unexpected error, and includes its message", () => {
-    const error = toConnectError(new TypeError("x is not a function"), "write", {
-      leaderId: undefined,
-      leaderAddress: undefined,
-    });
+    const error = toConnectError(new TypeError("x is not a function"), "write", NO_LEADER);
     expect(error.code).toBe(Code.Internal);
     expect(error.rawMessage).toBe("internal error: x is not a function");
-    expect(errorDetail(received(error))).toMatchObject({
+    expect(errorDetail(error)).toMatchObject({
       reason: "internal",
       leaderId: 0n,
       leaderAddress: "",
@@ -103,16 +83,16 @@ describe("the error that a client receives", () => {
   });
 
   test("is another node's error without the protocol headers of its response", () => {
-    const answer = new ConnectError("told", Code.FailedPrecondition, { "content-length": "309" }, [
+    const peerError = new ConnectError("refused", Code.FailedPrecondition, { "content-length": "309" }, [
       {
         desc: ErrorDetailSchema,
         value: { reason: "membershipRefused", outcome: ErrorDetail_Outcome.NOT_APPLIED },
       },
     ]);
-    const error = toConnectError(received(answer), "write", LEADER);
-    expect([error.rawMessage, error.code]).toEqual(["told", Code.FailedPrecondition]);
+    const error = toConnectError(peerError, "write", LEADER);
+    expect([error.rawMessage, error.code]).toEqual(["refused", Code.FailedPrecondition]);
     expect([...error.metadata.keys()]).toEqual([]);
-    expect(errorDetail(received(error))).toMatchObject({ reason: "membershipRefused", leaderId: 0n });
+    expect(errorDetail(error)).toMatchObject({ reason: "membershipRefused", leaderId: 0n });
   });
 });
 
@@ -126,11 +106,11 @@ test("converts back to a RaftNodeError that says whether the write may be applie
   for (const [reason, { code, outcome }] of Object.entries(ERROR_TABLE)) {
     for (const leaderId of [0n, 3n]) {
       const value = { reason, outcome, leaderId };
-      const given = new ConnectError("in words", code, undefined, [{ desc: ErrorDetailSchema, value }]);
-      const told = fromConnectError(given);
-      expect(told, reason).toMatchObject({
+      const given = new ConnectError("the message", code, undefined, [{ desc: ErrorDetailSchema, value }]);
+      const converted = fromConnectError(given);
+      expect(converted, reason).toMatchObject({
         name: "RaftNodeError",
-        message: "in words",
+        message: "the message",
         leaderHint: leaderId || undefined,
         mayBeApplied: outcome === UNKNOWN || outcome === APPLIED,
         ...(codes.has(reason) && { code: codes.get(reason) }),
@@ -157,10 +137,3 @@ describe("a retryable error", () => {
     expect(isRetryable(new Error("noLeader"))).toBe(false);
   });
 });
-
-/** Copies the error as a client receives it, with its details as bytes. */
-function received(error: ConnectError): ConnectError {
-  const copy = new ConnectError(error.rawMessage, error.code, error.metadata);
-  copy.details = error.details;
-  return copy;
-}

@@ -4,15 +4,17 @@
 import { mkdtempSync, rmSync } from "node:fs";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
-import { ConnectError, type Transport } from "@connectrpc/connect";
+import { ConnectError, type ConnectRouter, type Transport } from "@connectrpc/connect";
 import { createConnectTransport, createGrpcTransport } from "@connectrpc/connect-node";
 import { expect, onTestFinished } from "vitest";
 import type { EmbedOptions } from "../../src/embed/embed-options.js";
 import { embedRaftNode } from "../../src/embed/embed-raft-node.js";
 import type { EmbeddedNode } from "../../src/embed/embedded-node.js";
+import { SILENT } from "../../src/node/options.js";
 import type { StateMachine } from "../../src/node/ports.js";
 import { formatAddress } from "../../src/services/address.js";
 import { errorDetail } from "../../src/services/connect-errors.js";
+import { listenHttp2 } from "../../src/transport/listeners.js";
 import { freePorts } from "../placement/cluster.js";
 import { TextStateMachine } from "../support/text-state-machine.js";
 
@@ -92,11 +94,18 @@ export async function onceAllAnswer<T>(change: () => Promise<T>): Promise<T> {
   }
 }
 
+/** Serves routes over HTTP/2 on a free port until the test ends. */
+export async function serve(routes: (router: ConnectRouter) => void, shutdownGraceMs = 50) {
+  const listener = await listenHttp2({ host: "127.0.0.1", port: 0, routes, logger: SILENT, shutdownGraceMs });
+  onTestFinished(() => listener.close());
+  return { listener, address: formatAddress(listener.address) };
+}
+
 export const PROTOCOLS = ["Connect", "gRPC"] as const;
 export type Protocol = (typeof PROTOCOLS)[number];
 
 export function transportTo(
-  at: TestAddress | EmbeddedNode<StateMachine>,
+  at: TestAddress | { readonly address: string } | EmbeddedNode<StateMachine>,
   protocol: Protocol = "Connect",
 ): Transport {
   const address = typeof at.address === "string" ? at.address : formatAddress(at.address);

@@ -28,7 +28,7 @@ import type { TextStateMachine } from "../support/text-state-machine.js";
 import { errorOf, PROTOCOLS, type Protocol, startGroup, transportTo } from "./nodes.js";
 
 /** A request in either version of the protocol. */
-type Question =
+type Request =
   | {
       readonly case: "listServices" | "fileByFilename" | "fileContainingSymbol" | "allExtensionNumbersOfType";
       readonly value: string;
@@ -44,29 +44,29 @@ const CASES = Object.keys(VERSIONS).flatMap((version) =>
   PROTOCOLS.map((protocol) => [version, protocol] as const),
 );
 
-async function ask(
+async function reflect(
   at: Parameters<typeof transportTo>[0],
   version: string,
   protocol: Protocol,
-  questions: Question[],
+  queries: Request[],
 ) {
   const transport = transportTo(at, protocol);
   const requests = async function* () {
-    for (const messageRequest of questions) yield { host: "here", messageRequest };
+    for (const messageRequest of queries) yield { host: "here", messageRequest };
   };
-  const answers = [];
+  const responses = [];
   const stream =
     version === "v1"
       ? createClient(ServerReflection, transport).serverReflectionInfo(requests())
       : createClient(ServerReflectionAlpha, transport).serverReflectionInfo(requests());
-  for await (const answer of stream) answers.push(answer);
-  return answers;
+  for await (const response of stream) responses.push(response);
+  return responses;
 }
 
-function filesOf(answer: Awaited<ReturnType<typeof ask>>[number] | undefined): FileDescriptorProto[] {
-  const response = answer?.messageResponse;
-  if (response?.case !== "fileDescriptorResponse") return [];
-  return response.value.fileDescriptorProto.map((bytes) => fromBinary(FileDescriptorProtoSchema, bytes));
+function filesOf(response: Awaited<ReturnType<typeof reflect>>[number] | undefined): FileDescriptorProto[] {
+  const result = response?.messageResponse;
+  if (result?.case !== "fileDescriptorResponse") return [];
+  return result.value.fileDescriptorProto.map((bytes) => fromBinary(FileDescriptorProtoSchema, bytes));
 }
 
 /** Returns the symbols that a client finds in a file's descriptors: every type and its members. */
@@ -92,7 +92,7 @@ function declaredBy(type: DescMessage | DescEnum | DescExtension | DescService):
 type Check = (leader: EmbeddedNode<TextStateMachine>, version: string, protocol: Protocol) => Promise<void>;
 
 /** Runs a check against one node for every version and protocol. */
-function inEveryWay(check: Check): () => Promise<void> {
+function forAllVersions(check: Check): () => Promise<void> {
   return async () => {
     const { leader } = await startGroup(1);
     for (const [version, protocol] of CASES) {
@@ -106,8 +106,8 @@ function inEveryWay(check: Check): () => Promise<void> {
 describe("server reflection", () => {
   test(
     "lists the services, and describes each so that it can be called",
-    inEveryWay(async (leader, version, protocol) => {
-      const [list] = await ask(leader, version, protocol, [{ case: "listServices", value: "" }]);
+    forAllVersions(async (leader, version, protocol) => {
+      const [list] = await reflect(leader, version, protocol, [{ case: "listServices", value: "" }]);
       expect(list?.validHost).toBe("here");
       expect(list?.originalRequest?.messageRequest.case).toBe("listServices");
       const names =
@@ -123,20 +123,14 @@ describe("server reflection", () => {
         "raftnode.v1.RaftMetricsService",
       ]);
 
-      const described = await ask(
+      const described = await reflect(
         leader,
         version,
         protocol,
         names.map((value) => ({ case: "fileContainingSymbol" as const, value })),
       );
-      const files = new Map<string, FileDescriptorProto>();
-      for (const { messageResponse } of described) {
-        if (messageResponse.case !== "fileDescriptorResponse") throw new Error("not described");
-        for (const bytes of messageResponse.value.fileDescriptorProto) {
-          const file = fromBinary(FileDescriptorProtoSchema, bytes);
-          files.set(file.name, file);
-        }
-      }
+      const files = new Map(described.flatMap(filesOf).map((file) => [file.name, file]));
+      for (const response of described) expect(filesOf(response)).not.toEqual([]);
       const registry = createFileRegistry({
         $typeName: FileDescriptorSetSchema.typeName,
         file: [...files.values()],
@@ -145,14 +139,14 @@ describe("server reflection", () => {
       if (service === undefined) throw new Error("not described");
       const method = service.methods.find(({ name }) => name === "Members");
       if (method === undefined) throw new Error("no such method");
-      const answer = await transportTo(leader, protocol).unary(
+      const response = await transportTo(leader, protocol).unary(
         { ...method, methodKind: "unary" },
         undefined,
         undefined,
         undefined,
         {},
       );
-      const message: Message = answer.message;
+      const message: Message = response.message;
       expect(isMessage(message) && "clusterId" in message ? message.clusterId : undefined).toBe("services");
     }),
   );
@@ -160,7 +154,7 @@ describe("server reflection", () => {
   test("finds the file of every symbol that the descriptors declare", async () => {
     const { leader } = await startGroup(1);
     const services = ["raftnode.v1.KvService", "grpc.health.v1.Health"];
-    const described = await ask(
+    const described = await reflect(
       leader,
       "v1",
       "gRPC",
@@ -176,18 +170,18 @@ describe("server reflection", () => {
     for (const symbol of ["raftnode.v1.ROLE_LEADER", "raftnode.v1.WatchEvent.KIND_SET"]) {
       expect(expected).toContainEqual({ symbol, file: "service.proto" });
     }
-    const questions = expected.map(({ symbol: value }) => ({ case: "fileContainingSymbol" as const, value }));
-    const answers = await ask(leader, "v1", "gRPC", questions);
-    const found = answers.map((answer, at) => ({
+    const queries = expected.map(({ symbol: value }) => ({ case: "fileContainingSymbol" as const, value }));
+    const responses = await reflect(leader, "v1", "gRPC", queries);
+    const found = responses.map((response, at) => ({
       symbol: expected[at]?.symbol,
-      file: filesOf(answer)[0]?.name,
+      file: filesOf(response)[0]?.name,
     }));
     expect(found).toEqual(expected);
   });
 
   test(
     "finds files by name and by symbol, and reports missing ones",
-    inEveryWay(async (leader, version, protocol) => {
+    forAllVersions(async (leader, version, protocol) => {
       const symbols = [
         "raftnode.v1.KvService",
         "raftnode.v1.KvService.Get",
@@ -196,15 +190,15 @@ describe("server reflection", () => {
         "raftnode.v1.ReadConsistency",
         "raftnode.v1.ErrorDetail.Outcome",
       ];
-      const answers = await ask(leader, version, protocol, [
+      const responses = await reflect(leader, version, protocol, [
         { case: "fileByFilename", value: "service.proto" },
         ...symbols.map((value) => ({ case: "fileContainingSymbol" as const, value })),
       ]);
-      const first = answers[0]?.messageResponse;
+      const first = responses[0]?.messageResponse;
       expect(first?.case).toBe("fileDescriptorResponse");
-      for (const { messageResponse } of answers) expect(messageResponse).toEqual(first);
+      for (const { messageResponse } of responses) expect(messageResponse).toEqual(first);
 
-      const missing = await ask(leader, version, protocol, [
+      const missing = await reflect(leader, version, protocol, [
         { case: "fileByFilename", value: "nowhere.proto" },
         { case: "fileContainingSymbol", value: "raftnode.v1.KvService.Nothing" },
         { case: "fileContainingSymbol", value: "raftnode.v1.Role.ROLE_LEADER" },

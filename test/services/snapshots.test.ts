@@ -6,14 +6,12 @@ import { connect } from "node:http2";
 import { join } from "node:path";
 import { createClient } from "@connectrpc/connect";
 import { describe, expect, onTestFinished, test } from "vitest";
-import { ConnectDialer } from "../../src/embed/peer-dialer.js";
 import { RaftAdminService, RaftMetricsService } from "../../src/gen/service_pb.js";
-import { SILENT } from "../../src/node/options.js";
 import { adminRoutes } from "../../src/services/admin-service.js";
 import { SnapshotDownloads } from "../../src/services/snapshot-download.js";
 import { crc32 } from "../../src/storage/checksum.js";
 import { ManualClock } from "../../src/testing/manual-clock.js";
-import { listenHttp2 } from "../../src/transport/listeners.js";
+import { FAKE_DIALER } from "./fakes.js";
 import {
   addressesFor,
   allSay,
@@ -21,6 +19,7 @@ import {
   PROTOCOLS,
   type Protocol,
   refusalOf,
+  serve,
   startGroup,
   startWords,
   temporaryFolder,
@@ -49,7 +48,7 @@ describe.each(PROTOCOLS)("a backup over %s", (protocol) => {
   test("contains the called node's latest snapshot, or a new one on request", async () => {
     const { nodes, leader, members } = await startGroup(3);
     const follower = nodes.find((embedded) => embedded !== leader);
-    if (follower === undefined) throw new Error("there are three");
+    if (follower === undefined) throw new Error("the group has no follower");
     const { index } = await leader.node.propose(Buffer.from("one "));
     await expect.poll(() => follower.stateMachine.appliedIndex).toBeGreaterThanOrEqual(index);
     const admin = adminOf(follower, protocol);
@@ -77,13 +76,13 @@ describe.each(PROTOCOLS)("a backup over %s", (protocol) => {
   test("is read no faster than the client consumes it", async () => {
     const { leader } = await startGroup(1);
     await leader.node.propose(Buffer.from("word"));
-    const pieces = 256;
+    const chunkCount = 256;
     let read = 0;
     const { snapshot, body } = await leader.node.openSnapshot();
     await body.close();
     const chunk = new Uint8Array(256 * 1024);
-    const large = { sizeBytes: pieces * chunk.length, close: async () => {} };
-    const piece = () => {
+    const large = { sizeBytes: chunkCount * chunk.length, close: async () => {} };
+    const readChunk = () => {
       read += 1;
       return chunk;
     };
@@ -91,26 +90,15 @@ describe.each(PROTOCOLS)("a backup over %s", (protocol) => {
     const node = new Proxy(leader.node, {
       get: (target, name) => {
         if (name === "openSnapshot") {
-          return async () => ({ snapshot, body: { ...large, read: async () => piece() } });
+          return async () => ({ snapshot, body: { ...large, read: async () => readChunk() } });
         }
         const value: unknown = Reflect.get(target, name, target);
         return typeof value === "function" ? value.bind(target) : value;
       },
     });
-    const dialer = new ConnectDialer();
-    const listener = await listenHttp2({
-      host: "127.0.0.1",
-      port: 0,
-      routes: adminRoutes({ node, calls: leader.calls, dialer }),
-      logger: SILENT,
-      shutdownGraceMs: 100,
-    });
-    onTestFinished(async () => {
-      await listener.close();
-      await dialer.close();
-    });
+    const { address } = await serve(adminRoutes({ node, calls: leader.calls, dialer: FAKE_DIALER }));
     // connect-node's client reads 64 MiB ahead, so the test uses a raw session.
-    const session = connect(`http://127.0.0.1:${listener.address.port}`);
+    const session = connect(`http://${address}`);
     onTestFinished(() => session.destroy());
     const stream = session.request({
       ":method": "POST",
@@ -125,8 +113,8 @@ describe.each(PROTOCOLS)("a backup over %s", (protocol) => {
     expect(read).toBeLessThan(4);
     let bytes = 0;
     for await (const data of stream) bytes += Buffer.byteLength(data);
-    expect(bytes).toBeGreaterThan(pieces * chunk.length);
-    expect(read).toBe(pieces);
+    expect(bytes).toBeGreaterThan(chunkCount * chunk.length);
+    expect(read).toBe(chunkCount);
   });
 });
 
@@ -163,7 +151,7 @@ test("a stalled download releases its snapshot after five minutes, a slow one do
 
 test("a node that has not joined a cluster rejects backups with an explanation", async () => {
   const [at] = await addressesFor(1);
-  if (at === undefined) throw new Error("one was made");
+  if (at === undefined) throw new Error("no address");
   await startWords(at);
   const admin = adminOf(at, "Connect");
   const refusals = [await refusalOf(admin.takeSnapshot({})), await refusalOf(download(admin, false))];
@@ -177,11 +165,11 @@ test("a failed snapshot is reported and the node keeps working", async () => {
   const { leader } = await startGroup(1);
   await leader.node.propose(Buffer.from("word"));
   leader.stateMachine.snapshot = async () => {
-    throw new Error("the embedder's own words");
+    throw new Error("the application failed");
   };
   const admin = adminOf(leader, "Connect");
   const refused = await refusalOf(admin.takeSnapshot({}));
-  expect(refused.message).toContain("the embedder's own words");
+  expect(refused.message).toContain("the application failed");
   const { result } = await leader.node.propose(Buffer.from("s"));
   expect(Buffer.from(result).toString()).toBe("words");
 });

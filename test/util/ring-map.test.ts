@@ -6,25 +6,25 @@ import { RingMap } from "../../src/util/ring-map.js";
 import { propertyRuns } from "../support/property.js";
 
 it("behaves like a Map", () => {
-  const step = fc.record({ key: fc.nat(80), what: fc.constantFrom("set", "set", "delete", "clear") });
+  const step = fc.record({ key: fc.nat(80), operation: fc.constantFrom("set", "set", "delete", "clear") });
   fc.assert(
-    fc.property(fc.array(step, { maxLength: 60 }), fc.constantFrom(8, 50, 256), (steps, mostSlots) => {
-      const ours = new RingMap<string>(mostSlots);
-      const theirs = new Map<number, string>();
-      for (const [at, { key, what }] of steps.entries()) {
-        if (what === "set") {
-          ours.set(key, `${at}`);
-          theirs.set(key, `${at}`);
-        } else if (what === "delete") {
-          expect(ours.delete(key)).toBe(theirs.delete(key));
+    fc.property(fc.array(step, { maxLength: 60 }), fc.constantFrom(8, 50, 256), (steps, maxSlots) => {
+      const ring = new RingMap<string>(maxSlots);
+      const model = new Map<number, string>();
+      for (const [at, { key, operation }] of steps.entries()) {
+        if (operation === "set") {
+          ring.set(key, `${at}`);
+          model.set(key, `${at}`);
+        } else if (operation === "delete") {
+          expect(ring.delete(key)).toBe(model.delete(key));
         } else if (at % 10 === 0) {
-          ours.clear();
-          theirs.clear();
+          ring.clear();
+          model.clear();
         }
-        expect(ours.size).toBe(theirs.size);
-        expect(ours.get(key)).toBe(theirs.get(key));
+        expect(ring.size).toBe(model.size);
+        expect(ring.get(key)).toBe(model.get(key));
       }
-      expect(ours.values().sort()).toEqual([...theirs.values()].sort());
+      expect(ring.values().sort()).toEqual([...model.values()].sort());
     }),
     propertyRuns(200),
   );

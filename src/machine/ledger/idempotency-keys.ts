@@ -32,8 +32,8 @@ export class IdempotencyKeys {
     return this.#byKey.get(key);
   }
 
-  keys(): Iterable<string> {
-    return this.#byKey.keys();
+  values(): Iterable<KeyedOutcome> {
+    return this.#byKey.values();
   }
 
   /** Replaces all entries with stored ones. */

@@ -85,7 +85,7 @@ export class Ledger {
     const encoded = [RecordKind.header, ...sessions].map(
       (key): StateRecord => [key, this.#encode(key) ?? ""],
     );
-    const keyed = [...this.#keys.keys()].flatMap((key) => this.#keys.get(key) ?? []);
+    const keyed = [...this.#keys.values()];
     return (function* (): Generator<StateRecord> {
       yield* encoded;
       for (const entry of keyed) yield [RecordKind.idempotencyKey + keyBytes(entry.key), encodeKeyed(entry)];

@@ -127,8 +127,8 @@ function fieldTraps(journal: Journal): ProxyHandler<Fields> {
     if (Object.hasOwn(target, key)) journal.record(() => defineField(target, key, before));
     else journal.record(() => delete target[key]);
   };
-  const refuse = (what: string) => (): never => {
-    throw new TypeError(`${what} is not supported on the state: it must remain plain data`);
+  const refuse = (operation: string) => (): never => {
+    throw new TypeError(`${operation} is not supported on the state: it must remain plain data`);
   };
   return {
     get(target, key) {

@@ -1,4 +1,4 @@
-// What the typed API needs from its surroundings. It uses no socket, timer or random source of its own, so it runs unchanged in
+// The dependencies of the typed API. It uses no socket, timer or random source of its own, so it runs unchanged in
 // the test cluster and the simulator.
 
 import type { LogIndex } from "../../core/types.js";

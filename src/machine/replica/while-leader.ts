@@ -42,8 +42,8 @@ export function whileLeader(port: Port, work: LeaderWork): LeaderTask {
   let current: { readonly term: Term; readonly controller: AbortController } | undefined;
   let running: Promise<void> = Promise.resolve();
 
-  const abort = (why: string): void => {
-    current?.controller.abort(new RaftNodeError("aborted", why));
+  const abort = (reason: string): void => {
+    current?.controller.abort(new RaftNodeError("aborted", reason));
     current = undefined;
   };
   const followLeadership = (): void => {

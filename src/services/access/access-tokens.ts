@@ -64,24 +64,25 @@ export class TokenTable {
  * @throws AccessConfigInvalid with the location of the problem
  */
 export function parseTokens(text: string, file: string): TokenTable {
-  const wrong = (what: string) => new AccessConfigInvalid(`${file}: ${what}`);
+  const invalid = (problem: string) => new AccessConfigInvalid(`${file}: ${problem}`);
   if (text.length > MAX_FILE_CHARACTERS)
-    throw wrong(`${text.length} characters are too many for a token file`);
+    throw invalid(`${text.length} characters are too many for a token file`);
   const { token: tables, ...others } = parseToml(text, file);
   const [unknown] = Object.keys(others);
-  if (unknown !== undefined) throw wrong(`unknown key ${JSON.stringify(unknown)}: only [[token]] is allowed`);
+  if (unknown !== undefined)
+    throw invalid(`unknown key ${JSON.stringify(unknown)}: only [[token]] is allowed`);
   // A file is also empty for a moment while it is being rewritten.
   if (!Array.isArray(tables) || tables.length === 0) {
-    throw wrong(
+    throw invalid(
       "it has no [[token]], so every call would be refused (`placement-center token new` creates one)",
     );
   }
-  if (tables.length > MAX_TOKENS) throw wrong(`${tables.length} tokens, at most ${MAX_TOKENS} are allowed`);
-  const entries = tables.map((table: unknown, at) => readEntry(table, at + 1, wrong));
+  if (tables.length > MAX_TOKENS) throw invalid(`${tables.length} tokens, at most ${MAX_TOKENS} are allowed`);
+  const entries = tables.map((table: unknown, at) => readEntry(table, at + 1, invalid));
   for (const key of ["name", "sha256"] as const) {
     const seen = new Set<string>();
     for (const entry of entries) {
-      if (seen.has(entry[key])) throw wrong(`two tokens have the ${key} ${JSON.stringify(entry[key])}`);
+      if (seen.has(entry[key])) throw invalid(`two tokens have the ${key} ${JSON.stringify(entry[key])}`);
       seen.add(entry[key]);
     }
   }
@@ -98,9 +99,9 @@ function parseToml(text: string, file: string): Readonly<Record<string, unknown>
   }
 }
 
-function readEntry(table: unknown, number: number, wrong: (what: string) => Error): TokenEntry {
+function readEntry(table: unknown, number: number, invalid: (problem: string) => Error): TokenEntry {
   if (typeof table !== "object" || table === null)
-    throw wrong(`token ${number} is not a table: write [[token]]`);
+    throw invalid(`token ${number} is not a table: write [[token]]`);
   const {
     name,
     roles,
@@ -110,35 +111,35 @@ function readEntry(table: unknown, number: number, wrong: (what: string) => Erro
     ...others
   } = table as Readonly<Record<string, unknown>>;
   const [unknown] = Object.keys(others);
-  const which = typeof name === "string" ? JSON.stringify(name) : String(number);
+  const label = typeof name === "string" ? JSON.stringify(name) : String(number);
   if (unknown !== undefined) {
-    throw wrong(
-      `token ${which}: unknown key ${JSON.stringify(unknown)}; valid keys are name, roles, sha256, prefixes, read_only`,
+    throw invalid(
+      `token ${label}: unknown key ${JSON.stringify(unknown)}; valid keys are name, roles, sha256, prefixes, read_only`,
     );
   }
   if (typeof name !== "string" || !isTokenName(name)) {
-    throw wrong(`token ${which}: name must be 1 to 64 letters, digits, ".", "_", "-" or "@"`);
+    throw invalid(`token ${label}: name must be 1 to 64 letters, digits, ".", "_", "-" or "@"`);
   }
   if (!Array.isArray(roles) || roles.length === 0 || !roles.every(isRole)) {
-    throw wrong(`token ${which}: roles must be a list of ${ACCESS_ROLES.join(", ")}`);
+    throw invalid(`token ${label}: roles must be a list of ${ACCESS_ROLES.join(", ")}`);
   }
   if (typeof sha256 !== "string" || !SHA256.test(sha256)) {
-    throw wrong(`token ${which}: sha256 must be the 64 hexadecimal digits that \`token new\` prints`);
+    throw invalid(`token ${label}: sha256 must be the 64 hexadecimal digits that \`token new\` prints`);
   }
   if (prefixes === undefined && readOnly === undefined) return { name, roles, sha256 };
   if (prefixes !== undefined && !isPrefixList(prefixes)) {
-    throw wrong(
-      `token ${which}: prefixes must be a list of 1 to ${MAX_PREFIXES} strings, as in ["app/"]: the prefixes of the ` +
+    throw invalid(
+      `token ${label}: prefixes must be a list of 1 to ${MAX_PREFIXES} strings, as in ["app/"]: the prefixes of the ` +
         "keys that it gives access to",
     );
   }
   if (readOnly !== undefined && typeof readOnly !== "boolean") {
-    throw wrong(`token ${which}: read_only must be true or false`);
+    throw invalid(`token ${label}: read_only must be true or false`);
   }
-  const tooStrong = roles.find((role) => role === "admin" || role === "peer");
-  if (tooStrong !== undefined) {
-    throw wrong(
-      `token ${which}: prefixes and read_only do not limit the role ${tooStrong}: use the role client instead`,
+  const unlimitedRole = roles.find((role) => role === "admin" || role === "peer");
+  if (unlimitedRole !== undefined) {
+    throw invalid(
+      `token ${label}: prefixes and read_only do not limit the role ${unlimitedRole}: use the role client instead`,
     );
   }
   return { name, roles, sha256, ...(prefixes && { prefixes }), ...(readOnly === true && { readOnly }) };

@@ -7,7 +7,7 @@ import type { ConnectError } from "@connectrpc/connect";
 import { RaftNodeError } from "../../node/errors.js";
 import type { Cancel, Clock, Logger } from "../../node/ports.js";
 import { Bag } from "../../util/ring-map.js";
-import { reasonOf, ServiceError, toConnectError } from "../connect-errors.js";
+import { NO_LEADER, reasonOf, ServiceError, toConnectError } from "../connect-errors.js";
 import {
   type AccessRole,
   isOpenToAll,
@@ -19,16 +19,16 @@ import {
 } from "./access-policy.js";
 import type { TokenTable } from "./access-tokens.js";
 import {
-  ANONYMOUS_BESIDE_USERS,
+  ANONYMOUS_WITH_USERS,
   Authenticator,
   type AuthenticatorOptions,
   type Caller,
   HOW_TO_AUTHENTICATE,
   type Identity,
-  noUsersToken,
+  invalidLoginToken,
   type StoreUser,
   tokenOf,
-  UNKNOWN_BESIDE_USERS,
+  UNKNOWN_WITH_USERS,
 } from "./authenticator.js";
 import type { CallLimits } from "./key-limits.js";
 import { SharedWork } from "./shared-work.js";
@@ -166,8 +166,9 @@ export class AccessControl {
     requestBytes = 0,
   ): CallPermission | undefined | Promise<CallPermission | undefined> {
     const catchUp = this.#catchUp;
-    const isLate = this.#mayBeNewUser(caller);
-    const isRefused = isLate && this.#checkCaller(this.#resourceOf(method), caller) instanceof ServiceError;
+    const mayBeNewUser = this.#mayBeNewUser(caller);
+    const isRefused =
+      mayBeNewUser && this.#checkCaller(this.#resourceOf(method), caller) instanceof ServiceError;
     if (!isRefused || catchUp === undefined || needsNoAuthentication(method))
       return this.authorizeCall(method, caller);
     return this.#authorizeLater(method, caller, catchUp, CALL_BYTES + requestBytes);
@@ -260,8 +261,8 @@ export class AccessControl {
   /** @param caller set at the start of a call, but not when an open stream is ended */
   #toClientError(refusal: ServiceError | RaftNodeError, { method }: Resource, caller?: Caller): ConnectError {
     const isRead = method?.idempotency === MethodOptions_IdempotencyLevel.NO_SIDE_EFFECTS;
-    const noLeader = { leaderId: undefined, leaderAddress: undefined };
-    const error = toConnectError(refusal, isRead ? "read" : "write", noLeader);
+
+    const error = toConnectError(refusal, isRead ? "read" : "write", NO_LEADER);
     const { translateError } = this.#options;
     if (method === undefined || translateError === undefined) return error;
     const requiresLogin = this.#authenticator.users !== undefined || reasonOf(refusal) === "unauthenticated";
@@ -303,8 +304,8 @@ function missingRole(identity: Identity, resource: Resource): ServiceError | und
   const { name, roles } = identity;
   const isOpen = resource.roles.some((role) => roles.includes(role));
   // Users also call methods that are open to all, and must learn there that their login has expired.
-  if (identity === UNKNOWN_BESIDE_USERS)
-    return isOpen && !isOpenToAll(resource.roles) ? undefined : noUsersToken();
+  if (identity === UNKNOWN_WITH_USERS)
+    return isOpen && !isOpenToAll(resource.roles) ? undefined : invalidLoginToken();
   if (isOpen) return undefined;
   if (identity.certificateUser !== undefined && identity.user === undefined) {
     return new ServiceError(
@@ -312,7 +313,7 @@ function missingRole(identity: Identity, resource: Resource): ServiceError | und
       `${name} names no user of the store: add that user, or log in`,
     );
   }
-  if (identity === ANONYMOUS_BESIDE_USERS) {
+  if (identity === ANONYMOUS_WITH_USERS) {
     const problem = `the store has users: log in (placement-center token login, etcdctl --user), and ${HOW_TO_AUTHENTICATE}`;
     return new ServiceError("unauthenticated", problem);
   }

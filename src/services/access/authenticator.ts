@@ -74,9 +74,9 @@ export const HOW_TO_AUTHENTICATE =
 const PEER_ROLES: readonly AccessRole[] = ["peer"];
 const ANONYMOUS: Identity = { name: "a caller without a token", roles: ACCESS_ROLES };
 /** An anonymous caller while the store has users: only calls of nodes and of monitoring are still accepted. */
-export const ANONYMOUS_BESIDE_USERS: Identity = { ...ANONYMOUS, roles: ["metrics", "peer"] };
+export const ANONYMOUS_WITH_USERS: Identity = { ...ANONYMOUS, roles: ["metrics", "peer"] };
 /** The same for a token that belongs to no user. It may be a peer token while tokens are rolled out node by node. */
-export const UNKNOWN_BESIDE_USERS: Identity = { ...ANONYMOUS_BESIDE_USERS };
+export const UNKNOWN_WITH_USERS: Identity = { ...ANONYMOUS_WITH_USERS };
 
 export function tokenOf({ authorization }: Caller): string | undefined {
   return authorization === undefined ? undefined : BEARER.exec(authorization)?.[1];
@@ -110,8 +110,8 @@ export class Authenticator {
     const found = this.#authenticateByNode(caller, false);
     const { anonymous } = this.#options;
     if (presented !== undefined && this.tokens === undefined)
-      return anonymous || found === ANONYMOUS ? UNKNOWN_BESIDE_USERS : noUsersToken();
-    return found === ANONYMOUS || (anonymous && presented === undefined) ? ANONYMOUS_BESIDE_USERS : found;
+      return anonymous || found === ANONYMOUS ? UNKNOWN_WITH_USERS : invalidLoginToken();
+    return found === ANONYMOUS || (anonymous && presented === undefined) ? ANONYMOUS_WITH_USERS : found;
   }
 
   /** A certificate keeps its access to the metrics, whether or not it names a user. */
@@ -170,7 +170,7 @@ function identityOf(user: StoreUser): Identity {
   return { name: `user ${name}`, tokenName: name, roles: [role], limits, user };
 }
 
-export function noUsersToken(): ServiceError {
+export function invalidLoginToken(): ServiceError {
   const problem =
     "the login token is invalid: it has expired, or its user was changed or deleted; log in again";
   return new ServiceError("unauthenticated", problem);

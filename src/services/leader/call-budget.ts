@@ -20,7 +20,7 @@ export const DEFAULT_CALL_BUDGET: CallBudgetLimits = { defaultDeadlineMs: 5_000,
 const MARGIN_SHARE = 0.1;
 const MAX_MARGIN_MS = 100;
 
-const NOT_BEGUN = { mayBeApplied: false };
+const NOT_STARTED = { mayBeApplied: false };
 
 export class CallBudget {
   readonly deadlineMs: number;
@@ -33,9 +33,9 @@ export class CallBudget {
     private readonly clock: Clock,
     limits: CallBudgetLimits,
   ) {
-    const asked = context.timeoutMs();
-    const margin = asked === undefined ? 0 : Math.min(MAX_MARGIN_MS, asked * MARGIN_SHARE);
-    this.deadlineMs = Math.min((asked ?? limits.defaultDeadlineMs) - margin, limits.maxDeadlineMs);
+    const timeoutMs = context.timeoutMs();
+    const margin = timeoutMs === undefined ? 0 : Math.min(MAX_MARGIN_MS, timeoutMs * MARGIN_SHARE);
+    this.deadlineMs = Math.min((timeoutMs ?? limits.defaultDeadlineMs) - margin, limits.maxDeadlineMs);
     this.#context = context;
     this.#ending = lazyContextOf(context)?.ending;
     this.#deadlineAtMs = clock.nowMs() + this.deadlineMs;
@@ -69,11 +69,11 @@ export class CallBudget {
 
   #remainingDeadlineMs(): number {
     if (this.#ending?.hasEnded ?? this.signal.aborted) {
-      throw new RaftNodeError("aborted", "the call was cancelled before it began", NOT_BEGUN);
+      throw new RaftNodeError("aborted", "the call was cancelled before it began", NOT_STARTED);
     }
     const deadlineMs = this.remainingMs;
     if (deadlineMs <= 0)
-      throw new RaftNodeError("deadlineExceeded", `no response within ${this.deadlineMs} ms`, NOT_BEGUN);
+      throw new RaftNodeError("deadlineExceeded", `no response within ${this.deadlineMs} ms`, NOT_STARTED);
     return deadlineMs;
   }
 

@@ -1,5 +1,4 @@
-// Runs each call on the right node: writes on the leader, and linearizable reads locally once the leader has confirmed an index.
-// Calls wait for elections to end, up to their deadline.
+// Routes and retries service calls. They wait for elections to end, up to their deadline.
 
 import type { HandlerContext } from "@connectrpc/connect";
 import { defined } from "../../core/defined.js";
@@ -21,7 +20,7 @@ import {
   type CallPurpose,
   errorDetail,
   isRetryable,
-  type LeaderView,
+  NO_LEADER,
   ServiceError,
   ShuttingDown,
   toConnectError,
@@ -92,7 +91,6 @@ const BACKOFF: Backoff = { firstMs: 10, longestMs: 250 };
 const DRAIN_POLL_MS = 5;
 /** The node counts as in use for this long after a client's call. */
 const IN_USE_MS = 1_000;
-const NO_LEADER: LeaderView = { leaderId: undefined, leaderAddress: undefined };
 
 /**
  * Runs service calls on the right node: writes on the leader, and linearizable reads locally once the leader has confirmed an
@@ -114,7 +112,7 @@ export class LeaderCalls {
   readonly #waiting = new Set<() => void>();
   #activeCalls = 0;
   #draining = false;
-  #isOver = false;
+  #isDrained = false;
   #lastUsedMs = Number.NEGATIVE_INFINITY;
 
   constructor(options: LeaderCallsOptions) {
@@ -247,7 +245,7 @@ export class LeaderCalls {
       await delay(this.#clock, DRAIN_POLL_MS);
     }
     // A stopped node learns of no new leader, so these calls would wait until their deadlines.
-    this.#isOver = true;
+    this.#isDrained = true;
     for (const wake of this.#waiting) wake();
   }
 
@@ -395,7 +393,7 @@ export class LeaderCalls {
       if (delayMs >= budget.remainingMs) throw failure(noLeaderInTime(budget, error));
       if (this.#waiting.size >= this.#maxWaiting) throw failure(tooManyWaiting(this.#maxWaiting));
       await this.#waitForLeaderChange(delayMs, budget.signal);
-      if (this.#isOver) throw failure(new ShuttingDown());
+      if (this.#isDrained) throw failure(new ShuttingDown());
       if (budget.remainingMs <= 0 || budget.signal.aborted) throw failure(noLeaderInTime(budget, error));
       try {
         return await attempt();
@@ -435,12 +433,6 @@ function tooManyWaiting(count: number): RaftNodeError {
 
 /** The deadline ran out between attempts, none of which was applied. */
 function noLeaderInTime(budget: CallBudget, last: unknown): RaftNodeError {
-  const why = messageOf(last);
-  return new RaftNodeError(
-    "noLeader",
-    `no leader accepted the call within ${Math.round(budget.deadlineMs)} ms: ${why}`,
-    {
-      cause: last,
-    },
-  );
+  const problem = `no leader accepted the call within ${Math.round(budget.deadlineMs)} ms: ${messageOf(last)}`;
+  return new RaftNodeError("noLeader", problem, { cause: last });
 }

@@ -44,7 +44,7 @@ export class StreamEnding extends EndListeners implements CallEnding {
     return controller.signal;
   }
 
-  /** Whether it is known that the client has left, so that an error would reach nobody. */
+  /** Whether it is known that the client has left, so that an error cannot be delivered. */
   get isAbandoned(): boolean {
     return lazyContextOf(this.context)?.isAbandoned === true;
   }

@@ -29,7 +29,7 @@ export function asUnknownOutcome(last: unknown): unknown {
   if (isResponse || (!isForgotten && outcomeOf(last) !== ErrorDetail_Outcome.NOT_APPLIED)) {
     return last;
   }
-  const why = last instanceof ConnectError ? last.rawMessage : messageOf(last);
-  const problem = `an earlier attempt may have been applied, and the retry failed: ${why}`;
+  const message = last instanceof ConnectError ? last.rawMessage : messageOf(last);
+  const problem = `an earlier attempt may have been applied, and the retry failed: ${message}`;
   return new RaftNodeError("outcomeUnknown", problem, { cause: last });
 }

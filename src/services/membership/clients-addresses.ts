@@ -1,11 +1,10 @@
 // Finds the client address of each member. Nodes with a separate listener for clients report it in their metrics.
 
 import type { NodeId } from "../../core/types.js";
-import { RaftMetricsService } from "../../gen/service_pb.js";
 import type { Membership } from "../../node/membership/membership.js";
 import type { Clock } from "../../node/ports.js";
 import type { PeerDialer } from "../leader/forwarding.js";
-import { callUnary } from "../unary.js";
+import { memberMetrics } from "../query-peer.js";
 
 export interface ClientsAddressesOptions {
   /** A RaftNode fits. */
@@ -18,14 +17,14 @@ export interface ClientsAddressesOptions {
 
 type Addresses = ReadonlyMap<string, string>;
 
-const KEPT_MS = 5_000;
+const CACHE_MS = 5_000;
 /** The timeout is short, because a client is waiting. */
 const RESPONSE_TIMEOUT_MS = 500;
 
 export class ClientsAddresses {
   readonly #options: ClientsAddressesOptions;
   #known: Addresses = new Map();
-  #asked:
+  #cached:
     | { readonly membership: Membership; readonly atMs: number; readonly found: Promise<Addresses> }
     | undefined;
 
@@ -41,32 +40,27 @@ export class ClientsAddresses {
     const { node, clock } = this.#options;
     const { membership } = node;
     const nowMs = clock.nowMs();
-    if (this.#asked?.membership !== membership || nowMs - this.#asked.atMs >= KEPT_MS) {
-      this.#asked = { membership, atMs: nowMs, found: this.#ask(membership) };
+    if (this.#cached?.membership !== membership || nowMs - this.#cached.atMs >= CACHE_MS) {
+      this.#cached = { membership, atMs: nowMs, found: this.#queryAll(membership) };
     }
-    return this.#asked.found;
+    return this.#cached.found;
   }
 
-  async #ask(membership: Membership): Promise<Addresses> {
+  async #queryAll(membership: Membership): Promise<Addresses> {
     const found = [...membership.addresses].map(async ([id, address]): Promise<[string, string]> => {
-      return [address, (await this.#askOne(id, address)) ?? this.#known.get(address) ?? address];
+      return [address, (await this.#query(id, address)) ?? this.#known.get(address) ?? address];
     });
     const addresses = new Map(await Promise.all(found));
     // A query for a newer membership may have finished first.
-    if (this.#asked?.membership === membership) this.#known = addresses;
+    if (this.#cached?.membership === membership) this.#known = addresses;
     return addresses;
   }
 
   /** Returns undefined if the node did not respond. */
-  async #askOne(id: NodeId, address: string): Promise<string | undefined> {
+  async #query(id: NodeId, address: string): Promise<string | undefined> {
     const { node, ownAt, dialer } = this.#options;
     if (id === node.id) return ownAt(address) ?? address;
-    try {
-      const call = { timeoutMs: RESPONSE_TIMEOUT_MS };
-      const response = await callUnary(dialer.dial(address), RaftMetricsService.method.metrics, {}, call);
-      return response.id === id ? response.clientsAddress || address : undefined;
-    } catch {
-      return undefined;
-    }
+    const metrics = await memberMetrics(dialer, id, address, RESPONSE_TIMEOUT_MS);
+    return metrics && (metrics.clientsAddress || address);
   }
 }

@@ -76,24 +76,24 @@ interface FoundNode {
   readonly commandFormat: number;
 }
 
-/** @param who names the expected node in messages */
+/** @param expected names the expected node in messages */
 async function nodeAt(
   address: string,
   { dialer, clusterId }: ReachabilityOptions,
   { signal, deadlineMs = MAX_WAIT_MS }: CallOptions,
-  who: string,
+  expected: string,
 ): Promise<FoundNode> {
   const timeoutMs = Math.max(1, Math.floor(Math.min(MAX_WAIT_MS, deadlineMs * MAX_DEADLINE_SHARE)));
-  const there = createClient(RaftMetricsService, dialer.dialAnew?.(address) ?? dialer.dial(address));
+  const client = createClient(RaftMetricsService, dialer.dialAnew?.(address) ?? dialer.dial(address));
   let found: FoundNode;
   try {
-    found = await there.metrics({}, { timeoutMs, ...(signal === undefined ? {} : { signal }) });
+    found = await client.metrics({}, { timeoutMs, ...(signal === undefined ? {} : { signal }) });
   } catch (error) {
     if (signal?.aborted === true) throw new RaftNodeError("aborted", "the call was cancelled");
-    throw refused(who, address, whyNot(error, timeoutMs, dialer.neverSent(error)), error);
+    throw refused(expected, address, describeFailure(error, timeoutMs, dialer.neverSent(error)), error);
   }
   if (found.clusterId === clusterId) return found;
-  throw refused(who, address, `a node of cluster ${JSON.stringify(found.clusterId)} responds there`);
+  throw refused(expected, address, `a node of cluster ${JSON.stringify(found.clusterId)} responds there`);
 }
 
 function requireKnownFormat(found: FoundNode, address: string, { commandFormat }: ReachabilityOptions): void {
@@ -104,17 +104,17 @@ function requireKnownFormat(found: FoundNode, address: string, { commandFormat }
   );
 }
 
-function whyNot(error: unknown, timeoutMs: number, neverSent: boolean): string {
+function describeFailure(error: unknown, timeoutMs: number, neverSent: boolean): string {
   const { code, rawMessage } = ConnectError.from(error);
   if (code === Code.DeadlineExceeded) return `nothing responded there within ${timeoutMs} ms`;
   if (neverSent || code === Code.Unavailable) return `nothing responds there (${rawMessage})`;
   return `the server there does not identify itself as a node (${rawMessage})`;
 }
 
-function refused(who: string, address: string, why: string, cause?: unknown): RaftNodeError {
+function refused(expected: string, address: string, problem: string, cause?: unknown): RaftNodeError {
   return new RaftNodeError(
     "membershipRefused",
-    `${who} cannot be reached at ${address}: ${why}; start it there first, correct the address, or force it`,
+    `${expected} cannot be reached at ${address}: ${problem}; start it there first, correct the address, or force it`,
     { cause },
   );
 }

@@ -35,23 +35,23 @@ export async function clusterReport(
   const nodes = ids.map((id): Promise<NodeReport> | NodeReport => {
     const address = membership.addresses.get(id) ?? "";
     if (id === self) return create(NodeReportSchema, { id, address, metrics });
-    return ask(id, address, dialer, options);
+    return nodeReport(id, address, dialer, options);
   });
   return create(ClusterResponseSchema, { id: self, nodes: await Promise.all(nodes) });
 }
 
-async function ask(
+async function nodeReport(
   id: bigint,
   address: string,
   dialer: PeerDialer,
   options: QueryOptions,
 ): Promise<NodeReport> {
   const queriedAtMs = Date.now();
-  const asked = await queryPeer(address, options, () =>
+  const result = await queryPeer(address, options, () =>
     createClient(RaftMetricsService, dialer.dial(address)).metrics({ withLoad: true }, options),
   );
-  if ("problem" in asked) return create(NodeReportSchema, { id, address, ...asked });
-  const { response: metrics } = asked;
+  if ("problem" in result) return create(NodeReportSchema, { id, address, ...result });
+  const { response: metrics } = result;
   if (metrics.id !== id) {
     return create(NodeReportSchema, { id, address, problem: `node ${metrics.id} responds at ${address}` });
   }

@@ -9,6 +9,7 @@ import {
 import type { Clock } from "../../node/ports.js";
 import { delay } from "../../util/delay.js";
 import type { LeaderCalls } from "../leader/leader-calls.js";
+import { StreamLimit } from "../stream-limit.js";
 import type { Readiness } from "./readiness.js";
 
 /** The options of `healthRoutes`. */
@@ -38,23 +39,18 @@ export function healthRoutes(options: HealthRoutesOptions): (router: ConnectRout
     const { ready } = await readiness.check();
     return { status: ready ? SERVING : NOT_SERVING };
   };
-  let watches = 0;
+  const limit = new StreamLimit(
+    maxWatches,
+    () => new ConnectError(`${maxWatches} health watches are open on this node`, Code.ResourceExhausted),
+  );
 
   async function* watch(service: string, signal: AbortSignal): AsyncGenerator<Status> {
-    if (watches >= maxWatches) {
-      throw new ConnectError(`${watches} health watches are open on this node`, Code.ResourceExhausted);
-    }
-    watches += 1;
-    try {
-      let last: HealthCheckResponse_ServingStatus | undefined;
-      while (!signal.aborted) {
-        const now = isKnown(service) ? await currentStatus() : { status: SERVICE_UNKNOWN };
-        if (now.status !== last) yield now;
-        last = now.status;
-        await delay(options.clock, intervalMs, signal);
-      }
-    } finally {
-      watches -= 1;
+    let last: HealthCheckResponse_ServingStatus | undefined;
+    while (!signal.aborted) {
+      const now = isKnown(service) ? await currentStatus() : { status: SERVICE_UNKNOWN };
+      if (now.status !== last) yield now;
+      last = now.status;
+      await delay(options.clock, intervalMs, signal);
     }
   }
 
@@ -68,6 +64,6 @@ export function healthRoutes(options: HealthRoutesOptions): (router: ConnectRout
         const status = await currentStatus();
         return { statuses: Object.fromEntries(["", ...options.services()].map((name) => [name, status])) };
       },
-      watch: ({ service }, context) => calls.stream(context, (signal) => watch(service, signal)),
+      watch: ({ service }, context) => calls.stream(context, (signal) => limit.run(watch(service, signal))),
     });
 }

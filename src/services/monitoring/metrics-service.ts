@@ -20,6 +20,7 @@ import { ServiceError } from "../connect-errors.js";
 import type { PeerDialer } from "../leader/forwarding.js";
 import type { LeaderCalls } from "../leader/leader-calls.js";
 import { membershipMessage } from "../membership/membership-message.js";
+import { StreamLimit } from "../stream-limit.js";
 import { clusterReport } from "./cluster-report.js";
 
 /** The part of a RaftNode that this service uses. */
@@ -70,7 +71,10 @@ const ROLES: Readonly<Record<NodeRole, Role>> = {
 /** Mounts RaftMetricsService on a Connect router. */
 export function metricsRoutes(options: MetricsRoutesOptions): (router: ConnectRouter) => void {
   const { node, calls, clock, dialer, usage, load, maxWatches = DEFAULT_MAX_WATCHES } = options;
-  let watches = 0;
+  const limit = new StreamLimit(
+    maxWatches,
+    () => new RaftNodeError("inboxFull", `${maxWatches} metrics watches are open on this node`),
+  );
 
   const metricsNow = (status: NodeStatus, withLoad: boolean): MetricsResponse =>
     Object.assign(metrics(status, options), {
@@ -80,21 +84,13 @@ export function metricsRoutes(options: MetricsRoutesOptions): (router: ConnectRo
     });
 
   async function* watch(intervalMs: number, signal: AbortSignal): AsyncGenerator<MetricsResponse> {
-    if (watches >= maxWatches) {
-      throw new RaftNodeError("inboxFull", `${watches} metrics watches are open on this node`);
-    }
-    watches += 1;
-    try {
-      let last: MetricsResponse | undefined;
-      while (!signal.aborted) {
-        const now = metrics(node.status(), options);
-        // A slow client gets fewer updates, each current at the time it is sent.
-        if (last === undefined || !equals(MetricsResponseSchema, last, now)) yield now;
-        last = now;
-        await delay(clock, intervalMs, signal);
-      }
-    } finally {
-      watches -= 1;
+    let last: MetricsResponse | undefined;
+    while (!signal.aborted) {
+      const now = metrics(node.status(), options);
+      // A slow client gets fewer updates, each current at the time it is sent.
+      if (last === undefined || !equals(MetricsResponseSchema, last, now)) yield now;
+      last = now;
+      await delay(clock, intervalMs, signal);
     }
   }
 
@@ -120,7 +116,7 @@ export function metricsRoutes(options: MetricsRoutesOptions): (router: ConnectRo
           return { membership: membershipMessage(membership), clusterId };
         }),
       watchMetrics: (request, context) =>
-        calls.stream(context, (signal) => watch(requireInterval(request.intervalMs), signal)),
+        calls.stream(context, (signal) => limit.run(watch(requireInterval(request.intervalMs), signal))),
     });
 }
 

@@ -28,6 +28,7 @@ import {
   createToken,
   parseTokenFile,
   parseTokens,
+  TokenTable,
   tokenLines,
 } from "../../../src/services/access/access-tokens.js";
 import type { Caller, StoreUsers } from "../../../src/services/access/authenticator.js";
@@ -54,12 +55,7 @@ const SERVICES = [
   RaftHostService,
 ];
 const tokens = Object.fromEntries(ACCESS_ROLES.map((role) => [role, createToken(`a-${role}`, [role])]));
-const table = parseTokens(
-  Object.values(tokens)
-    .map((token) => tokenLines(token).join("\n"))
-    .join("\n"),
-  "tokens.toml",
-);
+const table = new TokenTable(Object.values(tokens));
 
 function control(options: Partial<AccessControlOptions> = {}) {
   const logger = new RecordingLogger();
@@ -68,18 +64,18 @@ function control(options: Partial<AccessControlOptions> = {}) {
   return { access, logger, clock };
 }
 
-const STRANGER: Caller = {
+const REMOTE: Caller = {
   remoteAddress: "10.0.0.9",
   isLocal: false,
   isCertified: false,
   isPeer: false,
   authorization: undefined,
 };
-const LOCAL: Caller = { ...STRANGER, remoteAddress: "127.0.0.1", isLocal: true };
-const CERTIFIED: Caller = { ...STRANGER, isCertified: true };
+const LOCAL: Caller = { ...REMOTE, remoteAddress: "127.0.0.1", isLocal: true };
+const CERTIFIED: Caller = { ...REMOTE, isCertified: true };
 const PEER: Caller = { ...CERTIFIED, isPeer: true };
 
-function holder(role: string, caller = STRANGER): Caller {
+function holder(role: string, caller = REMOTE): Caller {
   return { ...caller, authorization: `Bearer ${tokens[role]?.token}` };
 }
 
@@ -97,7 +93,7 @@ function authorize(access: AccessControl, method: DescMethod, caller: Caller): s
   }
 }
 
-function opened(access: AccessControl, caller: Caller): string[] {
+function allowedMethods(access: AccessControl, caller: Caller): string[] {
   return SERVICES.flatMap(({ methods }) => methods)
     .filter((method) => authorize(access, method, caller) === "accepted")
     .map((method) => methodName(method).replace(/^.*\.v1\./, ""));
@@ -108,24 +104,31 @@ const all = (service: (typeof SERVICES)[number]) =>
 const ETCD_STORE = [KV, Watch, Lease, Lock, Election].flatMap(all);
 /** The method by which callers obtain a token. */
 const LOGIN = [methodName(Auth.method.authenticate)];
-const WAYS = [
+const OPEN_TO_ALL = [
   ...[...all(Health), ...all(AccessService)],
   "RaftMetricsService/Leader",
   "RaftMetricsService/Members",
   methodName(Cluster.method.memberList),
   ...LOGIN,
 ];
-const ITSELF = [Auth.method.userGet, Auth.method.roleGet, Auth.method.authStatus].map(methodName);
+const OWN_ACCOUNT = [Auth.method.userGet, Auth.method.roleGet, Auth.method.authStatus].map(methodName);
 const PROCESSES = ["RaftHostService/Groups", "RaftHostService/Processes"];
-const CONDITION = [methodName(Maintenance.method.status), methodName(Maintenance.method.alarm)];
+const STATUS = [methodName(Maintenance.method.status), methodName(Maintenance.method.alarm)];
 
 describe("roles", () => {
   test.each([
     [
       "client",
-      [...all(KvService), ...all(RaftClientService), ...ETCD_STORE, ...WAYS, ...CONDITION, ...ITSELF],
+      [
+        ...all(KvService),
+        ...all(RaftClientService),
+        ...ETCD_STORE,
+        ...OPEN_TO_ALL,
+        ...STATUS,
+        ...OWN_ACCOUNT,
+      ],
     ],
-    ["metrics", [...all(RaftMetricsService), ...WAYS, ...CONDITION, ...PROCESSES]],
+    ["metrics", [...all(RaftMetricsService), ...OPEN_TO_ALL, ...STATUS, ...PROCESSES]],
     [
       "admin",
       [
@@ -140,13 +143,13 @@ describe("roles", () => {
         "RaftHostService/ProbeGroup",
         ...all(RaftMetricsService),
         ...all(PlacementCenterService),
-        ...WAYS,
+        ...OPEN_TO_ALL,
         ...PROCESSES,
       ],
     ],
   ])("the role %s grants exactly its methods", (role, rpcs) => {
     const { access } = control();
-    expect(opened(access, holder(role)).sort()).toEqual([...new Set(rpcs)].sort());
+    expect(allowedMethods(access, holder(role)).sort()).toEqual([...new Set(rpcs)].sort());
     expect(access.authorizePage("/metrics", holder(role)) === undefined).toBe(
       role === "metrics" || role === "admin",
     );
@@ -174,7 +177,7 @@ describe("a store with users", () => {
       [user, { name: "root", since: 1n, limits: undefined }].find(({ name }) => name === token),
     onChange: () => () => {},
   };
-  const shows = (token: string, caller = STRANGER) => ({ ...caller, authorization: `Bearer ${token}` });
+  const withToken = (token: string, caller = REMOTE) => ({ ...caller, authorization: `Bearer ${token}` });
   const outcomes = (options: Partial<AccessControlOptions>, caller: Caller) => {
     const { access } = control({ users: () => users, ...options });
     const methods = [KV.method.range, RaftAdminService.method.compact, RaftMetricsService.method.metrics];
@@ -183,9 +186,9 @@ describe("a store with users", () => {
 
   test("a user is a client or an administrator, with or without node tokens", () => {
     for (const options of [{}, { tokens: undefined }, { anonymous: true }]) {
-      expect(outcomes(options, shows("root"))).toEqual(["accepted", "accepted", "accepted"]);
-      expect(outcomes(options, shows("u"))).toEqual(["accepted", "PermissionDenied", "PermissionDenied"]);
-      expect(outcomes(options, shows("x"))).toEqual(Array(3).fill("Unauthenticated"));
+      expect(outcomes(options, withToken("root"))).toEqual(["accepted", "accepted", "accepted"]);
+      expect(outcomes(options, withToken("u"))).toEqual(["accepted", "PermissionDenied", "PermissionDenied"]);
+      expect(outcomes(options, withToken("x"))).toEqual(Array(3).fill("Unauthenticated"));
     }
     expect(outcomes({ anonymous: true }, holder("client"))).toEqual([
       "accepted",
@@ -195,17 +198,17 @@ describe("a store with users", () => {
   });
 
   test("a caller that had full access without a token keeps only node-level access", () => {
-    const nameless = ["Unauthenticated", "Unauthenticated", "accepted"];
+    const nodeLevel = ["Unauthenticated", "Unauthenticated", "accepted"];
     for (const caller of [LOCAL, CERTIFIED])
-      expect(outcomes({ tokens: undefined }, caller)).toEqual(nameless);
-    expect(outcomes({ tokens: undefined, anonymous: true }, STRANGER)).toEqual(nameless);
-    expect(outcomes({ anonymous: true }, STRANGER)).toEqual(nameless);
-    expect(outcomes({ tokens: undefined }, STRANGER)).toEqual(Array(3).fill("Unauthenticated"));
+      expect(outcomes({ tokens: undefined }, caller)).toEqual(nodeLevel);
+    expect(outcomes({ tokens: undefined, anonymous: true }, REMOTE)).toEqual(nodeLevel);
+    expect(outcomes({ anonymous: true }, REMOTE)).toEqual(nodeLevel);
+    expect(outcomes({ tokens: undefined }, REMOTE)).toEqual(Array(3).fill("Unauthenticated"));
   });
 
   test("an unknown token is ignored for node-level calls but rejected for the store", () => {
     const { access } = control({ users: () => users, tokens: undefined });
-    const caller = shows("x", LOCAL);
+    const caller = withToken("x", LOCAL);
     const methods = [
       PlacementCenterService.method.sendRaftMessage,
       RaftMetricsService.method.metrics,
@@ -213,8 +216,10 @@ describe("a store with users", () => {
       AccessService.method.whoAmI,
     ];
     expect(methods.map((method) => authorize(access, method, caller))).toEqual([
-      ...["accepted", "accepted"],
-      ...["Unauthenticated", "Unauthenticated"],
+      "accepted",
+      "accepted",
+      "Unauthenticated",
+      "Unauthenticated",
     ]);
     expect(outcomes({}, caller)).toEqual(Array(3).fill("Unauthenticated"));
   });
@@ -226,7 +231,7 @@ describe("authentication", () => {
 
   test("with tokens, even local callers need one, and a node's certificate grants peer", () => {
     const { access } = control();
-    for (const caller of [STRANGER, LOCAL, CERTIFIED]) expect(opened(access, caller)).toEqual(LOGIN);
+    for (const caller of [REMOTE, LOCAL, CERTIFIED]) expect(allowedMethods(access, caller)).toEqual(LOGIN);
     expect(authorize(access, send, PEER)).toBe("accepted");
     expect(authorize(access, get, PEER)).toBe("PermissionDenied");
     expect(authorize(access, get, holder("client", PEER))).toBe("accepted");
@@ -238,33 +243,31 @@ describe("authentication", () => {
   test("with tokens, an invalid token is rejected from any caller", () => {
     const { access } = control();
     for (const authorization of ["Bearer pct_unknown", "Basic dTpw", "Bearer", "", tokens["admin"]?.token]) {
-      for (const caller of [STRANGER, LOCAL, PEER]) {
+      for (const caller of [REMOTE, LOCAL, PEER]) {
         expect(authorize(access, get, { ...caller, authorization })).toBe("Unauthenticated");
       }
     }
     const { access: open } = control({ anonymous: true });
-    expect(authorize(open, get, { ...STRANGER, authorization: "Bearer pct_unknown" })).toBe(
-      "Unauthenticated",
-    );
-    expect(opened(open, STRANGER)).toHaveLength(SERVICES.flatMap(({ methods }) => methods).length);
+    expect(authorize(open, get, { ...REMOTE, authorization: "Bearer pct_unknown" })).toBe("Unauthenticated");
+    expect(allowedMethods(open, REMOTE)).toHaveLength(SERVICES.flatMap(({ methods }) => methods).length);
   });
 
   test("the Bearer scheme is case-insensitive", () => {
     const { access } = control();
-    expect(authorize(access, get, { ...STRANGER, authorization: `bearer ${tokens["client"]?.token}` })).toBe(
+    expect(authorize(access, get, { ...REMOTE, authorization: `bearer ${tokens["client"]?.token}` })).toBe(
       "accepted",
     );
   });
 
-  test("without tokens, only local and certified callers get in, unless anonymous is set", () => {
+  test("without tokens, only local and certified callers are accepted, unless anonymous is set", () => {
     const { access } = control({ tokens: undefined });
     for (const caller of [LOCAL, CERTIFIED, PEER, { ...LOCAL, authorization: "Bearer pct_of_others" }]) {
       expect(authorize(access, get, caller)).toBe("accepted");
       expect(access.authorizePage("/metrics", caller)).toBeUndefined();
     }
-    expect(opened(access, STRANGER)).toEqual(LOGIN);
-    expect(access.authorizePage("/status", STRANGER)?.message).toMatch(/--tokens.*--tls-ca.*--anonymous/);
-    expect(authorize(control({ tokens: undefined, anonymous: true }).access, get, STRANGER)).toBe("accepted");
+    expect(allowedMethods(access, REMOTE)).toEqual(LOGIN);
+    expect(access.authorizePage("/status", REMOTE)?.message).toMatch(/--tokens.*--tls-ca.*--anonymous/);
+    expect(authorize(control({ tokens: undefined, anonymous: true }).access, get, REMOTE)).toBe("accepted");
   });
 });
 
@@ -277,25 +280,23 @@ describe("a rejection", () => {
       } catch (error) {
         return error as ConnectError;
       }
-      throw new Error("it was let in");
+      throw new Error("the call was accepted");
     };
-    const missing = refused(KvService.method.set, STRANGER);
+    const missing = refused(KvService.method.set, REMOTE);
     expect(missing.rawMessage).toMatch(/authorization: Bearer TOKEN.*--token-file/);
     expect(errorDetail(missing)?.outcome).toBe(ErrorDetail_Outcome.NOT_APPLIED);
     const denied = refused(RaftAdminService.method.removeNode, holder("client"));
     expect(denied.rawMessage).toMatch(/token a-client has the role client, and .*RemoveNode needs admin/);
-    expect(errorDetail(refused(KvService.method.get, STRANGER))?.outcome).toBe(
-      ErrorDetail_Outcome.UNSPECIFIED,
-    );
+    expect(errorDetail(refused(KvService.method.get, REMOTE))?.outcome).toBe(ErrorDetail_Outcome.UNSPECIFIED);
   });
 
   test("is always counted, and is logged at a limited rate without the token", async () => {
     const { access, logger, clock } = control();
     const secret = "pct_some-secret-of-somebody";
     for (let call = 0; call < 100; call += 1) {
-      authorize(access, KvService.method.get, { ...STRANGER, authorization: `Bearer ${secret}` });
+      authorize(access, KvService.method.get, { ...REMOTE, authorization: `Bearer ${secret}` });
       authorize(access, RaftAdminService.method.removeNode, holder("client"));
-      access.authorizePage("/metrics", STRANGER);
+      access.authorizePage("/metrics", REMOTE);
     }
     expect(access.refusals).toEqual([
       { reason: "unauthenticated", service: "raftnode.v1.KvService", count: 100 },
@@ -304,7 +305,7 @@ describe("a rejection", () => {
     ]);
     expect(logger.lines).toHaveLength(2);
     await clock.advance(10_000);
-    authorize(access, KvService.method.get, STRANGER);
+    authorize(access, KvService.method.get, REMOTE);
     expect(logger.lines).toHaveLength(3);
     expect(logger.lines[2]?.fields).toMatchObject({ from: "10.0.0.9", suppressed: 199 });
     expect(JSON.stringify(logger.lines)).not.toContain(secret);
@@ -324,27 +325,20 @@ describe("token revocation", () => {
     const stop = watch("admin");
     const others = table.entries.filter(({ name }) => name !== "a-client");
     const demoted = others.map((entry) =>
-      entry.name === "a-admin" ? { ...entry, roles: ["metrics"] } : entry,
+      entry.name === "a-admin" ? { ...entry, roles: ["metrics"] as const } : entry,
     );
-    access.replaceTokens(parseTokens(others.map((entry) => tokenLines(entry).join("\n")).join("\n"), "t"));
+    access.replaceTokens(new TokenTable(others));
     expect(ended).toEqual(["client Unauthenticated"]);
     expect(authorize(access, KvService.method.get, holder("client"))).toBe("Unauthenticated");
     stop?.();
-    const text = demoted
-      .flatMap((entry) => tokenLines({ ...entry, roles: entry.roles.filter(isRole) }))
-      .join("\n");
-    access.replaceTokens(parseTokens(text, "t"));
+    access.replaceTokens(new TokenTable(demoted));
     expect(ended).toEqual(["client Unauthenticated", "admin PermissionDenied"]);
   });
 });
 
-function isRole(role: string): role is (typeof ACCESS_ROLES)[number] {
-  return ACCESS_ROLES.some((known) => known === role);
-}
-
 describe("a tokens file", () => {
   const good = tokenLines(createToken("one", ["client"]));
-  const with_ = (line: number, text: string) => good.with(line, text).join("\n");
+  const withLine = (line: number, text: string) => good.with(line, text).join("\n");
 
   test("is parsed from the output of `token new` and contains no secret", () => {
     const made = createToken("shop", ["client", "metrics"]);
@@ -375,8 +369,8 @@ describe("a tokens file", () => {
     for (const [at, { name, sha256, token }] of made.entries()) {
       const roles = ["client", "metrics"];
       expect(read.find(token)).toEqual({ name, roles, sha256, ...limits[at] });
-      const told = callerView(access.identify({ ...STRANGER, authorization: `Bearer ${token}` }));
-      expect(told).toEqual({ tokenName: name, roles, prefixes: [], readOnly: false, ...limits[at] });
+      const view = callerView(access.identify({ ...REMOTE, authorization: `Bearer ${token}` }));
+      expect(view).toEqual({ tokenName: name, roles, prefixes: [], readOnly: false, ...limits[at] });
     }
     const many = (count: number) => {
       const prefixes = Array.from({ length: count }, (_, at) => `${at}/`);
@@ -391,7 +385,7 @@ describe("a tokens file", () => {
     ["invalid TOML", "[[token]\n", /^t, line 1, column \d+: /],
     ["an unknown top-level key", `${good.join("\n")}\n[users]\n`, /unknown key "users"/],
     ["an unknown field", `${good.join("\n")}\ntoken = "x"`, /token "one": unknown key "token"/],
-    ["a name with a space", with_(1, 'name = "a b"'), /name must be/],
+    ["a name with a space", withLine(1, 'name = "a b"'), /name must be/],
     [
       "prefixes that are not a list",
       `${good.join("\n")}\nprefixes = "app/"`,
@@ -405,22 +399,26 @@ describe("a tokens file", () => {
     ["a string for read_only", `${good.join("\n")}\nread_only = "yes"`, /read_only must be true or false/],
     [
       "limits for an administrator",
-      `${with_(2, 'roles = ["client", "admin"]')}\nread_only = true`,
+      `${withLine(2, 'roles = ["client", "admin"]')}\nread_only = true`,
       /do not limit the role admin/,
     ],
-    ["no name", with_(1, ""), /token 1: name must be/],
-    ["no roles", with_(2, "roles = []"), /token "one": roles must be a list of client, metrics, admin, peer/],
-    ["an unknown role", with_(2, 'roles = ["root"]'), /roles must be a list/],
-    ["roles that are not a list", with_(2, 'roles = "admin"'), /roles must be a list/],
+    ["no name", withLine(1, ""), /token 1: name must be/],
+    [
+      "no roles",
+      withLine(2, "roles = []"),
+      /token "one": roles must be a list of client, metrics, admin, peer/,
+    ],
+    ["an unknown role", withLine(2, 'roles = ["root"]'), /roles must be a list/],
+    ["roles that are not a list", withLine(2, 'roles = "admin"'), /roles must be a list/],
     [
       "a token instead of its hash",
-      with_(3, `sha256 = "pct_${"a".repeat(43)}"`),
+      withLine(3, `sha256 = "pct_${"a".repeat(43)}"`),
       /sha256 must be the 64 hex/,
     ],
     ["a duplicate name", `${good.join("\n")}\n${good.join("\n")}`, /two tokens have the name "one"/],
     [
       "one token under two names",
-      `${good.join("\n")}\n${with_(1, 'name = "two"')}`,
+      `${good.join("\n")}\n${withLine(1, 'name = "two"')}`,
       /two tokens have the sha256/,
     ],
     ["a number for token", "token = 1", /no \[\[token\]\]/],

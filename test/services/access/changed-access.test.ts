@@ -74,18 +74,18 @@ function storeOf(first: Users | undefined) {
   return { store, replace };
 }
 
-const NOBODY = { isLocal: false, isCertified: false, isPeer: false, authorization: undefined };
-const PLACES: readonly Caller[] = [
-  { ...NOBODY, remoteAddress: "10.0.0.9" },
-  { ...NOBODY, remoteAddress: "127.0.0.1", isLocal: true },
-  { ...NOBODY, remoteAddress: "10.0.0.8", isCertified: true },
-  { ...NOBODY, remoteAddress: "10.0.0.7", isCertified: true, isPeer: true },
+const NO_CREDENTIALS = { isLocal: false, isCertified: false, isPeer: false, authorization: undefined };
+const ORIGINS: readonly Caller[] = [
+  { ...NO_CREDENTIALS, remoteAddress: "10.0.0.9" },
+  { ...NO_CREDENTIALS, remoteAddress: "127.0.0.1", isLocal: true },
+  { ...NO_CREDENTIALS, remoteAddress: "10.0.0.8", isCertified: true },
+  { ...NO_CREDENTIALS, remoteAddress: "10.0.0.7", isCertified: true, isPeer: true },
 ];
-const SHOWN = ["root", "ann", "nobody", ...[...made, limited].map(({ token }) => token)];
+const PRESENTED = ["root", "ann", "unknown", ...[...made, limited].map(({ token }) => token)];
 const CALLERS: readonly Caller[] = [
-  ...PLACES,
-  ...PLACES.slice(0, 1).flatMap((place) =>
-    SHOWN.map((token) => ({ ...place, authorization: `Bearer ${token}` })),
+  ...ORIGINS,
+  ...ORIGINS.slice(0, 1).flatMap((place) =>
+    PRESENTED.map((token) => ({ ...place, authorization: `Bearer ${token}` })),
   ),
 ];
 
@@ -146,7 +146,7 @@ describe.each([false, true])("with anonymous access: %s", (anonymous) => {
       views.set(rules, seen);
       return seen;
     };
-    const wrong: string[] = [];
+    const mismatches: string[] = [];
     let ended = 0;
     for (const [before, after] of CHANGES) {
       const { access, replace } = controlOf(before, anonymous);
@@ -166,10 +166,11 @@ describe.each([false, true])("with anonymous access: %s", (anonymous) => {
         const [then, now] = [viewsOf(before)[at], viewsOf(after)[at]];
         const expected = then === undefined || then === now ? 0 : 1;
         ended += expected;
-        if (ends[at] !== expected) wrong.push(`${method.name} ${JSON.stringify(caller)}: ${ends[at]} ends`);
+        if (ends[at] !== expected)
+          mismatches.push(`${method.name} ${JSON.stringify(caller)}: ${ends[at]} ends`);
       }
     }
-    expect(wrong).toEqual([]);
+    expect(mismatches).toEqual([]);
     expect(ended).toBeGreaterThan(50);
   });
 });
@@ -177,16 +178,16 @@ describe.each([false, true])("with anonymous access: %s", (anonymous) => {
 test("a stream that has ended is not notified of changes", () => {
   const { access, replace } = controlOf({ tokens: undefined, users: undefined }, true);
   const [caller] = CALLERS;
-  if (caller === undefined) throw new Error("there are some");
-  const told: string[] = [];
+  if (caller === undefined) throw new Error("there are no callers");
+  const notified: string[] = [];
   const watch = (name: string) =>
     access
       .authorizeCall(KvService.method.watch, caller)
-      ?.onWithdrawn(({ code }) => told.push(`${name}: ${Code[code]}`));
-  const stop = watch("left");
-  watch("stays");
+      ?.onWithdrawn(({ code }) => notified.push(`${name}: ${Code[code]}`));
+  const stop = watch("closed");
+  watch("open");
   stop?.();
   replace({});
   access.authorizeStreams();
-  expect(told).toEqual(["stays: Unauthenticated"]);
+  expect(notified).toEqual(["open: Unauthenticated"]);
 });

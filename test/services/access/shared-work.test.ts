@@ -13,7 +13,7 @@ import { ManualClock } from "../../../src/testing/manual-clock.js";
 const HALF_BYTES = 16 * 1_024 * 1_024;
 
 /** Creates work that the test completes manually. */
-function worksite() {
+function manualWork() {
   const ends: ((error?: Error) => void)[] = [];
   const work = () =>
     new Promise<void>((resolve, reject) => {
@@ -23,7 +23,7 @@ function worksite() {
 }
 
 test("callers that ask during a run share the next run", async () => {
-  const { ends, work } = worksite();
+  const { ends, work } = manualWork();
   const shared = new SharedWork(work);
   const first = shared.done();
   const later = [shared.done(), shared.done()];
@@ -44,7 +44,7 @@ test("callers that ask during a run share the next run", async () => {
 });
 
 test("a failure reaches the waiting callers, and the next caller starts a new run", async () => {
-  const { ends, work } = worksite();
+  const { ends, work } = manualWork();
   const shared = new SharedWork(work);
   const waiting = [shared.done(), shared.done()];
   ends[0]?.(new Error("no leader"));
@@ -55,20 +55,21 @@ test("a failure reaches the waiting callers, and the next caller starts a new ru
   await again;
 });
 
-test("many bogus logins cause only one catch-up at a time", async () => {
-  const { ends, work } = worksite();
+/** Creates the access control of a node that must catch up before it can reject a token. */
+function laggingNode() {
+  const { ends, work } = manualWork();
   const users = { revision: 1n, find: () => undefined, mayBeNewUser: () => true, onChange: () => () => {} };
-  const access = new AccessControl({
-    users: () => users,
-    catchUp: work,
-    anonymous: false,
-    logger: SILENT,
-    clock: new ManualClock(),
-  });
-  const stranger = { remoteAddress: "10.0.0.9", isLocal: false, isCertified: false, isPeer: false };
-  const calls = Array.from({ length: 1_000 }, (_, at) =>
-    Promise.resolve(access.admitCall(KvService.method.get, { ...stranger, authorization: `Bearer ${at}` })),
-  );
+  const options = { users: () => users, catchUp: work, anonymous: false };
+  const access = new AccessControl({ ...options, logger: SILENT, clock: new ManualClock() });
+  const caller = { remoteAddress: "10.0.0.9", isLocal: false, isCertified: false, isPeer: false };
+  const admit = async (token: string, bytes?: number) =>
+    access.admitCall(KvService.method.get, { ...caller, authorization: `Bearer ${token}` }, bytes);
+  return { ends, admit };
+}
+
+test("many bogus logins cause only one catch-up at a time", async () => {
+  const { ends, admit } = laggingNode();
+  const calls = Array.from({ length: 1_000 }, (_, at) => admit(`${at}`));
   const refused = Promise.allSettled(calls);
   expect(ends).toHaveLength(1);
   ends[0]?.();
@@ -79,27 +80,8 @@ test("many bogus logins cause only one catch-up at a time", async () => {
 });
 
 test("calls that wait for a catch-up stay within a memory limit, and release their share", async () => {
-  const { ends, work } = worksite();
-  const users = { revision: 1n, find: () => undefined, mayBeNewUser: () => true, onChange: () => () => {} };
-  const access = new AccessControl({
-    users: () => users,
-    catchUp: work,
-    anonymous: false,
-    logger: SILENT,
-    clock: new ManualClock(),
-  });
-  const caller = { remoteAddress: "10.0.0.9", isLocal: false, isCertified: false, isPeer: false };
-  const call = async () => {
-    const admitted = access.admitCall(
-      KvService.method.get,
-      { ...caller, authorization: "Bearer x" },
-      HALF_BYTES,
-    );
-    return Promise.resolve(admitted).then(
-      () => undefined,
-      (error: unknown) => errorDetail(error)?.reason,
-    );
-  };
+  const { ends, admit } = laggingNode();
+  const call = () => admit("x", HALF_BYTES).catch((error: unknown) => errorDetail(error)?.reason);
   for (const _ of ["once", "and again"]) {
     const waiting = call();
     expect(await call()).toBe("noLeader");

@@ -15,7 +15,7 @@ async function group(options: Partial<EmbedOptions<TextStateMachine>>) {
   const nodes = await Promise.all(members.map((at) => startWords(at, { members, ...options })));
   const leader = await leaderOf(nodes);
   const follower = nodes.find((embedded) => embedded !== leader);
-  if (follower === undefined) throw new Error("there are three");
+  if (follower === undefined) throw new Error("the group has no follower");
   const leaderAddress = members.find(({ id }) => id === leader.node.id)?.address;
   return { leader, follower, leaderAddress };
 }
@@ -60,9 +60,9 @@ test.each(PROTOCOLS)(
         retryAfterMs: 0,
       });
     }
-    const there = createClient(RaftClientService, transportTo(leader, protocol));
-    await there.write({ command });
-    expect(Buffer.from((await there.read({})).result).toString()).toBe("word");
+    const direct = createClient(RaftClientService, transportTo(leader, protocol));
+    await direct.write({ command });
+    expect(Buffer.from((await direct.read({})).result).toString()).toBe("word");
     const stale = { consistency: ReadConsistency.SERIALIZABLE };
     await expect.poll(async () => Buffer.from((await client.read(stale)).result).toString()).toBe("word");
   },
@@ -77,12 +77,12 @@ test.each(PROTOCOLS)(
         (router: ConnectRouter) =>
           router.service(
             RaftClientService,
-            { write: () => ({ result: Buffer.from("the embedder's own"), index: node.id }) },
+            { write: () => ({ result: Buffer.from("application"), index: node.id }) },
             { interceptors: [leaderOnly(node)] },
           ),
     });
-    const answer = await createClient(RaftClientService, transportTo(leader, protocol)).write({ command });
-    expect(answer.index).toBe(leader.node.id);
+    const response = await createClient(RaftClientService, transportTo(leader, protocol)).write({ command });
+    expect(response.index).toBe(leader.node.id);
     const error = await errorOf(
       createClient(RaftClientService, transportTo(follower, protocol)).write({ command }),
     );

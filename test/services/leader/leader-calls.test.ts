@@ -1,20 +1,12 @@
 // Tests where calls run and when they are retried. The node is a fake whose leadership the test controls; the other nodes are
 // real HTTP/2 servers.
 
-import {
-  Code,
-  ConnectError,
-  type ConnectRouter,
-  createClient,
-  createHandlerContext,
-} from "@connectrpc/connect";
+import { Code, ConnectError, type ConnectRouter, createClient } from "@connectrpc/connect";
 import { describe, expect, onTestFinished, test } from "vitest";
 import { ConnectDialer } from "../../../src/embed/peer-dialer.js";
 import { KvService } from "../../../src/gen/service_pb.js";
 import { RaftNodeError, type RaftNodeErrorCode } from "../../../src/node/errors.js";
-import type { NodeEvents } from "../../../src/node/events.js";
 import { systemClock } from "../../../src/node/loop/system-clock.js";
-import { SILENT } from "../../../src/node/options.js";
 import {
   ERROR_TABLE,
   errorDetail,
@@ -23,61 +15,18 @@ import {
 } from "../../../src/services/connect-errors.js";
 import { FORWARDED_HEADER, type LeaderOperation } from "../../../src/services/leader/forwarding.js";
 import { LeaderCalls, type LeaderCallsOptions } from "../../../src/services/leader/leader-calls.js";
-import { listenHttp2 } from "../../../src/transport/listeners.js";
-
-/** A fake node whose leader the test sets. */
-class NodeStandIn {
-  readonly id = 1n;
-  isMember = true;
-  leaderId: bigint | undefined;
-  leaderAddress: string | undefined;
-  reads: (() => bigint)[] = [];
-  readonly #listeners = new Set<(event: NodeEvents["leader"]) => void>();
-
-  get isLeader(): boolean {
-    return this.leaderId === this.id;
-  }
-
-  lead(id: bigint | undefined, address?: string): void {
-    this.leaderId = id;
-    this.leaderAddress = address;
-    for (const listener of [...this.#listeners]) listener({ leaderId: id, term: 1n });
-  }
-
-  on(_event: "leader", listener: (event: NodeEvents["leader"]) => void): () => void {
-    this.#listeners.add(listener);
-    return () => this.#listeners.delete(listener);
-  }
-
-  get listeners(): number {
-    return this.#listeners.size;
-  }
-
-  async readIndex(): Promise<bigint> {
-    return this.reads.shift()?.() ?? 1n;
-  }
-}
+import { contextOf, FakeNode } from "../fakes.js";
+import { serve } from "../nodes.js";
 
 function setUp(options: Partial<LeaderCallsOptions> = {}) {
-  const node = new NodeStandIn();
+  const node = new FakeNode();
   const dialer = new ConnectDialer();
   onTestFinished(() => dialer.close());
   const calls = new LeaderCalls({ node, dialer, clock: systemClock, random: () => 0, ...options });
   return { node, calls, dialer };
 }
 
-function contextOf(options: { timeoutMs?: number; forwarded?: boolean; signal?: AbortSignal } = {}) {
-  return createHandlerContext({
-    service: KvService,
-    method: KvService.method.set,
-    protocolName: "connect",
-    requestMethod: "POST",
-    url: "http://localhost/",
-    ...(options.timeoutMs === undefined ? {} : { timeoutMs: options.timeoutMs }),
-    ...(options.signal === undefined ? {} : { requestSignal: options.signal }),
-    requestHeader: options.forwarded === true ? { [FORWARDED_HEADER]: "2" } : {},
-  });
-}
+const FORWARDED = { requestHeader: { [FORWARDED_HEADER]: "2" } };
 
 /** Creates an operation that runs `here` locally, or calls KvService.set when it is forwarded. */
 function operation(here: () => Promise<string> | string): LeaderOperation<string> {
@@ -89,6 +38,8 @@ function operation(here: () => Promise<string> | string): LeaderOperation<string
     },
   };
 }
+
+const WRITE = operation(() => "here");
 
 /** Starts another node whose `set` runs one of `steps` per call, and succeeds once they are used up. */
 async function otherNode(steps: readonly (() => unknown)[] = []) {
@@ -103,21 +54,13 @@ async function otherNode(steps: readonly (() => unknown)[] = []) {
       },
     });
   };
-  const listener = await listenHttp2({
-    host: "127.0.0.1",
-    port: 0,
-    routes,
-    logger: SILENT,
-    shutdownGraceMs: 50,
-  });
-  onTestFinished(() => listener.close());
-  return { seen, listener, address: `127.0.0.1:${listener.address.port}` };
+  return { seen, ...(await serve(routes)) };
 }
 
 describe.each([
-  ["others", 1n],
-  ["none", undefined],
-])("a call that was authorized by outdated permissions (before: %s)", (_, before) => {
+  ["were changed", 1n],
+  ["were enabled", undefined],
+])("a call that was authorized before permissions %s", (_, before) => {
   /** Sets up permissions that change while the node catches up. */
   function changing() {
     let revision: bigint | undefined = before;
@@ -161,7 +104,7 @@ describe.each([
       node.lead(2n);
       node.lead(1n);
       node.reads = [change];
-      throw new RaftNodeError("proposalDropped", "another one leads");
+      throw new RaftNodeError("proposalDropped", "another node leads");
     });
     await expect(calls.write(contextOf(), interrupted)).rejects.toMatchObject(refusal);
     expect(attempts).toBe(1);
@@ -169,12 +112,12 @@ describe.each([
 
   test("is not written by a leader that was deposed and re-elected while it caught up", async () => {
     const { node, calls, change } = changing();
-    const loseOffice = () => {
+    const reelect = () => {
       node.lead(2n);
       node.lead(1n);
       return 1n;
     };
-    node.reads = [loseOffice, change];
+    node.reads = [reelect, change];
     await expect(calls.write(contextOf(), written)).rejects.toMatchObject(refusal);
   });
 });
@@ -183,18 +126,18 @@ test("a leader that cannot catch up in time writes nothing, but can still transf
   const { node, calls } = setUp({ rulesRevision: () => undefined });
   node.lead(1n);
   const late = () => {
-    throw new RaftNodeError("deadlineExceeded", "only a part is applied here");
+    throw new RaftNodeError("deadlineExceeded", "the node has not caught up");
   };
   node.reads = [late];
   const written = operation(() => "written");
   expect(await calls.write(contextOf(), { ...written, needsNoState: true })).toBe("written");
-  expect(await reasonOf(calls.write(contextOf({ forwarded: true }), written))).toBe("noLeader");
+  expect(await reasonOf(calls.write(contextOf(FORWARDED), written))).toBe("noLeader");
 });
 
 /** Returns a step that throws an error as another node would. */
-function answers(code: RaftNodeErrorCode, leaderAddress?: string): () => never {
+function failsWith(code: RaftNodeErrorCode, leaderAddress?: string): () => never {
   return () => {
-    throw toConnectError(new RaftNodeError(code, `says ${code}`), "write", {
+    throw toConnectError(new RaftNodeError(code, `failed with ${code}`), "write", {
       leaderId: undefined,
       leaderAddress,
     });
@@ -211,27 +154,11 @@ async function reasonOf(call: Promise<unknown>): Promise<string | undefined> {
 }
 
 describe("a write", () => {
-  test("runs locally on the leader", async () => {
-    const { node, calls } = setUp();
-    node.lead(1n);
-    expect(
-      await calls.write(
-        contextOf(),
-        operation(() => "here"),
-      ),
-    ).toBe("here");
-  });
-
   test("is forwarded once, marked as forwarded and with the remaining deadline", async () => {
     const { node, calls } = setUp();
     const leader = await otherNode();
     node.lead(2n, leader.address);
-    expect(
-      await calls.write(
-        contextOf({ timeoutMs: 3_000 }),
-        operation(() => "here"),
-      ),
-    ).toBe("there, revision 5");
+    expect(await calls.write(contextOf({ timeoutMs: 3_000 }), WRITE)).toBe("there, revision 5");
     expect(leader.seen.map((headers) => headers.get(FORWARDED_HEADER))).toEqual(["1"]);
     expect(Number(leader.seen[0]?.get("connect-timeout-ms"))).toBeLessThanOrEqual(2_900);
   });
@@ -240,11 +167,11 @@ describe("a write", () => {
     const { node, calls } = setUp();
     const leader = await otherNode();
     node.lead(2n, leader.address);
-    const call = operation(() => "here");
-    const shown = contextOf();
-    shown.requestHeader.set("authorization", "Bearer of-the-client");
-    await calls.write(shown, call);
-    await calls.write(contextOf(), call);
+
+    const withToken = contextOf();
+    withToken.requestHeader.set("authorization", "Bearer of-the-client");
+    await calls.write(withToken, WRITE);
+    await calls.write(contextOf(), WRITE);
     expect(leader.seen.map((headers) => headers.get("authorization"))).toEqual([
       "Bearer of-the-client",
       null,
@@ -254,61 +181,36 @@ describe("a write", () => {
   test("is refused at once by a node without a cluster, as is a linearizable read", async () => {
     const { node, calls } = setUp();
     node.isMember = false;
-    const asked = () => [
-      reasonOf(
-        calls.write(
-          contextOf(),
-          operation(() => "here"),
-        ),
-      ),
+    const reasons = [
+      reasonOf(calls.write(contextOf(), WRITE)),
       reasonOf(calls.read(contextOf(), {}, () => undefined)),
     ];
-    expect(await Promise.all(asked())).toEqual(["notMember", "notMember"]);
-    expect(node.listeners).toBe(0);
+    expect(await Promise.all(reasons)).toEqual(["notMember", "notMember"]);
+    expect(node.listeners.size).toBe(0);
     // A joining node learns of a leader before it knows that it is a member.
     const leader = await otherNode();
     node.lead(2n, leader.address);
-    expect(
-      await calls.write(
-        contextOf(),
-        operation(() => "here"),
-      ),
-    ).toBe("there, revision 5");
+    expect(await calls.write(contextOf(), WRITE)).toBe("there, revision 5");
   });
 
   test("is refused by a follower if it was already forwarded", async () => {
     const { node, calls } = setUp();
-    node.lead(2n, "127.0.0.1:1");
-    expect(
-      await reasonOf(
-        calls.write(
-          contextOf({ forwarded: true }),
-          operation(() => "here"),
-        ),
-      ),
-    ).toBe("notLeader");
+    node.lead(2n, (await otherNode()).address);
+    expect(await reasonOf(calls.write(contextOf(FORWARDED), WRITE))).toBe("notLeader");
   });
 
   test("waits for a leader, and continues as soon as one is known", async () => {
     const { node, calls } = setUp({ random: () => 0.999 });
-    const written = calls.write(
-      contextOf(),
-      operation(() => "here"),
-    );
-    await expect.poll(() => node.listeners).toBe(1);
+    const written = calls.write(contextOf(), WRITE);
+    await expect.poll(() => node.listeners.size).toBe(1);
     node.lead(1n);
     expect(await written).toBe("here");
-    expect(node.listeners).toBe(0);
+    expect(node.listeners.size).toBe(0);
   });
 
   test("fails shortly before its client's deadline if there is no leader", async () => {
     const { calls } = setUp();
-    const error = await calls
-      .write(
-        contextOf({ timeoutMs: 200 }),
-        operation(() => "here"),
-      )
-      .catch((thrown: unknown) => thrown);
+    const error = await calls.write(contextOf({ timeoutMs: 200 }), WRITE).catch((thrown: unknown) => thrown);
     expect(error).toBeInstanceOf(ConnectError);
     expect(error).toMatchObject({
       code: Code.Unavailable,
@@ -320,14 +222,9 @@ describe("a write", () => {
   test("follows the leader hint of a former leader", async () => {
     const { node, calls } = setUp();
     const leader = await otherNode();
-    const former = await otherNode([answers("notLeader", leader.address)]);
+    const former = await otherNode([failsWith("notLeader", leader.address)]);
     node.lead(2n, former.address);
-    expect(
-      await calls.write(
-        contextOf(),
-        operation(() => "here"),
-      ),
-    ).toBe("there, revision 5");
+    expect(await calls.write(contextOf(), WRITE)).toBe("there, revision 5");
     expect([former.seen.length, leader.seen.length]).toEqual([1, 1]);
   });
 
@@ -336,39 +233,29 @@ describe("a write", () => {
     const gone = await otherNode();
     await gone.listener.close();
     node.lead(2n, gone.address);
-    const written = calls.write(
-      contextOf(),
-      operation(() => "here"),
-    );
-    await expect.poll(() => node.listeners).toBe(1);
+    const written = calls.write(contextOf(), WRITE);
+    await expect.poll(() => node.listeners.size).toBe(1);
     node.lead(1n);
     expect(await written).toBe("here");
   });
 
   test("has an unknown outcome and is not retried when its connection breaks", async () => {
     const { node, calls } = setUp();
-    let cut = () => {};
-    const leader = await otherNode([() => new Promise<void>(() => cut())]);
-    cut = () => void leader.listener.close();
+    let disconnect = () => {};
+    const leader = await otherNode([() => new Promise<void>(() => disconnect())]);
+    disconnect = () => void leader.listener.close();
     node.lead(2n, leader.address);
-    expect(
-      await reasonOf(
-        calls.write(
-          contextOf(),
-          operation(() => "here"),
-        ),
-      ),
-    ).toBe("outcomeUnknown");
+    expect(await reasonOf(calls.write(contextOf(), WRITE))).toBe("outcomeUnknown");
     expect(leader.seen.length).toBe(1);
   });
 
-  describe("a write to a frozen leader that has been replaced", () => {
+  describe("to a frozen leader that has been replaced", () => {
     /** Forwards a write to a leader that accepts it and never responds. */
     async function frozen(repeatable: boolean) {
       const { node, calls } = setUp();
       const leader = await otherNode([() => new Promise<void>(() => {})]);
       node.lead(2n, leader.address);
-      const write = { ...operation(() => "here"), repeatable };
+      const write = { ...WRITE, repeatable };
       const written = calls.write(contextOf({ timeoutMs: 20_000 }), write);
       written.catch(() => undefined);
       await expect.poll(() => leader.seen.length).toBe(1);
@@ -381,7 +268,7 @@ describe("a write", () => {
       node.lead(undefined);
       node.lead(3n, next.address);
       expect(await written).toBe("there, revision 5");
-      expect(node.listeners).toBe(0);
+      expect(node.listeners.size).toBe(0);
     });
 
     test("has an unknown outcome if it is not repeatable", async () => {
@@ -394,7 +281,7 @@ describe("a write", () => {
 
     test("keeps an unknown outcome when its retry is refused", async () => {
       const { node, written } = await frozen(true);
-      const next = await otherNode([answers("noSpace")]);
+      const next = await otherNode([failsWith("noSpace")]);
       node.lead(3n, next.address);
       expect(await reasonOf(written)).toBe("outcomeUnknown");
       expect(next.seen.length).toBe(1);
@@ -403,29 +290,26 @@ describe("a write", () => {
 
   test("gets the response of a former leader that is alive", async () => {
     const { node, calls } = setUp();
-    let answer = (): void => {};
-    const former = await otherNode([() => new Promise<void>((resolve) => (answer = resolve))]);
+    let respond = (): void => {};
+    const former = await otherNode([() => new Promise<void>((resolve) => (respond = resolve))]);
     node.lead(2n, former.address);
-    const written = calls.write(
-      contextOf(),
-      operation(() => "here"),
-    );
+    const written = calls.write(contextOf(), WRITE);
     await expect.poll(() => former.seen.length).toBe(1);
     node.lead(1n);
-    answer();
+    respond();
     expect(await written).toBe("there, revision 5");
   });
 
   test("is retried after a broken connection if it is repeatable", async () => {
     const { node, calls } = setUp();
-    let cut = () => {};
-    const leader = await otherNode([() => new Promise<void>(() => cut())]);
-    cut = () => {
+    let disconnect = () => {};
+    const leader = await otherNode([() => new Promise<void>(() => disconnect())]);
+    disconnect = () => {
       void leader.listener.close();
       node.lead(1n);
     };
     node.lead(2n, leader.address);
-    const write = { ...operation(() => "here"), repeatable: true };
+    const write = { ...WRITE, repeatable: true };
     expect(await calls.write(contextOf(), write)).toBe("here");
   });
 
@@ -437,17 +321,14 @@ describe("a write", () => {
       },
     ]);
     node.lead(2n, leader.address);
-    const written = calls.write(
-      contextOf(),
-      operation(() => "here"),
-    );
+    const written = calls.write(contextOf(), WRITE);
     expect(await reasonOf(written)).toBe("unsupported");
   });
 
   test("is retried after transient errors only, locally and when forwarded", async () => {
     for (const [reason, { passes }] of Object.entries(ERROR_TABLE)) {
       if (reason === "internal" || SERVICE_REASONS.some((known) => known === reason)) continue;
-      const code = codeOf(reason);
+      const code = reason as RaftNodeErrorCode;
       const local = setUp();
       local.node.lead(1n);
       let attempts = 0;
@@ -460,34 +341,19 @@ describe("a write", () => {
       expect([reason, outcome, attempts]).toEqual([reason, ...(passes ? ["here", 2] : ["failed", 1])]);
 
       const remote = setUp();
-      const leader = await otherNode([answers(code)]);
+      const leader = await otherNode([failsWith(code)]);
       remote.node.lead(2n, leader.address);
-      const answer = await remote.calls
-        .write(
-          contextOf(),
-          operation(() => "here"),
-        )
-        .catch(() => "failed");
+      const response = await remote.calls.write(contextOf(), WRITE).catch(() => "failed");
       const expected = passes ? ["there, revision 5", 2] : ["failed", 1];
-      expect([reason, answer, leader.seen.length]).toEqual([reason, ...expected]);
+      expect([reason, response, leader.seen.length]).toEqual([reason, ...expected]);
     }
   });
 
   test("is refused at once when too many calls are waiting for a leader", async () => {
     const { node, calls } = setUp({ maxWaiting: 1, random: () => 0.999 });
-    const first = calls.write(
-      contextOf(),
-      operation(() => "here"),
-    );
-    await expect.poll(() => node.listeners).toBe(1);
-    expect(
-      await reasonOf(
-        calls.write(
-          contextOf(),
-          operation(() => "here"),
-        ),
-      ),
-    ).toBe("inboxFull");
+    const first = calls.write(contextOf(), WRITE);
+    await expect.poll(() => node.listeners.size).toBe(1);
+    expect(await reasonOf(calls.write(contextOf(), WRITE))).toBe("inboxFull");
     node.lead(1n);
     expect(await first).toBe("here");
   });
@@ -505,7 +371,9 @@ describe("the cause of a cancellation", () => {
     node.lead(1n);
     const controller = new AbortController();
     controller.abort(cause);
-    expect(await reasonOf(calls.write(contextOf({ signal: controller.signal }), hanging))).toBe(reason);
+    expect(await reasonOf(calls.write(contextOf({ requestSignal: controller.signal }), hanging))).toBe(
+      reason,
+    );
   });
 });
 
@@ -534,14 +402,7 @@ describe("a graceful shutdown", () => {
     const draining = calls.drain(10_000).then(() => {
       drained = true;
     });
-    expect(
-      await reasonOf(
-        calls.write(
-          contextOf(),
-          operation(() => "here"),
-        ),
-      ),
-    ).toBe("shuttingDown");
+    expect(await reasonOf(calls.write(contextOf(), WRITE))).toBe("shuttingDown");
     expect(await reasonOf(calls.read(contextOf(), {}, () => undefined))).toBe("shuttingDown");
     expect(drained).toBe(false);
     finish();
@@ -550,35 +411,13 @@ describe("a graceful shutdown", () => {
   });
 });
 
-function codeOf(reason: string): RaftNodeErrorCode {
-  const codes: readonly RaftNodeErrorCode[] = [
-    "notLeader",
-    "proposalDropped",
-    "outcomeUnknown",
-    "deadlineExceeded",
-    "aborted",
-    "nodeStopped",
-    "inboxFull",
-    "tooLarge",
-    "noSpace",
-    "invalidArgument",
-    "membershipRefused",
-    "noLeader",
-    "readDropped",
-    "notMember",
-  ];
-  const code = codes.find((known) => known === reason);
-  if (code === undefined) throw new Error(`${reason} is no code of RaftNodeError`);
-  return code;
-}
-
 test("forwarded calls are counted by node and RPC, and their failures by class", async () => {
-  const other = await otherNode([answers("noSpace")]);
+  const other = await otherNode([failsWith("noSpace")]);
   const { node, calls, dialer } = setUp();
   node.leaderAddress = other.address;
-  const forwarded = operation(() => "here");
-  await calls.write(contextOf(), forwarded).catch(() => {});
-  await calls.write(contextOf(), forwarded);
+
+  await calls.write(contextOf(), WRITE).catch(() => {});
+  await calls.write(contextOf(), WRITE);
   const [counted, ...more] = dialer.metrics();
   expect(more).toEqual([]);
   expect(counted).toMatchObject({

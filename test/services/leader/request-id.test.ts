@@ -1,7 +1,6 @@
 // A call has one id in its response, in its error, and in the logs of the nodes that handled it.
 
 import { type ConnectRouter, createClient } from "@connectrpc/connect";
-import { createConnectTransport } from "@connectrpc/connect-node";
 import { expect, onTestFinished, test } from "vitest";
 import { ConnectDialer } from "../../../src/embed/peer-dialer.js";
 import { KvService } from "../../../src/gen/service_pb.js";
@@ -10,8 +9,8 @@ import { systemClock } from "../../../src/node/loop/system-clock.js";
 import { errorDetail } from "../../../src/services/connect-errors.js";
 import { LeaderCalls } from "../../../src/services/leader/leader-calls.js";
 import { callUnary } from "../../../src/services/unary.js";
-import { listenHttp2 } from "../../../src/transport/listeners.js";
 import { RecordingLogger } from "../../transport/support/doubles.js";
+import { serve, transportTo } from "../nodes.js";
 
 /** Starts a node whose Set accepts only the key "fine". With `leaderAddress`, it forwards all calls there. */
 async function startNode(id: bigint, leaderAddress?: string) {
@@ -32,19 +31,15 @@ async function startNode(id: bigint, leaderAddress?: string) {
         }),
     });
   };
-  const server = await listenHttp2({ host: "127.0.0.1", port: 0, logger, shutdownGraceMs: 0, routes });
-  onTestFinished(async () => {
-    await dialer.close();
-    await server.close();
-  });
-  return { address: `127.0.0.1:${server.address.port}`, logger };
+  onTestFinished(() => dialer.close());
+  return { ...(await serve(routes)), logger };
 }
 
 async function setUp() {
   const leader = await startNode(1n);
   const follower = await startNode(2n, leader.address);
-  const transport = createConnectTransport({ baseUrl: `http://${follower.address}`, httpVersion: "2" });
-  const client = createClient(KvService, transport);
+
+  const client = createClient(KvService, transportTo(follower));
   const failureOf = async (requestId?: string) => {
     const headers = requestId === undefined ? {} : { "x-request-id": requestId };
     return errorDetail(await client.set({ key: "bad" }, { headers }).catch((error: unknown) => error));
@@ -54,15 +49,15 @@ async function setUp() {
 
 test("the client's id is returned in the response and forwarded to the leader", async () => {
   const { leader, follower, client, failureOf } = await setUp();
-  let answered: string | null = null;
+  let returned: string | null = null;
   await client.set(
     { key: "fine" },
     {
       headers: { "x-request-id": "order-7" },
-      onHeader: (headers) => (answered = headers.get("x-request-id")),
+      onHeader: (headers) => (returned = headers.get("x-request-id")),
     },
   );
-  expect(answered).toBe("order-7");
+  expect(returned).toBe("order-7");
   expect(await failureOf("order-8")).toMatchObject({ reason: "invalidArgument", requestId: "order-8" });
   for (const { logger } of [leader, follower]) {
     expect(logger.lines).toContainEqual(

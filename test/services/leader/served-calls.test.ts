@@ -1,11 +1,10 @@
 // Tests what calls request from their node, and with which deadlines. The node is a fake that records requests, and the clock is
 // manual.
 
-import { Code, ConnectError, createHandlerContext, createRouterTransport } from "@connectrpc/connect";
+import { Code, ConnectError, createRouterTransport } from "@connectrpc/connect";
 import { expect, test } from "vitest";
-import { KvService, ReadConsistency } from "../../../src/gen/service_pb.js";
+import { ReadConsistency } from "../../../src/gen/service_pb.js";
 import { RaftNodeError } from "../../../src/node/errors.js";
-import type { NodeEvents } from "../../../src/node/events.js";
 import type { CallOptions } from "../../../src/node/requests/calls.js";
 import { errorDetail, ServiceError, toConnectError } from "../../../src/services/connect-errors.js";
 import type { ForwardOptions } from "../../../src/services/leader/forwarding.js";
@@ -16,10 +15,11 @@ import {
 } from "../../../src/services/leader/leader-calls.js";
 import { ManualClock } from "../../../src/testing/manual-clock.js";
 import { RecordingLogger } from "../../transport/support/doubles.js";
+import { FAKE_DIALER, FakeNode, contextOf as newContext } from "../fakes.js";
 
 function setUp(change: Partial<RoutedNode> = {}, options: Partial<LeaderCallsOptions> = {}) {
   const clock = new ManualClock();
-  const asked: object[] = [];
+  const requested: object[] = [];
   const node: RoutedNode = {
     id: 1n,
     isLeader: true,
@@ -28,25 +28,22 @@ function setUp(change: Partial<RoutedNode> = {}, options: Partial<LeaderCallsOpt
     isMember: true,
     on: () => () => {},
     readIndex: async ({ signal: _, ending: __, deadlineMs: ___, ...kind } = {}) => {
-      asked.push(kind);
+      requested.push(kind);
       return 1n;
     },
     ...change,
   };
-  const dialer = { dial: () => createRouterTransport(() => {}), neverSent: () => false };
-  return { clock, asked, calls: new LeaderCalls({ node, dialer, clock, random: () => 0, ...options }) };
+
+  return {
+    clock,
+    requested,
+    calls: new LeaderCalls({ node, dialer: FAKE_DIALER, clock, random: () => 0, ...options }),
+  };
 }
 
+/** Creates a context whose remaining time does not decrease. */
 function contextOf(timeoutMs?: number, requestHeader: Record<string, string> = {}) {
-  const context = createHandlerContext({
-    service: KvService,
-    method: KvService.method.set,
-    protocolName: "connect",
-    requestMethod: "POST",
-    url: "http://localhost/",
-    requestHeader,
-  });
-  return Object.assign(context, { timeoutMs: () => timeoutMs });
+  return Object.assign(newContext({ requestHeader }), { timeoutMs: () => timeoutMs });
 }
 
 async function reasonOf(call: Promise<unknown>): Promise<string | undefined> {
@@ -67,12 +64,14 @@ test.each([
   [
     "a linearizable read with maxStalenessMs",
     { consistency: ReadConsistency.LINEARIZABLE, maxStalenessMs: 500 },
-    ...[{ lease: false }, "notLeader"],
+    { lease: false },
+    "notLeader",
   ],
   [
     "a read with bounded staleness",
     { consistency: ReadConsistency.SERIALIZABLE, maxStalenessMs: 500 },
-    ...[{ maxStalenessMs: 500 }, "done"],
+    { maxStalenessMs: 500 },
+    "done",
   ],
   ["a serializable read", { consistency: ReadConsistency.SERIALIZABLE }, undefined, "done"],
 ] as const)(
@@ -81,15 +80,15 @@ test.each([
     const expected = kind === undefined ? [] : [{ lease: false, maxStalenessMs: 0, ...kind }];
     for (const node of [LEADER, FOLLOWER]) {
       for (const forwarding of ["forward", "refuse"] as const) {
-        const { calls, asked } = setUp(node, { forwarding });
+        const { calls, requested } = setUp(node, { forwarding });
         const outcome = node === FOLLOWER && forwarding === "refuse" ? refused : "done";
         expect(await reasonOf(calls.read(contextOf(), level, () => "read"))).toBe(outcome);
-        expect(asked).toEqual(outcome === "done" ? expected : []);
+        expect(requested).toEqual(outcome === "done" ? expected : []);
       }
     }
-    const { calls, asked } = setUp(REMOVED);
+    const { calls, requested } = setUp(REMOVED);
     expect(await reasonOf(calls.read(contextOf(), level, () => "read"))).toBe("notMember");
-    expect(asked).toEqual([]);
+    expect(requested).toEqual([]);
   },
 );
 
@@ -104,55 +103,40 @@ test.each([
 ])("a call's deadline follows the client and the limits: %s", async (_, timeoutMs, budget, expected) => {
   const here: (number | undefined)[] = [];
   const there: number[] = [];
-  const note = async ({ deadlineMs }: CallOptions) => void here.push(deadlineMs);
+  const record = async ({ deadlineMs }: CallOptions) => void here.push(deadlineMs);
   const operation = {
-    here: note,
+    here: record,
     there: async (_: unknown, call: ForwardOptions) => void there.push(call.timeoutMs),
   };
   const { calls } = setUp(LEADER, { budget });
   await calls.write(contextOf(timeoutMs), operation);
   await calls.write(contextOf(timeoutMs), { ...operation, lean: true });
-  await calls.own(contextOf(timeoutMs), note);
+  await calls.own(contextOf(timeoutMs), record);
   await setUp(FOLLOWER, { budget }).calls.write(contextOf(timeoutMs), operation);
   expect([here, there]).toEqual([[expected, expected, expected], [expected]]);
 });
 
 test("the wait for a leader counts against a call's deadline", async () => {
-  let lead = () => {};
-  const node = {
-    isLeader: false,
-    leaderId: undefined,
-    leaderAddress: undefined,
-    on: (_event: "leader", listener: (event: NodeEvents["leader"]) => void) => {
-      lead = () => {
-        node.isLeader = true;
-        listener({ leaderId: 1n, term: 1n });
-      };
-      return () => {};
-    },
-  };
-  const clock = new ManualClock();
-  const dialer = { dial: () => createRouterTransport(() => {}), neverSent: () => false };
-  const led: RoutedNode = Object.assign(node, { id: 1n, readIndex: async () => 1n });
-  const calls = new LeaderCalls({ node: led, dialer, clock, random: () => 0.5 });
+  const node = new FakeNode();
+  const { calls, clock } = setUp({}, { node, random: () => 0.5 });
   const written = calls.write(contextOf(), {
     here: async ({ deadlineMs }) => deadlineMs,
-    there: () => expect.unreachable("nobody else leads"),
+    there: () => expect.unreachable("no other node leads"),
   });
   await clock.advance(2_000);
-  lead();
+  node.lead(1n);
   expect(await written).toBe(3_000);
 });
 
 test.each([
   ["a token", { authorization: "Bearer own" }, { authorization: "Bearer own" }],
   ["etcd's token header", { token: "etcds" }, { authorization: "Bearer etcds" }],
-  ["both", { authorization: "Bearer own", token: "etcds" }, { authorization: "Bearer own" }],
+  ["both token headers", { authorization: "Bearer own", token: "etcds" }, { authorization: "Bearer own" }],
   ["a request ID", { "x-request-id": "order-7" }, { "x-request-id": "order-7" }],
   ["unrelated headers", { cookie: "a=b", host: "shop" }, {}],
-])("only credentials and the request ID are forwarded to the leader: %s", async (_, shown, expected) => {
+])("only credentials and the request ID are forwarded to the leader: %s", async (_, sent, expected) => {
   const { calls } = setUp(FOLLOWER);
-  const seen = await calls.write(contextOf(undefined, shown), {
+  const seen = await calls.write(contextOf(undefined, sent), {
     here: () => expect.unreachable("another node leads"),
     there: async (_transport, { headers }) => headers,
   });
@@ -196,10 +180,10 @@ test("a stream that fails reports the reason to its client", async () => {
   const { calls } = setUp();
   const failing = calls.stream(contextOf(), async function* () {
     yield 1;
-    throw new ConnectError("of another node", Code.DataLoss);
+    throw new ConnectError("the peer failed", Code.DataLoss);
   });
   await failing.next();
-  await expect(failing.next()).rejects.toMatchObject({ code: Code.DataLoss, rawMessage: "of another node" });
+  await expect(failing.next()).rejects.toMatchObject({ code: Code.DataLoss, rawMessage: "the peer failed" });
 });
 
 test("a node counts as in use for a second after a read or write", async () => {
@@ -221,7 +205,7 @@ test("a node counts as in use for a second after a read or write", async () => {
 });
 
 test("a wrong leader hint is followed only once", async () => {
-  const node = { ...FOLLOWER, id: 1n, readIndex: async () => 1n, on: () => () => {} };
+  const node = new FakeNode().lead(2n);
   const dialed: string[] = [];
   const dial = (address: string) => {
     dialed.push(address);
@@ -236,7 +220,7 @@ test("a wrong leader hint is followed only once", async () => {
     },
     () => {
       node.leaderAddress = "h4:1";
-      throw new Error("nobody is there");
+      throw new Error("no node responds");
     },
     () => "there",
   ];

@@ -21,7 +21,7 @@ describe.each(PROTOCOLS)("membership over %s", (protocol) => {
   test("grows from one member to three and shrinks again, through any node", async () => {
     const { addresses, leader } = await startGroup(1, 2);
     const [one, two, three] = addresses;
-    if (one === undefined || two === undefined || three === undefined) throw new Error("three were made");
+    if (one === undefined || two === undefined || three === undefined) throw new Error("a node is missing");
     const joining = await Promise.all([two, three].map((at) => startWords(at)));
     await leader.node.propose(Buffer.from("word"));
     const admin = createClient(RaftAdminService, transportTo(one, protocol));
@@ -62,10 +62,10 @@ describe.each(PROTOCOLS)("membership over %s", (protocol) => {
 test("a leader that is removed or demoted transfers leadership first", async () => {
   const { members, nodes, leader } = await startGroup(3);
   const follower = nodes.find((each) => each !== leader);
-  if (follower === undefined) throw new Error("three were started");
+  if (follower === undefined) throw new Error("a node is missing");
   const { term } = leader.node;
-  const asked = createClient(RaftAdminService, transportTo(follower));
-  const removed = await onceAllAnswer(() => asked.removeNode({ nodeId: leader.node.id }));
+  const viaFollower = createClient(RaftAdminService, transportTo(follower));
+  const removed = await onceAllAnswer(() => viaFollower.removeNode({ nodeId: leader.node.id }));
   const left = members.filter(({ id }) => id !== leader.node.id);
   expect(removed.membership?.members).toMatchObject(left);
   // The term rises by one, because a transfer needs no contested election.
@@ -73,54 +73,52 @@ test("a leader that is removed or demoted transfers leadership first", async () 
 
   const next = await leaderOf(nodes.filter((each) => each !== leader));
   const target = left.map(({ id }) => ({ id, learner: id === next.node.id }));
-  const itself = createClient(RaftAdminService, transportTo(next));
-  const demoted = await onceAllAnswer(() => itself.changeMembership({ members: target }));
+  const viaLeader = createClient(RaftAdminService, transportTo(next));
+  const demoted = await onceAllAnswer(() => viaLeader.changeMembership({ members: target }));
   expect(demoted.membership?.members).toMatchObject(target);
   expect(next.node.isLeader).toBe(false);
 });
 
 describe("unsafe changes", () => {
   test("an address with no node or the wrong node is refused unless forced", async () => {
-    const { addresses, leader } = await startGroup(1, 3);
-    const [one, two, stranger, nobody] = addresses;
-    if (one === undefined || two === undefined || stranger === undefined || nobody === undefined) {
-      throw new Error("four were made");
-    }
+    const { addresses, leader } = await startGroup(1, 4);
+    const [one, two, foreign, unused, elsewhere] = addresses;
+    if (!one || !two || !foreign || !unused || !elsewhere) throw new Error("a node is missing");
     await startWords(two);
-    await startWords(stranger, { clusterId: "strangers" });
+    await startWords(foreign, { clusterId: "other" });
     const admin = createClient(RaftAdminService, transportTo(one));
     const refusals = [
-      await refusalOf(admin.addLearner({ nodeId: 4n, address: nobody.address })),
+      await refusalOf(admin.addLearner({ nodeId: 4n, address: unused.address })),
       await refusalOf(admin.addLearner({ nodeId: 4n, address: two.address })),
-      await refusalOf(admin.addLearner({ nodeId: 3n, address: stranger.address })),
-      await refusalOf(admin.updateAddress({ nodeId: 1n, address: nobody.address })),
+      await refusalOf(admin.addLearner({ nodeId: 3n, address: foreign.address })),
+      await refusalOf(admin.updateAddress({ nodeId: 1n, address: unused.address })),
       await refusalOf(
-        admin.changeMembership({ members: [one, { id: 4n, address: nobody.address, learner: true }] }),
+        admin.changeMembership({ members: [one, { id: 4n, address: unused.address, learner: true }] }),
       ),
-      await refusalOf(admin.changeMembership({ members: [{ ...one, address: nobody.address }] })),
+      await refusalOf(admin.changeMembership({ members: [{ ...one, address: unused.address }] })),
     ];
     expect(refusals.map(({ reason }) => reason)).toEqual(Array(6).fill("membershipRefused"));
     const messages = refusals.map(({ message }) => message);
-    expect(messages[0]).toContain(`node 4 cannot be reached at ${nobody.address}: nothing responds there`);
+    expect(messages[0]).toContain(`node 4 cannot be reached at ${unused.address}: nothing responds there`);
     expect(messages[1]).toContain(`node 4 cannot be reached at ${two.address}: node 2 responds there`);
     expect(messages[2]).toContain(
-      `node 3 cannot be reached at ${stranger.address}: a node of cluster "strangers" responds there`,
+      `node 3 cannot be reached at ${foreign.address}: a node of cluster "other" responds there`,
     );
     expect(messages[3]).toContain("nothing responds there");
     expect(messages[4]).toContain("force it");
-    expect(messages[5]).toContain(`node 1 cannot be reached at ${nobody.address}`);
+    expect(messages[5]).toContain(`node 1 cannot be reached at ${unused.address}`);
     expect(leader.node.membership.learners).toEqual([]);
 
-    const added = await admin.addLearner({ nodeId: 4n, address: nobody.address, force: true });
+    const added = await admin.addLearner({ nodeId: 4n, address: unused.address, force: true });
     expect(added.membership?.members.map(({ id }) => id)).toEqual([1n, 4n]);
-    const moved = await admin.updateAddress({ nodeId: 4n, address: "127.0.0.1:1", force: true });
-    expect(moved.membership?.members.map(({ address }) => address)).toEqual([one.address, "127.0.0.1:1"]);
+    const moved = await admin.updateAddress({ nodeId: 4n, address: elsewhere.address, force: true });
+    expect(moved.membership?.members.map(({ address }) => address)).toEqual([one.address, elsewhere.address]);
   });
 
   test("a voter with an empty log or an unresponsive majority is refused", async () => {
     const { addresses, members, nodes, leader } = await startGroup(3, 1);
     const spare = addresses[3];
-    if (spare === undefined) throw new Error("four were made");
+    if (spare === undefined) throw new Error("a node is missing");
     await startWords(spare);
     const admin = createClient(RaftAdminService, transportTo(leader));
     const lagging = await refusalOf(admin.changeMembership({ members: [...members, spare] }));
@@ -129,7 +127,7 @@ describe("unsafe changes", () => {
 
     const gone = nodes.find((embedded) => embedded !== leader);
     const left = nodes.find((embedded) => embedded !== leader && embedded !== gone);
-    if (gone === undefined || left === undefined) throw new Error("there are three");
+    if (gone === undefined || left === undefined) throw new Error("a node is missing");
     await gone.close();
     // This change is always refused, and its error reports how many voters respond.
     const withTwoNewVoters = [
@@ -140,8 +138,8 @@ describe("unsafe changes", () => {
     const refusal = () => leader.node.changeMembership(withTwoNewVoters).then(String, String);
     await expect.poll(refusal).toContain("only 1 of the");
     // Without the other follower, the quorum would need the stopped node.
-    const members2 = [{ id: leader.node.id }, { id: gone.node.id }];
-    const lost = await refusalOf(admin.changeMembership({ members: members2 }));
+    const withStopped = [{ id: leader.node.id }, { id: gone.node.id }];
+    const lost = await refusalOf(admin.changeMembership({ members: withStopped }));
     expect(lost.message).toContain("of the 2 voters after the change respond, and 2 are needed");
     const forced = await admin.changeMembership({
       members: [{ id: leader.node.id }, { id: left.node.id }],
@@ -156,7 +154,7 @@ describe("unsafe changes", () => {
     const { members, leader } = await startGroup(1);
     const admin = createClient(RaftAdminService, transportTo(leader));
     const [one] = members;
-    if (one === undefined) throw new Error("one was made");
+    if (one === undefined) throw new Error("a node is missing");
     const refusals = await Promise.all([
       refusalOf(admin.changeMembership({ members: [] })),
       refusalOf(admin.changeMembership({ members: [one, one] })),
@@ -184,7 +182,7 @@ describe("unsafe changes", () => {
 test("a node that has moved is reached at its new address", async () => {
   const [one, two, three, elsewhere] = await addressesFor(4);
   if (one === undefined || two === undefined || three === undefined || elsewhere === undefined) {
-    throw new Error("four were made");
+    throw new Error("a node is missing");
   }
   const members = [one, two, three];
   const dataDir = temporaryFolder();

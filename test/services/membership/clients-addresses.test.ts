@@ -19,19 +19,19 @@ interface Member {
   readonly clientsAddress: string;
 }
 
-/** Sets up node 1. `answering` has the member at each other address, or undefined if none responds. */
-function setUp(answering: Record<string, Member | Promise<Member> | undefined>) {
+/** Sets up node 1. `responders` has the member at each other address, or undefined if none responds. */
+function setUp(responders: Record<string, Member | Promise<Member> | undefined>) {
   const clock = new ManualClock();
-  const asked: string[] = [];
+  const queried: string[] = [];
   const timeouts: (number | undefined)[] = [];
   const dial = (address: string) =>
     createRouterTransport(({ service }) => {
       service(RaftMetricsService, {
         metrics: (_, { timeoutMs }) => {
-          asked.push(address);
+          queried.push(address);
           timeouts.push(timeoutMs());
-          const member = answering[address];
-          if (member === undefined) throw new Error("nobody is there");
+          const member = responders[address];
+          if (member === undefined) throw new Error("no node responds");
           return member;
         },
       });
@@ -40,11 +40,11 @@ function setUp(answering: Record<string, Member | Promise<Member> | undefined>) 
   const ownAt = (address: string) => address.replace(/:.*/, ":2379");
   const addresses = new ClientsAddresses({ node, ownAt, dialer: { dial, neverSent: () => true }, clock });
   const list = async () => Object.fromEntries(await addresses.list());
-  return { clock, node, asked, timeouts, list };
+  return { clock, node, queried, timeouts, list };
 }
 
 test("a member's client address is the one it reports, or else its address in the membership", async () => {
-  const { clock, asked, timeouts, list } = setUp({
+  const { clock, queried, timeouts, list } = setUp({
     "h2:1": { id: 2n, clientsAddress: "h2:2379" },
     "h3:1": { id: 3n, clientsAddress: "" },
   });
@@ -52,25 +52,25 @@ test("a member's client address is the one it reports, or else its address in th
   expect(await Promise.all([list(), list()])).toEqual([expected, expected]);
   clock.jump(4_999);
   expect(await list()).toEqual(expected);
-  expect(asked).toEqual(["h2:1", "h3:1"]);
+  expect(queried).toEqual(["h2:1", "h3:1"]);
   // The timeout is short because clients wait for these queries.
   for (const timeoutMs of timeouts) expect(timeoutMs).toBeLessThanOrEqual(500);
 });
 
 test("a member keeps its last client address if it is unreachable or replaced", async () => {
-  const answering: Record<string, Member | undefined> = {
+  const responders: Record<string, Member | undefined> = {
     "h2:1": { id: 2n, clientsAddress: "h2:2379" },
     "h3:1": { id: 4n, clientsAddress: "h4:2379" },
   };
-  const { clock, list } = setUp(answering);
+  const { clock, list } = setUp(responders);
   expect(await list()).toEqual({ "h1:1": "h1:2379", "h2:1": "h2:2379", "h3:1": "h3:1" });
-  answering["h2:1"] = undefined;
-  answering["h3:1"] = { id: 3n, clientsAddress: "h3:2379" };
+  responders["h2:1"] = undefined;
+  responders["h3:1"] = { id: 3n, clientsAddress: "h3:2379" };
   for (const _ of ["once", "and again"]) {
     clock.jump(5_000);
     expect(await list()).toEqual({ "h1:1": "h1:2379", "h2:1": "h2:2379", "h3:1": "h3:2379" });
   }
-  answering["h2:1"] = { id: 2n, clientsAddress: "" };
+  responders["h2:1"] = { id: 2n, clientsAddress: "" };
   clock.jump(5_000);
   expect(await list()).toMatchObject({ "h2:1": "h2:1" });
 });
@@ -83,22 +83,22 @@ test("a new membership is queried at once", async () => {
 });
 
 test("a late response about an earlier membership does not replace a newer one", async () => {
-  let answer = (): void => {};
-  const answering: Record<string, Member | Promise<Member> | undefined> = {
+  let respond = (): void => {};
+  const responders: Record<string, Member | Promise<Member> | undefined> = {
     "h3:1": new Promise<Member>((resolve) => {
-      answer = () => resolve({ id: 3n, clientsAddress: "h3:2379" });
+      respond = () => resolve({ id: 3n, clientsAddress: "h3:2379" });
     }),
     "h4:1": { id: 4n, clientsAddress: "h4:2379" },
   };
-  const { clock, node, list } = setUp(answering);
+  const { clock, node, list } = setUp(responders);
   const earlier = list();
   node.membership = members(1n, 4n);
   const expected = { "h1:1": "h1:2379", "h4:1": "h4:2379" };
   expect(await list()).toEqual(expected);
-  answer();
+  respond();
   await earlier;
   expect(await list()).toEqual(expected);
-  answering["h4:1"] = undefined;
+  responders["h4:1"] = undefined;
   clock.jump(5_000);
   expect(await list(), "when the new member is silent").toEqual(expected);
 });

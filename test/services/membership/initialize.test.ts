@@ -2,7 +2,7 @@
 
 import { join } from "node:path";
 import { createClient } from "@connectrpc/connect";
-import { describe, expect, onTestFinished, test } from "vitest";
+import { expect, onTestFinished, test } from "vitest";
 import { newHardState } from "../../../src/core/messages.js";
 import { KvService, RaftAdminService } from "../../../src/gen/service_pb.js";
 import { bootstrapRecord, bootstrapSnapshot } from "../../../src/node/membership/initialize.js";
@@ -21,39 +21,37 @@ import {
   transportTo,
 } from "../nodes.js";
 
-describe.each(PROTOCOLS)("initializing a group over %s", (protocol) => {
-  test("a request to one node brings in the others", async () => {
-    const members = await addressesFor(3);
-    const nodes = await Promise.all(members.map((at) => startWords(at)));
-    const [first] = nodes;
-    if (first === undefined) throw new Error("three were started");
-    const admin = createClient(RaftAdminService, transportTo(first, protocol));
-    const { membership } = await admin.initialize({ members });
-    expect(membership).toMatchObject({ index: 1n, members, joint: false });
-    const leader = await leaderOf(nodes);
-    await leader.node.propose(Buffer.from("word"));
-    await allSay(nodes, "word");
-    for (const { node } of nodes) expect(node.membership.voters).toEqual([1n, 2n, 3n]);
-  });
+test.each(PROTOCOLS)("a request to one node over %s initializes the whole group", async (protocol) => {
+  const members = await addressesFor(3);
+  const nodes = await Promise.all(members.map((at) => startWords(at)));
+  const [first] = nodes;
+  if (first === undefined) throw new Error("a node is missing");
+  const admin = createClient(RaftAdminService, transportTo(first, protocol));
+  const { membership } = await admin.initialize({ members });
+  expect(membership).toMatchObject({ index: 1n, members, joint: false });
+  const leader = await leaderOf(nodes);
+  await leader.node.propose(Buffer.from("word"));
+  await allSay(nodes, "word");
+  for (const { node } of nodes) expect(node.membership.voters).toEqual([1n, 2n, 3n]);
+});
 
-  test("concurrent and repeated requests to all nodes create one group", async () => {
-    const members = await addressesFor(3);
-    const nodes = await Promise.all(members.map((at) => startWords(at)));
-    const admins = nodes.map((embedded) => createClient(RaftAdminService, transportTo(embedded, protocol)));
-    const ask = () =>
-      Promise.all(admins.map((admin) => admin.initialize({ members }, { timeoutMs: 15_000 })));
-    for (const { membership } of [...(await ask()), ...(await ask())]) {
-      expect(membership?.members).toMatchObject(members);
-    }
-    const leader = await leaderOf(nodes);
-    await leader.node.propose(Buffer.from("word"));
-    await allSay(nodes, "word");
-  });
+test("concurrent and repeated requests to all nodes create one group", async () => {
+  const members = await addressesFor(3);
+  const nodes = await Promise.all(members.map((at) => startWords(at)));
+  const admins = nodes.map((embedded) => createClient(RaftAdminService, transportTo(embedded)));
+  const initializeAll = () =>
+    Promise.all(admins.map((admin) => admin.initialize({ members }, { timeoutMs: 15_000 })));
+  for (const { membership } of [...(await initializeAll()), ...(await initializeAll())]) {
+    expect(membership?.members).toMatchObject(members);
+  }
+  const leader = await leaderOf(nodes);
+  await leader.node.propose(Buffer.from("word"));
+  await allSay(nodes, "word");
 });
 
 test("a single node serves writes, and keeps them across a restart", async () => {
   const [at] = await addressesFor(1);
-  if (at === undefined) throw new Error("one was made");
+  if (at === undefined) throw new Error("a node is missing");
   const dataDir = temporaryFolder();
   const first = await startWords(at, { dataDir });
   const admin = createClient(RaftAdminService, transportTo(at));
@@ -69,7 +67,7 @@ test("a single node serves writes, and keeps them across a restart", async () =>
 
 test("a placement center starts with an empty store", async () => {
   const [at] = await addressesFor(1);
-  if (at === undefined) throw new Error("one was made");
+  if (at === undefined) throw new Error("a node is missing");
   const center = await startPlacementCenter({
     id: 1n,
     clusterId: "services",
@@ -87,7 +85,7 @@ test("a placement center starts with an empty store", async () => {
 test("a learner may be among the first members", async () => {
   const members = await addressesFor(2);
   const [one, two] = members;
-  if (one === undefined || two === undefined) throw new Error("two were made");
+  if (one === undefined || two === undefined) throw new Error("a node is missing");
   const nodes = await Promise.all(members.map((at) => startWords(at)));
   const admin = createClient(RaftAdminService, transportTo(one));
   const { membership } = await admin.initialize({ members: [one, { ...two, learner: true }] });
@@ -103,7 +101,7 @@ test("a learner may be among the first members", async () => {
 
 test("a node that is already a member refuses, as does any node for an invalid request", async () => {
   const [one, two, three] = await addressesFor(3);
-  if (one === undefined || two === undefined || three === undefined) throw new Error("three were made");
+  if (one === undefined || two === undefined || three === undefined) throw new Error("a node is missing");
   const waiting = await startWords(three);
   await startWords(one, { members: [one] });
   const member = createClient(RaftAdminService, transportTo(one));
@@ -140,7 +138,7 @@ test("a node that is already a member refuses, as does any node for an invalid r
 test("a crash right after initializing leaves the same state as a start with these members", async () => {
   const members = await addressesFor(1);
   const [at] = members;
-  if (at === undefined) throw new Error("one was made");
+  if (at === undefined) throw new Error("a node is missing");
   const record = bootstrapRecord(members);
   const open = async (dataDir: string, bootstrap: boolean) =>
     LmdbStorage.open({
@@ -150,16 +148,16 @@ test("a crash right after initializing leaves the same state as a start with the
       snapshots: await SnapshotFiles.open(join(dataDir, "snapshots")),
       bootstrap: bootstrap ? record : undefined,
     });
-  const factsOf = ({ storage, membership }: LmdbStorage) => ({
+  const stateOf = ({ storage, membership }: LmdbStorage) => ({
     initial: storage.initialState(),
     first: storage.firstIndex(),
     last: storage.lastIndex(),
     term: storage.term(1n),
     membership,
   });
-  const bornAtStart = await open(temporaryFolder(), true);
-  const expected = factsOf(bornAtStart);
-  await bornAtStart.close();
+  const bootstrapped = await open(temporaryFolder(), true);
+  const expected = stateOf(bootstrapped);
+  await bootstrapped.close();
 
   const dataDir = temporaryFolder();
   const log = await open(dataDir, false);
@@ -167,7 +165,7 @@ test("a crash right after initializing leaves the same state as a start with the
   await log.append({ snapshot: bootstrapSnapshot(record), entries: [], hardState, mustSync: true });
   await log.close();
   const again = await open(dataDir, false);
-  expect(factsOf(again)).toEqual(expected);
+  expect(stateOf(again)).toEqual(expected);
   await again.close();
   const embedded = await startWords(at, { dataDir });
   await embedded.node.leaderKnown();

@@ -13,6 +13,7 @@ import { formatAddress } from "../../../src/services/address.js";
 import { PrometheusText } from "../../../src/services/monitoring/prometheus-text.js";
 import { Readiness } from "../../../src/services/monitoring/readiness.js";
 import { TestCluster } from "../../placement/cluster.js";
+import { nodeStatus } from "../../support/node-status.js";
 import { BlockedTextStateMachine } from "../../support/text-state-machine.js";
 import { addressesFor, startWords } from "../nodes.js";
 
@@ -39,7 +40,7 @@ test("the HTTP/2 listener serves the pages too, and 404 for unknown paths", asyn
   await cluster.leader();
   const session = connect(`http://${cluster.address(1n)}`);
   onTestFinished(() => session.destroy());
-  const ask = async (method: string, path: string, contentType?: string) => {
+  const request = async (method: string, path: string, contentType?: string) => {
     const stream = session.request({
       ":method": method,
       ":path": path,
@@ -51,12 +52,12 @@ test("the HTTP/2 listener serves the pages too, and 404 for unknown paths", asyn
     for await (const chunk of stream) body += chunk;
     return { status: headers[":status"], body };
   };
-  expect(await ask("GET", "/readyz")).toEqual({ status: 200, body: "ok\n" });
-  expect(await ask("GET", "/livez")).toEqual({ status: 200, body: "ok\n" });
-  expect(JSON.parse((await ask("GET", "/status")).body)).toMatchObject({ id: "1", role: "leader" });
-  expect(await ask("POST", "/readyz")).toMatchObject({ status: 405 });
-  expect(await ask("GET", "/elsewhere")).toMatchObject({ status: 404 });
-  expect(await ask("POST", "/raftnode.v1.Nothing/AtAll", "application/proto")).toMatchObject({
+  expect(await request("GET", "/readyz")).toEqual({ status: 200, body: "ok\n" });
+  expect(await request("GET", "/livez")).toEqual({ status: 200, body: "ok\n" });
+  expect(JSON.parse((await request("GET", "/status")).body)).toMatchObject({ id: "1", role: "leader" });
+  expect(await request("POST", "/readyz")).toMatchObject({ status: 405 });
+  expect(await request("GET", "/elsewhere")).toMatchObject({ status: 404 });
+  expect(await request("POST", "/raftnode.v1.Nothing/AtAll", "application/proto")).toMatchObject({
     status: 404,
   });
 });
@@ -129,14 +130,14 @@ describe("a running node", () => {
         ]),
       );
       expect(Object.values(statuses).every(({ status }) => status === SERVING)).toBe(true);
-      const unknown = await client.check({ service: "nobody.Knows" }).catch((error: unknown) => error);
+      const unknown = await client.check({ service: "unknown.Service" }).catch((error: unknown) => error);
       expect(ConnectError.from(unknown).code).toBe(Code.NotFound);
     }
     const seen: HealthCheckResponse_ServingStatus[] = [];
     const ended = (async () => {
       for await (const { status } of grpc.watch({ service: "" })) seen.push(status);
     })().catch(() => undefined);
-    const [unknown] = await firstOf(connect.watch({ service: "nobody.Knows" }));
+    const [unknown] = await firstOf(connect.watch({ service: "unknown.Service" }));
     expect(unknown?.status).toBe(SERVICE_UNKNOWN);
     await expect.poll(() => seen).toEqual([SERVING]);
     for (const id of [leader, 6n - leader - survivor]) await cluster.stopNode(id);
@@ -169,7 +170,7 @@ test("a node is not ready until it has caught up after starting", async () => {
 });
 
 test("readiness names every failed check", async () => {
-  const base = { state: "running", leaderId: 1n, commit: 10n, applied: 10n, space: "ok" } as const;
+  const base = { leaderId: 1n, commit: 10n, applied: 10n };
   const cases: readonly (readonly [Partial<NodeStatus>, string | undefined, string])[] = [
     [{}, undefined, ""],
     [{ state: "stopping" }, undefined, "running: the node is stopping"],
@@ -180,13 +181,12 @@ test("readiness names every failed check", async () => {
     [{ space: "exhausted" }, undefined, "space: log space: exhausted"],
     [{}, "no space left", "disk: no space left"],
   ];
-  const cluster = await TestCluster.start(onTestFinished, 1);
-  const status = cluster.node(1n).node.status();
+
   for (const [change, diskError, expected] of cases) {
     const probeDisk = async () => {
       if (diskError !== undefined) throw new Error(diskError);
     };
-    const node = { status: (): NodeStatus => ({ ...status, ...base, ...change }) };
+    const node = { status: () => nodeStatus({ ...base, ...change }) };
     const { ready, checks } = await new Readiness({ node, probeDisk }).check();
     const failed = checks.filter(({ ok }) => !ok).map(({ name, detail }) => `${name}: ${detail}`);
     expect([ready, failed.join()]).toEqual([expected === "", expected]);

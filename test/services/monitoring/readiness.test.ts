@@ -7,12 +7,12 @@ import { nodeStatus } from "../../support/node-status.js";
 
 test("concurrent probes share one check, and checks stop once the node has caught up", async () => {
   let change: Partial<NodeStatus> = { leaderId: undefined };
-  const looks: ((error?: Error) => void)[] = [];
+  const reads: ((error?: Error) => void)[] = [];
   const node = {
     status: () => nodeStatus(change),
     readIndex: () =>
       new Promise<bigint>((resolve, reject) => {
-        looks.push((error) => (error === undefined ? resolve(1n) : reject(error)));
+        reads.push((error) => (error === undefined ? resolve(1n) : reject(error)));
       }),
   };
   const readiness = new Readiness({ node, probeDisk: async () => {} });
@@ -21,17 +21,17 @@ test("concurrent probes share one check, and checks stop once the node has caugh
     return checks.flatMap(({ name, ok }) => (ok ? [] : name));
   };
   expect(await failed()).toEqual(["leader", "applied"]);
-  expect(looks).toHaveLength(0);
+  expect(reads).toHaveLength(0);
   change = {};
   for (const outcome of [new Error("no response"), undefined]) {
-    const asked = Promise.all([failed(), failed()]);
-    expect(looks).toHaveLength(1);
-    looks.pop()?.(outcome);
+    const probes = Promise.all([failed(), failed()]);
+    expect(reads).toHaveLength(1);
+    reads.pop()?.(outcome);
     const expected = outcome === undefined ? [] : ["applied"];
-    expect(await asked).toEqual([expected, expected]);
+    expect(await probes).toEqual([expected, expected]);
   }
   expect(await failed()).toEqual([]);
   change = { leaderId: undefined };
   expect(await failed()).toEqual(["leader"]);
-  expect(looks).toHaveLength(0);
+  expect(reads).toHaveLength(0);
 });

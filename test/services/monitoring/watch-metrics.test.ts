@@ -32,9 +32,9 @@ test.each(PROTOCOLS)(
 test("an invalid interval is refused", async () => {
   const { leader } = await startGroup(1);
   const client = createClient(RaftMetricsService, transportTo(leader));
-  const ask = (intervalMs: number) => client.watchMetrics({ intervalMs })[Symbol.asyncIterator]().next();
+  const watch = (intervalMs: number) => client.watchMetrics({ intervalMs })[Symbol.asyncIterator]().next();
   for (const intervalMs of [1, 99, 600_001]) {
-    expect(await refusalOf(ask(intervalMs))).toEqual({
+    expect(await refusalOf(watch(intervalMs))).toEqual({
       reason: "invalidArgument",
       message: `interval_ms is ${intervalMs}: give 100 to 600000, or 0 for 1000`,
     });

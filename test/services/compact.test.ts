@@ -26,12 +26,12 @@ test.each(PROTOCOLS)(
   "a log is compacted up to what is durable, and its file rewritten, over %s",
   async (protocol) => {
     const [at] = await addressesFor(1);
-    if (at === undefined) throw new Error("one was made");
-    let roomBytes = 2 ** 40;
+    if (at === undefined) throw new Error("no address");
+    let freeBytes = 2 ** 40;
     const { node, stateMachine } = await startNode(at, {
       members: [at],
       stateMachine: async () => new Durable(),
-      log: { freeBytes: async () => roomBytes },
+      log: { freeBytes: async () => freeBytes },
     });
     await node.leaderKnown();
     for (let count = 0; count < 50; count += 1) await node.propose(Buffer.alloc(100_000, count));
@@ -55,9 +55,9 @@ test.each(PROTOCOLS)(
     expect(stateMachine.fileCompactions).toBe(1);
     expect(after).toMatchObject({ firstIndex: lastIndex - 9n, fileKept: false });
     expect(after.fileBytes).toBeLessThan(before.fileBytes / 2n);
-    await node.propose(Buffer.from("goes on"));
+    await node.propose(Buffer.from("after"));
 
-    roomBytes = 0;
+    freeBytes = 0;
     expect(await admin.compact({ file: true })).toMatchObject({ fileKept: true });
     expect(await admin.compact({})).toMatchObject({ fileKept: false });
   },

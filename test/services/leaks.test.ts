@@ -6,7 +6,6 @@ import {
   ConnectError,
   type ConnectRouter,
   createClient,
-  createHandlerContext,
   createRouterTransport,
   type HandlerContext,
   type Interceptor,
@@ -17,9 +16,7 @@ import { ConnectDialer } from "../../src/embed/peer-dialer.js";
 import { Health } from "../../src/gen/grpc/health/v1/health_pb.js";
 import { ServerReflection } from "../../src/gen/grpc/reflection/v1/reflection_pb.js";
 import { ServerReflection as Alpha } from "../../src/gen/grpc/reflection/v1alpha/reflection_pb.js";
-import { KvService, RaftMetricsService } from "../../src/gen/service_pb.js";
-import type { NodeEvents } from "../../src/node/events.js";
-import { SILENT } from "../../src/node/options.js";
+import { RaftMetricsService } from "../../src/gen/service_pb.js";
 import { errorDetail } from "../../src/services/connect-errors.js";
 import { LeaderCalls } from "../../src/services/leader/leader-calls.js";
 import { healthRoutes } from "../../src/services/monitoring/health-service.js";
@@ -27,55 +24,26 @@ import { metricsRoutes } from "../../src/services/monitoring/metrics-service.js"
 import { Readiness } from "../../src/services/monitoring/readiness.js";
 import { reflectionRoutes } from "../../src/services/reflection-service.js";
 import { ManualClock } from "../../src/testing/manual-clock.js";
-import { listenHttp2 } from "../../src/transport/listeners.js";
 import { kept } from "../support/garbage.js";
 import { nodeStatus } from "../support/node-status.js";
+import { contextOf, FAKE_DIALER, FakeNode } from "./fakes.js";
+import { serve } from "./nodes.js";
 
-type Listener = (event: NodeEvents["leader"]) => void;
-
-/** Sets up node 1. Other nodes respond only when the test calls `answer`. */
+/** Sets up node 1. Other nodes respond only when the test calls `respond`. */
 function setUp() {
   const clock = new ManualClock();
-  const listeners = new Set<Listener>();
-  const node = {
-    id: 1n,
-    leaderId: undefined as bigint | undefined,
-    get isLeader() {
-      return this.leaderId === this.id;
-    },
-    get leaderAddress() {
-      return this.leaderId === undefined ? undefined : `h:${this.leaderId}`;
-    },
-    readIndex: async () => 1n,
-    on: (_event: "leader", listener: Listener) => {
-      listeners.add(listener);
-      return () => listeners.delete(listener);
-    },
-  };
-  const lead = (leaderId: bigint | undefined) => {
-    node.leaderId = leaderId;
-    for (const listener of [...listeners]) listener({ leaderId, term: 1n });
-  };
-  const dialer = { dial: () => createRouterTransport(() => {}), neverSent: () => false };
-  const calls = new LeaderCalls({ node, dialer, clock, maxWaiting: 1, random: () => 0.5 });
+  const node = new FakeNode();
+  const calls = new LeaderCalls({ node, dialer: FAKE_DIALER, clock, maxWaiting: 1, random: () => 0.5 });
   const controller = new AbortController();
-  const newContext = (requestSignal?: AbortSignal) =>
-    createHandlerContext({
-      service: KvService,
-      method: KvService.method.set,
-      protocolName: "connect",
-      requestMethod: "POST",
-      url: "http://localhost/",
-      ...(requestSignal && { requestSignal }),
-    });
-  let answer: (text: string) => void = () => {};
+
+  let respond: (text: string) => void = () => {};
   const write = (context: HandlerContext) =>
     calls
       .write(context, {
         here: async () => "here",
         there: (_, { signal }) =>
           new Promise<string>((resolve, reject) => {
-            answer = resolve;
+            respond = resolve;
             signal.addEventListener("abort", () => reject(new ConnectError("gone", Code.Canceled)), {
               once: true,
             });
@@ -85,13 +53,12 @@ function setUp() {
   return {
     clock,
     calls,
-    lead,
-    listeners,
-    newContext,
+    lead: (leaderId: bigint | undefined) => node.lead(leaderId),
+    listeners: node.listeners,
     write,
-    context: newContext(controller.signal),
-    giveUp: () => controller.abort(new ConnectError("gone", Code.Canceled)),
-    answer: (text: string) => answer(text),
+    context: contextOf({ requestSignal: controller.signal }),
+    cancel: () => controller.abort(new ConnectError("gone", Code.Canceled)),
+    respond: (text: string) => respond(text),
   };
 }
 
@@ -100,9 +67,9 @@ type Parts = ReturnType<typeof setUp>;
 test.each<[string, bigint | undefined, (parts: Parts) => unknown, string]>([
   ["a leader was found", undefined, ({ lead }) => lead(1n), "here"],
   ["no leader was found in time", undefined, ({ clock }) => clock.advance(5_000), "noLeader"],
-  ["its client cancelled while it waited for a leader", undefined, ({ giveUp }) => giveUp(), "noLeader"],
-  ["the leader responded", 2n, ({ answer }) => answer("there"), "there"],
-  ["its client cancelled after it was forwarded", 2n, ({ giveUp }) => giveUp(), "aborted"],
+  ["its client cancelled while it waited for a leader", undefined, ({ cancel }) => cancel(), "noLeader"],
+  ["the leader responded", 2n, ({ respond }) => respond("there"), "there"],
+  ["its client cancelled after it was forwarded", 2n, ({ cancel }) => cancel(), "aborted"],
   [
     "a replaced leader never responded",
     2n,
@@ -115,27 +82,27 @@ test.each<[string, bigint | undefined, (parts: Parts) => unknown, string]>([
   [
     "a replaced leader responded",
     2n,
-    async ({ lead, clock, answer }) => {
+    async ({ lead, clock, respond }) => {
       lead(3n);
       await clock.advance(499);
-      answer("there");
+      respond("there");
     },
     "there",
   ],
   [
     "a re-elected leader responded late",
     2n,
-    async ({ lead, clock, answer }) => {
+    async ({ lead, clock, respond }) => {
       lead(undefined);
       lead(2n);
       await clock.advance(4_000);
-      answer("there");
+      respond("there");
     },
     "there",
   ],
 ])("a write leaks nothing when it ends because %s", async (_, leaderId, end, outcome) => {
   const parts = setUp();
-  const { clock, calls, lead, listeners, newContext, context, write } = parts;
+  const { clock, calls, lead, listeners, context, write } = parts;
   lead(leaderId);
   const listening = () => getEventListeners(context.signal, "abort").length;
   const before = listening();
@@ -152,7 +119,7 @@ test.each<[string, bigint | undefined, (parts: Parts) => unknown, string]>([
 
   // The only waiting slot is free again.
   lead(undefined);
-  const next = write(newContext());
+  const next = write(contextOf());
   await clock.settle();
   lead(1n);
   expect(await next).toBe("here");
@@ -175,9 +142,9 @@ test("a write that waits for a leader ends at once on shutdown", async () => {
 });
 
 test("a stream whose client has already cancelled does not start", async () => {
-  const { calls, newContext } = setUp();
+  const { calls } = setUp();
   const begun: AbortSignal[] = [];
-  const gone = newContext(AbortSignal.abort(new ConnectError("gone", Code.Canceled)));
+  const gone = contextOf({ requestSignal: AbortSignal.abort(new ConnectError("gone", Code.Canceled)) });
   const stream = calls.stream(gone, async function* (signal) {
     begun.push(signal);
     yield 1;
@@ -187,101 +154,92 @@ test("a stream whose client has already cancelled does not start", async () => {
 });
 
 test("a reflection stream does not retain its requests", async () => {
-  const asked = new Map<string, WeakRef<object>>();
-  async function* noted<T extends object>(messages: AsyncIterable<T>) {
+  const received = new Map<string, WeakRef<object>>();
+  async function* recorded<T extends object>(messages: AsyncIterable<T>) {
     for await (const message of messages) {
-      asked.set(`question ${asked.size}`, new WeakRef(message));
+      received.set(`request ${received.size}`, new WeakRef(message));
       yield message;
     }
   }
-  const note: Interceptor = (next) => (request) =>
-    next(request.stream ? { ...request, message: noted(request.message) } : request);
+  const record: Interceptor = (next) => (request) =>
+    next(request.stream ? { ...request, message: recorded(request.message) } : request);
   const routes = reflectionRoutes({ calls: setUp().calls, services: () => [] });
   const client = createClient(
     ServerReflection,
-    createRouterTransport(routes, { router: { interceptors: [note] } }),
+    createRouterTransport(routes, { router: { interceptors: [record] } }),
   );
   let end = () => {};
   const ended = new Promise<void>((resolve) => {
     end = resolve;
   });
-  async function* questions() {
+  async function* requests() {
     for (let nth = 0; nth < 20; nth += 1) {
       yield { messageRequest: { case: "listServices" as const, value: "" } };
     }
     await ended;
   }
-  const answers = client.serverReflectionInfo(questions())[Symbol.asyncIterator]();
-  for (let nth = 0; nth < 20; nth += 1) await answers.next();
+  const responses = client.serverReflectionInfo(requests())[Symbol.asyncIterator]();
+  for (let nth = 0; nth < 20; nth += 1) await responses.next();
   // The last request is still referenced until the next one arrives.
-  expect((await kept(asked)).filter((name) => name !== "question 19")).toEqual([]);
+  expect((await kept(received)).filter((name) => name !== "request 19")).toEqual([]);
   end();
-  expect((await answers.next()).done).toBe(true);
+  expect((await responses.next()).done).toBe(true);
 });
 
 /** Starts a stream and resolves with its first response. */
-type Begin = (signal: AbortSignal) => Promise<unknown>;
+type Opener = (signal: AbortSignal) => Promise<unknown>;
 
-const PLACES = 3;
+const MAX_STREAMS = 3;
 
 interface Limited {
   readonly routes: (router: ConnectRouter) => void;
-  readonly waysAt: (port: Transport) => readonly Begin[];
+  readonly openersAt: (port: Transport) => readonly Opener[];
 }
 
 /** Every kind of stream that has a concurrency limit. */
 const LIMITED: Readonly<Record<string, (calls: LeaderCalls, clock: ManualClock) => Limited>> = {
   health: (calls, clock) => {
     const readiness = new Readiness({ node: { status: nodeStatus }, probeDisk: async () => {} });
-    const options = { readiness, calls, clock, services: () => ["a.B"], maxWatches: PLACES };
-    const waysAt = (port: Transport) => {
+    const options = { readiness, calls, clock, services: () => ["a.B"], maxWatches: MAX_STREAMS };
+    const openersAt = (port: Transport) => {
       const client = createClient(Health, port);
       return ["", "a.B", "unknown"].map(
         (service) => (signal: AbortSignal) => firstOf(client.watch({ service }, { signal })),
       );
     };
-    return { routes: healthRoutes(options), waysAt };
+    return { routes: healthRoutes(options), openersAt };
   },
   metrics: (calls, clock) => {
-    const options = { node: { status: nodeStatus }, calls, clock, version: "1", maxWatches: PLACES };
-    const waysAt = (port: Transport) => [
+    const options = { node: { status: nodeStatus }, calls, clock, version: "1", maxWatches: MAX_STREAMS };
+    const openersAt = (port: Transport) => [
       (signal: AbortSignal) => firstOf(createClient(RaftMetricsService, port).watchMetrics({}, { signal })),
     ];
-    return { routes: metricsRoutes(options), waysAt };
+    return { routes: metricsRoutes(options), openersAt };
   },
   reflection: (calls) => {
-    async function* questions(signal: AbortSignal) {
+    async function* requests(signal: AbortSignal) {
       yield { messageRequest: { case: "listServices" as const, value: "" } };
       await new Promise((resolve) => signal.addEventListener("abort", resolve));
     }
-    const waysAt = (port: Transport) => [
+    const openersAt = (port: Transport) => [
       (signal: AbortSignal) =>
-        firstOf(createClient(ServerReflection, port).serverReflectionInfo(questions(signal), { signal })),
+        firstOf(createClient(ServerReflection, port).serverReflectionInfo(requests(signal), { signal })),
       (signal: AbortSignal) =>
-        firstOf(createClient(Alpha, port).serverReflectionInfo(questions(signal), { signal })),
+        firstOf(createClient(Alpha, port).serverReflectionInfo(requests(signal), { signal })),
     ];
-    return { routes: reflectionRoutes({ calls, services: () => [], maxStreams: PLACES }), waysAt };
+    return { routes: reflectionRoutes({ calls, services: () => [], maxStreams: MAX_STREAMS }), openersAt };
   },
 };
 
 async function openPort(routes: (router: ConnectRouter) => void): Promise<Transport> {
-  const listener = await listenHttp2({
-    host: "127.0.0.1",
-    port: 0,
-    routes,
-    logger: SILENT,
-    shutdownGraceMs: 50,
-  });
+  const { address } = await serve(routes);
   const dialer = new ConnectDialer();
-  onTestFinished(async () => {
-    await dialer.close();
-    await listener.close();
-  });
-  return dialer.dial(`127.0.0.1:${listener.address.port}`);
+  onTestFinished(() => dialer.close());
+  return dialer.dial(address);
 }
 
-async function firstOf(answers: AsyncIterable<unknown>): Promise<unknown> {
-  return (await answers[Symbol.asyncIterator]().next()).value;
+async function firstOf(responses: AsyncIterable<unknown>): Promise<unknown> {
+  return (await responses[Symbol.asyncIterator]().next()).value;
 }
 
 test.each(Object.keys(LIMITED))(
@@ -289,18 +247,18 @@ test.each(Object.keys(LIMITED))(
   async (kind) => {
     const { calls, clock } = setUp();
     const limited = LIMITED[kind]?.(calls, clock);
-    if (limited === undefined) throw new Error("it is one of them");
+    if (limited === undefined) throw new Error(`unknown kind of stream: ${kind}`);
     // The same services are mounted on every port of a process.
     const ports = await Promise.all([openPort(limited.routes), openPort(limited.routes)]);
-    const ways = ports.flatMap(limited.waysAt);
+    const openers = ports.flatMap(limited.openersAt);
     const clients: AbortController[] = [];
     const begin = (nth: number) => {
       const client = new AbortController();
       clients.push(client);
-      return ways[nth % ways.length]?.(client.signal);
+      return openers[nth % openers.length]?.(client.signal);
     };
-    for (let nth = 0; nth < PLACES; nth += 1) expect(await begin(nth)).toBeDefined();
-    for (let nth = 0; nth < ways.length; nth += 1) {
+    for (let nth = 0; nth < MAX_STREAMS; nth += 1) expect(await begin(nth)).toBeDefined();
+    for (let nth = 0; nth < openers.length; nth += 1) {
       await expect(begin(nth)).rejects.toMatchObject({ code: Code.ResourceExhausted });
     }
     for (const left of [0, 1]) {
@@ -319,10 +277,10 @@ test.each(Object.keys(LIMITED))(
 );
 
 test("concurrent forwarded writes leak nothing when they end out of order", async () => {
-  const { clock, lead, listeners, newContext, write } = setUp();
+  const { clock, lead, listeners, write } = setUp();
   lead(2n);
   const callers = Array.from({ length: 3 }, () => new AbortController());
-  const ended = callers.map(({ signal }) => write(newContext(signal)));
+  const ended = callers.map(({ signal }) => write(contextOf({ requestSignal: signal })));
   await clock.settle();
   for (const at of [1, 2, 0]) {
     callers[at]?.abort(new ConnectError("gone", Code.Canceled));

@@ -10,6 +10,7 @@ import { metricsRoutes } from "../../../src/services/monitoring/metrics-service.
 import { operatorPage, statusPage } from "../../../src/services/monitoring/operator-pages.js";
 import { ManualClock } from "../../../src/testing/manual-clock.js";
 import { nodeStatus } from "../../support/node-status.js";
+import { FAKE_DIALER, FakeNode } from "../fakes.js";
 
 const progressOf = (id: bigint): ProgressStatus => ({
   id,
@@ -45,10 +46,8 @@ const STATUS = nodeStatus({
 
 function clientOf(status = STATUS) {
   const clock = new ManualClock();
-  const node = { id: 1n, isLeader: true, leaderId: 1n, leaderAddress: "h1:1", status: () => status };
-  const dialer = { dial: () => createRouterTransport(() => {}), neverSent: () => true };
-  const routed = { ...node, readIndex: async () => 1n, on: () => () => {} };
-  const calls = new LeaderCalls({ node: routed, dialer, clock });
+  const node = { status: () => status };
+  const calls = new LeaderCalls({ node: new FakeNode(), dialer: FAKE_DIALER, clock });
   const transport = createRouterTransport(
     metricsRoutes({
       node,
@@ -155,7 +154,7 @@ test("a node reports its statistics and health on its pages", async () => {
     { id: 3, state: "Snapshot", matched: 103, nextIndex: 203, recentActive: true },
   ]);
   const pageOf = (alive: boolean, ready: boolean, url: string) => {
-    const checks = [{ name: "leader", ok: ready, detail: "in words" } as const];
+    const checks = [{ name: "leader", ok: ready, detail: "the detail" } as const];
     const readiness = { alive, check: async () => ({ ready, checks }) };
     return operatorPage({ status: () => ({}), readiness, version: "1", metrics: () => "m" }, url);
   };
@@ -163,11 +162,11 @@ test("a node reports its statistics and health on its pages", async () => {
   expect(await pageOf(false, true, "/livez")).toMatchObject({ status: 503 });
   expect(await pageOf(true, true, "/readyz")).toMatchObject({ status: 200, body: "ok\n" });
   expect(await pageOf(true, true, "/readyz?verbose")).toMatchObject({
-    body: "[+] leader: in words\nready\n",
+    body: "[+] leader: the detail\nready\n",
   });
   expect(await pageOf(true, false, "/readyz")).toMatchObject({
     status: 503,
-    body: "[-] leader: in words\nnot ready\n",
+    body: "[-] leader: the detail\nnot ready\n",
   });
   expect(await pageOf(true, true, "/readyzz")).toBeUndefined();
 });

@@ -1,7 +1,7 @@
 // A node queries the other members on behalf of a client, with its credentials and a share of its deadline.
 
 import { create } from "@bufbuild/protobuf";
-import { createHandlerContext, createRouterTransport } from "@connectrpc/connect";
+import { createRouterTransport } from "@connectrpc/connect";
 import { expect, onTestFinished, test, vi } from "vitest";
 import {
   type MetricsRequest,
@@ -12,8 +12,9 @@ import { requireReachable } from "../../../src/services/membership/reachability.
 import { clusterReport } from "../../../src/services/monitoring/cluster-report.js";
 import { queryOptions } from "../../../src/services/query-peer.js";
 import { nodeStatus } from "../../support/node-status.js";
+import { contextOf } from "../fakes.js";
 
-interface Asked {
+interface Query {
   readonly request: MetricsRequest;
   readonly timeoutMs: number | undefined;
   readonly authorization: string | null;
@@ -21,33 +22,26 @@ interface Asked {
 
 /** Fakes the other nodes. `idAt` returns the ID of the node at an address, or undefined if none responds. */
 function others(idAt: (address: string) => bigint | undefined) {
-  const asked: Asked[] = [];
+  const queries: Query[] = [];
   const dial = (address: string) =>
     createRouterTransport(({ service }) => {
       service(RaftMetricsService, {
         metrics: (request, { timeoutMs, requestHeader }) => {
-          asked.push({
+          queries.push({
             request,
             timeoutMs: timeoutMs(),
             authorization: requestHeader.get("authorization"),
           });
           const id = idAt(address);
-          if (id === undefined) throw new Error("nobody is there");
+          if (id === undefined) throw new Error("no node responds");
           return { id, clusterId: "c", nowMs: BigInt(Date.now()) + 5_000n };
         },
       });
     });
-  return { asked, dialer: { dial, neverSent: () => false } };
+  return { queries, dialer: { dial, neverSent: () => false } };
 }
 
-const context = createHandlerContext({
-  service: RaftMetricsService,
-  method: RaftMetricsService.method.cluster,
-  protocolName: "connect",
-  requestMethod: "POST",
-  url: "http://localhost/",
-  requestHeader: { authorization: "Bearer x" },
-});
+const context = contextOf({ requestHeader: { authorization: "Bearer x" } });
 
 function stopTime(): void {
   vi.useFakeTimers({ toFake: ["Date", "performance"] });
@@ -58,7 +52,7 @@ function stopTime(): void {
 
 test("a report lists every member with its metrics or its problem", async () => {
   stopTime();
-  const { asked, dialer } = others((address) => (address === "h2:1" ? 2n : 9n));
+  const { queries, dialer } = others((address) => (address === "h2:1" ? 2n : 9n));
   const metrics = create(MetricsResponseSchema, { id: 1n, clusterId: "own" });
   const { id, nodes } = await clusterReport(
     { status: nodeStatus(), metrics, dialer, context },
@@ -73,8 +67,8 @@ test("a report lists every member with its metrics or its problem", async () => 
     ],
   ]);
   expect(nodes[2]?.metrics).toBeUndefined();
-  expect(asked).toHaveLength(2);
-  for (const each of asked) {
+  expect(queries).toHaveLength(2);
+  for (const each of queries) {
     expect(each).toMatchObject({ request: { withLoad: true }, authorization: "Bearer x" });
     expect(each.timeoutMs).toBeLessThanOrEqual(800);
     expect(each.timeoutMs).toBeGreaterThan(700);
@@ -86,14 +80,14 @@ test.each([
   [1_000, 800, 500],
   [60_000, 2_000, 2_000],
   [0.5, 1, 1],
-])("queries use only a share of the caller's %s ms", async (deadlineMs, toTell, toBeThere) => {
+])("queries use only a share of the caller's %s ms", async (deadlineMs, queryMs, probeMs) => {
   stopTime();
   expect(queryOptions(context, deadlineMs)).toEqual({
-    timeoutMs: toTell,
+    timeoutMs: queryMs,
     headers: { authorization: "Bearer x" },
   });
-  const { asked, dialer } = others(() => 4n);
+  const { queries, dialer } = others(() => 4n);
   const options = { dialer, clusterId: "c" };
   await requireReachable([{ id: 4n, address: "h4:1" }], options, { deadlineMs });
-  expect(asked.map(({ timeoutMs }) => timeoutMs)).toEqual([toBeThere]);
+  expect(queries.map(({ timeoutMs }) => timeoutMs)).toEqual([probeMs]);
 });

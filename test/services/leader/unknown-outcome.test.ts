@@ -1,15 +1,15 @@
 // A forwarded write that got no response may have been applied. Whatever prevents its retry, its caller is never told that it was
 // not applied.
 
-import { Code, ConnectError, createHandlerContext, createRouterTransport } from "@connectrpc/connect";
+import { Code, ConnectError } from "@connectrpc/connect";
 import { expect, test } from "vitest";
-import { ErrorDetail_Outcome, ErrorDetailSchema, KvService } from "../../../src/gen/service_pb.js";
-import type { NodeEvents } from "../../../src/node/events.js";
+import { ErrorDetail_Outcome, ErrorDetailSchema } from "../../../src/gen/service_pb.js";
 import { ERROR_TABLE, errorDetail, isKnownReason } from "../../../src/services/connect-errors.js";
 import { LeaderCalls } from "../../../src/services/leader/leader-calls.js";
 import { ManualClock } from "../../../src/testing/manual-clock.js";
+import { contextOf, FAKE_DIALER, FakeNode } from "../fakes.js";
 
-interface Scene {
+interface Options {
   readonly maxWaiting?: number | undefined;
   readonly repeatable?: boolean;
   /** The error of the first attempt. */
@@ -21,33 +21,13 @@ const LOST = new ConnectError("the connection broke", Code.Unavailable);
 /** Node 1 forwards a write to node 2. The first attempt is lost, and later ones fail with `refusal` or succeed. */
 function setUp(
   refusal: ConnectError | undefined,
-  { maxWaiting, repeatable = true, first = LOST }: Scene = {},
+  { maxWaiting, repeatable = true, first = LOST }: Options = {},
 ) {
   const clock = new ManualClock();
-  const listeners = new Set<(event: NodeEvents["leader"]) => void>();
-  const node = {
-    id: 1n,
-    isLeader: false,
-    isMember: true,
-    leaderId: 2n,
-    readIndex: async () => 1n,
-    leaderAddress: "h:2" as string | undefined,
-    on: (_event: "leader", listener: (event: NodeEvents["leader"]) => void) => {
-      listeners.add(listener);
-      return () => listeners.delete(listener);
-    },
-  };
-  const dialer = { dial: () => createRouterTransport(() => {}), neverSent: () => false };
-  const calls = new LeaderCalls({ node, dialer, clock, maxWaiting, random: () => 0.5 });
+  const node = new FakeNode().lead(2n);
+  const calls = new LeaderCalls({ node, dialer: FAKE_DIALER, clock, maxWaiting, random: () => 0.5 });
   const client = new AbortController();
-  const context = createHandlerContext({
-    service: KvService,
-    method: KvService.method.set,
-    protocolName: "connect",
-    requestMethod: "POST",
-    url: "http://localhost/",
-    requestSignal: client.signal,
-  });
+  const context = contextOf({ requestSignal: client.signal });
   let attempts = 0;
   const outcome = calls
     .write(context, {
@@ -120,23 +100,26 @@ test.each([
   // A client that got `sessionExpired` would resend the write under a new number, applying it twice.
   ["sessionExpired", "outcomeUnknown"],
   ...["answerLost", "txnAnswerLost", "leaseNotFound", "deadlineExceeded"].map((reason) => [reason, reason]),
-  ["words of a newer state machine", "words of a newer state machine"],
-])("a lost write whose retry fails with %s fails with %s", async (reason, told = "") => {
+  ["an unknown reason", "an unknown reason"],
+])("a lost write whose retry fails with %s fails with %s", async (reason, expected = "") => {
   const { clock, outcome } = setUp(refusalFor(reason));
   await clock.advance(DEADLINE_MS);
-  expect(await outcome).toMatchObject({ reason: told });
+  expect(await outcome).toMatchObject({ reason: expected });
 });
 
 test("a write that a stopping leader had not started runs on the next leader", async () => {
   const { NOT_APPLIED, UNKNOWN } = ErrorDetail_Outcome;
   const stopped = (outcome: ErrorDetail_Outcome) =>
     setUp(undefined, { repeatable: false, first: refusalFor("nodeStopped", outcome) });
-  const untouched = stopped(NOT_APPLIED);
-  await untouched.clock.advance(DEADLINE_MS);
-  expect([await untouched.outcome, untouched.attempts()]).toEqual(["written", 2]);
-  const begun = stopped(UNKNOWN);
-  await begun.clock.advance(DEADLINE_MS);
-  expect([await begun.outcome, begun.attempts()]).toEqual([expect.objectContaining({ outcome: UNKNOWN }), 1]);
+  const notStarted = stopped(NOT_APPLIED);
+  await notStarted.clock.advance(DEADLINE_MS);
+  expect([await notStarted.outcome, notStarted.attempts()]).toEqual(["written", 2]);
+  const started = stopped(UNKNOWN);
+  await started.clock.advance(DEADLINE_MS);
+  expect([await started.outcome, started.attempts()]).toEqual([
+    expect.objectContaining({ outcome: UNKNOWN }),
+    1,
+  ]);
 });
 
 test("a lost write keeps an unknown outcome when the leader stops before its retry", async () => {
