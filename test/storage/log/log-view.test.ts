@@ -21,12 +21,12 @@ function filled(): LogView {
 
 test.each([
   ["begin before the log", entriesAt(10n, 2n, 2n)],
-  ["begin behind a gap", entriesAt(15n, 3n)],
+  ["begin after a gap", entriesAt(15n, 3n)],
   ["have a gap", [...entriesAt(12n, 4n), ...entriesAt(14n, 4n)]],
-  ["come twice", [...entriesAt(12n, 4n), ...entriesAt(12n, 4n)]],
+  ["repeat an index", [...entriesAt(12n, 4n), ...entriesAt(12n, 4n)]],
   ["are older than the last one", entriesAt(14n, 2n)],
   ["are older than the one before the log", entriesAt(11n, 1n)],
-  ["get older", entriesAt(12n, 5n, 4n)],
+  ["have decreasing terms", entriesAt(12n, 5n, 4n)],
 ])("rejects entries that %s, and changes nothing", (_, entries) => {
   const view = filled();
   expect(() => view.append(entries)).toThrow(InvariantViolation);
@@ -73,16 +73,16 @@ describe("the entry cache", () => {
   );
 
   test.each<[string, (view: LogView) => void]>([
-    ["replace others that were", (view) => view.append(entriesAt(13n, 3n, 3n))],
+    ["replace durable ones", (view) => view.append(entriesAt(13n, 3n, 3n))],
     [
-      "follow on a snapshot within what was",
+      "follow a snapshot below the durable index",
       (view) => {
         view.reset(12n, 3n);
         grow(view, 2, 3n);
       },
     ],
     [
-      "came after the disk was said to have more than there was",
+      "follow a durable index beyond the log",
       (view) => {
         view.markDurable(99n);
         grow(view, 2);

@@ -22,7 +22,7 @@ export class Disk {
   readonly fatal: Error[] = [];
   readonly writer: LogWriter;
   readonly log: GroupWriter;
-  #underWay: { resolve: () => void; reject: (error: Error) => void } | undefined;
+  #inFlight: { resolve: () => void; reject: (error: Error) => void } | undefined;
   #soon: (() => void)[] = [];
   #timers = new Set<{ dueMs: number; run: () => void }>();
   #nowMs = 0;
@@ -31,11 +31,11 @@ export class Disk {
     this.writer = new LogWriter({
       file: "test.mdb",
       commit: (changes, garbageLimit) => {
-        expect(this.#underWay, "two batches at once").toBeUndefined();
+        expect(this.#inFlight, "two batches at once").toBeUndefined();
         this.commits.push(...changes);
         this.garbageLimits.push(garbageLimit);
         return new Promise((resolve, reject) => {
-          this.#underWay = { resolve, reject };
+          this.#inFlight = { resolve, reject };
         });
       },
       isCollecting: () => this.isCollecting,
@@ -63,13 +63,13 @@ export class Disk {
   }
 
   finish(): void {
-    this.#underWay?.resolve();
-    this.#underWay = undefined;
+    this.#inFlight?.resolve();
+    this.#inFlight = undefined;
   }
 
   fail(error: Error): void {
-    this.#underWay?.reject(error);
-    this.#underWay = undefined;
+    this.#inFlight?.reject(error);
+    this.#inFlight = undefined;
   }
 
   passTime(ms: number): void {

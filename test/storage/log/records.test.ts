@@ -92,15 +92,15 @@ test("keys round-trip and are not overwritten by later keys", () => {
 });
 
 test.each([
-  ["that of an entry, and a byte", Buffer.concat([entryKey(5n), Buffer.of(0)])],
-  ["that of an entry without its last byte", entryKey(5n).subarray(0, -1)],
-  ["as long as that of an entry", entryKey(5n).fill("-", 11, 12)],
-  ["that of a group's entry, and a byte", Buffer.concat([groupEntryKey(1, 7n, 5n), Buffer.of(0)])],
-  ["that of a group's entry without its last byte", groupEntryKey(1, 7n, 5n).subarray(0, -1)],
-  ["as long as that of a group's entry", groupEntryKey(1, 7n, 5n).fill("m", 0, 1)],
-  ["that of a group's entry, further than can be counted", groupEntryKey(2 ** 53, 7n, 5n)],
-  ["that of a group's record without a name", groupRecordKey(7n, GROUP_RECORD_KEYS.state).subarray(0, 9)],
-])("does not parse a key that is %s", (_, key) => {
+  ["an entry key with an extra byte", Buffer.concat([entryKey(5n), Buffer.of(0)])],
+  ["a truncated entry key", entryKey(5n).subarray(0, -1)],
+  ["an entry key with a wrong prefix", entryKey(5n).fill("-", 11, 12)],
+  ["a group entry key with an extra byte", Buffer.concat([groupEntryKey(1, 7n, 5n), Buffer.of(0)])],
+  ["a truncated group entry key", groupEntryKey(1, 7n, 5n).subarray(0, -1)],
+  ["a group entry key with a wrong prefix", groupEntryKey(1, 7n, 5n).fill("m", 0, 1)],
+  ["a group entry key with an unsafe sequence number", groupEntryKey(2 ** 53, 7n, 5n)],
+  ["a group record key without a name", groupRecordKey(7n, GROUP_RECORD_KEYS.state).subarray(0, 9)],
+])("does not parse %s", (_, key) => {
   expect(entryKeyIndex(key)).toBeUndefined();
   expect(readGroupKey(key)).toBeUndefined();
 });
