@@ -33,16 +33,16 @@ export function App() {
   /** True if part of the console is available without a token. */
   const [isGuest, setGuest] = useState(false);
   /** Aborts the latest login attempt. Results of earlier attempts belong to a different token. */
-  const asking = useRef<AbortController | undefined>(undefined);
+  const loginAttempt = useRef<AbortController | undefined>(undefined);
   /** The token name of the user who owns the drafts. Undefined until a user has been identified. */
   const author = useRef<string | undefined>(undefined);
   const askForToken = useCallback(() => setSession({ kind: "loggedOut", why: WHY_LOG_IN }), []);
   /** @param isNew true if the user has just typed the token */
   const enter = useCallback(
     async (isNew = false) => {
-      asking.current?.abort();
-      asking.current = new AbortController();
-      const { signal } = asking.current;
+      loginAttempt.current?.abort();
+      loginAttempt.current = new AbortController();
+      const { signal } = loginAttempt.current;
       try {
         const rights = rightsOf(await access.whoAmI({}, { signal }));
         // Keep the drafts only if the same user logs in again.
@@ -66,7 +66,7 @@ export function App() {
   );
   useEffect(() => {
     void enter();
-    return () => asking.current?.abort();
+    return () => loginAttempt.current?.abort();
   }, [enter]);
   useEffect(() => {
     if (session.kind !== "failed" || !session.isTransient) return;

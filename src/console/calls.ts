@@ -49,8 +49,8 @@ export function isOutOfReach(error: unknown): boolean {
 /** Returns true if the node is unreachable, has no leader or is overloaded, so that a retry may succeed. */
 export function isTransient(error: unknown): boolean {
   const { code } = ConnectError.from(error);
-  const isAway = isOutOfReach(error) || code === Code.Unavailable || code === Code.DeadlineExceeded;
-  return isAway || reasonOf(error) === "inboxFull";
+  const isUnreachable = isOutOfReach(error) || code === Code.Unavailable || code === Code.DeadlineExceeded;
+  return isUnreachable || reasonOf(error) === "inboxFull";
 }
 
 /** Turns a node's message, which starts in lower case and has no full stop, into a sentence. */

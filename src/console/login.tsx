@@ -49,7 +49,7 @@ export function Login({ why, onToken, onCancel }: LoginProps) {
             checked={remember}
             onChange={(event) => setRemember(event.currentTarget.checked)}
           />
-          Keep it after the tab is closed
+          Stay logged in after the tab is closed
         </label>
         <button type="submit" class="primary" disabled={isBusy}>
           {isBusy ? "Connecting to the node …" : "Log in"}
@@ -60,7 +60,7 @@ export function Login({ why, onToken, onCancel }: LoginProps) {
           </button>
         )}
         <p class="muted">
-          <code>placement-center token new</code> makes one, and <code>token login</code> gets a token for a
+          <code>placement-center token new</code> creates a token, and <code>token login</code> gets one for a
           user.
         </p>
       </form>

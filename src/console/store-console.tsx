@@ -4,7 +4,7 @@ import { ClusterPage } from "./cluster/cluster-page.js";
 import { type ClusterState, leaderOf, useCluster } from "./cluster/reports.js";
 import { Frame, type Page } from "./frame.js";
 import { KeysPage } from "./keys/keys-page.js";
-import { useIsOld } from "./keys/read-fresh.js";
+import { useIsStale } from "./keys/read-fresh.js";
 import { LeasesPage } from "./leases/leases-page.js";
 import { OperatePage } from "./operate/operate-page.js";
 import { linkTo, useRoute } from "./router.js";
@@ -23,19 +23,22 @@ export interface ConsoleProps {
   readonly onLeave: () => void;
 }
 
-export function StoreConsole({ rights, onLogIn, onLeave }: ConsoleProps) {
+export function StoreConsole(session: ConsoleProps) {
+  const { rights } = session;
   const cluster = useCluster(rights.seesCluster);
   const route = useRoute();
-  const isOld = useIsOld();
+  const isStale = useIsStale();
   const pages = PAGES.filter(({ isOpen }) => isOpen(rights));
   const page = pages.find(({ path }) => path === route.page) ?? pages[0];
   const clusterId = cluster.response?.nodes.find(({ metrics }) => metrics)?.metrics?.clusterId;
   return (
-    <Frame {...{ rights, pages, page, clusterId, onLogIn, onLeave }}>
+    <Frame {...session} pages={pages} page={page} clusterId={clusterId}>
       {page === undefined && (
         <p class="notice">This token has no access here: it needs the role client, metrics or admin.</p>
       )}
-      {page?.path !== "cluster" && <ErrorNotice cluster={cluster} isOld={page?.path === "keys" && isOld} />}
+      {page?.path !== "cluster" && (
+        <ErrorNotice cluster={cluster} isStale={page?.path === "keys" && isStale} />
+      )}
       {page?.path === "cluster" && <ClusterPage cluster={cluster} />}
       {page?.path === "keys" && <KeysPage selected={route.rest} rights={rights} />}
       {page?.path === "operate" && <OperatePage cluster={cluster} />}
@@ -47,14 +50,16 @@ export function StoreConsole({ rights, onLogIn, onLeave }: ConsoleProps) {
 interface ErrorNoticeProps {
   readonly cluster: ClusterState;
   /** True if the displayed data may be stale. Also works for users who may not see the cluster. */
-  readonly isOld: boolean;
+  readonly isStale: boolean;
 }
 
 /** Warns about problems that users should know of before they act. */
-function ErrorNotice({ cluster: { response, problem }, isOld }: ErrorNoticeProps) {
+function ErrorNotice({ cluster: { response, problem }, isStale }: ErrorNoticeProps) {
   const isLed = response === undefined || leaderOf(response) !== undefined;
   if (problem === undefined && isLed) {
-    return isOld ? <p class="notice bad trouble">No leader has responded: this data may be stale.</p> : null;
+    return isStale ? (
+      <p class="notice bad trouble">No leader has responded: this data may be stale.</p>
+    ) : null;
   }
   return (
     <p class="notice bad trouble">

@@ -19,8 +19,8 @@ test.runIf(hasBrowser)(
     onTestFinished(() => client.close());
 
     const leader = Number((await client.leader()).id);
-    const [asked = 0, other = 0] = [1, 2, 3].filter((id) => id !== leader);
-    const page = await open(`http://127.0.0.1:${httpPort + asked - 1}/#/cluster`, { phone: true });
+    const [serving = 0, other = 0] = [1, 2, 3].filter((id) => id !== leader);
+    const page = await open(`http://127.0.0.1:${httpPort + serving - 1}/#/cluster`, { phone: true });
     const row = (id: number) => page.getByRole("row", { name: `Node ${id}` });
     await page.getByText("No problems found").waitFor();
     await row(leader).getByText("leader").waitFor();
@@ -28,7 +28,7 @@ test.runIf(hasBrowser)(
 
     kill(leader);
     await row(leader).getByText("no response").waitFor();
-    await row(asked).or(row(other)).getByText("leader", { exact: true }).waitFor();
+    await row(serving).or(row(other)).getByText("leader", { exact: true }).waitFor();
     await page.getByText("2 of 3 voters respond, 2 are needed: the next failure stops all writes.").waitFor();
 
     kill(other);
@@ -41,7 +41,7 @@ test.runIf(hasBrowser)(
     await page.getByText("The cluster has no leader.").waitFor({ state: "detached" });
 
     // The node that serves the page is killed last.
-    kill(asked);
+    kill(serving);
     await page.getByText("The node does not respond.").waitFor();
     await row(other).waitFor();
   },

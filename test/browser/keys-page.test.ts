@@ -35,19 +35,19 @@ describe.runIf(hasBrowser)("the keys page", () => {
     expect((await client.get("config/shop"))?.text).toBe('{"vat":19}');
 
     await button(page, "Edit").press("Enter");
-    await client.set("config/shop", "of somebody else\r\n");
+    await client.set("config/shop", "from another client\r\n");
     await page.keyboard.type("mine");
     await button(page, "Save").press("Enter");
     await page.getByText("Another client has changed or deleted this key").waitFor();
-    expect((await client.get("config/shop"))?.text).toBe("of somebody else\r\n");
+    expect((await client.get("config/shop"))?.text).toBe("from another client\r\n");
     await button(page, "Cancel").press("Enter");
-    await value("of somebody else").waitFor();
+    await value("from another client").waitFor();
     await button(page, "Edit").press("Enter");
     await page.keyboard.press("Control+Home");
     await page.keyboard.type("Now ");
     await button(page, "Save").press("Enter");
-    await value("Now of somebody else").waitFor();
-    expect((await client.get("config/shop"))?.text).toBe("Now of somebody else\r\n");
+    await value("Now from another client").waitFor();
+    expect((await client.get("config/shop"))?.text).toBe("Now from another client\r\n");
     await page.getByText("Recent changes").press("Enter");
     await page.getByText('{"vat":19}').waitFor();
 
@@ -64,14 +64,14 @@ describe.runIf(hasBrowser)("the keys page", () => {
     const markup = `<img src=x onerror="alert('key')">`;
     await client.set(markup, `<script>alert("value")</script>${markup}`);
     await client.set("turned\u202egnp.exe", new Uint8Array([0, 255]));
-    await client.set(" ", "of a blank");
+    await client.set(" ", "blank key");
     const page = await open(url(2n, "keys"));
     await link(page, markup).click();
     await page.getByText(`<script>alert("value")</script>`).waitFor();
     await link(page, "turned\\u{202e}gnp.exe").click();
     await page.getByText("00000000  00 ff").waitFor();
     await link(page, "\\u{20}").click();
-    await page.locator("pre").getByText("of a blank").waitFor();
+    await page.locator("pre").getByText("blank key").waitFor();
     expect(await page.locator("#page img[src=x]").count()).toBe(0);
   });
 
@@ -134,7 +134,7 @@ describe.runIf(hasBrowser)("the keys page", () => {
   test("a save or delete can be retried after its response was lost", async () => {
     await client.set("doubt", "old");
     const page = await open(url(1n, "keys/doubt"));
-    const loseAnswer = (call: string) =>
+    const loseResponse = (call: string) =>
       page.route(
         `**/*KvService/${call}`,
         async (route) => {
@@ -144,7 +144,7 @@ describe.runIf(hasBrowser)("the keys page", () => {
         { times: 1 },
       );
     const lost = page.getByText("The node does not respond.");
-    await loseAnswer("Set");
+    await loseResponse("Set");
     await button(page, "Edit").click();
     await page.getByRole("textbox", { name: "Value" }).fill("new");
     await button(page, "Save").click();
@@ -154,7 +154,7 @@ describe.runIf(hasBrowser)("the keys page", () => {
     await button(page, "Save").click();
     await page.locator("pre").getByText("newer").waitFor();
 
-    await loseAnswer("Delete");
+    await loseResponse("Delete");
     await button(page, "Delete").click();
     const sure = page.getByRole("dialog").getByRole("button", { name: "Delete" });
     await sure.click();

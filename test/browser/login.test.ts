@@ -1,5 +1,4 @@
-import { mkdtempSync, rmSync, writeFileSync } from "node:fs";
-import { tmpdir } from "node:os";
+import { writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { createClient } from "@connectrpc/connect";
 import { createGrpcTransport } from "@connectrpc/connect-node";
@@ -9,6 +8,7 @@ import { Permission_Type } from "../../src/gen/etcd/auth_pb.js";
 import { Auth } from "../../src/gen/etcd/rpc_pb.js";
 import { PlacementClient } from "../../src/placement/client/client.js";
 import { createToken, tokenLines } from "../../src/services/access/access-tokens.js";
+import { temporaryFolder } from "../e2e/support.js";
 import { createAuthority } from "../transport/support/certificates.js";
 import { hasBrowser, useBrowser } from "./support/browser.js";
 import { startConsoles } from "./support/console-cluster.js";
@@ -23,8 +23,7 @@ async function logIn(page: Page, token: string): Promise<void> {
 const pagesOf = (page: Page) => page.getByRole("navigation").getByRole("link").allTextContents();
 
 test.runIf(hasBrowser)("a token grants the pages of its roles and lasts for the session", async () => {
-  const dir = mkdtempSync(join(tmpdir(), "raft-node-login-"));
-  onTestFinished(() => rmSync(dir, { recursive: true, force: true }));
+  const dir = temporaryFolder();
   const [admin, reader, watcher] = [
     createToken("boss", ["admin"]),
     createToken("reader", ["client"], { readOnly: true, prefixes: ["shop/"] }),
@@ -106,8 +105,7 @@ test.runIf(hasBrowser)("a read-only console hides the controls that make changes
 test.runIf(hasBrowser)(
   "with mutual TLS, the page explains that a client certificate is required",
   async () => {
-    const dir = mkdtempSync(join(tmpdir(), "raft-node-login-"));
-    onTestFinished(() => rmSync(dir, { recursive: true, force: true }));
+    const dir = temporaryFolder();
     const authority = createAuthority("the cluster's authority");
     const { cert, key, ca } = authority.issue("node");
     const write = (name: string, text: string) => {
@@ -127,13 +125,12 @@ test.runIf(hasBrowser)(
       { origin: new URL(url(1n)).origin, cert: Buffer.from(mine.cert), key: Buffer.from(mine.key) },
     ];
     const certified = await open(url(1n), { ignoreHTTPSErrors: true, clientCertificates });
-    await certified.getByRole("row", { name: "Node 1" }).getByText("end in").waitFor();
+    await certified.getByRole("row", { name: "Node 1" }).getByText("expire in").waitFor();
   },
 );
 
 test.runIf(hasBrowser)("asks for a token when the client certificate grants no console access", async () => {
-  const dir = mkdtempSync(join(tmpdir(), "raft-node-login-"));
-  onTestFinished(() => rmSync(dir, { recursive: true, force: true }));
+  const dir = temporaryFolder();
   const authority = createAuthority("the cluster's authority");
   const token = createToken("boss", ["admin"]);
   const file = (name: string, text: string) => {

@@ -16,27 +16,27 @@ test.runIf(hasBrowser)(
     onTestFinished(() => client.close());
     await client.set("a", "1");
     const first = await cluster.leader();
-    const asked = (await cluster.follower()).node.id;
-    const page = await open(url(asked, "operate"));
+    const serving = (await cluster.follower()).node.id;
+    const page = await open(url(serving, "operate"));
     const dialog = page.getByRole("dialog");
     const confirm = (name: string) => dialog.getByRole("button", { name, exact: true }).click();
     const row = (id: bigint) => page.getByRole("row", { name: `Node ${id}` });
 
     await page.getByRole("button", { name: "Transfer" }).click();
     await dialog.getByText(`Node ${first} is the leader.`).waitFor();
-    await dialog.getByRole("combobox").selectOption(`${asked}`);
+    await dialog.getByRole("combobox").selectOption(`${serving}`);
     // The page may see no leader during a transfer.
     await page.route("**/*RaftMetricsService/Cluster", async (route) => {
-      const answer = fromBinary(ClusterResponseSchema, await (await route.fetch()).body());
-      for (const { metrics } of answer.nodes) if (metrics !== undefined) metrics.role = Role.FOLLOWER;
-      const body = Buffer.from(toBinary(ClusterResponseSchema, answer));
+      const response = fromBinary(ClusterResponseSchema, await (await route.fetch()).body());
+      for (const { metrics } of response.nodes) if (metrics !== undefined) metrics.role = Role.FOLLOWER;
+      const body = Buffer.from(toBinary(ClusterResponseSchema, response));
       await route.fulfill({ contentType: "application/proto", body });
     });
     await page.getByText("There is no leader.").waitFor();
     await page.unrouteAll({ behavior: "wait" });
-    expect(await dialog.getByRole("combobox").inputValue()).toBe(`${asked}`);
+    expect(await dialog.getByRole("combobox").inputValue()).toBe(`${serving}`);
     await confirm("Transfer");
-    await page.getByRole("status").getByText(`Node ${asked} leads.`).waitFor();
+    await page.getByRole("status").getByText(`Node ${serving} leads.`).waitFor();
 
     await row(first).getByRole("button", { name: "Replace" }).click();
     await dialog.getByLabel("Node ID").fill(`${first}`);

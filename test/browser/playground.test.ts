@@ -28,10 +28,10 @@ function node(page: Page, id: number) {
 async function runUntil(page: Page, words: string): Promise<void> {
   await page.clock.install();
   await page.getByRole("button", { name: "Run", exact: true }).click();
-  const said = page.getByText(words).first();
-  for (let seconds = 0; seconds < 60 && !(await said.isVisible()); seconds += 1)
+  const expected = page.getByText(words).first();
+  for (let seconds = 0; seconds < 60 && !(await expected.isVisible()); seconds += 1)
     await page.clock.runFor(1_000);
-  await said.waitFor();
+  await expected.waitFor();
   await page.getByRole("button", { name: "Pause" }).click();
 }
 
@@ -39,7 +39,7 @@ describe.runIf(hasBrowser)("the playground", () => {
   test("elects a leader, commits a write and fails over when the leader loses power", async () => {
     const page = await open(url);
     await runUntil(page, "Node 2 leads term 2");
-    await page.getByLabel("What to write").fill("hello world");
+    await page.getByLabel("Value to write").fill("hello world");
     await page.getByRole("button", { name: "Write" }).click();
     await runUntil(page, "Entry 3 is committed");
     await page.getByTitle("Entry 3 of term 2: hello-world, committed applied").first().waitFor();
@@ -59,10 +59,10 @@ describe.runIf(hasBrowser)("the playground", () => {
 
   test("drops and delivers messages by hand, and undoes a step", async () => {
     const page = await open(`${url}#story=election`);
-    await page.getByLabel("One step on").click();
-    await page.getByLabel("One step on").click();
+    await page.getByLabel("One step forward").click();
+    await page.getByLabel("One step forward").click();
     await page.getByRole("button", { name: "From node 1 to node 3: Would you vote for me?" }).click();
-    await page.getByRole("button", { name: "Lose", exact: true }).click();
+    await page.getByRole("button", { name: "Drop", exact: true }).click();
     await page.getByRole("button", { name: "From node 1 to node 2: Would you vote for me?" }).click();
     await page.getByRole("button", { name: "Deliver" }).click();
     // The message finishes its animation, no longer clickable, and the response is sent.
@@ -93,7 +93,7 @@ describe.runIf(hasBrowser)("the playground", () => {
 
   test("restores the previous session after opening a story or reloading", async () => {
     const page = await open(url);
-    await page.getByLabel("One step on").click();
+    await page.getByLabel("One step forward").click();
     await page.getByRole("button", { name: "Stories" }).click();
     await page.getByRole("link", { name: "Split network" }).click();
     await page.getByRole("heading", { name: "Split network" }).waitFor();
@@ -116,13 +116,13 @@ describe.runIf(hasBrowser)("the playground", () => {
     await page.getByText("1 / 7").waitFor();
     await page.getByText("<b>Once</b> upon a time.").waitFor();
     await choose("cluster 1 2 3\n\ncampain 1\n");
-    await page.getByText('That is not possible: lesson.txt:3: there is no command "campain".').waitFor();
+    await page.getByText('Error: lesson.txt:3: there is no command "campain".').waitFor();
     await page.getByText("1 / 7").waitFor();
   });
 
   test("works by touch on a phone without horizontal overflow", async () => {
     const page = await open(`${url}#story=election`, { phone: true });
-    for (let step = 0; step < 2; step += 1) await page.getByLabel("One step on").tap();
+    for (let step = 0; step < 2; step += 1) await page.getByLabel("One step forward").tap();
     const message = page.getByRole("button", { name: "From node 1 to node 3: Would you vote for me?" });
     // The touch target extends slightly beyond the message.
     const beside = async () => {
@@ -184,6 +184,6 @@ describe.runIf(hasBrowser)("the playground", () => {
 
   test("reports a link that contains no story", async () => {
     const page = await open(`${url}#play=nothing`);
-    await page.getByText("That is not possible: the link carries no story").waitFor();
+    await page.getByText("Error: the link contains no complete story").waitFor();
   });
 });

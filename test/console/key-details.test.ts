@@ -58,10 +58,10 @@ test("shows the history of a key and why it ends", async () => {
   await unfold("again");
   await page.says("Before that, the key did not exist.");
   expect(all("code").map(textOf)).toEqual(["new"]);
-  page.intercept((method, answer) =>
+  page.intercept((method, respond) =>
     method === "Range"
       ? Promise.resolve(Response.json({ code: "out_of_range", message: "forgotten" }, { status: 400 }))
-      : answer(),
+      : respond(),
   );
   await unfold("often");
   await page.says("Earlier revisions are compacted.");

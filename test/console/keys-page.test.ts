@@ -17,10 +17,10 @@ async function openKeys(
 
 /** Fails the next call of this method. With `isDone`, the call takes effect and only its response is lost. */
 function lose(page: ConsolePage, lost: string, isDone: boolean): void {
-  page.intercept(async (method, answer) => {
-    if (method !== lost) return answer();
+  page.intercept(async (method, respond) => {
+    if (method !== lost) return respond();
     page.intercept(undefined);
-    if (isDone) await answer();
+    if (isDone) await respond();
     return outOfReach();
   });
 }
@@ -38,13 +38,13 @@ test("creates, edits and deletes a key, and detects concurrent changes", async (
   expect(document.activeElement?.getAttribute("class")).toBe("opened");
 
   await page.press("Edit");
-  await write("config/shop", "of somebody else\r\n");
+  await write("config/shop", "from another client\r\n");
   await page.enter("Value", "mine");
   await page.press("Save");
   await page.says("Another client has changed or deleted this key since you opened it.");
-  expect(await textOf("config/shop")).toBe("of somebody else\r\n");
+  expect(await textOf("config/shop")).toBe("from another client\r\n");
   await page.press("Cancel");
-  await page.says("of somebody else");
+  await page.says("from another client");
   await page.press("Edit");
   await page.enter("Value", "now mine\n");
   await page.press("Save");
@@ -59,7 +59,7 @@ test("creates, edits and deletes a key, and detects concurrent changes", async (
   expect(ranges()).toBe(before);
   all("summary")[0]?.click();
   await page.says(
-    /revision 3.*now mine.*revision 2.*of somebody else.*revision 1.*vat.*the store was empty/s,
+    /revision 3.*now mine.*revision 2.*from another client.*revision 1.*vat.*the store was empty/s,
   );
 
   await page.press("Delete");
@@ -136,9 +136,9 @@ test.each([true, false])(
 test("the editor is read-only while saving, and a late response does not navigate", async () => {
   const { page, textOf } = await openKeys("#/keys", { one: "first" });
   const late: (() => void)[] = [];
-  page.intercept(async (method, answer) => {
+  page.intercept(async (method, respond) => {
     if (method === "Set") await new Promise<void>((resolve) => late.push(resolve));
-    return answer();
+    return respond();
   });
   await page.press("New");
   await page.enter("Key", "two");
@@ -196,8 +196,8 @@ test("keeps loaded values and drafts visible while the node is unreachable", asy
 test("warns a client of stale data without a leader, and then reads its own writes", async () => {
   const { page } = await openKeys("#/keys/one", { one: "as it was" });
   const late = new Set<string>();
-  page.intercept(async (method, answer) => {
-    if (!["Get", "Range"].includes(method) || late.has(method)) return answer();
+  page.intercept(async (method, respond) => {
+    if (!["Get", "Range"].includes(method) || late.has(method)) return respond();
     late.add(method);
     return Response.json({ code: "deadline_exceeded", message: "late" }, { status: 504 });
   });
@@ -212,10 +212,10 @@ test("warns a client of stale data without a leader, and then reads its own writ
 });
 
 test("the change feed shows each change once, across a reconnect and a pause", async () => {
-  const { page, others, write } = await openKeys("#/keys", { old: "not told" });
+  const { page, others, write } = await openKeys("#/keys", { old: "not shown" });
   let cut = () => {};
-  page.intercept(async (method, answer) => {
-    const response = await answer();
+  page.intercept(async (method, respond) => {
+    const response = await respond();
     if (method !== "Watch" || response.body === null) return response;
     const wire = new TransformStream({
       start: (controller) => {
@@ -224,7 +224,7 @@ test("the change feed shows each change once, across a reconnect and a pause", a
     });
     return new Response(response.body.pipeThrough(wire), response);
   });
-  const told = () => all("ol li").map((element) => textOf(element).replace(/^.*· /, ""));
+  const shown = () => all("ol li").map((element) => textOf(element).replace(/^.*· /, ""));
   await page.says("listening");
   await write("a", "one");
   await page.says("one");
@@ -232,21 +232,21 @@ test("the change feed shows each change once, across a reconnect and a pause", a
   await page.says("The node does not respond.");
   await others.delete({ key: "a" });
   await page.says("deleted");
-  expect(told()).toEqual(["3deleteda", "2setaone"]);
+  expect(shown()).toEqual(["3deleteda", "2setaone"]);
   await page.press("Pause");
   await write("b", "two");
   await page.wait(1_000);
-  expect(told()).toHaveLength(2);
-  await page.press("Go on");
+  expect(shown()).toHaveLength(2);
+  await page.press("Resume");
   await page.says("two");
-  expect(told()).toEqual(["4setbtwo", "3deleteda", "2setaone"]);
+  expect(shown()).toEqual(["4setbtwo", "3deleteda", "2setaone"]);
 });
 
 test("the change feed detects a silent connection loss and misses nothing", async () => {
   const { page, write } = await openKeys();
   let [watches, silent] = [0, 0];
-  page.intercept(async (method, answer) => {
-    const response = await answer();
+  page.intercept(async (method, respond) => {
+    const response = await respond();
     if (method !== "Watch" || response.body === null) return response;
     watches += 1;
     const own = watches;
@@ -259,9 +259,9 @@ test("the change feed detects a silent connection loss and misses nothing", asyn
   });
   await page.says("listening");
   silent = 1;
-  await write("a", "while nobody heard it");
+  await write("a", "while disconnected");
   await page.says("The node has sent nothing for 25 s.");
-  await page.says("while nobody heard it");
+  await page.says("while disconnected");
   expect(watches).toBe(2);
   // The exact time of the first write is unknown.
   await write("b", "and now");
@@ -274,30 +274,30 @@ test("the change feed detects a silent connection loss and misses nothing", asyn
 });
 
 test("the change feed reports changes that were compacted", async () => {
-  const asked: bigint[] = [];
-  const nobody = { leaderId: undefined, leaderAddress: undefined };
+  const requested: bigint[] = [];
+  const noLeaderHint = { leaderId: undefined, leaderAddress: undefined };
   const page = await openConsole((router) => {
     router.service(AccessService, { whoAmI: () => ({ roles: ["client"] }) });
     router.service(KvService, {
       range: () => ({}),
       watch: async function* ({ fromRevision }, { signal }) {
-        asked.push(fromRevision);
+        requested.push(fromRevision);
         if (fromRevision === 8n)
-          throw toConnectError(new ServiceError("compacted", "too long ago"), "read", nobody);
+          throw toConnectError(new ServiceError("compacted", "too long ago"), "read", noLeaderHint);
         yield { revision: 7n };
         // The first stream ends, as it does when the node stops.
-        if (asked.length > 1) await new Promise((resolve) => signal.addEventListener("abort", resolve));
+        if (requested.length > 1) await new Promise((resolve) => signal.addEventListener("abort", resolve));
       },
     });
   }, "#/keys");
   await page.says("are missing, because they were compacted.");
   await page.says("listening");
-  expect(asked).toEqual([0n, 8n, 0n]);
+  expect(requested).toEqual([0n, 8n, 0n]);
 });
 
 test("shows a key as soon as the node is reachable again", async () => {
   const { page } = await openKeys("#/keys/one", { one: "there again" });
-  page.intercept((method, answer) => (method === "Get" ? outOfReach() : answer()));
+  page.intercept((method, respond) => (method === "Get" ? outOfReach() : respond()));
   await page.says("The node does not respond.");
   page.intercept(undefined);
   await page.says("there again");
@@ -331,7 +331,7 @@ test("reloading shows the keys that other clients have added or deleted", async 
   await page.until(() => names().length === 2 || undefined);
   await write("a/new", "3");
   await others.delete({ key: "two" });
-  await page.press("Load the keys again");
+  await page.press("Reload the keys");
   await page.until(() => names().includes("new") || undefined);
   await page.until(() => !names().includes("two") || undefined);
   expect(names()).toEqual(["new", "one"]);
@@ -349,7 +349,7 @@ test("a search does not present old results as complete, and resumes after an ou
   await page.enter("Search keys", "t");
   await page.says("2 keys found in 3");
   await page.hides("…");
-  page.intercept((method, answer) => (method === "Range" ? outOfReach() : answer()));
+  page.intercept((method, respond) => (method === "Range" ? outOfReach() : respond()));
   await page.enter("Search keys", "on");
   await page.says("2 keys found in 3 …");
   await page.says("The node does not respond.");

@@ -27,8 +27,8 @@ interface Member {
 const voter = (id: bigint): Member => ({ id, address: `h:${id}`, learner: false });
 
 function refusal(message: string): ConnectError {
-  const nobody = { leaderId: undefined, leaderAddress: undefined };
-  return toConnectError(new RaftNodeError("membershipRefused", message), "write", nobody);
+  const noLeaderHint = { leaderId: undefined, leaderAddress: undefined };
+  return toConnectError(new RaftNodeError("membershipRefused", message), "write", noLeaderHint);
 }
 
 /** A fake group that enforces the membership rules but has no log. */
@@ -108,7 +108,7 @@ class Group {
 test.each([
   ["a follower", 1n, "h:4", ["add 4", "promote 4", "remove 3"], 3],
   ["the leader", 3n, "h:4", ["add 4", "promote 4", "transfer 4", "remove 3"], 3],
-  ["one whose machine the new one has", 1n, "h:3", ["set 1,2,4", "promote 4"], 2],
+  ["a member whose address the new node reuses", 1n, "h:3", ["set 1,2,4", "promote 4"], 2],
 ] as const)("replacing %s can be interrupted at any step and run again", async (...given) => {
   const [, leaderId, address, steps, least] = given;
   const group = new Group();
@@ -184,7 +184,7 @@ test("adds, force-promotes and removes members", async () => {
   await page.press("Compact", "dialog");
   await page.says("The log begins with entry 41. Its file has 4 KiB, of which 1 KiB are free");
   await page.enter("Log level", "debug");
-  await page.says("This node logs from debug on");
+  await page.says("This node logs at level debug");
   await page.enter("Log level", "error");
   await page.says("It knows no such level.");
   // The field shows the current level, not the requested one.
@@ -192,7 +192,7 @@ test("adds, force-promotes and removes members", async () => {
   expect(group.done).toEqual(["add 4", "promote 4", "transfer 4"]);
 
   // "Stop waiting" cancels the call.
-  page.intercept((method, answer) => (method === "RemoveNode" ? new Promise(() => {}) : answer()));
+  page.intercept((method, respond) => (method === "RemoveNode" ? new Promise(() => {}) : respond()));
   await page.press("Remove");
   await page.press("Remove", "dialog");
   await page.says("Working …");
@@ -211,7 +211,7 @@ test("a backup matches the CLI's file, and fails if a byte is missing or wrong",
     router.service(KvService, { range: () => ({}) });
     router.service(RaftAdminService, {
       downloadSnapshot: async function* ({ take }) {
-        if (!take) throw new Error("it would be an old one");
+        if (!take) throw new Error("expected a request for a new snapshot");
         yield { part: { case: "snapshot", value: info } };
         for (const data of sent) yield { part: { case: "chunk", value: { data } } };
       },
@@ -239,8 +239,8 @@ test("a backup matches the CLI's file, and fails if a byte is missing or wrong",
 });
 
 test.each([
-  ["is never begun", [], 600_000, "The node is writing a copy of the store …", "10 min"],
-  ["comes to a halt", [new Uint8Array(70)], 60_000, "70 B of 0 B", "1 min"],
+  ["never starts", [], 600_000, "The node is writing a copy of the store …", "10 min"],
+  ["stalls", [new Uint8Array(70)], 60_000, "70 B of 0 B", "1 min"],
 ] as const)("a backup that %s times out", async (_, sent, patienceMs, step, silence) => {
   const page = await openPage((router) => {
     router.service(KvService, { range: () => ({}) });

@@ -77,10 +77,10 @@ function clusterWith(certificatesEndMs: bigint): MessageInitShape<typeof Cluster
 }
 
 test("shows the status and problems of each node, and marks stale data", async () => {
-  let answer = clusterWith(0n);
+  let response = clusterWith(0n);
   const page = await openConsole((router) => {
     router.service(AccessService, { whoAmI: () => ({ roles: ["metrics"] }) });
-    router.service(RaftMetricsService, { cluster: () => answer });
+    router.service(RaftMetricsService, { cluster: () => response });
   });
   await page.says("shop");
   const first = {
@@ -100,24 +100,24 @@ test("shows the status and problems of each node, and marks stale data", async (
   ]);
   expect(page.text()).toMatch(/Problem|Node 3: no response/);
   const graphs = all("figcaption").map(textOf);
-  expect(graphs).toEqual(["Writes10 /s", "Latency of writes2 ms", "Largest lag7 entries"]);
+  expect(graphs).toEqual(["Writes10 /s", "Write latency2 ms", "Largest lag7 entries"]);
 
   const certificates = async (endMs: bigint) => {
-    answer = clusterWith(endMs);
+    response = clusterWith(endMs);
     const shown = rowsOf()[0]?.["Certificates"];
     await page.until(() => (rowsOf()[0]?.["Certificates"] !== shown ? true : undefined));
     const cell = all("td").find((each) => each.getAttribute("data-name") === "Certificates");
     return [cell?.textContent, cell?.querySelector("span")?.getAttribute("class")];
   };
-  expect(await certificates(NOW_MS + 14n * DAY_MS)).toEqual(["end in 14 days", null]);
-  expect(await certificates(NOW_MS + 14n * DAY_MS - 1n)).toEqual(["end in 13 days", "warning-text"]);
+  expect(await certificates(NOW_MS + 14n * DAY_MS)).toEqual(["expire in 14 days", null]);
+  expect(await certificates(NOW_MS + 14n * DAY_MS - 1n)).toEqual(["expire in 13 days", "warning-text"]);
   expect(await certificates(NOW_MS)).toEqual(["expired", "bad-text"]);
 
   page.intercept(outOfReach);
   await page.says("The node does not respond. This data is as of");
   page.intercept(undefined);
   await page.hides("This data is as of");
-  for (const { metrics } of answer.nodes ?? []) if (metrics) metrics.role = Role.FOLLOWER;
+  for (const { metrics } of response.nodes ?? []) if (metrics) metrics.role = Role.FOLLOWER;
   await page.says("The cluster has no leader.");
 });
 
@@ -127,19 +127,19 @@ test("polls every second, and rarely while the tab is hidden", async () => {
     router.service(RaftMetricsService, { cluster: () => clusterWith(0n) });
   });
   await page.says("shop");
-  const askedIn = async (ms: number) => {
+  const callsIn = async (ms: number) => {
     const before = page.calls.length;
     await page.wait(ms);
     return page.calls.length - before;
   };
-  expect(await askedIn(10_000)).toBeGreaterThanOrEqual(9);
+  expect(await callsIn(10_000)).toBeGreaterThanOrEqual(9);
   setVisibility("hidden");
   await page.wait(1_000);
-  expect(await askedIn(29_000)).toBeLessThanOrEqual(1);
+  expect(await callsIn(29_000)).toBeLessThanOrEqual(1);
   setVisibility("visible");
   fire(document, "visibilitychange");
   await page.wait(20);
-  expect(await askedIn(2_000)).toBeGreaterThanOrEqual(1);
+  expect(await callsIn(2_000)).toBeGreaterThanOrEqual(1);
 
   // A signal that is already aborted starts no timer.
   const { pause } = await import("../../src/console/parts/use-polled.js");
@@ -266,7 +266,7 @@ test("paginates unhealthy groups and shows the members of a group", async () => 
     await page.says(`Group ${group}Node 1 failed torn`);
   }
   // While the next page loads, the current page stays and its More button is disabled.
-  page.intercept((method, answer) => (method === "Groups" ? new Promise(() => {}) : answer()));
+  page.intercept((method, respond) => (method === "Groups" ? new Promise(() => {}) : respond()));
   await page.press("More");
   await page.until(() => all("button").find((button) => nameOf(button) === "More" && button.disabled));
   await page.says("The request timed out. This data is as of");
@@ -301,15 +301,15 @@ test("paginates unhealthy groups and shows the members of a group", async () => 
     [`${2n ** 64n}`, false],
     [`${2n ** 64n - 1n}`, true],
   ] as const) {
-    await page.enter("Id of a group", id);
+    await page.enter("Group ID", id);
     await page.until(() => show()?.disabled === !isId || undefined);
   }
-  await page.enter("Id of a group", "7");
+  await page.enter("Group ID", "7");
   await page.press("Show");
   await page.says("Group 7");
   await page.until(() => (rowsOf().length === 2 ? true : undefined));
   expect(rowsOf()).toEqual([
     { name: "Node 1h:1", Role: "leader", State: "running", Term: "1,234", Applied: "34", Lag: "1" },
-    { name: "Node 2h:2", Role: "voter", State: "not there", "": "away" },
+    { name: "Node 2h:2", Role: "voter", State: "missing", "": "away" },
   ]);
 });

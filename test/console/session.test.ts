@@ -25,14 +25,14 @@ const guarded = (router: ConnectRouter) => {
   router.service(AccessService, {
     whoAmI: (_, { requestHeader }) => {
       if (requestHeader.get("authorization") === "Bearer right") return { tokenName: "me", roles: ["peer"] };
-      throw new ConnectError("this node wants a token: send the header `x`", Code.Unauthenticated);
+      throw new ConnectError("this node requires a token: send the header `x`", Code.Unauthenticated);
     },
   });
 };
 
 test("stores a valid token for as long as requested, and discards an invalid one", async () => {
   const page = await openConsole(guarded);
-  await page.says("This node wants a token.");
+  await page.says("This node requires a token.");
   const logIn = async (token: string) => {
     await page.enter("Token", token);
     await page.press("Log in");
@@ -41,12 +41,12 @@ test("stores a valid token for as long as requested, and discards an invalid one
     [sessionStorage, localStorage].map((storage) => storage.getItem("placement-center-token"));
   await logIn("wrong");
   await page.until(() => (kept().every((token) => token === null) && page.calls.length > 1) || undefined);
-  await page.says("This node wants a token.");
+  await page.says("This node requires a token.");
   await logIn(" right ");
   await page.says("Log out");
   expect(kept()).toEqual(["right", null]);
   await page.press("Log out");
-  await page.says("This node wants a token.");
+  await page.says("This node requires a token.");
   expect(kept()).toEqual([null, null]);
   all("input")
     .find((input) => input.getAttribute("type") === "checkbox")
@@ -63,7 +63,7 @@ test("can continue without a token, and ignores late responses for an earlier to
   const page = await openConsole((router) => {
     router.service(AccessService, {
       whoAmI: (_, { requestHeader }) => {
-        if (requestHeader.has("authorization")) throw new ConnectError("nobody has it", Code.Unauthenticated);
+        if (requestHeader.has("authorization")) throw new ConnectError("unknown token", Code.Unauthenticated);
         return { roles: ["metrics"] };
       },
     });
@@ -73,21 +73,21 @@ test("can continue without a token, and ignores late responses for an earlier to
   await page.press(without);
   await page.press("Log in");
   await page.enter("Token", "old");
-  let answerLate = () => {};
-  page.intercept(async (method, answer) => {
+  let respondLate = () => {};
+  page.intercept(async (method, respond) => {
     if (method === "WhoAmI") {
       await new Promise<void>((resolve) => {
-        answerLate = resolve;
+        respondLate = resolve;
       });
     }
-    return answer();
+    return respond();
   });
   await page.press("Log in");
   await page.says("Connecting to the node …");
   page.intercept(undefined);
   await page.press(without);
   await page.says("Playground");
-  answerLate();
+  respondLate();
   await page.wait(100);
   expect(page.text()).toContain("Playground");
   expect(sessionStorage.getItem("placement-center-token")).toBeNull();
@@ -97,7 +97,7 @@ test("can continue without a token, and ignores late responses for an earlier to
   page.show(null);
   const { App } = await import("../../src/console/app.js");
   page.show(h(App, {}));
-  await page.says("Nobody has it.");
+  await page.says("Unknown token.");
   await page.press(without);
   await page.says("Playground");
 });
@@ -113,7 +113,7 @@ test("logging out hides the token's data at once, even if the node does not resp
   await page.says("The request timed out.");
   // The console retries automatically.
   page.intercept(undefined);
-  await page.says("This node wants a token.");
+  await page.says("This node requires a token.");
 });
 
 test("a revoked token leads to the login page, but a denied request does not", async () => {
@@ -138,10 +138,11 @@ test("a revoked token leads to the login page, but a denied request does not", a
 
 test("an expired login prompts on every page, and keeps drafts only for the same user", async () => {
   let tokenName = "ann";
-  let isOver = false;
+  let hasExpired = false;
   let endStream = (_: unknown) => {};
   const requireLogin = () => {
-    if (isOver) throw new ConnectError("your login has ended, and send the header `x`", Code.Unauthenticated);
+    if (hasExpired)
+      throw new ConnectError("your login has ended, and send the header `x`", Code.Unauthenticated);
     return {};
   };
   const page = await openConsole((router) => {
@@ -161,12 +162,12 @@ test("an expired login prompts on every page, and keeps drafts only for the same
   }, "#/keys");
   const logInAgain = async () => {
     await page.says("Your login has ended.");
-    isOver = false;
+    hasExpired = false;
     await page.enter("Token", "new");
     await page.press("Log in");
   };
   await page.says("listening");
-  isOver = true;
+  hasExpired = true;
   endStream(undefined);
   await logInAgain();
   await page.press("New");
@@ -177,7 +178,7 @@ test("an expired login prompts on every page, and keeps drafts only for the same
   ] as const) {
     tokenName = name;
     location.hash = "#/leases";
-    isOver = true;
+    hasExpired = true;
     await logInAgain();
     location.hash = "#/keys";
     await page.press("New");
@@ -228,7 +229,7 @@ test("keeps the token and theme in memory when browser storage is blocked", asyn
   expect(document.documentElement.dataset["theme"]).toBe("dark");
   await page.press("Colours: dark");
   await page.press("Log out");
-  await page.says("This node wants a token.");
+  await page.says("This node requires a token.");
 });
 
 test("retries an unreachable node, and applies the chosen theme", async () => {
@@ -269,10 +270,10 @@ test("permissions follow the token's roles and limits and the console's mode", a
   expect(offered(["peer"])).toEqual([]);
   expect(offered(["client"], { readOnly: true })).toEqual(["seesKeys", "seesLeases"]);
   expect(offered(["client"], { prefixes: ["a/"] })).toEqual(["seesKeys", "writesKeys"]);
-  const nobody = (roles: string[]) => rightsOf(create(WhoAmIResponseSchema, { roles })).canLogIn;
+  const canLogIn = (roles: string[]) => rightsOf(create(WhoAmIResponseSchema, { roles })).canLogIn;
   expect(
-    ["metrics", "client", "admin"].filter((role) => nobody([role])),
-    "who can log in",
+    ["metrics", "client", "admin"].filter((role) => canLogIn([role])),
+    "the roles that are offered a login",
   ).toEqual(["metrics"]);
   document.documentElement.dataset["mode"] = "read-only";
   expect(offered(["admin"])).toEqual(["seesCluster", "seesKeys", "seesLeases", "isReadOnlyConsole"]);
@@ -284,12 +285,12 @@ test("falls back to serializable reads without a leader, and tries again after 1
   vi.setSystemTime(0);
   const { leaderHasResponded, readFresh } = await import("../../src/console/keys/read-fresh.js");
   const { LINEARIZABLE, SERIALIZABLE } = ReadConsistency;
-  const nobody = { leaderId: undefined, leaderAddress: undefined };
-  const noLeader = toConnectError(new RaftNodeError("noLeader", "nobody leads"), "read", nobody);
+  const noLeaderHint = { leaderId: undefined, leaderAddress: undefined };
+  const noLeader = toConnectError(new RaftNodeError("noLeader", "no leader"), "read", noLeaderHint);
   const late = new ConnectError("late", Code.DeadlineExceeded);
   const refused = new ConnectError("no", Code.PermissionDenied);
   let problem: Error | undefined;
-  const asked = async () => {
+  const levelsRead = async () => {
     const levels: ReadConsistency[] = [];
     const read = async (consistency: ReadConsistency) => {
       levels.push(consistency);
@@ -298,21 +299,21 @@ test("falls back to serializable reads without a leader, and tries again after 1
     };
     return [await readFresh(read).catch((error: unknown) => error), ...levels];
   };
-  expect(await asked()).toEqual(["read", LINEARIZABLE]);
+  expect(await levelsRead()).toEqual(["read", LINEARIZABLE]);
   for (problem of [noLeader, late]) {
-    expect(await asked()).toEqual(["read", LINEARIZABLE, SERIALIZABLE]);
+    expect(await levelsRead()).toEqual(["read", LINEARIZABLE, SERIALIZABLE]);
     await page.wait(9_900);
-    expect(await asked()).toEqual(["read", SERIALIZABLE]);
+    expect(await levelsRead()).toEqual(["read", SERIALIZABLE]);
     await page.wait(200);
   }
   // After a successful write, the user must be able to read it.
   problem = noLeader;
-  expect(await asked()).toEqual(["read", LINEARIZABLE, SERIALIZABLE]);
+  expect(await levelsRead()).toEqual(["read", LINEARIZABLE, SERIALIZABLE]);
   leaderHasResponded();
   problem = refused;
-  expect(await asked()).toEqual([refused, LINEARIZABLE]);
+  expect(await levelsRead()).toEqual([refused, LINEARIZABLE]);
   problem = undefined;
-  expect(await asked()).toEqual(["read", LINEARIZABLE]);
+  expect(await levelsRead()).toEqual(["read", LINEARIZABLE]);
 });
 
 test("a link round-trips any key name", async () => {

@@ -5,7 +5,16 @@ import { join } from "node:path";
 import { expect, test } from "vitest";
 import { PlacementClient } from "../../src/placement/client/client.js";
 import { freePorts } from "../support/ports.js";
-import { type Finished, type RunningCommand, run, start, temporaryFolder } from "./support.js";
+import {
+  jsonLines,
+  type RunningCommand,
+  retryUntilOk,
+  run,
+  runOk,
+  start,
+  startListening,
+  temporaryFolder,
+} from "./support.js";
 
 interface Node {
   readonly id: number;
@@ -30,40 +39,23 @@ async function startNode(
   const list = members.map((member) => `${member.id}=${member.address}`).join(",");
   const origin = members.length === 0 ? ["--join"] : ["--members", list];
   const own = ["--id", String(node.id), "--data", node.data, "--listen", address];
-  const running = start(["start", ...own, "--cluster-id", "admin", "--tick-ms", "50", ...origin]);
-  await running.says(/"msg":"listening"/);
-  return running;
+  return startListening(["start", ...own, "--cluster-id", "admin", "--tick-ms", "50", ...origin]);
 }
 
 async function ok(nodes: readonly Node[], ...args: readonly string[]): Promise<string> {
   const endpoints = nodes.map(({ address }) => address).join(",");
-  const { status, stdout, stderr } = await run([...args, "-e", endpoints, "--deadline-ms", "30000"]);
-  expect(status, `${args.join(" ")}: ${stderr}`).toBe(0);
-  return stdout;
+  return runOk([...args, "-e", endpoints, "--deadline-ms", "30000"]);
 }
 
-/** Retries, because commands are briefly rejected while a leader has no followers yet or a learner lags. */
-async function untilItWorks(nodes: readonly Node[], ...args: readonly string[]): Promise<string> {
-  const deadline = AbortSignal.timeout(30_000);
+function untilItWorks(nodes: readonly Node[], ...args: readonly string[]): Promise<string> {
   const endpoints = nodes.map(({ address }) => address).join(",");
-  let last: Finished;
-  do last = await run([...args, "-e", endpoints, "--deadline-ms", "5000"]);
-  while (last.status !== 0 && !deadline.aborted);
-  expect(last.status, last.stderr).toBe(0);
-  return last.stdout;
-}
-
-function jsonLines(text: string): Record<string, unknown>[] {
-  return text
-    .trimEnd()
-    .split("\n")
-    .map((line) => JSON.parse(line));
+  return retryUntilOk([...args, "-e", endpoints, "--deadline-ms", "5000"]);
 }
 
 test("a member moves to a new address, and several voters are replaced in one step", async () => {
   const nodes = await newNodes(6);
   const [first, second, third, fourth, fifth, spare] = nodes;
-  if (!first || !second || !third || !fourth || !fifth || !spare) throw new Error("six nodes were asked for");
+  if (!first || !second || !third || !fourth || !fifth || !spare) throw new Error("expected six nodes");
   const founders = [first, second, third];
   const running = new Map<Node, RunningCommand>();
   for (const node of founders) running.set(node, await startNode(node, founders));
@@ -124,7 +116,7 @@ test("snapshot take and compact run on every given endpoint", async () => {
 test("status discovers the other members, and --watch runs until Ctrl-C", async () => {
   const nodes = await newNodes(2);
   const [first, second] = nodes;
-  if (first === undefined || second === undefined) throw new Error("two nodes were asked for");
+  if (first === undefined || second === undefined) throw new Error("expected two nodes");
   for (const node of nodes) await startNode(node, nodes);
   await ok(nodes, "put", "k", "v");
   const found = jsonLines(await ok([first], "status", "--json"));
@@ -157,13 +149,13 @@ test("member init forms a cluster from empty nodes, only once", async () => {
 
 test("bench reports as a table or as JSON, and deletes its keys", async () => {
   const [node] = await newNodes(1);
-  if (node === undefined) throw new Error("a node was asked for");
+  if (node === undefined) throw new Error("expected a node");
   await startNode(node, [node]);
   await ok([node], "put", "mine", "stays");
   const load = ["bench", "--seconds", "20", "--operations", "200", "--keys", "50", "--in-flight", "8"];
   expect(await ok([node], ...load)).toMatch(/^(get|set) +\d+ +\d+/m);
-  const told = JSON.parse(await ok([node], ...load, "--reads", "0", "--json"));
-  expect(told).toMatchObject({
+  const report = JSON.parse(await ok([node], ...load, "--reads", "0", "--json"));
+  expect(report).toMatchObject({
     inFlight: 8,
     keys: 50,
     operations: [{ operation: "set", count: 200, failures: {} }],

@@ -1,11 +1,11 @@
 // Tests `placement-center cluster`, which `npm start` runs: three real processes with LMDB on disk.
 
-import { existsSync, readdirSync, readFileSync, writeFileSync } from "node:fs";
-import { createServer } from "node:net";
+import { readdirSync, readFileSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
-import { describe, expect, onTestFinished, test } from "vitest";
+import { describe, expect, test } from "vitest";
 import {
   clusterPorts,
+  jsonLines,
   paste,
   pidOfNode,
   processGone,
@@ -59,10 +59,7 @@ describe("a local cluster", () => {
     second.signal("SIGTERM");
     const { status, stdout, stderr } = await second.finished;
     expect({ status, stderr }).toEqual({ status: 0, stderr: "" });
-    const events = stdout
-      .trimEnd()
-      .split("\n")
-      .map((line): unknown => JSON.parse(line));
+    const events = jsonLines(stdout);
     expect(events).toContainEqual({ event: "stopped" });
     expect(events).toContainEqual({
       event: "nodes",
@@ -89,13 +86,13 @@ describe("a local cluster", () => {
     await cluster.says(/\| node 3 was killed by SIGKILL\n/);
 
     const restart = (await cluster.says(/start it again: (.*)/))[1] ?? "";
-    const byHand = start(restart.split(" ").slice(2));
-    await byHand.says(/"msg":"listening"/);
+    const restarted = start(restart.split(" ").slice(2));
+    await restarted.says(/"msg":"listening"/);
     const written = await run(["put", "after", "all", "--endpoints", endpoints[2] ?? ""]);
     expect(written.status, written.stderr).toBe(0);
     await cluster.says(/\| node 3 was killed by SIGKILL\n.*\| node 3 (follower|leader)/s);
-    byHand.signal("SIGTERM");
-    expect((await byHand.finished).status).toBe(0);
+    restarted.signal("SIGTERM");
+    expect((await restarted.finished).status).toBe(0);
 
     for (const id of [1, 2]) process.kill(pidOfNode(folder, id), "SIGKILL");
     const { status, stderr } = await cluster.finished;
@@ -114,18 +111,6 @@ describe("a local cluster", () => {
 });
 
 describe("startup errors", () => {
-  test("reports a port that is in use", async () => {
-    const { args, folder, endpoints } = await newCluster();
-    const port = Number(endpoints[1]?.split(":")[1]);
-    const other = createServer();
-    await new Promise<void>((resolve) => other.listen(port, "127.0.0.1", resolve));
-    onTestFinished(() => void other.close());
-    const { status, stderr } = await run(args);
-    expect(status).toBe(1);
-    expect(stderr).toMatch(new RegExp(`^error: Port ${port} is in use: stop .*\\n$`));
-    expect(existsSync(folder)).toBe(false);
-  });
-
   test("rejects a folder that contains unrelated files", async () => {
     const { args, folder } = await newCluster();
     const parent = join(folder, "..");

@@ -19,8 +19,8 @@ export class CommandRunner {
 
   async run(args: readonly string[], env: NodeJS.ProcessEnv = {}): Promise<Finished> {
     const child = this.#idle.pop() ?? startChild();
-    const answer = new AbortController();
-    const { signal } = answer;
+    const listening = new AbortController();
+    const { signal } = listening;
     try {
       const finished = Promise.race([
         once(child, "message", { signal }).then(([message]: Finished[]) => message),
@@ -28,11 +28,11 @@ export class CommandRunner {
       ]);
       child.send({ args, env });
       const result = await finished;
-      if (result === undefined) throw new Error(`the process of ${args.join(" ")} has ended under it`);
+      if (result === undefined) throw new Error(`the process of ${args.join(" ")} exited during the command`);
       this.#idle.push(child);
       return result;
     } finally {
-      answer.abort();
+      listening.abort();
     }
   }
 

@@ -1,32 +1,26 @@
 // Runs examples/seats.mjs unmodified as three processes, and calls it over HTTP.
 
-import { mkdtempSync, rmSync } from "node:fs";
-import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { expect, onTestFinished, test } from "vitest";
 import { freePorts } from "../support/ports.js";
 import { PROJECT_ROOT } from "../support/source-files.js";
-import { RunningCommand } from "./support.js";
+import { RunningCommand, temporaryFolder } from "./support.js";
 
-interface Answer {
+interface Reply {
   readonly status: number;
   readonly retryAfter: string | null;
   readonly body: Readonly<Record<string, unknown>>;
 }
 
 async function service() {
-  const folder = mkdtempSync(join(tmpdir(), "raft-node-seats-"));
-  onTestFinished(() => rmSync(folder, { recursive: true, force: true }));
+  const folder = temporaryFolder();
   const ports = await freePorts(6);
   const members = [1, 2, 3].map((id) => `${id}=127.0.0.1:${ports[id - 1]}`).join(",");
   const running = new Map<number, RunningCommand>();
   const start = async (id: number) => {
     const env = { ID: `${id}`, MEMBERS: members, PORT: `${ports[id + 2]}`, DATA: join(folder, `${id}`) };
     const node = new RunningCommand(process.execPath, ["examples/seats.mjs"], PROJECT_ROOT, env);
-    onTestFinished(async () => {
-      node.signal("SIGKILL");
-      await node.finished;
-    });
+    onTestFinished(() => node.kill());
     running.set(id, node);
     await node.says(/Server listening/);
   };
@@ -34,7 +28,7 @@ async function service() {
     running.get(id)?.signal("SIGTERM");
     return (await running.get(id)?.finished)?.status;
   };
-  const ask = async (id: number, path: string, name?: string): Promise<Answer> => {
+  const request = async (id: number, path: string, name?: string): Promise<Reply> => {
     const change = {
       method: "PUT",
       headers: { "content-type": "application/json" },
@@ -44,37 +38,40 @@ async function service() {
       `http://127.0.0.1:${ports[id + 2]}${path}`,
       name === undefined ? {} : change,
     );
-    const body: Answer["body"] = JSON.parse(await response.text());
+    const body: Reply["body"] = JSON.parse(await response.text());
     return { status: response.status, body, retryAfter: response.headers.get("retry-after") };
   };
   await Promise.all([1, 2, 3].map(start));
-  return { start, stop, ask };
+  return { start, stop, request };
 }
 
 test("the seats example keeps its data through the loss of the leader and of quorum", async () => {
-  const { start, stop, ask } = await service();
+  const { start, stop, request } = await service();
   // Polls until the first election is over, which can be slow on a busy machine.
-  await expect.poll(async () => (await ask(1, "/seats/1", "Ada")).status).toBe(200);
-  expect(await ask(2, "/seats/1", "Ada")).toMatchObject({ status: 200, body: { seat: "1", name: "Ada" } });
-  expect(await ask(3, "/seats/1", "Grace")).toMatchObject({
+  await expect.poll(async () => (await request(1, "/seats/1", "Ada")).status).toBe(200);
+  expect(await request(2, "/seats/1", "Ada")).toMatchObject({
+    status: 200,
+    body: { seat: "1", name: "Ada" },
+  });
+  expect(await request(3, "/seats/1", "Grace")).toMatchObject({
     status: 409,
     body: { error: "seat 1 is taken by Ada" },
   });
-  expect(await ask(2, "/seats")).toMatchObject({ status: 200, body: { "1": "Ada" } });
-  expect((await ask(2, "/seats/2", "")).status).toBe(400);
+  expect(await request(2, "/seats")).toMatchObject({ status: 200, body: { "1": "Ada" } });
+  expect((await request(2, "/seats/2", "")).status).toBe(400);
 
-  const leader = Number((await ask(1, "/status")).body["leaderId"]);
+  const leader = Number((await request(1, "/status")).body["leaderId"]);
   const [one = 0, two = 0] = [1, 2, 3].filter((id) => id !== leader);
   expect(await stop(leader)).toBe(0);
-  await expect.poll(async () => (await ask(one, "/seats/2", "Grace")).status).toBe(200);
-  expect((await ask(two, "/seats")).body).toEqual({ "1": "Ada", "2": "Grace" });
+  await expect.poll(async () => (await request(one, "/seats/2", "Grace")).status).toBe(200);
+  expect((await request(two, "/seats")).body).toEqual({ "1": "Ada", "2": "Grace" });
 
   expect(await stop(two)).toBe(0);
-  const refused = await ask(one, "/seats/3", "Alan");
+  const refused = await request(one, "/seats/3", "Alan");
   expect(refused).toMatchObject({ status: 503, retryAfter: "1" });
   expect(typeof refused.body["mayBeApplied"]).toBe("boolean");
 
   await Promise.all([start(leader), start(two)]);
-  await expect.poll(async () => (await ask(leader, "/seats/3", "Alan")).status).toBe(200);
-  expect((await ask(leader, "/seats")).body).toEqual({ "1": "Ada", "2": "Grace", "3": "Alan" });
+  await expect.poll(async () => (await request(leader, "/seats/3", "Alan")).status).toBe(200);
+  expect((await request(leader, "/seats")).body).toEqual({ "1": "Ada", "2": "Grace", "3": "Alan" });
 });

@@ -6,9 +6,9 @@ import { expect, onTestFailed, onTestFinished, test } from "vitest";
 import { clusterPorts, pidOfNode, processGone, start, temporaryFolder } from "./support.js";
 
 /** Starts an operation, waits until the leader is killed, and then continues it. */
-type Habit = (connect: () => Etcd3, killed: () => Promise<void>) => Promise<void>;
+type Scenario = (connect: () => Etcd3, killed: () => Promise<void>) => Promise<void>;
 
-const HABITS: Readonly<Record<string, Habit>> = {
+const SCENARIOS: Readonly<Record<string, Scenario>> = {
   async "get and put"(connect, killed) {
     const etcd = connect();
     await etcd.put("keys/old").value("1");
@@ -110,7 +110,7 @@ test("etcd3 operations continue after the leader is killed", async () => {
     return etcd;
   };
   const { leader } = await connect().maintenance.status();
-  let busy = Object.keys(HABITS).length;
+  let busy = Object.keys(SCENARIOS).length;
   let kill = () => {};
   const dead = new Promise<void>((resolve) => {
     kill = () => {
@@ -125,11 +125,11 @@ test("etcd3 operations continue after the leader is killed", async () => {
     if (busy === 0) kill();
     return dead;
   };
-  const unfinished = new Set(Object.keys(HABITS));
+  const unfinished = new Set(Object.keys(SCENARIOS));
   onTestFailed(() => console.error(`not finished: ${[...unfinished].join(", ")}; before the kill: ${busy}`));
   await Promise.all(
-    Object.entries(HABITS).map(async ([name, habit]) => {
-      await habit(connect, killed);
+    Object.entries(SCENARIOS).map(async ([name, scenario]) => {
+      await scenario(connect, killed);
       unfinished.delete(name);
     }),
   );

@@ -7,7 +7,7 @@ import { allCommands, commandTree } from "../../src/cli/completion/command-tree.
 import { createProgram } from "../../src/cli/program.js";
 import { freePorts } from "../support/ports.js";
 import { CommandRunner } from "./command-runner.js";
-import { type Finished, runAlone, start, temporaryFolder } from "./support.js";
+import { type Finished, runAlone, startListening, temporaryFolder } from "./support.js";
 
 const CLUSTER = "commands";
 const DEADLINE_MS = 60_000;
@@ -90,8 +90,7 @@ describe("CLI commands", () => {
     await Promise.all(
       addresses.map(async (address, at) => {
         const own = ["--id", String(at + 1), "--listen", address, "--data", join(folder, `node-${at + 1}`)];
-        const node = start(["start", ...own, "--cluster-id", CLUSTER, "--join", "--tick-ms", "50"]);
-        await node.says(/"msg":"listening"/);
+        await startListening(["start", ...own, "--cluster-id", CLUSTER, "--join", "--tick-ms", "50"]);
       }),
     );
     for (const [path, call] of Object.entries(CALLS)) {

@@ -9,7 +9,7 @@ import { MAIN, temporaryFolder } from "./support.js";
 
 const SECONDS = Number(process.env["JEPSEN_SECONDS"] ?? "60");
 const SEED = Number(process.env["JEPSEN_SEED"] ?? "1");
-const MENDING_MS = 240_000;
+const RECOVERY_MS = 240_000;
 
 test.skipIf(!canTellOwners())(
   "a cluster of real processes stays linearizable under faults",
@@ -27,5 +27,5 @@ test.skipIf(!canTellOwners())(
     expect(report.undecided).toBe(0);
     expect(report.acknowledged, JSON.stringify(report, null, 1)).toBeGreaterThan(0);
   },
-  SECONDS * 1_000 + MENDING_MS,
+  SECONDS * 1_000 + RECOVERY_MS,
 );

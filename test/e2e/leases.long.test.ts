@@ -4,7 +4,15 @@ import { join } from "node:path";
 import { afterAll, beforeAll, expect, onTestFinished, test } from "vitest";
 import { PlacementClient } from "../../src/placement/client/client.js";
 import { deletedMs } from "../support/deletions.js";
-import { pidOfNode, type RunningCommand, run, type SharedCluster, start, startCluster } from "./support.js";
+import {
+  pidOfNode,
+  type RunningCommand,
+  run,
+  runOk,
+  type SharedCluster,
+  start,
+  startCluster,
+} from "./support.js";
 
 /** Longer than an election, even on a busy machine: leases cannot be renewed without a leader. */
 const TTL_MS = 10_000;
@@ -21,9 +29,7 @@ beforeAll(async () => {
 afterAll(() => stop());
 
 async function ok(...args: readonly string[]): Promise<string> {
-  const { status, stdout, stderr } = await run(args, env);
-  expect(status, `${args.join(" ")}: ${stderr}`).toBe(0);
-  return stdout.trim();
+  return (await runOk(args, env)).trim();
 }
 
 function newClient(): PlacementClient {
@@ -98,10 +104,10 @@ test("leases survive a killed leader, and a killed holder's keys expire after th
   const watchedUntilMs = performance.now() + 1.5 * TTL_MS;
   while (performance.now() < watchedUntilMs) {
     const { entries } = await client.range({ prefix: "alive/" });
-    const said = holders.map(({ stderr }) => stderr).join("");
+    const message = holders.map(({ stderr }) => stderr).join("");
     expect(
       entries.map(({ key }) => key),
-      said,
+      message,
     ).toEqual(["alive/one", "alive/two"]);
     await new Promise((resolve) => setTimeout(resolve, 100));
   }

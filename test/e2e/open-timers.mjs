@@ -4,6 +4,7 @@
 process.on("removeListener", (event) => {
   if (event !== "SIGINT" || process.listenerCount(event) > 0) return;
   setImmediate(() => {
-    if (process.getActiveResourcesInfo().includes("Timeout")) console.error("a timer keeps the process");
+    if (process.getActiveResourcesInfo().includes("Timeout"))
+      console.error("a timer keeps the process alive");
   });
 });

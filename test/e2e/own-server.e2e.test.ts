@@ -27,7 +27,7 @@ test.each(["connectNodeAdapter", "fastify"])("on %s, killing the leader loses no
     members.map((at) => createClient(RaftMetricsService, transportTo(at)).leader({}, PATIENT)),
   );
   const leader = members.find(({ id }) => roles.some(({ leaderId }) => leaderId === id));
-  if (leader === undefined) throw new Error("a read has succeeded, so there is a leader");
+  if (leader === undefined) throw new Error("expected a leader after a successful read");
 
   const acknowledged: string[] = [];
   let wanted = Number.POSITIVE_INFINITY;

@@ -16,8 +16,8 @@ let packed: readonly string[] = [];
 
 beforeAll(() => {
   // dist/ was built before the tests.
-  const answer = npm(PROJECT_ROOT, "pack", "--json", "--ignore-scripts", "--pack-destination", releases);
-  const [tarball]: { filename: string; files: { path: string }[] }[] = JSON.parse(answer);
+  const output = npm(PROJECT_ROOT, "pack", "--json", "--ignore-scripts", "--pack-destination", releases);
+  const [tarball]: { filename: string; files: { path: string }[] }[] = JSON.parse(output);
   packed = tarball?.files.map(({ path }) => path) ?? [];
   project.install(join(releases, tarball?.filename ?? ""));
   mkdirSync(join(project.folder, "node_modules", "@types"), { recursive: true });
@@ -55,7 +55,7 @@ test("the library and the command work when installed from a release archive", (
 test(
   "the library and the command work when installed from git",
   ({ skip }) => {
-    skip(spawnSync("git", ["--version"]).status !== 0, "npm needs git for that");
+    skip(spawnSync("git", ["--version"]).status !== 0, "git is not installed");
     const repository = mkdtempSync(join(tmpdir(), "raft-node-git-"));
     const other = new NpmProject("module");
     onTestFinished(() => {

@@ -1,7 +1,6 @@
 // Runs examples/placement-center as three processes, and calls it with connect-node's client.
 
-import { mkdirSync, mkdtempSync, rmSync, symlinkSync } from "node:fs";
-import { tmpdir } from "node:os";
+import { mkdirSync, symlinkSync } from "node:fs";
 import { join } from "node:path";
 import { setTimeout as sleep } from "node:timers/promises";
 import { Code, createClient } from "@connectrpc/connect";
@@ -12,12 +11,11 @@ import { PlacementService, type WatchResponse } from "../../examples/placement-c
 import { RaftMetricsService } from "../../src/gen/service_pb.js";
 import { freePorts } from "../support/ports.js";
 import { PROJECT_ROOT } from "../support/source-files.js";
-import { RunningCommand } from "./support.js";
+import { RunningCommand, temporaryFolder } from "./support.js";
 
 /** Compiles the example into a project of its own, which uses the built package. */
 async function installExample(): Promise<string> {
-  const folder = mkdtempSync(join(tmpdir(), "raft-node-placement-"));
-  onTestFinished(() => rmSync(folder, { recursive: true, force: true }));
+  const folder = temporaryFolder();
   mkdirSync(join(folder, "node_modules"));
   symlinkSync(PROJECT_ROOT, join(folder, "node_modules/raft-node"));
   for (const scope of ["node_modules/@bufbuild", "node_modules/@connectrpc"])

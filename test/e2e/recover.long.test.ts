@@ -5,7 +5,7 @@ import { readdirSync, readFileSync, rmSync } from "node:fs";
 import { join } from "node:path";
 import { expect, test } from "vitest";
 import { freePorts } from "../support/ports.js";
-import { type RunningCommand, run, start, temporaryFolder } from "./support.js";
+import { type RunningCommand, retryUntilOk, run, startListening, temporaryFolder } from "./support.js";
 
 interface Node {
   readonly data: string;
@@ -25,11 +25,8 @@ async function newNodes(count: number): Promise<Node[]> {
   });
 }
 
-async function startNode({ args }: Node): Promise<RunningCommand> {
-  const node = start(args);
-  await node.says(/"msg":"listening"/);
-  return node;
-}
+const startNode = ({ args }: Node) => startListening(args);
+const untilItWorks = (...args: readonly string[]) => retryUntilOk(args);
 
 async function lose(node: RunningCommand, { data }: Node): Promise<void> {
   node.signal("SIGKILL");
@@ -37,20 +34,13 @@ async function lose(node: RunningCommand, { data }: Node): Promise<void> {
   rmSync(data, { recursive: true, maxRetries: 10 });
 }
 
-async function untilItWorks(...args: readonly string[]): Promise<void> {
-  const deadline = AbortSignal.timeout(30_000);
-  let last = await run(args);
-  while (last.status !== 0 && !deadline.aborted) last = await run(args);
-  expect(last.status, last.stderr).toBe(0);
-}
-
 test("recover turns the surviving node into a cluster that keeps its data and can grow", async () => {
   const nodes = await newNodes(3);
   const [first, second, third, fourth] = nodes;
-  if (!first || !second || !third || !fourth) throw new Error("four nodes were asked for");
+  if (!first || !second || !third || !fourth) throw new Error("expected four nodes");
   const running = [await startNode(first), await startNode(second), await startNode(third)];
   const [survivor, ...lost] = running;
-  if (survivor === undefined) throw new Error("three nodes were started");
+  if (survivor === undefined) throw new Error("expected three running nodes");
   const everywhere = nodes.map(({ address }) => address).join(",");
   for (let at = 0; at < 5; at += 1) await untilItWorks("put", `key-${at}`, `value-${at}`, "-e", everywhere);
   // Makes sure that the survivor has every entry: any that it lacks would be lost with the other nodes.
@@ -120,7 +110,7 @@ test("recover turns the surviving node into a cluster that keeps its data and ca
 
 test("recover rejects a folder without a node, and a node that never joined a cluster", async () => {
   const [alone] = await newNodes(0);
-  if (alone === undefined) throw new Error("a node was asked for");
+  if (alone === undefined) throw new Error("expected a node");
   expect((await run(["recover", alone.data, "--confirm", "lost"])).status).toBe(1);
   const node = await startNode(alone);
   node.signal("SIGTERM");

@@ -23,7 +23,7 @@ import {
   Role,
 } from "../../src/gen/service_pb.js";
 import { freePorts } from "../support/ports.js";
-import { RunningCommand, start, temporaryFolder } from "./support.js";
+import { RunningCommand, startListening, temporaryFolder } from "./support.js";
 
 const CLUSTER = "rpcs";
 const EMBEDDER = fileURLToPath(new URL("embedder.mjs", import.meta.url));
@@ -206,7 +206,7 @@ const CALLS: Readonly<Record<string, (real: Real) => Promise<void>>> = {
 };
 
 /** The placement center has no custom commands and only one group, so other embedders' processes serve these RPCs. */
-const OF_OTHER_EMBEDDERS = [
+const SERVED_BY_EMBEDDERS = [
   "RaftHostService.Groups",
   "RaftHostService.BalanceLeaders",
   "RaftHostService.Processes",
@@ -223,7 +223,7 @@ test("every RPC is listed in the table", () => {
   const known = [...file_service.services, Health].flatMap((service) =>
     service.methods.map((method) => `${service.name}.${method.name}`),
   );
-  const listed = [...Object.keys(CALLS), ...OF_OTHER_EMBEDDERS];
+  const listed = [...Object.keys(CALLS), ...SERVED_BY_EMBEDDERS];
   // A later version of the health service may have more methods.
   expect(listed.toSorted()).toEqual(known.filter((name) => name !== "Health.List").toSorted());
 });
@@ -235,8 +235,7 @@ test("a real process serves every RPC", async () => {
   for (const [at, address] of addresses.entries()) {
     const own = ["--id", String(at + 1), "--data", join(folder, `node-${at + 1}`), "--listen", address];
     const http = ["--http", `127.0.0.1:${ports[at + 2]}`];
-    const node = start(["start", ...own, ...http, "--cluster-id", CLUSTER, "--join", "--tick-ms", "50"]);
-    await node.says(/"msg":"listening"/);
+    await startListening(["start", ...own, ...http, "--cluster-id", CLUSTER, "--join", "--tick-ms", "50"]);
   }
   const transport = createGrpcTransport({
     baseUrl: `http://${addresses[0]}`,
@@ -264,10 +263,7 @@ test("an embedder's process serves custom commands and queries, also after SIGKI
   const folder = temporaryFolder();
   const startEmbedder = async () => {
     const node = new RunningCommand(process.execPath, [EMBEDDER, String(port), folder]);
-    onTestFinished(async () => {
-      node.signal("SIGKILL");
-      await node.finished;
-    });
+    onTestFinished(() => node.kill());
     await node.says(/listening/);
     return node;
   };
@@ -277,11 +273,11 @@ test("an embedder's process serves custom commands and queries, also after SIGKI
   const first = await startEmbedder();
   const written = await call().write({ command: bytes("acknowledged") });
   expect(Buffer.from(written.result).toString()).toBe("12");
-  const sentOn = await createClient(PlacementCenterService, transport()).sendRaftCommand(
+  const forwarded = await createClient(PlacementCenterService, transport()).sendRaftCommand(
     { command: bytes("!") },
     { headers: { "raft-cluster-id": "list", "raft-from": "2" } },
   );
-  expect(Buffer.from(sentOn.result).toString()).toBe("13");
+  expect(Buffer.from(forwarded.result).toString()).toBe("13");
   first.signal("SIGKILL");
   await first.finished;
   await startEmbedder();

@@ -7,7 +7,7 @@ import { join } from "node:path";
 import { expect, onTestFinished, test } from "vitest";
 import { PlacementClient } from "../../src/placement/client/client.js";
 import { freePorts } from "../support/ports.js";
-import { run, start, temporaryFolder } from "./support.js";
+import { run, runOk, start, startListening, temporaryFolder } from "./support.js";
 
 const KEYS = 1_000;
 
@@ -27,15 +27,21 @@ async function newCluster(clusterId: string): Promise<Cluster> {
 async function startAll({ addresses, members, folder, clusterId }: Cluster): Promise<void> {
   for (const [at, address] of addresses.entries()) {
     const own = ["--id", String(at + 1), "--listen", address, "--data", join(folder, `node-${at + 1}`)];
-    const node = start(["start", ...own, "--cluster-id", clusterId, "--members", members, "--tick-ms", "50"]);
-    await node.says(/"msg":"listening"/);
+    await startListening([
+      "start",
+      ...own,
+      "--cluster-id",
+      clusterId,
+      "--members",
+      members,
+      "--tick-ms",
+      "50",
+    ]);
   }
 }
 
 async function okJson(...args: readonly string[]): Promise<Record<string, unknown>> {
-  const { status, stdout, stderr } = await run([...args, "--json"]);
-  expect(status, `${args.join(" ")}: ${stderr}`).toBe(0);
-  return JSON.parse(stdout);
+  return JSON.parse(await runOk([...args, "--json"]));
 }
 
 function restoreArgs(file: string, { members, clusterId, folder }: Cluster, id: number): string[] {
@@ -110,9 +116,9 @@ test("a rejected restore leaves the data folder unchanged", async () => {
   await okJson("snapshot", "save", file, "-e", endpoints);
   const fresh = await newCluster("fresh");
   const data = join(fresh.folder, "node-1");
-  const refused = async (args: readonly string[], status: number, said: RegExp) => {
+  const refused = async (args: readonly string[], status: number, message: RegExp) => {
     const ended = await run(args);
-    expect([ended.status, ended.stderr]).toEqual([status, expect.stringMatching(said)]);
+    expect([ended.status, ended.stderr]).toEqual([status, expect.stringMatching(message)]);
     expect(existsSync(data)).toBe(false);
   };
   await refused(restoreArgs(file, { ...fresh, clusterId: "old" }, 1), 2, /taken from cluster old/);
@@ -138,10 +144,11 @@ test("a rejected restore leaves the data folder unchanged", async () => {
 test("save exits with status 4 and writes no file when no node is reachable", async () => {
   const [port = 0] = await freePorts(1);
   const folder = temporaryFolder();
-  const nobody = ["-e", `127.0.0.1:${port}`, "--deadline-ms", "500"];
-  expect((await run(["snapshot", "save", join(folder, "b"), ...nobody])).status).toBe(4);
+  const unreachable = ["-e", `127.0.0.1:${port}`, "--deadline-ms", "500"];
+  expect((await run(["snapshot", "save", join(folder, "b"), ...unreachable])).status).toBe(4);
   expect(
-    (await run(["snapshot", "save", join(folder, "b"), "--from", `127.0.0.1:${port}`, ...nobody])).status,
+    (await run(["snapshot", "save", join(folder, "b"), "--from", `127.0.0.1:${port}`, ...unreachable]))
+      .status,
   ).toBe(4);
   expect(readdirSync(folder)).toEqual([]);
 });
@@ -157,7 +164,7 @@ test("an interrupted save leaves no file", async () => {
       resolve(typeof address === "object" && address !== null ? address.port : 0);
     });
   });
-  const asked = new Promise<void>((resolve) => {
+  const called = new Promise<void>((resolve) => {
     silent.on("stream", (stream) => {
       // Ignores how the calls end.
       stream.on("error", () => {});
@@ -165,7 +172,7 @@ test("an interrupted save leaves no file", async () => {
     });
   });
   const saving = start(["snapshot", "save", join(folder, "b"), "--from", `127.0.0.1:${port}`]);
-  await asked;
+  await called;
   saving.signal("SIGINT");
   expect(await saving.finished).toMatchObject({ status: 1, stderr: expect.stringContaining("no backup") });
   expect(readdirSync(folder)).toEqual([]);

@@ -5,7 +5,16 @@ import { createServer } from "node:net";
 import { join } from "node:path";
 import { describe, expect, onTestFinished, test } from "vitest";
 import { freePorts } from "../support/ports.js";
-import { MAIN, RunningCommand, run, runAlone, start, temporaryFolder } from "./support.js";
+import {
+  jsonLines,
+  MAIN,
+  RunningCommand,
+  run,
+  runAlone,
+  start,
+  startListening,
+  temporaryFolder,
+} from "./support.js";
 
 interface Node {
   readonly data: string;
@@ -22,12 +31,6 @@ async function newNode(): Promise<Node> {
   return { data, listen, args: ["start", ...own, "--members", `1=${listen}`] };
 }
 
-async function startNode(args: readonly string[]): Promise<RunningCommand> {
-  const node = start(args);
-  await node.says(/"msg":"listening"/);
-  return node;
-}
-
 function replaced(args: readonly string[], flag: string, value: string): string[] {
   const at = args.indexOf(flag);
   return args.map((arg, index) => (index === at + 1 ? value : arg));
@@ -36,11 +39,11 @@ function replaced(args: readonly string[], flag: string, value: string): string[
 describe("a single node", () => {
   test("keeps acknowledged writes after SIGKILL", async () => {
     const { args, listen } = await newNode();
-    const first = await startNode(args);
+    const first = await startListening(args);
     expect(await run(["put", "kept", "yes", "-e", listen])).toMatchObject({ status: 0 });
     first.signal("SIGKILL");
     await first.finished;
-    await startNode(args);
+    await startListening(args);
     expect(await run(["get", "kept", "-e", listen])).toMatchObject({ status: 0, stdout: "yes" });
   });
 
@@ -48,17 +51,13 @@ describe("a single node", () => {
     "survives SIGHUP and exits cleanly on %s, logging only JSON",
     async (signal) => {
       const { args } = await newNode();
-      const node = await startNode(args);
+      const node = await startListening(args);
       node.signal("SIGHUP");
       await node.says(/reloading certificates and tokens/);
       node.signal(signal);
       const { status, stdout, stderr } = await node.finished;
       expect({ status, stderr }).toEqual({ status: 0, stderr: "" });
-      const lines = stdout
-        .trimEnd()
-        .split("\n")
-        .map((line): unknown => JSON.parse(line));
-      expect(lines.at(-1)).toMatchObject({ node: "1", msg: "stopped" });
+      expect(jsonLines(stdout).at(-1)).toMatchObject({ node: "1", msg: "stopped" });
     },
   );
 
@@ -100,7 +99,7 @@ describe("a single node", () => {
 
   test("started with --join, rejects writes until it is added to a cluster", async () => {
     const { args, listen } = await newNode();
-    await startNode([...args.slice(0, args.indexOf("--members")), "--join"]);
+    await startListening([...args.slice(0, args.indexOf("--members")), "--join"]);
     const { status, stderr } = await run(["put", "k", "v", "-e", listen]);
     expect(status, stderr).toBe(4);
     expect(stderr).toMatch(/node 1 is not a member of a cluster/);
@@ -127,7 +126,7 @@ describe("startup errors", () => {
 
   test("reports a data folder that is in use, or belongs to another node or cluster", async () => {
     const { args, listen } = await newNode();
-    const owner = await startNode(args);
+    const owner = await startListening(args);
     const [port = 0] = await freePorts(1);
     expectOneSentence(await runAlone(replaced(args, "--listen", `127.0.0.1:${port}`)), /process/);
     owner.signal("SIGTERM");
@@ -148,9 +147,9 @@ describe("startup errors", () => {
 
 function expectOneSentence(
   { status, stderr }: { readonly status: number | null; readonly stderr: string },
-  said: RegExp,
+  message: RegExp,
 ): void {
   expect(status, stderr).toBe(1);
   expect(stderr).toMatch(/^error: .*\n$/);
-  expect(stderr).toMatch(said);
+  expect(stderr).toMatch(message);
 }

@@ -4,7 +4,7 @@ import { type ChildProcess, spawn } from "node:child_process";
 import { mkdtempSync, readFileSync, rmSync } from "node:fs";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
-import { onTestFinished } from "vitest";
+import { expect, onTestFinished } from "vitest";
 import { freePorts } from "../support/ports.js";
 import { PROJECT_ROOT } from "../support/source-files.js";
 import { CommandRunner, type Finished } from "./command-runner.js";
@@ -30,28 +30,28 @@ export class RunningCommand {
     });
     this.child.stdout?.setEncoding("utf8").on("data", (text: string) => {
       this.stdout += text;
-      this.#tell();
+      this.#notify();
     });
     this.child.stderr?.setEncoding("utf8").on("data", (text: string) => {
       this.stderr += text;
-      this.#tell();
+      this.#notify();
     });
     this.finished = new Promise((resolve) => {
       this.child.once("close", (status) => {
         resolve({ status, stdout: this.stdout, stderr: this.stderr });
-        this.#tell();
+        this.#notify();
       });
     });
   }
 
   /** Resolves with the match once it appears on standard output or standard error. */
   async says(pattern: RegExp): Promise<RegExpExecArray> {
-    const look = (): RegExpExecArray | null => pattern.exec(this.stdout) ?? pattern.exec(this.stderr);
-    let found = look();
+    const check = (): RegExpExecArray | null => pattern.exec(this.stdout) ?? pattern.exec(this.stderr);
+    let found = check();
     const deadline = AbortSignal.timeout(WAIT_MS);
     while (found === null) {
       if (deadline.aborted || this.child.exitCode !== null) {
-        throw new Error(`it never said ${pattern}, but:\n${this.stdout}\n${this.stderr}`);
+        throw new Error(`the output never matched ${pattern}:\n${this.stdout}\n${this.stderr}`);
       }
       await new Promise<void>((resolve) => {
         const next = (): void => {
@@ -61,7 +61,7 @@ export class RunningCommand {
         this.#listeners.add(next);
         deadline.addEventListener("abort", next, { once: true });
       });
-      found = look();
+      found = check();
     }
     return found;
   }
@@ -78,7 +78,7 @@ export class RunningCommand {
     this.child.kill(signal);
   }
 
-  #tell(): void {
+  #notify(): void {
     for (const listener of [...this.#listeners]) listener();
   }
 }
@@ -90,11 +90,42 @@ export function start(args: readonly string[], env: NodeJS.ProcessEnv = {}): Run
   return running;
 }
 
+/** Starts a node and waits until it listens. */
+export async function startListening(args: readonly string[]): Promise<RunningCommand> {
+  const node = start(args);
+  await node.says(/"msg":"listening"/);
+  return node;
+}
+
+export function jsonLines(text: string): Record<string, unknown>[] {
+  return text
+    .trimEnd()
+    .split("\n")
+    .map((line) => JSON.parse(line));
+}
+
 const runner = new CommandRunner();
 
 /** Runs the command to completion. Not for servers, or for commands whose output comes from another program. */
 export function run(args: readonly string[], env: NodeJS.ProcessEnv = {}): Promise<Finished> {
   return runner.run(args, env);
+}
+
+/** Runs the command, asserts that it succeeds, and returns its standard output. */
+export async function runOk(args: readonly string[], env: NodeJS.ProcessEnv = {}): Promise<string> {
+  const { status, stdout, stderr } = await run(args, env);
+  expect(status, `${args.join(" ")}: ${stderr}`).toBe(0);
+  return stdout;
+}
+
+/** Like `runOk`, but retries for 30 s, because commands are rejected while there is no leader or a learner lags. */
+export async function retryUntilOk(args: readonly string[], env: NodeJS.ProcessEnv = {}): Promise<string> {
+  const deadline = AbortSignal.timeout(30_000);
+  while (!deadline.aborted) {
+    const { status, stdout } = await run(args, env);
+    if (status === 0) return stdout;
+  }
+  return runOk(args, env);
 }
 
 /** Like `run`, but in a fresh process. */
@@ -158,12 +189,12 @@ export async function clusterPorts(): Promise<{ port: number; httpPort: number }
 export async function processGone(pid: number): Promise<void> {
   const deadline = AbortSignal.timeout(WAIT_MS);
   while (isAlive(pid)) {
-    if (deadline.aborted) throw new Error(`process ${pid} still runs`);
+    if (deadline.aborted) throw new Error(`process ${pid} is still running`);
     await new Promise((resolve) => setTimeout(resolve, 50));
   }
 }
 
-export function isAlive(pid: number): boolean {
+function isAlive(pid: number): boolean {
   try {
     process.kill(pid, 0);
     return true;

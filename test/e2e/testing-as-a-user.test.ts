@@ -1,16 +1,15 @@
 // Runs the tests that the docs and the placement center example show, against the built package and with Node's own test runner.
 
 import { spawnSync } from "node:child_process";
-import { cpSync, mkdirSync, mkdtempSync, rmSync, symlinkSync, writeFileSync } from "node:fs";
-import { tmpdir } from "node:os";
+import { cpSync, mkdirSync, symlinkSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { buildSync } from "esbuild";
-import { describe, expect, onTestFinished, test } from "vitest";
+import { describe, expect, test } from "vitest";
 import { PROJECT_ROOT, readText } from "../support/source-files.js";
+import { temporaryFolder } from "./support.js";
 
 function newProject(): string {
-  const folder = mkdtempSync(join(tmpdir(), "raft-node-user-tests-"));
-  onTestFinished(() => rmSync(folder, { recursive: true, force: true }));
+  const folder = temporaryFolder();
   mkdirSync(join(folder, "node_modules"));
   symlinkSync(PROJECT_ROOT, join(folder, "node_modules/raft-node"));
   for (const name of ["node_modules/zod", "node_modules/@bufbuild"]) {

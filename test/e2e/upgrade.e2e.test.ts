@@ -6,7 +6,7 @@ import { expect, onTestFinished, test } from "vitest";
 import { ExitStatus } from "../../src/cli/exit-status.js";
 import { freePorts } from "../support/ports.js";
 import { PROJECT_ROOT } from "../support/source-files.js";
-import { MAIN, RunningCommand, run, start, temporaryFolder } from "./support.js";
+import { MAIN, RunningCommand, run, runOk, start, temporaryFolder } from "./support.js";
 
 const { OLDER_CHECKOUT } = process.env;
 const OLDER_MAIN = join(OLDER_CHECKOUT ?? "", "dist", "cli", "main.js");
@@ -26,10 +26,7 @@ async function groupOfThree(): Promise<Group> {
       const place = ["--data", join(folder, String(id)), "--listen", addresses[id - 1] ?? ""];
       const args = ["start", "--id", String(id), "--cluster-id", "mixed", "--members", members, ...place];
       const node = new RunningCommand(process.execPath, [main, ...args], PROJECT_ROOT);
-      onTestFinished(async () => {
-        node.signal("SIGKILL");
-        await node.finished;
-      });
+      onTestFinished(() => node.kill());
       return node;
     },
   };
@@ -40,11 +37,7 @@ test.skipIf(OLDER_CHECKOUT === undefined)(
   async () => {
     const { env, startNode } = await groupOfThree();
     const nodes = await Promise.all([MAIN, MAIN, OLDER_MAIN].map((main, at) => startNode(main, at + 1)));
-    const ok = async (...args: readonly string[]) => {
-      const { status, stdout, stderr } = await run([...args, "--deadline-ms", "30000"], env);
-      expect(status, `${args.join(" ")}: ${stderr}`).toBe(0);
-      return stdout;
-    };
+    const ok = (...args: readonly string[]) => runOk([...args, "--deadline-ms", "30000"], env);
     await ok("put", "jobs/1", "one");
     await ok("leader", "transfer", "1");
     const refused = await run(["delete", "--prefix", "jobs/"], env);
@@ -76,10 +69,7 @@ test.skipIf(OLDER_CHECKOUT === undefined)(
       expect(await run(["doctor", "--wait-ms", "30000"], env)).toMatchObject({ status: 0 });
     };
     for (const id of [1, 2, 3]) nodes.set(id, await startNode(OLDER_MAIN, id));
-    const put = async (value: string) => {
-      const written = await run(["put", "k", value, "--deadline-ms", "30000"], env);
-      expect(written.status, written.stderr).toBe(0);
-    };
+    const put = (value: string) => runOk(["put", "k", value, "--deadline-ms", "30000"], env);
     await put("1");
     for (const [id, main] of [
       [3, MAIN],

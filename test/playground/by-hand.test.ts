@@ -47,7 +47,7 @@ test.each([1, 34, 84])("random actions are safe and replayable (seed %i)", (seed
       refusals.add(`${error.message}  (${command})`);
     }
   }
-  expect([...refusals].filter((why) => !/is down|there is a node/.test(why))).toEqual([]);
+  expect([...refusals].filter((why) => !/is down|already exists/.test(why))).toEqual([]);
   expect(session.steps.flatMap(({ violations }) => violations)).toEqual([]);
   expect(Session.of(session.steps).steps).toEqual(session.steps);
 });

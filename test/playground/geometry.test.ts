@@ -6,7 +6,7 @@ const distance = (a: Point, b: Point) => Math.hypot(a.x - b.x, a.y - b.y);
 test.each([
   ["a small phone", 296, 320],
   ["a phone", 366, 320],
-  ["a desk", 900, 400],
+  ["a desktop", 900, 400],
 ])("nodes stay inside the frame and do not overlap on %s", (_, width, height) => {
   for (let size = 1; size <= 7; size += 1) {
     const ids = Array.from({ length: size }, (_, at) => BigInt(at + 1));

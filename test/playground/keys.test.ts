@@ -55,12 +55,12 @@ test.each<[string, EventTarget | null, readonly string[]]>([
   ["the page", new Element("main"), KEYS],
   ["a button", new Element("button"), ["ArrowLeft", "ArrowRight", "2"]],
   ["a link", new Element("a"), ["ArrowLeft", "ArrowRight", "2"]],
-  ["what unfolds", new Element("summary"), ["ArrowLeft", "ArrowRight", "2"]],
-  ["what scrolls", new Element(".scroller"), [" ", "2"]],
+  ["a summary element", new Element("summary"), ["ArrowLeft", "ArrowRight", "2"]],
+  ["a scrollable area", new Element(".scroller"), [" ", "2"]],
   ["a slider", new Input("range"), [" ", "2"]],
   ["a text field", new Input("text"), []],
-  ["a list to choose from", new Element("select"), []],
-  ["a window over the page", new Element("dialog"), []],
+  ["a select element", new Element("select"), []],
+  ["a dialog", new Element("dialog"), []],
 ])("shortcuts that apply when the focus is on %s", (_, target, taken) => {
   expect(KEYS.filter((key) => takes(key, target))).toEqual(taken);
 });

@@ -3,21 +3,21 @@
 import { expect, test } from "vitest";
 import { sentenceOf } from "../../src/playground/narration/remark.js";
 import { Session } from "../../src/playground/session/session.js";
-import { led, saidOf } from "./support/told.js";
+import { led, narrationOf } from "./support/narration.js";
 
 const DEPOSED = [...led("check-quorum=off"), "isolate 1", "campaign 2", "stabilize", "heal", "tick 1"];
 const WITH_LEARNER = [...led(), "node 4", "change 1 l4", "stabilize"];
 
 test.each<[string, readonly string[], readonly string[]]>([
   [
-    "entries and heartbeats of a leader that was deposed are turned away",
+    "messages from a deposed leader are rejected",
     [...DEPOSED, "deliver 3 from=1"],
-    ["Node 3 rejects what node 1 sends as the leader of term 2: it is in term 3 already."],
+    ["Node 3 rejects a message from node 1, the leader of term 2: it is in term 3 already."],
   ],
   [
-    "a deposed leader learns of the later term from any answer",
+    "a deposed leader learns of the later term from any response",
     [...DEPOSED, "deliver 3 from=1", "deliver 1 from=3"],
-    ["Node 1 enters term 3, because node 3 is there already."],
+    ["Node 1 enters term 3, because node 3 is already in that term."],
   ],
   [
     "a candidate that missed a term has not lost an election",
@@ -25,32 +25,32 @@ test.each<[string, readonly string[], readonly string[]]>([
       ...["cluster 1 2 3", "automatic", "isolate 3", "campaign 1", "stabilize", "heal", "campaign 3"],
       ...["deliver 1 from=3", "deliver 3 from=1"],
     ],
-    ["Node 3 enters term 2, because node 1 is there already."],
+    ["Node 3 enters term 2, because node 1 is already in that term."],
   ],
   [
-    "a read is refused where nobody leads",
+    "a read is refused without a leader",
     ["cluster 1 2 3", "automatic", "read 3 r"],
     ["A client asks node 3 for a read, “r”, that must not be stale.", "Node 3 refuses: it knows no leader."],
   ],
   [
-    "who leads has no leader to be loyal to",
+    "a leader ignores a pre-vote request because it leads",
     [...led(), "campaign 2", "deliver 1 from=2"],
     ["Node 1 ignores “Would you vote for me?” from node 2: it is the leader."],
   ],
   [
-    "nor has who was only just started",
+    "a restarted node ignores a pre-vote request because of a possible lease",
     [...led("reads=lease"), "restart 3", "campaign 2", "deliver 3 from=2"],
     [
       "Node 3 ignores “Would you vote for me?” from node 2: it has only just started, and a leader may still hold a lease that it granted.",
     ],
   ],
   [
-    "without pre-votes too, somebody is told to stand for election",
+    "a forced campaign is explained without pre-vote too",
     ["cluster 1 2 3 pre-vote=off", "automatic", "campaign 1"],
-    ["Node 1 stands for election in term 2: it is told to. It votes for itself."],
+    ["Node 1 stands for election in term 2: it was told to. It votes for itself."],
   ],
   [
-    "a vote that is asked for twice is refused for the log's sake",
+    "a duplicate vote request is refused because the candidate's log is behind",
     [
       ...[
         "cluster 1 2 3 pre-vote=off",
@@ -74,8 +74,8 @@ test.each<[string, readonly string[], readonly string[]]>([
       "Node 1 does not transfer leadership to node 4: only a voter can lead.",
     ],
   ],
-])("%s", (_, commands, said) => {
-  expect(saidOf(commands)).toEqual(said);
+])("%s", (_, commands, expected) => {
+  expect(narrationOf(commands)).toEqual(expected);
 });
 
 test.each([
@@ -85,10 +85,10 @@ test.each([
   ["\u202eab", "\\u{202e}ab"],
   ["👍".repeat(20), "👍".repeat(20)],
   ["👍".repeat(21), `${"👍".repeat(20)}…`],
-])("quotes client text literally: %j", (text, told) => {
+])("quotes client text literally: %j", (text, shown) => {
   const [write, read] = [`propose 1 ${text}`, `read 1 ${text}`].map((command) => [...led(), command]);
   for (const commands of [write, [...(write ?? []), "deliver 2"], read, [...(read ?? []), "stabilize"]])
-    expect(saidOf(commands ?? []).join("\n")).toContain(`“${told}”`);
+    expect(narrationOf(commands ?? []).join("\n")).toContain(`“${shown}”`);
 });
 
 test.each([
@@ -105,15 +105,15 @@ test.each([
     output,
     "There is no such message in flight.",
   ]);
-  expect(saidOf([...led(), "propose 1 a", `${verb} 2`]).join("\n")).toContain(one);
-  expect(saidOf([...led(), "propose 1 a", verb]).join("\n")).toContain(several);
+  expect(narrationOf([...led(), "propose 1 a", `${verb} 2`]).join("\n")).toContain(one);
+  expect(narrationOf([...led(), "propose 1 a", verb]).join("\n")).toContain(several);
 });
 
 test("explains a snapshot for a new node and for a node that requested one", () => {
-  expect(saidOf(WITH_LEARNER)).toContain(
-    "Node 1 sends node 4 a snapshot of everything up to entry 3: its log does not go back as far as node 4 needs.",
+  expect(narrationOf(WITH_LEARNER)).toContain(
+    "Node 1 sends node 4 a snapshot of everything up to entry 3: its log no longer has the entries that node 4 needs.",
   );
-  expect(saidOf([...led(), "request-snapshot 3", "stabilize"])).toContain(
+  expect(narrationOf([...led(), "request-snapshot 3", "stabilize"])).toContain(
     "Node 1 sends node 3 a snapshot of everything up to entry 2: node 3 has asked for one.",
   );
 });
@@ -127,7 +127,7 @@ test("explains that an uncommitted entry is overwritten by the new leader's", ()
     "stabilize",
     "heal",
   ];
-  expect(saidOf([...story, "tick 2", "stabilize"])).toContain(
-    "Node 1 gets entry 3 (empty) from node 2, in the place of entry 3 “lost”, which was never committed.",
+  expect(narrationOf([...story, "tick 2", "stabilize"])).toContain(
+    "Node 1 gets entry 3 (empty) from node 2, replacing entry 3 “lost”, which was never committed.",
   );
 });

@@ -23,11 +23,11 @@ type Resized = (entries: readonly { readonly contentRect: { readonly width: numb
 class Observer {
   static count = 0;
 
-  constructor(private readonly tell: Resized) {}
+  constructor(private readonly notify: Resized) {}
 
   observe(): void {
     Observer.count += 1;
-    this.tell([{ contentRect: { width: 800 } }]);
+    this.notify([{ contentRect: { width: 800 } }]);
   }
 
   disconnect(): void {
@@ -78,11 +78,11 @@ test("copies a link, or selects it if the clipboard is blocked", async () => {
   // The page started packing the same story a moment earlier, so its link is ready afterwards.
   const packed = await pack(LED);
   await page.press("Copy");
-  await page.says("The browser does not allow that. The link is selected: copy it yourself.");
+  await page.says("The browser blocked the clipboard. The link is selected: copy it yourself.");
   isAllowed = true;
   await page.press("Copy");
   await page.says("Copied");
-  await page.hides("The browser does not allow that.");
+  await page.hides("The browser blocked the clipboard.");
   expect(copied).toEqual([`http://node/#play=${packed}`]);
 });
 
@@ -120,11 +120,11 @@ test("an open dialog disables the shortcuts", async () => {
 
 test("message shortcuts show an error without a selection, until the next action", async () => {
   const { page, playground, key } = await openPlayground();
-  const why = "That is not possible: no message is chosen.";
-  for (const goOn of [() => key("2"), () => key("ArrowLeft"), () => playground.run()]) {
+  const why = "Error: no message is selected.";
+  for (const proceed of [() => key("2"), () => key("ArrowLeft"), () => playground.run()]) {
     for (const verb of ["d", "l", "h"]) key(verb);
     await page.says(why);
-    goOn();
+    proceed();
     await page.hides(why);
   }
   playground.pause();
@@ -133,7 +133,7 @@ test("message shortcuts show an error without a selection, until the next action
 test("selects a message, and acts on it with buttons and shortcuts", async () => {
   const { page, playground, last, key } = await openPlayground();
   const message = "From node 1 to node 2: New entries";
-  await page.enter("What to write", " नमस्ते जग ");
+  await page.enter("Value to write", " नमस्ते जग ");
   await page.press("Write");
   expect(last()).toBe("propose 1 नमस्ते-जग");
   await page.press(message);
@@ -144,17 +144,17 @@ test("selects a message, and acts on it with buttons and shortcuts", async () =>
   await page.press(message);
   const name = "2 from=1 type=MsgAppend";
   for (const [press, verb] of [
-    ["Hold up", "hold"],
-    ["Let go", "release"],
+    ["Hold", "hold"],
+    ["Release", "release"],
     ["h", "hold"],
     ["h", "release"],
-    ["Double", "duplicate"],
+    ["Duplicate", "duplicate"],
   ]) {
     if (press === "h") key("h");
     else await page.press(press ?? "");
     expect(last()).toBe(`${verb} ${name}`);
   }
-  await page.press("Lose");
+  await page.press("Drop");
   expect(last()).toBe(`drop ${name} nth=1`);
   await page.press(message);
   key("d");
@@ -170,9 +170,9 @@ test("selects a message, and acts on it with buttons and shortcuts", async () =>
 test("each node action runs one command, and depends on the node's state", async () => {
   const { page, playground, last, key } = await openPlayground();
   for (const things of [
-    { "Cut its power": "crash 2", "Start it again": "restart 2" },
-    { "Cut it off": "isolate 2", "Heal the network": "heal" },
-    { "Make its disk slow": "disk 2 slow", "Make its disk quick": "disk 2 instant" },
+    { "Cut its power": "crash 2", "Restart it": "restart 2" },
+    { "Isolate it": "isolate 2", "Heal the network": "heal" },
+    { "Make its disk slow": "disk 2 slow", "Make its disk fast": "disk 2 instant" },
     { "Make it leader": "transfer 1 to=2" },
     { "Read from it": "read 2 r4", "Stand for election": "campaign 2" },
     { "Compact its log": "compact 2 up-to=2" },
@@ -199,7 +199,7 @@ test("each node action runs one command, and depends on the node's state", async
 test("runs, pauses and steps through time, and cleans up on unmount", async () => {
   const { page, playground, last } = await openPlayground();
   const places: number[] = [];
-  for (const name of ["One step back", "One step on", "One step on"]) {
+  for (const name of ["One step back", "One step forward", "One step forward"]) {
     await page.press(name);
     places.push(playground.at);
   }
@@ -255,9 +255,9 @@ test("an unreadable or invalid file is reported, and the current story stays", a
     fire(field, "change");
   };
   await choose(() => Promise.reject(new Error("gone")));
-  await page.says("That is not possible: lesson.txt cannot be read.");
+  await page.says("Error: lesson.txt cannot be read.");
   await choose(async () => "cluster 1\ndance\n");
-  await page.says('That is not possible: lesson.txt:2: there is no command "dance".');
+  await page.says('Error: lesson.txt:2: there is no command "dance".');
   expect(playground.steps).toHaveLength(4);
   await choose(async () => "# A lesson.\ncluster 1\nrun\n");
   await page.says("A lesson.");
@@ -275,7 +275,11 @@ test("the URL opens a story, a link or a new cluster, and reports an invalid one
   expect(await open("#story=second")).toEqual(["First steps", 4, "there is no story second"]);
   expect(await open("#story=constructor")).toEqual(["First steps", 4, "there is no story constructor"]);
   expect(await open(`#play=${await pack("cluster 1\nrun\n")}`)).toEqual(["From a link", 2, undefined]);
-  expect(await open("#play=x")).toEqual(["From a link", 2, expect.stringContaining("carries no story")]);
+  expect(await open("#play=x")).toEqual([
+    "From a link",
+    2,
+    expect.stringContaining("contains no complete story"),
+  ]);
   // This happens when a user navigates back to the start page.
   expect(await open("")).toEqual([undefined, 2, undefined]);
   expect(playground.view.nodes).toHaveLength(5);

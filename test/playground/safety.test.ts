@@ -19,7 +19,7 @@ function node(id: number, term: number, terms: readonly number[], committed: num
 
 test.each<[string, readonly (readonly SeenNode[])[], readonly string[]]>([
   [
-    "nothing, where followers lag and leaders follow each other",
+    "nothing when followers lag and the leader changes",
     [
       [node(1, 2, [1, 2, 2], 2, "leads"), node(2, 2, [1, 2], 2), node(3, 2, [1], 1)],
       [node(1, 3, [1, 2, 2], 2), node(2, 3, [1, 2, 3], 3, "leads"), node(3, 3, [1, 2], 2)],
@@ -27,29 +27,29 @@ test.each<[string, readonly (readonly SeenNode[])[], readonly string[]]>([
     [],
   ],
   [
-    "a second leader of a term, also when the first leads no more",
+    "a second leader of a term, even after the first has stepped down",
     [[node(1, 2, [1], 1, "leads")], [node(1, 2, [1], 1), node(2, 2, [1], 1, "leads")]],
     ["election: nodes 1 and 2 both led term 2"],
   ],
   [
-    "another entry in the place of one that was committed",
+    "a committed entry that was replaced",
     [[node(1, 2, [1, 2], 2)], [node(2, 3, [1, 3], 2)]],
-    ["stateMachine: entry 2 is committed as one of term 2 and as one of term 3"],
+    ["stateMachine: entry 2 is committed with both term 2 and term 3"],
   ],
   [
-    "a leader that lacks what an earlier term has committed",
+    "a leader without an entry committed in an earlier term",
     [[node(1, 2, [1, 2], 2, "leads")], [node(2, 3, [1], 1, "leads")]],
     ["completeness: node 2 leads without entry 2"],
   ],
   [
-    "logs that agree behind an entry in which they differ",
+    "logs that differ at one entry and agree on a later one",
     [[node(1, 4, [1, 2, 4], 1), node(2, 4, [1, 3, 4], 1)]],
-    ["matching: nodes 1 and 2 differ at entry 2, and agree behind it"],
+    ["matching: nodes 1 and 2 differ at entry 2, but agree on a later one"],
   ],
-])("reports %s", (_, steps, told) => {
+])("reports %s", (_, steps, shown) => {
   const safety = new Safety();
   const violations = steps.map((nodes) => safety.check(nodes));
-  expect(violations.flat().map(({ property, what }) => `${property}: ${what}`)).toEqual(told);
+  expect(violations.flat().map(({ property, what }) => `${property}: ${what}`)).toEqual(shown);
   // An unchanged violation is not reported again.
   expect(safety.check(steps.at(-1) ?? [])).toEqual([]);
 });

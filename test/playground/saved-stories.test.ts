@@ -54,7 +54,7 @@ test("tolerates invalid or unavailable session storage", () => {
     expect(load().recent).toEqual([]);
   }
   const refuse = () => {
-    throw new Error("there is no room");
+    throw new Error("storage is full");
   };
   vi.stubGlobal("sessionStorage", { getItem: refuse, setItem: refuse });
   const page = load();

@@ -1,9 +1,9 @@
 // Checks every sentence of the playground's narration in a situation that produces it.
 
 import { describe, expect, test } from "vitest";
-import { led, saidOf } from "./support/told.js";
+import { led, narrationOf } from "./support/narration.js";
 
-type Told = readonly [commands: readonly string[], ...said: string[]];
+type Narration = readonly [commands: readonly string[], ...expected: string[]];
 
 /** Options under which a node grants its vote at once, even if it has just heard from a leader. */
 const FREE = "pre-vote=off check-quorum=off";
@@ -13,21 +13,21 @@ const WITHOUT_PRE_VOTE = ["cluster 1 2 3 4 pre-vote=off", "automatic", "campaign
 const BEHIND = [...led(FREE), "isolate 3", "propose 1 a", "stabilize", "heal"];
 const JOINT = [...led(), "node 4", "change 1 v4 r3 transition=explicit", "stabilize"];
 
-function tells(...cases: readonly Told[]): void {
-  test.each(cases.map(([commands, ...said]) => [commands.at(-1), commands, said] as const))(
+function narrates(...cases: readonly Narration[]): void {
+  test.each(cases.map(([commands, ...expected]) => [commands.at(-1), commands, expected] as const))(
     "%s",
-    (_, commands, said) => {
-      expect(saidOf(commands)).toEqual(said);
+    (_, commands, expected) => {
+      expect(narrationOf(commands)).toEqual(expected);
     },
   );
 }
 
 describe("actions on nodes", () => {
-  tells(
+  narrates(
     [["cluster 1 2 3"], "A cluster of nodes 1, 2 and 3. There is no leader yet."],
-    [[...START, "node 4"], "Node 4 is there, empty. It waits to be added."],
-    [START, "Nodes store, send and apply by themselves, as soon as they can."],
-    [[...led(), "crash 3"], "Node 3 loses power. What its disk had not confirmed is gone."],
+    [[...START, "node 4"], "Node 4 has started with an empty log. It waits to be added."],
+    [START, "From now on, nodes store, send and apply automatically."],
+    [[...led(), "crash 3"], "Node 3 loses power. Writes that its disk had not confirmed are lost."],
     [
       [...led(), "restart 3"],
       "Node 3 is back, with the term, vote and log that its disk kept. It waits for a leader.",
@@ -35,45 +35,48 @@ describe("actions on nodes", () => {
     [[...led(), "isolate 1"], "Node 1 is cut off from all others."],
     [
       [...led(), "partition 1 2"],
-      "The network breaks in two: nodes 1 and 2 on one side, the others on the other.",
+      "The network is partitioned: nodes 1 and 2 on one side, the rest on the other.",
     ],
     [[...led(), "heal"], "The network is healed."],
-    [[...led(), "compact 1 up-to=2"], "Node 1 compacts its log up to entry 2: its state has all of that."],
+    [
+      [...led(), "compact 1 up-to=2"],
+      "Node 1 compacts its log up to entry 2: its state machine has applied those entries.",
+    ],
     [
       [...led(), "disk 2 slow"],
-      "The disk of node 2 does not respond. Until it does, the node promises nothing new.",
+      "The disk of node 2 does not respond. Until it does, the node acknowledges nothing new.",
     ],
     [[...led(), "disk 2 instant"], "The disk of node 2 responds again."],
     [[...led(), "sync 2"], "The disk of node 2 has written everything."],
-    [[...led(), "sync 2 up-to=1"], "The disk of node 2 has written a part of what it was given."],
+    [[...led(), "sync 2 up-to=1"], "The disk of node 2 has written some of the pending writes."],
     [
       ["cluster 1 2 3", "campaign 1", "process-ready 1"],
-      "Node 1 stores what it must not forget, sends its messages, and applies what is committed.",
+      "Node 1 persists its state, sends its messages, and applies committed entries.",
     ],
     [
       ["cluster 1 2 3", "campaign 1", "store-ready 1"],
-      "Node 1 writes, and its disk has not confirmed yet: what depends on that is not sent.",
+      "Node 1 starts a write. Messages that depend on it wait until the disk confirms it.",
     ],
     [[...led(), "unreachable 1 peer=2"], "Node 1 could not reach node 2."],
     [
       [...led(), "forget-leader 3"],
       "Node 3 is told that its leader is gone.",
-      "Node 3 follows nobody, and may vote for another at once.",
+      "Node 3 has no leader, and may vote for another node at once.",
     ],
   );
 });
 
 describe("inspection commands", () => {
-  tells(
+  narrates(
     [[...led(), "log"], "These are the logs."],
     [[...led(), "status"], "This is the state of every node."],
-    [[...led(), "progress 1"], "This is what node 1 knows of the others' logs."],
+    [[...led(), "progress 1"], "This is what node 1 knows about the other nodes' logs."],
     [[...led(), "membership 1"], "These are the members that node 1 knows."],
   );
 });
 
 describe("elections", () => {
-  tells(
+  narrates(
     [
       [...START, "campaign 1"],
       "Node 1 is told to stand for election. It asks first whether it would be elected: such a pre-vote does not disturb the leader.",
@@ -84,44 +87,44 @@ describe("elections", () => {
     ],
     [
       ["cluster 1 2 3 pre-vote=off", "tick 1 times=10"],
-      "Node 1 stands for election in term 2: no leader has been heard from for too long. It votes for itself.",
+      "Node 1 stands for election in term 2: the election timeout has elapsed. It votes for itself.",
     ],
     [
       led(),
       "Nodes 2 and 3 would vote for node 1: the log of node 1 is as long as their own.",
       "Node 1 stands for election in term 2: a majority would vote for it. It votes for itself.",
-      "Nodes 2 and 3 enter term 2, because node 1 is there already.",
+      "Nodes 2 and 3 enter term 2, because node 1 is already in that term.",
       "Nodes 2 and 3 vote for node 1 in term 2: the log of node 1 is as long as their own.",
-      "Node 1 leads term 2: a majority has voted for it. It begins with an empty entry; when that is committed, so is what earlier terms have left.",
+      "Node 1 leads term 2: a majority has voted for it. It begins with an empty entry; committing it also commits all entries from earlier terms.",
       "Nodes 2 and 3 get entry 2 (empty) from node 1.",
       "Entry 2 is committed: a majority has it on disk.",
       "Nodes 2 and 3 learn that everything up to entry 2 is committed.",
     ],
     [
       ["cluster 1 pre-vote=off", "campaign 1"],
-      "Node 1 stands for election in term 2: there is nobody to ask. It votes for itself.",
+      "Node 1 stands for election in term 2: it is the only voter. It votes for itself.",
     ],
     [
       [...BEHIND, "campaign 2", "deliver 3 type=MsgRequestVote"],
-      "Node 3 enters term 3, because node 2 is there already.",
-      "Node 3 votes for node 2 in term 3: the log of node 2 goes further than its own.",
+      "Node 3 enters term 3, because node 2 is already in that term.",
+      "Node 3 votes for node 2 in term 3: the log of node 2 is longer than its own.",
     ],
     [
       [
         ...[...led(FREE), "isolate 1", "propose 1 a", "propose 1 b", "campaign 2", "stabilize", "crash 2"],
         ...["heal", "campaign 3", "deliver 1 type=MsgRequestVote"],
       ],
-      "Node 1 enters term 4, because node 3 is there already.",
+      "Node 1 enters term 4, because node 3 is already in that term.",
       "Node 1 votes for node 3 in term 4: the log of node 3 ends in a later term than its own.",
     ],
     [
       [...BEHIND, "campaign 3", "deliver 1 2"],
-      "Nodes 1 and 2 enter term 3, because node 3 is there already.",
+      "Nodes 1 and 2 enter term 3, because node 3 is already in that term.",
       "Nodes 1 and 2 do not vote for node 3: the log of node 3 ends with entry 2 of term 2, their own with entry 3 of term 2.",
     ],
     [
       [...BEHIND, "campaign 3", "deliver 1 2", "deliver 3"],
-      "Node 3 gives up: it is not elected, and waits for a leader.",
+      "Node 3 loses the election, and waits for a leader.",
     ],
     [[...WITHOUT_PRE_VOTE, "deliver 2"], "Node 2 does not vote for node 1: it votes for itself."],
     [
@@ -148,7 +151,7 @@ describe("elections", () => {
     ],
     [
       [...led(), "restart 1", "campaign 1", "deliver 2 3"],
-      "Nodes 2 and 3 ignore “Would you vote for me?” from node 1: they have heard from their leader lately, and will not help to replace it.",
+      "Nodes 2 and 3 ignore “Would you vote for me?” from node 1: they have heard from their leader recently, and will not help to replace it.",
     ],
     [
       [...led(), "isolate 1", "tick 1 times=20"],
@@ -160,11 +163,11 @@ describe("elections", () => {
 });
 
 describe("leadership transfers", () => {
-  tells(
+  narrates(
     [
       [...led(), "transfer 1 to=2"],
       "Node 1 is asked to let node 2 lead.",
-      "Node 1 transfers leadership to node 2, and takes no proposals meanwhile.",
+      "Node 1 transfers leadership to node 2, and accepts no proposals meanwhile.",
     ],
     [
       [...led(), "transfer 1 to=2", "deliver 2"],
@@ -173,7 +176,7 @@ describe("leadership transfers", () => {
     [
       [...led(), "transfer 1 to=1"],
       "Node 1 is asked to let node 1 lead.",
-      "Node 1 does not transfer leadership to node 1: that one leads already, or is about to.",
+      "Node 1 does not transfer leadership to node 1: that node already leads, or is about to.",
     ],
     [
       [...led(), "isolate 3", "transfer 1 to=3", "tick 1 times=10"],
@@ -183,16 +186,16 @@ describe("leadership transfers", () => {
 });
 
 describe("client requests", () => {
-  tells(
+  narrates(
     [
       [...led(), "propose 1 a"],
       "A client asks node 1 to write “a”.",
-      "Node 1 puts it into its log as entry 3, and sends it to the others.",
+      "Node 1 appends it to its log as entry 3, and sends it to the others.",
     ],
     [
       ["cluster 1", "campaign 1", "process-ready 1", "propose 1 a"],
       "A client asks node 1 to write “a”.",
-      "Node 1 puts it into its log as entry 3.",
+      "Node 1 appends it to its log as entry 3.",
     ],
     [
       [...led("forwarding=off"), "propose 2 a"],
@@ -211,17 +214,17 @@ describe("client requests", () => {
     ],
     [
       [...led(), "read 1 r", "stabilize"],
-      "Node 1 may answer the read “r” when it has applied entry 2: nothing newer was committed before the question.",
+      "Node 1 may serve the read “r” when it has applied entry 2: nothing newer was committed before the request.",
     ],
   );
 });
 
 describe("logs and snapshots", () => {
-  tells(
+  narrates(
     [
       [...BEHIND, "propose 1 b", "tick 1", "stabilize 1 3"],
       "Node 3 gets entry 4 “b” from node 1.",
-      "Node 3 cannot add the entries: its log does not have the same ones before them. Node 1 tries again from further back.",
+      "Node 3 cannot add the entries: its log does not match at the preceding entry. Node 1 retries with earlier entries.",
       "Node 3 gets entries 3 “a”, 4 “b” from node 1.",
       "Node 3 learns that everything up to entry 3 is committed.",
       "Entry 4 is committed: a majority has it on disk.",
@@ -229,7 +232,7 @@ describe("logs and snapshots", () => {
     ],
     [
       [...led("check-quorum=off"), "isolate 1", "campaign 2", "stabilize", "heal", "tick 1", "deliver 2 3"],
-      "Nodes 2 and 3 reject what node 1 sends as the leader of term 2: they are in term 3 already.",
+      "Nodes 2 and 3 reject a message from node 1, the leader of term 2: they are in term 3 already.",
     ],
     [
       [...led(), "request-snapshot 3", "stabilize"],
@@ -240,67 +243,67 @@ describe("logs and snapshots", () => {
     [
       [...START, "request-snapshot 2"],
       "Node 2 is told to ask its leader for a snapshot.",
-      "Node 2 refuses: there is nobody to ask for one now.",
+      "Node 2 refuses: it cannot request a snapshot now.",
     ],
     [
       [
         ...[...led(), "request-snapshot 3", "deliver 1", "duplicate 3"],
         ...["deliver 3 nth=1", "deliver 3 type=MsgSnapshot"],
       ],
-      "Node 3 does not take the snapshot: it has as much.",
+      "Node 3 does not install the snapshot: it already has those entries.",
     ],
   );
 });
 
 describe("membership changes", () => {
-  tells(
+  narrates(
     [
       [...led(), "change 1 v4 l5 r3"],
-      "Node 1 is asked to make node 4 a voter, let node 5 follow as a learner and remove node 3.",
-      "Node 1 puts it into its log as entry 3, and sends it to the others.",
+      "Node 1 is asked to make node 4 a voter, make node 5 a learner and remove node 3.",
+      "Node 1 appends it to its log as entry 3, and sends it to the others.",
     ],
     [
       JOINT,
-      "Nodes 2, 3 and 4 get entry 3 (a change of members) from node 1.",
+      "Nodes 2, 3 and 4 get entry 3 (a membership change) from node 1.",
       "Entry 3 is committed: a majority has it on disk.",
       "Nodes 1, 2 and 3 know the new members: nodes 1, 2 and 4 vote. Until the change is complete, a majority of nodes 1, 2 and 3 must agree, too.",
       "Nodes 2 and 3 learn that everything up to entry 3 is committed.",
       "Node 4 follows node 1 in term 2.",
-      "Node 4 cannot add the entries: its log does not have the same ones before them. Node 1 tries again from further back.",
-      "Node 1 sends node 4 a snapshot of everything up to entry 3: its log does not go back as far as node 4 needs.",
+      "Node 4 cannot add the entries: its log does not match at the preceding entry. Node 1 retries with earlier entries.",
+      "Node 1 sends node 4 a snapshot of everything up to entry 3: its log no longer has the entries that node 4 needs.",
       "Node 4 replaces its log up to entry 3 with the snapshot.",
     ],
     [
       [...JOINT, "change 1 l5"],
-      "Node 1 is asked to let node 5 follow as a learner.",
-      "Node 1 puts it into its log as entry 4, and sends it to the others.",
+      "Node 1 is asked to make node 5 a learner.",
+      "Node 1 appends it to its log as entry 4, and sends it to the others.",
       "Entry 4 changes nothing: another change is not complete yet.",
     ],
     [
       [...JOINT, "change 1"],
-      "Node 1 is asked to complete the change of members.",
-      "Node 1 puts it into its log as entry 4, and sends it to the others.",
+      "Node 1 is asked to complete the membership change.",
+      "Node 1 appends it to its log as entry 4, and sends it to the others.",
     ],
     [
       [...JOINT, "change 1", "deliver 2"],
-      "Node 2 gets entry 4 (the end of a change of members) from node 1.",
+      "Node 2 gets entry 4 (the end of a membership change) from node 1.",
     ],
     [
       [...led(), "change 1"],
-      "Node 1 is asked to complete the change of members.",
-      "Node 1 puts it into its log as entry 3, and sends it to the others.",
-      "Entry 3 changes nothing: there is none to complete.",
+      "Node 1 is asked to complete the membership change.",
+      "Node 1 appends it to its log as entry 3, and sends it to the others.",
+      "Entry 3 changes nothing: no membership change is in progress.",
     ],
     [
       [...led(), "change 1 l4", "change 1 l5"],
-      "Node 1 is asked to let node 5 follow as a learner.",
-      "Node 1 puts it into its log as entry 4, and sends it to the others.",
+      "Node 1 is asked to make node 5 a learner.",
+      "Node 1 appends it to its log as entry 4, and sends it to the others.",
       "Entry 4 changes nothing: another change is not applied yet.",
     ],
     [
       ["cluster 1", "automatic", "campaign 1", "change 1 r1"],
       "Node 1 is asked to remove node 1.",
-      "Node 1 puts it into its log as entry 3.",
+      "Node 1 appends it to its log as entry 3.",
       "Entry 3 is committed: a majority has it on disk.",
       "Entry 3 changes nothing: no voter would be left.",
     ],
@@ -313,19 +316,19 @@ describe("membership changes", () => {
       [...led(), "change 1 r1", "deliver 2", "deliver 1"],
       "Entry 3 is committed: a majority has it on disk.",
       "Node 1 knows the new members: nodes 2 and 3 vote.",
-      "Node 1 is no longer a member, and follows nobody.",
+      "Node 1 is no longer a member, and has no leader.",
     ],
   );
 });
 
 describe("messages without effect", () => {
-  tells(
+  narrates(
     [
       [...led(), "propose 1 a", "duplicate 2", "deliver 2 nth=1", "deliver 2 nth=1"],
-      "Node 2 gets entry 3 “a” from node 1 again, and has all of that already.",
+      "Node 2 gets entry 3 “a” from node 1 again, and has nothing to add.",
     ],
     [[...led(), "tick 1", "deliver 2 3"], "Nodes 2 and 3 hear from their leader, node 1, and keep waiting."],
-    [[...led(), "tick 1", "deliver 2", "deliver 1"], "Node 1 hears that node 2 is there."],
+    [[...led(), "tick 1", "deliver 2", "deliver 1"], "Node 1 hears that node 2 is alive."],
     [
       ["cluster 1 2 3 4 5", "automatic", "campaign 1", "stabilize", "propose 1 a", "deliver 2", "deliver 1"],
       "Node 1 hears that node 2 has everything up to entry 3 on disk.",
@@ -340,20 +343,20 @@ describe("messages without effect", () => {
         "deliver 2 nth=1",
         "deliver 2 nth=1",
       ],
-      "Node 2 hears from node 1 how much is committed.",
+      "Node 2 receives the commit index from node 1.",
     ],
     [
       [...START, "campaign 1", "deliver 2 3", "deliver 1 from=2", "deliver 1 from=3"],
       "Node 3 to node 1: “I would”.",
-      "Node 1 ignores “I would” from node 3: that is settled already.",
+      "Node 1 ignores “I would” from node 3: it is no longer needed.",
     ],
     [
       [
         ...[...led(FREE), "campaign 2", "hold 3", "stabilize", "campaign 1", "stabilize"],
         ...["release 3", "deliver 3"],
       ],
-      "Node 3 gets “Vote for me” from node 2, which is of an earlier term.",
-      "Node 3 ignores “Vote for me” from node 2: it is of an earlier term.",
+      "Node 3 gets “Vote for me” from node 2, which is from an earlier term.",
+      "Node 3 ignores “Vote for me” from node 2: it is from an earlier term.",
     ],
   );
 });
@@ -366,7 +369,7 @@ test.each<[string, readonly string[]]>([
   ["My vote", [...WITHOUT_PRE_VOTE, "deliver 3 from=2"]],
   ["No vote", [...WITHOUT_PRE_VOTE, "deliver 2 from=1"]],
   ["New entries", [...led(), "propose 1 a"]],
-  ["So much is committed", [...led(), "propose 1 a", "deliver 2 3", "deliver 1"]],
+  ["Commit index", [...led(), "propose 1 a", "deliver 2 3", "deliver 1"]],
   ["I have them", [...led(), "propose 1 a", "deliver 2"]],
   ["That does not fit my log", [...led(), "propose 1 a", "propose 1 b", "deliver 2 nth=2"]],
   ["Heartbeat", [...led(), "tick 1"]],
@@ -378,5 +381,5 @@ test.each<[string, readonly string[]]>([
   ["You may read", [...led(), "read 2 r", "deliver 1", "deliver 3", "deliver 1"]],
   ["Forwarded transfer", [...led(), "transfer 2 to=3"]],
 ])("a message is labelled: %s", (name, commands) => {
-  expect(saidOf([...commands, "drop"]).join(" ")).toContain(`“${name}”`);
+  expect(narrationOf([...commands, "drop"]).join(" ")).toContain(`“${name}”`);
 });

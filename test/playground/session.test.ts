@@ -59,7 +59,7 @@ describe("the timeline", () => {
     const before = seen(session);
     expect(() => session.do("tick 1 2 9")).toThrow("there is no node 9");
     expect(seen(session)).toBe(before);
-    expect(() => session.do("crash")).toThrow(new CommandRefused("name a node"));
+    expect(() => session.do("crash")).toThrow(new CommandRefused("a node id is required"));
     expect(() => session.do("constructor")).toThrow(new CommandRefused('there is no command "constructor"'));
     expect(() => session.do("what is (this")).toThrow('cannot read the argument at "(this"');
   });
@@ -105,7 +105,7 @@ describe("hand-written stories", () => {
     ["cluster 1 2 3\n\n# Somebody is in a hurry.\ncampain 1\n", 'by hand:4: there is no command "campain"'],
     ["cluster 1 2 3\nrun\ntransfer 1 to=(2", 'by hand:3: cannot read the argument at "to=(2"'],
     ["cluster 1 2 3\nrun tick=5", "by hand:2: run has no option tick"],
-    ["cluster 1 2 3\nrun 5", 'by hand:2: run has no use for "5"'],
+    ["cluster 1 2 3\nrun 5", 'by hand:2: run does not accept "5"'],
     ["cluster 1\n----\nok\n\nrun\ncrash 1\n----\nok\n", 'by hand:5: "run" has no ---- in the line after it'],
     ["# To be written.\n", "by hand has no commands"],
   ])("an error names its line: %j", (text, why) => {

@@ -51,11 +51,9 @@ describe("messages", () => {
 
 describe("time", () => {
   test("ticks alone elect a leader that commits", () => {
-    const play = new Play();
-    play.stage.machines.forEach(({ id }) => void play.do(`crash ${id}`));
-    const other = new Stage();
-    for (const command of ["cluster 1 2 3 4 5 seed=7", "run ticks=60"]) runVerb(other, parseCommand(command));
-    const leaders = other.machines.filter(({ node }) => node.status().softState.raftState === "leader");
+    const stage = new Stage();
+    for (const command of ["cluster 1 2 3 4 5 seed=7", "run ticks=60"]) runVerb(stage, parseCommand(command));
+    const leaders = stage.machines.filter(({ node }) => node.status().softState.raftState === "leader");
     expect(leaders.length).toBe(1);
     expect(leaders[0]?.node.status().hardState.commit).toBeGreaterThan(1n);
   });
@@ -126,20 +124,20 @@ describe("refused commands", () => {
     ["dance 1", 'there is no command "dance"'],
     ["constructor", 'there is no command "constructor"'],
     ["propose 9 x", "there is no node 9"],
-    ["propose x", "name a node"],
-    ["node 1", "there is a node 1 already"],
-    ["run ticks=1000000", "ticks is a number up to 1000, not 1000000"],
+    ["propose x", "a node id is required"],
+    ["node 1", "node 1 already exists"],
+    ["run ticks=1000000", "ticks must be a number up to 1000, not 1000000"],
     ["run tick=5", "run has no option tick"],
     ["deliver type=MsgHello", "there is no message type MsgHello"],
-    ["cluster 5 pre-vote=perhaps", "pre-vote is on or off, not perhaps"],
-    ["change 1 x4", "a change is v4, l4 or r4, not x4"],
-    ["disk 1 broken", "a disk is slow or instant"],
-    ["cluster", "name a node"],
-    ["cluster 5 reads=leese", "reads is safe or lease, not leese"],
-    ["crash 1 2", 'crash has no use for "2"'],
-    ["stabilize quite", 'stabilize has no use for "quite"'],
+    ["cluster 5 pre-vote=perhaps", "pre-vote must be on or off, not perhaps"],
+    ["change 1 x4", "a change must look like v4, l4 or r4, not x4"],
+    ["disk 1 broken", "a disk must be slow or instant"],
+    ["cluster", "a node id is required"],
+    ["cluster 5 reads=leese", "reads must be safe or lease, not leese"],
+    ["crash 1 2", 'crash does not accept "2"'],
+    ["stabilize quite", 'stabilize does not accept "quite"'],
     ["transfer 1 2", "to=… is missing"],
-    ["compact 1 up-to=9", "node 1 has applied only what is up to entry 2"],
+    ["compact 1 up-to=9", "node 1 has only applied entries up to 2"],
     ["isolate 9", "there is no node 9"],
     ["partition 2 9", "there is no node 9"],
   ])("%s: %s", (command, why) => {

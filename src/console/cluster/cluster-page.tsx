@@ -5,7 +5,7 @@ import { AsOf } from "../parts/as-of.js";
 import { Findings } from "./findings.js";
 import { LoadGraphs } from "./load-graphs.js";
 import { NodeTable } from "./node-table.js";
-import { askedOf, type ClusterState, leaderOf } from "./reports.js";
+import { type ClusterState, leaderOf, nodeResultsOf } from "./reports.js";
 
 export function ClusterPage({ cluster }: { readonly cluster: ClusterState }) {
   const { response, problem } = cluster;
@@ -26,7 +26,7 @@ export function ClusterPage({ cluster }: { readonly cluster: ClusterState }) {
           findings below say why.
         </p>
       )}
-      <Findings findings={checkCluster(askedOf(response))} />
+      <Findings findings={checkCluster(nodeResultsOf(response))} />
       <NodeTable response={response} />
       <LoadGraphs response={response} />
     </div>

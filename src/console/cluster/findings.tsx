@@ -3,7 +3,7 @@
 import type { Finding, Severity } from "../../diagnosis/finding.js";
 import { sentence } from "../calls.js";
 
-const TITLES: Readonly<Record<Severity, string>> = { problem: "Problem", warning: "Warning", ok: "Fine" };
+const TITLES: Readonly<Record<Severity, string>> = { problem: "Problem", warning: "Warning", ok: "OK" };
 
 export function Findings({ findings }: { readonly findings: readonly Finding[] }) {
   const wrong = (["problem", "warning"] as const).flatMap((severity) =>

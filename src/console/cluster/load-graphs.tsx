@@ -13,7 +13,7 @@ export function LoadGraphs({ response }: { readonly response: ClusterResponse })
   return (
     <section class="graphs" aria-label="Load over the last five minutes">
       <Graph name="Writes" unit="/s" series={1} values={valuesOf((load) => load.writesPerSecond)} />
-      <Graph name="Latency of writes" unit="ms" series={2} values={valuesOf((load) => load.latencyMs)} />
+      <Graph name="Write latency" unit="ms" series={2} values={valuesOf((load) => load.latencyMs)} />
       <Graph name="Largest lag" unit="entries" series={3} values={valuesOf((load) => load.lagEntries)} />
     </section>
   );
@@ -53,7 +53,7 @@ function Graph({ name, unit, series, values }: GraphProps) {
       </svg>
       <p class="graph-scale">
         <span>5 min ago</span>
-        <span>most: {rough(most)}</span>
+        <span>max: {rough(most)}</span>
         <span>now</span>
       </p>
     </figure>

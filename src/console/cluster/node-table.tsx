@@ -1,7 +1,8 @@
 // A table of the nodes and their main figures. On a phone, each row becomes a card.
 
 import { type ClusterResponse, type NodeReport, Role } from "../../gen/service_pb.js";
-import { bytes, count, duration } from "../parts/format.js";
+import { count, duration } from "../parts/format.js";
+import { UsageCells } from "../parts/usage-cells.js";
 import { leaderOf, membersOf } from "./reports.js";
 
 const ROLE_NAMES: Readonly<Record<Role, string>> = {
@@ -40,7 +41,7 @@ export function NodeTable({ response }: { readonly response: ClusterResponse }) 
               key={`${node.id}`}
               node={node}
               commit={commit}
-              isAsked={node.id === response.id}
+              isServing={node.id === response.id}
               isMember={members.has(node.id)}
             />
           ))}
@@ -54,16 +55,16 @@ interface RowProps {
   readonly node: NodeReport;
   /** The leader's commit index. Undefined if there is no leader. */
   readonly commit: bigint | undefined;
-  readonly isAsked: boolean;
+  readonly isServing: boolean;
   readonly isMember: boolean;
 }
 
-function NodeRow({ node, commit, isAsked, isMember }: RowProps) {
+function NodeRow({ node, commit, isServing, isMember }: RowProps) {
   const { id, address, metrics, problem } = node;
   const name = (
     <th scope="row">
       <span class="node-name">Node {`${id}`}</span>
-      {isAsked && <span class="hint"> this page</span>}
+      {isServing && <span class="hint"> this page</span>}
       <span class="address mono">{address}</span>
     </th>
   );
@@ -80,9 +81,9 @@ function NodeRow({ node, commit, isAsked, isMember }: RowProps) {
       </tr>
     );
   }
-  const { usage, outOfSpace } = metrics;
+  const { usage } = metrics;
   const lag = commit === undefined ? undefined : commit - metrics.applied;
-  const role = isMember ? ROLE_NAMES[metrics.role] : "no member";
+  const role = isMember ? ROLE_NAMES[metrics.role] : "not a member";
   return (
     <tr>
       {name}
@@ -97,14 +98,7 @@ function NodeRow({ node, commit, isAsked, isMember }: RowProps) {
       <td data-name="Lag" class="number">
         {lag === undefined ? "–" : count(lag < 0n ? 0n : lag)}
       </td>
-      <td data-name="Log" class={outOfSpace ? "number bad-text" : "number"}>
-        {usage === undefined ? "–" : bytes(usage.logUsedBytes)}
-        {outOfSpace && " (full)"}
-      </td>
-      <td data-name="Disk free" class="number">
-        {usage === undefined || usage.diskFreeBytes === 0n ? "–" : bytes(usage.diskFreeBytes)}
-      </td>
-      <td data-name="Version">{metrics.version}</td>
+      <UsageCells metrics={metrics} />
       <td data-name="Certificates">
         <Certificates endMs={Number(usage?.certificatesEndMs ?? 0n)} nowMs={Number(metrics.nowMs)} />
       </td>
@@ -116,6 +110,6 @@ function Certificates({ endMs, nowMs }: { readonly endMs: number; readonly nowMs
   if (endMs === 0) return <span class="muted">none</span>;
   const leftMs = endMs - nowMs;
   if (leftMs <= 0) return <span class="bad-text">expired</span>;
-  const words = `end in ${duration(leftMs)}`;
+  const words = `expire in ${duration(leftMs)}`;
   return leftMs < SOON_MS ? <span class="warning-text">{words}</span> : <span>{words}</span>;
 }

@@ -12,7 +12,7 @@ export function useCluster(isOpen: boolean): ClusterState {
 }
 
 /** Converts the reports to the form that the checks of `doctor` take. */
-export function askedOf({ nodes }: ClusterResponse): NodeResult[] {
+export function nodeResultsOf({ nodes }: ClusterResponse): NodeResult[] {
   return nodes.map(({ address: endpoint, metrics: response, clockAheadMs, problem }) =>
     response === undefined
       ? { endpoint, why: problem }
@@ -27,7 +27,7 @@ export function membersOf({ nodes }: ClusterResponse): readonly Member[] {
 }
 
 export function leaderOf(response: ClusterResponse): MetricsResponse | undefined {
-  return askedOf(response)
+  return nodeResultsOf(response)
     .filter(hasResponded)
     .map(({ metrics: response }) => response)
     .filter(({ role }) => role === Role.LEADER)

@@ -16,7 +16,7 @@ export interface GroupPageProps {
   readonly id: bigint;
   readonly nodes: ProcessesResponse;
   /** True if the node that served the page is not responding, which is already shown elsewhere. */
-  readonly isAway: boolean;
+  readonly isUnreachable: boolean;
 }
 
 interface Member {
@@ -30,7 +30,7 @@ interface Member {
   readonly problem: string;
 }
 
-export function GroupPage({ id, nodes, isAway }: GroupPageProps) {
+export function GroupPage({ id, nodes, isUnreachable }: GroupPageProps) {
   const polled = usePolled(async (call) => {
     const { groups } = await host.groups({ fromId: id, limit: 1, allProcesses: true }, call);
     const reports = groups.filter((group) => group.id === id);
@@ -48,7 +48,7 @@ export function GroupPage({ id, nodes, isAway }: GroupPageProps) {
   return (
     <section class="panel section">
       <h2>Group {`${id}`}</h2>
-      {!isAway && <AsOf polled={polled} />}
+      {!isUnreachable && <AsOf polled={polled} />}
       <table class="cards group-members">
         <thead>
           <tr>
@@ -82,14 +82,18 @@ function membersOf(
     if (known?.voters.includes(id)) return "voter";
     return known?.learners.includes(id) ? "learner" : undefined;
   };
-  return processes.flatMap(({ id, address, metrics: isThere, problem }) => {
+  return processes.flatMap(({ id, address, metrics: processMetrics, problem }) => {
     const report = reports.find(({ processId }) => processId === id);
     const role = roleOf(id);
     if (report === undefined && role === undefined) return [];
     const why =
-      isThere === undefined ? problem : report === undefined ? "It does not have the group." : report.problem;
+      processMetrics === undefined
+        ? problem
+        : report === undefined
+          ? "It does not host the group."
+          : report.problem;
     const own = responses.find((response) => response.id === id);
-    return { id, address, role: role ?? "no member", report, metrics: own, problem: why };
+    return { id, address, role: role ?? "not a member", report, metrics: own, problem: why };
   });
 }
 
@@ -110,7 +114,7 @@ function MemberRow({ member: { id, address, role, report, metrics: own, problem 
         <span class={role === "leader" ? "badge accent" : "badge"}>{role}</span>
       </td>
       <td data-name="State">
-        {report === undefined ? <span class="badge bad">not there</span> : <StateBadge report={report} />}
+        {report === undefined ? <span class="badge bad">missing</span> : <StateBadge report={report} />}
       </td>
       {own === undefined || problem !== "" ? (
         <td colSpan={3} class={problem === "" ? "muted wide" : "why"}>

@@ -23,8 +23,8 @@ export function GroupSearch({ shown }: { readonly shown: string }) {
       <input
         type="search"
         inputMode="numeric"
-        placeholder="Id of a group"
-        aria-label="Id of a group"
+        placeholder="Group ID"
+        aria-label="Group ID"
         value={text}
         onInput={(event) => setText(event.currentTarget.value)}
       />

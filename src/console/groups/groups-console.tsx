@@ -13,14 +13,14 @@ import { UnhealthyGroups } from "./unhealthy-groups.js";
 
 const GROUPS: Page = { path: "groups", name: "Groups", isOpen: ({ seesCluster }) => seesCluster };
 
-export function GroupsConsole({ rights, onLogIn, onLeave }: ConsoleProps) {
-  const isOpen = GROUPS.isOpen(rights);
+export function GroupsConsole(session: ConsoleProps) {
+  const isOpen = GROUPS.isOpen(session.rights);
   const { response, problem } = usePolled((call) => host.processes({}, call), [], { isOpen });
   const { rest } = useRoute();
   const groupId = groupIdOf(rest);
   const clusterId = response?.processes.find(({ metrics }) => metrics)?.metrics?.clusterId;
   return (
-    <Frame {...{ rights, clusterId, onLogIn, onLeave }} pages={isOpen ? [GROUPS] : []} page={GROUPS}>
+    <Frame {...session} clusterId={clusterId} pages={isOpen ? [GROUPS] : []} page={GROUPS}>
       {!isOpen && <p class="notice">To see the groups, a token needs the role metrics or admin.</p>}
       {problem !== undefined && <p class="notice bad trouble">{problem} Other nodes serve this page too.</p>}
       {isOpen && response === undefined && problem === undefined && (
@@ -30,13 +30,13 @@ export function GroupsConsole({ rights, onLogIn, onLeave }: ConsoleProps) {
         <div class={problem === undefined ? "stack" : "stack stale"}>
           <GroupSearch key={rest} shown={rest} />
           {groupId !== undefined ? (
-            <GroupPage key={rest} id={groupId} nodes={response} isAway={problem !== undefined} />
+            <GroupPage key={rest} id={groupId} nodes={response} isUnreachable={problem !== undefined} />
           ) : (
             <>
               <OperationProgress response={response} />
               <UnhealthyGroups
                 led={response.processes.reduce((sum, { groups }) => sum + (groups?.led ?? 0), 0)}
-                isAway={problem !== undefined}
+                isUnreachable={problem !== undefined}
               />
               <NodeCounts response={response} />
             </>

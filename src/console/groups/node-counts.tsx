@@ -1,7 +1,8 @@
 // A table of the nodes with their group counts.
 
 import { type ProcessesResponse, type ProcessReport, ProcessState } from "../../gen/service_pb.js";
-import { bytes, count } from "../parts/format.js";
+import { count } from "../parts/format.js";
+import { UsageCells } from "../parts/usage-cells.js";
 
 export function NodeCounts({
   response: { id, processes, directory },
@@ -30,7 +31,7 @@ export function NodeCounts({
             <NodeRow
               key={`${process.id}`}
               process={process}
-              isAsked={process.id === id}
+              isServing={process.id === id}
               isDraining={draining.some((entry) => entry.id === process.id)}
             />
           ))}
@@ -42,19 +43,19 @@ export function NodeCounts({
 
 interface RowProps {
   readonly process: ProcessReport;
-  readonly isAsked: boolean;
+  readonly isServing: boolean;
   readonly isDraining: boolean;
 }
 
 function NodeRow({
   process: { id, address, metrics, groups, problem, zone },
-  isAsked,
+  isServing,
   isDraining,
 }: RowProps) {
   const name = (
     <th scope="row">
       <span class="node-name">Node {`${id}`}</span>
-      {isAsked && <span class="hint"> this page</span>}
+      {isServing && <span class="hint"> this page</span>}
       {zone !== "" && <span class="hint"> in {zone}</span>}
       {isDraining && <span class="warning-text"> draining</span>}
       <span class="address mono">{address}</span>
@@ -70,7 +71,6 @@ function NodeRow({
       </tr>
     );
   }
-  const { usage, outOfSpace, version } = metrics;
   return (
     <tr>
       {name}
@@ -90,14 +90,7 @@ function NodeRow({
       <td data-name="Failed" class={groups.failed > 0 ? "number bad-text" : "number"}>
         {count(groups.failed)}
       </td>
-      <td data-name="Log" class={outOfSpace ? "number bad-text" : "number"}>
-        {usage === undefined ? "–" : bytes(usage.logUsedBytes)}
-        {outOfSpace && " (full)"}
-      </td>
-      <td data-name="Disk free" class="number">
-        {usage === undefined || usage.diskFreeBytes === 0n ? "–" : bytes(usage.diskFreeBytes)}
-      </td>
-      <td data-name="Version">{version}</td>
+      <UsageCells metrics={metrics} />
     </tr>
   );
 }

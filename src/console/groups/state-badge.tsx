@@ -21,7 +21,7 @@ export function StateBadge({
             cannot serve
           </span>
         );
-      if (leaderId === 0n) return <span class="badge warning">knows no leader</span>;
+      if (leaderId === 0n) return <span class="badge warning">no leader</span>;
       return <span class="badge good">{asleep ? "asleep" : "running"}</span>;
   }
 }

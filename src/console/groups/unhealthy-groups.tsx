@@ -16,10 +16,10 @@ export interface UnhealthyGroupsProps {
   /** How many groups have a leader. */
   readonly led: number;
   /** True if the node that served the page is not responding, which is already shown elsewhere. */
-  readonly isAway: boolean;
+  readonly isUnreachable: boolean;
 }
 
-export function UnhealthyGroups({ led, isAway }: UnhealthyGroupsProps) {
+export function UnhealthyGroups({ led, isUnreachable }: UnhealthyGroupsProps) {
   /** The start ids of the previous pages. */
   const [before, setBefore] = useState<readonly bigint[]>([]);
   const [fromId, setFromId] = useState(0n);
@@ -38,7 +38,7 @@ export function UnhealthyGroups({ led, isAway }: UnhealthyGroupsProps) {
   if (groups.length === 0 && from === 0n) {
     return (
       <section class="panel findings">
-        {!isAway && <AsOf polled={polled} />}
+        {!isUnreachable && <AsOf polled={polled} />}
         <p class="all-well">
           <strong class="verdict">{count(led)} groups have a leader, and none is unhealthy</strong>
         </p>
@@ -47,7 +47,7 @@ export function UnhealthyGroups({ led, isAway }: UnhealthyGroupsProps) {
   }
   // The old page stays on display until the requested one has loaded.
   const nextId = from === fromId ? page.nextId : 0n;
-  const goOn = () => {
+  const goForward = () => {
     setBefore([...before, fromId]);
     setFromId(nextId);
   };
@@ -58,7 +58,7 @@ export function UnhealthyGroups({ led, isAway }: UnhealthyGroupsProps) {
   return (
     <section class="panel section">
       <h2>Unhealthy groups</h2>
-      {!isAway && <AsOf polled={polled} />}
+      {!isUnreachable && <AsOf polled={polled} />}
       <p class="muted">{count(led)} groups have a leader.</p>
       <table class="cards">
         <tbody>
@@ -72,7 +72,7 @@ export function UnhealthyGroups({ led, isAway }: UnhealthyGroupsProps) {
           <button type="button" disabled={fromId === 0n} onClick={goBack}>
             Back
           </button>
-          <button type="button" disabled={nextId === 0n} onClick={goOn}>
+          <button type="button" disabled={nextId === 0n} onClick={goForward}>
             More
           </button>
         </div>

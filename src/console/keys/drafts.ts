@@ -21,7 +21,7 @@ export interface Draft {
 const drafts = new Map<string, Draft>();
 
 /** Makes the browser ask for confirmation before the user leaves the console. */
-const ask = (event: Event) => event.preventDefault();
+const confirmLeaving = (event: Event) => event.preventDefault();
 
 export function draftOf(key: string): Draft | undefined {
   return drafts.get(key);
@@ -29,12 +29,12 @@ export function draftOf(key: string): Draft | undefined {
 
 export function keepDraft(key: string, draft: Draft): void {
   drafts.set(key, draft);
-  addEventListener("beforeunload", ask);
+  addEventListener("beforeunload", confirmLeaving);
 }
 
 export function dropDraft(key: string): void {
   drafts.delete(key);
-  if (drafts.size === 0) removeEventListener("beforeunload", ask);
+  if (drafts.size === 0) removeEventListener("beforeunload", confirmLeaving);
 }
 
 export function dropDrafts(): void {

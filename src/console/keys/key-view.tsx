@@ -27,7 +27,7 @@ export interface KeyViewProps {
 export function KeyView({ name, mayWrite, onDeleted }: KeyViewProps) {
   const view = useFocusBeside<HTMLElement>();
   const [version, setVersion] = useState(0);
-  const [mode, setMode] = useState<"look" | "edit" | "delete">(draftOf(name) === undefined ? "look" : "edit");
+  const [mode, setMode] = useState<"view" | "edit" | "delete">(draftOf(name) === undefined ? "view" : "edit");
   const [isUnfolded, setUnfolded] = useState(false);
   /** True if a refused delete has shown that another client changed the key. */
   const [isChanged, setChanged] = useState(false);
@@ -38,7 +38,7 @@ export function KeyView({ name, mayWrite, onDeleted }: KeyViewProps) {
   );
   // Also reload after a cancelled edit, because another client may have changed the key.
   const reload = () => {
-    setMode("look");
+    setMode("view");
     setChanged(false);
     setVersion((before) => before + 1);
   };
@@ -61,7 +61,7 @@ export function KeyView({ name, mayWrite, onDeleted }: KeyViewProps) {
   }
   const { modRevision } = found;
   // The displayed entry may be stale, so editing and deleting are disabled until it has reloaded.
-  const isOld = entry.kind !== "ready";
+  const isStale = entry.kind !== "ready";
   const remove = async ({ signal }: ActionContext) => {
     const { refused } = await kv.delete({ key: name, ifModRevision: modRevision }, { signal });
     leaderHasResponded();
@@ -73,7 +73,7 @@ export function KeyView({ name, mayWrite, onDeleted }: KeyViewProps) {
     onDeleted();
   };
   return (
-    <section ref={view} class="panel key" aria-busy={isOld}>
+    <section ref={view} class="panel key" aria-busy={isStale}>
       {failure}
       <header>
         <KeyName name={name} />
@@ -89,12 +89,12 @@ export function KeyView({ name, mayWrite, onDeleted }: KeyViewProps) {
             Download
           </button>
           {mayWrite && editableEntry(found) !== undefined && (
-            <button type="button" disabled={isOld} onClick={() => setMode("edit")}>
+            <button type="button" disabled={isStale} onClick={() => setMode("edit")}>
               Edit
             </button>
           )}
           {mayWrite && (
-            <button type="button" class="danger" disabled={isOld} onClick={() => setMode("delete")}>
+            <button type="button" class="danger" disabled={isStale} onClick={() => setMode("delete")}>
               Delete
             </button>
           )}
@@ -113,7 +113,7 @@ export function KeyView({ name, mayWrite, onDeleted }: KeyViewProps) {
           action="Delete"
           isDangerous
           onConfirm={remove}
-          onClose={isChanged ? reload : () => setMode("look")}
+          onClose={isChanged ? reload : () => setMode("view")}
         >
           <p class="mono">
             <bdi>{visibleName(name)}</bdi>

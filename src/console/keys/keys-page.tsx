@@ -62,8 +62,8 @@ export function KeysPage({ selected, rights: { prefixes, writesKeys } }: KeysPag
           <button
             type="button"
             class="quiet icon"
-            title="Load the keys again"
-            aria-label="Load the keys again"
+            title="Reload the keys"
+            aria-label="Reload the keys"
             onClick={loadAgain}
           >
             ↻

@@ -14,7 +14,7 @@ export interface Level {
 }
 
 const ROWS = 100;
-const ASKED = 200;
+const KEYS_PER_PAGE = 200;
 const KEYS_PER_REQUEST = 5_000;
 const MAX_FOUND_KEYS = 200;
 
@@ -25,7 +25,7 @@ export async function listLevel(prefix: string, start: string, signal: AbortSign
   for (let from = start; ; ) {
     const range = { range: { case: "interval", value: { start: from, end } } } as const;
     const page = await readFresh((consistency, timeoutMs) =>
-      kv.range({ range, limit: ASKED, keysOnly: true, consistency }, { signal, timeoutMs }),
+      kv.range({ range, limit: KEYS_PER_PAGE, keysOnly: true, consistency }, { signal, timeoutMs }),
     );
     for (const { key } of page.entries) {
       const row = rowOf(key, prefix);

@@ -95,17 +95,17 @@ export function LiveTail({ prefix }: { readonly prefix: string }) {
         </h2>
         {lines.length > 0 && (
           <button type="button" class="quiet" aria-pressed={isPaused} onClick={() => setPaused(!isPaused)}>
-            {isPaused ? "Go on" : "Pause"}
+            {isPaused ? "Resume" : "Pause"}
           </button>
         )}
       </header>
       {problem !== undefined && <p class="notice bad">{problem}</p>}
       {gapAt !== undefined && (
-        <p class="notice">Some earlier changes {gapAt} are missing, because they were compacted.</p>
+        <p class="notice">Some changes before {gapAt} are missing, because they were compacted.</p>
       )}
       {lines.length === 0 && problem === undefined && (
         <p class="muted">
-          Every change {prefix === "" ? "of the store" : `below ${visibleName(prefix)}`} is shown here from
+          Every change {prefix === "" ? "to the store" : `below ${visibleName(prefix)}`} is shown here from
           now on.
         </p>
       )}

@@ -11,12 +11,12 @@ const WITHOUT_LEADER_MS = 10_000;
 let withoutLeaderUntilMs = 0;
 
 /** True if no leader confirmed the last read. */
-let isOld = false;
-const listeners = new Set<(isOld: boolean) => void>();
+let isStale = false;
+const listeners = new Set<(isStale: boolean) => void>();
 
-function tell(isOldNow: boolean): void {
-  isOld = isOldNow;
-  for (const listener of listeners) listener(isOld);
+function notify(isStaleNow: boolean): void {
+  isStale = isStaleNow;
+  for (const listener of listeners) listener(isStale);
 }
 
 export async function readFresh<T>(
@@ -25,7 +25,7 @@ export async function readFresh<T>(
   if (Date.now() >= withoutLeaderUntilMs) {
     try {
       const response = await read(ReadConsistency.LINEARIZABLE, LEADER_TIMEOUT_MS);
-      tell(false);
+      notify(false);
       return response;
     } catch (error) {
       const isLate = ConnectError.from(error).code === Code.DeadlineExceeded;
@@ -34,7 +34,7 @@ export async function readFresh<T>(
     }
   }
   const response = await read(ReadConsistency.SERIALIZABLE, TIMEOUT_MS);
-  tell(true);
+  notify(true);
   return response;
 }
 
@@ -44,12 +44,12 @@ export function leaderHasResponded(): void {
 }
 
 /** Returns whether the displayed keys may be stale. */
-export function useIsOld(): boolean {
-  const [isOldNow, setOld] = useState(isOld);
+export function useIsStale(): boolean {
+  const [isStaleNow, setOld] = useState(isStale);
   useEffect(() => {
     listeners.add(setOld);
-    setOld(isOld);
+    setOld(isStale);
     return () => void listeners.delete(setOld);
   }, []);
-  return isOldNow;
+  return isStaleNow;
 }

@@ -5,7 +5,7 @@ import { visible, visibleLines } from "./key-names.js";
 
 export type ValueForm = "text" | "json" | "bytes";
 
-const BYTES_A_LINE = 16;
+const BYTES_PER_LINE = 16;
 const PREVIEW_CHARACTERS = 120;
 const MAX_CHARACTER_BYTES = 4;
 const CONTROLS = /(?![\t\n\r])\p{Cc}/u;
@@ -22,14 +22,19 @@ export function textOf(value: Uint8Array): string | undefined {
 
 /** Returns the beginning of a value on one line. */
 export function preview(value: Uint8Array): string {
-  let end = PREVIEW_CHARACTERS * MAX_CHARACTER_BYTES;
-  // Cut at a character boundary, or the whole preview would fail to decode.
-  for (let back = 1; back < MAX_CHARACTER_BYTES && isContinuation(value[end]); back += 1) end -= 1;
-  const text = textOf(value.subarray(0, end));
+  const part = truncated(value, PREVIEW_CHARACTERS * MAX_CHARACTER_BYTES);
+  const text = textOf(part);
   if (text === undefined) return `${count(value.length)} bytes of binary data`;
   const first = [...text].slice(0, PREVIEW_CHARACTERS).join("");
-  const isCut = first.length < text.length || end < value.length;
+  const isCut = first.length < text.length || part.length < value.length;
   return isCut ? `${visible(first)} …` : visible(first);
+}
+
+/** Truncates a value at a character boundary, so that the rest still decodes as text. */
+export function truncated(value: Uint8Array, maxBytes: number): Uint8Array {
+  let end = maxBytes;
+  for (let back = 1; back < MAX_CHARACTER_BYTES && isContinuation(value[end]); back += 1) end -= 1;
+  return value.subarray(0, end);
 }
 
 function isContinuation(byte = 0): boolean {
@@ -106,11 +111,11 @@ export function shown(value: Uint8Array, form: ValueForm): string {
 /** Formats bytes like `hexdump -C`. */
 function hexOf(value: Uint8Array): string {
   const lines: string[] = [];
-  for (let at = 0; at < value.length; at += BYTES_A_LINE) {
-    const line = [...value.subarray(at, at + BYTES_A_LINE)];
+  for (let at = 0; at < value.length; at += BYTES_PER_LINE) {
+    const line = [...value.subarray(at, at + BYTES_PER_LINE)];
     const hex = line.map((byte) => byte.toString(16).padStart(2, "0")).join(" ");
     const text = line.map((byte) => (byte >= 0x20 && byte < 0x7f ? String.fromCharCode(byte) : ".")).join("");
-    lines.push(`${at.toString(16).padStart(8, "0")}  ${hex.padEnd(BYTES_A_LINE * 3 - 1)}  ${text}`);
+    lines.push(`${at.toString(16).padStart(8, "0")}  ${hex.padEnd(BYTES_PER_LINE * 3 - 1)}  ${text}`);
   }
   return lines.join("\n");
 }

@@ -2,7 +2,7 @@
 
 import { useState } from "preact/hooks";
 import { bytes } from "../parts/format.js";
-import { formsOf, shown, type ValueForm } from "./value-forms.js";
+import { formsOf, shown, truncated, type ValueForm } from "./value-forms.js";
 
 /** Showing more would slow the browser down. */
 const SHOWN_BYTES = 64 * 1024;
@@ -10,7 +10,7 @@ const NAMES: Readonly<Record<ValueForm, string>> = { text: "Text", json: "JSON",
 
 export function ValueView({ value }: { readonly value: Uint8Array }) {
   const [chosen, setChosen] = useState<ValueForm>();
-  const part = value.length > SHOWN_BYTES ? cut(value) : value;
+  const part = truncated(value, SHOWN_BYTES);
   const forms = formsOf(part);
   const form = forms.find((fitting) => fitting === chosen) ?? forms[0] ?? "bytes";
   if (value.length === 0) return <p class="muted">The value is empty.</p>;
@@ -35,11 +35,4 @@ export function ValueView({ value }: { readonly value: Uint8Array }) {
       )}
     </div>
   );
-}
-
-/** Truncates a value at a character boundary. */
-function cut(value: Uint8Array): Uint8Array {
-  let end = SHOWN_BYTES;
-  while (end > SHOWN_BYTES - 4 && ((value[end] ?? 0) & 0xc0) === 0x80) end -= 1;
-  return value.subarray(0, end);
 }

@@ -19,17 +19,17 @@ const KEYS_PER_LEASE = 100;
 const SHOWN_KEYS = 3;
 
 export function LeasesPage({ mayWrite }: { readonly mayWrite: boolean }) {
-  const [look, setLook] = useState(0);
+  const [version, setVersion] = useState(0);
   const [limit, setLimit] = useState(PAGE);
   const [revoked, setRevoked] = useState<LeaseInfo>();
   const polled = usePolled(
     (call) => kv.leases({ limit, keysPerLease: KEYS_PER_LEASE }, call),
-    [look, limit],
+    [version, limit],
     { pauseMs: POLL_INTERVAL_MS },
   );
   const revoke = async (lease: LeaseInfo, { signal }: ActionContext) => {
     await kv.revokeLease({ leaseId: lease.leaseId }, { signal });
-    setLook((before) => before + 1);
+    setVersion((before) => before + 1);
   };
   return (
     <>
@@ -44,11 +44,11 @@ export function LeasesPage({ mayWrite }: { readonly mayWrite: boolean }) {
           title={`Revoke lease ${idOf(revoked)}?`}
           action="Revoke"
           isDangerous
-          onConfirm={(doing) => revoke(revoked, doing)}
+          onConfirm={(context) => revoke(revoked, context)}
           onClose={() => setRevoked(undefined)}
         >
           <p>
-            {whatGoesWith(revoked)} Its locks pass to the next client in the queue, possibly before the
+            {describeDeletedKeys(revoked)} Its locks pass to the next client in the queue, possibly before the
             program that held them notices.
           </p>
         </Dialog>
@@ -57,7 +57,7 @@ export function LeasesPage({ mayWrite }: { readonly mayWrite: boolean }) {
   );
 }
 
-function whatGoesWith({ keys }: LeaseInfo): string {
+function describeDeletedKeys({ keys }: LeaseInfo): string {
   if (keys === 0) return "It has no keys.";
   return keys === 1 ? "Its key is deleted immediately." : `Its ${count(keys)} keys are deleted immediately.`;
 }
@@ -100,7 +100,7 @@ function Tables({ polled, onRevoke, onMore }: TablesProps) {
         )}
         {more && (
           <button type="button" class="quiet more" onClick={onMore}>
-            These are the first {count(leases.length)}, and so are the locks above: show more
+            Only the first {count(leases.length)} leases and their locks are shown: show more
           </button>
         )}
       </section>
@@ -168,7 +168,7 @@ function LeaseTable({
           <th>Time left</th>
           <th>Keys</th>
           <th>
-            <span class="visually-hidden">What can be done</span>
+            <span class="visually-hidden">Actions</span>
           </th>
         </tr>
       </thead>

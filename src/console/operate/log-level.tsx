@@ -4,7 +4,7 @@ import { useState } from "preact/hooks";
 import { admin, messageOf } from "../calls.js";
 import { useLoaded } from "../parts/use-loaded.js";
 
-export function LogLevel({ onDone }: { readonly onDone: (what: string) => void }) {
+export function LogLevel({ onDone }: { readonly onDone: (message: string) => void }) {
   const [version, setVersion] = useState(0);
   const [problem, setProblem] = useState<string>();
   const known = useLoaded((signal) => admin.logLevel({}, { signal }), [version]);
@@ -14,7 +14,7 @@ export function LogLevel({ onDone }: { readonly onDone: (what: string) => void }
     try {
       await admin.logLevel({ level });
       onDone(
-        `This node logs ${level === "configured" ? "as it was configured" : `from ${level} on`}, within a second.`,
+        `This node logs ${level === "configured" ? "at its configured level" : `at level ${level}`}, within a second.`,
       );
     } catch (error) {
       setProblem(messageOf(error));

@@ -119,8 +119,8 @@ export function AddDialog({ onDone, onClose }: Omit<MemberDialogProps, "member">
 export function ReplaceDialog({ member, onDone, onClose }: MemberDialogProps) {
   const [id, setId] = useState("");
   const [address, setAddress] = useState("");
-  const replace = async (doing: ActionContext) => {
-    await replaceMember(member.id, { id: BigInt(id), address }, doing);
+  const replace = async (context: ActionContext) => {
+    await replaceMember(member.id, { id: BigInt(id), address }, context);
     onDone(`Node ${id} has replaced node ${member.id}: stop the old node, and never start it again.`);
   };
   return (

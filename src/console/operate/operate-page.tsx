@@ -8,39 +8,39 @@ import { LogLevel } from "./log-level.js";
 import { AddDialog, PromoteDialog, RemoveDialog, ReplaceDialog } from "./member-dialogs.js";
 import { BackupDialog, CompactDialog, TransferDialog } from "./node-dialogs.js";
 
-type Question =
+type DialogState =
   | { readonly kind: "add" | "backup" | "compact" }
   /** Remembers the leader from when the dialog opened, because there is no leader during the transfer. */
   | { readonly kind: "transfer"; readonly leaderId: bigint }
   | { readonly kind: "promote" | "remove" | "replace"; readonly member: Member };
 
 export function OperatePage({ cluster: { response, problem } }: { readonly cluster: ClusterState }) {
-  const [question, setQuestion] = useState<Question>();
+  const [dialog, setDialog] = useState<DialogState>();
   const [done, setDone] = useState<string>();
-  const told = useRef<HTMLParagraphElement>(null);
+  const notice = useRef<HTMLParagraphElement>(null);
   useEffect(() => {
     // On a phone, the notice is above the button that was just pressed and may be off screen.
-    if (done !== undefined) told.current?.scrollIntoView({ block: "nearest" });
+    if (done !== undefined) notice.current?.scrollIntoView({ block: "nearest" });
   }, [done]);
   // The error is already shown above every page.
   if (response === undefined)
     return problem === undefined ? <p class="loading">Querying the nodes …</p> : null;
   const members = membersOf(response);
   const leaderId = leaderOf(response)?.id;
-  const ask = (next: Question) => () => {
+  const openDialog = (next: DialogState) => () => {
     setDone(undefined);
-    setQuestion(next);
+    setDialog(next);
   };
-  const common = { onDone: setDone, onClose: () => setQuestion(undefined) };
+  const common = { onDone: setDone, onClose: () => setDialog(undefined) };
   return (
     <div class="stack">
-      <p ref={told} class={done === undefined ? "visually-hidden" : "notice good done"} role="status">
+      <p ref={notice} class={done === undefined ? "visually-hidden" : "notice good done"} role="status">
         {done}
       </p>
       <section class="panel section">
         <header>
           <h2>Members</h2>
-          <button type="button" onClick={ask({ kind: "add" })}>
+          <button type="button" onClick={openDialog({ kind: "add" })}>
             Add a node
           </button>
         </header>
@@ -52,7 +52,7 @@ export function OperatePage({ cluster: { response, problem } }: { readonly clust
                 member={member}
                 isLeader={member.id === leaderId}
                 isSilent={response.nodes.some(({ id, metrics }) => id === member.id && metrics === undefined)}
-                ask={ask}
+                openDialog={openDialog}
               />
             ))}
           </tbody>
@@ -67,13 +67,13 @@ export function OperatePage({ cluster: { response, problem } }: { readonly clust
           <button
             type="button"
             disabled={leaderId === undefined}
-            onClick={ask({ kind: "transfer", leaderId: leaderId ?? 0n })}
+            onClick={openDialog({ kind: "transfer", leaderId: leaderId ?? 0n })}
           >
             Transfer
           </button>
         </Task>
         <Task name="Backup" says="Save the whole store in one file.">
-          <button type="button" onClick={ask({ kind: "backup" })}>
+          <button type="button" onClick={openDialog({ kind: "backup" })}>
             Download
           </button>
         </Task>
@@ -84,7 +84,7 @@ export function OperatePage({ cluster: { response, problem } }: { readonly clust
           <span class="hint"> this page</span>
         </h2>
         <Task name="Log" says="Remove entries that the state has on disk, to free space.">
-          <button type="button" onClick={ask({ kind: "compact" })}>
+          <button type="button" onClick={openDialog({ kind: "compact" })}>
             Compact
           </button>
         </Task>
@@ -92,15 +92,15 @@ export function OperatePage({ cluster: { response, problem } }: { readonly clust
           <LogLevel onDone={setDone} />
         </Task>
       </section>
-      {question?.kind === "transfer" && (
-        <TransferDialog members={members} leaderId={question.leaderId} {...common} />
+      {dialog?.kind === "transfer" && (
+        <TransferDialog members={members} leaderId={dialog.leaderId} {...common} />
       )}
-      {question?.kind === "add" && <AddDialog {...common} />}
-      {question?.kind === "backup" && <BackupDialog {...common} />}
-      {question?.kind === "compact" && <CompactDialog {...common} />}
-      {question?.kind === "promote" && <PromoteDialog member={question.member} {...common} />}
-      {question?.kind === "remove" && <RemoveDialog member={question.member} {...common} />}
-      {question?.kind === "replace" && <ReplaceDialog member={question.member} {...common} />}
+      {dialog?.kind === "add" && <AddDialog {...common} />}
+      {dialog?.kind === "backup" && <BackupDialog {...common} />}
+      {dialog?.kind === "compact" && <CompactDialog {...common} />}
+      {dialog?.kind === "promote" && <PromoteDialog member={dialog.member} {...common} />}
+      {dialog?.kind === "remove" && <RemoveDialog member={dialog.member} {...common} />}
+      {dialog?.kind === "replace" && <ReplaceDialog member={dialog.member} {...common} />}
     </div>
   );
 }
@@ -110,10 +110,10 @@ interface MemberRowProps {
   readonly isLeader: boolean;
   /** True if the member does not respond. */
   readonly isSilent: boolean;
-  readonly ask: (question: Question) => () => void;
+  readonly openDialog: (dialog: DialogState) => () => void;
 }
 
-function MemberRow({ member, isLeader, isSilent, ask }: MemberRowProps) {
+function MemberRow({ member, isLeader, isSilent, openDialog }: MemberRowProps) {
   const { id, address, learner } = member;
   return (
     <tr>
@@ -131,14 +131,14 @@ function MemberRow({ member, isLeader, isSilent, ask }: MemberRowProps) {
       </td>
       <td class="number wide">
         {learner && (
-          <button type="button" class="quiet" onClick={ask({ kind: "promote", member })}>
+          <button type="button" class="quiet" onClick={openDialog({ kind: "promote", member })}>
             Promote
           </button>
         )}
-        <button type="button" class="quiet" onClick={ask({ kind: "replace", member })}>
+        <button type="button" class="quiet" onClick={openDialog({ kind: "replace", member })}>
           Replace
         </button>
-        <button type="button" class="quiet" onClick={ask({ kind: "remove", member })}>
+        <button type="button" class="quiet" onClick={openDialog({ kind: "remove", member })}>
           Remove
         </button>
       </td>

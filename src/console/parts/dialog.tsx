@@ -22,7 +22,7 @@ export interface DialogProps {
   /** The label of the force option, which is offered after the node refuses. By default the action cannot be forced. */
   readonly forcing?: string;
   /** Runs the action. The dialog closes if it succeeds, and shows the error if it throws. */
-  readonly onConfirm: (doing: ActionContext) => Promise<void>;
+  readonly onConfirm: (context: ActionContext) => Promise<void>;
   readonly onClose: () => void;
 }
 

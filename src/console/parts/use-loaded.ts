@@ -27,13 +27,13 @@ export function useLoaded<T>(
           return;
         } catch (error) {
           if (signal.aborted) return;
-          const isAway = isTransient(error);
+          const isUnreachable = isTransient(error);
           setState(({ value }) => ({
             kind: "failed",
             why: messageOf(error),
-            value: isAway ? value : undefined,
+            value: isUnreachable ? value : undefined,
           }));
-          if (!isAway) return;
+          if (!isUnreachable) return;
         }
         await pause(signal);
       }

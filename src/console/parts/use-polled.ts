@@ -22,9 +22,9 @@ export interface PollOptions {
   readonly pauseMs?: number;
 }
 
-/** Calls `ask` repeatedly, and restarts when an input changes. */
+/** Calls `request` repeatedly, and restarts when an input changes. */
 export function usePolled<T>(
-  ask: (call: { readonly signal: AbortSignal; readonly timeoutMs: number }) => Promise<T>,
+  request: (call: { readonly signal: AbortSignal; readonly timeoutMs: number }) => Promise<T>,
   inputs: readonly unknown[],
   { isOpen = true, pauseMs }: PollOptions = {},
 ): Polled<T> {
@@ -36,7 +36,7 @@ export function usePolled<T>(
     const poll = async () => {
       while (!signal.aborted) {
         try {
-          const response = await ask({ signal, timeoutMs: TIMEOUT_MS });
+          const response = await request({ signal, timeoutMs: TIMEOUT_MS });
           if (!signal.aborted) setState({ response, atMs: Date.now(), problem: undefined });
         } catch (error) {
           if (signal.aborted) return;
@@ -58,13 +58,13 @@ export async function pause(signal: AbortSignal, ms = PAUSE_MS): Promise<void> {
     const isSeen = () => document.visibilityState === "visible";
     const done = () => {
       clearTimeout(timer);
-      document.removeEventListener("visibilitychange", look);
+      document.removeEventListener("visibilitychange", onVisibilityChange);
       signal.removeEventListener("abort", done);
       resolve();
     };
-    const look = () => isSeen() && done();
+    const onVisibilityChange = () => isSeen() && done();
     const timer = setTimeout(done, isSeen() ? ms : HIDDEN_PAUSE_MS);
-    document.addEventListener("visibilitychange", look);
+    document.addEventListener("visibilitychange", onVisibilityChange);
     signal.addEventListener("abort", done);
   });
 }

@@ -28,13 +28,13 @@ const DROPPED: Readonly<Record<DropReason, string>> = {
   unknownPeer: "its sender is not a member",
   notPromotable: "it is not a voter",
   pendingConfChange: "a membership change is not applied yet",
-  requestSnapshotDropped: "there is nobody to ask for one now",
+  requestSnapshotDropped: "it cannot request a snapshot now",
 };
 
 const UNWANTED: Readonly<Record<Extract<TraceEvent, { type: "snapshotIgnored" }>["because"], string>> = {
-  behindCommit: "{it has|they have} as much",
-  alreadyInLog: "{it has|they have} as much",
-  notAMember: "{it is|they are} not a member in it",
+  behindCommit: "{it already has|they already have} those entries",
+  alreadyInLog: "{it already has|they already have} those entries",
+  notAMember: "{it is|they are} not in its membership",
   notAFollower: "{it has|they have} no leader",
   malformedMembership: "its membership is invalid",
 };
@@ -43,11 +43,11 @@ const UNWANTED: Readonly<Record<Extract<TraceEvent, { type: "snapshotIgnored" }>
 const UNCHANGED: Readonly<Record<string, string>> = {
   "removed all voters": "no voter would be left",
   "the joint configuration has to be left first": "another change is not complete yet",
-  "there is no joint configuration to leave": "there is none to complete",
+  "there is no joint configuration to leave": "no membership change is in progress",
 };
 
 /** Reasons for which messages are routinely ignored. */
-const IGNORED_IN_PASSING: ReadonlySet<IgnoreReason> = new Set<IgnoreReason>([
+const ROUTINELY_IGNORED: ReadonlySet<IgnoreReason> = new Set<IgnoreReason>([
   "staleTerm",
   "notForThisRole",
   "unknownPeer",
@@ -94,7 +94,7 @@ export function explainDecision({ id, raft }: RawNode, event: TraceEvent, contex
     case "becameLeader":
       return important(
         `{Node} leads term ${event.term}: a majority has voted for it. ` +
-          "It begins with an empty entry; when that is committed, so is what earlier terms have left.",
+          "It begins with an empty entry; committing it also commits all entries from earlier terms.",
       );
     case "campaignRefused": {
       // A voter is refused only while its state machine still has a snapshot to install.
@@ -115,7 +115,7 @@ export function explainDecision({ id, raft }: RawNode, event: TraceEvent, contex
       return {
         nodes: [id],
         words: explainIgnored(raft, event, cause),
-        weight: IGNORED_IN_PASSING.has(event.reason) ? "detail" : "plain",
+        weight: ROUTINELY_IGNORED.has(event.reason) ? "detail" : "plain",
       };
     case "secondLeader":
       return problem(
@@ -137,7 +137,7 @@ export function explainDecision({ id, raft }: RawNode, event: TraceEvent, contex
       const isAskedFor = (raft.tracker.get(event.to)?.pendingRequestSnapshot ?? 0n) !== 0n;
       const why = isAskedFor
         ? `node ${event.to} has asked for one`
-        : `its log does not go back as far as node ${event.to} needs`;
+        : `its log no longer has the entries that node ${event.to} needs`;
       return important(
         `{Node} sends node ${event.to} a snapshot of everything up to entry ${event.index}: ${why}.`,
       );
@@ -147,9 +147,11 @@ export function explainDecision({ id, raft }: RawNode, event: TraceEvent, contex
         `{Node} {replaces|replace} {its|their} log up to entry ${event.index} with the snapshot.`,
       );
     case "snapshotIgnored":
-      return plain(`{Node} {does|do} not take the snapshot: ${UNWANTED[event.because]}.`);
+      return plain(`{Node} {does|do} not install the snapshot: ${UNWANTED[event.because]}.`);
     case "transferStarted":
-      return important(`{Node} transfers leadership to node ${event.to}, and takes no proposals meanwhile.`);
+      return important(
+        `{Node} transfers leadership to node ${event.to}, and accepts no proposals meanwhile.`,
+      );
     case "transferAborted":
       return problem(
         `{Node} cancels the transfer of leadership to node ${event.to}, and remains the leader.`,
@@ -166,28 +168,28 @@ function explainFollower(
   if (command === "restart") {
     return "{Node} is back, with the term, vote and log that its disk kept. It waits for a leader.";
   }
-  if (command === "forget-leader") return "{Node} follows nobody, and may vote for another at once.";
+  if (command === "forget-leader") return "{Node} has no leader, and may vote for another node at once.";
   if (cause === undefined) {
     return tracker.get(id) === undefined
-      ? "{Node} {is|are} no longer a member, and {follows|follow} nobody."
+      ? "{Node} {is|are} no longer a member, and {has|have} no leader."
       : "{Node} {waits|wait} for another leader.";
   }
   // Any message may carry a later term, including a response to a candidate.
   return term > termBefore
-    ? `{Node} {enters|enter} term ${term}, because node ${cause.from} is there already.`
-    : "{Node} {gives|give} up: {it is|they are} not elected, and {waits|wait} for a leader.";
+    ? `{Node} {enters|enter} term ${term}, because node ${cause.from} is already in that term.`
+    : "{Node} {loses|lose} the election, and {waits|wait} for a leader.";
 }
 
 function whyCandidate({ tracker }: Raft, { command, cause }: DecisionContext): string {
   if (cause?.msgType === MessageType.MsgTimeoutNow) return "its leader wants it to take over";
   if (cause !== undefined) return "a majority would vote for it";
-  if (tracker.isSingleton()) return "there is nobody to ask";
-  return command === "campaign" ? "it is told to" : "no leader has been heard from for too long";
+  if (tracker.isSingleton()) return "it is the only voter";
+  return command === "campaign" ? "it was told to" : "the election timeout has elapsed";
 }
 
 function compareLogs({ log }: Raft, cause: Message | undefined): string {
   if (cause !== undefined && cause.logTerm > log.lastTerm()) return "ends in a later term than";
-  return cause?.index === log.lastIndex() ? "is as long as" : "goes further than";
+  return cause?.index === log.lastIndex() ? "is as long as" : "is longer than";
 }
 
 /** Explains a refused vote. Checks the conditions in the same order as the core. */

@@ -29,7 +29,7 @@ export function nameOf({
     case MessageType.MsgRequestVoteResponse:
       return reject ? "No vote" : "My vote";
     case MessageType.MsgAppend:
-      return entries.length === 0 ? "So much is committed" : "New entries";
+      return entries.length === 0 ? "Commit index" : "New entries";
     case MessageType.MsgAppendResponse:
       return reject ? "That does not fit my log" : "I have them";
     case MessageType.MsgHeartbeat:
@@ -65,39 +65,40 @@ export function explainArrival(message: Message, receiver: RawNode | undefined):
   if (receiver === undefined) return detail(`${name} from node ${from} to {node} is lost.`);
   const { term } = receiver.raft;
   if (message.term !== 0n && message.term < term) {
-    return isOfLeader(message)
+    return isFromLeader(message)
       ? plain(
-          `{Node} {rejects|reject} what node ${from} sends as the leader of term ${message.term}: {it is|they are} ` +
+          `{Node} {rejects|reject} a message from node ${from}, the leader of term ${message.term}: {it is|they are} ` +
             `in term ${term} already.`,
         )
-      : detail(`{Node} {gets|get} ${name} from node ${from}, which is of an earlier term.`);
+      : detail(`{Node} {gets|get} ${name} from node ${from}, which is from an earlier term.`);
   }
   switch (message.msgType) {
     case MessageType.MsgAppend: {
-      if (entries.length === 0) return detail(`{Node} {hears|hear} from node ${from} how much is committed.`);
+      if (entries.length === 0)
+        return detail(`{Node} {receives|receive} the commit index from node ${from}.`);
       const what = `{Node} {gets|get} ${listed(entries)} from node ${from}`;
       const { log } = receiver.raft;
       const conflict = log.findConflict(entries);
       // Its response to the first copy may still be in flight.
-      if (conflict === undefined) return detail(`${what} again, and {has|have} all of that already.`);
+      if (conflict === undefined) return detail(`${what} again, and {has|have} nothing to add.`);
       if (conflict > log.lastIndex() || !log.matchTerm(message.index, message.logTerm))
         return plain(`${what}.`);
       const replaced = entriesOf(receiver.raft).filter(({ index }) => index >= conflict);
       return plain(
-        `${what}, in the place of ${listed(replaced)}, which ${replaced.length === 1 ? "was" : "were"} never committed.`,
+        `${what}, replacing ${listed(replaced)}, which ${replaced.length === 1 ? "was" : "were"} never committed.`,
       );
     }
     case MessageType.MsgAppendResponse:
       if (message.requestSnapshot !== 0n) return plain(`Node ${from} asks {node} for a snapshot.`);
       return message.reject
         ? plain(
-            `Node ${from} cannot add the entries: its log does not have the same ones before them. {Node} tries again from further back.`,
+            `Node ${from} cannot add the entries: its log does not match at the preceding entry. {Node} retries with earlier entries.`,
           )
         : detail(`{Node} hears that node ${from} has everything up to entry ${message.index} on disk.`);
     case MessageType.MsgHeartbeat:
       return detail(`{Node} {hears|hear} from {its|their} leader, node ${from}, and {keeps|keep} waiting.`);
     case MessageType.MsgHeartbeatResponse:
-      return detail(`{Node} hears that node ${from} is there.`);
+      return detail(`{Node} hears that node ${from} is alive.`);
     default:
       return detail(`Node ${from} to {node}: ${name}.`);
   }
@@ -111,10 +112,10 @@ function listed(entries: readonly Entry[]): string {
 function contentOf({ entryType, data }: Entry): string {
   if (entryType === EntryType.EntryNormal) return data.length === 0 ? "(empty)" : quoted(text(data));
   const { changes } = decodeConfChange(entryType, data);
-  return changes.length === 0 ? "(the end of a change of members)" : "(a change of members)";
+  return changes.length === 0 ? "(the end of a membership change)" : "(a membership change)";
 }
 
-function isOfLeader({ msgType }: Message): boolean {
+function isFromLeader({ msgType }: Message): boolean {
   return (
     msgType === MessageType.MsgAppend ||
     msgType === MessageType.MsgHeartbeat ||
@@ -123,12 +124,12 @@ function isOfLeader({ msgType }: Message): boolean {
 }
 
 const IGNORED: Readonly<Record<Exclude<IgnoreReason, "leaderLease">, string>> = {
-  staleTerm: "it is of an earlier term",
-  notForThisRole: "that is settled already",
+  staleTerm: "it is from an earlier term",
+  notForThisRole: "it is no longer needed",
   unknownPeer: "it is not a member",
-  otherPhase: "that is settled already",
-  alreadyThere: "that one leads already, or is about to",
-  malformed: "it cannot be understood",
+  otherPhase: "it is no longer needed",
+  alreadyThere: "that node already leads, or is about to",
+  malformed: "it is malformed",
   notAVoter: "only a voter can lead",
 };
 
@@ -154,7 +155,7 @@ export function explainIgnored(
 function explainLease({ role }: RawNode["raft"]): string {
   if (role.kind === "leader") return "it is the leader";
   if (role.kind === "follower" && role.leader !== 0n) {
-    return "{it has|they have} heard from {its|their} leader lately, and will not help to replace it";
+    return "{it has|they have} heard from {its|their} leader recently, and will not help to replace it";
   }
   return "{it has|they have} only just started, and a leader may still hold a lease that {it|they} granted";
 }

@@ -42,7 +42,7 @@ export class Narrator implements StageObserver {
     }
     if (outcome.appended === undefined) return;
     const isAlone = raft.tracker.ids().length === 1;
-    const words = `{Node} puts it into its log as entry ${outcome.appended.index}${isAlone ? "" : ", and sends it to the others"}.`;
+    const words = `{Node} appends it to its log as entry ${outcome.appended.index}${isAlone ? "" : ", and sends it to the others"}.`;
     this.#remarks.push({ nodes: [id], words, weight: "plain" });
   }
 
@@ -52,14 +52,14 @@ export class Narrator implements StageObserver {
   }
 
   mayRead({ id }: RawNode, context: Uint8Array, index: LogIndex): void {
-    const words = `{Node} may answer the read ${quoted(text(context))} when it has applied entry ${index}: nothing newer was committed before the question.`;
+    const words = `{Node} may serve the read ${quoted(text(context))} when it has applied entry ${index}: nothing newer was committed before the request.`;
     this.#remarks.push({ nodes: [id], words, weight: "important" });
   }
 
   /** Returns the command's remarks. Details are included only if there is nothing else, and never for the `run` command. */
   take(): readonly Remark[] {
     const remarks = this.#remarks;
-    const telling = remarks.filter(({ weight }) => weight !== "detail");
-    return merged(telling.length > 0 || this.#command === "run" ? telling : remarks);
+    const notable = remarks.filter(({ weight }) => weight !== "detail");
+    return merged(notable.length > 0 || this.#command === "run" ? notable : remarks);
   }
 }

@@ -48,10 +48,10 @@ export function sentenceOf({ nodes: ids, words }: Remark): string {
 
 /** Merges remarks that have the same words, in order of first appearance. */
 export function merged(remarks: readonly Remark[]): Remark[] {
-  const said = new Map<string, Remark>();
+  const byWords = new Map<string, Remark>();
   for (const remark of remarks) {
-    const ids = new Set([...(said.get(remark.words)?.nodes ?? []), ...remark.nodes]);
-    said.set(remark.words, { ...remark, nodes: [...ids].sort((a, b) => Number(a - b)) });
+    const ids = new Set([...(byWords.get(remark.words)?.nodes ?? []), ...remark.nodes]);
+    byWords.set(remark.words, { ...remark, nodes: [...ids].sort((a, b) => Number(a - b)) });
   }
-  return [...said.values()];
+  return [...byWords.values()];
 }

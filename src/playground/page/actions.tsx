@@ -25,7 +25,7 @@ export function Actions({ playground }: { playground: Playground }) {
       {chosen ?? <GroupActions playground={playground} />}
       {playground.problem !== undefined && (
         <p class="problem" role="alert">
-          {`That is not possible: ${playground.problem}.`}
+          {`Error: ${playground.problem}.`}
         </p>
       )}
     </section>
@@ -44,13 +44,13 @@ function MessageActions({ playground, flight }: { playground: Playground; flight
           Deliver
         </button>
         <button type="button" onClick={act("drop")} aria-keyshortcuts="L" title="Key: l">
-          Lose
+          Drop
         </button>
         <button type="button" onClick={act(isHeld ? "release" : "hold")} aria-keyshortcuts="H" title="Key: h">
-          {isHeld ? "Let go" : "Hold up"}
+          {isHeld ? "Release" : "Hold"}
         </button>
         <button type="button" onClick={act("duplicate")}>
-          Double
+          Duplicate
         </button>
         <Close playground={playground} />
       </p>
@@ -99,7 +99,7 @@ function GroupActions({ playground }: { playground: Playground }) {
       <p class="hint">
         {leader === undefined
           ? "There is no leader, so nothing can be written. Let time run, and a node will stand for election."
-          : "Choose a node or a message to do something to it."}
+          : "Select a node or a message to act on it."}
       </p>
     </>
   );
@@ -120,7 +120,7 @@ function Write({ playground }: { playground: Playground }) {
       }}
     >
       <input
-        aria-label="What to write"
+        aria-label="Value to write"
         placeholder={next}
         maxLength={12}
         value={text}
@@ -144,7 +144,7 @@ function Split({ ids, split }: { ids: readonly NodeId[]; split: (side: readonly 
     setSide(side.includes(id) ? side.filter((one) => one !== id) : [...side, id]);
   return (
     <fieldset class="split">
-      <legend>Nodes on one side; the others are on the other</legend>
+      <legend>Nodes on one side of the partition</legend>
       {ids.map((id) => (
         <label key={id}>
           <input type="checkbox" checked={side.includes(id)} onChange={() => toggle(id)} />

@@ -83,4 +83,4 @@ export function App({ playground }: { playground: Playground }) {
 }
 
 const ABOUT =
-  "These nodes run the core that raft-node runs in production. Lose messages, cut the power, see how they cope.";
+  "These nodes run the core that raft-node runs in production. Drop messages, cut the power, and see how they cope.";

@@ -36,6 +36,6 @@ export const CHAPTERS: Readonly<Record<string, readonly string[]>> = {
     "joint-survives-leader-change",
     "leader-removed",
   ],
-  "Another leader": ["leader-transfer", "leader-transfer-times-out"],
+  "Leadership transfer": ["leader-transfer", "leader-transfer-times-out"],
   Snapshots: ["snapshot-for-a-lagging-peer", "snapshot-lost", "requested-snapshot"],
 };

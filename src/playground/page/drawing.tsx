@@ -33,7 +33,7 @@ export function Drawing({ playground }: { playground: Playground }) {
       </div>
       <figcaption class="legend">
         <span class="message ballot" /> vote <span class="message entries" /> entries{" "}
-        <span class="message pulse" /> heartbeat <span class="message entries answer" /> answer
+        <span class="message pulse" /> heartbeat <span class="message entries response" /> response
       </figcaption>
     </figure>
   );

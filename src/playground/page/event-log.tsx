@@ -9,17 +9,17 @@ const MAX_STEPS_SHOWN = 40;
 
 export function EventLog({ playground }: { playground: Playground }) {
   const { steps, at } = playground;
-  const told: (readonly [number, Step])[] = [];
-  for (let number = at; number > 0 && told.length < MAX_STEPS_SHOWN; number -= 1) {
+  const shown: (readonly [number, Step])[] = [];
+  for (let number = at; number > 0 && shown.length < MAX_STEPS_SHOWN; number -= 1) {
     const step = steps[number - 1];
     if (step === undefined || (step.remarks.length === 0 && number !== at)) continue;
-    told.push([number, step]);
+    shown.push([number, step]);
   }
   return (
     <section class="telling" aria-labelledby="telling-title">
       <h2 id="telling-title">What happened</h2>
       <ol aria-live={playground.isRunning ? "off" : "polite"}>
-        {told.map(([number, step]) => (
+        {shown.map(([number, step]) => (
           <li key={number} class={number === at ? "latest" : ""}>
             <button
               type="button"

@@ -12,7 +12,7 @@ export function keysOf(playground: Playground): (event: Key) => void {
   const message = (verb: "deliver" | "drop" | "hold") => () => {
     const { choice, view } = playground;
     const flight = view.flights.find(({ number }) => choice?.kind === "message" && choice.number === number);
-    if (flight === undefined) playground.refuse("no message is chosen");
+    if (flight === undefined) playground.refuse("no message is selected");
     else playground.do(playground.commandFor(verb === "hold" && flight.isHeld ? "release" : verb, flight));
   };
   const keys: Readonly<Record<string, () => void>> = {

@@ -50,7 +50,7 @@ export function LibraryDialog({ playground, close }: { playground: Playground; c
       </div>
       {playground.recent.length > 0 && (
         <section class="chapter">
-          <h3>What you left</h3>
+          <h3>Recent sessions</h3>
           <ul>
             {playground.recent.map((story) => (
               <li key={story.number}>

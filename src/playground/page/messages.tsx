@@ -25,13 +25,13 @@ function formOf({ msgType }: RaftMessage): string {
       return "ballot";
     case MessageType.MsgRequestPreVoteResponse:
     case MessageType.MsgRequestVoteResponse:
-      return "ballot answer";
+      return "ballot response";
     case MessageType.MsgHeartbeat:
       return "pulse";
     case MessageType.MsgHeartbeatResponse:
-      return "pulse answer";
+      return "pulse response";
     case MessageType.MsgAppendResponse:
-      return "entries answer";
+      return "entries response";
     default:
       return "entries";
   }
@@ -124,7 +124,7 @@ function Message({ playground, flight, way, fate }: MessageProps) {
       class={`message ${formOf(message)}${isHeld ? " held" : ""}`}
       style={{ translate: way(isStill ? RESTING : 0) }}
       title={name}
-      aria-label={isHeld ? `${name} (held up)` : name}
+      aria-label={isHeld ? `${name} (held)` : name}
       aria-hidden={fate !== undefined || undefined}
       disabled={fate !== undefined}
       aria-pressed={isChosen}

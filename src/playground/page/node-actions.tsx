@@ -14,9 +14,9 @@ export function NodeActions({ playground, node }: { playground: Playground; node
       <h2>{`Node ${id}: ${roleWords(node)}`}</h2>
       <p class="buttons">
         {isUp ? (
-          <Working playground={playground} node={node} />
+          <RunningActions playground={playground} node={node} />
         ) : (
-          <Action playground={playground} words="Start it again" command={`restart ${id}`} isFirst />
+          <Action playground={playground} words="Restart it" command={`restart ${id}`} isFirst />
         )}
         <Close playground={playground} />
       </p>
@@ -27,7 +27,7 @@ export function NodeActions({ playground, node }: { playground: Playground; node
   );
 }
 
-function Working({ playground, node }: { playground: Playground; node: NodeView }) {
+function RunningActions({ playground, node }: { playground: Playground; node: NodeView }) {
   const { id, role, isDiskSlow, unsyncedCount, applied, firstIndex } = node;
   const { leader, view } = playground;
   const others = view.nodes.filter((other) => other !== node);
@@ -39,14 +39,14 @@ function Working({ playground, node }: { playground: Playground; node: NodeView 
   return (
     <>
       {action("Cut its power", `crash ${id}`)}
-      {isCutOff ? action("Heal the network", "heal") : action("Cut it off", `isolate ${id}`)}
+      {isCutOff ? action("Heal the network", "heal") : action("Isolate it", `isolate ${id}`)}
       {role !== "leader" &&
         role !== "learner" &&
         role !== "outsider" &&
         action("Stand for election", `campaign ${id}`)}
       {isFollowing && action("Make it leader", `transfer ${leader.id} to=${id}`)}
       {isDiskSlow
-        ? action("Make its disk quick", `disk ${id} instant`)
+        ? action("Make its disk fast", `disk ${id} instant`)
         : action("Make its disk slow", `disk ${id} slow`)}
       {isDiskSlow && unsyncedCount > 0 && action("Let the disk finish", `sync ${id}`)}
       {action("Read from it", `read ${id} r${playground.at}`)}

@@ -29,7 +29,7 @@ function read(): StoryPosition | undefined {
     if (!Array.isArray(kept)) return undefined;
     const [title, at, text]: readonly unknown[] = kept;
     if (typeof title !== "string" || typeof at !== "number" || typeof text !== "string") return undefined;
-    return { title: title === "" ? undefined : title, at, steps: readStory(text, "what was kept") };
+    return { title: title === "" ? undefined : title, at, steps: readStory(text, "the saved session") };
   } catch {
     return undefined;
   }

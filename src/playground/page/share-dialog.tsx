@@ -31,13 +31,13 @@ export function ShareDialog({ playground, close }: { playground: Playground; clo
       setProblem(undefined);
     } catch {
       field.current?.focus();
-      setProblem("The browser does not allow that. The link is selected: copy it yourself.");
+      setProblem("The browser blocked the clipboard. The link is selected: copy it yourself.");
     }
   };
   return (
     <Dialog title="Share" close={close}>
       <h3>A link</h3>
-      <p>It carries every step up to here, and nothing is stored anywhere.</p>
+      <p>The link contains every step so far. Nothing is stored on a server.</p>
       <p class="link">
         <input
           ref={field}
@@ -57,11 +57,11 @@ export function ShareDialog({ playground, close }: { playground: Playground; clo
           {problem}
         </p>
       )}
-      {link.length > LONG_LINK && <p class="hint">It is long: some programs cut it off. A file is safer.</p>}
+      {link.length > LONG_LINK && <p class="hint">Some programs truncate long links. A file is safer.</p>}
       <h3>A test</h3>
       <p>
-        A file with every step and what it led to. Put into <code>test/scenarios</code>, it is played by{" "}
-        <code>npm run scenarios</code>, and fails when the core does something else one day.
+        The file contains every step and its output. Put it into <code>test/scenarios</code>, and{" "}
+        <code>npm run scenarios</code> replays it and fails if the core behaves differently.
       </p>
       <button
         type="button"

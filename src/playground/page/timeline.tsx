@@ -23,9 +23,9 @@ export function Timeline({ playground }: { playground: Playground }) {
       <button
         type="button"
         onClick={() => playground.next()}
-        aria-label="One step on"
+        aria-label="One step forward"
         aria-keyshortcuts="ArrowRight"
-        title="One step on. Key: →"
+        title="One step forward. Key: →"
       >
         →
       </button>

@@ -23,7 +23,7 @@ export async function unpack(packed: string): Promise<string> {
     return new TextDecoder().decode(await through(bytes, new DecompressionStream("deflate-raw")));
   } catch (error) {
     if (error instanceof StoryTooLarge) throw error;
-    throw new Error("the link carries no story, or not all of it: it may have been cut off", {
+    throw new Error("the link contains no complete story: it may have been truncated", {
       cause: error,
     });
   }

@@ -6,10 +6,10 @@ import { entriesOf } from "../story/entries.js";
 import type { Stage } from "../story/stage.js";
 
 export const SAFETY_PROPERTIES = {
-  election: "At most one leader in a term",
-  matching: "Logs that agree on an entry agree on all before it",
-  completeness: "A leader has everything that is committed",
-  stateMachine: "No two nodes apply different entries at one place",
+  election: "At most one leader per term",
+  matching: "Logs that agree on an entry agree on all earlier entries",
+  completeness: "A leader has every committed entry",
+  stateMachine: "No two nodes apply different entries at the same index",
 } as const;
 
 export type SafetyPropertyName = keyof typeof SAFETY_PROPERTIES;
@@ -61,12 +61,12 @@ export class Safety {
   readonly #committed = new Map<LogIndex, { readonly term: Term; readonly seenIn: Term }>();
   readonly #seen = new Map<NodeId, LogIndex>();
 
-  #looked = "";
+  #lastState = "";
 
   /** @returns the violations found in this step, or none if the state has not changed since the last check */
   check(running: readonly SeenNode[]): readonly Violation[] {
     // Skip the checks if nothing relevant changed. That is true of most steps, and stories are long.
-    const look = running
+    const state = running
       .map(({ id, isLeader, term, committed, last }) => [
         id,
         isLeader,
@@ -76,8 +76,8 @@ export class Safety {
         last.term,
       ])
       .join(";");
-    if (look === this.#looked) return [];
-    this.#looked = look;
+    if (state === this.#lastState) return [];
+    this.#lastState = state;
     const logs = running.map((node) => ({ node, entries: node.entries() }));
     const violations: Violation[] = [];
     for (const { id, term, isLeader } of running) {
@@ -94,7 +94,7 @@ export class Safety {
         const known = this.#committed.get(index);
         if (known === undefined) this.#committed.set(index, { term, seenIn: node.term });
         if (known === undefined || known.term === term) continue;
-        const what = `entry ${index} is committed as one of term ${known.term} and as one of term ${term}`;
+        const what = `entry ${index} is committed with both term ${known.term} and term ${term}`;
         violations.push({ property: "stateMachine", what });
       }
       this.#seen.set(node.id, node.committed);
@@ -109,7 +109,7 @@ export class Safety {
       for (const other of logs.slice(at + 1)) {
         const index = firstMismatch(one.entries, other.entries);
         if (index === undefined) continue;
-        const what = `nodes ${one.node.id} and ${other.node.id} differ at entry ${index}, and agree behind it`;
+        const what = `nodes ${one.node.id} and ${other.node.id} differ at entry ${index}, but agree on a later one`;
         violations.push({ property: "matching", what });
       }
     }

@@ -70,7 +70,7 @@ export class Session {
   /** Runs all commands or none. If one fails, no steps are discarded. */
   doAll(lines: readonly Line[]): void {
     if (this.#at + lines.length > MAX_STEPS)
-      throw new CommandRefused(`a story has at most ${MAX_STEPS} steps: begin a new one`);
+      throw new CommandRefused(`a story has at most ${MAX_STEPS} steps: start a new one`);
     const steps = lines.map((line) => this.#play(line));
     this.#steps.splice(this.#at, this.#steps.length, ...steps);
     this.#at += steps.length;

@@ -25,8 +25,6 @@ export interface NodeView {
   readonly id: NodeId;
   readonly isUp: boolean;
   readonly isDiskSlow: boolean;
-  /** True if the node's core has a pending Ready. */
-  readonly hasReady: boolean;
   /** The number of Readys that are stored but not yet synced to disk. */
   readonly unsyncedCount: number;
   readonly role: StateRole | "learner" | "outsider" | "down";
@@ -48,7 +46,6 @@ export interface NodeView {
 }
 
 export interface WorldView {
-  readonly nowTicks: number;
   readonly nodes: readonly NodeView[];
   readonly flights: readonly Flight[];
   /** Returns true if a partition separates the two nodes. */
@@ -59,7 +56,6 @@ export interface WorldView {
 export function viewOf(stage: Stage): WorldView {
   const cuts = stage.cuts;
   return {
-    nowTicks: stage.nowTicks,
     nodes: stage.machines.map(viewOfNode),
     flights: stage.flights,
     isCut: (from, to) => cuts.some((side) => side.has(from) !== side.has(to)),
@@ -79,7 +75,6 @@ function viewOfNode(machine: Machine): NodeView {
     id,
     isUp,
     isDiskSlow,
-    hasReady: node.hasReady(),
     unsyncedCount,
     role: isMember ? (raft.promotable ? role.kind : "learner") : "outsider",
     term: raft.term,
@@ -110,7 +105,6 @@ function viewOfDisk({ id, disk: { storage, applied } }: Machine): NodeView {
     id,
     isUp: false,
     isDiskSlow: false,
-    hasReady: false,
     unsyncedCount: 0,
     role: "down",
     term: hardState.term,

@@ -30,7 +30,7 @@ export class Arguments {
   /** The first node number. */
   get node(): NodeId {
     const [node] = this.#plain(isNumber, 1);
-    if (node === undefined) throw new Error("name a node");
+    if (node === undefined) throw new Error("a node id is required");
     return BigInt(node);
   }
 
@@ -64,7 +64,7 @@ export class Arguments {
     if (unused === undefined) return;
     const { key, values } = unused;
     throw new Error(
-      values.length > 0 ? `${command} has no option ${key}` : `${command} has no use for "${key}"`,
+      values.length > 0 ? `${command} has no option ${key}` : `${command} does not accept "${key}"`,
     );
   }
 
@@ -106,9 +106,9 @@ export class Arguments {
 
   isOn(key: string): boolean | undefined {
     const value = this.value(key);
-    if (value === undefined || value === "on") return value === "on" ? true : undefined;
-    if (value === "off") return false;
-    throw new Error(`${key} is on or off, not ${value}`);
+    if (value === undefined) return undefined;
+    if (value === "on" || value === "off") return value === "on";
+    throw new Error(`${key} must be on or off, not ${value}`);
   }
 }
 
@@ -118,7 +118,7 @@ function isNumber(word: string): boolean {
 
 function checked(key: string, value: string, most = MAX_NUMBER): number {
   if (isNumber(value) && Number(value) <= most) return Number(value);
-  throw new Error(`${key} is a number up to ${most}, not ${value}`);
+  throw new Error(`${key} must be a number up to ${most}, not ${value}`);
 }
 
 /** Converts the options of `cluster` and `node` to the core's configuration. */
@@ -153,7 +153,7 @@ function readOnlyOptionOf(command: Arguments): ConfigInput["readOnlyOption"] {
   const reads = command.value("reads");
   if (reads === undefined || reads === "safe") return undefined;
   if (reads === "lease") return "leaseBased";
-  throw new Error(`reads is safe or lease, not ${reads}`);
+  throw new Error(`reads must be safe or lease, not ${reads}`);
 }
 
 const CHANGES: Readonly<Record<string, ConfChangeType>> = {
@@ -173,10 +173,11 @@ export function changeOf(command: Arguments): ConfChangeV2 {
   const changes = command.words.map((word) => {
     const type = CHANGES[word.charAt(0)];
     const nodeId = word.slice(1);
-    if (type === undefined || !isNumber(nodeId)) throw new Error(`a change is v4, l4 or r4, not ${word}`);
+    if (type === undefined || !isNumber(nodeId))
+      throw new Error(`a change must look like v4, l4 or r4, not ${word}`);
     return { $typeName: "eraftpb.ConfChangeSingle" as const, type, nodeId: BigInt(nodeId) };
   });
   const transition = TRANSITIONS[command.value("transition") ?? "auto"];
-  if (transition === undefined) throw new Error("transition is auto, implicit or explicit");
+  if (transition === undefined) throw new Error("transition must be auto, implicit or explicit");
   return { $typeName: "eraftpb.ConfChangeV2", transition, changes, context: new Uint8Array(0) };
 }

@@ -133,7 +133,7 @@ export class Machine {
   /** @throws if the entries are not applied or not durable */
   compact(index: LogIndex): void {
     const applied = minOf(this.#written.applied, this.#durable.applied);
-    if (index > applied) throw new Error(`node ${this.id} has applied only what is up to entry ${applied}`);
+    if (index > applied) throw new Error(`node ${this.id} has only applied entries up to ${applied}`);
     for (const { storage } of [this.#written, this.#durable]) storage.compact(index);
   }
 

@@ -17,7 +17,7 @@ import { renderConfState, renderMessage, renderReady, renderTrace } from "./rend
 import { type Flight, Wire } from "./wire.js";
 
 /** How long a message is in flight while `run` advances time. */
-export const LATENCY_TICKS = 1;
+const LATENCY_TICKS = 1;
 const MAX_ROUNDS = 200;
 /** A story may come from an unknown source, and must not keep the browser busy for long. */
 const MAX_NODES = 100;
@@ -54,7 +54,7 @@ export class Stage {
   perform(work: () => void): string {
     this.#lines = [];
     work();
-    if (this.isAutomatic) this.#quietly(() => this.#workOff());
+    if (this.isAutomatic) this.#quietly(() => this.#processReadys());
     return this.#lines.length === 0 ? "ok" : this.#lines.join("\n");
   }
 
@@ -79,7 +79,7 @@ export class Stage {
     members: Partial<Pick<ConfState, "voters" | "learners">>,
     config: Partial<ConfigInput>,
   ): void {
-    if (this.#machines.has(id)) throw new Error(`there is a node ${id} already`);
+    if (this.#machines.has(id)) throw new Error(`node ${id} already exists`);
     if (this.#machines.size >= MAX_NODES) throw new Error(`a story has at most ${MAX_NODES} nodes`);
     const lines = this.#lines.length;
     const input: ConfigInput = {
@@ -107,10 +107,6 @@ export class Stage {
 
   get flights(): readonly Flight[] {
     return this.#wire.flights;
-  }
-
-  get nowTicks(): number {
-    return this.#nowTicks;
   }
 
   machine(id: NodeId): Machine {
@@ -224,7 +220,7 @@ export class Stage {
       for (const { message } of due) this.#deliver(message);
       if (working.length === 0 && due.length === 0) return;
     }
-    throw new Error(`not quiet after ${MAX_ROUNDS} rounds`);
+    throw new Error(`the cluster is not stable after ${MAX_ROUNDS} rounds`);
   }
 
   #hasWork(id: NodeId): boolean {
@@ -232,13 +228,13 @@ export class Stage {
     return machine.isUp && machine.node.hasReady();
   }
 
-  #workOff(): void {
+  #processReadys(): void {
     for (let round = 0; round < MAX_ROUNDS; round += 1) {
       const working = this.ids.filter((id) => this.#hasWork(id));
       if (working.length === 0) return;
       for (const id of working) this.takeReady(id, !this.machine(id).isDiskSlow);
     }
-    throw new Error(`still at work after ${MAX_ROUNDS} rounds`);
+    throw new Error(`nodes still have work after ${MAX_ROUNDS} rounds`);
   }
 
   /** Advances time for all nodes. Messages arrive after {@link LATENCY_TICKS}, and nodes process their Readys. */
@@ -247,12 +243,12 @@ export class Stage {
       for (let count = 0; count < ticks; count += 1) {
         this.#nowTicks += 1;
         for (const machine of this.machines) if (machine.isUp) machine.act((node) => node.tick());
-        this.#workOff();
+        this.#processReadys();
         const due = this.#wire.take(
           ({ isHeld, sentAtTick }) => !isHeld && sentAtTick + LATENCY_TICKS <= this.#nowTicks,
         );
         for (const { message } of due) this.#deliver(message);
-        this.#workOff();
+        this.#processReadys();
       }
     });
   }

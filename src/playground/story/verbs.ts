@@ -10,8 +10,8 @@ import type { Flight } from "./wire.js";
 
 type Verb = (stage: Stage, command: Arguments) => void;
 
-function ask(stage: Stage, command: Arguments, question: (node: RawNode) => StepOutcome): void {
-  stage.act(command.node, (node) => stage.respond(node, question(node)));
+function request(stage: Stage, command: Arguments, call: (node: RawNode) => StepOutcome): void {
+  stage.act(command.node, (node) => stage.respond(node, call(node)));
 }
 
 function targetsOf(stage: Stage, command: Arguments): NodeId[] {
@@ -19,7 +19,7 @@ function targetsOf(stage: Stage, command: Arguments): NodeId[] {
 }
 
 /** Prints a description of each named node, or of all nodes if none is named. */
-function tell(stage: Stage, command: Arguments, describe: (node: RawNode) => string): void {
+function printEach(stage: Stage, command: Arguments, describe: (node: RawNode) => string): void {
   for (const id of targetsOf(stage, command)) {
     stage.say(`${id}: ${stage.machine(id).isUp ? describe(stage.node(id)) : "down"}`);
   }
@@ -61,7 +61,7 @@ const VERBS: Readonly<Record<string, Verb>> = {
   },
   /** `run ticks=5` advances time for all nodes and delivers messages. */
   run: (stage, command) => stage.run(command.count("ticks")),
-  campaign: (stage, command) => ask(stage, command, (node) => node.campaign()),
+  campaign: (stage, command) => request(stage, command, (node) => node.campaign()),
   /** `tick 1 [times=3]` ticks a node, or all nodes if none is named. It delivers no messages. */
   tick: (stage, command) => {
     const ids = targetsOf(stage, command).filter((id) => command.nodes.length > 0 || stage.machine(id).isUp);
@@ -70,21 +70,21 @@ const VERBS: Readonly<Record<string, Verb>> = {
     }
   },
   propose: (stage, command) => {
-    ask(stage, command, (node) => node.propose(bytes(""), bytes(command.text)));
+    request(stage, command, (node) => node.propose(bytes(""), bytes(command.text)));
   },
   /** `change 1 v4 r3 [transition=explicit]` proposes a membership change. Without changes, it leaves the joint configuration. */
   change: (stage, command) => {
-    ask(stage, command, (node) => node.proposeConfChange(bytes(""), changeOf(command)));
+    request(stage, command, (node) => node.proposeConfChange(bytes(""), changeOf(command)));
   },
   read: (stage, command) => {
-    ask(stage, command, (node) => node.readIndex(bytes(command.text)));
+    request(stage, command, (node) => node.readIndex(bytes(command.text)));
   },
   transfer: (stage, command) => {
     const to = command.required("to");
-    ask(stage, command, (node) => node.transferLeader(to));
+    request(stage, command, (node) => node.transferLeader(to));
   },
   "request-snapshot": (stage, command) => {
-    ask(stage, command, (node) => node.requestSnapshot());
+    request(stage, command, (node) => node.requestSnapshot());
   },
   "forget-leader": (stage, command) => stage.act(command.node, (node) => node.forgetLeader()),
   unreachable: (stage, command) => {
@@ -100,7 +100,7 @@ const VERBS: Readonly<Record<string, Verb>> = {
   /** `disk 2 slow` makes the disk complete writes only on `sync`. `disk 2 instant` restores the default. */
   disk: (stage, command) => {
     const [speed] = command.words;
-    if (speed !== "slow" && speed !== "instant") throw new Error("a disk is slow or instant");
+    if (speed !== "slow" && speed !== "instant") throw new Error("a disk must be slow or instant");
     stage.machine(command.node).isDiskSlow = speed === "slow";
     if (speed === "instant") stage.sync(command.node);
   },
@@ -122,7 +122,7 @@ const VERBS: Readonly<Record<string, Verb>> = {
   /** `compact 1 up-to=5` */
   compact: (stage, command) => stage.machine(command.node).compact(command.required("up-to")),
   status: (stage, command) =>
-    tell(stage, command, (node) => {
+    printEach(stage, command, (node) => {
       const { softState, hardState, applied, lastIndex } = node.status();
       return (
         `${softState.raftState} term=${hardState.term} leader=${softState.leaderId} ` +
@@ -134,7 +134,7 @@ const VERBS: Readonly<Record<string, Verb>> = {
   },
   membership: (stage, command) => stage.say(stage.describeMembership(command.node)),
   log: (stage, command) =>
-    tell(stage, command, ({ raft }) => entriesOf(raft).map(renderEntry).join(", ") || "(no entries)"),
+    printEach(stage, command, ({ raft }) => entriesOf(raft).map(renderEntry).join(", ") || "(no entries)"),
 };
 
 /** Runs one command and returns what it shows. */

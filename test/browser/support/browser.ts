@@ -29,7 +29,7 @@ export function useBrowser(): (url: string, options?: PageOptions) => Promise<Pa
   let browser: Browser | undefined;
   beforeAll(async () => {
     if (path === undefined) {
-      console.warn("no Chromium is installed: tests of pages are skipped (CHROMIUM=PATH names another one)");
+      console.warn("no Chromium is installed: browser tests are skipped (set CHROMIUM to a browser's path)");
       return;
     }
     // The sandbox needs privileges that containers lack, and only our own pages are loaded.
@@ -50,7 +50,7 @@ export function useBrowser(): (url: string, options?: PageOptions) => Promise<Pa
         problems.push(message.text());
     });
     page.on("dialog", (dialog) => {
-      problems.push(`a script of somebody ran: ${dialog.message()}`);
+      problems.push(`an injected script ran: ${dialog.message()}`);
       void dialog.dismiss();
     });
     onTestFinished(() => expect(problems).toEqual([]));

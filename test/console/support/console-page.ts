@@ -14,7 +14,7 @@ const STEP_MS = 20;
 const PATIENCE_MS = 60_000;
 
 /** Decides the response to a call. `method` is the name of the RPC, such as `Set`. */
-type Interceptor = (method: string, answer: () => Promise<Response>) => Promise<Response>;
+type Interceptor = (method: string, respond: () => Promise<Response>) => Promise<Response>;
 
 export interface ConsolePage {
   /** Returns all text on the page. */
@@ -26,7 +26,7 @@ export interface ConsolePage {
   /** Replaces what is shown. */
   show(what: ComponentChild): void;
   /** Resolves with the first defined result. @throws Error with the text of the page on timeout */
-  until<T>(look: () => T | undefined): Promise<T>;
+  until<T>(check: () => T | undefined): Promise<T>;
   /** Resolves when the text is on the page. */
   says(text: string | RegExp): Promise<void>;
   /** Resolves when the text is no longer on the page. */
@@ -58,7 +58,7 @@ export async function openPage(routes: (router: ConnectRouter) => void, hash = "
   const root = document.body.appendChild(document.createElement("div"));
   const calls: string[] = [];
   let open = 0;
-  let interceptor: Interceptor = (_, answer) => answer();
+  let interceptor: Interceptor = (_, respond) => respond();
   const router = createConnectRouter();
   routes(router);
   const handlers = new Map(router.handlers.map((each) => [each.requestPath, createFetchHandler(each)]));
@@ -121,16 +121,16 @@ export async function openPage(routes: (router: ConnectRouter) => void, hash = "
       await vi.advanceTimersByTimeAsync(STEP_MS);
     }
   };
-  const until = async <T>(look: () => T | undefined): Promise<T> => {
+  const until = async <T>(check: () => T | undefined): Promise<T> => {
     for (let passed = 0; passed < PATIENCE_MS; passed += STEP_MS) {
       for (let turn = 0; turn < TURNS_PER_STEP; turn += 1) {
-        const found = look();
+        const found = check();
         if (found !== undefined) return found;
         await new Promise((next) => setImmediate(next));
       }
       await vi.advanceTimersByTimeAsync(STEP_MS);
     }
-    throw new Error(`it is not there, but: ${textOf(root)}`);
+    throw new Error(`timed out; the page shows: ${textOf(root)}`);
   };
   const stands = (text: string | RegExp) =>
     typeof text === "string" ? textOf(root).includes(text) : text.test(textOf(root));
@@ -154,7 +154,7 @@ export async function openPage(routes: (router: ConnectRouter) => void, hash = "
     until,
     wait,
     text: () => textOf(root),
-    intercept: (next = (_, answer) => answer()) => {
+    intercept: (next = (_, respond) => respond()) => {
       interceptor = next;
     },
     show: (what) => render(what, root),

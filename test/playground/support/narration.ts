@@ -8,7 +8,7 @@ export function led(options = ""): readonly string[] {
   return [`cluster 1 2 3 ${options}`, "automatic", "campaign 1", "stabilize"];
 }
 
-export function saidOf(commands: readonly string[]): readonly string[] {
+export function narrationOf(commands: readonly string[]): readonly string[] {
   const session = new Session();
   for (const command of commands) session.do(command);
   return (session.steps.at(-1)?.remarks ?? []).map(sentenceOf);
