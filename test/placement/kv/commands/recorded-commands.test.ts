@@ -17,7 +17,7 @@ import {
 import { encodeRandom, randomCommand } from "../random-commands.js";
 import { memoryStore } from "../support.js";
 
-const FOLDER = new URL("../../left-behind/commands/", import.meta.url);
+const FOLDER = new URL("../../old-versions/commands/", import.meta.url);
 const STORES = 40;
 const COMMANDS = 50;
 

@@ -1,8 +1,9 @@
 // Opens node folders and backups that earlier versions wrote, and checks their hand-written data. The fixtures are from before
-// command formats existed, from format 3, and from format 4 with history.
+// command formats existed, from format 3, and from formats 4 and 5 with history. The node of format 5 was killed, so the last
+// two writes are in its log but not in its store.
 
-import { mkdir, readFile, writeFile } from "node:fs/promises";
-import { join } from "node:path";
+import { mkdir, readdir, readFile, writeFile } from "node:fs/promises";
+import { basename, join } from "node:path";
 import { fileURLToPath } from "node:url";
 import { gunzipSync } from "node:zlib";
 import { createClient } from "@connectrpc/connect";
@@ -15,18 +16,21 @@ import type { WatchedChange } from "../../src/placement/client/watch.js";
 import { startPlacementCenter } from "../../src/placement/server.js";
 import { entriesAt, temporaryFolder } from "./kv/support.js";
 
-const LEFT_BEHIND = fileURLToPath(new URL("./left-behind/", import.meta.url));
+const FIXTURES = fileURLToPath(new URL("./old-versions/", import.meta.url));
 const LEASE = 7n;
 
 async function unpack(name: string, path: string): Promise<void> {
   await mkdir(join(path, ".."), { recursive: true });
-  await writeFile(path, gunzipSync(await readFile(join(LEFT_BEHIND, `${name}.gz`))));
+  await writeFile(path, gunzipSync(await readFile(join(FIXTURES, `${name}.gz`))));
 }
 
 async function unpackFolder(version: string): Promise<string> {
   const dataDir = temporaryFolder(onTestFinished);
-  await unpack(`${version}/raft.mdb`, join(dataDir, "log", "raft.mdb"));
-  await unpack(`${version}/state.mdb`, join(dataDir, "kv", "state.mdb"));
+  for (const packed of await readdir(join(FIXTURES, version))) {
+    const name = basename(packed, ".gz");
+    if (name !== "backup")
+      await unpack(`${version}/${name}`, join(dataDir, name === "state.mdb" ? "kv" : "log", name));
+  }
   return dataDir;
 }
 
@@ -117,25 +121,44 @@ test.each([
   }
 });
 
-test("a folder of command format 4 keeps its history when it is upgraded", async () => {
-  const dataDir = await unpackFolder("command-format-4");
-  for (const _start of ["first", "second"]) {
-    const { center, client, stop } = await startIn(dataDir);
-    await expect.poll(() => center.store.commandFormats.allowed).toBeGreaterThan(4);
-    expect([1n, 2n, 3n, 4n].map((revision) => entriesAt(center.store, revision))).toEqual([
-      ["a=one v1"],
-      ["a=one v1", "b=two v1"],
-      ["a=three v2", "b=two v1"],
-      ["a=three v2"],
-    ]);
-    expect((await client.get("a"))?.text).toBe("three");
-    await stop();
-  }
-});
+const FIRST_REVISIONS = [["a=one v1"], ["a=one v1", "b=two v1"], ["a=three v2", "b=two v1"]];
+const LEASED = "leased=for a week v1";
 
-test("a cluster starts from a backup of command format 4", async () => {
-  const { client } = await startIn(await restoreFrom("command-format-4"));
-  expect((await client.range({ prefix: "" })).entries).toMatchObject([
-    { key: "a", text: "three", version: 2n },
-  ]);
-});
+/** The entries at each revision, and the leases. The backups were saved at revision 4. */
+const WITH_HISTORY = [
+  { format: 4, history: [...FIRST_REVISIONS, ["a=three v2"]], leases: [] },
+  {
+    format: 5,
+    history: [
+      ...FIRST_REVISIONS,
+      ["a=three v2", "b=two v1", LEASED],
+      ["a=three v2", LEASED],
+      ["a=three v2", "c=four v1", LEASED],
+    ],
+    leases: [{ id: LEASE, ttlMs: 7 * 86_400_000, keys: 2 }],
+  },
+];
+
+test.each(WITH_HISTORY)(
+  "a folder of command format $format keeps its history and leases when it is upgraded",
+  async ({ format, history, leases }) => {
+    const dataDir = await unpackFolder(`command-format-${format}`);
+    for (const _start of ["first", "second"]) {
+      const { center, client, stop } = await startIn(dataDir);
+      await expect.poll(() => center.store.commandFormats.allowed).toBeGreaterThan(format);
+      expect((await client.get("a"))?.text).toBe("three");
+      expect(history.map((_, at) => entriesAt(center.store, BigInt(at + 1)))).toEqual(history);
+      expect(await client.leases()).toMatchObject(leases);
+      await stop();
+    }
+  },
+);
+
+test.each(WITH_HISTORY)(
+  "a cluster starts from a backup of command format $format",
+  async ({ format, history }) => {
+    const { client } = await startIn(await restoreFrom(`command-format-${format}`));
+    const { entries } = await client.range({ prefix: "" });
+    expect(entries.map(({ key, text, version }) => `${key}=${text} v${version}`)).toEqual(history[3]);
+  },
+);
