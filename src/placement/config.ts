@@ -225,7 +225,7 @@ export function checkPlacementConfig(config: PlacementConfig): CheckedPlacementC
   if (needsMembers(config)) checkMembers(id, members, invalid);
   if (config.autoCompaction !== undefined) checkAutoCompaction(config.autoCompaction);
   const { console = "on", watchProgressIntervalMs = DEFAULT_WATCH_PROGRESS_INTERVAL_MS } = config;
-  requireWhole(
+  requireInteger(
     "watchProgressIntervalMs",
     watchProgressIntervalMs,
     MAX_WATCH_PROGRESS_INTERVAL_MS,
@@ -266,23 +266,23 @@ function invalid(message: string): PlacementConfigInvalid {
 }
 
 function checkLimits(limits: PlacementLimits): PlacementLimits {
-  requireWhole("maxValueBytes", limits.maxValueBytes, MAX_VALUE_BYTES);
-  requireWhole("defaultDeadlineMs", limits.defaultDeadlineMs, 60_000);
-  requireWhole("historyRevisions", limits.historyRevisions, MAX_HISTORY_REVISIONS);
-  requireWhole("historyBytes", limits.historyBytes, MAX_HISTORY_BYTES);
+  requireInteger("maxValueBytes", limits.maxValueBytes, MAX_VALUE_BYTES);
+  requireInteger("defaultDeadlineMs", limits.defaultDeadlineMs, 60_000);
+  requireInteger("historyRevisions", limits.historyRevisions, MAX_HISTORY_REVISIONS);
+  requireInteger("historyBytes", limits.historyBytes, MAX_HISTORY_BYTES);
   return limits;
 }
 
 function checkAutoCompaction(given: AutoCompaction): void {
   if ("retentionMs" in given) {
     const { retentionMs } = given;
-    requireWhole("autoCompaction.retentionMs", retentionMs, MAX_RETENTION_MS, MIN_RETENTION_MS);
+    requireInteger("autoCompaction.retentionMs", retentionMs, MAX_RETENTION_MS, MIN_RETENTION_MS);
   } else {
-    requireWhole("autoCompaction.retentionRevisions", given.retentionRevisions, MAX_HISTORY_REVISIONS);
+    requireInteger("autoCompaction.retentionRevisions", given.retentionRevisions, MAX_HISTORY_REVISIONS);
   }
 }
 
-function requireWhole(name: string, value: number, most: number, least = 1): void {
-  if (Number.isSafeInteger(value) && value >= least && value <= most) return;
-  throw new PlacementConfigInvalid(`${name} must be an integer from ${least} to ${most}, got ${value}`);
+function requireInteger(name: string, value: number, max: number, min = 1): void {
+  if (Number.isSafeInteger(value) && value >= min && value <= max) return;
+  throw new PlacementConfigInvalid(`${name} must be an integer from ${min} to ${max}, got ${value}`);
 }

@@ -12,7 +12,7 @@ import type { ClientDialer, PlacementClientOptions } from "./client/options.js";
 import { encodeAllowFormat, NEWEST_COMMAND_FORMAT } from "./kv/commands/kv-command.js";
 import { commandLimitBytes, DEFAULT_MAX_VALUE_BYTES } from "./kv/kv-limits.js";
 import { kvRoutes } from "./kv/kv-service.js";
-import { type KvRangeQuery, KvState } from "./kv/kv-state.js";
+import { KvState } from "./kv/kv-state.js";
 import { finish } from "./kv/kv-work.js";
 
 const NODE = { id: 1n, leaderId: 1n, leaderAddress: "in-memory:1", isLeader: true, term: 1n } as const;
@@ -80,7 +80,7 @@ export class MemoryPlacementCenter implements AsyncDisposable {
       get: (key: string) => state.get(key),
       exists: (key: string) => state.get(key) !== undefined,
       read: state.read.bind(state),
-      range: (query: KvRangeQuery) => state.range(query),
+
       get revision() {
         return state.revision;
       },

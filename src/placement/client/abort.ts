@@ -33,21 +33,21 @@ export function cancellable<T>(
   signal: AbortSignal | undefined,
   run: (ending: AbortController) => AsyncGenerator<T>,
 ): AsyncGenerator<T> {
-  const left = new AbortController();
-  async function* untilLeft() {
-    const ending = abortedWith(signal, left.signal);
+  const returned = new AbortController();
+  async function* untilReturned() {
+    const ending = abortedWith(signal, returned.signal);
     try {
       yield* run(ending);
     } catch (error) {
-      if (!left.signal.aborted) throw error;
+      if (!returned.signal.aborted) throw error;
     } finally {
       ending.abort();
     }
   }
-  const steps = untilLeft();
+  const steps = untilReturned();
   const end = steps.return.bind(steps);
   steps.return = (value) => {
-    left.abort();
+    returned.abort();
     return end(value);
   };
   // A stream built from an iterator calls `throw()` on it when the stream fails.

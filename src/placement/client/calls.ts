@@ -114,7 +114,7 @@ export class ClientCalls {
     const requireTime = (waitMs: number, latest: Failure): void => {
       if (performance.now() + waitMs + (isOneShot ? MIN_CHANGE_MS : 0) < deadlineAtMs) return;
       const problem = `the call did not succeed within ${deadlineMs} ms; last error: `;
-      throw clientError(problem, failures.mostTelling(latest), failures.outcome);
+      throw clientError(problem, failures.mostSpecific(latest), failures.outcome);
     };
     const round: Round = { tried: new Set(), number: 0, canRetryLater: false };
     let endpoint = plan.endpoint ?? this.#preferred ?? this.#randomEndpoint(round.tried);
@@ -129,13 +129,13 @@ export class ClientCalls {
         return attempt.response;
       }
       failures.add(attempt, timeoutMs);
-      this.#requireWanted(attempt, failures.outcome, signal);
+      this.#throwIfCancelled(attempt, failures.outcome, signal);
       const next = isFinal(plan, attempt) ? undefined : this.#next(plan, attempt, round);
       if (next === undefined) throw clientError("", attempt, failures.outcome);
       requireTime(next.waitMs, attempt);
       if (next.waitMs > 0) {
         await this.#pause(next.waitMs, signal);
-        this.#requireWanted(attempt, failures.outcome, signal);
+        this.#throwIfCancelled(attempt, failures.outcome, signal);
         // The wait may have taken longer than requested.
         requireTime(0, attempt);
       }
@@ -158,7 +158,7 @@ export class ClientCalls {
   }
 
   /** @throws PlacementError if the caller has cancelled the call or closed the client */
-  #requireWanted(failure: Failure, outcome: WriteOutcome, signal: AbortSignal | undefined): void {
+  #throwIfCancelled(failure: Failure, outcome: WriteOutcome, signal: AbortSignal | undefined): void {
     // A write that was applied is reported as applied, even after cancellation.
     if (failure.applied || (!this.closed && signal?.aborted !== true)) return;
     const why = this.closed ? "the client was closed" : "the caller cancelled the call";
@@ -217,11 +217,11 @@ export class ClientCalls {
    */
   async #learnMembers(endpoint: string): Promise<void> {
     const { dialer, endpoints, membersOf } = this.#options;
-    const told = await membersOf(dialer.dial(endpoint), { timeoutMs: REFRESH_DEADLINE_MS });
+    const reported = await membersOf(dialer.dial(endpoint), { timeoutMs: REFRESH_DEADLINE_MS });
     const known = this.#newestMembers;
-    const newest = known?.clusterId === told.clusterId && known.index > told.index ? known : told;
+    const newest = known?.clusterId === reported.clusterId && known.index > reported.index ? known : reported;
     this.#newestMembers = newest;
-    this.#endpoints = [...new Set([...endpoints, ...newest.addresses, ...told.addresses])];
+    this.#endpoints = [...new Set([...endpoints, ...newest.addresses, ...reported.addresses])];
   }
 
   async #attempt<T>(
@@ -287,7 +287,7 @@ class FailedAttempts {
     return this.#mayBeApplied ? "unknown" : "notApplied";
   }
 
-  mostTelling(latest: Failure): Failure {
+  mostSpecific(latest: Failure): Failure {
     return this.#explained ?? this.#last ?? latest;
   }
 }

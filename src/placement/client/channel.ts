@@ -1,15 +1,23 @@
 // A client's connections to the nodes, the calls over them, and the ids of its writes. Shared by a client and its namespaces.
 
-import type { CallOptions, Transport } from "@connectrpc/connect";
+import type {
+  DescMessage,
+  DescMethodUnary,
+  Message,
+  MessageInitShape,
+  MessageShape,
+} from "@bufbuild/protobuf";
+import type { GenMessage } from "@bufbuild/protobuf/codegenv2";
+import type { Transport } from "@connectrpc/connect";
 import PQueue from "p-queue";
 import { groupDialer } from "../../embed/group/group-dialer.js";
 import { ConnectDialer } from "../../embed/peer-dialer.js";
-import { KvService, RaftMetricsService, ReadConsistency, type WriteId } from "../../gen/service_pb.js";
+import { KvService, RaftMetricsService, ReadConsistency } from "../../gen/service_pb.js";
 import { addressProblem } from "../../services/address.js";
 import type { PeerDialer } from "../../services/leader/forwarding.js";
 import { callUnary } from "../../services/unary.js";
 import { PlacementConfigInvalid, parseAddress, parseEndpoints } from "../config.js";
-import { type CallLimits, ClientCalls } from "./calls.js";
+import { type CallLimits, type CallPlan, ClientCalls } from "./calls.js";
 import { authorizationHeader, tlsForConnections } from "./credentials.js";
 import { failureOf, PlacementError } from "./error.js";
 import { IdleConnections } from "./idle-connections.js";
@@ -24,7 +32,7 @@ const REVISION_TIMEOUT_SHARE = 0.5;
 /** Maximum number of watches waiting for their first response at the same time. */
 const MAX_OPENING_WATCHES = 64;
 
-type Send<T> = (transport: Transport, call: CallOptions) => Promise<T>;
+type StoreResponse = Message & { readonly revision: bigint };
 
 export class ClientChannel {
   readonly calls: ClientCalls;
@@ -91,56 +99,63 @@ export class ClientChannel {
     await this.#connections.close();
   }
 
-  read<T>(options: CallLimits | undefined, send: Send<T>): Promise<T> {
-    return this.calls.run({ changes: false, retryUnknown: false }, options, send);
-  }
-
-  /** Calls this node only. */
-  readNode<T>(endpoint: string, options: RequestOptions | undefined, send: Send<T>): Promise<T> {
-    parseAddress(endpoint, "endpoint");
-    return this.calls.run({ changes: false, retryUnknown: false, endpoint }, options, send);
+  read<I extends DescMessage, O extends DescMessage>(
+    method: DescMethodUnary<I, O>,
+    request: MessageInitShape<I>,
+    options: CallLimits | undefined,
+    endpoint?: string,
+  ): Promise<MessageShape<O>> {
+    return this.#call({ changes: false, retryUnknown: false, endpoint }, method, request, options);
   }
 
   /** Runs a read whose response carries the store's revision, and remembers that revision. */
-  async readStore<T extends { readonly revision: bigint }>(
+  async readStore<I extends DescMessage, R extends StoreResponse>(
+    method: DescMethodUnary<I, GenMessage<R>>,
+    request: MessageInitShape<I>,
     options: CallLimits | undefined,
-    send: Send<T>,
-  ): Promise<T> {
-    const response = await this.read(options, send);
+  ): Promise<R> {
+    const response = await this.read(method, request, options);
     this.#writeIds.learnRevision(response.revision);
     return response;
   }
 
-  async write<T extends { readonly revision: bigint }>(
+  /** Adds a write id to the request, so that the store applies it only once. */
+  async write<I extends DescMessage, R extends StoreResponse>(
+    method: DescMethodUnary<I, GenMessage<R>>,
+    request: MessageInitShape<I>,
     options: RequestOptions | undefined,
-    send: (transport: Transport, call: CallOptions, writeId: WriteId) => Promise<T>,
-  ): Promise<T> {
+  ): Promise<R> {
     // All steps of the write share one deadline.
     const limited = { ...options, startedMs: performance.now() };
     if (this.#writeIds.knownRevision === 0n) await this.#learnAnyRevision(limited);
     let refusal: PlacementError;
     try {
-      return await this.#writeNumbered(limited, send);
+      return await this.#writeNumbered(method, request, limited);
     } catch (error) {
       const isForgotten = error instanceof PlacementError && error.reason === "sessionExpired";
       if (!isForgotten || error.outcome !== "notApplied") throw error;
       refusal = error;
     }
     // No earlier attempt can have been applied, so it is safe to resend with a new write id and the newest revision.
-    await this.#learnNewestRevision(limited);
+    // An empty transaction is ordered after the rejected write, and needs only write permission.
+    await this.readStore(KvService.method.txn, {}, limited);
     if (!this.calls.hasTimeToRepeatChange(limited)) throw refusal;
-    return await this.#writeNumbered(limited, send);
+    return await this.#writeNumbered(method, request, limited);
   }
 
-  async #writeNumbered<T extends { readonly revision: bigint }>(
+  async #writeNumbered<I extends DescMessage, R extends StoreResponse>(
+    method: DescMethodUnary<I, GenMessage<R>>,
+    request: MessageInitShape<I>,
     options: RequestOptions & CallLimits,
-    send: (transport: Transport, call: CallOptions, writeId: WriteId) => Promise<T>,
-  ): Promise<T> {
+  ): Promise<R> {
     const retryUnknown = options.retryUnknown ?? this.#retryUnknown;
     const { writeId, end } = this.#writeIds.begin();
     try {
-      const response = await this.calls.run({ changes: true, retryUnknown }, options, (transport, call) =>
-        send(transport, call, writeId),
+      const response = await this.#call(
+        { changes: true, retryUnknown },
+        method,
+        { ...request, writeId },
+        options,
       );
       this.#writeIds.learnWriteRevision(writeId, response.revision);
       return response;
@@ -160,28 +175,34 @@ export class ClientChannel {
     // Nodes of older versions check the key.
     const request = { key: "-", revisionOnly: true, consistency: ReadConsistency.SERIALIZABLE };
     try {
-      const { revision } = await this.calls.run(plan, { ...options, deadlineMs }, (transport, call) =>
-        callUnary(transport, KvService.method.exists, request, call),
-      );
+      const { revision } = await this.#call(plan, KvService.method.exists, request, {
+        ...options,
+        deadlineMs,
+      });
       this.#writeIds.learnRevision(revision);
     } catch {
       // If the write needs a revision, its own response will say so.
     }
   }
 
-  /** Uses an empty transaction, which is ordered after the rejected write and needs only write permission. */
-  async #learnNewestRevision(options: CallLimits): Promise<void> {
-    await this.readStore(options, (transport, call) => callUnary(transport, KvService.method.txn, {}, call));
+  /** Runs a change that has no write id, and so is retried only if it was certainly not applied. */
+  administer<I extends DescMessage, O extends DescMessage>(
+    method: DescMethodUnary<I, O>,
+    request: MessageInitShape<I>,
+    options: RequestOptions | undefined,
+    endpoint?: string,
+  ): Promise<MessageShape<O>> {
+    return this.#call({ changes: true, retryUnknown: false, endpoint }, method, request, options);
   }
 
-  administer<T>(options: RequestOptions | undefined, send: Send<T>): Promise<T> {
-    return this.calls.run({ changes: true, retryUnknown: false }, options, send);
-  }
-
-  /** Calls this node only. */
-  administerNode<T>(endpoint: string, options: RequestOptions | undefined, send: Send<T>): Promise<T> {
-    parseAddress(endpoint, "endpoint");
-    return this.calls.run({ changes: true, retryUnknown: false, endpoint }, options, send);
+  #call<I extends DescMessage, O extends DescMessage>(
+    plan: CallPlan,
+    method: DescMethodUnary<I, O>,
+    request: MessageInitShape<I>,
+    options: CallLimits | undefined,
+  ): Promise<MessageShape<O>> {
+    if (plan.endpoint !== undefined) parseAddress(plan.endpoint, "endpoint");
+    return this.calls.run(plan, options, (transport, call) => callUnary(transport, method, request, call));
   }
 
   /** @param signal the caller's signal, which `open` listens to */

@@ -4,7 +4,6 @@ import { withJson, withShallowJson } from "../../core/json-view.js";
 import type { NodeId } from "../../core/types.js";
 import { Auth } from "../../gen/etcd/rpc_pb.js";
 import { KvService, type MetricsResponse, type SnapshotInfo } from "../../gen/service_pb.js";
-import { callUnary } from "../../services/unary.js";
 import { cancellable } from "./abort.js";
 import { ClientChannel } from "./channel.js";
 import { ClusterAdministration } from "./cluster-administration.js";
@@ -126,8 +125,9 @@ export class PlacementClient implements AsyncDisposable {
       }),
     };
     const { revision, refused, modRevision } = await this.#channel.write(
+      KvService.method.set,
+      request,
       options,
-      (transport, call, writeId) => callUnary(transport, KvService.method.set, { ...request, writeId }, call),
     );
     return withJson({ revision, refused, modRevision });
   }
@@ -142,8 +142,10 @@ export class PlacementClient implements AsyncDisposable {
   ): Promise<{ deleted: boolean; revision: bigint; refused: boolean }> {
     const ifModRevision = options?.ifModRevision;
     const request = { key: this.#space.toStored(key), ...(ifModRevision !== undefined && { ifModRevision }) };
-    const { deleted, revision, refused } = await this.#channel.write(options, (transport, call, writeId) =>
-      callUnary(transport, KvService.method.delete, { ...request, writeId }, call),
+    const { deleted, revision, refused } = await this.#channel.write(
+      KvService.method.delete,
+      request,
+      options,
     );
     return withJson({ deleted, revision, refused });
   }
@@ -154,9 +156,7 @@ export class PlacementClient implements AsyncDisposable {
    */
   async deleteRange(keys: KeySelection, options?: DeleteRangeOptions): Promise<DeletedRange> {
     const request = deletionRequest(keys, options ?? {}, this.#space);
-    const response = await this.#channel.write(options, (transport, call, writeId) =>
-      callUnary(transport, KvService.method.deleteRange, { ...request, writeId }, call),
-    );
+    const response = await this.#channel.write(KvService.method.deleteRange, request, options);
     return withShallowJson(deletedRange(response, this.#space));
   }
 
@@ -173,9 +173,7 @@ export class PlacementClient implements AsyncDisposable {
       success: success.map((step) => operationMessage(step, this.#space)),
       failure: failure.map((step) => operationMessage(step, this.#space)),
     };
-    const response = await this.#channel.write(options, (transport, call, writeId) =>
-      callUnary(transport, KvService.method.txn, { ...request, writeId }, call),
-    );
+    const response = await this.#channel.write(KvService.method.txn, request, options);
     return withJson(txnOutcome(response, this.#space));
   }
 
@@ -185,9 +183,7 @@ export class PlacementClient implements AsyncDisposable {
    */
   async get(key: string, options?: ReadOptions): Promise<KvEntry | undefined> {
     const request = { key: this.#space.toStored(key), ...levelOf(options) };
-    const response = await this.#channel.readStore(options, (transport, call) =>
-      callUnary(transport, KvService.method.get, request, call),
-    );
+    const response = await this.#channel.readStore(KvService.method.get, request, options);
     return response.found ? withJson(kvEntry(response)) : undefined;
   }
 
@@ -197,9 +193,7 @@ export class PlacementClient implements AsyncDisposable {
    */
   async exists(key: string, options?: ReadOptions): Promise<boolean> {
     const request = { key: this.#space.toStored(key), ...levelOf(options) };
-    const response = await this.#channel.readStore(options, (transport, call) =>
-      callUnary(transport, KvService.method.exists, request, call),
-    );
+    const response = await this.#channel.readStore(KvService.method.exists, request, options);
     return response.exists;
   }
 
@@ -217,9 +211,7 @@ export class PlacementClient implements AsyncDisposable {
       revision,
       ...levelOf(options),
     };
-    const response = await this.#channel.readStore(options, (transport, call) =>
-      callUnary(transport, KvService.method.range, request, call),
-    );
+    const response = await this.#channel.readStore(KvService.method.range, request, options);
     const isLast = response.nextPageToken.length === 0;
     return withShallowJson({
       entries: withShallowJson(keyedEntries(response.entries, this.#space)),
@@ -316,9 +308,7 @@ export class PlacementClient implements AsyncDisposable {
    */
   async login(user: string, password: string, options?: RequestOptions): Promise<string> {
     const request = { name: user, password };
-    const { token } = await this.#channel.read(options, (transport, call) =>
-      callUnary(transport, Auth.method.authenticate, request, call),
-    );
+    const { token } = await this.#channel.read(Auth.method.authenticate, request, options);
     return token;
   }
 

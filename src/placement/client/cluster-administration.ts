@@ -1,20 +1,20 @@
 // Implements the PlacementClient calls for membership, leadership, metrics, snapshots and logs. They are documented on
 // PlacementClient.
 
-import { type CallOptions, createClient, type Transport } from "@connectrpc/connect";
+import type { DescMessage, DescMethodUnary, MessageInitShape } from "@bufbuild/protobuf";
+import { createClient } from "@connectrpc/connect";
 import { withJson } from "../../core/json-view.js";
 import type { NodeId } from "../../core/types.js";
 import {
   type MembershipResponse,
+  type MembershipResponseSchema,
   type MetricsResponse,
   RaftAdminService,
   RaftMetricsService,
   type SnapshotInfo,
 } from "../../gen/service_pb.js";
-import { callUnary } from "../../services/unary.js";
 import { cancellable } from "./abort.js";
 import type { ClientChannel } from "./channel.js";
-import { clusterMembers } from "./members.js";
 import type {
   ClusterLeader,
   ClusterMember,
@@ -34,24 +34,18 @@ export class ClusterAdministration {
   constructor(private readonly channel: ClientChannel) {}
 
   async members(options?: RequestOptions): Promise<ClusterMembers & { readonly clusterId: string }> {
-    const response = await this.channel.read(options, (transport, call) =>
-      callUnary(transport, RaftMetricsService.method.members, {}, call),
-    );
+    const response = await this.channel.read(RaftMetricsService.method.members, {}, options);
     return withJson({ ...clusterMembers(response), clusterId: response.clusterId });
   }
 
   async leader(options?: RequestOptions): Promise<ClusterLeader> {
-    const response = await this.channel.read(options, (transport, call) =>
-      callUnary(transport, RaftMetricsService.method.leader, {}, call),
-    );
+    const response = await this.channel.read(RaftMetricsService.method.leader, {}, options);
     const id = response.leaderId === 0n ? undefined : response.leaderId;
     return withJson({ id, address: response.leaderAddress, term: response.term });
   }
 
   async metrics(endpoint: string, options?: RequestOptions): Promise<MetricsResponse> {
-    const response = await this.channel.readNode(endpoint, options, (transport, call) =>
-      callUnary(transport, RaftMetricsService.method.metrics, {}, call),
-    );
+    const response = await this.channel.read(RaftMetricsService.method.metrics, {}, options, endpoint);
     return withJson(response);
   }
 
@@ -80,55 +74,36 @@ export class ClusterAdministration {
     options?: RequestOptions,
   ): Promise<ClusterMembers> {
     const request = { members: [...members] };
-    return clusterMembers(
-      await this.channel.administerNode(endpoint, options, (transport, call) =>
-        callUnary(transport, method.initialize, request, call),
-      ),
-    );
+    return clusterMembers(await this.channel.administer(method.initialize, request, options, endpoint));
   }
 
   addLearner(id: NodeId, address: string, options?: ForceOptions): Promise<ClusterMembers> {
-    const request = { nodeId: id, address, ...forceOf(options) };
-    return this.#change(options, (transport, call) => callUnary(transport, method.addLearner, request, call));
+    return this.#change(method.addLearner, { nodeId: id, address }, options);
   }
 
   updateAddress(id: NodeId, address: string, options?: ForceOptions): Promise<ClusterMembers> {
-    const request = { nodeId: id, address, ...forceOf(options) };
-    return this.#change(options, (transport, call) =>
-      callUnary(transport, method.updateAddress, request, call),
-    );
+    return this.#change(method.updateAddress, { nodeId: id, address }, options);
   }
 
   changeMembership(members: readonly ClusterMember[], options?: ForceOptions): Promise<ClusterMembers> {
-    const request = { members: [...members], ...forceOf(options) };
-    return this.#change(options, (transport, call) =>
-      callUnary(transport, method.changeMembership, request, call),
-    );
+    return this.#change(method.changeMembership, { members: [...members] }, options);
   }
 
   promote(id: NodeId, options?: ForceOptions): Promise<ClusterMembers> {
-    const request = { nodeId: id, ...forceOf(options) };
-    return this.#change(options, (transport, call) =>
-      callUnary(transport, method.promoteLearner, request, call),
-    );
+    return this.#change(method.promoteLearner, { nodeId: id }, options);
   }
 
   remove(id: NodeId, options?: ForceOptions): Promise<ClusterMembers> {
-    const request = { nodeId: id, ...forceOf(options) };
-    return this.#change(options, (transport, call) => callUnary(transport, method.removeNode, request, call));
+    return this.#change(method.removeNode, { nodeId: id }, options);
   }
 
   async transfer(to?: NodeId, options?: RequestOptions): Promise<NodeId> {
-    const response = await this.channel.administer(options, (transport, call) =>
-      callUnary(transport, method.transferLeader, { nodeId: to ?? 0n }, call),
-    );
+    const response = await this.channel.administer(method.transferLeader, { nodeId: to ?? 0n }, options);
     return response.leaderId;
   }
 
   async takeSnapshot(endpoint: string, options?: RequestOptions): Promise<SnapshotInfo | undefined> {
-    const response = await this.channel.administerNode(endpoint, options, (transport, call) =>
-      callUnary(transport, method.takeSnapshot, {}, call),
-    );
+    const response = await this.channel.administer(method.takeSnapshot, {}, options, endpoint);
     return response.snapshot && withJson(response.snapshot);
   }
 
@@ -145,21 +120,26 @@ export class ClusterAdministration {
 
   async compact(endpoint: string, options?: CompactNodeLogOptions): Promise<CompactedNodeLog> {
     const request = { upToIndex: options?.upToIndex ?? 0n, file: options?.file ?? false };
-    const response = await this.channel.administerNode(endpoint, options, (transport, call) =>
-      callUnary(transport, method.compact, request, call),
-    );
+    const response = await this.channel.administer(method.compact, request, options, endpoint);
     const { firstIndex, fileBytes, freeBytes, fileKept } = response;
     return withJson({ firstIndex, fileBytes, freeBytes, fileKept });
   }
 
-  async #change(
+  async #change<I extends DescMessage>(
+    change: DescMethodUnary<I, typeof MembershipResponseSchema>,
+    request: MessageInitShape<I>,
     options: ForceOptions | undefined,
-    send: (transport: Transport, call: CallOptions) => Promise<MembershipResponse>,
   ): Promise<ClusterMembers> {
-    return clusterMembers(await this.channel.administer(options, send));
+    return clusterMembers(
+      await this.channel.administer(change, { ...request, force: options?.force ?? false }, options),
+    );
   }
 }
 
-function forceOf(options: ForceOptions | undefined): { readonly force: boolean } {
-  return { force: options?.force ?? false };
+function clusterMembers({ membership }: Pick<MembershipResponse, "membership">): ClusterMembers {
+  return withJson({
+    members: (membership?.members ?? []).map(({ id, address, learner }) => ({ id, address, learner })),
+    index: membership?.index ?? 0n,
+    joint: membership?.joint ?? false,
+  });
 }

@@ -7,8 +7,8 @@ import type { PlacementClientOptions } from "./options.js";
 /** Returns a function that gives the current value of the `authorization` header. */
 export function authorizationHeader(token: PlacementClientOptions["token"]): () => string | undefined {
   return () => {
-    const shown = typeof token === "function" ? token() : token;
-    return shown === undefined ? undefined : bearer(shown);
+    const current = typeof token === "function" ? token() : token;
+    return current === undefined ? undefined : bearer(current);
   };
 }
 

@@ -70,7 +70,7 @@ function requireOneForm(keys: KeySelection): void {
 }
 
 const LAST_BEFORE_SURROGATES = 0xd7ff;
-const FIRST_BEHIND_SURROGATES = 0xe000;
+const FIRST_AFTER_SURROGATES = 0xe000;
 const LAST_CODE_POINT = 0x10ffff;
 
 /** Returns the first string after all strings with this prefix, in UTF-8 (code point) order, or "" if there is none. */
@@ -79,7 +79,7 @@ function prefixEnd(prefix: string): string {
   while (characters.length > 0) {
     const last = characters.pop()?.codePointAt(0) ?? LAST_CODE_POINT;
     if (last === LAST_CODE_POINT) continue;
-    const next = last === LAST_BEFORE_SURROGATES ? FIRST_BEHIND_SURROGATES : last + 1;
+    const next = last === LAST_BEFORE_SURROGATES ? FIRST_AFTER_SURROGATES : last + 1;
     return characters.join("") + String.fromCodePoint(next);
   }
   return "";

@@ -25,9 +25,7 @@ export class ClientLeases {
   async grant({ ttlMs, id = 0n, ...options }: GrantLeaseOptions): Promise<Lease> {
     const sent = readClocks();
     const request = { ttlMs: shortMs(ttlMs), longTtlMs: longMs(ttlMs), leaseId: id };
-    const { leaseId, refused } = await this.channel.write(options, (transport, call, writeId) =>
-      callUnary(transport, KvService.method.grantLease, { ...request, writeId }, call),
-    );
+    const { leaseId, refused } = await this.channel.write(KvService.method.grantLease, request, options);
     if (refused) {
       throw new PlacementError(
         `lease ${id} already exists`,
@@ -48,9 +46,7 @@ export class ClientLeases {
   }
 
   async revoke(id: bigint, options?: RequestOptions): Promise<boolean> {
-    const response = await this.channel.write(options, (transport, call, writeId) =>
-      callUnary(transport, KvService.method.revokeLease, { leaseId: id, writeId }, call),
-    );
+    const response = await this.channel.write(KvService.method.revokeLease, { leaseId: id }, options);
     return response.revoked;
   }
 
@@ -58,9 +54,7 @@ export class ClientLeases {
     const views: LeaseView[] = [];
     for (let more = true; more; ) {
       const request = { afterLeaseId: views.at(-1)?.id ?? 0n, limit: LEASES_PER_PAGE };
-      const page = await this.channel.read(options, (transport, call) =>
-        callUnary(transport, KvService.method.leases, request, call),
-      );
+      const page = await this.channel.read(KvService.method.leases, request, options);
       for (const lease of page.leases) {
         views.push({
           id: lease.leaseId,
@@ -124,15 +118,19 @@ export class ClientLeases {
 
   /** The TTL counts from the successful attempt, not from earlier ones. */
   #renew(id: bigint, options: RequestOptions | undefined): Promise<LeaseTerm> {
-    return this.channel.read(options, async (transport, call) => {
-      const sent = readClocks();
-      const { ttlMs, longTtlMs } = await callUnary(
-        transport,
-        KvService.method.keepLease,
-        { leaseId: id },
-        call,
-      );
-      return { id, ttlMs: durationMs(ttlMs, longTtlMs), sent };
-    });
+    return this.channel.calls.run(
+      { changes: false, retryUnknown: false },
+      options,
+      async (transport, call) => {
+        const sent = readClocks();
+        const { ttlMs, longTtlMs } = await callUnary(
+          transport,
+          KvService.method.keepLease,
+          { leaseId: id },
+          call,
+        );
+        return { id, ttlMs: durationMs(ttlMs, longTtlMs), sent };
+      },
+    );
   }
 }

@@ -178,18 +178,18 @@ export async function* observeLock(
   name: string,
   signal: AbortSignal,
 ): AsyncGenerator<KeyedEntry | undefined> {
-  let told: bigint | undefined;
+  let lastReported: bigint | undefined;
   for (;;) {
     try {
       const { entries, revision } = await readQueue(client, name, false, signal);
       const waiting = new Map(entries.map((entry) => [entry.key, entry]));
-      const news = () => {
+      const changedHolder = () => {
         const [first] = oldestFirst([...waiting.values()]);
-        if (told === (first?.modRevision ?? 0n)) return [];
-        told = first?.modRevision ?? 0n;
+        if (lastReported === (first?.modRevision ?? 0n)) return [];
+        lastReported = first?.modRevision ?? 0n;
         return [first];
       };
-      yield* news();
+      yield* changedHolder();
       const watched = { fromRevision: revision + 1n, signal };
       for await (const { changes } of client.watch(queuePrefix(name), watched)) {
         for (const change of changes) {
@@ -197,7 +197,7 @@ export async function* observeLock(
           if (change.kind === "set" && isContender(change.entry)) waiting.set(key, change.entry);
           else waiting.delete(key);
         }
-        yield* news();
+        yield* changedHolder();
       }
       return;
     } catch (error) {
@@ -214,7 +214,7 @@ async function waitForTurn(
   signal: AbortSignal,
   onWaiting: LockOptions["onWaiting"],
 ): Promise<void> {
-  let told: string | undefined;
+  let lastReported: string | undefined;
   for (;;) {
     const { entries, revision } = await readQueue(client, name, true, signal);
     const queue = oldestFirst(entries);
@@ -225,8 +225,8 @@ async function waitForTurn(
       const message = `stopped waiting for lock ${JSON.stringify(name)}: ${key}, this client's key in the queue, was deleted`;
       throw new PlacementError(message, "lockLost", "notApplied", undefined, undefined);
     }
-    if (before.key !== told) onWaiting?.(before.key);
-    told = before.key;
+    if (before.key !== lastReported) onWaiting?.(before.key);
+    lastReported = before.key;
     await waitForDeletion(client, before.key, revision, signal);
     signal.throwIfAborted();
   }

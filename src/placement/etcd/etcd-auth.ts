@@ -85,7 +85,7 @@ export function etcdAuth(parts: EtcdParts): ServiceImpl<typeof Auth> {
     return { password: "", hashedPassword: await passwords.hash(password, addressOf(context)) };
   };
 
-  /** Refuses to enable users if nobody could then administer them. */
+  /** Refuses to enable authentication if no administrator could then log in. */
   const requireAdministrator = (context: HandlerContext): void => {
     const admins = auth.state.users.filter(({ roles }) => roles.includes(ROOT));
     // A missing root user gets etcd's error when the command is applied.
@@ -121,8 +121,8 @@ export function etcdAuth(parts: EtcdParts): ServiceImpl<typeof Auth> {
     if (!auth.state.enabled) throw tokens() === undefined ? notEnabled() : wrongPassword();
     // Read the user first. If it changes during the password check, the token must not be valid for the changed user.
     const user = auth.user(name);
-    const isRight = await passwords.isRight(password, user?.passwordHash, name, caller);
-    if (!isRight || user === undefined) throw wrongPassword();
+    const isValid = await passwords.verify(password, user?.passwordHash, name, caller);
+    if (!isValid || user === undefined) throw wrongPassword();
     return (await currentKey()).sign(user, Date.now());
   };
 
@@ -156,9 +156,11 @@ export function etcdAuth(parts: EtcdParts): ServiceImpl<typeof Auth> {
     authDisable: changes(Auth.method.authDisable, (value) => ({ case: "disable", value })),
 
     userAdd: changes(Auth.method.userAdd, async (request, context) => {
-      const isWithout = request.options?.noPassword === true;
-      const kept = isWithout ? { password: "", hashedPassword: "" } : await hashed(request.password, context);
-      return { case: "userAdd", value: { ...request, ...kept } };
+      const hasNoPassword = request.options?.noPassword === true;
+      const credentials = hasNoPassword
+        ? { password: "", hashedPassword: "" }
+        : await hashed(request.password, context);
+      return { case: "userAdd", value: { ...request, ...credentials } };
     }),
     userChangePassword: changes(Auth.method.userChangePassword, async (request, context) => ({
       case: "userChangePassword",

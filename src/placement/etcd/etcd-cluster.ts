@@ -42,7 +42,7 @@ export function etcdCluster(parts: EtcdParts): ServiceImpl<typeof Cluster> {
         return { ...member, name: profile.name, clientURLs: urls(profile.clientAddress || address) };
       // etcd's tools recognise a member that has not started by its empty name.
       if (learner && hasRecords()) return member;
-      // Nothing is published during an upgrade, so the members are asked.
+      // Nothing is published during an upgrade, so query the members.
       const clientAddress = (await clientsAddresses()).get(address) ?? address;
       return { ...member, name: defaultMemberName(id), clientURLs: urls(clientAddress) };
     });

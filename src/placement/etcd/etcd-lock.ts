@@ -31,9 +31,9 @@ export function etcdLock(parts: EtcdParts, store: EtcdStore): ServiceImpl<typeof
     lock: ({ name, lease: given }, context) =>
       withEtcdErrors(() =>
         withLease(given, context, async (lease) => {
-          const place = await queue.enter(name, lease, undefined, context);
-          await queue.turn(name, place, context);
-          return { header: etcdHeader(parts, parts.machine.revision), key: place.key };
+          const entry = await queue.enter(name, lease, undefined, context);
+          await queue.turn(name, entry, context);
+          return { header: etcdHeader(parts, parts.machine.revision), key: entry.key };
         }),
       ),
     unlock: ({ key }, context) =>
@@ -61,9 +61,9 @@ export function etcdElection(parts: EtcdParts, store: EtcdStore): ServiceImpl<ty
     campaign: ({ name, lease: given, value }, context) =>
       withEtcdErrors(() =>
         withLease(given, context, async (lease) => {
-          const place = await queue.enter(name, lease, value, context);
-          const leader = { name, key: place.key, rev: place.revision, lease };
-          await queue.turn(name, place, context);
+          const entry = await queue.enter(name, lease, value, context);
+          const leader = { name, key: entry.key, rev: entry.revision, lease };
+          await queue.turn(name, entry, context);
           return { header: etcdHeader(parts, parts.machine.revision), leader };
         }),
       ),

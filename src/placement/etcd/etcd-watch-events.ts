@@ -2,6 +2,7 @@
 // watches receive it.
 
 import { create, toBinary } from "@bufbuild/protobuf";
+import { NO_BYTES } from "../../core/messages.js";
 import { type Event, Event_EventType, EventSchema } from "../../gen/etcd/kv_pb.js";
 import {
   type ResponseHeader,
@@ -22,7 +23,6 @@ import type { Work } from "../kv/kv-work.js";
 const GRPC_OVERHEAD_BYTES = 512 * 1024;
 /** An upper bound for the fields of a response other than its events. */
 const HEAD_BYTES = 64;
-const NO_BYTES = new Uint8Array();
 const EVENTS_PER_STEP = 256;
 /** The events of a larger revision are not cached, because growing a WeakMap of that size blocks the event loop. */
 const MAX_SHARED_EVENTS = 16_384;

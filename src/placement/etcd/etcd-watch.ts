@@ -59,7 +59,7 @@ export function filterWatchRequest(request: Message, { code, rawMessage }: Conne
 }
 
 export function etcdWatch(parts: EtcdParts, store: EtcdStore): ServiceImpl<typeof Watch> {
-  const begun = async function* (requests: AsyncIterable<WatchRequest>, context: HandlerContext) {
+  const withFirstRevision = async function* (requests: AsyncIterable<WatchRequest>, context: HandlerContext) {
     for await (const request of requests) {
       const { case: kind, value } = request.requestUnion;
       if (kind === "createRequest" && parts.machine.revision === 0n) {
@@ -73,7 +73,7 @@ export function etcdWatch(parts: EtcdParts, store: EtcdStore): ServiceImpl<typeo
       streamWithEtcdErrors(
         parts.calls.stream(context, (signal) => {
           const needsLeader = context.requestHeader.get("hasleader") === "true";
-          return new WatchStream(parts, signal).respond(begun(requests, context), needsLeader);
+          return new WatchStream(parts, signal).respond(withFirstRevision(requests, context), needsLeader);
         }),
       ),
   };
@@ -149,11 +149,11 @@ class WatchStream {
         // Buffered requests remain readable after the client has disconnected.
         if (this.#isOver) return;
         const refusal = refusals.get(request);
-        const { requestUnion: asked } = request;
+        const { requestUnion } = request;
         if (refusal !== undefined) await this.#refuse(refusal);
-        else if (asked.case === "createRequest") await this.#create(asked.value);
-        else if (asked.case === "cancelRequest") await this.#cancel(asked.value.watchId);
-        else if (asked.case === "progressRequest") this.#progress();
+        else if (requestUnion.case === "createRequest") await this.#create(requestUnion.value);
+        else if (requestUnion.case === "cancelRequest") await this.#cancel(requestUnion.value.watchId);
+        else if (requestUnion.case === "progressRequest") this.#progress();
       }
       this.#hasRequestEnded = true;
       this.#endIfIdle();
@@ -325,13 +325,9 @@ class WatchStream {
     if (built.length > 0 && !controller.signal.aborted) await this.#outbox.push(built);
   }
 
-  #send(id: bigint, response: ResponseInit, revision?: bigint): Promise<void> {
-    return this.#outbox.push([this.#response(id, response, revision)]);
-  }
-
-  #response(id: bigint, response: ResponseInit, revision = this.parts.machine.history.head): WatchResponse {
+  #send(id: bigint, response: ResponseInit, revision = this.parts.machine.history.head): Promise<void> {
     const header = etcdHeader(this.parts, revision);
-    return create(WatchResponseSchema, { ...response, watchId: id, header });
+    return this.#outbox.push([create(WatchResponseSchema, { ...response, watchId: id, header })]);
   }
 
   /** Ends the stream. The client resumes all of its watches on another node. */

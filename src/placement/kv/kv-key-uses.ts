@@ -85,8 +85,8 @@ const RULES: ReadonlyMap<string, Uses> = new Map([
   rule(lock.LockRequestSchema, ({ name, lease }, leases) => queue(name, lease, leases)),
   rule(lock.UnlockRequestSchema, ({ key }) => [writes(singleSpan(keyText(key)))]),
   rule(election.CampaignRequestSchema, ({ name, lease }, leases) => queue(name, lease, leases)),
-  rule(election.ProclaimRequestSchema, ({ leader }, leases) => place(leader, leases)),
-  rule(election.ResignRequestSchema, ({ leader }, leases) => place(leader, leases)),
+  rule(election.ProclaimRequestSchema, ({ leader }, leases) => queueEntry(leader, leases)),
+  rule(election.ResignRequestSchema, ({ leader }, leases) => queueEntry(leader, leases)),
   rule(election.LeaderRequestSchema, ({ name }) => [reads(queueSpan(name))]),
 
   // These reveal the status and addresses of nodes, but nothing from the store.
@@ -119,7 +119,7 @@ function uses(span: KeySpan, isWrite: boolean): SpanUse {
 const reads = (span: KeySpan) => uses(span, false);
 const writes = (span: KeySpan) => uses(span, true);
 /** A write that reveals the previous state also needs read permission. */
-const alsoReads = (span: KeySpan, isTold: boolean) => (isTold ? [reads(span)] : []);
+const alsoReads = (span: KeySpan, revealsState: boolean) => (revealsState ? [reads(span)] : []);
 /** A write to the store that changes no key. */
 const WRITES_NOTHING: SpanUse = { span: undefined, isWrite: true, isWithin: () => true };
 
@@ -199,13 +199,13 @@ function queueSpan(name: Uint8Array): KeySpan {
   return prefixSpan(`${keyText(name)}/`);
 }
 
-/** Like `place`, this also needs read permission, because the call reaches the leader as transactions with comparisons. */
+/** Like `queueEntry`, this also needs read permission, because the call reaches the leader as transactions with comparisons. */
 function queue(name: Uint8Array, lease: bigint, leases: Leases): readonly SpanUse[] {
   const span = queueSpan(name);
   return [reads(span), writes(span), ...leased(leases, lease)];
 }
 
-function place(leader: election.LeaderKey | undefined, leases: Leases): readonly SpanUse[] {
+function queueEntry(leader: election.LeaderKey | undefined, leases: Leases): readonly SpanUse[] {
   if (leader === undefined) return [];
   const { key, lease } = leader;
   const span = singleSpan(keyText(key));

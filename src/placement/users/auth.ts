@@ -80,14 +80,14 @@ export class KvAuth {
    * Checks, before the leader proposes a change, that it leaves space for login keys. Otherwise no user could log in, not even to
    * delete a user. All other errors are detected when the change is applied.
    */
-  spaceProblem(asked: AuthCommand["change"]): Problem | undefined {
+  spaceProblem(requested: AuthCommand["change"]): Problem | undefined {
     const next = { ...clone(KvAuthSchema, this.#state), loginKeys: [] };
-    if (asked.case === "userChangePassword") {
+    if (requested.case === "userChangePassword") {
       // Exclude the growth of `since`, whose encoding may get longer: replacing a password must always be possible.
-      for (const user of next.users) if (user.name === asked.value.name) user.since = next.revision;
+      for (const user of next.users) if (user.name === requested.value.name) user.since = next.revision;
     }
     const before = toBinary(KvAuthSchema, next).length;
-    if (change(next, { change: asked }) !== undefined) return undefined;
+    if (change(next, { change: requested }) !== undefined) return undefined;
     const after = toBinary(KvAuthSchema, next).length;
     return after > before && after > MAX_AUTH_BYTES - LOGIN_KEYS_BYTES ? AUTH_PROBLEMS.tooMuch : undefined;
   }
@@ -110,9 +110,9 @@ export function withoutLogins(encoded: Uint8Array): Uint8Array {
   return toBinary(KvAuthSchema, { ...fromBinary(KvAuthSchema, encoded), loginKeys: [] });
 }
 
-function change(state: AuthState, { change: asked }: Pick<AuthCommand, "change">): Problem | undefined {
+function change(state: AuthState, { change: requested }: Pick<AuthCommand, "change">): Problem | undefined {
   const { enabled, revision: since } = state;
-  switch (asked.case) {
+  switch (requested.case) {
     case "enable": {
       const root = state.users.find(({ name }) => name === ROOT);
       if (root === undefined) return AUTH_PROBLEMS.noRootUser;
@@ -126,51 +126,51 @@ function change(state: AuthState, { change: asked }: Pick<AuthCommand, "change">
       state.loginKeys = [];
       return undefined;
     case "userAdd": {
-      const { name, hashedPassword: passwordHash } = asked.value;
+      const { name, hashedPassword: passwordHash } = requested.value;
       if (name === "") return AUTH_PROBLEMS.userEmpty;
       if (state.users.some((user) => user.name === name)) return AUTH_PROBLEMS.userExists;
       return add(state.users, create(KvUserSchema, { name, passwordHash, since }));
     }
     case "userDelete": {
-      const { name } = asked.value;
+      const { name } = requested.value;
       if (enabled && name === ROOT) return AUTH_PROBLEMS.invalid;
       return remove(state.users, (user) => user.name === name, AUTH_PROBLEMS.userNotFound);
     }
     case "userChangePassword":
-      return withUser(state, asked.value.name, (user) => {
-        user.passwordHash = asked.value.hashedPassword;
+      return withUser(state, requested.value.name, (user) => {
+        user.passwordHash = requested.value.hashedPassword;
         user.since = since;
         return undefined;
       });
     case "userGrantRole":
-      return withUser(state, asked.value.user, (user) => {
-        const { role } = asked.value;
+      return withUser(state, requested.value.user, (user) => {
+        const { role } = requested.value;
         if (role !== ROOT && !state.roles.some(({ name }) => name === role))
           return AUTH_PROBLEMS.roleNotFound;
         if (!user.roles.includes(role)) user.roles = [...user.roles, role].sort();
         return undefined;
       });
     case "userRevokeRole": {
-      const { name, role } = asked.value;
+      const { name, role } = requested.value;
       if (enabled && name === ROOT && role === ROOT) return AUTH_PROBLEMS.invalid;
       return withUser(state, name, (user) =>
         remove(user.roles, (granted) => granted === role, AUTH_PROBLEMS.roleNotGranted),
       );
     }
     case "roleAdd": {
-      const { name } = asked.value;
+      const { name } = requested.value;
       if (name === "") return AUTH_PROBLEMS.roleEmpty;
       if (state.roles.some((role) => role.name === name)) return AUTH_PROBLEMS.roleExists;
       return add(state.roles, create(KvRoleSchema, { name }));
     }
     case "roleDelete": {
-      const { role: name } = asked.value;
+      const { role: name } = requested.value;
       if (enabled && name === ROOT) return AUTH_PROBLEMS.invalid;
       for (const user of state.users) user.roles = user.roles.filter((granted) => granted !== name);
       return remove(state.roles, (role) => role.name === name, AUTH_PROBLEMS.roleNotFound);
     }
     case "roleGrantPermission": {
-      const { name, perm } = asked.value;
+      const { name, perm } = requested.value;
       if (perm === undefined) return AUTH_PROBLEMS.permissionNotGiven;
       if (!isRange(perm)) return AUTH_PROBLEMS.invalid;
       return withRole(state, name, (role) => {
@@ -180,7 +180,7 @@ function change(state: AuthState, { change: asked }: Pick<AuthCommand, "change">
       });
     }
     case "roleRevokePermission": {
-      const { role: name, key, rangeEnd } = asked.value;
+      const { role: name, key, rangeEnd } = requested.value;
       return withRole(state, name, ({ permissions }) =>
         remove(
           permissions,
@@ -190,7 +190,7 @@ function change(state: AuthState, { change: asked }: Pick<AuthCommand, "change">
       );
     }
     case "addLoginKey": {
-      const newest = asked.value;
+      const newest = requested.value;
       const others = state.loginKeys.filter(({ endsAtMs }) => endsAtMs > newest.beginsAtMs);
       state.loginKeys = [...others, newest].slice(-MAX_LOGIN_KEYS);
       return undefined;
@@ -198,7 +198,7 @@ function change(state: AuthState, { change: asked }: Pick<AuthCommand, "change">
     case undefined:
       return AUTH_PROBLEMS.invalid;
     default:
-      return assertNever(asked);
+      return assertNever(requested);
   }
 }
 
@@ -227,8 +227,8 @@ function add<T extends { readonly name: string }>(list: T[], item: T): Problem |
   return undefined;
 }
 
-function remove<T>(list: T[], isMeant: (item: T) => boolean, missing: Problem): Problem | undefined {
-  const at = list.findIndex(isMeant);
+function remove<T>(list: T[], matches: (item: T) => boolean, missing: Problem): Problem | undefined {
+  const at = list.findIndex(matches);
   if (at < 0) return missing;
   list.splice(at, 1);
   return undefined;

@@ -16,7 +16,7 @@ import {
 const LOGIN_MS = 12 * 60 * 60 * 1_000;
 /** The lifetime of a key. A key must outlive the tokens that it signs, so a leader needs a new one twice a day. */
 const KEY_MS = 2 * LOGIN_MS;
-const MAX_READ = 10_000;
+const MAX_CACHED = 10_000;
 const NEVER = { endsAtMs: 0n };
 
 /** The key pair with which a leader signs login tokens. */
@@ -53,14 +53,14 @@ export class LoginKey {
 
 /** Verifies login tokens and caches the results. */
 export class Logins {
-  readonly #read = new Map<string, KvLogin>();
+  readonly #verified = new Map<string, KvLogin>();
 
   /**
    * Returns the user of a token. Returns undefined if the token is invalid or expired, or the user has been deleted or given a
    * new password since.
    */
   userOf(token: string, { users, loginKeys }: AuthState, nowMs: number): KvUser | undefined {
-    const login = this.#read.get(token) ?? this.#verify(token, loginKeys);
+    const login = this.#verified.get(token) ?? this.#verify(token, loginKeys);
     if (login === undefined || login.endsAtMs <= BigInt(nowMs)) return undefined;
     if (!loginKeys.some(({ publicKey }) => isSame(publicKey, login.publicKey))) return undefined;
     return users.find(({ name, since }) => name === login.user && since === login.since);
@@ -68,7 +68,7 @@ export class Logins {
 
   /** Returns true if the token may depend on a user or login key that this node has not applied yet. */
   mayBeNewUser(token: string, { revision, loginKeys }: AuthState, nowMs: number): boolean {
-    const login = this.#read.get(token) ?? readLogin(partsOf(token).body);
+    const login = this.#verified.get(token) ?? readLogin(partsOf(token).body);
     if (login === undefined || login.endsAtMs <= BigInt(nowMs)) return false;
     return login.since > revision || !loginKeys.some(({ publicKey }) => isSame(publicKey, login.publicKey));
   }
@@ -80,8 +80,8 @@ export class Logins {
     if (login === undefined || key === undefined) return undefined;
     const known = createPublicKey({ key: Buffer.from(key.publicKey), format: "der", type: "spki" });
     if (!verify(null, bytes, known, signature)) return undefined;
-    if (this.#read.size >= MAX_READ) this.#read.clear();
-    this.#read.set(token, login);
+    if (this.#verified.size >= MAX_CACHED) this.#verified.clear();
+    this.#verified.set(token, login);
     return login;
   }
 }

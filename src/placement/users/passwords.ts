@@ -44,34 +44,40 @@ export class Passwords {
 
   /**
    * Returns true if the password matches the stored hash.
-   * @param kept the result of `hash`; if undefined or empty, no password matches
+   * @param stored the result of `hash`; if undefined or empty, no password matches
    * @param name the user's name; keeps the checks of unknown users separate, so that timing does not reveal which users exist
    * @param caller identifies the client, for fair queuing
    * @throws RaftNodeError `inboxFull`
    */
-  async isRight(password: string, kept: string | undefined, name: string, caller = ""): Promise<boolean> {
+  async verify(password: string, stored: string | undefined, name: string, caller = ""): Promise<boolean> {
     const quick = createHmac("sha256", this.#key).update(password).digest();
-    const known = kept && this.#known.get(kept);
+    const known = stored && this.#known.get(stored);
     if (known && timingSafeEqual(known, quick)) return true;
-    const id = [quick.toString("base64url"), kept, name].join(" ");
+    const id = [quick.toString("base64url"), stored, name].join(" ");
     const check =
       this.#checks.get(id) ??
-      this.#check(password, kept, quick, caller).finally(() => this.#checks.delete(id));
+      this.#check(password, stored, quick, caller).finally(() => this.#checks.delete(id));
     this.#checks.set(id, check);
     return check;
   }
 
-  async #check(password: string, kept: string | undefined, quick: Buffer, caller: string): Promise<boolean> {
-    if (!(await this.#matches(password, kept || UNKNOWN_USER_HASH, caller)) || !kept) return false;
+  async #check(
+    password: string,
+    stored: string | undefined,
+    quick: Buffer,
+    caller: string,
+  ): Promise<boolean> {
+    if (!(await this.#matches(password, stored || UNKNOWN_USER_HASH, caller)) || !stored) return false;
     if (this.#known.size >= MAX_KNOWN) this.#known.clear();
-    this.#known.set(kept, quick);
+    this.#known.set(stored, quick);
     return true;
   }
 
-  async #matches(password: string, kept: string, caller: string): Promise<boolean> {
+  async #matches(password: string, stored: string, caller: string): Promise<boolean> {
     // Users that were imported from etcd keep their bcrypt hash until they get a new password.
-    if (bcryptCost(kept) !== undefined) return this.#queue.take(caller, () => matchesBcrypt(password, kept));
-    const [N, r, p, salt = "", expected = ""] = kept.split("$").slice(1);
+    if (bcryptCost(stored) !== undefined)
+      return this.#queue.take(caller, () => matchesBcrypt(password, stored));
+    const [N, r, p, salt = "", expected = ""] = stored.split("$").slice(1);
     const cost = { N: Number(N), r: Number(r), p: Number(p) };
     const hash = await this.#derive(password, Buffer.from(salt, "base64url"), cost, caller);
     return timingSafeEqual(hash, Buffer.from(expected, "base64url"));

@@ -41,10 +41,10 @@ export class RoundRobin {
    * @param ownCount the queue length of the caller that needs the capacity
    */
   #freeCapacity(ownCount: number): boolean {
-    let most: Waiting[] = [];
-    for (const list of this.#waiting.values()) if (list.length > most.length) most = list;
-    if (most.length <= ownCount + 1) return false;
-    most.pop()?.refuse();
+    let longest: Waiting[] = [];
+    for (const list of this.#waiting.values()) if (list.length > longest.length) longest = list;
+    if (longest.length <= ownCount + 1) return false;
+    longest.pop()?.refuse();
     this.#count -= 1;
     return true;
   }

@@ -198,10 +198,10 @@ test("every etcd method is listed", () => {
 
 /** Mocks password hashing, which is deliberately slow. */
 function startNode() {
-  const isRight = vi.spyOn(Passwords.prototype, "isRight").mockResolvedValue(true);
+  const verify = vi.spyOn(Passwords.prototype, "verify").mockResolvedValue(true);
   const hash = vi.spyOn(Passwords.prototype, "hash").mockResolvedValue("a hash");
   onTestFinished(() => {
-    isRight.mockRestore();
+    verify.mockRestore();
     hash.mockRestore();
   });
   return startMemoryNode(onTestFinished);

@@ -256,12 +256,12 @@ test("a login in flight while its user is replaced yields an invalid token", asy
   const { cluster, login } = await start(1);
   const { auth } = await login("root");
   await auth.userAdd({ name: "late", password: "for late" });
-  const isRight = vi.spyOn(Passwords.prototype, "isRight").mockImplementationOnce(async () => {
+  const verify = vi.spyOn(Passwords.prototype, "verify").mockImplementationOnce(async () => {
     await auth.userDelete({ name: "late" });
     await auth.userAdd({ name: "late", options: { noPassword: true } });
     return true;
   });
-  onTestFinished(() => isRight.mockRestore());
+  onTestFinished(() => verify.mockRestore());
   const { token } = await login("late");
   await expect(clientsOf(cluster.address(1n), token).auth.userGet({ name: "late" })).rejects.toMatchObject({
     rawMessage: "etcdserver: invalid auth token",
@@ -272,8 +272,8 @@ test("a user deleted during password hashing changes nothing, and other changes 
   const cluster = await TestCluster.start(onTestFinished, 1);
   await cluster.leader();
   const { auth } = clientsOf(cluster.address(1n));
-  const isRight = vi.spyOn(Passwords.prototype, "isRight").mockResolvedValue(true);
-  onTestFinished(() => isRight.mockRestore());
+  const verify = vi.spyOn(Passwords.prototype, "verify").mockResolvedValue(true);
+  onTestFinished(() => verify.mockRestore());
   for (const name of ["root", "mallory"]) {
     await auth.userAdd({ name, password: "secret" });
     await auth.userGrantRole({ user: name, role: "root" });
@@ -341,8 +341,8 @@ test("a write overtaken by an auth change is applied unless its caller is affect
   const cluster = await TestCluster.start(onTestFinished, 1);
   await cluster.leader();
   const { auth } = clientsOf(cluster.address(1n));
-  const isRight = vi.spyOn(Passwords.prototype, "isRight").mockResolvedValue(true);
-  onTestFinished(() => isRight.mockRestore());
+  const verify = vi.spyOn(Passwords.prototype, "verify").mockResolvedValue(true);
+  onTestFinished(() => verify.mockRestore());
   for (const name of ["root", "ann", "bob"]) {
     await auth.userAdd({ name, password: "secret" });
     await auth.userGrantRole({ user: name, role: "root" });
@@ -436,10 +436,10 @@ test("concurrent logins share one login key, and wrong passwords create none", a
   await auth.userAdd({ name: "root", password: "secret" });
   await auth.userGrantRole({ user: "root", role: "root" });
   await auth.authEnable({});
-  const isRight = vi
-    .spyOn(Passwords.prototype, "isRight")
+  const verify = vi
+    .spyOn(Passwords.prototype, "verify")
     .mockImplementation(async (password) => password === "right");
-  onTestFinished(() => isRight.mockRestore());
+  onTestFinished(() => verify.mockRestore());
   const login = (password: string) => auth.authenticate({ name: "root", password });
   const together = () => Array.from({ length: MAX_LOGIN_KEYS + 1 }, () => login("right"));
 

@@ -129,28 +129,28 @@ async function startWithTwoPorts() {
   const checked = new Promise<boolean>((resolve) => {
     letIn = () => resolve(true);
   });
-  const isRight = vi.spyOn(Passwords.prototype, "isRight").mockReturnValue(checked);
-  onTestFinished(() => isRight.mockRestore());
-  return { parts, ports, isRight, letIn };
+  const verify = vi.spyOn(Passwords.prototype, "verify").mockReturnValue(checked);
+  onTestFinished(() => verify.mockRestore());
+  return { parts, ports, verify, letIn };
 }
 
 test("all ports of a node share the login limit, the password queue and one login key", async () => {
-  const { parts, ports, isRight, letIn } = await startWithTwoPorts();
+  const { parts, ports, verify, letIn } = await startWithTwoPorts();
   const logins = ports.flatMap((port) => [1, 2, 3].map(() => port.authenticate({ name: "root" })));
-  await turnsUntil(() => isRight.mock.calls.length === logins.length);
-  expect.soft(isRight.mock.calls.length, "under way for one address").toBe(4);
+  await turnsUntil(() => verify.mock.calls.length === logins.length);
+  expect.soft(verify.mock.calls.length, "under way for one address").toBe(4);
   letIn();
   await Promise.all(logins);
-  expect.soft(new Set(isRight.mock.contexts).size, "queues of passwords").toBe(1);
+  expect.soft(new Set(verify.mock.contexts).size, "queues of passwords").toBe(1);
   expect(parts.machine.auth.state.loginKeys.length, "keys").toBe(1);
 });
 
 test("forwarded logins do not share a per-address limit, as they come from many clients", async () => {
-  const { ports, isRight, letIn } = await startWithTwoPorts();
+  const { ports, verify, letIn } = await startWithTwoPorts();
   const headers = { [FORWARDED_HEADER]: "2" };
   const logins = Array.from({ length: 6 }, () => ports[0].authenticate({ name: "root" }, { headers }));
-  await turnsUntil(() => isRight.mock.calls.length === logins.length);
-  expect.soft(isRight).toHaveBeenCalledTimes(logins.length);
+  await turnsUntil(() => verify.mock.calls.length === logins.length);
+  expect.soft(verify).toHaveBeenCalledTimes(logins.length);
   letIn();
   await Promise.all(logins);
 });
@@ -190,7 +190,7 @@ test("without users, a login succeeds only with a node token and its own name", 
 });
 
 test("password hashing is queued by caller address, even for an unknown user", async () => {
-  const { parts, isRight, letIn } = await startWithTwoPorts();
+  const { parts, verify, letIn } = await startWithTwoPorts();
   const hash = vi.spyOn(Passwords.prototype, "hash").mockResolvedValue("a hash");
   onTestFinished(() => hash.mockRestore());
   letIn();
@@ -210,7 +210,7 @@ test("password hashing is queued by caller address, even for an unknown user", a
     ["one", "192.0.2.1"],
     ["two", "192.0.2.1"],
   ]);
-  expect(isRight.mock.calls).toEqual([
+  expect(verify.mock.calls).toEqual([
     ["two", "a hash", "ann", "192.0.2.1"],
     ["two", undefined, "nobody", "192.0.2.1"],
   ]);
@@ -248,7 +248,7 @@ test("a login waits for a login key that is in flight, so its token is valid at 
 });
 
 test("an address may queue 1,000 logins, and does not delay other addresses", async () => {
-  const { parts, isRight } = await startWithTwoPorts();
+  const { parts, verify } = await startWithTwoPorts();
   const { authenticate } = etcdAuth(parts);
   const method = Auth.method.authenticate;
   const [request, guesser] = [create(method.input, { name: "root" }), directContext(method, "192.0.2.1")];
@@ -257,7 +257,7 @@ test("an address may queue 1,000 logins, and does not delay other addresses", as
     code: Code.ResourceExhausted,
     rawMessage: "etcdserver: too many requests",
   });
-  isRight.mockResolvedValue(true);
+  verify.mockResolvedValue(true);
   expect(
     await soon(Promise.resolve(authenticate(request, directContext(method, "192.0.2.2")))),
   ).toBeDefined();

@@ -29,8 +29,8 @@ test("only the newest unexpired login keys are kept", () => {
 test("users and roles can fill the store but leave space for login keys", async () => {
   const { transport } = await startMemoryNode(onTestFinished);
   const auth = createClient(Auth, transport);
-  const isRight = vi.spyOn(Passwords.prototype, "isRight").mockResolvedValue(true);
-  onTestFinished(() => isRight.mockRestore());
+  const verify = vi.spyOn(Passwords.prototype, "verify").mockResolvedValue(true);
+  onTestFinished(() => verify.mockRestore());
   await auth.userAdd({ name: "root", password: "secret" });
   await auth.userGrantRole({ user: "root", role: "root" });
   await auth.roleAdd({ name: "r" });

@@ -9,13 +9,13 @@ test("hashes of one password differ, and each verifies only that password", asyn
   const [one, other] = await Promise.all([passwords.hash("secret"), passwords.hash("secret")]);
   expect(one).not.toBe(other);
   expect(one).toMatch(/^scrypt\$16384\$8\$5\$/);
-  const asked = [one, one, other].map((kept) => passwords.isRight("secret", kept, "ann"));
+  const asked = [one, one, other].map((kept) => passwords.verify("secret", kept, "ann"));
   const [first, again, byOtherHash] = await Promise.all(asked);
   expect({ first, again, byOtherHash }).toEqual({ first: true, again: true, byOtherHash: true });
   const wrong = [
-    passwords.isRight("Secret", one, "ann"),
-    passwords.isRight("", "", "ann"),
-    passwords.isRight("", undefined, "ann"),
+    passwords.verify("Secret", one, "ann"),
+    passwords.verify("", "", "ann"),
+    passwords.verify("", undefined, "ann"),
   ];
   const [otherCase, emptyHash, noHash] = await Promise.all(wrong);
   expect({ otherCase, emptyHash, noHash }).toEqual({ otherCase: false, emptyHash: false, noHash: false });
@@ -26,10 +26,10 @@ test("at most 100 password checks are queued, and the queue accepts more once it
   // The cheapest scrypt parameters.
   const kept = `scrypt$2$1$1$c2FsdA$${Buffer.alloc(32).toString("base64url")}`;
   for (let time = 0; time < 2; time += 1) {
-    const waiting = Array.from({ length: 100 }, (_, at) => passwords.isRight(`${at}`, kept, "ann"));
-    await expect(passwords.isRight("x", kept, "ann")).rejects.toThrow(/retry later/);
+    const waiting = Array.from({ length: 100 }, (_, at) => passwords.verify(`${at}`, kept, "ann"));
+    await expect(passwords.verify("x", kept, "ann")).rejects.toThrow(/retry later/);
     // A duplicate of a queued check takes no extra slot, however many clients send it.
-    waiting.push(...Array.from({ length: 1_000 }, () => passwords.isRight("7", kept, "ann")));
+    waiting.push(...Array.from({ length: 1_000 }, () => passwords.verify("7", kept, "ann")));
     expect(new Set(await Promise.all(waiting))).toEqual(new Set([false]));
   }
 });
@@ -39,7 +39,7 @@ test("a caller that guesses passwords does not block other logins", async () => 
   const kept = `scrypt$2$1$1$c2FsdA$${Buffer.alloc(32).toString("base64url")}`;
   const ended: string[] = [];
   const check = (password: string, caller: string) =>
-    passwords.isRight(password, kept, "ann", caller).then(
+    passwords.verify(password, kept, "ann", caller).then(
       () => ended.push(caller),
       () => ended.push(`${caller} refused`),
     );
@@ -57,11 +57,11 @@ test("concurrent checks are each verified against their own hash", async () => {
   const [one, other] = [cheapHash("one"), cheapHash("other")];
   for (let time = 0; time < 2; time += 1) {
     const asked = [
-      passwords.isRight("one", one, "ann"),
+      passwords.verify("one", one, "ann"),
       // The user has changed her password in the meantime.
-      passwords.isRight("one", other, "ann"),
-      passwords.isRight("other", other, "ann"),
-      passwords.isRight("other", one, "bob"),
+      passwords.verify("one", other, "ann"),
+      passwords.verify("other", other, "ann"),
+      passwords.verify("other", one, "bob"),
     ];
     const [oldBeforeChange, oldAfterChange, newAfterChange, hersForBob] = await Promise.all(asked);
     expect({ oldBeforeChange, oldAfterChange, newAfterChange, hersForBob }, `time ${time}`).toEqual({
@@ -76,16 +76,16 @@ test("concurrent checks are each verified against their own hash", async () => {
 test("a full queue accepts cached passwords and rejects others, even for unknown users", async () => {
   const passwords = new Passwords();
   const [right, other] = [cheapHash("right"), cheapHash("other")];
-  expect(await passwords.isRight("right", right, "ann")).toBe(true);
-  const waiting = Array.from({ length: 100 }, (_, at) => passwords.isRight(`${at}`, other, "bob"));
+  expect(await passwords.verify("right", right, "ann")).toBe(true);
+  const waiting = Array.from({ length: 100 }, (_, at) => passwords.verify(`${at}`, other, "bob"));
   const outcomes = await Promise.allSettled([
-    passwords.isRight("right", right, "ann"),
-    passwords.isRight("late", other, "bob"),
-    passwords.isRight("late", undefined, "nobody"),
+    passwords.verify("right", right, "ann"),
+    passwords.verify("late", other, "bob"),
+    passwords.verify("late", undefined, "nobody"),
   ]);
   expect(outcomes.map(({ status }) => status)).toEqual(["fulfilled", "rejected", "rejected"]);
   await Promise.all(waiting);
-  expect(await passwords.isRight("late", other, "bob")).toBe(false);
+  expect(await passwords.verify("late", other, "bob")).toBe(false);
 });
 
 test("a cached password does not validate other passwords or a replaced hash", async () => {
@@ -98,14 +98,14 @@ test("a cached password does not validate other passwords or a replaced hash", a
     ["old", renewed, false],
     ["old", old, true],
   ] as const;
-  for (const [at, [password, kept, isRight]] of checks.entries()) {
-    expect(await passwords.isRight(password, kept, "ann"), `check ${at}`).toBe(isRight);
+  for (const [at, [password, kept, isValid]] of checks.entries()) {
+    expect(await passwords.verify(password, kept, "ann"), `check ${at}`).toBe(isValid);
   }
 });
 
 test("at most 1,000 verified passwords are cached", async () => {
   const passwords = new Passwords();
-  const check = (number: number) => passwords.isRight(`${number}`, cheapHash(`${number}`), "ann");
+  const check = (number: number) => passwords.verify(`${number}`, cheapHash(`${number}`), "ann");
   for (let number = 0; number <= 1_000; number += 1) await check(number);
   // Only cached passwords bypass the queue.
   const waiting = Array.from({ length: 100 }, (_, at) => check(2_000 + at));
@@ -120,9 +120,9 @@ test("checks are shared only per user name, so timing does not reveal equal or m
   const passwords = new Passwords();
   const kept = cheapHash("right");
   const waiting = Array.from({ length: 100 }, (_, at) =>
-    passwords.isRight("wrong", kept, `user ${at}`, "guesser"),
+    passwords.verify("wrong", kept, `user ${at}`, "guesser"),
   );
-  await expect(passwords.isRight("wrong", kept, "one more", "guesser")).rejects.toMatchObject({
+  await expect(passwords.verify("wrong", kept, "one more", "guesser")).rejects.toMatchObject({
     code: "inboxFull",
   });
   // Hashing a new password uses the same queue.

@@ -56,7 +56,7 @@ interface SharedRead extends Pick<WatchOptions, "span" | "previousValues" | "max
 /** A response is sent when it holds this much, and never cuts a revision in two. */
 const RESPONSE_EVENTS = 1_000;
 const RESPONSE_BYTES = 1024 * 1024;
-/** The most revisions that a watch scans in one turn. */
+/** The maximum number of revisions that a watch scans in one turn. */
 const SCAN_REVISIONS = 4_096;
 const MAX_PREVIOUS_BYTES = 8 * 1024 * 1024;
 const NO_EVENTS = create(WatchResponseSchema);
@@ -132,11 +132,11 @@ export async function* watchChanges(options: WatchOptions): AsyncGenerator<Watch
  * progress marks in a row.
  */
 export function detectIsolation(node: { readonly leaderId: NodeId | undefined }): () => Error | undefined {
-  let wasLed = true;
+  let hadLeader = true;
   return () => {
-    const isLed = node.leaderId !== undefined;
-    const isIsolated = !wasLed && !isLed;
-    wasLed = isLed;
+    const hasLeader = node.leaderId !== undefined;
+    const isIsolated = !hadLeader && !hasLeader;
+    hadLeader = hasLeader;
     if (!isIsolated) return undefined;
     return new RaftNodeError("noLeader", "this node has had no leader for a while: watch another one");
   };

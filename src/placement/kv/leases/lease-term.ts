@@ -37,7 +37,7 @@ interface Countdown {
 const GRACE_MS = 500;
 /** Each revocation may delete thousands of keys, and the writes of clients wait behind it. */
 const MAX_EXPIRING = 200;
-/** The most leases in one command, and the most that one tick examines. */
+/** The maximum number of leases in one command. One tick examines a few such batches. */
 const BATCH_LEASES = 2_000;
 const MIN_CHECKPOINT_INTERVAL_MS = 1_000;
 const MAX_CHECKPOINT_INTERVAL_MS = 5 * 60 * 1_000;

@@ -36,7 +36,7 @@ export function readRangePage(
   machine: Pick<KvStateMachine, "read"> & IdentifiedStore,
   request: RangeRequest,
 ): Work<RangeResponse> {
-  const { revision: asked, after, storeId } = checkRange(request);
+  const { revision: requested, after, storeId } = checkRange(request);
   requireSameStore(machine, storeId);
   const whole = keySpan(request.range);
   const query: RangeQuery = {
@@ -46,7 +46,7 @@ export function readRangePage(
     keysOnly: request.keysOnly,
   };
   return machine.read(function* (view) {
-    const revision = asked ?? view.revision;
+    const revision = requested ?? view.revision;
     if (revision > view.revision)
       refuse(`revision ${revision} is in the future: the store's is ${view.revision}`);
     const found = yield* readRange(view.at(revision), query);

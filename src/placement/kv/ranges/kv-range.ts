@@ -90,7 +90,7 @@ function* fillSorted(
   } while (last !== undefined && !page.more);
 }
 
-/** Returns the first entries that sort behind `after`: all of them, or more than the query's limits allow. */
+/** Returns the first entries that sort after `after`: all of them, or more than the query's limits allow. */
 function* firstSorted(
   reader: KvReader,
   query: RangeQuery,
@@ -99,7 +99,7 @@ function* firstSorted(
 ): Work<Pick<RangeResult, "entries" | "more">> {
   const { span, limit, maxBytes, keysOnly, filter } = query;
   const detach = keysOnly ? withoutValue : detacher();
-  const isRemaining = after === undefined ? undefined : sortsBehind(after, compare);
+  const isRemaining = after === undefined ? undefined : sortsAfter(after, compare);
   const alwaysDetaches = keysOnly || filter !== undefined || after !== undefined;
   let found: KeyRecord[] = [];
   let bytes = 0;
@@ -127,16 +127,16 @@ function* firstSorted(
 }
 
 /** Returns a predicate that must be called in key order, because that is the order of equal records. */
-function sortsBehind(
+function sortsAfter(
   after: KeyRecord,
   compare: (a: KeyRecord, b: KeyRecord) => number,
 ): (entry: KeyRecord) => boolean {
   let isPastKey = false;
   return (entry) => {
     const order = compare(entry, after);
-    const isBehind = order > 0 || (order === 0 && isPastKey);
+    const isAfter = order > 0 || (order === 0 && isPastKey);
     isPastKey ||= entry.key === after.key;
-    return isBehind;
+    return isAfter;
   };
 }
 
