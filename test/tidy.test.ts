@@ -17,7 +17,7 @@ const LAYERS: Readonly<Record<string, readonly string[]>> = {
   core: ["gen"],
   node: ["core", "gen", "util"],
   storage: ["node", "core", "gen", "util"],
-  rpc: ["node", "core", "gen", "util"],
+  rpc: ["node", "gen", "util"],
   transport: ["rpc", "node", "core", "gen", "util"],
   services: ["node", "core", "gen", "util", "machine"],
   machine: ["storage", "node", "core", "gen", "util"],

@@ -6,14 +6,7 @@ import type { Message } from "@bufbuild/protobuf";
 import type { HandlerContext } from "@connectrpc/connect";
 import type { Clock, Logger } from "../node/ports.js";
 import { connectionOfRequest, type NodeRequest } from "../rpc/adapters/pages.js";
-import {
-  type CallGuard,
-  FORWARDED_USER_HEADER,
-  type GuardedCall,
-  guardedCall,
-  shownWith,
-  UNAUTHENTICATED,
-} from "../rpc/calls/call-guard.js";
+import { type CallGuard, type GuardedCall, UNAUTHENTICATED } from "../rpc/calls/call-guard.js";
 import { type Connection, isLoopback } from "../rpc/calls/connection.js";
 import { AccessControl, type ErrorTranslator, type RequestFilter } from "../services/access/access.js";
 import { needsNoAuthentication, type ServiceRoles } from "../services/access/access-policy.js";
@@ -29,8 +22,10 @@ import type { KeyUses } from "../services/access/key-limits.js";
 import { formatAddress, type HostAndPort } from "../services/address.js";
 import type { ServiceError } from "../services/connect-errors.js";
 import type { PrometheusText } from "../services/monitoring/prometheus-text.js";
+import { FORWARDED_USER_HEADER } from "../transport/headers.js";
 import { messageOf } from "../util/thrown.js";
 import { WatchedFile } from "./files/watched-file.js";
+import { guardedCall } from "./mount/guard-interceptor.js";
 import { isLoopbackHost, type TlsOptions } from "./tls.js";
 
 /** Options for authentication and authorization. See docs/security.md. */
@@ -246,9 +241,9 @@ export class NodeAccess {
     this.#peerToken?.close();
   }
 
-  #callerOf({ values, requestHeader }: HandlerContext): Caller {
-    const { connection, ...headers } = shownWith({ contextValues: values, header: requestHeader });
-    return this.#caller(connection, headers);
+  #callerOf({ method, values, requestHeader }: HandlerContext): Caller {
+    const call = guardedCall({ method, contextValues: values, header: requestHeader });
+    return this.#caller(call.connection, call);
   }
 
   #caller(connection: Connection, { authorization, host, forwardedUser }: CallerHeaders): Caller {

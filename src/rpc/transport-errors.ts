@@ -12,8 +12,9 @@
 // | `tooLarge` | a size limit of either side is exceeded | no | logged: limits differ between nodes |
 // | `busy` | the peer has no capacity now | no | the caller retries later |
 // | `rejected` | the peer responded with another error | no | logged with its message |
-// | `stopped` | this transport is closing, or the peer left the membership | unknown | nothing |
+// | `stopped` | this side is closing, or no longer calls the peer | unknown | nothing |
 
+import { constants } from "node:http2";
 import { Code, ConnectError } from "@connectrpc/connect";
 import { ErrorDetailSchema } from "../gen/service_pb.js";
 
@@ -30,7 +31,7 @@ export type FailureClass =
   | "rejected"
   | "stopped";
 
-/** The `ErrorDetail.reason` for a full inbox, or for snapshot slots that are all taken. The sender should retry later. */
+/** The `ErrorDetail.reason` of a call that the peer has no capacity for. The caller should retry later. */
 export const BUSY_REASON = "busy";
 
 /** A failed call, classified where the failure was detected. */
@@ -76,8 +77,7 @@ const BY_NODE_CODE: ReadonlyMap<string, FailureClass> = new Map([
   ["ERR_STREAM_PREMATURE_CLOSE", "killed"],
 ]);
 
-const NGHTTP2_REFUSED_STREAM = 7;
-const NGHTTP2_CANCEL = 8;
+const { NGHTTP2_REFUSED_STREAM, NGHTTP2_CANCEL } = constants;
 
 /** Classifies a stream that closed without a complete response. */
 export function classifyReset(resetCode: number): FailureClass {
@@ -151,14 +151,14 @@ function causesOf(error: unknown): Error[] {
   return chain;
 }
 
-const NO_TLS_THERE = "it does not use TLS: either all nodes of a cluster have certificates, or none";
+const PEER_WITHOUT_TLS = "it does not use TLS: either all nodes have certificates, or none";
 const CERTIFICATE_REQUIRED = "it requires a client certificate: present one that its CA has signed";
 const UNKNOWN_AUTHORITY = "its certificate is signed by an untrusted CA";
 
 /** Replaces OpenSSL's messages, which name a line of its source, with ones that say what to do. */
-const TLS_SENTENCES: ReadonlyMap<string, string> = new Map([
-  ["ERR_SSL_WRONG_VERSION_NUMBER", NO_TLS_THERE],
-  ["ERR_SSL_PACKET_LENGTH_TOO_LONG", NO_TLS_THERE],
+const TLS_MESSAGES: ReadonlyMap<string, string> = new Map([
+  ["ERR_SSL_WRONG_VERSION_NUMBER", PEER_WITHOUT_TLS],
+  ["ERR_SSL_PACKET_LENGTH_TOO_LONG", PEER_WITHOUT_TLS],
   ["ERR_SSL_TLSV13_ALERT_CERTIFICATE_REQUIRED", CERTIFICATE_REQUIRED],
   ["ERR_SSL_SSLV3_ALERT_HANDSHAKE_FAILURE", CERTIFICATE_REQUIRED],
   ["ERR_SSL_TLSV1_ALERT_UNKNOWN_CA", "it does not trust the CA that signed the presented certificate"],
@@ -180,7 +180,7 @@ export function isTlsMismatch(error: unknown): boolean {
     (cause) =>
       "code" in cause &&
       typeof cause.code === "string" &&
-      (TLS_SENTENCES.has(cause.code) || cause.code === "ERR_TLS_CERT_ALTNAME_INVALID"),
+      (TLS_MESSAGES.has(cause.code) || cause.code === "ERR_TLS_CERT_ALTNAME_INVALID"),
   );
 }
 
@@ -188,5 +188,5 @@ export function isTlsMismatch(error: unknown): boolean {
 export function describeError(error: unknown): string {
   if (!(error instanceof Error)) return String(error);
   const code = "code" in error && typeof error.code === "string" ? error.code : "";
-  return TLS_SENTENCES.get(code) ?? error.message;
+  return TLS_MESSAGES.get(code) ?? error.message;
 }

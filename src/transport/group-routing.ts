@@ -14,10 +14,10 @@ export type RoutesOfGroup = (id: GroupId) => Routes | undefined;
 export function selectByGroup(routes: Routes, routesOfGroup: RoutesOfGroup | undefined): SelectRoutes {
   return (headers) => {
     const id = groupOf(headers);
-    const ofGroup = routesOfGroup?.(id);
-    if (id === 0n) return ofGroup === undefined ? [routes] : [routes, ofGroup];
-    if (ofGroup === undefined) throw unknownGroup(id);
-    return [ofGroup];
+    const groupRoutes = routesOfGroup?.(id);
+    if (id === 0n) return groupRoutes === undefined ? [routes] : [routes, groupRoutes];
+    if (groupRoutes === undefined) throw unknownGroup(id);
+    return [groupRoutes];
   };
 }
 

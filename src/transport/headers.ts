@@ -12,6 +12,8 @@ export const INCARNATION_HEADER = "raft-incarnation";
 export const ADDRESS_HEADER = "raft-address";
 /** Identifies the members' data folders as the sender knows them. The transport does not interpret it. */
 export const IDENTITY_HEADER = "raft-stores";
+/** Names the client whose call a node forwards. */
+export const FORWARDED_USER_HEADER = "raft-user";
 
 export interface PeerIdentity {
   readonly id: NodeId;

@@ -82,7 +82,7 @@ export const DEFAULT_TRANSPORT_LIMITS: TransportLimits = Object.freeze({
   maxLearnedAddresses: 64,
 });
 
-const OF_HTTP2: ReadonlySet<string> = new Set([
+const HTTP2_LIMITS: ReadonlySet<string> = new Set([
   "streamWindowBytes",
   "sessionWindowBytes",
   "maxConcurrentStreams",
@@ -115,10 +115,10 @@ export function transportLimits(changes: Partial<TransportLimits> = {}): Transpo
         `(${limits.maxMessageBytes}): raise maxMessageBytes`,
     );
   }
-  const cut = Object.entries(limits)
-    .filter(([name, value]) => value > MAX_31_BITS && (name.endsWith("Ms") || OF_HTTP2.has(name)))
+  const capped = Object.entries(limits)
+    .filter(([name, value]) => value > MAX_31_BITS && (name.endsWith("Ms") || HTTP2_LIMITS.has(name)))
     .map(([name]) => [name, MAX_31_BITS] as const);
-  return { ...limits, ...Object.fromEntries(cut) };
+  return { ...limits, ...Object.fromEntries(capped) };
 }
 
 function isOldName(name: string): name is keyof typeof NEW_NAMES {

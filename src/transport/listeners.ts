@@ -6,9 +6,10 @@ import type { ListenTarget } from "../rpc/listeners/listen.js";
 import * as listener from "../rpc/listeners/listener.js";
 import type { MemoryBudget } from "../rpc/memory-budget.js";
 import { type RoutesOfGroup, selectByGroup } from "./group-routing.js";
+import { FORWARDED_USER_HEADER } from "./headers.js";
 import { maxRequestBytes, type TransportLimits, transportLimits } from "./limits.js";
 
-type Derived = "limits" | "maxRequestBytes" | "selectRoutes";
+type Derived = "limits" | "maxRequestBytes" | "selectRoutes" | "forwardedUserHeader";
 
 interface NodeListenerOptions extends Pick<listener.ListenerOptions, "routes" | "logger"> {
   /** Serves calls that name a group in the header `raft-group`. Default: there are no groups. */
@@ -63,5 +64,6 @@ function derived({
     limits,
     maxRequestBytes: maxRequestBytes(limits),
     selectRoutes: selectByGroup(routes, routesOfGroup),
+    forwardedUserHeader: FORWARDED_USER_HEADER,
   };
 }

@@ -250,12 +250,8 @@ export class ReceivedMetrics {
     if (known !== undefined) return known;
     const sender = { sendRaftMessage: new ReceivedRpc(), installSnapshot: new ReceivedRpc() };
     this.#senders.set(id, sender);
-    if (this.#senders.size > MAX_SENDERS) {
-      for (const oldest of this.#senders.keys()) {
-        this.#senders.delete(oldest);
-        break;
-      }
-    }
+    const [oldest = id] = this.#senders.keys();
+    if (this.#senders.size > MAX_SENDERS) this.#senders.delete(oldest);
     return sender;
   }
 

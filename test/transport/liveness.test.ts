@@ -242,16 +242,16 @@ describe("notifications to a thousand groups", () => {
 
   it("a loss is reported in batches within a second, and a recovery sooner", async () => {
     const { clock, watchers, sum } = thousand();
-    watchers.tell(2n, true);
+    watchers.update(2n, true);
     await clock.advance(500);
     expect([sum("lives"), sum("lost")]).toEqual([1_000, 0]);
-    watchers.tell(2n, false);
+    watchers.update(2n, false);
     await clock.advance(100);
     expect(sum("lost")).toBeGreaterThan(0);
     expect(sum("lost")).toBeLessThan(200);
     await clock.advance(900);
     expect(sum("lost")).toBe(1_000);
-    watchers.tell(2n, true);
+    watchers.update(2n, true);
     await clock.advance(500);
     expect(sum("lives")).toBe(2_000);
   });
@@ -259,15 +259,15 @@ describe("notifications to a thousand groups", () => {
   it("a flapping process does not wake every group each time", async () => {
     const { clock, watchers, sum } = thousand();
     for (let times = 0; times < 20; times += 1) {
-      watchers.tell(2n, true);
+      watchers.update(2n, true);
       await clock.advance(1_000);
-      watchers.tell(2n, false);
+      watchers.update(2n, false);
       await clock.advance(1_000);
     }
     expect(sum("lives")).toBeLessThan(10_000);
     // No watcher is left with a stale state.
     expect(sum("lost")).toBe(sum("lives"));
-    watchers.tell(2n, true);
+    watchers.update(2n, true);
     await clock.advance(60_000);
     expect(sum("lives") - sum("lost")).toBe(1_000);
   });
@@ -275,15 +275,15 @@ describe("notifications to a thousand groups", () => {
   it("a recovery is reported quickly if the flapping was long ago", async () => {
     const { clock, watchers, sum } = thousand();
     for (let times = 0; times < 20; times += 1) {
-      watchers.tell(2n, true);
-      watchers.tell(2n, false);
+      watchers.update(2n, true);
+      watchers.update(2n, false);
       await clock.advance(100);
     }
-    watchers.tell(2n, true);
+    watchers.update(2n, true);
     await clock.advance(20 * 30_000);
     const known = sum("lives");
-    watchers.tell(2n, false);
-    watchers.tell(2n, true);
+    watchers.update(2n, false);
+    watchers.update(2n, true);
     await clock.advance(1_000);
     expect(sum("lives") - known).toBe(1_000);
   });
@@ -302,11 +302,11 @@ describe("notifications to a thousand groups", () => {
     async ({ losses, sinceMs, pauseMs }) => {
       const { clock, watchers, sum } = thousand();
       for (let lost = 0; lost < losses; lost += 1) {
-        watchers.tell(2n, true);
+        watchers.update(2n, true);
         clock.jump(sinceMs);
-        watchers.tell(2n, false);
+        watchers.update(2n, false);
       }
-      watchers.tell(2n, true);
+      watchers.update(2n, true);
       await clock.advance(pauseMs - 1);
       expect(sum("lives")).toBe(64);
       await clock.advance(1);
@@ -316,7 +316,7 @@ describe("notifications to a thousand groups", () => {
 
   it("forgetting one process does not affect notifications about another", async () => {
     const { clock, watchers, sum } = thousand();
-    for (const id of [2n, 3n]) watchers.tell(id, true);
+    for (const id of [2n, 3n]) watchers.update(id, true);
     await clock.advance(0);
     watchers.forget(2n);
     await clock.advance(500);
@@ -339,7 +339,7 @@ describe("notifications to a thousand groups", () => {
     const watchers = new LivenessNotifier(clock);
     for (let nth = 0; nth < 1_000; nth += 1) watchers.add(() => (told += 1));
     for (const isAlive of [true, false]) {
-      watchers.tell(2n, isAlive);
+      watchers.update(2n, isAlive);
       await clock.advance(1_000);
     }
     expect([told, Math.max(...turns)]).toEqual([2_000, 64]);
@@ -391,7 +391,7 @@ describe("notifications to a thousand groups", () => {
         expect(watchers.size).toBe(all.length);
         if (becomes === false && watchers.isAlive(2n))
           for (const one of all) one.hasMissedLoss = one.believes;
-        if (becomes !== undefined) watchers.tell(2n, becomes);
+        if (becomes !== undefined) watchers.update(2n, becomes);
         await clock.advance(passesMs);
       }
       await clock.advance(120_000);
@@ -406,9 +406,9 @@ describe("notifications to a thousand groups", () => {
 
   it("a recovery is paced after recent flapping, even after a long quiet time", async () => {
     const { clock, watchers, sum } = thousand();
-    watchers.tell(2n, true);
+    watchers.update(2n, true);
     clock.jump(3_600_000);
-    for (const isAlive of [false, true, false, true, false, true]) watchers.tell(2n, isAlive);
+    for (const isAlive of [false, true, false, true, false, true]) watchers.update(2n, isAlive);
     await clock.advance(19);
     expect(sum("lives")).toBe(64);
   });
@@ -417,12 +417,12 @@ describe("notifications to a thousand groups", () => {
     const clock = new ManualClock();
     const watchers = new LivenessNotifier(clock);
     const told: string[] = [];
-    for (const id of [2n, 3n]) watchers.tell(id, true);
+    for (const id of [2n, 3n]) watchers.update(id, true);
     // This is more than one batch of watchers.
     const cancels = Array.from({ length: 100 }, () => watchers.add((id) => told.push(`gone: ${id}`)));
     watchers.add((id, isAlive) => told.push(`${id} ${isAlive ? "lives" : "is lost"}`));
     for (const cancel of cancels) cancel();
-    for (const id of [2n, 3n]) watchers.tell(id, false);
+    for (const id of [2n, 3n]) watchers.update(id, false);
     await clock.stall(0);
     expect(told).toEqual(["2 is lost", "3 is lost"]);
   });
@@ -437,7 +437,7 @@ describe("notifications to a thousand groups", () => {
         for (const cancel of cancels) cancel();
       }),
     );
-    watchers.tell(2n, true);
+    watchers.update(2n, true);
     await clock.advance(100);
     expect(told).toEqual([0]);
   });

@@ -19,7 +19,7 @@ import {
 } from "@connectrpc/connect/protocol";
 import { compressionBrotli, compressionGzip } from "@connectrpc/connect-node";
 import { CallService } from "../../gen/service_pb.js";
-import { type CallGuard, guardedCall, guardInterceptor } from "../../rpc/calls/call-guard.js";
+import type { CallGuard } from "../../rpc/calls/call-guard.js";
 import { type Connection, connectionKey } from "../../rpc/calls/connection.js";
 import type { Routes } from "../../rpc/calls/routing.js";
 import { ShuttingDown, toConnectError } from "../../services/connect-errors.js";
@@ -28,6 +28,7 @@ import type { RoutesOfGroup } from "../../transport/group-routing.js";
 import { unknownGroup } from "../../transport/group-routing.js";
 import { GROUP_HEADER, parseGroupId } from "../../transport/headers.js";
 import type { TlsOptions } from "../tls.js";
+import { guardedCall, guardInterceptor } from "./guard-interceptor.js";
 
 export interface MountedRoutesOptions {
   /** The routes of the process, which serve calls that name no group or group 0. */

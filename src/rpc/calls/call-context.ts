@@ -8,11 +8,11 @@ import type { CallEnding, Cancel, LazyCallContext } from "../../node/ports.js";
 import { EndListeners } from "../../util/end-listeners.js";
 import { onAbortOf } from "../../util/shared-signal.js";
 import { MAX_31_BITS } from "../limits.js";
-import { credentialsOf, FORWARDED_USER_HEADER, type GuardedCall } from "./call-guard.js";
+import { credentialsOf, type GuardedCall } from "./call-guard.js";
 import { type Connection, valuesOf } from "./connection.js";
 
 /** Shared by all calls, because an error with its stack trace costs more than the rest of ending a call. */
-const CALL_OVER = new ConnectError("the call has ended", Code.Canceled);
+const CALL_ENDED = new ConnectError("the call has ended", Code.Canceled);
 export const CLIENT_LEFT = new ConnectError("the client ended the call", Code.Canceled);
 
 export interface CallContextInit {
@@ -26,6 +26,7 @@ export interface CallContextInit {
   readonly deadlineMs: number | undefined;
   readonly shutdownSignal: AbortSignal;
   readonly connection: Connection;
+  readonly forwardedUserHeader?: string | undefined;
 }
 
 export class CallContext implements HandlerContext, LazyCallContext, CallEnding {
@@ -102,13 +103,13 @@ export class CallContext implements HandlerContext, LazyCallContext, CallEnding 
 
   /** The call as the guard sees it. */
   get guarded(): GuardedCall {
-    const { method, connection, headers } = this.#init;
+    const { method, connection, headers, forwardedUserHeader } = this.#init;
     return {
       method,
       connection,
       authorization: credentialsOf(headers.authorization, headers["token"]),
       host: headers.host,
-      forwardedUser: headers[FORWARDED_USER_HEADER]?.toString(),
+      forwardedUser: forwardedUserHeader && headers[forwardedUserHeader]?.toString(),
     };
   }
 
@@ -144,7 +145,7 @@ export class CallContext implements HandlerContext, LazyCallContext, CallEnding 
 
   /** Ends the call for its listeners and its signal, and releases what they hold. */
   finish(reason?: unknown): void {
-    this.#finishedWith ??= reason ?? CALL_OVER;
+    this.#finishedWith ??= reason ?? CALL_ENDED;
     this.#stopListening?.();
     clearTimeout(this.#deadlineTimer);
     this.#listeners?.end();

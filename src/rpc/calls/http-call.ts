@@ -60,6 +60,7 @@ export class HttpCall implements StreamReceiver {
       headers,
       deadlineMs: timeoutMs !== undefined && timeoutMs <= MAX_31_BITS ? timeoutMs : undefined,
       shutdownSignal,
+      forwardedUserHeader: settings.forwardedUserHeader,
     });
     this.#call = new Call(route, context, protocol.codec, stream.memory, settings);
     this.#response = new CallResponse(stream, protocol, context, settings.logger);
@@ -218,7 +219,7 @@ export class HttpCall implements StreamReceiver {
         await woken;
       }
     }
-    // The single response says what became of the complete request. Withholding it would suggest that nothing was applied.
+    // The single response reports the outcome of the complete request. Withholding it would suggest that nothing was applied.
     if (this.route.spec.kind === "client_streaming") this.#stopWatchingPermission?.();
   }
 

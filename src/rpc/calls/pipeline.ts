@@ -70,7 +70,7 @@ export function serveCall(stream: HttpStream, pipeline: Pipeline): boolean {
     }
     if (pipeline.routesNeedCertificate === true && !stream.connection.isCertified) {
       throw new ConnectError(
-        "a certificate signed by this cluster's authority is needed",
+        "a client certificate signed by this node's CA is required",
         Code.PermissionDenied,
       );
     }

@@ -1,6 +1,6 @@
 // The client side of one CallService.Exchange stream. It sends calls, and matches the responses to them.
 
-import type { ClientHttp2Stream } from "node:http2";
+import { type ClientHttp2Stream, constants } from "node:http2";
 import { fromBinary } from "@bufbuild/protobuf";
 import { Code, type ConnectError } from "@connectrpc/connect";
 import { endStreamFlag, endStreamFromJson } from "@connectrpc/connect/protocol-connect";
@@ -8,11 +8,11 @@ import { CallErrorSchema } from "../../gen/service_pb.js";
 import type { Clock } from "../../node/ports.js";
 import { RingMap } from "../../util/ring-map.js";
 import { messageOf } from "../../util/thrown.js";
-import { NGHTTP2_CANCEL, noResponse, type StreamSource } from "../sessions/stream-source.js";
+import { noResponse, type StreamSource } from "../sessions/stream-source.js";
 import { TransportError } from "../transport-errors.js";
 import { connectErrorOf } from "../wire/call-error.js";
 import { FrameReader } from "../wire/message-frames.js";
-import { encodeRequest, MAX_SHARED_BYTES, readResponse } from "./exchange-codec.js";
+import { EXCHANGE_CONTENT_TYPE, encodeRequest, MAX_SHARED_BYTES, readResponse } from "./exchange-codec.js";
 import type { PendingCall } from "./pending-call.js";
 
 export interface CallStreamOptions {
@@ -31,8 +31,6 @@ interface CallStreamEvents {
   /** The peer does not serve exchanges. Receives the HTTP status and the calls that were sent. */
   readonly onRefused: (status: number, calls: readonly PendingCall[]) => void;
 }
-
-export const EXCHANGE_CONTENT_TYPE = "application/connect+proto";
 
 /** One stream and its calls in flight. */
 export class CallStream {
@@ -57,12 +55,12 @@ export class CallStream {
       options.source.notifyResponseByteRead(stream);
       if (status === 200 && (type ?? EXCHANGE_CONTENT_TYPE).startsWith(EXCHANGE_CONTENT_TYPE)) return;
       onRefused(status, this.#takeAll());
-      stream.close(NGHTTP2_CANCEL);
+      stream.close(constants.NGHTTP2_CANCEL);
     });
     stream.on("data", (piece: Buffer) => this.#receive(piece));
     stream.on("drain", onCapacity);
     // Otherwise the client's half of the stream would stay open.
-    stream.on("end", () => stream.close(NGHTTP2_CANCEL));
+    stream.on("end", () => stream.close(constants.NGHTTP2_CANCEL));
     stream.on("close", () => {
       this.#fail(noResponse(stream));
       // A closed stream never emits `drain`.
@@ -115,7 +113,7 @@ export class CallStream {
     // Nothing was received since the call was sent, so later calls use a new stream.
     if (timedOut && this.#heardAtMs < sentAtMs) this.#isStuck = true;
     if (!this.#isStuck) return;
-    if (this.#inFlight.size === 0) this.stream.close(NGHTTP2_CANCEL);
+    if (this.#inFlight.size === 0) this.stream.close(constants.NGHTTP2_CANCEL);
     this.events.onCapacity();
   }
 
@@ -146,7 +144,7 @@ export class CallStream {
   /** Handles the end of the peer's responses. */
   #end(error: ConnectError | undefined): void {
     for (const call of this.#takeAll()) call.fail(this.#errorFor(call, error));
-    this.stream.close(NGHTTP2_CANCEL);
+    this.stream.close(constants.NGHTTP2_CANCEL);
   }
 
   /**
@@ -163,7 +161,7 @@ export class CallStream {
 
   #abort(error: Error): void {
     this.#fail(error);
-    this.stream.close(NGHTTP2_CANCEL);
+    this.stream.close(constants.NGHTTP2_CANCEL);
   }
 
   #fail(error: unknown): void {

@@ -3,13 +3,8 @@
 // are sent one by one.
 
 import { TransportError } from "../transport-errors.js";
-import {
-  CallStream,
-  type CallStreamOptions,
-  EXCHANGE_CONTENT_TYPE,
-  type StreamHeaders,
-} from "./call-stream.js";
-import { EXCHANGE_PATH, inMessages } from "./exchange-codec.js";
+import { CallStream, type CallStreamOptions, type StreamHeaders } from "./call-stream.js";
+import { EXCHANGE_CONTENT_TYPE, EXCHANGE_PATH, inMessages } from "./exchange-codec.js";
 import { PendingCall, type UnaryCall } from "./pending-call.js";
 import { SingleCalls } from "./single-calls.js";
 
@@ -20,9 +15,7 @@ export interface ExchangeClientOptions extends CallStreamOptions {
   readonly inOrder?: boolean | undefined;
   /** Returns the headers to open the stream with. Calls that use the same object do not repeat them. Default: none. */
   readonly streamHeaders?: (() => Readonly<Record<string, string>>) | undefined;
-  /**
-   * Sends each call at once instead of at the end of the turn, for a caller that does its own batching. Default false.
-   */
+  /** Sends each call at once instead of at the end of the turn, for a caller that does its own batching. Default false. */
   readonly atOnce?: boolean | undefined;
 }
 

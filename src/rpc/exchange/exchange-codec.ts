@@ -7,6 +7,7 @@ import { BackwardWriter } from "../wire/backward-writer.js";
 import { FRAME_PREFIX_BYTES, writeFramePrefix } from "../wire/message-frames.js";
 
 export const EXCHANGE_PATH = `/${CallService.typeName}/${CallService.method.exchange.name}`;
+export const EXCHANGE_CONTENT_TYPE = "application/connect+proto";
 
 export interface OutgoingCall {
   readonly id: number;

@@ -11,16 +11,16 @@ import type { ServerStream, StreamReceiver } from "../http2/server-stream.js";
 import { endStreamFrame } from "../protocols/connect.js";
 import { FRAME_PREFIX_BYTES, FrameReader, FrameTooLarge } from "../wire/message-frames.js";
 import { Exchange } from "./exchange.js";
-import { EXCHANGE_PATH, MAX_SHARED_BYTES } from "./exchange-codec.js";
+import { EXCHANGE_CONTENT_TYPE, EXCHANGE_PATH, MAX_SHARED_BYTES } from "./exchange-codec.js";
 
-const HEADERS = encodeHeaders(200, [["content-type", "application/connect+proto"]]);
+const HEADERS = encodeHeaders(200, [["content-type", EXCHANGE_CONTENT_TYPE]]);
 
 /** Whether the stream carries an exchange that `ExchangeStream` can read. */
 export function isExchange(headers: RequestHeaders): boolean {
   return (
     headers[":path"] === EXCHANGE_PATH &&
     headers[":method"] === "POST" &&
-    headers["content-type"] === "application/connect+proto" &&
+    headers["content-type"] === EXCHANGE_CONTENT_TYPE &&
     (headers["connect-content-encoding"] ?? "identity") === "identity"
   );
 }

@@ -33,10 +33,7 @@ const MAX_CONCURRENT_CALLS = 1_024;
 const STUCK_AFTER_MS = 100;
 /** Twice the number of writes that a node queues. It refuses further ones, which frees capacity. */
 const MAX_STUCK_CALLS = 32 * MAX_CONCURRENT_CALLS;
-/**
- * The limit on the request bytes of stuck calls. Nothing else limits the size of, for example, writes that wait for a
- * leader.
- */
+/** The limit on the request bytes of stuck calls. Nothing else limits how much they hold while they wait. */
 const MAX_STUCK_BYTES = 128 * 1024 ** 2;
 /** The initial size of the table of calls. It is small because there may be very many streams. */
 const SLOTS = 256;
@@ -123,7 +120,7 @@ export class Exchange {
   /** Continues after the client has read its responses. */
   resume(): void {
     this.#congested = false;
-    this.#goOn();
+    this.#proceed();
   }
 
   /** Cancels the calls in flight and drops the others, because the client has left. */
@@ -219,6 +216,7 @@ export class Exchange {
       requestHeader: headers === undefined ? this.#sharedHeader : undefined,
       deadlineMs: timeoutMs === 0 ? undefined : timeoutMs,
       shutdownSignal: route.options.shutdownSignal ?? routing.shutdownSignal,
+      forwardedUserHeader: routing.forwardedUserHeader,
     });
     const ownHeaderBytes = headers === undefined ? 0 : this.#streamHeaderBytes + headerBytes(headers);
     return new Call(route, context, BINARY, memory, routing, ownHeaderBytes);
@@ -266,10 +264,10 @@ export class Exchange {
     for (const shared of inMessages(results)) {
       if (!this.#options.send(encodeResponse(shared))) this.#congested = true;
     }
-    this.#goOn();
+    this.#proceed();
   }
 
-  #goOn(): void {
+  #proceed(): void {
     this.#begin();
     if (this.hasCapacity) this.#options.onCapacity();
     if (this.isIdle) this.#options.onIdle();

@@ -174,6 +174,6 @@ function isSupported(
 }
 
 function unsupportedProtocol(status: number): ConnectError {
-  const problem = `the peer responded with HTTP ${status}: is its address that of a raft-node --listen, or of a gRPC server?`;
+  const problem = `the peer responded with HTTP ${status}: is its address a --listen address, or that of a gRPC server?`;
   return new ConnectError(problem, Code.Unknown);
 }

@@ -33,12 +33,12 @@ const LIMITS = new Array<number>(MAX_BITS + 1).fill(0);
 const OFFSETS = new Array<number>(MAX_BITS + 1).fill(0);
 
 let code = 0;
-let place = 0;
+let index = 0;
 for (let bits = 1; bits <= MAX_BITS; bits += 1) {
   const count = CODE_BITS.filter((length) => length === bits).length;
-  OFFSETS[bits] = place - code;
+  OFFSETS[bits] = index - code;
   code += count;
-  place += count;
+  index += count;
   LIMITS[bits] = code;
   code *= 2;
 }

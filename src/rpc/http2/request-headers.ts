@@ -75,8 +75,8 @@ function requestHeaders(fields: readonly Field[]): RequestHeaders | "malformed" 
     hasPlain ||= !isPseudo;
     add(headers, name, value);
   }
-  const isWhole = headers[":method"] && headers[":scheme"] && headers[":path"];
-  return isWhole ? Object.freeze(headers) : "malformed";
+  const isComplete = headers[":method"] && headers[":scheme"] && headers[":path"];
+  return isComplete ? Object.freeze(headers) : "malformed";
 }
 
 /** Returns whether HTTP/2 allows this field as a regular header. */

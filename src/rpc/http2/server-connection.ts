@@ -306,7 +306,7 @@ export class ServerConnection implements StreamConnection, FrameReceiver {
   }
 
   #endRequest(stream: ServerStream): void {
-    if (stream.isWhole) stream.requestEnded();
+    if (stream.matchesContentLength) stream.requestEnded();
     else this.#failStream(stream, constants.NGHTTP2_PROTOCOL_ERROR);
   }
 
@@ -425,9 +425,9 @@ export class ServerConnection implements StreamConnection, FrameReceiver {
       [Setting.maxHeaderListSize, MAX_HEADER_LIST_BYTES],
     ] as const;
     const payload = Buffer.alloc(settings.length * SETTING_BYTES);
-    for (const [place, [id, value]] of settings.entries()) {
-      payload.writeUInt16BE(id, place * SETTING_BYTES);
-      payload.writeUInt32BE(value, place * SETTING_BYTES + 2);
+    for (const [nth, [id, value]] of settings.entries()) {
+      payload.writeUInt16BE(id, nth * SETTING_BYTES);
+      payload.writeUInt32BE(value, nth * SETTING_BYTES + 2);
     }
     this.#output.frame(FrameType.settings, 0, 0, payload);
     const moreBytes = sessionWindowBytes - DEFAULT_WINDOW_BYTES;

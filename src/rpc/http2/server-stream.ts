@@ -95,7 +95,7 @@ export class ServerStream implements CallEnding {
     while (!this.#isPaused) {
       const piece = this.#held.shift();
       if (piece === undefined) break;
-      this.#handOut(piece);
+      this.#deliver(piece);
     }
     if (this.#held.length === 0) this.#chargeHeld(-this.#heldBytes);
     if (this.#hasRequestEnded && !this.#isPaused) this.#notifyRequestEnd();
@@ -136,11 +136,6 @@ export class ServerStream implements CallEnding {
     this.close();
   }
 
-  /** Whether the response is complete or the stream was cancelled, so that nothing can be added. */
-  get isResponseEnded(): boolean {
-    return this.#isResponseEnded;
-  }
-
   /** Whether the stream has closed, normally or because either side cancelled it. */
   get hasEnded(): boolean {
     return this.#hasEnded;
@@ -157,8 +152,7 @@ export class ServerStream implements CallEnding {
     return this.#hasRequestEnded;
   }
 
-  /** Whether the body matches the `content-length` header. */
-  get isWhole(): boolean {
+  get matchesContentLength(): boolean {
     const announced = this.headers["content-length"];
     return announced === undefined || Number(announced) === this.#received;
   }
@@ -174,7 +168,7 @@ export class ServerStream implements CallEnding {
   take(piece: Buffer): void {
     this.#received += piece.length;
     if (this.#isPaused && !this.#isResponseEnded) this.#chargeHeld(addPiece(this.#held, piece));
-    else this.#handOut(piece);
+    else this.#deliver(piece);
   }
 
   requestEnded(): void {
@@ -234,7 +228,7 @@ export class ServerStream implements CallEnding {
     this.reset(constants.NGHTTP2_NO_ERROR);
   }
 
-  #handOut(piece: Buffer): void {
+  #deliver(piece: Buffer): void {
     this.#connection.release(this, piece.length);
     if (!this.#isResponseEnded) this.#receiver.data(piece);
   }

@@ -159,7 +159,10 @@ function createServers(
     if (speakHttp1 !== undefined) divideByProtocol(server, speakHttp1);
     return { server, secureServer: undefined };
   }
-  const ALPNCallback = speakHttp1 === undefined ? chooseHttp2 : chooseProtocol;
+  const supported = speakHttp1 === undefined ? ["h2"] : ["h2", "http/1.1"];
+  // Undefined refuses the connection.
+  const ALPNCallback = ({ protocols }: { readonly protocols: readonly string[] }): string | undefined =>
+    supported.find((name) => protocols.includes(name));
   const server = createTlsServer({ ...SOCKET_OPTIONS, ...tls, ALPNCallback });
   server.on("secureConnection", (socket: TLSSocket) => {
     socket.disableRenegotiation();
@@ -170,15 +173,4 @@ function createServers(
     else speakHttp1(socket);
   });
   return { server, secureServer: server };
-}
-
-type Negotiation = { readonly protocols: readonly string[] };
-
-/** Returns undefined to refuse the connection. */
-function chooseProtocol({ protocols }: Negotiation): string | undefined {
-  return ["h2", "http/1.1"].find((known) => protocols.includes(known));
-}
-
-function chooseHttp2({ protocols }: Negotiation): string | undefined {
-  return protocols.includes("h2") ? "h2" : undefined;
 }

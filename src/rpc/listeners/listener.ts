@@ -21,6 +21,8 @@ export interface ListenerOptions extends ListenTarget {
   readonly selectRoutes?: SelectRoutes | undefined;
   /** Authorizes every call. Default: all are accepted. */
   readonly guard?: CallGuard | undefined;
+  /** The header from which `GuardedCall.forwardedUser` is read. Default: none. */
+  readonly forwardedUserHeader?: string | undefined;
   /** The paths of the JSON gateway. Default: none. */
   readonly gateway?: GatewayPaths | undefined;
   /** Serves paths that have no route, such as probes. Default: 404. */
@@ -56,6 +58,7 @@ export function callServices(options: Omit<ListenerOptions, keyof ListenTarget>)
     routes,
     selectRoutes,
     guard,
+    forwardedUserHeader,
     logger,
     gateway,
     fallback,
@@ -70,6 +73,7 @@ export function callServices(options: Omit<ListenerOptions, keyof ListenTarget>)
     routes,
     selectRoutes,
     guard,
+    forwardedUserHeader,
     logger,
     shutdownSignal: shutdown.signal,
     maxBytes: maxRequestBytes,
@@ -110,9 +114,9 @@ export async function closeServer(
   const closed = new Promise<void>((resolve) => server.close(() => resolve()));
   shutdown.abort(new ConnectError("this node is shutting down: use another one", Code.Unavailable));
   endIdle();
-  const cut = setTimeout(destroyConnections, Math.min(graceMs, MAX_31_BITS));
+  const graceTimer = setTimeout(destroyConnections, Math.min(graceMs, MAX_31_BITS));
   await closed;
-  clearTimeout(cut);
+  clearTimeout(graceTimer);
 }
 
 /** @param server undefined if the listener was started without TLS */

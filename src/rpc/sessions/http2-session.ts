@@ -19,7 +19,6 @@ import {
   type OutgoingHttpHeaders,
   type SecureClientSessionOptions,
 } from "node:http2";
-import { assertNever } from "../../core/errors.js";
 import type { Cancel, Clock } from "../../node/ports.js";
 import { backoffMs } from "../../util/backoff.js";
 import type { RpcLimits } from "../limits.js";
@@ -91,7 +90,7 @@ const CLOSED: Closed = { kind: "closed" };
 // A session may close between two calls; more than a few in a row mean that the peer closes every connection.
 const MAX_DIALS_PER_CALL = 3;
 /** The connect timeout is counted in this many ticks. */
-const CONNECT_TIMEOUT_PARTS = 10;
+const CONNECT_TIMEOUT_TICKS = 10;
 
 /** Can be used as the `sessionManager` of connect-node's transports. */
 export class Http2Session {
@@ -141,33 +140,15 @@ export class Http2Session {
   async #ready(): Promise<ClientHttp2Session> {
     for (let dials = 0; dials < MAX_DIALS_PER_CALL; ) {
       const state = this.#state;
-      switch (state.kind) {
-        case "closed":
-          throw new TransportError("stopped", `the session with ${this.authority} was closed`);
-        case "backingOff":
-          if (this.#options.clock.nowMs() < state.untilMs) {
-            throw new EarlierFailure(state.error);
-          }
-          this.#enter(this.#dial());
-          dials += 1;
-          break;
-        case "idle":
-          this.#enter(this.#dial());
-          dials += 1;
-          break;
-        case "connecting":
-          await state.outcome;
-          break;
-        case "ready": {
-          if (state.session.closed || state.session.destroyed) {
-            this.#enter(IDLE);
-            break;
-          }
-          return state.session;
-        }
-        default:
-          assertNever(state);
-      }
+      if (state.kind === "closed") throw this.#closedError();
+      if (state.kind === "backingOff" && this.#options.clock.nowMs() < state.untilMs)
+        throw new EarlierFailure(state.error);
+      if (state.kind === "connecting") await state.outcome;
+      else if (state.kind !== "ready") {
+        this.#enter(this.#dial());
+        dials += 1;
+      } else if (state.session.closed || state.session.destroyed) this.#enter(IDLE);
+      else return state.session;
     }
     throw new TransportError("closing", `${this.authority} closes every new session`);
   }
@@ -209,7 +190,7 @@ export class Http2Session {
   async close(): Promise<void> {
     const state = this.#state;
     this.#enter(CLOSED);
-    const stopped = new TransportError("stopped", `the session with ${this.authority} was closed`);
+    const stopped = this.#closedError();
     if (state.kind === "connecting") {
       state.settle(stopped);
       state.session.destroy(stopped);
@@ -230,6 +211,10 @@ export class Http2Session {
         session.close();
       }
     });
+  }
+
+  #closedError(): TransportError {
+    return new TransportError("stopped", `the session with ${this.authority} was closed`);
   }
 
   #forgetDestroyed(): void {
@@ -367,10 +352,10 @@ function connectingState(
   // Calls that wait see the rejection; without any, it must not count as unhandled.
   outcome.catch(() => {});
   // A busy process reads no socket, so a stall of any length counts as only one tick.
-  let parts = 0;
-  const cancelTimeout = clock.every(timeoutMs / CONNECT_TIMEOUT_PARTS, () => {
-    parts += 1;
-    if (parts >= CONNECT_TIMEOUT_PARTS) onTimeout();
+  let ticks = 0;
+  const cancelTimeout = clock.every(timeoutMs / CONNECT_TIMEOUT_TICKS, () => {
+    ticks += 1;
+    if (ticks >= CONNECT_TIMEOUT_TICKS) onTimeout();
   });
   return { kind: "connecting", session, outcome, settle, cancelTimeout };
 }

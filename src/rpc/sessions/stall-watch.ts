@@ -1,13 +1,13 @@
-// Aborts a long operation that stops making progress. A deadline would not work, because a snapshot can take an hour.
+// Aborts a long operation that stops making progress. A deadline would not work, because a large transfer can take an hour.
 
 import type { Cancel, Clock } from "../../node/ports.js";
+import { onAbortOf } from "../../util/shared-signal.js";
 import { TransportError } from "../transport-errors.js";
 
 export class StallWatch {
   readonly #controller = new AbortController();
   readonly #cancelInterval: Cancel;
-  readonly #outer: AbortSignal | undefined;
-  readonly #onOuterAbort: () => void;
+  readonly #unlinkOuter: Cancel | undefined;
   #movedAtMs: number;
 
   constructor(
@@ -16,10 +16,8 @@ export class StallWatch {
     outer?: AbortSignal,
   ) {
     this.#movedAtMs = clock.nowMs();
-    this.#outer = outer;
-    this.#onOuterAbort = () => this.#controller.abort(outer?.reason);
-    if (outer?.aborted === true) this.#onOuterAbort();
-    outer?.addEventListener("abort", this.#onOuterAbort, { once: true });
+    if (outer?.aborted === true) this.#controller.abort(outer.reason);
+    this.#unlinkOuter = outer && onAbortOf(outer, () => this.#controller.abort(outer.reason));
     this.#cancelInterval = clock.every(Math.max(1, limitMs / 4), () => {
       if (clock.nowMs() - this.#movedAtMs < limitMs) return;
       this.#controller.abort(new TransportError("frozen", `no data was transferred for ${limitMs} ms`));
@@ -61,6 +59,6 @@ export class StallWatch {
 
   stop(): void {
     this.#cancelInterval();
-    this.#outer?.removeEventListener("abort", this.#onOuterAbort);
+    this.#unlinkOuter?.();
   }
 }

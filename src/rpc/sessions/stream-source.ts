@@ -13,8 +13,6 @@ export interface StreamSource {
   readonly connection: object | undefined;
 }
 
-export const NGHTTP2_CANCEL = 8;
-
 export function noResponse({ rstCode }: ClientHttp2Stream): TransportError {
   return new TransportError(
     classifyReset(rstCode),

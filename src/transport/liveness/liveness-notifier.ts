@@ -53,7 +53,7 @@ export class LivenessNotifier {
   }
 
   /** Records a process's state. A loss is reported even if the process returns immediately. */
-  tell(id: NodeId, isAlive: boolean): void {
+  update(id: NodeId, isAlive: boolean): void {
     const nowMs = this.clock.nowMs();
     let process = this.#processes.get(id);
     if (process === undefined) {

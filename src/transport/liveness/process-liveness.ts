@@ -122,8 +122,8 @@ export class ProcessLiveness implements PeerLiveness {
 
   restarted(id: NodeId): void {
     if (!this.isAlive(id)) return;
-    this.#notifier.tell(id, false);
-    this.#notifier.tell(id, true);
+    this.#notifier.update(id, false);
+    this.#notifier.update(id, true);
   }
 
   #tick(): void {
@@ -168,7 +168,7 @@ export class ProcessLiveness implements PeerLiveness {
   }
 
   #update(id: NodeId, { ticksSinceRequest, ticksSinceResponse }: PeerState): void {
-    this.#notifier.tell(id, Math.max(ticksSinceRequest, ticksSinceResponse) <= TICKS_PER_TIMEOUT);
+    this.#notifier.update(id, Math.max(ticksSinceRequest, ticksSinceResponse) <= TICKS_PER_TIMEOUT);
   }
 
   #markLost(id: NodeId, peer: PeerState): void {

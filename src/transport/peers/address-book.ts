@@ -44,11 +44,9 @@ export class AddressBook {
     if (this.#learned.get(id) === address) return undefined;
     moveToEnd(this.#learned, id, address);
     if (this.#learned.size <= this.maxLearned) return undefined;
-    for (const oldest of this.#learned.keys()) {
-      this.#learned.delete(oldest);
-      return oldest;
-    }
-    return undefined;
+    const [oldest] = this.#learned.keys();
+    if (oldest !== undefined) this.#learned.delete(oldest);
+    return oldest;
   }
 
   #add(id: NodeId, address: string): void {

@@ -113,9 +113,9 @@ export class AppendQueues {
     this.#bulk.flush();
   }
 
-  #sum(others: number, of: (moving: StreamChange) => number): number {
+  #sum(others: number, count: (moving: StreamChange) => number): number {
     let sum = others;
-    for (const moving of this.#moving.values()) sum += of(moving);
+    for (const moving of this.#moving.values()) sum += count(moving);
     return sum;
   }
 }

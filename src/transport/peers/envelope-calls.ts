@@ -84,7 +84,7 @@ export class EnvelopeCalls {
     const parts = [{ group, messages: [message] }];
     const memory = Buffer.allocUnsafe(envelopeBytesBound(parts, messageBytesBound(message)));
     const body = encodeEnvelope(parts, memory);
-    const response = await this.#callOnceMoreIfClosing(exchange, { body, deferrable: false });
+    const response = await this.#callWithRetry(exchange, { body, deferrable: false });
     // Group 0 is rejected by an error of the whole call.
     const rejection = group.id === 0n ? undefined : readRejections(response).get(group.id);
     if (rejection !== undefined) throw rejection;
@@ -102,7 +102,7 @@ export class EnvelopeCalls {
     const { failures, contact, to } = this.#options;
     if (parts.length > 0) contact?.sent();
     try {
-      const response = await this.#callOnceMoreIfClosing(exchange, envelope);
+      const response = await this.#callWithRetry(exchange, envelope);
       contact?.responded();
       failures.recovered();
       const lost = this.#rejectedParts(response, parts);
@@ -136,12 +136,11 @@ export class EnvelopeCalls {
   }
 
   /** A peer that is closing has certainly not accepted the envelope, so one retry cannot duplicate it. */
-  async #callOnceMoreIfClosing(exchange: ExchangeClient, envelope: EncodedEnvelope): Promise<Uint8Array> {
+  async #callWithRetry(exchange: ExchangeClient, envelope: EncodedEnvelope): Promise<Uint8Array> {
     try {
       return await this.#call(exchange, envelope);
     } catch (error) {
-      const failure: FailureClass = classifyFailure(error);
-      if (failure !== "closing") throw error;
+      if (classifyFailure(error) !== "closing") throw error;
       return await this.#call(exchange, envelope);
     }
   }

@@ -90,7 +90,6 @@ export class GroupQueues {
   ): number {
     const queue = this.#queues.get(group);
     if (queue === undefined) return 0;
-    const before = queue.waiting.length;
     let removed = 0;
     queue.waiting = queue.waiting.filter((queued) => {
       if (removed >= limit || !matches(queued.message)) return true;
@@ -99,7 +98,7 @@ export class GroupQueues {
       this.#bytes -= queued.bytes;
       return false;
     });
-    this.#messages -= before - queue.waiting.length;
+    this.#messages -= removed;
     if (queue.waiting.length === 0) this.#queues.delete(group);
     return removed;
   }

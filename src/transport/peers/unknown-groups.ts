@@ -20,11 +20,11 @@ export class UnknownGroups {
   reject(id: GroupId, messages: readonly Message[], from: NodeId): ConnectError {
     const isNew = !this.#opening.has(id) && this.#opening.size < MAX_OPENING;
     const adding = isNew ? messages.findLast(addsMember) : undefined;
-    if (adding !== undefined) void this.#ask(id, from, adding);
+    if (adding !== undefined) void this.#openGroup(id, from, adding);
     return unknownGroup(id);
   }
 
-  async #ask(id: GroupId, from: NodeId, message: Message): Promise<void> {
+  async #openGroup(id: GroupId, from: NodeId, message: Message): Promise<void> {
     this.#opening.add(id);
     try {
       await this.open?.(id, from, message);

@@ -1,6 +1,7 @@
 // Limits a byte rate. All outgoing snapshots share one limiter, so the limit applies to their total.
 
 import type { Clock } from "../../node/ports.js";
+import { delay } from "../../util/delay.js";
 
 export class RateLimiter {
   #dueAtMs: number;
@@ -29,17 +30,7 @@ export class RateLimiter {
     const waitMs = this.#dueAtMs - nowMs;
     this.#dueAtMs = Math.max(this.#dueAtMs, nowMs) + (bytes / this.bytesPerSecond) * 1000;
     if (waitMs <= 0) return;
-    await new Promise<void>((resolve, reject) => {
-      const onAbort = (): void => {
-        cancel();
-        reject(signal.reason);
-      };
-      const cancel = this.clock.after(waitMs, () => {
-        signal.removeEventListener("abort", onAbort);
-        resolve();
-      });
-      if (signal.aborted) onAbort();
-      else signal.addEventListener("abort", onAbort, { once: true });
-    });
+    await delay(this.clock, waitMs, signal);
+    signal.throwIfAborted();
   }
 }

@@ -128,16 +128,16 @@ export class IncomingSnapshots {
     { sender, watch }: IncomingStream,
   ): Promise<() => void> {
     const { snapshotId } = descriptor;
-    const ofItsSize = isSmall(descriptor);
-    for (let present = this.#find(group, snapshotId); present !== undefined; ) {
-      present.abort(new TransportError("stopped", "the sender has started this snapshot again"));
-      await watch.guard(present.ended);
-      present = this.#find(group, snapshotId);
+    const small = isSmall(descriptor);
+    for (let earlier = this.#find(group, snapshotId); earlier !== undefined; ) {
+      earlier.abort(new TransportError("stopped", "the sender has started this snapshot again"));
+      await watch.guard(earlier.ended);
+      earlier = this.#find(group, snapshotId);
       // The stream may have ended because the group is closing, and its files must not be touched after that.
       requireMember(sender.id, group.inbox, this.#options.clusterId);
     }
     const { maxSnapshotReceives } = this.#options.limits;
-    if ([...this.#active].filter((each) => each.isSmall === ofItsSize).length >= maxSnapshotReceives) {
+    if ([...this.#active].filter((each) => each.isSmall === small).length >= maxSnapshotReceives) {
       throw new TransportError(
         "busy",
         `${maxSnapshotReceives} snapshots are already being received: retry later`,
@@ -152,7 +152,7 @@ export class IncomingSnapshots {
       };
     });
     const abort = (reason: TransportError): void => watch.abort(reason);
-    const incoming = { group, snapshotId, isSmall: ofItsSize, abort, ended };
+    const incoming = { group, snapshotId, isSmall: small, abort, ended };
     this.#active.add(incoming);
     group.tasks.add(incoming);
     return leave;

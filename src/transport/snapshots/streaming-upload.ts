@@ -2,10 +2,10 @@
 // connect-node's client copies each one several times, which takes three times the CPU, and V8 collects the copies late, which
 // would cause most of the memory growth of a node that sends a snapshot.
 
-import type { ClientHttp2Stream, OutgoingHttpHeaders } from "node:http2";
+import { type ClientHttp2Stream, constants, type OutgoingHttpHeaders } from "node:http2";
 import { Code, ConnectError } from "@connectrpc/connect";
 import { endStreamFlag, endStreamFromJson, errorFromJsonBytes } from "@connectrpc/connect/protocol-connect";
-import { NGHTTP2_CANCEL, noResponse, type StreamSource } from "../../rpc/sessions/stream-source.js";
+import { noResponse, type StreamSource } from "../../rpc/sessions/stream-source.js";
 import { describeError, TransportError } from "../../rpc/transport-errors.js";
 import { FRAME_PREFIX_BYTES, FrameReader, writeFramePrefix } from "../../rpc/wire/message-frames.js";
 import { Pieces } from "../../rpc/wire/pieces.js";
@@ -43,7 +43,7 @@ export async function upload(
     "content-type": "application/connect+proto",
     "connect-protocol-version": "1",
   });
-  const abort = () => stream.close(NGHTTP2_CANCEL);
+  const abort = () => stream.close(constants.NGHTTP2_CANCEL);
   signal.addEventListener("abort", abort, { once: true });
   if (signal.aborted) abort();
   const response = responseOn(source, stream, maxResponseBytes);
@@ -54,13 +54,13 @@ export async function upload(
     ]);
     if (status !== 200) throw errorOfResponse(status, body);
     // A gRPC server reports an unknown path and content type with status 200.
-    if (contentType.startsWith("application/grpc")) throw notServed("gRPC alone");
+    if (contentType.startsWith("application/grpc")) throw notServed("gRPC");
     return messageIn(body);
   } catch (error) {
     throw signal.aborted ? signal.reason : error;
   } finally {
     signal.removeEventListener("abort", abort);
-    if (!stream.closed) stream.close(NGHTTP2_CANCEL);
+    if (!stream.closed) stream.close(constants.NGHTTP2_CANCEL);
   }
 }
 
@@ -79,7 +79,7 @@ function responseOn(
       pieces.add(piece);
       if (pieces.length <= maxBytes) return;
       reject(new TransportError("tooLarge", `the response exceeds ${maxBytes} bytes`));
-      stream.close(NGHTTP2_CANCEL);
+      stream.close(constants.NGHTTP2_CANCEL);
     });
     stream.on("response", ({ ":status": status = 0, "content-type": contentType = "" }) => {
       source.notifyResponseByteRead(stream);
@@ -135,9 +135,9 @@ function messageIn(body: Buffer): Uint8Array {
 const NOT_SERVED: ReadonlySet<number> = new Set([404, 405, 415, 501]);
 
 function notServed(response: string): ConnectError {
-  const question = "is its address that of a raft-node --listen?";
+  const question = "is its address a --listen address?";
   return new ConnectError(
-    `the peer does not serve this call (it responded ${response}): ${question}`,
+    `the peer does not serve this call (it responded with ${response}): ${question}`,
     Code.Unimplemented,
   );
 }

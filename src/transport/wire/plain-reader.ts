@@ -8,7 +8,6 @@ export const VARINT = 0;
 export const BYTES = 2;
 
 const MAX_ENUM = 2 ** 31 - 1;
-const ASCII = /^[\0-\x7f]*$/;
 
 export class PlainReader {
   position = 0;
@@ -97,16 +96,5 @@ export class PlainReader {
     if (!this.isPlain || end === start) return NO_BYTES;
     this.position = end;
     return this.#bytes.subarray(start, end);
-  }
-
-  /** Reads an ASCII string. Other characters make the input unsupported. */
-  ascii(end: number): string {
-    const start = this.position;
-    if (!this.isPlain || end === start) return "";
-    this.position = end;
-    const { buffer, byteOffset } = this.#bytes;
-    const text = Buffer.from(buffer, byteOffset + start, end - start).toString("latin1");
-    if (!ASCII.test(text)) this.abandon();
-    return text;
   }
 }

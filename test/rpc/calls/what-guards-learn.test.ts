@@ -87,6 +87,7 @@ test.each(WAYS)("the guard gets the caller's token, certificate, address and hos
   }
   const names = ["client", "client", "localhost"];
   const connection = { remoteAddress, isEncrypted: true, isCertified: true, certificateNames: names };
-  const { calls } = await learned(way, true, { authorization: "Bearer a" });
-  for (const call of calls) expect(call).toMatchObject({ method, connection, authorization: "Bearer a" });
+  const { calls } = await learned(way, true, { authorization: "Bearer a", "raft-user": "u" });
+  for (const call of calls)
+    expect(call).toMatchObject({ method, connection, authorization: "Bearer a", forwardedUser: "u" });
 });

@@ -1,5 +1,6 @@
 // Tests the client side of an exchange step by step: what it sends and when, which stream it uses, and each call's outcome.
 
+import { constants } from "node:http2";
 import { Code } from "@connectrpc/connect";
 import { endStreamFlag } from "@connectrpc/connect/protocol-connect";
 import { describe, expect, test, vi } from "vitest";
@@ -14,7 +15,6 @@ import {
 } from "../../../src/rpc/exchange/exchange-codec.js";
 import { PendingCall, type UnaryCall } from "../../../src/rpc/exchange/pending-call.js";
 import { SingleCalls } from "../../../src/rpc/exchange/single-calls.js";
-import { NGHTTP2_CANCEL } from "../../../src/rpc/sessions/stream-source.js";
 import { DeadlineBeforeSending } from "../../../src/rpc/transport-errors.js";
 import { FrameReader, writeFramePrefix } from "../../../src/rpc/wire/message-frames.js";
 import { ManualClock } from "../../../src/testing/manual-clock.js";
@@ -215,7 +215,7 @@ describe("a stream", () => {
     await clock.advance(100);
     expect(peer.stream.destroyed).toBe(false);
     caller.abort();
-    expect(peer.stream.rstCode).toBe(NGHTTP2_CANCEL);
+    expect(peer.stream.rstCode).toBe(constants.NGHTTP2_CANCEL);
   });
 
   test.each([
@@ -317,7 +317,7 @@ describe("a peer that rejects the exchange", () => {
     await scene.send("a", { signal: caller.signal });
     await refuse(scene);
     caller.abort();
-    expect(scene.peer.stream).toMatchObject({ headers: { ":path": "a" }, rstCode: NGHTTP2_CANCEL });
+    expect(scene.peer.stream).toMatchObject({ headers: { ":path": "a" }, rstCode: constants.NGHTTP2_CANCEL });
   });
 
   test("gets calls in order however many were cancelled before", async () => {

@@ -9,7 +9,6 @@ const NOT_PLAIN = "not plain";
 const READS = {
   varint: (reader: PlainReader) => reader.varint(),
   enumeration: (reader: PlainReader) => reader.enumeration(),
-  ascii: (reader: PlainReader) => reader.ascii(reader.end()),
   bytes: (reader: PlainReader) => [...reader.bytes(reader.end())],
   view: (reader: PlainReader) => [...reader.view(reader.end())],
   fields: (reader: PlainReader) => {
@@ -29,11 +28,6 @@ test.each<[keyof typeof READS, string, unknown]>([
   ["varint", "", NOT_PLAIN],
   ["enumeration", "ffffffff07", 2 ** 31 - 1],
   ["enumeration", "8080808008", NOT_PLAIN],
-  ["ascii", "00", ""],
-  ["ascii", "0300617f", "\0a\x7f"],
-  ["ascii", "0361c3a4", NOT_PLAIN],
-  ["ascii", "03610a80", NOT_PLAIN],
-  ["ascii", "0261", NOT_PLAIN],
   ["bytes", "020708", [7, 8]],
   ["bytes", "030708", NOT_PLAIN],
   ["view", "00", []],

@@ -3,8 +3,8 @@
 import { create } from "@bufbuild/protobuf";
 import { Code, ConnectError, createContextValues, type StreamRequest } from "@connectrpc/connect";
 import { expect, test } from "vitest";
-import { CallService, type ExchangeRequest, ExchangeRequestSchema } from "../../../src/gen/service_pb.js";
-import { guardInterceptor } from "../../../src/rpc/calls/call-guard.js";
+import { guardInterceptor } from "../../src/embed/mount/guard-interceptor.js";
+import { CallService, type ExchangeRequest, ExchangeRequestSchema } from "../../src/gen/service_pb.js";
 
 const REVOKED = new ConnectError("the token was revoked", Code.Unauthenticated);
 const MESSAGES = 3;
@@ -25,18 +25,18 @@ function requestOf(message: AsyncIterable<ExchangeRequest>): StreamRequest {
 
 async function* nothing(): AsyncGenerator<never> {}
 
-/** Opens a stream of three responses. Each call of `give` releases one. */
+/** Opens a stream of three responses. Each call of `release` lets one through. */
 async function open() {
-  let withdraw: (error: ConnectError) => void = () => expect.unreachable("nobody asked to be told");
-  let give = (): void => undefined;
-  const seen = { listeners: 0, hasReturned: false, asked: 0 };
+  let withdraw: (error: ConnectError) => void = () => expect.unreachable("no listener was added");
+  let release = (): void => undefined;
+  const seen = { listeners: 0, hasReturned: false, reads: 0 };
   const messages: AsyncIterableIterator<ExchangeRequest> = {
     [Symbol.asyncIterator]: () => messages,
     next: () => {
-      seen.asked += 1;
-      const isOver = seen.asked > MESSAGES;
+      seen.reads += 1;
+      const isOver = seen.reads > MESSAGES;
       return new Promise((resolve) => {
-        give = () =>
+        release = () =>
           resolve(
             isOver ? { done: true, value: undefined } : { done: false, value: create(ExchangeRequestSchema) },
           );
@@ -66,72 +66,72 @@ async function open() {
       trailer: new Headers(),
     }),
   );
-  const answer = await call(requestOf(nothing()));
-  if (!answer.stream) return expect.unreachable("the answer is no stream");
+  const response = await call(requestOf(nothing()));
+  if (!response.stream) return expect.unreachable("the response is not a stream");
   return {
     seen,
-    answers: answer.message[Symbol.asyncIterator](),
+    responses: response.message[Symbol.asyncIterator](),
     withdraw: () => withdraw(REVOKED),
-    give: () => give(),
+    release: () => release(),
   };
 }
 
 const COUNTS = Array.from({ length: MESSAGES + 1 }, (_, count) => count);
 
 test.each(COUNTS)("revoking access while waiting ends the stream after %i responses", async (count) => {
-  const { seen, answers, withdraw, give } = await open();
+  const { seen, responses, withdraw, release } = await open();
   for (let at = 0; at < count; at += 1) {
-    const next = answers.next();
-    give();
+    const next = responses.next();
+    release();
     expect((await next).done).toBe(false);
   }
-  const next = answers.next();
+  const next = responses.next();
   withdraw();
-  give();
+  release();
   await expect(next).rejects.toBe(REVOKED);
-  expect(await answers.next()).toEqual({ done: true, value: undefined });
-  expect(seen).toEqual({ listeners: 0, hasReturned: true, asked: count + 1 });
+  expect(await responses.next()).toEqual({ done: true, value: undefined });
+  expect(seen).toEqual({ listeners: 0, hasReturned: true, reads: count + 1 });
 });
 
 test.each(COUNTS.slice(1))(
   "revoking access while response %i is being written ends the stream",
   async (count) => {
-    const { seen, answers, withdraw, give } = await open();
+    const { seen, responses, withdraw, release } = await open();
     for (let at = 0; at < count; at += 1) {
-      const next = answers.next();
-      give();
+      const next = responses.next();
+      release();
       expect((await next).done).toBe(false);
     }
     withdraw();
-    const next = answers.next();
-    give();
+    const next = responses.next();
+    release();
     await expect(next).rejects.toBe(REVOKED);
-    expect(seen).toEqual({ listeners: 0, hasReturned: true, asked: count });
+    expect(seen).toEqual({ listeners: 0, hasReturned: true, reads: count });
   },
 );
 
 test("a stream that ends or is cancelled stops listening for revocation", async () => {
   const ended = await open();
   for (const count of COUNTS) {
-    const next = ended.answers.next();
-    ended.give();
+    const next = ended.responses.next();
+    ended.release();
     expect((await next).done).toBe(count === MESSAGES);
   }
-  expect(ended.seen).toEqual({ listeners: 0, hasReturned: false, asked: MESSAGES + 1 });
+  expect(ended.seen).toEqual({ listeners: 0, hasReturned: false, reads: MESSAGES + 1 });
 
-  const left = await open();
-  const next = left.answers.next();
-  left.give();
+  const cancelled = await open();
+  const next = cancelled.responses.next();
+  cancelled.release();
   await next;
-  await left.answers.return?.();
-  expect(left.seen).toEqual({ listeners: 0, hasReturned: true, asked: 1 });
+  await cancelled.responses.return?.();
+  expect(cancelled.seen).toEqual({ listeners: 0, hasReturned: true, reads: 1 });
 });
 
-test.each(["a caller may not send", "comes when the permission is withdrawn"])(
+test.each(["the caller may not send", "arrives after the permission is withdrawn"])(
   "a message that %s is not served, nor are later ones",
   async (why) => {
     const sent = [1, 2, 3, 4].map((id) => create(ExchangeRequestSchema, { cancelled: [id] }));
-    const isRefused = why === "a caller may not send";
+    const isRefused = why === "the caller may not send";
     const served: unknown[] = [];
     let withdraw: (error: ConnectError) => void = () => undefined;
     const call = guardInterceptor(() => ({
@@ -143,9 +143,9 @@ test.each(["a caller may not send", "comes when the permission is withdrawn"])(
         return () => undefined;
       },
     }))(async (request) => {
-      if (!request.stream) return expect.unreachable("the request is a stream");
+      if (!request.stream) return expect.unreachable("the request is not a stream");
       for await (const message of request.message) served.push(message);
-      return expect.unreachable("all of it was served");
+      return expect.unreachable("every message was served");
     });
     async function* messages() {
       yield* sent.slice(0, 2);
