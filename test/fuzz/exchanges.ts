@@ -8,7 +8,7 @@ import {
   type OutgoingCall,
   readResponse,
 } from "../../src/rpc/exchange/exchange-codec.js";
-import { FrameReader } from "../../src/rpc/wire/message-frames.js";
+import { FrameReader, framed } from "../../src/rpc/wire/message-frames.js";
 import type { Random } from "../../src/testing/time/random.js";
 import { ANYTHING, anyAuthorization, CALL_MS, CLIENT_METHODS, METHODS, sessionTo } from "./calls.js";
 import { type Fuzzer, type FuzzInput, shown } from "./fuzzer.js";
@@ -115,10 +115,4 @@ function anyCall(
     body: anyMessage(random, method.input, ANYTHING),
     timeoutMs: random.pick([0, 0, 1, 1_000, 2 ** 32 - 1]),
   };
-}
-
-function framed(message: Buffer): Buffer {
-  const head = Buffer.alloc(5);
-  head.writeUInt32BE(message.length, 1);
-  return Buffer.concat([head, message]);
 }

@@ -1,10 +1,10 @@
 // Fuzzes the bytes that the HTTP/2 listener reads: frames of every kind with fields at their limits, floods, and noise.
 
+import { PREFACE } from "../../src/rpc/http2/protocol.js";
 import type { Random } from "../../src/testing/time/random.js";
 import { type Fuzzer, sendBytes, shown } from "./fuzzer.js";
 import { damaged, randomBytes } from "./hostile.js";
 
-export const PREFACE = Buffer.from("PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n");
 /** DATA to CONTINUATION, and one unknown type. */
 const FRAME_TYPES = [0, 1, 2, 3, 4, 5, 6, 7, 8, 9, 0xee];
 const PING = 6;

@@ -1,7 +1,7 @@
 // Messages travel between two real HTTP/2 endpoints in one process. They arrive in order whatever their size, and large appends
 // do not delay heartbeats.
 
-import { afterEach, describe, expect, it, onTestFinished } from "vitest";
+import { describe, expect, it, onTestFinished } from "vitest";
 import { MessageType } from "../../src/gen/eraftpb_pb.js";
 import { DEFAULT_TRANSPORT_LIMITS, type TransportLimits } from "../../src/transport/limits.js";
 import { listenHttp1 } from "../../src/transport/listeners.js";
@@ -9,11 +9,9 @@ import { messageBytesBound } from "../../src/transport/wire/message-encoder.js";
 import { append, heartbeat, RecordingLogger, snapshotMessage } from "./support/doubles.js";
 import { introduce, startTestNode, type TestNode } from "./support/pair.js";
 
-const nodes: TestNode[] = [];
-
 async function start(...options: Parameters<typeof startTestNode>): Promise<TestNode> {
   const node = await startTestNode(...options);
-  nodes.push(node);
+  onTestFinished(() => node.close());
   return node;
 }
 
@@ -23,10 +21,6 @@ async function startPage(limits: Partial<TransportLimits>): Promise<string> {
   onTestFinished(() => listener.close());
   return `http://127.0.0.1:${listener.address.port}/`;
 }
-
-afterEach(async () => {
-  await Promise.all(nodes.splice(0).map((node) => node.close()));
-});
 
 describe("delivery between two nodes", () => {
   it("delivers appends of mixed sizes in order", async () => {
@@ -57,7 +51,7 @@ describe("delivery between two nodes", () => {
     }
     await two.inbox.until((inbox) => inbox.stepped.length === 60);
     const wrong = two.inbox.stepped.filter(({ index, entries }) =>
-      entries.some(({ data }) => data.some((byte) => byte !== Number(index))),
+      entries.some(({ data }) => !Buffer.alloc(300_000, Number(index)).equals(data)),
     );
     expect(wrong.map(({ index }) => index)).toEqual([]);
   });

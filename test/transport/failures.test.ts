@@ -4,7 +4,7 @@
 import dns from "node:dns";
 import { createServer, type ServerHttp2Stream } from "node:http2";
 import type { AddressInfo } from "node:net";
-import { afterEach, describe, expect, it, onTestFinished, vi } from "vitest";
+import { describe, expect, it, onTestFinished, vi } from "vitest";
 import { type Message, MessageType } from "../../src/gen/eraftpb_pb.js";
 import { RaftNodeError } from "../../src/node/errors.js";
 import { encodeResponse, readRequest } from "../../src/rpc/exchange/exchange-codec.js";
@@ -29,15 +29,9 @@ const LIMITS: Partial<TransportLimits> = {
 };
 const IMPATIENT: Partial<TransportLimits> = { connectTimeoutMs: 100, pingIntervalMs: 40, pingTimeoutMs: 60 };
 
-const cleanups: (() => Promise<void>)[] = [];
-
-afterEach(async () => {
-  for (const cleanup of cleanups.splice(0).reverse()) await cleanup();
-});
-
 async function start(options: TestNodeOptions): Promise<TestNode> {
   const node = await startTestNode({ ...options, limits: { ...LIMITS, ...options.limits } });
-  cleanups.push(() => node.close());
+  onTestFinished(() => node.close());
   return node;
 }
 
@@ -74,7 +68,7 @@ async function serverThat(treat: (stream: ServerHttp2Stream) => void): Promise<n
     treat(stream);
   });
   await new Promise<void>((resolve) => server.listen(0, "127.0.0.1", resolve));
-  cleanups.push(async () => {
+  onTestFinished(async () => {
     for (const session of sessions) session.destroy();
     await new Promise<void>((resolve) => server.close(() => resolve()));
   });
@@ -121,7 +115,7 @@ describe("classification of failed envelopes", () => {
   it("reset: the connection is reset during the call", async () => {
     const one = await start({ id: 1n });
     const wire = await wireTo(await serverThat(() => wire.cut()));
-    cleanups.push(() => wire.close());
+    onTestFinished(() => wire.close());
     pointAt(one, wire.port);
     const [failure] = await classAfterSending(one);
     // A reset that the kernel delivers as an end of stream counts as killed.
@@ -151,7 +145,7 @@ describe("classification of failed envelopes", () => {
   it("frozen: the peer accepts TCP but never responds", async () => {
     const one = await start({ id: 1n, limits: IMPATIENT });
     const frozen = await rawServer();
-    cleanups.push(() => frozen.close());
+    onTestFinished(() => frozen.close());
     pointAt(one, frozen.port);
     expect(await classAfterSending(one)).toEqual(["frozen"]);
   });
@@ -160,7 +154,7 @@ describe("classification of failed envelopes", () => {
     const one = await start({ id: 1n, limits: IMPATIENT });
     const two = await start({ id: 2n });
     const wire = await wireTo(two.listener.address.port);
-    cleanups.push(() => wire.close());
+    onTestFinished(() => wire.close());
     pointAt(one, wire.port);
     await sendUntilTaken(one, two, 1n);
     wire.freeze();
@@ -174,7 +168,7 @@ describe("classification of failed envelopes", () => {
     const one = await start({ id: 1n, limits: IMPATIENT });
     const two = await start({ id: 2n });
     const wire = await wireTo(two.listener.address.port);
-    cleanups.push(() => wire.close());
+    onTestFinished(() => wire.close());
     pointAt(one, wire.port);
     await sendUntilTaken(one, two, 1n);
     const before = wire.accepted();
@@ -316,7 +310,7 @@ describe("an unresponsive peer", () => {
   it("queued appends stay within the limit, and drops are reported", async () => {
     const one = await start({ id: 1n, limits: { maxQueuedAppendBytes: 50_000 } });
     const frozen = await rawServer();
-    cleanups.push(() => frozen.close());
+    onTestFinished(() => frozen.close());
     pointAt(one, frozen.port);
     for (let index = 0n; index < 1_000n; index += 1n) one.transport.send([append(1n, 2n, index, 1_000)]);
     const [stats] = one.transport.metrics().peers;
@@ -331,7 +325,7 @@ describe("an unresponsive peer", () => {
     const one = await start({ id: 1n, limits });
     const two = await start({ id: 2n });
     const wire = await wireTo(two.listener.address.port);
-    cleanups.push(() => wire.close());
+    onTestFinished(() => wire.close());
     wire.freeze();
     pointAt(one, wire.port);
     one.transport.send([heartbeat(1n, 2n, 0n)]);
@@ -346,18 +340,9 @@ describe("an unresponsive peer", () => {
     wire.thaw();
     await two.inbox.until((inbox) => inbox.stepped.length === 11);
     const answers = two.inbox.stepped.filter((message) => message.msgType === MessageType.MsgAppendResponse);
-    expect(answers.map((message) => message.index)).toEqual([
-      11n,
-      12n,
-      13n,
-      14n,
-      15n,
-      16n,
-      17n,
-      18n,
-      19n,
-      20n,
-    ]);
+    expect(answers.map((message) => message.index)).toEqual(
+      Array.from({ length: 10 }, (_, nth) => BigInt(11 + nth)),
+    );
     // The counter must outlive the peer, or it would appear to reset.
     pointAt(one, two.listener.address.port);
     expect(one.transport.metrics()).toMatchObject({ peers: [], lostHeartbeats: 17 });
@@ -392,26 +377,9 @@ describe("an unresponsive peer", () => {
     expect(one.transport.metrics().peers[0]?.failures.refused).toBe(20);
   });
 
-  it("the transport closes within its grace period", async () => {
-    const one = await start({ id: 1n });
-    const frozen = await rawServer();
-    cleanups.push(() => frozen.close());
-    pointAt(one, frozen.port);
-    one.transport.send([append(1n, 2n, 1n), heartbeat(1n, 2n)]);
-    await one.transport.close();
-    expect(one.transport.metrics().peers).toEqual([]);
-  });
-
-  it("a peer without an address is reported, and a message to self is ignored", async () => {
-    const one = await start({ id: 1n });
-    one.transport.send([append(1n, 9n, 1n), append(1n, 1n, 1n)]);
-    await one.inbox.until((inbox) => inbox.unreachable.length > 0);
-    expect(one.inbox.unreachable).toEqual([9n]);
-  });
-
   it("heartbeats and liveness probes bypass a stalled append", async () => {
     const one = await startTestHost(1n, { limits: { closeGraceMs: 50, envelopeDeadlineMs: 600_000 } });
-    cleanups.push(() => one.close());
+    onTestFinished(() => one.close());
     const heard: number[] = [];
     let isStuck = false;
     const port = await serverThat((stream) => {

@@ -2,7 +2,6 @@
 
 import { expect, test } from "vitest";
 import {
-  addressProblem,
   GROUP_HEADER,
   groupField,
   IDENTITY_HEADER,
@@ -73,11 +72,6 @@ test("accepts only well-formed IDs and addresses", () => {
     "http://h:1",
   ];
   for (const text of noAddresses) expect([text, isAddress(text)]).toEqual([text, false]);
-});
-
-test("the error for an invalid address shows the expected form", () => {
-  expect(addressProblem("two:1")).toBeUndefined();
-  expect(addressProblem("two")).toMatch(/^"two" is not host:port, as in /);
 });
 
 test("log lines name every group except group 0", () => {

@@ -1,6 +1,6 @@
 // Many groups share the connections between two hosts without interfering with each other. Uses real HTTP/2.
 
-import { afterEach, describe, expect, it } from "vitest";
+import { describe, expect, it, onTestFinished } from "vitest";
 import type { GroupId, NodeId } from "../../src/core/types.js";
 import { MessageType } from "../../src/gen/eraftpb_pb.js";
 import { RaftNodeError } from "../../src/node/errors.js";
@@ -8,16 +8,11 @@ import { ManualClock } from "../../src/testing/manual-clock.js";
 import { append, heartbeat, NONE, snapshotMessage } from "./support/doubles.js";
 import { startTestHost, type TestGroup, type TestHost, type TestHostOptions } from "./support/hosts.js";
 import { rawServer, wireTo } from "./support/sockets.js";
-
-const hosts: TestHost[] = [];
-
-afterEach(async () => {
-  await Promise.all(hosts.splice(0).map((host) => host.close()));
-});
+import { gate } from "./support/waiting.js";
 
 async function start(id: NodeId, options?: TestHostOptions): Promise<TestHost> {
   const host = await startTestHost(id, options);
-  hosts.push(host);
+  onTestFinished(() => host.close());
   return host;
 }
 
@@ -363,10 +358,7 @@ describe("snapshots of several groups", () => {
     }
     // The limit is two concurrent transfers, and both start before either ends.
     let waiting = 0;
-    let goOn = (): void => {};
-    const bothHere = new Promise<void>((resolve) => {
-      goOn = resolve;
-    });
+    const { opened: bothHere, open: goOn } = gate();
     for (const [, { snapshots }] of pairs) {
       snapshots.beforeWrite = (offset) => {
         if (offset > 0) return;
@@ -448,14 +440,8 @@ describe("snapshots of several groups", () => {
     const { group } = await pair();
     const [leaving, leavingThere] = group(1n);
     const [staying, stayingThere] = group(2n);
-    let arrived = (): void => {};
-    const hasArrived = new Promise<void>((resolve) => {
-      arrived = resolve;
-    });
-    let goOn = (): void => {};
-    const closed = new Promise<void>((resolve) => {
-      goOn = resolve;
-    });
+    const { opened: hasArrived, open: arrived } = gate();
+    const { opened: closed, open: goOn } = gate();
     for (const { snapshots } of [leavingThere, stayingThere]) {
       snapshots.beforeWrite = () => {
         arrived();

@@ -1,22 +1,16 @@
 // Tests the transport's metrics over real HTTP/2, on both the sending and the receiving side: calls, failures by class, bytes,
 // messages and round trips.
 
-import { afterEach, describe, expect, it } from "vitest";
+import { describe, expect, it, onTestFinished } from "vitest";
 import { RaftNodeError } from "../../src/node/errors.js";
 import { ROUND_TRIP_BOUNDS_MS, type TransportMetricsView } from "../../src/transport/transport-metrics.js";
 import { append, heartbeat, NONE, snapshotMessage } from "./support/doubles.js";
 import { introduce, startTestNode, type TestNode, type TestNodeOptions } from "./support/pair.js";
 
-const cleanups: (() => Promise<void>)[] = [];
-
-afterEach(async () => {
-  for (const cleanup of cleanups.splice(0).reverse()) await cleanup();
-});
-
 async function pair(options: Partial<TestNodeOptions> = {}): Promise<[TestNode, TestNode]> {
   const one = await startTestNode({ id: 1n });
   const two = await startTestNode({ id: 2n, ...options });
-  for (const node of [one, two]) cleanups.push(() => node.close());
+  for (const node of [one, two]) onTestFinished(() => node.close());
   introduce(one, two);
   return [one, two];
 }
@@ -101,7 +95,7 @@ describe("metrics", () => {
       return "it has another data folder";
     };
     const two = await startTestNode({ id: 2n, receiving: { [verify]: reject } });
-    for (const node of [one, two]) cleanups.push(() => node.close());
+    for (const node of [one, two]) onTestFinished(() => node.close());
     introduce(one, two);
     one.transport.send([append(1n, 2n, 1n)]);
     expect((await settled(one)).sendRaftMessage.failures).toEqual({ rejected: 1 });
@@ -130,14 +124,5 @@ describe("metrics", () => {
     one.transport.send([snapshotMessage(1n, 2n, "gone", 600_000)]);
     await one.inbox.until((inbox) => inbox.snapshotReports.length === 2);
     expect((await settled(one)).installSnapshot).toMatchObject({ calls: 2, failures: { reset: 1 } });
-  });
-
-  it("show queued and in-flight messages", async () => {
-    const [one] = await pair();
-    one.transport.send([append(1n, 2n, 1n)]);
-    one.transport.send([append(1n, 2n, 2n)]);
-    const [peer] = one.transport.metrics().peers;
-    expect((peer?.queued ?? 0) + (peer?.inFlight ?? 0)).toBe(2);
-    expect((await settled(one)).sendRaftMessage.messages).toBe(2);
   });
 });

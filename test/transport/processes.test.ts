@@ -4,15 +4,9 @@
 import { type ChildProcess, spawn } from "node:child_process";
 import { once } from "node:events";
 import { createInterface, type Interface } from "node:readline";
-import { afterEach, describe, expect, it } from "vitest";
+import { describe, expect, it, onTestFinished } from "vitest";
 import { append } from "./support/doubles.js";
 import { startTestNode, type TestNode } from "./support/pair.js";
-
-const cleanups: (() => Promise<void>)[] = [];
-
-afterEach(async () => {
-  for (const cleanup of cleanups.splice(0).reverse()) await cleanup();
-});
 
 interface Peer {
   readonly process: ChildProcess;
@@ -23,7 +17,7 @@ interface Peer {
 async function startPeer(port = 0): Promise<Peer> {
   const script = new URL("./support/peer-process.mjs", import.meta.url).pathname;
   const child = spawn(process.execPath, [script, String(port)], { stdio: ["ignore", "pipe", "inherit"] });
-  cleanups.push(async () => {
+  onTestFinished(async () => {
     if (child.exitCode !== null || child.signalCode !== null) return;
     child.kill("SIGKILL");
     await once(child, "exit");
@@ -43,7 +37,7 @@ async function startSender(patienceMs: number): Promise<TestNode> {
     closeGraceMs: 50,
   };
   const node = await startTestNode({ id: 1n, limits });
-  cleanups.push(() => node.close());
+  onTestFinished(() => node.close());
   return node;
 }
 

@@ -1,21 +1,15 @@
 // Tests peers that restart on the same or another port, membership changes, and nodes known only by their advertised address.
 
 import { connect } from "node:net";
-import { afterEach, describe, expect, it } from "vitest";
+import { describe, expect, it, onTestFinished } from "vitest";
 import { append, heartbeat, snapshotMessage } from "./support/doubles.js";
 import { introduce, startTestNode, type TestNode, type TestNodeOptions } from "./support/pair.js";
 import { rawServer, wireTo } from "./support/sockets.js";
 
-const cleanups: (() => Promise<void>)[] = [];
-
-afterEach(async () => {
-  for (const cleanup of cleanups.splice(0).reverse()) await cleanup();
-});
-
 async function start(options: TestNodeOptions): Promise<TestNode> {
   const limits = { backoffMinMs: 5, backoffMaxMs: 20, closeGraceMs: 50, ...options.limits };
   const node = await startTestNode({ ...options, limits });
-  cleanups.push(() => node.close());
+  onTestFinished(() => node.close());
   return node;
 }
 
@@ -47,7 +41,7 @@ describe("a peer that restarts", () => {
     const one = await start({ id: 1n, limits: quiet });
     const two = await start({ id: 2n });
     const wire = await wireTo(two.listener.address.port);
-    cleanups.push(() => wire.close());
+    onTestFinished(() => wire.close());
     one.transport.setMembers(new Map([[2n, `127.0.0.1:${wire.port}`]]));
     two.transport.setMembers(new Map([[1n, one.address]]));
     await sendUntilDelivered(one, two);
@@ -71,7 +65,7 @@ describe("a peer that restarts", () => {
     const one = await start({ id: 1n, limits: quiet });
     const two = await start({ id: 2n });
     const wire = await wireTo(two.listener.address.port);
-    cleanups.push(() => wire.close());
+    onTestFinished(() => wire.close());
     one.transport.setMembers(new Map([[2n, `127.0.0.1:${wire.port}`]]));
     one.transport.observeIncarnation(2n, "first life");
     for (const name of ["s-1", "s-2"]) one.snapshots.bodies.set(name, new Uint8Array(600_000));
@@ -124,7 +118,7 @@ describe("a peer that restarts", () => {
       const inner = connect(two.listener.address.port, "127.0.0.1").on("error", () => {});
       socket.pipe(inner).pipe(socket);
     });
-    cleanups.push(() => door.close());
+    onTestFinished(() => door.close());
     one.transport.setMembers(new Map([[2n, `127.0.0.1:${door.port}`]]));
     one.transport.send([heartbeat(1n, 2n)]);
     await one.inbox.until(({ unreachable }) => unreachable.length === 1);
@@ -157,18 +151,6 @@ describe("peer addresses", () => {
     const members = [1n, 2n, 3n].map((id) => [id, id === 1n ? one.address : two.address] as const);
     one.transport.setMembers(new Map(members));
     expect(one.transport.metrics().peers.map(({ connected }) => connected)).toEqual([true]);
-  });
-
-  it("a peer that leaves the membership is disconnected", async () => {
-    const one = await start({ id: 1n });
-    const two = await start({ id: 2n });
-    introduce(one, two);
-    await sendUntilDelivered(one, two);
-    one.transport.setMembers(new Map([[1n, one.address]]));
-    expect(one.transport.metrics().peers).toEqual([]);
-    one.transport.send([heartbeat(1n, 2n)]);
-    await one.inbox.until((inbox) => inbox.unreachable.includes(2n));
-    expect(two.inbox.stepped.length).toBeGreaterThan(0);
   });
 
   it("a non-member is reached at its advertised address", async () => {

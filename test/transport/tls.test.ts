@@ -4,7 +4,7 @@ import { once } from "node:events";
 import { connect } from "node:http2";
 import { connect as connectTls } from "node:tls";
 import { Code, ConnectError } from "@connectrpc/connect";
-import { afterEach, describe, expect, it } from "vitest";
+import { describe, expect, it, onTestFinished } from "vitest";
 import { checkConnection } from "../../src/transport/peers/admission.js";
 import { createAuthority, type Identity } from "./support/certificates.js";
 import { append, snapshotMessage } from "./support/doubles.js";
@@ -12,18 +12,13 @@ import { introduce, startTestNode, type TestNode, type TestNodeOptions } from ".
 
 const authority = createAuthority("test authority");
 const otherAuthority = createAuthority("another authority");
-const cleanups: (() => Promise<void>)[] = [];
-
-afterEach(async () => {
-  for (const cleanup of cleanups.splice(0).reverse()) await cleanup();
-});
 
 async function start(options: TestNodeOptions): Promise<TestNode> {
   const node = await startTestNode({
     ...options,
     limits: { backoffMinMs: 5, backoffMaxMs: 10, closeGraceMs: 50 },
   });
-  cleanups.push(() => node.close());
+  onTestFinished(() => node.close());
   return node;
 }
 

@@ -87,6 +87,13 @@ test.each(ENDINGS)("the signal and the remaining listeners of a call fire when %
   expect(signal.reason).toMatchObject({ code });
 });
 
+test.each(ENDINGS)("a signal that is first read after %s is already aborted", (_, end, code) => {
+  const scene = open();
+  end(scene);
+  expect(scene.context.hasEnded).toBe(true);
+  expect(scene.context.signal.reason).toMatchObject({ code });
+});
+
 test("shutdown takes precedence over cancellation as the abort reason", () => {
   const scene = open();
   for (const [, end] of ENDINGS) end(scene);
@@ -118,4 +125,14 @@ test.each([
   expect(context.timeoutMs()).toBe(deadlineMs);
   vi.runAllTimers();
   expect(signal.aborted).toBe(passes);
+});
+
+test.each([0, 600, 999])("a signal first read after %d ms still aborts at the deadline", (readMs) => {
+  const { context } = open({ deadlineMs: 1_000 });
+  vi.advanceTimersByTime(readMs);
+  const { signal } = context;
+  vi.advanceTimersByTime(999 - readMs);
+  expect([signal.aborted, context.timeoutMs()]).toEqual([false, 1]);
+  vi.advanceTimersByTime(1);
+  expect(signal.reason).toMatchObject({ code: Code.DeadlineExceeded });
 });

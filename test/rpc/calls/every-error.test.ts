@@ -15,7 +15,8 @@ import { callByExchange } from "../../../src/rpc/exchange/exchange-transport.js"
 import { Http2Session } from "../../../src/rpc/sessions/http2-session.js";
 import { DEFAULT_TRANSPORT_LIMITS } from "../../../src/transport/limits.js";
 import { listenHttp2 } from "../../../src/transport/listeners.js";
-import { RecordingLogger, systemClock } from "../../transport/support/doubles.js";
+import { systemClock } from "../../transport/support/doubles.js";
+import { onLoopback } from "../support/loopback.js";
 import { GATEWAY, openOnHttp2 } from "../support/ways.js";
 
 const CODES = Object.values(Code).filter((code) => typeof code === "number");
@@ -47,10 +48,7 @@ beforeAll(async () => {
     throw refusal(Number(code));
   };
   const listener = await listenHttp2({
-    host: "127.0.0.1",
-    port: 0,
-    logger: new RecordingLogger(),
-    shutdownGraceMs: 50,
+    ...onLoopback(),
     gateway: GATEWAY,
     routes: (router) =>
       router.service(KvService, {

@@ -7,21 +7,16 @@ import { Code, ConnectError, type ConnectRouter } from "@connectrpc/connect";
 import { expect, onTestFinished, test } from "vitest";
 import { GetRequestSchema, KvService, RaftMetricsService } from "../../../src/gen/service_pb.js";
 import type { CallGuard } from "../../../src/rpc/calls/call-guard.js";
-import { ExchangeClient } from "../../../src/rpc/exchange/exchange-client.js";
-import { Http2Session } from "../../../src/rpc/sessions/http2-session.js";
-import { FRAME_PREFIX_BYTES, writeFramePrefix } from "../../../src/rpc/wire/message-frames.js";
-import { DEFAULT_TRANSPORT_LIMITS } from "../../../src/transport/limits.js";
+import { framed } from "../../../src/rpc/wire/message-frames.js";
 import { listenHttp2 } from "../../../src/transport/listeners.js";
-import { RecordingLogger, systemClock } from "../../transport/support/doubles.js";
+import { exchangeOn, onLoopback, sessionTo } from "../support/loopback.js";
 
 const GET = "/raftnode.v1.KvService/Get";
 const LEADER = "/raftnode.v1.RaftMetricsService/Leader";
 /** Connect's encoding of a request in a URL. */
 const QUERY = "?encoding=json&message=%7B%7D";
 const message = toBinary(GetRequestSchema, create(GetRequestSchema, { key: "a" }));
-const frame = Buffer.alloc(FRAME_PREFIX_BYTES + message.length);
-writeFramePrefix(frame, message.length);
-frame.set(message, FRAME_PREFIX_BYTES);
+const frame = framed(message);
 
 const refuse = (): never => {
   throw new ConnectError("no entry", Code.PermissionDenied);
@@ -55,12 +50,9 @@ async function setUp(guard: CallGuard) {
     );
   };
   const listener = await listenHttp2({
-    host: "127.0.0.1",
-    port: 0,
+    ...onLoopback(),
     routes,
     guard,
-    logger: new RecordingLogger(),
-    shutdownGraceMs: 50,
   });
   onTestFinished(() => listener.close());
   return { begun, authority: `http://127.0.0.1:${listener.address.port}` };
@@ -100,13 +92,7 @@ test.each(Object.entries(GUARDS))(
   "a call on a shared stream reaches no handler when the guard %s",
   async (_, guard) => {
     const { begun, authority } = await setUp(guard);
-    const limits = { ...DEFAULT_TRANSPORT_LIMITS, closeGraceMs: 50 };
-    const session = new Http2Session({ authority, clock: systemClock, random: () => 0, limits });
-    const exchange = new ExchangeClient({ source: session, clock: systemClock, maxResponseBytes: 1_000 });
-    onTestFinished(async () => {
-      exchange.close();
-      await session.close();
-    });
+    const exchange = exchangeOn(sessionTo(authority));
     const answer = exchange.call({ path: GET, headers: {}, body: message, deadlineMs: 20_000 });
     await expect(answer).rejects.toMatchObject({ code: Code.PermissionDenied, rawMessage: "no entry" });
     expect(begun).toEqual([]);

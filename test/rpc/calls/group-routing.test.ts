@@ -12,14 +12,12 @@ import { describe, expect, it, onTestFinished } from "vitest";
 import type { GroupId } from "../../../src/core/types.js";
 import { KvService, RaftMetricsService } from "../../../src/gen/service_pb.js";
 import { buildRouting, type Routes } from "../../../src/rpc/calls/routing.js";
-import { ExchangeClient } from "../../../src/rpc/exchange/exchange-client.js";
 import { callByExchange } from "../../../src/rpc/exchange/exchange-transport.js";
-import { Http2Session } from "../../../src/rpc/sessions/http2-session.js";
 import { selectByGroup } from "../../../src/transport/group-routing.js";
-import { DEFAULT_TRANSPORT_LIMITS } from "../../../src/transport/limits.js";
 import { http1OnSharedPort, listenHttp2 } from "../../../src/transport/listeners.js";
 import { propertyRuns } from "../../support/property.js";
-import { RecordingLogger, systemClock } from "../../transport/support/doubles.js";
+import { RecordingLogger } from "../../transport/support/doubles.js";
+import { exchangeOn, sessionTo } from "../support/loopback.js";
 import { GATEWAY, openOnHttp1, openOnHttp2 } from "../support/ways.js";
 import { nearNode } from "./near-node.js";
 
@@ -52,13 +50,7 @@ async function setUp(own: Routes = storeOf("0")) {
 type Dial = (baseUrl: string) => Transport;
 
 const overExchange: Dial = (authority) => {
-  const limits = { ...DEFAULT_TRANSPORT_LIMITS, closeGraceMs: 50 };
-  const session = new Http2Session({ authority, clock: systemClock, random: () => 0, limits });
-  const exchange = new ExchangeClient({ source: session, clock: systemClock, maxResponseBytes: 1_000 });
-  onTestFinished(async () => {
-    exchange.close();
-    await session.close();
-  });
+  const exchange = exchangeOn(sessionTo(authority));
   return {
     unary: (method, signal, timeoutMs, headers, input) => {
       const plain = Object.fromEntries(new Headers(headers));

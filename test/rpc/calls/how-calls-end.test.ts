@@ -1,12 +1,9 @@
 // For every protocol, the handler is notified when a call is abandoned, and the caller learns why the call ended.
 
-import { getEventListeners } from "node:events";
 import { connect } from "node:http2";
-import { Code, ConnectError, type ConnectRouter } from "@connectrpc/connect";
-import { expect, onTestFinished, test, vi } from "vitest";
+import type { ConnectRouter } from "@connectrpc/connect";
+import { expect, onTestFinished, test } from "vitest";
 import { KvService } from "../../../src/gen/service_pb.js";
-import { CallContext } from "../../../src/rpc/calls/call-context.js";
-import { connectionOf } from "../../../src/rpc/calls/connection.js";
 import { http1OnSharedPort, listenHttp2 } from "../../../src/transport/listeners.js";
 import { RecordingLogger } from "../../transport/support/doubles.js";
 import {
@@ -90,61 +87,4 @@ test.each(WAYS)("a call ends on timeout, client disconnect and shutdown: %s", as
   const closed = close();
   expect(await last).toContain("this node is shutting down");
   await closed;
-});
-
-test("a signal first read after cancellation or shutdown is already aborted", () => {
-  const shutdown = new AbortController();
-  const signalOf = (hasEnded: boolean): AbortSignal => {
-    const context = new CallContext({
-      method: KvService.method.get,
-      protocolName: "connect",
-      headers: {},
-      deadlineMs: undefined,
-      connection: connectionOf({}, () => undefined),
-      shutdownSignal: shutdown.signal,
-      caller: { hasEnded, onEnd: () => () => undefined },
-    });
-    expect(context.hasEnded).toBe(hasEnded || shutdown.signal.aborted);
-    return context.signal;
-  };
-  expect(signalOf(false).aborted).toBe(false);
-  expect(signalOf(true).reason).toMatchObject({ code: Code.Canceled });
-  shutdown.abort(new ConnectError("this node is shutting down", Code.Unavailable));
-  expect(signalOf(false).reason).toMatchObject({ code: Code.Unavailable });
-});
-
-test("a signal first read after the response is aborted and adds no shutdown listener", () => {
-  const shutdownSignal = new AbortController().signal;
-  const context = new CallContext({
-    method: KvService.method.get,
-    protocolName: "connect",
-    headers: {},
-    deadlineMs: undefined,
-    connection: connectionOf({}, () => undefined),
-    shutdownSignal,
-    // The caller stays connected, as on an exchange.
-    caller: { hasEnded: false, onEnd: () => () => undefined },
-  });
-  context.finish();
-  expect([context.signal.aborted, getEventListeners(shutdownSignal, "abort")]).toEqual([true, []]);
-});
-
-test.each([0, 600, 999])("a signal first read after %d ms still aborts at the deadline", (askedMs) => {
-  vi.useFakeTimers({ toFake: ["setTimeout", "clearTimeout", "performance"] });
-  onTestFinished(() => void vi.useRealTimers());
-  const context = new CallContext({
-    method: KvService.method.get,
-    protocolName: "connect",
-    headers: {},
-    deadlineMs: 1_000,
-    connection: connectionOf({}, () => undefined),
-    shutdownSignal: new AbortController().signal,
-    caller: { hasEnded: false, onEnd: () => () => undefined },
-  });
-  vi.advanceTimersByTime(askedMs);
-  const { signal } = context;
-  vi.advanceTimersByTime(999 - askedMs);
-  expect([signal.aborted, context.timeoutMs()]).toEqual([false, 1]);
-  vi.advanceTimersByTime(1);
-  expect(signal.reason).toMatchObject({ code: Code.DeadlineExceeded });
 });

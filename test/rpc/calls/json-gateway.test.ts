@@ -8,7 +8,7 @@ import { describe, expect, onTestFinished, test } from "vitest";
 import { Lease } from "../../../src/gen/etcd/rpc_pb.js";
 import { KvService } from "../../../src/gen/service_pb.js";
 import { http1OnSharedPort, listenHttp2 } from "../../../src/transport/listeners.js";
-import { RecordingLogger } from "../../transport/support/doubles.js";
+import { onLoopback } from "../support/loopback.js";
 import { GATEWAY, openOnHttp1, openOnHttp2 } from "../support/ways.js";
 import { type NearNodeOptions, nearNode, settle } from "./near-node.js";
 
@@ -50,10 +50,7 @@ const CASES: readonly Case[] = [
 async function ask(http: "1.1" | "2", { headers, body = { key: "k" } }: Pick<Case, "headers" | "body">) {
   const keys: string[] = [];
   const options = {
-    host: "127.0.0.1",
-    port: 0,
-    logger: new RecordingLogger(),
-    shutdownGraceMs: 20,
+    ...onLoopback(),
     gateway: GATEWAY,
     limits: { maxMessageBytes: 1_000, maxEnvelopeBytes: 1_000 },
     routes: (router: ConnectRouter) =>

@@ -20,6 +20,7 @@ import { ProcessLiveness } from "../../../src/transport/liveness/process-livenes
 import { kept } from "../../support/garbage.js";
 import { append, heartbeat, RecordingLogger } from "../../transport/support/doubles.js";
 import { startTestHost, type TestHost } from "../../transport/support/hosts.js";
+import { onLoopback } from "../support/loopback.js";
 import { connectionMemory } from "../support/memory.js";
 import { GATEWAY } from "../support/ways.js";
 import { nearNode } from "./near-node.js";
@@ -191,10 +192,7 @@ test("a JSON stream leaks no listeners under backpressure", async () => {
           for (let nth = 0; nth < PIECES; nth += 1) yield { events: [{ entry: { value } }] };
         },
       }),
-    host: "127.0.0.1",
-    port: 0,
-    logger: new RecordingLogger(),
-    shutdownGraceMs: 20,
+    ...onLoopback(),
     gateway: GATEWAY,
   });
   onTestFinished(() => listener.close());

@@ -81,18 +81,14 @@ test("a page handler that throws mid-response causes no second response", async 
   expect(await open(PAGE).finish()).toMatchObject({ headers: [{ ":status": "200" }], body: "the page" });
 });
 
-test.each([["an unknown path", { ":path": "/page" }, "404", "no such path"]])(
-  "%s gets an error response and logs no warning",
-  async (_, headers, status, words) => {
-    const { open, logger } = nearNode({ routes: (router) => router.service(KvService, {}) });
-    const heard = await open({ path: GET, type: "text/plain" }, headers).finish();
-    expect(heard).toMatchObject({
-      headers: [{ ":status": status, "content-type": TEXT }],
-      body: expect.stringContaining(words),
-    });
-    expect(logger.lines.filter(({ level }) => level !== "debug")).toEqual([]);
-  },
-);
+test("an unknown path gets 404 and logs no warning", async () => {
+  const { open, logger } = nearNode({ routes: (router) => router.service(KvService, {}) });
+  expect(await open(PAGE).finish()).toMatchObject({
+    headers: [{ ":status": "404", "content-type": TEXT }],
+    body: expect.stringContaining("no such path"),
+  });
+  expect(logger.lines.filter(({ level }) => level !== "debug")).toEqual([]);
+});
 
 test("the end-of-stream error of a rejected stream may contain non-ASCII text", async () => {
   const call = nearNode().open({ path: GET, type: "application/connect+json" }, { "raft-group": "fünf" });

@@ -5,7 +5,7 @@ import { createGrpcTransport } from "@connectrpc/connect-node";
 import { expect, onTestFinished, test } from "vitest";
 import { Watch } from "../../../src/gen/etcd/rpc_pb.js";
 import { listenHttp2 } from "../../../src/transport/listeners.js";
-import { RecordingLogger } from "../../transport/support/doubles.js";
+import { onLoopback } from "../support/loopback.js";
 
 /** Exceeds the client's flow-control window. */
 const LARGE = "x".repeat(1024 * 1024);
@@ -30,10 +30,7 @@ class Queue<T> implements AsyncIterable<T> {
 
 test("requests are still received after a response was blocked by flow control", async () => {
   const server = await listenHttp2({
-    host: "127.0.0.1",
-    port: 0,
-    logger: new RecordingLogger(),
-    shutdownGraceMs: 50,
+    ...onLoopback(),
     routes: (router) =>
       router.service(Watch, {
         watch: async function* (requests) {

@@ -8,7 +8,7 @@ import { brotliCompressSync, gzipSync } from "node:zlib";
 import { create, toBinary } from "@bufbuild/protobuf";
 import { Code, ConnectError, type ConnectRouter, createClient } from "@connectrpc/connect";
 import { connectNodeAdapter, createConnectTransport, createGrpcTransport } from "@connectrpc/connect-node";
-import { afterAll, beforeAll, describe, expect, it } from "vitest";
+import { beforeAll, describe, expect, it } from "vitest";
 import {
   ErrorDetailSchema,
   GetRequestSchema,
@@ -17,13 +17,14 @@ import {
   WatchRequestSchema,
 } from "../../../src/gen/service_pb.js";
 import type { Http2Listener } from "../../../src/rpc/listeners/http2-server.js";
+import { framed } from "../../../src/rpc/wire/message-frames.js";
 import { listenHttp2 } from "../../../src/transport/listeners.js";
-import { RecordingLogger } from "../../transport/support/doubles.js";
+import { onLoopback } from "../support/loopback.js";
 
 const MAX_BYTES = 2_000;
 let listener: Http2Listener;
 let sessions: { ours: ClientHttp2Session; stock: ClientHttp2Session };
-const cleanups: (() => Promise<void>)[] = [];
+
 /** Emits "call" with the signal of each waiting call. */
 const waiting = new EventEmitter();
 
@@ -87,11 +88,8 @@ function routes(router: ConnectRouter): void {
 
 beforeAll(async () => {
   listener = await listenHttp2({
-    host: "127.0.0.1",
-    port: 0,
+    ...onLoopback(),
     routes,
-    logger: new RecordingLogger(),
-    shutdownGraceMs: 50,
   });
   const stock = createServer(connectNodeAdapter({ routes }));
   await new Promise<void>((resolve) => stock.listen(0, "127.0.0.1", () => resolve()));
@@ -99,16 +97,12 @@ beforeAll(async () => {
     ours: connect(`http://127.0.0.1:${listener.address.port}`),
     stock: connect(`http://127.0.0.1:${(stock.address() as AddressInfo).port}`),
   };
-  cleanups.push(async () => {
+  return async () => {
     sessions.ours.destroy();
     sessions.stock.destroy();
     await listener.close();
     await new Promise<void>((resolve) => stock.close(() => resolve()));
-  });
-});
-
-afterAll(async () => {
-  for (const cleanup of cleanups) await cleanup();
+  };
 });
 
 interface Answer {
@@ -168,13 +162,6 @@ function request(key: string): Uint8Array {
   return toBinary(GetRequestSchema, create(GetRequestSchema, { key }));
 }
 
-function frame(message: Uint8Array, flags = 0): Uint8Array {
-  const prefix = Buffer.alloc(5);
-  prefix[0] = flags;
-  prefix.writeUInt32BE(message.length, 1);
-  return Buffer.concat([prefix, message]);
-}
-
 const CONNECT = { "content-type": "application/proto", "connect-protocol-version": "1" };
 const GRPC = { "content-type": "application/grpc+proto", te: "trailers" };
 const JSON_TYPE = { "content-type": "application/json" };
@@ -188,7 +175,7 @@ interface Case {
 const KEYS = ["a", "", "refused", "unexpected", "headers", "headers, and refused", "large"];
 const WATCH = { ":path": "/raftnode.v1.KvService/Watch" };
 const watchRequest = (previousValues: boolean): Uint8Array =>
-  frame(toBinary(WatchRequestSchema, create(WatchRequestSchema, { previousValues })));
+  framed(toBinary(WatchRequestSchema, create(WatchRequestSchema, { previousValues })));
 const NOTHING = new Uint8Array(0);
 const get = (title: string, query: string): Case => ({
   title,
@@ -223,19 +210,19 @@ const CASES: readonly Case[] = [
   ...KEYS.map((key) => ({
     title: `gRPC, ${key || "an empty message"}`,
     headers: GRPC,
-    body: frame(request(key)),
+    body: framed(request(key)),
   })),
   { title: "an error of another server", headers: CONNECT, body: request("relayed") },
   { title: "request headers", headers: { ...CONNECT, "x-request": "seen" }, body: request("headers") },
   {
     title: "gRPC request headers",
     headers: { ...GRPC, "x-request": "seen" },
-    body: frame(request("headers")),
+    body: framed(request("headers")),
   },
   {
     title: "gRPC without +proto",
     headers: { ...GRPC, "content-type": "application/grpc" },
-    body: frame(request("a")),
+    body: framed(request("a")),
   },
   { title: "no protocol version", headers: { "content-type": "application/proto" }, body: request("a") },
   {
@@ -246,18 +233,18 @@ const CASES: readonly Case[] = [
   { title: "JSON", headers: JSON_TYPE, body: Buffer.from('{"key":"a"}') },
   { title: "malformed JSON", headers: JSON_TYPE, body: Buffer.from('{"key":') },
   { title: "a gRPC body without a message", headers: GRPC, body: new Uint8Array(0) },
-  { title: "a truncated gRPC frame", headers: GRPC, body: frame(request("a")).subarray(0, 6) },
-  { title: "a truncated gRPC prefix", headers: GRPC, body: frame(request("a")).subarray(0, 3) },
+  { title: "a truncated gRPC frame", headers: GRPC, body: framed(request("a")).subarray(0, 6) },
+  { title: "a truncated gRPC prefix", headers: GRPC, body: framed(request("a")).subarray(0, 3) },
   {
     title: "two gRPC messages",
     headers: GRPC,
-    body: Buffer.concat([frame(request("a")), frame(request("a"))]),
+    body: Buffer.concat([framed(request("a")), framed(request("a"))]),
   },
-  { title: "a compressed gRPC frame without an encoding", headers: GRPC, body: frame(request("a"), 1) },
+  { title: "a compressed gRPC frame without an encoding", headers: GRPC, body: framed(request("a"), 1) },
   {
     title: "gzip over gRPC",
     headers: { ...GRPC, "grpc-encoding": "gzip" },
-    body: frame(gzipSync(request("a")), 1),
+    body: framed(gzipSync(request("a")), 1),
   },
   { title: "gzip", headers: { ...CONNECT, "content-encoding": "gzip" }, body: gzipSync(request("a")) },
   {
@@ -269,7 +256,7 @@ const CASES: readonly Case[] = [
   {
     title: "an unknown compression over gRPC",
     headers: { ...GRPC, "grpc-encoding": "zip" },
-    body: frame(request("a")),
+    body: framed(request("a")),
   },
   {
     title: "a deadline that is met",
@@ -284,7 +271,7 @@ const CASES: readonly Case[] = [
   {
     title: "a gRPC deadline that is not",
     headers: { ...GRPC, "grpc-timeout": "20m" },
-    body: frame(request("waits")),
+    body: framed(request("waits")),
   },
   {
     title: "a deadline that is no number",
@@ -294,19 +281,23 @@ const CASES: readonly Case[] = [
   {
     title: "a gRPC deadline that is none",
     headers: { ...GRPC, "grpc-timeout": "1week" },
-    body: frame(request("a")),
+    body: framed(request("a")),
   },
   { title: "a message at the limit", headers: CONNECT, body: request("k".repeat(MAX_BYTES - 3)) },
-  { title: "a gRPC message at the limit", headers: GRPC, body: frame(request("k".repeat(MAX_BYTES - 3))) },
+  { title: "a gRPC message at the limit", headers: GRPC, body: framed(request("k".repeat(MAX_BYTES - 3))) },
   { title: "a message just beyond the limit", headers: CONNECT, body: request("k".repeat(MAX_BYTES - 2)) },
   {
     title: "a gRPC message just beyond the limit",
     headers: GRPC,
-    body: frame(request("k".repeat(MAX_BYTES - 2))),
+    body: framed(request("k".repeat(MAX_BYTES - 2))),
   },
   { title: "an unknown content type", headers: { "content-type": "text/plain" }, body: request("a") },
   { title: "no content type", headers: {}, body: request("a") },
-  { title: "gRPC-web", headers: { "content-type": "application/grpc-web+proto" }, body: frame(request("a")) },
+  {
+    title: "gRPC-web",
+    headers: { "content-type": "application/grpc-web+proto" },
+    body: framed(request("a")),
+  },
   { title: "PUT", headers: { ...CONNECT, ":method": "PUT" }, body: request("a") },
   {
     title: "a method that is not implemented",
@@ -340,7 +331,7 @@ describe("a call on its own stream", () => {
     const connect = await exchange(sessions.ours, CONNECT, huge);
     expect(connect.headers[":status"]).toBe(429);
     expect(connect.body).toMatch(/resource_exhausted.*readMaxBytes/);
-    const grpc = await exchange(sessions.ours, GRPC, frame(huge));
+    const grpc = await exchange(sessions.ours, GRPC, framed(huge));
     expect(grpc.trailers).toMatchObject({ "grpc-status": "8" });
     const json = await exchange(sessions.ours, JSON_TYPE, Buffer.from(`{"key":"${"k".repeat(10_000_000)}"}`));
     expect(json.headers[":status"]).toBe(429);
@@ -348,7 +339,7 @@ describe("a call on its own stream", () => {
 
   it.each([
     ["Connect", CONNECT, request("unfit")],
-    ["gRPC", GRPC, frame(request("unfit"))],
+    ["gRPC", GRPC, framed(request("unfit"))],
     ["JSON", JSON_TYPE, Buffer.from('{"key":"unfit"}')],
   ])("resets the stream when the response cannot be written: %s", async (_, headers, body) => {
     await expect(exchange(sessions.ours, headers, body)).rejects.toThrow("INTERNAL_ERROR");
@@ -359,7 +350,7 @@ describe("a call on its own stream", () => {
     const connect = await exchange(sessions.ours, CONNECT, none);
     expect(connect.headers[":status"]).toBe(400);
     expect(connect.body).toMatch(/invalid_argument.*not a valid raftnode\.v1\.GetRequest/);
-    const grpc = await exchange(sessions.ours, GRPC, frame(none));
+    const grpc = await exchange(sessions.ours, GRPC, framed(none));
     expect(grpc.trailers).toMatchObject({ "grpc-status": "3" });
   });
 

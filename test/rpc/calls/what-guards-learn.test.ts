@@ -8,7 +8,7 @@ import type { GuardedCall } from "../../../src/rpc/calls/call-guard.js";
 import type { Http2Listener } from "../../../src/rpc/listeners/http2-server.js";
 import { http1OnSharedPort, listenHttp2 } from "../../../src/transport/listeners.js";
 import { createAuthority } from "../../transport/support/certificates.js";
-import { RecordingLogger } from "../../transport/support/doubles.js";
+import { onLoopback } from "../support/loopback.js";
 import { GATEWAY, openOnHttp1, openOnHttp2, WAYS, type Way } from "../support/ways.js";
 
 const authority = createAuthority("test authority");
@@ -19,10 +19,7 @@ let secure: Http2Listener;
 
 beforeAll(async () => {
   const options = {
-    host: "127.0.0.1",
-    port: 0,
-    logger: new RecordingLogger(),
-    shutdownGraceMs: 20,
+    ...onLoopback(),
     gateway: GATEWAY,
     routes: (router: ConnectRouter) =>
       router.service(KvService, {

@@ -1,23 +1,18 @@
 // Calls that are cancelled or lack credentials are not served, and do not affect other calls on the stream.
 
 import { getEventListeners } from "node:events";
-import { create, fromBinary, toBinary } from "@bufbuild/protobuf";
 import { Code, ConnectError } from "@connectrpc/connect";
 import { expect, onTestFinished, test, vi } from "vitest";
-import {
-  ErrorDetailSchema,
-  GetRequestSchema,
-  GetResponseSchema,
-  KvService,
-} from "../../../src/gen/service_pb.js";
-import { ExchangeClient, type ExchangeClientOptions } from "../../../src/rpc/exchange/exchange-client.js";
+import { ErrorDetailSchema, KvService } from "../../../src/gen/service_pb.js";
+import type { ExchangeClientOptions } from "../../../src/rpc/exchange/exchange-client.js";
 import { callByExchange } from "../../../src/rpc/exchange/exchange-transport.js";
 import type { UnaryCall } from "../../../src/rpc/exchange/pending-call.js";
-import { Http2Session } from "../../../src/rpc/sessions/http2-session.js";
 import { TransportError } from "../../../src/rpc/transport-errors.js";
-import { DEFAULT_TRANSPORT_LIMITS } from "../../../src/transport/limits.js";
 import { listenHttp2 } from "../../../src/transport/listeners.js";
-import { RecordingLogger, systemClock } from "../../transport/support/doubles.js";
+import { systemClock } from "../../transport/support/doubles.js";
+import { gate } from "../../transport/support/waiting.js";
+import { exchangeOn, onLoopback, sessionTo } from "../support/loopback.js";
+import { get as getOver } from "./exchange-pair.js";
 
 /** A detail that cannot be encoded, because its value is out of range. */
 const UNFIT = { desc: ErrorDetailSchema, value: { leaderId: -1n } };
@@ -25,55 +20,31 @@ const UNFIT = { desc: ErrorDetailSchema, value: { leaderId: -1n } };
 /** Starts a server that records the requested keys and responds to `late` only after `answerLate`. */
 async function open(options: Partial<ExchangeClientOptions> = {}) {
   const asked: string[] = [];
-  let answerLate = (): void => undefined;
-  const late = new Promise<void>((resolve) => {
-    answerLate = resolve;
-  });
+  const late = gate();
   const listener = await listenHttp2({
-    host: "127.0.0.1",
-    port: 0,
-    logger: new RecordingLogger(),
-    shutdownGraceMs: 50,
+    ...onLoopback(),
     routes: (router) =>
       router.service(KvService, {
         get: async ({ key }, { timeoutMs }) => {
           asked.push(key);
           if (key === "deadline") return { value: Buffer.from(timeoutMs() === undefined ? "none" : "some") };
-          if (key.startsWith("late")) await late;
+          if (key.startsWith("late")) await late.opened;
           if (key === "no") throw new ConnectError("not here", Code.FailedPrecondition, undefined, [UNFIT]);
           return { value: Buffer.from(key) };
         },
       }),
   });
-  const session = new Http2Session({
-    authority: `http://127.0.0.1:${listener.address.port}`,
-    clock: systemClock,
-    random: () => 0,
-    limits: { ...DEFAULT_TRANSPORT_LIMITS, closeGraceMs: 50 },
-  });
-  const exchange = new ExchangeClient({
-    source: session,
-    clock: systemClock,
-    maxResponseBytes: 1_000,
-    ...options,
-  });
-  onTestFinished(async () => {
-    exchange.close();
-    await session.close();
-    await listener.close();
-  });
-  const get = async (key: string, call: Partial<UnaryCall> = {}): Promise<string> => {
-    const body = toBinary(GetRequestSchema, create(GetRequestSchema, { key }));
-    const answer = await exchange.call({
-      path: "/raftnode.v1.KvService/Get",
-      headers: {},
-      body,
-      deadlineMs: 60_000,
-      ...call,
-    });
-    return Buffer.from(fromBinary(GetResponseSchema, answer).value).toString();
+  onTestFinished(() => listener.close());
+  const session = sessionTo(`http://127.0.0.1:${listener.address.port}`);
+  const exchange = exchangeOn(session, options);
+
+  return {
+    asked,
+    answerLate: late.open,
+    session,
+    exchange,
+    get: (key: string, call?: Partial<UnaryCall>) => getOver(exchange, key, { deadlineMs: 60_000, ...call }),
   };
-  return { asked, answerLate: () => answerLate(), session, exchange, get };
 }
 
 test("a call with an already aborted signal is not served", async () => {

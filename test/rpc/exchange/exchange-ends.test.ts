@@ -10,13 +10,11 @@ import { ConnectDialer } from "../../../src/embed/peer-dialer.js";
 import { KvService } from "../../../src/gen/service_pb.js";
 import type { Clock } from "../../../src/node/ports.js";
 import { failureOf } from "../../../src/placement/client/error.js";
-import { ExchangeClient } from "../../../src/rpc/exchange/exchange-client.js";
 import { EXCHANGE_PATH, encodeResponse, readRequest } from "../../../src/rpc/exchange/exchange-codec.js";
-import { Http2Session } from "../../../src/rpc/sessions/http2-session.js";
-import { FRAME_PREFIX_BYTES, FrameReader, writeFramePrefix } from "../../../src/rpc/wire/message-frames.js";
+import { FRAME_PREFIX_BYTES, FrameReader, framed } from "../../../src/rpc/wire/message-frames.js";
 import { callUnary } from "../../../src/services/unary.js";
-import { DEFAULT_TRANSPORT_LIMITS } from "../../../src/transport/limits.js";
 import { systemClock } from "../../transport/support/doubles.js";
+import { exchangeOn, sessionTo } from "../support/loopback.js";
 
 /** Too large to be batched, but small enough to be buffered for a peer that does not read. */
 const SOME_BYTES = 66_000;
@@ -41,12 +39,7 @@ interface Scene {
 }
 
 /** Builds an end-of-stream message. */
-function lastFrame(json: string): Buffer {
-  const frame = Buffer.alloc(FRAME_PREFIX_BYTES + json.length);
-  writeFramePrefix(frame, json.length, endStreamFlag);
-  frame.write(json, FRAME_PREFIX_BYTES);
-  return frame;
-}
+const lastFrame = (json: string): Buffer => framed(Buffer.from(json), endStreamFlag);
 
 /** Calls `onCall` for each call that arrives completely. */
 function readCalls(stream: ServerHttp2Stream, onCall: (answer: () => void) => void): void {
@@ -65,8 +58,7 @@ function refuseExchange(stream: ServerHttp2Stream): void {
 }
 
 function answerSingly(stream: ServerHttp2Stream, bytes: number): void {
-  const answer = Buffer.alloc(FRAME_PREFIX_BYTES + bytes);
-  writeFramePrefix(answer, bytes);
+  const answer = framed(Buffer.alloc(bytes));
   stream.respond({ ":status": 200, "content-type": "application/grpc+proto" }, { waitForTrailers: true });
   stream.once("wantTrailers", () => stream.sendTrailers({ "grpc-status": "0" }));
   stream.resume().once("end", () => stream.end(answer));
@@ -370,15 +362,7 @@ test("queued calls move to a new stream as soon as their stream is closed", asyn
   const opened = new EventEmitter();
   const hasBegun = once(opened, "stream");
   const address = await peer((stream) => void opened.emit("stream", stream.pause()));
-  const limits = { ...DEFAULT_TRANSPORT_LIMITS, closeGraceMs: 50 };
-  const session = new Http2Session({
-    authority: `http://${address}`,
-    clock: systemClock,
-    random: () => 0,
-    limits,
-  });
-  onTestFinished(() => session.close());
-  const exchange = new ExchangeClient({ source: session, clock: systemClock, maxResponseBytes: 1_000 });
+  const exchange = exchangeOn(sessionTo(`http://${address}`));
   const call = (bytes: number) =>
     exchange.call({
       path: "/a.Service/Call",

@@ -1,21 +1,16 @@
 import { create, fromBinary, toBinary } from "@bufbuild/protobuf";
 import type { HandlerContext } from "@connectrpc/connect";
-import { afterEach } from "vitest";
+import { onTestFinished } from "vitest";
 import { GetRequestSchema, GetResponseSchema, KvService } from "../../../src/gen/service_pb.js";
 import type { CallGuard } from "../../../src/rpc/calls/call-guard.js";
-import { ExchangeClient } from "../../../src/rpc/exchange/exchange-client.js";
+import type { ExchangeClient } from "../../../src/rpc/exchange/exchange-client.js";
 import type { UnaryCall } from "../../../src/rpc/exchange/pending-call.js";
-import { Http2Session } from "../../../src/rpc/sessions/http2-session.js";
-import { DEFAULT_TRANSPORT_LIMITS } from "../../../src/transport/limits.js";
+import type { Http2Session } from "../../../src/rpc/sessions/http2-session.js";
 import { listenHttp2 } from "../../../src/transport/listeners.js";
-import { RecordingLogger, systemClock } from "../../transport/support/doubles.js";
+import { RecordingLogger } from "../../transport/support/doubles.js";
+import { exchangeOn, sessionTo } from "../support/loopback.js";
 
 export const GET = "/raftnode.v1.KvService/Get";
-export const cleanups: (() => Promise<void>)[] = [];
-
-afterEach(async () => {
-  for (const cleanup of cleanups.splice(0).reverse()) await cleanup();
-});
 
 interface Pair {
   readonly exchange: ExchangeClient;
@@ -26,8 +21,8 @@ interface Pair {
 type Get = (key: string, context: HandlerContext) => Promise<string> | string;
 
 /** Starts a client and a server whose Get responds with `get(key)`. */
-export async function pair(get: Get, guard?: CallGuard, maxMessageBytes = 100_000): Promise<Pair> {
-  const limits = { ...DEFAULT_TRANSPORT_LIMITS, maxMessageBytes, maxEnvelopeBytes: 10_000, closeGraceMs: 50 };
+export async function pair(get: Get, guard?: CallGuard): Promise<Pair> {
+  const limits = { maxMessageBytes: 100_000, maxEnvelopeBytes: 10_000 };
   const listener = await listenHttp2({
     host: "127.0.0.1",
     port: 0,
@@ -40,18 +35,9 @@ export async function pair(get: Get, guard?: CallGuard, maxMessageBytes = 100_00
     limits,
     shutdownGraceMs: 2_000,
   });
-  const session = new Http2Session({
-    authority: `http://127.0.0.1:${listener.address.port}`,
-    clock: systemClock,
-    random: () => 0,
-    limits,
-  });
-  const exchange = new ExchangeClient({ source: session, clock: systemClock, maxResponseBytes: 1_000_000 });
-  cleanups.push(async () => {
-    exchange.close();
-    await session.close();
-    await listener.close();
-  });
+  onTestFinished(() => listener.close());
+  const session = sessionTo(`http://127.0.0.1:${listener.address.port}`);
+  const exchange = exchangeOn(session, { maxResponseBytes: 1_000_000 });
   return { exchange, session, listener };
 }
 
@@ -82,13 +68,4 @@ export async function failureOf(call: Promise<unknown>): Promise<unknown> {
     return error;
   }
   throw new Error("the call succeeded");
-}
-
-/** A gate that stays open once it is opened. */
-export function gate(): { readonly open: () => void; readonly opened: Promise<void> } {
-  let open = (): void => {};
-  const opened = new Promise<void>((resolve) => {
-    open = resolve;
-  });
-  return { open, opened };
 }

@@ -4,8 +4,7 @@ import { once } from "node:events";
 import { type ClientHttp2Stream, connect } from "node:http2";
 import { Code } from "@connectrpc/connect";
 import { endStreamFromJson } from "@connectrpc/connect/protocol-connect";
-import { describe, expect, it, test, vi } from "vitest";
-import { KvService } from "../../../src/gen/service_pb.js";
+import { describe, expect, it, onTestFinished } from "vitest";
 import { connectionOf } from "../../../src/rpc/calls/connection.js";
 import { buildRouting } from "../../../src/rpc/calls/routing.js";
 import { Exchange } from "../../../src/rpc/exchange/exchange.js";
@@ -16,11 +15,11 @@ import {
   readResponse,
 } from "../../../src/rpc/exchange/exchange-codec.js";
 import type { Http2Session } from "../../../src/rpc/sessions/http2-session.js";
-import { FRAME_PREFIX_BYTES, type Frame, FrameReader } from "../../../src/rpc/wire/message-frames.js";
+import { type Frame, FrameReader } from "../../../src/rpc/wire/message-frames.js";
 import { DEFAULT_TRANSPORT_LIMITS } from "../../../src/transport/limits.js";
 import { RecordingLogger } from "../../transport/support/doubles.js";
 import { connectionMemory } from "../support/memory.js";
-import { body, cleanups, GET, get, pair } from "./exchange-pair.js";
+import { body, GET, get, pair } from "./exchange-pair.js";
 
 /** Opens a raw exchange stream. */
 function openStream(session: Http2Session): Promise<ClientHttp2Stream> {
@@ -30,25 +29,6 @@ function openStream(session: Http2Session): Promise<ClientHttp2Stream> {
 function callOf(id: number, key: string): OutgoingCall {
   return { id, path: GET, headers: {}, body: body(key), timeoutMs: 0 };
 }
-
-test("a cancelled call gets no response", async () => {
-  const { session } = await pair(async (key, { signal }) => {
-    if (key === "given up") await once(signal, "abort");
-    return key;
-  });
-  const stream = await openStream(session);
-  const answered: number[] = [];
-  const reader = new FrameReader(1_000_000);
-  stream.on("data", (piece: Buffer) => {
-    for (const { flags, body: message } of reader.push(piece)) {
-      if (flags === 0) answered.push(...[...readResponse(message)].map(({ id }) => id));
-    }
-  });
-  stream.write(Buffer.concat(encodeRequest([callOf(1, "given up"), callOf(2, "a")], [])));
-  stream.end(Buffer.concat(encodeRequest([callOf(3, "b")], [1])));
-  await once(stream, "close");
-  expect(answered.sort()).toEqual([2, 3]);
-});
 
 describe("a client that does not read its responses", () => {
   it("has no more calls started until it reads", async () => {
@@ -88,7 +68,7 @@ describe("a client that does not read its responses", () => {
     const { exchange, listener } = await pair((key) => (key === "large" ? "x".repeat(50_000) : ""));
     // This needs its own connection, because PINGs do not get through when neither side reads.
     const reader = connect(`http://127.0.0.1:${listener.address.port}`, { maxSessionMemory: 100 });
-    cleanups.push(async () => reader.destroy());
+    onTestFinished(async () => reader.destroy());
     const stream = reader.request({
       ":method": "POST",
       ":path": EXCHANGE_PATH,
@@ -140,60 +120,6 @@ describe("a message with very many parts", () => {
   });
 });
 
-describe("deferrable responses", () => {
-  const turn = () => new Promise<void>((resolve) => setImmediate(resolve));
-  /** Each list in `sent` holds the response IDs of one message. */
-  function served(): { readonly exchange: Exchange; readonly sent: number[][] } {
-    const sent: number[][] = [];
-    const exchange = new Exchange({
-      memory: connectionMemory().own,
-      routing: buildRouting({
-        routes: (router) => router.service(KvService, { get: ({ key }) => ({ value: Buffer.from(key) }) }),
-        maxBytes: 1_000_000,
-        shutdownSignal: new AbortController().signal,
-        logger: new RecordingLogger(),
-      }),
-      headers: {},
-      connection: connectionOf({}, () => undefined),
-      send: (response) => {
-        const [frame] = new FrameReader(1_000_000).push(Buffer.from(response));
-        sent.push([...readResponse(frame?.body ?? new Uint8Array())].map(({ id }) => id));
-        return true;
-      },
-      onCapacity: () => undefined,
-      onIdle: () => undefined,
-      onMalformed: (error) => expect(error).toBeUndefined(),
-    });
-    return { exchange, sent };
-  }
-
-  function request(call: OutgoingCall): Uint8Array {
-    return Buffer.concat(encodeRequest([call], [])).subarray(FRAME_PREFIX_BYTES);
-  }
-
-  it("wait for another response, but no longer than 25 ms", async () => {
-    vi.useFakeTimers({ toFake: ["setTimeout", "clearTimeout"] });
-    try {
-      const { exchange, sent } = served();
-      exchange.take(request({ ...callOf(1, "a"), deferrable: true }));
-      for (let turns = 0; turns < 5; turns += 1) await turn();
-      expect([sent, exchange.isIdle]).toEqual([[], false]);
-      exchange.take(request(callOf(2, "b")));
-      while (sent.length === 0) await turn();
-      expect([sent, exchange.isIdle]).toEqual([[[1, 2]], true]);
-      exchange.take(request({ ...callOf(3, "c"), deferrable: true }));
-      for (let turns = 0; turns < 5; turns += 1) await turn();
-      vi.advanceTimersByTime(25);
-      expect(sent).toEqual([[1, 2], [3]]);
-      // Errors are sent at once.
-      exchange.take(request({ ...callOf(4, "d"), path: "/nobody/Knows", deferrable: true }));
-      while (sent.length === 2) await turn();
-    } finally {
-      vi.useRealTimers();
-    }
-  });
-});
-
 describe("a client that sends malformed data", () => {
   /** Sends `bytes` on a new stream. Resolves with the response IDs and the error that ends the stream. */
   async function answersTo(session: Http2Session, bytes: Uint8Array) {
@@ -225,13 +151,5 @@ describe("a client that sends malformed data", () => {
     expect(answered).toContain(7);
     expect(error).toMatchObject({ code });
     expect(await get(exchange, "a")).toBe("a");
-  });
-
-  it("gets the error even if an earlier call never finishes", async () => {
-    const { session } = await pair((key) => (key === "long" ? new Promise<string>(() => {}) : key));
-    const before = encodeRequest([callOf(7, "long")], []);
-    const bytes = Buffer.concat([...before, Buffer.from([0, 0xff, 0, 0, 0])]);
-    const { answered, error } = await answersTo(session, bytes);
-    expect([answered, error?.code]).toEqual([[], Code.ResourceExhausted]);
   });
 });

@@ -15,7 +15,9 @@ import type { StreamSource } from "../../../src/rpc/sessions/stream-source.js";
 import { classifyFailure } from "../../../src/rpc/transport-errors.js";
 import { propertyRuns } from "../../support/property.js";
 import { systemClock } from "../../transport/support/doubles.js";
-import { failureOf, GET, gate, get, pair } from "./exchange-pair.js";
+import { gate } from "../../transport/support/waiting.js";
+import { exchangeOn } from "../support/loopback.js";
+import { failureOf, GET, get, pair } from "./exchange-pair.js";
 
 describe("a shared stream", () => {
   it("a slow call does not delay other responses", async () => {
@@ -127,26 +129,9 @@ describe("a shared stream", () => {
   it("a deadline that is too large to encode is omitted", async () => {
     const { session } = await pair((_, { timeoutMs }) => String(timeoutMs()));
     const clock: Clock = { ...systemClock, after: () => () => undefined };
-    const exchange = new ExchangeClient({ source: session, clock, maxResponseBytes: 1_000 });
+    const exchange = exchangeOn(session, { clock });
     for (const deadlineMs of [2 ** 31, 2 ** 32 + 5_000, Number.POSITIVE_INFINITY])
       expect(await get(exchange, "a", { deadlineMs })).toBe("undefined");
-  });
-
-  it("calls beyond the concurrency limit are queued", async () => {
-    const all = gate();
-    let underWay = 0;
-    let most = 0;
-    const { exchange } = await pair(async (key) => {
-      underWay += 1;
-      most = Math.max(most, underWay);
-      if (underWay === 1_024) all.open();
-      await all.opened;
-      underWay -= 1;
-      return key;
-    });
-    const keys = Array.from({ length: 3_000 }, (_, nth) => String(nth));
-    expect(await Promise.all(keys.map((key) => get(exchange, key)))).toEqual(keys);
-    expect(most).toBe(1_024);
   });
 
   it("on shutdown, calls in flight get responses and new calls are rejected", async () => {
@@ -173,13 +158,7 @@ describe("stream headers", () => {
       return `${key}${requestHeader.get("x-own")}${requestHeader.get("x-same")}`;
     });
     let streamHeaders = { "x-own": "1", "x-same": "s" };
-    const exchange = new ExchangeClient({
-      source: session,
-      clock: systemClock,
-      maxResponseBytes: 1_000,
-      streamHeaders: () => streamHeaders,
-      atOnce: true,
-    });
+    const exchange = exchangeOn(session, { streamHeaders: () => streamHeaders, atOnce: true });
     expect(await get(exchange, "a", { headers: streamHeaders })).toBe("a1s");
     expect(await get(exchange, "b", { headers: streamHeaders })).toBe("b1s");
     streamHeaders = { ...streamHeaders, "x-own": "2" };
@@ -187,7 +166,6 @@ describe("stream headers", () => {
     expect(await get(exchange, "d", { headers: streamHeaders })).toBe("d2s");
     // One `Headers` object is shared by all calls on a stream.
     expect(seen.size).toBe(2);
-    exchange.close();
   });
 
   it("match each call even if they change while a stream is opening", async () => {

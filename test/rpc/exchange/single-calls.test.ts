@@ -19,6 +19,7 @@ import { SingleCalls } from "../../../src/rpc/exchange/single-calls.js";
 import { Http2Session } from "../../../src/rpc/sessions/http2-session.js";
 import type { StreamSource } from "../../../src/rpc/sessions/stream-source.js";
 import { classifyFailure, TransportError } from "../../../src/rpc/transport-errors.js";
+import { framed } from "../../../src/rpc/wire/message-frames.js";
 import { ManualClock } from "../../../src/testing/manual-clock.js";
 import { DEFAULT_TRANSPORT_LIMITS } from "../../../src/transport/limits.js";
 import { systemClock } from "../../transport/support/doubles.js";
@@ -28,8 +29,6 @@ type Answer = (stream: ServerHttp2Stream, body: Buffer) => void;
 
 const GRPC = "application/grpc+proto";
 const CONNECT = "application/proto";
-
-const framed = (body: Uint8Array): Buffer => Buffer.concat([Buffer.from([0, 0, 0, 0, body.length]), body]);
 
 /** Echoes the request. */
 const byGrpc: Answer = (stream, body) => {

@@ -128,6 +128,18 @@ describe("a closing connection", () => {
     expect(socket.writableEnded).toBe(true);
   });
 
+  // A new connection has had no chance to send a request.
+  test("counts as idle only after its handshake and with no request in flight", async () => {
+    const { hears, connection, socket, stream } = newConnection();
+    for (const frames of [[], [PREFACE], [SETTINGS, get(1)]]) {
+      await hears(...frames);
+      expect([connection.closeIfIdle(), socket.writableEnded]).toEqual([false, false]);
+    }
+    stream(1).respond(OK, true);
+    expect([connection.closeIfIdle(), socket.writableEnded]).toEqual([true, true]);
+    expect(await hears()).toContain("GOAWAY after 1: NO_ERROR");
+  });
+
   test("does not wait for its client when it is closed as idle", async () => {
     const { hears, connection, socket } = await readyConnection();
     connection.closeIfIdle();

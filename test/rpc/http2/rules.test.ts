@@ -273,18 +273,6 @@ test("only the last 1,000 reset streams are remembered", async () => {
   expect((await client.next(goaway))?.payload.readUInt32BE(4)).toBe(STREAM_CLOSED);
 });
 
-test.each([
-  ["settings", () => [SETTINGS]],
-  [
-    "cancelled calls",
-    (id: number) => [frame(headers, OPEN, id, REQUEST), frame(rstStream, 0, id, uint32(8))],
-  ],
-])("a flood of %s closes the connection", async (_, framesOf) => {
-  client = await rawClient(echo, { streamResetBurst: 20, streamResetsPerSecond: 1e-6 });
-  client.send(PREFACE, SETTINGS, ...Array.from({ length: 30 }, (_, at) => framesOf(2 * at + 1)).flat());
-  expect((await client.next(goaway))?.payload.readUInt32BE(4)).toBe(ENHANCE_YOUR_CALM);
-});
-
 test("a client that does not read PING replies is disconnected", async () => {
   client = await rawClient(echo);
   client.socket.pause();

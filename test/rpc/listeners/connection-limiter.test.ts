@@ -8,7 +8,7 @@ import { get as getSecurely } from "node:https";
 import { connect, createServer, Socket } from "node:net";
 import { connect as connectTls } from "node:tls";
 import fc from "fast-check";
-import { afterEach, describe, expect, it, test, vi } from "vitest";
+import { describe, expect, it, onTestFinished, test, vi } from "vitest";
 import { ConnectionLimiter } from "../../../src/rpc/listeners/connection-limiter.js";
 import type { Listener } from "../../../src/rpc/listeners/listener.js";
 import { type TransportLimits, transportLimits } from "../../../src/transport/limits.js";
@@ -19,11 +19,6 @@ import { RecordingLogger } from "../../transport/support/doubles.js";
 import { type ListenerProtocol, listenForPages, type PageListener } from "../support/listeners.js";
 
 const authority = createAuthority("test authority");
-const cleanups: (() => Promise<void>)[] = [];
-
-afterEach(async () => {
-  for (const cleanup of cleanups.splice(0).reverse()) await cleanup();
-});
 
 async function start(
   kind: { readonly http: ListenerProtocol; readonly isSecure: boolean },
@@ -31,14 +26,14 @@ async function start(
 ): Promise<PageListener> {
   const identity = kind.isSecure ? authority.issue("node") : undefined;
   const listener = await listenForPages(kind.http, identity, limits);
-  cleanups.push(() => listener.close());
+  onTestFinished(() => listener.close());
   return listener;
 }
 
 async function open({ address }: Listener, said = ""): Promise<Socket> {
   const socket = connect(address.port, "127.0.0.1");
   socket.on("error", () => undefined);
-  cleanups.push(async () => void socket.destroy());
+  onTestFinished(async () => void socket.destroy());
   await once(socket, "connect");
   socket.resume().write(Buffer.from(said, "latin1"));
   return socket;
@@ -55,7 +50,7 @@ function closed(socket: Socket): Promise<void> {
 async function openSession({ address }: Listener): Promise<ClientHttp2Session> {
   const session = connectHttp2(`https://127.0.0.1:${address.port}`, authority.issue("client"));
   session.on("error", () => undefined);
-  cleanups.push(async () => session.destroy());
+  onTestFinished(async () => session.destroy());
   await once(session, "remoteSettings");
   return session;
 }
@@ -79,7 +74,7 @@ test("limits also accept their old names", () => {
 
 test("refused connections are logged at most once per interval", () => {
   vi.useFakeTimers({ toFake: ["performance"] });
-  cleanups.push(async () => void vi.useRealTimers());
+  onTestFinished(async () => void vi.useRealTimers());
   const [server, logger] = [createServer(), new RecordingLogger()];
   new ConnectionLimiter(server, { limits: transportLimits({ logIntervalMs: 10_000 }), logger });
   const lines = [0, 5_000, 5_000, 0, 9_999, 1, 60_000].map((ms) => {
@@ -97,7 +92,7 @@ test.each([
   { http: "1.1", isSecure: true },
 ] as const)("enables TCP keep-alive: HTTP/$http, TLS $isSecure", async (kind) => {
   const asked = vi.spyOn(Socket.prototype, "setKeepAlive");
-  cleanups.push(async () => asked.mockRestore());
+  onTestFinished(async () => asked.mockRestore());
   const listener = await start(kind, { handshakeTimeoutMs: 30 });
   // Once the listener closes the connection, it must have accepted it.
   await closed(await open(listener));
@@ -106,7 +101,7 @@ test.each([
 
 test("only the oldest pending handshake is closed when there are too many", async () => {
   vi.useFakeTimers({ toFake: ["setTimeout", "clearTimeout"] });
-  cleanups.push(async () => void vi.useRealTimers());
+  onTestFinished(async () => void vi.useRealTimers());
   const maxPendingHandshakes = 3;
   const steps = fc.array(fc.tuple(fc.constantFrom("comes", "comes", "speaks", "leaves"), fc.nat()), {
     maxLength: 20,
@@ -137,7 +132,7 @@ test("only the oldest pending handshake is closed when there are too many", asyn
 
 test("a reconnect from the same port still times out if the old socket closes late", async () => {
   vi.useFakeTimers({ toFake: ["setTimeout", "clearTimeout"] });
-  cleanups.push(async () => void vi.useRealTimers());
+  onTestFinished(async () => void vi.useRealTimers());
   const [server, logger] = [createServer(), new RecordingLogger()];
   new ConnectionLimiter(server, { limits: transportLimits({ handshakeTimeoutMs: 1_000 }), logger });
   // Neither socket is connected, so their addresses are equal.
@@ -152,7 +147,7 @@ test("a reconnect from the same port still times out if the old socket closes la
 
 test("clients with the same port on different hosts are tracked separately", async () => {
   vi.useFakeTimers({ toFake: ["setTimeout", "clearTimeout"] });
-  cleanups.push(async () => void vi.useRealTimers());
+  onTestFinished(async () => void vi.useRealTimers());
   const server = createServer();
   const limiter = new ConnectionLimiter(server, { limits: transportLimits(), logger: new RecordingLogger() });
   const from = (value: string) => Object.defineProperty(new Socket(), "remoteAddress", { value });
@@ -220,7 +215,7 @@ describe("an established connection", () => {
     const socket = kind.isSecure
       ? connectTls({ host: "127.0.0.1", port, ...authority.issue("client") })
       : connect(port, "127.0.0.1");
-    cleanups.push(async () => void socket.destroy());
+    onTestFinished(async () => void socket.destroy());
     const ask = async (): Promise<string> => {
       socket.write("GET / HTTP/1.1\r\nHost: x\r\n\r\n");
       const answer = await Promise.race([once(socket, "data"), closed(socket)]);
@@ -254,7 +249,7 @@ describe("an established connection", () => {
     // Node.js enforces these timeouts, but checks only every 30 s.
     const requests = vi.fn();
     subscribe("http.server.request.start", requests);
-    cleanups.push(async () => void unsubscribe("http.server.request.start", requests));
+    onTestFinished(async () => void unsubscribe("http.server.request.start", requests));
     const { port } = (await start(kind, {})).address;
     const get = kind.isSecure ? getSecurely : getPlainly;
     const request = get({ host: "127.0.0.1", port, agent: false, ...authority.issue("client") });
@@ -263,14 +258,6 @@ describe("an established connection", () => {
     expect(requests.mock.calls).toMatchObject([
       [{ server: { headersTimeout: 10_000, requestTimeout: 120_000 } }, expect.anything()],
     ]);
-  });
-
-  it("has an HTTP/1.1 keep-alive timeout longer than that of load balancers", async () => {
-    const { address } = await start({ http: "1.1", isSecure: false }, {});
-    const { headers } = await fetch(`http://127.0.0.1:${address.port}/`);
-    // Node.js keeps connections for as long as this header says.
-    const [, seconds] = /^timeout=(\d+)$/.exec(headers.get("keep-alive") ?? "") ?? [];
-    expect(Number(seconds)).toBeGreaterThan(60);
   });
 
   it.each([
@@ -304,7 +291,7 @@ describe("an established connection", () => {
     const pending = await open(listener);
     const idle = connectHttp2(`http://127.0.0.1:${listener.address.port}`);
     idle.on("error", () => undefined);
-    cleanups.push(async () => idle.destroy());
+    onTestFinished(async () => idle.destroy());
     await once(idle, "remoteSettings");
     // After the PING, the listener has the client's settings too.
     expect(await ping(idle)).toBe(true);

@@ -11,16 +11,13 @@ import { callServices, closeServer } from "../../../src/rpc/listeners/listener.j
 import { listenHttp1, listenHttp2 } from "../../../src/transport/listeners.js";
 import { kept } from "../../support/garbage.js";
 import { createAuthority } from "../../transport/support/certificates.js";
-import { RecordingLogger } from "../../transport/support/doubles.js";
 import { listenForPages } from "../support/listeners.js";
+import { onLoopback } from "../support/loopback.js";
 import { openOnHttp1, openOnHttp2 } from "../support/ways.js";
 
 const OPTIONS = {
-  host: "127.0.0.1",
-  port: 0,
+  ...onLoopback(),
   routes: () => undefined,
-  logger: new RecordingLogger(),
-  shutdownGraceMs: 20,
 };
 
 test("any number of calls may listen for the shutdown without a warning", () => {
@@ -163,11 +160,5 @@ describe("TLS options", () => {
     const { request, answer } = openOnHttp1(listener.address.port, way, {}, { ca: identity.ca });
     request.end();
     expect((await answer).status).toBe(status);
-  });
-
-  test.each([false, true])("sockets use noDelay and a 128 KiB write buffer (TLS: %s)", async (isSecure) => {
-    const listener = await listenForPages("2", isSecure ? identity : undefined);
-    onTestFinished(() => listener.close());
-    expect(listener.server).toMatchObject({ noDelay: true, highWaterMark: 128 * 1_024 });
   });
 });

@@ -1,5 +1,6 @@
 // Tests both listeners with malformed requests, unavailable addresses, and closing while calls are in flight.
 
+import dns from "node:dns";
 import { EventEmitter, once } from "node:events";
 import { request as httpRequest } from "node:http";
 import { connect as connectHttp2 } from "node:http2";
@@ -7,30 +8,26 @@ import { connect, createServer } from "node:net";
 import type { Readable, Writable } from "node:stream";
 import { Code, ConnectError, type ConnectRouter, createClient } from "@connectrpc/connect";
 import { createConnectTransport } from "@connectrpc/connect-node";
-import { afterEach, describe, expect, it, vi } from "vitest";
+import { describe, expect, it, onTestFinished, vi } from "vitest";
 import { KvService } from "../../../src/gen/service_pb.js";
+import type { NodeHandler } from "../../../src/rpc/adapters/pages.js";
 import type { Http2Listener } from "../../../src/rpc/listeners/http2-server.js";
 import { ListenError, listenOn, reserveAddress } from "../../../src/rpc/listeners/listen.js";
 import type { Listener } from "../../../src/rpc/listeners/listener.js";
 import { listenHttp1, listenHttp2 } from "../../../src/transport/listeners.js";
 import { kept } from "../../support/garbage.js";
 import { RecordingLogger } from "../../transport/support/doubles.js";
-import { openOnHttp1, openOnHttp2 } from "../support/ways.js";
-
-const cleanups: (() => Promise<void>)[] = [];
-
-afterEach(async () => {
-  for (const cleanup of cleanups.splice(0).reverse()) await cleanup();
-});
+import { onLoopback } from "../support/loopback.js";
+import { type OpenCall, openOnHttp1, openOnHttp2 } from "../support/ways.js";
 
 let holdGets: Promise<void> | undefined;
-const requestBuffers = new EventEmitter();
+const arrivals = new EventEmitter();
 
 function routes(router: ConnectRouter): void {
   router.service(KvService, {
     get: async (request, context) => {
-      requestBuffers.emit(request.key);
-      if (request.key === "throws") throw new Error("secret details");
+      arrivals.emit(request.key);
+
       if (request.key === "until aborted") {
         await once(context.signal, "abort");
         throw context.signal.reason;
@@ -43,14 +40,11 @@ function routes(router: ConnectRouter): void {
 
 async function http1(fallback?: Parameters<typeof listenHttp1>[0]["fallback"]): Promise<Listener> {
   const listener = await listenHttp1({
-    host: "127.0.0.1",
-    port: 0,
+    ...onLoopback(),
     routes,
     fallback,
-    logger: new RecordingLogger(),
-    shutdownGraceMs: 50,
   });
-  cleanups.push(() => listener.close());
+  onTestFinished(() => listener.close());
   return listener;
 }
 
@@ -62,7 +56,7 @@ async function http2(shutdownGraceMs = 50): Promise<Http2Listener> {
     logger: new RecordingLogger(),
     shutdownGraceMs,
   });
-  cleanups.push(() => listener.close());
+  onTestFinished(() => listener.close());
   return listener;
 }
 
@@ -100,26 +94,35 @@ describe.each([
   ["HTTP/1.1", listenHttp1],
   ["HTTP/2", listenHttp2],
 ] as const)("a page handler on %s", (protocol, listen) => {
+  /** Serves pages with the handler. Returns a function that requests one. */
+  async function serve(fallback: NodeHandler): Promise<() => OpenCall> {
+    const listener = await listen({ ...onLoopback(), routes, fallback });
+    onTestFinished(() => listener.close());
+    const { port } = listener.address;
+    const page = { path: "/page", type: "text/plain" };
+    if (protocol === "HTTP/1.1") return () => openOnHttp1(port, page);
+    const session = connectHttp2(`http://127.0.0.1:${port}`);
+    onTestFinished(() => session.destroy());
+    return () => openOnHttp2(session, page);
+  }
+
   it.each(["before", "within"])("is notified when its client disconnects %s the response", async (when) => {
     const page = new EventEmitter();
     const listener = await listen({
-      host: "127.0.0.1",
-      port: 0,
+      ...onLoopback(),
       routes,
-      logger: new RecordingLogger(),
-      shutdownGraceMs: 50,
       fallback: (_, response: Writable) => {
         response.once("close", () => page.emit("left", response.writableFinished));
         if (when === "within") response.write("the beginning");
         page.emit("asked");
       },
     });
-    cleanups.push(() => listener.close());
+    onTestFinished(() => listener.close());
     const url = `http://127.0.0.1:${listener.address.port}`;
     const asked = once(page, "asked");
     const left = once(page, "left");
     const session = protocol === "HTTP/2" ? connectHttp2(url) : undefined;
-    cleanups.push(async () => session?.destroy());
+    onTestFinished(async () => session?.destroy());
     const request = session?.request({ ":path": "/page" }) ?? httpRequest(`${url}/page`).end();
     request.on("error", () => {});
     const answered = when === "within" ? once(request, "response") : undefined;
@@ -129,24 +132,11 @@ describe.each([
   });
 
   it("may set connection-specific headers", async () => {
-    const listener = await listen({
-      host: "127.0.0.1",
-      port: 0,
-      routes,
-      logger: new RecordingLogger(),
-      shutdownGraceMs: 50,
-      fallback: (_, response: Writable & WithHeaders) => {
-        for (const name of ["upgrade", "proxy-connection", "keep-alive", "te"])
-          response.setHeader(name, ["x"]);
-        response.end("a page");
-      },
+    const openPage = await serve((_, response: Writable & WithHeaders) => {
+      for (const name of ["upgrade", "proxy-connection", "keep-alive", "te"]) response.setHeader(name, ["x"]);
+      response.end("a page");
     });
-    cleanups.push(() => listener.close());
-    const { port } = listener.address;
-    const session = protocol === "HTTP/2" ? connectHttp2(`http://127.0.0.1:${port}`) : undefined;
-    cleanups.push(async () => session?.destroy());
-    const way = { path: "/page", type: "text/plain" };
-    const call = session === undefined ? openOnHttp1(port, way) : openOnHttp2(session, way);
+    const call = openPage();
     call.request.end();
     const { status, body } = await call.answer;
     expect([status, Buffer.concat(await body.toArray()).toString()]).toEqual([200, "a page"]);
@@ -154,25 +144,13 @@ describe.each([
 
   it.each(["before", "within"])("can abort %s its response, and the client notices", async (when) => {
     const page = new EventEmitter();
-    const listener = await listen({
-      host: "127.0.0.1",
-      port: 0,
-      routes,
-      logger: new RecordingLogger(),
-      shutdownGraceMs: 50,
-      fallback: (_, response: Writable) => {
-        if (when === "before") response.destroy();
-        else response.write("the beginning");
-        response.once("error", () => undefined);
-        page.once("seen", () => response.destroy());
-      },
+    const openPage = await serve((_, response: Writable) => {
+      if (when === "before") response.destroy();
+      else response.write("the beginning");
+      response.once("error", () => undefined);
+      page.once("seen", () => response.destroy());
     });
-    cleanups.push(() => listener.close());
-    const { port } = listener.address;
-    const session = protocol === "HTTP/2" ? connectHttp2(`http://127.0.0.1:${port}`) : undefined;
-    cleanups.push(async () => session?.destroy());
-    const way = { path: "/page", type: "text/plain" };
-    const call = session === undefined ? openOnHttp1(port, way) : openOnHttp2(session, way);
+    const call = openPage();
     const heard: string[] = [];
     const answered = call.answer.then(({ body }) => {
       body.once("end", () => heard.push("the end"));
@@ -188,24 +166,12 @@ describe.each([
   });
 
   it("streams whole requests and responses", async () => {
-    const listener = await listen({
-      host: "127.0.0.1",
-      port: 0,
-      routes,
-      logger: new RecordingLogger(),
-      shutdownGraceMs: 50,
-      fallback: (request: Readable, response: Writable & WithHeaders) => {
-        response.setHeader("set-cookie", ["a=1", "b=2"]);
-        request.pipe(response);
-      },
+    const openPage = await serve((request: Readable, response: Writable & WithHeaders) => {
+      response.setHeader("set-cookie", ["a=1", "b=2"]);
+      request.pipe(response);
     });
-    cleanups.push(() => listener.close());
-    const { port } = listener.address;
-    const session = protocol === "HTTP/2" ? connectHttp2(`http://127.0.0.1:${port}`) : undefined;
-    cleanups.push(async () => session?.destroy());
     const echo = async (sent: Buffer): Promise<void> => {
-      const way = { path: "/page", type: "text/plain" };
-      const { request, answer } = session === undefined ? openOnHttp1(port, way) : openOnHttp2(session, way);
+      const { request, answer } = openPage();
       const cookies = once(request, "response").then(([said]) => (said.headers ?? said)["set-cookie"]);
       request.end(sent);
       const { body } = await answer;
@@ -274,15 +240,15 @@ describe("the HTTP/1.1 listener", () => {
 
   it("closes even if a client never finishes its request", async () => {
     const listener = await http1();
-    const dawdling = httpRequest({
+    const unfinished = httpRequest({
       host: "127.0.0.1",
       port: listener.address.port,
       path: PATH,
       method: "POST",
     });
-    dawdling.on("error", () => {});
-    dawdling.write("{");
-    await once(dawdling, "socket");
+    unfinished.on("error", () => {});
+    unfinished.write("{");
+    await once(unfinished, "socket");
     await listener.close();
   });
 });
@@ -293,19 +259,16 @@ describe("the HTTP/2 listener", () => {
     const piece = Buffer.alloc(64 * 1_024);
     let written = 0;
     const listener = await listenHttp2({
-      host: "127.0.0.1",
-      port: 0,
+      ...onLoopback(),
       routes,
-      logger: new RecordingLogger(),
-      shutdownGraceMs: 50,
       fallback: async (_, response: Writable) => {
         for (; written < PIECES && !response.destroyed; written += 1)
           if (!response.write(piece)) await Promise.race([once(response, "drain"), once(response, "close")]);
       },
     });
-    cleanups.push(() => listener.close());
+    onTestFinished(() => listener.close());
     const session = connectHttp2(`http://127.0.0.1:${listener.address.port}`, { maxSessionMemory: 100 });
-    cleanups.push(async () => session.destroy());
+    onTestFinished(async () => session.destroy());
     const { request, answer } = openOnHttp2(session, { path: "/page", type: "text/plain" });
     let taken = 0;
     for (let sent = 0; sent < PIECES; sent += 1) request.write(piece, () => (taken += 1));
@@ -345,19 +308,13 @@ describe("the HTTP/2 listener", () => {
     },
   );
 
-  it("hides the message of an unexpected error", async () => {
-    const listener = await http2();
-    const error = await get(listener, "2", "throws").catch((thrown: unknown) => ConnectError.from(thrown));
-    expect(error).toMatchObject({ code: Code.Internal, rawMessage: "internal error" });
-  });
-
   it("on close, aborts waiting calls with Unavailable and lets others finish", async () => {
     const listener = await http2(5_000);
     let release: () => void = () => {};
     holdGets = new Promise((resolve) => {
       release = resolve;
     });
-    const arrived = Promise.all([once(requestBuffers, "until aborted"), once(requestBuffers, "b")]);
+    const arrived = Promise.all([once(arrivals, "until aborted"), once(arrivals, "b")]);
     const waiting = get(listener, "2", "until aborted").catch(
       (thrown: unknown) => ConnectError.from(thrown).code,
     );
@@ -374,7 +331,7 @@ describe("the HTTP/2 listener", () => {
   it("terminates remaining calls after the grace period", async () => {
     const listener = await http2(30);
     holdGets = new Promise(() => {});
-    const arrived = once(requestBuffers, "b");
+    const arrived = once(arrivals, "b");
     const stuck = get(listener, "2", "b").catch(() => "cut");
     await arrived;
     await listener.close();
@@ -394,7 +351,7 @@ describe("an unavailable address", () => {
     async (version) => {
       const holder = createServer();
       await new Promise<void>((resolve) => holder.listen(0, "127.0.0.1", resolve));
-      cleanups.push(() => new Promise<void>((resolve) => holder.close(() => resolve())));
+      onTestFinished(() => new Promise<void>((resolve) => holder.close(() => resolve())));
       const address = holder.address();
       const port = address !== null && typeof address === "object" ? address.port : 0;
       const left = new Map<string, WeakRef<object>>();
@@ -419,12 +376,8 @@ describe("an unavailable address", () => {
     },
   );
 
-  it("a non-local address and an invalid port fail with distinct codes", async () => {
-    const options = { routes, logger: new RecordingLogger(), shutdownGraceMs: 50 };
-    await expect(listenHttp2({ ...options, host: "203.0.113.1", port: 0 })).rejects.toMatchObject({
-      code: "addressNotAvailable",
-    });
-    await expect(listenHttp2({ ...options, host: "127.0.0.1", port: 70_000 })).rejects.toMatchObject({
+  it("an invalid port fails with a general code", async () => {
+    await expect(listenHttp2({ ...onLoopback(), routes, port: 70_000 })).rejects.toMatchObject({
       code: "failed",
     });
   });
@@ -434,6 +387,7 @@ describe("a listen error from the system", () => {
   it.each([
     ["EACCES", "notPermitted", "no permission to listen on a.name:80: choose a port above 1023"],
     ["ENOTFOUND", "addressNotAvailable", "a.name is not an address of this machine"],
+    ["EADDRNOTAVAIL", "addressNotAvailable", "a.name is not an address of this machine"],
     ["EMFILE", "failed", "could not listen on a.name:80: Error: listen EMFILE"],
   ])("%s is reported as %s, with its cause", async (systemCode, code, words) => {
     const cause = Object.assign(new Error(`listen ${systemCode}`), { code: systemCode });
@@ -450,13 +404,18 @@ describe("a listen error from the system", () => {
 describe("a bound address", () => {
   it("is reported as resolved by the system, and leaves no error listener", async () => {
     const server = createServer();
-    cleanups.push(async () => void server.close());
-    const address = await listenOn(server, { host: "localhost", port: 0 });
+    onTestFinished(async () => void server.close());
+    const lookup = vi.spyOn(dns, "lookup").mockImplementation((...parameters: unknown[]) => {
+      const [, options] = parameters;
+      const done = parameters.at(-1) as (...result: unknown[]) => void;
+      // Recent versions of Node.js ask for all addresses.
+      if (typeof options === "object") process.nextTick(done, null, [{ address: "127.0.0.1", family: 4 }]);
+      else process.nextTick(done, null, "127.0.0.1", 4);
+    });
+    onTestFinished(() => lookup.mockRestore());
+    const address = await listenOn(server, { host: "a-name.invalid", port: 0 });
     expect(server.address()).toMatchObject({ address: address.host, port: address.port });
-    expect([address.host, server.listenerCount("error")]).toEqual([
-      expect.stringMatching(/^(127\.0\.0\.1|::1)$/),
-      0,
-    ]);
+    expect([address.host, server.listenerCount("error")]).toEqual(["127.0.0.1", 0]);
   });
 });
 

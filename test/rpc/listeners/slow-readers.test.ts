@@ -6,26 +6,18 @@ import { connect } from "node:net";
 import type { Writable } from "node:stream";
 import { create, toBinary } from "@bufbuild/protobuf";
 import type { ConnectRouter } from "@connectrpc/connect";
-import { afterEach, describe, expect, it } from "vitest";
+import { describe, expect, it, onTestFinished } from "vitest";
 import { GetRequestSchema, KvService } from "../../../src/gen/service_pb.js";
 import { EXCHANGE_PATH, encodeRequest } from "../../../src/rpc/exchange/exchange-codec.js";
 import { http1OnSharedPort, listenHttp1, listenHttp2 } from "../../../src/transport/listeners.js";
-import { RecordingLogger } from "../../transport/support/doubles.js";
+import { onLoopback } from "../support/loopback.js";
 import { GATEWAY, openOnHttp1, openOnHttp2, WAYS } from "../support/ways.js";
 
 const PATH = "/raftnode.v1.KvService/Get";
 const ANSWER_BYTES = 1_000_000;
-const cleanups: (() => Promise<void>)[] = [];
-
-afterEach(async () => {
-  for (const cleanup of cleanups.splice(0).reverse()) await cleanup();
-});
 
 const options = () => ({
-  host: "127.0.0.1",
-  port: 0,
-  logger: new RecordingLogger(),
-  shutdownGraceMs: 20,
+  ...onLoopback(),
   routes: (router: ConnectRouter) =>
     router.service(
       KvService,
@@ -42,13 +34,13 @@ describe("unread responses", () => {
     "are reset on HTTP/2 when they exceed the budget: %s",
     async (type) => {
       const listener = await listenHttp2(options());
-      cleanups.push(() => listener.close());
+      onTestFinished(() => listener.close());
       // A window of 0 keeps the server from sending any data.
       const session = connectHttp2(`http://127.0.0.1:${listener.address.port}`, {
         settings: { initialWindowSize: 0 },
       });
       session.on("error", () => undefined);
-      cleanups.push(async () => {
+      onTestFinished(async () => {
         // Node 20 hangs in `destroy` if one of several open streams was reset in the same turn.
         await new Promise((resolve) => setImmediate(resolve));
         session.destroy();
@@ -92,9 +84,9 @@ describe("unread responses", () => {
     const listener = await (isShared
       ? listenHttp2({ ...own, http1: http1OnSharedPort(own) })
       : listenHttp1(own));
-    cleanups.push(() => listener.close());
+    onTestFinished(() => listener.close());
     const socket = connect(listener.address.port, "127.0.0.1");
-    cleanups.push(async () => void socket.destroy());
+    onTestFinished(async () => void socket.destroy());
     socket.pause().write("GET / HTTP/1.1\r\nHost: x\r\n\r\n");
     await gone;
   });
@@ -124,9 +116,9 @@ describe("long response streams", () => {
         }),
     };
     const listener = await listenHttp2({ ...own, http1: http1OnSharedPort(own) });
-    cleanups.push(() => listener.close());
+    onTestFinished(() => listener.close());
     const session = connectHttp2(`http://127.0.0.1:${listener.address.port}`);
-    cleanups.push(async () => session.destroy());
+    onTestFinished(async () => session.destroy());
     const call = way.http === "2" ? openOnHttp2(session, way) : openOnHttp1(listener.address.port, way);
     call.request.end(way.body(0));
     await call.answer;

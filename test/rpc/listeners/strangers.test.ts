@@ -14,7 +14,7 @@ import type { Http2Listener } from "../../../src/rpc/listeners/http2-server.js";
 import type { Listener } from "../../../src/rpc/listeners/listener.js";
 import { listenHttp1, listenHttp2 } from "../../../src/transport/listeners.js";
 import { createAuthority, type Identity } from "../../transport/support/certificates.js";
-import { RecordingLogger } from "../../transport/support/doubles.js";
+import { onLoopback } from "../support/loopback.js";
 import { GATEWAY } from "../support/ways.js";
 
 const authority = createAuthority("test authority");
@@ -28,11 +28,8 @@ let caller: Connection | undefined;
 
 beforeAll(async () => {
   const options = {
-    host: "127.0.0.1",
-    port: 0,
+    ...onLoopback(),
     tls: node,
-    logger: new RecordingLogger(),
-    shutdownGraceMs: 20,
     gateway: GATEWAY,
     fallback: (_: unknown, response: Writable) => void response.end(),
     routes: (router: Parameters<Parameters<typeof listenHttp1>[0]["routes"]>[0]) =>

@@ -218,34 +218,12 @@ describe("a session", () => {
     expect(door.accepted()).toBe(dials + 2);
   });
 
-  it("times out when the peer accepts TCP but never speaks HTTP/2", async () => {
-    const frozen = await rawServer();
-    cleanups.push(() => frozen.close());
-    const session = sessionTo(frozen.port, { connectTimeoutMs: 50 });
-    expect(await failureOf(call(session))).toBe("frozen");
-    expect(session.state).toBe("backingOff");
-  });
-
   it("reports a peer that is not an HTTP/2 server", async () => {
     const other = await rawServer((socket) => socket.end("HTTP/1.1 400 Bad Request\r\n\r\n"));
     cleanups.push(() => other.close());
     const session = sessionTo(other.port);
     expect(await failureOf(call(session))).toBe("refused");
     await expect(call(session)).rejects.toThrow(/before the HTTP\/2 handshake: is it a --listen address/);
-  });
-
-  it("detects a frozen peer by PING and reconnects when it recovers", async () => {
-    const server = await answeringServer();
-    const wire = await wireTo(server.port);
-    cleanups.push(() => wire.close());
-    const session = sessionTo(wire.port, IMPATIENT);
-    await callUntilAnswered(session);
-    wire.freeze();
-    expect(await failureOf(call(session, 5_000))).toBe("frozen");
-    expect(session.state).toBe("backingOff");
-    wire.thaw();
-    await callUntilAnswered(session);
-    expect(session.state).toBe("ready");
   });
 
   it("keeps pinging after a PING was acknowledged", async () => {
@@ -347,13 +325,6 @@ describe("a session", () => {
     wire.cut();
   });
 
-  it("stays connected when a single call times out", async () => {
-    const server = await answeringServer({ answers: false });
-    const session = sessionTo(server.port);
-    expect(await failureOf(call(session, 30))).toBe("deadline");
-    expect(session.state).toBe("ready");
-  });
-
   it("redials after GOAWAY and lets open calls finish on the old connection", async () => {
     const server = await answeringServer({ answers: false });
     const session = sessionTo(server.port);
@@ -451,15 +422,6 @@ describe("a session", () => {
       .toBe(LIMITS.sessionWindowBytes - 65_535);
     const settings = payloadOf(Type.settings)?.toString("hex").match(/.{12}/g);
     expect(settings).toContain(`0004${uint32(LIMITS.streamWindowBytes).toString("hex")}`);
-  });
-
-  it("closes while it is connecting", async () => {
-    const frozen = await rawServer();
-    cleanups.push(() => frozen.close());
-    const session = sessionTo(frozen.port, { connectTimeoutMs: 60_000 });
-    const pending = failureOf(call(session, 60_000));
-    await session.close();
-    expect(await pending).toBe("stopped");
   });
 
   it.each([

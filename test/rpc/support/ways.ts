@@ -9,7 +9,7 @@ import type { DescMethod } from "@bufbuild/protobuf";
 import { createMethodUrl } from "@connectrpc/connect/protocol";
 import { KvService } from "../../../src/gen/service_pb.js";
 import { EXCHANGE_PATH, encodeRequest } from "../../../src/rpc/exchange/exchange-codec.js";
-import { FRAME_PREFIX_BYTES, writeFramePrefix } from "../../../src/rpc/wire/message-frames.js";
+import { framed } from "../../../src/rpc/wire/message-frames.js";
 import type { Identity } from "../../transport/support/certificates.js";
 
 export interface Way {
@@ -33,12 +33,6 @@ export const GATEWAY: ReadonlyMap<string, DescMethod> = new Map<string, DescMeth
 
 const NOTHING = Buffer.alloc(0);
 const JSON_BODY = Buffer.from("{}");
-
-function framed(message: Buffer): Buffer {
-  const prefix = Buffer.alloc(FRAME_PREFIX_BYTES);
-  writeFramePrefix(prefix, message.length);
-  return Buffer.concat([prefix, message]);
-}
 
 const plain = (path: string, type: string, body: Buffer) => ({
   path,

@@ -15,9 +15,9 @@ import { Client, credentials, type ServiceError } from "@grpc/grpc-js";
 import { afterAll, beforeAll, describe, expect, test } from "vitest";
 import { GetRequestSchema, KvService, WatchRequestSchema } from "../../../src/gen/service_pb.js";
 import type { Http2Listener } from "../../../src/rpc/listeners/http2-server.js";
-import { FRAME_PREFIX_BYTES, writeFramePrefix } from "../../../src/rpc/wire/message-frames.js";
+import { FRAME_PREFIX_BYTES, framed } from "../../../src/rpc/wire/message-frames.js";
 import { listenHttp2 } from "../../../src/transport/listeners.js";
-import { RecordingLogger } from "../../transport/support/doubles.js";
+import { onLoopback } from "../support/loopback.js";
 
 const PLAIN = 'key "a/b" is empty: give 1 to 1,024 bytes & more (#2; ~50 + 1 = $51)?';
 const WORDS = [PLAIN, "100% of %3A and %", "Schlüssel 🚀 – größer", "one line\nand another\r\n\tindented"];
@@ -30,10 +30,7 @@ beforeAll(async () => {
     throw new ConnectError(key, Code.InvalidArgument);
   };
   server = await listenHttp2({
-    host: "127.0.0.1",
-    port: 0,
-    logger: new RecordingLogger(),
-    shutdownGraceMs: 50,
+    ...onLoopback(),
     routes: (router) =>
       router.service(KvService, {
         get: ({ key }) => fail(key),
@@ -104,9 +101,7 @@ test.each(CALLS)("escapes only the characters that gRPC requires: %s", async (_n
   const sent = async (key: string): Promise<unknown> => {
     const plain = requestOf(key);
     const message = isCompressed ? gzipSync(plain) : plain;
-    const frame = Buffer.alloc(FRAME_PREFIX_BYTES + message.length);
-    writeFramePrefix(frame, message.length, isCompressed ? 1 : 0);
-    frame.set(message, FRAME_PREFIX_BYTES);
+    const frame = framed(message, isCompressed ? 1 : 0);
     const stream = session.request({ ":method": "POST", ...headers, ":path": path });
     let trailers: Record<string, unknown> = {};
     stream.on("trailers", (received) => {

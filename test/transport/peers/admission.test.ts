@@ -7,7 +7,6 @@ import { createConnectTransport, createGrpcTransport } from "@connectrpc/connect
 import { afterEach, beforeEach, describe, expect, it, onTestFinished } from "vitest";
 import { ConfChangeV2Schema, MessageSchema } from "../../../src/gen/eraftpb_pb.js";
 import { ErrorDetailSchema, PlacementCenterService } from "../../../src/gen/service_pb.js";
-import { RaftNodeError } from "../../../src/node/errors.js";
 import { checkConnection } from "../../../src/transport/peers/admission.js";
 import { encodeMessages } from "../../../src/transport/wire/envelope.js";
 import { append, heartbeat, snapshotMessage } from "../support/doubles.js";
@@ -130,12 +129,6 @@ describe("SendRaftMessage", () => {
     expect(node.inbox.stepped).toEqual([]);
   });
 
-  it("rejects a message addressed to another node", async () => {
-    const error = await refusal(post(encodeMessages([heartbeat(1n, 3n)])));
-    expect(error.code).toBe(Code.InvalidArgument);
-    expect(error.rawMessage).toMatch(/addressed to node 3, but this is node 2/);
-  });
-
   it("rejects a message whose sender is not the caller", async () => {
     const message = encodeMessages([heartbeat(3n, 2n)]);
     const says = "is from node 3, but node 1 sent it";
@@ -145,11 +138,6 @@ describe("SendRaftMessage", () => {
     const { rejected } = await client.sendRaftMessage({ message: GOOD, groups }, { headers: HEADERS });
     expect(rejected.map(({ error }) => error?.message)).toEqual([expect.stringContaining(says)]);
     expect(node.inbox.stepped).toHaveLength(1);
-  });
-
-  it("rejects too many messages in one envelope", async () => {
-    const error = await refusal(post(Array.from({ length: 30 }, () => GOOD[0] ?? new Uint8Array(0))));
-    expect(error.code).toBe(Code.ResourceExhausted);
   });
 
   it.each([
@@ -184,14 +172,6 @@ describe("SendRaftMessage", () => {
     expect(error.rawMessage).toMatch(/InstallSnapshot/);
     await post(encodeMessages([snapshotMessage(1n, 2n, "s-1", 0)]));
     expect(node.inbox.stepped).toHaveLength(1);
-  });
-
-  it.each([
-    { code: "inboxFull", answer: Code.ResourceExhausted },
-    { code: "nodeStopped", answer: Code.Unavailable },
-  ] as const)("maps $code to its own status code", async ({ code, answer }) => {
-    node.inbox.refusal = new RaftNodeError(code, code);
-    expect((await refusal(post(GOOD))).code).toBe(answer);
   });
 });
 

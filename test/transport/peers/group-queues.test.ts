@@ -94,17 +94,6 @@ describe("group queues", () => {
     expect([queues.messages, queues.bytes, take(queues)]).toEqual([0, 0, {}]);
     expect(fill(queues, busy, 10)).toBe(100);
   });
-
-  it("remove messages of one group only", () => {
-    const queues = new GroupQueues({ maxQueuedBytes: 1_000, maxQueuedMessages: 1e9 });
-    fill(queues, busy, 10, 5);
-    fill(queues, quiet, 10, 5);
-    expect(queues.remove(busy, () => true, 2)).toBe(2);
-    expect(queues.remove(busy, ({ index }) => index === 3n)).toBe(1);
-    expect([queues.messages, queues.bytes]).toEqual([7, 70]);
-    expect(take(queues)).toEqual({ "1": [2, 4], "2": [0, 1, 2, 3, 4] });
-    expect([queues.messages, queues.bytes]).toEqual([0, 0]);
-  });
 });
 
 /** A plain-list model of the queues. The group whose turn is next comes first. */

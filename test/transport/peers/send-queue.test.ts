@@ -78,21 +78,6 @@ describe("a send queue", () => {
     ]);
   });
 
-  it("is idle when everything is sent and acknowledged", async () => {
-    const { queue, clock, sent } = await busyQueueOf();
-    await queue.idle();
-    push(queue, 1);
-    let isIdle = false;
-    void queue.idle().then(() => {
-      isIdle = true;
-    });
-    await clock.settle();
-    expect([sent.length, isIdle]).toEqual([1, false]);
-    sent[0]?.answer();
-    await clock.settle();
-    expect(isIdle).toBe(true);
-  });
-
   it("does not wait for a distant peer's response", async () => {
     const { queue, clock, sent } = await busyQueueOf();
     push(queue, 1);

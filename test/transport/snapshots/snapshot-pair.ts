@@ -3,7 +3,7 @@
 import { create } from "@bufbuild/protobuf";
 import { type Client, type Code, ConnectError, createClient } from "@connectrpc/connect";
 import { createConnectTransport } from "@connectrpc/connect-node";
-import { afterEach } from "vitest";
+import { onTestFinished } from "vitest";
 import type { Message } from "../../../src/gen/eraftpb_pb.js";
 import {
   type InstallSnapshotRequest,
@@ -14,15 +14,10 @@ import { encodeMessages } from "../../../src/transport/wire/envelope.js";
 import { introduce, startTestNode, type TestNode, type TestNodeOptions } from "../support/pair.js";
 
 export const MiB = 1024 * 1024;
-export const cleanups: (() => Promise<void>)[] = [];
-
-afterEach(async () => {
-  for (const cleanup of cleanups.splice(0).reverse()) await cleanup();
-});
 
 export async function pair(limits: TestNodeOptions["limits"] = {}): Promise<[TestNode, TestNode]> {
   const both = [await startTestNode({ id: 1n, limits }), await startTestNode({ id: 2n, limits })] as const;
-  for (const node of both) cleanups.push(() => node.close());
+  for (const node of both) onTestFinished(() => node.close());
   introduce(...both);
   return [...both];
 }

@@ -7,7 +7,8 @@ import type { Clock } from "../../../src/node/ports.js";
 import { ManualClock } from "../../../src/testing/manual-clock.js";
 import type { TransportLimits } from "../../../src/transport/limits.js";
 import { listenHttp2 } from "../../../src/transport/listeners.js";
-import { append, heartbeat, RecordingLogger, snapshotMessage, systemClock } from "../support/doubles.js";
+import { onLoopback } from "../../rpc/support/loopback.js";
+import { append, heartbeat, snapshotMessage, systemClock } from "../support/doubles.js";
 import { startTestHost } from "../support/hosts.js";
 import { introduce, startTestNode, type TestNode, type TestNodeOptions } from "../support/pair.js";
 import { wireTo } from "../support/sockets.js";
@@ -120,10 +121,7 @@ test.each([
   [BYTES + 1, false],
 ])("a peer that finally reports %i of 1,000 bytes: delivered is %s", async (has, delivered) => {
   const listener = await listenHttp2({
-    host: "127.0.0.1",
-    port: 0,
-    logger: new RecordingLogger(),
-    shutdownGraceMs: 50,
+    ...onLoopback(),
     routes: (router) =>
       router.rpc(PlacementCenterService.method.installSnapshot, async (parts) => {
         for await (const _ of parts);

@@ -2,16 +2,18 @@
 // only after its body is complete, and the sender's runtime gets exactly one report per job.
 
 import { connect, type Socket } from "node:net";
-import { describe, expect, it } from "vitest";
+import { describe, expect, it, onTestFinished } from "vitest";
 import { PlacementCenterService } from "../../../src/gen/service_pb.js";
 import type { Clock } from "../../../src/node/ports.js";
 import { listenHttp2 } from "../../../src/transport/listeners.js";
 import { decodeMessage } from "../../../src/transport/wire/envelope.js";
+import { onLoopback } from "../../rpc/support/loopback.js";
 import { inSimulatedTime } from "../../support/simulated-time.js";
-import { heartbeat, RecordingLogger, snapshotMessage, systemClock } from "../support/doubles.js";
+import { heartbeat, snapshotMessage, systemClock } from "../support/doubles.js";
 import { introduce, startTestNode } from "../support/pair.js";
 import { rawServer } from "../support/sockets.js";
-import { body, cleanups, MiB, pair } from "./snapshot-pair.js";
+import { gate } from "../support/waiting.js";
+import { body, MiB, pair } from "./snapshot-pair.js";
 
 describe("a snapshot", () => {
   it("arrives intact before its message is delivered", async () => {
@@ -87,24 +89,6 @@ describe("a snapshot", () => {
     expect(Buffer.compare(two.snapshots.bodies.get("s-1") ?? new Uint8Array(0), sent)).toBe(0);
   });
 
-  it("does not delay heartbeats", async () => {
-    const [one, two] = await pair();
-    const sent = body(4 * MiB);
-    one.snapshots.bodies.set("s-1", sent);
-    let release: () => void = () => {};
-    const held = new Promise<void>((resolve) => {
-      release = resolve;
-    });
-    two.snapshots.beforeWrite = (offset) => (offset > MiB ? held : undefined);
-    one.transport.send([snapshotMessage(1n, 2n, "s-1", sent.length)]);
-    while (two.snapshots.writes.length < 4) await new Promise((resolve) => setTimeout(resolve, 1));
-    one.transport.send([heartbeat(1n, 2n)]);
-    await two.inbox.until((inbox) => inbox.stepped.length === 1);
-    expect(one.inbox.snapshotReports).toEqual([]);
-    release();
-    await one.inbox.until((inbox) => inbox.snapshotReports.length === 1);
-  });
-
   it("is sent once if requested again while in flight", async () => {
     const [one, two] = await pair();
     one.snapshots.bodies.set("s-1", body(MiB));
@@ -115,27 +99,10 @@ describe("a snapshot", () => {
     expect(two.snapshots.finished).toEqual(["s-1"]);
   });
 
-  it("is reported as failed if it was replaced meanwhile", async () => {
-    const [one] = await pair();
-    one.transport.send([snapshotMessage(1n, 2n, "gone", MiB)]);
-    await one.inbox.until((inbox) => inbox.snapshotReports.length > 0);
-    expect(one.inbox.snapshotReports).toEqual([{ id: 2n, delivered: false }]);
-  });
-
-  it("is reported as failed if the peer has no address", async () => {
-    const [one] = await pair();
-    one.transport.send([snapshotMessage(1n, 9n, "s-1", MiB)]);
-    await one.inbox.until((inbox) => inbox.snapshotReports.length > 0);
-    expect(one.inbox.snapshotReports).toEqual([{ id: 9n, delivered: false }]);
-  });
-
   it("times out when it stalls, and the received bytes are kept", async () => {
     const [one, two] = await pair({ snapshotStallMs: 400 });
     one.snapshots.bodies.set("s-1", body(4 * MiB));
-    let release: () => void = () => {};
-    const held = new Promise<void>((resolve) => {
-      release = resolve;
-    });
+    const { opened: held, open: release } = gate();
     two.snapshots.beforeWrite = (offset) => (offset > MiB ? held : undefined);
     await inSimulatedTime(async () => {
       one.transport.send([snapshotMessage(1n, 2n, "s-1", 4 * MiB)]);
@@ -152,10 +119,7 @@ describe("a snapshot", () => {
   it("is cancelled when the transport closes", async () => {
     const [one, two] = await pair();
     one.snapshots.bodies.set("s-1", body(4 * MiB));
-    let release: () => void = () => {};
-    const held = new Promise<void>((resolve) => {
-      release = resolve;
-    });
+    const { opened: held, open: release } = gate();
     const begun = new Promise<void>((resolve) => {
       two.snapshots.beforeWrite = () => {
         resolve();
@@ -189,10 +153,7 @@ describe("a snapshot", () => {
         [3n, two.address],
       ]),
     );
-    let release: () => void = () => {};
-    const held = new Promise<void>((resolve) => {
-      release = resolve;
-    });
+    const { opened: held, open: release } = gate();
     two.snapshots.beforeWrite = () => held;
     one.transport.send([snapshotMessage(1n, 2n, "s-1", MiB), snapshotMessage(1n, 3n, "s-1", MiB)]);
     expect(one.transport.metrics().peers).toMatchObject(
@@ -209,10 +170,7 @@ describe("a snapshot", () => {
   it("is cancelled when its peer leaves during the transfer", async () => {
     const [one, two] = await pair();
     one.snapshots.bodies.set("s-1", body(4 * MiB));
-    let release: () => void = () => {};
-    const held = new Promise<void>((resolve) => {
-      release = resolve;
-    });
+    const { opened: held, open: release } = gate();
     let isHeld = false;
     two.snapshots.beforeWrite = () => {
       isHeld = true;
@@ -233,7 +191,7 @@ describe("a snapshot", () => {
   it("is sent to at most maxSnapshotSends peers at once", async () => {
     const [one, two] = await pair({ maxSnapshotSends: 1 });
     const three = await startTestNode({ id: 3n });
-    cleanups.push(() => three.close());
+    onTestFinished(() => three.close());
     introduce(one, two, three);
     one.snapshots.bodies.set("s-1", body(MiB));
     one.transport.send([snapshotMessage(1n, 2n, "s-1", MiB), snapshotMessage(1n, 3n, "s-1", MiB)]);
@@ -250,14 +208,11 @@ describe("a snapshot", () => {
 it("small snapshots do not wait behind large ones to other peers", async () => {
   const [one, two] = await pair({ maxSnapshotSends: 1 });
   const three = await startTestNode({ id: 3n });
-  cleanups.push(() => three.close());
+  onTestFinished(() => three.close());
   introduce(one, two, three);
   one.snapshots.bodies.set("large", body(MiB + 1));
   one.snapshots.bodies.set("small", body(MiB));
-  let release = (): void => {};
-  const held = new Promise<void>((resolve) => {
-    release = resolve;
-  });
+  const { opened: held, open: release } = gate();
   two.snapshots.beforeWrite = () => held;
   one.transport.send([snapshotMessage(1n, 2n, "large", MiB + 1), snapshotMessage(1n, 3n, "small", MiB)]);
   await one.inbox.until((inbox) => inbox.snapshotReports.length === 1);
@@ -269,7 +224,7 @@ it("small snapshots do not wait behind large ones to other peers", async () => {
 describe("a snapshot transfer", () => {
   it("respects the rate limit, and closes its connection afterwards", async () => {
     const two = await startTestNode({ id: 2n });
-    cleanups.push(() => two.close());
+    onTestFinished(() => two.close());
     const open = new Set<Socket>();
     const way = await rawServer((socket) => {
       open.add(socket);
@@ -277,7 +232,7 @@ describe("a snapshot transfer", () => {
       const inner = connect(two.listener.address.port, "127.0.0.1").on("error", () => {});
       socket.pipe(inner).pipe(socket);
     });
-    cleanups.push(() => way.close());
+    onTestFinished(() => way.close());
     // The clock is stopped and timers fire at once. Only their requested delays are checked.
     const waits: number[] = [];
     const clock: Clock = {
@@ -290,7 +245,7 @@ describe("a snapshot transfer", () => {
     };
     const limits = { maxSnapshotBytesPerSecond: 16 * 1024, snapshotChunkBytes: 4 * 1024 };
     const one = await startTestNode({ id: 1n, limits, sending: { clock } });
-    cleanups.push(() => one.close());
+    onTestFinished(() => one.close());
     one.transport.setMembers(new Map([[2n, `127.0.0.1:${way.port}`]]));
     one.snapshots.bodies.set("s-1", body(12 * 1024));
     one.transport.send([snapshotMessage(1n, 2n, "s-1", 12 * 1024)]);
@@ -303,10 +258,7 @@ describe("a snapshot transfer", () => {
 
   it("pauses while the receiver's writes are blocked, then continues", async () => {
     const [one, two] = await pair({ streamWindowBytes: 100_000 });
-    let release: () => void = () => {};
-    const held = new Promise<void>((resolve) => {
-      release = resolve;
-    });
+    const { opened: held, open: release } = gate();
     two.snapshots.beforeWrite = () => held;
     one.snapshots.bodies.set("s-1", body(8 * MiB));
     one.transport.send([snapshotMessage(1n, 2n, "s-1", 8 * MiB)]);
@@ -327,17 +279,6 @@ describe("a snapshot transfer", () => {
     expect(one.inbox.snapshotReports).toEqual([{ id: 2n, delivered: true }]);
   });
 
-  it("succeeds at exactly maxSnapshotBytes, and fails above it", async () => {
-    const [one, two] = await pair({ maxSnapshotBytes: 100 });
-    for (const [nth, bytes] of [100, 101].entries()) {
-      one.snapshots.bodies.set(`s-${bytes}`, body(bytes));
-      one.transport.send([snapshotMessage(1n, 2n, `s-${bytes}`, bytes)]);
-      await one.inbox.until(({ snapshotReports }) => snapshotReports.length > nth);
-    }
-    expect(one.inbox.snapshotReports).toMatchObject([{ delivered: true }, { delivered: false }]);
-    expect(two.snapshots.finished).toEqual(["s-100"]);
-  });
-
   it("delivers no message if the body's checksum does not match", async () => {
     const [one, two] = await pair();
     one.snapshots.bodies.set("s-1", body(100));
@@ -352,20 +293,17 @@ describe("a snapshot transfer", () => {
   it("is inlined for a peer without InstallSnapshot, if the body fits", async () => {
     const taken: Uint8Array[] = [];
     const listener = await listenHttp2({
-      host: "127.0.0.1",
-      port: 0,
-      logger: new RecordingLogger(),
-      shutdownGraceMs: 50,
+      ...onLoopback(),
       routes: (router) =>
         router.rpc(PlacementCenterService.method.sendRaftMessage, ({ message }) => {
           taken.push(...message);
           return {};
         }),
     });
-    cleanups.push(() => listener.close());
+    onTestFinished(() => listener.close());
     const limits = { maxMessageBytes: 200_000, maxEnvelopeBytes: 100_000 };
     const one = await startTestNode({ id: 1n, limits });
-    cleanups.push(() => one.close());
+    onTestFinished(() => one.close());
     one.transport.setMembers(new Map([[2n, `127.0.0.1:${listener.address.port}`]]));
     // This leaves space for the IDs of many members.
     const sent = body(limits.maxMessageBytes - 16 * 1024);

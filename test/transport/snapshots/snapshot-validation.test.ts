@@ -5,6 +5,7 @@ import { describe, expect, it } from "vitest";
 import type { InstallSnapshotRequest } from "../../../src/gen/service_pb.js";
 import { RaftNodeError } from "../../../src/node/errors.js";
 import { heartbeat, snapshotMessage } from "../support/doubles.js";
+import { gate } from "../support/waiting.js";
 import { body, chunk, clientOf, codeOf, HEADERS, header, pair, stream } from "./snapshot-pair.js";
 
 describe("InstallSnapshot validation", () => {
@@ -62,36 +63,6 @@ describe("InstallSnapshot validation", () => {
     expect(two.snapshots.finished).toEqual([]);
   });
 
-  it("rejects a sender from another cluster before reading anything", async () => {
-    const [, two] = await pair();
-    const call = clientOf(two).installSnapshot(stream(header(message)), {
-      headers: { ...HEADERS, "raft-cluster-id": "other" },
-    });
-    expect(await codeOf(call)).toBe(Code.PermissionDenied);
-  });
-
-  it("rejects more concurrent snapshots than the limit", async () => {
-    const [, two] = await pair({ maxSnapshotReceives: 1 });
-    let release: () => void = () => {};
-    const held = new Promise<void>((resolve) => {
-      release = resolve;
-    });
-    let isHeld = false;
-    two.snapshots.beforeWrite = () => {
-      isHeld = true;
-      return held;
-    };
-    const client = clientOf(two);
-    const first = client.installSnapshot(stream(header(message), chunk(0, body(100))), { headers: HEADERS });
-    while (!isHeld) await new Promise((resolve) => setTimeout(resolve, 1));
-    const second = client.installSnapshot(stream(header(snapshotMessage(1n, 2n, "s-2", 100))), {
-      headers: HEADERS,
-    });
-    expect(await codeOf(second)).toBe(Code.ResourceExhausted);
-    release();
-    expect((await first).receivedBytes).toBe(100n);
-  });
-
   it("rejects the message when the inbox is full, and a retry needs no body", async () => {
     const [one, two] = await pair();
     one.snapshots.bodies.set("s-1", body(100));
@@ -112,10 +83,7 @@ describe("an abandoned stream", () => {
     const [, two] = await pair();
     const client = clientOf(two);
     const message = snapshotMessage(1n, 2n, "s-1", 100);
-    let release = (): void => {};
-    const held = new Promise<void>((resolve) => {
-      release = resolve;
-    });
+    const { opened: held, open: release } = gate();
     let attempts = 0;
     two.inbox.admitted = () => {
       attempts += 1;

@@ -6,11 +6,10 @@ import type { AddressInfo } from "node:net";
 import { Code } from "@connectrpc/connect";
 import { endStreamFlag } from "@connectrpc/connect/protocol-connect";
 import { expect, onTestFinished, test } from "vitest";
-import { Http2Session } from "../../../src/rpc/sessions/http2-session.js";
-import { FRAME_PREFIX_BYTES, FrameReader, writeFramePrefix } from "../../../src/rpc/wire/message-frames.js";
-import { DEFAULT_TRANSPORT_LIMITS } from "../../../src/transport/limits.js";
+import type { Http2Session } from "../../../src/rpc/sessions/http2-session.js";
+import { FrameReader, framed } from "../../../src/rpc/wire/message-frames.js";
 import { upload } from "../../../src/transport/snapshots/streaming-upload.js";
-import { systemClock } from "../support/doubles.js";
+import { sessionTo } from "../../rpc/support/loopback.js";
 
 /** More than fits in the window of a peer that does not read. */
 const LARGE = new Uint8Array(1_000_000);
@@ -37,16 +36,8 @@ async function open(): Promise<Uploads> {
     uploads.onStream(stream, headers);
   });
   await once(server.listen(0, "127.0.0.1"), "listening");
-  const session = new Http2Session({
-    clock: systemClock,
-    random: () => 0,
-    limits: { ...DEFAULT_TRANSPORT_LIMITS, closeGraceMs: 50 },
-    authority: `http://127.0.0.1:${(server.address() as AddressInfo).port}`,
-  });
-  onTestFinished(async () => {
-    await session.close();
-    server.close();
-  });
+  onTestFinished(() => void server.close());
+  const session = sessionTo(`http://127.0.0.1:${(server.address() as AddressInfo).port}`);
   const controller = new AbortController();
   const { signal } = controller;
   let sources = 0;
@@ -87,11 +78,7 @@ async function open(): Promise<Uploads> {
 function answer(stream: ServerHttp2Stream, message: string | undefined, end: string | undefined): void {
   stream.respond({ ":status": 200, "content-type": "application/connect+proto" });
   for (const [text, flags] of [[message, 0] as const, [end, endStreamFlag] as const]) {
-    if (text === undefined) continue;
-    const frame = Buffer.alloc(FRAME_PREFIX_BYTES + text.length);
-    writeFramePrefix(frame, text.length, flags);
-    frame.write(text, FRAME_PREFIX_BYTES);
-    stream.write(frame);
+    if (text !== undefined) stream.write(framed(Buffer.from(text), flags));
   }
   stream.end();
 }

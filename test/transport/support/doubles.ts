@@ -13,25 +13,12 @@ import {
   SnapshotSchema,
 } from "../../../src/gen/eraftpb_pb.js";
 import { MembershipRecordSchema, SnapshotDescriptorSchema } from "../../../src/gen/records_pb.js";
-import type { Clock, Logger } from "../../../src/node/ports.js";
+import type { Logger } from "../../../src/node/ports.js";
 
 /** Matches only empty counts. In `toMatchObject`, a plain empty object would match anything. */
 export const NONE: unknown = expect.toSatisfy((counts: object) => Object.keys(counts).length === 0);
 
-export const systemClock: Clock = {
-  nowMs: () => performance.now(),
-  after: (delayMs, run) => {
-    const timer = setTimeout(run, delayMs);
-    return () => clearTimeout(timer);
-  },
-  every: (periodMs, run) => {
-    const timer = setInterval(run, periodMs);
-    return () => clearInterval(timer);
-  },
-  soon: (run) => {
-    setImmediate(run);
-  },
-};
+export { systemClock } from "../../../src/node/loop/system-clock.js";
 
 export class RecordingLogger implements Logger {
   readonly lines: { level: string; fields: object; message: string }[] = [];

@@ -63,24 +63,27 @@ export async function startTestNode(options: TestNodeOptions): Promise<TestNode>
   const logger = new RecordingLogger();
   const received = new ReceivedMetrics();
   let transport: ConnectPeerTransport | undefined;
+  const common = {
+    id,
+    clusterId,
+    incarnation,
+    inbox,
+    snapshots,
+    logger,
+    clock: systemClock,
+    limits,
+    received,
+  };
   const listener = await listenHttp2({
     host: "127.0.0.1",
     port: options.port ?? 0,
     routes: raftRoutes({
-      id,
-      clusterId,
-      incarnation,
-      inbox,
-      snapshots,
-      logger,
-      clock: systemClock,
-      limits,
+      ...common,
       allowedPeerNames: options.allowedPeerNames,
       requireTlsOffLoopback: options.requireTlsOffLoopback,
       proposeConfChange: options.proposeConfChange,
       learnAddress: (from, address) => transport?.learnAddress(from, address),
       observeIncarnation: (from, seen) => transport?.observeIncarnation(from, seen),
-      received,
       ...options.receiving,
     }),
     tls: identity === undefined ? undefined : { ...identity(), requestCert: true, rejectUnauthorized: true },
@@ -91,16 +94,8 @@ export async function startTestNode(options: TestNodeOptions): Promise<TestNode>
   });
   const address = `127.0.0.1:${listener.address.port}`;
   const sending = createConnectTransport({
-    id,
-    clusterId,
-    incarnation,
-    inbox,
-    snapshots,
-    logger,
-    clock: systemClock,
-    limits,
+    ...common,
     tls: identity,
-    received,
     advertisedAddress: address,
     ...options.sending,
   });

@@ -1,21 +1,11 @@
 // Runs a node's receiving side in its own process. Prints its port, then one line per accepted message.
 
+import { systemClock } from "../../../dist/node/loop/system-clock.js";
 import { listenHttp2 } from "../../../dist/transport/listeners.js";
 import { raftRoutes } from "../../../dist/transport/raft-service.js";
 
 const silent = { debug() {}, info() {}, warn() {}, error() {} };
-const clock = {
-  nowMs: () => performance.now(),
-  after: (delayMs, run) => {
-    const timer = setTimeout(run, delayMs);
-    return () => clearTimeout(timer);
-  },
-  every: (periodMs, run) => {
-    const timer = setInterval(run, periodMs);
-    return () => clearInterval(timer);
-  },
-  soon: (run) => setImmediate(run),
-};
+
 const inbox = {
   id: 2n,
   admits: () => true,
@@ -35,7 +25,7 @@ const listener = await listenHttp2({
     inbox,
     snapshots: {},
     logger: silent,
-    clock,
+    clock: systemClock,
   }),
   logger: silent,
   shutdownGraceMs: 100,

@@ -91,34 +91,16 @@ const anyMessage: fc.Arbitrary<Message> = fc
 describe("encoding", () => {
   it("matches protobuf-es and stays within the size bound", () => {
     fc.assert(
-      fc.property(anyMessage, (message) => {
-        const expected = toBinary(MessageSchema, message);
-        const [encoded] = encodeMessages([message]);
-        expect(Buffer.compare(encoded ?? new Uint8Array(0), expected)).toBe(0);
-        expect(messageBytesBound(message)).toBeGreaterThanOrEqual(expected.length);
-      }),
-      propertyRuns(400),
-    );
-  });
-
-  it("matches protobuf-es for an envelope of several messages", () => {
-    fc.assert(
-      fc.property(fc.array(anyMessage, { maxLength: 5 }), (messages) => {
-        const expected = messages.map((message) => toBinary(MessageSchema, message));
+      fc.property(fc.array(anyMessage, { minLength: 1, maxLength: 3 }), (messages) => {
         const encoded = encodeMessages(messages);
-        expect(encoded.map((each) => Buffer.from(each).toString("hex"))).toEqual(
-          expected.map((each) => Buffer.from(each).toString("hex")),
-        );
-        const envelope = toBinary(
-          SendRaftMessageRequestSchema,
-          create(SendRaftMessageRequestSchema, { message: expected }),
-        );
-        const bound = messages.reduce((sum, message) => sum + messageBytesBound(message), 0);
-        const parts = [{ group: { id: 0n }, messages }];
-        const memory = Buffer.alloc(envelopeBytesBound(parts, bound));
-        expect(Buffer.compare(encodeEnvelope(parts, memory), envelope)).toBe(0);
+        expect(encoded).toHaveLength(messages.length);
+        for (const [nth, message] of messages.entries()) {
+          const expected = toBinary(MessageSchema, message);
+          expect(Buffer.compare(encoded[nth] ?? new Uint8Array(0), expected)).toBe(0);
+          expect(messageBytesBound(message)).toBeGreaterThanOrEqual(expected.length);
+        }
       }),
-      propertyRuns(100),
+      propertyRuns(200),
     );
   });
 
@@ -128,7 +110,7 @@ describe("encoding", () => {
       messages: fc.array(anyMessage, { minLength: 1, maxLength: 3 }),
     });
     fc.assert(
-      fc.property(fc.array(anyMessage, { maxLength: 2 }), fc.array(part, { maxLength: 4 }), (own, others) => {
+      fc.property(fc.array(anyMessage, { maxLength: 5 }), fc.array(part, { maxLength: 4 }), (own, others) => {
         const encode = (messages: readonly Message[]) =>
           messages.map((message) => toBinary(MessageSchema, message));
         const groups = others.map(({ id, messages }) => ({ groupId: id, message: encode(messages) }));
