@@ -55,11 +55,11 @@ async function mixedGroup() {
 test("a foreign member replicates, votes and leads", async () => {
   const { one, two, startForeign, addresses } = await mixedGroup();
   const foreign = await startForeign();
-  const isLed = () => {
+  const hasOwnLeader = () => {
     if (foreign.leads) foreign.transferLeader(1n);
     return one.node.isLeader || two.node.isLeader;
   };
-  await expect.poll(isLed).toBe(true);
+  await expect.poll(hasOwnLeader).toBe(true);
   const [leader, other] = one.node.isLeader ? [one, two] : [two, one];
   await leader.node.propose(Buffer.from("a"));
   await expect.poll(() => foreign.text).toBe("a");
@@ -81,14 +81,14 @@ test("a foreign member replicates, votes and leads", async () => {
   await expect.poll(() => leader.node.isLeader).toBe(true);
   // Two of three members remain, and neither can lead without the other's vote.
   await leader.close();
-  const goesOn = async () => {
+  const makesProgress = async () => {
     const { text } = other.stateMachine;
     if (text === "ab" && foreign.leads) foreign.propose("c");
     if (text === "ab" && other.node.isLeader)
       await other.node.propose(Buffer.from("c")).catch(() => undefined);
     return /^abc+$/.test(text) && foreign.text === text;
   };
-  await expect.poll(goesOn).toBe(true);
+  await expect.poll(makesProgress).toBe(true);
 });
 
 test("a foreign member catches up from an inline snapshot after log compaction", async () => {

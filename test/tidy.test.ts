@@ -202,11 +202,11 @@ describe("imports", () => {
 
 describe("src/core", () => {
   const BANNED: readonly (readonly [RegExp, string])[] = [
-    [/\b(async|await|Promise)\b/g, "waits: the core answers at once"],
+    [/\b(async|await|Promise)\b/g, "is asynchronous: the core must be synchronous"],
     [/\b(setTimeout|setInterval|setImmediate|queueMicrotask)\b/g, "uses a timer: time is tick()"],
     [/\b(Date|performance)\b(?=\s*[.(])/g, "reads a clock: time is tick()"],
-    [/\bMath\.random\b|\bcrypto\b/g, "draws chance: take config.randomInt"],
-    [/(?<![.\w])(process|console|globalThis|Buffer|require|fetch)\s*[.([]/g, "reaches out of the core"],
+    [/\bMath\.random\b|\bcrypto\b/g, "uses randomness: use config.randomInt"],
+    [/(?<![.\w])(process|console|globalThis|Buffer|require|fetch)\s*[.([]/g, "uses a host global"],
   ];
 
   test("uses no clock, randomness, I/O or async code", () => {

@@ -25,30 +25,33 @@ const received = (context: string) =>
   newMessage(MsgHeartbeat, 1n, { context: Buffer.from(`ffff${context}ffff`, "hex").subarray(2, -2) });
 
 test("the encoding of sleep signals in heartbeats is stable", () => {
-  const rest = { round: 0x01020304, successor: 5n };
-  expect([READY, encodeSleepRequest(rest), encodeAsleep(rest.round), WAKE_UP].map(hex)).toEqual([
-    ...["01", "02010203040000000000000005", "0301020304", "04"],
+  const request = { round: 0x01020304, successor: 5n };
+  expect([READY, encodeSleepRequest(request), encodeAsleep(request.round), WAKE_UP].map(hex)).toEqual([
+    "01",
+    "02010203040000000000000005",
+    "0301020304",
+    "04",
   ]);
-  expect(readSleepRequest(received("02010203040000000000000005"))).toEqual(rest);
-  expect(readAsleep(received("0301020304"))).toBe(rest.round);
-  expect(says(received("04"), READY), "04 says READY").toBe(false);
-  expect(says(received("04"), WAKE_UP), "04 says WAKE_UP").toBe(true);
+  expect(readSleepRequest(received("02010203040000000000000005"))).toEqual(request);
+  expect(readAsleep(received("0301020304"))).toBe(request.round);
+  expect(says(received("04"), READY), "04 is READY").toBe(false);
+  expect(says(received("04"), WAKE_UP), "04 is WAKE_UP").toBe(true);
   // A read token (8 bytes) and signals of a later version are not mistaken for these.
   for (const other of ["", "05", "0301020304050607", "0501020304", "05010203040000000000000005"])
     expect([readSleepRequest(received(other)), readAsleep(received(other))]).toEqual([undefined, undefined]);
 });
 
 test("the encoding of the deferrable, out-of-space and restoring marks is stable", () => {
-  const answers = Object.values(MessageType).flatMap((type) => {
+  const marked = Object.values(MessageType).flatMap((type) => {
     if (typeof type !== "number") return [];
     const message = newMessage(type, 1n, { commit: 9n });
-    for (const tell of [markDeferrable, markDeclinesLeadership]) tell([message]);
+    for (const mark of [markDeferrable, markDeclinesLeadership]) mark([message]);
     markRestoring([message], 7n);
     const { context, priority, commit } = message;
-    const isTold = context.length > 0 || priority > 0n || commit !== 9n;
-    return isTold ? [[type, hex(context), priority, commit, acceptsLeadership(message)]] : [];
+    const isMarked = context.length > 0 || priority > 0n || commit !== 9n;
+    return isMarked ? [[type, hex(context), priority, commit, acceptsLeadership(message)]] : [];
   });
-  expect(answers).toEqual([
+  expect(marked).toEqual([
     [MsgAppendResponse, "01", 1n, 7n, false],
     [MsgHeartbeatResponse, "", 1n, 7n, false],
   ]);

@@ -47,7 +47,7 @@ test("a membership that cannot be saved fails the node and does not take effect"
 
 test.each([
   ["an error", BROKEN],
-  ["a text", BROKEN.message],
+  ["a string", BROKEN.message],
 ])("a log that throws %s synchronously fails the node with that message", async (_, thrown) => {
   const group = await Group.led([1n]);
   const { node, log } = group.at(1n);
@@ -80,7 +80,7 @@ test("a hanging state machine is reported and does not block stop()", async () =
   await group.clock.settle();
   const stopped = node.stop({ handOverMs: 0, closeMs: 200 }).catch((error: unknown) => error);
   await group.clock.advance(199);
-  expect([await write, machine.closed], "it is not closed while it may still answer").toEqual([
+  expect([await write, machine.closed], "the state machine stays open while apply may still return").toEqual([
     "nodeStopped",
     false,
   ]);

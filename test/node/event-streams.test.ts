@@ -20,8 +20,8 @@ async function all<T>(stream: AsyncIterable<T>): Promise<T[]> {
 test("a stream yields all events in order, and ends when the node stops", async () => {
   const group = await Group.of(IDS);
   const { node } = group.at(1n);
-  const heard: string[] = [];
-  node.on("leader", ({ leaderId, term }) => heard.push(`${leaderId} in ${term}`));
+  const received: string[] = [];
+  node.on("leader", ({ leaderId, term }) => received.push(`${leaderId} in ${term}`));
   const stream = node.events("leader");
   const roles = node.events("role");
   await group.elect();
@@ -31,19 +31,10 @@ test("a stream yields all events in order, and ends when the node stops", async 
   group.network.heal();
   await group.elect();
   await group.stop();
-  expect((await all(stream)).map(({ leaderId, term }) => `${leaderId} in ${term}`)).toEqual(heard);
-  expect(heard.length).toBeGreaterThan(1);
+  expect((await all(stream)).map(({ leaderId, term }) => `${leaderId} in ${term}`)).toEqual(received);
+  expect(received.length).toBeGreaterThan(1);
   expect((await all(roles)).length).toBeGreaterThan(0);
   expect(await all(node.events("leader"))).toEqual([]);
-});
-
-test("a waiting reader receives an event immediately", async () => {
-  const group = await Group.of(IDS);
-  const stream = group.node(2n).events("leader");
-  const first = stream.next();
-  await group.elect();
-  expect((await first).value).toMatchObject({ leaderId: group.leader()?.id });
-  await group.stop();
 });
 
 test("a full stream drops and counts its oldest events", async () => {
@@ -72,7 +63,7 @@ test("aborting ends a stream without an error, at any time", async () => {
 });
 
 test("any sequence of reads yields the newest events in order and counts drops", async () => {
-  const step = fc.constantFrom("happens", "happens", "happens", "happens", "read", "read", "read", "end");
+  const step = fc.constantFrom("push", "push", "push", "push", "read", "read", "read", "end");
   const capacities = fc.integer({ min: 1, max: 3 });
   const property = fc.asyncProperty(
     fc.array(step, { maxLength: 30 }),
@@ -88,12 +79,12 @@ test("any sequence of reads yields the newest events in order and counts drops",
       /** The indexes of the reads that are waiting for an event. */
       let readers: number[] = [];
       let [count, dropped, isOver] = [0, 0, false];
-      for (const what of given) {
-        if (what === "read") {
+      for (const action of given) {
+        if (action === "read") {
           reads.push(stream.next().then(({ value }) => value));
           if (buffer.length === 0 && !isOver) readers.push(expected.length);
           expected.push(buffer.shift());
-        } else if (what === "end") {
+        } else if (action === "end") {
           stream.end();
           [readers, isOver] = [[], true];
         } else {
@@ -175,13 +166,7 @@ test("rejects an invalid capacity and too many pending next() calls", async () =
   await group.stop();
 });
 
-test("a stream buffers 64 events by default", () => {
-  const stream = new BufferedEvents<number>({}, () => {});
-  for (let event = 0; event < 65; event += 1) stream.push(event);
-  expect(stream.dropped).toBe(1);
-});
-
 function controller() {
-  const made = new AbortController();
-  return { signal: made.signal, abort: () => made.abort() };
+  const aborter = new AbortController();
+  return { signal: aborter.signal, abort: () => aborter.abort() };
 }

@@ -140,9 +140,9 @@ test("a voter with a longer log does not wait for the turn of one that lags", as
 test.each<[string, (group: Group) => void]>([
   ["is silent", (group) => void group.crash(2n)],
   ["is out of space", (group) => group.at(2n).log.space.found("full")],
-])("the second voter campaigns after two ticks if the first %s", async (_, hinder) => {
+])("the second voter campaigns after two ticks if the first %s", async (_, obstruct) => {
   const { group, notice } = await scene(5);
-  hinder(group);
+  obstruct(group);
   group.crash(1n);
   await notice(1n, ...group.stations.map(({ id }) => id));
   await group.clock.advance(TICK_MS);

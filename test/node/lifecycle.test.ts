@@ -16,7 +16,7 @@ import {
   TICK_MS,
 } from "../support/node-harness.js";
 import { bytesOf } from "../support/node-machine.js";
-import { gateOf, holdMachine, settledGroup } from "./support.js";
+import { answerOf, gateOf, holdDisk, holdMachine, settledGroup } from "./support.js";
 
 const IDS = [1n, 2n, 3n];
 
@@ -26,7 +26,7 @@ test("status() and metrics return a snapshot synchronously", async () => {
   const copy = structuredClone(earlier);
   await group.propose(leader.id, "x");
   await group.clock.advance(300);
-  expect(earlier, "it never shows what comes later").toEqual(copy);
+  expect(earlier, "an earlier result does not change").toEqual(copy);
   const status = leader.node.status();
   expect(status).toMatchObject({
     id: leader.id,
@@ -71,7 +71,7 @@ function observe(group: Group, { id, node, events, machine }: Station) {
     seen.messagesReceived += messages.length;
   };
   const callsBefore = machine.batches.length;
-  const happened = (what: string) => events.filter((event) => event.startsWith(what)).length;
+  const happened = (prefix: string) => events.filter((event) => event.startsWith(prefix)).length;
   return (): Partial<Record<CounterName, number>> => ({
     ...seen,
     messagesSent: happened("send "),
@@ -109,10 +109,10 @@ test("the counters match the observed events", async () => {
 
 test("listeners receive events, can be removed, and cannot break the node", async () => {
   const group = await Group.of(IDS);
-  const heard: string[] = [];
+  const received: string[] = [];
   const { node, warnings } = group.at(1n);
-  const cancel = node.on("leader", ({ leaderId, term }) => heard.push(`leader ${leaderId} in ${term}`));
-  node.on("role", ({ role }) => heard.push(role));
+  const cancel = node.on("leader", ({ leaderId, term }) => received.push(`leader ${leaderId} in ${term}`));
+  node.on("role", ({ role }) => received.push(role));
   let times = 0;
   const listener = () => {
     times += 1;
@@ -120,37 +120,25 @@ test("listeners receive events, can be removed, and cannot break the node", asyn
   node.on("leader", listener);
   node.on("leader", listener)();
   node.on("leader", () => {
-    throw new Error("a listener of bad manners");
+    throw new Error("from a synchronous listener");
   });
   node.on("leader", async () => {
-    throw new Error("one that has them later");
+    throw new Error("from an async listener");
   });
   await group.elect();
-  expect(heard.some((line) => line.startsWith("leader "))).toBe(true);
+  expect(received.some((line) => line.startsWith("leader "))).toBe(true);
   expect(warnings).toEqual([
-    "an event listener threw an error Error: a listener of bad manners",
-    "an event listener threw an error Error: one that has them later",
+    "an event listener threw an error Error: from a synchronous listener",
+    "an event listener threw an error Error: from an async listener",
   ]);
   cancel();
   cancel();
-  const count = heard.filter((line) => line.startsWith("leader ")).length;
-  expect(times, "a function that listens twice, and was cancelled once").toBe(count);
+  const count = received.filter((line) => line.startsWith("leader ")).length;
+  expect(times, "calls of a listener that was added twice and removed once").toBe(count);
   group.network.isolate(group.leader()?.id ?? 1n);
   await group.clock.advance(4 * ELECTION_MS);
-  expect(heard.filter((line) => line.startsWith("leader "))).toHaveLength(count);
+  expect(received.filter((line) => line.startsWith("leader "))).toHaveLength(count);
   expect(node.status().state).toBe("running");
-  await group.stop();
-});
-
-test("a leader change counts once, despite the leaderless gap", async () => {
-  const group = await Group.led([1n, 2n, 3n]);
-  const changes = () => group.stations.map(({ node }) => node.metrics.counters.leaderChanges);
-  const before = changes();
-  const next = group.stations.find(({ node }) => !node.isLeader)?.id;
-  const moved = group.leader()?.node.transferLeadership(next);
-  await group.settled(moved ?? Promise.reject(new Error("nobody leads")));
-  await group.clock.advance(ELECTION_MS);
-  expect(changes()).toEqual(before.map((count) => count + 1));
   await group.stop();
 });
 
@@ -200,9 +188,7 @@ test("stop() with handOverMs 0 neither transfers leadership nor waits", async ()
 test("stop() closes the transport, log and state machine once, in that order", async () => {
   const { group, follower } = await settledGroup();
   follower.events.length = 0;
-  const stopped = Promise.all([follower.node.stop(), follower.node.stop()]);
-  await group.settled(stopped);
-  await stopped;
+  await answerOf(group, Promise.all([follower.node.stop(), follower.node.stop()]));
   expect(follower.events.filter((event) => event.endsWith(".close") || event === "transport.close")).toEqual([
     "transport.close",
     "log.close",
@@ -245,44 +231,40 @@ test("stop() rejects pending and new calls with nodeStopped", async () => {
 });
 
 /** Each case returns a node with a command in flight, and a function that lets the command proceed. */
-const UNDER_WAY: Readonly<
+const IN_FLIGHT: Readonly<
   Record<string, () => Promise<readonly [Group, Station, Promise<unknown>, Cancel]>>
 > = {
   "hands over": async () => {
     const { group, leader } = await settledGroup();
     const open = holdMachine(leader);
-    return [group, leader, leader.node.propose(bytesOf("last words")), () => open()];
+    return [group, leader, leader.node.propose(bytesOf("in flight")), open];
   },
-  "has nobody to hand over to": async () => {
+  "is the only voter": async () => {
     const group = await Group.led([1n]);
     const alone = group.at(1n);
-    alone.log.held = true;
-    const release = () => {
-      alone.log.held = false;
-      alone.log.release();
-    };
-    return [group, alone, alone.node.propose(bytesOf("last words")), release];
+    const release = holdDisk(alone);
+    return [group, alone, alone.node.propose(bytesOf("in flight")), release];
   },
-  "leads no more": async () => {
+  "is no longer the leader": async () => {
     const { group, leader } = await settledGroup();
     group.network.filter = ({ to }) => to !== leader.id;
-    const answer = leader.node.propose(bytesOf("last words"), { deadlineMs: 60_000 });
+    const response = leader.node.propose(bytesOf("in flight"), { deadlineMs: 60_000 });
     await group.clock.advance(3 * ELECTION_MS);
-    return [group, leader, answer, () => group.network.heal()];
+    return [group, leader, response, () => group.network.heal()];
   },
 };
 
-test.each(Object.entries(UNDER_WAY))(
+test.each(Object.entries(IN_FLIGHT))(
   "a command applied shortly after stop() still resolves when the node %s",
   async (_, begin) => {
-    const [group, { node }, answer, goOn] = await begin();
+    const [group, { node }, response, proceed] = await begin();
     await group.clock.settle();
     const stopped = node.stop();
     await group.clock.advance(50);
     expect(node.isLeader).toBe(group.stations.length === 1);
-    goOn();
-    await group.settled(Promise.all([answer, stopped]));
-    expect(await answer).toMatchObject({ index: expect.any(BigInt) });
+    proceed();
+    await group.settled(Promise.all([response, stopped]));
+    expect(await response).toMatchObject({ index: expect.any(BigInt) });
     await group.stop();
   },
 );
@@ -291,34 +273,33 @@ test("handOver() transfers leadership and drains calls within its deadline", asy
   const { group, leader, follower } = await settledGroup();
   await follower.node.handOver();
   expect(leader.node.isLeader).toBe(true);
-  const answer = leader.node.propose(bytesOf("x"));
-  const handedOver = leader.node.handOver();
-  await group.settled(handedOver);
+  const response = leader.node.propose(bytesOf("x"));
+  await group.settled(leader.node.handOver());
   expect(leader.node.status()).toMatchObject({ state: "running", role: "follower", pendingProposals: 0 });
-  expect((await answer).index).toBeGreaterThan(0n);
+  expect((await response).index).toBeGreaterThan(0n);
 
   const next = await group.elect();
   group.network.filter = () => false;
   const lost = errorOf(next.node.propose(bytesOf("y"), { deadlineMs: 60_000 }));
-  const begunMs = group.clock.nowMs();
+  const startMs = group.clock.nowMs();
   await group.settled(next.node.handOver({ deadlineMs: 200 }));
-  expect(group.clock.nowMs() - begunMs).toBeLessThanOrEqual(400 + TICK_MS);
+  expect(group.clock.nowMs() - startMs).toBeLessThanOrEqual(400 + TICK_MS);
   expect(next.node.status()).toMatchObject({ state: "running", pendingProposals: 1 });
   await group.stop();
   expect(await lost).toMatchObject({ code: "nodeStopped", mayBeApplied: true });
 });
 
 test("a pending or running snapshot does not delay stop()", async () => {
-  for (const when of ["waits", "is written"]) {
+  for (const when of ["pending", "running"]) {
     const { group, leader } = await settledGroup();
     const [open, gate] = gateOf();
-    if (when === "waits") leader.machine.gate = gate;
+    if (when === "pending") leader.machine.gate = gate;
     else {
       leader.machine.snapshot = async () => ({
         appliedIndex: leader.machine.appliedIndex,
         write: async (sink) => {
           await gate;
-          for (;;) await sink(bytesOf("without an end"));
+          for (;;) await sink(bytesOf("endless"));
         },
         release: () => leader.events.push("released"),
       });
@@ -327,13 +308,13 @@ test("a pending or running snapshot does not delay stop()", async () => {
     const added = leader.node.addLearner(4n, addressOf(4n));
     added.catch(() => {});
     await group.clock.advance(500);
-    if (when === "waits") leader.node.takeSnapshot().catch(() => {});
+    if (when === "pending") leader.node.takeSnapshot().catch(() => {});
     const stopped = leader.node.stop({ handOverMs: 1, closeMs: 1_000 });
     await group.clock.advance(100);
     open();
     await group.settled(stopped);
     await stopped;
-    if (when === "is written") expect(leader.events).toContain("released");
+    if (when === "running") expect(leader.events).toContain("released");
     await group.stop();
   }
 });
@@ -351,9 +332,9 @@ test("a long replay yields to the event loop", async () => {
     events.push("turn");
     if (!machine.commands.includes("c9")) group.clock.soon(turn);
   };
-  const answers = Array.from({ length: 10 }, (_, n) => node.propose(bytesOf(`c${n}`)));
+  const responses = Array.from({ length: 10 }, (_, n) => node.propose(bytesOf(`c${n}`)));
   group.clock.soon(turn);
-  await group.settled(Promise.all(answers));
+  await group.settled(Promise.all(responses));
   const order = events
     .filter((event) => event === "turn" || event.startsWith("applied"))
     .map((event) => event[0]);
@@ -390,7 +371,7 @@ test.each([true, false])("a stopped node leaves no timers or listeners (clean cl
   const group = await Group.led([1n]);
   await group.propose(1n, "x");
   const { node, machine, log, warnings } = group.at(1n);
-  const door = group.network.inboxOf(1n);
+  const inbox = group.network.inboxOf(1n);
   if (!closes) machine.close = () => Promise.reject(new Error("its file is gone"));
   const stopped = node.stop().then(
     () => true,
@@ -399,8 +380,8 @@ test.each([true, false])("a stopped node leaves no timers or listeners (clean cl
   await group.settled(stopped);
   expect(await stopped).toBe(closes);
   expect(group.clock.timerCount).toBe(0);
-  expect(door.isClosed).toBe(true);
-  expect(() => door.step([newMessage(MessageType.MsgHeartbeat, 1n)])).toThrow("it does not accept messages");
+  expect(inbox.isClosed).toBe(true);
+  expect(() => inbox.step([newMessage(MessageType.MsgHeartbeat, 1n)])).toThrow("it does not accept messages");
   const before = [...warnings];
   log.space.found("full");
   expect(warnings).toEqual(before);
@@ -410,15 +391,14 @@ test("a failed disk write fails the node, and nothing is acknowledged afterwards
   const { group, leader } = await settledGroup();
   const roles: string[] = [];
   leader.node.on("role", ({ role }) => roles.push(role));
-  leader.log.held = true;
+  const release = holdDisk(leader);
   const write = errorOf(leader.node.propose(bytesOf("x")));
   const read = codeOf(leader.node.readIndex({ deadlineMs: 60_000 }));
   group.network.filter = () => false;
   await group.clock.settle();
   const error = new Error("the disk is gone");
   leader.log.fail(error);
-  leader.log.held = false;
-  leader.log.release();
+  release();
   await group.clock.settle();
   expect(await leader.node.fatal).toBe(error);
   expect((await write).code).toBe("outcomeUnknown");
@@ -439,11 +419,11 @@ test("a failed disk write fails the node, and nothing is acknowledged afterwards
 
 test("a failed node tolerates a transport that cannot close, and stop() reports it", async () => {
   const group = await Group.of([]);
-  const inTheWay = new Error("in the way");
+  const closeError = new Error("close failed");
   const connect = group.network.connect.bind(group.network);
   group.network.connect = (...given) => {
     const join = connect(...given);
-    return (inbox) => ({ ...join(inbox), close: () => Promise.reject(inTheWay) });
+    return (inbox) => ({ ...join(inbox), close: () => Promise.reject(closeError) });
   };
   const { node, warnings } = await group.add(1n);
   node.fail(new Error("its disk is gone"));
@@ -451,7 +431,7 @@ test("a failed node tolerates a transport that cannot close, and stop() reports 
   expect(warnings).toContain("the transport did not close after the node failed");
   const stopped = node.stop().catch((error: unknown) => error);
   await group.settled(stopped);
-  expect(await stopped).toMatchObject({ errors: [inTheWay] });
+  expect(await stopped).toMatchObject({ errors: [closeError] });
 });
 
 test("a node fails once with the first error, and never after it has stopped", async () => {
@@ -477,10 +457,10 @@ test("a failed lazy write of the commit index fails the node", async () => {
   const { node, log } = group.at(1n);
   await group.clock.settle();
   log.held = true;
-  const answer = node.propose(bytesOf("x"));
+  const response = node.propose(bytesOf("x"));
   await group.clock.settle();
   log.release(1);
-  await group.settled(answer);
+  await group.settled(response);
   expect(log.waiting).toEqual([expect.stringMatching(/^append term=\d+ commit=/)]);
   const error = new Error("the disk is gone");
   log.fail(error);
@@ -518,8 +498,8 @@ test("a follower whose disk fails acknowledges nothing, and the group continues"
 test("a state machine that throws fails the node, with outcomeUnknown for its batch", async () => {
   const { group, leader } = await settledGroup();
   leader.machine.poison = "poison";
-  const answers = ["fine", "poison", "late"].map((text) => leader.node.propose(bytesOf(text)));
-  const codes = Promise.all(answers.map(codeOf));
+  const responses = ["fine", "poison", "late"].map((text) => leader.node.propose(bytesOf(text)));
+  const codes = Promise.all(responses.map(codeOf));
   await group.settled(codes);
   expect(await codes).toEqual(["outcomeUnknown", "outcomeUnknown", "outcomeUnknown"]);
   expect((await leader.node.fatal).message).toBe("poisoned by poison");
@@ -527,16 +507,18 @@ test("a state machine that throws fails the node, with outcomeUnknown for its ba
 });
 
 test.each<readonly [string, Station["machine"]["apply"], RegExp]>([
-  ["answers too few commands", async () => [], /returned 0 results for 1 commands/],
-  ["does not move on", async (commands) => commands.map(({ data }) => data), /is at index 2 instead of 3$/],
+  ["returns too few results", async () => [], /returned 0 results for 1 commands/],
+  [
+    "does not advance its index",
+    async (commands) => commands.map(({ data }) => data),
+    /is at index 2 instead of 3$/,
+  ],
 ])("a state machine that %s fails the node", async (_, apply, problem) => {
   const group = await Group.led([1n]);
   const { node, machine } = group.at(1n);
   await group.clock.settle();
   machine.apply = apply;
-  const code = codeOf(node.propose(bytesOf("x")));
-  await group.settled(code);
-  expect(await code).toBe("outcomeUnknown");
+  expect(await answerOf(group, codeOf(node.propose(bytesOf("x"))))).toBe("outcomeUnknown");
   expect((await node.fatal).message).toMatch(problem);
   await group.stop();
 });

@@ -8,56 +8,58 @@ import type { NodeLimits } from "../../src/node/options.js";
 import { addressOf, codeOf, ELECTION_MS, Group, type Station, TICK_MS } from "../support/node-harness.js";
 import { bytesOf } from "../support/node-machine.js";
 import { propertyRuns } from "../support/property.js";
-import { holdMachine } from "./support.js";
+import { holdDisk, holdMachine } from "./support.js";
 
-type Ask = (station: Station, options: { signal?: AbortSignal; deadlineMs?: number }) => Promise<unknown>;
+type Submit = (station: Station, options: { signal?: AbortSignal; deadlineMs?: number }) => Promise<unknown>;
 
 const COMMAND = bytesOf("12345");
-const propose: Ask = ({ node }, options) => node.propose(COMMAND, options);
-const read: Ask = ({ node }, options) => node.readIndex(options);
+const propose: Submit = ({ node }, options) => node.propose(COMMAND, options);
+const read: Submit = ({ node }, options) => node.readIndex(options);
 
-const ROOM_FOR_ONE: readonly (readonly [Partial<NodeLimits>, Ask])[] = [
+const SINGLE_SLOT: readonly (readonly [Partial<NodeLimits>, Submit])[] = [
   [{ maxPendingProposals: 1 }, propose],
   [{ maxPendingProposalBytes: 9 }, propose],
   [{ maxPendingReads: 1 }, read],
 ];
 
 /** The ways to end a call that cannot complete at once. */
-const ENDS: Readonly<Record<string, (group: Group, leader: Station, ask: Ask) => Promise<void>>> = {
-  answered: async (group, leader, ask) => {
-    const call = ask(leader, {});
+const ENDS: Readonly<Record<string, (group: Group, leader: Station, submit: Submit) => Promise<void>>> = {
+  resolved: async (group, leader, submit) => {
+    const call = submit(leader, {});
     group.network.heal();
     await group.settled(call);
     await call;
   },
-  "given up": async (group, leader, ask) => {
+  cancelled: async (group, leader, submit) => {
     const controller = new AbortController();
-    const call = codeOf(ask(leader, { signal: controller.signal }));
+    const call = codeOf(submit(leader, { signal: controller.signal }));
     await group.clock.settle();
     controller.abort();
     expect(await call).toBe("aborted");
   },
-  "too late": async (group, leader, ask) => {
-    const call = codeOf(ask(leader, { deadlineMs: TICK_MS }));
+  "timed out": async (group, leader, submit) => {
+    const call = codeOf(submit(leader, { deadlineMs: TICK_MS }));
     await group.clock.advance(2 * TICK_MS);
     expect(["deadlineExceeded", "noLeader"]).toContain(await call);
   },
 };
 
-test.each(ROOM_FOR_ONE)("a call frees its slot however it ends: %o", async (limits, ask) => {
+test.each(SINGLE_SLOT)("a call frees its slot however it ends: %o", async (limits, submit) => {
   const group = await Group.led([1n, 2n, 3n], { limits });
   const [leader] = group.stations;
   if (leader === undefined) throw new Error("there is no node");
   for (const [end, finish] of Object.entries(ENDS)) {
     for (let time = 1; time <= 3; time += 1) {
       group.network.filter = () => false;
-      const waiting = ask(leader, { deadlineMs: 60_000 });
-      expect(await codeOf(ask(leader, {})), `a second call beside one, ${end} before`).toBe("inboxFull");
+      const waiting = submit(leader, { deadlineMs: 60_000 });
+      expect(await codeOf(submit(leader, {})), `a second concurrent call (previous call: ${end})`).toBe(
+        "inboxFull",
+      );
       group.network.heal();
       await group.settled(waiting);
       await waiting;
       group.network.filter = () => false;
-      await finish(group, leader, ask);
+      await finish(group, leader, submit);
       group.network.heal();
       await group.clock.advance(2 * TICK_MS);
     }
@@ -69,7 +71,7 @@ test.each(ROOM_FOR_ONE)("a call frees its slot however it ends: %o", async (limi
 const MESSAGE_BYTES = 160;
 
 /** Returns how many messages of this size a node accepts before its next turn. */
-function inboxTakes(group: Group, bytes: number): number {
+function inboxAccepts(group: Group, bytes: number): number {
   const inbox = group.network.inboxOf(1n);
   const context = new Uint8Array(bytes - MESSAGE_BYTES);
   const message = newMessage(MessageType.MsgHeartbeatResponse, 1n, { from: 2n, term: 1n, context });
@@ -83,8 +85,8 @@ function inboxTakes(group: Group, bytes: number): number {
 }
 
 /** Makes more calls in one turn than any of the limits below allows. */
-function askOften(ask: () => Promise<unknown>): void {
-  for (let times = 0; times < 20; times += 1) ask().catch(() => {});
+function submitMany(submit: () => Promise<unknown>): void {
+  for (let times = 0; times < 20; times += 1) submit().catch(() => {});
 }
 
 /** Returns the first duration, just below the limit or at it, that is counted as slow. */
@@ -97,32 +99,32 @@ async function firstSlow(
   const only = group.at(1n);
   for (const heldMs of [limitMs - 1, limitMs]) {
     const release = hold(only);
-    const answer = only.node.propose(COMMAND);
+    const response = only.node.propose(COMMAND);
     await group.clock.advance(heldMs);
     release();
-    await group.settled(answer);
+    await group.settled(response);
     if (only.node.metrics.counters[counter] > 0) return heldMs;
   }
   return Number.NaN;
 }
 
 /** Maps each limit to a non-default value and a function that measures the effective limit of a single-node group. */
-const KEPT: Readonly<
+const ENFORCED: Readonly<
   Record<keyof NodeLimits, readonly [number, (group: Group, limit: number) => Promise<number>]>
 > = {
-  inboxCapacityMessages: [5, async (group) => inboxTakes(group, MESSAGE_BYTES)],
-  inboxCapacityBytes: [3_000, async (group) => 1_000 * inboxTakes(group, 1_000)],
+  inboxCapacityMessages: [5, async (group) => inboxAccepts(group, MESSAGE_BYTES)],
+  inboxCapacityBytes: [3_000, async (group) => 1_000 * inboxAccepts(group, 1_000)],
   maxPendingProposals: [
     6,
     async (group) => {
-      askOften(() => group.node(1n).propose(COMMAND));
+      submitMany(() => group.node(1n).propose(COMMAND));
       return group.node(1n).status().pendingProposals;
     },
   ],
   maxPendingProposalBytes: [
     7,
     async (group) => {
-      askOften(() => group.node(1n).propose(Uint8Array.of(1)));
+      submitMany(() => group.node(1n).propose(Uint8Array.of(1)));
       return group.node(1n).status().pendingProposals;
     },
   ],
@@ -146,14 +148,14 @@ const KEPT: Readonly<
   maxPendingReads: [
     9,
     async (group) => {
-      askOften(() => group.node(1n).readIndex());
+      submitMany(() => group.node(1n).readIndex());
       return group.node(1n).status().pendingReads;
     },
   ],
   proposalBatchBytes: [
     4,
     async (group) => {
-      askOften(() => group.node(1n).propose(Uint8Array.of(1)));
+      submitMany(() => group.node(1n).propose(Uint8Array.of(1)));
       await group.clock.settle();
       return 20 / group.node(1n).metrics.counters.proposalBatches;
     },
@@ -161,7 +163,7 @@ const KEPT: Readonly<
   maxApplyBatchEntries: [
     3,
     async (group) => {
-      askOften(() => group.node(1n).propose(COMMAND));
+      submitMany(() => group.node(1n).propose(COMMAND));
       await group.clock.settle();
       return Math.max(...group.at(1n).machine.batches);
     },
@@ -201,48 +203,30 @@ const KEPT: Readonly<
     750,
     async (group) => {
       group.at(1n).log.held = true;
-      const begunMs = group.clock.nowMs();
-      const ended = codeOf(group.node(1n).propose(COMMAND)).then(() => group.clock.nowMs() - begunMs);
+      const startMs = group.clock.nowMs();
+      const ended = codeOf(group.node(1n).propose(COMMAND)).then(() => group.clock.nowMs() - startMs);
       await group.settled(ended);
       return ended;
     },
   ],
-  slowAppendMs: [
-    333,
-    (group, limit) =>
-      firstSlow(group, "slowAppends", limit, ({ log }) => {
-        log.held = true;
-        return () => {
-          log.held = false;
-          log.release();
-        };
-      }),
-  ],
+  slowAppendMs: [333, (group, limit) => firstSlow(group, "slowAppends", limit, holdDisk)],
   hangTimeoutMs: [
     700,
     async (group) => {
-      group.at(1n).log.held = true;
-      const begunMs = group.clock.nowMs();
+      const release = holdDisk(group.at(1n));
+      const startMs = group.clock.nowMs();
       const written = group.node(1n).propose(COMMAND);
       while (group.node(1n).impairment === undefined) await group.clock.advance(100);
-      const waitedMs = group.clock.nowMs() - begunMs;
-      group.at(1n).log.held = false;
-      group.at(1n).log.release();
+      const waitedMs = group.clock.nowMs() - startMs;
+      release();
       await group.settled(written);
       return waitedMs;
     },
   ],
-  slowApplyMs: [
-    222,
-    (group, limit) =>
-      firstSlow(group, "slowApplies", limit, ({ machine }) => {
-        const open = holdMachine({ machine });
-        return () => open();
-      }),
-  ],
+  slowApplyMs: [222, (group, limit) => firstSlow(group, "slowApplies", limit, holdMachine)],
 };
 
-test.each(Object.entries(KEPT))("a node enforces limits.%s exactly", async (name, given) => {
+test.each(Object.entries(ENFORCED))("a node enforces limits.%s exactly", async (name, given) => {
   const [limit, find] = given;
   const group = await Group.led([1n], { limits: { [name]: limit } });
   expect(await find(group, limit)).toBe(limit);
@@ -273,8 +257,8 @@ const LIMITS = { maxPendingProposals: 3, maxPendingProposalBytes: 10, maxPending
 type Action =
   | { readonly do: "propose"; readonly bytes: number; readonly deadlineMs: number }
   | { readonly do: "read"; readonly deadlineMs: number }
-  | { readonly do: "give up"; readonly which: number }
-  | { readonly do: "settle" | "pass time" | "cut off" | "heal" };
+  | { readonly do: "cancel"; readonly which: number }
+  | { readonly do: "settle" | "pass time" | "partition" | "heal" };
 
 const deadlineMs = fc.constantFrom(TICK_MS / 2, 60_000);
 const anyAction: fc.Arbitrary<Action> = fc.oneof(
@@ -287,11 +271,11 @@ const anyAction: fc.Arbitrary<Action> = fc.oneof(
     }),
   },
   { weight: 3, arbitrary: fc.record({ do: fc.constant("read" as const), deadlineMs }) },
-  { weight: 2, arbitrary: fc.record({ do: fc.constant("give up" as const), which: fc.nat(4) }) },
+  { weight: 2, arbitrary: fc.record({ do: fc.constant("cancel" as const), which: fc.nat(4) }) },
   {
     weight: 5,
     arbitrary: fc.record({
-      do: fc.constantFrom("settle" as const, "pass time" as const, "cut off" as const, "heal" as const),
+      do: fc.constantFrom("settle" as const, "pass time" as const, "partition" as const, "heal" as const),
     }),
   },
 );
@@ -317,33 +301,33 @@ test("any sequence of calls is admitted exactly up to the limits", async () => {
         const call: Waiting = { bytes, controller: new AbortController() };
         const alike = [...waiting].filter((other) => other.bytes > 0 === bytes > 0);
         const sum = alike.reduce((total, other) => total + other.bytes, bytes);
-        const hasRoom =
+        const hasCapacity =
           bytes === 0
             ? alike.length < LIMITS.maxPendingReads
             : alike.length < LIMITS.maxPendingProposals && sum <= LIMITS.maxPendingProposalBytes;
         const options = { deadlineMs, signal: call.controller.signal };
         const isRefused = bytes > 0 && !node.isLeader;
-        const answer =
+        const response =
           bytes === 0 ? node.readIndex(options) : node.propose(new Uint8Array(bytes).fill(1), options);
-        if (isRefused || !hasRoom)
-          return codeOf(answer).then((code) => expect(code).toBe(isRefused ? "notLeader" : "inboxFull"));
+        if (isRefused || !hasCapacity)
+          return codeOf(response).then((code) => expect(code).toBe(isRefused ? "notLeader" : "inboxFull"));
         waiting.add(call);
         taken[bytes === 0 ? "reads" : "proposals"] += 1;
         const ended = () => waiting.delete(call);
-        answer.then(ended, ended);
+        response.then(ended, ended);
         requireCounts();
         return undefined;
       };
       for (const action of actions) {
         if (action.do === "propose") await begin(action.bytes, action.deadlineMs);
         else if (action.do === "read") await begin(0, action.deadlineMs);
-        else if (action.do === "give up") {
+        else if (action.do === "cancel") {
           const call = [...waiting][action.which];
           if (call === undefined) continue;
           call.controller.abort();
           waiting.delete(call);
         } else {
-          if (action.do === "cut off") group.network.filter = () => false;
+          if (action.do === "partition") group.network.filter = () => false;
           if (action.do === "heal") group.network.heal();
           await group.clock.advance(action.do === "pass time" ? TICK_MS : 0);
         }

@@ -29,9 +29,9 @@ test("logs each change of the disk space state with its figures", async () => {
     ["info", expect.stringContaining("is free again"), {}],
   ]);
   await group.stop();
-  const told: string[] = [];
-  for await (const { state } of states) told.push(state);
-  expect(told).toEqual(["full", "exhausted", "full", "ok"]);
+  const reported: string[] = [];
+  for await (const { state } of states) reported.push(state);
+  expect(reported).toEqual(["full", "exhausted", "full", "ok"]);
 });
 
 test("logs applied and refused membership changes", async () => {

@@ -68,34 +68,34 @@ test("a snapshot holds the state at the time it was pinned", async () => {
       let content: readonly number[] = [];
       let index = 0n;
       const pinned: Pinned[] = [];
-      const answers: (readonly [Uint8Array | undefined, readonly number[]])[] = [];
-      for (const what of steps) {
-        if (what === "pin") pinned.push({ snapshot: await machine.snapshot(), index, content });
-        else if (typeof what === "string") {
+      const outputs: (readonly [Uint8Array | undefined, readonly number[]])[] = [];
+      for (const action of steps) {
+        if (action === "pin") pinned.push({ snapshot: await machine.snapshot(), index, content });
+        else if (typeof action === "string") {
           const last = pinned.at(-1);
           if (last === undefined) continue;
-          if (what === "restore elsewhere") machine = new MemoryStateMachine(new Bytes());
+          if (action === "restore elsewhere") machine = new MemoryStateMachine(new Bytes());
           await machine.restore(last.index, streamOf(await bodyOf(last.snapshot)));
           ({ content, index } = last);
         } else {
-          const commands = what.map((byte, at) => ({
+          const commands = action.map((byte, at) => ({
             index: index + BigInt(at + 1),
             term: 1n,
             data: Uint8Array.of(byte),
           }));
           // Entries without a command count, too.
-          index += BigInt(what.length + 1);
+          index += BigInt(action.length + 1);
           const results = machine.apply(commands, index);
-          expect(results).toHaveLength(what.length);
-          for (const [at, byte] of what.entries()) answers.push([results[at], [byte]]);
+          expect(results).toHaveLength(action.length);
+          for (const [at, byte] of action.entries()) outputs.push([results[at], [byte]]);
           for (const { data } of commands) data.fill(0);
-          content = [...content, ...what];
+          content = [...content, ...action];
         }
-        answers.push([await machine.query?.(new Uint8Array()), content]);
+        outputs.push([await machine.query?.(new Uint8Array()), content]);
         expect(machine.state.content).toEqual(content);
         expect(machine.appliedIndex).toBe(index);
       }
-      for (const [answer, expected] of answers) expect([...(answer ?? [])]).toEqual(expected);
+      for (const [output, expected] of outputs) expect([...(output ?? [])]).toEqual(expected);
       for (const { snapshot, ...then } of pinned) {
         expect(snapshot.appliedIndex).toBe(then.index);
         expect([...Buffer.concat(await bodyOf(snapshot)).reverse()]).toEqual(then.content);
@@ -161,9 +161,9 @@ test.each<[string, () => unknown, string | RegExp]>([
   ["a promise", async () => "late", /index 5: .* not a promise/],
 ])("the result is converted or rejected when apply() returns %s", (_, apply, expected) => {
   const machine = new MemoryStateMachine(Object.assign(new Bytes(), { apply }));
-  const answer = () => Buffer.concat(machine.apply([{ index: 5n, term: 1n, data: Uint8Array.of(1) }], 5n));
-  if (typeof expected === "string") expect(answer().toString()).toBe(expected);
-  else expect(answer).toThrow(expected);
+  const output = () => Buffer.concat(machine.apply([{ index: 5n, term: 1n, data: Uint8Array.of(1) }], 5n));
+  if (typeof expected === "string") expect(output().toString()).toBe(expected);
+  else expect(output).toThrow(expected);
 });
 
 const blank = (): MemoryState => ({ apply: () => undefined, snapshot: () => "", restore: () => {} });
@@ -201,8 +201,8 @@ test("writing a snapshot waits for its sink, and fails with it", async () => {
     ...blank(),
     snapshot: () => Buffer.alloc(MIB + 1),
   }).snapshot();
-  const sink = vi.fn(() => Promise.reject(new Error("no room")));
-  await expect(write(sink)).rejects.toThrow("no room");
+  const sink = vi.fn(() => Promise.reject(new Error("no space")));
+  await expect(write(sink)).rejects.toThrow("no space");
   expect(sink).toHaveBeenCalledOnce();
 });
 

@@ -88,7 +88,7 @@ test("options cannot override the core settings that the runtime owns", () => {
     readOnlyOption: "safe",
     maxApplyUnpersistedLogLimit: 0,
   };
-  const wishes: object = {
+  const overrides: object = {
     id: 9n,
     applied: 9n,
     randomInt: () => 9,
@@ -97,7 +97,7 @@ test("options cannot override the core settings that the runtime owns", () => {
     maxApplyUnpersistedLogLimit: 9,
     priority: 7n,
   };
-  const config = raftConfig({ id: own.id, raft: { ...wishes } }, own.applied, own.randomInt);
+  const config = raftConfig({ id: own.id, raft: { ...overrides } }, own.applied, own.randomInt);
   expect(config).toMatchObject({ ...own, ...safe, priority: 7n });
 });
 
@@ -114,6 +114,6 @@ test("catch-up after a stall is a quarter of the election timeout, at least one 
 });
 
 test("accepts minimal compaction options, and prefers a limit's new name to its old", () => {
-  const least = { afterEntries: 1, keepEntries: 0, maxRetainedEntries: 0, maxHeldEntries: -1 };
-  expect(completeCompaction(least)).toMatchObject(least);
+  const minimal = { afterEntries: 1, keepEntries: 0, maxRetainedEntries: 0, maxHeldEntries: -1 };
+  expect(completeCompaction(minimal)).toMatchObject(minimal);
 });

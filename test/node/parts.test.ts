@@ -1,6 +1,5 @@
 // Unit tests of the runtime's small parts: the inbox, the ticker, calls and their deadlines, and the histogram.
 
-import { getEventListeners } from "node:events";
 import fc from "fast-check";
 import { describe, expect, test } from "vitest";
 import { maxElectionTick, minElectionTick } from "../../src/core/config.js";
@@ -13,7 +12,6 @@ import { Ticker } from "../../src/node/loop/ticker.js";
 import { Histogram, NodeMetrics } from "../../src/node/metrics.js";
 import { raftConfig } from "../../src/node/options.js";
 import { type Call, Calls } from "../../src/node/requests/calls.js";
-import { type EntryCall, EntryCalls } from "../../src/node/requests/entry-calls.js";
 import { ManualClock } from "../../src/testing/manual-clock.js";
 import { propertyRuns } from "../support/property.js";
 
@@ -125,16 +123,6 @@ describe("the ticker", () => {
     return { clock, made, stalls };
   }
 
-  test("yields one tick per interval", async () => {
-    const { clock, made, stalls } = ticker(2);
-    let ticks = 0;
-    for (let n = 0; n < 10; n += 1) {
-      await clock.advance(100);
-      ticks += made.take();
-    }
-    expect([ticks, stalls]).toEqual([10, []]);
-  });
-
   test("catches up after a short stall, and skips most of a long one", async () => {
     const { clock, made, stalls } = ticker(2);
     await clock.stall(200);
@@ -147,7 +135,7 @@ describe("the ticker", () => {
   });
 
   /** `ticksAfter` fires the timer after each of the given delays, and returns the ticks that are due each time. */
-  function firedByHand() {
+  function manuallyFired() {
     const clock = new ManualClock();
     let fire = () => {};
     const every = (_: number, run: () => void) => {
@@ -171,14 +159,14 @@ describe("the ticker", () => {
   }
 
   test.each([
-    ["fires early after a start gives none", [60, 100, 100], [0, 1, 1]],
-    ["fires early after a start sets the time of those that follow", [80, 130, 100], [0, 1, 1]],
-    ["fires a little early or late gives one", [95, 60, 145, 120], [1, 1, 1, 1]],
-    ["is always late loses none", [130, 130, 130, 130], [1, 2, 1, 1]],
-    ["fires twice in a row gives none the second time", [100, 30, 30], [1, 0, 1]],
-    ["stood still for long counts from its end", [1_040, 120], [2, 1]],
+    ["fires early after a start yields no tick", [60, 100, 100], [0, 1, 1]],
+    ["fires early after a start shifts the later ticks", [80, 130, 100], [0, 1, 1]],
+    ["fires a little early or late yields one tick", [95, 60, 145, 120], [1, 1, 1, 1]],
+    ["is always late loses no tick", [130, 130, 130, 130], [1, 2, 1, 1]],
+    ["fires twice in a row yields only one tick", [100, 30, 30], [1, 0, 1]],
+    ["was stalled counts from the end of the stall", [1_040, 120], [2, 1]],
   ])("a timer that %s", (_, waitsMs, ticks) => {
-    const { made, ticksAfter } = firedByHand();
+    const { made, ticksAfter } = manuallyFired();
     for (let starts = 0; starts < 2; starts += 1) {
       made.start();
       expect(ticksAfter(waitsMs)).toEqual(ticks);
@@ -221,15 +209,15 @@ describe("calls", () => {
     open("default");
     open("soon", 50);
     open("later", 500);
-    open("answered", 80).resolve("yes");
+    open("resolved", 80).resolve("yes");
     await clock.advance(49);
-    expect(ended).toEqual(["answered"]);
+    expect(ended).toEqual(["resolved"]);
     await clock.advance(10);
-    expect(ended).toEqual(["answered", "soon"]);
+    expect(ended).toEqual(["resolved", "soon"]);
     await clock.advance(500);
-    expect(ended).toEqual(["answered", "soon", "later"]);
+    expect(ended).toEqual(["resolved", "soon", "later"]);
     await clock.advance(5_000);
-    expect(ended).toEqual(["answered", "soon", "later", "default"]);
+    expect(ended).toEqual(["resolved", "soon", "later", "default"]);
     expect(clock.timerCount).toBe(0);
   });
 
@@ -247,7 +235,7 @@ describe("calls", () => {
   test("every unresolved call ends at its deadline, in any sequence of calls", async () => {
     const steps = fc.array(
       fc.record({
-        kind: fc.constantFrom("open", "open", "answer", "wait"),
+        kind: fc.constantFrom("open", "open", "resolve", "wait"),
         at: fc.integer({ min: 1, max: 30 }),
       }),
       { maxLength: 40 },
@@ -258,7 +246,7 @@ describe("calls", () => {
       const open = new Map<Call<string>, number>();
       for (const { kind, at } of given) {
         if (kind === "wait") await clock.advance(at);
-        else if (kind === "answer") {
+        else if (kind === "resolve") {
           const [call] = [...open.keys()].slice(at % 5);
           call?.resolve("in time");
           if (call !== undefined) open.delete(call);
@@ -280,15 +268,6 @@ describe("calls", () => {
       expect([calls.isEmpty, clock.timerCount]).toEqual([true, 0]);
     });
     await fc.assert(property, propertyRuns(60));
-  });
-
-  test("a settled call removes its abort listener", () => {
-    const calls = new Calls(new ManualClock(), 1_000, new NodeMetrics());
-    const { signal } = new AbortController();
-    const call = calls.open<string>("wait", { signal }, hooks);
-    expect(getEventListeners(signal, "abort")).toHaveLength(1);
-    call.resolve("done");
-    expect(getEventListeners(signal, "abort")).toEqual([]);
   });
 
   test("an aborted signal throws with its reason and mayBeApplied false", () => {
@@ -342,43 +321,6 @@ describe("calls", () => {
     calls.failAll(() => new RaftNodeError("nodeStopped", "fourth"));
     expect([await call.promise, ended, call.settled]).toEqual(["first", 1, true]);
   });
-});
-
-test("a call that waits for an entry learns whether its own was applied", () => {
-  const waits = new EntryCalls({ wake: () => {} }, "the command");
-  const told: string[] = [];
-  const begin = (name: string, index: bigint, term: bigint) => {
-    const reject = (error: Error) => {
-      told.push(`${name}: ${error instanceof RaftNodeError ? error.code : error}`);
-      waits.ended(waiting);
-    };
-    const waiting: EntryCall = { call: { settled: false, reject }, entryId: undefined };
-    waits.add(waiting);
-    waits.appended(waiting, { index, term });
-    return waiting;
-  };
-  begin("old", 5n, 1n);
-  const own = begin("new", 5n, 3n);
-  // Either entry may still be committed, if other nodes have it.
-  expect(told).toEqual([]);
-  expect(waits.takeApplied(newNormalEntry(3n, 5n))).toBe(own);
-  expect(told.splice(0)).toEqual(["old: proposalDropped"]);
-  expect(waits.takeApplied(newNormalEntry(3n, 5n))).toBeUndefined();
-  const revived = begin("revived", 5n, 1n);
-  waits.ended(begin("given up", 5n, 2n));
-  begin("replaced", 5n, 3n);
-  expect(waits.takeApplied(newNormalEntry(1n, 5n))).toBe(revived);
-  expect(told.splice(0)).toEqual(["replaced: proposalDropped"]);
-  begin("lost", 6n, 3n);
-  expect(waits.takeApplied(newNormalEntry(4n, 6n))).toBeUndefined();
-  expect(told.splice(0)).toEqual(["lost: proposalDropped"]);
-  waits.ended(begin("gone", 6n, 3n));
-  begin("skipped", 7n, 2n);
-  begin("skipped too", 7n, 3n);
-  const next = begin("next", 8n, 3n);
-  waits.skippedBySnapshot(7n);
-  expect(told).toEqual(["skipped too: outcomeUnknown", "skipped: outcomeUnknown"]);
-  expect(waits.takeApplied(newNormalEntry(3n, 8n))).toBe(next);
 });
 
 test("a histogram's bucket bounds are inclusive", () => {

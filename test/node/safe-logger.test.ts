@@ -24,36 +24,36 @@ function loggerOf(write: (line: string) => void): { readonly logger: Logger; rea
 
 test("a logger that cannot serialise bigints gets them as strings, once", () => {
   const { logger, lines } = loggerOf(() => {});
-  for (const level of LEVELS) logger[level]({ index: 7n, count: 1 }, "told");
-  expect(lines).toEqual(LEVELS.map((level) => `${level} told {"index":"7","count":1}`));
+  for (const level of LEVELS) logger[level]({ index: 7n, count: 1 }, "message");
+  expect(lines).toEqual(LEVELS.map((level) => `${level} message {"index":"7","count":1}`));
 });
 
 test("errors from a logger that always throws are ignored", () => {
   const { logger, lines } = loggerOf(() => {
     throw new Error("the disk is full");
   });
-  for (const level of LEVELS) logger[level]({ error: new Error("lost") }, "told");
+  for (const level of LEVELS) logger[level]({ error: new Error("lost") }, "message");
   expect(lines).toEqual([]);
 });
 
 test("an error serialises with its message and cause, and keeps its class", () => {
   const error = Object.assign(new TypeError("no state", { cause: new Error("no disk") }), { index: 7n });
   const { logger, lines } = loggerOf(() => {});
-  logger.error({ error }, "told");
+  logger.error({ error }, "message");
   const [line = ""] = lines;
-  expect(JSON.parse(line.slice("error told ".length))).toMatchObject({
+  expect(JSON.parse(line.slice("error message ".length))).toMatchObject({
     error: { name: "TypeError", message: "no state", index: "7", cause: { message: "no disk" } },
   });
   const seen: unknown[] = [];
-  safeLogger({ ...SILENT, warn: (fields) => seen.push(fields) }).warn({ error }, "told");
+  safeLogger({ ...SILENT, warn: (fields) => seen.push(fields) }).warn({ error }, "message");
   expect(seen).toEqual([{ error: expect.any(TypeError) }]);
 });
 
 test("an error whose class was renamed is logged under both names", () => {
   const { logger, lines } = loggerOf(() => {});
-  logger.error({ error: new DataLossDetected(2n, "its log is shorter than it was") }, "told");
+  logger.error({ error: new DataLossDetected(2n, "its log is shorter than it was") }, "message");
   const [line = ""] = lines;
-  expect(JSON.parse(line.slice("error told ".length))).toMatchObject({
+  expect(JSON.parse(line.slice("error message ".length))).toMatchObject({
     error: { type: "DataLossDetected", name: "MemoryLost" },
   });
 });
@@ -62,15 +62,15 @@ test("an error with private properties, such as an abort reason, is still logged
   const lines: unknown[] = [];
   // Reads the error's name and message, as most loggers do.
   const logger = safeLogger({ ...SILENT, error: (fields) => lines.push(toJson(fields)) });
-  logger.error({ error: AbortSignal.abort().reason }, "told");
+  logger.error({ error: AbortSignal.abort().reason }, "message");
   expect(lines).toMatchObject([{ error: { name: "AbortError" } }]);
 });
 
 test("non-errors and errors with their own toJSON are passed through", () => {
   const own = Object.assign(new Error("a secret"), { toJSON: () => "hidden" });
   const { logger, lines } = loggerOf(() => {});
-  for (const error of ["text", null, own]) logger.warn({ to: "2", error }, "told");
+  for (const error of ["text", null, own]) logger.warn({ to: "2", error }, "message");
   expect(lines).toEqual(
-    ['"text"', "null", '"hidden"'].map((error) => `warn told {"to":"2","error":${error}}`),
+    ['"text"', "null", '"hidden"'].map((error) => `warn message {"to":"2","error":${error}}`),
   );
 });

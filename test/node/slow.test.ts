@@ -7,31 +7,31 @@ import type { RaftNodeError } from "../../src/node/errors.js";
 import { change } from "../support/conf-changes.js";
 import { codeOf, ELECTION_MS, Group, TICK_MS } from "../support/node-harness.js";
 import { bytesOf } from "../support/node-machine.js";
-import { holdMachine } from "./support.js";
+import { holdDisk, holdMachine } from "./support.js";
 
 async function alone() {
   const group = await Group.led([1n], { limits: { slowAppendMs: 500, slowApplyMs: 300 } });
   const { node, log, machine, warnings } = group.at(1n);
-  const told = (about: string) => warnings.filter((warning) => warning.includes(about));
-  return { group, node, log, machine, told };
+  const warningsAbout = (about: string) => warnings.filter((warning) => warning.includes(about));
+  return { group, node, log, machine, warningsAbout };
 }
 
 test("a hanging disk is reported while it hangs and when it recovers", async () => {
-  const { group, node, log, told } = await alone();
+  const { group, node, log, warningsAbout } = await alone();
   log.held = true;
-  const answers = [node.propose(bytesOf("a"), { deadlineMs: 60_000 })];
+  const responses = [node.propose(bytesOf("a"), { deadlineMs: 60_000 })];
   await group.clock.advance(4 * TICK_MS);
-  answers.push(node.propose(bytesOf("b"), { deadlineMs: 60_000 }));
-  expect(told("slow disk")).toEqual([]);
+  responses.push(node.propose(bytesOf("b"), { deadlineMs: 60_000 }));
+  expect(warningsAbout("slow disk")).toEqual([]);
   await group.clock.advance(2 * TICK_MS);
-  expect(told("slow disk")).toEqual(["slow disk: a write to the log is still running"]);
+  expect(warningsAbout("slow disk")).toEqual(["slow disk: a write to the log is still running"]);
   await group.clock.advance(10 * TICK_MS);
-  expect(told("slow disk")).toHaveLength(1);
+  expect(warningsAbout("slow disk")).toHaveLength(1);
   expect(node.metrics.counters.slowAppends).toBe(1);
   log.held = false;
   log.release();
-  await group.settled(Promise.all(answers));
-  const ended = told("slow disk").slice(1);
+  await group.settled(Promise.all(responses));
+  const ended = warningsAbout("slow disk").slice(1);
   expect(new Set(ended)).toEqual(new Set(["slow disk: a write to the log has ended"]));
   // Both writes were slow.
   expect([ended.length, node.metrics.counters.slowAppends]).toEqual([2, 2]);
@@ -40,7 +40,7 @@ test("a hanging disk is reported while it hangs and when it recovers", async () 
   log.held = true;
   const again = node.propose(bytesOf("c"), { deadlineMs: 60_000 });
   await group.clock.advance(6 * TICK_MS);
-  expect(told("slow disk").slice(3)).toEqual(["slow disk: a write to the log is still running"]);
+  expect(warningsAbout("slow disk").slice(3)).toEqual(["slow disk: a write to the log is still running"]);
   log.held = false;
   log.release();
   await group.settled(again);
@@ -48,8 +48,8 @@ test("a hanging disk is reported while it hangs and when it recovers", async () 
 });
 
 test.each([
-  ["something", 128, 1],
-  ["as much as it may", 8, 8],
+  ["one Ready", 128, 1],
+  ["maxReadysInFlight Readys", 8, 8],
 ])(
   "a leader whose disk hangs while writing %s transfers leadership",
   async (_, maxReadysInFlight, readys) => {
@@ -58,23 +58,22 @@ test.each([
     const group = await Group.led([1n, 2n, 3n], { limits: { maxReadysInFlight }, raft });
     const { id, node, log, machine } = await group.elect();
     await group.clock.advance(60_000);
-    log.held = true;
+    const release = holdDisk({ log });
     const texts: string[] = [];
-    const answers: Promise<unknown>[] = [];
+    const responses: Promise<unknown>[] = [];
     while (node.status().readysInFlight < readys) {
       const text = `c${texts.length}`;
       texts.push(text);
-      answers.push(node.propose(bytesOf(text), { deadlineMs: 60_000 }));
+      responses.push(node.propose(bytesOf(text), { deadlineMs: 60_000 }));
       await group.clock.advance(1);
     }
     await group.clock.advance(ELECTION_MS + TICK_MS);
     const next = group.leader();
-    if (next === undefined || next.id === id) throw new Error("nobody has taken over");
+    if (next === undefined || next.id === id) throw new Error("no other node became leader");
     expect(node.leaderId).toBe(next.id);
     expect(await group.propose(next.id, "more")).toMatch(/^more@/);
-    log.held = false;
-    log.release();
-    await group.settled(Promise.all(answers));
+    release();
+    await group.settled(Promise.all(responses));
     await group.clock.advance(ELECTION_MS);
     expect(machine.commands).toEqual([...texts, "more"]);
     await group.stop();
@@ -104,35 +103,37 @@ test.each([
   for (const other of others.slice(0, given.lost)) group.crash(other);
   await group.clock.advance(ELECTION_MS);
   const { term } = node;
-  log.held = true;
-  const answer = node.propose(bytesOf("a"), { deadlineMs: 60_000 });
+  const release = holdDisk({ log });
+  const response = node.propose(bytesOf("a"), { deadlineMs: 60_000 });
   await group.clock.advance(3 * ELECTION_MS);
   expect([node.isLeader, node.term]).toEqual([true, term]);
-  log.held = false;
-  log.release();
-  await group.settled(answer);
+  release();
+  await group.settled(response);
   await group.stop();
 });
 
 test("a hanging state machine is reported while it hangs and when it recovers", async () => {
-  const { group, node, machine, told } = await alone();
+  const { group, node, machine, warningsAbout } = await alone();
   const open = holdMachine({ machine });
-  const answer = node.propose(bytesOf("a"), { deadlineMs: 60_000 });
+  const response = node.propose(bytesOf("a"), { deadlineMs: 60_000 });
   await group.clock.advance(5 * TICK_MS);
-  expect(told("slow state machine")).toEqual(["slow state machine: a call of apply is still running"]);
-  machine.gate = undefined;
+  expect(warningsAbout("slow state machine")).toEqual([
+    "slow state machine: a call of apply is still running",
+  ]);
   open();
-  await group.settled(answer);
-  expect(told("slow state machine").slice(1)).toEqual(["slow state machine: a call of apply has ended"]);
+  await group.settled(response);
+  expect(warningsAbout("slow state machine").slice(1)).toEqual([
+    "slow state machine: a call of apply has ended",
+  ]);
   expect(node.metrics.counters.slowApplies).toBe(1);
   await group.stop();
 });
 
 test("fast operations are not reported", async () => {
-  const { group, node, told } = await alone();
+  const { group, node, warningsAbout } = await alone();
   for (let n = 0; n < 10; n += 1) await group.propose(1n, `c${n}`);
   await group.clock.advance(20 * TICK_MS);
-  expect(told("slow")).toEqual([]);
+  expect(warningsAbout("slow")).toEqual([]);
   expect([node.metrics.counters.slowAppends, node.metrics.counters.slowApplies]).toEqual([0, 0]);
   expect(node.metrics.appendDuration.count).toBeGreaterThanOrEqual(10);
   await group.stop();
@@ -169,7 +170,7 @@ test("a command that would be applied after its deadline is refused at once", as
   const waiting = propose(100);
   expect(await codeOf(node.propose(bytesOf("late"), { deadlineMs: 4_000 }))).toBe("inboxFull");
   waiting.push(...propose(1));
-  expect(await codeOf(node.propose(bytesOf("late for who names no deadline")))).toBe("inboxFull");
+  expect(await codeOf(node.propose(bytesOf("late for the default deadline")))).toBe("inboxFull");
   const last = node.propose(bytesOf("in time"), { deadlineMs: 6_000 });
   await group.settled(Promise.all([...waiting, last]));
   await group.settled(node.propose(bytesOf("alone"), { deadlineMs: 100 }));

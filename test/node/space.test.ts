@@ -13,7 +13,7 @@ import {
   type Station,
 } from "../support/node-harness.js";
 import { bytesOf, textOf } from "../support/node-machine.js";
-import { settledGroup } from "./support.js";
+import { answerOf, settledGroup } from "./support.js";
 
 const IDS = [1n, 2n, 3n];
 
@@ -23,9 +23,9 @@ test("a full leader accepts only essential commands", async () => {
   const error = await errorOf(leader.node.propose(bytesOf("more")));
   expect(error.code).toBe("noSpace");
   expect(error.message).toMatch(/free disk space or raise the quota/);
-  const answer = leader.node.propose(bytesOf("less"), { essential: true });
-  await group.settled(answer);
-  expect(textOf((await answer).result)).toMatch(/^less@/);
+  const response = leader.node.propose(bytesOf("less"), { essential: true });
+  await group.settled(response);
+  expect(textOf((await response).result)).toMatch(/^less@/);
   leader.log.space.found("exhausted");
   expect(await errorOf(leader.node.propose(bytesOf("less"), { essential: true }))).toMatchObject({
     code: "noSpace",
@@ -45,27 +45,27 @@ test("the state machine is notified when space runs low and when it recovers", a
 
 test("a full leader transfers to a member with free space, without flapping", async () => {
   const { group, leader, follower, other } = await settledGroup();
-  const room = async (station: Station, state: SpaceState) => {
+  const reportSpace = async (station: Station, state: SpaceState) => {
     station.log.space.found(state);
     await group.clock.advance(ELECTION_MS);
   };
   await group.clock.advance(60_000);
-  for (const station of [other, follower, leader]) await room(station, "full");
+  for (const station of [other, follower, leader]) await reportSpace(station, "full");
   expect(leader.node.isLeader).toBe(true);
-  await room(follower, "ok");
-  await room(leader, "full");
+  await reportSpace(follower, "ok");
+  await reportSpace(leader, "full");
   expect(follower.node.isLeader).toBe(true);
   expect(await group.propose(follower.id, "more")).toMatch(/^more@/);
 
-  await room(leader, "ok");
-  await room(follower, "full");
+  await reportSpace(leader, "ok");
+  await reportSpace(follower, "full");
   expect(follower.node.isLeader).toBe(true);
   await group.clock.advance(60_000);
-  await room(follower, "full");
+  await reportSpace(follower, "full");
   expect(leader.node.isLeader).toBe(true);
   // Its earlier time as leader does not count.
-  await room(follower, "ok");
-  await room(leader, "full");
+  await reportSpace(follower, "ok");
+  await reportSpace(leader, "full");
   expect(leader.node.isLeader).toBe(true);
   await group.stop();
 });
@@ -110,13 +110,13 @@ test("a full leader does not interfere with a manual transfer", async () => {
   await group.clock.advance(60_000);
   group.network.filter = ({ msgType }) => msgType !== MessageType.MsgTimeoutNow;
   for (const { id } of [follower, other]) {
-    const asked = codeOf(leader.node.transferLeadership(id, { deadlineMs: ELECTION_MS }));
+    const requested = codeOf(leader.node.transferLeadership(id, { deadlineMs: ELECTION_MS }));
     await group.clock.settle();
     expect(() => leader.log.space.found("full")).not.toThrow();
     expect(leader.node.status().transferringTo).toBe(id);
     leader.log.space.found("ok");
-    await group.settled(asked);
-    expect(await asked).toBe("deadlineExceeded");
+    await group.settled(requested);
+    expect(await requested).toBe("deadlineExceeded");
   }
   await group.stop();
 });
@@ -126,12 +126,12 @@ test("while space is low, the state's files are compacted at most once a minute"
   let calls = 0;
   const compactFile = async () => {
     calls += 1;
-    throw new Error("no room for it");
+    throw new Error("no space left");
   };
   Object.assign(leader.machine, { compactFile });
   leader.log.space.found("ok", true);
   expect(calls).toBe(0);
-  for (let looks = 0; looks < 3; looks += 1) leader.log.space.found("full");
+  for (let checks = 0; checks < 3; checks += 1) leader.log.space.found("full");
   expect(calls).toBe(1);
   group.clock.jump(59_999);
   leader.log.space.found("full");
@@ -142,22 +142,10 @@ test("while space is low, the state's files are compacted at most once a minute"
   await group.stop();
 });
 
-test("without a leader, a full node campaigns later than others", async () => {
-  const group = await Group.of([]);
-  for (const id of IDS) {
-    const minElectionTick = 10 + 3 * Number(id);
-    await group.add(id, bootstrapMembership(IDS), {
-      raft: { minElectionTick, maxElectionTick: minElectionTick + 1 },
-    });
-  }
-  group.at(1n).log.space.found("full");
-  expect((await group.elect()).id).toBe(2n);
-  await group.stop();
-});
-
 test.each([
   { began: "full", found: undefined, first: 2n },
   { began: "exhausted", found: undefined, first: 2n },
+  { began: "ok", found: "full", first: 2n },
   { began: "ok", found: "exhausted", first: 2n },
   { began: "full", found: "ok", first: 1n },
 ] as const)(
@@ -184,34 +172,30 @@ test.each([
 test("a full leader still serves reads and membership changes", async () => {
   const { group, leader, follower } = await settledGroup();
   leader.log.space.found("full");
-  const read = leader.node.readIndex();
-  await group.settled(read);
-  expect(await read).toBeGreaterThan(0n);
-  const removed = leader.node.removeNode(follower.id);
-  await group.settled(removed);
-  expect((await removed).voters).toHaveLength(2);
+  expect(await answerOf(group, leader.node.readIndex())).toBeGreaterThan(0n);
+  expect((await answerOf(group, leader.node.removeNode(follower.id))).voters).toHaveLength(2);
   await group.stop();
 });
 
 test("commands are accepted again once there is space, and listeners are notified", async () => {
   const { group, leader } = await settledGroup();
-  const told: SpaceState[] = [];
-  leader.node.on("space", ({ state }) => told.push(state));
+  const reported: SpaceState[] = [];
+  leader.node.on("space", ({ state }) => reported.push(state));
   for (const state of ["full", "full", "ok", "ok"] as const) leader.log.space.found(state);
-  expect(told).toEqual(["full", "ok"]);
+  expect(reported).toEqual(["full", "ok"]);
   expect(leader.node.status().space).toBe("ok");
   expect(await group.propose(leader.id, "more")).toMatch(/^more@/);
   await group.stop();
 });
 
 test.each([
-  ["while space is short", "full", false],
-  ["when it is large, and before anything is refused,", "ok", true],
-] as const)("%s each check shortens the log's tail", async (_, state, isLogLarge) => {
+  ["while space is low", "full", false],
+  ["while the log is large but commands are still accepted", "ok", true],
+] as const)("each check shortens the log's tail %s", async (_, state, isLogLarge) => {
   const { group, leader } = await settledGroup({ compaction: { afterEntries: 1000, keepEntries: 8 } });
   for (let nth = 0; nth < 20; nth += 1) await group.propose(leader.id, `c${nth}`);
   const kept: number[] = [];
-  for (let looks = 0; looks < 5; looks += 1) {
+  for (let checks = 0; checks < 5; checks += 1) {
     leader.log.space.found(state, isLogLarge);
     await group.clock.advance(100);
     const { firstIndex, applied } = leader.node.status();
@@ -235,7 +219,7 @@ test.each([
   Object.assign(machine, { inMemory: given.inMemory });
   machine.lazy = given.inMemory;
   for (let nth = 0; nth < 20; nth += 1) await group.propose(1n, `c${nth}`);
-  for (let looks = 0; looks < 3; looks += 1) {
+  for (let checks = 0; checks < 3; checks += 1) {
     log.space.found("full");
     await group.clock.advance(100);
   }
@@ -264,9 +248,7 @@ test("a restarted node can compact its log before it applies anything", async ()
   log.space.found("exhausted");
   await group.clock.settle();
   expect(applied - node.status().firstIndex).toBeLessThan(4n);
-  const compacted = node.compact();
-  await group.settled(compacted);
-  expect((await compacted).firstIndex).toBe(applied + 1n);
+  expect((await answerOf(group, node.compact())).firstIndex).toBe(applied + 1n);
   await group.stop();
 });
 

@@ -41,11 +41,11 @@ test("a leader under load reports the progress of each stage", async () => {
   await write(2);
   await answerOf(group, node.takeSnapshot());
   await write(1);
-  const letGo = [holdMachine(leader)];
+  const releases = [holdMachine(leader)];
   await write(1);
   group.network.disconnect(id);
   await write(1);
-  letGo.push(holdDisk(leader));
+  releases.push(holdDisk(leader));
   for (const count of [1, 2]) await write(count);
   for (let nth = 0; nth < 4; nth += 1) node.readIndex().catch(() => {});
   node.transferLeadership(follower.id).catch(() => {});
@@ -81,7 +81,7 @@ test("a leader under load reports the progress of each stage", async () => {
 
   node.fail(new Error("its disk is gone"));
   expect(node.status()).toMatchObject({ transferringTo: undefined, progress: [], leaderAddress: undefined });
-  for (const release of letGo) release();
+  for (const release of releases) release();
   await group.stop();
 });
 
@@ -97,25 +97,27 @@ test("a learner reports its leader's address and is not promotable", async () =>
 });
 
 /** Records every event from now on. */
-function heardAt({ node }: Station): readonly string[] {
-  const heard: string[] = [];
+function recordEvents({ node }: Station): readonly string[] {
+  const received: string[] = [];
   for (const name of ["leader", "role", "snapshot", "fatal"] as const)
-    node.on(name, (event) => heard.push(`${name} ${Object.values(event).map(String)}`));
-  node.on("membership", ({ membership, removed }) => heard.push(`membership ${membership.index},${removed}`));
-  return heard;
+    node.on(name, (event) => received.push(`${name} ${Object.values(event).map(String)}`));
+  node.on("membership", ({ membership, removed }) =>
+    received.push(`membership ${membership.index},${removed}`),
+  );
+  return received;
 }
 
 test("each event is emitted once, with its term, over a group's lifetime", async () => {
   const group = await Group.of([]);
   const [first, second, third] = [await group.add(1n), await group.add(2n), await group.add(3n)];
-  const heard = [first, second, third].map(heardAt);
+  const received = [first, second, third].map(recordEvents);
   await answerOf(group, first.node.initialize([{ id: 1, address: addressOf(1n) }]));
   await group.elect();
   await answerOf(group, first.node.addLearner(2n, addressOf(2n)));
   await group.clock.advance(ELECTION_MS);
   await answerOf(group, first.node.updateAddress(2n, "elsewhere:1"));
   await group.stop();
-  expect(heard).toEqual([
+  expect(received).toEqual([
     [
       ...["membership 1,false", "role candidate,2", "leader 1,2", "role leader,2", "membership 3,false"],
       ...["snapshot created,3,2", "membership 4,false", "leader undefined,2", "role follower,2"],
@@ -142,13 +144,13 @@ test("an event can be serialised as JSON", async () => {
 
 test("a listener added during an event receives only later events", () => {
   const events = new EventHub(SILENT);
-  const heard: string[] = [];
+  const received: string[] = [];
   const cancel = events.on("space", () => {
     cancel();
-    events.on("space", ({ state }) => heard.push(state));
+    events.on("space", ({ state }) => received.push(state));
   });
   for (const state of ["full", "ok"] as const) events.emit("space", { state });
-  expect(heard).toEqual(["ok"]);
+  expect(received).toEqual(["ok"]);
 });
 
 test("the status shows queued messages, and refused ones count as dropped", async () => {

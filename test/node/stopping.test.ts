@@ -9,18 +9,18 @@ import { bytesOf } from "../support/node-machine.js";
 import { answerOf, gateOf, holdDisk, holdMachine, settledGroup } from "./support.js";
 
 async function durationMs(group: Group, work: Promise<unknown>): Promise<number> {
-  const begunMs = group.clock.nowMs();
+  const startMs = group.clock.nowMs();
   return answerOf(
     group,
-    work.then(() => group.clock.nowMs() - begunMs),
+    work.then(() => group.clock.nowMs() - startMs),
   );
 }
 
 test.each<[string, (node: RaftNode) => Promise<void>, number]>([
   ["stop", (node) => node.stop(), ELECTION_MS],
-  ["stop with a time", (node) => node.stop({ handOverMs: 300 }), 300],
+  ["stop with handOverMs", (node) => node.stop({ handOverMs: 300 }), 300],
   ["handOver", (node) => node.handOver(), ELECTION_MS],
-  ["handOver with a time", (node) => node.handOver({ deadlineMs: 300 }), 300],
+  ["handOver with deadlineMs", (node) => node.handOver({ deadlineMs: 300 }), 300],
 ])("%s waits for the transfer, and then equally long for proposals", async (_, end, eachMs) => {
   const { group, leader } = await settledGroup();
   group.network.filter = ({ msgType }) => msgType !== MessageType.MsgAppendResponse;

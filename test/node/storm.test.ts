@@ -136,7 +136,7 @@ describe("random faults", () => {
     const because = `seed ${seed}, outcomes ${JSON.stringify([...outcomes])}`;
     expect(storm.callers.complaints(group, leader), because).toEqual([]);
     expect(leader.machine.commands, because).toContain("last");
-    for (const [what, times] of outcomes) totals.set(what, (totals.get(what) ?? 0) + times);
+    for (const [outcome, times] of outcomes) totals.set(outcome, (totals.get(outcome) ?? 0) + times);
     await group.stop();
   });
 
@@ -150,7 +150,7 @@ describe("random faults", () => {
       "outcomeUnknown",
       "deadlineExceeded",
     ];
-    expect(expected.filter((what) => (totals.get(what) ?? 0) < 10)).toEqual([]);
+    expect(expected.filter((outcome) => (totals.get(outcome) ?? 0) < 10)).toEqual([]);
     expect(totals.get("applied")).toBeGreaterThan(10 * SEEDS.length);
   });
 });

@@ -6,10 +6,10 @@ import { checkInvariants } from "../../src/core/raft/invariants.js";
 export class CheckedNode extends RawNode {}
 
 /** Members that change nothing and are called often, so they skip the check. */
-const QUESTIONS: ReadonlySet<string> = new Set(["constructor", "hasReady", "snap", "status"]);
+const READ_ONLY: ReadonlySet<string> = new Set(["constructor", "hasReady", "snap", "status"]);
 
 for (const [name, { value: method }] of Object.entries(Object.getOwnPropertyDescriptors(RawNode.prototype))) {
-  if (QUESTIONS.has(name) || typeof method !== "function") continue;
+  if (READ_ONLY.has(name) || typeof method !== "function") continue;
   Object.defineProperty(CheckedNode.prototype, name, {
     value(this: CheckedNode, ...inputs: unknown[]): unknown {
       const result: unknown = Reflect.apply(method, this, inputs);

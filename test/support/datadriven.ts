@@ -26,7 +26,7 @@ export function runText(text: string, file: string, handler: DatadrivenHandler):
   const cases = parseCases(text, file);
   const failures = cases.flatMap((current) => {
     const { command, expected, line } = current;
-    const actual = ended(answer(handler, current, file));
+    const actual = withNewline(runCase(handler, current, file));
     return actual === expected ? [] : [{ file, line, command, expected, actual }];
   });
   return { files: 1, cases: cases.length, failures };
@@ -56,7 +56,7 @@ function caseFiles(path: string): string[] {
     .flatMap((name) => caseFiles(join(path, name)));
 }
 
-function answer(handler: DatadrivenHandler, current: DatadrivenCase, file: string): string {
+function runCase(handler: DatadrivenHandler, current: DatadrivenCase, file: string): string {
   try {
     return handler(current);
   } catch (error) {
@@ -65,7 +65,7 @@ function answer(handler: DatadrivenHandler, current: DatadrivenCase, file: strin
   }
 }
 
-function ended(text: string): string {
+function withNewline(text: string): string {
   return text === "" || text.endsWith("\n") ? text : `${text}\n`;
 }
 

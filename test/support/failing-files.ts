@@ -6,7 +6,7 @@ import { syncBuiltinESMExports } from "node:module";
 
 const BY_PATH = ["mkdir", "open", "readFile", "readdir", "rename", "rm", "unlink", "writeFile"] as const;
 const BY_HANDLE = ["datasync", "sync", "write", "writeFile"] as const;
-const MOST = 100;
+const MAX_OPERATIONS = 100;
 
 type Name = (typeof BY_PATH)[number] | (typeof BY_HANDLE)[number];
 
@@ -31,7 +31,8 @@ export async function failEachFileOperation(
   for (const name of used) {
     for (let nth = 0; ; nth += 1) {
       attempt += 1;
-      if (attempt > MOST) throw new Error(`it takes more than ${MOST} file operations`);
+      if (attempt > MAX_OPERATIONS)
+        throw new Error(`the call makes more than ${MAX_OPERATIONS} file operations`);
       let hasFailed = false;
       const onUse = (_: Name, isFailing: boolean) => {
         hasFailed ||= isFailing;
@@ -53,7 +54,7 @@ async function failing<T>(
   return beforeFileOperations(call, (name) => {
     const isFailing = name === operation?.name && count++ === operation.nth;
     onUse(name, isFailing);
-    return isFailing ? Promise.reject(new Error(`EIO: ${name} fails as the test wants it`)) : undefined;
+    return isFailing ? Promise.reject(new Error(`EIO: injected failure of ${name}`)) : undefined;
   });
 }
 

@@ -37,7 +37,7 @@ export class ForeignMember {
   readonly #clients = new Map<bigint, Client>();
   readonly #metadata = new Metadata();
   readonly #ticking: NodeJS.Timeout;
-  #works = false;
+  #isWorking = false;
 
   private constructor(private readonly options: ForeignMemberOptions) {
     const { id, addresses, clusterId } = options;
@@ -101,11 +101,11 @@ export class ForeignMember {
       {
         sendRaftMessage: (
           call: { request: { message: Uint8Array[] } },
-          answer: (error: null, response: object) => void,
+          respond: (error: null, response: object) => void,
         ) => {
           for (const bytes of call.request.message) this.node.step(fromBinary(MessageSchema, bytes));
           this.#work();
-          answer(null, {});
+          respond(null, {});
         },
       },
     );
@@ -118,8 +118,8 @@ export class ForeignMember {
   }
 
   #work(): void {
-    if (this.#works) return;
-    this.#works = true;
+    if (this.#isWorking) return;
+    this.#isWorking = true;
     while (this.node.hasReady()) {
       const ready = this.node.ready();
       this.#send(ready.messages);
@@ -137,7 +137,7 @@ export class ForeignMember {
       this.#apply(light.committedEntries);
       this.node.advanceApply();
     }
-    this.#works = false;
+    this.#isWorking = false;
   }
 
   #apply(entries: readonly Entry[]): void {

@@ -7,7 +7,7 @@ import type { Group, Station } from "./node-harness.js";
 import { bytesOf, textOf } from "./node-machine.js";
 
 /** After these codes, a command is never applied. After others, `mayBeApplied` decides. */
-const CERTAIN: ReadonlySet<RaftNodeErrorCode> = new Set([
+const DEFINITE_REFUSALS: ReadonlySet<RaftNodeErrorCode> = new Set([
   "notLeader",
   "proposalDropped",
   "inboxFull",
@@ -21,7 +21,7 @@ export class Callers {
   readonly outcomes = new Map<string, number>();
   readonly #acknowledged: string[] = [];
   readonly #refused: string[] = [];
-  readonly #broken: string[] = [];
+  readonly #violations: string[] = [];
   #commands = 0;
 
   propose({ id, node }: Station, deadlineMs: number): void {
@@ -32,12 +32,15 @@ export class Callers {
         this.#acknowledged.push(text);
         this.count("applied");
         if (textOf(result) === `${text}@${index}`) return;
-        this.#broken.push(`${text} on node ${id} was answered for index ${index} with ${textOf(result)}`);
+        this.#violations.push(
+          `${text} on node ${id} got the wrong result at index ${index}: ${textOf(result)}`,
+        );
       },
       (error: unknown) => {
         const { code, mayBeApplied } = this.failed("", error);
         if (!mayBeApplied) this.#refused.push(text);
-        else if (CERTAIN.has(code)) this.#broken.push(`${code} leaves open what becomes of ${text}`);
+        else if (DEFINITE_REFUSALS.has(code))
+          this.#violations.push(`${text} failed with ${code}, but mayBeApplied is true`);
       },
     );
   }
@@ -51,7 +54,7 @@ export class Callers {
         const missing = before.filter((text) => !seen.has(text));
         if (missing.length === 0) return;
         const how = options.lease === true ? "by lease" : "by majority";
-        this.#broken.push(
+        this.#violations.push(
           `a read ${how} on node ${id} did not see ${missing.join()}, acknowledged before it began`,
         );
       },
@@ -80,25 +83,25 @@ export class Callers {
 
   /** Returns the violated guarantees of a settled group. */
   complaints(group: Group, leader: Station): readonly string[] {
-    const broken = [...this.#broken];
+    const violations = [...this.#violations];
     const { commands } = leader.machine;
     const kept = new Set(commands);
     const repeated = commands.filter((text, at) => commands.indexOf(text) !== at);
-    if (repeated.length > 0) broken.push(`applied more than once: ${repeated.join()}`);
+    if (repeated.length > 0) violations.push(`applied more than once: ${repeated.join()}`);
     const lost = this.#acknowledged.filter((text) => !kept.has(text));
-    if (lost.length > 0) broken.push(`acknowledged and lost: ${lost.join()}`);
+    if (lost.length > 0) violations.push(`acknowledged and lost: ${lost.join()}`);
     const unwanted = this.#refused.filter((text) => kept.has(text));
-    if (unwanted.length > 0) broken.push(`refused for certain and applied: ${unwanted.join()}`);
+    if (unwanted.length > 0) violations.push(`definitely refused but applied: ${unwanted.join()}`);
     for (const { id, node, warnings } of group.stations) {
       const { state } = node.status();
-      if (state !== "running") broken.push(`node ${id} is ${state}: ${warnings.join("; ")}`);
+      if (state !== "running") violations.push(`node ${id} is ${state}: ${warnings.join("; ")}`);
     }
     for (const { id, node, machine } of group.membersOf(leader)) {
       if (machine.commands.join() !== commands.join())
-        broken.push(`node ${id} holds ${machine.commands.join()}, its leader ${commands.join()}`);
+        violations.push(`node ${id} holds ${machine.commands.join()}, its leader ${commands.join()}`);
       if (node.membership.index !== leader.node.membership.index)
-        broken.push(`node ${id} and its leader know different memberships`);
+        violations.push(`node ${id} and its leader know different memberships`);
     }
-    return broken;
+    return violations;
   }
 }

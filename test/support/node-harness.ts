@@ -149,9 +149,9 @@ export class Group {
 
   /** Proposes on a node, and runs the group until the result is there. */
   async propose(id: NodeId, text: string): Promise<string> {
-    const answer = this.node(id).propose(bytesOf(text));
-    await this.settled(answer);
-    return textOf((await answer).result);
+    const proposal = this.node(id).propose(bytesOf(text));
+    await this.settled(proposal);
+    return textOf((await proposal).result);
   }
 
   /** Runs the group until the promise has settled: first without time passing, then for up to `ticks` ticks. */
@@ -179,7 +179,7 @@ export class Group {
     }
     // The timers of a crashed node keep running in this simulation.
     if (!this.#hasCrashed && this.clock.timerCount > 0)
-      throw new Error(`all nodes have stopped, and ${this.clock.timerCount} timers go on`);
+      throw new Error(`all nodes have stopped, but ${this.clock.timerCount} timers are still set`);
   }
 
   async #start(
@@ -240,19 +240,19 @@ export function bootstrapMembership(ids: readonly NodeId[]): MembershipRecord {
  */
 async function requireEnded({ node, machine, snapshots, log }: Station): Promise<void> {
   const { pendingProposals, pendingReads } = node.status();
-  if (pendingProposals + pendingReads > 0) throw new Error(`callers of node ${node.id} wait for ever`);
+  if (pendingProposals + pendingReads > 0) throw new Error(`node ${node.id} has stopped with pending calls`);
   const { code, mayBeApplied } = await errorOf(node.propose(bytesOf("late")));
   if (code !== "nodeStopped" || mayBeApplied)
-    throw new Error(`node ${node.id} has stopped, and leaves open what becomes of a command: ${code}`);
+    throw new Error(`node ${node.id} has stopped, but did not definitely refuse a command: ${code}`);
   if (machine.pinned.size > 0) throw new Error(`node ${node.id} has never released the state for a snapshot`);
   if (snapshots.readers.size > 0) throw new Error(`node ${node.id} has never closed a snapshot`);
-  if (log.space.isWatched) throw new Error(`node ${node.id} has stopped, and watches the room on its disk`);
+  if (log.space.isWatched) throw new Error(`node ${node.id} has stopped, but still watches its disk space`);
 }
 
 /** Returns the RaftNodeError that a call rejects with. */
 export async function errorOf(promise: Promise<unknown>): Promise<RaftNodeError> {
   const error: unknown = await promise.then(
-    () => "nothing went wrong",
+    () => "it resolved",
     (failure: unknown) => failure,
   );
   if (error instanceof RaftNodeError) return error;

@@ -33,15 +33,15 @@ export class TestLiveness implements PeerLiveness {
 
   lose(id: NodeId): void {
     this.#lost.add(id);
-    this.#tell(id, false);
+    this.#notify(id, false);
   }
 
   revive(id: NodeId): void {
     this.#lost.delete(id);
-    this.#tell(id, true);
+    this.#notify(id, true);
   }
 
-  #tell(id: NodeId, isAlive: boolean): void {
+  #notify(id: NodeId, isAlive: boolean): void {
     for (const listener of [...this.#listeners]) listener(id, isAlive);
   }
 }

@@ -85,7 +85,7 @@ export class NotebookMachine implements StateMachine {
     const chunks: Uint8Array[] = [];
     for await (const chunk of body) chunks.push(chunk);
     const commands: unknown = JSON.parse(textOf(Buffer.concat(chunks)));
-    if (!Array.isArray(commands)) throw new Error("the body is no list");
+    if (!Array.isArray(commands)) throw new Error("the snapshot body is not an array");
     this.restoreTo({ appliedIndex, commands: commands.map(String) });
     this.restoredAt.push(appliedIndex);
     this.record(`restored ${appliedIndex}`);

@@ -2,7 +2,7 @@
 
 import type { ProgressStatus } from "../../src/core/status.js";
 
-const FOLLOWS: ProgressStatus = {
+const DEFAULTS: ProgressStatus = {
   id: 2n,
   learner: false,
   matched: 0n,
@@ -19,5 +19,5 @@ const FOLLOWS: ProgressStatus = {
 };
 
 export function progressOf(peer: Partial<ProgressStatus>): ProgressStatus {
-  return { ...FOLLOWS, ...peer };
+  return { ...DEFAULTS, ...peer };
 }

@@ -23,6 +23,6 @@ function numberFrom(variable: string, fallback: number): number {
   const text = process.env[variable];
   if (text === undefined || text === "") return fallback;
   const value = Number(text);
-  if (!Number.isSafeInteger(value)) throw new Error(`${variable} must be a whole number, is "${text}"`);
+  if (!Number.isSafeInteger(value)) throw new Error(`${variable} must be an integer, got "${text}"`);
   return value;
 }

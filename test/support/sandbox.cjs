@@ -1,5 +1,5 @@
-// `node sandbox.cjs PROGRAM`: runs a program of CommonJS as Jest does, which loads no modules and gives the program and all that it
-// requires an `Error` and other globals of their own, while Node.js goes on throwing its own.
+// `node sandbox.cjs PROGRAM` runs a CommonJS program as Jest does: without ES modules, and in a context with its own `Error` and
+// other globals, while Node.js still throws errors of the main context.
 
 const { readFileSync } = require("node:fs");
 const { createRequire, isBuiltin } = require("node:module");
@@ -11,7 +11,7 @@ const own = new Set(vm.runInContext("Object.getOwnPropertyNames(globalThis)", co
 const shared = Object.getOwnPropertyNames(globalThis).filter((name) => !own.has(name));
 for (const name of [...shared, "console", "Uint8Array", "ArrayBuffer"]) context[name] = globalThis[name];
 
-/** By file. */
+/** The loaded modules, by file name. */
 const loaded = new Map();
 
 function load(file) {

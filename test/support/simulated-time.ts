@@ -11,17 +11,17 @@ const TURNS_PER_STEP = 25;
 const STEP_MS = 20;
 
 /** Advances time a little after every few turns of the event loop, until the promise settles. */
-export async function inTime<T>(answer: Promise<T>): Promise<T> {
+export async function inTime<T>(promise: Promise<T>): Promise<T> {
   let hasEnded = false;
   const end = () => {
     hasEnded = true;
   };
-  answer.then(end, end);
+  promise.then(end, end);
   for (let turn = 1; !hasEnded; turn += 1) {
     await new Promise((resolve) => setImmediate(resolve));
     if (turn % TURNS_PER_STEP === 0) await vi.advanceTimersByTimeAsync(STEP_MS);
   }
-  return answer;
+  return promise;
 }
 
 /**

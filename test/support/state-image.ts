@@ -82,9 +82,9 @@ function mayHide(holder: object): boolean {
   if (!isObject(prototype)) return false;
   const known = hiding.get(prototype);
   if (known !== undefined) return known;
-  const answer = String(prototype.constructor).includes("#") || mayHide(prototype);
-  hiding.set(prototype, answer);
-  return answer;
+  const hides = String(prototype.constructor).includes("#") || mayHide(prototype);
+  hiding.set(prototype, hides);
+  return hides;
 }
 
 /** Passes values between the inspector and this module. */
@@ -97,11 +97,11 @@ session.connect();
 
 function privateFields(holder: object): Field[] {
   exchange.holder = holder;
-  const { result } = ask("Runtime.evaluate", {
+  const { result } = post("Runtime.evaluate", {
     expression: `${EXCHANGE}.holder`,
     objectGroup: EXCHANGE,
   });
-  const { privateProperties } = ask("Runtime.getProperties", {
+  const { privateProperties } = post("Runtime.getProperties", {
     objectId: idOf(result),
     ownProperties: true,
   });
@@ -110,7 +110,7 @@ function privateFields(holder: object): Field[] {
     // A private method or accessor is code.
     return [String(name), value === undefined ? "code" : plainValue(recordOf(value))];
   });
-  ask("Runtime.releaseObjectGroup", { objectGroup: EXCHANGE });
+  post("Runtime.releaseObjectGroup", { objectGroup: EXCHANGE });
   return fields;
 }
 
@@ -120,7 +120,7 @@ function plainValue(remote: Record<string, unknown>): unknown {
       ? BigInt(String(remote["unserializableValue"]).slice(0, -1))
       : (remote["value"] ?? remote["unserializableValue"] ?? remote["subtype"]);
   }
-  ask("Runtime.callFunctionOn", {
+  post("Runtime.callFunctionOn", {
     objectId: remote["objectId"],
     functionDeclaration: `function () { ${EXCHANGE}.taken = this; }`,
   });
@@ -128,13 +128,13 @@ function plainValue(remote: Record<string, unknown>): unknown {
 }
 
 /** An inspector session on the current thread responds before `post` returns. */
-function ask(method: string, parameters: object): Record<string, unknown> {
-  let answer: unknown;
+function post(method: string, parameters: object): Record<string, unknown> {
+  let response: unknown;
   session.post(method, parameters, (error, result?: object) => {
     if (error !== null) throw error;
-    answer = result;
+    response = result;
   });
-  return recordOf(answer);
+  return recordOf(response);
 }
 
 function idOf(remote: unknown): unknown {
@@ -146,6 +146,6 @@ function listOf(value: unknown): readonly unknown[] {
 }
 
 function recordOf(value: unknown): Record<string, unknown> {
-  if (!isObject(value)) throw new Error(`the debugger answered ${String(value)}`);
+  if (!isObject(value)) throw new Error(`the inspector returned ${String(value)}`);
   return Object.fromEntries(Object.entries(value));
 }

@@ -218,7 +218,7 @@ export class StormGroup {
     const known = this.#history.get(entry.index);
     if (known !== undefined && known !== content) {
       throw new Error(
-        `two entries were committed at ${entry.index}: ${known}, and ${content} as node ${node.id} says`,
+        `two entries were committed at ${entry.index}: ${known}, and ${content} on node ${node.id}`,
       );
     }
     this.#history.set(entry.index, content);
@@ -238,7 +238,7 @@ export class StormGroup {
     const least = this.#reads.get(name);
     if (least !== undefined && index < least) {
       throw new Error(
-        `read ${name} was answered with ${index} on node ${node.id}, but ${least} had been committed before it began`,
+        `read ${name} got index ${index} on node ${node.id}, but ${least} had been committed before it began`,
       );
     }
     this.seen.reads += 1;

@@ -137,7 +137,7 @@ export class TestNode extends RawTestNode {
       step(raft, newMessage(MessageType.MsgRequestVoteResponse, raft.id, { from: id, term: raft.term }));
     }
     checkInvariants(raft);
-    if (this.role !== "leader") throw new Error(`node ${this.id} did not become leader but ${this.role}`);
+    if (this.role !== "leader") throw new Error(`node ${this.id} is ${this.role} instead of leader`);
     return this;
   }
 

@@ -42,10 +42,10 @@ function loseState(group: Group, { id }: Station): Promise<Station> {
 }
 
 test.each([
-  { what: "apply", hang: hangApply, kind: "applyHangs", afterMs: HANG_MS },
-  { what: "snapshot", hang: hangSnapshot("pin"), kind: "snapshotHangs", afterMs: HANG_MS },
-  { what: "snapshot write", hang: hangSnapshot("write"), kind: "snapshotHangs", afterMs: 6 * HANG_MS },
-])("a leader whose $what hangs reports it and transfers leadership", async ({ hang, kind, afterMs }) => {
+  { operation: "apply", hang: hangApply, kind: "applyHangs", afterMs: HANG_MS },
+  { operation: "snapshot", hang: hangSnapshot("pin"), kind: "snapshotHangs", afterMs: HANG_MS },
+  { operation: "snapshot write", hang: hangSnapshot("write"), kind: "snapshotHangs", afterMs: 6 * HANG_MS },
+])("a leader whose $operation hangs reports it and transfers leadership", async ({ hang, kind, afterMs }) => {
   const { group, leader } = await settledGroup(OPTIONS);
   const release = hang(leader);
   await group.clock.advance(afterMs - TICK_MS);

@@ -27,12 +27,12 @@ function confChange(index: bigint, text = "l2"): Entry {
   return newEntry(entryType, 2n, index, data, new Uint8Array());
 }
 
-/** Creates the applier of a single-node group that has applied index 1. The step named `held` blocks until `letGo` is called. */
+/** Creates the applier of a single-node group that has applied index 1. The step named `held` blocks until `release` is called. */
 function applierOf(held?: string, given: Partial<ApplierParts> = {}) {
   const clock = new ManualClock();
   const metrics = new NodeMetrics();
   const steps: string[] = [];
-  const [letGo, gate] = gateOf();
+  const [release, gate] = gateOf();
   const step = async (name: string) => {
     steps.push(name);
     if (name === held) await gate;
@@ -65,7 +65,7 @@ function applierOf(held?: string, given: Partial<ApplierParts> = {}) {
       restore: ({ metadata }) => step(`restore ${metadata?.index}`).then(() => membership),
       applyMonitor: new SlownessMonitor({ clock, slowMs: 1_000, count: () => {}, report: () => {} }),
       observer: {
-        entryApplied: ({ index }, result) => steps.push(`answer ${index}: ${result && textOf(result)}`),
+        entryApplied: ({ index }, result) => steps.push(`result ${index}: ${result && textOf(result)}`),
         membershipApplied: ({ index }) => steps.push(`adopt membership ${index}`),
         confChangeApplied: ({ index }, { kind }) => steps.push(`change ${index} is ${kind}`),
         snapshotApplied: ({ metadata }) => steps.push(`adopt snapshot ${metadata?.index}`),
@@ -74,41 +74,41 @@ function applierOf(held?: string, given: Partial<ApplierParts> = {}) {
       ...given,
     },
   );
-  return { applier, clock, metrics, steps, step, letGo, node, machine, body };
+  return { applier, clock, metrics, steps, step, release, node, machine, body };
 }
 
 const reached = (index: number) => [`core is at ${index}`, `progressed to ${index}`];
 
 interface Work {
-  give(scene: ReturnType<typeof applierOf>): void;
+  submit(scene: ReturnType<typeof applierOf>): void;
   readonly steps: readonly string[];
   readonly entriesApplied: number;
 }
 
 const WORK: Readonly<Record<string, Work>> = {
   "commands around an empty entry": {
-    give: ({ applier }) => applier.apply([newNormalEntry(2n, 2n), command(3n), command(4n)]),
+    submit: ({ applier }) => applier.apply([newNormalEntry(2n, 2n), command(3n), command(4n)]),
     steps: [
-      ...["apply up to 3", "answer 2: undefined", "answer 3: c3@3", ...reached(3)],
-      ...["apply up to 4", "answer 4: c4@4", ...reached(4)],
+      ...["apply up to 3", "result 2: undefined", "result 3: c3@3", ...reached(3)],
+      ...["apply up to 4", "result 4: c4@4", ...reached(4)],
     ],
     entriesApplied: 3,
   },
   "a membership change before a command": {
-    give: ({ applier }) => applier.apply([confChange(2n), command(3n)]),
+    submit: ({ applier }) => applier.apply([confChange(2n), command(3n)]),
     steps: [
-      ...["save membership 2", "adopt membership 2", "apply up to 2", "answer 2: undefined", ...reached(2)],
-      ...["change 2 is changed", "apply up to 3", "answer 3: c3@3", ...reached(3)],
+      ...["save membership 2", "adopt membership 2", "apply up to 2", "result 2: undefined", ...reached(2)],
+      ...["change 2 is changed", "apply up to 3", "result 3: c3@3", ...reached(3)],
     ],
     entriesApplied: 2,
   },
-  "a membership change that does not fit": {
-    give: ({ applier }) => applier.apply([confChange(2n, "r1")]),
-    steps: ["apply up to 2", "answer 2: undefined", ...reached(2), "change 2 is refused"],
+  "an invalid membership change": {
+    submit: ({ applier }) => applier.apply([confChange(2n, "r1")]),
+    steps: ["apply up to 2", "result 2: undefined", ...reached(2), "change 2 is refused"],
     entriesApplied: 1,
   },
   "a snapshot": {
-    give: ({ applier }) => applier.restore(snapshotAt(9n), Promise.resolve()),
+    submit: ({ applier }) => applier.restore(snapshotAt(9n), Promise.resolve()),
     steps: ["open body 9", "restore 9", "save membership 1", "adopt snapshot 9", ...reached(9)],
     entriesApplied: 0,
   },
@@ -120,27 +120,27 @@ describe.each(Object.entries(WORK))("%s", (_, work) => {
 
   async function heldAt(step: string) {
     const scene = applierOf(step);
-    work.give(scene);
+    work.submit(scene);
     await scene.clock.settle();
     return scene;
   }
 
   test.each(slowSteps)("later steps wait for '%s'", async (step) => {
-    const { clock, metrics, steps, letGo } = await heldAt(step);
+    const { clock, metrics, steps, release } = await heldAt(step);
     expect(steps).toEqual(until(step));
-    letGo();
+    release();
     await clock.settle();
     expect(steps).toEqual(work.steps);
     expect(metrics.counters.entriesApplied).toBe(work.entriesApplied);
   });
 
   test.each(slowSteps)("a halt waits for '%s', and nothing follows it", async (step) => {
-    const { applier, clock, steps, letGo } = await heldAt(step);
+    const { applier, clock, steps, release } = await heldAt(step);
     void applier.halt().then(() => steps.push("halted"));
     applier.apply([command(10n)]);
     await clock.settle();
     expect(steps).toEqual(until(step));
-    letGo();
+    release();
     await clock.settle();
     expect(steps).toEqual([...until(step), ...(step.startsWith("open") ? ["close body"] : []), "halted"]);
   });
@@ -156,7 +156,7 @@ test("commands in the state are not applied again, even if they are not durable"
 });
 
 test("a task passed to between() keeps its place among the entries", async () => {
-  const { applier, clock, steps, step, letGo } = applierOf("apply up to 2");
+  const { applier, clock, steps, step, release } = applierOf("apply up to 2");
   applier.apply([command(2n)]);
   applier.apply([command(3n)]);
   applier.between(
@@ -164,15 +164,18 @@ test("a task passed to between() keeps its place among the entries", async () =>
     () => {},
   );
   applier.apply([command(4n)]);
-  letGo();
+  release();
   await clock.settle();
   expect(steps.filter((name) => /^(apply|between)/.test(name))).toEqual([
-    ...["apply up to 2", "apply up to 3", "between", "apply up to 4"],
+    "apply up to 2",
+    "apply up to 3",
+    "between",
+    "apply up to 4",
   ]);
 });
 
 test("a between() task is abandoned if it is queued before or after a halt", async () => {
-  const { applier, steps, step, letGo } = applierOf("apply up to 2");
+  const { applier, steps, step, release } = applierOf("apply up to 2");
   const between = (name: string) =>
     applier.between(
       () => step(`run ${name}`),
@@ -182,22 +185,22 @@ test("a between() task is abandoned if it is queued before or after a halt", asy
   between("early");
   const halted = applier.halt();
   between("late");
-  letGo();
+  release();
   await halted;
   expect(steps.filter((name) => !name.startsWith("apply"))).toEqual(["abandon early", "abandon late"]);
 });
 
 test.each([
-  { inForce: 2n, snapshot: undefined, isMade: false },
-  { inForce: 1n, snapshot: 2n, isMade: false },
-  { inForce: 1n, snapshot: 1n, isMade: true },
+  { current: 2n, snapshot: undefined, isApplied: false },
+  { current: 1n, snapshot: 2n, isApplied: false },
+  { current: 1n, snapshot: 1n, isApplied: true },
 ])("a membership change at index 2 is applied only if it is new: %o", async (given) => {
-  const membership = fromRecord({ ...bootstrapMembership([1n]), index: given.inForce });
+  const membership = fromRecord({ ...bootstrapMembership([1n]), index: given.current });
   const { applier, clock, steps, node } = applierOf(undefined, { membership: () => membership });
   if (given.snapshot !== undefined) vi.spyOn(node, "snap").mockReturnValue(snapshotAt(given.snapshot));
   applier.apply([confChange(2n)]);
   await clock.settle();
-  expect(steps.includes("save membership 2")).toBe(given.isMade);
+  expect(steps.includes("save membership 2")).toBe(given.isApplied);
   expect(steps).toContain("progressed to 2");
 });
 

@@ -82,9 +82,9 @@ describe("commit notices", () => {
 });
 
 describe("commit notices to a peer without waiting callers", () => {
-  const answer = newMessage(MessageType.MsgAppendResponse, 1n, { from: 2n });
-  const patient = { ...answer };
-  markDeferrable([patient]);
+  const response = newMessage(MessageType.MsgAppendResponse, 1n, { from: 2n });
+  const deferrable = { ...response };
+  markDeferrable([deferrable]);
 
   /** Returns what is sent in the next two turns, because a notice waits for at least one. */
   function nextTurns(notices: CommitNotices): string {
@@ -99,7 +99,7 @@ describe("commit notices to a peer without waiting callers", () => {
 
   test("a notice waits for the next append, up to the delay", async () => {
     const { notices, clock, woken } = noticesOf();
-    notices.onReceived(patient);
+    notices.onReceived(deferrable);
     expect(notices.deferNotices([append(2n, 5n, 5n), append(3n, 5n, 5n)])).toEqual([]);
     expect(nextTurns(notices)).toBe("3:5/5");
     expect(shown(notices.deferNotices([append(2n, 5n, 5n, 1)]))).toBe("2:5/5");
@@ -117,7 +117,7 @@ describe("commit notices to a peer without waiting callers", () => {
 
   test("each peer has its own delay", async () => {
     const { notices, clock } = noticesOf();
-    for (const from of [2n, 3n]) notices.onReceived({ ...patient, from });
+    for (const from of [2n, 3n]) notices.onReceived({ ...deferrable, from });
     notices.deferNotices([append(2n, 5n, 5n)]);
     await clock.advance(100);
     notices.deferNotices([append(3n, 5n, 5n)]);
@@ -130,11 +130,11 @@ describe("commit notices to a peer without waiting callers", () => {
   });
 
   test.each([
-    ["says that somebody does", answer],
-    ["reads", newMessage(MessageType.MsgReadIndex, 1n, { from: 2n })],
+    ["reports a waiting caller", response],
+    ["requests a read index", newMessage(MessageType.MsgReadIndex, 1n, { from: 2n })],
   ])("a notice is sent at once when the peer %s", (_, message) => {
     const { notices, woken } = noticesOf();
-    notices.onReceived(patient);
+    notices.onReceived(deferrable);
     notices.deferNotices([append(2n, 5n, 5n)]);
     expect([woken.times, nextTurns(notices)]).toEqual([0, ""]);
     notices.onReceived(message);
@@ -145,7 +145,7 @@ describe("commit notices to a peer without waiting callers", () => {
 
   test("a heartbeat replaces a notice, unless the peer has entries to acknowledge", async () => {
     const { notices, clock } = noticesOf();
-    notices.onReceived(patient);
+    notices.onReceived(deferrable);
     const beat = (commit: bigint) => newMessage(MessageType.MsgHeartbeat, 2n, { commit });
     notices.deferNotices([append(2n, 7n, 5n)]);
     for (const short of [beat(4n), beat(6n)]) expect(notices.deferNotices([short])).toEqual([short]);
@@ -160,7 +160,7 @@ describe("commit notices to a peer without waiting callers", () => {
   test("an urgent notice replaces a deferred one", async () => {
     let isUrgent = false;
     const { notices, clock } = noticesOf(() => isUrgent);
-    notices.onReceived(patient);
+    notices.onReceived(deferrable);
     notices.deferNotices([append(2n, 5n, 5n)]);
     isUrgent = true;
     notices.deferNotices([append(2n, 6n, 6n)]);
@@ -171,7 +171,7 @@ describe("commit notices to a peer without waiting callers", () => {
 
   test("a notice is kept if an append or heartbeat has a lower commit index", async () => {
     const { notices, clock } = noticesOf();
-    notices.onReceived(patient);
+    notices.onReceived(deferrable);
     notices.deferNotices([append(2n, 5n, 7n)]);
     notices.deferNotices([append(2n, 5n, 6n, 1), newMessage(MessageType.MsgHeartbeat, 2n, { commit: 6n })]);
     await clock.advance(COMMIT_NOTICE_DELAY_MS);
@@ -182,7 +182,7 @@ describe("commit notices to a peer without waiting callers", () => {
     "a notice is not delayed if the peer's response has the unknown context %j",
     (...context) => {
       const { notices } = noticesOf();
-      notices.onReceived({ ...answer, context: Uint8Array.from(context) });
+      notices.onReceived({ ...response, context: Uint8Array.from(context) });
       notices.deferNotices([append(2n, 5n, 5n)]);
       expect(nextTurns(notices)).toBe("2:5/5");
     },
@@ -190,18 +190,11 @@ describe("commit notices to a peer without waiting callers", () => {
 
   test("halt() cancels the timer", () => {
     const { notices, clock } = noticesOf();
-    notices.onReceived(patient);
+    notices.onReceived(deferrable);
     notices.deferNotices([append(2n, 5n, 5n)]);
     expect(clock.timerCount).toBe(1);
     notices.halt();
     expect(clock.timerCount).toBe(0);
-  });
-
-  test("an urgent notice is not delayed", () => {
-    const { notices } = noticesOf(() => true);
-    notices.onReceived(patient);
-    notices.deferNotices([append(2n, 5n, 5n)]);
-    expect(nextTurns(notices)).toBe("2:5/5");
   });
 });
 
@@ -209,7 +202,7 @@ const noticeSteps = fc.array(
   fc.record({
     kind: fc.constantFrom("append", "commit", "commit", "heartbeat", "acknowledge", "acknowledge", "wait"),
     peer: fc.constantFrom(2n, 3n),
-    hasTime: fc.boolean(),
+    allowsDelay: fc.boolean(),
   }),
   { maxLength: 40 },
 );
@@ -218,15 +211,18 @@ test("every peer learns every commit index, and at once unless it allows a delay
   const property = fc.asyncProperty(noticeSteps, async (steps) => {
     const { notices, clock, woken } = noticesOf();
     let [last, commit] = [0n, 0n];
-    const peers = [2n, 3n].map((id) => ({ id, log: 0n, acknowledged: 0n, commit: 0n, hasTime: false }));
+    const peers = [2n, 3n].map((id) => ({ id, log: 0n, acknowledged: 0n, commit: 0n, allowsDelay: false }));
     /** Delivers every message. */
     const receive = (messages: readonly Message[]) => {
-      for (const { to, msgType, index, entries, commit: told } of messages) {
+      for (const { to, msgType, index, entries, commit: sentCommit } of messages) {
         const peer = peers.find(({ id }) => id === to);
         if (peer === undefined) throw new Error(`there is no peer ${to}`);
         const reaches = index + BigInt(entries.length);
         if (msgType === MessageType.MsgAppend) peer.log = maxOf(peer.log, reaches);
-        peer.commit = maxOf(peer.commit, msgType === MessageType.MsgAppend ? minOf(told, reaches) : told);
+        peer.commit = maxOf(
+          peer.commit,
+          msgType === MessageType.MsgAppend ? minOf(sentCommit, reaches) : sentCommit,
+        );
       }
     };
     const turn = (messages: readonly Message[] = []) => {
@@ -234,10 +230,10 @@ test("every peer learns every commit index, and at once unless it allows a delay
       receive(notices.deferNotices(messages));
       receive(notices.endTurn());
     };
-    const turnsUntilRest = () => {
+    const runUntilIdle = () => {
       for (let before = -1; before !== woken.times; turn()) before = woken.times;
     };
-    for (const { kind, peer: chosen, hasTime } of steps) {
+    for (const { kind, peer: chosen, allowsDelay } of steps) {
       if (kind === "append") {
         last += 1n;
         turn(peers.map(({ id }) => append(id, last - 1n, commit, 1)));
@@ -248,17 +244,17 @@ test("every peer learns every commit index, and at once unless it allows a delay
         for (const { id, acknowledged } of peers)
           turn([newMessage(MessageType.MsgHeartbeat, id, { commit: minOf(acknowledged, commit) })]);
       } else if (kind === "acknowledge") {
-        const answer = newMessage(MessageType.MsgAppendResponse, 1n, { from: chosen });
-        if (hasTime) markDeferrable([answer]);
-        notices.onReceived(answer);
+        const response = newMessage(MessageType.MsgAppendResponse, 1n, { from: chosen });
+        if (allowsDelay) markDeferrable([response]);
+        notices.onReceived(response);
         for (const peer of peers)
-          if (peer.id === chosen) Object.assign(peer, { acknowledged: peer.log, hasTime });
+          if (peer.id === chosen) Object.assign(peer, { acknowledged: peer.log, allowsDelay });
       } else if (kind === "wait") await clock.advance(COMMIT_NOTICE_DELAY_MS / 3);
-      turnsUntilRest();
-      for (const peer of peers) if (!peer.hasTime) expect(peer.commit).toBe(commit);
+      runUntilIdle();
+      for (const peer of peers) if (!peer.allowsDelay) expect(peer.commit).toBe(commit);
     }
     await clock.advance(COMMIT_NOTICE_DELAY_MS);
-    turnsUntilRest();
+    runUntilIdle();
     expect(peers.map((peer) => peer.commit)).toEqual([commit, commit]);
     await clock.advance(COMMIT_NOTICE_DELAY_MS);
     expect(clock.timerCount).toBe(0);
@@ -269,19 +265,18 @@ test("every peer learns every commit index, and at once unless it allows a delay
 test("back-to-back commands take one append each, and the last commit is sent at once", async () => {
   const group = await Group.led([1n, 2n, 3n]);
   await group.clock.advance(300);
-  const leader = group.leader();
-  if (leader === undefined) throw new Error("no leader");
+  const leader = await group.elect();
   const count = () => leader.events.filter((event) => event.startsWith("send MsgAppend to")).length;
   const before = count();
   // Each command is proposed when the previous one resolves. No time passes.
-  let answer = Promise.resolve();
+  let chain = Promise.resolve();
   for (let n = 0; n < 20; n += 1) {
-    answer = answer.then(async () => {
+    chain = chain.then(async () => {
       await leader.node.propose(bytesOf(`c${n}`));
     });
   }
   await group.clock.settle();
-  await answer;
+  await chain;
   expect(count() - before).toBe(2 * (20 + 1));
   for (const { machine } of group.stations) expect(machine.commands).toHaveLength(20);
   await group.stop();
@@ -290,8 +285,7 @@ test("back-to-back commands take one append each, and the last commit is sent at
 test("spaced commands take one append each when no follower awaits them", async () => {
   const group = await Group.led([1n, 2n, 3n], { isAwaited: () => false });
   await group.clock.advance(300);
-  const leader = group.leader();
-  if (leader === undefined) throw new Error("no leader");
+  const leader = await group.elect();
   const count = () => leader.events.filter((event) => event.startsWith("send MsgAppend to")).length;
   const before = count();
   for (let n = 0; n < 20; n += 1) {

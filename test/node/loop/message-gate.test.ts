@@ -26,10 +26,10 @@ function gateWith({ space = "ok", votesFromMs = 0, logger = SILENT }: Given = {}
   return new MessageGate(context, {
     id: 1n,
     peers: {
-      recordContact: (id) => heardSenders.push(id),
+      recordContact: (id) => contacts.push(id),
       membership,
       refuse: (id) => refusedSenders.push(id),
-      spaceReported: (_, hasRoom) => spaceReported.push(hasRoom),
+      spaceReported: (_, hasSpace) => spaceReported.push(hasSpace),
     },
     guards: [],
     reads: { forfeitLease: () => {} },
@@ -41,7 +41,7 @@ function gateWith({ space = "ok", votesFromMs = 0, logger = SILENT }: Given = {}
 
 const gate = gateWith();
 const refusedSenders: bigint[] = [];
-const heardSenders: bigint[] = [];
+const contacts: bigint[] = [];
 const spaceReported: boolean[] = [];
 
 const heartbeat = (from: bigint, commit: bigint, term = 5n) =>
@@ -74,34 +74,39 @@ test("warns about ignored heartbeats at most once in ten seconds", async () => {
 });
 
 test("refuses only a candidate that was removed while it was offline", () => {
-  const ask = (from: bigint, index: bigint) =>
+  const requestVote = (from: bigint, index: bigint) =>
     gate.accepts(newMessage(MessageType.MsgRequestPreVote, 1n, { from, term: 6n, index }));
-  const accepted = { 2: ask(2n, 3n), 3: ask(3n, 3n), 9: ask(9n, 8n), 8: ask(8n, 9n) };
+  const accepted = {
+    2: requestVote(2n, 3n),
+    3: requestVote(3n, 3n),
+    9: requestVote(9n, 8n),
+    8: requestVote(8n, 9n),
+  };
   expect(accepted, "accepted, by sender").toEqual({ 2: true, 3: true, 8: true, 9: false });
   expect(refusedSenders).toEqual([9n]);
 });
 
 test("a message counts as contact unless it was forwarded", () => {
-  const showsLife = (type: MessageType, term: bigint) => {
-    heardSenders.length = 0;
+  const isContact = (type: MessageType, term: bigint) => {
+    contacts.length = 0;
     gate.accepts(newMessage(type, 1n, { from: 2n, term }));
-    return heardSenders.length > 0;
+    return contacts.length > 0;
   };
-  expect(TYPES.filter((type) => !showsLife(type, 5n))).toEqual([MessageType.MsgTransferLeader]);
+  expect(TYPES.filter((type) => !isContact(type, 5n))).toEqual([MessageType.MsgTransferLeader]);
   // Forwarded messages have no term.
-  expect(showsLife(MessageType.MsgReadIndex, 0n)).toBe(false);
+  expect(isContact(MessageType.MsgReadIndex, 0n)).toBe(false);
 });
 
 test("only append and heartbeat responses report the sender's free space", () => {
-  const told = (type: MessageType, priority: bigint) => {
+  const reported = (type: MessageType, priority: bigint) => {
     spaceReported.length = 0;
     gate.accepts(newMessage(type, 1n, { from: 2n, term: 5n, priority }));
     return [...spaceReported];
   };
   for (const type of TYPES) {
-    const answers = type === MessageType.MsgAppendResponse || type === MessageType.MsgHeartbeatResponse;
-    expect([told(type, 0n), told(type, 1n)], MessageType[type]).toEqual(
-      answers ? [[true], [false]] : [[], []],
+    const isResponse = type === MessageType.MsgAppendResponse || type === MessageType.MsgHeartbeatResponse;
+    expect([reported(type, 0n), reported(type, 1n)], MessageType[type]).toEqual(
+      isResponse ? [[true], [false]] : [[], []],
     );
   }
 });

@@ -4,7 +4,6 @@
 import { expect, test, vi } from "vitest";
 import { newMessage } from "../../../src/core/messages.js";
 import { MessageType } from "../../../src/gen/eraftpb_pb.js";
-import type { ProposeResult } from "../../../src/node/requests/proposals.js";
 import { addressOf, ELECTION_MS, Group, type Station } from "../../support/node-harness.js";
 import { bytesOf } from "../../support/node-machine.js";
 import { answerOf, holdDisk, holdMachine, settledGroup } from "../support.js";
@@ -28,16 +27,10 @@ const acknowledged = ({ events }: Station): readonly bigint[] => [
   ),
 ];
 
-async function proposed(group: Group, { node }: Station, text: string): Promise<ProposeResult> {
-  const answer = node.propose(bytesOf(text));
-  await group.settled(answer);
-  return answer;
-}
-
 test("a leader sends its entries before its own disk has them", async () => {
   const { group, leader } = await ledGroup();
-  leader.log.held = true;
-  const answer = leader.node.propose(bytesOf("x"));
+  const release = holdDisk(leader);
+  const response = leader.node.propose(bytesOf("x"));
   await group.clock.settle();
   expect(leader.events.slice(0, 3)).toEqual([
     expect.stringMatching(/^send MsgAppend to/),
@@ -45,23 +38,21 @@ test("a leader sends its entries before its own disk has them", async () => {
     expect.stringMatching(/^append entries/),
   ]);
   expect(count(leader.events, /^durable/)).toBe(0);
-  leader.log.held = false;
-  leader.log.release();
-  await group.settled(answer);
-  expect((await answer).index).toBeGreaterThan(1n);
+  release();
+  await group.settled(response);
+  expect((await response).index).toBeGreaterThan(1n);
   await group.stop();
 });
 
 test("a leader does not apply entries that only its followers have persisted", async () => {
   const { group, leader, follower } = await ledGroup();
-  leader.log.held = true;
-  const answer = leader.node.propose(bytesOf("x"));
+  const release = holdDisk(leader);
+  const response = leader.node.propose(bytesOf("x"));
   await group.clock.advance(300);
   expect(follower.machine.commands).toEqual(["x"]);
   expect(leader.machine.commands).toEqual([]);
-  leader.log.held = false;
-  leader.log.release();
-  await group.settled(answer);
+  release();
+  await group.settled(response);
   expect(leader.machine.commands).toEqual(["x"]);
   await group.stop();
 });
@@ -79,12 +70,11 @@ test("a follower acknowledges entries only when they are durable", async () => {
 test("durableTerm is the term on disk", async () => {
   const { group, leader, follower, other } = await ledGroup();
   const { term } = leader.node;
-  follower.log.held = true;
+  const release = holdDisk(follower);
   await group.settled(leader.node.transferLeadership(other.id));
   expect([follower.node.term, follower.node.durableTerm]).toEqual([term + 1n, term]);
   expect(follower.node.status().term).toBe(term + 1n);
-  follower.log.held = false;
-  follower.log.release();
+  release();
   await group.clock.settle();
   expect(follower.node.durableTerm).toBe(term + 1n);
   group.network.isolate(follower.id);
@@ -94,9 +84,9 @@ test("durableTerm is the term on disk", async () => {
 
 test("Readys are written concurrently and acknowledged in order", async () => {
   const { group, leader, follower } = await ledGroup();
-  follower.log.held = true;
-  const { index: x } = await proposed(group, leader, "x");
-  const { index: y } = await proposed(group, leader, "y");
+  const release = holdDisk(follower);
+  const { index: x } = await answerOf(group, leader.node.propose(bytesOf("x")));
+  const { index: y } = await answerOf(group, leader.node.propose(bytesOf("y")));
   const waiting = follower.log.waiting.filter((write) => write.includes("entries"));
   expect(waiting).toHaveLength(2);
   expect(follower.node.status().readysInFlight).toBeGreaterThanOrEqual(2);
@@ -104,8 +94,7 @@ test("Readys are written concurrently and acknowledged in order", async () => {
   follower.log.release(1);
   await group.clock.settle();
   expect(acknowledged(follower)).toEqual([x]);
-  follower.log.held = false;
-  follower.log.release();
+  release();
   await group.clock.settle();
   expect(acknowledged(follower)).toEqual([x, y]);
   await group.stop();
@@ -113,22 +102,21 @@ test("Readys are written concurrently and acknowledged in order", async () => {
 
 test("a follower responds to heartbeats while its disk hangs", async () => {
   const { group, follower } = await ledGroup();
-  follower.log.held = true;
+  const release = holdDisk(follower);
   const leader = group.leader();
   await group.propose(leader?.id ?? 0n, "x");
   follower.events.length = 0;
   await group.clock.advance(500);
   expect(count(follower.events, /^send MsgHeartbeatResponse/)).toBeGreaterThanOrEqual(4);
   expect(count(follower.events, /^send MsgAppendResponse/)).toBe(0);
-  follower.log.held = false;
-  follower.log.release();
+  release();
   await group.stop();
 });
 
 test("a slow state machine blocks neither the disk nor replication", async () => {
   const { group, leader } = await ledGroup();
   const open = holdMachine(leader);
-  const answers = ["a", "b", "c"].map((text) => leader.node.propose(bytesOf(text)));
+  const responses = ["a", "b", "c"].map((text) => leader.node.propose(bytesOf(text)));
   await group.clock.settle();
   const more = leader.node.propose(bytesOf("d"));
   await group.clock.advance(300);
@@ -136,9 +124,8 @@ test("a slow state machine blocks neither the disk nor replication", async () =>
   expect(leader.node.status().commit).toBe(leader.node.status().lastIndex);
   expect(leader.machine.commands).toEqual([]);
   expect(leader.node.isLeader).toBe(true);
-  leader.machine.gate = undefined;
   open();
-  await group.settled(Promise.all([...answers, more]));
+  await group.settled(Promise.all([...responses, more]));
   expect(leader.machine.commands).toEqual(["a", "b", "c", "d"]);
   await group.stop();
 });
@@ -154,7 +141,6 @@ test("entries committed while the state machine is busy are applied in one batch
     await group.clock.settle();
   }
   leader.machine.batches.length = 0;
-  leader.machine.gate = undefined;
   open();
   await group.settled(Promise.all([first, ...rest]));
   expect(leader.machine.batches).toEqual([1, 3]);
@@ -167,11 +153,11 @@ test("a membership is persisted, then takes effect, then counts as applied", asy
   await group.settled(change);
   const { index } = await change;
   const durable = at(leader.events, new RegExp(`^durable membership=${index}`));
-  const inForce = at(leader.events, /^setMembers .*4/);
+  const inEffect = at(leader.events, /^setMembers .*4/);
   const applied = at(leader.events, new RegExp(`^applied ${index}`));
   expect(durable).toBeGreaterThanOrEqual(0);
-  expect(inForce).toBeGreaterThan(durable);
-  expect(applied).toBeGreaterThan(inForce);
+  expect(inEffect).toBeGreaterThan(durable);
+  expect(applied).toBeGreaterThan(inEffect);
   await group.stop();
 });
 
@@ -184,35 +170,34 @@ test("commands after a membership change wait until it takes effect", async () =
   await group.settled(Promise.all([before, change, after]));
   const [first, second, last] = [(await before).index, (await change).index, (await after).index];
   expect([second - first, last - second]).toEqual([1n, 1n]);
-  const inForce = at(leader.events, /^setMembers .*4/);
-  expect(at(leader.events, new RegExp(`^applied ${first}`))).toBeLessThan(inForce);
-  expect(at(leader.events, new RegExp(`^applied ${last}`))).toBeGreaterThan(inForce);
+  const inEffect = at(leader.events, /^setMembers .*4/);
+  expect(at(leader.events, new RegExp(`^applied ${first}`))).toBeLessThan(inEffect);
+  expect(at(leader.events, new RegExp(`^applied ${last}`))).toBeGreaterThan(inEffect);
   await group.stop();
 });
 
 test("a node stops at maxReadysInFlight while its disk hangs, and then resumes", async () => {
   const group = await Group.led([1n], { limits: { maxReadysInFlight: 3 } });
   const { node, log } = group.at(1n);
-  log.held = true;
-  const answers: Promise<unknown>[] = [];
+  const release = holdDisk({ log });
+  const responses: Promise<unknown>[] = [];
   for (let n = 0; n < 6; n += 1) {
-    answers.push(node.propose(bytesOf(`${n}`)));
+    responses.push(node.propose(bytesOf(`${n}`)));
     await group.clock.settle();
   }
   expect(node.status().readysInFlight).toBe(3);
   expect(log.waiting).toHaveLength(3);
-  log.held = false;
-  log.release();
+  release();
   // The waiting commands are processed at once, without time passing.
   await group.clock.settle();
-  await Promise.all(answers);
+  await Promise.all(responses);
   expect(group.at(1n).machine.commands).toEqual(["0", "1", "2", "3", "4", "5"]);
   await group.stop();
 });
 
 test("an acknowledgement does not wait for a commit index that may be written lazily", async () => {
   const { group, leader, follower } = await ledGroup();
-  follower.log.held = true;
+  const release = holdDisk(follower);
   await group.propose(leader.id, "x");
   // One write for the entry, and one for its commit index alone.
   expect(follower.log.waiting).toHaveLength(2);
@@ -221,8 +206,7 @@ test("an acknowledgement does not wait for a commit index that may be written la
   expect(follower.log.waiting).toHaveLength(1);
   expect(follower.node.status().readysInFlight).toBe(0);
   expect(count(follower.events, /^send MsgAppendResponse/)).toBe(2);
-  follower.log.held = false;
-  follower.log.release();
+  release();
   await group.stop();
 });
 
@@ -231,14 +215,13 @@ test("a node whose disk hangs rejects excess messages, and catches up later", as
     limits: { maxReadysInFlight: 2, inboxCapacityMessages: 5 },
   });
   await group.clock.advance(300);
-  follower.log.held = true;
+  const release = holdDisk(follower);
   const texts = Array.from({ length: 20 }, (_, n) => `c${n}`);
   for (const text of texts) await group.propose(leader.id, text);
   expect(follower.node.status().inboxMessages).toBe(5);
   expect(follower.node.status().readysInFlight).toBe(2);
   expect(follower.node.metrics.counters.inboxRejections).toBeGreaterThan(0);
-  follower.log.held = false;
-  follower.log.release();
+  release();
   await group.clock.advance(1_000);
   expect(follower.machine.commands).toEqual(texts);
   await group.stop();
@@ -265,13 +248,11 @@ test("mustSync is set for votes and entries, but not for a commit index", async 
   await group.elect();
   await group.propose(1n, "x");
   expect(append.mock.calls.map(([{ entries, mustSync }]) => [entries.length, mustSync])).toEqual([
-    ...[
-      [0, true],
-      [1, true],
-      [0, false],
-      [1, true],
-      [0, false],
-    ],
+    [0, true],
+    [1, true],
+    [0, false],
+    [1, true],
+    [0, false],
   ]);
   await group.stop();
 });
@@ -285,7 +266,7 @@ test("reads for applying are marked, so that the log need not cache their entrie
   expect(entries.mock.calls.map(([low, high, , { purpose }]) => [low, high, purpose])).toEqual([
     [3n, 4n, "ready"],
   ]);
-  expect(node.metrics.counters.readys - before, "one to write it, one to apply it").toBe(2);
+  expect(node.metrics.counters.readys - before, "one Ready to write the entry, and one to apply it").toBe(2);
   await group.stop();
 });
 
@@ -304,7 +285,7 @@ test("a failed node does not acknowledge writes that complete afterwards", async
   release();
   await group.clock.settle();
   expect(acknowledged(follower)).toEqual([]);
-  expect(follower.events, "it leaves the network without being stopped").toContain("transport.close");
+  expect(follower.events, "a failed node disconnects without a stop()").toContain("transport.close");
   await group.stop();
 });
 

@@ -8,16 +8,16 @@ import { Group, type Station, TICK_MS } from "../../support/node-harness.js";
 test("a heartbeat is handled before due ticks, even behind a large backlog", async () => {
   const campaigns = ({ events }: Station) =>
     events.filter((event) => event.includes("MsgRequestPreVote")).length;
-  const parted = async () => {
+  const partitioned = async () => {
     const group = await Group.led([1n, 2n]);
     group.network.isolate(1n);
     return { group, follower: group.at(2n), before: campaigns(group.at(2n)) };
   };
-  const first = await parted();
+  const first = await partitioned();
   let ticks = 0;
   for (; campaigns(first.follower) === first.before; ticks += 1) await first.group.clock.advance(TICK_MS);
 
-  const { group, follower, before } = await parted();
+  const { group, follower, before } = await partitioned();
   await group.clock.advance((ticks - 1) * TICK_MS);
   const { term } = follower.node.status();
   const large = newNormalEntry(0n, 0n, new Uint8Array(300_000));

@@ -48,19 +48,22 @@ describe("a replica that has acknowledged nothing", () => {
     ["another state", { state: "split" }, { state: "wrong" }],
     ["fewer members", {}, { voters: [3n] }],
     ["more members", { state: "split" }, { voters: [1n, 2n, 3n, 4n], state: "split" }],
-    ["no state, in a group that an older version began", { state: "split", isRecorded: false }, {}],
-  ])("adopts its group's members and state if it was given %s", async (_, ofGroup, ofNewcomer) => {
-    const group = await majority(ofGroup);
-    const [expected] = statesOf(group);
-    const terms = termsOf(group);
-    const { node } = await start(group, 3n, ofNewcomer);
-    await group.clock.advance(8 * ELECTION_MS);
-    expect(statesOf(group)).toEqual([expected, expected, expected]);
-    expect(node.membership).toEqual(group.node(1n).membership);
-    expect(termsOf(group)).toEqual(terms);
-    expect(group.stations.flatMap((each) => each.node.mismatchedPeers)).toEqual([]);
-    await group.stop();
-  });
+    ["no state, in a group that an older version bootstrapped", { state: "split", isRecorded: false }, {}],
+  ])(
+    "adopts its group's members and state if it was given %s",
+    async (_, groupBootstrap, newcomerBootstrap) => {
+      const group = await majority(groupBootstrap);
+      const [expected] = statesOf(group);
+      const terms = termsOf(group);
+      const { node } = await start(group, 3n, newcomerBootstrap);
+      await group.clock.advance(8 * ELECTION_MS);
+      expect(statesOf(group)).toEqual([expected, expected, expected]);
+      expect(node.membership).toEqual(group.node(1n).membership);
+      expect(termsOf(group)).toEqual(terms);
+      expect(group.stations.flatMap((each) => each.node.mismatchedPeers)).toEqual([]);
+      await group.stop();
+    },
+  );
 
   test.each([[[1n, 2n, 3n]], [[2n, 3n, 1n]]])(
     "does not outvote the only one with the state, when they start in the order %s",

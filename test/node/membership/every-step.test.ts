@@ -77,8 +77,8 @@ const learnerAt = (id: bigint, address: string): MembershipStep => ({ type: "add
 
 test.each<[string, readonly MembershipStep[], string]>([
   ["no step", [], "invalidArgument"],
-  ["a node twice", [learnerAt(4n, "a:1"), learnerAt(4n, "b:1")], "invalidArgument"],
-  ["an address twice", [learnerAt(4n, "a:1"), learnerAt(5n, "a:1")], "invalidArgument"],
+  ["a duplicate node", [learnerAt(4n, "a:1"), learnerAt(4n, "b:1")], "invalidArgument"],
+  ["a duplicate address", [learnerAt(4n, "a:1"), learnerAt(5n, "a:1")], "invalidArgument"],
   [
     "too many steps",
     Array.from({ length: 65 }, (_, at) => learnerAt(BigInt(at + 4), `a:${at}`)),
@@ -102,7 +102,7 @@ test("address updates with at most one other step need no joint configuration", 
 });
 
 test.each<[string, readonly TargetMember[], RegExp]>([
-  ["a node twice", [{ id: 1n }, { id: 1n, learner: true }], /^invalidArgument: .*only once/],
+  ["a duplicate node", [{ id: 1n }, { id: 1n, learner: true }], /^invalidArgument: .*only once/],
   ["no voter", [{ id: 1n, learner: true }], /^invalidArgument: .*at least one voter/],
   [
     "a new node without an address",
@@ -126,11 +126,11 @@ test.each<[string, TargetMember, MembershipStep["type"] | undefined, string | un
   ["a voter without an address", { id: 2n }, undefined, undefined],
   ["a voter with an empty address", { id: 2n, address: "" }, undefined, undefined],
   ["a voter at its address, spelled differently", { id: 2n, address: "NODE-2:01" }, undefined, undefined],
-  ["a voter elsewhere", { id: 2n, address: "free:1" }, "updateAddress", "free:1"],
-  ["a voter as a learner elsewhere", { id: 2n, address: "free:1", learner: true }, "demote", "free:1"],
+  ["a voter at a new address", { id: 2n, address: "free:1" }, "updateAddress", "free:1"],
+  ["a voter as a learner at a new address", { id: 2n, address: "free:1", learner: true }, "demote", "free:1"],
   ["a learner as a voter", { id: 3n, address: "node-3:1" }, "promote", undefined],
-  ["a learner as a voter elsewhere", { id: 3n, address: "free:1" }, "promote", "free:1"],
-  ["a stranger as a learner", { id: 4n, address: "free:1", learner: true }, "addLearner", "free:1"],
+  ["a learner as a voter at a new address", { id: 3n, address: "free:1" }, "promote", "free:1"],
+  ["a non-member as a learner", { id: 4n, address: "free:1", learner: true }, "addLearner", "free:1"],
 ])("a target membership with %s takes the fewest steps, unforced", (_, member, type, address) => {
   const unchanged = [{ id: 1n }, { id: 2n }, { id: 3n, learner: true }].filter(({ id }) => id !== member.id);
   expect(stepsTo([...unchanged, member], MEMBERSHIP, false)).toEqual(
@@ -172,9 +172,9 @@ test("node IDs are limited to uint64 in every API", async () => {
 
 test.each([
   ["without an address", [{ id: 1n, address: "" }], /needs an address/],
-  ["among whom the node is no voter", [{ id: 2n, address: "b:1" }], /not among the voters/],
+  ["that do not include the node", [{ id: 2n, address: "b:1" }], /not among the voters/],
   [
-    "among whom the node is a learner",
+    "that include the node as a learner",
     [
       { id: 1n, address: "a:1", learner: true },
       { id: 2n, address: "b:1" },
@@ -182,7 +182,7 @@ test.each([
     /not among the voters/,
   ],
   [
-    "of whom the first spells the address of another differently",
+    "that share an address in different spellings",
     [
       { id: 1n, address: "A:01" },
       { id: 2n, address: "a:1" },

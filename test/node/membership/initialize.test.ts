@@ -4,6 +4,7 @@ import { expect, onTestFinished, test, vi } from "vitest";
 import { RawNode } from "../../../src/core/raw-node.js";
 import type { InitialMember } from "../../../src/node/membership/initialize.js";
 import { addressOf, ELECTION_MS, errorOf, Group, TICK_MS } from "../../support/node-harness.js";
+import { answerOf, holdDisk } from "../support.js";
 
 const membersOf = (...ids: bigint[]): InitialMember[] => ids.map((id) => ({ id, address: addressOf(id) }));
 
@@ -14,7 +15,7 @@ async function waiting(...ids: bigint[]): Promise<Group> {
 }
 
 /** Yields to the event loop `count` times. */
-async function events(count: number): Promise<void> {
+async function yieldTurns(count: number): Promise<void> {
   for (let event = 0; event < count; event += 1) await new Promise((resolve) => setImmediate(resolve));
 }
 
@@ -22,24 +23,24 @@ test("initialize() is atomic across a crash, and durable once it has resolved", 
   const seen = new Set<string>();
   for (let moment = 0; moment < 24; moment += 1) {
     const group = await waiting(1n);
-    let answered = false;
+    let hasResolved = false;
     group
       .node(1n)
       .initialize(membersOf(1n))
       .then(
         () => {
-          answered = true;
+          hasResolved = true;
         },
         () => {},
       );
     for (let step = 0; step < moment; step += 1) {
-      await events(1);
+      await yieldTurns(1);
       await group.clock.advance(1);
     }
     const { node } = await group.restart(group.crash(1n));
     const { term, lastIndex, membership } = node.status();
     const isNew = membership.voters.length > 0;
-    if (answered) expect(isNew).toBe(true);
+    if (hasResolved) expect(isNew).toBe(true);
     if (isNew) {
       expect([...membership.addresses]).toEqual([[1n, addressOf(1n)]]);
       await group.elect();
@@ -47,7 +48,7 @@ test("initialize() is atomic across a crash, and durable once it has resolved", 
     } else {
       expect([term, lastIndex]).toEqual([0n, 0n]);
     }
-    seen.add(`${isNew} ${answered}`);
+    seen.add(`${isNew} ${hasResolved}`);
     await group.stop();
   }
   expect([...seen].sort()).toContain("false false");
@@ -68,12 +69,12 @@ test("two concurrent identical calls both resolve", async () => {
 
 test("an internal error rejects the call without an unhandled rejection", async () => {
   const group = await waiting(1n);
-  const inTheWay = new Error("in the way");
+  const restoreError = new Error("restore failed");
   const restore = vi.spyOn(RawNode.prototype, "restore").mockImplementationOnce(() => {
-    throw inTheWay;
+    throw restoreError;
   });
   onTestFinished(() => restore.mockRestore());
-  await expect(group.node(1n).initialize(membersOf(1n), { deadlineMs: 50 })).rejects.toBe(inTheWay);
+  await expect(group.node(1n).initialize(membersOf(1n), { deadlineMs: 50 })).rejects.toBe(restoreError);
   // An unhandled rejection would end the process.
   await group.clock.advance(60);
   await group.stop();
@@ -92,12 +93,11 @@ test("a concurrent call with other members is refused", async () => {
 test("a timeout caused by a slow disk does not advise emptying the data folder", async () => {
   const group = await waiting(1n);
   const { node, log } = group.at(1n);
-  log.held = true;
+  const release = holdDisk({ log });
   const late = errorOf(node.initialize(membersOf(1n), { deadlineMs: TICK_MS }));
   await group.settled(late);
   expect((await late).message).toBe("the deadline passed; the group may have been created");
-  log.held = false;
-  log.release();
+  release();
   await group.elect();
   await group.stop();
 });
@@ -152,9 +152,7 @@ test("the same nodes with other addresses or roles count as another group", asyn
 
 test("repeating initialize() succeeds even if the address is no longer valid", async () => {
   const group = await waiting(1n, 2n);
-  const began = group.node(1n).initialize(membersOf(1n));
-  await group.settled(began);
-  await began;
+  await answerOf(group, group.node(1n).initialize(membersOf(1n)));
   for (const id of [1n, 2n]) {
     const crashed = group.crash(id);
     const connect = group.network.connect(crashed.snapshots, () => {});

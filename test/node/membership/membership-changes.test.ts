@@ -40,7 +40,7 @@ interface Member {
 }
 type Members = ReadonlyMap<NodeId, Member>;
 
-const fits: Readonly<Record<MembershipStep["type"], (member: Member | undefined) => boolean>> = {
+const isValid: Readonly<Record<MembershipStep["type"], (member: Member | undefined) => boolean>> = {
   addVoter: (member) => member === undefined,
   addLearner: (member) => member === undefined,
   promote: (member) => member?.isVoter === false,
@@ -54,7 +54,7 @@ function after(change: MembershipChange, members: Members): Members | undefined 
   const next = new Map(members);
   for (const step of change) {
     const member = members.get(step.id);
-    if (!fits[step.type](member)) return undefined;
+    if (!isValid[step.type](member)) return undefined;
     if (step.type === "remove") next.delete(step.id);
     else {
       const becomesVoter = step.type === "addVoter" || step.type === "promote";
@@ -135,7 +135,7 @@ const anyChange = anyMembers.chain((members) =>
 );
 
 /** Returns the membership that results when the core applies the change, including addresses. */
-function carriedOut(change: MembershipChange, before: Membership): Membership {
+function appliedByCore(change: MembershipChange, before: Membership): Membership {
   const storage = MemoryStorage.withConfState({
     voters: [...before.voters],
     learners: [...before.learners],
@@ -155,10 +155,10 @@ test("an invalid or unsafe change is refused, and any other matches the model", 
     active: fc.subarray<NodeId>([1n, 2n, 3n, 4n, 5n]),
     matched: fc.constantFrom(0n, 94n, 95n, 100n),
     force: fc.boolean(),
-    nowhere: fc.constantFrom("nobody's", "nobody's", "a", "e"),
+    invalidAddress: fc.constantFrom("unused", "unused", "a", "e"),
   });
   fc.assert(
-    fc.property(anyChange, facts, ({ members, change }, { active, matched, force, nowhere }) => {
+    fc.property(anyChange, facts, ({ members, change }, { active, matched, force, invalidAddress }) => {
       const membership = membershipFrom(members);
       const expected = after(change, members);
       const voters = expected === undefined ? [] : votersOf(expected);
@@ -170,15 +170,19 @@ test("an invalid or unsafe change is refused, and any other matches the model", 
       const isActive = (id: NodeId) => active.includes(id);
       // An unchanged address is not validated again.
       const isMisaddressed = change.some(
-        (step) => "address" in step && step.address === nowhere && members.get(step.id)?.address !== nowhere,
+        (step) =>
+          "address" in step &&
+          step.address === invalidAddress &&
+          members.get(step.id)?.address !== invalidAddress,
       );
-      const addressProblem = (address: string) => (address === nowhere ? `${address} is nowhere` : undefined);
+      const addressProblem = (address: string) =>
+        address === invalidAddress ? `${address} is nowhere` : undefined;
       const given = { membership, lastIndex, progress, isActive, addressProblem, maxLagEntries, force };
       const check = () => checkMembershipChange(change, given);
       if (expected === undefined || isDangerous || isMisaddressed) expect(check).toThrow(RaftNodeError);
       else {
         check();
-        expect(listOf(carriedOut(change, membership))).toEqual(listOf(expected));
+        expect(listOf(appliedByCore(change, membership))).toEqual(listOf(expected));
       }
     }),
     propertyRuns(300),
@@ -186,11 +190,11 @@ test("an invalid or unsafe change is refused, and any other matches the model", 
 });
 
 test.each<[string, MembershipChange, string | undefined]>([
-  ["a new member", [{ type: "addLearner", id: 3n, address: "host:7001" }], "belongs to node 1"],
-  ["another one", [{ type: "updateAddress", id: 2n, address: "HOST:7001" }], "belongs to node 1"],
-  ["the member itself", [{ type: "updateAddress", id: 1n, address: "host:7001" }], undefined],
+  ["a new member takes it", [{ type: "addLearner", id: 3n, address: "host:7001" }], "belongs to node 1"],
+  ["another member takes it", [{ type: "updateAddress", id: 2n, address: "HOST:7001" }], "belongs to node 1"],
+  ["its owner respells it", [{ type: "updateAddress", id: 1n, address: "host:7001" }], undefined],
   [
-    "another one, while the member only spells it anew",
+    "another member takes it while its owner respells it",
     [
       { type: "updateAddress", id: 2n, address: "Host:007001" },
       { type: "updateAddress", id: 1n, address: "host:7001" },
@@ -198,7 +202,7 @@ test.each<[string, MembershipChange, string | undefined]>([
     "belongs to node 1",
   ],
   [
-    "another one when the member leaves",
+    "another member takes it while its owner leaves",
     [
       { type: "remove", id: 1n },
       { type: "updateAddress", id: 2n, address: "host:7001" },
@@ -206,7 +210,7 @@ test.each<[string, MembershipChange, string | undefined]>([
     undefined,
   ],
   [
-    "two new members",
+    "two new members share it",
     [
       { type: "addLearner", id: 3n, address: "[::A]:1" },
       { type: "addLearner", id: 4n, address: "[::a]:01" },
@@ -257,7 +261,7 @@ test("a change has at most 64 steps", () => {
 
 test("members learn of every change, and removed nodes are notified and refused", async () => {
   await fc.assert(
-    fc.asyncProperty(fc.array(anyMembers, { minLength: 3, maxLength: 3 }), async (wishes) => {
+    fc.asyncProperty(fc.array(anyMembers, { minLength: 3, maxLength: 3 }), async (targets) => {
       const group = await Group.led([1n, 2n, 3n]);
       const removed = new Set<NodeId>();
       const watch = ({ id, node }: Station) =>
@@ -267,30 +271,30 @@ test("members learn of every change, and removed nodes are notified and refused"
       // The ID of a removed node is never reused: a new node takes its place.
       const retired = new Set<NodeId>();
       const unused = (id: NodeId): NodeId => (retired.has(id) ? unused(id + 10n) : id);
-      for (const places of wishes) {
+      for (const places of targets) {
         for (const id of removed) {
           retired.add(id);
           watch(await group.add(unused(id)));
         }
         removed.clear();
-        const wish = new Map([...places].map(([id, member]) => [unused(id), member]));
+        const target = new Map([...places].map(([id, member]) => [unused(id), member]));
         const leader = await group.elect();
         const before = group.membersOf(leader).map(({ id }) => id);
-        const change = leader.node.changeMembershipTo(targetOf(wish), { force: true, deadlineMs: 60_000 });
+        const change = leader.node.changeMembershipTo(targetOf(target), { force: true, deadlineMs: 60_000 });
         await group.settled(change);
-        expect(listOf(await change)).toEqual(listOf(wish));
+        expect(listOf(await change)).toEqual(listOf(target));
         await group.clock.advance(3 * ELECTION_MS);
         const next = await group.elect();
-        const gone = before.filter((id) => !wish.has(id));
+        const gone = before.filter((id) => !target.has(id));
         expect(removed).toEqual(new Set(gone));
         for (const id of gone) {
           expect(group.node(id).isMember).toBe(false);
           // A leader that joined in this change may never have heard of the removed node.
           if (before.includes(next.id)) expect(group.network.inboxOf(next.id).admits(id)).toBe(false);
         }
-        for (const [id] of wish) {
-          expect(listOf(group.node(id).membership)).toEqual(listOf(wish));
-          const others = [...wish].filter(([other]) => other !== id);
+        for (const [id] of target) {
+          expect(listOf(group.node(id).membership)).toEqual(listOf(target));
+          const others = [...target].filter(([other]) => other !== id);
           expect(group.network.members.get(id)).toEqual(
             new Map(others.map(([other, { address }]) => [other, address])),
           );
@@ -303,51 +307,54 @@ test("members learn of every change, and removed nodes are notified and refused"
 });
 
 /** Changes that the previous leader proposed and that are not known to be committed. */
-const BEGUN: readonly MembershipStep[] = [
+const INHERITED: readonly MembershipStep[] = [
   { type: "promote", id: 4n },
   { type: "remove", id: 4n },
   { type: "updateAddress", id: 4n, address: "x" },
   { type: "addLearner", id: 5n, address: "x" },
 ];
-const ASKED: readonly MembershipStep[] = [
+const REQUESTED: readonly MembershipStep[] = [
   { type: "updateAddress", id: 4n, address: "y" },
   { type: "addLearner", id: 5n, address: "y" },
   { type: "addLearner", id: 6n, address: "x" },
 ];
 
-test.each(BEGUN)("a new leader validates changes against an inherited one: $type $id", async (begun) => {
-  for (const asked of ASKED) {
-    const { group, members, outcome } = await askNextLeader(begun, (node) =>
-      node.changeMembership([asked], { force: true, deadlineMs: 60_000 }),
-    );
-    const then = after([begun], members) ?? members;
-    const expected = after([asked], members) && after([asked], then);
-    if (expected === undefined) expect(outcome).toMatchObject({ code: "membershipRefused" });
-    else expect(outcome).toEqual(listOf(expected));
-    await group.stop();
-  }
-});
-
-test.each(BEGUN)(
-  "a new leader reaches a target membership despite an inherited change: $type $id",
-  async (begun) => {
-    for (const asked of [[], ...ASKED.map((step) => [step])]) {
-      let wish: Members = new Map();
-      const { group, outcome } = await askNextLeader(begun, (node, members) => {
-        wish = after(asked, members) ?? members;
-        return node.changeMembershipTo(targetOf(wish), { force: true, deadlineMs: 60_000 });
-      });
-      expect(outcome).toEqual(listOf(wish));
-      expect(listOf((await group.elect()).node.membership)).toEqual(listOf(wish));
+test.each(INHERITED)(
+  "a new leader validates changes against an inherited one: $type $id",
+  async (inherited) => {
+    for (const requested of REQUESTED) {
+      const { group, members, outcome } = await callNextLeader(inherited, (node) =>
+        node.changeMembership([requested], { force: true, deadlineMs: 60_000 }),
+      );
+      const then = after([inherited], members) ?? members;
+      const expected = after([requested], members) && after([requested], then);
+      if (expected === undefined) expect(outcome).toMatchObject({ code: "membershipRefused" });
+      else expect(outcome).toEqual(listOf(expected));
       await group.stop();
     }
   },
 );
 
-/** Crashes the leader while a change is not known to be committed, and calls `ask` on the next leader as soon as it is elected. */
-async function askNextLeader(
-  begun: MembershipStep,
-  ask: (node: RaftNode, members: Members) => Promise<Membership>,
+test.each(INHERITED)(
+  "a new leader reaches a target membership despite an inherited change: $type $id",
+  async (inherited) => {
+    for (const requested of [[], ...REQUESTED.map((step) => [step])]) {
+      let target: Members = new Map();
+      const { group, outcome } = await callNextLeader(inherited, (node, members) => {
+        target = after(requested, members) ?? members;
+        return node.changeMembershipTo(targetOf(target), { force: true, deadlineMs: 60_000 });
+      });
+      expect(outcome).toEqual(listOf(target));
+      expect(listOf((await group.elect()).node.membership)).toEqual(listOf(target));
+      await group.stop();
+    }
+  },
+);
+
+/** Crashes the leader while a change is not known to be committed, and calls `request` on the next leader as soon as it is elected. */
+async function callNextLeader(
+  inherited: MembershipStep,
+  request: (node: RaftNode, members: Members) => Promise<Membership>,
 ) {
   const group = await Group.led([1n, 2n, 3n]);
   const old = await group.elect();
@@ -356,17 +363,17 @@ async function askNextLeader(
   await group.clock.advance(ELECTION_MS);
   const members = membersOf(old);
   group.network.filter = ({ to, msgType }) => to !== old.id || msgType !== MessageType.MsgAppendResponse;
-  old.node.changeMembership([begun], { force: true }).catch(() => {});
+  old.node.changeMembership([inherited], { force: true }).catch(() => {});
   await group.clock.settle();
   let outcome: Promise<unknown> | undefined;
   for (const { node } of group.stations) {
     node.on("role", ({ role }) => {
-      if (role === "leader") outcome ??= ask(node, members).then(listOf, (error: unknown) => error);
+      if (role === "leader") outcome ??= request(node, members).then(listOf, (error: unknown) => error);
     });
   }
   group.crash(old.id);
   await group.elect();
-  if (outcome === undefined) throw new Error("nobody was asked");
+  if (outcome === undefined) throw new Error("no node became leader");
   await group.settled(outcome);
   return { group, members, outcome: await outcome };
 }

@@ -22,15 +22,15 @@ const REPEATED = Object.entries<(node: RaftNode) => Promise<unknown>>({
     node.changeMembershipTo([...VOTERS.map((id) => ({ id })), { id: 4n, learner: true }]),
 });
 
-test.each(REPEATED)("a no-op %s succeeds only on the leader", async (_, ask) => {
+test.each(REPEATED)("a no-op %s succeeds only on the leader", async (_, request) => {
   const { group, leader, follower, other } = await settledGroup();
   const membership = await answerOf(group, leader.node.addLearner(4n, addressOf(4n)));
-  expect(await ask(leader.node)).toBe(membership);
-  expect(await errorOf(ask(follower.node))).toMatchObject({ code: "notLeader", leaderHint: leader.id });
+  expect(await request(leader.node)).toBe(membership);
+  expect(await errorOf(request(follower.node))).toMatchObject({ code: "notLeader", leaderHint: leader.id });
 
   const release = holdMachine(follower);
   await answerOf(group, leader.node.transferLeadership(follower.id));
-  const deposed = errorOf(ask(follower.node));
+  const deposed = errorOf(request(follower.node));
   await answerOf(group, follower.node.transferLeadership(other.id));
   release();
   expect(await answerOf(group, deposed)).toMatchObject({ code: "notLeader", leaderHint: other.id });
@@ -80,7 +80,7 @@ test("a new leader that is still applying honours aborts and refuses invalid cha
 });
 
 test.each([
-  { member: "was heard an election timeout ago", silentMs: ELECTION_MS, isLost: false, code: "aborted" },
+  { member: "responded an election timeout ago", silentMs: ELECTION_MS, isLost: false, code: "aborted" },
   {
     member: "has been silent for longer",
     silentMs: ELECTION_MS + 1,
@@ -136,7 +136,7 @@ test("a learner's lag includes uncommitted entries", async () => {
 });
 
 test.each([
-  { meanwhile: "nothing happens", isSilent: false, code: "deadlineExceeded", afterMs: 2 * ELECTION_MS },
+  { meanwhile: "all members respond", isSilent: false, code: "deadlineExceeded", afterMs: 2 * ELECTION_MS },
   {
     meanwhile: "a member falls silent",
     isSilent: true,
@@ -149,9 +149,9 @@ test.each([
   await answerOf(group, leader.node.transferLeadership(follower.id));
   group.network.filter = ({ msgType, from }) =>
     msgType !== MessageType.MsgTimeoutNow && !(given.isSilent && from === other.id);
-  const begunMs = group.clock.nowMs();
+  const startMs = group.clock.nowMs();
   const removed = follower.node.removeNode(follower.id, { handOver: true, deadlineMs: 2 * ELECTION_MS });
-  const ended = codeOf(removed).then((code) => ({ code, afterMs: group.clock.nowMs() - begunMs }));
+  const ended = codeOf(removed).then((code) => ({ code, afterMs: group.clock.nowMs() - startMs }));
   await group.clock.advance(1.5 * ELECTION_MS);
   release();
   expect(await answerOf(group, ended)).toEqual({ code: given.code, afterMs: given.afterMs });
@@ -162,12 +162,12 @@ test.each<[string, (node: RaftNode, options: MembershipOptions) => Promise<unkno
   ["removeNode", (node, options) => node.removeNode(2n, options)],
   ["changeMembership", (node, options) => node.changeMembership([{ type: "demote", id: 2n }], options)],
   ["changeMembershipTo", (node, options) => node.changeMembershipTo([{ id: 1n }, { id: 3n }], options)],
-])("%s needs force to leave too few responsive voters", async (_, ask) => {
+])("%s needs force to leave too few responsive voters", async (_, request) => {
   const { group, leader } = await settledGroup();
   group.network.isolate(3n);
   await group.clock.advance(2 * ELECTION_MS);
-  expect(await codeOf(ask(leader.node, { force: false }))).toBe("membershipRefused");
-  await answerOf(group, ask(leader.node, { force: true }));
+  expect(await codeOf(request(leader.node, { force: false }))).toBe("membershipRefused");
+  await answerOf(group, request(leader.node, { force: true }));
   expect(leader.node.membership.voters).toEqual([1n, 3n]);
   await group.stop();
 });

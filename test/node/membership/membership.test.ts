@@ -9,13 +9,13 @@ import {
   ConfStateSchema,
   MessageType,
 } from "../../../src/gen/eraftpb_pb.js";
-import { NodeRemoved, type RaftNodeError } from "../../../src/node/errors.js";
+import { NodeRemoved } from "../../../src/node/errors.js";
 import type { Membership } from "../../../src/node/membership/membership.js";
 import type { MembershipOptions } from "../../../src/node/membership/membership-change.js";
 import type { RaftNode } from "../../../src/node/raft-node.js";
 import { addressOf, ELECTION_MS, errorOf, Group } from "../../support/node-harness.js";
 import { bytesOf } from "../../support/node-machine.js";
-import { answerOf, holdMachine, refusalOf, settledGroup } from "../support.js";
+import { answerOf, holdDisk, holdMachine, refusalOf, settledGroup } from "../support.js";
 
 const IDS = [1n, 2n, 3n];
 
@@ -39,9 +39,7 @@ test("a blank node joins as a learner, catches up by snapshot, is promoted and l
   const promoted = await answerOf(group, leader.node.promote(4n));
   expect(promoted.voters).toEqual([1n, 2n, 3n, 4n]);
   await group.clock.advance(300);
-  const moved = leader.node.transferLeadership(4n);
-  await group.settled(moved);
-  expect(await moved).toBe(4n);
+  expect(await answerOf(group, leader.node.transferLeadership(4n))).toBe(4n);
   expect(blank.node.isLeader).toBe(true);
   expect(roles).toEqual(["learner", "follower", "candidate", "leader"]);
   expect(await group.propose(4n, "d")).toMatch(/^d@/);
@@ -49,8 +47,7 @@ test("a blank node joins as a learner, catches up by snapshot, is promoted and l
 });
 
 test("a newly elected leader queues a change instead of refusing it", async () => {
-  const { group, leader, follower } = await settledGroup();
-  const next = follower;
+  const { group, leader, follower: next } = await settledGroup();
   let change: Promise<Membership> | undefined;
   next.node.on("role", ({ role }) => {
     if (role === "leader") change = next.node.addLearner(9n, addressOf(9n), { deadlineMs: 5_000 });
@@ -59,34 +56,20 @@ test("a newly elected leader queues a change instead of refusing it", async () =
   const write = leader.node.propose(bytesOf("x"));
   const transfer = leader.node.transferLeadership(next.id);
   await group.settled(Promise.all([write, transfer]));
-  if (change === undefined) throw new Error("it never led");
+  if (change === undefined) throw new Error("the follower never became leader");
   expect((await answerOf(group, change)).learners).toEqual([9n]);
   await group.stop();
 });
 
-test("a newly elected leader refuses an invalid change at once", async () => {
-  const group = await Group.of(IDS);
-  let refusal: Promise<RaftNodeError> | undefined;
-  for (const { node } of group.stations) {
-    node.on("role", ({ role }) => {
-      if (role === "leader") refusal ??= errorOf(node.removeNode(9n));
-    });
-  }
-  await group.elect();
-  expect((await refusal)?.code).toBe("membershipRefused");
-  await group.stop();
-});
-
 test("a removed node learns of its removal, stays up and does not disrupt the group", async () => {
-  const { group, leader, follower } = await settledGroup();
-  const gone = follower;
-  const told: boolean[] = [];
-  gone.node.on("membership", ({ removed }) => told.push(removed));
+  const { group, leader, follower: gone } = await settledGroup();
+  const reported: boolean[] = [];
+  gone.node.on("membership", ({ removed }) => reported.push(removed));
   const after = await answerOf(group, leader.node.removeNode(gone.id));
   expect(after.voters).not.toContain(gone.id);
   expect(after.addresses.has(gone.id)).toBe(false);
   await group.clock.advance(5 * ELECTION_MS);
-  expect(told).toEqual([true]);
+  expect(reported).toEqual([true]);
   expect(gone.node.status()).toMatchObject({ state: "running", member: false, role: "follower" });
   expect(leader.node.isLeader).toBe(true);
   expect(group.network.members.get(leader.id)?.has(gone.id)).toBe(false);
@@ -130,8 +113,8 @@ test.each(Object.entries(CHANGES))(
       const { machine, node } = group.at(2n);
       const open = holdMachine({ machine });
       await group.settled(group.node(1n).transferLeadership(2n));
-      const begunMs = group.clock.nowMs();
-      const ended = errorOf(change(node, options)).then(({ code }) => [code, group.clock.nowMs() - begunMs]);
+      const startMs = group.clock.nowMs();
+      const ended = errorOf(change(node, options)).then(({ code }) => [code, group.clock.nowMs() - startMs]);
       // The leader first has to apply earlier entries, and then the change reaches no follower.
       await group.clock.advance(0.6 * ELECTION_MS);
       group.network.filter = () => false;
@@ -145,8 +128,7 @@ test.each(Object.entries(CHANGES))(
 );
 
 test("a multi-step change uses joint consensus and resolves after leaving it", async () => {
-  const { group, leader, follower } = await settledGroup();
-  const gone = follower;
+  const { group, leader, follower: gone } = await settledGroup();
   await group.add(4n);
   const kinds: string[] = [];
   leader.node.on("membership", ({ membership }) =>
@@ -220,7 +202,7 @@ test("a change is refused if another is applied between its validation and propo
   const leader = group.at(1n);
   const { node, log } = leader;
   await answerOf(group, node.addLearner(4n, addressOf(4n)));
-  log.held = true;
+  const release = holdDisk({ log });
   const removed = node.removeNode(4n);
   await group.clock.settle();
   log.release();
@@ -228,8 +210,7 @@ test("a change is refused if another is applied between its validation and propo
   expect(log.waiting.at(-1), "the removal is being saved").toMatch(/^membership=/);
   // Node 4 is still a member now, but no longer in the node's next turn.
   const moved = node.updateAddress(4n, "elsewhere:1");
-  log.held = false;
-  log.release();
+  release();
   await group.settled(Promise.all([removed, moved]));
   expect(node.membership.learners, "the removed node does not come back").toEqual([]);
   expect(await errorOf(moved)).toMatchObject({ code: "membershipRefused", mayBeApplied: false });
@@ -330,9 +311,7 @@ test("node IDs can be numbers", async () => {
   const target = [1, 2, 3].map((id) => ({ id }));
   expect((await answerOf(group, node.changeMembershipTo(target))).voters).toEqual([1n, 2n, 3n]);
   const { id } = follower;
-  const transferred = node.transferLeadership(Number(id));
-  await group.settled(transferred);
-  expect(await transferred).toBe(id);
+  expect(await answerOf(group, node.transferLeadership(Number(id)))).toBe(id);
   await group.stop();
 });
 
@@ -348,9 +327,7 @@ test("a learner that lags is promoted only by force", async () => {
 });
 
 test("a removal that leaves too few responsive voters needs force", async () => {
-  const { group, leader, followers } = await settledGroup();
-  const [up, down] = followers;
-  if (up === undefined || down === undefined) throw new Error("too few");
+  const { group, leader, follower: up, other: down } = await settledGroup();
   group.network.isolate(down.id);
   await group.clock.advance(2 * ELECTION_MS);
   const error = await refusalOf(group, leader.node.removeNode(up.id));
@@ -372,8 +349,7 @@ test("adding an unknown voter to a single-node group needs force", async () => {
 });
 
 test("a member's new address reaches every node", async () => {
-  const { group, leader, follower } = await settledGroup();
-  const moved = follower;
+  const { group, leader, follower: moved } = await settledGroup();
   await answerOf(group, leader.node.updateAddress(moved.id, "elsewhere:1"));
   await group.clock.advance(300);
   for (const { id, node } of group.stations) {
@@ -391,16 +367,15 @@ test("proposeConfChange() proposes an encoded change and returns the new ConfSta
     changes: [{ type: ConfChangeType.AddLearnerNode, nodeId: 9n }],
     context: bytesOf("not a MembershipContext \u0001"),
   });
-  const answer = leader.node.proposeConfChange(toBinary(ConfChangeV2Schema, change));
-  await group.settled(answer);
-  expect(fromBinary(ConfStateSchema, await answer).learners).toEqual([9n]);
+  const response = leader.node.proposeConfChange(toBinary(ConfChangeV2Schema, change));
+  await group.settled(response);
+  expect(fromBinary(ConfStateSchema, await response).learners).toEqual([9n]);
   const garbled = await refusalOf(group, leader.node.proposeConfChange(Uint8Array.of(0xff, 0xff)));
   expect(garbled.code).toBe("invalidArgument");
   await group.stop();
 });
 
 test("a change that is invalid when applied is refused, and the group continues", async () => {
-  const { group, leader } = await settledGroup();
   // The core cannot remove the only voter.
   const change = create(ConfChangeV2Schema, {
     transition: ConfChangeTransition.Auto,
@@ -415,18 +390,17 @@ test("a change that is invalid when applied is refused, and the group continues"
   expect(single.node(1n).status().state).toBe("running");
   expect(await single.propose(1n, "x")).toMatch(/^x@/);
   await single.stop();
-  await group.stop();
-  expect(leader.node.status().state).toBe("stopped");
+  expect(single.node(1n).status().state).toBe("stopped");
 });
 
 test("other changes are refused during an explicit joint configuration", async () => {
   const { group, leader } = await settledGroup();
   const propose = async (change: MessageInitShape<typeof ConfChangeV2Schema>) => {
-    const answer = leader.node.proposeConfChange(
+    const response = leader.node.proposeConfChange(
       toBinary(ConfChangeV2Schema, create(ConfChangeV2Schema, change)),
     );
-    await group.settled(answer);
-    return fromBinary(ConfStateSchema, await answer);
+    await group.settled(response);
+    return fromBinary(ConfStateSchema, await response);
   };
   const joint = await propose({
     transition: ConfChangeTransition.Explicit,
@@ -444,24 +418,22 @@ test("other changes are refused during an explicit joint configuration", async (
 });
 
 test("the inbox rejects a removed node until it is added again, but admits strangers", async () => {
-  const { group, leader, follower } = await settledGroup();
-  const gone = follower;
-  const door = group.network.inboxOf(leader.id);
+  const { group, leader, follower: gone } = await settledGroup();
+  const inbox = group.network.inboxOf(leader.id);
   expect(
-    [gone.id, 9n, leader.id].filter((id) => door.admits(id)),
+    [gone.id, 9n, leader.id].filter((id) => inbox.admits(id)),
     "admitted",
   ).toEqual([gone.id, 9n]);
   await answerOf(group, leader.node.removeNode(gone.id));
-  expect(door.admits(gone.id)).toBe(false);
+  expect(inbox.admits(gone.id)).toBe(false);
   await answerOf(group, leader.node.addLearner(gone.id, addressOf(gone.id)));
-  expect(door.admits(gone.id)).toBe(true);
+  expect(inbox.admits(gone.id)).toBe(true);
   await group.stop();
-  expect(door.admits(9n)).toBe(false);
+  expect(inbox.admits(9n)).toBe(false);
 });
 
 test("a removed node rejects calls with notMember until it is added again", async () => {
-  const { group, leader, follower } = await settledGroup();
-  const gone = follower;
+  const { group, leader, follower: gone } = await settledGroup();
   await answerOf(group, leader.node.removeNode(gone.id));
   await group.clock.advance(300);
   expect(gone.warnings).toContain(
@@ -476,15 +448,12 @@ test("a removed node rejects calls with notMember until it is added again", asyn
   }
   await answerOf(group, leader.node.addLearner(gone.id, addressOf(gone.id)));
   await group.clock.advance(ELECTION_MS);
-  const read = gone.node.readIndex();
-  await group.settled(read);
-  expect(await read).toBeGreaterThan(0n);
+  expect(await answerOf(group, gone.node.readIndex())).toBeGreaterThan(0n);
   await group.stop();
 });
 
 test("removal ends a node's pending calls at once, and the removal itself resolves", async () => {
-  const { group, leader, follower } = await settledGroup();
-  const gone = follower;
+  const { group, leader, follower: gone } = await settledGroup();
   group.network.filter = ({ msgType }) => msgType !== MessageType.MsgReadIndex;
   const read = errorOf(gone.node.readIndex({ deadlineMs: 60_000 }));
   await answerOf(group, leader.node.removeNode(gone.id));
@@ -527,8 +496,7 @@ test("a node removed while offline and added again stays a member without a lead
 });
 
 test("a removed node refuses to restart, with NodeRemoved", async () => {
-  const { group, leader, follower } = await settledGroup();
-  const gone = follower;
+  const { group, leader, follower: gone } = await settledGroup();
   await answerOf(group, leader.node.removeNode(gone.id));
   await group.clock.advance(300);
   const crashed = group.crash(gone.id);

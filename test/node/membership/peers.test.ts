@@ -19,9 +19,9 @@ import { TestLiveness } from "../../support/node-liveness.js";
 
 test.each([
   { as: "a voter", confState: newConfState({ voters: [4n] }), votes: true },
-  { as: "a voter that leaves", confState: newConfState({ votersOutgoing: [4n] }), votes: true },
+  { as: "an outgoing voter", confState: newConfState({ votersOutgoing: [4n] }), votes: true },
   { as: "a learner", confState: newConfState({ learners: [4n] }), votes: false },
-  { as: "a learner to be", confState: newConfState({ learnersNext: [4n] }), votes: false },
+  { as: "a future learner", confState: newConfState({ learnersNext: [4n] }), votes: false },
 ])("$as is a member", ({ confState, votes }) => {
   const membership = membershipOf(confState, 9n, new Map([[4n, "n4:1"]]));
   const is = [isMember, isVoter, isLearner].map((isOne) => isOne(membership, 4n));
@@ -91,7 +91,7 @@ test("the transport gets all other members, and keeps a removed one for a while"
   peers.recordContact(3n);
   expect(
     [1n, 2n, 3n].filter((id) => peers.isActive(id)),
-    "the active ones",
+    "active peers",
   ).toEqual([1n, 3n]);
   expect(peers.adopt(named([1n, 2n], 2n))).toBe(false);
   await clock.advance(101);

@@ -15,16 +15,21 @@ import { addressOf, ELECTION_MS, errorOf, Group, type Station } from "../../supp
 import { TestLiveness } from "../../support/node-liveness.js";
 import { MemoryLog } from "../../support/node-log.js";
 import { NotebookMachine } from "../../support/node-machine.js";
+import { answerOf } from "../support.js";
 
 const OLD = create(TombstoneSchema, { term: 7n, vote: 2n, lastIndex: 50n, lastTerm: 5n, bootstrapId: 8n });
 
 test.each<[string, Partial<Invitation>, readonly [bigint, bigint] | undefined]>([
-  ["of an earlier term than the old log is ignored", { term: 4n, index: 90n }, undefined],
+  ["from a term before the old log's is ignored", { term: 4n, index: 90n }, undefined],
   ["from before the end of the old log is ignored", { term: 5n, index: 49n }, undefined],
   ["as recent as the old log keeps the old term and vote", { term: 5n, index: 50n }, [7n, 2n]],
-  ["of a later term overrides an uncommitted tail", { term: 6n, index: 40n }, [7n, 2n]],
-  ["of the newest term leaves no vote to give in it", { term: 9n, index: 60n }, [9n, 1n]],
-  ["of an unrelated log is not compared", { term: 2n, index: 3n, bootstrapId: 10n }, [7n, 2n]],
+  ["from a later term overrides an uncommitted tail", { term: 6n, index: 40n }, [7n, 2n]],
+  ["from the newest term uses up the vote of that term", { term: 9n, index: 60n }, [9n, 1n]],
+  [
+    "from an unrelated log is accepted without comparing positions",
+    { term: 2n, index: 3n, bootstrapId: 10n },
+    [7n, 2n],
+  ],
 ])("an invitation %s", (_, fields, expected) => {
   const log = acceptInvitation({ leader: 1n, term: 0n, index: 0n, bootstrapId: 8n, ...fields }, OLD);
   expect(log?.hardState).toEqual(expected && newHardState(...expected, 0n));
@@ -128,9 +133,7 @@ test("a late acknowledgement of the deleted replica neither ends the invitations
   stale.send([late]);
   await group.clock.advance(ELECTION_MS / 2);
   expect(node.status().progress.find((peer) => peer.id === returning)?.matched).toBe(late.index);
-  const refused = errorOf(node.promote(returning));
-  await group.settled(refused);
-  expect((await refused).message).toContain("has not caught up");
+  expect((await answerOf(group, errorOf(node.promote(returning)))).message).toContain("has not caught up");
 
   const invitations = listenAs(group, returning);
   await group.clock.advance(ELECTION_MS);

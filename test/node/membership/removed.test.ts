@@ -23,7 +23,10 @@ test("a node notified of its removal warns once and rejects its pending calls", 
   for (let times = 0; times < 2; times += 1) inbox.reportRemoved?.();
   expect(node.status()).toMatchObject({ pendingProposals: 0, pendingReads: 0 });
   expect((await errors).map(({ code }) => code)).toEqual([
-    ...["outcomeUnknown", "outcomeUnknown", "notMember", "notMember"],
+    "outcomeUnknown",
+    "outcomeUnknown",
+    "notMember",
+    "notMember",
   ]);
   expect(warnings).toEqual([expect.stringContaining("removed from its group while it was down")]);
   await group.stop();
@@ -64,7 +67,7 @@ test("a blank or stopped node ignores a removal report", async () => {
   await answerOf(group, stopped.node.stop());
   for (const inbox of inboxes) {
     inbox.reportRemoved?.();
-    expect(inbox.hasRemoved?.(2n), "nor does it say so of others").toBe(false);
+    expect(inbox.hasRemoved?.(2n), "it does not report other nodes as removed").toBe(false);
   }
   expect([blank.warnings, stopped.warnings]).toEqual([[], []]);
   await answerOf(group, blank.node.initialize([{ id: 3n, address: addressOf(3n) }]));

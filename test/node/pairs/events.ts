@@ -16,7 +16,7 @@ async function depose(play: Play): Promise<void> {
 }
 
 /** Delayed responses reach a partitioned leader, which then serves a lease read. */
-async function trustLateAnswers(play: Play): Promise<void> {
+async function deliverLateResponses(play: Play): Promise<void> {
   const { leader } = play;
   play.isolate(leader);
   await play.pass(8);
@@ -30,7 +30,7 @@ async function trustLateAnswers(play: Play): Promise<void> {
 }
 
 /** Restarts the leader gracefully, as for an upgrade. Parts that hang time out, and then the process ends. */
-async function restartInOrder(play: Play): Promise<void> {
+async function restartGracefully(play: Play): Promise<void> {
   const { leader } = play;
   await play.write();
   const stopping = leader.node.stop({ closeMs: 500 }).catch(() => undefined);
@@ -52,9 +52,9 @@ async function compactAtStart(play: Play): Promise<void> {
 
 export const EVENTS: Readonly<Record<string, (play: Play) => Promise<void>>> = {
   "time passes": (play) => play.pass(4),
-  "all stand still for an election timeout": (play) => play.group.clock.stall(12 * TICK_MS),
+  "all nodes stall for an election timeout": (play) => play.group.clock.stall(12 * TICK_MS),
   "another leader is elected": depose,
-  "leadership goes there and back": async (play) => {
+  "leadership moves away and back": async (play) => {
     const { id } = play.leader;
     await depose(play);
     await play.pass(2);
@@ -67,18 +67,18 @@ export const EVENTS: Readonly<Record<string, (play: Play) => Promise<void>>> = {
     await play.write(2);
     await play.restart();
   },
-  "the leader is stopped and started again": restartInOrder,
-  "a follower crashes and is back at once": async (play) => {
+  "the leader is stopped and started again": restartGracefully,
+  "a follower crashes and restarts at once": async (play) => {
     play.crash(play.followers[0]);
     await play.restart();
   },
-  "all crash": async (play) => {
+  "all nodes crash": async (play) => {
     for (const station of play.group.stations) play.crash(station);
     await play.restart();
     await play.pass(20);
   },
-  "all crash, and compact their logs at once, twice": compactAtStart,
-  "late answers reach a leader that hears nothing else": trustLateAnswers,
+  "all nodes crash and compact their logs at once, twice": compactAtStart,
+  "delayed responses reach a partitioned leader": deliverLateResponses,
   "a transfer begins": async (play) => {
     const [, target] = play.followers;
     play.callers.ask(play.leader.node.transferLeadership(target.id, { deadlineMs: 1_000 }));
@@ -103,7 +103,7 @@ export const EVENTS: Readonly<Record<string, (play: Play) => Promise<void>>> = {
     play.callers.ask(play.leader.node.changeMembership(change, { force: true }));
     await play.pass(2);
   },
-  "a snapshot is asked for": async (play) => {
+  "a snapshot is requested": async (play) => {
     play.callers.ask(play.followers[0].node.requestSnapshot());
     await play.pass(2);
   },
@@ -111,7 +111,7 @@ export const EVENTS: Readonly<Record<string, (play: Play) => Promise<void>>> = {
     play.callers.ask(play.leader.node.compact({ deadlineMs: 1_000 }));
     await play.write(10);
   },
-  "one disk write ends, and no more": async (play) => {
+  "only one disk write completes": async (play) => {
     for (const { log } of play.group.stations) log.release(1);
     await play.group.clock.settle();
   },

@@ -8,12 +8,12 @@ import type { Play } from "./play.js";
 export interface Feature {
   begin(play: Play): Promise<void>;
   /** Returns whether the feature is in progress after it alone was started. */
-  isUnderWay(play: Play): boolean;
+  isInProgress(play: Play): boolean;
 }
 
 const LEARNER = 4n;
 
-function isHeld(type: MessageType): Feature["isUnderWay"] {
+function isHeld(type: MessageType): Feature["isInProgress"] {
   return ({ late }) => late.some(({ msgType }) => msgType === type);
 }
 
@@ -24,21 +24,21 @@ async function addLearner(play: Play): Promise<void> {
 }
 
 export const FEATURES: Readonly<Record<string, Feature>> = {
-  "a read whose round is not answered": {
+  "a read whose round is not confirmed": {
     begin: async (play) => {
       play.holdType(MessageType.MsgHeartbeatResponse);
       play.callers.read(play.leader, { deadlineMs: 5_000 });
       await play.group.clock.settle();
     },
-    isUnderWay: isHeld(MessageType.MsgHeartbeatResponse),
+    isInProgress: isHeld(MessageType.MsgHeartbeatResponse),
   },
-  "a follower's read whose answer is late": {
+  "a follower's read whose response is delayed": {
     begin: async (play) => {
       play.holdType(MessageType.MsgReadIndexResp);
       for (const follower of play.followers) play.callers.read(follower, { deadlineMs: 5_000 });
       await play.group.clock.settle();
     },
-    isUnderWay: isHeld(MessageType.MsgReadIndexResp),
+    isInProgress: isHeld(MessageType.MsgReadIndexResp),
   },
   "commands that only the leader has": {
     begin: async (play) => {
@@ -46,64 +46,64 @@ export const FEATURES: Readonly<Record<string, Feature>> = {
       play.hold(({ from, msgType }) => from === id && msgType === MessageType.MsgAppend);
       await play.write(3);
     },
-    isUnderWay: isHeld(MessageType.MsgAppend),
+    isInProgress: isHeld(MessageType.MsgAppend),
   },
-  "commands that nobody acknowledges": {
+  "unacknowledged commands": {
     begin: async (play) => {
       play.holdType(MessageType.MsgAppendResponse);
       await play.write(3);
     },
-    isUnderWay: isHeld(MessageType.MsgAppendResponse),
+    isInProgress: isHeld(MessageType.MsgAppendResponse),
   },
-  "a slow disk of the leader": {
+  "a slow disk on the leader": {
     begin: async (play) => {
       play.holdDisk(play.leader);
       await play.write(3);
     },
-    isUnderWay: ({ leader }) => leader.log.waiting.length > 0,
+    isInProgress: ({ leader }) => leader.log.waiting.length > 0,
   },
-  "a slow disk of a follower": {
+  "a slow disk on a follower": {
     begin: async (play) => {
       play.holdDisk(play.followers[0]);
       await play.write(3);
     },
-    isUnderWay: ({ followers }) => followers[0].log.waiting.length > 0,
+    isInProgress: ({ followers }) => followers[0].log.waiting.length > 0,
   },
-  "a state machine that is held up": {
+  "a blocked state machine": {
     begin: async (play) => {
       play.holdMachine(play.leader);
       await play.write(12);
     },
-    isUnderWay: ({ leader }) => leader.node.status().applied < leader.node.status().commit,
+    isInProgress: ({ leader }) => leader.node.status().applied < leader.node.status().commit,
   },
   "a state that is not on disk": {
     begin: async (play) => {
       for (const { machine } of play.group.stations) machine.lazy = true;
       await play.write(12);
     },
-    isUnderWay: ({ leader }) => leader.machine.durableIndex < leader.machine.appliedIndex,
+    isInProgress: ({ leader }) => leader.machine.durableIndex < leader.machine.appliedIndex,
   },
-  "a learner that gets nothing yet": {
+  "a learner that has received nothing": {
     begin: async (play) => {
       play.hold(({ to }) => to === LEARNER);
       await addLearner(play);
     },
-    isUnderWay: ({ leader }) => leader.node.membership.learners.includes(LEARNER),
+    isInProgress: ({ leader }) => leader.node.membership.learners.includes(LEARNER),
   },
   "a membership change that is not committed": {
     begin: async (play) => {
       play.holdType(MessageType.MsgAppendResponse);
       await addLearner(play);
     },
-    isUnderWay: ({ leader }) => leader.node.status().commit < leader.node.status().lastIndex,
+    isInProgress: ({ leader }) => leader.node.status().commit < leader.node.status().lastIndex,
   },
-  "a transfer whose last word is late": {
+  "a transfer whose MsgTimeoutNow is delayed": {
     begin: async (play) => {
       play.holdType(MessageType.MsgTimeoutNow);
       play.callers.ask(play.leader.node.transferLeadership(play.followers[0].id));
       await play.group.clock.settle();
     },
-    isUnderWay: isHeld(MessageType.MsgTimeoutNow),
+    isInProgress: isHeld(MessageType.MsgTimeoutNow),
   },
   "a follower that needs a snapshot": {
     begin: async (play) => {
@@ -117,6 +117,6 @@ export const FEATURES: Readonly<Record<string, Feature>> = {
       play.reconnect();
       await play.pass(3);
     },
-    isUnderWay: isHeld(MessageType.MsgSnapshot),
+    isInProgress: isHeld(MessageType.MsgSnapshot),
   },
 };

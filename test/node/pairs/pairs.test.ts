@@ -5,10 +5,10 @@ import { EVENTS } from "./events.js";
 import { FEATURES } from "./features.js";
 import { Play } from "./play.js";
 
-test.each(Object.entries(FEATURES))("sets up %s", async (name, { begin, isUnderWay }) => {
+test.each(Object.entries(FEATURES))("sets up %s", async (name, { begin, isInProgress }) => {
   const play = await Play.begin(1);
   await begin(play);
-  expect(isUnderWay(play), `${name}\n${play.describe()}`).toBe(true);
+  expect(isInProgress(play), `${name}\n${play.describe()}`).toBe(true);
   expect(await play.check(), name).toEqual([]);
   await play.group.stop();
 });
@@ -30,7 +30,7 @@ describe.each(features)("pairs with %s", (one, first) => {
       await play.useAll();
       await play.release(seed % 2 === 1);
       await play.useAll();
-      await play.hurry();
+      await play.unblock();
       await play.useAll();
       const because = `"${one}", "${other}", then "${event}" (seed ${seed}), outcomes ${JSON.stringify([...play.callers.outcomes])}`;
       expect(await play.check(), because).toEqual([]);

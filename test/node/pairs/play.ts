@@ -143,7 +143,7 @@ export class Play {
   }
 
   /** Unblocks all disks and state machines. */
-  async hurry(): Promise<void> {
+  async unblock(): Promise<void> {
     for (const { log } of this.group.stations) {
       log.held = false;
       log.release();
@@ -161,7 +161,7 @@ export class Play {
     this.reconnect();
     await this.restart();
     await this.release(false);
-    await this.hurry();
+    await this.unblock();
     for (let round = 0; round < MAX_HEALING_ROUNDS; round += 1) {
       await this.pass(10);
       const leader = await this.group.elect();
@@ -175,7 +175,7 @@ export class Play {
       if (leader.machine.commands.length > before && agree)
         return this.callers.complaints(this.group, leader);
     }
-    return [`the group does not come to agree: ${this.describe()}`];
+    return [`the group does not converge: ${this.describe()}`];
   }
 
   describe(): string {

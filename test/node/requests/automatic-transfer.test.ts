@@ -10,11 +10,11 @@ import { answerOf, holdDisk, holdMachine, settledGroup } from "../support.js";
 
 const MIN_LEADERSHIP_MS = 60_000;
 
-const tries = ({ warnings }: Station) =>
+const transferAttempts = ({ warnings }: Station) =>
   warnings.filter((warning) => warning.startsWith("transferring leadership")).length;
 
 /** Advances the clock until the leader has led for long enough to transfer. */
-async function longLed(group: Group): Promise<void> {
+async function leadLongEnough(group: Group): Promise<void> {
   await group.clock.stall(MIN_LEADERSHIP_MS);
   await group.clock.advance(TICK_MS);
 }
@@ -26,7 +26,7 @@ test("a leader with a full disk transfers only after leading for a minute", asyn
   for (const expected of [0, 1]) {
     await group.clock.advance(TICK_MS);
     leader.log.space.found("full");
-    expect(tries(leader)).toBe(expected);
+    expect(transferAttempts(leader)).toBe(expected);
   }
   await group.stop();
 });
@@ -36,7 +36,7 @@ test.each(["full", "exhausted"] as const)(
   async (state) => {
     const group = await Group.led([1n, 2n]);
     const leader = await group.elect();
-    await longLed(group);
+    await leadLongEnough(group);
     leader.log.space.found(state);
     await group.clock.settle();
     expect(group.leader()?.id).toBe(leader.id === 1n ? 2n : 1n);
@@ -46,18 +46,18 @@ test.each(["full", "exhausted"] as const)(
 
 test("a full leader does not transfer to a silent or exhausted member", async () => {
   const { group, leader, follower, other } = await settledGroup();
-  await longLed(group);
+  await leadLongEnough(group);
   group.network.filter = ({ from }) => from !== follower.id;
   other.log.space.found("exhausted");
   await group.clock.advance(ELECTION_MS + TICK_MS);
   leader.log.space.found("full");
-  expect(tries(leader)).toBe(0);
+  expect(transferAttempts(leader)).toBe(0);
   await group.stop();
 });
 
 test("a transfer that stalls is abandoned with a warning after an election timeout", async () => {
   const { group, leader } = await settledGroup();
-  await longLed(group);
+  await leadLongEnough(group);
   group.network.filter = ({ msgType }) => msgType !== MessageType.MsgTimeoutNow;
   leader.log.space.found("full");
   await group.clock.advance(ELECTION_MS);
@@ -68,29 +68,29 @@ test("a transfer that stalls is abandoned with a warning after an election timeo
 });
 
 test.each([
-  { what: "disk, for less than an election timeout", hold: holdDisk, forMs: ELECTION_MS - TICK_MS },
-  { what: "state machine", hold: holdMachine, forMs: 2 * ELECTION_MS },
-])("a leader keeps leading when blocked by its $what", async ({ hold, forMs }) => {
+  { blocker: "disk, for less than an election timeout", hold: holdDisk, forMs: ELECTION_MS - TICK_MS },
+  { blocker: "state machine", hold: holdMachine, forMs: 2 * ELECTION_MS },
+])("a leader keeps leading when blocked by its $blocker", async ({ hold, forMs }) => {
   const { group, leader } = await settledGroup();
-  await longLed(group);
+  await leadLongEnough(group);
   const release = hold(leader);
   const written = leader.node.propose(bytesOf("x"));
   await group.clock.advance(forMs);
   release();
   await answerOf(group, written);
-  expect(tries(leader)).toBe(0);
+  expect(transferAttempts(leader)).toBe(0);
   await group.stop();
 });
 
 test("a leader whose disk hangs keeps leading if the new voters need it for a quorum", async () => {
   const { group, leader } = await settledGroup();
-  await longLed(group);
+  await leadLongEnough(group);
   const joint = change("v8 v9", ConfChangeTransition.Explicit);
   await answerOf(group, leader.node.proposeConfChange(toBinary(ConfChangeV2Schema, joint)));
   const release = holdDisk(leader);
   const written = leader.node.propose(bytesOf("x"));
   await group.clock.advance(2 * ELECTION_MS);
-  expect(tries(leader)).toBe(0);
+  expect(transferAttempts(leader)).toBe(0);
   release();
   await answerOf(group, written);
   await group.stop();

@@ -14,7 +14,7 @@ import { kept } from "../../support/garbage.js";
 import { addressOf, codeOf, ELECTION_MS, errorOf, Group, type Station } from "../../support/node-harness.js";
 import { TestLiveness } from "../../support/node-liveness.js";
 import { bytesOf } from "../../support/node-machine.js";
-import { gateOf } from "../support.js";
+import { answerOf, gateOf, holdDisk } from "../support.js";
 
 const VOTERS = [1n, 2n, 3n];
 /** Members that do not run, so that there are nodes to add, promote and remove. */
@@ -36,7 +36,7 @@ async function sceneOf(): Promise<Scene> {
   const group = await Group.led(VOTERS, { liveness, limits });
   const leader = await group.elect();
   const follower = group.stations.find((station) => station !== leader);
-  if (follower === undefined) throw new Error("no group");
+  if (follower === undefined) throw new Error("the group has no leader or too few followers");
   const learners = LEARNERS.map((id) => ({ type: "addLearner", id, address: addressOf(id) }) as const);
   await group.settled(leader.node.changeMembership(learners));
   await group.propose(leader.id, "kept");
@@ -65,14 +65,7 @@ const noState: Obstacle = async ({ leader: { machine } }) => {
 };
 
 function noDisk(of: "leader" | "blank"): Obstacle {
-  return async (scene) => {
-    const { log } = scene[of];
-    log.held = true;
-    return () => {
-      log.held = false;
-      log.release();
-    };
-  };
+  return async (scene) => holdDisk(scene[of]);
 }
 
 interface Kind {
@@ -177,35 +170,35 @@ test.each(Object.entries(KINDS))(
     // leader.
     let release = name === "leaderKnown" ? await obstacle(scene) : undefined;
     let attempt = 0;
-    const ask = (options: CallOptions) => begin(node, options, attempt++, scene);
+    const submit = (options: CallOptions) => begin(node, options, attempt++, scene);
 
     const before = node.status();
     const fired = new CountedEnding();
     fired.end();
-    expect(await codeOf(ask({ signal: AbortSignal.abort() }))).toBe("aborted");
-    expect(await codeOf(ask({ ending: fired }))).toBe("aborted");
+    expect(await codeOf(submit({ signal: AbortSignal.abort() }))).toBe("aborted");
+    expect(await codeOf(submit({ ending: fired }))).toBe("aborted");
     const { signal } = new AbortController();
     for (const deadlineMs of [0, -1, Number.NaN])
-      expect(await codeOf(ask({ signal, deadlineMs }))).toBe("invalidArgument");
+      expect(await codeOf(submit({ signal, deadlineMs }))).toBe("invalidArgument");
     await group.clock.settle();
     expect(node.status(), "nothing was done").toEqual(before);
 
     release ??= await obstacle(scene);
     attempt = 0;
-    const late = codeOf(ask({ signal, deadlineMs: 50 }));
+    const late = codeOf(submit({ signal, deadlineMs: 50 }));
     await group.clock.advance(60);
     expect(await late).toMatch(/^(deadlineExceeded|noLeader)$/);
     expect(getEventListeners(signal, "abort")).toEqual([]);
 
-    const impatient = new AbortController();
-    const aborted = codeOf(ask({ signal: impatient.signal }));
+    const caller = new AbortController();
+    const aborted = codeOf(submit({ signal: caller.signal }));
     await group.clock.settle();
-    expect(getEventListeners(impatient.signal, "abort")).toHaveLength(1);
-    impatient.abort();
+    expect(getEventListeners(caller.signal, "abort")).toHaveLength(1);
+    caller.abort();
     expect(await aborted).toBe("aborted");
 
     const ending = new CountedEnding();
-    const ended = codeOf(ask({ ending }));
+    const ended = codeOf(submit({ ending }));
     await group.clock.settle();
     ending.end();
     expect(await ended).toBe("aborted");
@@ -213,9 +206,7 @@ test.each(Object.entries(KINDS))(
 
     release();
     await group.clock.advance(ELECTION_MS / 2);
-    const answered = ask({ signal });
-    await group.settled(answered);
-    await answered;
+    await answerOf(group, submit({ signal }));
     expect(getEventListeners(signal, "abort")).toEqual([]);
     // A group sleeps only when no call is pending and its leader has stopped waiting for the dead learners.
     await group.clock.advance((SILENT_LEARNER_TIMEOUTS + 10) * ELECTION_MS);
@@ -266,21 +257,26 @@ test("a call is garbage-collected after it resolves or times out", async () => {
   // These come last: the first removes the nodes that the others change, and the second changes the leader.
   const kinds = Object.entries({ ...others, changeMembershipTo, transferLeadership });
   const callers = new Map<string, WeakRef<object>>();
-  const ask = ({ at, begin }: Kind, attempt: number, how: string, deadlineMs?: number): Promise<unknown> => {
+  const submit = (
+    { at, begin }: Kind,
+    attempt: number,
+    how: string,
+    deadlineMs?: number,
+  ): Promise<unknown> => {
     const ending = new CountedEnding();
     callers.set(how, new WeakRef(ending));
     return begin(scene[at].node, { ending, deadlineMs }, attempt % LEARNERS.length, scene);
   };
   for (const [nth, [name, kind]] of kinds.entries()) {
     const release = await kind.obstacle(scene);
-    const late = codeOf(ask(kind, nth + LEARNERS.length / 2, `${name}, late`, 50));
+    const late = codeOf(submit(kind, nth + LEARNERS.length / 2, `${name}, timed out`, 50));
     await clock.advance(60);
     expect(await late, name).toMatch(/^(deadlineExceeded|noLeader)$/);
     release();
     await clock.advance(ELECTION_MS / 2);
-    const answered = ask(kind, nth, `${name}, answered`);
-    await scene.group.settled(answered);
-    await answered;
+    const resolved = submit(kind, nth, `${name}, resolved`);
+    await scene.group.settled(resolved);
+    await resolved;
   }
   expect(await kept(callers)).toEqual([]);
   await scene.group.stop();

@@ -21,7 +21,7 @@ interface Caller extends EntryCall {
 const steps = fc.array(
   fc.record({
     kind: fc.constantFrom(
-      ...(["call", "call", "call", "propose", "propose", "give up"] as const),
+      ...(["call", "call", "call", "propose", "propose", "cancel"] as const),
       ...(["lead again", "apply", "apply", "snapshot"] as const),
     ),
     which: fc.nat({ max: 4 }),
@@ -32,7 +32,7 @@ const steps = fc.array(
 test("each caller is notified once, of the outcome of its own entry", () => {
   const property = fc.property(steps, (given) => {
     const calls = new EntryCalls<Caller>({ wake: () => {} }, "the command");
-    const told: string[] = [];
+    const outcomes: string[] = [];
     let callers: readonly Caller[] = [];
     let [count, term, last, applied] = [0, 1n, 0n, 0n];
     const end = (caller: Caller): void => {
@@ -44,7 +44,7 @@ test("each caller is notified once, of the outcome of its own entry", () => {
       count += 1;
       const id = count;
       const reject = (error: Error): void => {
-        told.push(`${id} ${error instanceof RaftNodeError ? error.code : error}`);
+        outcomes.push(`${id} ${error instanceof RaftNodeError ? error.code : error}`);
         end(caller);
       };
       const caller: Caller = { id, call: { settled: false, reject }, entryId: undefined, at: undefined };
@@ -57,7 +57,7 @@ test("each caller is notified once, of the outcome of its own entry", () => {
         const caller = begin();
         callers = [...callers, caller];
         calls.add(caller);
-      } else if (kind === "give up" && chosen !== undefined) end(chosen);
+      } else if (kind === "cancel" && chosen !== undefined) end(chosen);
       else if (kind === "propose") {
         const queued = calls.takeQueued();
         const waiting = callers.filter(({ at }) => at === undefined);
@@ -86,7 +86,7 @@ test("each caller is notified once, of the outcome of its own entry", () => {
         calls.skippedBySnapshot(applied);
       }
       last = maxOf(last, applied);
-      expect(told.splice(0).sort()).toEqual([...expected].sort());
+      expect(outcomes.splice(0).sort()).toEqual([...expected].sort());
       expect(calls.count).toBe(callers.length);
     }
   });
@@ -96,7 +96,7 @@ test("each caller is notified once, of the outcome of its own entry", () => {
 test("the queue retains at most twice as many calls as are still waiting", async () => {
   const calls = new EntryCalls({ wake: () => {} }, "the command");
   const left = new Map<string, WeakRef<object>>();
-  const come = () => {
+  const enqueue = () => {
     const waiting = { call: { settled: false, reject: () => {} }, entryId: undefined };
     calls.add(waiting);
     return () => {
@@ -105,8 +105,9 @@ test("the queue retains at most twice as many calls as are still waiting", async
       left.set(`the call ${left.size}`, new WeakRef(waiting));
     };
   };
-  const patient = Array.from({ length: 10 }, come);
-  for (let round = 0; round < 10; round += 1) for (const leave of Array.from({ length: 100 }, come)) leave();
-  expect((await kept(left)).length).toBeLessThanOrEqual(patient.length);
-  expect(calls.takeQueued()).toHaveLength(patient.length);
+  const pending = Array.from({ length: 10 }, enqueue);
+  for (let round = 0; round < 10; round += 1)
+    for (const cancel of Array.from({ length: 100 }, enqueue)) cancel();
+  expect((await kept(left)).length).toBeLessThanOrEqual(pending.length);
+  expect(calls.takeQueued()).toHaveLength(pending.length);
 });

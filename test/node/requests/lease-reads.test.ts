@@ -9,7 +9,7 @@ import type { RaftNode } from "../../../src/node/raft-node.js";
 import { ManualClock } from "../../../src/testing/manual-clock.js";
 import { ELECTION_MS, errorOf, Group, TICK_MS } from "../../support/node-harness.js";
 import { bytesOf } from "../../support/node-machine.js";
-import { holdMachine, settledGroup } from "../support.js";
+import { answerOf, holdMachine, settledGroup } from "../support.js";
 
 const IDS = [1n, 2n, 3n];
 const LEASE_MS = 5 * TICK_MS;
@@ -22,11 +22,7 @@ async function servedAtOnce(group: Group, node: RaftNode): Promise<boolean> {
   return node.metrics.counters.readsWithoutRound > before;
 }
 
-async function read(group: Group, node: RaftNode): Promise<void> {
-  const answer = node.readIndex();
-  await group.settled(answer);
-  await answer;
-}
+const read = (group: Group, node: RaftNode): Promise<bigint> => answerOf(group, node.readIndex());
 
 test("after one round, the leader serves lease reads until the lease expires", async () => {
   const { group, leader } = await settledGroup({ leaseReads: true });
@@ -48,12 +44,12 @@ test("a lease starts when its round is sent, not when it is confirmed", async ()
     late.push(message);
     return false;
   };
-  const answer = leader.node.readIndex();
+  const response = leader.node.readIndex();
   await group.clock.advance(2 * TICK_MS);
   group.network.heal();
   group.network.inboxOf(leader.id).step(late);
   await group.clock.settle();
-  await answer;
+  await response;
   expect(await servedAtOnce(group, leader.node)).toBe(true);
   await group.clock.advance(LEASE_MS - 2 * TICK_MS);
   expect(await servedAtOnce(group, leader.node)).toBe(false);
@@ -105,8 +101,7 @@ test("a partitioned leader stops serving lease reads before another is elected",
 async function restartUnderLease(ticks: number): Promise<{ readonly withheld: number }> {
   const { group, leader, follower } = await settledGroup({ leaseReads: true });
   // A second term, so that the restart is not the first start of a group.
-  const moving = leader.node.transferLeadership(follower.id);
-  await group.settled(moving);
+  await group.settled(leader.node.transferLeadership(follower.id));
   const now = await group.elect();
   const [helper, rival] = group.stations.filter(({ id }) => id !== now.id);
   if (helper === undefined || rival === undefined) throw new Error("no followers");
@@ -174,9 +169,7 @@ test("a re-elected leader has no lease until its next round", async () => {
 test("a membership change ends the lease, and the next round starts another", async () => {
   const { group, leader } = await settledGroup({ leaseReads: true });
   await read(group, leader.node);
-  const adding = leader.node.addLearner(4n, "node-4:7000");
-  await group.settled(adding);
-  await adding;
+  await answerOf(group, leader.node.addLearner(4n, "node-4:7000"));
   expect(await servedAtOnce(group, leader.node)).toBe(false);
   await read(group, leader.node);
   expect(await servedAtOnce(group, leader.node)).toBe(true);
@@ -196,9 +189,7 @@ test("maxStalenessMs is served locally if recent enough, and needs a round other
   expect((await refused).code).toBe("noLeader");
   group.network.heal();
   await group.clock.advance(2 * ELECTION_MS);
-  const asked = follower.node.readIndex({ maxStalenessMs: 400 });
-  await group.settled(asked);
-  await asked;
+  await answerOf(group, follower.node.readIndex({ maxStalenessMs: 400 }));
   await follower.node.readIndex({ maxStalenessMs: 400 });
   expect(without()).toBe(2);
   expect(leader.node.metrics.counters.readsWithoutRound).toBe(0);
@@ -212,8 +203,8 @@ test("maxStalenessMs holds on a node that is slow to apply", async () => {
   await group.clock.advance(500);
   const seen: Promise<string[]>[] = [];
   for (const maxStalenessMs of [undefined, 400]) {
-    const answer = follower.node.readIndex({ maxStalenessMs });
-    seen.push(answer.then(() => [...follower.machine.commands]));
+    const response = follower.node.readIndex({ maxStalenessMs });
+    seen.push(response.then(() => [...follower.machine.commands]));
     await group.clock.settle();
   }
   open();
@@ -273,15 +264,14 @@ test("a lease read sees writes that a follower has already served", async () => 
   await read(group, follower.node);
   expect(follower.machine.commands).toEqual(["x"]);
   let served = false;
-  const answer = leader.node.readIndex({ lease: true }).then(() => {
+  const response = leader.node.readIndex({ lease: true }).then(() => {
     served = true;
   });
   await group.clock.settle();
   expect([served, leader.machine.commands, leader.node.status().pendingReads]).toEqual([false, [], 1]);
-  leader.machine.gate = undefined;
   open();
   await group.clock.settle();
-  await answer;
+  await response;
   expect(leader.machine.commands).toEqual(["x"]);
   await write;
   await group.stop();
@@ -296,20 +286,20 @@ test("a round grants a lease even if the state machine lags behind the latest ro
     await new Promise<void>((resolve) => held.push(resolve));
     return apply(commands, index);
   };
-  const answers: Promise<unknown>[] = [];
+  const responses: Promise<unknown>[] = [];
   for (const text of ["a", "b"]) {
-    answers.push(node.propose(bytesOf(text)));
+    responses.push(node.propose(bytesOf(text)));
     await group.clock.settle();
-    answers.push(node.readIndex());
+    responses.push(node.readIndex());
     await group.clock.settle();
   }
-  expect(held.splice(0, 1).map((letGo) => letGo())).toHaveLength(1);
+  expect(held.splice(0, 1).map((release) => release())).toHaveLength(1);
   await group.clock.settle();
   expect(machine.commands).toEqual(["a"]);
   expect(await servedAtOnce(group, node)).toBe(true);
   machine.apply = apply;
-  for (const letGo of held) letGo();
-  await group.settled(Promise.all(answers));
+  for (const release of held) release();
+  await group.settled(Promise.all(responses));
   await group.stop();
 });
 
@@ -327,11 +317,11 @@ test("a lease read that waits for the state machine needs no round", async () =>
   const open = holdMachine(leader);
   const written = leader.node.propose(bytesOf("x"));
   await group.clock.settle();
-  const answer = leader.node.readIndex({ lease: true });
+  const response = leader.node.readIndex({ lease: true });
   await group.clock.settle();
   open();
-  await group.settled(answer);
-  expect(await answer).toBe((await written).index);
+  await group.settled(response);
+  expect(await response).toBe((await written).index);
   expect(leader.node.metrics.counters.readRounds).toBe(1);
   await group.stop();
 });

@@ -18,7 +18,7 @@ import {
   TICK_MS,
 } from "../../support/node-harness.js";
 import { bytesOf, textOf } from "../../support/node-machine.js";
-import { answerOf, holdMachine, settledGroup } from "../support.js";
+import { answerOf, holdDisk, holdMachine, refusalOf, settledGroup } from "../support.js";
 
 const IDS = [1n, 2n, 3n];
 
@@ -26,22 +26,13 @@ test("commands of one turn share one entry batch and one disk write", async () =
   const group = await Group.led([1n]);
   const { node, events, machine } = group.at(1n);
   events.length = 0;
-  const answers = Array.from({ length: 16 }, (_, n) => node.propose(bytesOf(`c${n}`)));
-  await group.settled(Promise.all(answers));
-  const results = (await Promise.all(answers)).map(({ result }) => textOf(result).split("@")[0]);
+  const responses = Array.from({ length: 16 }, (_, n) => node.propose(bytesOf(`c${n}`)));
+  await group.settled(Promise.all(responses));
+  const results = (await Promise.all(responses)).map(({ result }) => textOf(result).split("@")[0]);
   expect(results).toEqual(Array.from({ length: 16 }, (_, n) => `c${n}`));
   expect(events.filter((event) => event.startsWith("append entries"))).toHaveLength(1);
   expect(machine.batches.at(-1)).toBe(16);
   expect(node.metrics.counters.proposalBatches).toBe(1);
-  await group.stop();
-});
-
-test("a batch holds no more bytes than its limit", async () => {
-  const group = await Group.led([1n], { limits: { proposalBatchBytes: 10 } });
-  const { node } = group.at(1n);
-  const answers = Array.from({ length: 5 }, (_, n) => node.propose(bytesOf(`abcd${n}`)));
-  await group.settled(Promise.all(answers));
-  expect(node.metrics.counters.proposalBatches).toBe(3);
   await group.stop();
 });
 
@@ -83,12 +74,10 @@ test("a command times out with outcomeUnknown even if its node is re-elected", a
 });
 
 test("a follower refuses a command and names the leader", async () => {
-  const group = await Group.led(IDS);
-  const leader = group.leader();
-  const follower = group.stations.find(({ node }) => !node.isLeader);
-  const error = await errorOf(follower?.node.propose(bytesOf("x")) ?? Promise.resolve());
+  const { group, leader, follower } = await settledGroup();
+  const error = await errorOf(follower.node.propose(bytesOf("x")));
   expect(error.code).toBe("notLeader");
-  expect(error.leaderHint).toBe(leader?.id);
+  expect(error.leaderHint).toBe(leader.id);
   await group.stop();
 });
 
@@ -162,38 +151,18 @@ test("a command that is not a Uint8Array is refused without affecting others", a
   await group.stop();
 });
 
-test("commands beyond maxPendingProposals are refused until earlier ones resolve", async () => {
-  const group = await Group.led([1n], { limits: { maxPendingProposals: 2 } });
-  const { node } = group.at(1n);
-  const taken = [node.propose(bytesOf("a")), node.propose(bytesOf("b"))];
-  expect(await codeOf(node.propose(bytesOf("c")))).toBe("inboxFull");
-  await group.settled(Promise.all(taken));
-  expect(node.status().pendingProposals).toBe(0);
-  expect(await group.propose(1n, "d")).toMatch(/^d@/);
-  await group.stop();
-});
-
-test("commands beyond maxPendingProposalBytes are refused", async () => {
-  const group = await Group.led([1n], { limits: { maxPendingProposalBytes: 5 } });
-  const { node } = group.at(1n);
-  const taken = node.propose(bytesOf("1234"));
-  expect(await codeOf(node.propose(bytesOf("56")))).toBe("inboxFull");
-  await group.settled(taken);
-  await group.stop();
-});
-
 test("a command times out at its deadline and frees its slot", async () => {
   const group = await Group.led(IDS);
-  const leader = group.leader()?.node;
+  const { node: leader } = await group.elect();
   group.network.filter = () => false;
-  const answer = leader?.propose(bytesOf("x"), { deadlineMs: 50 }) ?? Promise.resolve();
-  const error = errorOf(answer);
+  const response = leader.propose(bytesOf("x"), { deadlineMs: 50 });
+  const error = errorOf(response);
   await group.clock.advance(49);
-  expect(leader?.status().pendingProposals).toBe(1);
+  expect(leader.status().pendingProposals).toBe(1);
   await group.clock.advance(6);
   expect((await error).code).toBe("deadlineExceeded");
-  expect(leader?.status().pendingProposals).toBe(0);
-  expect(leader?.metrics.counters).toMatchObject({ proposalsApplied: 0, proposalsFailed: 1 });
+  expect(leader.status().pendingProposals).toBe(0);
+  expect(leader.metrics.counters).toMatchObject({ proposalsApplied: 0, proposalsFailed: 1 });
   group.network.heal();
   await group.stop();
 });
@@ -209,14 +178,13 @@ test("a signal aborts a command before or after it is appended", async () => {
   queued.abort();
   expect(await first).toBe("aborted");
 
-  log.held = true;
+  const release = holdDisk({ log });
   const appended = new AbortController();
   const second = errorOf(node.propose(bytesOf("appended"), { signal: appended.signal }));
   await group.clock.settle();
   appended.abort();
   expect((await second).message).toContain("may or may not");
-  log.held = false;
-  log.release();
+  release();
   await group.clock.settle();
   expect(machine.commands).toEqual(["appended"]);
   await group.stop();
@@ -225,16 +193,18 @@ test("a signal aborts a command before or after it is appended", async () => {
 test.each<readonly [string, (node: RaftNode, options: CallOptions) => Promise<unknown>]>([
   ["a command", (node, options) => node.propose(bytesOf("x"), options)],
   ["a membership change", (node, options) => node.addLearner(4n, addressOf(4n), options)],
-])("cancelling %s reports mayBeApplied only if it was appended", async (_, ask) => {
+])("cancelling %s reports mayBeApplied only if it was appended", async (_, submit) => {
   const group = await Group.led([1n], { limits: { maxReadysInFlight: 1 } });
   const { node, log } = group.at(1n);
   await group.clock.settle();
-  log.held = true;
+  const release = holdDisk({ log });
   const before = node.status().lastIndex;
   // The first calls are appended, and the later ones wait for the disk.
   for (const mayBeApplied of [true, false]) {
     const caller = new AbortController();
-    const given = [ask(node, { signal: caller.signal }), ask(node, { deadlineMs: TICK_MS })].map(errorOf);
+    const given = [submit(node, { signal: caller.signal }), submit(node, { deadlineMs: TICK_MS })].map(
+      errorOf,
+    );
     await group.clock.settle();
     caller.abort();
     await group.clock.advance(2 * TICK_MS);
@@ -243,8 +213,7 @@ test.each<readonly [string, (node: RaftNode, options: CallOptions) => Promise<un
       ["deadlineExceeded", mayBeApplied],
     ]);
   }
-  log.held = false;
-  log.release();
+  release();
   await group.clock.settle();
   expect(node.status().lastIndex - before).toBe(2n);
   await group.stop();
@@ -254,7 +223,7 @@ test.each(["fails", "stops"])("when a node %s, only appended commands report may
   const group = await Group.led([1n], { limits: { maxReadysInFlight: 1 } });
   const { node, log } = group.at(1n);
   await group.clock.settle();
-  log.held = true;
+  const release = holdDisk({ log });
   const given: Promise<RaftNodeError>[] = [];
   for (const command of ["appended", "queued"]) {
     given.push(errorOf(node.propose(bytesOf(command), { deadlineMs: 60_000 })));
@@ -262,8 +231,7 @@ test.each(["fails", "stops"])("when a node %s, only appended commands report may
   }
   if (how === "fails") node.fail(new Error("its disk is gone"));
   const stopped = node.stop({ handOverMs: 0 });
-  log.held = false;
-  log.release();
+  release();
   await group.settled(stopped);
   expect((await Promise.all(given)).map(({ code, mayBeApplied }) => [code, mayBeApplied])).toEqual([
     [how === "fails" ? "outcomeUnknown" : "nodeStopped", true],
@@ -274,55 +242,51 @@ test.each(["fails", "stops"])("when a node %s, only appended commands report may
 
 test("a command still resolves if it is committed after its leader steps down", async () => {
   const group = await Group.led(IDS);
-  const old = group.leader();
-  if (old === undefined) throw new Error("no leader");
+  const old = await group.elect();
   // The leader's entries get out but no response comes back, so it steps down without knowing the outcome.
   group.network.filter = (message) => message.to !== old.id;
-  const answer = old.node.propose(bytesOf("x"), { deadlineMs: 60_000 });
+  const response = old.node.propose(bytesOf("x"), { deadlineMs: 60_000 });
   await group.clock.advance(3 * ELECTION_MS);
   expect(old.node.isLeader).toBe(false);
   group.network.heal();
-  await group.settled(answer);
-  expect(textOf((await answer).result)).toMatch(/^x@/);
+  await group.settled(response);
+  expect(textOf((await response).result)).toMatch(/^x@/);
   for (const { machine } of group.stations) expect(machine.commands).toEqual(["x"]);
   await group.stop();
 });
 
 test("a command overwritten by another leader's entry ends with proposalDropped", async () => {
   const group = await Group.led(IDS);
-  const old = group.leader();
-  if (old === undefined) throw new Error("no leader");
+  const old = await group.elect();
   group.network.isolate(old.id);
-  const answer = codeOf(old.node.propose(bytesOf("lost"), { deadlineMs: 60_000 }));
+  const response = codeOf(old.node.propose(bytesOf("lost"), { deadlineMs: 60_000 }));
   await group.clock.advance(3 * ELECTION_MS);
   const next = group.stations.find(({ id, node }) => id !== old.id && node.isLeader);
   if (next === undefined) throw new Error("no new leader");
   await group.propose(next.id, "kept");
   group.network.heal();
   await group.clock.advance(ELECTION_MS);
-  expect(await answer).toBe("proposalDropped");
+  expect(await response).toBe("proposalDropped");
   for (const { machine } of group.stations) expect(machine.commands).toEqual(["kept"]);
   await group.stop();
 });
 
 test("a command on a deposed leader times out with outcomeUnknown", async () => {
   const group = await Group.led(IDS);
-  const old = group.leader();
-  if (old === undefined) throw new Error("no leader");
+  const old = await group.elect();
   group.network.isolate(old.id);
-  const answer = codeOf(old.node.propose(bytesOf("x"), { deadlineMs: 4 * ELECTION_MS }));
+  const response = codeOf(old.node.propose(bytesOf("x"), { deadlineMs: 4 * ELECTION_MS }));
   await group.clock.advance(5 * ELECTION_MS);
   expect(old.node.isLeader).toBe(false);
-  expect(await answer).toBe("outcomeUnknown");
+  expect(await response).toBe("outcomeUnknown");
   await group.stop();
 });
 
 test("a command whose entry is skipped by a snapshot ends with outcomeUnknown", async () => {
   const group = await Group.led(IDS, { compaction: { afterEntries: 1, keepEntries: 0 } });
-  const old = group.leader();
-  if (old === undefined) throw new Error("no leader");
+  const old = await group.elect();
   group.network.isolate(old.id);
-  const answer = codeOf(old.node.propose(bytesOf("doubtful"), { deadlineMs: 600_000 }));
+  const response = codeOf(old.node.propose(bytesOf("doubtful"), { deadlineMs: 600_000 }));
   await group.clock.advance(3 * ELECTION_MS);
   const next = group.stations.find(({ id, node }) => id !== old.id && node.isLeader);
   if (next === undefined) throw new Error("no new leader");
@@ -330,7 +294,7 @@ test("a command whose entry is skipped by a snapshot ends with outcomeUnknown", 
   group.network.heal();
   await group.clock.advance(2 * ELECTION_MS);
   expect(old.machine.restoredAt).toHaveLength(1);
-  expect(await answer).toBe("outcomeUnknown");
+  expect(await response).toBe("outcomeUnknown");
   expect(old.machine.commands).toEqual(next.machine.commands);
   await group.stop();
 });
@@ -338,28 +302,25 @@ test("a command whose entry is skipped by a snapshot ends with outcomeUnknown", 
 test("a command at a snapshot's last index ends with outcomeUnknown", async () => {
   const { group, leader } = await settledGroup();
   group.network.isolate(leader.id);
-  const answer = codeOf(leader.node.propose(bytesOf("doubtful"), { deadlineMs: 600_000 }));
+  const response = codeOf(leader.node.propose(bytesOf("doubtful"), { deadlineMs: 600_000 }));
   await group.clock.advance(3 * ELECTION_MS);
   await group.settled(Promise.all(group.stations.map(({ node }) => node.compact())));
   group.network.heal();
   await group.clock.advance(ELECTION_MS);
   expect(leader.machine.restoredAt).toEqual([3n]);
   expect(leader.node.status().pendingProposals).toBe(0);
-  expect(await answer).toBe("outcomeUnknown");
+  expect(await response).toBe("outcomeUnknown");
   await group.stop();
 });
 
 test("commands beyond maxUncommittedSize are dropped with uncommittedLimit", async () => {
   const group = await Group.led(IDS, { raft: { maxUncommittedSize: 1_000, maxSizePerMsg: 100 } });
-  const leader = group.leader()?.node;
+  const { node: leader } = await group.elect();
   group.network.filter = () => false;
-  const large = leader?.propose(new Uint8Array(900), { deadlineMs: 100 }) ?? Promise.resolve();
+  const large = leader.propose(new Uint8Array(900), { deadlineMs: 100 });
   const first = codeOf(large);
   await group.clock.settle();
-  const error = await new Promise<RaftNodeError>((resolve) => {
-    void errorOf(leader?.propose(new Uint8Array(900)) ?? Promise.resolve()).then(resolve);
-    void group.clock.settle();
-  });
+  const error = await refusalOf(group, leader.propose(new Uint8Array(900)));
   expect([error.code, error.reason]).toEqual(["proposalDropped", "uncommittedLimit"]);
   await group.clock.advance(200);
   expect(await first).toBe("deadlineExceeded");

@@ -76,22 +76,22 @@ test("a round serves only the reads that arrived before it was sent", async () =
   expect(outcomes).toEqual([4n, 5n]);
 });
 
-test.each(["is not answered", "is not taken by the core"])(
+test.each(["gets no response", "is rejected by the core"])(
   "a round that %s is retried after an election timeout",
   async (how) => {
     const { clock, read, turn, confirm, readIndex, rounds, outcomes } = readsOf();
-    if (how !== "is not answered") readIndex.mockReturnValueOnce({ accepted: false, reason: "readLimit" });
+    if (how !== "gets no response") readIndex.mockReturnValueOnce({ accepted: false, reason: "readLimit" });
     read();
-    const asked = [0, RETRY_MS - 1, 1].map((afterMs) => {
+    const roundCounts = [0, RETRY_MS - 1, 1].map((afterMs) => {
       clock.jump(afterMs);
       turn();
       return rounds().length;
     });
-    expect(asked).toEqual([1, 1, 2]);
+    expect(roundCounts).toEqual([1, 1, 2]);
     confirm(4n, 0);
     confirm(5n);
     await clock.settle();
-    expect(outcomes, "only the second answer counts").toEqual([5n]);
+    expect(outcomes, "only the second round's response counts").toEqual([5n]);
   },
 );
 

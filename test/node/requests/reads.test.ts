@@ -7,21 +7,17 @@ import type { RaftNodeError } from "../../../src/node/errors.js";
 import { kept } from "../../support/garbage.js";
 import { ELECTION_MS, errorOf, Group, type Station, TICK_MS } from "../../support/node-harness.js";
 import { bytesOf } from "../../support/node-machine.js";
-import { holdMachine, settledGroup } from "../support.js";
+import { answerOf, holdDisk, holdMachine, settledGroup } from "../support.js";
 
 const IDS = [1n, 2n, 3n];
 
-async function read(group: Group, { node }: Station): Promise<bigint> {
-  const answer = node.readIndex();
-  await group.settled(answer);
-  return answer;
-}
+const read = (group: Group, { node }: Station): Promise<bigint> => answerOf(group, node.readIndex());
 
 test("reads on the leader and on a follower see all acknowledged writes", async () => {
   const { group, leader, follower } = await settledGroup();
-  const answer = leader.node.propose(bytesOf("x"));
-  await group.settled(answer);
-  const { index } = await answer;
+  const response = leader.node.propose(bytesOf("x"));
+  await group.settled(response);
+  const { index } = await response;
   expect(await read(group, leader)).toBeGreaterThanOrEqual(index);
   expect(await read(group, follower)).toBeGreaterThanOrEqual(index);
   expect(follower.machine.commands).toEqual(["x"]);
@@ -33,14 +29,13 @@ test("a read waits until the local state machine has applied its index", async (
   const open = holdMachine(follower);
   await group.propose(leader.id, "x");
   let served = false;
-  const answer = follower.node.readIndex().then(() => {
+  const response = follower.node.readIndex().then(() => {
     served = true;
   });
   await group.clock.advance(500);
   expect(served).toBe(false);
-  follower.machine.gate = undefined;
   open();
-  await group.settled(answer);
+  await group.settled(response);
   expect(follower.machine.commands).toEqual(["x"]);
   await group.stop();
 });
@@ -131,9 +126,7 @@ test("a read whose response is lost is retried", async () => {
     lost += 1;
     return false;
   };
-  const answer = follower.node.readIndex({ deadlineMs: 10 * ELECTION_MS });
-  await group.settled(answer);
-  await answer;
+  await answerOf(group, follower.node.readIndex({ deadlineMs: 10 * ELECTION_MS }));
   expect(lost).toBe(1);
   expect(follower.node.metrics.counters).toMatchObject({ readRounds: 2, slowReadRounds: 1, readsFailed: 0 });
   await group.stop();
@@ -147,13 +140,13 @@ test("each retry of a read round uses a new context", async () => {
     contexts.add(Buffer.from(message.entries[0]?.data ?? new Uint8Array(0)).toString("hex"));
     return false;
   };
-  const answer = follower.node.readIndex({ deadlineMs: 20 * ELECTION_MS });
+  const response = follower.node.readIndex({ deadlineMs: 20 * ELECTION_MS });
   await group.clock.advance(3 * ELECTION_MS);
   expect(contexts.size).toBeGreaterThanOrEqual(3);
   for (const context of contexts) expect(context).toHaveLength(32);
   group.network.heal();
-  await group.settled(answer);
-  expect(await answer).toBe(leader.node.status().commit);
+  await group.settled(response);
+  expect(await response).toBe(leader.node.status().commit);
   await group.stop();
 });
 
@@ -170,27 +163,27 @@ test("a late response from before a restart does not confirm a new read", async 
   const { node } = await group.restart(group.crash(follower.id));
   await group.clock.advance(2 * TICK_MS);
   await group.propose(leader.id, "x");
-  const answer = node.readIndex();
+  const response = node.readIndex();
   await group.clock.settle();
   expect(late).toHaveLength(2);
   group.network.inboxOf(follower.id).step(late.slice(0, 1));
   await group.clock.settle();
   expect(node.status().pendingReads).toBe(1);
   group.network.heal();
-  await group.settled(answer);
-  expect(await answer).toBe(leader.node.commit);
+  await group.settled(response);
+  expect(await response).toBe(leader.node.commit);
   await group.stop();
 });
 
 test("reads pending when the leader dies are served by the next leader", async () => {
   const { group, leader, follower } = await settledGroup();
   group.network.isolate(leader.id);
-  const answers: Promise<unknown>[] = [];
+  const responses: Promise<unknown>[] = [];
   for (let round = 0; round < 3; round += 1) {
-    answers.push(follower.node.readIndex({ deadlineMs: 20 * ELECTION_MS }));
+    responses.push(follower.node.readIndex({ deadlineMs: 20 * ELECTION_MS }));
     await group.clock.settle();
   }
-  const outcomes = Promise.allSettled(answers);
+  const outcomes = Promise.allSettled(responses);
   await group.settled(outcomes);
   expect((await outcomes).map(({ status }) => status)).toEqual(["fulfilled", "fulfilled", "fulfilled"]);
   expect(follower.node.leaderId).not.toBe(leader.id);
@@ -224,14 +217,14 @@ test("a partitioned leader serves no reads, and fails them when it steps down", 
 test("a leader's read in flight during a transfer is served by its successor", async () => {
   const { group, leader, other } = await settledGroup();
   group.network.filter = ({ msgType }) => msgType !== MessageType.MsgHeartbeatResponse;
-  const answer = leader.node.readIndex({ deadlineMs: 20 * ELECTION_MS });
+  const response = leader.node.readIndex({ deadlineMs: 20 * ELECTION_MS });
   await group.clock.settle();
   const moved = leader.node.transferLeadership(other.id);
   await group.clock.settle();
   group.network.heal();
-  await group.settled(answer);
+  await group.settled(response);
   expect(await moved).toBe(other.id);
-  expect(await answer).toBe(other.node.status().commit);
+  expect(await response).toBe(other.node.status().commit);
   await group.stop();
 });
 
@@ -255,24 +248,13 @@ test("a confirmed read that is not applied in time ends with deadlineExceeded", 
   const error = errorOf(follower.node.readIndex({ deadlineMs: 300 }));
   await group.clock.advance(400);
   expect((await error).code).toBe("deadlineExceeded");
-  follower.machine.gate = undefined;
   open();
-  await group.stop();
-});
-
-test("reads beyond maxPendingReads are refused", async () => {
-  const group = await Group.led(IDS, { limits: { maxPendingReads: 2 } });
-  const { node } = group.at(1n);
-  const served = [node.readIndex(), node.readIndex()];
-  expect((await errorOf(node.readIndex())).code).toBe("inboxFull");
-  await group.settled(Promise.all(served));
   await group.stop();
 });
 
 test("reads that wait for the state machine count towards the limit", async () => {
   const group = await Group.led(IDS, { limits: { maxPendingReads: 2 } });
-  const leader = group.leader();
-  if (leader === undefined) throw new Error("somebody was elected");
+  const leader = await group.elect();
   const open = holdMachine(leader);
   const write = leader.node.propose(bytesOf("x"));
   await group.clock.advance(100);
@@ -281,7 +263,6 @@ test("reads that wait for the state machine count towards the limit", async () =
   served.push(leader.node.readIndex());
   await group.clock.advance(100);
   expect((await errorOf(leader.node.readIndex())).code).toBe("inboxFull");
-  leader.machine.gate = undefined;
   open();
   await group.settled(Promise.all([write, ...served]));
   await group.stop();
@@ -290,7 +271,7 @@ test("reads that wait for the state machine count towards the limit", async () =
 test("reads cancelled while the disk hangs are garbage-collected", async () => {
   const group = await Group.led(IDS, { limits: { maxReadysInFlight: 1 } });
   const { node, log } = await group.elect();
-  log.held = true;
+  const release = holdDisk({ log });
   const write = node.propose(bytesOf("x"));
   await group.clock.settle();
   const left = new Map<string, WeakRef<object>>();
@@ -303,19 +284,8 @@ test("reads cancelled while the disk hangs are garbage-collected", async () => {
   // The last one may still be referenced.
   expect((await kept(left)).length).toBeLessThanOrEqual(1);
   const patient = node.readIndex();
-  log.held = false;
-  log.release();
+  release();
   await group.settled(Promise.all([write, patient]));
-  await group.stop();
-});
-
-test("a signal aborts a read", async () => {
-  const { group, follower } = await settledGroup();
-  const caller = new AbortController();
-  const error = errorOf(follower.node.readIndex({ signal: caller.signal }));
-  caller.abort();
-  expect((await error).code).toBe("aborted");
-  expect(follower.node.status().pendingReads).toBe(0);
   await group.stop();
 });
 
@@ -324,9 +294,7 @@ test("reads under a new leader see its predecessor's acknowledged writes", async
   await group.propose(leader.id, "acknowledged");
   group.network.isolate(leader.id);
   await group.clock.advance(3 * ELECTION_MS);
-  const answer = follower.node.readIndex({ deadlineMs: 10 * ELECTION_MS });
-  await group.settled(answer);
-  await answer;
+  await answerOf(group, follower.node.readIndex({ deadlineMs: 10 * ELECTION_MS }));
   expect(follower.machine.commands).toEqual(["acknowledged"]);
   await group.stop();
 });
@@ -342,10 +310,10 @@ test("a read without a leader is sent as soon as there is one", async () => {
   });
   // Start the read so late that its own retry would come long after the election.
   while (follower.node.leaderId === leader.id) await group.clock.advance(10);
-  const answer = follower.node.readIndex({ deadlineMs: 20 * ELECTION_MS }).then(() => {
+  const response = follower.node.readIndex({ deadlineMs: 20 * ELECTION_MS }).then(() => {
     servedMs = group.clock.nowMs();
   });
-  await group.settled(answer);
+  await group.settled(response);
   expect(knownMs).toBeDefined();
   expect(servedMs).toBe(knownMs);
   await group.stop();
@@ -354,14 +322,14 @@ test("a read without a leader is sent as soon as there is one", async () => {
 test("a read in flight is retried at once when the leader changes", async () => {
   const { group, leader, follower, other } = await settledGroup();
   group.network.filter = ({ msgType }) => msgType !== MessageType.MsgReadIndexResp;
-  const answer = follower.node.readIndex({ deadlineMs: 20 * ELECTION_MS });
+  const response = follower.node.readIndex({ deadlineMs: 20 * ELECTION_MS });
   await group.clock.settle();
   group.network.heal();
   const moved = leader.node.transferLeadership(other.id);
   // No time passes.
   await group.clock.settle();
   expect(await moved).toBe(other.id);
-  expect(await answer).toBe(other.node.status().commit);
+  expect(await response).toBe(other.node.status().commit);
   await group.stop();
 });
 

@@ -3,7 +3,7 @@
 import { expect, test } from "vitest";
 import type { DropReason } from "../../../src/core/types.js";
 import { RaftNodeError, type RaftNodeErrorCode } from "../../../src/node/errors.js";
-import { noSpace, proposalDropped } from "../../../src/node/requests/request-errors.js";
+import { proposalDropped } from "../../../src/node/requests/request-errors.js";
 
 const MAY_BE_APPLIED: Readonly<Record<RaftNodeErrorCode, boolean>> = {
   outcomeUnknown: true,
@@ -59,8 +59,3 @@ test.each(Object.keys(DROPPED) as DropReason[])(
     });
   },
 );
-
-test("a noSpace error says whether deletes are still accepted", () => {
-  expect(noSpace("full").message).toContain("new commands are refused");
-  expect(noSpace("exhausted").message).toContain("even deletes are refused");
-});

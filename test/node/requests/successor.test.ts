@@ -14,11 +14,11 @@ const GOOD = { matched: 20n, committedIndex: 20n };
 
 /** Ordered from best to worst. Each differs from the best in one respect. */
 const RANKS: Readonly<Record<string, Candidate>> = {
-  "has everything": GOOD,
+  "is fully caught up": GOOD,
   "lacks some of the log": { ...GOOD, matched: 10n },
-  "has no room": { ...GOOD, isFull: true },
+  "has no free space": { ...GOOD, isFull: true },
   "restores a snapshot": { ...GOOD, committedIndex: 3n },
-  "is not heard": { ...GOOD, isSilent: true },
+  "does not respond": { ...GOOD, isSilent: true },
 };
 
 function chosen(...candidates: readonly Candidate[]): bigint | undefined {

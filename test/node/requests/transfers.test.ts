@@ -10,10 +10,10 @@ const IDS = [1n, 2n, 3n];
 
 test("with handOver, a leader transfers before its removal and avoids an election", async () => {
   const { group, leader } = await settledGroup();
-  const begunMs = group.clock.nowMs();
+  const startMs = group.clock.nowMs();
   // An invalid change does not move leadership.
-  const nonsense = leader.node.changeMembership([], { handOver: true });
-  expect((await refusalOf(group, nonsense)).code).toBe("invalidArgument");
+  const invalid = leader.node.changeMembership([], { handOver: true });
+  expect((await refusalOf(group, invalid)).code).toBe("invalidArgument");
   expect(leader.node.isLeader).toBe(true);
   const refusal = await refusalOf(group, leader.node.removeNode(leader.id, { handOver: true }));
   const next = group.leader();
@@ -25,7 +25,7 @@ test("with handOver, a leader transfers before its removal and avoids an electio
   );
   expect(membership.voters).not.toContain(leader.id);
   expect(await group.propose(next?.id ?? 0n, "x")).toMatch(/^x@/);
-  expect(group.clock.nowMs() - begunMs).toBeLessThan(ELECTION_MS);
+  expect(group.clock.nowMs() - startMs).toBeLessThan(ELECTION_MS);
   await group.stop();
 });
 
@@ -55,9 +55,7 @@ test("a leader stays if the transfer before its removal times out", async () => 
 });
 
 test("a transfer waits for a target that is restarting, while writes continue", async () => {
-  const { group, leader, followers } = await settledGroup();
-  const [starting, other] = followers;
-  if (starting === undefined || other === undefined) throw new Error("there are two followers");
+  const { group, leader, follower: starting, other } = await settledGroup();
   await group.propose(leader.id, "before");
   const crashed = group.crash(starting.id);
   // Long enough for the leader to notice, but much too short to count the node as gone.
@@ -69,27 +67,20 @@ test("a transfer waits for a target that is restarting, while writes continue", 
   await group.settled(named, 3);
   expect(group.node(starting.id).isLeader).toBe(true);
   expect(await named).toBe(starting.id);
-  const back = group.node(starting.id).transferLeadership(leader.id);
-  await group.settled(back);
+  await group.settled(group.node(starting.id).transferLeadership(leader.id));
   group.crash(starting.id);
   await group.clock.advance(2 * TICK_MS);
-  const chosen = leader.node.transferLeadership();
-  await group.settled(chosen);
-  expect(await chosen).toBe(other.id);
+  expect(await answerOf(group, leader.node.transferLeadership())).toBe(other.id);
   await group.stop();
 });
 
 test("leadership moves to the given voter, or else to the most up-to-date one", async () => {
-  const { group, leader, followers } = await settledGroup();
-  const [near, far] = followers;
-  if (near === undefined || far === undefined) throw new Error("too few");
+  const { group, leader, follower: near, other: far } = await settledGroup();
   group.network.isolate(far.id);
   await group.propose(leader.id, "x");
   await group.clock.advance(300);
   group.network.heal();
-  const moved = leader.node.transferLeadership();
-  await group.settled(moved);
-  expect(await moved).toBe(near.id);
+  expect(await answerOf(group, leader.node.transferLeadership())).toBe(near.id);
   await group.clock.advance(300);
   const back = far.node.transferLeadership(leader.id);
   await group.settled(back);
@@ -99,9 +90,7 @@ test("leadership moves to the given voter, or else to the most up-to-date one", 
 });
 
 test("leadership is not transferred to non-members, nor to two nodes at once", async () => {
-  const { group, leader, followers } = await settledGroup();
-  const [one, two] = followers;
-  if (one === undefined || two === undefined) throw new Error("too few");
+  const { group, leader, follower: one, other: two } = await settledGroup();
   expect((await refusalOf(group, leader.node.transferLeadership(9n))).code).toBe("invalidArgument");
   expect((await refusalOf(group, one.node.transferLeadership())).code).toBe("notLeader");
   const alone = await Group.led([1n]);
@@ -118,8 +107,7 @@ test("leadership is not transferred to non-members, nor to two nodes at once", a
 });
 
 test("a transfer that the core abandons is retried until the deadline", async () => {
-  const { group, leader, follower } = await settledGroup();
-  const target = follower;
+  const { group, leader, follower: target } = await settledGroup();
   group.network.filter = ({ msgType }) => msgType !== MessageType.MsgTimeoutNow;
   const moved = leader.node.transferLeadership(target.id);
   await group.clock.advance(1.05 * ELECTION_MS);
@@ -149,8 +137,7 @@ test("a transfer with several callers continues when one of them cancels", async
 });
 
 test("a transfer that timed out does not happen when its target returns", async () => {
-  const { group, leader, follower } = await settledGroup();
-  const target = follower;
+  const { group, leader, follower: target } = await settledGroup();
   group.network.isolate(target.id);
   const late = refusalOf(group, leader.node.transferLeadership(target.id, { deadlineMs: ELECTION_MS }));
   expect((await late).code).toBe("deadlineExceeded");
@@ -174,15 +161,15 @@ test.each([0, 1])("a leader stopped during a transfer keeps its target (follower
 
 test.each<readonly [string, (group: Group, id: bigint) => unknown, number]>([
   ["is starting", (group, id) => group.crash(id), 2 * TICK_MS],
-  ["answers no more", (group, id) => (group.network.filter = ({ from }) => from !== id), 2 * ELECTION_MS],
+  ["no longer responds", (group, id) => (group.network.filter = ({ from }) => from !== id), 2 * ELECTION_MS],
 ])("a stopping leader picks another target if the given one %s", async (_, lose, forMs) => {
   const group = await Group.led([...IDS, 4n, 5n]);
   const leader = await group.elect();
   const id = (leader.id % 3n) + 1n;
   lose(group, id);
   await group.clock.advance(forMs);
-  const ask = () => errorOf(leader.node.transferLeadership(id, { deadlineMs: 60_000 }));
-  const named = Promise.all([ask(), ask()]);
+  const request = () => errorOf(leader.node.transferLeadership(id, { deadlineMs: 60_000 }));
+  const named = Promise.all([request(), request()]);
   const stopped = leader.node.stop();
   await group.clock.advance(ELECTION_MS / 2);
   expect(group.leader()).toBeDefined();
@@ -209,16 +196,14 @@ test("a stopping leader waits for the given target if there is no other", async 
 });
 
 test("a node that has handed over is not a transfer target until it leads again", async () => {
-  const { group, leader, followers } = await settledGroup();
-  const [near, far] = followers;
-  if (near === undefined || far === undefined) throw new Error("too few");
+  const { group, leader, follower: near, other: far } = await settledGroup();
   for (const { node } of [near, leader]) {
     await group.settled(node.handOver());
     await group.clock.advance(2 * TICK_MS);
   }
   expect(group.leader()).toBe(far);
-  const withRoom = () => [near.id, leader.id].filter((id) => far.node.hasRoom(id));
-  expect(withRoom(), "who has room").toEqual([]);
+  const eligible = () => [near.id, leader.id].filter((id) => far.node.hasRoom(id));
+  expect(eligible(), "eligible targets").toEqual([]);
   for (const [from, to] of [
     [far, leader],
     [leader, far],
@@ -226,7 +211,7 @@ test("a node that has handed over is not a transfer target until it leads again"
     await group.settled(from.node.transferLeadership(to.id));
     await group.clock.advance(2 * TICK_MS);
   }
-  expect(withRoom(), "who has room").toEqual([leader.id]);
+  expect(eligible(), "eligible targets").toEqual([leader.id]);
   await group.stop();
 });
 
@@ -241,9 +226,9 @@ test("a learner is no valid target, and a follower without a target names the le
 test("a transfer does not resolve when a different node becomes leader", async () => {
   const { group, leader, follower, other } = await settledGroup();
   group.network.filter = ({ msgType }) => msgType !== MessageType.MsgTransferLeader;
-  const asked = errorOf(follower.node.transferLeadership(follower.id, { deadlineMs: ELECTION_MS }));
+  const requested = errorOf(follower.node.transferLeadership(follower.id, { deadlineMs: ELECTION_MS }));
   await answerOf(group, leader.node.transferLeadership(other.id));
-  expect((await answerOf(group, asked)).message).toBe(
+  expect((await answerOf(group, requested)).message).toBe(
     `node ${follower.id} did not become leader before the deadline`,
   );
   await group.stop();
@@ -251,12 +236,12 @@ test("a transfer does not resolve when a different node becomes leader", async (
 
 test("a follower repeats a transfer request only after the leader has abandoned it", async () => {
   const { group, follower } = await settledGroup();
-  const begunMs = group.clock.nowMs();
-  const askedMs: number[] = [];
+  const startMs = group.clock.nowMs();
+  const requestedMs: number[] = [];
   group.network.filter = ({ msgType }) =>
-    msgType !== MessageType.MsgTransferLeader || askedMs.push(group.clock.nowMs() - begunMs) === 0;
+    msgType !== MessageType.MsgTransferLeader || requestedMs.push(group.clock.nowMs() - startMs) === 0;
   await refusalOf(group, follower.node.transferLeadership(follower.id, { deadlineMs: 3 * ELECTION_MS }));
-  expect(askedMs).toEqual([0, 1_200, 2_400]);
+  expect(requestedMs).toEqual([0, 1_200, 2_400]);
   await group.stop();
 });
 

@@ -129,24 +129,24 @@ describe("a follower", () => {
 
   const entry = { index: 2n, logTerm: 2n, entries: [newNormalEntry(2n, 3n)] };
   test.each<[string, (member: Member) => void]>([
-    ["does not know that its leader's process lives", ({ liveness }) => liveness.lose(1n)],
+    ["does not know that its leader's process is alive", ({ liveness }) => liveness.lose(1n)],
     [
       "has an entry that is not committed",
       (member) => member.hear(fromPeer(member.core, 1, MsgAppend, entry)),
     ],
-    ["has asked for a snapshot", ({ core }) => core.node.requestSnapshot()],
-    ["has a caller", (member) => member.openCall()],
-  ])("neither offers to sleep nor sleeps if it %s", (_, hinder) => {
+    ["has requested a snapshot", ({ core }) => core.node.requestSnapshot()],
+    ["has a pending call", (member) => member.openCall()],
+  ])("neither offers to sleep nor sleeps if it %s", (_, obstruct) => {
     const member = follower();
-    hinder(member);
+    obstruct(member);
     member.hear(toSleep(member));
     expect(member.sleep.isAsleep).toBe(false);
     expect(member.says(MsgHeartbeatResponse)).toEqual(NOTHING);
   });
 
   test.each<[string, Partial<Message>]>([
-    ["of an earlier term", { term: 1n }],
-    ["that is no heartbeat", { msgType: MsgAppend, index: 2n, logTerm: 2n }],
+    ["from an earlier term", { term: 1n }],
+    ["that is not a heartbeat", { msgType: MsgAppend, index: 2n, logTerm: 2n }],
   ])("does not sleep for a request %s", (_, fields) => {
     const member = follower();
     member.hear({ ...toSleep(member), ...fields });
@@ -154,12 +154,12 @@ describe("a follower", () => {
   });
 
   test.each<[string, bigint, MessageType, Partial<Message>, boolean]>([
-    ["a heartbeat of its leader", 1n, MsgHeartbeat, {}, false],
-    ["entries of its leader", 1n, MsgAppend, entry, false],
-    ["a snapshot of its leader", 1n, MsgSnapshot, { snapshot: snapshotOf(9n, 2n, VOTERS) }, false],
-    ["a member that wakes everybody", 3n, MsgHeartbeatResponse, { context: WAKE_UP }, false],
+    ["a heartbeat from its leader", 1n, MsgHeartbeat, {}, false],
+    ["entries from its leader", 1n, MsgAppend, entry, false],
+    ["a snapshot from its leader", 1n, MsgSnapshot, { snapshot: snapshotOf(9n, 2n, VOTERS) }, false],
+    ["another member's wake-up signal", 3n, MsgHeartbeatResponse, { context: WAKE_UP }, false],
     ["a candidate", 3n, MsgRequestPreVote, { term: 3n }, true],
-    ["its leader of an earlier term", 1n, MsgHeartbeat, { term: 1n }, true],
+    ["a heartbeat from an earlier term", 1n, MsgHeartbeat, { term: 1n }, true],
   ])("when woken by %s, wakes the others only if needed", (_, from, type, fields, wakesOthers) => {
     const member = asleep(follower());
     member.hear({ ...fromPeer(member.core, from, type), ...fields });
@@ -168,7 +168,7 @@ describe("a follower", () => {
   });
 
   test.each<[string, (member: Member) => void]>([
-    ["is answered at once", ({ sleep }) => sleep.interrupt()],
+    ["resolves at once", ({ sleep }) => sleep.interrupt()],
     ["waits", (member) => member.openCall()],
   ])("is woken by a call that %s, and sends its commit index to the others", (_, call) => {
     const member = asleep(follower());
@@ -256,7 +256,7 @@ describe("loss of the leader's process", () => {
       return member.campaigns();
     };
     expect(campaignsAfter(3n, { context: WAKE_UP }), "another member wakes it").toBe(0);
-    expect(campaignsAfter(1n, { context: READY }), "the leader says something else").toBe(0);
+    expect(campaignsAfter(1n, { context: READY }), "the leader sends another signal").toBe(0);
     expect(campaignsAfter(1n, { context: WAKE_UP, term: 1n }), "in an earlier term").toBe(0);
     expect(campaignsAfter(1n, { context: WAKE_UP })).toBe(1);
   });
@@ -265,7 +265,7 @@ describe("loss of the leader's process", () => {
 describe("a leader", () => {
   const PEERS = VOTERS.slice(1);
 
-  function answer(member: Member, context: Uint8Array, peers = PEERS): void {
+  function respond(member: Member, context: Uint8Array, peers = PEERS): void {
     const { core } = member;
     for (const id of peers)
       member.hear(heartbeatResponse(core, id, { context, commit: core.raft.log.committed }));
@@ -275,7 +275,7 @@ describe("a leader", () => {
   function leader(): Member {
     const member = new Member(new TestNode(1n, { voters: VOTERS }).forceLeader());
     for (const id of PEERS) member.hear(ack(member.core, id, 1n));
-    answer(member, READY);
+    respond(member, READY);
     return member;
   }
 
@@ -288,62 +288,62 @@ describe("a leader", () => {
     member.tick(ELECTION_TICKS - 1);
     expect(roundOf(member)).toBeUndefined();
     member.tick();
-    answer(member, encodeAsleep(1), [2n, 3n, 4n]);
+    respond(member, encodeAsleep(1), [2n, 3n, 4n]);
     member.tick(2 * ELECTION_TICKS);
     expect([roundOf(member), member.steps]).toEqual([1, []]);
-    answer(member, encodeAsleep(1), [5n]);
+    respond(member, encodeAsleep(1), [5n]);
     expect(member.steps).toEqual(["stop", "pause"]);
-    answer(member, encodeAsleep(1), [5n]);
-    expect(member.steps, "an answer that comes twice").toEqual(["stop", "pause"]);
+    respond(member, encodeAsleep(1), [5n]);
+    expect(member.steps, "after a duplicate response").toEqual(["stop", "pause"]);
   });
 
   test("frees its inflight buffers when it falls asleep", () => {
     const member = leader();
     const free = vi.spyOn(member.core.node, "maybeFreeInflightBuffers");
     member.tick(ELECTION_TICKS);
-    answer(member, encodeAsleep(1));
+    respond(member, encodeAsleep(1));
     expect(free).toHaveBeenCalledOnce();
   });
 
   const OBSTACLES = Object.entries<(member: Member) => unknown>({
     "transfers leadership": ({ core }) => core.node.transferLeader(2n),
     "has a read to confirm": ({ core }) => core.node.readIndex(bytes("read")),
-    "has a caller": (member) => member.openCall(),
+    "has a pending call": (member) => member.openCall(),
     "has an entry that is not committed": ({ core }) => core.propose("x"),
     "probes a member": ({ core }) => core.node.reportUnreachable(2n),
-    "was told by a member that it could not sleep any more": (member) => answer(member, NOTHING, [2n]),
-    "has no living majority": ({ liveness }) => {
+    "learns that a member is no longer ready to sleep": (member) => respond(member, NOTHING, [2n]),
+    "has no live majority": ({ liveness }) => {
       for (const id of [2n, 3n, 4n]) liveness.lose(id);
     },
   });
 
-  test.each(OBSTACLES)("does not request sleep if it %s", (_, hinder) => {
+  test.each(OBSTACLES)("does not request sleep if it %s", (_, obstruct) => {
     const member = leader();
-    hinder(member);
+    obstruct(member);
     // Only the sleep logic ticks, because the core's ticks would end a transfer.
     for (let tick = 0; tick < 2 * ELECTION_TICKS; tick += 1) member.sleep.ticked();
     expect(roundOf(member)).toBeUndefined();
   });
 
-  test.each(OBSTACLES)("stays awake if it %s at the last response", (_, hinder) => {
+  test.each(OBSTACLES)("stays awake if it %s at the last response", (_, obstruct) => {
     const member = leader();
     member.tick(ELECTION_TICKS);
-    answer(member, encodeAsleep(1), [2n, 3n, 4n]);
-    hinder(member);
-    answer(member, encodeAsleep(1), [5n]);
+    respond(member, encodeAsleep(1), [2n, 3n, 4n]);
+    obstruct(member);
+    respond(member, encodeAsleep(1), [5n]);
     expect(member.sleep.isAsleep).toBe(false);
   });
 
   test.each([
-    { what: "lacks the last entry", acknowledged: 1n, commit: 2n },
-    { what: "does not know of the last commit", acknowledged: 2n, commit: 1n },
-  ])("does not request sleep while a member $what", ({ acknowledged, commit }) => {
+    { lag: "lacks the last entry", acknowledged: 1n, commit: 2n },
+    { lag: "does not know of the last commit", acknowledged: 2n, commit: 1n },
+  ])("does not request sleep while a member $lag", ({ acknowledged, commit }) => {
     const member = leader();
     const { core } = member;
     core.propose("x");
     core.settle();
     for (const id of PEERS) member.hear(ack(core, id, id === 5n ? acknowledged : 2n));
-    answer(member, READY, [2n, 3n, 4n]);
+    respond(member, READY, [2n, 3n, 4n]);
     member.hear(heartbeatResponse(core, 5, { context: READY, commit }));
     member.tick(2 * ELECTION_TICKS);
     expect(roundOf(member)).toBeUndefined();
@@ -353,16 +353,16 @@ describe("a leader", () => {
     ["a member's process is lost", ({ liveness }) => liveness.lose(2n), true],
     ["a member sends something else", (member) => member.hear(ack(member.core, 2, 1n)), true],
     [
-      "a member, which hears its next heartbeat, calls to wake up",
-      (member) => answer(member, WAKE_UP),
+      "a member that will get the next heartbeat sends a wake-up signal",
+      (member) => respond(member, WAKE_UP),
       false,
     ],
-  ])("restarts its idle count only if needed when %s", (_, happen, countsAnew) => {
+  ])("restarts its idle count only if needed when %s", (_, happen, restartsCount) => {
     const member = leader();
     member.tick(ELECTION_TICKS - 1);
     happen(member);
     member.tick();
-    expect(roundOf(member)).toBe(countsAnew ? undefined : 1);
+    expect(roundOf(member)).toBe(restartsCount ? undefined : 1);
     member.tick(ELECTION_TICKS - 1);
     expect(roundOf(member)).toBe(1);
   });

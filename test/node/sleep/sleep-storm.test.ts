@@ -14,7 +14,7 @@ const IDS: readonly NodeId[] = [1n, 2n, 3n];
 /** Covers an election and the idle time before sleep, allowing for the sleep request to be sent twice. */
 const SLEEPS_WITHIN_MS = 6 * ELECTION_MS;
 
-type Fate = "arrives" | "is lost" | "is late" | "comes twice";
+type Fate = "arrives" | "is lost" | "is delayed" | "is duplicated";
 
 class SleepStorm {
   readonly callers = new Callers();
@@ -50,8 +50,8 @@ class SleepStorm {
     };
     inbox.step = (messages) => {
       const fate = this.fates[this.#messages++ % this.fates.length];
-      if (fate === "is late" || fate === "comes twice") stepLater(messages);
-      if (fate === "arrives" || fate === "comes twice") step(messages);
+      if (fate === "is delayed" || fate === "is duplicated") stepLater(messages);
+      if (fate === "arrives" || fate === "is duplicated") step(messages);
     };
   }
 
@@ -88,11 +88,11 @@ class SleepStorm {
   }
 
   /** Asserts that all nodes sleep under one leader and send nothing. */
-  async requireRest(): Promise<Station> {
+  async expectAsleep(): Promise<Station> {
     const { clock, stations } = this.group;
     const [first] = stations;
     const leader = this.group.leader();
-    if (first === undefined || leader === undefined) throw new Error("nobody leads");
+    if (first === undefined || leader === undefined) throw new Error("the group has no leader");
     expect(stations.map(({ node }) => [node.isAsleep, node.leaderId, node.term])).toEqual(
       stations.map(() => [true, leader.id, leader.node.term]),
     );
@@ -104,7 +104,7 @@ class SleepStorm {
 }
 
 const ids = fc.constantFrom(...IDS);
-const fates = fc.array(fc.constantFrom<Fate[]>("arrives", "is lost", "is late", "comes twice"), {
+const fates = fc.array(fc.constantFrom<Fate[]>("arrives", "is lost", "is delayed", "is duplicated"), {
   minLength: 1,
   maxLength: 7,
 });
@@ -152,7 +152,7 @@ test("after any faults, a group serves calls, has one leader and sleeps when idl
           await group.clock.advance(pauseMs);
         }
         await storm.calm();
-        const leader = await storm.requireRest();
+        const leader = await storm.expectAsleep();
         expect(await group.propose(leader.id, "woken")).toMatch(/^woken@/);
         await group.clock.advance(awakeMs);
         // Whether awake or asleep, the followers of a lost leader soon serve calls, and then sleep again.
@@ -161,9 +161,9 @@ test("after any faults, a group serves calls, has one leader and sleeps when idl
         const next = await group.elect();
         expect(await group.propose(next.id, "led")).toMatch(/^led@/);
         await group.clock.advance(SLEEPS_WITHIN_MS);
-        await storm.requireRest();
+        await storm.expectAsleep();
         await storm.calm();
-        expect(storm.callers.complaints(group, await storm.requireRest())).toEqual([]);
+        expect(storm.callers.complaints(group, await storm.expectAsleep())).toEqual([]);
         await group.stop();
       },
     ),

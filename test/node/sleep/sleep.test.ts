@@ -14,6 +14,7 @@ import {
 } from "../../support/node-harness.js";
 import { TestLiveness } from "../../support/node-liveness.js";
 import { bytesOf } from "../../support/node-machine.js";
+import { answerOf } from "../support.js";
 
 const IDS = [1n, 2n, 3n];
 /** A group sleeps after it has been idle for this long. */
@@ -27,7 +28,8 @@ async function sleepingGroup(options: TestOptions = {}, ids = IDS) {
   await group.clock.advance(QUIET_MS);
   const leader = group.leader();
   const [follower, other] = group.stations.filter((station) => station !== leader);
-  if (leader === undefined || follower === undefined || other === undefined) throw new Error("no group");
+  if (leader === undefined || follower === undefined || other === undefined)
+    throw new Error("the group has no leader or too few followers");
   expect(group.stations.map(isAsleep)).toEqual(ids.map(() => true));
   return { group, liveness, leader, follower, other };
 }
@@ -52,9 +54,9 @@ test("an idle group sends nothing and has no timers", async () => {
 
 test("a write wakes a group at once, and it sleeps again afterwards", async () => {
   const { group, leader } = await sleepingGroup();
-  const answer = leader.node.propose(bytesOf("x"));
+  const response = leader.node.propose(bytesOf("x"));
   await group.clock.settle();
-  expect((await answer).index).toBeGreaterThan(1n);
+  expect((await response).index).toBeGreaterThan(1n);
   await group.clock.advance(ELECTION_MS - TICK_MS);
   expect(group.stations.some(isAsleep)).toBe(false);
   await group.clock.advance(QUIET_MS);
@@ -65,9 +67,9 @@ test("a write wakes a group at once, and it sleeps again afterwards", async () =
 
 test("a read on a follower wakes a group at once", async () => {
   const { group, follower } = await sleepingGroup();
-  const answer = follower.node.readIndex();
+  const response = follower.node.readIndex();
   await group.clock.settle();
-  expect(await answer).toBeGreaterThan(0n);
+  expect(await response).toBeGreaterThan(0n);
   await group.stop();
 });
 
@@ -81,7 +83,7 @@ test("a new leader is elected as soon as the leader's process is lost, every tim
     liveness.lose(leader.id);
     await group.clock.settle();
     const successor = group.leader();
-    if (successor === undefined) throw new Error("nobody leads");
+    if (successor === undefined) throw new Error("the group has no leader");
     expect(successor.node.status().term).toBe(term + 1n);
     expect(group.stations.map(({ node }) => node.leaderId)).toEqual([successor.id, successor.id]);
     await group.clock.advance(QUIET_MS);
@@ -154,8 +156,7 @@ test("the last named successor takes over from a leader that is lost while awake
 
 test("no vote is granted while the lost leader may hold a lease", async () => {
   const { group, liveness, leader, follower } = await sleepingGroup({ leaseReads: true });
-  const answer = leader.node.readIndex();
-  await group.settled(answer);
+  await group.settled(leader.node.readIndex());
   await group.clock.advance(QUIET_MS);
   const { term } = leader.node.status();
   // This happens when a process restarts immediately.
@@ -222,8 +223,9 @@ test("a group does not sleep if a member does not support it", async () => {
   const liveness = new TestLiveness();
   const group = await Group.led([1n, 2n], { liveness });
   await group.add(3n, undefined, { liveness: undefined });
-  const added = group.leader()?.node.addLearner(3n, "node-3:7000") ?? Promise.reject(new Error("no leader"));
-  await group.settled(added);
+  await group.settled(
+    group.leader()?.node.addLearner(3n, "node-3:7000") ?? Promise.reject(new Error("no leader")),
+  );
   await group.clock.advance(10 * ELECTION_MS);
   expect(group.stations.some(isAsleep)).toBe(false);
   await group.stop();
@@ -324,9 +326,7 @@ test("a single voter sleeps too", async () => {
 test("members still count as active for a membership change after a long sleep", async () => {
   const { group, leader, follower } = await sleepingGroup();
   await group.clock.advance(100 * ELECTION_MS);
-  const removed = leader.node.removeNode(follower.id);
-  await group.settled(removed);
-  expect((await removed).voters).not.toContain(follower.id);
+  expect((await answerOf(group, leader.node.removeNode(follower.id))).voters).not.toContain(follower.id);
   await group.stop();
 });
 
@@ -335,9 +335,7 @@ test("a member silent since the group woke is inactive, even if its process live
   await group.propose(leader.id, "x");
   group.network.isolate(follower.id);
   await group.clock.advance(2 * ELECTION_MS);
-  const refused = errorOf(leader.node.removeNode(other.id));
-  await group.settled(refused);
-  expect((await refused).code).toBe("membershipRefused");
+  expect((await answerOf(group, errorOf(leader.node.removeNode(other.id)))).code).toBe("membershipRefused");
   await group.stop();
 });
 
@@ -374,8 +372,8 @@ test("a response from an earlier sleep round does not put the leader to sleep", 
   };
   await group.propose(leader.id, "x");
   await group.clock.advance(QUIET_MS);
-  const [answer] = late;
-  if (answer === undefined) throw new Error("it never slept");
+  const [response] = late;
+  if (response === undefined) throw new Error("the follower never acknowledged a sleep request");
   await group.propose(leader.id, "y");
   // Drop the message silently, because the network would report a known loss to the leader.
   const inbox = group.network.inboxOf(follower.id);
@@ -387,7 +385,7 @@ test("a response from an earlier sleep round does not put the leader to sleep", 
   };
   for (let ticks = 0; ticks < 20 && lost === 0; ticks += 1) await group.clock.advance(TICK_MS);
   expect(lost).toBe(1);
-  group.network.inboxOf(leader.id).step([answer]);
+  group.network.inboxOf(leader.id).step([response]);
   await group.clock.settle();
   expect(isAsleep(follower), "the follower sleeps").toBe(false);
   expect(isAsleep(leader), "the leader sleeps").toBe(false);

@@ -12,7 +12,7 @@ import {
 import { addressOf, ELECTION_MS, Group, type Station, TICK_MS } from "../../support/node-harness.js";
 import { TestLiveness } from "../../support/node-liveness.js";
 import { bytesOf } from "../../support/node-machine.js";
-import { gateOf, holdMachine } from "../support.js";
+import { gateOf, holdDisk, holdMachine } from "../support.js";
 
 const QUIET_MS = 2 * ELECTION_MS;
 
@@ -33,23 +33,14 @@ async function sleepingGroup() {
 
 /** Each blocks a member and returns a function that releases it. */
 const OBSTACLES: Readonly<Record<string, (station: Station, group: Group) => () => void>> = {
-  "has not written an entry": ({ log }) => {
-    log.held = true;
-    return () => {
-      log.held = false;
-      log.release();
-    };
-  },
-  "has not applied an entry": ({ machine }) => {
-    const open = holdMachine({ machine });
-    return open;
-  },
-  "has not got an entry through": ({ id }, { network }) => {
+  "has not written an entry": holdDisk,
+  "has not applied an entry": holdMachine,
+  "cannot send or receive entries": ({ id }, { network }) => {
     network.filter = ({ msgType, from, to }) =>
       msgType !== MessageType.MsgAppend || (from !== id && to !== id);
     return () => network.heal();
   },
-  "has a caller who waits for a snapshot": ({ node, snapshots }) => {
+  "has a pending takeSnapshot() call": ({ node, snapshots }) => {
     const [open, gate] = gateOf();
     snapshots.gate = gate;
     void node.takeSnapshot({ deadlineMs: 60_000 });
@@ -64,8 +55,7 @@ const CASES = (["leader", "follower", "learner"] as const).flatMap((role) =>
 test.each(CASES)("no member sleeps while a %s %s", async (role, _, obstruct) => {
   const { group, members } = await sleepingGroup();
   const release = obstruct(members[role], group);
-  const answer = members.leader.node.propose(bytesOf("x"), { deadlineMs: 1 }).catch(() => undefined);
-  await group.settled(answer);
+  await group.settled(members.leader.node.propose(bytesOf("x"), { deadlineMs: 1 }).catch(() => undefined));
   for (let ms = 0; ms < 2 * QUIET_MS; ms += TICK_MS) {
     await group.clock.advance(TICK_MS);
     expect(sleepers(group), `after ${ms} ms`).toEqual([]);

@@ -9,7 +9,7 @@ import { TestLiveness } from "../../support/node-liveness.js";
 
 const QUIET_MS = 2 * ELECTION_MS;
 
-const asksForVote = ({ msgType }: Message): boolean =>
+const isVoteRequest = ({ msgType }: Message): boolean =>
   msgType === MessageType.MsgRequestPreVote || msgType === MessageType.MsgRequestVote;
 
 async function ledGroup(ids: readonly NodeId[]) {
@@ -34,20 +34,18 @@ test.each([0, 300, 600, 900])(
   async (lostAfterMs) => {
     const { group, leader, lose } = await ledGroup([1n, 2n, 3n]);
     let heardMs = 0;
-    let askedMs: number | undefined;
+    let requestedMs: number | undefined;
     group.network.filter = (message) => {
       if (message.from === leader.id) heardMs = group.clock.nowMs();
-      if (asksForVote(message)) askedMs ??= group.clock.nowMs();
+      if (isVoteRequest(message)) requestedMs ??= group.clock.nowMs();
       return true;
     };
     await untilAsleep(group);
     await group.clock.advance(lostAfterMs);
     lose(leader.id);
     await group.clock.advance(ELECTION_MS + TICK_MS - lostAfterMs);
-    const silentMs = (askedMs ?? Number.POSITIVE_INFINITY) - heardMs;
-    expect(silentMs, "until then the leader may serve reads by its lease").toBeGreaterThanOrEqual(
-      ELECTION_MS,
-    );
+    const silentMs = (requestedMs ?? Number.POSITIVE_INFINITY) - heardMs;
+    expect(silentMs, "the leader may serve lease reads until then").toBeGreaterThanOrEqual(ELECTION_MS);
     expect(silentMs).toBeLessThanOrEqual(ELECTION_MS + TICK_MS);
     expect(group.leader()).toBeDefined();
     await group.stop();
@@ -62,7 +60,7 @@ test.each([0, 1, 2, 3])(
     await group.clock.advance(ELECTION_MS);
     const candidates = new Set<NodeId>();
     group.network.filter = (message) => {
-      if (asksForVote(message)) candidates.add(message.from);
+      if (isVoteRequest(message)) candidates.add(message.from);
       return true;
     };
     lose(group.stations.filter((station) => station !== leader)[nth]?.id ?? 0n);
@@ -97,16 +95,16 @@ test("a successor that was named in an earlier term waits like any other followe
   await untilAsleep(group);
   await group.settled(leader.node.transferLeadership());
   const next = await group.elect();
-  let isAsked = false;
+  let isRequested = false;
   group.network.filter = (message) => {
-    isAsked ||= asksForVote(message);
+    isRequested ||= isVoteRequest(message);
     return true;
   };
   // Real time passes, and no tick.
   group.clock.jump(ELECTION_MS);
   lose(next.id);
   await group.clock.settle();
-  expect(isAsked).toBe(false);
+  expect(isRequested).toBe(false);
   await group.elect();
   await group.stop();
 });
@@ -117,15 +115,15 @@ test("a successor without responses alternates with the other voter for one time
   await group.clock.advance(ELECTION_MS);
   const requests: Message[] = [];
   group.network.filter = (message) => {
-    if (asksForVote(message) && message.to !== leader.id) requests.push(message);
+    if (isVoteRequest(message) && message.to !== leader.id) requests.push(message);
     return false;
   };
   lose(leader.id);
   await group.clock.advance(ELECTION_MS);
   const successor = requests[0]?.from;
-  const asked = () => requests.filter(({ from }) => from === successor).length;
-  expect(asked()).toBeGreaterThanOrEqual(3);
+  const requestCount = () => requests.filter(({ from }) => from === successor).length;
+  expect(requestCount()).toBeGreaterThanOrEqual(3);
   await group.clock.advance(ELECTION_MS - TICK_MS);
-  expect(asked()).toBeLessThanOrEqual(5);
+  expect(requestCount()).toBeLessThanOrEqual(5);
   await group.stop();
 });

@@ -11,7 +11,7 @@ import {
   type TestOptions,
 } from "../../support/node-harness.js";
 import { NotebookMachine } from "../../support/node-machine.js";
-import { gateOf } from "../support.js";
+import { answerOf, gateOf } from "../support.js";
 
 const ALWAYS: TestOptions = { compaction: { afterEntries: 8, keepEntries: 2, snapshots: "always" } };
 
@@ -109,14 +109,14 @@ test("creating snapshots takes at most a tenth of the time", async () => {
 
 test.each([
   ["a tenth of the time", 10_000, 90_000],
-  ["less, but lets no peer wait for more than five minutes", 100_000, 300_000],
+  ["more, if a peer would otherwise wait over five minutes", 100_000, 300_000],
 ])("retrying failed snapshots takes %s", async (_, workMs, restMs) => {
   const group = await Group.led([1n], ON_DEMAND);
   await proposeMany(group, 10);
   const only = group.at(1n);
   only.snapshots.create = () => {
     group.clock.jump(workMs);
-    return Promise.reject(new Error("no room"));
+    return Promise.reject(new Error("no space"));
   };
   await group.add(2n);
   await group.settled(only.node.addLearner(2n, addressOf(2n)));
@@ -137,16 +137,14 @@ test("a failed takeSnapshot() rejects, and the next call tries again", async () 
   const create = snapshots.create.bind(snapshots);
   for (const times of [1, 2]) {
     await proposeMany(group, times);
-    const why = new Error("no room");
+    const why = new Error("no space");
     snapshots.create = () => Promise.reject(why);
     const failed = expect(node.takeSnapshot()).rejects.toBe(why);
     await group.clock.settle();
     await failed;
     expect(node.metrics.counters.snapshotFailures).toBe(times);
     snapshots.create = create;
-    const taken = node.takeSnapshot();
-    await group.settled(taken);
-    expect((await taken).metadata?.index).toBe(node.applied);
+    expect((await answerOf(group, node.takeSnapshot())).metadata?.index).toBe(node.applied);
   }
   await group.stop();
 });
@@ -206,7 +204,7 @@ test("the state's files are compacted even if the log's file is kept", async () 
 test("failing to compact the state's files is an error only when space is low", async () => {
   const group = await Group.led([1n]);
   const { node, machine, log, warnings } = group.at(1n);
-  const compactFile = () => Promise.reject(new Error("no room for a copy"));
+  const compactFile = () => Promise.reject(new Error("no space for a copy"));
   Object.assign(machine, { compactFile });
   const compacted = node.compact({ file: true });
   await group.settled(compacted);
@@ -214,7 +212,7 @@ test("failing to compact the state's files is an error only when space is low", 
   expect(warnings).toEqual(["the files of the state machine could not be compacted"]);
   for (const state of ["full", "exhausted"] as const) {
     log.space.found(state);
-    const refused = expect(node.compact({ file: true })).rejects.toThrow("no room for a copy");
+    const refused = expect(node.compact({ file: true })).rejects.toThrow("no space for a copy");
     await group.clock.settle();
     await refused;
   }

@@ -21,14 +21,14 @@ function limitFor(peer: Partial<ProgressStatus>, { isActive = true, maxRetainedE
 }
 
 test.each([
-  ["while it gets a snapshot, what follows that", { state: "Snapshot", pendingSnapshot: 300n }, 300n],
-  ["then what it lacks", { state: "Replicate", matched: 310n }, 310n],
-  ["as long as it lacks more than is kept in any case", { state: "Replicate", matched: 489n }, 489n],
-  ["and nothing more once it does not", { state: "Replicate", matched: 490n }, undefined],
-  ["also if it seems to be there, but its answer is awaited", { state: "Probe", matched: 495n }, 495n],
-  ["for one whose place is cut off, what follows the newest snapshot", { matched: 99n }, 300n],
-  ["for one that just fits, its place", { matched: 100n }, 100n],
-] as const)("retention for a peer: %s", (_, peer, expected) => {
+  ["the entries after a snapshot in flight", { state: "Snapshot", pendingSnapshot: 300n }, 300n],
+  ["the entries that it lacks after the snapshot", { state: "Replicate", matched: 310n }, 310n],
+  ["its missing entries while they exceed keepEntries", { state: "Replicate", matched: 489n }, 489n],
+  ["nothing once keepEntries covers its lag", { state: "Replicate", matched: 490n }, undefined],
+  ["its missing entries while it is probed", { state: "Probe", matched: 495n }, 495n],
+  ["the entries after the newest snapshot if its next entry is compacted", { matched: 99n }, 300n],
+  ["the whole log if it needs the first entry", { matched: 100n }, 100n],
+] as const)("for a peer, the log retains %s", (_, peer, expected) => {
   expect(limitFor(peer)).toEqual([expected, expected]);
 });
 
@@ -72,7 +72,7 @@ test("tracks a snapshot's receiver until it catches up or this node stops leadin
     peers = given.map(progressOf);
     return retention.limit(LOG);
   };
-  expect(limitWith({ matched: 200n }), "it only lags").toBeUndefined();
+  expect(limitWith({ matched: 200n }), "a peer that lags without a snapshot").toBeUndefined();
   expect(limitWith({ state: "Snapshot", pendingSnapshot: 300n })).toBe(300n);
   expect(limitWith({ matched: 310n })).toBe(310n);
   expect([limitWith(), limitWith({ matched: 310n })]).toEqual([undefined, undefined]);

@@ -2,16 +2,13 @@
 
 import { expect, test, vi } from "vitest";
 import { errorOf, Group, type Station, TICK_MS } from "../../support/node-harness.js";
-import { gateOf, holdDisk } from "../support.js";
+import { answerOf, gateOf, holdDisk } from "../support.js";
 
 /** One voter with some commands in its log. */
 async function writtenTo() {
   const group = await Group.led([1n]);
   for (const text of ["a", "b", "c", "d"]) await group.propose(1n, text);
-  const run = async <T>(work: Promise<T>): Promise<T> => {
-    await group.settled(work);
-    return work;
-  };
+  const run = <T>(work: Promise<T>): Promise<T> => answerOf(group, work);
   return { group, run, ...group.at(1n) };
 }
 
@@ -150,7 +147,7 @@ test("a compaction does not touch the state after the node has stopped", async (
 
 test("failing to compact the state's files on a full disk only logs a warning", async () => {
   const { group, node, log, machine, warnings } = await writtenTo();
-  Object.assign(machine, { compactFile: () => Promise.reject(new Error("no room for a copy")) });
+  Object.assign(machine, { compactFile: () => Promise.reject(new Error("no space for a copy")) });
   log.space.found("full");
   await group.clock.settle();
   expect(node.status().state).toBe("running");

@@ -8,9 +8,9 @@ function offersOf() {
   /** Returns how long each of the next offers is delayed when it is tried continuously. */
   const waitsMs = (to: bigint, count: number) =>
     Array.from({ length: count }, () => {
-      const begunMs = clock.nowMs();
-      while (!offers.tryOffer(to) && clock.nowMs() - begunMs < 60_000) clock.jump(10);
-      return clock.nowMs() - begunMs;
+      const startMs = clock.nowMs();
+      while (!offers.tryOffer(to) && clock.nowMs() - startMs < 60_000) clock.jump(10);
+      return clock.nowMs() - startMs;
     });
   return { clock, waitsMs };
 }

@@ -29,7 +29,7 @@ async function diskWithSnapshot(membership = bootstrapMembership(IDS)): Promise<
   const clock = new ManualClock();
   const snapshots = new MemorySnapshots();
   const { metadata } = newSnapshot(50n, 3n, newConfState({ voters: IDS }));
-  if (metadata === undefined) throw new Error("a snapshot has no position");
+  if (metadata === undefined) throw new Error("the snapshot has no metadata");
   const snapshot = await snapshots.create(metadata, membership, (sink) => sink(Buffer.from('["new"]')));
   return { clock, log: MemoryLog.bootstrap(clock, bootstrapMembership(IDS)), snapshots, snapshot };
 }
@@ -43,9 +43,9 @@ async function recovered({ clock, ...parts }: Disk, stateMachine: NotebookMachin
 }
 
 test.each([
-  ["an older term, whose vote is over", { term: 1n, vote: 2n }, { term: 3n, vote: 0n }],
-  ["the same term, and has voted in it", { term: 3n, vote: 2n }, { term: 3n, vote: 2n }],
-  ["a newer term, and has voted in it", { term: 5n, vote: 2n }, { term: 5n, vote: 2n }],
+  ["an older term clears the vote", { term: 1n, vote: 2n }, { term: 3n, vote: 0n }],
+  ["the same term keeps the vote", { term: 3n, vote: 2n }, { term: 3n, vote: 2n }],
+  ["a newer term keeps the term and the vote", { term: 5n, vote: 2n }, { term: 5n, vote: 2n }],
 ])("a term 3 snapshot over a log in %s", async (_, before, after) => {
   const disk = await diskWithSnapshot();
   const hardState = newHardState(before.term, before.vote, 1n);
@@ -64,7 +64,7 @@ test("a state ahead of the log but behind the newest snapshot is restored", asyn
 
 test.each([
   { how: "changed after the snapshot", index: 60n },
-  { how: "rewritten by hand, at the same index", index: 1n },
+  { how: "rewritten manually at the same index", index: 1n },
 ])("restoring a lost state keeps a membership that was $how", async ({ index }) => {
   const disk = await diskWithSnapshot();
   const { log, snapshot } = disk;
@@ -105,8 +105,12 @@ test("a state that ends before the log begins is cleared before the restore", as
 });
 
 test.each([
-  ["does not move on", async () => {}, "the state machine is at index 0 after a snapshot at 50 was restored"],
-  ["throws", () => Promise.reject(new Error("no room")), "no room"],
+  [
+    "does not advance the index",
+    async () => {},
+    "the state machine is at index 0 after a snapshot at 50 was restored",
+  ],
+  ["throws", () => Promise.reject(new Error("no space")), "no space"],
 ])("a restore that %s fails the start and closes the snapshot", async (_, restore, why) => {
   const disk = await diskWithSnapshot();
   const { log, snapshots, snapshot } = disk;
@@ -170,16 +174,16 @@ test("a snapshot's newer membership is adopted, and the snapshot is kept", async
   const { log, snapshots, snapshot } = disk;
   void log.append({ snapshot, entries: [], hardState: newHardState(3n, 0n, 50n), mustSync: true });
   const membership = { ...bootstrapMembership([1n, 2n]), index: 45n };
-  if (snapshot.metadata === undefined) throw new Error("a snapshot has no position");
+  if (snapshot.metadata === undefined) throw new Error("the snapshot has no metadata");
   const newer = await snapshots.create(snapshot.metadata, membership, (sink) => sink(Buffer.from("[]")));
   expect(await recovered(disk, new NotebookMachine())).toMatchObject({ index: 45n, voters: [1n, 2n] });
   expect(snapshots.latest()).toBe(newer);
 });
 
 test.each([
-  { what: "the log that was moved up", state: 50n, write: "append snapshot=50 term=3 commit=50" },
-  { what: "the membership of the snapshot", state: 0n, write: "membership=45" },
-])("a node does not start before $what is durable", async ({ state, write }) => {
+  { record: "the advanced log", state: 50n, write: "append snapshot=50 term=3 commit=50" },
+  { record: "the membership of the snapshot", state: 0n, write: "membership=45" },
+])("a node does not start before $record is durable", async ({ state, write }) => {
   const disk = await diskWithSnapshot({ ...bootstrapMembership([1n, 2n]), index: 45n });
   const { clock, log, snapshots } = disk;
   const snapshot = newSnapshot(50n, 3n, newConfState({ voters: IDS }));
@@ -219,10 +223,10 @@ test.each([
 });
 
 test.each([
-  { made: "before members were left out by hand", isOneLost: true, port: 7000, anew: 1 },
-  { made: "before addresses were changed by hand", isOneLost: false, port: 8000, anew: 1 },
-  { made: "before a mere restart", isOneLost: false, port: 7000, anew: 0 },
-])("a snapshot made $made sends no outdated membership", async ({ isOneLost, port, anew }) => {
+  { made: "before members were removed manually", isOneLost: true, port: 7000, newSnapshots: 1 },
+  { made: "before addresses were changed manually", isOneLost: false, port: 8000, newSnapshots: 1 },
+  { made: "before a plain restart", isOneLost: false, port: 7000, newSnapshots: 0 },
+])("a snapshot made $made sends no outdated membership", async ({ isOneLost, port, newSnapshots }) => {
   const group = await Group.led(IDS, { compaction: { afterEntries: 4, keepEntries: 2 } });
   const [leader, follower, other] = [group.at(1n), group.at(2n), group.at(3n)];
   group.network.isolate(follower.id);
@@ -249,6 +253,6 @@ test.each([
   const { node, machine } = group.at(follower.id);
   expect(machine.commands).toHaveLength(20);
   expect(node.membership).toEqual(group.node(leader.id).membership);
-  expect(created, "snapshots that were made anew").toBe(anew);
+  expect(created, "newly created snapshots").toBe(newSnapshots);
   await group.stop();
 });

@@ -11,7 +11,7 @@ import {
   Group,
   type Station,
 } from "../../support/node-harness.js";
-import { gateOf } from "../support.js";
+import { answerOf, gateOf } from "../support.js";
 
 /**
  * Node 1 leads. Node 2 has the whole log and the shortest election timeout of the followers, and restores a snapshot until
@@ -64,12 +64,12 @@ function isRestoring({ node }: Station): boolean {
 test("a leader that stops or leaves transfers leadership to a node that has its state", async () => {
   for (const go of ["stop", "leave"] as const) {
     const { group, leader, other, finish } = await groupWithRestoring();
-    const begunMs = group.clock.nowMs();
+    const startMs = group.clock.nowMs();
     const gone =
       go === "stop" ? leader.node.stop() : codeOf(leader.node.removeNode(leader.id, { handOver: true }));
     await group.settled(gone);
     expect(other.node.isLeader).toBe(true);
-    expect(group.clock.nowMs() - begunMs).toBeLessThan(ELECTION_MS);
+    expect(group.clock.nowMs() - startMs).toBeLessThan(ELECTION_MS);
     expect(await group.propose(other.id, "x")).toMatch(/^x@/);
     finish();
     await group.stop();
@@ -116,11 +116,11 @@ test("a restoring node leads if no other can, and defers membership changes", as
 
 test("stop() does not wait for a restore, which is repeated on the next start", async () => {
   const { group, leader, restoring, finish } = await groupWithRestoring();
-  const begunMs = group.clock.nowMs();
+  const startMs = group.clock.nowMs();
   const stopped = restoring.node.stop();
   await group.settled(stopped, 1_000);
   await stopped;
-  expect(group.clock.nowMs() - begunMs).toBeLessThanOrEqual(1_000);
+  expect(group.clock.nowMs() - startMs).toBeLessThanOrEqual(1_000);
   expect(restoring.machine.restoredAt).toEqual([]);
   finish();
   const back = await group.restart(group.crash(restoring.id));
@@ -156,7 +156,7 @@ test("a node that stops while it opens a snapshot closes it again", async () => 
   const group = await Group.led([1n]);
   await group.propose(1n, "x");
   const { node, snapshots } = await group.add(2n);
-  const [letGo, held] = gateOf();
+  const [release, held] = gateOf();
   const openRead = snapshots.openRead.bind(snapshots);
   snapshots.openRead = async (snapshotId) => {
     const body = await openRead(snapshotId);
@@ -168,7 +168,7 @@ test("a node that stops while it opens a snapshot closes it again", async () => 
   expect(snapshots.readers.size).toBe(1);
   const stopped = node.stop();
   await group.clock.settle();
-  letGo();
+  release();
   await group.settled(stopped);
   expect(snapshots.readers.size).toBe(0);
   await group.stop();
@@ -178,7 +178,7 @@ test("stop() finishes a requested restore, which a restart would not repeat", as
   const group = await Group.led([1n, 2n]);
   const leader = await group.elect();
   const [follower] = group.stations.filter(({ id }) => id !== leader.id);
-  if (follower === undefined) throw new Error("there is a follower");
+  if (follower === undefined) throw new Error("the group has no follower");
   await group.propose(leader.id, "x");
   await group.clock.advance(ELECTION_MS);
   slowDown(follower, group.clock);
@@ -186,9 +186,7 @@ test("stop() finishes a requested restore, which a restart would not repeat", as
   await group.clock.advance(2 * ELECTION_MS);
   const { applied } = follower.node.status();
   expect([follower.node.status().snapshotIndex, follower.machine.restoredAt]).toEqual([applied, []]);
-  const stopped = follower.node.stop();
-  await group.settled(stopped);
-  await stopped;
+  await answerOf(group, follower.node.stop());
   expect(follower.machine.restoredAt).toEqual([applied]);
   await group.stop();
 });

@@ -100,9 +100,9 @@ test.each([
 test.each([
   ["has a wrong first byte", (file: string) => flip(file, 0)],
   ["has a wrong last byte", (file: string, size: number) => flip(file, size - 1)],
-  ["was cut", (file: string, size: number) => truncateSync(file, size - 1)],
-  ["is gone", (file: string) => rmSync(file)],
-])("a follower catches up from a new snapshot when the leader's %s", async (_, damage) => {
+  ["is truncated", (file: string, size: number) => truncateSync(file, size - 1)],
+  ["is missing", (file: string) => rmSync(file)],
+])("a follower catches up from a new snapshot when the leader's file %s", async (_, damage) => {
   const group = await Group.led(IDS, SMALL_LOG);
   const [leader, follower] = [group.at(1n), group.at(2n)];
   const dir = await temporaryFolder();
@@ -191,7 +191,7 @@ test("offers to a follower that refuses snapshots back off, and resume soon", as
   let refusals = 0;
   snapshots.receive = async () => {
     refusals += 1;
-    throw new Error("no room");
+    throw new Error("no space");
   };
   group.network.heal();
   await group.clock.advance(1_000);

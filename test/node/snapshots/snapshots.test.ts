@@ -3,7 +3,6 @@
 
 import { expect, test } from "vitest";
 import { RaftNode } from "../../../src/node/raft-node.js";
-import { MemorySnapshots } from "../../../src/testing/memory-snapshots.js";
 import {
   addressOf,
   bootstrapMembership,
@@ -13,7 +12,7 @@ import {
 } from "../../support/node-harness.js";
 import { MemoryLog } from "../../support/node-log.js";
 import { bytesOf, NotebookMachine } from "../../support/node-machine.js";
-import { gateOf, settledGroup } from "../support.js";
+import { answerOf, gateOf, settledGroup } from "../support.js";
 
 const IDS = [1n, 2n, 3n];
 const SMALL_LOG = { compaction: { afterEntries: 4, keepEntries: 2 } };
@@ -92,16 +91,12 @@ test("the snapshot for a joining node lists it as a member", async () => {
   const created: bigint[] = [];
   leader.node.on("snapshot", ({ index }) => created.push(index));
   const one = await group.add(4n);
-  const addOne = leader.node.addLearner(4n, addressOf(4n));
-  await group.settled(addOne);
-  await addOne;
+  await answerOf(group, leader.node.addLearner(4n, addressOf(4n)));
   await group.clock.advance(ELECTION_MS);
   expect(one.machine.commands).toEqual(leader.machine.commands);
   // The snapshot made for the first learner does not list the second.
   const two = await group.add(5n);
-  const addTwo = leader.node.addLearner(5n, addressOf(5n));
-  await group.settled(addTwo);
-  await addTwo;
+  await answerOf(group, leader.node.addLearner(5n, addressOf(5n)));
   await group.clock.advance(ELECTION_MS);
   expect(two.machine.commands).toEqual(leader.machine.commands);
   expect(two.node.membership).toEqual(leader.node.membership);
@@ -117,11 +112,10 @@ test("a failed snapshot is retried, and the node keeps running", async () => {
   leader.machine.snapshot = () => {
     if (failures > 0) return snapshot();
     failures += 1;
-    return Promise.reject(new Error("no room"));
+    return Promise.reject(new Error("no space"));
   };
   const blank = await group.add(4n);
-  const added = leader.node.addLearner(4n, addressOf(4n));
-  await group.settled(added);
+  await group.settled(leader.node.addLearner(4n, addressOf(4n)));
   await group.clock.advance(4 * ELECTION_MS);
   expect(failures).toBe(1);
   expect(leader.warnings.join()).toContain("could not be created");
@@ -182,9 +176,7 @@ test("membership changes in effect before a crash are not applied again", async 
   const { group, leader } = await settledGroup();
   await group.add(4n);
   for (const { machine } of group.stations) machine.lazy = true;
-  const added = leader.node.addLearner(4n, addressOf(4n));
-  await group.settled(added);
-  await added;
+  await answerOf(group, leader.node.addLearner(4n, addressOf(4n)));
   await group.clock.advance(ELECTION_MS);
   const promoted = leader.node.promote(4n);
   await group.settled(promoted);
@@ -226,8 +218,7 @@ test("the log is advanced to a snapshot that the state already has", async () =>
   await proposeMany(group, leader, 20);
   await group.clock.advance(300);
   const blank = await group.add(4n);
-  const added = leader.node.addLearner(4n, addressOf(4n));
-  await group.settled(added);
+  await group.settled(leader.node.addLearner(4n, addressOf(4n)));
   await group.clock.advance(ELECTION_MS);
   const snapshot = blank.snapshots.latest();
   if (snapshot?.metadata === undefined) throw new Error("no snapshot came");
@@ -252,55 +243,8 @@ test("the log is advanced to a snapshot that the state already has", async () =>
   });
   expect(node.membership.learners).toEqual([4n]);
   expect(machine.commands).toEqual(["kept"]);
-  const stopped = node.stop();
-  await group.settled(stopped);
-  await stopped;
+  await answerOf(group, node.stop());
   await group.stop();
-});
-
-test("a node with lost entries refuses to start and says what is missing", async () => {
-  const group = await Group.of([]);
-  const snapshots = new MemorySnapshots();
-  const start = (log: MemoryLog, machine: NotebookMachine) => {
-    const starting = RaftNode.start({
-      id: 1n,
-      clusterId: "test",
-      log,
-      snapshots,
-      stateMachine: machine,
-      transport: () => ({ send: () => {}, setMembers: () => {}, close: async () => {} }),
-      clock: group.clock,
-    });
-    const failed = starting.then(
-      () => "it started",
-      (error: unknown) => String(error),
-    );
-    return group.clock.settle().then(() => failed);
-  };
-  const ahead = MemoryLog.bootstrap(group.clock, bootstrapMembership([1n]));
-  expect(await start(ahead, new NotebookMachine({ appliedIndex: 9n, commands: [] }))).toContain(
-    "the log has lost entries",
-  );
-  const compacted = MemoryLog.bootstrap(group.clock, bootstrapMembership([1n]));
-  const writes = [
-    compacted.append({
-      snapshot: undefined,
-      entries: [2n, 3n].map((index) => ({
-        $typeName: "eraftpb.Entry" as const,
-        entryType: 0,
-        term: 1n,
-        index,
-        data: bytesOf("x"),
-        context: new Uint8Array(0),
-        syncLog: false,
-      })),
-      hardState: { $typeName: "eraftpb.HardState", term: 1n, vote: 0n, commit: 3n },
-      mustSync: true,
-    }),
-    compacted.compact(3n),
-  ];
-  await group.settled(Promise.all(writes));
-  expect(await start(compacted, new NotebookMachine())).toContain("the entries in between are lost");
 });
 
 test.each([
@@ -312,13 +256,10 @@ test.each([
   const [install, installed] = gateOf();
   follower.machine.gate = gate;
   await group.propose(leader.id, "holds the follower up");
-  const added = leader.node.addLearner(4n, addressOf(4n));
-  await group.settled(added);
+  await group.settled(leader.node.addLearner(4n, addressOf(4n)));
   await group.clock.advance(300);
   group.network.isolate(follower.id);
-  const removed = leader.node.removeNode(4n);
-  await group.settled(removed);
-  await removed;
+  await answerOf(group, leader.node.removeNode(4n));
   await proposeMany(group, leader, 20);
   hold(follower, installed);
   group.network.heal();
@@ -330,8 +271,7 @@ test.each([
   await group.clock.advance(ELECTION_MS);
   expect(follower.machine.restoredAt).toHaveLength(1);
   expect(follower.machine.commands).toEqual(leader.machine.commands);
-  const moved = (group.leader() ?? leader).node.transferLeadership(follower.id);
-  await group.settled(moved);
+  await group.settled((group.leader() ?? leader).node.transferLeadership(follower.id));
   expect(follower.node.status().progress.map(({ id }) => id)).toEqual(IDS);
   await group.stop();
 });
@@ -381,8 +321,7 @@ test("a snapshot with an empty body is restored like any other", async () => {
     blank.machine.restoreTo({ appliedIndex: index, commands: [] });
     restoredAt.push(index);
   };
-  const added = leader.node.addLearner(4n, addressOf(4n));
-  await group.settled(added);
+  await group.settled(leader.node.addLearner(4n, addressOf(4n)));
   await group.clock.advance(ELECTION_MS);
   expect(restoredAt).toHaveLength(1);
   expect(blank.node.status()).toMatchObject({ state: "running", role: "learner" });
@@ -411,28 +350,6 @@ test("a state ahead of the recovered commit index gets no command twice", async 
   await group.stop();
 });
 
-test("only one snapshot is created at a time", async () => {
-  const { group, leader } = await settledGroup(SMALL_LOG);
-  await proposeMany(group, leader, 10);
-  let made = 0;
-  const snapshot = leader.machine.snapshot.bind(leader.machine);
-  leader.machine.snapshot = () => {
-    made += 1;
-    return snapshot();
-  };
-  const [open, gate] = gateOf();
-  leader.snapshots.gate = gate;
-  const blank = await group.add(4n);
-  const added = leader.node.addLearner(4n, addressOf(4n));
-  await group.settled(added);
-  await group.clock.advance(2 * ELECTION_MS);
-  expect(made).toBe(1);
-  open();
-  await group.clock.advance(ELECTION_MS);
-  expect(blank.machine.commands).toEqual(leader.machine.commands);
-  await group.stop();
-});
-
 test("takeSnapshot() includes all earlier writes, even while another is being written", async () => {
   const { group, leader } = await settledGroup(SMALL_LOG);
   await proposeMany(group, leader, 10);
@@ -453,8 +370,8 @@ test("takeSnapshot() includes all earlier writes, even while another is being wr
   }
   open();
   await group.settled(Promise.all(taken));
-  const places = (await Promise.all(taken)).map(({ metadata }) => metadata?.index);
-  expect(new Set(places).size, "those that waited share one").toBe(2);
+  const indexes = (await Promise.all(taken)).map(({ metadata }) => metadata?.index);
+  expect(new Set(indexes).size, "the queued calls share one snapshot").toBe(2);
   await group.stop();
 });
 
@@ -480,7 +397,7 @@ test("a queued snapshot fails and releases the state if the log has moved past i
 
 test.each([
   { survives: "the first of two commands", lastDurable: "x", batch: 1_000 },
-  { survives: "both commands, handed out one by one", lastDurable: "y", batch: 1 },
+  { survives: "both commands, applied one by one", lastDurable: "y", batch: 1 },
 ])("a replay skips commands that the state contains: $survives", async ({ lastDurable, batch }) => {
   const group = await Group.led([1n], { limits: { maxApplyBatchEntries: 1 } });
   const { node, log, machine } = group.at(1n);
@@ -492,10 +409,10 @@ test.each([
     return results;
   };
   log.held = true;
-  const answers = [node.propose(bytesOf("x")), node.propose(bytesOf("y"))];
+  const responses = [node.propose(bytesOf("x")), node.propose(bytesOf("y"))];
   await group.clock.settle();
   log.release(1);
-  await group.settled(Promise.all(answers));
+  await group.settled(Promise.all(responses));
   // The commit index of the two commands does not reach the disk.
   expect(log.waiting).toHaveLength(1);
   const back = await group.restart(group.crash(1n), { limits: { maxApplyBatchEntries: batch } });
@@ -543,10 +460,10 @@ test("a peer that catches up under load needs only one snapshot", async () => {
 
 const fillLog = (_: Group, __: bigint, { log }: Station) => log.space.found("ok", true, true);
 test.each([
-  ["that is gone", {}, (group: Group, id: bigint) => group.network.isolate(id)],
-  ["that takes too long for the room that there is", {}, fillLog],
-  ["that takes too long", { maxRetainedEntries: 10 }, () => {}],
-  ["that takes too long by the limit's old name", { maxHeldEntries: 10 }, () => {}],
+  ["that is unreachable", {}, (group: Group, id: bigint) => group.network.isolate(id)],
+  ["when the log is near its size limit", {}, fillLog],
+  ["that lags beyond maxRetainedEntries", { maxRetainedEntries: 10 }, () => {}],
+  ["that lags beyond the deprecated maxHeldEntries", { maxHeldEntries: 10 }, () => {}],
 ])("the log is not retained for a peer %s", async (_, limit, happen) => {
   const { group, leader, follower } = await settledGroup({
     compaction: { ...SMALL_LOG.compaction, ...limit },

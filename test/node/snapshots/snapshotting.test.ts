@@ -111,7 +111,7 @@ describe("snapshots for peers", () => {
   test("a failure is retried after a second and does not fail the node", async () => {
     const { clock, counters, fail, snapshots, applyTo, offered } = sceneOf();
     await applyTo(5n);
-    snapshots.create = () => Promise.reject(new Error("no room"));
+    snapshots.create = () => Promise.reject(new Error("no space"));
     const failures: number[] = [];
     for (const afterMs of [0, 999, 1]) {
       clock.jump(afterMs);
@@ -176,8 +176,8 @@ test("requests made before a snapshot starts share it", async () => {
 test("the state is released after a snapshot fails to be written", async () => {
   const { snapshotting, snapshots, machine, applyTo } = sceneOf();
   await applyTo(5n);
-  snapshots.create = () => Promise.reject(new Error("no room"));
-  await expect(snapshotting.take()).rejects.toThrow("no room");
+  snapshots.create = () => Promise.reject(new Error("no space"));
+  await expect(snapshotting.take()).rejects.toThrow("no space");
   expect(machine.pinned.size).toBe(0);
 });
 
@@ -185,7 +185,10 @@ describe("log compaction", () => {
   test("compacts down to keepEntries once the log exceeds afterEntries", async () => {
     const { applyTo } = sceneOf();
     expect([await applyTo(22n), await applyTo(23n), await applyTo(40n), await applyTo(41n)]).toEqual([
-      ...[2n, 20n, 20n, 38n],
+      2n,
+      20n,
+      20n,
+      38n,
     ]);
   });
 
@@ -195,14 +198,14 @@ describe("log compaction", () => {
     const release = holdDisk({ log });
     await applyTo(30n);
     await applyTo(60n);
-    const byHand = [snapshotting.compact(50n), snapshotting.compact(55n)];
+    const manual = [snapshotting.compact(50n), snapshotting.compact(55n)];
     for (const waiting of ["compact=26", "compact=50", "compact=55"]) {
       await clock.settle();
       expect(log.waiting).toEqual([waiting]);
       log.release();
     }
     release();
-    await Promise.all(byHand);
+    await Promise.all(manual);
   });
 
   test("compacts as soon as the awaited snapshot exists", async () => {
@@ -309,7 +312,7 @@ describe("log compaction", () => {
     const { snapshots, group, applyTo, offered } = sceneOf();
     await applyTo(30n);
     group.peers = [progressOf({ id: PEER, state: "Probe", matched: 5n })];
-    snapshots.create = () => Promise.reject(new Error("no room"));
+    snapshots.create = () => Promise.reject(new Error("no space"));
     await offered();
     expect(await applyTo(60n)).toBe(57n);
   });
