@@ -22,18 +22,18 @@ const SIMULATED = [
   ["src/storage/space-guard.ts", "node:fs/promises", "disk/files.ts"],
   ["src/admin/backup/", "src/storage/snapshots/snapshot-files.ts", "disk/snapshots.ts"],
   ["src/placement/kv/", "src/placement/kv/disk/kv-store.ts", "disk/kv-store.ts"],
-  ["src/placement/client/", "src/node/loop/system-clock.ts", "client/surroundings.ts"],
-  ["src/placement/client/", "node:crypto", "client/surroundings.ts"],
+  ["src/placement/client/", "src/node/loop/system-clock.ts", "client/environment.ts"],
+  ["src/placement/client/", "node:crypto", "client/environment.ts"],
   ["src/placement/kv/", "src/storage/storage-files.ts", "disk/files.ts"],
   ["src/placement/kv/", "node:fs/promises", "disk/files.ts"],
   ["src/placement/kv/", "node:fs", "disk/files.ts"],
   ["src/placement/kv/", "src/placement/kv/kv-limits.ts", "session-limits.ts"],
   ["src/placement/kv/", "src/node/loop/system-clock.ts", "history-clock.ts"],
-  ["src/embed/host/groups/", "src/embed/group/open-group.ts", "hosted/surroundings.ts"],
-  ["src/embed/host/groups/", "src/embed/host/host-folder.ts", "hosted/surroundings.ts"],
-  ["src/embed/host/groups/", "src/embed/host/listeners.ts", "hosted/surroundings.ts"],
-  ["src/embed/host/groups/", "node:fs/promises", "hosted/surroundings.ts"],
-  ["src/embed/host/groups/", "node:fs", "hosted/surroundings.ts"],
+  ["src/embed/host/groups/", "src/embed/group/open-group.ts", "hosted/environment.ts"],
+  ["src/embed/host/groups/", "src/embed/host/host-folder.ts", "hosted/environment.ts"],
+  ["src/embed/host/groups/", "src/embed/host/listeners.ts", "hosted/environment.ts"],
+  ["src/embed/host/groups/", "node:fs/promises", "hosted/environment.ts"],
+  ["src/embed/host/groups/", "node:fs", "hosted/environment.ts"],
   ["src/embed/", "src/storage/storage-files.ts", "disk/files.ts"],
   ["src/embed/", "node:fs/promises", "disk/texts.ts"],
   ["src/embed/", "node:crypto", "disk/texts.ts"],
@@ -68,7 +68,7 @@ function inProject(path) {
 /** The product's client has no injectable clock, and uses these globals. */
 const CLIENT = "src/placement/client/";
 const CLIENT_GLOBALS = `import { clearTimeout, Date, performance, setTimeout } from ${JSON.stringify(
-  join(root, "test", "simulation", "client", "surroundings.ts"),
+  join(root, "test", "simulation", "client", "environment.ts"),
 )};`;
 
 /** Applies the optional file replacement, and injects simulated globals into the client's files. */

@@ -4,7 +4,7 @@ import { fileURLToPath } from "node:url";
 import { Worker } from "node:worker_threads";
 
 const WORKER = fileURLToPath(new URL("worker.mjs", import.meta.url));
-const LOOK_EVERY_MS = 200;
+const POLL_MS = 200;
 /** A test counts as hung when it exceeds both this time and `TIME_FACTOR` times its unmutated duration. */
 const MIN_TEST_MS = 3_000;
 const TIME_FACTOR = 5;
@@ -39,11 +39,11 @@ export class Bench {
    */
   async runUnchanged(bundle) {
     await this.use(bundle);
-    const { tests, coverage, failures } = await this.#ask({ kind: "unchanged" });
+    const { tests, coverage, failures } = await this.#request({ kind: "unchanged" });
     this.#tests = tests;
     this.#coverage = coverage;
     if (failures.length === 0) {
-      const { failed } = await this.#ask({ kind: "mutant", mutant: NO_MUTANT, tests });
+      const { failed } = await this.#request({ kind: "mutant", mutant: NO_MUTANT, tests });
       if (failed !== undefined) failures.push(`${failed}: fails only on a second run`);
     }
     return { count: tests.length, failures };
@@ -62,10 +62,10 @@ export class Bench {
     if (this.#mutantsOfWorker >= MUTANTS_PER_WORKER) await this.close();
     this.#mutantsOfWorker += 1;
     Atomics.store(this.#progress, 0, -1);
-    const answer = await this.#ask({ kind: "mutant", mutant, tests }, tests);
-    if (answer === undefined) return { status: "timeout", tests: tests.length };
-    if (answer.failed === undefined) return { status: "survived", tests: tests.length };
-    const { failed } = answer;
+    const response = await this.#request({ kind: "mutant", mutant, tests }, tests);
+    if (response === undefined) return { status: "timeout", tests: tests.length };
+    if (response.failed === undefined) return { status: "survived", tests: tests.length };
+    const { failed } = response;
     this.#kills.set(failed, (this.#kills.get(failed) ?? 0) + 1);
     return { status: "killed", by: failed, tests: tests.length };
   }
@@ -93,7 +93,7 @@ export class Bench {
   }
 
   /** @returns the worker's response, or undefined if a test hung or crashed the worker */
-  #ask(task, tests) {
+  #request(task, tests) {
     this.#worker ??= new Worker(WORKER, {
       workerData: { bundle: this.#bundle, progress: this.#progress },
       env: this.#env,
@@ -110,21 +110,21 @@ export class Bench {
           since = performance.now();
         } else if (tests !== undefined) {
           const limitMs = done < 0 ? MAX_LOADING_MS : Math.max(MIN_TEST_MS, tests[done].ms * TIME_FACTOR);
-          if (performance.now() - since > limitMs) giveUp();
+          if (performance.now() - since > limitMs) abort();
         }
-      }, LOOK_EVERY_MS);
+      }, POLL_MS);
       const finish = (settle, value) => {
         clearInterval(watch);
-        worker.off("message", answered).off("error", giveUp);
+        worker.off("message", onResponse).off("error", abort);
         settle(value);
       };
-      const giveUp = (error) => {
+      const abort = (error) => {
         void this.close();
         if (tests === undefined) finish(reject, error);
         else finish(resolve, undefined);
       };
-      const answered = (answer) => finish(resolve, answer);
-      worker.on("message", answered).on("error", giveUp);
+      const onResponse = (response) => finish(resolve, response);
+      worker.on("message", onResponse).on("error", abort);
       worker.postMessage(task);
     });
   }

@@ -10,11 +10,11 @@ const SILENT = { isDebugEnabled: () => false, debug() {}, info() {}, warn: conso
  * Excludes error messages (tests check the class and the code, which has no spaces), logging, and the default case of an
  * exhaustive switch, which the compiler has proved unreachable.
  */
-const NOT_THE_POINT = {
+const IGNORER = {
   shouldIgnore(path) {
     if (isText(path) && path.findParent(raises) !== null) return "error message";
     if (logs(path)) return "log message";
-    if (isOutOfReach(path)) return "unreachable code";
+    if (isUnreachable(path)) return "unreachable code";
     return undefined;
   },
 };
@@ -33,7 +33,7 @@ export async function instrument(root, files, mutated) {
     content: readFileSync(join(root, name), "utf8"),
   }));
   const sources = await braceStatements(SILENT, unbraced);
-  const options = { plugins: null, excludedMutations: [], ignorers: [NOT_THE_POINT], noHeader: false };
+  const options = { plugins: null, excludedMutations: [], ignorers: [IGNORER], noHeader: false };
   const instrumented = await new Instrumenter(SILENT).instrument(sources, options);
   const originals = new Map(sources.map(({ name, content }) => [name, content.split("\n")]));
   return {
@@ -78,7 +78,7 @@ function logs(path) {
   return (object?.name ?? object?.property?.name) === "logger";
 }
 
-function isOutOfReach(path) {
+function isUnreachable(path) {
   if (!path.isSwitchCase() || path.node.test !== null) return false;
   const [only] = path.node.consequent;
   const call = only?.type === "ReturnStatement" ? only.argument : only?.expression;

@@ -32,11 +32,11 @@ export function renderSummary(results, explanations) {
     ...rows.map(([folder, group]) => row(`\`${folder}\``, group, explanations)),
     row("all", results, explanations),
   ];
-  const idle = idleExplanations(results, explanations).map(
+  const unused = unusedExplanations(results, explanations).map(
     ({ file, within, original, replacement }) => `${file} ${within}: ${original}  →  ${replacement}`,
   );
-  if (idle.length > 0)
-    table.push("", `explanations that match no surviving mutant (${idle.length}):`, ...idle);
+  if (unused.length > 0)
+    table.push("", `explanations that match no surviving mutant (${unused.length}):`, ...unused);
   return table.join("\n");
 }
 
@@ -54,7 +54,7 @@ function isExplained(result, explanations) {
   return explanations.some(({ matches }) => matches(result));
 }
 
-function idleExplanations(results, explanations) {
+function unusedExplanations(results, explanations) {
   const files = new Set(results.map(({ file }) => file));
   const survivors = results.filter(isUnnoticed);
   return explanations.filter(({ file, matches }) => files.has(file) && !survivors.some(matches));

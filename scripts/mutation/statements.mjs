@@ -11,13 +11,13 @@ export async function braceStatements(logger, sources) {
   for (const source of sources.filter(({ mutate }) => mutate)) {
     const places = found.get(source.name);
     // This ignorer only collects positions. The mutants of this pass are discarded.
-    const look = {
+    const collector = {
       shouldIgnore(path) {
         if (isOneOfSeveral(path)) places.push([path.node.start, path.node.end]);
         return undefined;
       },
     };
-    const options = { plugins: null, excludedMutations: [], ignorers: [look], noHeader: true };
+    const options = { plugins: null, excludedMutations: [], ignorers: [collector], noHeader: true };
     await new Instrumenter(logger).instrument([source], options);
   }
   return sources.map((source) => ({

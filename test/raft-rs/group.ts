@@ -20,20 +20,20 @@ import {
   OwnMember,
   type RaftRsProcess,
 } from "./members.js";
-import { Promises } from "./promises.js";
+import { SafetyChecker } from "./safety.js";
 
 const STEPS = 600;
 const SPARE_NODES = 2;
 const MAX_NODES = 5 + SPARE_NODES;
-const MAX_UNDER_WAY = 200;
+const MAX_IN_FLIGHT = 200;
 /** Rounds in which every node ticks and every message arrives. */
-const CALM_ROUNDS = 400;
+const CONVERGE_ROUNDS = 400;
 const ROUNDS_BETWEEN_WRITES = 40;
 
 export class Group {
   readonly #random: Random;
-  readonly #promises = new Promises();
-  #underWay: Message[] = [];
+  readonly #safety = new SafetyChecker();
+  #inFlight: Message[] = [];
   /** Nodes on the same side of a partition can reach each other. */
   #sides = new Map<bigint, number>();
   readonly #last = new Map<Member, Output>();
@@ -53,7 +53,7 @@ export class Group {
     this.#random = new Random(seed);
   }
 
-  /** @throws PromiseBroken, or any error that a node throws */
+  /** @throws SafetyViolation, or any error that a node throws */
   static async run(seed: number, raftRs: RaftRsProcess): Promise<Group> {
     const random = new Random(seed).fork("group");
     const voters = Array.from({ length: random.pick([3, 3, 5]) }, (_, at) => BigInt(at + 1));
@@ -62,7 +62,7 @@ export class Group {
       ...Array.from({ length: SPARE_NODES }, (_, at) => BigInt(voters.length + at + 1)),
     ];
     // Every group contains both implementations.
-    const makes = random.shuffled(ids.map((_, at) => (at < 2 ? at === 0 : random.chance(0.5))));
+    const isOwn = random.shuffled(ids.map((_, at) => (at < 2 ? at === 0 : random.chance(0.5))));
     const members: Member[] = [];
     for (const [at, id] of ids.entries()) {
       const options: MemberOptions = {
@@ -70,12 +70,12 @@ export class Group {
         voters: voters.includes(id) ? voters : [],
         electionTicks: electionTicksOf(id, random),
       };
-      members.push(makes[at] === true ? new OwnMember(options) : await raftRs.member(options));
+      members.push(isOwn[at] === true ? new OwnMember(options) : await raftRs.member(options));
     }
     const group = new Group(seed, members);
     try {
       for (let step = 0; step < STEPS; step += 1) await group.#step();
-      await group.#calm();
+      await group.#converge();
     } catch (error) {
       throw new Error(`${group.#history()}\n${error instanceof Error ? error.message : error}`, {
         cause: error,
@@ -84,8 +84,8 @@ export class Group {
     return group;
   }
 
-  get leadersByMake(): ReadonlyMap<string, number> {
-    return this.#promises.leadersByMake;
+  get leadersByImplementation(): ReadonlyMap<string, number> {
+    return this.#safety.leadersByImplementation;
   }
 
   async #step(): Promise<void> {
@@ -99,7 +99,7 @@ export class Group {
     if (chance < 0.96) return this.#lose();
     if (chance < 0.965) return this.#restart(member);
     if (chance < 0.97) return this.#do(member, { kind: "compact" });
-    if (chance < 0.98) return this.#part();
+    if (chance < 0.98) return this.#partition();
     if (chance < 0.985)
       return this.#do(this.#leader ?? member, { kind: "transfer", to: random.pick(this.members).id });
     if (chance < 0.99) return this.#changeMembers();
@@ -108,21 +108,21 @@ export class Group {
 
   async #do(member: Member, command: Command): Promise<void> {
     if (this.#removed.has(member)) return;
-    this.#steps.push(`${member.id} (${member.make}) ${describe(command)}`);
+    this.#steps.push(`${member.id} (${member.implementation}) ${describe(command)}`);
     const output = await member.do(command);
     this.#last.set(member, output);
-    this.#promises.check(member, output);
+    this.#safety.check(member, output);
     if (output.members.length > 0 && !output.members.includes(member.id)) this.#removed.add(member);
-    this.#underWay.push(...output.messages);
-    while (this.#underWay.length > MAX_UNDER_WAY) await this.#lose();
+    this.#inFlight.push(...output.messages);
+    while (this.#inFlight.length > MAX_IN_FLIGHT) await this.#lose();
   }
 
   async #deliverOne(): Promise<void> {
     const random = this.#random;
-    if (this.#underWay.length === 0) return;
+    if (this.#inFlight.length === 0) return;
     // Mostly in order.
-    const at = random.chance(0.8) ? 0 : random.int(0, this.#underWay.length);
-    const [message] = random.chance(0.03) ? this.#underWay.slice(at, at + 1) : this.#underWay.splice(at, 1);
+    const at = random.chance(0.8) ? 0 : random.int(0, this.#inFlight.length);
+    const [message] = random.chance(0.03) ? this.#inFlight.slice(at, at + 1) : this.#inFlight.splice(at, 1);
     if (message !== undefined) await this.#deliver(message);
   }
 
@@ -131,16 +131,16 @@ export class Group {
     const arrives =
       to !== undefined && (this.#sides.get(message.from) ?? 0) === (this.#sides.get(message.to) ?? 0);
     if (arrives) await this.#do(to, { kind: "step", message: encodeMessage(message) });
-    await this.#tellSender(message, arrives);
+    await this.#notifySender(message, arrives);
   }
 
   async #lose(): Promise<void> {
-    const message = this.#underWay.splice(this.#random.int(0, this.#underWay.length), 1)[0];
-    if (message !== undefined) await this.#tellSender(message, false);
+    const message = this.#inFlight.splice(this.#random.int(0, this.#inFlight.length), 1)[0];
+    if (message !== undefined) await this.#notifySender(message, false);
   }
 
   /** Reports like a transport: always for a snapshot, and sometimes for a lost message. */
-  async #tellSender({ msgType, from, to }: Message, delivered: boolean): Promise<void> {
+  async #notifySender({ msgType, from, to }: Message, delivered: boolean): Promise<void> {
     const sender = this.members.find(({ id }) => id === from);
     if (sender === undefined) return;
     if (msgType === MessageType.MsgSnapshot)
@@ -155,14 +155,14 @@ export class Group {
   }
 
   #read(member: Member): Promise<void> {
-    return this.#do(member, { kind: "read", context: this.#promises.beginRead() });
+    return this.#do(member, { kind: "read", context: this.#safety.beginRead() });
   }
 
   #restart(member: Member): Promise<void> {
     return this.#do(member, { kind: "restart", electionTicks: electionTicksOf(member.id, this.#random) });
   }
 
-  #part(): void {
+  #partition(): void {
     for (const { id } of this.members) this.#sides.set(id, this.#random.int(0, 2));
   }
 
@@ -201,23 +201,22 @@ export class Group {
   }
 
   /** Stops all faults. The group must elect a leader, and every member must apply the latest write. */
-  async #calm(): Promise<void> {
+  async #converge(): Promise<void> {
     this.#sides.clear();
-    for (let round = 0; round < CALM_ROUNDS; round += 1) {
+    for (let round = 0; round < CONVERGE_ROUNDS; round += 1) {
       for (const member of this.members) await this.#do(member, { kind: "tick" });
-      for (const message of this.#underWay.splice(0)) await this.#deliver(message);
+      for (const message of this.#inFlight.splice(0)) await this.#deliver(message);
       const leader = this.#leader;
       if (leader === undefined) continue;
       if (round % ROUNDS_BETWEEN_WRITES === 0) await this.#write(leader);
       const members = this.#last.get(leader)?.members ?? [];
-      if (this.#promises.haveApplied(members, String(this.#written)) && round >= ROUNDS_BETWEEN_WRITES)
-        return;
+      if (this.#safety.haveApplied(members, String(this.#written)) && round >= ROUNDS_BETWEEN_WRITES) return;
     }
     const states = [...this.#last].map(
-      ([{ id, make }, { role, term, members }]) =>
-        `${id} (${make}): ${role} of term ${term}, knows ${members}`,
+      ([{ id, implementation }, { role, term, members }]) =>
+        `${id} (${implementation}): ${role} of term ${term}, members ${members}`,
     );
-    throw new Error(`the group does not go on, though nothing is lost any more:\n${states.join("\n")}`);
+    throw new Error(`the group makes no progress, although the faults have ended:\n${states.join("\n")}`);
   }
 
   #history(): string {

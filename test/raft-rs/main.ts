@@ -10,33 +10,38 @@ const USAGE = "usage: npm run compare:raft-rs -- [--schedules N] [--seed N]";
 
 /** Returns the exit status: 0 if every property held, 1 on a violation, 2 if the check cannot run. */
 export async function main(args: readonly string[]): Promise<number> {
-  const asked = parse(args);
-  if (asked === undefined) {
+  const options = parse(args);
+  if (options === undefined) {
     console.error(USAGE);
     return 2;
   }
   const program = build();
   if (program === undefined) return 2;
-  const { first, schedules } = asked;
-  console.error(`${schedules} schedules from seed ${first} on`);
+  const { first, schedules } = options;
+  console.error(`${schedules} schedules, starting at seed ${first}`);
   const leaders = new Map<string, number>();
   for (let seed = first; seed < first + schedules; seed += 1) {
     // Each schedule gets a new process, or the nodes of earlier ones would stay in it.
     const raftRs = new RaftRsProcess(program);
     try {
-      const { leadersByMake } = await Group.run(seed, raftRs);
-      for (const [make, count] of leadersByMake) leaders.set(make, (leaders.get(make) ?? 0) + count);
+      const { leadersByImplementation } = await Group.run(seed, raftRs);
+      for (const [implementation, count] of leadersByImplementation)
+        leaders.set(implementation, (leaders.get(implementation) ?? 0) + count);
     } catch (error) {
       console.error(error instanceof Error ? error.message : error);
-      console.log(`seed ${seed} breaks a promise: npm run compare:raft-rs -- --schedules 1 --seed ${seed}`);
+      console.log(
+        `seed ${seed} failed. To replay it: npm run compare:raft-rs -- --schedules 1 --seed ${seed}`,
+      );
       return 1;
     } finally {
       raftRs.close();
     }
     if ((seed - first + 1) % 1_000 === 0) console.error(`${seed - first + 1} done`);
   }
-  const told = [...leaders].map(([make, count]) => `${make} ${count} times`).join(", ");
-  console.log(`every promise held in ${schedules} schedules; leaders were ${told}`);
+  const summary = [...leaders]
+    .map(([implementation, count]) => `${implementation} ${count} times`)
+    .join(", ");
+  console.log(`all ${schedules} schedules passed; leaders were ${summary}`);
   return 0;
 }
 
@@ -49,7 +54,9 @@ function build(): string | undefined {
     stdio: "inherit",
   });
   if (error !== undefined) {
-    console.error("cargo cannot be started: install Rust 1.70 or later, and let it reach its registry once");
+    console.error(
+      "cargo cannot be started: install Rust 1.70 or later, with access to its registry for the first build",
+    );
     return undefined;
   }
   return status === 0 ? join(target, "release", "raft-rs-members") : undefined;

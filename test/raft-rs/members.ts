@@ -48,7 +48,7 @@ export interface AppliedEntry {
 
 export interface Member {
   readonly id: bigint;
-  readonly make: "raft-node" | "raft-rs";
+  readonly implementation: "raft-node" | "raft-rs";
   do(command: Command): Promise<Output>;
 }
 
@@ -62,7 +62,7 @@ export interface MemberOptions {
 const NO_CONTEXT = new Uint8Array();
 
 export class OwnMember implements Member {
-  readonly make = "raft-node";
+  readonly implementation = "raft-node";
   readonly id: bigint;
   readonly #storage: MemoryStorage;
   #applied: bigint;
@@ -79,7 +79,7 @@ export class OwnMember implements Member {
   }
 
   async do(command: Command): Promise<Output> {
-    this.#obey(command);
+    this.#execute(command);
     const output = { messages: [] as Message[], applied: [] as AppliedEntry[], reads: [] as ReadState[] };
     const apply = (entries: readonly Entry[]) =>
       output.applied.push(...entries.map((each) => this.#apply(each)));
@@ -122,7 +122,7 @@ export class OwnMember implements Member {
     return new RawNode({ id: this.id, applied: this.#applied, randomInt, ...sizes, ...ticks }, this.#storage);
   }
 
-  #obey(command: Command): void {
+  #execute(command: Command): void {
     const node = this.#node;
     switch (command.kind) {
       case "tick":
@@ -174,16 +174,20 @@ export class RaftRsProcess {
       this.#words += words;
     });
     this.#child.once("close", () => {
-      for (const { reject } of this.#waiting) reject(new Error(`raft-rs has ended: ${this.#words}`));
+      for (const { reject } of this.#waiting) reject(new Error(`the raft-rs process exited: ${this.#words}`));
     });
   }
 
   async member({ id, voters, electionTicks }: MemberOptions): Promise<Member> {
-    await this.ask(`create ${id} ${voters.join(",")} ${electionTicks}`);
-    return { id, make: "raft-rs", do: async (command) => readOutput(await this.ask(wordsOf(id, command))) };
+    await this.request(`create ${id} ${voters.join(",")} ${electionTicks}`);
+    return {
+      id,
+      implementation: "raft-rs",
+      do: async (command) => readOutput(await this.request(lineOf(id, command))),
+    };
   }
 
-  ask(line: string): Promise<string> {
+  request(line: string): Promise<string> {
     return new Promise((resolve, reject) => {
       this.#waiting.push({ resolve, reject });
       this.#child.stdin.write(`${line}\n`);
@@ -195,7 +199,7 @@ export class RaftRsProcess {
   }
 }
 
-function wordsOf(id: bigint, command: Command): string {
+function lineOf(id: bigint, command: Command): string {
   const to = `${command.kind} ${id}`;
   switch (command.kind) {
     case "tick":
@@ -242,7 +246,7 @@ function readOutput(line: string): Output {
 function roleOf(name: string): StateRole {
   const roles: readonly StateRole[] = ["leader", "follower", "candidate", "preCandidate"];
   const role = roles.find((each) => each === name);
-  if (role === undefined) throw new Error(`raft-rs names an unknown role: ${name}`);
+  if (role === undefined) throw new Error(`raft-rs reported an unknown role: ${name}`);
   return role;
 }
 

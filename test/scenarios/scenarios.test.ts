@@ -1,5 +1,5 @@
-// Plays every transcript of this folder and compares what happens with what is written. With REWRITE=1 (`npm run
-// scenarios -- --rewrite`) it writes what happens instead: read the difference, commit only what you can explain.
+// Runs every transcript of this folder, and compares the output with the file. With REWRITE=1 (`npm run scenarios --
+// --rewrite`), it updates the files instead. Review the diff, and commit only changes that you can explain.
 
 import { readdirSync, readFileSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
@@ -11,7 +11,7 @@ const REWRITE = process.env["REWRITE"] === "1";
 
 const transcripts = readdirSync(FOLDER).filter((name) => name.endsWith(".txt"));
 
-test.each(transcripts)("%s happens as it is written", (name) => {
+test.each(transcripts)("%s matches its recorded output", (name) => {
   const path = join(FOLDER, name);
   const written = readFileSync(path, "utf8");
   const played = transcribe(written, name);

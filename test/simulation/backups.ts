@@ -15,7 +15,7 @@ import type { Host, Up } from "./host.js";
 import type { Observation } from "./observation.js";
 import { digestOf } from "./state-digest.js";
 
-const PATIENCE_MS = 5_000;
+const TIMEOUT_MS = 5_000;
 
 interface SavedStore {
   readonly info: SnapshotInfo;
@@ -31,10 +31,10 @@ export interface Backup extends SavedStore {
 }
 
 /** State that outlives a cluster. */
-export class Legacy {
+export class ClusterLineage {
   readonly backups: Backup[] = [];
   /** Values that clients rely on to be unique. */
-  readonly given = new Set<string>();
+  readonly issued = new Set<string>();
   clusters = 0;
 }
 
@@ -45,12 +45,12 @@ export interface BackupWorld extends CallWorld {
   readonly acknowledgedRevision: () => bigint;
 }
 
-export class BackupKeeper {
+export class BackupClient {
   #stopped = false;
 
   constructor(
     private readonly world: BackupWorld,
-    private readonly legacy: Legacy,
+    private readonly lineage: ClusterLineage,
     private readonly random: Random,
   ) {}
 
@@ -69,23 +69,23 @@ export class BackupKeeper {
 
   async #save(host: Host): Promise<void> {
     const { observe, count, violated, acknowledgedRevision } = this.world;
-    const { clusters, backups } = this.legacy;
+    const { clusters, backups } = this.lineage;
     const least = acknowledgedRevision();
-    const answer = await callHost(this.world, this.random, host, PATIENCE_MS, save);
-    count(answer.kind === "answered" ? "backup" : "backup lost");
-    if (answer.kind !== "answered") return;
-    const { revision, commandFormat } = answer.value.state;
+    const response = await callHost(this.world, this.random, host, TIMEOUT_MS, save);
+    count(response.kind === "ok" ? "backup" : "backup lost");
+    if (response.kind !== "ok") return;
+    const { revision, commandFormat } = response.value.state;
     if (revision < least) {
-      const what = `node ${host.id} gave one of revision ${revision}, after ${least} was acknowledged`;
-      violated("a backup has all that was acknowledged before", what);
+      const what = `node ${host.id} returned a backup of revision ${revision}, after ${least} was acknowledged`;
+      violated("backups contain all acknowledged writes", what);
     }
     // A store that earlier versions may write to has weaker guarantees.
-    if (commandFormat === NEWEST_COMMAND_FORMAT) backups.push({ ...answer.value, clusters, observe });
+    if (commandFormat === NEWEST_COMMAND_FORMAT) backups.push({ ...response.value, clusters, observe });
   }
 }
 
 async function save({ node, clock }: Up): Promise<SavedStore> {
-  await node.readIndex({ deadlineMs: PATIENCE_MS });
+  await node.readIndex({ deadlineMs: TIMEOUT_MS });
   const pieces: Uint8Array[] = [];
   let info: SnapshotInfo | undefined;
   const parts = new SnapshotDownloads(node, clock).download(true, new AbortController().signal);

@@ -24,13 +24,13 @@ export function builtSimulator(): () => Simulator {
   });
   afterAll(() => rmSync(bundle, { force: true }));
   return () => {
-    if (simulator === undefined) throw new Error("the simulator is there when the tests run");
+    if (simulator === undefined) throw new Error("the simulator is only available inside a test");
     return simulator;
   };
 }
 
 /** Asserts that all invariants hold under this seed's faults, and that the group recovers once they are healed. */
-export async function expectPromisesKept(
+export async function expectInvariantsHold(
   { simulate }: Simulator,
   seed: number,
   theme?: string,

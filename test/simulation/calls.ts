@@ -7,8 +7,8 @@ import type { Scheduler } from "../../src/testing/time/scheduler.js";
 import type { Host, Up } from "./host.js";
 import { TornTransaction } from "./registers.js";
 
-export type Answer<T> =
-  | { readonly kind: "answered"; readonly value: T }
+export type CallResult<T> =
+  | { readonly kind: "ok"; readonly value: T }
   | {
       readonly kind: "refused";
       readonly code: RaftNodeErrorCode | ServiceError["reason"];
@@ -24,45 +24,48 @@ export interface CallWorld {
   readonly violated: (invariant: string, what: string) => void;
 }
 
+export function stackOf(error: unknown): string {
+  return error instanceof Error ? (error.stack ?? error.message) : String(error);
+}
+
 export function callHost<T>(
   { scheduler, violated }: CallWorld,
   random: Random,
   host: Host,
-  patienceMs: number,
+  timeoutMs: number,
   run: (up: Up) => Promise<T>,
-): Promise<Answer<T>> {
+): Promise<CallResult<T>> {
   return new Promise((resolve) => {
     let open = true;
-    const answer = (result: Answer<T>): void => {
+    const respond = (result: CallResult<T>): void => {
       if (!open) return;
       open = false;
       deadline.cancelled = true;
       scheduler.after(random.between(0.1, 2), undefined, () => resolve(result));
     };
-    const deadline = scheduler.after(patienceMs, undefined, () => {
+    const deadline = scheduler.after(timeoutMs, undefined, () => {
       open = false;
       resolve({ kind: "lost" });
     });
     const { up } = host;
     if (up === undefined) {
-      return answer({ kind: "refused", code: "notLeader", leaderHint: undefined, mayBeApplied: false });
+      return respond({ kind: "refused", code: "notLeader", leaderHint: undefined, mayBeApplied: false });
     }
     scheduler.after(random.between(0.1, 2), up.process, () => {
       run(up).then(
-        (value) => answer({ kind: "answered", value }),
+        (value) => respond({ kind: "ok", value }),
         (error: unknown) => {
           if (error instanceof RaftNodeError) {
             const { code, leaderHint, mayBeApplied } = error;
-            answer({ kind: "refused", code, leaderHint, mayBeApplied });
+            respond({ kind: "refused", code, leaderHint, mayBeApplied });
           } else if (error instanceof ServiceError) {
-            answer({ kind: "refused", code: error.reason, leaderHint: undefined, mayBeApplied: true });
+            respond({ kind: "refused", code: error.reason, leaderHint: undefined, mayBeApplied: true });
           } else if (error instanceof TornTransaction) {
-            violated("transactions are whole", error.message);
+            violated("transactions are atomic", error.message);
           } else if (host.disk.hasFailed) {
-            answer({ kind: "lost" });
+            respond({ kind: "lost" });
           } else {
-            const words = error instanceof Error ? (error.stack ?? error.message) : String(error);
-            violated("calls end with errors that say what happened", words);
+            violated("calls fail only with documented errors", stackOf(error));
           }
         },
       );

@@ -7,7 +7,7 @@ import { decodeResult } from "../../src/placement/kv/commands/kv-command.js";
 import type { Random } from "../../src/testing/time/random.js";
 import type { Scheduler } from "../../src/testing/time/scheduler.js";
 import type { Trace } from "../../src/testing/time/trace.js";
-import { type Answer, callHost } from "./calls.js";
+import { type CallResult, callHost } from "./calls.js";
 import type { Host, Up } from "./host.js";
 import type { HistoryCall, Operation } from "./linearizability.js";
 import type { Observation } from "./observation.js";
@@ -17,9 +17,9 @@ import { MAX_LEASE_SKEW, type Swarm } from "./swarm.js";
 import { drawTransaction, transact } from "./transactions.js";
 
 const ATTEMPTS = 6;
-const PATIENCE_MS = 4_000;
+const TIMEOUT_MS = 4_000;
 /** The timeout of a read-only client, which retries rather than waits. */
-const GLANCE_MS = 200;
+const SHORT_TIMEOUT_MS = 200;
 
 export interface ClientWorld {
   readonly scheduler: Scheduler;
@@ -97,8 +97,6 @@ export class Client {
   #writes = 0;
   #knownRevision = 0n;
   #stopped = false;
-  /** The number of completed calls, which shows that the run made progress. */
-  served = 0;
 
   constructor(
     private readonly name: string,
@@ -149,7 +147,7 @@ export class Client {
         this.random.pick(asked),
         this.random.pick(this.#registers),
         this.random.chance(0.5),
-        swarm.watchFollowers ? PATIENCE_MS : GLANCE_MS,
+        swarm.watchFollowers ? TIMEOUT_MS : SHORT_TIMEOUT_MS,
       );
     }
   }
@@ -181,17 +179,17 @@ export class Client {
     const txn = drawTransaction(this.random, this.#knownRevision, Buffer.from(this.name));
     const floor = this.history.acknowledgedRevision;
     const deadlineMs = this.random.skewed(100, 2_500);
-    const answer = await this.#call(host, PATIENCE_MS, async (up) => {
+    const response = await this.#call(host, TIMEOUT_MS, async (up) => {
       const result = await transact(up, txn, deadlineMs);
       observe({ type: "read", run: up.run, revision: result.revision, floor });
       return result;
     });
-    this.history.count(answer.kind === "answered" ? "transaction" : "transaction lost");
-    if (answer.kind !== "answered") return false;
-    const { revision } = answer.value;
+    this.history.count(response.kind === "ok" ? "transaction" : "transaction lost");
+    if (response.kind !== "ok") return false;
+    const { revision } = response.value;
     if (revision > this.#knownRevision) this.#knownRevision = revision;
     this.history.acknowledge(revision, scheduler.nowMs);
-    observe({ type: "transacted", txn, result: answer.value });
+    observe({ type: "transacted", txn, result: response.value });
     return true;
   }
 
@@ -211,8 +209,8 @@ export class Client {
     const maxStalenessMs = this.random.pick([20, 200, 1_000]);
     const oldestMs = scheduler.nowMs - maxStalenessMs * (1 + 2 * MAX_LEASE_SKEW);
     const floor = this.history.acknowledgedBefore(oldestMs);
-    await this.#call(host, GLANCE_MS, async ({ node, machine, run }) => {
-      await node.readIndex({ deadlineMs: GLANCE_MS, maxStalenessMs });
+    await this.#call(host, SHORT_TIMEOUT_MS, async ({ node, machine, run }) => {
+      await node.readIndex({ deadlineMs: SHORT_TIMEOUT_MS, maxStalenessMs });
       observe({ type: "read", run, revision: machine.revision, floor });
     });
   }
@@ -220,18 +218,18 @@ export class Client {
   async #readFrom(host: Host, register: Register, lease: boolean, deadlineMs: number): Promise<boolean> {
     const begun = this.history.point();
     const floor = this.history.acknowledgedRevision;
-    const patienceMs = deadlineMs === GLANCE_MS ? GLANCE_MS : PATIENCE_MS;
-    const answer = await this.#call(host, patienceMs, async ({ node, machine, run }) => {
+    const timeoutMs = deadlineMs === SHORT_TIMEOUT_MS ? SHORT_TIMEOUT_MS : TIMEOUT_MS;
+    const response = await this.#call(host, timeoutMs, async ({ node, machine, run }) => {
       await node.readIndex({ deadlineMs, lease });
       const { revision } = machine;
       this.world.observe({ type: "read", run, revision, floor });
       return { held: register.read((key) => machine.get(key)), revision };
     });
-    if (answer.kind !== "answered") {
-      this.history.count(answer.kind === "refused" ? `read ${answer.code}` : "read lost");
+    if (response.kind !== "ok") {
+      this.history.count(response.kind === "refused" ? `read ${response.code}` : "read lost");
       return false;
     }
-    const { held, revision } = answer.value;
+    const { held, revision } = response.value;
     this.#note(register.name, held, revision);
     this.#remember(register.name, { kind: "read", saw: held.value }, begun, true);
     return true;
@@ -253,27 +251,27 @@ export class Client {
     for (let attempt = 0; attempt < ATTEMPTS; attempt += 1) {
       const host = this.#choose();
       if (host === undefined) break;
-      const answer = await this.#call(host, PATIENCE_MS, async (up) => {
+      const response = await this.#call(host, TIMEOUT_MS, async (up) => {
         const deadlineMs = this.random.skewed(100, 2_500);
         const applied = await up.node.propose(data, { deadlineMs, essential: deletes });
         this.#acknowledged(up, applied.index);
         return applied;
       });
-      if (answer.kind === "answered") {
+      if (response.kind === "ok") {
         return this.#finish(
           register,
           value,
           expected,
           begun,
-          answer.value.result,
+          response.value.result,
           mayBeApplied && !inSession,
         );
       }
-      if (answer.kind === "refused" && !answer.mayBeApplied) {
-        this.history.count(answer.code);
-        this.#leader = answer.leaderHint;
+      if (response.kind === "refused" && !response.mayBeApplied) {
+        this.history.count(response.code);
+        this.#leader = response.leaderHint;
       } else {
-        this.history.count(answer.kind === "refused" ? answer.code : "lost");
+        this.history.count(response.kind === "refused" ? response.code : "lost");
         mayBeApplied = true;
         this.#leader = undefined;
         if (!inSession) break;
@@ -295,7 +293,7 @@ export class Client {
   ): boolean {
     this.history.end(this.name);
     const result = decodeResult(encoded);
-    if (result.rejected !== "") this.world.violated("commands make sense", result.rejected);
+    if (result.rejected !== "") this.world.violated("valid commands are accepted", result.rejected);
     const { name } = register;
     if (ambiguous || result.sessionProblem !== SessionProblem.NONE) {
       this.history.count("session problem");
@@ -305,7 +303,7 @@ export class Client {
     const { refused, modRevision, found } = register.outcomeOf(result);
     this.history.acknowledge(result.revision, this.world.scheduler.nowMs);
     if (!refused && value !== undefined) {
-      this.world.observe({ type: "given", what: `revision ${modRevision}` });
+      this.world.observe({ type: "issued", what: `revision ${modRevision}` });
     }
     if (found !== undefined) this.#remember(name, { kind: "read", saw: found.value }, begun, true);
     else this.#remember(name, operationOf(value, expected, !refused), begun, true);
@@ -346,7 +344,7 @@ export class Client {
   #remember(key: string, operation: Operation, begun: number, hasEnded: boolean): void {
     const ended = hasEnded ? this.history.point() : undefined;
     this.history.add(key, { operation, begun, ended, who: this.name });
-    if (hasEnded) this.served += 1;
+
     this.history.count(hasEnded ? operation.kind : "unknown");
   }
 
@@ -359,8 +357,8 @@ export class Client {
     return hosts.length === 0 ? undefined : this.random.pick(hosts);
   }
 
-  #call<T>(host: Host, patienceMs: number, run: (up: Up) => Promise<T>): Promise<Answer<T>> {
-    return callHost(this.world, this.random, host, patienceMs, run);
+  #call<T>(host: Host, timeoutMs: number, run: (up: Up) => Promise<T>): Promise<CallResult<T>> {
+    return callHost(this.world, this.random, host, timeoutMs, run);
   }
 }
 

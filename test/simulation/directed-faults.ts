@@ -8,16 +8,16 @@ import type { NemesisWorld } from "./nemesis.js";
 export type DirectedFault =
   | "transferUnseen"
   | "isolatedVoter"
-  | "partedInJoint"
+  | "partitionInJoint"
   | "twoChanges"
-  | "lateAnswers"
+  | "lateResponses"
   | "snapshotAgain"
   | "lateLog"
   | "lateState"
   | "lyingDisks";
 
-const LOOK_MS = 1;
-const MAX_LOOKS = 1_500;
+const POLL_MS = 1;
+const MAX_POLLS = 1_500;
 const MAX_LATE_MS = 4_000;
 
 export class DirectedFaults {
@@ -34,12 +34,12 @@ export class DirectedFaults {
         return this.#transferUnseen();
       case "isolatedVoter":
         return this.#isolatedVoter();
-      case "partedInJoint":
-        return this.#partInJoint();
+      case "partitionInJoint":
+        return this.#partitionInJoint();
       case "twoChanges":
         return this.#twoChanges();
-      case "lateAnswers":
-        return this.#lateAnswers();
+      case "lateResponses":
+        return this.#lateResponses();
       case "snapshotAgain":
         return this.#snapshotAgain();
       case "lateLog":
@@ -58,7 +58,7 @@ export class DirectedFaults {
     const others = this.#others(leader);
     if (leader === undefined || others.length === 0) return false;
     operator.transferTo(leader, this.random.pick(others).id);
-    this.#after(this.random.between(0, 8), () => this.#part([leader], others));
+    this.#after(this.random.between(0, 8), () => this.#partition([leader], others));
     return this.#healAfter(2 * this.#electionMs());
   }
 
@@ -70,22 +70,22 @@ export class DirectedFaults {
     const leader = this.world.operator.leader();
     const [isolated, ...others] = this.random.shuffled(this.#others(leader));
     if (leader === undefined || isolated === undefined || others.length === 0) return false;
-    this.#part([leader], [isolated]);
-    const patienceMs = this.random.between(0.9, 1.5) * this.#electionMs();
+    this.#partition([leader], [isolated]);
+    const isolatedMs = this.random.between(0.9, 1.5) * this.#electionMs();
     const restarts = this.random.chance(0.5);
-    this.#after(patienceMs, () => {
-      this.#part([leader], others);
+    this.#after(isolatedMs, () => {
+      this.#partition([leader], others);
       if (!restarts) return;
       for (const other of others) {
         other.crash("killed");
         this.#after(1, () => other.start());
       }
     });
-    return this.#healAfter(patienceMs + 1.5 * this.#electionMs());
+    return this.#healAfter(isolatedMs + 1.5 * this.#electionMs());
   }
 
   /** Partitions the leader of a joint change and the new node from the members that do not yet know that the change is committed. */
-  #partInJoint(): boolean {
+  #partitionInJoint(): boolean {
     const { operator } = this.world;
     const leader = operator.leader();
     const membership = leader?.up?.node.membership;
@@ -93,16 +93,16 @@ export class DirectedFaults {
     const voters = membership.voters.filter((id) => id !== leader.id);
     if (voters.length < 2) return false;
     const newNode = operator.replace(leader, this.random.pick(voters));
-    let looks = 0;
-    const look = (): void => {
+    let polls = 0;
+    const poll = (): void => {
       const { up } = leader;
-      looks += 1;
-      if (up === undefined || looks > MAX_LOOKS) return;
+      polls += 1;
+      if (up === undefined || polls > MAX_POLLS) return;
       if (!isJoint(up.node.membership)) {
-        this.#after(LOOK_MS, look);
+        this.#after(POLL_MS, poll);
         return;
       }
-      this.#part(
+      this.#partition(
         [leader, newNode],
         this.#others(leader).filter((host) => host !== newNode),
       );
@@ -112,7 +112,7 @@ export class DirectedFaults {
       }
       this.#healAfter(this.random.between(3, 8) * this.#electionMs());
     };
-    look();
+    poll();
     return true;
   }
 
@@ -124,24 +124,24 @@ export class DirectedFaults {
     if (leader === undefined || voters.length !== 3) return false;
     const newNodes = [operator.addVoter(leader), operator.addVoter(leader)];
     const others = this.#others(leader).filter((host) => !newNodes.includes(host));
-    let looks = 0;
-    const look = (): void => {
-      looks += 1;
+    let polls = 0;
+    const poll = (): void => {
+      polls += 1;
       const known = leader.up?.node.membership.voters;
-      if (known === undefined || looks > MAX_LOOKS) return;
+      if (known === undefined || polls > MAX_POLLS) return;
       if (known.length < 5) {
-        this.#after(LOOK_MS, look);
+        this.#after(POLL_MS, poll);
         return;
       }
-      this.#part([leader, ...newNodes], others);
+      this.#partition([leader, ...newNodes], others);
       this.#healAfter(this.random.between(3, 8) * this.#electionMs());
     };
-    look();
+    poll();
     return true;
   }
 
   /** Delays all messages from the leader to one follower by more than the follower's read timeout. */
-  #lateAnswers(): boolean {
+  #lateResponses(): boolean {
     const { operator, network, trace } = this.world;
     const leader = operator.leader();
     const others = this.#others(leader);
@@ -164,21 +164,21 @@ export class DirectedFaults {
     if (leader === undefined || others.length === 0) return false;
     const far = this.random.pick(others);
     const near = this.world.hosts().filter((host) => host !== far);
-    this.#part([far], near);
+    this.#partition([far], near);
     const awayMs = this.random.between(1, 4) * this.#electionMs();
     this.#after(awayMs, () => {
       network.heal();
       const lateMs = this.random.between(20, 300);
       for (const { id } of near) network.slowDown(id, far.id, lateMs);
-      network.weather.deafProbability = 0.7;
+      network.conditions.lostAckProbability = 0.7;
       Object.assign(far.disk.health, { late: "log", lateMs: 600 });
       this.#after(this.random.between(0.5, 2) * this.#electionMs(), () => {
         far.disk.health.late = undefined;
       });
-      trace.add("nemesis", `node ${far.id} is back, ${lateMs.toFixed(0)} ms away`);
+      trace.add("nemesis", `node ${far.id} is reachable again, with a delay of ${lateMs.toFixed(0)} ms`);
     });
     this.#after(awayMs + this.random.between(2, 8) * this.#electionMs(), () => {
-      network.weather.deafProbability = 0;
+      network.conditions.lostAckProbability = 0;
       network.heal();
     });
     return true;
@@ -190,7 +190,7 @@ export class DirectedFaults {
     if (host.state !== "up" || health.late !== undefined) return false;
     health.late = kind;
     health.lateMs = this.random.pick([50, 400, 2_000]);
-    this.world.trace.add("nemesis", `disk of ${host.id} is late with its ${kind}`);
+    this.world.trace.add("nemesis", `disk of ${host.id} delays writes of the ${kind}`);
     this.#after(this.random.between(50, MAX_LATE_MS), () => {
       health.late = undefined;
       host.crash("killed");
@@ -212,16 +212,8 @@ export class DirectedFaults {
     return this.world.hosts().filter((host) => host !== leader && host.up !== undefined);
   }
 
-  #part(inside: readonly Host[], outside: readonly Host[]): void {
-    const { network, trace } = this.world;
-    for (const { id } of inside) {
-      for (const other of outside) {
-        network.cut(id, other.id);
-        network.cut(other.id, id);
-      }
-    }
-    const names = (hosts: readonly Host[]): string => hosts.map(({ id }) => id).join();
-    trace.add("nemesis", `parts ${names(inside)} from ${names(outside)}`);
+  #partition(inside: readonly Host[], outside: readonly Host[]): void {
+    this.world.network.partition(inside, outside);
   }
 
   #healAfter(delayMs: number): true {

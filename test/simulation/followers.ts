@@ -7,9 +7,9 @@ import type { Random } from "../../src/testing/time/random.js";
 import { readRange } from "../placement/kv/read-at-once.js";
 import { type CallWorld, callHost } from "./calls.js";
 import type { Host, Up } from "./host.js";
-import { ALL, type ChangeBook, StoreCopy } from "./store-copy.js";
+import { ALL, type DeliveredChanges, StoreCopy } from "./store-copy.js";
 
-const PATIENCE_MS = 2_000;
+const TIMEOUT_MS = 2_000;
 const PROGRESS_MS = 500;
 /** Another node may still have the history that one has compacted. */
 const TRIES_BEFORE_READING = 3;
@@ -27,7 +27,7 @@ export class Follower {
   constructor(
     name: string,
     private readonly world: FollowerWorld,
-    book: ChangeBook,
+    book: DeliveredChanges,
     private readonly random: Random,
   ) {
     this.copy = new StoreCopy(name, book, world.violated);
@@ -44,26 +44,26 @@ export class Follower {
       const running = hosts().filter(({ state }) => state === "up");
       if (running.length === 0) continue;
       const host = this.random.pick(running);
-      if (this.random.chance(0.1)) await this.#letForget(host);
+      if (this.random.chance(0.1)) await this.#compactHistory(host);
       if (this.#forgotten >= TRIES_BEFORE_READING) {
         await this.#readAll(host);
         continue;
       }
       const ending = new AbortController();
       // Each watch ends after a random time.
-      const patienceMs = this.random.skewed(300, 10_000);
-      const answer = await callHost(this.world, this.random, host, patienceMs, (up) =>
+      const timeoutMs = this.random.skewed(300, 10_000);
+      const response = await callHost(this.world, this.random, host, timeoutMs, (up) =>
         this.#watch(up, ending.signal),
       );
       ending.abort();
-      if (answer.kind === "refused") count(`watch ${answer.code}`);
-      if (answer.kind === "refused" && answer.code === "compacted") this.#forgotten += 1;
+      if (response.kind === "refused") count(`watch ${response.code}`);
+      if (response.kind === "refused" && response.code === "compacted") this.#forgotten += 1;
     }
   }
 
   async #watch({ node, machine, clock, process }: Up, signal: AbortSignal): Promise<void> {
     const fromRevision = this.copy.revision + 1n;
-    if (fromRevision > machine.revision + 1n) await node.readIndex({ deadlineMs: PATIENCE_MS });
+    if (fromRevision > machine.revision + 1n) await node.readIndex({ deadlineMs: TIMEOUT_MS });
     // The client has moved on meanwhile, and may have received newer changes from another node.
     if (signal.aborted) return;
     this.copy.requireNothingLost(machine.revision, `node ${node.id}`);
@@ -76,7 +76,7 @@ export class Follower {
       clock,
       signal,
       requireServing: () => {
-        if (!node.isMember) throw new ServiceError("notMember", `node ${node.id} is no member`);
+        if (!node.isMember) throw new ServiceError("notMember", `node ${node.id} is not a member`);
       },
       interruption: detectIsolation(node),
     });
@@ -92,21 +92,21 @@ export class Follower {
   }
 
   /** Compacts the history that this client has already seen. */
-  async #letForget(host: Host): Promise<void> {
+  async #compactHistory(host: Host): Promise<void> {
     const revision = this.copy.revision;
-    await callHost(this.world, this.random, host, PATIENCE_MS, ({ writer }) =>
-      writer.compact(revision, { deadlineMs: PATIENCE_MS }),
+    await callHost(this.world, this.random, host, TIMEOUT_MS, ({ writer }) =>
+      writer.compact(revision, { deadlineMs: TIMEOUT_MS }),
     );
   }
 
   async #readAll(host: Host): Promise<void> {
-    const answer = await callHost(this.world, this.random, host, PATIENCE_MS, async ({ node, machine }) => {
-      await node.readIndex({ deadlineMs: PATIENCE_MS });
+    const response = await callHost(this.world, this.random, host, TIMEOUT_MS, async ({ node, machine }) => {
+      await node.readIndex({ deadlineMs: TIMEOUT_MS });
       return readRange(machine, ALL);
     });
-    if (answer.kind !== "answered") return;
-    const { entries, revision } = answer.value;
-    this.world.count("watch begun anew");
+    if (response.kind !== "ok") return;
+    const { entries, revision } = response.value;
+    this.world.count("watch restarted");
     this.copy.replace(entries, revision, `node ${host.id}`);
     this.#forgotten = 0;
   }

@@ -5,13 +5,13 @@ import type { KvStateMachine } from "../../src/placement/kv/kv-state-machine.js"
 import type { Random } from "../../src/testing/time/random.js";
 import type { Scheduler } from "../../src/testing/time/scheduler.js";
 import type { Trace } from "../../src/testing/time/trace.js";
-import { type Backup, BackupKeeper, type Legacy, restore } from "./backups.js";
+import { type Backup, BackupClient, type ClusterLineage, restore } from "./backups.js";
 import { isOfBootstrap, otherMembers, writeInitialState } from "./bootstraps.js";
 import { Application } from "./client/applications.js";
 import { Connections } from "./client/connections.js";
 import { Client, History, registersOf } from "./clients.js";
 import { Follower } from "./followers.js";
-import { Holder, LockBook } from "./holders.js";
+import { Holder, LockClaims } from "./holders.js";
 import { addressOf, bootstrapMembership, CLUSTER_ID, Host } from "./host.js";
 import { HostedProcess } from "./hosted/hosted-process.js";
 import { Mover } from "./hosted/mover.js";
@@ -25,7 +25,7 @@ import type { Network } from "./network/network.js";
 import { Wiring } from "./network/transport.js";
 import type { Observation, Observer } from "./observation.js";
 import { Operator } from "./operator.js";
-import { ChangeBook, type StoreCopy } from "./store-copy.js";
+import { DeliveredChanges, type StoreCopy } from "./store-copy.js";
 import type { Swarm } from "./swarm.js";
 
 /** The delay before non-members are retired, which is long enough for their state to have spread. */
@@ -58,21 +58,21 @@ export class Group {
   readonly #followers: readonly Follower[];
   readonly #applications: readonly Application[];
   readonly #operator: Operator;
-  readonly #keeper: BackupKeeper;
+  readonly #backupClient: BackupClient;
   readonly #memberships: Membership[] = [];
-  #mendedAtMs: number | undefined;
+  #repairedAtMs: number | undefined;
 
   constructor(
     private readonly world: GroupWorld,
     private readonly random: Random,
     /** Undefined if this is the only group. */
     private readonly number: number | undefined,
-    private readonly legacy: Legacy,
+    private readonly lineage: ClusterLineage,
   ) {
     const { swarm, network } = world;
     this.#wiring = new Wiring(network, swarm.inEnvelopes, number);
-    legacy.clusters += 1;
-    const ledger = new Ledger(legacy.given);
+    lineage.clusters += 1;
+    const ledger = new Ledger(lineage.issued);
     this.#observers = Object.entries(INVARIANTS).map(([name, invariant]) => [name, invariant(ledger)]);
     const inside = {
       ...world,
@@ -92,16 +92,16 @@ export class Group {
       (_, at) => new Client(`client-${of}${at + 1}`, inside, this.history, random.fork(`client ${at}`)),
     );
     const holderWorld = { ...inside, count: (what: string) => this.history.count(what) };
-    const book = new LockBook();
+    const book = new LockClaims();
     this.#holders = Array.from(
       { length: swarm.holders },
       (_, at) => new Holder(`holder-${of}${at + 1}`, holderWorld, book, random.fork(`holder ${at}`)),
     );
-    const changes = new ChangeBook();
+    const changes = new DeliveredChanges();
     const shared = {
       connections: new Connections(inside, random.fork("connections")),
       history: this.history,
-      book: new LockBook(),
+      book: new LockClaims(),
       changes,
     };
     this.#applications = Array.from(
@@ -113,7 +113,7 @@ export class Group {
       (_, at) => new Follower(`follower-${at + 1}`, holderWorld, changes, random.fork(`follower ${at}`)),
     );
     const backupWorld = { ...holderWorld, acknowledgedRevision: () => this.history.acknowledgedRevision };
-    this.#keeper = new BackupKeeper(backupWorld, legacy, random.fork("keeper"));
+    this.#backupClient = new BackupClient(backupWorld, lineage, random.fork("keeper"));
   }
 
   async begin(): Promise<void> {
@@ -177,7 +177,7 @@ export class Group {
   async beginWith(backup: Backup): Promise<void> {
     const ids = this.#firstIds();
     const members = new Map(ids.map((id) => [id, addressOf(id)]));
-    const restoredBefore = this.legacy.clusters - 1 - backup.clusters;
+    const restoredBefore = this.lineage.clusters - 1 - backup.clusters;
     for (const nodeId of ids) {
       const member = { nodeId, members, restoredBefore, clusterId: CLUSTER_ID };
       const machine = await this.#newHost().prepare((dir) => restore(dir, member, backup));
@@ -190,9 +190,9 @@ export class Group {
 
   /** Destroys the cluster. */
   end(): void {
-    for (const user of [...this.#followers, this.#keeper]) user.stop();
+    for (const user of [...this.#followers, this.#backupClient]) user.stop();
     for (const application of this.#applications) application.end();
-    for (const host of this.hosts) host.retire("its cluster is gone");
+    for (const host of this.hosts) host.retire("its cluster is destroyed");
   }
 
   #firstIds(): readonly bigint[] {
@@ -218,18 +218,18 @@ export class Group {
     for (const application of this.#applications) void application.work();
     for (const follower of this.#followers) void follower.work();
     if (swarm.newestFormat) void this.#operator.useNewestFormat(swarm.safetyMs / 2);
-    if (swarm.restores > 0) void this.#keeper.work();
+    if (swarm.restores > 0) void this.#backupClient.work();
     void this.nemesis.work();
   }
 
   /** Takes the next step towards a healthy group. Returns whether all members agree. */
-  mend(): boolean {
+  repair(): boolean {
     const { scheduler } = this.world;
     for (const host of this.hosts) host.start();
-    if (!this.#operator.mend()) return false;
-    this.#mendedAtMs ??= scheduler.nowMs;
-    if (scheduler.nowMs - this.#mendedAtMs < RETIRE_AFTER_MS) return false;
-    if (this.world.swarm.machines === undefined) this.#retireStrangers();
+    if (!this.#operator.repair()) return false;
+    this.#repairedAtMs ??= scheduler.nowMs;
+    if (scheduler.nowMs - this.#repairedAtMs < RETIRE_AFTER_MS) return false;
+    if (this.world.swarm.machines === undefined) this.#retireNonMembers();
     for (const user of [...this.#clients, ...this.#holders, ...this.#applications]) user.stop();
     return this.#agrees();
   }
@@ -261,7 +261,9 @@ export class Group {
     const lines = [...leases].map(
       ({ id, ttlMs, keys }) => `lease ${id} of ${ttlMs} ms with ${[...keys].join(", ")}`,
     );
-    return lines.length === 0 && leases.keyCount > 0 ? [`${leases.keyCount} keys under no lease`] : lines;
+    return lines.length === 0 && leases.keyCount > 0
+      ? [`${leases.keyCount} keys attached to a missing lease`]
+      : lines;
   }
 
   /** The clients' copies of the store that differ from the leader's state. */
@@ -286,9 +288,9 @@ export class Group {
       if (verdict.kind === "undecided") undecided += 1;
       if (verdict.kind !== "violation") continue;
       const words = [
-        `the calls on ${key} are not linearizable; the longest order that works ends with`,
+        `the calls on ${key} are not linearizable; the longest valid order ends with`,
         ...verdict.longest.map((call) => `  ${describeCall(call)}`),
-        "and then none of these fits:",
+        "none of these calls can follow:",
         ...verdict.stuck.map((call) => `  ${describeCall(call)}`),
       ];
       this.world.violated("linearizability", words.join("\n"));
@@ -370,12 +372,12 @@ export class Group {
     return memberIds(membership).map((id) => this.hosts.find((host) => host.id === id));
   }
 
-  #retireStrangers(): void {
+  #retireNonMembers(): void {
     const membership = this.leader?.up?.node.membership;
     if (membership === undefined) return;
     for (const host of this.hosts) {
       if (isMember(membership, host.id) || host.state === "lost" || host.state === "retired") continue;
-      host.retire("no member");
+      host.retire("not a member");
     }
   }
 

@@ -12,14 +12,14 @@ import type { KvWriter } from "../../src/placement/kv/kv-writer.js";
 import type { Random } from "../../src/testing/time/random.js";
 import type { Trace } from "../../src/testing/time/trace.js";
 import { readRange } from "../placement/kv/read-at-once.js";
-import { type Answer, type CallWorld, callHost } from "./calls.js";
+import { type CallResult, type CallWorld, callHost } from "./calls.js";
 import type { Host, Up } from "./host.js";
 import type { Observation } from "./observation.js";
 
 /** The share of the TTL for which a lease is trusted without renewal, as in src/placement/client/lease.ts. */
 const TRUSTED_SHARE = 0.9;
 const LOCK = "lock/";
-const PATIENCE_MS = 500;
+const TIMEOUT_MS = 500;
 
 export interface HolderWorld extends CallWorld {
   readonly trace: Trace;
@@ -29,7 +29,7 @@ export interface HolderWorld extends CallWorld {
 }
 
 /** Tracks which client claims the lock, and until when. */
-export class LockBook {
+export class LockClaims {
   #holder: string | undefined;
   #untilMs = 0;
 
@@ -60,7 +60,7 @@ export class Holder {
   constructor(
     private readonly name: string,
     private readonly world: HolderWorld,
-    private readonly book: LockBook,
+    private readonly book: LockClaims,
     private readonly random: Random,
   ) {}
 
@@ -78,10 +78,10 @@ export class Holder {
 
   async #grant(ttlMs: number): Promise<HeldLease | undefined> {
     const sentMs = this.world.scheduler.nowMs;
-    const answer = await this.#ask((writer) => writer.propose(encodeGrantLease(0n, ttlMs), CALL));
-    if (answer.kind !== "answered") return undefined;
-    this.world.observe({ type: "given", what: `lease ${answer.value.leaseId}` });
-    return { id: answer.value.leaseId, ttlMs, trustedUntilMs: sentMs + TRUSTED_SHARE * ttlMs };
+    const response = await this.#callLeader((writer) => writer.propose(encodeGrantLease(0n, ttlMs), CALL));
+    if (response.kind !== "ok") return undefined;
+    this.world.observe({ type: "issued", what: `lease ${response.value.leaseId}` });
+    return { id: response.value.leaseId, ttlMs, trustedUntilMs: sentMs + TRUSTED_SHARE * ttlMs };
   }
 
   async #takeTurn(lease: HeldLease): Promise<void> {
@@ -89,16 +89,16 @@ export class Holder {
     this.#turns += 1;
     const key = `${LOCK}${this.name}-${this.#turns}`;
     const value = Buffer.from(this.name);
-    const set = await this.#ask((writer) =>
+    const set = await this.#callLeader((writer) =>
       writer.propose(encodeSet(key, value, { leaseId: lease.id }), CALL),
     );
     // If the write's outcome is unknown, the key stays in the queue at most until the lease expires.
-    if (set.kind !== "answered") return;
-    this.world.observe({ type: "given", what: `revision ${set.value.modRevision}` });
-    let looks = this.random.int(1, 20);
-    while (!this.#stopped && looks > 0 && this.#isTrusted(lease)) {
+    if (set.kind !== "ok") return;
+    this.world.observe({ type: "issued", what: `revision ${set.value.modRevision}` });
+    let polls = this.random.int(1, 20);
+    while (!this.#stopped && polls > 0 && this.#isTrusted(lease)) {
       if (await this.#hasTurn(lease, key)) {
-        looks -= 1;
+        polls -= 1;
         count("lock held");
       }
       await this.#renew(lease);
@@ -107,7 +107,7 @@ export class Holder {
     // Sometimes simulates a crash, which leaves the lock held until the lease expires.
     this.book.leave(this.name);
     if (this.random.chance(0.6))
-      await this.#ask((writer) => writer.propose(encodeRevokeLease(lease.id), CALL));
+      await this.#callLeader((writer) => writer.propose(encodeRevokeLease(lease.id), CALL));
   }
 
   /** Checks the queue on a random node. */
@@ -116,23 +116,23 @@ export class Holder {
     const host = this.#someHost();
     if (host === undefined) return false;
     const request = create(RangeRequestSchema, { range: { range: { case: "prefix", value: LOCK } } });
-    const answer = await this.#call(host, async ({ node, machine }) => {
+    const response = await this.#call(host, async ({ node, machine }) => {
       await node.readIndex(CALL);
       return readRange(machine, request);
     });
-    if (answer.kind !== "answered" || !this.#isTrusted(lease)) return false;
-    const queue = answer.value.entries.toSorted((a, b) => Number(a.createRevision - b.createRevision));
+    if (response.kind !== "ok" || !this.#isTrusted(lease)) return false;
+    const queue = response.value.entries.toSorted((a, b) => Number(a.createRevision - b.createRevision));
     if (!queue.some((entry) => entry.key === key)) {
       const leftMs = (lease.trustedUntilMs - scheduler.nowMs).toFixed(0);
       violated(
-        "a key under a live lease is there",
-        `${key} is not on node ${host.id} at revision ${answer.value.revision}; lease ${lease.id} lives for ${leftMs} ms more`,
+        "keys of a live lease exist",
+        `${key} is missing on node ${host.id} at revision ${response.value.revision}; lease ${lease.id} has ${leftMs} ms left`,
       );
     }
     if (queue[0]?.key !== key) return false;
     const other = this.book.enter(this.name, scheduler.nowMs, lease.trustedUntilMs);
     if (other !== undefined) {
-      violated("a lock has one holder", `${this.name} got the lock by ${key}, which ${other} still holds`);
+      violated("mutual exclusion", `${this.name} acquired the lock with ${key}, which ${other} still holds`);
     }
     return true;
   }
@@ -141,14 +141,14 @@ export class Holder {
     const { scheduler, violated } = this.world;
     const sentMs = scheduler.nowMs;
     if (lease.trustedUntilMs - sentMs > 0.7 * lease.ttlMs) return;
-    const answer = await this.#ask((writer) => writer.lessor.keep(lease.id, CALL));
-    if (answer.kind === "answered") {
-      lease.trustedUntilMs = sentMs + TRUSTED_SHARE * answer.value;
-    } else if (answer.kind === "refused" && answer.code === "leaseNotFound" && this.#isTrusted(lease)) {
+    const response = await this.#callLeader((writer) => writer.lessor.keep(lease.id, CALL));
+    if (response.kind === "ok") {
+      lease.trustedUntilMs = sentMs + TRUSTED_SHARE * response.value;
+    } else if (response.kind === "refused" && response.code === "leaseNotFound" && this.#isTrusted(lease)) {
       const leftMs = (lease.trustedUntilMs - scheduler.nowMs).toFixed(0);
       violated(
-        "a lease lives as long as was promised",
-        `lease ${lease.id} of ${this.name} is gone ${leftMs} ms too early`,
+        "leases last for their TTL",
+        `lease ${lease.id} of ${this.name} expired ${leftMs} ms too early`,
       );
     }
   }
@@ -158,7 +158,7 @@ export class Holder {
   }
 
   /** Calls a node that believes it is the leader. */
-  async #ask<T>(run: (writer: KvWriter) => Promise<T>): Promise<Answer<T>> {
+  async #callLeader<T>(run: (writer: KvWriter) => Promise<T>): Promise<CallResult<T>> {
     const leading = this.world.hosts().filter(({ up }) => up?.node.isLeader === true);
     // Mostly stays with the same node while it claims to lead, because it may be a stale leader.
     const isKnown = this.#leader !== undefined && leading.includes(this.#leader) && this.random.chance(0.95);
@@ -168,8 +168,8 @@ export class Holder {
     return this.#call(host, ({ writer }) => run(writer));
   }
 
-  #call<T>(host: Host, run: (up: Up) => Promise<T>): Promise<Answer<T>> {
-    return callHost(this.world, this.random, host, PATIENCE_MS, run);
+  #call<T>(host: Host, run: (up: Up) => Promise<T>): Promise<CallResult<T>> {
+    return callHost(this.world, this.random, host, TIMEOUT_MS, run);
   }
 
   #someHost(): Host | undefined {
@@ -178,4 +178,4 @@ export class Holder {
   }
 }
 
-const CALL = { deadlineMs: PATIENCE_MS };
+const CALL = { deadlineMs: TIMEOUT_MS };

@@ -21,6 +21,7 @@ import { ProcessClock } from "../../src/testing/time/process-clock.js";
 import type { Random } from "../../src/testing/time/random.js";
 import { Process, type Scheduler } from "../../src/testing/time/scheduler.js";
 import type { Trace } from "../../src/testing/time/trace.js";
+import { messageOf } from "../../src/util/thrown.js";
 import { Disk, mount } from "./disk/disk.js";
 import { holds, type LogAndSnapshots, reaches } from "./disk/log-contents.js";
 import { SimulatedSnapshots } from "./disk/snapshots.js";
@@ -142,7 +143,7 @@ export class Host implements Tenant {
     return this.#process;
   }
 
-  get forgetful(): boolean {
+  get hasLostData(): boolean {
     return this.#forgotten !== undefined;
   }
 
@@ -261,7 +262,7 @@ export class Host implements Tenant {
 
   /** Crashes the node, and empties its disk or rolls it back to the last start. */
   forget(what: "everything" | "last run"): void {
-    this.crash(`its disk forgets ${what}`);
+    this.crash(`its disk loses ${what}`);
     this.#forgotten = { log: this.disk.log, snapshots: this.disk.snapshots };
     this.disk.replaceBy(what === "last run" ? this.#copied?.image : undefined);
   }
@@ -279,7 +280,7 @@ export class Host implements Tenant {
 
   /** Crashes the node, and drops all writes since the last start, although the disk acknowledged them. */
   losePower(): void {
-    this.crash("its power is cut, and its disk has lied");
+    this.crash("a power cut loses acknowledged writes");
     this.disk.replaceBy(this.#copied?.image);
   }
 
@@ -335,7 +336,7 @@ export class Host implements Tenant {
     this.#counted.set(peer, index);
     const host = this.world.hosts().find(({ id }) => id === peer);
     if (host === undefined || host.state === "lost" || host.#term > this.#term) return;
-    if (host.damaged || host.forgetful) return;
+    if (host.damaged || host.hasLostData) return;
     const { storage } = log;
     const isKnown = index >= storage.firstIndex() && index <= storage.lastIndex();
     const isHeld = !isKnown || host.holds(index, storage.term(index));
@@ -349,7 +350,7 @@ export class Host implements Tenant {
 
   #use(): void {
     this.usesLeft -= 1;
-    if (this.usesLeft === 0) this.crash("in mid call");
+    if (this.usesLeft === 0) this.crash("in the middle of a call");
   }
 
   async #start(run: Run, process: Process, clock: ProcessClock, begin: GroupBootstrap): Promise<void> {
@@ -371,7 +372,7 @@ export class Host implements Tenant {
     await bootstrapIfNew(this.replica?.groupId ?? 0n, log, snapshots, begin);
     const { hardState, confState } = log.storage.initialState();
     this.#confState = confState;
-    if (!this.forgetful) observe({ type: "started", run, hardState });
+    if (!this.hasLostData) observe({ type: "started", run, hardState });
     if (this.#copied !== undefined) this.#copied.term = hardState.term;
     let running: RaftNode | undefined;
     const stores = await MemberIdentities.open({
@@ -438,7 +439,7 @@ export class Host implements Tenant {
     running = node;
     stores.adopt(node.membership);
     if (this.damaged) {
-      this.world.violated("damaged data is refused", `node ${this.id} started on a damaged log`);
+      this.world.violated("corrupted data is rejected", `node ${this.id} started on a damaged log`);
     }
     this.#up = { run, process, clock, node, log, machine, writer: new KvWriter({ node, machine, clock }) };
     this.state = "up";
@@ -452,29 +453,27 @@ export class Host implements Tenant {
   }
 
   #refusedToStart(error: unknown): void {
-    const words = error instanceof Error ? error.message : String(error);
+    const reason = messageOf(error);
     if (error instanceof NodeRemoved) {
-      this.retire(`stays away: ${words}`);
-      return;
-    }
-    if (this.damaged || this.disk.hasFailed) {
-      this.leave(`cannot start: ${words}`);
+      this.retire(`was removed: ${reason}`);
+    } else if (this.damaged || this.disk.hasFailed) {
+      this.leave(`cannot start: ${reason}`);
       if (this.damaged) this.state = "lost";
-      return;
+    } else {
+      this.world.violated("a healthy node starts", `node ${this.id}: ${reason}`);
     }
-    this.world.violated("a healthy node starts", `node ${this.id}: ${words}`);
   }
 
   #failed(process: Process, error: Error): void {
     if (!process.alive) return;
-    if (this.forgetful && error instanceof DataLossDetected) {
-      this.leave("it has noticed that it forgets");
+    if (this.hasLostData && error instanceof DataLossDetected) {
+      this.leave("it has detected its data loss");
       this.state = "lost";
       return;
     }
     const stalled = error instanceof StorageFault && error.code === "writeStalled";
     if (!this.disk.hasFailed && !stalled)
-      this.world.violated("a healthy node works", `node ${this.id}: ${error.stack ?? error.message}`);
+      this.world.violated("a healthy node does not fail", `node ${this.id}: ${error.stack ?? error.message}`);
     this.leave(`failed: ${error.message}`);
   }
 
@@ -489,7 +488,7 @@ export class Host implements Tenant {
     if (event.type === "secondLeader") {
       this.world.violated(
         "election safety",
-        `node ${this.id} met a second leader ${event.from} of term ${event.term}`,
+        `node ${this.id} received a message from a second leader, node ${event.from}, in term ${event.term}`,
       );
     }
     if (event.type === "becameFollower") this.#leadsTerm = undefined;
@@ -581,7 +580,7 @@ export class Host implements Tenant {
 
   /** Ignores the votes of a node that has lost data, because a leader that needs them was not validly elected. */
   #noteVote(run: Run, { msgType, term, to, reject }: Message): void {
-    if (this.forgetful) return;
+    if (this.hasLostData) return;
     if (msgType === MessageType.MsgRequestVote) {
       this.world.observe({ type: "voted", run, term, candidate: this.id });
     } else if (msgType === MessageType.MsgRequestVoteResponse && !reject) {

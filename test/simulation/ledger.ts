@@ -10,7 +10,7 @@ interface Decision {
 
 export class Ledger {
   /** @param given values that must be unique across all clusters */
-  constructor(readonly given: Set<string>) {}
+  constructor(readonly issued: Set<string>) {}
 
   readonly #committed = new Map<LogIndex, Decision>();
   #highest: LogIndex = 0n;

@@ -6,7 +6,7 @@ import { Random } from "../../src/testing/time/random.js";
 import { checkRegister, type HistoryCall, type Operation } from "./linearizability.js";
 
 function call(begun: number, ended: number | undefined, operation: Operation): HistoryCall {
-  return { begun, ended, operation, who: "somebody" };
+  return { begun, ended, operation, who: "client" };
 }
 
 const write = (value: string | undefined): Operation => ({ kind: "write", value });
@@ -18,13 +18,13 @@ const swap = (
 ): Operation => ({ kind: "compareAndSet", expected, value, succeeded });
 
 const GOOD: readonly (readonly [string, readonly HistoryCall[]])[] = [
-  ["nothing at all", []],
+  ["an empty history", []],
   ["a read of a key that was never written", [call(1, 2, read(undefined))]],
   ["a read after a write", [call(1, 2, write("a")), call(3, 4, read("a"))]],
   ["a read during a write that sees the old value", [call(1, 4, write("a")), call(2, 3, read(undefined))]],
   ["a read during a write that sees the new value", [call(1, 4, write("a")), call(2, 3, read("a"))]],
   [
-    "two writes at once, read in the order of neither beginning",
+    "two concurrent writes that take effect in the reverse order of their starts",
     [call(1, 6, write("a")), call(2, 5, write("b")), call(7, 8, read("a"))],
   ],
   [
@@ -36,7 +36,7 @@ const GOOD: readonly (readonly [string, readonly HistoryCall[]])[] = [
     [call(1, undefined, write("a")), call(2, 3, read(undefined))],
   ],
   [
-    "a compare-and-set that fails because of a write nobody else saw",
+    "a compare-and-set that fails because of an otherwise unobserved write",
     [
       call(1, 2, write("a")),
       call(3, undefined, write("b")),
@@ -56,7 +56,7 @@ const GOOD: readonly (readonly [string, readonly HistoryCall[]])[] = [
 ];
 
 const BAD: readonly (readonly [string, readonly HistoryCall[]])[] = [
-  ["a read of what nobody wrote", [call(1, 2, read("a"))]],
+  ["a read of a value that was never written", [call(1, 2, read("a"))]],
   ["a stale read", [call(1, 2, write("a")), call(3, 4, write("b")), call(5, 6, read("a"))]],
   ["a lost write", [call(1, 2, write("a")), call(3, 4, read(undefined))]],
   [
@@ -76,7 +76,7 @@ const BAD: readonly (readonly [string, readonly HistoryCall[]])[] = [
     [call(1, 2, write("a")), call(3, 4, swap("a", "b", false))],
   ],
   [
-    "a compare-and-set that succeeded against the value",
+    "a compare-and-set that succeeded although the value differed",
     [call(1, 2, write("a")), call(3, 4, swap("b", "c", true))],
   ],
   ["a write that is seen before it began", [call(1, 2, read("a")), call(3, 4, write("a"))]],

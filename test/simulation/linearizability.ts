@@ -180,13 +180,14 @@ class Search {
       if (value === this.#value) return false;
       const twin = this.#twins[at];
       if (twin !== undefined && this.#isPlaced[twin] !== true) return false;
-      if (call.isUnseen === true && !candidates.some((other) => this.#failsBut(other))) return false;
+      if (call.isUnseen === true && !candidates.some((other) => this.#failedOnCurrentValue(other)))
+        return false;
     }
     return this.#remember(at, value);
   }
 
   /** Whether the call is a failed compare-and-set that would succeed with the current value. */
-  #failsBut(at: number): boolean {
+  #failedOnCurrentValue(at: number): boolean {
     const operation = this.#calls[at]?.operation;
     return (
       operation?.kind === "compareAndSet" &&

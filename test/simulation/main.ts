@@ -3,6 +3,8 @@
 import { writeFileSync } from "node:fs";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
+import { parseArgs } from "node:util";
+import { messageOf } from "../../src/util/thrown.js";
 import { type CoreInput, recordCoreInputs } from "./core-inputs.js";
 import { MUTANTS } from "./mutants.js";
 import { howToOpen, playgroundStory } from "./playground-story.js";
@@ -11,66 +13,69 @@ import { THEME_NAMES } from "./swarm.js";
 
 export { MUTANTS, simulate };
 
+const USAGE = `usage: npm run simulate -- [--seed N | --seeds N [--from N] | --minutes N [--from N]] [--mutants [NAME]] [--theme NAME] [--tail LINES] [--quiet] [--first]`;
+
+const OPTIONS = {
+  seed: { type: "string" },
+  seeds: { type: "string" },
+  from: { type: "string" },
+  minutes: { type: "string" },
+  tail: { type: "string" },
+  /** The directed or unsurvivable theme that every seed follows. */
+  theme: { type: "string" },
+  /** Prints only failures. */
+  quiet: { type: "boolean" },
+  /** Stops at the first failure. */
+  first: { type: "boolean" },
+} as const;
+
 interface Arguments {
   readonly firstSeed: number;
   readonly seeds: number;
   readonly minutes: number;
   readonly tail: number;
-  /** Prints only failures. */
   readonly quiet: boolean;
-  /** Stops at the first failure. */
   readonly first: boolean;
-  /** The directed or hopeless theme that every seed follows. */
   readonly theme: string | undefined;
 }
 
-const USAGE = `usage: npm run simulate -- [--seed N | --seeds N [--from N] | --minutes N [--from N]] [--mutants [NAME]] [--theme NAME] [--tail LINES] [--quiet] [--first]`;
-
+/** Returns a message if the arguments are invalid. */
 function parse(args: readonly string[]): Arguments | string {
-  let firstSeed = 1;
-  let seeds = 20;
-  let minutes = 0;
-  let tail = 60;
-  let quiet = false;
-  let first = false;
-  let theme: string | undefined;
-  for (let at = 0; at < args.length; at += 1) {
-    const name = args[at];
-    if (name === "--quiet") {
-      quiet = true;
-      continue;
-    }
-    if (name === "--first") {
-      first = true;
-      continue;
-    }
-    at += 1;
-    if (name === "--theme") {
-      theme = args[at];
-      if (theme !== undefined && THEME_NAMES.includes(theme)) continue;
-      return `--theme is one of: ${THEME_NAMES.join(", ")}\n${USAGE}`;
-    }
-    const value = Number(args[at]);
-    if (!Number.isFinite(value) || value < 0) return `${name} needs a number\n${USAGE}`;
-    if (name === "--seed") {
-      firstSeed = value;
-      seeds = 1;
-    } else if (name === "--seeds") seeds = value;
-    else if (name === "--from") firstSeed = value;
-    else if (name === "--minutes") {
-      minutes = value;
-      seeds = Number.POSITIVE_INFINITY;
-    } else if (name === "--tail") tail = value;
-    else return `unknown argument ${name}\n${USAGE}`;
+  try {
+    const { values } = parseArgs({ args: [...args], options: OPTIONS });
+    const { quiet = false, first = false, theme } = values;
+    if (theme !== undefined && !THEME_NAMES.includes(theme))
+      return `--theme must be one of: ${THEME_NAMES.join(", ")}`;
+    const number = (name: keyof typeof OPTIONS, fallback: number): number => {
+      if (values[name] === undefined) return fallback;
+      const value = Number(values[name]);
+      if (Number.isFinite(value) && value >= 0) return value;
+      throw new RangeError(`--${name} needs a number`);
+    };
+    const minutes = number("minutes", 0);
+    const seeds = number(
+      "seeds",
+      minutes > 0 ? Number.POSITIVE_INFINITY : values.seed === undefined ? 20 : 1,
+    );
+    return {
+      firstSeed: number("seed", number("from", 1)),
+      seeds,
+      minutes,
+      tail: number("tail", 60),
+      quiet,
+      first,
+      theme,
+    };
+  } catch (error) {
+    return messageOf(error);
   }
-  return { firstSeed, seeds, minutes, tail, quiet, first, theme };
 }
 
 /** Returns the exit status, which is 0 if no seed failed. */
 export async function main(args: readonly string[]): Promise<number> {
   const parsed = parse(args);
   if (typeof parsed === "string") {
-    console.error(parsed);
+    console.error(`${parsed}\n${USAGE}`);
     return 2;
   }
   const { firstSeed, seeds, minutes, tail, quiet, first, theme } = parsed;
@@ -89,7 +94,7 @@ export async function main(args: readonly string[]): Promise<number> {
     if (outcome.violation !== undefined || !quiet) console.log(lineOf(outcome));
     if (outcome.violation === undefined) continue;
     console.log(storyOf(outcome, theme));
-    if (tail > 0) console.log(await tellInPlayground(outcome, theme));
+    if (tail > 0) console.log(await writePlaygroundStory(outcome, theme));
     if (first) break;
   }
   const wallMinutes = (performance.now() - startedMs) / 60_000;
@@ -108,7 +113,10 @@ export async function main(args: readonly string[]): Promise<number> {
 }
 
 /** Reruns the seed to record the inputs of its nodes. */
-async function tellInPlayground({ seed, violation }: Outcome, theme: string | undefined): Promise<string> {
+async function writePlaygroundStory(
+  { seed, violation }: Outcome,
+  theme: string | undefined,
+): Promise<string> {
   const inputs: CoreInput[] = [];
   const stop = recordCoreInputs(inputs);
   const { swarm } = await simulate(seed, 0, theme).finally(stop);

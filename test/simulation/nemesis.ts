@@ -5,10 +5,11 @@ import type { Random } from "../../src/testing/time/random.js";
 import type { Scheduler } from "../../src/testing/time/scheduler.js";
 import type { Trace } from "../../src/testing/time/trace.js";
 import { DirectedFaults } from "./directed-faults.js";
+import { HEALTHY_DISK } from "./disk/disk.js";
 import { hasConfChangeAfter } from "./disk/log-contents.js";
 import type { Host } from "./host.js";
 import type { Mover } from "./hosted/mover.js";
-import type { Network } from "./network/network.js";
+import { HEALTHY_NETWORK, type Network } from "./network/network.js";
 import type { Operator } from "./operator.js";
 import { type Fault, MAX_LEASE_SKEW, type Swarm } from "./swarm.js";
 
@@ -24,7 +25,6 @@ export interface NemesisWorld {
 
 const DISK_FULL_BYTES = 200 * 1024 ** 2;
 const DISK_EXHAUSTED_BYTES = 10 * 1024 ** 2;
-const PLENTY_BYTES = 1e12;
 
 export class Nemesis {
   #stopped = false;
@@ -61,26 +61,12 @@ export class Nemesis {
     this.#stopped = true;
     const { network } = this.world;
     network.heal();
-    Object.assign(network.weather, {
-      fastestMs: 0.2,
-      slowestMs: 5,
-      lossProbability: 0,
-      doubleProbability: 0,
-      deafProbability: 0,
-    });
+    Object.assign(network.conditions, HEALTHY_NETWORK);
     for (const host of this.world.hosts()) {
       host.machine.resume();
       host.setClockRate(1);
       host.usesLeft = Number.POSITIVE_INFINITY;
-      const { health } = host.disk;
-      Object.assign(health, {
-        fastestMs: 0.2,
-        slowestMs: 4,
-        hanging: false,
-        failing: false,
-        freeBytes: PLENTY_BYTES,
-        late: undefined,
-      });
+      Object.assign(host.disk.health, HEALTHY_DISK);
       host.start();
     }
   }
@@ -105,19 +91,19 @@ export class Nemesis {
       case "rejectingFirewall":
         return this.#reject(this.random.chance(0.7) ? (operator.leader() ?? host) : host);
       case "loss":
-        network.weather.lossProbability = this.random.pick([0.01, 0.1, 0.3]);
+        network.conditions.lossProbability = this.random.pick([0.01, 0.1, 0.3]);
         return this.#later(() => {
-          network.weather.lossProbability = 0;
+          network.conditions.lossProbability = 0;
         }, 3_000);
-      case "doubling":
-        network.weather.doubleProbability = this.random.pick([0.05, 0.4]);
+      case "duplication":
+        network.conditions.duplicateProbability = this.random.pick([0.05, 0.4]);
         return this.#later(() => {
-          network.weather.doubleProbability = 0;
+          network.conditions.duplicateProbability = 0;
         }, 5_000);
       case "slowNetwork":
-        network.weather.slowestMs = this.random.pick([50, 300, 1_500]);
+        network.conditions.slowestMs = this.random.pick([50, 300, 1_500]);
         return this.#later(() => {
-          network.weather.slowestMs = 5;
+          network.conditions.slowestMs = 5;
         }, 3_000);
       case "slowLink": {
         const other = this.#someHost();
@@ -173,7 +159,7 @@ export class Nemesis {
         host.disk.health.freeBytes = this.random.pick([DISK_FULL_BYTES, DISK_EXHAUSTED_BYTES, 0]);
         trace.add("nemesis", `disk of ${host.id} has ${host.disk.health.freeBytes} bytes left`);
         this.#later(() => {
-          host.disk.health.freeBytes = PLENTY_BYTES;
+          host.disk.health.freeBytes = HEALTHY_DISK.freeBytes;
         }, 4_000);
         // With no free space, writes fail and the process exits.
         return this.#restartLater(host);
@@ -188,17 +174,17 @@ export class Nemesis {
       case "lostDisk":
         if (!this.#mayLose(host)) return false;
         if (this.random.chance(0.5) && this.#forget(host)) return this.#restartLater(host);
-        host.crash("its disk is gone");
+        host.crash("its disk is lost");
         host.state = "lost";
         return true;
       case "lostState":
-        host.crash("its state is gone");
+        host.crash("its state is lost");
         host.disk.stores.clear();
         return this.#restartLater(host);
       case "lostStateAndSnapshot":
         // Some member must keep the state.
         if (!this.world.hosts().every(({ up }) => up?.node.isStateLost === false)) return false;
-        host.crash("its state and its snapshot are gone");
+        host.crash("its state and its snapshot are lost");
         host.disk.stores.clear();
         host.disk.snapshots.latest = undefined;
         host.disk.snapshots.complete.clear();
@@ -206,7 +192,7 @@ export class Nemesis {
       case "oldState":
         if (host.disk.hasCopiedStores) {
           // Crashes first, because writes in flight belong to the state that is discarded.
-          host.crash("its state is put back to an older one");
+          host.crash("its state is replaced by an older copy");
           host.disk.restoreStores();
         } else host.disk.copyStores();
         return this.#restartLater(host);
@@ -214,13 +200,13 @@ export class Nemesis {
         operator.transfer();
         return true;
       case "membership":
-        if (this.#lost().length === 0 || operator.mend()) operator.changeSomething();
+        if (this.#lost().length === 0 || operator.repair()) operator.changeSomething();
         return true;
       case "split":
         return this.world.mover.split();
       case "requestSnapshot":
         if (this.random.chance(0.5)) operator.requestSnapshot();
-        else operator.tidy();
+        else operator.snapshotOrCompact();
         return true;
       default:
         return this.#directed.do(fault, host);
@@ -231,7 +217,7 @@ export class Nemesis {
     const hosts = this.random.shuffled(this.world.hosts());
     if (hosts.length < 2) return false;
     const size = this.random.int(1, hosts.length);
-    return this.#part(hosts.slice(0, size), hosts.slice(size), 4_000);
+    return this.#split(hosts.slice(0, size), hosts.slice(size), 4_000);
   }
 
   /** Partitions the leader, alone or with one other node, for about as long as an election takes. */
@@ -242,7 +228,7 @@ export class Nemesis {
     if (others.length === 0) return false;
     const inside = this.random.chance(0.3) ? [leader, ...others.splice(0, 1)] : [leader];
     const { electionTick, tickIntervalMs } = this.world.swarm;
-    return this.#part(inside, others, 4 * electionTick * tickIntervalMs);
+    return this.#split(inside, others, 4 * electionTick * tickIntervalMs);
   }
 
   /** The host keeps running, but looks dead to one peer or to all of them. */
@@ -258,24 +244,15 @@ export class Nemesis {
     return this.#later(() => network.heal(), 2_000);
   }
 
-  #part(inside: readonly Host[], outside: readonly Host[], mostMs: number): true {
-    const { network, trace } = this.world;
-    for (const { id } of inside) {
-      for (const other of outside) {
-        network.cut(id, other.id);
-        network.cut(other.id, id);
-      }
-    }
-    trace.add(
-      "nemesis",
-      `parts ${inside.map(({ id }) => id).join()} from ${outside.map(({ id }) => id).join()}`,
-    );
-    return this.#later(() => network.heal(), mostMs);
+  #split(inside: readonly Host[], outside: readonly Host[], maxMs: number): true {
+    const { network } = this.world;
+    network.partition(inside, outside);
+    return this.#later(() => network.heal(), maxMs);
   }
 
-  #later(mend: () => void, mostMs: number): true {
-    this.world.scheduler.after(this.random.between(50, mostMs), undefined, () => {
-      if (!this.#stopped) mend();
+  #later(heal: () => void, maxMs: number): true {
+    this.world.scheduler.after(this.random.between(50, maxMs), undefined, () => {
+      if (!this.#stopped) heal();
     });
     return true;
   }
@@ -342,6 +319,6 @@ export class Nemesis {
   }
 }
 
-function isLost({ state, damaged, forgetful }: Host): boolean {
-  return state === "lost" || damaged || forgetful;
+function isLost({ state, damaged, hasLostData }: Host): boolean {
+  return state === "lost" || damaged || hasLostData;
 }

@@ -70,12 +70,12 @@ export type Observation =
       readonly index: LogIndex;
       readonly term: Term;
       readonly data: Uint8Array;
-      readonly answer: Uint8Array;
+      readonly result: Uint8Array;
     }
   /** A client received this result for an etcd transaction. */
   | { readonly type: "transacted"; readonly txn: TxnRequest; readonly result: KvResult }
   /** A client received a value that must be unique: a lease id, or a revision, which serves as a fencing token. */
-  | { readonly type: "given"; readonly what: string }
+  | { readonly type: "issued"; readonly what: string }
   /** The store starts with existing data. */
   | { readonly type: "restored"; readonly machine: KvStateMachine }
   | { readonly type: "stateIs"; readonly run: Run; readonly appliedIndex: LogIndex; readonly digest: string }

@@ -31,10 +31,10 @@ export function observedMachine(
     appliedIndex: bigint,
     all: Uint8Array[],
   ): Promise<void> => {
-    const answers = await machine.apply(commands, appliedIndex);
-    all.push(...answers);
+    const results = await machine.apply(commands, appliedIndex);
+    all.push(...results);
     for (const [at, { index, term, data }] of commands.entries()) {
-      observe({ type: "applied", run, index, term, data, answer: answers[at] ?? new Uint8Array(0) });
+      observe({ type: "applied", run, index, term, data, result: results[at] ?? new Uint8Array(0) });
     }
     stateIs();
   };
@@ -46,17 +46,17 @@ export function observedMachine(
       return machine.durableIndex;
     },
     apply: async (commands, appliedIndex) => {
-      const answers: Uint8Array[] = [];
+      const results: Uint8Array[] = [];
       for (const [at, command] of commands.entries()) {
         const { index } = command;
         const work = beforeCommand(command);
         if (work === undefined) continue;
         if (index - 1n > machine.appliedIndex)
-          await apply(commands.slice(answers.length, at), index - 1n, answers);
+          await apply(commands.slice(results.length, at), index - 1n, results);
         await work();
       }
-      await apply(commands.slice(answers.length), appliedIndex, answers);
-      return answers;
+      await apply(commands.slice(results.length), appliedIndex, results);
+      return results;
     },
     snapshot: () => machine.snapshot(),
     restore: async (appliedIndex, body) => {

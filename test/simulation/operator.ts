@@ -121,10 +121,10 @@ export class Operator {
   }
 
   /** Takes a snapshot or compacts the log on a random node. A leader also compacts the history. */
-  tidy(): void {
+  snapshotOrCompact(): void {
     const host = this.random.pick(this.world.hosts());
     if (this.random.chance(0.5))
-      this.#run(host, "make a snapshot", (node) => node.takeSnapshot({ deadlineMs: 1_000 }));
+      this.#run(host, "take a snapshot", (node) => node.takeSnapshot({ deadlineMs: 1_000 }));
     else this.#run(host, "compact the log", (node) => node.compact({ deadlineMs: 1_000 }));
     const { machine, node } = host.up ?? {};
     if (node?.isLeader !== true || machine === undefined || machine.commandFormats.allowed < COMPACTIONS)
@@ -134,7 +134,7 @@ export class Operator {
   }
 
   /** Takes the next step towards a group without lost machines. Returns true if there is nothing left to do. */
-  mend(): boolean {
+  repair(): boolean {
     const leader = this.leader();
     const membership = leader?.up?.node.membership;
     if (leader === undefined || membership === undefined || isJoint(membership)) return false;
@@ -190,9 +190,9 @@ export class Operator {
     const waiting = this.world
       .hosts()
       .find(
-        ({ up, forgetful }) =>
+        ({ up, hasLostData }) =>
           up !== undefined &&
-          !forgetful &&
+          !hasLostData &&
           up.node.membership.index === 0n &&
           known !== undefined &&
           !isMember(known, up.run.id),
@@ -207,8 +207,8 @@ export class Operator {
       const membership = await node.changeMembership(change, { deadlineMs: CHANGE_MS, force });
       const missing = change.find((step) => !hasHappened(step, membership));
       if (missing === undefined) return;
-      const what = `node ${leader.id} says that it is done, but not: ${missing.type} ${missing.id}`;
-      this.world.violated("changes of membership do what they say", what);
+      const what = `node ${leader.id} reported success, but did not apply ${missing.type} ${missing.id}`;
+      this.world.violated("acknowledged membership changes are applied", what);
     });
     this.world.scheduler.after(2 * CHANGE_MS, undefined, () => {
       this.#changing -= 1;

@@ -9,7 +9,7 @@ import { type CallWorld, callHost } from "./calls.js";
 import type { Host } from "./host.js";
 import { type Held, type Register, TornTransaction } from "./registers.js";
 
-const PATIENCE_MS = 2_000;
+const TIMEOUT_MS = 2_000;
 const MAX_TRIES = 8;
 
 export interface PagesWorld extends CallWorld {
@@ -30,18 +30,21 @@ export async function readInPages(
     if (up.length === 0) return undefined;
     const range = { range: { case: "prefix" as const, value: `${register.name}-` } };
     const request = create(RangeRequestSchema, { range, limit, pageToken });
-    const answer = await callHost(world, random, random.pick(up), PATIENCE_MS, async ({ node, machine }) => {
-      await node.readIndex({ deadlineMs: PATIENCE_MS });
+    const response = await callHost(world, random, random.pick(up), TIMEOUT_MS, async ({ node, machine }) => {
+      await node.readIndex({ deadlineMs: TIMEOUT_MS });
       return readRange(machine, request);
     });
-    if (answer.kind === "refused" && answer.code === "compacted") return undefined;
-    if (answer.kind === "refused" && answer.code === "invalidArgument") {
-      world.violated("pages go on", `a node refused the token of the page before, at ${entries.size} keys`);
+    if (response.kind === "refused" && response.code === "compacted") return undefined;
+    if (response.kind === "refused" && response.code === "invalidArgument") {
+      world.violated(
+        "page tokens are accepted",
+        `a node rejected the previous page's token after ${entries.size} keys`,
+      );
       return undefined;
     }
-    if (answer.kind !== "answered") continue;
-    const { nextPageToken, revision } = answer.value;
-    for (const entry of answer.value.entries) entries.set(entry.key, entry);
+    if (response.kind !== "ok") continue;
+    const { nextPageToken, revision } = response.value;
+    for (const entry of response.value.entries) entries.set(entry.key, entry);
     if (nextPageToken.length === 0) return whole(world, register, entries, revision);
     pageToken = Uint8Array.from(nextPageToken);
   }
@@ -58,7 +61,7 @@ function whole(
     return { ...register.read((key) => entries.get(key)), revision };
   } catch (error) {
     if (!(error instanceof TornTransaction)) throw error;
-    violated("all pages of a range are one state", `${error.message}, in pages of revision ${revision}`);
+    violated("all pages of a range have one revision", `${error.message}, in pages of revision ${revision}`);
     return undefined;
   }
 }

@@ -15,6 +15,7 @@ import { type Line, writeShort } from "../../src/playground/story/lines.js";
 import { Stage } from "../../src/playground/story/stage.js";
 import { runVerb } from "../../src/playground/story/verbs.js";
 import { type Flight, selectorOf } from "../../src/playground/story/wire.js";
+import { messageOf } from "../../src/util/thrown.js";
 import type { CoreInput } from "./core-inputs.js";
 import { withLateWrites } from "./late-writes.js";
 
@@ -40,7 +41,7 @@ export function howToOpen({ steps, likeness }: Omit<PlaygroundStory, "text">, pa
   }
   return (
     `playground: npm run playground -- --story ${path} (${steps} steps; ` +
-    `in ${Math.floor(100 * likeness)} % of them a node is in the role and term that it had here)`
+    `in ${Math.floor(100 * likeness)} % of them a node has the same role and term as in the simulation)`
   );
 }
 
@@ -51,15 +52,14 @@ export function playgroundStory(
 ): PlaygroundStory {
   // The first pass finds the messages that arrive, and the second drops the others.
   const arriving = new Set<number>();
-  new Teller(voters, inputs, arriving, false);
-  const { lines, alike, compared, endedBy } = new Teller(voters, inputs, arriving, true);
-  const comment =
-    endedBy === undefined ? title : `${title} After the last step the core itself stops: ${endedBy}`;
-  const told = lines.map((line, at) => (at === 0 ? { ...line, comment } : line));
-  return { text: writeShort(told), steps: told.length, likeness: alike / Math.max(compared, 1) };
+  new StoryWriter(voters, inputs, arriving, false);
+  const { lines, alike, compared, endedBy } = new StoryWriter(voters, inputs, arriving, true);
+  const comment = endedBy === undefined ? title : `${title} After the last step, the core throws: ${endedBy}`;
+  const commented = lines.map((line, at) => (at === 0 ? { ...line, comment } : line));
+  return { text: writeShort(commented), steps: commented.length, likeness: alike / Math.max(compared, 1) };
 }
 
-class Teller {
+class StoryWriter {
   readonly lines: Line[] = [];
   alike = 0;
   compared = 0;
@@ -80,14 +80,14 @@ class Teller {
     this.#do(`cluster ${ids.join(" ")} ${optionsOf(first.node)}`);
     this.#do("automatic");
     try {
-      this.#tell(inputs, new Set(ids));
+      this.#write(inputs, new Set(ids));
     } catch (error) {
-      this.endedBy = error instanceof Error ? error.message : String(error);
+      this.endedBy = messageOf(error);
     }
   }
 
   /** `initialNodes` are the nodes whose first start is already part of the story. */
-  #tell(inputs: readonly CoreInput[], initialNodes: Set<NodeId>): void {
+  #write(inputs: readonly CoreInput[], initialNodes: Set<NodeId>): void {
     const late = withLateWrites(inputs);
     for (const input of inputs) {
       const { node } = input;

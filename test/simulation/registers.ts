@@ -121,5 +121,5 @@ function same(name: string, found: readonly Held[]): Held {
   const [first] = found;
   if (first !== undefined && found.every((held) => held.modRevision === first.modRevision)) return first;
   const words = found.map(({ value, modRevision }) => `${value} of revision ${modRevision}`).join(", ");
-  throw new TornTransaction(`one transaction writes all keys of ${name}, which hold ${words}`);
+  throw new TornTransaction(`the keys of ${name} are always written together, but hold ${words}`);
 }

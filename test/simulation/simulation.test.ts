@@ -5,7 +5,7 @@ import { readFileSync, rmSync } from "node:fs";
 import { describe, expect, test, vi } from "vitest";
 import { Session } from "../../src/playground/session/session.js";
 import { readStory } from "../../src/playground/story/lines.js";
-import { builtSimulator, expectPromisesKept, SEED_TIMEOUT_MS } from "./built-simulator.js";
+import { builtSimulator, expectInvariantsHold, SEED_TIMEOUT_MS } from "./built-simulator.js";
 
 const simulator = builtSimulator();
 
@@ -13,7 +13,7 @@ describe("a simulated group", () => {
   test(
     "violates no invariant when it shares machines with other groups that sleep when idle",
     async () => {
-      await expectPromisesKept(simulator(), 2, "sleeping groups");
+      await expectInvariantsHold(simulator(), 2, "sleeping groups");
     },
     SEED_TIMEOUT_MS,
   );
@@ -21,9 +21,9 @@ describe("a simulated group", () => {
   test(
     "violates no invariant, and its trace is determined by the seed",
     async () => {
-      const first = await expectPromisesKept(simulator(), 2);
-      const again = await expectPromisesKept(simulator(), 2);
-      const other = await expectPromisesKept(simulator(), 5);
+      const first = await expectInvariantsHold(simulator(), 2);
+      const again = await expectInvariantsHold(simulator(), 2);
+      const other = await expectInvariantsHold(simulator(), 5);
       expect(again.traceHash).toBe(first.traceHash);
       expect(again.traceLines).toBe(first.traceLines);
       expect(other.traceHash).not.toBe(first.traceHash);
@@ -36,26 +36,26 @@ describe("an invariant violation", () => {
   test(
     "is reported with the last events and a command that reproduces it",
     async () => {
-      const said = vi.spyOn(console, "log").mockImplementation(() => {});
+      const log = vi.spyOn(console, "log").mockImplementation(() => {});
       const linesOf = async (args: readonly string[]): Promise<string> => {
-        said.mockClear();
+        log.mockClear();
         expect(await simulator().main(args)).toBe(1);
-        return said.mock.calls.map(([line]) => String(line)).join("\n");
+        return log.mock.calls.map(([line]) => String(line)).join("\n");
       };
       try {
-        const hunt = ["--seeds", "10", "--first", "--quiet", "--theme", "lying disks"];
-        const told = await linesOf([...hunt, "--tail", "30"]);
+        const search = ["--seeds", "10", "--first", "--quiet", "--theme", "lying disks"];
+        const output = await linesOf([...search, "--tail", "30"]);
         const replay =
-          /^replay: npm run simulate -- --seed (\d+) --theme "lying disks"$/m.exec(told)?.[1] ?? "";
-        expect(told).toMatch(/^violated: [^:]+: ./m);
-        const events = told.split("\n").filter((line) => /^ +\d+\.\d{3} {2}\S+ +\S/.test(line));
+          /^replay: npm run simulate -- --seed (\d+) --theme "lying disks"$/m.exec(output)?.[1] ?? "";
+        expect(output).toMatch(/^violated: [^:]+: ./m);
+        const events = output.split("\n").filter((line) => /^ +\d+\.\d{3} {2}\S+ +\S/.test(line));
         expect(events).toHaveLength(30);
         expect(events.filter((line) => line.includes("VIOLATED"))).not.toHaveLength(0);
         const again = await linesOf(["--seed", replay, "--theme", "lying disks", "--tail", "30"]);
         const withoutTimes = (lines: string): string => lines.slice(0, lines.indexOf("replay: "));
-        expect(withoutTimes(again)).toBe(withoutTimes(told));
+        expect(withoutTimes(again)).toBe(withoutTimes(output));
 
-        const path = /^playground: npm run playground -- --story (\S+)/m.exec(told)?.[1] ?? "";
+        const path = /^playground: npm run playground -- --story (\S+)/m.exec(output)?.[1] ?? "";
         const story = Session.of(readStory(readFileSync(path, "utf8"), path));
         expect(story.steps[0]?.comment).toContain(`Seed ${replay} of the simulator`);
         expect(story.steps.flatMap(({ remarks }) => remarks).map(({ words }) => words)).toContainEqual(
@@ -63,7 +63,7 @@ describe("an invariant violation", () => {
         );
         rmSync(path);
       } finally {
-        said.mockRestore();
+        log.mockRestore();
       }
     },
     SEED_TIMEOUT_MS,

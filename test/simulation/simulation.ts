@@ -5,8 +5,9 @@ import { encodeSet } from "../../src/placement/kv/commands/kv-command.js";
 import { Random } from "../../src/testing/time/random.js";
 import { Scheduler } from "../../src/testing/time/scheduler.js";
 import { Trace } from "../../src/testing/time/trace.js";
-import { Legacy } from "./backups.js";
-import { useClientTimeOf } from "./client/surroundings.js";
+import { ClusterLineage } from "./backups.js";
+import { stackOf } from "./calls.js";
+import { useClientTimeOf } from "./client/environment.js";
 import { unmountAll } from "./disk/disk.js";
 import { Group, type GroupWorld } from "./group.js";
 import { useTimeOf } from "./history-clock.js";
@@ -75,7 +76,7 @@ class Simulation {
   #allGroups: readonly Group[];
   /** Groups whose machines have been destroyed. */
   readonly #lost: Group[] = [];
-  readonly #legacy = new Legacy();
+  readonly #lineage = new ClusterLineage();
   #violation: Violation | undefined;
   #undecided = 0;
 
@@ -92,8 +93,8 @@ class Simulation {
     const { groups } = this.#swarm;
     this.#allGroups = Array.from({ length: groups }, (_, at) =>
       groups === 1
-        ? new Group(world, this.#random, undefined, this.#legacy)
-        : new Group(world, this.#random.fork(`group ${at}`), at + 1, new Legacy()),
+        ? new Group(world, this.#random, undefined, this.#lineage)
+        : new Group(world, this.#random.fork(`group ${at}`), at + 1, new ClusterLineage()),
     );
   }
 
@@ -120,17 +121,17 @@ class Simulation {
     process.on("unhandledRejection", this.#thrown);
     try {
       await this.#prepare(Promise.all(this.#allGroups.map((group) => group.begin())));
-      await this.#breakAndMend(this.#swarm.safetyMs);
+      await this.#injectFaultsAndHeal(this.#swarm.safetyMs);
       for (let restores = 0; restores < this.#swarm.restores; restores += 1) await this.#restore();
     } finally {
       process.off("unhandledRejection", this.#thrown);
     }
   }
 
-  async #breakAndMend(faultsMs: number): Promise<void> {
+  async #injectFaultsAndHeal(faultsMs: number): Promise<void> {
     await this.#runUntil(this.#scheduler.nowMs + faultsMs);
     if (this.#violation !== undefined) return;
-    this.#trace.add("nemesis", "stops; everything is mended");
+    this.#trace.add("nemesis", "stops, and heals all faults");
     for (const group of this.#allGroups) group.nemesis.stop();
     await this.#converge();
     if (this.#violation !== undefined) return;
@@ -139,17 +140,17 @@ class Simulation {
 
   /** Destroys the cluster, and starts a new one from a random backup. */
   async #restore(): Promise<void> {
-    const { backups, clusters } = this.#legacy;
+    const { backups, clusters } = this.#lineage;
     if (this.#violation !== undefined || backups.length === 0) return;
     for (const group of this.#groups) group.end();
     this.#lost.push(...this.#groups);
     const backup = this.#random.pick(backups);
     this.#trace.add("operator", `restores a backup of revision ${backup.state.revision}`);
-    const group = new Group(this.#newWorld(), this.#random.fork("restored"), clusters + 1, this.#legacy);
+    const group = new Group(this.#newWorld(), this.#random.fork("restored"), clusters + 1, this.#lineage);
     this.#allGroups = [group];
     group.history.count("restored");
     await this.#prepare(group.beginWith(backup));
-    await this.#breakAndMend(RESTORED_MS);
+    await this.#injectFaultsAndHeal(RESTORED_MS);
   }
 
   /** Writing a folder also waits for the real event loop, so the scheduler may be idle meanwhile. */
@@ -224,10 +225,10 @@ class Simulation {
     let agreed = false;
     while (this.#violation === undefined && !agreed && this.#scheduler.nowMs < endMs) {
       await this.#runUntil(this.#scheduler.nowMs + this.#electionMs / 2);
-      agreed = this.#groups.map((group) => group.mend()).every(Boolean);
+      agreed = this.#groups.map((group) => group.repair()).every(Boolean);
     }
     if (!agreed)
-      this.#notAlive(`the groups did not come to agree within ${LIVENESS_ELECTIONS} election timeouts`);
+      this.#violatedLiveness(`the groups did not converge within ${LIVENESS_ELECTIONS} election timeouts`);
     if (this.#swarm.sleeps) await this.#loseSleepingLeader();
     else await this.#restartLeader();
     let serving = this.#groups.length;
@@ -238,31 +239,32 @@ class Simulation {
     }
     const served = await this.#runUntil(endMs + 20 * this.#electionMs, () => serving === 0);
     const unserved = this.#groups.flatMap((group) => group.unserved ?? []).join(", ");
-    if (!served) this.#notAlive(`the groups agree, but nobody could write and read ${unserved}`);
-    await this.#seeLeasesEnd();
-    await this.#seeFollowersArrive();
+    if (!served)
+      this.#violatedLiveness(`the groups converged, but a client could not write and read ${unserved}`);
+    await this.#expectLeasesExpire();
+    await this.#expectWatchersCatchUp();
     await this.#failDiskOfLeader();
   }
 
   /** Once writes have stopped, every watcher's copy must catch up with the store. */
-  async #seeFollowersArrive(): Promise<void> {
+  async #expectWatchersCatchUp(): Promise<void> {
     const behind = () => this.#groups.flatMap(({ copiesBehind }) => copiesBehind);
-    const haveArrived = (): boolean => behind().length === 0;
-    if (this.#violation !== undefined || haveArrived()) return;
-    if (await this.#runUntil(this.#scheduler.nowMs + FOLLOWED_MS, haveArrived)) return;
+    const haveCaughtUp = (): boolean => behind().length === 0;
+    if (this.#violation !== undefined || haveCaughtUp()) return;
+    if (await this.#runUntil(this.#scheduler.nowMs + FOLLOWED_MS, haveCaughtUp)) return;
     if (this.#violation !== undefined) return;
     const what = behind().map((copy) => copy.report());
-    this.#violated("whoever follows the store arrives", what.join("\n"));
+    this.#violated("watchers catch up", what.join("\n"));
   }
 
   /** Without renewals, every lease must expire, and its keys must be deleted. */
-  async #seeLeasesEnd(): Promise<void> {
+  async #expectLeasesExpire(): Promise<void> {
     const haveEnded = (): boolean => this.#groups.every(({ leasesLeft }) => leasesLeft.length === 0);
     if (this.#violation !== undefined || haveEnded()) return;
     const ended = await this.#runUntil(this.#scheduler.nowMs + LEASES_END_MS, haveEnded);
     if (ended || this.#violation !== undefined) return;
     const left = this.#groups.flatMap(({ leasesLeft }) => leasesLeft).join("; ");
-    this.#violated("leases end", `${LEASES_END_MS} ms later there are: ${left}`);
+    this.#violated("leases expire", `still present after ${LEASES_END_MS} ms: ${left}`);
   }
 
   /** Restarts the leader gracefully, as a rolling upgrade does. Clients must not have to wait for an election. */
@@ -274,10 +276,10 @@ class Simulation {
     stopped.stop();
     const isReplaced = (): boolean => group.leader !== undefined && group.leader !== stopped;
     if (!(await this.#happensWithin(RESTART_TRANSFER_ELECTIONS, isReplaced))) {
-      this.#notAlive(`node ${stopped.id} was asked to stop, and has left its group without a leader`);
+      this.#violatedLiveness(`node ${stopped.id} was asked to stop, and did not transfer leadership`);
     }
     if (!(await this.#happensWithin(STOPPING_ELECTIONS, () => stopped.state === "down"))) {
-      this.#notAlive(`node ${stopped.id} was asked to stop, and goes on`);
+      this.#violatedLiveness(`node ${stopped.id} was asked to stop, but is still running`);
     }
     stopped.start();
   }
@@ -304,7 +306,9 @@ class Simulation {
     const limitMs = SPACE_CHECK_MS + TRANSFER_ELECTIONS * this.#electionMs;
     const isReplaced = (): boolean => group.leader !== undefined && group.leader !== before;
     if (await this.#runUntil(this.#scheduler.nowMs + limitMs, isReplaced)) return;
-    this.#notAlive(`the disk of node ${id} ${hangs ? "hangs" : "has no room"}, and it still leads`);
+    this.#violatedLiveness(
+      `the disk of node ${id} ${hangs ? "hangs" : "is low on space"}, but the node still leads`,
+    );
   }
 
   /** Idle groups must sleep. If their leader's machine then dies, they must soon elect another leader. */
@@ -312,7 +316,7 @@ class Simulation {
     const areAsleep = (): boolean => this.#groups.every(({ isAsleep }) => isAsleep);
     const haveLeaders = (): boolean => this.#groups.every(({ leader }) => leader !== undefined);
     if (!(await this.#happensWithin(AWAKE_ELECTIONS, areAsleep))) {
-      this.#notAlive(`there is nothing to do, and not all sleep after ${AWAKE_ELECTIONS} election timeouts`);
+      this.#violatedLiveness(`an idle group is still awake after ${AWAKE_ELECTIONS} election timeouts`);
     }
     await this.#runUntil(this.#scheduler.nowMs + this.#random.between(0, 2) * this.#electionMs);
     const lost = this.#groups[0]?.leader;
@@ -321,7 +325,9 @@ class Simulation {
     // A low-priority candidate is rejected, and without pre-vote it disrupts the others.
     const elections = this.#swarm.priorities ? AWAKE_ELECTIONS : LEADERLESS_ELECTIONS;
     if (!(await this.#happensWithin(elections, haveLeaders))) {
-      this.#notAlive(`a sleeping group has no leader ${elections} election timeouts after it lost one`);
+      this.#violatedLiveness(
+        `a sleeping group has no leader ${elections} election timeouts after it lost one`,
+      );
     }
     lost.start();
   }
@@ -330,7 +336,7 @@ class Simulation {
     return this.#runUntil(this.#scheduler.nowMs + elections * this.#electionMs, what);
   }
 
-  #notAlive(what: string): void {
+  #violatedLiveness(what: string): void {
     if (this.#violation !== undefined) return;
     this.#violated("liveness", [what, ...this.#groups.map((group) => group.report())].join("\n"));
   }
@@ -341,9 +347,6 @@ class Simulation {
   }
 
   readonly #thrown = (error: unknown): void => {
-    this.#violated(
-      "nothing is thrown that nobody catches",
-      error instanceof Error ? (error.stack ?? error.message) : String(error),
-    );
+    this.#violated("no uncaught errors", stackOf(error));
   };
 }

@@ -43,6 +43,6 @@ export function afterRestore(digest: string): string {
 export function differencesOf(digest: string, other: string): string {
   const [lines, others] = [digest, other].map((each) => new Set(each.split("\n")));
   const only = (some = new Set<string>(), rest = new Set<string>()) =>
-    [...some].filter((line) => !rest.has(line)).join("; ") || "nothing more";
-  return `${only(lines, others)}; elsewhere: ${only(others, lines)}`;
+    [...some].filter((line) => !rest.has(line)).join("; ") || "nothing else";
+  return `${only(lines, others)}; another node has ${only(others, lines)}`;
 }

@@ -9,7 +9,7 @@ import { readRange } from "../placement/kv/read-at-once.js";
 export const ALL = create(RangeRequestSchema, { range: { range: { case: "prefix", value: "" } } });
 
 /** The changes of each revision, as the first watcher received them. */
-export class ChangeBook {
+export class DeliveredChanges {
   readonly #changes = new Map<bigint, string>();
 
   /** @returns the changes that other watchers received, if they differ */
@@ -23,7 +23,7 @@ export class ChangeBook {
 type CopiedEntry = Pick<KeyValue, "key" | "value" | "version" | "modRevision">;
 
 /** The parts of a watch response that are used here. */
-export interface ToldChanges {
+export interface WatchResponse {
   readonly revision: bigint;
   readonly events: readonly {
     readonly kind: WatchEvent_Kind;
@@ -40,7 +40,7 @@ export class StoreCopy {
 
   constructor(
     private readonly owner: string,
-    private readonly book: ChangeBook,
+    private readonly book: DeliveredChanges,
     private readonly violated: (invariant: string, what: string) => void,
   ) {}
 
@@ -59,7 +59,7 @@ export class StoreCopy {
   }
 
   report(): string {
-    return `${this.owner} has followed the store up to revision ${this.#revision}, with ${this.#entries.size} keys`;
+    return `${this.owner} has watched the store up to revision ${this.#revision}, with ${this.#entries.size} keys`;
   }
 
   /** Replaces the copy with the result of a read. */
@@ -71,11 +71,11 @@ export class StoreCopy {
 
   requireNothingLost(revision: bigint, from: string): void {
     if (revision >= this.#revision) return;
-    const what = `${this.owner} was told of revision ${this.#revision}, and then ${from} answered as of ${revision}`;
-    this.violated("no read takes back what a watch has told", what);
+    const what = `${this.owner} received revision ${this.#revision} from a watch, and then ${from} responded at revision ${revision}`;
+    this.violated("reads are never older than delivered changes", what);
   }
 
-  take({ revision, events }: ToldChanges): void {
+  take({ revision, events }: WatchResponse): void {
     const changes = new Map<bigint, string>();
     let last = this.#revision + 1n;
     for (const event of events) {
@@ -92,7 +92,8 @@ export class StoreCopy {
     }
     for (const [at, words] of changes) {
       const others = this.book.enter(at, words);
-      if (others !== undefined) this.#wrong(`${words} at revision ${at}, where others were told ${others}`);
+      if (others !== undefined)
+        this.#wrong(`${words} at revision ${at}, where other watchers received ${others}`);
     }
     // Every revision changes at least one key.
     if (revision !== this.#revision + BigInt(changes.size)) {
@@ -102,7 +103,7 @@ export class StoreCopy {
   }
 
   /** Applies a change. The copy must hold the key's previous value, or else a change was missed. */
-  #change({ kind, previous, previousOmitted }: ToldChanges["events"][number], entry: CopiedEntry): void {
+  #change({ kind, previous, previousOmitted }: WatchResponse["events"][number], entry: CopiedEntry): void {
     const { key, version, modRevision } = entry;
     const known = this.#entries.get(key);
     const isDeleted = kind === WatchEvent_Kind.DELETE;
@@ -118,7 +119,7 @@ export class StoreCopy {
   }
 
   #wrong(what: string): void {
-    this.violated("watches tell every change once and in order", `${this.owner} was told: ${what}`);
+    this.violated("watches deliver every change once and in order", `${this.owner} received: ${what}`);
   }
 }
 

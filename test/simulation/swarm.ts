@@ -6,12 +6,12 @@ import type { CompactionOptions } from "../../src/node/snapshots/snapshotting.js
 import type { Random } from "../../src/testing/time/random.js";
 import type { DirectedFault } from "./directed-faults.js";
 
-export const FAULTS = [
+const FAULTS = [
   "partition",
   "isolatedLeader",
   "oneWayCut",
   "loss",
-  "doubling",
+  "duplication",
   "slowNetwork",
   "slowLink",
   "crash",
@@ -63,7 +63,7 @@ const THEMES: readonly Theme[] = [
     raft: { maxSizePerMsg: 0, maxInflightMsgs: 2, checkQuorum: false, maxUncommittedSize: 1e8 },
   },
   {
-    faults: ["isolatedLeader", "partition", "slowNetwork", "doubling"],
+    faults: ["isolatedLeader", "partition", "slowNetwork", "duplication"],
     needs: { voters: 5, thinkMs: 40, compaction: LONG_LOG },
     raft: { maxSizePerMsg: 256, maxInflightMsgs: 8, maxUncommittedSize: 1e8 },
   },
@@ -81,7 +81,7 @@ const THEMES: readonly Theme[] = [
   },
   // Peers that constantly need snapshots.
   {
-    faults: ["isolatedLeader", "crash", "crashInMidCall", "doubling", "requestSnapshot"],
+    faults: ["isolatedLeader", "crash", "crashInMidCall", "duplication", "requestSnapshot"],
     needs: { voters: 3, thinkMs: 40, compaction: SHORT_LOG },
   },
   // Back-to-back membership changes under changing leaders.
@@ -173,7 +173,7 @@ const DIRECTED_THEMES = {
     raft: LEASES,
   },
   "parted in joint": {
-    faults: ["partedInJoint"],
+    faults: ["partitionInJoint"],
     needs: { voters: 3, thinkMs: 100, calmMs: 4_000, safetyMs: 40_000, leaseReads: false, electionTick: 5 },
     raft: { skipBcastCommit: true, preVote: false },
   },
@@ -184,7 +184,7 @@ const DIRECTED_THEMES = {
   },
   // Read responses that arrive after the reader has timed out and retried.
   "late answers": {
-    faults: ["lateAnswers"],
+    faults: ["lateResponses"],
     needs: {
       voters: 3,
       thinkMs: 40,
@@ -285,11 +285,11 @@ const DIRECTED_THEMES = {
 export type DirectedTheme = keyof typeof DIRECTED_THEMES;
 
 /** Faults beyond what the product promises to survive. A seed follows one only if it is named, and must then fail. */
-const HOPELESS_THEMES: Readonly<Record<string, Theme>> = {
+const UNSURVIVABLE_THEMES: Readonly<Record<string, Theme>> = {
   "lying disks": { faults: ["lyingDisks"], needs: { voters: 3, thinkMs: 40, calmMs: 2_000 } },
 };
 
-const NAMED_THEMES = new Map<string, Theme>(Object.entries({ ...DIRECTED_THEMES, ...HOPELESS_THEMES }));
+const NAMED_THEMES = new Map<string, Theme>(Object.entries({ ...DIRECTED_THEMES, ...UNSURVIVABLE_THEMES }));
 export const THEME_NAMES: readonly string[] = [...NAMED_THEMES.keys()];
 
 export interface Swarm {
@@ -354,7 +354,7 @@ const SLEEP_EVERY = 4;
 /** The maximum clock skew in a group that uses leases. */
 export const MAX_LEASE_SKEW = 0.04;
 
-/** `directed` names a directed or hopeless theme that the seed must follow. */
+/** `directed` names a directed or unsurvivable theme that the seed must follow. */
 export function drawSwarm(random: Random, seed: number, directed?: string): Swarm {
   const density = random.pick([0.15, 0.4, 0.7, 1]);
   const drawn = random.chance(0.5) ? random.pick(THEMES) : undefined;

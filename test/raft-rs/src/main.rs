@@ -1,5 +1,5 @@
-//! Nodes of raft-rs over a pipe: a command a line, an answer a line. They do what a command asks for and all that follows
-//! from it, with a log in memory that outlives the node. `members.ts` holds the other end.
+//! Runs raft-rs nodes behind a pipe, with one line for each command and each response. A node processes all work that a
+//! command causes, and its in-memory log survives a restart. `members.ts` is the other end of the pipe.
 
 use std::collections::BTreeMap;
 use std::io::{self, BufRead, BufWriter, Write};
@@ -17,7 +17,7 @@ struct Member {
     applied: u64,
 }
 
-/// What came out since the last command.
+/// A node's output since the last command.
 #[derive(Default)]
 struct Output {
     messages: Vec<String>,
@@ -31,22 +31,22 @@ fn main() -> Result<(), Failure> {
     for line in io::stdin().lock().lines() {
         let line = line?;
         let words: Vec<&str> = line.split(' ').collect();
-        let answer = obey(&mut members, &words)?;
-        writeln!(out, "{answer}")?;
+        let response = execute(&mut members, &words)?;
+        writeln!(out, "{response}")?;
         out.flush()?;
     }
     Ok(())
 }
 
-fn obey(members: &mut BTreeMap<u64, Member>, words: &[&str]) -> Result<String, Failure> {
+fn execute(members: &mut BTreeMap<u64, Member>, words: &[&str]) -> Result<String, Failure> {
     let [command, id, rest @ ..] = words else {
-        return Err("a command and a node are missing".into());
+        return Err("expected a command and a node id".into());
     };
     let id: u64 = id.parse()?;
     match (*command, rest) {
         ("create", [voters, election_ticks]) => {
             let storage = MemStorage::new();
-            // An empty log is that of a node which is going to be added. The others begin with a snapshot, so that it gets one too.
+            // A node that will be added has an empty log. The others start from a snapshot, so that the new node is sent one too.
             if !voters.is_empty() {
                 let voters: Result<Vec<u64>, _> = voters.split(',').map(str::parse).collect();
                 let mut first = Snapshot::default();
@@ -66,8 +66,8 @@ fn obey(members: &mut BTreeMap<u64, Member>, words: &[&str]) -> Result<String, F
         }
         _ => {
             let member = members.get_mut(&id).ok_or("no such node")?;
-            // A refusal is an answer like any other: messages get lost, leaders change.
-            let _ = ask(member, command, rest)?;
+            // A rejected input is normal, because messages are lost and leaders change.
+            let _ = give_input(member, command, rest)?;
         }
     }
     let member = members.get_mut(&id).ok_or("no such node")?;
@@ -103,7 +103,7 @@ fn start(id: u64, storage: MemStorage, applied: u64, election_ticks: usize) -> R
         applied,
         election_tick: 10,
         heartbeat_tick: 2,
-        // No chance of its own: the schedule decides how long it waits.
+        // The schedule sets the election timeout, so the node needs no randomness.
         min_election_tick: election_ticks,
         max_election_tick: election_ticks + 1,
         max_size_per_msg: 1024,
@@ -121,7 +121,7 @@ fn start(id: u64, storage: MemStorage, applied: u64, election_ticks: usize) -> R
     })
 }
 
-fn ask(member: &mut Member, command: &str, rest: &[&str]) -> Result<raft::Result<()>, Failure> {
+fn give_input(member: &mut Member, command: &str, rest: &[&str]) -> Result<raft::Result<()>, Failure> {
     let Member {
         node,
         storage,
@@ -148,7 +148,7 @@ fn ask(member: &mut Member, command: &str, rest: &[&str]) -> Result<raft::Result
     Ok(Ok(()))
 }
 
-/// Deals with all that the node hands out.
+/// Processes all of the node's Readys.
 fn work(member: &mut Member) -> Result<Output, Failure> {
     let mut output = Output::default();
     while member.node.has_ready() {
@@ -206,7 +206,7 @@ fn apply(member: &mut Member, output: &mut Output, entries: Vec<Entry>) -> Resul
 
 fn send(output: &mut Output, messages: Vec<Message>) -> Result<(), Failure> {
     for message in messages {
-        // raft-rs hands out what it tells itself, too.
+        // raft-rs also returns its local messages.
         if message.get_msg_type() == MessageType::MsgHup {
             continue;
         }

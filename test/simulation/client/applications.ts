@@ -7,12 +7,12 @@ import { PlacementError } from "../../../src/placement/client/error.js";
 import type { Lock } from "../../../src/placement/client/lock.js";
 import type { Random } from "../../../src/testing/time/random.js";
 import type { History } from "../clients.js";
-import type { LockBook } from "../holders.js";
+import type { LockClaims } from "../holders.js";
 import { addressOf } from "../host.js";
 import type { Operation } from "../linearizability.js";
 import type { Observation } from "../observation.js";
 import type { Held } from "../registers.js";
-import type { ChangeBook, StoreCopy } from "../store-copy.js";
+import type { DeliveredChanges, StoreCopy } from "../store-copy.js";
 import type { Swarm } from "../swarm.js";
 import { type Connections, type ConnectionsWorld, nodeIdAt } from "./connections.js";
 import { Subscriber } from "./subscriber.js";
@@ -21,7 +21,7 @@ const PARTS = 3;
 const LOCK = "job";
 const JOB_STATE = "job-state";
 /** An abort reason, which the client throws unchanged. */
-const GIVEN_UP = { reason: "given up", outcome: "notApplied" } as const;
+const CANCELLED = { reason: "cancelled", outcome: "notApplied" } as const;
 
 export interface ApplicationWorld extends ConnectionsWorld {
   readonly swarm: Swarm;
@@ -32,8 +32,8 @@ export interface ApplicationWorld extends ConnectionsWorld {
 export interface SharedByApplications {
   readonly connections: Connections;
   readonly history: History;
-  readonly book: LockBook;
-  readonly changes: ChangeBook;
+  readonly book: LockClaims;
+  readonly changes: DeliveredChanges;
 }
 
 export class Application {
@@ -114,9 +114,9 @@ class Part {
     const { history } = this.shared;
     const begun = history.point();
     const consistency = this.random.chance(0.5) ? "leaderLease" : "linearizable";
-    const answer = await this.#ask("get", this.client.get(key, { consistency, ...this.#patience() }));
-    if (answer.kind !== "answered") return;
-    const entry = answer.value;
+    const response = await this.#call("get", this.client.get(key, { consistency, ...this.#deadline() }));
+    if (response.kind !== "ok") return;
+    const entry = response.value;
     const value = entry && Buffer.from(entry.value).toString();
     this.#known.set(key, { value, modRevision: entry?.modRevision ?? 0n });
     this.#remember(key, { kind: "read", saw: value }, begun, true);
@@ -127,30 +127,30 @@ class Part {
     this.#writes += 1;
     const value = this.random.chance(0.15) ? undefined : `${this.name}-${this.#writes}`;
     const expected = this.random.chance(0.4) ? this.#known.get(key) : undefined;
-    const options = { ifModRevision: expected?.modRevision, ...this.#patience() };
+    const options = { ifModRevision: expected?.modRevision, ...this.#deadline() };
     const operation = (succeeded?: boolean): Operation =>
       expected === undefined
         ? { kind: "write", value }
         : { kind: "compareAndSet", expected: expected.value, value, succeeded };
     const begun = history.point();
     history.begin(key, { operation: operation(), begun, ended: undefined, who: this.name });
-    const answer = await this.#ask(
+    const response = await this.#call(
       value === undefined ? "delete" : "set",
       value === undefined
         ? this.client.delete(key, options).then((deleted) => ({ ...deleted, modRevision: 0n }))
         : this.client.set(key, value, options),
     );
     history.end(this.name);
-    if (answer.kind === "answered") {
-      const { refused, revision, modRevision } = answer.value;
+    if (response.kind === "ok") {
+      const { refused, revision, modRevision } = response.value;
       history.acknowledge(revision, this.world.scheduler.nowMs);
       if (refused) this.#known.delete(key);
       else this.#known.set(key, { value, modRevision });
-      if (!refused && value !== undefined) this.#given(`revision ${modRevision}`);
+      if (!refused && value !== undefined) this.#issued(`revision ${modRevision}`);
       this.#remember(key, operation(!refused), begun, true);
-    } else if (answer.outcome === "applied") {
+    } else if (response.outcome === "applied") {
       this.#remember(key, operation(), begun, expected === undefined);
-    } else if (answer.outcome === "unknown") {
+    } else if (response.outcome === "unknown") {
       this.#remember(key, operation(), begun, false);
     }
   }
@@ -159,20 +159,22 @@ class Part {
   async #takeTurn(): Promise<void> {
     const { scheduler, violated } = this.world;
     const { book, history } = this.shared;
-    const giveUp = new AbortController();
-    const timer = scheduler.after(this.random.skewed(500, 20_000), undefined, () => giveUp.abort(GIVEN_UP));
+    const controller = new AbortController();
+    const timer = scheduler.after(this.random.skewed(500, 20_000), undefined, () =>
+      controller.abort(CANCELLED),
+    );
     const ttlMs = this.random.pick([1_000, 1_500, 3_000]);
-    const answer = await this.#ask("lock", this.client.lock(LOCK, { ttlMs, signal: giveUp.signal }));
+    const response = await this.#call("lock", this.client.lock(LOCK, { ttlMs, signal: controller.signal }));
     timer.cancelled = true;
-    if (answer.kind !== "answered") return;
-    const lock = answer.value;
-    this.#given(`revision ${lock.revision}`);
-    for (let looks = this.random.int(1, 20); looks > 0 && !lock.signal.aborted; looks -= 1) {
+    if (response.kind !== "ok") return;
+    const lock = response.value;
+    this.#issued(`revision ${lock.revision}`);
+    for (let polls = this.random.int(1, 20); polls > 0 && !lock.signal.aborted; polls -= 1) {
       const other = book.enter(this.name, scheduler.nowMs, scheduler.nowMs + lock.lease.remainingMs);
       if (other !== undefined) {
         violated(
-          "a lock has one holder",
-          `${this.name} got the lock by ${lock.key}, which ${other} still holds`,
+          "mutual exclusion",
+          `${this.name} acquired the lock with ${lock.key}, which ${other} still holds`,
         );
       }
       history.count("lock held by a program");
@@ -182,7 +184,7 @@ class Part {
     book.leave(this.name);
     // Simulates a crash, which leaves the lock held until the lease expires.
     if (this.random.chance(0.3)) lock.lease.abandon();
-    else await this.#ask("release", lock.release());
+    else await this.#call("release", lock.release());
   }
 
   async #writeAsHolder(lock: Lock): Promise<void> {
@@ -192,22 +194,22 @@ class Part {
       { kind: "set", key: JOB_STATE, value: token.toString() },
     ] as const;
     const txn = { compare: [lock.held], success: steps };
-    const answer = await this.#ask("txn", this.client.txn(txn, this.#patience()));
-    if (answer.kind !== "answered" || !answer.value.succeeded) return;
-    const [before] = answer.value.results;
+    const response = await this.#call("txn", this.client.txn(txn, this.#deadline()));
+    if (response.kind !== "ok" || !response.value.succeeded) return;
+    const [before] = response.value.results;
     const entry = before?.kind === "get" ? before.entry : undefined;
     const latest = BigInt(entry === undefined ? 0 : Buffer.from(entry.value).toString());
     if (latest <= token) return;
-    const what = `${this.name} wrote as holder ${token}, when holder ${latest} had written already`;
-    this.world.violated("who had a lock before writes nothing more", what);
+    const what = `${this.name} wrote as holder ${token}, after holder ${latest} had written`;
+    this.world.violated("former lock holders are fenced", what);
   }
 
-  #patience(): { readonly deadlineMs: number } {
+  #deadline(): { readonly deadlineMs: number } {
     return { deadlineMs: this.random.pick([300, 1_500, 8_000]) };
   }
 
-  #given(what: string): void {
-    this.world.observe({ type: "given", what });
+  #issued(what: string): void {
+    this.world.observe({ type: "issued", what });
   }
 
   #remember(key: string, operation: Operation, begun: number, hasEnded: boolean): void {
@@ -217,18 +219,18 @@ class Part {
     history.count(hasEnded ? operation.kind : "unknown");
   }
 
-  async #ask<T>(
+  async #call<T>(
     what: string,
     call: Promise<T>,
   ): Promise<
-    | { readonly kind: "answered"; readonly value: T }
+    | { readonly kind: "ok"; readonly value: T }
     | { readonly kind: "failed"; readonly outcome: PlacementError["outcome"] }
   > {
     try {
-      return { kind: "answered", value: await call };
+      return { kind: "ok", value: await call };
     } catch (error) {
-      if (!(error instanceof PlacementError) && error !== GIVEN_UP) throw error;
-      const failure = error instanceof PlacementError ? error : GIVEN_UP;
+      if (!(error instanceof PlacementError) && error !== CANCELLED) throw error;
+      const failure = error instanceof PlacementError ? error : CANCELLED;
       this.shared.history.count(`${what} ${failure.reason}`);
       return { kind: "failed", outcome: failure.outcome };
     }

@@ -16,7 +16,7 @@ import type { PeerDialer } from "../../../src/services/leader/forwarding.js";
 import type { Random } from "../../../src/testing/time/random.js";
 import type { Process } from "../../../src/testing/time/scheduler.js";
 import { onAbortOf } from "../../../src/util/shared-signal.js";
-import type { CallWorld } from "../calls.js";
+import { type CallWorld, stackOf } from "../calls.js";
 import type { Host, Up } from "../host.js";
 import type { Network } from "../network/network.js";
 import { NodeServices, type ReceivedCall } from "./node-services.js";
@@ -39,7 +39,7 @@ interface CallLimits {
   readonly timeoutMs: number | undefined;
 }
 
-const CALL_OVER = new ConnectError("the call is over", Code.Canceled);
+const CALL_OVER = new ConnectError("the call has ended", Code.Canceled);
 
 export class Connections {
   readonly #services = new WeakMap<Up, NodeServices>();
@@ -65,13 +65,13 @@ export class Connections {
     return {
       unary: async (method, signal, timeoutMs, headers, input) => {
         const call = { method, headers, timeoutMs, request: encoded(method.input, input) };
-        const answer = await this.#ask(
+        const response = await this.#send(
           () => this.#listenerAt(address),
           caller,
           { signal, timeoutMs },
-          ({ up }, ended) => this.#servicesOf(up).answer({ ...call, signal: ended }),
+          ({ up }, ended) => this.#servicesOf(up).respond({ ...call, signal: ended }),
         );
-        return { ...partsOf(method), stream: false, method, message: fromBinary(method.output, answer) };
+        return { ...partsOf(method), stream: false, method, message: fromBinary(method.output, response) };
       },
       stream: async (method, signal, _timeoutMs, headers, input) => {
         const call = {
@@ -80,8 +80,8 @@ export class Connections {
           timeoutMs: undefined,
           request: encoded(method.input, await firstOf(input)),
         };
-        const answers = this.#stream(address, caller, call, signal);
-        return { ...partsOf(method), stream: true, method, message: decoded(method.output, answers) };
+        const responses = this.#stream(address, caller, call, signal);
+        return { ...partsOf(method), stream: true, method, message: decoded(method.output, responses) };
       },
     };
   }
@@ -95,19 +95,19 @@ export class Connections {
   ): AsyncGenerator<Uint8Array> {
     const left = new AbortController();
     let listener: Listener | undefined;
-    let answers: AsyncGenerator<Uint8Array> | undefined;
+    let responses: AsyncGenerator<Uint8Array> | undefined;
     const leave = () => this.world.scheduler.soon(listener?.up.process, () => left.abort(CALL_OVER));
     const unlink = signal && onAbortOf(signal, leave);
     try {
       for (;;) {
-        const step = await this.#ask(
+        const step = await this.#send(
           () => listener ?? this.#listenerAt(address),
           caller,
           { signal, timeoutMs: undefined },
           (found) => {
             listener = found;
-            answers ??= this.#servicesOf(found.up).answers({ ...call, signal: left.signal });
-            return answers.next();
+            responses ??= this.#servicesOf(found.up).stream({ ...call, signal: left.signal });
+            return responses.next();
           },
         );
         if (step.done === true) return;
@@ -120,7 +120,7 @@ export class Connections {
   }
 
   /** Runs `serve` in the process that is listening when the call arrives, and returns its result. */
-  #ask<T>(
+  #send<T>(
     find: () => Listener | undefined,
     caller: Caller,
     { signal, timeoutMs = 0 }: CallLimits,
@@ -138,31 +138,31 @@ export class Connections {
         for (const cancel of undo) cancel();
         settle();
       };
-      const giveUp = (error: ConnectError): void =>
+      const cancelCall = (error: ConnectError): void =>
         end(() => {
           scheduler.soon(listener?.up.process, () => ended.abort(error));
           reject(error);
         });
       const later = (owner: Process | undefined, run: () => void) =>
         scheduler.after(this.random.between(0.1, 2), owner, run);
-      const comesBack = (settle: () => void): void => {
+      const sendBack = (settle: () => void): void => {
         later(caller?.process, () => {
           if (!isCut(network, listener, caller)) end(settle);
         });
       };
       if (signal?.aborted === true) {
-        giveUp(ConnectError.from(signal.reason, Code.Canceled));
+        cancelCall(ConnectError.from(signal.reason, Code.Canceled));
         return;
       }
       if (timeoutMs > 0) {
         const timedOut = new ConnectError("the operation timed out", Code.DeadlineExceeded);
-        const timer = scheduler.after(timeoutMs, caller?.process, () => giveUp(timedOut));
+        const timer = scheduler.after(timeoutMs, caller?.process, () => cancelCall(timedOut));
         undo.push(() => {
           timer.cancelled = true;
         });
       }
       const unlink =
-        signal && onAbortOf(signal, () => giveUp(ConnectError.from(signal.reason, Code.Canceled)));
+        signal && onAbortOf(signal, () => cancelCall(ConnectError.from(signal.reason, Code.Canceled)));
       if (unlink !== undefined) undo.push(unlink);
       later(undefined, () => {
         if (!isOpen) return;
@@ -172,16 +172,16 @@ export class Connections {
         if (found?.up.process.alive !== true) {
           const refusal = new ConnectError("connection refused", Code.Unavailable);
           this.#refusals.add(refusal);
-          comesBack(() => reject(refusal));
+          sendBack(() => reject(refusal));
           return;
         }
-        const reset = () => comesBack(() => reject(new ConnectError("connection reset", Code.Unavailable)));
+        const reset = () => sendBack(() => reject(new ConnectError("connection reset", Code.Unavailable)));
         undo.push(found.up.process.whenEnded(reset));
         scheduler.soon(found.up.process, () => {
           serve(found, ended.signal)
             .then(
-              (answer) => comesBack(() => resolve(answer)),
-              (error: unknown) => comesBack(() => reject(this.#checkedError(found.host, error))),
+              (response) => sendBack(() => resolve(response)),
+              (error: unknown) => sendBack(() => reject(this.#checkedError(found.host, error))),
             )
             .finally(() => ended.abort(CALL_OVER));
         });
@@ -205,10 +205,9 @@ export class Connections {
 
   #checkedError({ id, disk }: Host, error: unknown): ConnectError {
     const reason = errorDetail(error)?.reason;
-    const isForeseen = error instanceof ConnectError && reason !== "internal";
-    if (!isForeseen && !disk.hasFailed) {
-      const words = error instanceof Error ? (error.stack ?? error.message) : String(error);
-      this.world.violated("calls end with errors that say what happened", `node ${id}: ${words}`);
+    const isExpected = error instanceof ConnectError && reason !== "internal";
+    if (!isExpected && !disk.hasFailed) {
+      this.world.violated("calls fail only with documented errors", `node ${id}: ${stackOf(error)}`);
     }
     return ConnectError.from(error);
   }
@@ -240,7 +239,7 @@ function partsOf(method: DescMethod) {
 
 async function* decoded<O extends DescMessage>(
   schema: O,
-  answers: AsyncIterable<Uint8Array>,
+  responses: AsyncIterable<Uint8Array>,
 ): AsyncGenerator<MessageShape<O>> {
-  for await (const answer of answers) yield fromBinary(schema, answer);
+  for await (const response of responses) yield fromBinary(schema, response);
 }

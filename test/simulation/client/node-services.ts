@@ -56,19 +56,20 @@ export class NodeServices {
   }
 
   /** Resolves with the encoded response. @throws ConnectError, or any unexpected error */
-  async answer(call: ReceivedCall): Promise<Uint8Array> {
+  async respond(call: ReceivedCall): Promise<Uint8Array> {
     const spec = this.#find(call.method);
-    if (spec.kind !== "unary") throw new Error(`${call.method.name} streams`);
-    const answer = await spec.impl(fromBinary(spec.method.input, call.request), this.#contextOf(call));
-    return encode(spec.method.output, answer);
+    if (spec.kind !== "unary") throw new Error(`${call.method.name} is not a unary method`);
+    const response = await spec.impl(fromBinary(spec.method.input, call.request), this.#contextOf(call));
+    return encode(spec.method.output, response);
   }
 
-  /** Yields the encoded responses. @throws the same errors as `answer` */
-  async *answers(call: ReceivedCall): AsyncGenerator<Uint8Array> {
+  /** Yields the encoded responses. @throws the same errors as `respond` */
+  async *stream(call: ReceivedCall): AsyncGenerator<Uint8Array> {
     const spec = this.#find(call.method);
-    if (spec.kind !== "server_streaming") throw new Error(`${call.method.name} does not stream its answers`);
-    const answers = spec.impl(fromBinary(spec.method.input, call.request), this.#contextOf(call));
-    for await (const answer of answers) yield encode(spec.method.output, answer);
+    if (spec.kind !== "server_streaming")
+      throw new Error(`${call.method.name} is not a server-streaming method`);
+    const responses = spec.impl(fromBinary(spec.method.input, call.request), this.#contextOf(call));
+    for await (const response of responses) yield encode(spec.method.output, response);
   }
 
   #find(method: DescMethod): MethodImplSpec {
@@ -93,6 +94,6 @@ export class NodeServices {
   }
 }
 
-function encode(schema: DescMessage, answer: Parameters<typeof create>[1]): Uint8Array {
-  return toBinary(schema, create(schema, answer));
+function encode(schema: DescMessage, response: Parameters<typeof create>[1]): Uint8Array {
+  return toBinary(schema, create(schema, response));
 }

@@ -7,7 +7,7 @@ import type { KeyedEntry } from "../../../src/placement/client/kv.js";
 import type { WatchedChange, WatchUpdate } from "../../../src/placement/client/watch.js";
 import type { Random } from "../../../src/testing/time/random.js";
 import type { CallWorld } from "../calls.js";
-import { type ChangeBook, StoreCopy, type ToldChanges } from "../store-copy.js";
+import { type DeliveredChanges, StoreCopy, type WatchResponse } from "../store-copy.js";
 
 const EVERYTHING = { prefix: "" };
 const PROGRESS_MS = 500;
@@ -20,7 +20,7 @@ export class Subscriber {
     name: string,
     private readonly world: CallWorld & { readonly count: (what: string) => void },
     private readonly client: PlacementClient,
-    book: ChangeBook,
+    book: DeliveredChanges,
     private readonly random: Random,
   ) {
     this.copy = new StoreCopy(name, book, world.violated);
@@ -56,7 +56,7 @@ export class Subscriber {
       signal: this.#ending.signal,
     };
     for await (const update of this.client.watch(EVERYTHING, options)) {
-      this.copy.take(toldBy(update));
+      this.copy.take(responseOf(update));
       if (scheduler.nowMs > leftAtMs) return;
     }
   }
@@ -79,11 +79,11 @@ export class Subscriber {
   }
 }
 
-function toldBy({ revision, changes }: WatchUpdate): ToldChanges {
-  return { revision, events: changes.map(toldChange) };
+function responseOf({ revision, changes }: WatchUpdate): WatchResponse {
+  return { revision, events: changes.map(eventOf) };
 }
 
-function toldChange(change: WatchedChange): ToldChanges["events"][number] {
+function eventOf(change: WatchedChange): WatchResponse["events"][number] {
   const { previous, previousOmitted } = change;
   if (change.kind === "set")
     return { kind: WatchEvent_Kind.SET, entry: change.entry, previous, previousOmitted };

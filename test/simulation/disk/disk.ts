@@ -12,7 +12,7 @@ export interface LogImage {
   readonly records: Map<string, Buffer>;
   readonly entries: Map<bigint, Buffer>;
   /** The peak number of entries, because a file does not shrink. */
-  mostEntries: number;
+  peakEntries: number;
 }
 
 /** Keys are latin1 strings, so that they sort in byte order. */
@@ -60,7 +60,15 @@ export class DiskError extends Error {
   override readonly name = "DiskError";
 }
 
-const PLENTY_BYTES = 1e12;
+export const HEALTHY_DISK: Readonly<DiskHealth> = {
+  fastestMs: 0.2,
+  slowestMs: 4,
+  failing: false,
+  hanging: false,
+  freeBytes: 1e12,
+  late: undefined,
+  lateMs: 0,
+};
 
 export class Disk {
   log: LogImage | undefined;
@@ -69,20 +77,12 @@ export class Disk {
   /** Small files, by path. */
   readonly texts = new Map<string, string>();
   snapshots = copyOfSnapshots(BLANK.snapshots);
-  readonly health: DiskHealth = {
-    fastestMs: 0.2,
-    slowestMs: 4,
-    failing: false,
-    hanging: false,
-    freeBytes: PLENTY_BYTES,
-    late: undefined,
-    lateMs: 0,
-  };
+  readonly health: DiskHealth = { ...HEALTHY_DISK };
   /** Whether a write has failed or hung, in which case the process is allowed to stop working. */
   hasFailed = false;
   /** Called for the next log batch. If it returns true, the batch is torn. */
   mayTear: (() => boolean) | undefined;
-  readonly #underWay = new Set<() => void>();
+  readonly #inFlight = new Set<() => void>();
   /** A copy of the log, in a file that has not been renamed yet. */
   #logCopy: LogImage | undefined;
   /** The log that the copy replaced, kept while a crash could still bring it back. */
@@ -111,8 +111,8 @@ export class Disk {
 
   /** Handles the death of the process: each write in flight is randomly kept or lost. */
   crash(): void {
-    for (const perform of this.#underWay) if (this.random.chance(0.5)) perform();
-    this.#underWay.clear();
+    for (const perform of this.#inFlight) if (this.random.chance(0.5)) perform();
+    this.#inFlight.clear();
     this.log = this.#replacedLog ?? this.log;
     this.#replacedLog = undefined;
   }
@@ -123,7 +123,7 @@ export class Disk {
   }
 
   replaceLog(): void {
-    this.trace.add(this.name, "has a new file for its log");
+    this.trace.add(this.name, "replaces its log file");
     this.#replacedLog = this.log;
     this.log = this.#logCopy;
   }
@@ -178,16 +178,16 @@ export class Disk {
     this.onUse();
     const process = this.#process;
     if (process?.alive !== true) return new Promise(() => {});
-    this.#underWay.add(perform);
+    this.#inFlight.add(perform);
     return new Promise((resolve, reject) => {
       this.#finishAfter(
         process,
         () => {
-          if (!this.#underWay.delete(perform)) return;
+          if (!this.#inFlight.delete(perform)) return;
           if (this.health.failing || this.health.freeBytes <= 0) {
             this.hasFailed = true;
             if (this.random.chance(0.5)) perform();
-            this.trace.add(this.name, `disk fails ${what}`);
+            this.trace.add(this.name, `disk fails to write ${what}`);
             reject(new DiskError(`the disk failed to write ${what}`));
             return;
           }
@@ -259,7 +259,7 @@ export class Disk {
 }
 
 export function blankLog(): LogImage {
-  return { records: new Map(), entries: new Map(), mostEntries: 0 };
+  return { records: new Map(), entries: new Map(), peakEntries: 0 };
 }
 
 function copyOfSnapshots({ complete, received, partial, ...rest }: SnapshotImage): SnapshotImage {

@@ -51,7 +51,7 @@ export class LogEnvironment {
       [...change.records].map(([key, payload]) => [key, sealRecord(key, payload)] as const),
     );
     const finish = (): void => {
-      image.mostEntries = Math.max(image.mostEntries, image.entries.size);
+      image.peakEntries = Math.max(image.peakEntries, image.entries.size);
       for (const { removals } of changes) for (const index of removals) image.entries.delete(index);
       for (const [key, record] of records) image.records.set(key, record);
     };
@@ -111,15 +111,15 @@ export class LogEnvironment {
     return this.disk.write(`a copy of ${records.length} entries`, () => {
       for (const [at, record] of records.entries()) image.entries.set(first + BigInt(at), record);
       for (const [key, record] of about) image.records.set(key, record);
-      image.mostEntries = image.entries.size;
+      image.peakEntries = image.entries.size;
     });
   }
 
   /** Counts one page per entry. */
   stats(): FileUsage {
-    const { entries, mostEntries } = this.image;
+    const { entries, peakEntries } = this.image;
     const usedBytes = (1 + entries.size) * PAGE_BYTES;
-    const freeBytes = Math.max(mostEntries - entries.size, 0) * PAGE_BYTES;
+    const freeBytes = Math.max(peakEntries - entries.size, 0) * PAGE_BYTES;
     return { fileBytes: usedBytes + freeBytes, usedBytes, freeBytes };
   }
 

@@ -101,7 +101,7 @@ export class SimulatedSnapshots implements SnapshotStore {
     const { complete, received } = this.disk.snapshots;
     const id = idOf(snapshot);
     const body = complete.get(id) ?? received.get(id);
-    if (body === undefined) throw new Error(`no body ${id} to install`);
+    if (body === undefined) throw new Error(`the body of snapshot ${id} is missing`);
     await this.disk.write(`snapshot ${id} as the latest`, () => {
       received.delete(id);
       this.#adopt(snapshot, body);

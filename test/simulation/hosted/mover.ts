@@ -54,7 +54,7 @@ export class Mover {
       const response = await callHost(world, random, leader, 2 * DEADLINE_MS, ({ node }) =>
         node.changeMembership(change, { deadlineMs: DEADLINE_MS }),
       );
-      if (response.kind !== "answered") continue;
+      if (response.kind !== "ok") continue;
       for (const { type, id } of change) {
         const host = world.hosts().find((each) => each.id === id);
         if (type === "addLearner" && host?.replica?.tombstone !== undefined) world.count("returned");

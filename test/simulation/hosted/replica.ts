@@ -116,7 +116,7 @@ export class Replica {
     await log.append({ snapshot: undefined, entries: [], hardState, mustSync: true });
     await log.saveMembership(membership);
     await log.close();
-    await disk.write("the end of a tombstone", () => {
+    await disk.write("the deletion of a tombstone", () => {
       this.tombstone = undefined;
     });
   }

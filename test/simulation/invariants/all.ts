@@ -5,18 +5,18 @@ import { boundedMemory } from "./bounded-memory.js";
 import { commitRule } from "./commit-rule.js";
 import { durability } from "./durability.js";
 import { electionSafety } from "./election-safety.js";
-import { givenOnce } from "./given-once.js";
 import { leaderAppendOnly } from "./leader-append-only.js";
 import { leaderCompleteness } from "./leader-completeness.js";
 import { logMatching } from "./log-matching.js";
 import { membershipSafety } from "./membership-safety.js";
+import { modelResults } from "./model-results.js";
 import { monotonic } from "./monotonic.js";
 import { noStaleRead } from "./no-stale-read.js";
 import { persistedPositions } from "./persisted-positions.js";
-import { plainAnswers } from "./plain-answers.js";
 import { replicationCounted } from "./replication-counted.js";
 import { splitMembers } from "./split-members.js";
 import { stateMachineSafety } from "./state-machine-safety.js";
+import { uniqueValues } from "./unique-values.js";
 
 export const INVARIANTS: Readonly<Record<string, Invariant>> = {
   "state machine safety": stateMachineSafety,
@@ -28,11 +28,11 @@ export const INVARIANTS: Readonly<Record<string, Invariant>> = {
   "leader append-only": leaderAppendOnly,
   "monotonic positions": monotonic,
   "persisted positions": persistedPositions,
-  "durability of what was acknowledged": durability,
+  durability,
   "no stale read": noStaleRead,
   "membership safety": membershipSafety,
   "members of a split": splitMembers,
   "bounded memory": boundedMemory,
-  "answers of a plain store": plainAnswers,
-  "given once": givenOnce,
+  "results match the model": modelResults,
+  "unique values": uniqueValues,
 };

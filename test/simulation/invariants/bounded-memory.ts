@@ -6,14 +6,14 @@ export const boundedMemory: Invariant = () => (observation) => {
   if (observation.type !== "status") return undefined;
   const { run, status, limits } = observation;
   const over: (readonly [string, number, number])[] = [
-    ["proposals wait", status.pendingProposals, limits.maxPendingProposals],
-    ["reads wait", status.pendingReads, limits.maxPendingReads],
-    ["messages wait", status.inboxMessages, Math.max(limits.inboxCapacityMessages, MAX_ENVELOPE)],
+    ["pending proposals", status.pendingProposals, limits.maxPendingProposals],
+    ["pending reads", status.pendingReads, limits.maxPendingReads],
+    ["messages in its inbox", status.inboxMessages, Math.max(limits.inboxCapacityMessages, MAX_ENVELOPE)],
     // The limit doubles during a leadership transfer.
-    ["Readys are on their way to the disk", status.readysInFlight, 2 * limits.maxReadysInFlight],
+    ["Readys in flight", status.readysInFlight, 2 * limits.maxReadysInFlight],
   ];
   for (const [what, value, limit] of over) {
-    if (value > limit) return `on node ${run.id} ${value} ${what}, the limit is ${limit}`;
+    if (value > limit) return `node ${run.id} has ${value} ${what}, but the limit is ${limit}`;
   }
   return undefined;
 };

@@ -23,7 +23,7 @@ export const durability: Invariant = () => {
       const { run, term, index, confState, holders } = observation;
       if (isMajorityOfBoth(confState, holders)) return undefined;
       return (
-        `leader ${run.id} of term ${term} committed entry ${index}, which is on the disks of ${[...holders].join(", ") || "nobody"} ` +
+        `leader ${run.id} of term ${term} committed entry ${index}, which is on the disks of ${[...holders].join(", ") || "none"} ` +
         `of the voters [${confState.voters.join()}][${confState.votersOutgoing.join()}]`
       );
     }
@@ -33,7 +33,7 @@ export const durability: Invariant = () => {
     const candidates = [...memberships, membership];
     if (candidates.some((halves) => isMajorityOfBoth(halves, holders))) return undefined;
     return (
-      `node ${run.id} acknowledged entry ${index}, which is on the disks of ${[...holders].join(", ") || "nobody"} ` +
+      `node ${run.id} acknowledged entry ${index}, which is on the disks of ${[...holders].join(", ") || "none"} ` +
       `of the voters ${membership.voters.join(", ")}`
     );
   };

@@ -21,7 +21,7 @@ export const electionSafety: Invariant = () => {
       const voted = all.filter((id) => id === run.id || votes.get(`${id} in term ${term}`) === run.id);
       if (isMajorityOfBoth(confState, new Set(voted))) return undefined;
       return (
-        `node ${run.id} became leader of term ${term} by the votes of ${voted.join(", ") || "nobody"} ` +
+        `node ${run.id} became leader of term ${term} with the votes of ${voted.join(", ") || "none"} ` +
         `out of [${confState.voters.join()}][${confState.votersOutgoing.join()}]`
       );
     }

@@ -6,7 +6,7 @@ export const leaderAppendOnly: Invariant = () => (observation) => {
   if (observation.type !== "appended" || observation.leadsTerm === undefined) return undefined;
   const { run, leadsTerm, entries, snapshotIndex, lastIndexBefore } = observation;
   if (snapshotIndex !== undefined)
-    return `leader ${run.id} of term ${leadsTerm} replaced its log by a snapshot`;
+    return `leader ${run.id} of term ${leadsTerm} replaced its log with a snapshot`;
   const first = entries[0];
   // Entries that the node received as a follower in an earlier term may only be written now.
   if (first === undefined || first.term < leadsTerm || first.index > lastIndexBefore) return undefined;

@@ -12,7 +12,7 @@ export const leaderCompleteness: Invariant = (ledger) => (observation) => {
       return `leader ${run.id} of term ${term} lacks entry ${index}, committed in term ${decision.knownInTerm}`;
     }
     if (termAt(index) !== decision.term) {
-      return `leader ${run.id} of term ${term} has entry ${index}/${termAt(index)}, committed was ${index}/${decision.term}`;
+      return `leader ${run.id} of term ${term} has entry ${index}/${termAt(index)}, but ${index}/${decision.term} was committed`;
     }
   }
   return undefined;

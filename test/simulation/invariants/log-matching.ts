@@ -14,7 +14,7 @@ export const logMatching: Invariant = () => {
       const content = `${entryType} ${crc32(data)} after ${before}`;
       const known = seen.get(key);
       if (known !== undefined && known !== content && before !== undefined) {
-        return `entry ${key} on node ${observation.run.id} is ${content}, elsewhere it is ${known}`;
+        return `entry ${key} on node ${observation.run.id} is ${content}, but on another node it is ${known}`;
       }
       if (known === undefined && before !== undefined) seen.set(key, content);
       before = term;

@@ -3,7 +3,7 @@
 import type { NodeId } from "../../../src/core/types.js";
 
 /** Any set is a majority of zero voters, such as the outgoing half of a non-joint membership. */
-export function isMajority(voters: readonly NodeId[], side: ReadonlySet<NodeId>): boolean {
+function isMajority(voters: readonly NodeId[], side: ReadonlySet<NodeId>): boolean {
   return voters.length === 0 || voters.filter((id) => side.has(id)).length * 2 > voters.length;
 }
 

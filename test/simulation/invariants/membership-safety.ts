@@ -13,7 +13,7 @@ export const membershipSafety: Invariant = () => {
     const before = known.get(membership.index);
     if (before !== undefined) {
       if (describe(before) === describe(membership)) return undefined;
-      return `entry ${membership.index} made the membership of node ${run.id} ${describe(membership)}, elsewhere ${describe(before)}`;
+      return `entry ${membership.index} made the membership of node ${run.id} ${describe(membership)}, but that of another node ${describe(before)}`;
     }
     known.set(membership.index, membership);
     const indexes = [...known.keys()].sort((a, b) => (a < b ? -1 : 1));

@@ -29,7 +29,7 @@ export const monotonic: Invariant = () => {
     if (observation.type !== "status") return undefined;
     const { run, status } = observation;
     const { term, commit, applied, lastIndex } = status;
-    if (commit > lastIndex) return `node ${run.id} has committed ${commit}, its log ends at ${lastIndex}`;
+    if (commit > lastIndex) return `node ${run.id} has committed ${commit}, but its log ends at ${lastIndex}`;
     const before = reached.get(run.id);
     reached.set(run.id, { run: run.number, term, commit, applied });
     if (before === undefined || before.run !== run.number) return undefined;
@@ -37,7 +37,7 @@ export const monotonic: Invariant = () => {
     if (commit < before.commit)
       return `the commit index of node ${run.id} went back from ${before.commit} to ${commit}`;
     if (applied < before.applied)
-      return `node ${run.id} has applied ${applied}, before it was ${before.applied}`;
+      return `node ${run.id} has applied ${applied}, but had applied ${before.applied} before`;
     return undefined;
   };
 };

@@ -7,5 +7,5 @@ export const noStaleRead: Invariant = () => (observation) => {
   if (observation.type !== "read") return undefined;
   const { run, revision, floor } = observation;
   if (revision >= floor) return undefined;
-  return `node ${run.id} served a read at revision ${revision}, though ${floor} was acknowledged long enough before`;
+  return `node ${run.id} served a read at revision ${revision}, but had to see the acknowledged revision ${floor}`;
 };

@@ -5,5 +5,5 @@ import type { Invariant } from "../observation.js";
 export const persistedPositions: Invariant = () => (observation) => {
   if (observation.type !== "persisted" || observation.isHeld) return undefined;
   const { run, index } = observation;
-  return `node ${run.id} takes its log for persisted up to ${index}, which its disk does not hold`;
+  return `node ${run.id} considers its log persisted up to ${index}, which its disk does not hold`;
 };

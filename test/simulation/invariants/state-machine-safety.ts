@@ -15,7 +15,7 @@ export const stateMachineSafety: Invariant = (ledger) => {
         const { run, index, term, currentTerm } = observation;
         const other = ledger.commit(index, term, currentTerm);
         if (other === undefined) return undefined;
-        return `node ${run.id} has committed ${index}/${term}, elsewhere ${index}/${other} is committed`;
+        return `node ${run.id} has committed ${index}/${term}, but another node has committed ${index}/${other}`;
       }
       case "applied": {
         const { run, index, term, data } = observation;
@@ -23,7 +23,7 @@ export const stateMachineSafety: Invariant = (ledger) => {
         const known = applied.get(index);
         applied.set(index, content);
         if (known === undefined || known === content) return undefined;
-        return `node ${run.id} applied ${content}, elsewhere ${known} was applied`;
+        return `node ${run.id} applied ${content}, but another node applied ${known}`;
       }
       case "stateIs": {
         const { run, appliedIndex, digest } = observation;

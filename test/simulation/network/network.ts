@@ -4,23 +4,25 @@ import type { Random } from "../../../src/testing/time/random.js";
 import type { Scheduler } from "../../../src/testing/time/scheduler.js";
 import type { Trace } from "../../../src/testing/time/trace.js";
 
-export interface NetworkWeather {
+export interface NetworkConditions {
   fastestMs: number;
   slowestMs: number;
   lossProbability: number;
-  doubleProbability: number;
+  duplicateProbability: number;
   /** The probability that a snapshot is delivered, but its sender sees a failure. */
-  deafProbability: number;
+  lostAckProbability: number;
 }
 
+export const HEALTHY_NETWORK: Readonly<NetworkConditions> = {
+  fastestMs: 0.2,
+  slowestMs: 5,
+  lossProbability: 0,
+  duplicateProbability: 0,
+  lostAckProbability: 0,
+};
+
 export class Network {
-  readonly weather: NetworkWeather = {
-    fastestMs: 0.2,
-    slowestMs: 5,
-    lossProbability: 0,
-    doubleProbability: 0,
-    deafProbability: 0,
-  };
+  readonly conditions: NetworkConditions = { ...HEALTHY_NETWORK };
   /** `from>to` of each direction that is cut. */
   readonly #cut = new Set<string>();
   /** The cut directions in which connections are reset and refused, not just silent. */
@@ -36,6 +38,18 @@ export class Network {
 
   cut(from: bigint, to: bigint): void {
     this.#cut.add(`${from}>${to}`);
+  }
+
+  /** Cuts both directions between the two sets of nodes. */
+  partition(inside: readonly { id: bigint }[], outside: readonly { id: bigint }[]): void {
+    for (const { id } of inside) {
+      for (const other of outside) {
+        this.cut(id, other.id);
+        this.cut(other.id, id);
+      }
+    }
+    const [left, right] = [inside, outside].map((nodes) => nodes.map(({ id }) => id).join());
+    this.trace.add("nemesis", `partitions ${left} from ${right}`);
   }
 
   /** Cuts a direction as a rejecting firewall or a proxy that is down does. */
@@ -69,17 +83,17 @@ export class Network {
 
   /** Calls `arrive` once or twice, or calls `lose` instead. */
   carry(from: bigint, to: bigint, arrive: () => void, lose: () => void): void {
-    const { lossProbability, doubleProbability } = this.weather;
+    const { lossProbability, duplicateProbability } = this.conditions;
     if (this.isCut(from, to) || this.random.chance(lossProbability)) {
       lose();
       return;
     }
     this.#deliver(from, to, arrive);
-    if (this.random.chance(doubleProbability)) this.#deliver(from, to, arrive);
+    if (this.random.chance(duplicateProbability)) this.#deliver(from, to, arrive);
   }
 
-  hears(): boolean {
-    return !this.random.chance(this.weather.deafProbability);
+  deliversAck(): boolean {
+    return !this.random.chance(this.conditions.lostAckProbability);
   }
 
   note(from: bigint, to: bigint, what: string): void {
@@ -87,7 +101,7 @@ export class Network {
   }
 
   #deliver(from: bigint, to: bigint, arrive: () => void): void {
-    const { fastestMs, slowestMs } = this.weather;
+    const { fastestMs, slowestMs } = this.conditions;
     const delayMs = this.random.skewed(fastestMs, slowestMs) + (this.#slow.get(`${from}>${to}`) ?? 0);
     this.scheduler.after(delayMs, undefined, () => {
       // A cut also drops messages in flight.

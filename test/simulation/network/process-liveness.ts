@@ -50,16 +50,16 @@ export class MachineLiveness implements PeerLiveness {
     const { id: self, run, process, clock, network, lostAfterMs } = this.options;
     const { id, process: asked } = other.options;
     let hasEnded = false;
-    const end = (tell: () => void) => (): void => {
+    const end = (report: () => void) => (): void => {
       if (hasEnded) return;
       hasEnded = true;
-      tell();
+      report();
     };
     const nothing = (): void => {};
-    const answered = end(() => this.#liveness.responded(id));
+    const responded = end(() => this.#liveness.responded(id));
     const arrive = (): void => {
       other.#hear(self, run);
-      network.carry(id, self, () => network.scheduler.soon(process, answered), nothing);
+      network.carry(id, self, () => network.scheduler.soon(process, responded), nothing);
     };
     network.carry(self, id, () => network.scheduler.soon(asked, arrive), nothing);
     clock.after(

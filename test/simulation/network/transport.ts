@@ -20,7 +20,7 @@ import type { Network } from "./network.js";
 
 const LIMITS = transportLimits({ envelopeDeadlineMs: 1_000, maxQueuedControlMessages: 256 });
 const CHUNK_BYTES = 512;
-const SNAPSHOT_PATIENCE_MS = 3_000;
+const SNAPSHOT_TIMEOUT_MS = 3_000;
 
 /** A running node, as the network sees it. */
 export interface Station {
@@ -178,7 +178,7 @@ export class Wiring {
         toId,
         () => {
           const to = this.#stations.get(toId);
-          if (to === undefined) return end(() => reject(new TransportError("refused", "nobody listens")));
+          if (to === undefined) return end(() => reject(new TransportError("refused", "connection refused")));
           this.network.scheduler.soon(to.process, () => {
             const failure = this.#take(fromId, identityHeader, to, body);
             this.network.carry(
@@ -196,7 +196,7 @@ export class Wiring {
 
   #take(from: NodeId, identityHeader: string, to: Station, body: Uint8Array): TransportError | undefined {
     if (!to.process.alive || this.#stations.get(to.inbox.id) !== to) {
-      return new TransportError("refused", "nobody listens");
+      return new TransportError("refused", "connection refused");
     }
     if (!listensTo(to, from, identityHeader)) return new TransportError("rejected", "not admitted");
     this.#crashes.heard(from, to.inbox.id);
@@ -265,7 +265,7 @@ export class Wiring {
       if (bytes === undefined) return;
       this.network.note(fromId, toId, describeMessage(message));
       to.inbox.step([decodeMessage(Uint8Array.from(bytes), { self: toId, sender: fromId })]);
-      await this.#answer(from, toId);
+      await this.#acknowledge(from, toId);
       delivered = true;
     } catch {
       delivered = false;
@@ -274,11 +274,11 @@ export class Wiring {
   }
 
   /** Carries the acknowledgement of a delivered snapshot, which may be lost. */
-  #answer(from: Station, toId: NodeId): Promise<void> {
+  #acknowledge(from: Station, toId: NodeId): Promise<void> {
     return new Promise((resolve, reject) => {
       const fail = (): void => reject(new TransportError("reset", "the stream was reset"));
-      this.network.scheduler.after(SNAPSHOT_PATIENCE_MS, from.process, fail);
-      if (this.network.hears()) this.network.carry(toId, from.inbox.id, resolve, fail);
+      this.network.scheduler.after(SNAPSHOT_TIMEOUT_MS, from.process, fail);
+      if (this.network.deliversAck()) this.network.carry(toId, from.inbox.id, resolve, fail);
       else fail();
     });
   }
@@ -286,8 +286,8 @@ export class Wiring {
   /** Adds a timeout, because a step never completes if the peer dies during it. */
   #inTime<T>(from: Station, step: Promise<T>): Promise<T> {
     return new Promise((resolve, reject) => {
-      this.network.scheduler.after(SNAPSHOT_PATIENCE_MS, from.process, () =>
-        reject(new TransportError("frozen", "the snapshot stream stands still")),
+      this.network.scheduler.after(SNAPSHOT_TIMEOUT_MS, from.process, () =>
+        reject(new TransportError("frozen", "the snapshot stream has stalled")),
       );
       step.then(resolve, reject);
     });
@@ -298,7 +298,7 @@ export class Wiring {
     const identityHeader = from.identityHeader();
     return new Promise((resolve, reject) => {
       const fail = (): void => reject(new TransportError("reset", "the stream was reset"));
-      this.network.scheduler.after(SNAPSHOT_PATIENCE_MS, from.process, fail);
+      this.network.scheduler.after(SNAPSHOT_TIMEOUT_MS, from.process, fail);
       this.network.carry(
         from.inbox.id,
         toId,
@@ -320,7 +320,7 @@ function listensTo({ inbox, verifyPeer }: Station, from: NodeId, identityHeader:
   return inbox.admits(from) && verifyPeer(from, identityHeader) === undefined;
 }
 
-export function describeMessage(message: Message): string {
+function describeMessage(message: Message): string {
   const { msgType, term, index, logTerm, commit, entries, reject } = message;
   const parts = [`${MessageType[msgType]} t${term}`];
   if (index !== 0n || logTerm !== 0n) parts.push(`at ${index}/${logTerm}`);

@@ -15,47 +15,47 @@ import type { Invariant, Observation } from "../observation.js";
 type Applied = Extract<Observation, { type: "applied" }>;
 type Transacted = Extract<Observation, { type: "transacted" }>;
 
-export const plainAnswers: Invariant = () => {
+export const modelResults: Invariant = () => {
   const plain = new PlainStore();
-  const answers = new Map<LogIndex, Uint8Array>();
+  const results = new Map<LogIndex, Uint8Array>();
   /** The first result of each write, by write id. */
-  const firstAnswers = new Map<string, { readonly answer: Uint8Array; readonly isFinal: boolean }>();
+  const firstResults = new Map<string, { readonly result: Uint8Array; readonly isFinal: boolean }>();
 
-  const answerToNext = ({ index, term, data, answer }: Applied): Uint8Array => {
+  const nextResult = ({ index, term, data, result }: Applied): Uint8Array => {
     const command = fromBinary(KvCommandSchema, data);
     const { writeId } = command;
     if (writeId === undefined) return encode(plain.apply(command, index, term));
     // The model does not know which sessions were evicted, only that such a command must change nothing.
-    if (decodeResult(answer).sessionProblem !== SessionProblem.NONE) return answer;
+    if (decodeResult(result).sessionProblem !== SessionProblem.NONE) return result;
     const id = `${Buffer.from(writeId.clientId).toString("hex")} ${writeId.sequence}`;
-    const first = firstAnswers.get(id);
+    const first = firstResults.get(id);
     // A write that changed nothing runs again once its result is evicted, so it still takes effect only once.
-    if (first !== undefined && (first.isFinal || isSame(first.answer, answer))) return first.answer;
+    if (first !== undefined && (first.isFinal || isSame(first.result, result))) return first.result;
     const { revision } = plain;
     const next = encode(plain.apply(command, index, term));
     // Sessions created in older formats cannot tell that their client was evicted before, so a write may take effect twice.
     const isFinal = plain.revision > revision && plain.commandFormat >= LINKED_SESSIONS;
-    firstAnswers.set(id, { answer: next, isFinal });
+    firstResults.set(id, { result: next, isFinal });
     return next;
   };
 
   const checkApplied = (applied: Applied): string | undefined => {
-    const { run, index, answer } = applied;
-    const expected = answers.get(index) ?? answerToNext(applied);
-    answers.set(index, expected);
-    if (isSame(answer, expected)) return undefined;
-    return `node ${run.id} answered command ${index} with ${shown(answer)}; right is ${shown(expected)}`;
+    const { run, index, result } = applied;
+    const expected = results.get(index) ?? nextResult(applied);
+    results.set(index, expected);
+    if (isSame(result, expected)) return undefined;
+    return `node ${run.id} returned ${shown(result)} for command ${index}; expected ${shown(expected)}`;
   };
 
   const checkTransacted = ({ txn, result }: Transacted): string | undefined => {
     const command = create(KvCommandSchema, { command: { case: "etcdTxn", value: txn } });
-    const told = encode(result);
+    const received = encode(result);
     // The transaction either created this revision, or ran at this revision and changed nothing.
     const possible = [result.revision - 1n, result.revision]
       .filter((revision) => revision >= 0n)
       .map((revision) => encode(asOf(plain, revision).apply(command, 0n, 0n)));
-    if (possible.some((answer) => isSame(answer, told))) return undefined;
-    return `a client was told ${shown(told)} of its transaction; right is ${possible.map(shown).join(" or ")}`;
+    if (possible.some((result) => isSame(result, received))) return undefined;
+    return `a client received ${shown(received)} for its transaction; expected ${possible.map(shown).join(" or ")}`;
   };
 
   return (observation) => {
@@ -91,14 +91,14 @@ function asFound(machine: KvStateMachine): Partial<PlainStore> {
   };
 }
 
-function encode(answer: ReturnType<PlainStore["apply"]>): Uint8Array {
-  return toBinary(KvResultSchema, create(KvResultSchema, answer));
+function encode(result: ReturnType<PlainStore["apply"]>): Uint8Array {
+  return toBinary(KvResultSchema, create(KvResultSchema, result));
 }
 
 function isSame(a: Uint8Array, b: Uint8Array): boolean {
   return Buffer.compare(a, b) === 0;
 }
 
-function shown(answer: Uint8Array): string {
-  return toJsonString(KvResultSchema, decodeResult(answer));
+function shown(result: Uint8Array): string {
+  return toJsonString(KvResultSchema, decodeResult(result));
 }

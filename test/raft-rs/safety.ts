@@ -2,11 +2,11 @@
 
 import { type AppliedEntry, hex, type Member, type Output } from "./members.js";
 
-export class PromiseBroken extends Error {
-  override readonly name = "PromiseBroken";
+export class SafetyViolation extends Error {
+  override readonly name = "SafetyViolation";
 }
 
-export class Promises {
+export class SafetyChecker {
   readonly #leaders = new Map<bigint, Member>();
   readonly #entries = new Map<bigint, AppliedEntry & { readonly by: Member }>();
   /** The data of the newest entries, by node. */
@@ -15,21 +15,22 @@ export class Promises {
   readonly #reads = new Map<string, bigint>();
   #newestApplied = 0n;
 
-  get leadersByMake(): ReadonlyMap<string, number> {
+  get leadersByImplementation(): ReadonlyMap<string, number> {
     const counts = new Map<string, number>();
-    for (const { make } of this.#leaders.values()) counts.set(make, (counts.get(make) ?? 0) + 1);
+    for (const { implementation } of this.#leaders.values())
+      counts.set(implementation, (counts.get(implementation) ?? 0) + 1);
     return counts;
   }
 
-  /** @throws PromiseBroken */
+  /** @throws SafetyViolation */
   check(member: Member, { term, role, applied, reads }: Output): void {
     if (role === "leader") this.#checkLeader(member, term);
     for (const entry of applied) this.#checkEntry(member, entry);
     for (const { index, requestCtx } of reads) {
       const atLeast = this.#reads.get(hex(requestCtx)) ?? 0n;
       if (index >= atLeast) continue;
-      throw new PromiseBroken(
-        `node ${member.id} may read at index ${index}, but ${atLeast} was applied somewhere before it asked`,
+      throw new SafetyViolation(
+        `node ${member.id} may read at index ${index}, but ${atLeast} was applied on some node before the read began`,
       );
     }
   }
@@ -50,7 +51,7 @@ export class Promises {
     const known = this.#leaders.get(term) ?? member;
     this.#leaders.set(term, known);
     if (known === member) return;
-    throw new PromiseBroken(`nodes ${known.id} and ${member.id} both lead in term ${term}`);
+    throw new SafetyViolation(`nodes ${known.id} and ${member.id} both lead in term ${term}`);
   }
 
   #checkEntry(member: Member, entry: AppliedEntry): void {
@@ -58,12 +59,12 @@ export class Promises {
     const known = this.#entries.get(index) ?? { ...entry, by: member };
     this.#entries.set(index, known);
     if (known.term !== term || known.data !== data) {
-      throw new PromiseBroken(
+      throw new SafetyViolation(
         `at index ${index}, node ${known.by.id} applied ${known.data} of term ${known.term}, node ${member.id} ${data} of term ${term}`,
       );
     }
     const before = this.#appliedTo.get(member.id) ?? 0n;
-    if (index <= before) throw new PromiseBroken(`node ${member.id} applied ${index} after ${before}`);
+    if (index <= before) throw new SafetyViolation(`node ${member.id} applied ${index} after ${before}`);
     this.#appliedTo.set(member.id, index);
     this.#applied.set(member.id, (this.#applied.get(member.id) ?? new Set()).add(data));
     if (index > this.#newestApplied) this.#newestApplied = index;

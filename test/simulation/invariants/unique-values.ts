@@ -2,12 +2,12 @@
 
 import type { Invariant } from "../observation.js";
 
-export const givenOnce: Invariant =
-  ({ given }) =>
+export const uniqueValues: Invariant =
+  ({ issued }) =>
   (observation) => {
-    if (observation.type !== "given") return undefined;
+    if (observation.type !== "issued") return undefined;
     const { what } = observation;
-    if (given.has(what)) return `${what} was given to two clients`;
-    given.add(what);
+    if (issued.has(what)) return `${what} was given to two clients`;
+    issued.add(what);
     return undefined;
   };
