@@ -80,7 +80,6 @@ export class MemoryPlacementCenter implements AsyncDisposable {
       get: (key: string) => state.get(key),
       exists: (key: string) => state.get(key) !== undefined,
       read: state.read.bind(state),
-
       get revision() {
         return state.revision;
       },

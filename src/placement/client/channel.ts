@@ -32,6 +32,8 @@ const REVISION_TIMEOUT_SHARE = 0.5;
 /** Maximum number of watches waiting for their first response at the same time. */
 const MAX_OPENING_WATCHES = 64;
 
+/** Sends a call to this node only. */
+type OneNode = { readonly endpoint: string };
 type StoreResponse = Message & { readonly revision: bigint };
 
 export class ClientChannel {
@@ -103,9 +105,9 @@ export class ClientChannel {
     method: DescMethodUnary<I, O>,
     request: MessageInitShape<I>,
     options: CallLimits | undefined,
-    endpoint?: string,
+    node?: OneNode,
   ): Promise<MessageShape<O>> {
-    return this.#call({ changes: false, retryUnknown: false, endpoint }, method, request, options);
+    return this.#call({ changes: false, retryUnknown: false, ...node }, method, request, options);
   }
 
   /** Runs a read whose response carries the store's revision, and remembers that revision. */
@@ -190,9 +192,9 @@ export class ClientChannel {
     method: DescMethodUnary<I, O>,
     request: MessageInitShape<I>,
     options: RequestOptions | undefined,
-    endpoint?: string,
+    node?: OneNode,
   ): Promise<MessageShape<O>> {
-    return this.#call({ changes: true, retryUnknown: false, endpoint }, method, request, options);
+    return this.#call({ changes: true, retryUnknown: false, ...node }, method, request, options);
   }
 
   #call<I extends DescMessage, O extends DescMessage>(
@@ -201,7 +203,7 @@ export class ClientChannel {
     request: MessageInitShape<I>,
     options: CallLimits | undefined,
   ): Promise<MessageShape<O>> {
-    if (plan.endpoint !== undefined) parseAddress(plan.endpoint, "endpoint");
+    if (isForOneNode(plan)) parseAddress(plan.endpoint, "endpoint");
     return this.calls.run(plan, options, (transport, call) => callUnary(transport, method, request, call));
   }
 
@@ -231,4 +233,9 @@ export class ClientChannel {
 export function newConnections({ tls, token }: PlacementClientOptions): ClientDialer {
   const options = { tls: tlsForConnections(tls), authorization: authorizationHeader(token) };
   return new IdleConnections(() => new ConnectDialer(options));
+}
+
+/** Also true for an endpoint that a JavaScript caller omitted, so that the call is rejected instead of sent to any node. */
+function isForOneNode(plan: CallPlan): plan is CallPlan & OneNode {
+  return "endpoint" in plan;
 }

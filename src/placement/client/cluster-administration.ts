@@ -45,7 +45,7 @@ export class ClusterAdministration {
   }
 
   async metrics(endpoint: string, options?: RequestOptions): Promise<MetricsResponse> {
-    const response = await this.channel.read(RaftMetricsService.method.metrics, {}, options, endpoint);
+    const response = await this.channel.read(RaftMetricsService.method.metrics, {}, options, { endpoint });
     return withJson(response);
   }
 
@@ -74,7 +74,7 @@ export class ClusterAdministration {
     options?: RequestOptions,
   ): Promise<ClusterMembers> {
     const request = { members: [...members] };
-    return clusterMembers(await this.channel.administer(method.initialize, request, options, endpoint));
+    return clusterMembers(await this.channel.administer(method.initialize, request, options, { endpoint }));
   }
 
   addLearner(id: NodeId, address: string, options?: ForceOptions): Promise<ClusterMembers> {
@@ -103,7 +103,7 @@ export class ClusterAdministration {
   }
 
   async takeSnapshot(endpoint: string, options?: RequestOptions): Promise<SnapshotInfo | undefined> {
-    const response = await this.channel.administer(method.takeSnapshot, {}, options, endpoint);
+    const response = await this.channel.administer(method.takeSnapshot, {}, options, { endpoint });
     return response.snapshot && withJson(response.snapshot);
   }
 
@@ -120,7 +120,7 @@ export class ClusterAdministration {
 
   async compact(endpoint: string, options?: CompactNodeLogOptions): Promise<CompactedNodeLog> {
     const request = { upToIndex: options?.upToIndex ?? 0n, file: options?.file ?? false };
-    const response = await this.channel.administer(method.compact, request, options, endpoint);
+    const response = await this.channel.administer(method.compact, request, options, { endpoint });
     const { firstIndex, fileBytes, freeBytes, fileKept } = response;
     return withJson({ firstIndex, fileBytes, freeBytes, fileKept });
   }

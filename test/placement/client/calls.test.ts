@@ -232,6 +232,16 @@ test("a call to a specific node is retried only there, and does not redirect oth
   }
 });
 
+test.each(["metrics", "takeSnapshot", "compact"] as const)(
+  "%s without an endpoint calls no node",
+  async (method) => {
+    const { client } = start(["a:1"]);
+    await expect(inTime(Reflect.apply(client[method], client, []))).rejects.toThrow(
+      "endpoint must be host:port",
+    );
+  },
+);
+
 test("a write carries its sequence, the finished writes and the newest known revision", async () => {
   const told: unknown[] = [];
   const node = createRouterTransport((router) =>
