@@ -14,6 +14,7 @@ import { OTHER_VARIABLES } from "../src/cli/config/configuration.js";
 import { environmentName, SETTING_NAMES, SETTINGS } from "../src/cli/config/settings.js";
 import { type PlacementCenter, startPlacementCenter } from "../src/placement/server.js";
 import { runInProcess } from "./cli/recorded-output.js";
+import { freePorts } from "./support/ports.js";
 import { filesUnder, PROJECT_ROOT, readText } from "./support/source-files.js";
 
 const PEER_PORT = "7001";
@@ -33,10 +34,11 @@ const files = filesUnder("deploy");
 let folder = "";
 let center: PlacementCenter | undefined;
 let baseUrl = "";
+let unusedPort = 0;
 
 beforeAll(async () => {
   folder = mkdtempSync(join(tmpdir(), "placement-center-deploy-"));
-  const other = "127.0.0.1:1";
+  [unusedPort = 0] = await freePorts(1);
   // The other member never responds, but peer metrics are exported anyway.
   center = await startPlacementCenter({
     id: 1n,
@@ -46,7 +48,7 @@ beforeAll(async () => {
     http: "127.0.0.1:0",
     members: new Map([
       [1n, "127.0.0.1:2"],
-      [2n, other],
+      [2n, `127.0.0.1:${unusedPort}`],
     ]),
   });
   baseUrl = `http://127.0.0.1:${center.httpAddress?.port}`;
@@ -165,7 +167,7 @@ describe("Docker image", () => {
   });
 
   test("the health check fails without a listener or without a leader", async () => {
-    expect(await healthcheck("http://127.0.0.1:1/readyz")).toBe(1);
+    expect(await healthcheck(`http://127.0.0.1:${unusedPort}/readyz`)).toBe(1);
     expect(await healthcheck(`${baseUrl}/readyz`)).toBe(1);
     expect(await healthcheck(`${baseUrl}/livez`)).toBe(0);
   });

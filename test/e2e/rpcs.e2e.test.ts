@@ -180,11 +180,12 @@ const CALLS: Readonly<Record<string, (real: Real) => Promise<void>>> = {
     expect(membership?.members).toHaveLength(1);
   },
   "PlacementCenterService.SendRaftConfChange": async ({ peers }) => {
+    const [port] = await freePorts(1);
     const change = create(ConfChangeV2Schema, {
       changes: [{ type: ConfChangeType.AddLearnerNode, nodeId: 3n }],
       context: toBinary(
         MembershipContextSchema,
-        create(MembershipContextSchema, { addresses: [{ id: 3n, address: "127.0.0.1:1" }] }),
+        create(MembershipContextSchema, { addresses: [{ id: 3n, address: `127.0.0.1:${port}` }] }),
       ),
     });
     const message = toBinary(ConfChangeV2Schema, change);

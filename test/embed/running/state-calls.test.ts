@@ -23,6 +23,7 @@ import {
   transportTo,
 } from "../../services/nodes.js";
 import { errorOf, Group } from "../../support/node-harness.js";
+import { freePorts } from "../../support/ports.js";
 import { Tally } from "../../support/tally.js";
 import type { TextStateMachine } from "../../support/text-state-machine.js";
 
@@ -123,7 +124,8 @@ test("results, status, metrics and events can be serialised as JSON", async () =
   expect(Object.keys(status.membership.addresses)).toEqual(["1", "2", "3"]);
   expect(JSON.parse(JSON.stringify(leader.node.membership)).voters).toEqual(["1", "2", "3"]);
   expect(JSON.parse(JSON.stringify(leader.metrics())).transport.peers).toHaveLength(2);
-  await leader.node.addLearner(9n, "127.0.0.1:1", { deadlineMs });
+  const [port] = await freePorts(1);
+  await leader.node.addLearner(9n, `127.0.0.1:${port}`, { deadlineMs });
   expect(JSON.parse(events[0] ?? "").membership.learners).toEqual(["9"]);
   const { cause } = await errorOf(leader.write(""));
   expect(JSON.stringify(cause)).toContain("ErrorDetail");
