@@ -21,8 +21,8 @@ interface Call {
   readonly args: object;
 }
 
-type Answer =
-  | { readonly callId: number; readonly answer: unknown }
+type CallResponse =
+  | { readonly callId: number; readonly response: unknown }
   | { readonly callId: number; readonly error: string };
 
 const SETTINGS_VARIABLE = "RAFT_NODE_BENCH_NODE";
@@ -35,18 +35,18 @@ export function ownSettings<Settings>(): Settings {
 
 /** Serves calls until the process is killed or its parent disconnects. */
 export function serveCalls<Calls extends CallMap>(handlers: Handlers<Calls>): void {
-  const answer = async ({ callId, name, args }: Call): Promise<Answer> => {
+  const respond = async ({ callId, name, args }: Call): Promise<CallResponse> => {
     try {
       const handler = handlers[name];
       if (handler === undefined) throw new Error(`unknown call ${name}`);
-      return { callId, answer: await handler(args) };
+      return { callId, response: await handler(args) };
     } catch (error) {
       return { callId, error: String(error) };
     }
   };
   process.on("disconnect", () => process.exit(0));
   process.on("message", (call: Call) => {
-    void answer(call).then((message) => process.send?.(message));
+    void respond(call).then((message) => process.send?.(message));
   });
   process.send?.(READY);
 }
@@ -55,7 +55,7 @@ export class BenchProcess<Calls extends CallMap> {
   readonly #process: ChildProcess;
   readonly #pending = new Map<
     number,
-    { resolve: (answer: Answer) => void; reject: (error: Error) => void }
+    { resolve: (response: CallResponse) => void; reject: (error: Error) => void }
   >();
   #calls = 0;
 
@@ -65,12 +65,12 @@ export class BenchProcess<Calls extends CallMap> {
     process: ChildProcess,
   ) {
     this.#process = process;
-    process.on("message", (message: Answer) => {
+    process.on("message", (message: CallResponse) => {
       this.#pending.get(message.callId)?.resolve(message);
       this.#pending.delete(message.callId);
     });
     process.once("exit", () => {
-      for (const { reject } of this.#pending.values()) reject(new Error(`node ${id} is gone`));
+      for (const { reject } of this.#pending.values()) reject(new Error(`node ${id} has exited`));
       this.#pending.clear();
     });
   }
@@ -101,12 +101,12 @@ export class BenchProcess<Calls extends CallMap> {
   ): Promise<Calls[Name]["answer"]> {
     this.#calls += 1;
     const callId = this.#calls;
-    const message = await new Promise<Answer>((resolve, reject) => {
+    const message = await new Promise<CallResponse>((resolve, reject) => {
       this.#pending.set(callId, { resolve, reject });
       this.#process.send({ callId, name, args });
     });
     if ("error" in message) throw new Error(`node ${this.id}, ${String(name)}: ${message.error}`);
-    return message.answer;
+    return message.response;
   }
 
   signal(signal: NodeJS.Signals): void {

@@ -97,12 +97,12 @@ async function failover(report: Report, note: (text: string) => void, options: O
       for (const survivor of survivors) await cluster.caughtUp(survivor, leader);
       const waiting = survivors.map((one) => one.call("proposeWhenLeading", {}));
       const startedMs = Date.now();
-      const gone = leader.kill();
+      const exited = leader.kill();
       const { ledAtMs, appliedAtMs } = await Promise.any(waiting.map(async (wait) => taken(await wait)));
       tookMs.elected[kill] = ledAtMs - startedMs;
       tookMs.applied[kill] = appliedAtMs - startedMs;
       await Promise.all(survivors.map((one) => one.call("giveUp", {})));
-      await Promise.all([gone, ...waiting]);
+      await Promise.all([exited, ...waiting]);
       const again = await cluster.start(leader.id);
       await cluster.caughtUp(again, await cluster.leader());
     }
@@ -117,9 +117,9 @@ async function failover(report: Report, note: (text: string) => void, options: O
   report("failover-p99-in-election-timeouts", quantile(applied, 0.99) / ELECTION_TIMEOUT_MS, "x", params);
 }
 
-function taken(answer: TakenOver | "gaveUp"): TakenOver {
-  if (answer === "gaveUp") throw new Error("gave up");
-  return answer;
+function taken(outcome: TakenOver | "gaveUp"): TakenOver {
+  if (outcome === "gaveUp") throw new Error("no node took over before the deadline");
+  return outcome;
 }
 
 /** Measures how a follower that runs for only 10 of every 100 ms affects writes and the leader's memory. */

@@ -210,8 +210,8 @@ async function largeStore(
     const newNode = await startAnother();
     const peaks = watchMemory({ leader: server, newNode });
     await timed(report, "large-store-join", params, () => joined(server, newNode));
-    for (const [who, growth] of Object.entries(peaks())) {
-      report(`large-store-join-${who}-rss-growth`, growth / MIB, "MiB", params);
+    for (const [role, growth] of Object.entries(peaks())) {
+      report(`large-store-join-${role}-rss-growth`, growth / MIB, "MiB", params);
     }
   });
 }
@@ -270,7 +270,7 @@ async function timed(
 }
 
 function fillOrder(first: number, end: number): Order {
-  return { what: "fill", first, end, inFlight: FILL_IN_FLIGHT, perTxn: FILL_PER_TXN, valueBytes: BYTES };
+  return { task: "fill", first, end, inFlight: FILL_IN_FLIGHT, perTxn: FILL_PER_TXN, valueBytes: BYTES };
 }
 
 async function load(
@@ -283,7 +283,7 @@ async function load(
   const count = Math.min(threads.count, inFlight);
   const orders = Array.from({ length: count }, (_, nth): Order => {
     const share = Math.floor(inFlight / count) + (nth < inFlight % count ? 1 : 0);
-    return { what: "load", kind, inFlight: share, durationMs, keys, valueBytes: BYTES };
+    return { task: "load", kind, inFlight: share, durationMs, keys, valueBytes: BYTES };
   });
   const outcomes = await threads.run(orders);
   const latencies = newLatencies();

@@ -28,10 +28,10 @@ export function jsonReport(benchmark: string): Report {
 }
 
 export const tableReport: Report = (name, value, unit, params = {}) => {
-  const given = Object.entries(params)
+  const paramsText = Object.entries(params)
     .map(([key, setting]) => `${key}=${setting}`)
     .join(" ");
-  console.log(`  ${name.padEnd(34)} ${String(rounded(value)).padStart(12)} ${unit.padEnd(12)} ${given}`);
+  console.log(`  ${name.padEnd(34)} ${String(rounded(value)).padStart(12)} ${unit.padEnd(12)} ${paramsText}`);
 };
 
 /** Rounds to four significant digits, because more would only be noise. */

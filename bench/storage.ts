@@ -258,10 +258,10 @@ const OPEN_VARIABLE = "RAFT_NODE_BENCH_OPEN";
 
 /** Runs in its own process. Opens the database that the environment variable names, and prints an `Opened`. */
 export async function runStorageOpen(): Promise<void> {
-  const [what = "", dir = ""] = (process.env[OPEN_VARIABLE] ?? "").split("|");
+  const [variant = "", dir = ""] = (process.env[OPEN_VARIABLE] ?? "").split("|");
   const before = process.resourceUsage();
   const startedAt = performance.now();
-  const close = what === "bare" ? scanBare(dir) : await openLog(dir);
+  const close = variant === "bare" ? scanBare(dir) : await openLog(dir);
   const ms = performance.now() - startedAt;
   const after = process.resourceUsage();
   const cpuMs = (after.userCPUTime + after.systemCPUTime - before.userCPUTime - before.systemCPUTime) / 1_000;
@@ -277,21 +277,21 @@ function scanBare(dir: string): BareLmdb {
 }
 
 function opening(report: Report, dir: string, entries: number): void {
-  for (const what of ["log", "bare"]) {
-    const runs = Array.from({ length: 3 }, () => openedBy(what, dir));
+  for (const variant of ["log", "bare"]) {
+    const runs = Array.from({ length: 3 }, () => openedBy(variant, dir));
     const params = { entries, bytes: BYTES };
-    const name = what === "log" ? "open" : "open-bare-and-scan";
+    const name = variant === "log" ? "open" : "open-bare-and-scan";
     report(`${name}-ms`, median(runs.map((run) => run.ms)), "ms", params);
     report(`${name}-cpu-ms`, median(runs.map((run) => run.cpuMs)), "ms", params);
     report(`${name}-rss-mib`, median(runs.map((run) => run.rssMib)), "MiB", params);
   }
 }
 
-function openedBy(what: string, dir: string): Opened {
+function openedBy(variant: string, dir: string): Opened {
   const program = `const { runStorageOpen } = await import(${JSON.stringify(import.meta.url)}); await runStorageOpen();`;
   const { stdout, status, stderr } = spawnSync(process.execPath, ["--input-type=module", "--eval", program], {
     encoding: "utf8",
-    env: { ...process.env, [OPEN_VARIABLE]: `${what}|${dir}` },
+    env: { ...process.env, [OPEN_VARIABLE]: `${variant}|${dir}` },
   });
   if (status !== 0) throw new Error(`opening ${dir} failed: ${stderr}`);
   const opened: Opened = JSON.parse(stdout);

@@ -59,17 +59,17 @@ async function measure(
   const child = spawn(process.execPath, ["--input-type=module", "--eval", program], {
     stdio: ["ignore", "inherit", "inherit", "ipc"],
   });
-  const ask = (): Promise<number> =>
+  const nextMessage = (): Promise<number> =>
     new Promise((resolve, reject) => {
       child.once("message", (message) => resolve(Number(message)));
       child.once("exit", (code) => reject(new Error(`the server exited with code ${code}`)));
     });
   try {
-    const port = await ask();
+    const port = await nextMessage();
     const serverCpuUs = (): Promise<number> => {
-      const answer = ask();
+      const response = nextMessage();
       child.send("cpu");
-      return answer;
+      return response;
     };
     const caller = callerOf(client, port);
     await pump(caller, 64, WARM_UP_MS);

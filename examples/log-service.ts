@@ -137,7 +137,7 @@ export async function startLogService(
   await host.createGroup({ id: CATALOG, members });
   const server = createServer((request, response) => {
     serve(service, request).then(
-      (answer) => response.end(`${JSON.stringify(answer)}\n`),
+      (payload) => response.end(`${JSON.stringify(payload)}\n`),
       (error) => {
         response.statusCode = error instanceof RangeError ? 400 : 503;
         response.end(`${error.message}\n`);
@@ -161,7 +161,7 @@ async function serve(service: LogService, request: IncomingMessage): Promise<unk
   const numberOf = (name: string, value: string | null | undefined, most: number, least = 0) => {
     const number = Number(value);
     if (Number.isInteger(number) && number >= least && number <= most) return number;
-    throw new RangeError(`${name} must be an integer from ${least} to ${most}, is ${value}`);
+    throw new RangeError(`${name} must be an integer from ${least} to ${most}, got ${value}`);
   };
   if (topics !== "topics" || topic === "") throw new RangeError("use /topics/NAME");
   if (request.method !== "POST") {

@@ -36,7 +36,7 @@ const steps = [
     () => runTool("@biomejs/biome/bin/biome", ["ci", "--error-on-warnings", ...colors(), "."]),
   ],
   ["types", () => hasRightTypes("tsconfig.json")],
-  ["types of what runs in browsers", () => hasRightTypes("tsconfig.pages.json")],
+  ["types of the browser code", () => hasRightTypes("tsconfig.pages.json")],
   ["the core runs in a browser", coreBundlesForBrowsers],
   ["the API report is up to date", checkApi],
   ["documents agree with the program", checkDocs],

@@ -46,8 +46,8 @@ export async function writeCommonJs(root) {
     `/*!\n${licenses(root, Object.keys(metafile.inputs))}*/\n${HEAD}\n${code}`,
   );
   for (const { own, module } of entries) {
-    const way = "../".repeat(own.split("/").length - 3);
-    writeFileSync(join(root, own), `module.exports = require("./${way}commonjs.cjs")["${own}"];\n`);
+    const toRoot = "../".repeat(own.split("/").length - 3);
+    writeFileSync(join(root, own), `module.exports = require("./${toRoot}commonjs.cjs")["${own}"];\n`);
     // The same declarations for both editions: classes with private members would otherwise be incompatible.
     writeFileSync(join(root, own.replace(/\.cjs$/, ".d.cts")), `export * from "./${basename(module)}";\n`);
   }

@@ -82,7 +82,7 @@ async function main({ minutes, seed: first, words }) {
     const fitting = Math.floor((end - performance.now()) / (roundMs / factor));
     factor = Math.max(1, Math.min(MAX_FACTOR, fitting));
   }
-  console.log(`${rounds} rounds, nothing found`);
+  console.log(`${rounds} rounds, no failures`);
   return 0;
 }
 

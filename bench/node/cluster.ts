@@ -94,10 +94,11 @@ export class BenchCluster {
   }
 }
 
-export async function until(what: string, condition: () => Promise<boolean>): Promise<void> {
+export async function until(description: string, condition: () => Promise<boolean>): Promise<void> {
   const startedMs = performance.now();
   while (!(await condition())) {
-    if (performance.now() - startedMs > SETTLE_LIMIT_MS) throw new Error(`timed out waiting for ${what}`);
+    if (performance.now() - startedMs > SETTLE_LIMIT_MS)
+      throw new Error(`timed out waiting for ${description}`);
     await sleep(SETTLE_POLL_MS);
   }
 }

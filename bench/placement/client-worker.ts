@@ -16,7 +16,7 @@ interface WorkerSettings {
 
 export type Order =
   | {
-      readonly what: "load";
+      readonly task: "load";
       readonly kind: OperationKind;
       readonly inFlight: number;
       readonly durationMs: number;
@@ -24,7 +24,7 @@ export type Order =
       readonly valueBytes: number;
     }
   | {
-      readonly what: "fill";
+      readonly task: "fill";
       readonly first: number;
       readonly end: number;
       readonly inFlight: number;
@@ -58,7 +58,7 @@ export function runClientWorker(): void {
 }
 
 async function carryOut(client: PlacementClient, order: Order): Promise<Omit<Outcome, "busy">> {
-  if (order.what === "fill") return fill(client, order);
+  if (order.task === "fill") return fill(client, order);
   const { kind, keys, valueBytes, inFlight, durationMs } = order;
   const value = randomBytesOf(valueBytes);
   const target = { client, prefix: PREFIX, keys, value, random: Math.random };
@@ -73,7 +73,7 @@ async function carryOut(client: PlacementClient, order: Order): Promise<Omit<Out
 
 async function fill(
   client: PlacementClient,
-  order: Extract<Order, { what: "fill" }>,
+  order: Extract<Order, { task: "fill" }>,
 ): Promise<Omit<Outcome, "busy">> {
   const startedMs = performance.now();
   const latencies = newLatencies();

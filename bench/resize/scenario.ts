@@ -68,9 +68,11 @@ export async function runScenario(options: ScenarioOptions): Promise<ScenarioRes
     hosts.delete(id);
     await rm(join(folder, `${id}`), { recursive: true, force: true });
   };
-  const askAll = <Name extends keyof Responses>(name: Name): Promise<[number, Responses[Name]][]> =>
+  const requestAll = <Name extends keyof Responses>(name: Name): Promise<[number, Responses[Name]][]> =>
     Promise.all(
-      [...hosts].map(async ([id, host]): Promise<[number, Responses[Name]]> => [id, await host.ask(name)]),
+      [...hosts].map(
+        async ([id, host]): Promise<[number, Responses[Name]]> => [id, await host.request(name)],
+      ),
     );
   const command = (line: string): Promise<unknown> =>
     promisify(execFile)(process.execPath, [
@@ -84,7 +86,7 @@ export async function runScenario(options: ScenarioOptions): Promise<ScenarioRes
     const before = writes.length;
     await work();
     const seconds = (performance.now() - startedMs) / 1_000;
-    const replicas = Object.fromEntries(await askAll("replicas"));
+    const replicas = Object.fromEntries(await requestAll("replicas"));
     const result = { name, seconds, replicas, writesMs: writes.slice(before).map(({ ms }) => ms) };
     steps.push(result);
     onStep?.(result);
@@ -94,23 +96,23 @@ export async function runScenario(options: ScenarioOptions): Promise<ScenarioRes
 
   try {
     const [first] = await Promise.all([start(1), start(2), start(3)]);
-    await step("create", () => first.ask("create").then(() => command("doctor --wait-ms 120000")));
+    await step("create", () => first.request("create").then(() => command("doctor --wait-ms 120000")));
     await Promise.all([start(4), start(5)]);
-    await askAll("write");
+    await requestAll("write");
     await step("add", async () => {
       for (const id of [4, 5]) await command(`member add ${id} ${addressOf(id)}`);
     });
     await move("rebalance", "member rebalance");
     await destroy(2);
-    await (await start(6)).ask("write");
+    await (await start(6)).request("write");
     await move("replace", `member replace 2 --with 6=${addressOf(6)}`);
     for (const id of [3, 4]) {
       await move(`remove-${id}`, `member remove ${id}`);
       await destroy(id);
     }
-    await askAll("stopWriting");
+    await requestAll("stopWriting");
     await command("doctor --wait-ms 120000");
-    const lost = (await askAll("read")).flatMap(([id, words]) =>
+    const lost = (await requestAll("read")).flatMap(([id, words]) =>
       writes
         .filter(({ group, word }) => words[group]?.includes(word) !== true)
         .map(({ group, word }) => `${word} in group ${group} on process ${id}`),
@@ -141,7 +143,7 @@ class Host {
     this.started = this.#response();
   }
 
-  ask<Name extends keyof Responses>(name: Name): Promise<Responses[Name]> {
+  request<Name extends keyof Responses>(name: Name): Promise<Responses[Name]> {
     this.#child.send(name, () => {});
     return this.#response();
   }

@@ -4,14 +4,14 @@
 
 import { expect, test } from "vitest";
 import { runOnce } from "../jepsen/run.js";
-import { canTellOwners } from "../jepsen/socket-owner.js";
+import { canFindOwners } from "../jepsen/socket-owner.js";
 import { MAIN, temporaryFolder } from "./support.js";
 
 const SECONDS = Number(process.env["JEPSEN_SECONDS"] ?? "60");
 const SEED = Number(process.env["JEPSEN_SEED"] ?? "1");
 const RECOVERY_MS = 240_000;
 
-test.skipIf(!canTellOwners())(
+test.skipIf(!canFindOwners())(
   "a cluster of real processes stays linearizable under faults",
   async () => {
     const story: string[] = [];
@@ -21,7 +21,7 @@ test.skipIf(!canTellOwners())(
       size: 5,
       main: MAIN,
       dir: temporaryFolder(),
-      tell: (line) => story.push(line),
+      log: (line) => story.push(line),
     });
     expect(report.problems, `seed ${SEED}:\n${story.join("\n")}`).toEqual([]);
     expect(report.undecided).toBe(0);

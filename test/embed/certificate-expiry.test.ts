@@ -23,7 +23,7 @@ test("warns once a day about an expiring certificate, and at once after a reset"
   const logger = new RecordingLogger();
   let dateMs = 0;
   const warnings = new ExpiryWarnings(logger, () => dateMs);
-  const told = (days: number, ends: Parameters<ExpiryWarnings["check"]>[0]) => {
+  const loggedAt = (days: number, ends: Parameters<ExpiryWarnings["check"]>[0]) => {
     dateMs = days * DAY_MS;
     warnings.check(ends);
     return logger.lines
@@ -31,18 +31,18 @@ test("warns once a day about an expiring certificate, and at once after a reset"
       .map(({ level, message }) => `${level} ${message.replace(/(soon|expired).*/, "$1")}`);
   };
   const ends = { certificateMs: 100 * DAY_MS, authorityMs: 90 * DAY_MS };
-  expect(told(75, ends)).toEqual([]);
-  expect(told(76, ends)).toEqual(["warn a CA certificate expires soon"]);
-  expect(told(76.9, ends)).toEqual([]);
-  expect(told(90, ends)).toEqual([
+  expect(loggedAt(75, ends)).toEqual([]);
+  expect(loggedAt(76, ends)).toEqual(["warn a CA certificate expires soon"]);
+  expect(loggedAt(76.9, ends)).toEqual([]);
+  expect(loggedAt(90, ends)).toEqual([
     "warn the certificate of this node expires soon",
     "error a CA certificate has expired",
   ]);
   const renewed = { certificateMs: 100 * DAY_MS, authorityMs: 900 * DAY_MS };
-  expect(told(90, renewed)).toEqual([]);
+  expect(loggedAt(90, renewed)).toEqual([]);
   warnings.reset();
-  expect(told(90, renewed)).toEqual(["warn the certificate of this node expires soon"]);
-  expect(told(91, { certificateMs: 100 * DAY_MS })).toEqual([
+  expect(loggedAt(90, renewed)).toEqual(["warn the certificate of this node expires soon"]);
+  expect(loggedAt(91, { certificateMs: 100 * DAY_MS })).toEqual([
     "warn the certificate of this node expires soon",
   ]);
 });

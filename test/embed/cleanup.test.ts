@@ -17,7 +17,7 @@ test("runs each step once in reverse order, except those that were taken over", 
   const takeOver = cleanup.add(step("taken over"));
   cleanup.add(async () => {
     await step("broken")();
-    throw new Error("in the way");
+    throw new Error("injected failure");
   });
   cleanup.add(step("last"));
   takeOver();

@@ -7,16 +7,16 @@ import { ManualClock } from "../../src/testing/manual-clock.js";
 
 function watch() {
   const clock = new ManualClock();
-  const told: string[] = [];
-  const logger = { ...SILENT, error: (_fields: object, message: string) => void told.push(message) };
+  const logged: string[] = [];
+  const logger = { ...SILENT, error: (_fields: object, message: string) => void logged.push(message) };
   const duplicates = new DuplicateNodeDetector({ clock, logger, isMember: (id) => id < 4n });
   const speak = (...incarnations: string[]) =>
     incarnations.map((each) => `${each} is ${duplicates.isNewest(2n, each) ? "newest" : "older"}`);
-  return { clock, told, duplicates, speak };
+  return { clock, logged, duplicates, speak };
 }
 
 test("restarts are not reported as duplicates", () => {
-  const { clock, told, speak } = watch();
+  const { clock, logged, speak } = watch();
   expect(speak("a", "a", "b", "a", "b")).toEqual([
     "a is newest",
     "a is newest",
@@ -26,36 +26,36 @@ test("restarts are not reported as duplicates", () => {
   ]);
   clock.jump(60_000);
   expect(speak("b", "c", "d", "d")).toEqual(["b is newest", "c is newest", "d is newest", "d is newest"]);
-  expect(told).toEqual([]);
+  expect(logged).toEqual([]);
 });
 
 test("logs two alternating processes once a minute", () => {
-  const { clock, told, duplicates, speak } = watch();
+  const { clock, logged, duplicates, speak } = watch();
   speak("a", "b");
   clock.jump(11_000);
   expect(speak("a", "b", "a")).toEqual(["a is older", "b is newest", "a is older"]);
-  expect(told).toEqual([expect.stringMatching(/two processes run as one node.*stop the one/)]);
+  expect(logged).toEqual([expect.stringMatching(/two processes run as one node.*stop the one/)]);
   expect(duplicates.members).toEqual([2n]);
   clock.jump(61_000);
   speak("b", "a");
-  expect(told).toHaveLength(2);
+  expect(logged).toHaveLength(2);
   // The newer process has exited.
   clock.jump(61_000);
   speak("a", "a");
-  expect(told).toHaveLength(2);
+  expect(logged).toHaveLength(2);
   clock.jump(31_000);
   expect(duplicates.members).toEqual([]);
 });
 
 test("lists a duplicate continuously, not only when it is logged", () => {
-  const { clock, told, duplicates, speak } = watch();
+  const { clock, logged, duplicates, speak } = watch();
   speak("a", "b");
   for (let times = 0; times < 5; times += 1) {
     clock.jump(11_000);
     speak("a", "b");
     expect(duplicates.members).toEqual([2n]);
   }
-  expect(told).toHaveLength(1);
+  expect(logged).toHaveLength(1);
 });
 
 test("does not track non-members", () => {
@@ -65,16 +65,16 @@ test("does not track non-members", () => {
 });
 
 test("reports each duplicate node independently", () => {
-  const { clock, told, duplicates } = watch();
+  const { clock, logged, duplicates } = watch();
   const speak = (...ids: bigint[]) => {
     for (const id of ids) for (const each of ["a", "b", "a"]) duplicates.isNewest(id, `${each}${id}`);
   };
   speak(3n, 2n);
-  expect([told, duplicates.members]).toEqual([[], []]);
+  expect([logged, duplicates.members]).toEqual([[], []]);
   clock.jump(11_000);
   for (const id of [3n, 2n]) {
     duplicates.isNewest(id, `b${id}`);
     duplicates.isNewest(id, `a${id}`);
   }
-  expect([told.length, duplicates.members]).toEqual([2, [2n, 3n]]);
+  expect([logged.length, duplicates.members]).toEqual([2, [2n, 3n]]);
 });

@@ -10,18 +10,18 @@ test.each([
   [0n, null],
   [7n, "7"],
 ])("unary and streaming calls identify group %s and keep their headers", async (groupId, named) => {
-  const heard: (readonly (string | null)[])[] = [];
-  const hear = ({ requestHeader }: HandlerContext): void => {
-    heard.push([requestHeader.get("own"), requestHeader.get(GROUP_HEADER)]);
+  const received: (readonly (string | null)[])[] = [];
+  const recordHeaders = ({ requestHeader }: HandlerContext): void => {
+    received.push([requestHeader.get("own"), requestHeader.get(GROUP_HEADER)]);
   };
   const transport = createRouterTransport((router) =>
     router.service(KvService, {
       exists: (_, context) => {
-        hear(context);
+        recordHeaders(context);
         return {};
       },
       async *watch(_, context) {
-        hear(context);
+        recordHeaders(context);
         yield {};
       },
     }),
@@ -42,6 +42,6 @@ test.each([
       for await (const _ of client.watch({}, options));
     }
   }
-  expect(heard).toEqual(Array(8).fill(["stays", named]));
+  expect(received).toEqual(Array(8).fill(["stays", named]));
   expect(dialled).toEqual(["dial", "dial", "dial", "anew"].map((how) => `${how} node-2:7000`));
 });

@@ -9,19 +9,19 @@ import { collectGarbage } from "../support/garbage.js";
 
 test("names the group and throttles a message that many groups log at once", async () => {
   const lines: string[] = [];
-  const tell = (level: string) => (fields: object, message: string) =>
+  const logAt = (level: string) => (fields: object, message: string) =>
     void lines.push(`${level} ${"group" in fields ? fields.group : "-"} ${message}`);
   const logger: Logger = {
-    debug: tell("debug"),
-    info: tell("info"),
-    warn: tell("warn"),
-    error: tell("error"),
+    debug: logAt("debug"),
+    info: logAt("info"),
+    warn: logAt("warn"),
+    error: logAt("error"),
   };
   const clock = new ManualClock();
   const loggers = new GroupLoggers(logger, clock);
-  loggers.of(0n).info({}, "as ever");
+  loggers.of(0n).info({}, "a routine message");
   loggers.of(7n).info({}, "a detail");
-  expect(lines.splice(0)).toEqual(["info - as ever", "debug 7 a detail"]);
+  expect(lines.splice(0)).toEqual(["info - a routine message", "debug 7 a detail"]);
 
   const all = Array.from({ length: 1_000 }, (_, at) => loggers.of(BigInt(at + 1)));
   for (const each of all) each.warn({}, "the disk is slow");
@@ -51,5 +51,5 @@ test("forgets each message after its throttling window", async () => {
     await clock.advance(10_000);
   }
   expect(used() - before).toBeLessThan(10 * MESSAGE_BYTES);
-  loggers.of(7n).warn({}, "it lives on");
+  loggers.of(7n).warn({}, "still running");
 });

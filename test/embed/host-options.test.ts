@@ -241,10 +241,10 @@ test("accepts peers only on connections that the options allow", async () => {
   const { host } = await start();
   const welcome = async (change: Pick<CheckedHostOptions, "insecurePeers" | "tls">) => {
     const changed = { ...host, options: { ...host.options, ...change } };
-    const asked = Object.entries(CONNECTIONS).map(async ([name, connection]) =>
+    const checks = Object.entries(CONNECTIONS).map(async ([name, connection]) =>
       (await nodeTwo(changed, connection)()) ? name : [],
     );
-    return (await Promise.all(asked)).flat();
+    return (await Promise.all(checks)).flat();
   };
   const tls = { certFile: "node.crt", keyFile: "node.key" };
   expect(await welcome({})).toEqual(["here", "certified"]);

@@ -31,7 +31,7 @@ import { begin, SELF, start, TEXT, temporaryFolder } from "./host.js";
 /** This node is never dialled, because nothing is sent before an election. */
 const OTHER = { id: 2n, address: "127.0.0.1:7002" };
 const NEIGHBOUR = 1n;
-const IN_THE_WAY = new Error("in the way");
+const INJECTED = new Error("injected failure");
 
 afterEach(() => {
   vi.restoreAllMocks();
@@ -70,11 +70,11 @@ async function openTwice({ groups, textOf, open }: Running, id: bigint, first: (
 
 /** Injects a failure into each step of opening a group. */
 const opening = {
-  snapshots: () => vi.spyOn(SnapshotFiles, "open").mockRejectedValueOnce(IN_THE_WAY),
-  log: () => vi.spyOn(GroupLogs.prototype, "openGroup").mockRejectedValueOnce(IN_THE_WAY),
-  "first entry": () => vi.spyOn(GroupLog.prototype, "append").mockRejectedValueOnce(IN_THE_WAY),
-  state: () => vi.spyOn(TextStateMachine.prototype, "restore").mockRejectedValueOnce(IN_THE_WAY),
-  node: () => vi.spyOn(RaftNode, "start").mockRejectedValueOnce(IN_THE_WAY),
+  snapshots: () => vi.spyOn(SnapshotFiles, "open").mockRejectedValueOnce(INJECTED),
+  log: () => vi.spyOn(GroupLogs.prototype, "openGroup").mockRejectedValueOnce(INJECTED),
+  "first entry": () => vi.spyOn(GroupLog.prototype, "append").mockRejectedValueOnce(INJECTED),
+  state: () => vi.spyOn(TextStateMachine.prototype, "restore").mockRejectedValueOnce(INJECTED),
+  node: () => vi.spyOn(RaftNode, "start").mockRejectedValueOnce(INJECTED),
 };
 
 test("all groups share one disk space budget for snapshots", async () => {
@@ -136,10 +136,10 @@ test("a group that failed to open opens completely on the next attempt", async (
     );
   });
   expect(failed.length).toBeGreaterThan(3);
-  for (const [at, [what, prevent]] of Object.entries(opening).entries()) {
+  for (const [at, [cause, prevent]] of Object.entries(opening).entries()) {
     prevent();
     const id = 10n + BigInt(at);
-    expect(await openTwice(running, id, () => groups.open(id, begin())), what).toBe(IN_THE_WAY);
+    expect(await openTwice(running, id, () => groups.open(id, begin())), cause).toBe(INJECTED);
   }
 });
 
@@ -148,7 +148,7 @@ function failToClose(parts: { close(): Promise<void> }): void {
   const { close } = parts;
   vi.spyOn(parts, "close").mockImplementationOnce(async function (this: unknown) {
     await Reflect.apply(close, this, []);
-    throw IN_THE_WAY;
+    throw INJECTED;
   });
 }
 
@@ -183,9 +183,9 @@ test("a group whose removal failed can be reopened or removed again", async () =
   }
   // The group was not removed, so it can be reopened.
   await groups.open(7n, begin());
-  vi.spyOn(GroupLogs.prototype, "removeGroup").mockRejectedValueOnce(IN_THE_WAY);
-  await expect(groups.remove(7n)).rejects.toBe(IN_THE_WAY);
-  expect(groups.find(7n)).toMatchObject({ state: "failed", error: IN_THE_WAY });
+  vi.spyOn(GroupLogs.prototype, "removeGroup").mockRejectedValueOnce(INJECTED);
+  await expect(groups.remove(7n)).rejects.toBe(INJECTED);
+  expect(groups.find(7n)).toMatchObject({ state: "failed", error: INJECTED });
   await groups.open(7n, begin());
   expect([textOf(7n), running.open()]).toEqual([TEXT, 2]);
 });
@@ -194,8 +194,8 @@ test("open and remove in the same turn take effect in call order", async () => {
   const { dataDir, groups, open } = await start();
   // A crash before the group's creation leaves this folder, and reading it takes time.
   for (const id of [7n, 8n]) mkdirSync(join(groupFolder(dataDir, id), "snapshots"), { recursive: true });
-  const [begun] = await Promise.all([groups.open(7n, begin()), groups.remove(7n)]);
-  expect(begun.group.groupId).toBe(7n);
+  const [opened] = await Promise.all([groups.open(7n, begin()), groups.remove(7n)]);
+  expect(opened.group.groupId).toBe(7n);
   expect([groups.find(7n), existsSync(groupFolder(dataDir, 7n)), open()]).toEqual([undefined, false, 0]);
 
   await Promise.all([groups.remove(8n), groups.open(8n, begin())]);
@@ -255,7 +255,7 @@ test("logs the id and cause of a group that fails to open at startup", async () 
   opening.node();
   await start(dataDir, {}, undefined, { logger });
   const errors = logger.lines.filter(({ level }) => level === "error");
-  expect(errors).toMatchObject([{ fields: { group: "7", error: { message: IN_THE_WAY.message } } }]);
+  expect(errors).toMatchObject([{ fields: { group: "7", error: { message: INJECTED.message } } }]);
 });
 
 test("a part that fails to close does not keep the others open or the folder locked", async () => {
@@ -347,12 +347,12 @@ test("a fatal host error fails all groups, including an opening one, and blocks 
   const { host, groups, open } = await start();
   await groups.open(NEIGHBOUR, begin());
   const late = groups.open(7n, begin());
-  host.fail(IN_THE_WAY);
+  host.fail(INJECTED);
   await late;
-  const failed = { state: "failed", error: IN_THE_WAY };
+  const failed = { state: "failed", error: INJECTED };
   await expect.poll(() => groups.list()).toMatchObject([failed, failed]);
-  await expect(groups.open(8n, begin())).rejects.toBe(IN_THE_WAY);
-  await expect(groups.remove(7n)).rejects.toBe(IN_THE_WAY);
+  await expect(groups.open(8n, begin())).rejects.toBe(INJECTED);
+  await expect(groups.remove(7n)).rejects.toBe(INJECTED);
   await groups.close();
   expect(open()).toBe(0);
 });
@@ -384,19 +384,19 @@ test("a host's counters never decrease when groups fail or are removed", async (
   onTestFinished(() => host.close());
   let before = new Map<string, number>();
   const fallen: string[] = [];
-  const look = (): void => {
+  const checkInvariants = (): void => {
     const now = new Map(numbersIn(host.metrics().nodes));
     for (const [name, count] of before) if ((now.get(name) ?? 0) < count) fallen.push(name);
     before = now;
   };
   /** Checks the counters on every turn until the work has ended. */
-  const lookDuring = async (work: Promise<unknown>): Promise<void> => {
+  const checkDuring = async (work: Promise<unknown>): Promise<void> => {
     let isOver = false;
     const ended = work.finally(() => {
       isOver = true;
     });
     while (!isOver) {
-      look();
+      checkInvariants();
       await setImmediate();
     }
     await ended;
@@ -408,16 +408,16 @@ test("a host's counters never decrease when groups fail or are removed", async (
       const id = ids[place] ?? 0;
       if (kind === "fail") {
         const node = host.group(id)?.node;
-        node?.fail(IN_THE_WAY);
+        node?.fail(INJECTED);
         await node?.fatal;
       } else if (kind === "remove") {
-        await lookDuring(host.removeGroup(id));
+        await checkDuring(host.removeGroup(id));
         ids[place] = id + ids.length;
       } else {
-        await lookDuring(host.createGroup({ id, members: [SELF] }));
+        await checkDuring(host.createGroup({ id, members: [SELF] }));
         await host.group(id)?.write("a");
       }
-      look();
+      checkInvariants();
       expect(fallen.splice(0)).toEqual([]);
     }
   });
@@ -504,14 +504,14 @@ test("a host reports why it is not ready, and whether it is alive", async () => 
   space.mockReturnValue("exhausted");
   expect(await reasons()).toEqual(["space: log space: exhausted"]);
   space.mockRestore();
-  const probe = vi.spyOn(host.diskProbe, "probe").mockRejectedValue(IN_THE_WAY);
-  expect(await reasons()).toEqual(["disk: in the way"]);
+  const probe = vi.spyOn(host.diskProbe, "probe").mockRejectedValue(INJECTED);
+  expect(await reasons()).toEqual(["disk: injected failure"]);
   probe.mockRestore();
   const opening = vi.spyOn(groups, "isOpening", "get").mockReturnValue(true);
   expect(await reasons()).toEqual(["groups: the groups in the data folder are being opened"]);
   opening.mockRestore();
   expect(readiness.alive).toBe(true);
-  host.fail(IN_THE_WAY);
+  host.fail(INJECTED);
   await host.fatal;
   expect([readiness.alive, await reasons()]).toEqual([
     false,
@@ -546,7 +546,7 @@ test("a host's metrics and status pages count its groups and list unhealthy ones
     [3, { isLeader: true }],
     [4, { isAsleep: true }],
     [5, { leaderId: undefined }],
-    [106, { state: "failed", error: IN_THE_WAY }],
+    [106, { state: "failed", error: INJECTED }],
   ];
   const views = kinds
     .flatMap(([count, kind]) => Array.from({ length: count }, (): Partial<GroupView> => kind))
@@ -576,6 +576,6 @@ test("a host's metrics and status pages count its groups and list unhealthy ones
   expect([unhealthy.length, unhealthy[0], unhealthy[7]]).toMatchObject([
     100,
     { id: 1n, state: "removed" },
-    { id: 15n, state: "failed", problem: "in the way" },
+    { id: 15n, state: "failed", problem: "injected failure" },
   ]);
 });

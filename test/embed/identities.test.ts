@@ -217,7 +217,7 @@ test("only a stale copy of a folder counts as data loss, whichever groups are op
 class TestMember {
   term = 1n;
   /** The latest term in which each other member heard from this one directly. */
-  readonly heardBy = new Map<TestMember, bigint>();
+  readonly seenBy = new Map<TestMember, bigint>();
 
   constructor(
     readonly id: bigint,
@@ -290,17 +290,17 @@ test("an intact folder is accepted, and a lost or stale one is detected by its p
       } else if (kind === "ask") {
         const isBehind = one.membership.index > 0n && one.membership.index < other.membership.index;
         expect(one.ask(other)).toBe(isBehind && !other.counts(one) ? "removed" : undefined);
-        if (other.counts(one)) one.heardBy.set(other, one.term);
+        if (other.counts(one)) one.seenBy.set(other, one.term);
       }
     }
     for (const member of cluster) {
       const successor = await begin(member.id);
-      for (const [other, heardIn] of member.heardBy) {
+      for (const [other, seenInTerm] of member.seenBy) {
         if (!other.counts(member)) continue;
         expect([successor.ask(other), other.ask(successor)]).toEqual(["unknownPeer", "dataLoss"]);
         const header = member.identities?.identityHeader() ?? "";
         const copy = new TestMember(member.id, member.membership, (own) => open(own, copyOf(header)));
-        copy.term = heardIn - 1n;
+        copy.term = seenInTerm - 1n;
         await copy.start();
         const isMember = member.counts(other) || member.membership.index === 0n;
         expect(other.ask(copy)).toBe(isMember ? "dataLoss" : "unknownPeer");

@@ -33,7 +33,7 @@ class Member {
   }
 
   get stores(): MemberIdentities {
-    if (this.opened === undefined) throw new Error("it was not opened");
+    if (this.opened === undefined) throw new Error("the member is not open");
     return this.opened;
   }
 

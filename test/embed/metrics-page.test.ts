@@ -180,7 +180,7 @@ test("sums and flags are correct for every peer and every state", () => {
   const given = metrics();
   const [peer] = given.transport.peers;
   const [from] = given.transport.received;
-  if (peer === undefined || from === undefined) throw new Error("there is one of each");
+  if (peer === undefined || from === undefined) throw new Error("expected metrics of a peer and of a sender");
   const sent = { ...peer.installSnapshot, calls: 7, failures: { refused: 1, killed: 2 } };
   const peers = [
     { ...peer, installSnapshot: sent },
@@ -310,8 +310,8 @@ test("RaftMetricsService.Metrics reports role, leader, space and, on request, lo
     expect(await metricsOf(status).metrics({})).toMatchObject({ role, leaderId: 1n, outOfSpace: false });
   }
   const troubled = metricsOf(nodeStatus({ leaderId: undefined, leaderAddress: undefined, space: "full" }));
-  const told = await troubled.metrics({ withLoad: true });
-  expect(told).toMatchObject({
+  const reported = await troubled.metrics({ withLoad: true });
+  expect(reported).toMatchObject({
     leaderId: 0n,
     outOfSpace: true,
     version: "1.2.3",
@@ -339,6 +339,6 @@ test("usage reports the log's sizes and the earliest certificate expiry", async 
     "diskFreeBytes = diskFreeBytes",
   ]);
   const ends = [undefined, { certificateMs: 7 }, { certificateMs: 7, authorityMs: 5 }];
-  const told = await Promise.all([...ends, { certificateMs: 7, authorityMs: 9 }].map(usage));
-  expect(told).toMatchObject([0n, 7n, 5n, 7n].map((certificatesEndMs) => ({ certificatesEndMs })));
+  const reported = await Promise.all([...ends, { certificateMs: 7, authorityMs: 9 }].map(usage));
+  expect(reported).toMatchObject([0n, 7n, 5n, 7n].map((certificatesEndMs) => ({ certificatesEndMs })));
 });

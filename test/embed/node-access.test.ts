@@ -139,7 +139,7 @@ const WARNINGS = {
 test.each(["current", "former"])(
   "a store can customise a rejection through the %s hook names",
   async (names) => {
-    const own = new ConnectError("in the words of the store");
+    const own = new ConnectError("the store's custom message");
     let isFiltered = false;
     const translateError = () => own;
     const filterRequest = () => isFiltered;
@@ -192,15 +192,15 @@ test("a node starts only with sound access options, and admits strangers only by
       const isSound = anonymous || (hasTokens ? knowsNodes : knowsClients);
       const logger = new RecordingLogger();
       const access = await load({ ...options, logger }).catch((error: unknown) => error);
-      const what = JSON.stringify(options);
+      const label = JSON.stringify(options);
       if (!(access instanceof NodeAccess)) {
-        expect(access, what).toBeInstanceOf(AccessConfigInvalid);
-        expect(isSound, `refused, though sound: ${what}`).toBe(false);
+        expect(access, label).toBeInstanceOf(AccessConfigInvalid);
+        expect(isSound, `valid options were rejected: ${label}`).toBe(false);
         continue;
       }
-      expect(isSound, what).toBe(true);
+      expect(isSound, label).toBe(true);
       const isOpen = anonymous || (!hasTokens && insecurePeers);
-      expect(opens(access, { remoteAddress: "10.0.0.9" }), what).toBe(isOpen ? "everything" : "nothing");
+      expect(opens(access, { remoteAddress: "10.0.0.9" }), label).toBe(isOpen ? "everything" : "nothing");
       const warned = Object.entries(WARNINGS).flatMap(([name, words]) =>
         logger.lines.some(({ message }) => words.test(message)) ? name : [],
       );
@@ -209,7 +209,7 @@ test("a node starts only with sound access options, and admits strangers only by
         isOpen: hasTokens && anonymous,
         hasNamelessPeers: hasTokens && isMutual,
       };
-      expect(warned, what).toEqual(Object.entries(due).flatMap(([name, isDue]) => (isDue ? name : [])));
+      expect(warned, label).toEqual(Object.entries(due).flatMap(([name, isDue]) => (isDue ? name : [])));
       access.close();
       started += 1;
     }

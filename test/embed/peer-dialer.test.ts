@@ -50,15 +50,15 @@ test("only a call that failed locally before delivery counts as never sent", () 
     stopped: false,
   };
   for (const [failure, isCertain] of Object.entries(expected)) {
-    const seen = new TransportError(failure as FailureClass, "as it was seen");
-    const told = new ConnectError("told", Code.Unavailable, undefined, undefined, seen);
-    expect([dialer.neverSent(seen), dialer.neverSent(told)], failure).toEqual([isCertain, isCertain]);
+    const seen = new TransportError(failure as FailureClass, "the original failure");
+    const wrapped = new ConnectError("wrapped", Code.Unavailable, undefined, undefined, seen);
+    expect([dialer.neverSent(seen), dialer.neverSent(wrapped)], failure).toEqual([isCertain, isCertain]);
   }
   const refused = Object.assign(new Error("connect ECONNREFUSED"), { code: "ECONNREFUSED" });
   expect(dialer.neverSent(refused)).toBe(true);
   // This error comes from the responder, perhaps a proxy or another node reporting on its own call.
   const word = new ConnectError("try again", Code.Unavailable);
-  const passedOn = new ConnectError("told", Code.Unavailable, undefined, undefined, word);
+  const passedOn = new ConnectError("wrapped", Code.Unavailable, undefined, undefined, word);
   for (const error of [word, passedOn, new Error("anything"), "anything", undefined]) {
     expect(dialer.neverSent(error)).toBe(false);
   }

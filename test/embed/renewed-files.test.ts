@@ -62,14 +62,14 @@ class Folder {
 }
 
 /** Loads these files as a node does. */
-async function load(folder: Folder, looks: { readonly reloadIntervalMs?: number } = OFTEN) {
+async function load(folder: Folder, reloads: { readonly reloadIntervalMs?: number } = OFTEN) {
   const clock = new ManualClock();
   const logger = new RecordingLogger();
   const tls = {
     certFile: folder.path("cert"),
     keyFile: folder.path("key"),
     caFile: folder.path("ca"),
-    ...looks,
+    ...reloads,
   };
   const dateMs = () => Date.UTC(2030, 0, 1);
   const certificates = await Certificates.load(tls, { clock, logger, dateMs });
@@ -82,14 +82,14 @@ async function load(folder: Folder, looks: { readonly reloadIntervalMs?: number 
     access: {
       tokensFile: folder.path("tokens"),
       peerTokenFile: folder.path("peerToken"),
-      ...looks,
+      ...reloads,
     },
   });
   let served: TlsMaterial = certificates.current;
   certificates.onRenewed((material) => {
     served = material;
   });
-  const lookNow = async () => {
+  const reloadNow = async () => {
     const [isTlsNew, isAccessNew] = await Promise.all([certificates.reload(), access.reload()]);
     return { isTlsNew, isAccessNew };
   };
@@ -105,7 +105,7 @@ async function load(folder: Folder, looks: { readonly reloadIntervalMs?: number 
     access.close();
     expect(clock.timerCount).toBe(0);
   };
-  return { clock, certificates, access, lookNow, inUse, close };
+  return { clock, certificates, access, reloadNow, inUse, close };
 }
 
 function isWelcome({ guard }: NodeAccess, token: string): boolean {
@@ -150,7 +150,7 @@ class PlainFiles {
     this.#onDisk.set(name, content);
   }
 
-  look() {
+  reload() {
     const { cert, key, ca, ...others } = Object.fromEntries(this.#onDisk);
     const fits = cert === key && [cert, key, ca].every((content) => typeof content === "number");
     const isTlsNew = fits && this.#take({ cert, key, ca });
@@ -207,8 +207,8 @@ test("after every reload, a node uses the newest valid files", async () => {
     { name: "cert" as const, content },
     { name: "key" as const, content },
   ]);
-  const looks = fc.array(fc.oneof(fc.array(write, { maxLength: 3 }), renewal), { maxLength: 8 });
-  const property = fc.asyncProperty(looks, async (given) => {
+  const reloads = fc.array(fc.oneof(fc.array(write, { maxLength: 3 }), renewal), { maxLength: 8 });
+  const property = fc.asyncProperty(reloads, async (given) => {
     const folder = new Folder();
     const plain = new PlainFiles();
     const node = await load(folder);
@@ -218,7 +218,7 @@ test("after every reload, a node uses the newest valid files", async () => {
           folder.write(name, content);
           plain.write(name, content);
         }
-        expect(await node.lookNow()).toEqual(plain.look());
+        expect(await node.reloadNow()).toEqual(plain.reload());
         expect(node.inUse()).toEqual(plain.inUse());
         expect(failuresOf(node.access)).toEqual(plain.failures());
       }
@@ -238,14 +238,14 @@ test.each([
 ] as const)("reloads $names automatically within the interval", async ({ names, usuallyMs }) => {
   const folder = new Folder();
   onTestFinished(() => folder.remove());
-  for (const [version, looks, waitMs] of [
+  for (const [version, reloads, waitMs] of [
     [1, OFTEN, OFTEN.reloadIntervalMs],
     [2, {}, usuallyMs],
   ] as const) {
-    const node = await load(folder, looks);
+    const node = await load(folder, reloads);
     onTestFinished(node.close);
     for (const name of names) folder.write(name, version);
-    const renewed = await load(folder, looks);
+    const renewed = await load(folder, reloads);
     onTestFinished(renewed.close);
     expect(node.inUse()).not.toEqual(renewed.inUse());
     await node.clock.advance(waitMs);

@@ -52,8 +52,13 @@ test("callbacks repeat until cancelled, with one timer per period in use", async
   const property = fc.asyncProperty(fc.array(step, { maxLength: 30 }), async (steps) => {
     const manual = new ManualClock();
     const clock = withSharedIntervals(manual);
-    const begun: { periodMs: number; runs: number; expected: number; isOver: boolean; cancel: () => void }[] =
-      [];
+    const started: {
+      periodMs: number;
+      runs: number;
+      expected: number;
+      isOver: boolean;
+      cancel: () => void;
+    }[] = [];
     /** The start time of each period's timer. */
     const since = new Map<number, number>();
     const run = (own: { runs: number }) => () => {
@@ -64,25 +69,25 @@ test("callbacks repeat until cancelled, with one timer per period in use", async
         const own = { periodMs, runs: 0, expected: 0, isOver: false, cancel: () => {} };
         own.cancel = clock.every(periodMs, run(own));
         if (!since.has(periodMs)) since.set(periodMs, manual.nowMs());
-        begun.push(own);
+        started.push(own);
       } else if (kind === "cancel") {
         // The callback may already have been cancelled.
-        const own = begun[at];
+        const own = started[at];
         own?.cancel();
         if (own !== undefined) own.isOver = true;
       } else {
         const beforeMs = manual.nowMs();
         await manual.advance(30);
-        for (const own of begun.filter(({ isOver }) => !isOver)) {
+        for (const own of started.filter(({ isOver }) => !isOver)) {
           const sinceMs = since.get(own.periodMs) ?? 0;
           const ticksAt = (ms: number) => Math.floor((ms - sinceMs) / own.periodMs);
           own.expected += ticksAt(manual.nowMs()) - ticksAt(beforeMs);
         }
       }
-      const needed = new Set(begun.flatMap((own) => (own.isOver ? [] : own.periodMs)));
+      const needed = new Set(started.flatMap((own) => (own.isOver ? [] : own.periodMs)));
       for (const known of since.keys()) if (!needed.has(known)) since.delete(known);
       expect(manual.timerCount).toBe(needed.size);
-      expect(begun.map(({ runs }) => runs)).toEqual(begun.map(({ expected }) => expected));
+      expect(started.map(({ runs }) => runs)).toEqual(started.map(({ expected }) => expected));
     }
   });
   await fc.assert(property, propertyRuns(100));

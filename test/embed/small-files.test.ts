@@ -16,7 +16,7 @@ import { beforeFileOperations, failEachFileOperation } from "../support/failing-
 import { RecordingLogger } from "../transport/support/doubles.js";
 import { temporaryFolder } from "./host.js";
 
-const LOOK_MS = 10_000;
+const CHECK_MS = 10_000;
 
 test("a text is replaced atomically or not at all", async () => {
   const path = join(temporaryFolder(), "text");
@@ -64,20 +64,20 @@ test("an epoch is persisted before it is announced, and a failed write is retrie
   // The terms of all groups count, regardless of their position.
   const options = { dir, terms: () => [1n, term, 1n], clock, logger: SILENT };
   const epoch = await FolderEpoch.open(options);
-  const look = async () => {
-    clock.jump(LOOK_MS);
-    const told = epoch.current;
+  const nextCheck = async () => {
+    clock.jump(CHECK_MS);
+    const reported = epoch.current;
     await epoch.idle();
-    return told;
+    return reported;
   };
   await failEachFileOperation(async (_, failing) => {
-    await look();
+    await nextCheck();
     const before = epoch.current;
-    expect(await look()).toBe(before);
+    expect(await nextCheck()).toBe(before);
     term += 1n;
-    expect(await failing(look)).toBe(before);
+    expect(await failing(nextCheck)).toBe(before);
     expect((await FolderEpoch.open(options)).current).toBeGreaterThanOrEqual(epoch.current);
-    await look();
+    await nextCheck();
     expect(epoch.current).toBe(before + 1n);
   });
   expect((await FolderEpoch.open(options)).current).toBe(epoch.current);
@@ -110,23 +110,23 @@ test("the probe detects a disk that rejects writes, and its recovery", async () 
   const dir = join(temporaryFolder(), "disk");
   const clock = new ManualClock();
   const probe = new DiskProbe(dir, clock);
-  const ask = () =>
+  const check = () =>
     probe.probe().then(
       () => "sound",
       ({ message }: Error) => (message.includes("ENOENT") ? "gone" : message),
     );
-  expect(await ask()).toBe("gone");
+  expect(await check()).toBe("gone");
   mkdirSync(dir);
   // The result is cached, so many callers cost only one write.
   clock.jump(4_999);
-  expect(await ask()).toBe("gone");
+  expect(await check()).toBe("gone");
   clock.jump(1);
-  expect(await Promise.all([ask(), ask()])).toEqual(["sound", "sound"]);
+  expect(await Promise.all([check(), check()])).toEqual(["sound", "sound"]);
   rmSync(dir, { recursive: true });
   clock.jump(4_999);
-  expect(await ask()).toBe("sound");
+  expect(await check()).toBe("sound");
   clock.jump(1);
-  expect(await ask()).toBe("gone");
+  expect(await check()).toBe("gone");
   expect(clock.timerCount).toBe(0);
 });
 
@@ -140,16 +140,16 @@ test.skipIf(process.platform === "win32")(
     // A write to a FIFO blocks until it has a reader.
     execFileSync("mkfifo", [path]);
     let opened = 0;
-    const askTwice = async () => {
+    const checkTwice = async () => {
       for (let time = 0; time < 2; time += 1) {
-        const asked = expect(probe.probe()).rejects.toThrow(
+        const rejection = expect(probe.probe()).rejects.toThrow(
           /has not finished within 2000 ms: check its disk/,
         );
         await clock.advance(5_000);
-        await asked;
+        await rejection;
       }
     };
-    await beforeFileOperations(askTwice, (name) => {
+    await beforeFileOperations(checkTwice, (name) => {
       if (name === "open") opened += 1;
       return undefined;
     });

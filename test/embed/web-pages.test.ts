@@ -22,8 +22,8 @@ async function serve(handler: NodeHandler) {
   const { port } = server.address() as AddressInfo;
   return async (path: string, method = "GET", headers: Record<string, string> = {}) => {
     const options = { method, headers, redirect: "manual" as const };
-    const answer = await fetch(`http://127.0.0.1:${port}${path}`, options);
-    return { status: answer.status, body: await answer.text(), headers: answer.headers };
+    const fetched = await fetch(`http://127.0.0.1:${port}${path}`, options);
+    return { status: fetched.status, body: await fetched.text(), headers: fetched.headers };
   };
 }
 
@@ -41,19 +41,19 @@ test("a file is read once for concurrent requests, and reread after a failure", 
     return path === "/page" ? read() : undefined;
   };
   const next: NodeHandler = (_, response) => void response.end("next");
-  const ask = await serve(webFileHandler(files, next, SILENT));
-  expect((await ask("/page")).body).toBe("next");
+  const get = await serve(webFileHandler(files, next, SILENT));
+  expect((await get("/page")).body).toBe("next");
   isBroken = false;
   reads = 0;
   const encodings = ["gzip", "identity", "gzip;q=1.0, br"];
-  const answers = await Promise.all(
-    encodings.map((encoding) => ask("/page?a=1", "GET", { "accept-encoding": encoding })),
+  const responses = await Promise.all(
+    encodings.map((encoding) => get("/page?a=1", "GET", { "accept-encoding": encoding })),
   );
-  for (const [at, { status, body, headers }] of answers.entries()) {
+  for (const [at, { status, body, headers }] of responses.entries()) {
     expect([status, body, headers.get("content-type")]).toEqual([200, text, "text/html"]);
     expect(headers.get("content-encoding")).toBe(encodings[at] === "identity" ? null : "gzip");
   }
-  expect(Object.fromEntries(answers[0]?.headers ?? [])).toMatchObject({
+  expect(Object.fromEntries(responses[0]?.headers ?? [])).toMatchObject({
     // Prevents clickjacking of the console's buttons.
     "content-security-policy": expect.stringContaining("frame-ancestors 'none'"),
     "x-content-type-options": "nosniff",
@@ -61,17 +61,17 @@ test("a file is read once for concurrent requests, and reread after a failure", 
     "cache-control": "no-cache",
     vary: "accept-encoding",
   });
-  const etag = answers[0]?.headers.get("etag") ?? "";
-  expect(await ask("/page", "GET", { "if-none-match": etag })).toMatchObject({ status: 304, body: "" });
-  expect(await ask("/page", "GET", { "if-none-match": '"older"' })).toMatchObject({
+  const etag = responses[0]?.headers.get("etag") ?? "";
+  expect(await get("/page", "GET", { "if-none-match": etag })).toMatchObject({ status: 304, body: "" });
+  expect(await get("/page", "GET", { "if-none-match": '"older"' })).toMatchObject({
     status: 200,
     body: text,
   });
-  expect(await ask("/page", "HEAD")).toMatchObject({ status: 200, body: "" });
+  expect(await get("/page", "HEAD")).toMatchObject({ status: 200, body: "" });
   expect(reads).toBe(1);
-  expect((await ask("/page", "POST")).body).toBe("next");
-  expect((await ask("/other")).body).toBe("next");
-  const moved = await ask("/moved");
+  expect((await get("/page", "POST")).body).toBe("next");
+  expect((await get("/other")).body).toBe("next");
+  const moved = await get("/moved");
   expect([moved.status, moved.headers.get("location")]).toEqual([308, "page"]);
 });
 
@@ -80,7 +80,7 @@ test("probes are public, pages need authorisation, and failures reveal no detail
   let refusal: ServiceError | undefined;
   let alive = true;
   const ready = { ready: true, checks: [{ name: "running" as const, ok: true, detail: "fine" }] };
-  const ask = await serve(
+  const get = await serve(
     operatorHandler({
       logger,
       version: "1",
@@ -100,24 +100,24 @@ test("probes are public, pages need authorisation, and failures reveal no detail
   );
   const codes = async (method = "GET") => {
     const paths = ["/livez", "/readyz", "/health", "/status", "/metrics", "/nowhere"];
-    return Promise.all(paths.map(async (path) => (await ask(path, method)).status));
+    return Promise.all(paths.map(async (path) => (await get(path, method)).status));
   };
   expect(await codes()).toEqual([200, 200, 200, 200, 500, 404]);
-  expect((await ask("/metrics")).body).not.toContain("secret");
+  expect((await get("/metrics")).body).not.toContain("secret");
   expect(logger.lines.map(({ level }) => level)).toEqual(["error", "error"]);
-  expect((await ask("/readyz")).headers.get("cache-control"), "a proxy must not cache it").toBe("no-store");
+  expect((await get("/readyz")).headers.get("cache-control"), "a proxy must not cache it").toBe("no-store");
   alive = false;
   expect(await codes()).toEqual([503, 503, 200, 200, 500, 404]);
-  expect((await ask("/livez")).body).toBe("the node has failed: restart it\n");
-  expect((await ask("/readyz")).body).toBe("[+] running: fine\nnot ready\n");
+  expect((await get("/livez")).body).toBe("the node has failed: restart it\n");
+  expect((await get("/readyz")).body).toBe("[+] running: fine\nnot ready\n");
   alive = true;
-  expect((await ask("/readyz?verbose")).body).toBe("[+] running: fine\nready\n");
+  expect((await get("/readyz?verbose")).body).toBe("[+] running: fine\nready\n");
   expect(await codes("POST")).toEqual([405, 405, 405, 405, 405, 404]);
-  expect(await ask("/status", "HEAD")).toMatchObject({ status: 200, body: "" });
+  expect(await get("/status", "HEAD")).toMatchObject({ status: 200, body: "" });
   for (const [reason, status] of [["unauthenticated", 401] as const, ["permissionDenied", 403] as const]) {
     refusal = new ServiceError(reason, "not for you");
     expect(await codes()).toEqual([200, 200, 200, status, status, status]);
-    const { body, headers } = await ask("/status");
+    const { body, headers } = await get("/status");
     expect(body).toBe("not for you\n");
     expect(headers.get("www-authenticate")).toBe(status === 401 ? "Bearer" : null);
   }

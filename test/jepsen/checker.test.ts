@@ -55,13 +55,13 @@ test("detects a stale read", () => {
 test("detects an acknowledged write that is missing at its revision", () => {
   const record = sound();
   record.acknowledged.push({ key: "register/c", value: "lost", revision: 2n });
-  expect(problemsOf(record)).toContain("register/c=lost was acknowledged at revision 2, where there was");
+  expect(problemsOf(record)).toContain("register/c=lost was acknowledged at revision 2, which contains");
 });
 
 test("detects a revision that a watcher missed, unless it was compacted", () => {
   const record = sound();
   record.watches[0]?.byRevision.delete(2n);
-  expect(problemsOf(record)).toBe("first was never told of revision 2, though of later ones up to 3");
+  expect(problemsOf(record)).toBe("first missed revision 2 but received later ones up to 3");
   record.watches[0]?.gaps.push({ after: 1n, until: 2n });
   expect(problemsOf(record)).toBe("");
 });
@@ -81,6 +81,6 @@ test("detects a write that took effect twice", () => {
 test("detects final states that differ from each other or from the watched changes", () => {
   const other: FinalState = { member: "node 3", revision: 3n, entries: new Map([["register/a", "three"]]) };
   expect(problemsOf(sound(), [...FINALS, other])).toContain("node 3 and node 1 ended with different states");
-  expect(problemsOf(sound(), [other])).toContain("not what the watched changes lead to");
-  expect(problemsOf(sound(), [])).toContain("no member could be asked");
+  expect(problemsOf(sound(), [other])).toContain("does not match the watched changes");
+  expect(problemsOf(sound(), [])).toContain("no member responded");
 });

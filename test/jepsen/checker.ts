@@ -33,7 +33,7 @@ export function checkRecord(record: Record, finals: readonly FinalState[]): Chec
     if (verdict.kind === "violation") {
       const story = [...verdict.longest, ...verdict.stuck].map(describeCall).join("\n    ");
       problems.push(
-        `the calls on ${key} are not linearizable; in order as far as it goes, then stuck:\n    ${story}`,
+        `the calls on ${key} are not linearizable; the longest valid order, then the calls that do not fit:\n    ${story}`,
       );
     }
   }
@@ -84,7 +84,7 @@ function gapsIn({ name, byRevision, upTo, gaps }: WatchRecord): readonly string[
   for (let revision = 1n; revision <= upTo && problems.length < SHOWN; revision += 1n) {
     if (byRevision.has(revision)) continue;
     if (gaps.some(({ after, until }) => revision > after && revision <= until)) continue;
-    problems.push(`${name} was never told of revision ${revision}, though of later ones up to ${upTo}`);
+    problems.push(`${name} missed revision ${revision} but received later ones up to ${upTo}`);
   }
   return problems;
 }
@@ -99,7 +99,7 @@ function lost(record: Record, truth: ReadonlyMap<bigint, readonly SeenChange[]>)
     .slice(0, SHOWN)
     .map(
       ({ key, value, revision }) =>
-        `${key}=${value} was acknowledged at revision ${revision}, where there was ${show(truth.get(revision) ?? [])}`,
+        `${key}=${value} was acknowledged at revision ${revision}, which contains ${show(truth.get(revision) ?? [])}`,
     );
 }
 
@@ -124,7 +124,7 @@ function disagreements(
   truth: ReadonlyMap<bigint, readonly SeenChange[]>,
 ): readonly string[] {
   const [first, ...others] = finals;
-  if (first === undefined) return ["no member could be asked at the end"];
+  if (first === undefined) return ["no member responded at the end"];
   const problems = others
     .filter((other) => showState(other) !== showState(first))
     .map((other) => `${other.member} and ${first.member} ended with different states`);
@@ -151,5 +151,5 @@ function notReplayed(
     }
   }
   const expected = showState({ ...final, entries: replayed });
-  return showState(final) === expected ? [] : ["the final state is not what the watched changes lead to"];
+  return showState(final) === expected ? [] : ["the final state does not match the watched changes"];
 }

@@ -31,7 +31,7 @@ export class Cluster {
   constructor(options: ClusterOptions) {
     this.#options = options;
     this.links = new Links(
-      (port, proxyPort) => this.#whoCalls(port, proxyPort),
+      (port, proxyPort) => this.#identifyCaller(port, proxyPort),
       options.random.fork("links"),
     );
   }
@@ -73,7 +73,7 @@ export class Cluster {
   async listening(): Promise<void> {
     const deadline = AbortSignal.timeout(LISTEN_MS);
     while (this.running.some(({ isListening }) => !isListening)) {
-      if (deadline.aborted) throw new Error(`a node does not listen after ${LISTEN_MS} ms: see its log`);
+      if (deadline.aborted) throw new Error(`a node is not listening after ${LISTEN_MS} ms: see its log`);
       await new Promise((resolve) => setTimeout(resolve, 50));
     }
   }
@@ -114,7 +114,7 @@ export class Cluster {
     return member;
   }
 
-  async #whoCalls(port: number, proxyPort: number): Promise<Party | undefined> {
+  async #identifyCaller(port: number, proxyPort: number): Promise<Party | undefined> {
     const pids = this.all.flatMap(({ pid }) => pid ?? []);
     const owner = await this.#owners.ownerOf(port, proxyPort, [process.pid, ...pids]);
     if (owner === process.pid) return "client";

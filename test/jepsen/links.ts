@@ -21,7 +21,7 @@ export class Links {
 
   constructor(
     /** Identifies the party that connected from `port` to the proxy's port. */
-    private readonly whoCalls: (port: number, proxyPort: number) => Promise<Party | undefined>,
+    private readonly identifyCaller: (port: number, proxyPort: number) => Promise<Party | undefined>,
     private readonly random: Random,
   ) {}
 
@@ -29,7 +29,7 @@ export class Links {
   async openBefore(node: number, realPort: number): Promise<number> {
     const proxy = new NodeProxy(
       realPort,
-      (port, proxyPort) => this.whoCalls(port, proxyPort),
+      (port, proxyPort) => this.identifyCaller(port, proxyPort),
       (from) => this.#rules.get(linkName(from, node)),
       this.random,
     );
@@ -69,13 +69,13 @@ class NodeProxy {
 
   constructor(
     private readonly realPort: number,
-    whoCalls: (port: number, proxyPort: number) => Promise<Party | undefined>,
+    identifyCaller: (port: number, proxyPort: number) => Promise<Party | undefined>,
     ruleFor: (from: Party) => LinkRule | undefined,
     private readonly random: Random,
   ) {
     this.#server = createServer(async (caller) => {
       caller.on("error", () => caller.destroy());
-      const from = await whoCalls(caller.remotePort ?? 0, caller.localPort ?? 0);
+      const from = await identifyCaller(caller.remotePort ?? 0, caller.localPort ?? 0);
       if (caller.destroyed || !this.#server.listening) return void caller.destroy();
       // An unknown caller's process has exited in the meantime.
       if (from === undefined || ruleFor(from)?.kind === "reject") return void caller.destroy();

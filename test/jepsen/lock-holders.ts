@@ -55,11 +55,11 @@ async function useLock(
   lock: Lock,
   { record, random, stop, pause }: WorkerContext,
 ): Promise<void> {
-  for (let looks = random.int(1, 20); looks > 0 && !lock.signal.aborted && !stop.aborted; looks -= 1) {
+  for (let checks = random.int(1, 20); checks > 0 && !lock.signal.aborted && !stop.aborted; checks -= 1) {
     try {
       const entry = await client.get(lock.key);
       if (entry === undefined && lock.lease.remainingMs > 0) {
-        record.problem(`${lock.key} is gone, and its lease lives for ${lock.lease.remainingMs} ms more`);
+        record.problem(`${lock.key} was deleted although its lease has ${lock.lease.remainingMs} ms left`);
       }
     } catch (error) {
       record.count(`lock: ${reasonFrom(error)}`);

@@ -5,7 +5,7 @@ import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { parseArgs } from "node:util";
 import { runOnce } from "./run.js";
-import { canTellOwners } from "./socket-owner.js";
+import { canFindOwners } from "./socket-owner.js";
 
 const USAGE = "usage: npm run test:jepsen -- [--minutes N] [--seed N] [--size N] [--json]";
 const RUN_SECONDS = 120;
@@ -13,31 +13,31 @@ const MAX_SEED = 2 ** 31;
 
 /** Returns the exit status: 0 on success, 1 on a problem, 2 for invalid arguments. */
 export async function main(args: readonly string[], commandMain: string): Promise<number> {
-  const asked = parse(args);
-  if (typeof asked === "string") {
-    console.error(`${asked}\n${USAGE}`);
+  const settings = parse(args);
+  if (typeof settings === "string") {
+    console.error(`${settings}\n${USAGE}`);
     return 2;
   }
-  if (!canTellOwners()) {
-    console.error("SKIPPED: which node opens a connection can only be told on Linux, from /proc/net/tcp");
+  if (!canFindOwners()) {
+    console.error("SKIPPED: finding the node that opened a connection requires Linux's /proc/net/tcp");
     return 0;
   }
-  const endMs = performance.now() + asked.minutes * 60_000;
+  const endMs = performance.now() + settings.minutes * 60_000;
   let failures = 0;
-  for (let seed = asked.seed; ; seed += 1) {
+  for (let seed = settings.seed; ; seed += 1) {
     const leftSeconds = (endMs - performance.now()) / 1_000;
-    if (seed > asked.seed && leftSeconds < RUN_SECONDS / 2) break;
+    if (seed > settings.seed && leftSeconds < RUN_SECONDS / 2) break;
     const dir = mkdtempSync(join(tmpdir(), "raft-node-jepsen-"));
     const seconds = Math.round(Math.min(RUN_SECONDS, leftSeconds));
     const report = await runOnce({
       seed,
       seconds,
-      size: asked.size,
+      size: settings.size,
       main: commandMain,
       dir,
-      tell: (line) => console.error(line),
+      log: (line) => console.error(line),
     });
-    if (asked.json) console.log(JSON.stringify(report));
+    if (settings.json) console.log(JSON.stringify(report));
     else console.log(report);
     if (report.problems.length === 0) {
       rmSync(dir, { recursive: true, force: true, maxRetries: 10 });
@@ -46,7 +46,7 @@ export async function main(args: readonly string[], commandMain: string): Promis
     failures += 1;
     console.error(`FAILED with seed ${seed}; data and logs are in ${dir}:\n${report.problems.join("\n")}`);
   }
-  console.error(failures === 0 ? "nothing is wrong" : `${failures} runs FAILED`);
+  console.error(failures === 0 ? "all runs passed" : `${failures} runs FAILED`);
   return failures === 0 ? 0 : 1;
 }
 

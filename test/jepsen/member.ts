@@ -54,8 +54,8 @@ export class Member {
     return `${this.#options.dir}.log`;
   }
 
-  /** With `room`, no file may exceed the largest existing one by more than that many bytes, which simulates a nearly full disk. */
-  start(room?: number): void {
+  /** With `freeBytes`, no file may exceed the largest existing one by more than that many bytes, which simulates a nearly full disk. */
+  start(freeBytes?: number): void {
     if (this.state !== "down") return;
     const { dir, main, args } = this.#options;
     mkdirSync(dir, { recursive: true });
@@ -66,10 +66,10 @@ export class Member {
       "sh",
       "-c",
       `trap '' XFSZ; ulimit -f "$0"; exec "$@"`,
-      String(Math.ceil((largestFile([dir, this.logFile]) + (room ?? 0)) / FILE_BLOCK_BYTES)),
+      String(Math.ceil((largestFile([dir, this.logFile]) + (freeBytes ?? 0)) / FILE_BLOCK_BYTES)),
       ...command,
     ];
-    const [program = "", ...rest] = room === undefined ? command : limited;
+    const [program = "", ...rest] = freeBytes === undefined ? command : limited;
     const child = spawn(program, rest, {
       stdio: ["ignore", log, log, "ipc"],
       env: { ...process.env, UV_THREADPOOL_SIZE: "8" },
@@ -78,7 +78,7 @@ export class Member {
     this.#child = child;
     this.state = "up";
     this.isListening = false;
-    this.#isEndForeseen = this.#isLeaving || room !== undefined;
+    this.#isEndForeseen = this.#isLeaving || freeBytes !== undefined;
     child.on("message", () => {
       this.isListening = true;
     });

@@ -16,7 +16,7 @@ export interface NemesisContext {
   readonly stop: AbortSignal;
   readonly pause: (ms: number) => Promise<void>;
   /** Records a fault for the report and the log. */
-  readonly tell: (fault: string, details: string) => void;
+  readonly log: (fault: string, details: string) => void;
 }
 
 type Fault = () => Promise<void>;
@@ -24,7 +24,7 @@ type Fault = () => Promise<void>;
 const VOTERS_AT_MOST = 6;
 const VOTERS_AT_LEAST = 4;
 /** How much files may still grow on a "full" disk. */
-const ROOM_BYTES = 64 * 1024;
+const FREE_BYTES = 64 * 1024;
 
 export class Nemesis {
   constructor(private readonly context: NemesisContext) {}
@@ -57,19 +57,19 @@ export class Nemesis {
 
   readonly #processFaults: readonly Fault[] = [
     () => this.#killSome("kill the leader", (leader) => leader),
-    () => this.#killSome("kill one", () => this.#some(1)),
+    () => this.#killSome("kill one node", () => this.#some(1)),
     () => this.#killSome("kill a majority", () => this.#some(3)),
-    () => this.#killSome("kill all", () => this.#some(this.context.cluster.all.length)),
+    () => this.#killSome("kill all nodes", () => this.#some(this.context.cluster.all.length)),
     () => this.#freezeSome("freeze the leader", (leader) => leader),
-    () => this.#freezeSome("freeze two", () => this.#some(2)),
+    () => this.#freezeSome("freeze two nodes", () => this.#some(2)),
     () => this.#restartCleanly(),
     () => this.#fillDisk(),
   ];
 
   readonly #networkFaults: readonly Fault[] = [
     () => this.#isolate("isolate the leader", true, true),
-    () => this.#isolate("nobody hears the leader", false, true),
-    () => this.#isolate("the leader hears nobody", true, false),
+    () => this.#isolate("drop traffic from the leader", false, true),
+    () => this.#isolate("drop traffic to the leader", true, false),
     () => this.#isolate("a firewall rejects the leader", true, true, "reject"),
     () => this.#isolate("a firewall rejects calls to the leader", true, false, "reject"),
     () => this.#split(),
@@ -91,27 +91,27 @@ export class Nemesis {
   }
 
   async #killSome(fault: string, choose: (leader: readonly Member[]) => readonly Member[]): Promise<void> {
-    const { random, pause, tell } = this.context;
+    const { random, pause, log } = this.context;
     const victims = choose(await this.#leader());
-    tell(fault, names(victims));
+    log(fault, names(victims));
     await Promise.all(victims.map((victim) => victim.kill()));
     await pause(random.between(500, 5_000));
     for (const victim of victims) this.#restart(victim);
   }
 
   async #freezeSome(fault: string, choose: (leader: readonly Member[]) => readonly Member[]): Promise<void> {
-    const { random, pause, tell } = this.context;
+    const { random, pause, log } = this.context;
     const victims = choose(await this.#leader());
-    tell(fault, names(victims));
+    log(fault, names(victims));
     for (const victim of victims) victim.freeze();
     await pause(random.between(500, 6_000));
     for (const victim of victims) victim.resume();
   }
 
   async #restartCleanly(): Promise<void> {
-    const { pause, tell } = this.context;
+    const { pause, log } = this.context;
     const victims = this.#some(1);
-    tell("restart", names(victims));
+    log("restart", names(victims));
     await Promise.all(victims.map((victim) => victim.stop()));
     await pause(300);
     for (const victim of victims) this.#restart(victim);
@@ -119,35 +119,35 @@ export class Nemesis {
 
   /** The node runs until its log cannot grow and then exits. It is restarted without the limit. */
   async #fillDisk(): Promise<void> {
-    const { random, pause, tell } = this.context;
+    const { random, pause, log } = this.context;
     const victims = this.#some(1);
-    tell("fill the disk", names(victims));
+    log("fill the disk", names(victims));
     await Promise.all(victims.map((victim) => victim.kill()));
-    for (const victim of victims) this.#restart(victim, ROOM_BYTES);
+    for (const victim of victims) this.#restart(victim, FREE_BYTES);
     await pause(random.between(3_000, 8_000));
     await Promise.all(victims.map((victim) => victim.kill()));
     for (const victim of victims) this.#restart(victim);
   }
 
-  #restart(member: Member, room?: number): void {
+  #restart(member: Member, freeBytes?: number): void {
     // It may have left the cluster meanwhile.
-    if (this.context.cluster.members.has(member.id)) member.start(room);
+    if (this.context.cluster.members.has(member.id)) member.start(freeBytes);
   }
 
   async #isolate(
     fault: string,
-    itHears: boolean,
-    itIsHeard: boolean,
+    blocksInbound: boolean,
+    blocksOutbound: boolean,
     kind: "cut" | "reject" = "cut",
   ): Promise<void> {
-    const { cluster, tell } = this.context;
+    const { cluster, log } = this.context;
     const victims = await this.#leader();
-    tell(fault, names(victims));
+    log(fault, names(victims));
     for (const { id } of victims) {
       for (const other of cluster.all) {
         if (other.id === id) continue;
-        if (itIsHeard) cluster.links.rule(id, other.id, { kind });
-        if (itHears) cluster.links.rule(other.id, id, { kind });
+        if (blocksOutbound) cluster.links.rule(id, other.id, { kind });
+        if (blocksInbound) cluster.links.rule(other.id, id, { kind });
       }
     }
     await this.#holdThenHeal();
@@ -155,9 +155,9 @@ export class Nemesis {
 
   /** Partitions the nodes into two sides. Clients reach only one of them. */
   async #split(): Promise<void> {
-    const { cluster, random, tell } = this.context;
+    const { cluster, random, log } = this.context;
     const some = this.#some(random.int(1, 4));
-    tell("split", `${names(some)} | the others`);
+    log("split", `${names(some)} | the others`);
     const isInside = (party: Party): boolean => some.some(({ id }) => id === party);
     const parties: readonly Party[] = ["client", ...cluster.members.keys()];
     for (const from of parties) {
@@ -170,9 +170,9 @@ export class Nemesis {
 
   /** Every node reaches a majority, but no two reach the same one. */
   async #ring(): Promise<void> {
-    const { cluster, random, tell } = this.context;
+    const { cluster, random, log } = this.context;
     const order = random.shuffled(cluster.all);
-    tell("majorities in a ring", names(order));
+    log("majorities in a ring", names(order));
     const reach = Math.floor(order.length / 4);
     order.forEach((from, at) => {
       order.forEach((to, other) => {
@@ -185,9 +185,9 @@ export class Nemesis {
   }
 
   async #slow(): Promise<void> {
-    const { cluster, random, tell } = this.context;
+    const { cluster, random, log } = this.context;
     const delayMs = random.between(10, 400);
-    tell("slow links", `${delayMs.toFixed(0)} ms`);
+    log("slow links", `${delayMs.toFixed(0)} ms`);
     for (const { id: from } of cluster.all) {
       for (const { id: to } of cluster.all) {
         if (random.chance(0.6)) cluster.links.rule(from, to, { kind: "slow", delayMs, jitterMs: delayMs });
@@ -197,8 +197,8 @@ export class Nemesis {
   }
 
   async #reset(): Promise<void> {
-    const { cluster, random, pause, tell } = this.context;
-    tell("reset connections", "");
+    const { cluster, random, pause, log } = this.context;
+    log("reset connections", "");
     for (let times = 0; times < 10; times += 1) {
       for (const { id } of cluster.all) if (random.chance(0.5)) cluster.links.reset(id);
       await pause(random.between(50, 500));
@@ -212,58 +212,58 @@ export class Nemesis {
   }
 
   async #transfer(): Promise<void> {
-    const { client, random, tell } = this.context;
+    const { client, random, log } = this.context;
     const [to] = this.#some(1);
     const target = to === undefined || random.chance(0.3) ? undefined : BigInt(to.id);
-    await this.#administer("transfer", () => client.transfer(target, { deadlineMs: 3_000 }), tell);
+    await this.#administer("transfer", () => client.transfer(target, { deadlineMs: 3_000 }), log);
   }
 
   /** Takes one step towards adding or removing a voter. A failed step is retried next time. */
   async #changeMembership(): Promise<void> {
-    const { cluster, client, random, tell } = this.context;
+    const { cluster, client, random, log } = this.context;
     const { members } = await client.members({ deadlineMs: 2_000 }).catch(() => ({ members: [] }));
     if (members.length === 0) return;
     const known = new Map(members.map((member) => [Number(member.id), member]));
     const isMember = ({ id }: Member): boolean => known.has(id);
-    const gone = cluster.all.find((member) => !isMember(member) && this.#leaving.has(member.id));
-    if (gone !== undefined) {
-      tell("dismiss", names([gone]));
-      return cluster.dismiss(gone);
+    const removed = cluster.all.find((member) => !isMember(member) && this.#leaving.has(member.id));
+    if (removed !== undefined) {
+      log("dismiss", names([removed]));
+      return cluster.dismiss(removed);
     }
     const waiting = cluster.all.find((member) => !isMember(member));
     if (waiting !== undefined) {
       const add = () => client.addLearner(BigInt(waiting.id), waiting.address, { deadlineMs: 5_000 });
-      return this.#administer(`add node ${waiting.id}`, add, tell);
+      return this.#administer(`add node ${waiting.id}`, add, log);
     }
     const learner = members.find((member) => member.learner);
     if (learner !== undefined) {
       const promote = () => client.promote(learner.id, { deadlineMs: 5_000 });
-      return this.#administer(`promote node ${learner.id}`, promote, tell);
+      return this.#administer(`promote node ${learner.id}`, promote, log);
     }
     if (members.length >= VOTERS_AT_MOST || (members.length > VOTERS_AT_LEAST && random.chance(0.5))) {
       const victim = random.pick(members);
       this.#leaving.add(Number(victim.id));
       cluster.members.get(Number(victim.id))?.expectItsEnd();
       const remove = () => client.remove(victim.id, { deadlineMs: 5_000 });
-      return this.#administer(`remove node ${victim.id}`, remove, tell);
+      return this.#administer(`remove node ${victim.id}`, remove, log);
     }
-    tell("start one more node", names([await cluster.startJoining()]));
+    log("start one more node", names([await cluster.startJoining()]));
   }
 
   /** Nodes whose removal was requested. Once removed, they never rejoin. */
   readonly #leaving = new Set<number>();
 
   async #administer(
-    what: string,
+    action: string,
     change: () => Promise<unknown>,
-    tell: NemesisContext["tell"],
+    log: NemesisContext["log"],
   ): Promise<void> {
     try {
       await change();
-      tell(what.replace(/ node \d+/, ""), `${what}: done`);
+      log(action.replace(/ node \d+/, ""), `${action}: done`);
     } catch (error) {
       if (!(error instanceof PlacementError)) throw error;
-      tell(`${what.replace(/ node \d+/, "")}: ${reasonFrom(error)}`, what);
+      log(`${action.replace(/ node \d+/, "")}: ${reasonFrom(error)}`, action);
     }
   }
 }

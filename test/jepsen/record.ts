@@ -47,12 +47,12 @@ export class Record {
     else calls.push(call);
   }
 
-  count(what: string): void {
-    this.counts.set(what, (this.counts.get(what) ?? 0) + 1);
+  count(description: string): void {
+    this.counts.set(description, (this.counts.get(description) ?? 0) + 1);
   }
 
   /** Records a violation. */
-  problem(what: string): void {
-    this.problems.push(what);
+  problem(description: string): void {
+    this.problems.push(description);
   }
 }

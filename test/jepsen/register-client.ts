@@ -93,8 +93,8 @@ export class GrpcRegister implements RegisterClient {
   ) {}
 
   async read(key: string, lease: boolean): Promise<Known> {
-    const answer = await this.#client().get({ key, consistency: lease ? 2 : 0 });
-    return { value: answer.found ? text(answer.value) : undefined, modRevision: answer.modRevision };
+    const reply = await this.#client().get({ key, consistency: lease ? 2 : 0 });
+    return { value: reply.found ? text(reply.value) : undefined, modRevision: reply.modRevision };
   }
 
   async write(key: string, value: string | undefined, ifModRevision: bigint | undefined): Promise<Written> {
@@ -103,11 +103,11 @@ export class GrpcRegister implements RegisterClient {
         ? {}
         : { condition: { case: "ifModRevision", value: ifModRevision } as const };
     if (value !== undefined) return this.#client().set({ key, value: Buffer.from(value), ...condition });
-    const answer = await this.#client().delete({
+    const reply = await this.#client().delete({
       key,
       ...(ifModRevision !== undefined && { ifModRevision }),
     });
-    return { ...answer, modRevision: 0n };
+    return { ...reply, modRevision: 0n };
   }
 
   #client(): Client<typeof KvService> {
@@ -156,19 +156,19 @@ export class JsonRegister implements RegisterClient {
 
   async write(key: string, value: string | undefined, ifModRevision: bigint | undefined): Promise<Written> {
     const condition = ifModRevision === undefined ? {} : { ifModRevision: String(ifModRevision) };
-    const answer = await (value === undefined
+    const reply = await (value === undefined
       ? this.#call("Delete", { key, ...condition })
       : this.#call("Set", { key, value: Buffer.from(value).toString("base64"), ...condition }));
     return {
-      refused: answer["refused"] === true,
-      revision: BigInt(String(answer["revision"] ?? 0)),
-      modRevision: BigInt(String(answer["modRevision"] ?? 0)),
+      refused: reply["refused"] === true,
+      revision: BigInt(String(reply["revision"] ?? 0)),
+      modRevision: BigInt(String(reply["modRevision"] ?? 0)),
     };
   }
 
   async #call(method: string, body: Json): Promise<Json> {
     let response: Response;
-    let answer: Json;
+    let reply: Json;
     try {
       response = await fetch(`http://127.0.0.1:${this.port()}/raftnode.v1.KvService/${method}`, {
         method: "POST",
@@ -176,15 +176,15 @@ export class JsonRegister implements RegisterClient {
         body: JSON.stringify(body),
         signal: AbortSignal.timeout(this.deadlineMs + 500),
       });
-      answer = asJson(await response.json());
+      reply = asJson(await response.json());
     } catch (error) {
       if (error instanceof Error && wasRefused(error.cause)) {
         throw new JsonCallFailed("connection refused", "notApplied");
       }
       throw new JsonCallFailed(`fetch ${error instanceof Error ? error.name : ""}`, "unknown");
     }
-    if (response.ok) return answer;
-    const details: unknown = answer["details"];
+    if (response.ok) return reply;
+    const details: unknown = reply["details"];
     const [detail] = Array.isArray(details) ? details.map(asJson) : [];
     if (detail === undefined) throw new JsonCallFailed(`HTTP ${response.status}`, "unknown");
     const { reason, outcome } = fromBinary(ErrorDetailSchema, Buffer.from(String(detail["value"]), "base64"));

@@ -30,14 +30,14 @@ export interface RunOptions {
   readonly main: string;
   /** The folder for data and logs. The caller removes it. */
   readonly dir: string;
-  readonly tell: (line: string) => void;
+  readonly log: (line: string) => void;
 }
 
 export interface Report extends CheckResult {
   readonly seed: number;
   readonly seconds: number;
   readonly faults: Readonly<{ [fault: string]: number }>;
-  readonly counts: Readonly<{ [what: string]: number }>;
+  readonly counts: Readonly<{ [event: string]: number }>;
   readonly latencyMs: { readonly p50: number; readonly p99: number; readonly max: number };
 }
 
@@ -46,7 +46,7 @@ const CONVERGE_MS = 60_000;
 const RETRY_MS = 250;
 
 export async function runOnce(options: RunOptions): Promise<Report> {
-  const { seed, seconds, size, dir, tell } = options;
+  const { seed, seconds, size, dir, log } = options;
   const random = new Random(seed);
   mkdirSync(dir, { recursive: true });
   const record = new Record();
@@ -66,7 +66,7 @@ export async function runOnce(options: RunOptions): Promise<Report> {
   try {
     await cluster.start(size);
     await openAccounts(newClient());
-    tell(`five nodes serve; breaking things for ${seconds} s, seed ${seed}`);
+    log(`${size} nodes are serving; injecting faults for ${seconds} s, seed ${seed}`);
 
     const contextFor = (name: string, stop: AbortSignal): WorkerContext => ({
       record,
@@ -97,14 +97,14 @@ export async function runOnce(options: RunOptions): Promise<Report> {
       random: random.fork("nemesis"),
       stop: nemesisOver,
       pause: (ms) => pause(ms, nemesisOver),
-      tell: (fault, details) => {
+      log: (fault, details) => {
         faults.set(fault, (faults.get(fault) ?? 0) + 1);
         const at = ((performance.now() - beganMs) / 1_000).toFixed(1);
-        tell(`${at.padStart(7)} s  ${fault}${details === "" ? "" : `: ${details}`}`);
+        log(`${at.padStart(7)} s  ${fault}${details === "" ? "" : `: ${details}`}`);
       },
     });
     await nemesis.run();
-    tell("everything is mended; waiting until all members are of one mind");
+    log("all faults have ended; waiting for the members to converge");
     await cluster.listening();
     // The workers continue briefly on the repaired cluster, which must serve again.
     await serveAgain(newClient(), record);
@@ -116,7 +116,7 @@ export async function runOnce(options: RunOptions): Promise<Report> {
     await Promise.all(watchers);
     const ends = cluster.all.filter(({ unforeseenEnds }) => unforeseenEnds > 0);
     for (const { id, logFile } of ends) record.problem(`node ${id} exited unexpectedly: see ${logFile}`);
-    tell("checking the record");
+    log("checking the history");
     return {
       ...checkRecord(record, finals),
       seed,
@@ -176,7 +176,9 @@ async function serveAgain(client: PlacementClient, record: Record): Promise<void
     await client.set("end/served", "yes", { deadlineMs: CONVERGE_MS });
     await client.get("end/served", { deadlineMs: CONVERGE_MS });
   } catch (error) {
-    record.problem(`${CONVERGE_MS} ms after everything was mended, nothing is served: ${String(error)}`);
+    record.problem(
+      `the cluster is still unavailable ${CONVERGE_MS} ms after the last fault: ${String(error)}`,
+    );
   }
 }
 
@@ -190,7 +192,7 @@ async function finalStates(cluster: Cluster, record: Record): Promise<readonly F
       if (revisions.size === 1 || deadline.aborted) return states;
     } catch (error) {
       if (deadline.aborted) {
-        record.problem(`a member cannot be asked in the end: ${String(error)}`);
+        record.problem(`a member's final state cannot be read: ${String(error)}`);
         return [];
       }
     }
@@ -234,7 +236,7 @@ async function watchersArrive(record: Record, finals: readonly FinalState[]): Pr
   const late = () => record.watches.filter(({ upTo }) => upTo < last);
   while (late().length > 0 && !deadline.aborted) await pause(RETRY_MS, deadline);
   for (const { name, upTo } of late()) {
-    record.problem(`${name} was told nothing beyond revision ${upTo}; the store is at ${last}`);
+    record.problem(`${name} received nothing after revision ${upTo}; the store is at ${last}`);
   }
 }
 

@@ -14,7 +14,7 @@ const READER = `
 `;
 
 /** Without this table, connections have no known owner and links cannot be told apart. */
-export function canTellOwners(): boolean {
+export function canFindOwners(): boolean {
   return existsSync(TABLE);
 }
 

@@ -50,10 +50,10 @@ export async function workOnRegisters(
 
   const read = async (key: string): Promise<void> => {
     const begun = record.point();
-    const answer = await client.read(key, random.chance(0.4));
-    const operation: Operation = { kind: "read", saw: answer.value };
+    const response = await client.read(key, random.chance(0.4));
+    const operation: Operation = { kind: "read", saw: response.value };
     record.call(key, { operation, begun, ended: record.point(), who: name });
-    known.set(key, answer);
+    known.set(key, response);
     record.count(`${client.kind} read`);
   };
 
@@ -166,7 +166,7 @@ export async function watchEverything(
         for (const change of changes) {
           const seen = seenChange(change);
           if (seen.revision <= watch.upTo) {
-            record.problem(`${name} was told of revision ${seen.revision} behind ${watch.upTo}`);
+            record.problem(`${name} received revision ${seen.revision} after ${watch.upTo}`);
           }
           const others = watch.byRevision.get(seen.revision) ?? [];
           watch.byRevision.set(seen.revision, [...others, { key: seen.key, value: seen.value }]);
@@ -189,9 +189,11 @@ async function jumpAhead(watch: WatchRecord, client: PlacementClient): Promise<v
   watch.upTo = revision;
 }
 
-type Told = Awaited<ReturnType<ReturnType<PlacementClient["watch"]>["next"]>>["value"]["changes"][number];
+type WatchedChange = Awaited<
+  ReturnType<ReturnType<PlacementClient["watch"]>["next"]>
+>["value"]["changes"][number];
 
-function seenChange(change: Told): SeenChange & { readonly revision: bigint } {
+function seenChange(change: WatchedChange): SeenChange & { readonly revision: bigint } {
   if (change.kind === "delete") {
     return { key: change.key, value: undefined, revision: change.modRevision };
   }

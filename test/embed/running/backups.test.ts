@@ -34,7 +34,7 @@ function membersFlag(members: readonly TestAddress[]): string[] {
 test("restoring a follower's backup keeps the state and drops the old learners", async () => {
   const { addresses, nodes, leader } = await startGroup(2, 1);
   const learner = addresses[2];
-  if (learner === undefined) throw new Error("there is a spare address");
+  if (learner === undefined) throw new Error("expected a spare address");
   nodes.push(await startWords(learner));
   await onceAllAnswer(() => leader.node.addLearner(learner.id, learner.address));
   const { index } = await leader.write("saved", PATIENT);
@@ -93,7 +93,7 @@ test("the command saves and restores a durable machine, with its idempotency key
     },
   });
   const [at, unreachable] = await addressesFor(2);
-  if (at === undefined || unreachable === undefined) throw new Error("there are two addresses");
+  if (at === undefined || unreachable === undefined) throw new Error("expected two addresses");
   const folder = temporaryFolder();
   const start = async (name: string) => {
     const options = {

@@ -41,7 +41,7 @@ test("doctor reports groups with the same id that were bootstrapped differently"
 
 test("a single group reports a node with other initial members, and accepts it once added", async () => {
   const [first, second] = await addressesFor(2);
-  if (first === undefined || second === undefined) throw new Error("there are two");
+  if (first === undefined || second === undefined) throw new Error("expected two addresses");
   const embed = async ({ id, address }: TestAddress, members: readonly TestAddress[]) => {
     const options = { id, members, listen: address, clusterId: "single", dataDir: temporaryFolder() };
     const node = await embedRaftNode({ ...FAST, ...options });

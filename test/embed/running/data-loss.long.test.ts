@@ -54,13 +54,13 @@ class Group {
     const nodes = await Promise.all([this.start(1n), this.start(2n), this.start(3n)]);
     for (const { node } of nodes) await node.leaderKnown(PATIENCE);
     await nodes[0].node.transferLeadership(1n, PATIENCE);
-    await say(nodes[0], "a");
+    await append(nodes[0], "a");
     for (const { node } of nodes) await node.readIndex(PATIENCE);
     return nodes;
   }
 }
 
-async function say({ node }: Node, word: string): Promise<string> {
+async function append({ node }: Node, word: string): Promise<string> {
   return Buffer.from((await node.propose(Buffer.from(word), PATIENCE)).result).toString();
 }
 
@@ -69,8 +69,8 @@ async function failureOf({ node }: Node): Promise<Error> {
 }
 
 test.each([
-  { title: "as it was started first", options: {} },
-  { title: "as one that joins", options: { members: [] } },
+  { title: "with its original options", options: {} },
+  { title: "as a joining node", options: { members: [] } },
 ])("a voter without its folder stops and can be replaced (started $title)", async ({ options }) => {
   const group = await Group.of(4);
   const [leader, lost] = await group.startThree();
@@ -83,7 +83,7 @@ test.each([
     /node 2 has lost data .*: node \d knows node 2 with another data folder.*id that was never used/,
   );
   await blank.close();
-  expect(await say(leader, "b")).toBe("ab");
+  expect(await append(leader, "b")).toBe("ab");
 
   const fresh = await group.start(4n, { members: [] });
   await leader.node.addLearner(4n, group.address(4n), PATIENCE);
@@ -91,7 +91,7 @@ test.each([
   await leader.node.promote(4n, PATIENCE);
   const { voters } = await leader.node.removeNode(2n, PATIENCE);
   expect(voters).toEqual([1n, 3n, 4n]);
-  expect(await say(leader, "c")).toBe("abc");
+  expect(await append(leader, "c")).toBe("abc");
 });
 
 test("a blank voter cannot help elect a node that lacks acknowledged writes", async () => {
@@ -99,7 +99,7 @@ test("a blank voter cannot help elect a node that lacks acknowledged writes", as
   const [first, second, third] = await group.startThree();
   // Only nodes 1 and 2 acknowledge this write, and node 2 then loses it.
   await third.close();
-  expect(await say(first, "b")).toBe("ab");
+  expect(await append(first, "b")).toBe("ab");
   await Promise.all([first.close(), second.close()]);
   rmSync(group.folder(2n), { recursive: true });
 
@@ -111,7 +111,7 @@ test("a blank voter cannot help elect a node that lacks acknowledged writes", as
   const back = await group.start(1n);
   await back.node.leaderKnown(PATIENCE);
   await back.node.transferLeadership(1n, PATIENCE);
-  expect(await say(back, "c")).toBe("abc");
+  expect(await append(back, "c")).toBe("abc");
 });
 
 test("a voter with a stale folder stops if peers have seen it in a later term", async () => {
@@ -123,7 +123,7 @@ test("a voter with a stale folder stops if peers have seen it in a later term", 
   const again = await group.start(2n);
   await again.node.readIndex(PATIENCE);
   await first.node.transferLeadership(3n, PATIENCE);
-  await say(third, "b");
+  await append(third, "b");
   await again.node.readIndex(PATIENCE);
   await again.close();
 
@@ -135,7 +135,7 @@ test("a voter with a stale folder stops if peers have seen it in a later term", 
   expect(failure.message).toMatch(
     /has received term \d+ from node \d+, but the data folder of node \d+ ends in term \d+/,
   );
-  expect(await say(third, "c")).toBe("abc");
+  expect(await append(third, "c")).toBe("abc");
 });
 
 test("a voter with a stale folder stops if the leader relies on entries that it lacks", async () => {
@@ -145,7 +145,7 @@ test("a voter with a stale folder stops if the leader relies on entries that it 
   const copy = `${group.folder(2n)}-copy`;
   cpSync(group.folder(2n), copy, { recursive: true });
   const again = await group.start(2n);
-  expect(await say(first, "b")).toBe("ab");
+  expect(await append(first, "b")).toBe("ab");
   // The node has acknowledged everything that it has applied.
   await again.node.readIndex(PATIENCE);
   await again.close();
@@ -162,7 +162,7 @@ test("accepts a late initial member and a node that reuses a removed id", async 
   const [first, second] = await Promise.all([group.start(1n), group.start(2n)]);
   await first.node.leaderKnown(PATIENCE);
   await first.node.transferLeadership(1n, PATIENCE);
-  await say(first, "a");
+  await append(first, "a");
   const late = await group.start(3n);
   await expect.poll(() => late.stateMachine.text).toBe("a");
 
@@ -177,5 +177,5 @@ test("accepts a late initial member and a node that reuses a removed id", async 
   const promoted = () => first.node.promote(2n, PATIENCE).then(() => "yes", String);
   await expect.poll(promoted).toBe("yes");
   await late.close();
-  expect(await say(first, "b")).toBe("ab");
+  expect(await append(first, "b")).toBe("ab");
 });

@@ -67,7 +67,9 @@ test("large concurrent reads and writes do not block each other", async () => {
   const times = Array.from({ length: 20 }, (_, number) => `k${number}`);
   const reads = times.map((key) => callUnary(transport, get, { key }, call));
   const writes = times.map((key) => callUnary(transport, set, { key, value }, call));
-  expect((await Promise.all(reads)).map((answer) => answer.value.length)).toEqual(times.map(() => 1_000_000));
+  expect((await Promise.all(reads)).map((response) => response.value.length)).toEqual(
+    times.map(() => 1_000_000),
+  );
   expect((await Promise.all(writes)).map(({ revision }) => revision)).toEqual(times.map(() => 1_000_000n));
 });
 
@@ -154,9 +156,9 @@ describe("connection cleanup", () => {
     small: (transport) => callUnary(transport, exists, { key: "k" }, call),
     large: (transport) => callUnary(transport, set, { key: "k", value: Buffer.alloc(200_000) }, call),
     streamed: async (transport) => {
-      let answers = 0;
-      for await (const _ of createClient(KvService, transport).watch({}, call)) answers += 1;
-      return answers;
+      let responses = 0;
+      for await (const _ of createClient(KvService, transport).watch({}, call)) responses += 1;
+      return responses;
     },
   };
 

@@ -29,7 +29,7 @@ test("disposal closes processes, their groups and their clients", async () => {
     })
     .toBeDefined();
   const [at] = await addressesFor(1);
-  if (at === undefined) throw new Error("there is one");
+  if (at === undefined) throw new Error("expected an address");
   const dataDir = temporaryFolder();
   const members = new Map([[Number(at.id), at.address]]);
   const common = { id: at.id, clusterId: "disposal", listen: at.address };

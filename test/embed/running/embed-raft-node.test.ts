@@ -20,7 +20,7 @@ import { Tally } from "../../support/tally.js";
 import { TextStateMachine } from "../../support/text-state-machine.js";
 import { embed, temporaryFolder } from "../host.js";
 
-async function say(embedded: Awaited<ReturnType<typeof embed>>, word: string): Promise<string> {
+async function append(embedded: Awaited<ReturnType<typeof embed>>, word: string): Promise<string> {
   await embedded.node.leaderKnown();
   const { result } = await embedded.node.propose(Buffer.from(word));
   return Buffer.from(result).toString();
@@ -30,12 +30,12 @@ describe("embedRaftNode", () => {
   test("returns the state machine's result and keeps the state across a restart", async () => {
     const dataDir = temporaryFolder();
     const first = await embed({ dataDir });
-    expect(await say(first, "one ")).toBe("one ");
-    expect(await say(first, "two ")).toBe("one two ");
+    expect(await append(first, "one ")).toBe("one ");
+    expect(await append(first, "two ")).toBe("one two ");
     await first.close();
     expect(first.stateMachine.closed).toBe(true);
     const second = await embed({ dataDir });
-    expect(await say(second, "three")).toBe("one two three");
+    expect(await append(second, "three")).toBe("one two three");
   });
 
   test("picks a free port on request, and serves JSON over HTTP/1.1 too", async () => {
@@ -56,7 +56,7 @@ describe("embedRaftNode", () => {
 
   test("reports metrics for the runtime, the transport, the log and the event loop", async () => {
     const embedded = await embed({ dataDir: temporaryFolder() });
-    await say(embedded, "word");
+    await append(embedded, "word");
     const { node, transport, forwarded, log, eventLoopDelay } = embedded.metrics();
     expect(node.counters.proposalsApplied).toBe(1);
     expect(log.batches).toBeGreaterThan(0);
@@ -100,9 +100,9 @@ test("a logger that throws does not affect the node", async () => {
   };
   const logger = { debug: log, info: log, warn: log, error: log };
   const well = await embed({ dataDir: temporaryFolder(), logger });
-  expect(await say(well, "fine")).toBe("fine");
+  expect(await append(well, "fine")).toBe("fine");
   const broken = await embed({ dataDir: temporaryFolder(), logger, stateMachine: async () => new Broken() });
-  await expect(say(broken, "fatal")).rejects.toThrow("this state machine is broken");
+  await expect(append(broken, "fatal")).rejects.toThrow("this state machine is broken");
   expect((await broken.node.fatal).message).toContain("this state machine is broken");
 });
 
@@ -112,8 +112,8 @@ test("logged errors can be serialised as JSON with their details", async () => {
   const logger = { debug: log, info: log, warn: log, error: log };
   const { node } = await embed({ dataDir: temporaryFolder(), logger });
   node.fail(Object.assign(new Error("the reason"), { id: 2n ** 63n }));
-  const told = lines.find((line) => line.includes("the node has failed"));
-  expect(JSON.parse(told ?? "{}").error).toMatchObject({
+  const logged = lines.find((line) => line.includes("the node has failed"));
+  expect(JSON.parse(logged ?? "{}").error).toMatchObject({
     name: "Error",
     message: "the reason",
     id: String(2n ** 63n),
@@ -163,14 +163,14 @@ describe("options", () => {
       http: "127.0.0.1:0",
       members: new Map([[1, "127.0.0.1:7001"]]),
     });
-    expect(await say(embedded, "word")).toBe("word");
+    expect(await append(embedded, "word")).toBe("word");
     expect([embedded.node.id, embedded.node.membership.voters]).toEqual([1n, [1n]]);
   });
 
   test("accepts container host names with underscores", async () => {
     const members = [{ id: 1, address: "shop_raft_1:7001" }];
     const embedded = await embed({ dataDir: temporaryFolder(), members, insecurePeers: true });
-    expect(await say(embedded, "word")).toBe("word");
+    expect(await append(embedded, "word")).toBe("word");
   });
 
   const mistakes: readonly (readonly [change: Readonly<Record<string, unknown>>, message: string])[] = [
@@ -209,12 +209,12 @@ describe("options", () => {
     const dataDir = temporaryFolder();
     await (await embed({ dataDir })).close();
     const again = await embed({ dataDir, members: [{ id: 2, address: "127.0.0.1:7002" }] });
-    expect(await say(again, "word")).toBe("word");
+    expect(await append(again, "word")).toBe("word");
   });
 });
 
 /** The ways to give a running group a member's address. */
-const GIVING: Readonly<Record<string, (node: RaftNode, address: string) => Promise<unknown>>> = {
+const ADDRESS_INPUTS: Readonly<Record<string, (node: RaftNode, address: string) => Promise<unknown>>> = {
   addLearner: (node, address) => node.addLearner(4, address),
   updateAddress: (node, address) => node.updateAddress(1, address),
   changeMembership: (node, address) => node.changeMembership([{ type: "addVoter", id: 4, address }]),
@@ -231,8 +231,8 @@ test("every membership change requires a dialable address, in any valid form", a
   await node.readIndex({ deadlineMs: 20_000 });
   const { lastIndex } = node.status();
   for (const address of ["nonsense", "node-4:", "node-4:0", "node-4:70000", "::1:7001", "http://node-4:7001"])
-    for (const [way, give] of Object.entries(GIVING))
-      await expect(give(node, address), `${way} ${address}`).rejects.toMatchObject(refused);
+    for (const [method, passAddress] of Object.entries(ADDRESS_INPUTS))
+      await expect(passAddress(node, address), `${method} ${address}`).rejects.toMatchObject(refused);
   expect(node.status().lastIndex).toBe(lastIndex);
   // The node updates its own address, so nothing is dialled.
   for (const address of ["127.0.0.1:80", "[::1]:7001", "shop_raft_1:7001", "node-1.example:65535"])
@@ -270,14 +270,14 @@ describe("start failures", () => {
     await (await embed({ dataDir })).close();
     await expect(embed({ dataDir, ...change })).rejects.toThrow(message);
     const again = await embed({ dataDir });
-    expect(await say(again, "still mine")).toBe("still mine");
+    expect(await append(again, "still mine")).toBe("still mine");
   });
 
   test("rejects a data folder that another node has open", async () => {
     const dataDir = temporaryFolder();
     const first = await embed({ dataDir });
     await expect(embed({ dataDir })).rejects.toThrow(/open|use/);
-    expect(await say(first, "undisturbed")).toBe("undisturbed");
+    expect(await append(first, "undisturbed")).toBe("undisturbed");
   });
 
   test.each([
@@ -300,7 +300,7 @@ describe("start failures", () => {
     const dataDir = temporaryFolder();
     await (await embed({ dataDir })).close();
     mkdirSync(join(dataDir, "member/wal"), { recursive: true });
-    expect(await say(await embed({ dataDir }), "still mine")).toBe("still mine");
+    expect(await append(await embed({ dataDir }), "still mine")).toBe("still mine");
   });
 
   test("rejects tokens without a peer token if the node may have peers", async () => {
@@ -313,7 +313,7 @@ describe("start failures", () => {
         "none to authenticate to other nodes",
       );
     }
-    expect(await say(await embed({ dataDir, access, members: [self] }), "alone")).toBe("alone");
+    expect(await append(await embed({ dataDir, access, members: [self] }), "alone")).toBe("alone");
   });
 
   test("rejects a plain state object instead of a state machine", async () => {
@@ -323,11 +323,11 @@ describe("start failures", () => {
       code: "invalidArgument",
       message: expect.stringContaining("new MemoryStateMachine(state)"),
     });
-    expect(await say(await embed({ dataDir }), "fine")).toBe("fine");
+    expect(await append(await embed({ dataDir }), "fine")).toBe("fine");
   });
 
   const fail = (): never => {
-    throw new Error("the embedder's own words");
+    throw new Error("the embedder's error");
   };
 
   test.each<readonly [string, Partial<EmbedOptions<TextStateMachine>>]>([
@@ -335,9 +335,9 @@ describe("start failures", () => {
     ["routes that cannot be mounted", { routes: () => fail }],
   ])("rejects %s and releases the folder", async (_, options) => {
     const dataDir = temporaryFolder();
-    await expect(embed({ dataDir, ...options })).rejects.toThrow("the embedder's own words");
+    await expect(embed({ dataDir, ...options })).rejects.toThrow("the embedder's error");
     const embedded = await embed({ dataDir });
-    expect(await say(embedded, "fine")).toBe("fine");
+    expect(await append(embedded, "fine")).toBe("fine");
   });
 
   test.each<readonly [RegExp, Partial<EmbedOptions<TextStateMachine>>]>([

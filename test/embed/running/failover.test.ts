@@ -101,9 +101,9 @@ async function waitForTurns(followers: readonly Member[]): Promise<void> {
 }
 
 test.each([
-  { what: "closes the connections that it cannot pass on", stopsProxy: false },
-  { what: "is gone too", stopsProxy: true },
-])("a dead leader is replaced at once when its proxy $what", async ({ stopsProxy }) => {
+  { behaviour: "closes the connections that it cannot forward", stopsProxy: false },
+  { behaviour: "has stopped too", stopsProxy: true },
+])("a dead leader is replaced at once when its proxy $behaviour", async ({ stopsProxy }) => {
   const { leader, followers } = await startMembers();
   await kill(leader.replica);
   if (stopsProxy) leader.proxy.stop();

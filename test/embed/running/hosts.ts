@@ -71,6 +71,6 @@ export async function leaderOf(hosts: readonly TestHost[], id: number) {
   const leads = () => hosts.find(({ host }) => host.group(id)?.node.isLeader)?.host.group(id);
   await expect.poll(() => leads() !== undefined).toBe(true);
   const leader = leads();
-  if (leader === undefined) throw new Error("it has just led");
+  if (leader === undefined) throw new Error(`group ${id} has lost its leader`);
   return leader;
 }

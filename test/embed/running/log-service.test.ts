@@ -14,24 +14,24 @@ test("every process finds records by partition and offset, even after a restart"
     onTestFinished(() => service.close());
     return service;
   };
-  const ask = async (at: number, path: string, body?: string): Promise<unknown> => {
+  const send = async (at: number, path: string, body?: string): Promise<unknown> => {
     const request = body === undefined ? {} : { method: "POST", body };
     const response = await fetch(`http://127.0.0.1:${ports[at]}${path}`, request);
     return response.ok ? response.json() : response.text();
   };
   const services = await Promise.all([1, 2, 3].map(start));
-  expect(await ask(0, "/topics/orders?partitions=4", "")).toEqual({ topic: "orders", partitions: 4 });
-  expect(await ask(1, "/topics/orders/records?key=a", "first")).toEqual({ partition: 1, offset: 0 });
-  expect(await ask(2, "/topics/orders/records?key=a", "second")).toEqual({ partition: 1, offset: 1 });
-  expect(await ask(0, "/topics/orders/records?key=b", "third")).toEqual({ partition: 2, offset: 0 });
-  expect(await ask(2, "/topics/orders/1")).toEqual(["first", "second"]);
-  expect(await ask(0, "/topics/orders/1?from=1")).toEqual(["second"]);
-  expect(await ask(1, "/topics/orders/4")).toBe("there is no such partition\n");
-  expect(await ask(1, "/topics/bills?partitions=0", "")).toContain("must be an integer from 1 to 100");
-  expect(await ask(1, "/topics/bills/0")).toBe("there is no topic bills\n");
+  expect(await send(0, "/topics/orders?partitions=4", "")).toEqual({ topic: "orders", partitions: 4 });
+  expect(await send(1, "/topics/orders/records?key=a", "first")).toEqual({ partition: 1, offset: 0 });
+  expect(await send(2, "/topics/orders/records?key=a", "second")).toEqual({ partition: 1, offset: 1 });
+  expect(await send(0, "/topics/orders/records?key=b", "third")).toEqual({ partition: 2, offset: 0 });
+  expect(await send(2, "/topics/orders/1")).toEqual(["first", "second"]);
+  expect(await send(0, "/topics/orders/1?from=1")).toEqual(["second"]);
+  expect(await send(1, "/topics/orders/4")).toBe("there is no such partition\n");
+  expect(await send(1, "/topics/bills?partitions=0", "")).toContain("must be an integer from 1 to 100");
+  expect(await send(1, "/topics/bills/0")).toBe("there is no topic bills\n");
   await Promise.all(services.map((service) => service.close()));
 
   const again = await Promise.all([1, 2, 3].map(start));
-  expect(await ask(1, "/topics/orders/1")).toEqual(["first", "second"]);
+  expect(await send(1, "/topics/orders/1")).toEqual(["first", "second"]);
   expect(again[0]?.host.groups().map(({ id }) => id)).toEqual([0n, 1n, 2n, 3n, 4n]);
 });

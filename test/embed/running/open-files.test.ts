@@ -6,9 +6,9 @@ import { expect, test } from "vitest";
 const SCRIPT = `
   import { closeSync, openSync } from "node:fs";
   import { OpenFiles } from "${new URL("../../../dist/embed/host/monitoring/open-files.js", import.meta.url).href}";
-  const told = [];
-  const tell = (level) => (_, message) => told.push(level + ": " + message);
-  const files = new OpenFiles({ every: () => () => {} }, { info: tell("info"), error: tell("error") });
+  const logged = [];
+  const logAt = (level) => (_, message) => logged.push(level + ": " + message);
+  const files = new OpenFiles({ every: () => () => {} }, { info: logAt("info"), error: logAt("error") });
   await files.check();
   const before = files.view;
   const opened = [];
@@ -20,7 +20,7 @@ const SCRIPT = `
   const full = files.view;
   for (const file of opened) closeSync(file);
   await files.check();
-  console.log(JSON.stringify({ before, full, after: files.view, told }));
+  console.log(JSON.stringify({ before, full, after: files.view, logged }));
 `;
 
 test.skipIf(process.platform !== "linux")(
@@ -34,13 +34,13 @@ test.skipIf(process.platform !== "linux")(
     ];
     const { stdout, stderr } = spawnSync("/bin/sh", limited, { encoding: "utf8" });
     expect(stderr).toBe("");
-    const { before, full, after, told } = JSON.parse(stdout);
+    const { before, full, after, logged } = JSON.parse(stdout);
     expect(before.open).toBeGreaterThan(0);
     expect(before.max).toBe(100);
     expect(full).toEqual({ open: 100, max: 100 });
     // Node.js opens and closes some of its own.
     expect(after.open).toBeLessThan(50);
-    expect(told).toEqual([
+    expect(logged).toEqual([
       expect.stringMatching(/^error: file descriptors are running out/),
       "info: there are enough file descriptors again",
     ]);

@@ -53,7 +53,7 @@ function unmounted(at: TestAddress, options: Options = {}) {
 
 async function single(options: Options = {}) {
   const [at] = await addressesFor(1);
-  if (at === undefined) throw new Error("there is one address");
+  if (at === undefined) throw new Error("expected an address");
   return { at, replica: await unmounted(at, { members: [at], ...options }) };
 }
 
@@ -77,7 +77,7 @@ describe.each(Object.entries(SERVERS))("on %s", (_, serve) => {
     );
     const leader = await leaderOf(nodes.slice(0, 2));
     const [follower, joiner] = nodes.filter((each) => each !== leader);
-    if (follower === undefined || joiner === undefined) throw new Error("there are three nodes");
+    if (follower === undefined || joiner === undefined) throw new Error("expected three nodes");
     const text = "word".repeat(250_000);
     await follower.write(text, PATIENT);
     expect(await follower.read((state) => state.text.length, PATIENT)).toBe(text.length);
@@ -143,10 +143,12 @@ describe.each(Object.entries(SERVERS))("on %s", (_, serve) => {
       await topics.create({}, { headers });
     }
     const peer = createClient(PlacementCenterService, transportTo(at));
-    const stranger = { headers: { ...headers, "raft-cluster-id": "other", "raft-from": "2" } };
-    expect((await errorOf(peer.sendRaftMessage({}, stranger))).rawMessage).toContain("belongs to cluster");
+    const otherCluster = { headers: { ...headers, "raft-cluster-id": "other", "raft-from": "2" } };
+    expect((await errorOf(peer.sendRaftMessage({}, otherCluster))).rawMessage).toContain(
+      "belongs to cluster",
+    );
     await replica.close();
-    expect((await refusalOf(peer.sendRaftMessage({}, stranger))).reason).toBe("shuttingDown");
+    expect((await refusalOf(peer.sendRaftMessage({}, otherCluster))).reason).toBe("shuttingDown");
   });
 });
 
@@ -196,7 +198,7 @@ test("a node with mutual TLS refuses calls that its server has not verified", as
   });
   const { at, replica } = await single({ tls: { certFile, keyFile, caFile } });
   const [plain] = await addressesFor(1);
-  if (plain === undefined) throw new Error("there is one address");
+  if (plain === undefined) throw new Error("expected an address");
   const tls = { ...identity, requestCert: true, rejectUnauthorized: false };
   await closedWithTest(SERVERS.connectNodeAdapter(replica.adapterOptions(), portOf(at), tls));
   await closedWithTest(SERVERS.connectNodeAdapter(replica.adapterOptions(), portOf(plain)));

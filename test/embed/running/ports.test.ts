@@ -22,9 +22,9 @@ async function pageOf(baseUrl: string, version: Version, path: string, headers: 
   if (version === "1.1") return (await fetch(`${baseUrl}${path}`, { headers, redirect: "manual" })).status;
   const session = connect(baseUrl);
   const stream = session.request({ ":path": path, ...headers });
-  const [answer] = await once(stream, "response");
+  const [responseHeaders] = await once(stream, "response");
   session.destroy();
-  return Number(answer[":status"]);
+  return Number(responseHeaders[":status"]);
 }
 
 async function codeOf(call: Promise<unknown>): Promise<string> {
@@ -55,7 +55,7 @@ test("each port serves only its intended callers and routes", async () => {
   onTestFinished(() => host.close());
   await host.createGroup({ id: 7, members: [{ id: 1, address: "127.0.0.1:7001" }] });
   const shown = { authorization: `Bearer ${token.token}` };
-  const look = async (port: number | undefined, httpVersion: Version) => {
+  const probe = async (port: number | undefined, httpVersion: Version) => {
     const baseUrl = `http://127.0.0.1:${port}`;
     const transport = createConnectTransport({ baseUrl, httpVersion });
     const metrics = createClient(RaftMetricsService, transport);
@@ -84,9 +84,9 @@ test("each port serves only its intended callers and routes", async () => {
   };
   const forClients = { ...common, fromPeers: "Unimplemented", commandOfPeers: "Unimplemented" };
   const forPeers = { ...common, fromPeers: "InvalidArgument", commandOfPeers: "InvalidArgument" };
-  expect(await look(host.address.port, "2")).toEqual({ ...forPeers, forBrowsers: 404 });
-  expect(await look(host.httpAddress?.port, "1.1")).toEqual({ ...forClients, forBrowsers: 308 });
+  expect(await probe(host.address.port, "2")).toEqual({ ...forPeers, forBrowsers: 404 });
+  expect(await probe(host.httpAddress?.port, "1.1")).toEqual({ ...forClients, forBrowsers: 308 });
   for (const version of ["2", "1.1"] as const) {
-    expect(await look(host.clientsAddress?.port, version)).toEqual({ ...forClients, forBrowsers: 404 });
+    expect(await probe(host.clientsAddress?.port, version)).toEqual({ ...forClients, forBrowsers: 404 });
   }
 });

@@ -40,13 +40,13 @@ test("a removed node refuses to restart, and the group keeps working", async () 
   const nodes = await Promise.all([1n, 2n, 3n].map((id) => embed(id, ports, dataDir)));
   const leaderId = await nodes[0]?.node.leaderKnown({ deadlineMs: 20_000 });
   const leader = nodes.find(({ node }) => node.id === leaderId);
-  const gone = nodes.find(({ node }) => node.id !== leaderId);
-  if (leader === undefined || gone === undefined) throw new Error("no leader");
-  const told = gone.node.events("membership");
-  await onceAllAnswer(() => leader.node.removeNode(gone.node.id, { deadlineMs: 20_000 }));
-  expect((await told.next()).value).toMatchObject({ removed: true });
-  await gone.close();
-  const again = embed(gone.node.id, ports, dataDir);
+  const removedNode = nodes.find(({ node }) => node.id !== leaderId);
+  if (leader === undefined || removedNode === undefined) throw new Error("no leader");
+  const events = removedNode.node.events("membership");
+  await onceAllAnswer(() => leader.node.removeNode(removedNode.node.id, { deadlineMs: 20_000 }));
+  expect((await events.next()).value).toMatchObject({ removed: true });
+  await removedNode.close();
+  const again = embed(removedNode.node.id, ports, dataDir);
   await expect(again).rejects.toBeInstanceOf(NodeRemoved);
   await expect(again).rejects.toThrow("must not start again");
   expect((await leader.node.propose(Buffer.from("still here"))).index).toBeGreaterThan(0n);
@@ -61,19 +61,21 @@ test.each([
   const nodes = await Promise.all([1n, 2n, 3n].map((id) => embed(id, ports, dataDir)));
   const leaderId = await nodes[0]?.node.leaderKnown({ deadlineMs: 20_000 });
   const leader = nodes.find(({ node }) => node.id === leaderId);
-  const gone = nodes.find(({ node }) => node.id !== leaderId);
-  if (leader === undefined || gone === undefined) throw new Error("no leader");
-  await gone.close();
-  const { index } = await onceAllAnswer(() => leader.node.removeNode(gone.node.id, { deadlineMs: 20_000 }));
+  const removedNode = nodes.find(({ node }) => node.id !== leaderId);
+  if (leader === undefined || removedNode === undefined) throw new Error("no leader");
+  await removedNode.close();
+  const { index } = await onceAllAnswer(() =>
+    leader.node.removeNode(removedNode.node.id, { deadlineMs: 20_000 }),
+  );
   if (startAnew) {
-    const others = nodes.filter((each) => each !== gone);
+    const others = nodes.filter((each) => each !== removedNode);
     await expect.poll(() => others.map(({ node }) => node.membership.index)).toEqual([index, index]);
     await Promise.all(others.map((other) => other.close()));
     await Promise.all(others.map(({ node }) => embed(node.id, ports, dataDir)));
   }
-  const again = await embed(gone.node.id, ports, dataDir);
-  const asked = await refusalOf(createClient(RaftAdminService, transportTo(again)).transferLeader({}));
-  expect(asked.reason).toBe("notMember");
+  const again = await embed(removedNode.node.id, ports, dataDir);
+  const refusal = await refusalOf(createClient(RaftAdminService, transportTo(again)).transferLeader({}));
+  expect(refusal.reason).toBe("notMember");
   expect(again.node.isMember).toBe(false);
   await expect(again.node.readIndex()).rejects.toMatchObject({ code: "notMember" });
   await expect(again.node.propose(Buffer.from("word"))).rejects.toMatchObject({ code: "notMember" });
@@ -85,11 +87,11 @@ test("a node whose state is gone rebuilds it from its own snapshot and log", asy
   const options = { compaction: { afterEntries: 20, keepEntries: 5, snapshots: "always" as const } };
   const first = await embed(1n, ports, dataDir, options);
   await first.node.leaderKnown({ deadlineMs: 20_000 });
-  let said = "";
+  let written = "";
   // Writes until the log has been compacted, however long the snapshots take.
   for (let n = 0; n < 5_000 && first.node.metrics.counters.compactions === 0; n += 1) {
     await first.node.propose(Buffer.from(`${n} `));
-    said += `${n} `;
+    written += `${n} `;
   }
   expect(first.node.status().firstIndex).toBeGreaterThan(2n);
   await first.close();
@@ -97,5 +99,5 @@ test("a node whose state is gone rebuilds it from its own snapshot and log", asy
   const second = await embed(1n, ports, dataDir, options);
   await second.node.leaderKnown({ deadlineMs: 20_000 });
   const { result } = await second.node.propose(Buffer.from("end"));
-  expect(Buffer.from(result).toString()).toBe(`${said}end`);
+  expect(Buffer.from(result).toString()).toBe(`${written}end`);
 });

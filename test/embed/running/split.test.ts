@@ -10,7 +10,7 @@ import { type Process, start, wordsOf } from "./shards.js";
 /** Starts group 1 with the first process as its only voter and the others as learners. */
 async function parentWithLearners(learners: number): Promise<{ voter: Process; others: Process[] }> {
   const [voter, ...others] = await Promise.all((await addressesFor(1 + learners)).map((at) => start(at)));
-  if (voter === undefined) throw new Error("there is one");
+  if (voter === undefined) throw new Error("expected a voter");
   const parent = await voter.host.createGroup({ id: 1, members: [voter.at] });
   for (const word of ["a", "z"]) await parent.write(word);
   for (const { at } of others) await parent.node.addLearner(at.id, at.address);
@@ -21,7 +21,7 @@ async function parentWithLearners(learners: number): Promise<{ voter: Process; o
 test("a split reaches a learner and a member that was down until after compaction", async () => {
   const { voter, others } = await parentWithLearners(2);
   const [learner, away] = others;
-  if (learner === undefined || away === undefined) throw new Error("there are two");
+  if (learner === undefined || away === undefined) throw new Error("expected two more members");
   await away.host.close();
   await voter.host.group(1)?.write("split");
   expect(voter.host.groups()[1]).toMatchObject({ id: 2n, voters: [1n], learners: [2n, 3n] });

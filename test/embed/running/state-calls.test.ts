@@ -34,7 +34,7 @@ function followersOf(
   leader: EmbeddedNode<TextStateMachine>,
 ) {
   const [one, two] = nodes.filter((each) => each !== leader);
-  if (one === undefined || two === undefined) throw new Error("three were started");
+  if (one === undefined || two === undefined) throw new Error("expected two followers");
   return [one, two] as const;
 }
 
@@ -51,10 +51,10 @@ describe("a group of three", () => {
     memory.fill("x");
     await Promise.all(written);
     expect(await two.read(({ text }) => text, { deadlineMs })).toBe("one two new new ");
-    const gone = leader.close();
+    const closing = leader.close();
     expect((await two.write("three", { deadlineMs })).result.toString()).toBe("one two new new three");
     expect(await one.read(async ({ text }) => text, { deadlineMs })).toBe("one two new new three");
-    await gone;
+    await closing;
     const late = await errorOf(leader.write("late"));
     expect([late.code, late.mayBeApplied]).toEqual(["nodeStopped", false]);
   });
@@ -86,7 +86,7 @@ test("a node authenticates forwarded commands with its peer token", async () => 
 
 test.each([
   [Code.Unimplemented, "noLeader", /it runs an older version, which does not accept forwarded commands/],
-  [Code.PermissionDenied, "noLeader", /the leader refused the command: its own words/],
+  [Code.PermissionDenied, "noLeader", /the leader refused the command: the leader's message/],
   [Code.Internal, "outcomeUnknown", /lost/],
 ] as const)(
   "a leader's error code %i for a forwarded command becomes %s",
@@ -95,7 +95,7 @@ test.each([
     const { node, machine } = group.stations.find(({ node }) => !node.isLeader) ?? group.at(1n);
     const transport = createRouterTransport((router) =>
       router.rpc(PlacementCenterService.method.sendRaftCommand, () => {
-        throw new ConnectError("its own words", code);
+        throw new ConnectError("the leader's message", code);
       }),
     );
     const clock = new ManualClock();
@@ -151,10 +151,10 @@ test.each(["заказы", "shop\n", "a\nb"])("accepts the cluster id %j", async
 
 test("a failed node rejects writes and reads at once", async () => {
   const { leader } = await startGroup(1);
-  leader.node.fail(new Error("its disk is gone"));
+  leader.node.fail(new Error("the disk failed"));
   for (const error of await Promise.all([leader.write("x"), leader.read(() => 1)].map(errorOf))) {
     expect([error.code, error.mayBeApplied]).toEqual(["nodeStopped", false]);
-    expect(error.message).toContain("its disk is gone");
+    expect(error.message).toContain("the disk failed");
   }
 });
 
@@ -171,7 +171,7 @@ test("close waits for reads in progress", async () => {
 
 test("without a majority, a call fails at its deadline and is safe to retry", async () => {
   const [at, away] = await addressesFor(2);
-  if (at === undefined || away === undefined) throw new Error("two were made");
+  if (at === undefined || away === undefined) throw new Error("expected two addresses");
   const isolated = await startWords(at, { members: [at, away] });
   const write = await errorOf(isolated.write("x", { deadlineMs: 300 }));
   expect([write.code, write.mayBeApplied]).toEqual(["noLeader", false]);
@@ -181,25 +181,25 @@ test("without a majority, a call fails at its deadline and is safe to retry", as
   // A staleness of 0 needs a majority too.
   const strict = { consistency: "serializable", maxStalenessMs: 0, deadlineMs: 300 } as const;
   expect((await errorOf(isolated.read(() => 1, strict))).code).toBe("noLeader");
-  const given = new AbortController();
-  const { signal } = given;
+  const controller = new AbortController();
+  const { signal } = controller;
   const waiting = Array.from({ length: 20 }, () => errorOf(isolated.write("x", { deadlineMs, signal })));
   // Node.js warns of a leak at the eleventh listener.
   await expect.poll(() => getEventListeners(signal, "abort").length).toBe(1);
-  given.abort();
+  controller.abort();
   for (const call of waiting) expect(await call).toMatchObject({ code: "aborted", mayBeApplied: false });
 });
 
 test("cancelling a command that is in the log reports mayBeApplied", async () => {
   const { leader } = await startGroup(1);
   const { stateMachine } = leader;
-  const given = new AbortController();
+  const controller = new AbortController();
   const apply = stateMachine.apply.bind(stateMachine);
   stateMachine.apply = (commands, appliedIndex) => {
-    if (commands.length > 0) given.abort();
+    if (commands.length > 0) controller.abort();
     return apply(commands, appliedIndex);
   };
-  const { signal } = given;
+  const { signal } = controller;
   const error = await errorOf(leader.write("x", { deadlineMs, signal }));
   expect([error.code, error.mayBeApplied]).toEqual(["aborted", true]);
   // An already aborted signal starts no call.
@@ -212,7 +212,7 @@ test("cancelling a command that is in the log reports mayBeApplied", async () =>
 
 test("a node that is waiting to be added rejects calls at once", async () => {
   const [at] = await addressesFor(1);
-  if (at === undefined) throw new Error("one was made");
+  if (at === undefined) throw new Error("expected an address");
   const waiting = await startWords(at);
   expect((await errorOf(waiting.write("x"))).code).toBe("notMember");
   expect((await errorOf(waiting.read(() => 1))).code).toBe("notMember");
@@ -225,11 +225,11 @@ test("rejects invalid arguments, and rethrows a read callback's own error", asyn
   const levels = "linearizable, leaderLease, serializable";
   const wrong: Readonly<Record<string, unknown>> = { consistency: "strong" };
   expect((await errorOf(leader.read(() => 1, wrong))).message).toContain(`one of ${levels}, got strong`);
-  const own = new Error("the program's own");
-  const look = () => {
+  const own = new Error("the application's error");
+  const throwingRead = () => {
     throw own;
   };
-  await expect(leader.read(look)).rejects.toBe(own);
+  await expect(leader.read(throwingRead)).rejects.toBe(own);
 });
 
 describe("MemoryStateMachine", () => {
@@ -258,7 +258,7 @@ describe("MemoryStateMachine", () => {
     const first = await start(dataDir);
     let written = 0;
     while (first.node.metrics.counters.compactions === 0) {
-      if (written > 10_000) throw new Error("the log was not cut");
+      if (written > 10_000) throw new Error("the log was not compacted");
       written += 1;
       await first.write("1", { deadlineMs });
     }
@@ -276,10 +276,10 @@ describe("MemoryStateMachine", () => {
     expect([poisoned.code, poisoned.mayBeApplied]).toEqual(["outcomeUnknown", true]);
     expect((await first.node.fatal).message).toMatch(/threw at the command with index \d+: cannot bear it/);
     await first.close();
-    const mended = new Tally();
-    const apply = mended.apply.bind(mended);
-    mended.apply = (command) => (command.toString() === "poison" ? "refused" : apply(command));
-    const second = await start(dataDir, mended);
+    const fixed = new Tally();
+    const apply = fixed.apply.bind(fixed);
+    fixed.apply = (command) => (command.toString() === "poison" ? "refused" : apply(command));
+    const second = await start(dataDir, fixed);
     expect((await second.write("3", { deadlineMs })).result.toString()).toBe("5");
   });
 

@@ -45,13 +45,13 @@ function identityFiles(dir: string, identity: Identity) {
 }
 
 /** Returns a node's cluster id over a new connection, or the reason for the failure. */
-async function ask(port: number, tls: Partial<Identity>): Promise<string> {
+async function callWith(port: number, tls: Partial<Identity>): Promise<string> {
   const client = new PlacementClient({ endpoints: [`127.0.0.1:${port}`], tls, deadlineMs: 1_000 });
   try {
     return (await client.members()).clusterId;
   } catch (error) {
     // A timeout on a busy machine is not a rejection.
-    return String(error).includes("no response") ? ask(port, tls) : `refused: ${String(error)}`;
+    return String(error).includes("no response") ? callWith(port, tls) : `refused: ${String(error)}`;
   } finally {
     await client.close();
   }
@@ -102,8 +102,8 @@ describe("a cluster with mutual TLS", () => {
     onTestFinished(() => client.close());
     await client.set("key", "value");
     expect(Buffer.from((await client.get("key"))?.value ?? []).toString()).toBe("value");
-    expect(await ask(follower.address.port, { ca: authority.certificate })).toMatch(/^refused/);
-    expect(await ask(follower.address.port, otherAuthority.issue("somebody"))).toMatch(/^refused/);
+    expect(await callWith(follower.address.port, { ca: authority.certificate })).toMatch(/^refused/);
+    expect(await callWith(follower.address.port, otherAuthority.issue("somebody"))).toMatch(/^refused/);
   });
 
   test("clients need its CA, and peers also need a listed name", async () => {
@@ -148,8 +148,8 @@ describe("a node with TLS but no client CA", () => {
     expect(
       logger.lines.filter(({ message }) => /may act as a node of the cluster/.test(message)),
     ).toHaveLength(1);
-    expect(await ask(address.port, { ca: authority.certificate })).toBe("embedders");
-    expect(await ask(address.port, { ca: otherAuthority.certificate })).toMatch(/^refused/);
+    expect(await callWith(address.port, { ca: authority.certificate })).toBe("embedders");
+    expect(await callWith(address.port, { ca: otherAuthority.certificate })).toMatch(/^refused/);
   });
 });
 
@@ -158,12 +158,12 @@ describe("certificate rotation", () => {
     const { files, write } = identityFiles(temporaryFolder(), authority.issue("node-1"));
     const embedded = await embed({ tls: files });
     const { port } = embedded.address;
-    expect(await ask(port, authority.issue("client"))).toBe("embedders");
+    expect(await callWith(port, authority.issue("client"))).toBe("embedders");
     expect(await embedded.reloadTls()).toBe(false);
     write(otherAuthority.issue("node-1"));
     expect(await embedded.reloadTls()).toBe(true);
-    expect(await ask(port, otherAuthority.issue("client"))).toBe("embedders");
-    expect(await ask(port, authority.issue("client"))).toMatch(/^refused/);
+    expect(await callWith(port, otherAuthority.issue("client"))).toBe("embedders");
+    expect(await callWith(port, authority.issue("client"))).toMatch(/^refused/);
   });
 
   test("every port presents the new certificate", async () => {
@@ -184,15 +184,15 @@ describe("certificate rotation", () => {
     const tls = { ...files, optionalClientCertificates: true };
     const embedded = await embed({ tls, http: anyPort, clients: anyPort });
     const { address, httpAddress, clientsAddress } = embedded;
-    const asked = async (ca: string) => [
-      await ask(address.port, { ca }),
-      await ask(clientsAddress?.port ?? 0, { ca }),
+    const responsesWith = async (ca: string) => [
+      await callWith(address.port, { ca }),
+      await callWith(clientsAddress?.port ?? 0, { ca }),
       await post(httpAddress?.port, { ca }),
     ];
-    expect(await asked(authority.certificate)).toEqual(["embedders", "embedders", 200]);
+    expect(await responsesWith(authority.certificate)).toEqual(["embedders", "embedders", 200]);
     write(otherAuthority.issue("node-1"));
     expect(await embedded.reloadTls()).toBe(true);
-    expect(await asked(otherAuthority.certificate)).toEqual(["embedders", "embedders", 200]);
+    expect(await responsesWith(otherAuthority.certificate)).toEqual(["embedders", "embedders", 200]);
   });
 
   test("keeps the old certificate until the new key is in place too", async () => {
@@ -204,10 +204,10 @@ describe("certificate rotation", () => {
     expect(await embedded.reloadTls()).toBe(false);
     expect(await embedded.reloadTls()).toBe(false);
     expect(logger.lines.filter(({ level }) => level === "error")).toHaveLength(1);
-    expect(await ask(embedded.address.port, authority.issue("client"))).toBe("embedders");
+    expect(await callWith(embedded.address.port, authority.issue("client"))).toBe("embedders");
     write({ key: renewed.key });
     expect(await embedded.reloadTls()).toBe(true);
-    expect(await ask(embedded.address.port, authority.issue("client"))).toBe("embedders");
+    expect(await callWith(embedded.address.port, authority.issue("client"))).toBe("embedders");
   });
 
   test("detects new files at the next periodic check", async () => {
@@ -236,7 +236,7 @@ describe("certificate rotation", () => {
     const clock = new ManualClock();
     const certificates = await Certificates.load(files, { clock, logger, dateMs: () => dateMs });
     onTestFinished(() => certificates.close());
-    const told = async (toMs: number): Promise<readonly string[]> => {
+    const loggedUntil = async (toMs: number): Promise<readonly string[]> => {
       dateMs = toMs;
       logger.lines.length = 0;
       await certificates.reload();
@@ -244,17 +244,17 @@ describe("certificate rotation", () => {
       return logger.lines.map(({ level, message }) => `${level}: ${message}`);
     };
     expect(certificates.expiry).toEqual({ certificateMs: endMs, authorityMs: endMs });
-    expect(await told(endMs - 15 * dayMs)).toEqual([]);
-    expect(await told(endMs - 13 * dayMs)).toEqual([
+    expect(await loggedUntil(endMs - 15 * dayMs)).toEqual([]);
+    expect(await loggedUntil(endMs - 13 * dayMs)).toEqual([
       "warn: the certificate of this node expires soon: replace its file; no restart is needed",
     ]);
-    expect(await told(endMs - 12.5 * dayMs)).toEqual([]);
-    expect(await told(endMs - 12 * dayMs)).toHaveLength(1);
-    expect(await told(endMs + 1)).toEqual([
+    expect(await loggedUntil(endMs - 12.5 * dayMs)).toEqual([]);
+    expect(await loggedUntil(endMs - 12 * dayMs)).toHaveLength(1);
+    expect(await loggedUntil(endMs + 1)).toEqual([
       "error: the certificate of this node has expired: new connections fail until its file is replaced",
     ]);
     write(authority.issue("node-1"));
-    expect(await told(endMs - 60 * dayMs)).toEqual(["info: certificates were renewed"]);
+    expect(await loggedUntil(endMs - 60 * dayMs)).toEqual(["info: certificates were renewed"]);
 
     const embedded = await embed({ tls: files });
     expect(embedded.metrics().certificates).toEqual({ certificateMs: endMs, authorityMs: endMs });
@@ -310,16 +310,16 @@ describe("certificate rotation", () => {
     const { files, write } = identityFiles(temporaryFolder(), authority.issue("node-1"));
     const clock = new ManualClock();
     const options = { clock, logger: new RecordingLogger(), dateMs: () => Date.UTC(2030, 0, 1) };
-    for (const isLooking of [false, true]) {
+    for (const isReloading of [false, true]) {
       write(authority.issue("node-1"));
       const certificates = await Certificates.load(files, options);
       const timers = clock.timerCount;
       write(authority.issue("node-1", { from: "300201" }));
-      for (let looks = 0; looks < 3; looks += 1) await certificates.reload();
+      for (let reloads = 0; reloads < 3; reloads += 1) await certificates.reload();
       expect(clock.timerCount).toBe(timers + 1);
-      const look = isLooking ? certificates.reload() : undefined;
+      const reloading = isReloading ? certificates.reload() : undefined;
       certificates.close();
-      await look;
+      await reloading;
       expect(clock.timerCount).toBe(0);
     }
   });

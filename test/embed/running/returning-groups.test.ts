@@ -12,7 +12,7 @@ const FAST = { ...SHARD, tickIntervalMs: 20 };
 
 test("a group returns to a process that has deleted it, kept it, or restarted with it", async () => {
   const [first, second] = await addressesFor(2);
-  if (first === undefined || second === undefined) throw new Error("there are two");
+  if (first === undefined || second === undefined) throw new Error("expected two addresses");
   const options = { balanceLeaders: false };
   const { host } = await start(first, undefined, () => FAST, options);
   let other = await start(second, undefined, () => FAST, options);
@@ -45,7 +45,7 @@ test("a group returns to a process that has deleted it, kept it, or restarted wi
 
 test("a replica that stops between applying its removal and its return starts again", async () => {
   const [first, second] = await addressesFor(2);
-  if (first === undefined || second === undefined) throw new Error("there are two");
+  if (first === undefined || second === undefined) throw new Error("expected two addresses");
   const tolerant = () => ({ ...FAST, stateMachine: () => new TextStateMachine() });
   const { host } = await start(first, undefined, tolerant);
   const other = await start(second, undefined, () => FAST);
@@ -67,7 +67,7 @@ test("a replica that stops between applying its removal and its return starts ag
 
 test("a folder without bootstrap ids opens, and a group returns despite an empty tombstone", async () => {
   const [first, second] = await addressesFor(2);
-  if (first === undefined || second === undefined) throw new Error("there are two");
+  if (first === undefined || second === undefined) throw new Error("expected two addresses");
   const dataDir = temporaryFolder();
   const written = new URL("../../storage/log/folders/groups-409ad198.mdb.gz", import.meta.url);
   mkdirSync(join(dataDir, "log"));
@@ -85,7 +85,7 @@ test("a folder without bootstrap ids opens, and a group returns despite an empty
 
 test("an older host's folder opens with its states, snapshots and later writes", async () => {
   const [at] = await addressesFor(1);
-  if (at === undefined) throw new Error("there is one");
+  if (at === undefined) throw new Error("expected an address");
   const dataDir = temporaryFolder();
   const written = new URL("../../storage/log/folders/host-409ad198.json.gz", import.meta.url);
   const files: Record<string, string> = JSON.parse(gunzipSync(readFileSync(written)).toString());

@@ -16,9 +16,9 @@ const utf16 = (text: string) => Buffer.from(`\uFEFF${text}`, "utf16le");
 /** The encodings in which editors save text. */
 const ENCODINGS: readonly (readonly [string, (text: string) => Buffer])[] = [
   ["UTF-8", (text) => Buffer.from(text)],
-  ["UTF-8 with a mark", (text) => Buffer.from(`\uFEFF${text}`)],
+  ["UTF-8 with a byte order mark", (text) => Buffer.from(`\uFEFF${text}`)],
   ["UTF-16, as PowerShell writes it", utf16],
-  ["UTF-16 with the higher byte first", (text) => utf16(text).swap16()],
+  ["big-endian UTF-16", (text) => utf16(text).swap16()],
 ];
 
 function save(name: string, bytes: Buffer | string): string {
