@@ -48,9 +48,13 @@ export function isRunning({ state }: GroupReport): boolean {
 }
 
 /** Formats groups as `group 7` or `groups 7, 8, 9 and 997 more`. */
+export function groupsNamed(ids: readonly bigint[]): string {
+  return `${ids.length === 1 ? "group" : "groups"} ${someOf(ids)}`;
+}
+
+/** Names each group once, however many reports there are of it. */
 export function named(groups: readonly { readonly id: bigint }[]): string {
-  const ids = new Set(groups.map(({ id }) => id));
-  return `${ids.size === 1 ? "group" : "groups"} ${someOf([...ids])}`;
+  return groupsNamed([...new Set(groups.map(({ id }) => id))]);
 }
 
 /** Formats ids as `7, 8, 9 and 997 more`. */

@@ -130,6 +130,7 @@ describe("numeric limits", () => {
     "--revision": REVISION,
     "--from-revision": REVISION,
     "--from": [0n, U64],
+    "leader transfer --from": [1n, U64],
     "--to": [0n, U64],
     "--limit": [1n, 10n ** 9n],
     "--count": [1n, 10n ** 9n],

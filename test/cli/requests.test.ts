@@ -129,8 +129,8 @@ const CALLS: Readonly<Record<string, readonly object[]>> = {
   "lease revoke 5": [{ RevokeLease: { leaseId: "5" } }],
   "lease list": [{ Leases: { limit: 10_000 } }],
   status: [{ Processes: {} }, { Metrics: {} }, { Metrics: {} }],
-  "leader transfer": [{ TransferLeader: {} }],
-  "leader transfer 3": [{ TransferLeader: { nodeId: "3" } }],
+  "leader transfer": [{ Processes: {} }, { TransferLeader: {} }],
+  "leader transfer 3": [{ Processes: {} }, { TransferLeader: { nodeId: "3" } }],
   "member list": [{ Processes: {} }, { Members: {} }],
   "member add 4 h:4": [{ Processes: {} }, { AddLearner: { nodeId: "4", address: "h:4" } }],
   "member add 4 h:4 --force": [
@@ -146,8 +146,9 @@ const CALLS: Readonly<Record<string, readonly object[]>> = {
     { Processes: {} },
     { UpdateAddress: { nodeId: "4", address: "h:5", force: true } },
   ],
-  "member set 1": [{ ChangeMembership: { members: [{ id: "1" }] } }],
+  "member set 1": [{ Processes: {} }, { ChangeMembership: { members: [{ id: "1" }] } }],
   "member set 1,2=h:2 3 --learners 4=h:4,5 --force": [
+    { Processes: {} },
     {
       ChangeMembership: {
         members: [
@@ -162,9 +163,12 @@ const CALLS: Readonly<Record<string, readonly object[]>> = {
     },
   ],
   "member set 1 --learners 2 --learners 3": [
+    { Processes: {} },
     { ChangeMembership: { members: [{ id: "1" }, { id: "2", learner: true }, { id: "3", learner: true }] } },
   ],
   "member init 1=h:1 2=h:2": [
+    { Processes: {} },
+    { Processes: {} },
     {
       Initialize: {
         members: [
@@ -193,6 +197,13 @@ const ELSEWHERE: readonly string[] = [
   ...["status --watch", "status --interval-ms"],
   ...["member update --dry-run", "member update --parallel", "member rebuild"],
   ...["member replace --dry-run", "member replace --parallel"],
+  ...["member set --dry-run", "member set --parallel", "member set --wait-ms", "member set --shrink"],
+  ...[
+    "member init --dry-run",
+    "member init --parallel",
+    "leader transfer --from",
+    "leader transfer --dry-run",
+  ],
   ...[
     "member drain",
     "member rebalance",
@@ -388,9 +399,9 @@ test("--json keeps the exit status and prints only JSON to standard output", asy
   expect([...statuses]).toEqual(expect.arrayContaining([ExitStatus.notFound, ExitStatus.refused]));
 });
 
-test("member init calls the first listed member, regardless of --endpoints", async () => {
+test("member init checks the listed members and calls the first, regardless of --endpoints", async () => {
   const { status, asked } = await run("member init 5=h:5 6=h:6", acceptingNode());
-  expect([status, asked.map(({ endpoint }) => endpoint)]).toEqual([ExitStatus.ok, ["h:5"]]);
+  expect([status, asked.map(({ endpoint }) => endpoint)]).toEqual([ExitStatus.ok, ["h:5", "h:6", "h:5"]]);
 });
 
 test("--group is sent with every group request", async () => {

@@ -16,14 +16,16 @@ import { type ClusterState, groupsKeptBy } from "./cluster-state.js";
 import { runTask } from "./group-task.js";
 import {
   commandOf,
+  concerns,
   type GroupProblem,
   type HostOperation,
   HostOperationError,
   type HostOperationPlan,
+  invalid,
 } from "./operation.js";
 import { type GroupTask, planOperation, type TaskPlan } from "./operation-plan.js";
 import type { ReplicaMove } from "./planner.js";
-import { type Connection, invalid, prepare, readOperation, withEntry } from "./prepare.js";
+import { type Connection, prepare, readOperation, withEntry } from "./prepare.js";
 import { ProcessCalls } from "./process-calls.js";
 
 /** The options of `runHostOperation`. */
@@ -58,9 +60,11 @@ export interface HostOperationResult {
   /** The number of groups that still need a change. The operation is complete if this is 0. */
   readonly remaining: number;
   readonly problems: readonly GroupProblem[];
+  /** The processes that the operation removes from the cluster. */
+  readonly removed: readonly NodeId[];
   /**
-   * The groups whose data a removed or replaced process still holds. Delete its folder only if this is empty. Undefined if the
-   * process did not respond, and for other operations.
+   * The groups whose data the removed processes still hold. Delete their folders only if this is empty. Undefined if one of them
+   * did not respond, or none is removed.
    */
   readonly keptGroups: readonly GroupId[] | undefined;
 }
@@ -118,8 +122,12 @@ export async function runHostOperation(
   }
 }
 
-function removedBy(operation: HostOperation<bigint>): NodeId | undefined {
-  return operation.type === "remove" || operation.type === "replace" ? operation.id : undefined;
+function removedBy(operation: HostOperation<bigint>, { processes }: ClusterState): NodeId[] {
+  if (operation.type === "remove" || operation.type === "replace") return [operation.id];
+  if (operation.type !== "set") return [];
+  return [...processes].flatMap(([id, { entry }]) =>
+    concerns(operation, id) && entry.state !== ProcessState.REMOVED ? id : [],
+  );
 }
 
 class Run {
@@ -127,6 +135,7 @@ class Run {
   readonly #stop = new AbortController();
   /** Higher than that of any earlier run. The random part separates two that start together. */
   readonly #run: bigint;
+  readonly #removed: readonly NodeId[];
   #sequence = 0n;
   #total = 0;
   #changed = 0;
@@ -141,6 +150,7 @@ class Run {
     state: ClusterState,
   ) {
     this.#processes = new ProcessCalls(connection.dialer, connection.deadlineMs, state);
+    this.#removed = removedBy(operation, state);
     const previous = Number((state.lastOperation?.run ?? 0n) >> 16n);
     this.#run = (BigInt(Math.max(Date.now(), previous + 1)) << 16n) | BigInt(randomInt(1 << 16));
   }
@@ -164,7 +174,7 @@ class Run {
         if (this.#failures.length > 0) break;
         plan = await this.#planAgain();
       }
-      if (this.#changed === this.#total) this.#forgetProcess();
+      if (this.#changed === this.#total) this.#forgetRemoved();
     } catch (error) {
       // Keep the record incomplete, so that `doctor` reports the operation.
       this.#total = Math.max(this.#total, this.#changed + 1);
@@ -201,21 +211,21 @@ class Run {
   }
 
   #result({ problems }: TaskPlan): HostOperationResult {
-    const removed = removedBy(this.operation);
+    const kept = this.#removed.map((id) => groupsKeptBy(this.#processes.state, id));
+    const isKnown = kept.length > 0 && kept.every((groups) => groups !== undefined);
     return {
       changed: this.#changed,
       remaining: this.#total - this.#changed,
       problems: [...problems, ...this.#failures],
-      keptGroups: removed === undefined ? undefined : groupsKeptBy(this.#processes.state, removed),
+      removed: this.#removed,
+      keptGroups: isKnown ? [...new Set(kept.flat())] : undefined,
     };
   }
 
-  #forgetProcess(): void {
-    const { state } = this.#processes;
-    const removed = removedBy(this.operation);
-    const process = removed === undefined ? undefined : state.processes.get(removed);
-    if (process !== undefined)
-      this.#processes.state = withEntry(state, process, { state: ProcessState.REMOVED });
+  #forgetRemoved(): void {
+    const calls = this.#processes;
+    for (const process of this.#removed.flatMap((id) => calls.state.processes.get(id) ?? []))
+      calls.state = withEntry(calls.state, process, { state: ProcessState.REMOVED });
   }
 
   async #runTasks(tasks: readonly GroupTask[]): Promise<void> {

@@ -42,7 +42,8 @@ export async function runTask(task: GroupTask, context: TaskContext): Promise<vo
       const { members, index } = (await admin.leader()).membership;
       if (members.every((member) => member.id !== id)) await processes.deleteReplica(id, task.group, index);
     });
-  const { update } = task;
+  const { update, initial } = task;
+  if (initial !== undefined) await retry(admin, signal, () => admin.initialize(initial));
   if (update !== undefined)
     await retry(admin, signal, () => admin.updateAddress(update.id, update.address, update.force));
   for (const id of task.leftovers) await deleteData(id);
@@ -143,6 +144,10 @@ class GroupAdmin implements MemberAdmin {
     }
     const isDenied = failure instanceof ConnectError && FINAL_CODES.has(failure.code);
     throw isDenied ? failure : new ConnectError("there is no leader", Code.Unavailable);
+  }
+
+  async initialize(members: NonNullable<GroupTask["initial"]>): Promise<void> {
+    await this.#client.initialize({ members: [...members] }, this.#call);
   }
 
   addLearner(nodeId: NodeId, address: string): Promise<GroupMembers> {

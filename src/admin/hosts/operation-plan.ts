@@ -8,11 +8,13 @@ import { GroupState, type Member, ProcessState } from "../../gen/service_pb.js";
 import { isSameAddress } from "../../util/same-address.js";
 import { type ClusterGroup, type ClusterState, isRunning, leftoversOf } from "./cluster-state.js";
 import {
+  commandOf,
+  concerns,
   type GroupChange,
   type GroupProblem,
   type HostOperation,
-  HostOperationError,
   type HostOperationPlan,
+  refused,
 } from "./operation.js";
 import { type PlannedProcess, planReplicas, type ReplicaMove } from "./planner.js";
 
@@ -23,6 +25,8 @@ export interface GroupTask extends GroupChange {
   readonly leftovers: readonly NodeId[];
   /** An address to change before the moves. */
   readonly update: Extract<Operation, { type: "update" }> | undefined;
+  /** The voters of a group that waits for its first members. */
+  readonly initial?: Extract<Operation, { type: "init" }>["members"];
 }
 
 export interface TaskPlan extends HostOperationPlan {
@@ -66,6 +70,7 @@ export function planOperation(operation: Operation, state: ClusterState): TaskPl
     problems.push(...own.filter((step) => "problem" in step));
     return taskOf(operation, layout, [...layout.resumed, ...own.filter((step) => "from" in step)]) ?? [];
   });
+  if (operation.type === "init") changes.push(...leaderless.flatMap((group) => initOf(operation, group)));
   return {
     changes,
     problems,
@@ -113,11 +118,24 @@ function layoutOf(
 
 function isAffected(operation: Operation, { id, reports }: ClusterGroup): boolean {
   const live = reports.filter(({ state }) => state !== GroupState.REMOVED);
-  if (operation.type === "rebalance") return live.length > 0;
   if (operation.type === "rebuild" && operation.group !== undefined) return id === operation.group;
   return live.some(({ processId, voters, learners }) =>
-    [processId, ...voters, ...learners].includes(operation.id),
+    [processId, ...voters, ...learners].some((process) => concerns(operation, process)),
   );
+}
+
+/** A group that is missing on a listed process, or knows any member, may exist already and be waiting for its leader. */
+function initOf(
+  { members }: Extract<Operation, { type: "init" }>,
+  { id: group, reports }: ClusterGroup,
+): GroupTask[] {
+  const replicas = members.map(({ id }) => id);
+  const blank = reports.filter(
+    (report) => isRunning(report) && report.voters.length === 0 && report.term === 0n,
+  );
+  if (!replicas.every((id) => blank.some(({ processId }) => processId === id))) return [];
+  const action = `start with the voters ${replicas.join(", ")}`;
+  return [{ group, action, moves: [], replicas, leftovers: [], update: undefined, initial: members }];
 }
 
 function stepsOf(operation: Operation, layouts: readonly Layout[], state: ClusterState): readonly Step[] {
@@ -125,6 +143,7 @@ function stepsOf(operation: Operation, layouts: readonly Layout[], state: Cluste
     case "rebalance":
     case "drain":
     case "remove":
+    case "set":
       return placementSteps(operation, layouts, state);
     case "replace":
       return layouts.flatMap((layout) => replacementOf(layout, operation.id, operation.newId));
@@ -140,13 +159,13 @@ function stepsOf(operation: Operation, layouts: readonly Layout[], state: Cluste
 }
 
 function placementSteps(
-  operation: Extract<Operation, { type: "rebalance" | "drain" | "remove" }>,
+  operation: Extract<Operation, { type: "rebalance" | "drain" | "remove" | "set" }>,
   layouts: readonly Layout[],
   state: ClusterState,
 ): readonly ReplicaMove[] {
   const rebalance = operation.type === "rebalance";
   const processes = [...state.processes].flatMap(([id, { entry, isUp }]): PlannedProcess[] => {
-    const isLeaving = rebalance ? entry.state === ProcessState.DRAINING : id === operation.id;
+    const isLeaving = rebalance ? entry.state === ProcessState.DRAINING : concerns(operation, id);
     if (rebalance && !isUp && entry.state === ProcessState.ACTIVE)
       throw refused(`node ${id} does not respond: start it, or use \`member remove ${id}\` if it is lost`);
     const placed = isLeaving ? "leaving" : canReceive(state, id) ? "active" : "frozen";
@@ -156,13 +175,16 @@ function placementSteps(
   const groups = layouts.map(({ id, voters, learners }) => ({ id, voters, learners, pinned: id === 0n }));
   const moves = planReplicas(processes, groups, { rebalance, replicas: rebalance ? operation.replicas : 0 });
   const isRemoval = operation.type === "remove";
-  const dropped = moves.filter(
-    ({ group, to }) => to === 0n && !(isRemoval && (group === 0n || operation.shrink)),
-  );
+  const mayShrink = "shrink" in operation && operation.shrink === true;
+  const dropped = moves.filter(({ group, to }) => to === 0n && !mayShrink && !(isRemoval && group === 0n));
   if (dropped[0] !== undefined) {
     const { from } = dropped[0];
+    const shrinking = commandOf({
+      ...(operation.type === "set" ? operation : { type: "remove", id: from }),
+      shrink: true,
+    });
     throw refused(
-      `no other running node can take the replicas of node ${from} in groups ${someOf(dropped.map(({ group }) => group))}: add a node first, or leave these groups with fewer members by \`member remove ${from} --shrink\``,
+      `no other running node can take the replicas of node ${from} in groups ${someOf(dropped.map(({ group }) => group))}: add a node first, or leave these groups with fewer members by \`${shrinking}\``,
     );
   }
   // Removing a member shrinks group 0, as it does in a cluster of a single group.
@@ -205,7 +227,7 @@ function rebuildOf(
 
 function taskOf(operation: Operation, layout: Layout, moves: readonly ReplicaMove[]): GroupTask | undefined {
   const leftovers = leftoversOf(layout).filter(
-    (id) => operation.type === "rebalance" || id === operation.id || moves.some(({ to }) => to === id),
+    (id) => concerns(operation, id) || moves.some(({ to }) => to === id),
   );
   const old = operation.type === "update" ? layout.members.find(({ id }) => id === operation.id) : undefined;
   const update =
@@ -244,8 +266,4 @@ function countReplicas(
   return [...counts.values()]
     .filter(({ id, before }) => before > 0 || processes.get(id)?.entry.state !== ProcessState.REMOVED)
     .sort((a, b) => Number(a.id - b.id));
-}
-
-export function refused(message: string): HostOperationError {
-  return new HostOperationError("refused", message);
 }

@@ -6,6 +6,14 @@ import type { ReplicaMove } from "./planner.js";
 
 /** An operation on the processes of a cluster with many groups. */
 export type HostOperation<Id = IdOption> =
+  /** Makes running processes known to each other, and starts the groups that wait for members on all of them. */
+  | { readonly type: "init"; readonly members: readonly { readonly id: Id; readonly address: string }[] }
+  /** Adds the listed processes that are new, which need an address, and removes all others. `shrink` is as for `remove`. */
+  | {
+      readonly type: "set";
+      readonly members: readonly { readonly id: Id; readonly address?: string | undefined }[];
+      readonly shrink?: boolean | undefined;
+    }
   /** Makes a running process known, or ends its draining. No replica moves. */
   | { readonly type: "add"; readonly id: Id; readonly address: string }
   /** Evens out the replicas, and separates those that share a zone. Groups with fewer voters than `replicas` get more. */
@@ -64,11 +72,39 @@ export class HostOperationError extends Error {
   }
 }
 
+export function invalid(message: string): HostOperationError {
+  return new HostOperationError("invalidArgument", message);
+}
+
+export function refused(message: string): HostOperationError {
+  return new HostOperationError("refused", message);
+}
+
+/** Whether an operation changes or removes the replicas of a process. */
+export function concerns(operation: HostOperation<bigint>, process: NodeId): boolean {
+  switch (operation.type) {
+    case "init":
+      return false;
+    case "rebalance":
+      return true;
+    case "set":
+      return operation.members.every(({ id }) => id !== process);
+    default:
+      return operation.id === process;
+  }
+}
+
 /** Returns the arguments of the command that runs, or resumes, an operation. */
 export function commandOf(operation: HostOperation<bigint>): string {
   switch (operation.type) {
     case "rebalance":
       return `member rebalance${operation.replicas === undefined ? "" : ` --replicas ${operation.replicas}`}`;
+    case "init":
+    case "set": {
+      const members = operation.members.map(({ id, address }) => (address ? `${id}=${address}` : id));
+      const shrinks = operation.type === "set" && operation.shrink === true;
+      return `member ${operation.type} ${members.join(" ")}${shrinks ? " --shrink" : ""}`;
+    }
     case "add":
     case "update":
       return `member ${operation.type} ${operation.id} ${operation.address}`;

@@ -4,13 +4,19 @@ import { createClient } from "@connectrpc/connect";
 import type { NodeId } from "../../core/types.js";
 import { type HostSurvey, isInProgress } from "../../diagnosis/check-placement.js";
 import { firstEntry } from "../../embed/host/directory/directory.js";
-import { readGroupId, readId, requireDialable, shown } from "../../embed/node-options.js";
+import { type IdOption, readGroupId, readId, requireDialable, shown } from "../../embed/node-options.js";
 import { type DirectoryEntry, ProcessState, RaftHostService } from "../../gen/service_pb.js";
 import type { PeerDialer } from "../../services/leader/forwarding.js";
 import { isSameAddress } from "../../util/same-address.js";
 import { type ClusterProcess, type ClusterState, clusterStateOf } from "./cluster-state.js";
-import { commandOf, type HostOperation, HostOperationError } from "./operation.js";
-import { refused } from "./operation-plan.js";
+import {
+  commandOf,
+  concerns,
+  type HostOperation,
+  HostOperationError,
+  invalid,
+  refused,
+} from "./operation.js";
 import { problemOf, surveyHosts } from "./survey.js";
 
 export interface Connection {
@@ -20,11 +26,18 @@ export interface Connection {
 }
 
 const SURVEY_ATTEMPTS = 3;
-const TYPES = ["add", "rebalance", "drain", "remove", "replace", "update", "promote", "rebuild"];
-
-export function invalid(message: string): HostOperationError {
-  return new HostOperationError("invalidArgument", message);
-}
+const TYPES = [
+  "init",
+  "set",
+  "add",
+  "rebalance",
+  "drain",
+  "remove",
+  "replace",
+  "update",
+  "promote",
+  "rebuild",
+];
 
 /** Validates an operation, and converts its ids to bigints. */
 export function readOperation(given: HostOperation): HostOperation<bigint> {
@@ -35,6 +48,8 @@ export function readOperation(given: HostOperation): HostOperation<bigint> {
     if (Number.isInteger(replicas) && replicas > 0) return given;
     throw invalid(`replicas must be a positive integer, got ${shown(replicas)}`);
   }
+  if (given.type === "init") return { ...given, members: readProcesses(given.members, true) };
+  if (given.type === "set") return { ...given, members: readProcesses(given.members, false) };
   const id = readId(given.id, "id", invalid);
   if (given.type === "add" || given.type === "update" || given.type === "replace")
     requireDialable(given.address, "address", invalid);
@@ -45,6 +60,22 @@ export function readOperation(given: HostOperation): HostOperation<bigint> {
   if (newId === id)
     throw invalid(`node ${id} cannot be replaced by itself: use \`member rebuild\`, or a new id`);
   return { ...given, id, newId };
+}
+
+function readProcesses<Given extends { readonly id: IdOption; readonly address?: string | undefined }>(
+  given: readonly Given[],
+  needsAddress: boolean,
+): (Given & { readonly id: NodeId })[] {
+  if (!(given?.length > 0)) throw invalid("members must list at least one node");
+  const ids = new Set<NodeId>();
+  return given.map((member) => {
+    const id = readId(member.id, "members: id", invalid);
+    if (ids.has(id)) throw invalid(`node ${id} is named twice`);
+    ids.add(id);
+    if (needsAddress || member.address !== undefined)
+      requireDialable(member.address ?? "", `the address of node ${id}`, invalid);
+    return { ...member, id };
+  });
 }
 
 /** @param ownRun the run of this operation, once it has published its record */
@@ -63,25 +94,26 @@ export async function prepare(
     throw refused(
       `\`${last.command}\` is in progress: wait for it, or stop it; if it was killed, try again in 15 seconds`,
     );
-  if (survey.directory === undefined && ["add", "drain", "rebalance"].includes(operation.type))
+  if (survey.directory === undefined && ["init", "add", "drain", "rebalance"].includes(operation.type))
     throw refused(
       "the nodes run an older version, which cannot remember a node without groups: upgrade them first",
     );
   if (operation.type === "rebalance") return state;
+  if (operation.type === "init") return withFirstProcesses(state, operation.members, connection);
+  if (operation.type === "set") return withOnly(state, operation, connection);
   if (operation.type === "add")
     return withNewcomer(state, operation.id, operation.address, undefined, connection);
   const subject = state.processes.get(operation.id);
   // Older versions forget a process as soon as it has left its last group.
   if (subject === undefined && ownRun !== undefined) return state;
   if (subject === undefined) throw refused(`node ${operation.id} is not a member of this cluster`);
-  const draining = subject.entry.state === ProcessState.REMOVED ? {} : { state: ProcessState.DRAINING };
   switch (operation.type) {
     case "drain":
     case "remove":
-      return withEntry(state, subject, draining);
+      return withDraining(state, subject);
     case "replace":
       return withNewcomer(
-        withEntry(state, subject, draining),
+        withDraining(state, subject),
         operation.newId,
         operation.address,
         operation.id,
@@ -123,6 +155,57 @@ export function withEntry(
   if (entry.state !== old.state || entry.address !== old.address)
     entry.version = BigInt(Math.max(Date.now(), Number(old.version) + 1));
   return { ...state, processes: new Map(state.processes).set(entry.id, { ...process, entry }) };
+}
+
+function withDraining(state: ClusterState, process: ClusterProcess): ClusterState {
+  return process.entry.state === ProcessState.REMOVED
+    ? state
+    : withEntry(state, process, { state: ProcessState.DRAINING });
+}
+
+async function withFirstProcesses(
+  surveyed: ClusterState,
+  members: Extract<HostOperation<bigint>, { type: "init" }>["members"],
+  connection: Connection,
+): Promise<ClusterState> {
+  const known = [...surveyed.processes.values()].filter(({ entry }) => entry.state !== ProcessState.REMOVED);
+  const other = known.find(({ entry }) => members.every(({ id }) => id !== entry.id));
+  if (other !== undefined)
+    throw refused(
+      `the nodes already form a cluster with node ${other.entry.id}: use \`member add\` or \`member set\``,
+    );
+  const hasMembers = surveyed.groups.some(({ reports }) => reports.some(({ voters }) => voters.length > 0));
+  let state = surveyed;
+  for (const { id, address } of members) {
+    const process = state.processes.get(id);
+    // Until a group has members, a process only guesses its own address.
+    if (process !== undefined && !hasMembers) state = withEntry(state, { ...process, address }, { address });
+    state = await withNewcomer(state, id, address, undefined, connection);
+  }
+  return state;
+}
+
+async function withOnly(
+  surveyed: ClusterState,
+  operation: Extract<HostOperation<bigint>, { type: "set" }>,
+  connection: Connection,
+): Promise<ClusterState> {
+  let state = surveyed;
+  for (const { id, address } of operation.members) {
+    const known = state.processes.get(id);
+    if (
+      known !== undefined &&
+      known.entry.state !== ProcessState.REMOVED &&
+      isSameAddress(known.address, address ?? known.address)
+    )
+      state = withEntry(state, known, { state: ProcessState.ACTIVE });
+    else if (address === undefined)
+      throw refused(`node ${id} is not a member of this cluster: name it as ${id}=HOST:PORT`);
+    else state = await withNewcomer(state, id, address, undefined, connection);
+  }
+  for (const [id, process] of surveyed.processes)
+    if (concerns(operation, id)) state = withDraining(state, process);
+  return state;
 }
 
 /** @param replaced a process whose address the new one may have */

@@ -5,8 +5,7 @@ import type { GroupId, NodeId } from "../../core/types.js";
 import { type OperationRecord, RaftHostService } from "../../gen/service_pb.js";
 import type { PeerDialer } from "../../services/leader/forwarding.js";
 import type { ClusterProcess, ClusterState } from "./cluster-state.js";
-import { HostOperationError } from "./operation.js";
-import { refused } from "./operation-plan.js";
+import { HostOperationError, refused } from "./operation.js";
 import { problemOf } from "./survey.js";
 
 /** A process that misses this many publications in a row counts as down. */

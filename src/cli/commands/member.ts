@@ -18,7 +18,13 @@ import {
 } from "../arguments.js";
 import { withClient } from "../client-session.js";
 import { CommandError, ExitStatus } from "../exit-status.js";
-import { deleteRemoved, type OperationOptions, operate } from "../groups/host-operation.js";
+import {
+  deleteRemoved,
+  dryRunOption,
+  type OperationOptions,
+  operate,
+  refuseDryRun,
+} from "../groups/host-operation.js";
 import { queryHost, queryOneGroup } from "../groups/query-host.js";
 import { processList } from "../groups/show-host.js";
 import { replaceMember } from "../member-replace.js";
@@ -34,7 +40,11 @@ interface ReplaceOptions extends OperationOptions {
   readonly waitMs: number;
 }
 
-interface SetOptions extends ForceOptions {
+interface ShrinkOptions extends ForceOptions {
+  readonly shrink?: boolean;
+}
+
+interface SetOptions extends ShrinkOptions {
   readonly learners?: readonly (readonly [bigint, string])[];
 }
 
@@ -59,7 +69,7 @@ export function memberCommand(output: Output): Command {
   addCommandsForOne(command, show, output);
   addRemove(command, show, output);
   addUpdate(command, show, output);
-  addCommandsForAll(command, show);
+  addCommandsForAll(command, show, output);
   addReplace(command, show, output);
   addRebuild(command, output);
   for (const child of command.commands) {
@@ -103,8 +113,7 @@ function addCommandsForOne(command: Command, show: Show, output: Output): void {
     .option("--force", "promote it even if it lags")
     .action(async (id: bigint, options: ForceOptions) => {
       const { force = false } = options;
-      const host = force ? undefined : await hostsOf(options);
-      if (host !== undefined && !hasGroup0(host)) return operate({ type: "promote", id }, options, output);
+      if (!force && (await hasNoGroup0(options))) return operate({ type: "promote", id }, options, output);
       refuseDryRun(options);
       await show(options, (client) => client.promote(id, { force }));
     });
@@ -116,10 +125,10 @@ function addRemove(command: Command, show: Show, output: Output): void {
       "Remove a node, running or lost. It can never rejoin a single group with the same id. With many groups and no --group, its replicas move to the other nodes first.",
     )
     .addOption(waitOption())
-    .option("--shrink", "with many groups: drop the replicas that no other node can take")
+    .addOption(shrinkOption())
     .argument("<id>", "the id of the node", parseNodeId)
     .option("--force", "remove it even if the remaining reachable voters are not a majority")
-    .action(async (id: bigint, options: ForceOptions & { readonly shrink?: boolean }) => {
+    .action(async (id: bigint, options: ShrinkOptions) => {
       const { force = false, shrink, group = 0n } = options;
       if (!force && (await operateOnHosts({ type: "remove", id, shrink }, options, output))) return;
       refuseDryRun(options);
@@ -143,13 +152,15 @@ function addUpdate(command: Command, show: Show, output: Output): void {
     });
 }
 
-function addCommandsForAll(command: Command, show: Show): void {
-  command
-    .command("set")
+function addCommandsForAll(command: Command, show: Show, output: Output): void {
+  addOperationOptions(command.command("set"))
     .description(
       "Set the membership to exactly these members in one step, by joint consensus if more than one voter changes. " +
-        "Start new nodes with --join first. Members that are not listed are removed permanently.",
+        "Start new nodes with --join first. Members that are not listed are removed permanently. " +
+        "With many groups and no --group, their replicas move to the listed nodes first.",
     )
+    .addOption(waitOption())
+    .addOption(shrinkOption())
     .argument("<id=host:port...>", "the voters; an id without an address keeps the current one")
     .option(
       "--learners <id=host:port,...>",
@@ -160,24 +171,32 @@ function addCommandsForAll(command: Command, show: Show): void {
     .option("--force", "change it even if new voters lag, or too few voters respond")
     .action(async (words: readonly string[], options: SetOptions) => {
       const voters = words.flatMap((word) => parseMemberWords(word));
-      const { force = false } = options;
-      const members = [...toMembers(voters, false), ...toMembers(options.learners ?? [], true)];
+      const { force = false, learners = [], shrink } = options;
+      if (await hasNoGroup0(options)) {
+        if (force || learners.length > 0)
+          throw new CommandError(ExitStatus.usage, "--learners and --force apply to one group: add --group");
+        const listed = voters.map(([id, address]) => ({ id, address: address || undefined }));
+        return operate({ type: "set", members: listed, shrink }, options, output);
+      }
+      refuseDryRun(options);
+      const members = [...toMembers(voters, false), ...toMembers(learners, true)];
       await show(options, (client) => client.changeMembership(members, { force }));
     });
-  command
-    .command("init")
+  addOperationOptions(command.command("init"))
     .description(
-      "Form a cluster of empty nodes that were all started with --join. This is an alternative to starting them with --members.",
+      "Form a cluster of empty nodes that were all started with --join. This is an alternative to starting them with --members. With many groups and no --group, the nodes become known to each other, and the groups that wait for members on all of them start.",
     )
     .argument("<id=host:port...>", "the voters: each node's --id and --advertise")
-    .action(async (words: readonly string[], options: ClientOptions) => {
+    .action(async (words: readonly string[], options: OperationOptions) => {
       const voters = words.map((word) => parseMember(word));
       const [first] = voters;
       if (first === undefined) throw new CommandError(ExitStatus.usage, "name at least one node");
       const [, endpoint] = first;
-      await show({ ...options, endpoints: [endpoint] }, (client) =>
-        client.initialize(endpoint, toMembers(voters, false)),
-      );
+      const members = toMembers(voters, false);
+      const listed = { ...options, endpoints: members.map(({ address }) => address) };
+      if (await hasNoGroup0(listed)) return operate({ type: "init", members }, listed, output);
+      refuseDryRun(options);
+      await show({ ...options, endpoints: [endpoint] }, (client) => client.initialize(endpoint, members));
     });
 }
 
@@ -260,6 +279,12 @@ function hasGroup0({ groups }: HostSurvey): boolean {
   return groups.length > 0;
 }
 
+/** Whether the nodes have many groups but no group 0, and --group selects none. */
+async function hasNoGroup0(options: ClientOptions): Promise<boolean> {
+  const host = await hostsOf(options);
+  return host !== undefined && !hasGroup0(host);
+}
+
 function isDraining({ directory }: HostSurvey, id: bigint): boolean {
   return directory?.entries.find((entry) => entry.id === id)?.state === ProcessState.DRAINING;
 }
@@ -276,18 +301,6 @@ async function operateOnHosts(
   return isHost;
 }
 
-function refuseDryRun({ dryRun }: OperationOptions): void {
-  if (dryRun !== true) return;
-  throw new CommandError(
-    ExitStatus.usage,
-    "--dry-run is for all groups of nodes that have many, and no such node responds; nothing was changed",
-  );
-}
-
-function dryRunOption(): Option {
-  return new Option("--dry-run", "with many groups: print the plan, and change nothing");
-}
-
 function addOperationOptions(command: Command): Command {
   return command
     .addOption(dryRunOption())
@@ -296,6 +309,10 @@ function addOperationOptions(command: Command): Command {
         .default(DEFAULT_PARALLEL)
         .argParser((text: string) => parseCount(text, 1, MAX_PARALLEL)),
     );
+}
+
+function shrinkOption(): Option {
+  return new Option("--shrink", "with many groups: drop the replicas that no other node can take");
 }
 
 function waitOption(): Option {

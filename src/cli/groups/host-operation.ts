@@ -1,17 +1,19 @@
 // Runs an operation on whole processes, and prints its plan, progress and result.
 
 import { createClient } from "@connectrpc/connect";
+import { Option } from "commander";
 import { type HostOperationResult, runHostOperation } from "../../admin/hosts/executor.js";
 import {
+  type GroupProblem,
   type HostOperation,
   HostOperationError,
   type HostOperationPlan,
 } from "../../admin/hosts/operation.js";
 import { problemOf } from "../../admin/hosts/survey.js";
 import type { GroupId, NodeId } from "../../core/types.js";
-import { someOf } from "../../diagnosis/check-groups.js";
 import { countOf } from "../../diagnosis/finding.js";
 import { groupBy } from "../../diagnosis/group-by.js";
+import { groupsNamed } from "../../diagnosis/group-view.js";
 import { RaftHostService } from "../../gen/service_pb.js";
 import type { ClientOptions } from "../arguments.js";
 import { readClientTls, readToken } from "../client-files.js";
@@ -37,6 +39,18 @@ const EXIT_STATUS: Readonly<Record<HostOperationError["reason"], ExitStatus>> = 
   superseded: ExitStatus.failed,
 };
 
+export function refuseDryRun({ dryRun }: OperationOptions): void {
+  if (dryRun !== true) return;
+  throw new CommandError(
+    ExitStatus.usage,
+    "--dry-run is for all groups of nodes that have many, and no such node responds; nothing was changed",
+  );
+}
+
+export function dryRunOption(): Option {
+  return new Option("--dry-run", "with many groups: print the plan, and change nothing");
+}
+
 /** @throws CommandError unless every group was changed */
 export async function operate(
   operation: HostOperation<bigint>,
@@ -46,8 +60,7 @@ export async function operate(
   const { json = false, dryRun = false } = options;
   const result = await run(operation, options, output);
   const { changed, remaining, problems } = result;
-  for (const [problem, groups] of groupBy(problems, (each) => each.problem))
-    output.note(`${named(groups)}: ${problem}`);
+  reportProblems(problems, output);
   const isDone = problems.length === 0 && (dryRun || remaining === 0);
   const summary = [
     `${countOf(changed, "group")} changed`,
@@ -59,6 +72,11 @@ export async function operate(
     ExitStatus.failed,
     `${countOf(remaining, "group")} not changed: fix the cause, and repeat this command to continue`,
   );
+}
+
+export function reportProblems(problems: readonly GroupProblem[], output: Output): void {
+  for (const [problem, groups] of groupBy(problems, (each) => each.problem))
+    output.note(`${named(groups)}: ${problem}`);
 }
 
 async function run(
@@ -126,32 +144,47 @@ function planAsText({ changes, processes }: HostOperationPlan): string[] {
   ];
 }
 
-function nextStep(operation: HostOperation<bigint>, { changed, keptGroups }: HostOperationResult): string[] {
+function nextStep(operation: HostOperation<bigint>, result: HostOperationResult): string[] {
   const share = "`placement-center member rebalance` gives it its share of the replicas";
   switch (operation.type) {
+    case "init":
+      return [
+        `the cluster has ${nodesOf(operation.members.map(({ id }) => id))}, on which \`createGroup\` can place groups`,
+      ];
+    case "set":
+      return [
+        ...(result.removed.length === 0 ? [] : [removalAdvice(result)]),
+        "`placement-center member rebalance` evens out the replicas",
+      ];
     case "add":
       return [`node ${operation.id} is added, and ${share}`];
     case "promote":
-      return changed === 0 ? [`node ${operation.id} is not a learner in any group, and ${share}`] : [];
+      return result.changed === 0 ? [`node ${operation.id} is not a learner in any group, and ${share}`] : [];
     case "drain":
       return [`node ${operation.id} has no replicas, and receives none until it is added again`];
     case "remove":
     case "replace":
-      return [removalAdvice(operation.id, keptGroups)];
+      return [removalAdvice(result)];
     default:
       return [];
   }
 }
 
-function removalAdvice(id: NodeId, keptGroups: HostOperationResult["keptGroups"]): string {
+function nodesOf(ids: readonly NodeId[]): string {
+  return `${ids.length === 1 ? "node" : "nodes"} ${ids.join(", ")}`;
+}
+
+function removalAdvice({ removed, keptGroups }: HostOperationResult): string {
+  const subject = removed.length === 1 ? nodesOf(removed) : `each of ${nodesOf(removed)}`;
+  const who = removed.length === 1 ? "it" : "at least one";
   if (keptGroups === undefined)
-    return `node ${id} is removed from all known groups, but keep its folder: it did not respond, and may hold the only copy of other groups`;
-  if (keptGroups.length === 0) return `node ${id} is removed from all groups: stop it, and delete its folder`;
-  return `node ${id} is removed, but keep its folder: it still holds data of ${named(keptGroups.map((group) => ({ group })))}, which may be the only copy`;
+    return `${subject} is removed from all known groups, but keep its folder: ${who} did not respond, and may hold the only copy of other groups`;
+  if (keptGroups.length === 0) return `${subject} is removed from all groups: stop it, and delete its folder`;
+  return `${subject} is removed, but keep its folder: ${who} still holds data of ${groupsNamed(keptGroups)}, which may be the only copy`;
 }
 
 function named(groups: readonly { readonly group: GroupId }[]): string {
-  return `${groups.length === 1 ? "group" : "groups"} ${someOf(groups.map(({ group }) => group))}`;
+  return groupsNamed(groups.map(({ group }) => group));
 }
 
 /**

@@ -145,7 +145,7 @@ describe("operating many groups", () => {
     expect(await members("1")).toEqual(["1", "2"]);
     expect(await members("2")).toEqual(["1"]);
     expect((await run("member", "list", "--group", "3")).notes).toContain("group 3 is not open here");
-    expect((await run("leader", "transfer")).notes).toContain(
+    expect((await run("member", "promote", "2", "--force")).notes).toContain(
       "there is no group 0 on this node: select a group",
     );
     const { status, lines } = await run("leader", "balance", "--json");

@@ -163,6 +163,59 @@ test("doctor reports an interrupted operation, and a rerun completes it", async 
   expect(third.host.groups()).toEqual([]);
 });
 
+test("member set moves the replicas of all unlisted processes to the listed ones", async () => {
+  const { first, third, spare, run, repeat } = await cluster();
+  const fresh = await startAt({ id: 4n, address: spare });
+  const set = ["member", "set", "1", `4=${spare}`];
+  await expect.poll(async () => (await run(...set)).says).toContain(`\`${set.join(" ")} --shrink\``);
+  expect((await run("member", "set", "1", "2", "4")).says).toContain("name it as 4=HOST:PORT");
+  expect(await run(...set, "--learners", "2")).toMatchObject({ status: 2 });
+  await repeat(...set, "--shrink", "--dry-run");
+  expect(fresh.host.groups()).toEqual([]);
+
+  await expect
+    .poll(async () => (await run(...set, "--shrink")).says)
+    .toContain("each of nodes 2, 3 is removed from all groups");
+  expect(await readAll(fresh)).toEqual(WRITTEN);
+  await expect
+    .poll(() => first.host.groups().map(({ voters }) => voters.join()))
+    .toEqual(GROUPS.map(() => "1,4"));
+  expect(third.host.groups()).toEqual([]);
+  expect(await run(...set)).toMatchObject({ status: 0, says: expect.stringMatching(/^0 groups changed/) });
+});
+
+test("member init introduces empty processes, and starts the groups that wait on all of them", async () => {
+  const hosts = await Promise.all((await addressesFor(3)).map((at) => startAt(at)));
+  const { host } = byId(hosts, 3n);
+  await Promise.all(hosts.map((each) => each.host.createGroup({ id: 1 })));
+  await host.createGroup({ id: 2 });
+  const init = ["member", "init", ...hosts.map(({ at }) => `${at.id}=${at.address}`)];
+  expect((await runInProcess(...init)).lines[0]).toBe("group 1: start with the voters 1, 2, 3");
+  await expect.poll(() => host.groups().map(({ voters }) => voters.join())).toEqual(["1,2,3", ""]);
+  await host.group(1)?.write("started");
+  expect((await host.createGroup({ id: 3, replicas: 3 })).members).toHaveLength(3);
+
+  expect(await runInProcess(...init)).toMatchObject({ status: 0 });
+  expect((await runInProcess(...init.slice(0, -1))).notes).toContain("already form a cluster with node 3");
+});
+
+test("leader transfer moves the leaders of all groups to a process, or away from it", async () => {
+  const { first, third, run, repeat } = await cluster();
+  await (await first.host.createGroup({ id: 4, members: [first.at] })).write("alone");
+  const led = ({ host }: TestHost) =>
+    host.groups().flatMap(({ id, isLeader }) => (isLeader ? Number(id) : []));
+  const ledAfter = (...args: readonly string[]) =>
+    expect.poll(() => run("leader", "transfer", ...args).then(({ status }) => [status, led(third)]));
+  await ledAfter("3").toEqual([0, GROUPS]);
+  await repeat("leader", "transfer", "--from", "3", "--dry-run");
+  await ledAfter("--from", "3").toEqual([0, []]);
+
+  await third.host.removeGroup(1);
+  await ledAfter("3").toEqual([1, [2, 3]]);
+  expect((await run("leader", "transfer", "3")).says).toContain("group 1: node 3 has no running replica");
+  expect((await run("leader", "transfer", "9")).says).toContain("node 9 is not a member");
+});
+
 test("removing a process from one group deletes only that replica", async () => {
   const { third, run } = await cluster();
   await expect

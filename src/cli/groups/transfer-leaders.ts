@@ -1,0 +1,131 @@
+// Transfers the leadership of many groups, and prints the plan, the progress and the result.
+
+import { ConnectError, createClient } from "@connectrpc/connect";
+import { type ClusterGroup, type ClusterState, clusterStateOf } from "../../admin/hosts/cluster-state.js";
+import { DEFAULT_PARALLEL } from "../../admin/hosts/executor.js";
+import type { GroupProblem } from "../../admin/hosts/operation.js";
+import type { GroupId, NodeId } from "../../core/types.js";
+import { countOf } from "../../diagnosis/finding.js";
+import { groupBy } from "../../diagnosis/group-by.js";
+import { groupsNamed, isRunning } from "../../diagnosis/group-view.js";
+import { groupDialer } from "../../embed/group/group-dialer.js";
+import { RaftAdminService } from "../../gen/service_pb.js";
+import { forEachConcurrently } from "../../util/for-each-concurrently.js";
+import { withDialer } from "../client-session.js";
+import { CommandError, ExitStatus } from "../exit-status.js";
+import { type Output, toJsonLine } from "../output.js";
+import { progressOn } from "../progress.js";
+import { type OperationOptions, reportProblems } from "./host-operation.js";
+import { queryHost } from "./query-host.js";
+
+export interface TransferOptions extends OperationOptions {
+  /** Limits the transfers to the groups that this node leads. */
+  readonly from?: NodeId;
+}
+
+interface Transfer {
+  readonly group: GroupId;
+  readonly leader: NodeId;
+}
+
+/** This many failures suggest a common cause, and each one may take the whole deadline. */
+const MAX_CONSECUTIVE_FAILURES = 16;
+
+/**
+ * Makes `to` the leader of every group in which it votes. Without `to`, each leader chooses its successor.
+ * @returns false, without changing anything, if the command applies to one group: the only one, that of --group, or group 0
+ * @throws CommandError unless every such group was transferred
+ */
+export async function transferLeaders(
+  to: NodeId | undefined,
+  options: TransferOptions,
+  output: Output,
+): Promise<boolean> {
+  const { from, dryRun = false, json = false } = options;
+  const host = options.group === undefined ? await queryHost(options, "all") : undefined;
+  if (host === undefined) return false;
+  if (from === undefined && host.groups.some(({ id }) => id === 0n)) {
+    if (!json) output.note("this applies to group 0 alone: select other groups with --group or --from");
+    return false;
+  }
+  const state = clusterStateOf(host);
+  for (const id of [from, to]) if (id !== undefined) requireUp(state, id);
+  if (to !== undefined && !host.groups.some(({ voters }) => voters.includes(to)))
+    throw new CommandError(ExitStatus.failed, `node ${to} is not a voter in any group, and cannot lead`);
+  const steps = state.groups.flatMap((group) => stepOf(group, from, to) ?? []);
+  const transfers = steps.filter((step) => "leader" in step);
+  const target = to === undefined ? "another voter" : `node ${to}`;
+  for (const [leader, same] of groupBy(transfers, (transfer) => transfer.leader)) {
+    const [groups, action] = [same.map(({ group }) => group), `transfer from node ${leader} to ${target}`];
+    if (!json) output.line(`${groupsNamed(groups)}: ${action}`);
+    else if (dryRun) output.line(toJsonLine({ action, groups }));
+  }
+  const { leaders, failures } = await run(dryRun ? [] : transfers, to, state, options);
+  const problems = [...steps.filter((step) => "problem" in step), ...failures];
+  reportProblems(problems, output);
+  const [changed, remaining] = [leaders.size, steps.length - leaders.size];
+  const undone = changed === 0 ? "" : "; nodes move leaders back, unless they run with balanceLeaders: false";
+  output.line(
+    json
+      ? toJsonLine({ leaderId: to ?? leaders.get(0n), changed, remaining })
+      : `${countOf(changed, "group")} transferred to ${target}${undone}`,
+  );
+  if (problems.length === 0) return true;
+  throw new CommandError(
+    ExitStatus.failed,
+    `${countOf(remaining, "group")} not transferred: \`placement-center doctor\` shows the cause`,
+  );
+}
+
+function requireUp({ processes }: ClusterState, id: NodeId): void {
+  const process = processes.get(id);
+  if (process?.isUp === true) return;
+  const problem = process === undefined ? "is not a member of this cluster" : "does not respond";
+  throw new CommandError(ExitStatus.failed, `node ${id} ${problem}: nothing was transferred`);
+}
+
+/** Returns undefined for a group that needs no transfer, or has no such voter. */
+function stepOf(
+  { id: group, reports }: ClusterGroup,
+  from: NodeId | undefined,
+  to: NodeId | undefined,
+): Transfer | GroupProblem | undefined {
+  const running = reports.filter(isRunning);
+  const leading = running.find(({ processId, leaderId }) => processId === leaderId);
+  const leader = leading?.processId;
+  const voters = (leading === undefined ? running : [leading]).flatMap((report) => report.voters);
+  const candidates = voters.filter((id) => id !== leader && id === (to ?? id));
+  if (candidates.length === 0 || (from !== undefined && leader !== from)) return undefined;
+  if (leader === undefined) return { group, problem: "there is no leader" };
+  if (running.some(({ processId }) => candidates.includes(processId))) return { group, leader };
+  return { group, problem: to === undefined ? "no other voter runs" : `node ${to} has no running replica` };
+}
+
+async function run(
+  transfers: readonly Transfer[],
+  to: NodeId | undefined,
+  { processes }: ClusterState,
+  options: TransferOptions,
+): Promise<{ readonly leaders: ReadonlyMap<GroupId, NodeId>; readonly failures: readonly GroupProblem[] }> {
+  const progress = progressOn();
+  const leaders = new Map<GroupId, NodeId>();
+  const failures: GroupProblem[] = [];
+  let consecutiveFailures = 0;
+  await withDialer(options, (dialer) =>
+    forEachConcurrently(transfers, DEFAULT_PARALLEL, async ({ group, leader }) => {
+      if (consecutiveFailures >= MAX_CONSECUTIVE_FAILURES) return;
+      const transport = groupDialer(dialer, group).dial(processes.get(leader)?.address ?? "");
+      const admin = createClient(RaftAdminService, transport);
+      try {
+        const response = await admin.transferLeader({ nodeId: to ?? 0n }, { timeoutMs: options.deadlineMs });
+        leaders.set(group, response.leaderId);
+        consecutiveFailures = 0;
+      } catch (error) {
+        failures.push({ group, problem: ConnectError.from(error).rawMessage });
+        consecutiveFailures += 1;
+      }
+      progress.show(`${leaders.size} of ${transfers.length} groups transferred`);
+    }),
+  ).finally(() => progress.clear());
+  return { leaders, failures };
+}
