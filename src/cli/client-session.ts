@@ -106,6 +106,8 @@ const UNAVAILABLE: ReadonlySet<string> = new Set([
   "outcomeUnknown",
 ]);
 
+const STORE_SERVICES = /\b(Kv|PlacementCenter)Service\//;
+
 /** Converts a client error to a CommandError. Returns any other error unchanged. */
 export function toCommandError(error: unknown): unknown {
   if (error instanceof PlacementConfigInvalid) return new CommandError(ExitStatus.usage, error.message);
@@ -116,6 +118,11 @@ export function toCommandError(error: unknown): unknown {
       ? `${error.message} (the node's log has details under ${requestId})`
       : error.message;
   if (reason === "invalidArgument") return new CommandError(ExitStatus.usage, message, reason);
+  if (reason === "unimplemented" && STORE_SERVICES.test(message)) {
+    const problem = `${error.endpoint} does not serve the built-in key-value store, or is too old for this command`;
+    const advice = "name nodes that run `placement-center start` with --endpoints";
+    return new CommandError(ExitStatus.failed, `${problem}: ${advice}`, reason);
+  }
   if (reason === "leaseNotFound") return new CommandError(ExitStatus.notFound, message, reason);
   if (outcome === "unknown") {
     const advice = "it may or may not have taken effect: check before you retry";

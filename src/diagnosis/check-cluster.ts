@@ -9,7 +9,7 @@ import {
   checkDuplicates,
   checkOrigins,
 } from "./check-identity.js";
-import { countOf, type Finding, ok, passing, problem, warning } from "./finding.js";
+import { allRespond, countOf, type Finding, ok, passing, problem, warning } from "./finding.js";
 import { hasResponded, leadersAmong, type NodeResponse, type NodeResult, newestTerm } from "./node-result.js";
 
 /** Maximum clock skew. Raft does not need synchronized clocks, but certificates and comparing logs do. */
@@ -104,7 +104,7 @@ function checkReachability(
       warning("reachable", endpoint, "no response, and no member has this address", "correct --endpoints"),
     );
   const all =
-    missing.length === 0 ? [ok("reachable", CLUSTER, `all ${members.length} members respond`)] : missing;
+    missing.length === 0 ? [ok("reachable", CLUSTER, allRespond(members.length, "member"))] : missing;
   return [...all, ...others];
 }
 
@@ -131,7 +131,10 @@ function checkQuorum(responses: readonly NodeResponse[], members: readonly Membe
     const advice = "add it on a node of the cluster: placement-center member add ID HOST:PORT";
     return [problem("quorum", CLUSTER, "these nodes belong to no cluster yet", advice)];
   }
-  const says = `${up} of ${voters.length} voters respond, ${needed} are needed`;
+  const says =
+    voters.length === 1
+      ? `the only voter ${up === 1 ? "responds" : "does not respond"}`
+      : `${up} of ${voters.length} voters respond, ${needed} are needed`;
   if (up < needed) {
     const advice =
       "start the other voters; if they are permanently lost, see docs/operations.md, Lost quorum. Nothing can be written until then";

@@ -14,7 +14,7 @@ import {
 } from "./check-cluster.js";
 import { BOOTSTRAP_ADVICE, bootstrapMismatch, checkClusterIds, checkDuplicates } from "./check-identity.js";
 import { checkFailures, checkQuorums } from "./check-recovery.js";
-import { countOf, type Finding, ok, passing, problem, warning } from "./finding.js";
+import { allRespond, countOf, type Finding, ok, passing, problem, warning } from "./finding.js";
 import { groupBy } from "./group-by.js";
 import { type GroupView, isRunning, named, viewOf } from "./group-view.js";
 import { hasResponded, type NodeResult } from "./node-result.js";
@@ -83,7 +83,7 @@ function checkBootstraps(views: readonly GroupView[]): Finding[] {
 
 function checkProcesses(processes: readonly ProcessReport[], views: readonly GroupView[]): Finding[] {
   const silent = processes.filter(({ metrics }) => metrics === undefined);
-  if (silent.length === 0) return [ok("reachable", ALL, `all ${processes.length} nodes respond`)];
+  if (silent.length === 0) return [ok("reachable", ALL, allRespond(processes.length, "node"))];
   return silent.map(({ id, address, problem: why, advertisedAddress }) => {
     if (id === 0n) {
       return warning(

@@ -65,7 +65,9 @@ export function checkQuorums(processes: readonly ProcessReport[], views: readonl
   if (atRisk.length === 0) return [ok("quorum", ALL, "every group survives the failure of a node")];
   const responding = new Set(processes.flatMap(({ id, metrics }) => (metrics === undefined ? [] : id)));
   const countsOf = (group: GroupView): string =>
-    `${group.up.length} of ${group.voters.length} voters run, ${majorityOf(group)} are needed`;
+    group.voters.length === 1
+      ? `the only voter ${group.up.length === 1 ? "runs" : "does not run"}`
+      : `${group.up.length} of ${group.voters.length} voters run, ${majorityOf(group)} are needed`;
   return [...groupBy(atRisk, countsOf)].map(([says, groups]) => {
     if (groups.some((group) => group.up.length < majorityOf(group))) {
       const silent = sortedIds(new Set(groups.flatMap(({ voters }) => voters))).filter(

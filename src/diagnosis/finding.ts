@@ -39,6 +39,11 @@ export function problem(check: string, subject: string, says: string, advice: st
   return { severity: "problem", check, subject, says, advice };
 }
 
+/** Says that every one of `count` nodes or members responds. */
+export function allRespond(count: number, noun: string): string {
+  return count === 1 ? `the only ${noun} responds` : `all ${count} ${noun}s respond`;
+}
+
 /** Formats a count as `1 problem` or `2 problems`. */
 export function countOf(count: number, noun: string): string {
   return `${count} ${noun}${count === 1 ? "" : "s"}`;

@@ -194,11 +194,9 @@ test("reports exactly the expected findings for any cluster", () => {
       if (quorum === undefined || voters.length === 0) return;
       const votersUp = voters.filter(({ up }) => up).length;
       const needed = Math.floor(voters.length / 2) + 1;
-      const isOnly = voters.length === 1 && votersUp === 1;
+      const ofOne = votersUp === 1 ? "there is only one voter" : "the only voter does not respond";
       expect(quorum.says).toContain(
-        isOnly
-          ? "there is only one voter"
-          : `${votersUp} of ${voters.length} voters respond, ${needed} are needed`,
+        voters.length === 1 ? ofOne : `${votersUp} of ${voters.length} voters respond, ${needed} are needed`,
       );
       if (votersUp > needed) expect(quorum.says).toContain(`; ${votersUp - needed} more may fail`);
     }),

@@ -1,5 +1,7 @@
 // `placement-center log-level`: shows or changes the log level of a running node.
 
+import { existsSync } from "node:fs";
+import { join } from "node:path";
 import { Argument, Command } from "commander";
 import { findHolder } from "../../storage/folder-lock.js";
 import { messageOf } from "../../util/thrown.js";
@@ -20,6 +22,7 @@ export function logLevelCommand(output: Output): Command {
     .addOption(jsonOption())
     .action(async (folder: string, word: string | undefined, options: { readonly json?: boolean }) => {
       await requireRunning(folder);
+      requireBuiltInStore(folder);
       const level = LOG_LEVELS.find((known) => known === word);
       if (word !== undefined) await requestLogLevel(folder, level);
       const shown: LogLevel | typeof AS_CONFIGURED = (await requestedLogLevel(folder)) ?? AS_CONFIGURED;
@@ -27,6 +30,15 @@ export function logLevelCommand(output: Output): Command {
       else if (word === undefined) output.line(shown);
       else output.line(`${shown}, within ${NOTICE_MS / 1_000} s`);
     });
+}
+
+/** Only `placement-center start` watches for a requested level, and it always has the store. */
+function requireBuiltInStore(folder: string): void {
+  if (existsSync(join(folder, "kv"))) return;
+  throw new CommandError(
+    ExitStatus.failed,
+    `the process in ${folder} was not started by \`placement-center start\`, and controls its own logger: change the level in the application, or in the console if the application sets the \`logLevel\` option of \`startRaftHost\``,
+  );
 }
 
 async function requireRunning(folder: string): Promise<void> {

@@ -12,6 +12,7 @@ import {
   headerToJson,
   itemToJson,
   itemToRow,
+  needsGroup,
   reportToJson,
   reportToText,
 } from "../log/format.js";
@@ -89,6 +90,7 @@ async function dump(inspector: LogInspector, options: DumpOptions, output: Outpu
     if (isDamage(item)) damaged += 1;
     if (printed % ROWS_PER_TURN === 0) await (output.drained?.() ?? nextTurn());
   }
+  if (!asJson && printed === 0 && needsGroup(inspector)) return false;
   const entries = printed - (damaged - inspector.problems.length);
   output.line(
     asJson ? toJsonLine({ kind: "end", entries, damaged }) : `${entries} entries, ${damaged} damaged`,

@@ -17,9 +17,14 @@ const MAX_SHOWN_GROUPS = 20;
 export function formatHeader(inspector: LogInspector): string[] {
   const { identity, formatVersion, boundary, lastIndex, hardState, membership, snapshot } = inspector.records;
   const metadata = snapshot?.metadata;
-  return [
+  const fileLines = [
     `file        ${inspector.path}, ${inspector.fileBytes} bytes${holderText(inspector)}`,
     `identity    ${identity === undefined ? UNKNOWN : `node ${identity.nodeId} of cluster ${identity.clusterId}`}, format version ${formatVersion ?? UNKNOWN}`,
+  ];
+  if (needsGroup(inspector))
+    return [...fileLines, `groups      ${groupList(inspector)}: select one with --group to see its log`];
+  return [
+    ...fileLines,
     ...groupLines(inspector),
     `boundary    ${boundary === undefined ? UNKNOWN : `index ${boundary.index}, term ${boundary.term}: earlier entries are in the state`}`,
     `last index  ${lastIndex ?? UNKNOWN}`,
@@ -31,12 +36,23 @@ export function formatHeader(inspector: LogInspector): string[] {
   ];
 }
 
+/** Whether the inspector shows an unused, undamaged group 0 of a file that holds other groups. */
+export function needsGroup({ groupId, groups, records, problems }: LogInspector): boolean {
+  const { lastIndex, membership } = records;
+  const isUnused = lastIndex === 0n && membership !== undefined && membersOf(membership).length === 0;
+  return groupId === 0n && isUnused && problems.length === 0 && groups.groupIds.length > 0;
+}
+
 /** Returns no lines if the log has only group 0. */
-function groupLines({ groupId, groups: { groupIds } }: LogInspector): string[] {
-  if (groupIds.length === 0) return [];
+function groupLines(inspector: LogInspector): string[] {
+  if (inspector.groups.groupIds.length === 0) return [];
+  return [`group       ${inspector.groupId}; besides group 0 the file holds ${groupList(inspector)}`];
+}
+
+function groupList({ groups: { groupIds } }: LogInspector): string {
   const shown = groupIds.slice(0, MAX_SHOWN_GROUPS).join(", ");
   const more = groupIds.length > MAX_SHOWN_GROUPS ? ` and ${groupIds.length - MAX_SHOWN_GROUPS} more` : "";
-  return [`group       ${groupId}; besides group 0 the file holds ${shown}${more}`];
+  return `${shown}${more}`;
 }
 
 function holderText({ holderPid }: LogInspector): string {
@@ -116,7 +132,7 @@ function headerOf({ path, groupId, groups, fileBytes, holderPid, records, proble
 export function reportToText(inspector: LogInspector, report: LogReport, kind: "verify" | "stats"): string[] {
   const verdict =
     report.problemCount === 0
-      ? `valid: ${report.entries} entries${otherGroupsText(report)}, all pages and checksums are correct`
+      ? `valid: ${checkedText(inspector, report)}, all pages and checksums are correct`
       : `${countOf(report.problemCount, "problem")} in ${inspector.path}`;
   const problems = report.problems.map(({ place, problem }) => `  ${place}: ${problem}`);
   const left = report.problemCount - report.problems.length;
@@ -128,11 +144,14 @@ export function reportToText(inspector: LogInspector, report: LogReport, kind: "
           "what to do: move the data folder away and let the node rejoin under a new id (docs/operations.md, Replace a node); keep the folder until the cluster is healthy again",
         ];
   if (kind === "verify") return [verdict, ...problems, ...more, ...advice];
-  return [...formatHeader(inspector), ...statsLines(report), verdict, ...problems, ...more];
+  const stats = needsGroup(inspector) ? [] : statsLines(report);
+  return [...formatHeader(inspector), ...stats, verdict, ...problems, ...more];
 }
 
-function otherGroupsText({ otherGroups }: LogReport): string {
-  return otherGroups === 0 ? "" : `, and those of ${countOf(otherGroups, "other group")}`;
+function checkedText(inspector: LogInspector, { entries, otherGroups }: LogReport): string {
+  if (otherGroups === 0) return `${entries} entries`;
+  if (needsGroup(inspector)) return `the entries of ${countOf(otherGroups, "group")}`;
+  return `${entries} entries, and those of ${countOf(otherGroups, "other group")}`;
 }
 
 function statsLines({

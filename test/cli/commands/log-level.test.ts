@@ -1,6 +1,6 @@
 // `placement-center log-level` shows and changes the level requested of the node that runs in a folder.
 
-import { readdirSync } from "node:fs";
+import { mkdirSync, readdirSync } from "node:fs";
 import { join } from "node:path";
 import { expect, onTestFinished, test } from "vitest";
 import { ExitStatus } from "../../../src/cli/exit-status.js";
@@ -13,6 +13,7 @@ test("shows, changes and resets the log level", async () => {
   const folder = temporaryFolder(onTestFinished);
   const node = await FolderLock.acquire(folder);
   onTestFinished(() => node.release());
+  mkdirSync(join(folder, "kv"));
   for (const [words, status, lines, requested] of [
     [[], 0, ["configured"], undefined],
     [["debug"], 0, ["debug, within 1 s"], "debug"],
@@ -30,6 +31,17 @@ test("shows, changes and resets the log level", async () => {
       requested,
     });
   }
+});
+
+test("fails for an application, which would ignore the request", async () => {
+  const folder = temporaryFolder(onTestFinished);
+  const application = await FolderLock.acquire(folder);
+  onTestFinished(() => application.release());
+  expect(await runInProcess("log-level", folder, "debug")).toMatchObject({
+    status: ExitStatus.failed,
+    notes: expect.stringContaining("controls its own logger"),
+  });
+  expect(await requestedLogLevel(folder)).toBeUndefined();
 });
 
 test.each([

@@ -305,7 +305,7 @@ describe("doctor with many groups", () => {
       [
         "warning failed groups 1, 2: removed from node 2, where the data still is",
         "warning failed groups 1, 2: removed from node 3, where the data still is",
-        "warning quorum groups 1, 2: 1 of 1 voters run, 1 are needed: the next failure stops all writes",
+        "warning quorum groups 1, 2: the only voter runs: the next failure stops all writes",
       ],
     ],
     [

@@ -183,10 +183,10 @@ describe("log verify and log stats", () => {
 });
 
 describe("logs of a multi-group process", () => {
-  async function stoppedHost(): Promise<string> {
+  async function stoppedHost(groupIds = [0n, 7n, 8n]): Promise<string> {
     const folder = await temporaryFolder();
     const logs = await openGroups(join(folder, "log"));
-    for (const groupId of [0n, 7n, 8n]) {
+    for (const groupId of groupIds) {
       const log = await openGroup(logs, groupId);
       const term = groupId + 1n;
       await log.append(writeOf([newNormalEntry(term, 2n, encodeSet(`in ${groupId}`, Buffer.from("x")))], 1));
@@ -218,6 +218,17 @@ describe("logs of a multi-group process", () => {
     expect([none.status, none.notes]).toEqual([
       1,
       expect.stringMatching(/no group 9; it has group 0, and 7, 8/),
+    ]);
+  });
+
+  test("stats and dump name the groups to select if there is no group 0", async () => {
+    const folder = await stoppedHost([7n, 8n]);
+    const shown = async (command: string) => (await runInProcess("log", command, folder)).lines.slice(2);
+    const groups = "groups      7, 8: select one with --group to see its log";
+    expect(await shown("dump")).toEqual([groups]);
+    expect(await shown("stats")).toEqual([
+      groups,
+      expect.stringMatching(/^valid: the entries of 2 groups, /),
     ]);
   });
 

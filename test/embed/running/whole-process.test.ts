@@ -8,7 +8,7 @@ import { runInProcess } from "../../cli/recorded-output.js";
 import { addressesFor, type TestAddress } from "../../services/nodes.js";
 import { damaged } from "../../storage/stored-records.js";
 import { TextStateMachine } from "../../support/text-state-machine.js";
-import { byId, createEverywhere, SHARD, start, type TestHost, textOf } from "./hosts.js";
+import { byId, createEverywhere, SHARD, start, startHosts, type TestHost, textOf } from "./hosts.js";
 
 const GROUPS = [1, 2, 3];
 const FAST = { ...SHARD, tickIntervalMs: 50 };
@@ -214,6 +214,30 @@ test("leader transfer moves the leaders of all groups to a process, or away from
   await ledAfter("3").toEqual([1, [2, 3]]);
   expect((await run("leader", "transfer", "3")).says).toContain("group 1: node 3 has no running replica");
   expect((await run("leader", "transfer", "9")).says).toContain("node 9 is not a member");
+});
+
+test("leader transfer moves only group 0 where it exists, unless --from is given", async () => {
+  const { hosts, third, run } = await cluster();
+  await createEverywhere(hosts, 0);
+  await third.host.group(0)?.write("started");
+  const led = () => third.host.groups().flatMap(({ id, isLeader }) => (isLeader ? Number(id) : []));
+  const away = () => run("leader", "transfer", "--from", "3");
+  const awayAndBack = async () => {
+    await away();
+    return [(await run("leader", "transfer", "3")).says, led()];
+  };
+  await expect.poll(awayAndBack).toEqual([expect.stringMatching(/^node 3 leads\n.*group 0 alone/), [0]]);
+  await expect.poll(() => away().then(led)).toEqual([]);
+});
+
+test("commands for the key-value store explain that a host does not serve it", async () => {
+  const { at } = byId(await startHosts(1), 1n);
+  for (const command of [["bench"], ["put", "key", "value"], ["get", "key"]]) {
+    expect(await runInProcess(...command, "--endpoints", at.address)).toMatchObject({
+      status: 1,
+      notes: expect.stringContaining("does not serve the built-in key-value store"),
+    });
+  }
 });
 
 test("removing a process from one group deletes only that replica", async () => {
