@@ -32,20 +32,11 @@ export interface NodeEvents {
 }
 
 type Listener<K extends keyof NodeEvents> = (event: NodeEvents[K]) => void;
-type Listeners = { readonly [K in keyof NodeEvents]: Set<Listener<K>> };
+type Listeners<Names extends keyof NodeEvents = keyof NodeEvents> = { [K in Names]?: Set<Listener<K>> };
 
 export class EventHub {
-  readonly #listeners: Listeners = {
-    leader: new Set(),
-    role: new Set(),
-    transfer: new Set(),
-    membership: new Set(),
-    snapshot: new Set(),
-    stall: new Set(),
-    space: new Set(),
-    fatal: new Set(),
-  };
-
+  /** Each set is created with its first listener, because most groups have few. */
+  readonly #listeners: Listeners = {};
   /** One function per open stream, which ends it. */
   readonly #streams = new Set<() => void>();
   #ended = false;
@@ -53,7 +44,9 @@ export class EventHub {
   constructor(private readonly logger: Logger) {}
 
   on<K extends keyof NodeEvents>(name: K, listener: Listener<K>): Cancel {
-    const listeners: Set<Listener<K>> = this.#listeners[name];
+    const byName: Listeners<K> = this.#listeners;
+    const listeners = byName[name] ?? new Set();
+    byName[name] = listeners;
     // The wrapper lets the same function be registered twice, and each registration be cancelled separately.
     const own: Listener<K> = (event) => listener(event);
     listeners.add(own);
@@ -82,12 +75,13 @@ export class EventHub {
   }
 
   emit<K extends keyof NodeEvents>(name: K, event: NodeEvents[K]): void {
-    const listeners: Set<Listener<K>> = this.#listeners[name];
+    const listeners: Set<Listener<K>> | undefined = this.#listeners[name];
+    if (listeners === undefined) return;
     withJson(event);
     for (const listener of [...listeners]) {
       try {
-        const told: unknown = listener(event);
-        if (told instanceof Promise) told.catch((error: unknown) => this.#logListenerError(error, name));
+        const result: unknown = listener(event);
+        if (result instanceof Promise) result.catch((error: unknown) => this.#logListenerError(error, name));
       } catch (error) {
         this.#logListenerError(error, name);
       }

@@ -14,18 +14,18 @@ export interface HistogramView {
 }
 
 export class Histogram {
-  readonly #counts: number[];
+  /** Created with the first value, because most histograms of an idle group stay empty. */
+  #counts: number[] | undefined;
   #count = 0;
   #sumMs = 0;
   #maxMs = 0;
 
-  constructor(private readonly boundsMs = DURATION_BOUNDS_MS) {
-    this.#counts = new Array<number>(boundsMs.length + 1).fill(0);
-  }
+  constructor(private readonly boundsMs = DURATION_BOUNDS_MS) {}
 
   record(durationMs: number): void {
     const found = this.boundsMs.findIndex((bound) => durationMs <= bound);
     const slot = found < 0 ? this.boundsMs.length : found;
+    this.#counts ??= this.#emptyCounts();
     this.#counts[slot] = (this.#counts[slot] ?? 0) + 1;
     this.#count += 1;
     this.#sumMs += durationMs;
@@ -35,11 +35,15 @@ export class Histogram {
   view(): HistogramView {
     return {
       boundsMs: this.boundsMs,
-      counts: [...this.#counts],
+      counts: this.#counts?.slice() ?? this.#emptyCounts(),
       count: this.#count,
       sumMs: this.#sumMs,
       maxMs: this.#maxMs,
     };
+  }
+
+  #emptyCounts(): number[] {
+    return new Array<number>(this.boundsMs.length + 1).fill(0);
   }
 }
 

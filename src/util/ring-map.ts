@@ -3,8 +3,8 @@
 // values alive.
 
 const DEFAULT_SLOTS = 1_024;
-/** Most maps never need more slots, and there are thousands of maps. */
-const FIRST_SLOTS = 16;
+/** Maps start small, because a process with many groups has thousands that stay empty. */
+const FIRST_SLOTS = 1;
 const GROWTH = 4;
 
 const FREE = -1;
@@ -15,7 +15,7 @@ export class RingMap<T> {
   #keys: number[] = [];
   #values: (T | undefined)[] = [];
   /** Values whose slot was taken by a later key. */
-  readonly #overflow = new Map<number, T>();
+  #overflow: Map<number, T> | undefined;
   #size = 0;
 
   /** @param maxSlots The usual maximum distance between the oldest and newest key. Within it, the map is as cheap as an array. */
@@ -29,13 +29,13 @@ export class RingMap<T> {
 
   get(key: number): T | undefined {
     const at = key % this.#keys.length;
-    return this.#keys[at] === key ? this.#values[at] : this.#overflow.get(key);
+    return this.#keys[at] === key ? this.#values[at] : this.#overflow?.get(key);
   }
 
   set(key: number, value: T): void {
     if (this.get(key) === undefined) this.#size += 1;
     while (this.#isSlotTaken(key) && this.#keys.length < this.maxSlots) this.#grow();
-    this.#overflow.delete(key);
+    this.#overflow?.delete(key);
     this.#place(key, value);
   }
 
@@ -47,21 +47,21 @@ export class RingMap<T> {
       this.#keys[at] = FREE;
       this.#values[at] = undefined;
     }
-    if (!isRecent && !this.#overflow.delete(key)) return false;
+    if (!isRecent && !this.#overflow?.delete(key)) return false;
     this.#size -= 1;
     return true;
   }
 
   clear(): void {
     this.#makeSlots(this.#keys.length);
-    this.#overflow.clear();
+    this.#overflow = undefined;
     this.#size = 0;
   }
 
   /** Returns the values in a new array, in no particular order. */
   values(): T[] {
     const recent = this.#values.filter((value) => value !== undefined);
-    return [...this.#overflow.values(), ...recent];
+    return [...(this.#overflow?.values() ?? []), ...recent];
   }
 
   /** Whether another key occupies this key's slot. */
@@ -83,7 +83,10 @@ export class RingMap<T> {
     const at = key % this.#keys.length;
     const former = this.#keys[at] ?? FREE;
     const formerValue = this.#values[at];
-    if (former !== key && formerValue !== undefined) this.#overflow.set(former, formerValue);
+    if (former !== key && formerValue !== undefined) {
+      this.#overflow ??= new Map();
+      this.#overflow.set(former, formerValue);
+    }
     this.#keys[at] = key;
     this.#values[at] = value;
   }

@@ -23,7 +23,7 @@ export class Inbox {
   #messages: Message[] = [];
   #bytes = 0;
   /** Keyed by kind and peer, so that repeated reports use no extra memory. */
-  #reports = new Map<string, DeliveryReport>();
+  #reports: Map<string, DeliveryReport> | undefined;
 
   constructor(private readonly options: InboxOptions) {}
 
@@ -52,6 +52,7 @@ export class Inbox {
   }
 
   report(report: DeliveryReport): void {
+    this.#reports ??= new Map();
     this.#reports.set(`${report.kind} ${report.id}`, report);
   }
 
@@ -74,9 +75,9 @@ export class Inbox {
   }
 
   takeReports(): readonly DeliveryReport[] {
-    if (this.#reports.size === 0) return [];
+    if (this.#reports === undefined) return [];
     const taken = [...this.#reports.values()];
-    this.#reports = new Map();
+    this.#reports = undefined;
     return taken;
   }
 }

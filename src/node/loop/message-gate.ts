@@ -28,7 +28,7 @@ export interface MessageGateOptions {
 }
 
 export class MessageGate {
-  readonly #warnedMs = new Map<string, number>();
+  #warnedMs: Map<string, number> | undefined;
 
   constructor(
     private readonly context: Pick<NodeContext, "clock" | "logger" | "metrics" | "space" | "term">,
@@ -85,6 +85,7 @@ export class MessageGate {
   #warn(message: string, fields: Readonly<Record<string, string>>): void {
     const { clock, logger } = this.context;
     const nowMs = clock.nowMs();
+    this.#warnedMs ??= new Map();
     if (nowMs - (this.#warnedMs.get(message) ?? Number.NEGATIVE_INFINITY) < WARN_EVERY_MS) return;
     this.#warnedMs.set(message, nowMs);
     logger.warn(fields, message);

@@ -46,8 +46,9 @@ interface InFlight extends Pick<Ready, "number" | "persistedMessages"> {
 
 export class ReadyLoop {
   readonly #inFlight: InFlight[] = [];
-  readonly #notices: CommitNotices;
-  readonly #spareHeartbeats: SpareHeartbeats;
+  // Only leaders need the next two, so they are created when this node first leads.
+  #notices: CommitNotices | undefined;
+  #spareHeartbeats: SpareHeartbeats | undefined;
   #durableTerm: Term;
   #running = false;
   #again = false;
@@ -61,14 +62,6 @@ export class ReadyLoop {
     private readonly parts: ReadyLoopParts,
   ) {
     this.#durableTerm = parts.log.storage.initialState().hardState.term;
-    this.#spareHeartbeats = new SpareHeartbeats(parts.node, context.clock, parts.tickIntervalMs, (held) =>
-      this.#send(held),
-    );
-    this.#notices = new CommitNotices({
-      clock: context.clock,
-      wake: () => context.wake(),
-      isUrgent: (to) => isChangingMembership(parts.node) || isProbed(parts.node, to),
-    });
   }
 
   /** The term on disk. The core's term may be higher. */
@@ -92,24 +85,24 @@ export class ReadyLoop {
 
   halt(): void {
     this.#halted = true;
-    this.#notices.halt();
-    this.#spareHeartbeats.drop();
+    this.#notices?.halt();
+    this.#spareHeartbeats?.drop();
   }
 
   /** Must be called before the core steps a peer's message. */
   received(message: Message): void {
-    this.#notices.onReceived(message);
-    this.#spareHeartbeats.onReceived(message);
+    this.#notices?.onReceived(message);
+    this.#spareHeartbeats?.onReceived(message);
   }
 
   /** Must be called before the core is fed new input. */
   beginTurn(): void {
-    this.#notices.beginTurn();
+    this.#notices?.beginTurn();
   }
 
   endTurn(): void {
     this.run();
-    this.#send(this.#notices.endTurn());
+    if (this.#notices !== undefined) this.#send(this.#notices.endTurn());
   }
 
   /** Processes all pending Readys. A reentrant call, such as from a synchronous applier, makes the outer call loop again. */
@@ -142,7 +135,8 @@ export class ReadyLoop {
     this.#inFlight.push(flight);
 
     // 1. Send the messages that do not depend on durability, before the write starts.
-    this.#send(this.#spareHeartbeats.hold(this.#notices.deferNotices(ready.messages)));
+    if (node.raft.role.kind === "leader") this.#sendAsLeader(ready.messages);
+    else this.#send(ready.messages);
     // 2. Write the snapshot, entries and hard state together. The log serves them from now on.
     const durable = this.#write(ready);
     node.advanceAppendAsync(ready);
@@ -198,6 +192,27 @@ export class ReadyLoop {
         markDeferrable(first.persistedMessages);
       this.#send(first.persistedMessages);
     }
+  }
+
+  /** Holds back the messages that later ones may make redundant, and sends the others. */
+  #sendAsLeader(messages: readonly Message[]): void {
+    this.#notices ??= this.#makeNotices();
+    this.#spareHeartbeats ??= this.#makeSpareHeartbeats();
+    this.#send(this.#spareHeartbeats.hold(this.#notices.deferNotices(messages)));
+  }
+
+  #makeNotices(): CommitNotices {
+    const { node } = this.parts;
+    return new CommitNotices({
+      clock: this.context.clock,
+      wake: () => this.context.wake(),
+      isUrgent: (to) => isChangingMembership(node) || isProbed(node, to),
+    });
+  }
+
+  #makeSpareHeartbeats(): SpareHeartbeats {
+    const { node, tickIntervalMs } = this.parts;
+    return new SpareHeartbeats(node, this.context.clock, tickIntervalMs, (held) => this.#send(held));
   }
 
   #send(messages: readonly Message[]): void {

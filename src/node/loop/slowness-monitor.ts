@@ -15,17 +15,18 @@ export interface SlownessMonitorOptions {
 /** An operation that is being timed. */
 export interface Measurement {
   readonly startedMs: number;
+  /** Whether it has been counted as slow. */
+  isCounted: boolean;
 }
 
 export class SlownessMonitor {
   /** In start order. */
   readonly #running = new Set<Measurement>();
-  readonly #reported = new WeakSet<Measurement>();
 
   constructor(private readonly options: SlownessMonitorOptions) {}
 
   begin(): Measurement {
-    const measurement: Measurement = { startedMs: this.options.clock.nowMs() };
+    const measurement: Measurement = { startedMs: this.options.clock.nowMs(), isCounted: false };
     this.#running.add(measurement);
     return measurement;
   }
@@ -56,7 +57,7 @@ export class SlownessMonitor {
     const { oldest } = this;
     if (oldest === undefined) return 0;
     const durationMs = clock.nowMs() - oldest.startedMs;
-    if (durationMs >= slowMs && !this.#reported.has(oldest)) {
+    if (durationMs >= slowMs && !oldest.isCounted) {
       this.#countOnce(oldest);
       report(durationMs, "is still running");
     }
@@ -64,8 +65,8 @@ export class SlownessMonitor {
   }
 
   #countOnce(measurement: Measurement): void {
-    if (this.#reported.has(measurement)) return;
-    this.#reported.add(measurement);
+    if (measurement.isCounted) return;
+    measurement.isCounted = true;
     this.options.count();
   }
 }

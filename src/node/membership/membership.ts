@@ -46,6 +46,7 @@ export function membershipOf(
   addresses: ReadonlyMap<NodeId, string>,
   bootstrapId?: bigint,
 ): Membership {
+  const known = new Map<NodeId, string>();
   const membership = {
     index,
     voters: sortedIds(confState.voters),
@@ -53,14 +54,14 @@ export function membershipOf(
     learners: sortedIds(confState.learners),
     learnersNext: sortedIds(confState.learnersNext),
     autoLeave: confState.autoLeave,
+    addresses: known,
+    ...(bootstrapId !== undefined && { bootstrapId }),
   };
-  const ids = memberIds(membership);
-  const known = new Map<NodeId, string>();
-  for (const id of ids) {
+  for (const id of memberIds(membership)) {
     const address = addresses.get(id);
     if (address !== undefined) known.set(id, address);
   }
-  return withJson({ ...membership, addresses: known, ...(bootstrapId !== undefined && { bootstrapId }) });
+  return withJson(membership);
 }
 
 /**

@@ -27,12 +27,13 @@ export class Peers {
   #membership: Membership;
   #transport: PeerTransport | undefined;
   readonly #lastContactMs = new Map<NodeId, number>();
-  readonly #outOfSpace = new Set<NodeId>();
-  readonly #removed = new Set<NodeId>();
-  /** The index at which each removed node was added again. Created on first use: a process may have thousands of groups. */
+  // Most groups never need the next four collections, so they are created on first use.
+  #outOfSpace: Set<NodeId> | undefined;
+  #removed: Set<NodeId> | undefined;
+  /** The index at which each removed node was added again. */
   #returnedAt: Map<NodeId, LogIndex> | undefined;
   /** Removed peers that still receive messages. */
-  readonly #notifying = new Map<NodeId, RemovedPeer>();
+  #notifying: Map<NodeId, RemovedPeer> | undefined;
   /** When the group fell asleep. Peers are expected to be silent during sleep. */
   #pausedMs: number | undefined;
   /** The total time that the group has slept. */
@@ -55,7 +56,7 @@ export class Peers {
   }
 
   close(): void {
-    for (const id of [...this.#notifying.keys()]) this.#stopNotifying(id);
+    for (const id of this.#notifying?.keys() ?? []) this.#stopNotifying(id);
   }
 
   /** Puts an applied membership into effect. Returns whether it removed this node. */
@@ -63,7 +64,7 @@ export class Peers {
     const before = this.#membership;
     this.#membership = membership;
     for (const id of memberIds(membership)) {
-      if (this.#removed.delete(id)) this.#returnedAt = new Map(this.#returnedAt).set(id, membership.index);
+      if (this.#removed?.delete(id)) this.#returnedAt = new Map(this.#returnedAt).set(id, membership.index);
       this.#stopNotifying(id);
     }
     const removed = memberIds(before).filter((id) => !isMember(membership, id));
@@ -77,7 +78,7 @@ export class Peers {
    * node can learn that only by accepting its messages.
    */
   admits(from: NodeId): boolean {
-    return from !== this.options.id && !this.#removed.has(from);
+    return from !== this.options.id && !this.hasRemoved(from);
   }
 
   /**
@@ -89,13 +90,14 @@ export class Peers {
   }
 
   hasRemoved(id: NodeId): boolean {
-    return this.#removed.has(id);
+    return this.#removed?.has(id) === true;
   }
 
   /** Rejects a removed node from now on. The rejection notifies it of its removal. */
   refuse(id: NodeId): void {
+    this.#removed ??= new Set();
     this.#removed.add(id);
-    if (this.#removed.size > MAX_REMEMBERED) this.#removed.delete(oldestOf(this.#removed) ?? id);
+    if (this.#removed.size > MAX_REMEMBERED) this.#removed.delete(this.#removed.values().next().value ?? id);
   }
 
   recordContact(id: NodeId): void {
@@ -103,13 +105,13 @@ export class Peers {
   }
 
   spaceReported(id: NodeId, hasSpace: boolean): void {
-    if (hasSpace) this.#outOfSpace.delete(id);
-    else if (isMember(this.#membership, id)) this.#outOfSpace.add(id);
+    if (hasSpace) this.#outOfSpace?.delete(id);
+    else if (isMember(this.#membership, id)) this.#outOfSpace = (this.#outOfSpace ?? new Set()).add(id);
   }
 
   /** False if the peer has reported to this leader that its log is out of space. */
   hasRoom(id: NodeId): boolean {
-    return !this.#outOfSpace.has(id);
+    return this.#outOfSpace?.has(id) !== true;
   }
 
   isActive(id: NodeId): boolean {
@@ -138,31 +140,27 @@ export class Peers {
   #remove(id: NodeId, address: string | undefined): void {
     this.#lastContactMs.delete(id);
     this.#returnedAt?.delete(id);
-    this.#outOfSpace.delete(id);
+    this.#outOfSpace?.delete(id);
     this.refuse(id);
     if (address === undefined) return;
     const cancelTimer = this.options.clock.after(this.options.notifyRemovedMs, () => {
-      this.#notifying.delete(id);
+      this.#notifying?.delete(id);
       this.#announce();
     });
+    this.#notifying ??= new Map();
     this.#notifying.set(id, { address, cancelTimer });
   }
 
   #stopNotifying(id: NodeId): void {
-    this.#notifying.get(id)?.cancelTimer();
-    this.#notifying.delete(id);
+    this.#notifying?.get(id)?.cancelTimer();
+    this.#notifying?.delete(id);
   }
 
   #announce(): void {
     const addresses = new Map(this.#membership.addresses);
-    for (const [id, { address }] of this.#notifying) addresses.set(id, address);
+    for (const [id, { address }] of this.#notifying ?? []) addresses.set(id, address);
     addresses.delete(this.options.id);
     const inOrder = sortedIds(addresses.keys()).map((id): [NodeId, string] => [id, addresses.get(id) ?? ""]);
     this.#transport?.setMembers(new Map(inOrder));
   }
-}
-
-function oldestOf(ids: ReadonlySet<NodeId>): NodeId | undefined {
-  for (const id of ids) return id;
-  return undefined;
 }

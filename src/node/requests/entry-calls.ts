@@ -29,7 +29,7 @@ export class EntryCalls<C extends EntryCall> {
    * Earlier calls for the same index, whose entries this node appended in an earlier term and has since lost. Other nodes may
    * still have those entries, and the next leader may commit them (paper, figure 8).
    */
-  readonly #displaced = new Map<number, C[]>();
+  #displaced: Map<number, C[]> | undefined;
   #count = 0;
 
   constructor(
@@ -63,6 +63,7 @@ export class EntryCalls<C extends EntryCall> {
       this.#appended.delete(index);
       return;
     }
+    if (this.#displaced === undefined) return;
     const others = this.#displaced.get(index)?.filter((other) => other !== call) ?? NONE;
     if (others.length === 0) this.#displaced.delete(index);
     else this.#displaced.set(index, [...others]);
@@ -82,7 +83,10 @@ export class EntryCalls<C extends EntryCall> {
     call.entryId = entryId;
     const index = Number(entryId.index);
     const before = this.#appended.get(index);
-    if (before !== undefined) this.#displaced.set(index, [...(this.#displaced.get(index) ?? NONE), before]);
+    if (before !== undefined) {
+      this.#displaced ??= new Map();
+      this.#displaced.set(index, [...(this.#displaced.get(index) ?? NONE), before]);
+    }
     this.#appended.set(index, call);
   }
 
@@ -92,16 +96,17 @@ export class EntryCalls<C extends EntryCall> {
     const last = this.#appended.get(at);
     this.#appended.delete(at);
     const own = last && matchOrReject(last, term);
-    if (this.#displaced.size === 0) return own;
-    const before = this.#displaced.get(at) ?? NONE;
-    this.#displaced.delete(at);
+    const before = this.#displaced?.get(at);
+    if (before === undefined) return own;
+    this.#displaced?.delete(at);
     return before.reduce<C | undefined>((found, call) => matchOrReject(call, term) ?? found, own);
   }
 
   /** Rejects the calls up to `index`, which a snapshot has skipped. It is unknown whether the snapshot contains their entries. */
   skippedBySnapshot(index: LogIndex): void {
     const problem = `this node skipped the entry: it received a snapshot up to index ${index}`;
-    for (const { call, entryId } of [...this.#appended.values(), ...[...this.#displaced.values()].flat()]) {
+    const displaced = [...(this.#displaced?.values() ?? NONE)].flat();
+    for (const { call, entryId } of [...this.#appended.values(), ...displaced]) {
       if (entryId === undefined || entryId.index > index) continue;
       call.reject(new RaftNodeError("outcomeUnknown", `${problem}; ${this.content} may or may not be in it`));
     }

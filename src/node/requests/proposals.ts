@@ -75,7 +75,7 @@ class Proposal implements CallHooks {
 
 export class Proposals {
   readonly #entries: EntryCalls<Proposal>;
-  readonly #traces: ProposalTraces | undefined;
+  #traces: ProposalTraces | undefined;
   #bytes = 0;
 
   constructor(
@@ -83,7 +83,6 @@ export class Proposals {
     private readonly options: ProposalsOptions,
   ) {
     this.#entries = new EntryCalls(context, "the command");
-    this.#traces = options.traceProposal && new ProposalTraces(options.traceProposal);
   }
 
   /** The number of pending proposals, queued or in the log. */
@@ -92,7 +91,7 @@ export class Proposals {
   }
 
   submit(data: Uint8Array, callOptions: ProposeOptions | undefined): Promise<ProposeResult> {
-    const { maxPending, maxPendingBytes } = this.options;
+    const { maxPending, maxPendingBytes, traceProposal } = this.options;
     const { calls, space } = this.context;
     this.#validate(data);
     if (space === "exhausted" || (space === "full" && callOptions?.essential !== true)) throw noSpace(space);
@@ -103,6 +102,7 @@ export class Proposals {
     const proposal = new Proposal(data, this, calls, callOptions);
     this.#bytes += data.length;
     this.#entries.add(proposal);
+    this.#traces ??= traceProposal && new ProposalTraces(traceProposal);
     proposal.trace = this.#traces?.begin(data.length, proposal.call.promise);
     return proposal.call.promise;
   }

@@ -26,7 +26,8 @@ export class Requests {
   readonly transfers: Transfers;
   readonly leaderWaits: LeaderWaits;
 
-  constructor(context: NodeContext, { settings, maxCommandBytes, commandMs, ...state }: RequestsOptions) {
+  constructor(context: NodeContext, options: RequestsOptions) {
+    const { id, settings, appliedIndex, committedIndex, maxCommandBytes, commandMs } = options;
     const { limits, electionTimeoutMs, tickIntervalMs, leaseMs, randomInt } = settings;
     this.proposals = new Proposals(context, {
       maxPending: limits.maxPendingProposals,
@@ -39,7 +40,9 @@ export class Requests {
     });
     this.confChanges = new ConfChanges(context);
     this.reads = new Reads(context, {
-      ...state,
+      id,
+      appliedIndex,
+      committedIndex,
       leaseMs,
       randomInt,
       maxPending: limits.maxPendingReads,

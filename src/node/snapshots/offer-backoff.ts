@@ -17,13 +17,14 @@ interface Offer {
 }
 
 export class OfferBackoff {
-  readonly #last = new Map<NodeId, Offer>();
+  #last: Map<NodeId, Offer> | undefined;
 
   constructor(private readonly clock: Pick<Clock, "nowMs">) {}
 
   /** Whether the peer may be offered a snapshot now. If so, that counts as an offer. */
   tryOffer(to: NodeId): boolean {
     const nowMs = this.clock.nowMs();
+    this.#last ??= new Map();
     for (const [id, { atMs }] of this.#last) if (nowMs - atMs >= FORGET_MS) this.#last.delete(id);
     const last = this.#last.get(to);
     // The delay runs from the offer, so one that took longer than that to fail can be retried immediately.
