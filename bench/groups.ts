@@ -5,14 +5,15 @@ import { mkdtemp, rm } from "node:fs/promises";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { BenchProcess } from "./bench-process.js";
-import type { HostCalls, HostCounts, HostSettings } from "./groups/calls.js";
+import type { HostCalls, HostCounts, HostMemory, HostSettings } from "./groups/calls.js";
 import type { Latencies } from "./node/calls.js";
 import { freeAddresses, sleep, until } from "./node/cluster.js";
 import type { Benchmark, Report } from "./report.js";
 
 const PROCESSES = 3;
 const BYTES = 256;
-const MIB = 1024 * 1024;
+const KIB = 1024;
+const MIB = 1024 * KIB;
 const ELECTION_TIMEOUT_MS = 1_000;
 const WARM_UP_IN_FLIGHT = 256;
 /** The warm-up time before each load. */
@@ -44,11 +45,13 @@ export const groups: Benchmark = {
       const tookMs = await Promise.all(hosts.map((host) => host.call("createGroups", { count })));
       await Promise.all(hosts.map((host) => host.call("allLed", { lost: 0 })));
       report("create", Math.max(...tookMs), "ms", { groups: count });
+      await balance(hosts, note);
       await idle(hosts, idleSeconds, count, report, note);
       const filled = await Promise.all(hosts.map((host) => host.call("memory", {})));
-      const grown = filled.map(({ ownBytes }, at) => ownBytes - (blank[at]?.ownBytes ?? 0));
-      report("memory-per-group", Math.max(...grown) / count / MIB, "MiB", { groups: count });
-      await Promise.all(hosts.map((host) => host.call("balance", {})));
+      const perGroup = (kind: keyof HostMemory): number =>
+        Math.max(...filled.map((memory, at) => memory[kind] - (blank[at]?.[kind] ?? 0))) / count;
+      report("memory-per-group", perGroup("ownBytes") / MIB, "MiB", { groups: count });
+      report("live-heap-per-group", perGroup("heapBytes") / KIB, "KiB", { groups: count });
       const led = (await counts(hosts)).map((each) => each.led);
       report("led-by-one-at-most", Math.max(...led), "groups", { groups: count });
       // With few writes in flight, V8 needs thousands of them to optimize the code. Real processes run for days.
@@ -61,6 +64,15 @@ export const groups: Benchmark = {
     });
   },
 };
+
+/** Moves every leader to its preferred process. Otherwise, the periodic balancer would do so during the idle measurement. */
+async function balance(hosts: readonly Host[], note: Note): Promise<void> {
+  note("waiting for the leaders to stop moving");
+  await until("the leaders to stop moving", async () => {
+    const misplaced = await Promise.all(hosts.map((host) => host.call("balance", {})));
+    return misplaced.every((count) => count === 0);
+  });
+}
 
 async function idle(hosts: readonly Host[], seconds: number, count: number, report: Report, note: Note) {
   note("waiting for the groups to sleep");

@@ -17,15 +17,21 @@ export interface HostCounts {
   readonly rpcs: number;
 }
 
+export interface HostMemory extends Memory {
+  /** The size of the live objects on V8's heap. Unlike resident memory, it does not depend on how far the heap once grew. */
+  readonly heapBytes: number;
+}
+
 export type HostCalls = {
   /** Creates groups 1 to `count`; resolves with how long that took, in milliseconds. */
   createGroups: { args: { readonly count: number }; answer: number };
   /** Resolves when every local group has a leader other than `lost`. Returns the time in milliseconds since the epoch. */
   allLed: { args: { readonly lost: number }; answer: number };
   counts: { args: object; answer: HostCounts };
-  /** Memory use after a garbage collection. */
-  memory: { args: object; answer: Memory };
-  balance: { args: object; answer: true };
+  /** Memory use after a full garbage collection. */
+  memory: { args: object; answer: HostMemory };
+  /** Runs one round of leader balancing. Returns the number of groups that this process led but another should lead. */
+  balance: { args: object; answer: number };
   /** Counts the groups from 1 to `groups` that this process leads. */
   ledOf: { args: { readonly groups: number }; answer: number };
   /** Writes to the groups from 1 to `groups` that this process leads, keeping `inFlight` writes in flight until `endLoad`. */

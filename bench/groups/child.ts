@@ -61,12 +61,14 @@ function handlersOf(host: RaftHost<BenchMachine>, members: HostSettings["members
       };
     },
     memory: async () => {
+      // The second collection frees the objects that the first one's weak callbacks released.
       globalThis.gc?.();
-      return memoryNow();
+      globalThis.gc?.();
+      return { ...memoryNow(), heapBytes: process.memoryUsage().heapUsed };
     },
     balance: async () => {
-      await host.balanceLeaders();
-      return true;
+      const { moved, waiting } = await host.balanceLeaders();
+      return moved + waiting;
     },
     ledOf: async ({ groups }) => ledOf(groups).length,
     startLoad: async ({ groups, inFlight, bytes }) => {
