@@ -134,7 +134,7 @@ function ticksToElection(config: Limits): number {
 }
 
 /** Counts the appends that are sent to a peer that never responds. */
-function unanswered(config: Limits): number {
+function unacknowledged(config: Limits): number {
   const leader = leaderWith(config);
   let appends = 0;
   for (let times = 0; times < 20; times += 1) {
@@ -172,10 +172,10 @@ const KEPT: Readonly<Record<NumberIn<Config>, readonly [number, (config: Limits)
       return entriesSize(first?.entries ?? []);
     },
   ],
-  maxInflightMsgs: [5, unanswered],
+  maxInflightMsgs: [5, unacknowledged],
   maxInflightBytes: [
     4 * ENTRY_BYTES,
-    (config) => ENTRY_BYTES * unanswered({ ...config, maxSizePerMsg: ENTRY_BYTES }),
+    (config) => ENTRY_BYTES * unacknowledged({ ...config, maxSizePerMsg: ENTRY_BYTES }),
   ],
   maxUncommittedSize: [
     6 * DATA.length,

@@ -69,10 +69,10 @@ describe("the case parser", () => {
   });
 
   test("reports the case in which a handler threw", () => {
-    const giveUp = (): string => {
+    const fail = (): string => {
       throw new Error("no such thing");
     };
-    expect(() => runText("\n\nrun\n----\n", "f", giveUp)).toThrow("f:3: no such thing");
+    expect(() => runText("\n\nrun\n----\n", "f", fail)).toThrow("f:3: no such thing");
   });
 
   test("reports only the cases that differ", () => {
@@ -127,7 +127,7 @@ describe("npm run datadriven", () => {
       text: "committed cfg=(1) idx=(3)\n----\n     idx\n>      3    (id=1)\n4\n",
     },
     { what: "a wrong chart", text: "committed cfg=(1) idx=(3)\n----\n     idx\nx      3    (id=1)\n3\n" },
-    { what: "a wrong index in groups", text: "group_committed cfg=(1) idx=(3) gid=(1)\n----\n2\n" },
+    { what: "a wrong group commit index", text: "group_committed cfg=(1) idx=(3) gid=(1)\n----\n2\n" },
     { what: "a wrong membership", text: "simple\nv1\n----\nvoters=(2)\n" },
     { what: "a wrong error", text: "leave-joint\n----\nsome other error\n" },
   ])("fails on $what", ({ text }) => {
@@ -136,55 +136,55 @@ describe("npm run datadriven", () => {
   });
 
   test.for([
-    { what: "nothing is named", name: "x.txt", text: GOOD, path: undefined, says: "usage" },
-    { what: "the folder does not exist", name: "x.txt", text: GOOD, path: "y", says: "does not exist" },
-    { what: "there is no case", name: "x.txt", text: "# nothing\n", path: ".", says: "holds no cases" },
+    { what: "no path is given", name: "x.txt", text: GOOD, path: undefined, message: "usage" },
+    { what: "the folder does not exist", name: "x.txt", text: GOOD, path: "y", message: "does not exist" },
+    { what: "there is no case", name: "x.txt", text: "# nothing\n", path: ".", message: "holds no cases" },
     {
       what: "a command is unknown",
       name: "x.txt",
       text: "frob\n----\n",
       path: ".",
-      says: "unknown command frob",
+      message: "unknown command frob",
     },
     {
       what: "an argument is unknown",
       name: "x.txt",
       text: "vote cgf=(1)\n----\n",
       path: ".",
-      says: "unknown argument cgf",
+      message: "unknown argument cgf",
     },
     {
-      what: "a number is none",
+      what: "a number is invalid",
       name: "x.txt",
       text: "vote cfg=(a) votes=(y)\n----\n",
       path: ".",
-      says: `"a" is no whole number`,
+      message: `"a" is not a whole number`,
     },
     {
-      what: "a vote is none",
+      what: "a vote is invalid",
       name: "x.txt",
       text: "vote cfg=(1) votes=(x)\n----\n",
       path: ".",
-      says: "y, n or _",
+      message: "y, n or _",
     },
     {
-      what: "a change is none",
+      what: "a change is invalid",
       name: "x.txt",
       text: "simple\nw1\n----\n",
       path: ".",
-      says: `"w1" is no change`,
+      message: `"w1" is not a change`,
     },
     {
       what: "an index is 0",
       name: "x.txt",
       text: "committed cfg=(1) idx=(0)\n----\n",
       path: ".",
-      says: "written _",
+      message: "written _",
     },
-  ])("exits with 2 when $what", ({ name, text, path, says }) => {
+  ])("exits with 2 when $what", ({ name, text, path, message }) => {
     write(name, text);
     expect(path === undefined ? run() : run(path)).toBe(2);
-    expect(printed.join("\n")).toContain(says);
+    expect(printed.join("\n")).toContain(message);
   });
 
   test("the script forwards the exit status and resolves paths against INIT_CWD", () => {

@@ -212,12 +212,12 @@ describe("EntryArena", () => {
 
 describe("entry sizes", () => {
   test.each([
-    { what: "without anything", entry: newNormalEntry(0n, 0n) },
+    { what: "with only default values", entry: newNormalEntry(0n, 0n) },
     { what: "with small numbers", entry: newNormalEntry(1n, 127n) },
-    { what: "with larger ones", entry: newNormalEntry(128n, 16_383n) },
-    { what: "with large ones", entry: newNormalEntry(16_384n, 2n ** 40n) },
+    { what: "with medium numbers", entry: newNormalEntry(128n, 16_383n) },
+    { what: "with large numbers", entry: newNormalEntry(16_384n, 2n ** 40n) },
     { what: "with data", entry: newNormalEntry(1n, 1n, filled(100)) },
-    { what: "with much data and a context", entry: newNormalEntry(1n, 1n, filled(200), filled(130)) },
+    { what: "with large data and a context", entry: newNormalEntry(1n, 1n, filled(200), filled(130)) },
     {
       what: "that changes the membership",
       entry: newEntry(EntryType.EntryConfChangeV2, 3n, 4n, filled(9), NO_BYTES),

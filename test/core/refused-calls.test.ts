@@ -32,7 +32,7 @@ function leader(): TestNode {
   const node = new TestNode(1n, { voters: VOTERS, learners: [4n] }).forceLeader();
   node.takeMessages();
   node.step(ack(node, 2, 1n));
-  node.propose("under way");
+  node.propose("in flight");
   node.tick(3);
   node.takeMessages();
   return node;
@@ -54,21 +54,21 @@ function refusal(node: TestNode, call: (raw: RawNode) => unknown): unknown {
     expect(stateImage(node.node)).toBe(before);
     return error;
   }
-  throw new Error("it was not refused");
+  throw new Error("the call did not throw");
 }
 
 describe("a membership change that cannot be applied", () => {
   test.each([
-    { says: "can't apply simple config change in joint config", node: jointLeader, to: change("v6") },
-    { says: "config is already joint", node: jointLeader, to: change("v6", Explicit) },
-    { says: "can't leave a non-joint config", node: leader, to: leaveJoint() },
-    { says: "removed all voters", node: leader, to: change("r1 r2 r3") },
-    { says: "unknown type 9", node: leader, to: unknownType() },
-    { says: "unknown transition 99", node: leader, to: { ...change("v6"), transition: 99 } },
-  ])('changes nothing and throws "$says"', ({ says, node, to }) => {
+    { message: "can't apply simple config change in joint config", node: jointLeader, to: change("v6") },
+    { message: "config is already joint", node: jointLeader, to: change("v6", Explicit) },
+    { message: "can't leave a non-joint config", node: leader, to: leaveJoint() },
+    { message: "removed all voters", node: leader, to: change("r1 r2 r3") },
+    { message: "unknown type 9", node: leader, to: unknownType() },
+    { message: "unknown transition 99", node: leader, to: { ...change("v6"), transition: 99 } },
+  ])('changes nothing and throws "$message"', ({ message, node, to }) => {
     const error = refusal(node(), (raw) => raw.applyConfChange(to));
     expect(error).toBeInstanceOf(ConfChangeError);
-    expect(String(error)).toContain(says);
+    expect(String(error)).toContain(message);
   });
 
   test("changes nothing and throws on a joint change without voters", () => {
@@ -80,7 +80,7 @@ describe("a membership change that cannot be applied", () => {
 
 describe("a membership change that cannot be proposed or decoded", () => {
   test.each([
-    { what: "an id that is no uint64", to: { ...changeV1("v5"), nodeId: -1n } },
+    { what: "an id that is not a uint64", to: { ...changeV1("v5"), nodeId: -1n } },
     { what: "an unknown type", to: unknownType() },
     { what: "an unknown transition", to: { ...change("v5"), transition: 99 } },
   ])("$what throws and changes nothing", ({ to }) => {
@@ -89,8 +89,12 @@ describe("a membership change that cannot be proposed or decoded", () => {
   });
 
   test.each([
-    { what: "bytes that are no change", type: EntryType.EntryConfChangeV2, data: new Uint8Array([7, 7]) },
-    { what: "an entry that is none", type: EntryType.EntryNormal, data: new Uint8Array() },
+    {
+      what: "bytes that are not a membership change",
+      type: EntryType.EntryConfChangeV2,
+      data: new Uint8Array([7, 7]),
+    },
+    { what: "an entry that is not a membership change", type: EntryType.EntryNormal, data: new Uint8Array() },
   ])("decoding $what throws and changes nothing", ({ type, data }) => {
     expect(refusal(leader(), () => decodeConfChange(type, data))).toBeInstanceOf(ConfChangeError);
   });
@@ -185,7 +189,7 @@ describe("invalid calls", () => {
   }>([
     { what: "a negative window", call: (raw) => raw.adjustMaxInflightMsgs(2n, -1), type: ConfigInvalid },
     {
-      what: "a commit group of nobody",
+      what: "an invalid commit group",
       call: (raw) =>
         raw.assignCommitGroups([
           { id: 2n, groupId: 7n },
@@ -194,11 +198,11 @@ describe("invalid calls", () => {
       type: ConfigInvalid,
     },
     {
-      what: "applied beyond the commit index",
+      what: "an applied index beyond the commit index",
       call: (raw) => raw.advanceApplyTo(9n),
       type: InvariantViolation,
     },
-    { what: "applied less than before", call: (raw) => raw.advanceApplyTo(0n), type: InvariantViolation },
+    { what: "a decreasing applied index", call: (raw) => raw.advanceApplyTo(0n), type: InvariantViolation },
     {
       what: "entries fetched for a read that could not wait",
       call: (raw) => raw.onEntriesFetched({ canAsync: false, purpose: "ready" }),

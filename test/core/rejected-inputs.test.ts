@@ -33,8 +33,8 @@ function leader(config: Config = {}): TestNode {
   const node = new TestNode(1n, { voters: VOTERS, config }).forceLeader();
   node.takeMessages();
   node.step(ack(node, 2, 1n));
-  node.propose("under way");
-  node.act((raw) => raw.readIndex(bytes("under way")));
+  node.propose("in flight");
+  node.act((raw) => raw.readIndex(bytes("in flight")));
   node.tick(3);
   node.takeMessages();
   return node;
@@ -94,7 +94,7 @@ describe("dropped inputs", () => {
       { what: "a transfer", node: leaderless, input: (raw) => raw.transferLeader(2n) },
       { what: "a transfer at a candidate", node: candidate, input: (raw) => raw.transferLeader(2n) },
       {
-        what: "a change of membership",
+        what: "a membership change",
         node: leaderless,
         input: (raw) => raw.proposeConfChange(new Uint8Array(), changeV1("v4")),
       },
@@ -131,7 +131,7 @@ describe("dropped inputs", () => {
         input: propose("too much"),
       },
       {
-        what: "a batch with a change of membership",
+        what: "a batch with a membership change",
         node: () => leader({ maxSizePerMsg: 0, maxUncommittedSize: 10 }),
         input: (raw) => raw.proposeConfChange(new Uint8Array(), changeV1("v4")),
       },
@@ -144,7 +144,7 @@ describe("dropped inputs", () => {
       },
     ],
     malformedConfChange: [
-      { what: "a batch with an entry that says nothing", node: leader, input: (raw) => raw.step(malformed) },
+      { what: "a batch with a malformed entry", node: leader, input: (raw) => raw.step(malformed) },
     ],
     localMessage: [
       MessageType.MsgHup,
@@ -163,7 +163,7 @@ describe("dropped inputs", () => {
       MessageType.MsgRequestVoteResponse,
       MessageType.MsgRequestPreVoteResponse,
     ].map((msgType) => ({
-      what: `${MessageType[msgType]} of a stranger with a higher term`,
+      what: `${MessageType[msgType]} from a non-member with a higher term`,
       node: leader,
       input: (raw) => raw.step(newMessage(msgType, 1n, { from: 9n, term: 9n, index: 1n })),
     })),
@@ -174,12 +174,12 @@ describe("dropped inputs", () => {
         input: (raw) => raw.campaign(),
       },
       {
-        what: "a campaign of a stranger to the group",
+        what: "a campaign of a non-member",
         node: () => new TestNode(1n, { voters: [2n, 3n], term: 1n }),
         input: (raw) => raw.campaign(),
       },
       {
-        what: "a campaign while a snapshot waits",
+        what: "a campaign while a snapshot is pending",
         node: () => {
           const node = follower();
           const snapshot = snapshotOf(9n, 2n, VOTERS);
@@ -203,9 +203,17 @@ describe("dropped inputs", () => {
       },
     ],
     requestSnapshotDropped: [
-      { what: "a wish of a leader", node: leader, input: (raw) => raw.requestSnapshot() },
-      { what: "a wish without a leader", node: leaderless, input: (raw) => raw.requestSnapshot() },
-      { what: "a wish behind the term", node: follower, input: (raw) => raw.requestSnapshot() },
+      { what: "a snapshot request on a leader", node: leader, input: (raw) => raw.requestSnapshot() },
+      {
+        what: "a snapshot request without a leader",
+        node: leaderless,
+        input: (raw) => raw.requestSnapshot(),
+      },
+      {
+        what: "a snapshot request from a log without an entry of the current term",
+        node: follower,
+        input: (raw) => raw.requestSnapshot(),
+      },
     ],
   };
 
@@ -265,20 +273,20 @@ describe("ignored messages", () => {
       }),
     })),
     leaderLease: [MessageType.MsgRequestVote, MessageType.MsgRequestPreVote].map((msgType) => ({
-      what: `${MessageType[msgType]} while the leader is heard of`,
+      what: `${MessageType[msgType]} while the leader is active`,
       node: () => follower({ checkQuorum: true }),
       message: (node) =>
         fromPeer(node, 3, msgType, { term: 9n, index: 9n, logTerm: 8n, commit: 3n, commitTerm: 1n }),
     })),
     notForThisRole: [
       {
-        what: "an answer to a vote, at a leader",
+        what: "a vote response, at a leader",
         node: leader,
         message: from2(MessageType.MsgRequestVoteResponse),
       },
       { what: "MsgTimeoutNow, at a leader", node: leader, message: from2(MessageType.MsgTimeoutNow) },
       {
-        what: "the answer to a read, at a leader",
+        what: "a read response, at a leader",
         node: leader,
         message: from2(MessageType.MsgReadIndexResp),
       },
@@ -296,13 +304,13 @@ describe("ignored messages", () => {
     ],
     unknownPeer: [
       {
-        what: "a report about a stranger",
+        what: "a report about a non-member",
         node: leader,
         message: (node) => fromPeer(node, 9, MessageType.MsgUnreachable),
         input: (raw) => raw.reportUnreachable(9n),
       },
       {
-        what: "the end of a snapshot to a stranger",
+        what: "a snapshot report about a non-member",
         node: leader,
         message: (node) => fromPeer(node, 9, MessageType.MsgSnapStatus),
         input: (raw) => raw.reportSnapshot(9n, "failure"),
@@ -327,7 +335,7 @@ describe("ignored messages", () => {
     ],
     alreadyThere: [
       {
-        what: "a transfer to the target of the one under way",
+        what: "a transfer to the target of the pending transfer",
         node: withTransfer,
         message: (node) => fromPeer(node, 3, MessageType.MsgTransferLeader),
         input: (raw) => raw.transferLeader(3n),
@@ -355,33 +363,37 @@ describe("ignored messages", () => {
         node: leader,
         message: from2(MessageType.MsgReadIndex, { term: 0n }),
       },
-      { what: "the answer to no read", node: follower, message: from2(MessageType.MsgReadIndexResp) },
       {
-        what: "a proposal in the name of a term",
+        what: "a read response without a context",
+        node: follower,
+        message: from2(MessageType.MsgReadIndexResp),
+      },
+      {
+        what: "a proposal that has a term",
         node: leader,
         message: from2(MessageType.MsgPropose, context),
       },
       {
-        what: "a read in the name of a term",
+        what: "a read that has a term",
         node: leader,
         message: from2(MessageType.MsgReadIndex, context),
       },
       { what: "a snapshot without metadata", node: follower, message: from2(MessageType.MsgSnapshot) },
       {
-        what: "a message in the own name",
+        what: "a message from the node's own id",
         node: follower,
         message: (node) => fromPeer(node, 1, MessageType.MsgHeartbeat),
       },
     ],
     notAVoter: [
       {
-        what: "a transfer to a stranger",
+        what: "a transfer to a non-member",
         node: leader,
         message: (node) => fromPeer(node, 9, MessageType.MsgTransferLeader),
         input: (raw) => raw.transferLeader(9n),
       },
       {
-        what: "a transfer to nobody, at a follower",
+        what: "a transfer without a target, at a follower",
         node: follower,
         message: (node) => fromPeer(node, 0, MessageType.MsgTransferLeader),
         input: (raw) => raw.transferLeader(0n),
@@ -414,8 +426,14 @@ describe("ignored messages", () => {
   );
 
   test.each([
-    { what: "ends behind the commit index", index: 1n, term: 1n, voters: VOTERS, because: "behindCommit" },
-    { what: "is of a group without the node", index: 9n, term: 2n, voters: [2n, 3n], because: "notAMember" },
+    { what: "ends before the commit index", index: 1n, term: 1n, voters: VOTERS, because: "behindCommit" },
+    {
+      what: "does not list the node as a member",
+      index: 9n,
+      term: 2n,
+      voters: [2n, 3n],
+      because: "notAMember",
+    },
     { what: "names a voter twice", index: 9n, term: 2n, voters: [1n, 1n], because: "malformedMembership" },
     {
       what: "ends at the commit index, in the log",

@@ -107,7 +107,7 @@ describe("OpenRaft", () => {
     const candidate = new TestNode(1n, { voters: VOTERS, logTerms, term: 2n });
     candidate.act((raw) => raw.campaign());
     const request = ofType(candidate.takeMessages(), MessageType.MsgRequestVote).find(({ to }) => to === 2n);
-    if (request === undefined) throw new Error("no vote was asked for");
+    if (request === undefined) throw new Error("no vote was requested");
     voter.step(request);
     expect(voter.takeMessages()).toMatchObject([{ reject: !granted }]);
   });

@@ -14,13 +14,13 @@ function read(leader: TestNode, context: string): Message[] {
   return ofType(leader.takeMessages(), MessageType.MsgHeartbeat);
 }
 
-function answer(leader: TestNode, peer: bigint, heartbeat: Message | undefined): void {
+function respond(leader: TestNode, peer: bigint, heartbeat: Message | undefined): void {
   if (heartbeat === undefined) throw new Error("no heartbeat was sent");
   leader.step(heartbeatResponse(leader, peer, { context: heartbeat.context }));
   leader.settle();
 }
 
-function answers(node: TestNode): string[] {
+function confirmedReads(node: TestNode): string[] {
   return node.readStates.splice(0).map(({ requestCtx }) => text(requestCtx));
 }
 
@@ -30,8 +30,8 @@ test("a late response to the first use of a context does not confirm its second 
   read(leader, "newer");
   read(leader, "balance");
 
-  answer(leader, 2n, firstRound);
-  expect(answers(leader)).toEqual(["balance"]);
+  respond(leader, 2n, firstRound);
+  expect(confirmedReads(leader)).toEqual(["balance"]);
 });
 
 test("a deposed leader does not confirm a new read with old heartbeat responses", () => {
@@ -45,22 +45,22 @@ test("a deposed leader does not confirm a new read with old heartbeat responses"
 
   const [again] = read(deposed, "balance");
   expect(again).toBeDefined();
-  for (const heartbeat of late) answer(deposed, heartbeat.to, heartbeat);
+  for (const heartbeat of late) respond(deposed, heartbeat.to, heartbeat);
   // Only the first read began before the new leader's write.
-  expect(answers(deposed)).toEqual(["balance"]);
+  expect(confirmedReads(deposed)).toEqual(["balance"]);
 });
 
 test("a read before the leader's first commit is deferred, not dropped", () => {
   const leader = new TestNode(1n, { voters: VOTERS }).forceLeader();
   leader.act((raw) => raw.readIndex(bytes("early")));
   leader.takeMessages();
-  expect(answers(leader)).toEqual([]);
+  expect(confirmedReads(leader)).toEqual([]);
 
   leader.step(ack(leader, 2n, 1n));
   const [heartbeat] = ofType(leader.takeMessages(), MessageType.MsgHeartbeat);
-  answer(leader, 2n, heartbeat);
+  respond(leader, 2n, heartbeat);
   expect(leader.readStates).toMatchObject([{ index: 1n }]);
-  expect(answers(leader)).toEqual(["early"]);
+  expect(confirmedReads(leader)).toEqual(["early"]);
 });
 
 test("one heartbeat response releases all earlier pending reads", () => {
@@ -68,8 +68,8 @@ test("one heartbeat response releases all earlier pending reads", () => {
   read(leader, "a");
   read(leader, "b");
   const [lastRound] = read(leader, "c");
-  answer(leader, 3n, lastRound);
-  expect(answers(leader)).toEqual(["a", "b", "c"]);
+  respond(leader, 3n, lastRound);
+  expect(confirmedReads(leader)).toEqual(["a", "b", "c"]);
 });
 
 test("a single-voter leader sends the result of a learner's read to the learner", () => {
@@ -82,18 +82,18 @@ test("a single-voter leader sends the result of a learner's read to the learner"
     }),
   );
   expect(ofType(leader.takeMessages(), MessageType.MsgReadIndexResp)).toMatchObject([{ to: 2n, index: 1n }]);
-  expect(answers(leader)).toEqual([]);
+  expect(confirmedReads(leader)).toEqual([]);
 });
 
 test("a read is released when the quorum shrinks to the peers that have responded", () => {
   const leader = leaderOf([1n, 2n, 3n, 4n]);
   const [heartbeat] = read(leader, "patient");
-  answer(leader, 2n, heartbeat);
-  expect(answers(leader)).toEqual([]);
+  respond(leader, 2n, heartbeat);
+  expect(confirmedReads(leader)).toEqual([]);
 
   leader.act((raw) => raw.applyConfChange(changeV1("r4")));
   leader.settle();
-  expect(answers(leader)).toEqual(["patient"]);
+  expect(confirmedReads(leader)).toEqual(["patient"]);
 });
 
 test("a read that is forwarded twice keeps its original sender", () => {
@@ -118,10 +118,10 @@ describe("OpenRaft", () => {
     const voters = Array.from({ length: size }, (_, position) => BigInt(position + 1));
     const leader = leaderOf(voters);
     const [heartbeat] = read(leader, "counted");
-    for (let answered = 1; answered <= needed; answered += 1) {
-      expect(answers(leader)).toEqual([]);
-      answer(leader, BigInt(answered + 1), heartbeat);
+    for (let responded = 1; responded <= needed; responded += 1) {
+      expect(confirmedReads(leader)).toEqual([]);
+      respond(leader, BigInt(responded + 1), heartbeat);
     }
-    expect(answers(leader)).toEqual(["counted"]);
+    expect(confirmedReads(leader)).toEqual(["counted"]);
   });
 });

@@ -105,11 +105,11 @@ describe("a peer's next index", () => {
 
 describe("malformed appends", () => {
   test.each([
-    { what: "a gap after the entry before", indexes: [4n, 5n], terms: [1n, 1n] },
+    { what: "a gap after the previous entry", indexes: [4n, 5n], terms: [1n, 1n] },
     { what: "a gap between two entries", indexes: [3n, 5n], terms: [1n, 1n] },
-    { what: "an entry that stands before", indexes: [1n, 2n], terms: [1n, 1n] },
-    { what: "a term that falls", indexes: [3n, 4n], terms: [2n, 1n] },
-    { what: "a term that nobody has entered", indexes: [3n], terms: [9n] },
+    { what: "an entry whose index is too low", indexes: [1n, 2n], terms: [1n, 1n] },
+    { what: "a decreasing term", indexes: [3n, 4n], terms: [2n, 1n] },
+    { what: "an entry from a future term", indexes: [3n], terms: [9n] },
   ])("an append with $what is ignored entirely", ({ indexes, terms }) => {
     const node = new TestNode(2n, { voters: VOTERS, logTerms: [1n, 1n], term: 2n });
     const entries = indexes.map((index, position) => newNormalEntry(terms[position] ?? 0n, index));

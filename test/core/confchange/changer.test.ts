@@ -123,7 +123,7 @@ describe("a sequence of changes", () => {
             continue;
           }
           const { conf, changes } = carryOut(tracker, step);
-          expect(describeConfiguration(tracker.conf), "nothing is in force before it is applied").toBe(
+          expect(describeConfiguration(tracker.conf), "a change has no effect until it is applied").toBe(
             before,
           );
           tracker.applyConf(conf, changes, 5n);

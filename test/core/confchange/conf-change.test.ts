@@ -79,8 +79,8 @@ describe("a change", () => {
       nodeId: 7n,
       context: Uint8Array.of(1, 2),
     });
-    expect(isV2(older), "the older form counts as the newer").toBe(false);
-    expect(isV2(asV2(older)), "the converted one counts as the newer").toBe(true);
+    expect(isV2(older), "a V1 change is treated like a V2 change").toBe(false);
+    expect(isV2(asV2(older)), "a converted change is treated like a V2 change").toBe(true);
     expect(asV2(older)).toEqual(
       create(ConfChangeV2Schema, {
         transition: Auto,
@@ -89,9 +89,10 @@ describe("a change", () => {
       }),
     );
     expect(enterJointMode(asV2(older))).toBe("simple");
-    expect(leavesJoint(asV2(create(ConfChangeSchema))), "a node 0 is a change turned down, not a leave").toBe(
-      false,
-    );
+    expect(
+      leavesJoint(asV2(create(ConfChangeSchema))),
+      "node id 0 marks a rejected change, not a request to leave",
+    ).toBe(false);
   });
 
   test("an unknown transition throws", () => {
@@ -135,8 +136,8 @@ describe("the wire format", () => {
   });
 
   test.for([
-    { what: "cut short", data: [0x12, 0x04, 0x08] },
-    { what: "no message at all", data: [0xff, 0xff, 0xff] },
+    { what: "a truncated message", data: [0x12, 0x04, 0x08] },
+    { what: "bytes that are not a message", data: [0xff, 0xff, 0xff] },
     { what: "an unknown transition", data: [0x08, 0x07] },
     { what: "an unknown type of change", data: [0x12, 0x04, 0x08, 0x03, 0x10, 0x01] },
   ])("decoding rejects data that is invalid: $what", ({ data }) => {
@@ -183,19 +184,19 @@ describe("confStateEquals", () => {
     };
     const [left, right] = [create(ConfStateSchema, base), create(ConfStateSchema, shuffled)];
     expect(confStateEquals(left, right)).toBe(true);
-    expect(left.voters, "comparing must not sort what it is given").toEqual([1n, 2n, 3n]);
+    expect(left.voters, "the comparison must not sort its arguments").toEqual([1n, 2n, 3n]);
     expect(right.voters).toEqual([3n, 1n, 2n]);
   });
 
   test.for([
     { what: "lacks a voter", difference: { voters: [1n, 2n] } },
-    { what: "has another voter", difference: { voters: [1n, 2n, 4n] } },
+    { what: "has a different voter", difference: { voters: [1n, 2n, 4n] } },
     { what: "has a voter twice", difference: { voters: [1n, 2n, 3n, 3n] } },
     { what: "has a voter twice instead of another", difference: { voters: [1n, 2n, 2n] } },
     { what: "is not joint", difference: { votersOutgoing: [] } },
     { what: "lacks a learner", difference: { learners: [5n] } },
-    { what: "has another learner to be", difference: { learnersNext: [3n] } },
-    { what: "is left by itself", difference: { autoLeave: true } },
+    { what: "has a different future learner", difference: { learnersNext: [3n] } },
+    { what: "has autoLeave set", difference: { autoLeave: true } },
   ])("is false when one membership $what", ({ difference }) => {
     const [left, right] = [
       create(ConfStateSchema, base),
@@ -213,5 +214,5 @@ function refusalOf(input: () => unknown): ConfChangeError {
     if (error instanceof ConfChangeError) return error;
     throw error;
   }
-  throw new Error("nothing was refused");
+  throw new Error("expected an error");
 }

@@ -54,7 +54,7 @@ export function parseChanges(text: string): ConfChangeSingle[] {
       const letter = match?.[1];
       if (letter !== "v" && letter !== "l" && letter !== "r") {
         throw new Error(
-          `"${word}" is no change: v1, l1 or r1 makes node 1 a voter, a learner, or removes it`,
+          `"${word}" is not a change: v1, l1 or r1 makes node 1 a voter, a learner, or removes it`,
         );
       }
       return create(ConfChangeSingleSchema, { type: types[letter], nodeId: BigInt(match?.[2] ?? "0") });

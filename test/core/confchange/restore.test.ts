@@ -78,23 +78,26 @@ describe("restoring a membership", () => {
 
   test.for<{ readonly why: string; readonly fields: Fields }>([
     { why: "learners without a voter", fields: { learners: [1n] } },
-    { why: "an outgoing half without an incoming one", fields: { votersOutgoing: [1n] } },
-    { why: "a learner that votes", fields: { voters: [1n, 2n], learners: [2n] } },
-    { why: "a learner that still votes", fields: { voters: [1n], votersOutgoing: [1n, 2n], learners: [2n] } },
+    { why: "outgoing voters without incoming voters", fields: { votersOutgoing: [1n] } },
+    { why: "a learner that is also a voter", fields: { voters: [1n, 2n], learners: [2n] } },
     {
-      why: "a learner to be that does not vote",
+      why: "a learner that is also an outgoing voter",
+      fields: { voters: [1n], votersOutgoing: [1n, 2n], learners: [2n] },
+    },
+    {
+      why: "a future learner that is not an outgoing voter",
       fields: { voters: [1n], votersOutgoing: [1n], learnersNext: [2n] },
     },
     {
-      why: "a learner to be that goes on voting",
+      why: "a future learner that is an incoming voter",
       fields: { voters: [1n], votersOutgoing: [1n], learnersNext: [1n] },
     },
-    { why: "a learner to be outside a joint configuration", fields: { voters: [1n], learnersNext: [1n] } },
-    { why: "leaving what is not joint", fields: { voters: [1n], autoLeave: true } },
-    { why: "leaving nothing", fields: { autoLeave: true } },
+    { why: "a future learner outside a joint configuration", fields: { voters: [1n], learnersNext: [1n] } },
+    { why: "autoLeave outside a joint configuration", fields: { voters: [1n], autoLeave: true } },
+    { why: "autoLeave in an empty configuration", fields: { autoLeave: true } },
     { why: "node 0", fields: { voters: [0n, 1n] } },
     { why: "learner 0", fields: { voters: [1n], learners: [0n] } },
-    { why: "a node twice", fields: { voters: [1n, 1n, 2n] } },
+    { why: "a duplicate node", fields: { voters: [1n, 1n, 2n] } },
   ])("rejects $why and leaves the tracker empty", ({ fields }) => {
     const tracker = newTracker();
     expect(() => restore(tracker, 1n, confState(fields))).toThrow(ConfChangeError);

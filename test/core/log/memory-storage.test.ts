@@ -44,15 +44,15 @@ beforeEach(() => {
 
 describe("term()", () => {
   test.each([
-    { at: 1n, answer: "compacted" },
+    { at: 1n, expected: "compacted" },
     // raft-rs's MemStorage loses this term, which stops a follower that is probed there.
-    { at: 2n, answer: 2n },
-    { at: 3n, answer: 3n },
-    { at: 5n, answer: 5n },
-    { at: 6n, answer: "unavailable" },
-  ])("index $at gives $answer", ({ at, answer }) => {
-    const ask = () => storage.term(at);
-    expect(typeof answer === "bigint" ? ask() : errorCodeOf(ask)).toBe(answer);
+    { at: 2n, expected: 2n },
+    { at: 3n, expected: 3n },
+    { at: 5n, expected: 5n },
+    { at: 6n, expected: "unavailable" },
+  ])("index $at gives $expected", ({ at, expected }) => {
+    const read = () => storage.term(at);
+    expect(typeof expected === "bigint" ? read() : errorCodeOf(read)).toBe(expected);
   });
 });
 
@@ -153,10 +153,15 @@ describe("creating a snapshot", () => {
 
 describe("appending", () => {
   test.each([
-    { why: "the same again", at: 3n, terms: [3n, 4n, 5n], holds: ["3/3", "4/4", "5/5"] },
-    { why: "others over the last two", at: 3n, terms: [3n, 6n, 6n], holds: ["3/3", "4/6", "5/6"] },
-    { why: "the same and more", at: 3n, terms: [3n, 4n, 5n, 5n], holds: ["3/3", "4/4", "5/5", "6/5"] },
-    { why: "one in the middle", at: 4n, terms: [5n], holds: ["3/3", "4/5"] },
+    { why: "identical entries", at: 3n, terms: [3n, 4n, 5n], holds: ["3/3", "4/4", "5/5"] },
+    { why: "entries that replace the last two", at: 3n, terms: [3n, 6n, 6n], holds: ["3/3", "4/6", "5/6"] },
+    {
+      why: "identical entries and a new one",
+      at: 3n,
+      terms: [3n, 4n, 5n, 5n],
+      holds: ["3/3", "4/4", "5/5", "6/5"],
+    },
+    { why: "an entry in the middle", at: 4n, terms: [5n], holds: ["3/3", "4/5"] },
     { why: "at the end", at: 6n, terms: [6n], holds: ["3/3", "4/4", "5/5", "6/6"] },
     { why: "nothing", at: 9n, terms: [], holds: ["3/3", "4/4", "5/5"] },
   ])("appending $why leaves $holds", ({ at, terms, holds }) => {
@@ -165,8 +170,8 @@ describe("appending", () => {
   });
 
   test.each([
-    { why: "over what is compacted", at: 2n, terms: [3n, 3n, 5n] },
-    { why: "behind a gap", at: 7n, terms: [7n] },
+    { why: "over compacted entries", at: 2n, terms: [3n, 3n, 5n] },
+    { why: "after a gap", at: 7n, terms: [7n] },
   ])("appending $why throws and changes nothing", ({ at, terms }) => {
     expect(() => storage.append(entriesAt(at, ...terms))).toThrow(InvariantViolation);
     expect(allOf(storage)).toEqual(["3/3", "4/4", "5/5"]);

@@ -65,7 +65,7 @@ class Bench {
   readonly log = new RaftLog(this.storage, 0n);
   readonly plain = new PlainLog();
   readonly disk = new PlainLog();
-  #underWay: Write[] = [];
+  #inFlight: Write[] = [];
   /** The term that precedes each `index/term` seen so far. */
   readonly #termBefore = new Map<string, bigint>();
   committed = 0n;
@@ -124,12 +124,12 @@ class Bench {
     storage.append(entries);
     const last = entries.at(-1);
     if (last !== undefined) log.unstable.stableTo(last.index, last.term);
-    if (snapshot !== undefined || last !== undefined) this.#underWay.push({ snapshot, entries });
+    if (snapshot !== undefined || last !== undefined) this.#inFlight.push({ snapshot, entries });
   }
 
   /** Mirrors `onPersistReady`: the oldest write reaches the disk. */
   completeWrite(): void {
-    const write = this.#underWay.shift();
+    const write = this.#inFlight.shift();
     if (write === undefined) return;
     const { snapshot, entries } = write;
     if (snapshot !== undefined) {

@@ -38,7 +38,7 @@ function handOver(log: RaftLog): void {
 
 function storageOf(log: RaftLog): MemoryStorage {
   if (log.storage instanceof MemoryStorage) return log.storage;
-  throw new Error("these logs lie in memory");
+  throw new Error("a log in memory is always available");
 }
 
 const all = (log: RaftLog): string[] =>
@@ -48,8 +48,15 @@ describe("appending", () => {
   test.each([
     { why: "nothing", at: 3n, terms: [], last: 2n, holds: ["1/1", "2/2"], offset: 3n },
     { why: "at the end", at: 3n, terms: [2n], last: 3n, holds: ["1/1", "2/2", "3/2"], offset: 3n },
-    { why: "over everything", at: 1n, terms: [2n], last: 1n, holds: ["1/2"], offset: 1n },
-    { why: "over the last one", at: 2n, terms: [3n, 3n], last: 3n, holds: ["1/1", "2/3", "3/3"], offset: 2n },
+    { why: "over all entries", at: 1n, terms: [2n], last: 1n, holds: ["1/2"], offset: 1n },
+    {
+      why: "over the last entry",
+      at: 2n,
+      terms: [3n, 3n],
+      last: 3n,
+      holds: ["1/1", "2/3", "3/3"],
+      offset: 2n,
+    },
   ])("appending $why updates the log and the unstable offset", ({ at, terms, last, holds, offset }) => {
     const log = logOf([0n, 0n], 1n, 2n);
     expect(log.append(entriesAt(at, ...terms))).toBe(last);
@@ -73,10 +80,10 @@ describe("maybeAppend on 1/1 2/2 3/3 with commit index 1", () => {
   };
 
   test.each([
-    { why: "another term stands before it", previous: [3n, 2n], at: 4n, terms: [4n], commit: 3n },
-    { why: "nothing stands before it", previous: [4n, 3n], at: 5n, terms: [4n], commit: 3n },
+    { why: "the previous entry has a different term", previous: [3n, 2n], at: 4n, terms: [4n], commit: 3n },
+    { why: "the previous entry is missing", previous: [4n, 3n], at: 5n, terms: [4n], commit: 3n },
     {
-      why: "it names no term for a place behind the log",
+      why: "the previous index is beyond the log, with term 0",
       previous: [4n, 0n],
       at: 5n,
       terms: [4n],
@@ -93,8 +100,24 @@ describe("maybeAppend on 1/1 2/2 3/3 with commit index 1", () => {
   );
 
   test.each([
-    { after: [3n, 3n], terms: [], commit: 3n, matched: 3n, committed: 3n, persisted: 3n, why: "commits all" },
-    { after: [3n, 3n], terms: [], commit: 4n, matched: 3n, committed: 3n, persisted: 3n, why: "not beyond" },
+    {
+      after: [3n, 3n],
+      terms: [],
+      commit: 3n,
+      matched: 3n,
+      committed: 3n,
+      persisted: 3n,
+      why: "commits all entries",
+    },
+    {
+      after: [3n, 3n],
+      terms: [],
+      commit: 4n,
+      matched: 3n,
+      committed: 3n,
+      persisted: 3n,
+      why: "does not commit beyond the matched entries",
+    },
     {
       after: [3n, 3n],
       terms: [],
@@ -102,12 +125,36 @@ describe("maybeAppend on 1/1 2/2 3/3 with commit index 1", () => {
       matched: 3n,
       committed: 2n,
       persisted: 3n,
-      why: "as far as told",
+      why: "commits up to the leader's commit index",
     },
-    { after: [3n, 3n], terms: [], commit: 0n, matched: 3n, committed: 1n, persisted: 3n, why: "never back" },
+    {
+      after: [3n, 3n],
+      terms: [],
+      commit: 0n,
+      matched: 3n,
+      committed: 1n,
+      persisted: 3n,
+      why: "never lowers the commit index",
+    },
     // Only entries that this append confirms can be committed, however long the log is.
-    { after: [0n, 0n], terms: [], commit: 3n, matched: 0n, committed: 1n, persisted: 3n, why: "nothing new" },
-    { after: [3n, 3n], terms: [4n], commit: 3n, matched: 4n, committed: 3n, persisted: 3n, why: "adds one" },
+    {
+      after: [0n, 0n],
+      terms: [],
+      commit: 3n,
+      matched: 0n,
+      committed: 1n,
+      persisted: 3n,
+      why: "no new entries",
+    },
+    {
+      after: [3n, 3n],
+      terms: [4n],
+      commit: 3n,
+      matched: 4n,
+      committed: 3n,
+      persisted: 3n,
+      why: "appends one entry",
+    },
     {
       after: [3n, 3n],
       terms: [4n],
@@ -115,7 +162,7 @@ describe("maybeAppend on 1/1 2/2 3/3 with commit index 1", () => {
       matched: 4n,
       committed: 4n,
       persisted: 3n,
-      why: "commits it too",
+      why: "appends an entry and commits it",
     },
     {
       after: [3n, 3n],
@@ -124,7 +171,7 @@ describe("maybeAppend on 1/1 2/2 3/3 with commit index 1", () => {
       matched: 4n,
       committed: 4n,
       persisted: 3n,
-      why: "not beyond",
+      why: "does not commit beyond the matched entries",
     },
     {
       after: [3n, 3n],
@@ -133,7 +180,7 @@ describe("maybeAppend on 1/1 2/2 3/3 with commit index 1", () => {
       matched: 5n,
       committed: 5n,
       persisted: 3n,
-      why: "adds two",
+      why: "appends two entries",
     },
     {
       after: [2n, 2n],
@@ -160,7 +207,7 @@ describe("maybeAppend on 1/1 2/2 3/3 with commit index 1", () => {
       matched: 3n,
       committed: 3n,
       persisted: 1n,
-      why: "replaces both",
+      why: "replaces two entries",
     },
     {
       after: [1n, 1n],
@@ -288,7 +335,7 @@ describe("the persisted index", () => {
     handOver(log);
     log.restore(snapshotAt(3n, 2n));
     expect(log.maybePersist(3n, 1n)).toBe(false);
-    expect(log.maybePersist(2n, 1n), "what lies before it is on the disk").toBe(true);
+    expect(log.maybePersist(2n, 1n), "the preceding entries are persisted").toBe(true);
     expect(log.persisted).toBe(2n);
   });
 
@@ -350,7 +397,9 @@ describe("a snapshot that replaces the log", () => {
     longer.append(entriesAt(1n, 1n, 1n, 1n));
     longer.commitTo(3n);
     for (const index of [1n, 2n, 3n]) {
-      expect(() => longer.maybePersistSnapshot(index), "not handed over").toThrow(InvariantViolation);
+      expect(() => longer.maybePersistSnapshot(index), "not passed to the storage yet").toThrow(
+        InvariantViolation,
+      );
     }
     expect(longer.persisted).toBe(0n);
     const uncommitted = logOf([0n, 0n]);

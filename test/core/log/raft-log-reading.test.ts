@@ -62,23 +62,23 @@ describe("term()", () => {
 
   // raft-rs returns 0 at 99 and 200, so a message without a log term would match there.
   test.each([
-    { at: 99n, answer: "compacted", why: "before what is kept" },
-    { at: 100n, answer: 1n, why: "just before the first entry" },
-    { at: 150n, answer: 50n, why: "in the middle" },
-    { at: 199n, answer: 99n, why: "of the last entry" },
-    { at: 200n, answer: "unavailable", why: "behind the last entry" },
-  ])("index $at gives $answer: $why", ({ at, answer }) => {
-    const ask = () => log.term(at);
-    expect(typeof answer === "bigint" ? ask() : errorCodeOf(ask)).toBe(answer);
-    expect(log.maybeTerm(at)).toBe(typeof answer === "bigint" ? answer : undefined);
+    { at: 99n, expected: "compacted", why: "before the retained entries" },
+    { at: 100n, expected: 1n, why: "just before the first entry" },
+    { at: 150n, expected: 50n, why: "in the middle" },
+    { at: 199n, expected: 99n, why: "the last entry" },
+    { at: 200n, expected: "unavailable", why: "after the last entry" },
+  ])("index $at gives $expected: $why", ({ at, expected }) => {
+    const read = () => log.term(at);
+    expect(typeof expected === "bigint" ? read() : errorCodeOf(read)).toBe(expected);
+    expect(log.maybeTerm(at)).toBe(typeof expected === "bigint" ? expected : undefined);
     expect(log.matchTerm(at, 0n)).toBe(false);
   });
 
   test.each([
-    { at: 10_064n, term: undefined, why: "what the storage holds is about to be replaced" },
+    { at: 10_064n, term: undefined, why: "the stored entries are about to be replaced" },
     { at: 10_065n, term: undefined, why: "it lies between the storage and the snapshot" },
     { at: 10_068n, term: undefined, why: "it lies between the storage and the snapshot" },
-    { at: 10_069n, term: 1n, why: "it is the snapshot's own" },
+    { at: 10_069n, term: 1n, why: "it is the snapshot's index" },
   ])("index $at with a pending snapshot gives $term: $why", ({ at, term }) => {
     const { log } = logOf({ boundary: { index: 10_064n, term: 1n } });
     log.restore(newSnapshot(10_069n, 1n, newConfState()));
@@ -285,9 +285,9 @@ describe("isUpToDate", () => {
     { lastIndex: 4n, lastTerm: 4n, upToDate: true, why: "the later term wins" },
     { lastIndex: 2n, lastTerm: 2n, upToDate: false, why: "the earlier term loses" },
     { lastIndex: 3n, lastTerm: 2n, upToDate: false, why: "the earlier term loses" },
-    { lastIndex: 4n, lastTerm: 2n, upToDate: false, why: "the earlier term loses, however long" },
+    { lastIndex: 4n, lastTerm: 2n, upToDate: false, why: "the earlier term loses even with a longer log" },
     { lastIndex: 2n, lastTerm: 3n, upToDate: false, why: "same term, shorter" },
-    { lastIndex: 3n, lastTerm: 3n, upToDate: true, why: "the same end" },
+    { lastIndex: 3n, lastTerm: 3n, upToDate: true, why: "same term, same length" },
     { lastIndex: 4n, lastTerm: 3n, upToDate: true, why: "same term, longer" },
   ])("$lastIndex/$lastTerm against 3/3 is $upToDate: $why", ({ lastIndex, lastTerm, upToDate }) => {
     expect(log.isUpToDate(lastIndex, lastTerm)).toBe(upToDate);
@@ -298,17 +298,17 @@ describe("findConflict", () => {
   const { log } = logOf({ unstable: [1n, 2n, 3n] });
 
   test.each([
-    { at: 1n, terms: [], conflict: undefined, why: "there are none" },
-    { at: 1n, terms: [1n, 2n, 3n], conflict: undefined, why: "all are there" },
-    { at: 2n, terms: [2n, 3n], conflict: undefined, why: "all are there" },
-    { at: 3n, terms: [3n], conflict: undefined, why: "it is there" },
+    { at: 1n, terms: [], conflict: undefined, why: "there are no entries" },
+    { at: 1n, terms: [1n, 2n, 3n], conflict: undefined, why: "all entries match" },
+    { at: 2n, terms: [2n, 3n], conflict: undefined, why: "all entries match" },
+    { at: 3n, terms: [3n], conflict: undefined, why: "the entry matches" },
     { at: 1n, terms: [1n, 2n, 3n, 4n, 4n], conflict: 4n, why: "new" },
     { at: 2n, terms: [2n, 3n, 4n, 4n], conflict: 4n, why: "new" },
     { at: 3n, terms: [3n, 4n, 4n], conflict: 4n, why: "new" },
     { at: 4n, terms: [4n, 4n], conflict: 4n, why: "new" },
-    { at: 1n, terms: [4n, 4n], conflict: 1n, why: "another stands there" },
-    { at: 2n, terms: [1n, 4n, 4n], conflict: 2n, why: "another stands there" },
-    { at: 3n, terms: [1n, 2n, 4n, 4n], conflict: 3n, why: "another stands there" },
+    { at: 1n, terms: [4n, 4n], conflict: 1n, why: "the log has a different term there" },
+    { at: 2n, terms: [1n, 4n, 4n], conflict: 2n, why: "the log has a different term there" },
+    { at: 3n, terms: [1n, 2n, 4n, 4n], conflict: 3n, why: "the log has a different term there" },
   ])("terms $terms from index $at give $conflict: $why", ({ at, terms, conflict }) => {
     expect(log.findConflict(entriesAt(at, ...terms))).toBe(conflict);
   });

@@ -26,34 +26,34 @@ const SNAPSHOT = snapshotAt(4n, 1n);
 
 describe("indexes and terms of the unstable tail", () => {
   test.each([
-    { what: "entries alone", of: tail(5n, [1n]), firstIndex: undefined },
+    { what: "only entries", of: tail(5n, [1n]), firstIndex: undefined },
     { what: "nothing", of: tail(1n, []), firstIndex: undefined },
     { what: "a snapshot and entries", of: tail(5n, [1n], SNAPSHOT), firstIndex: 5n },
-    { what: "a snapshot alone", of: tail(5n, [], SNAPSHOT), firstIndex: 5n },
+    { what: "only a snapshot", of: tail(5n, [], SNAPSHOT), firstIndex: 5n },
   ])("the first index comes only from a snapshot: $what", ({ of, firstIndex }) => {
     expect(of.maybeFirstIndex()).toBe(firstIndex);
   });
 
   test.each([
-    { what: "entries alone", of: tail(5n, [1n]), lastIndex: 5n },
+    { what: "only entries", of: tail(5n, [1n]), lastIndex: 5n },
     { what: "a snapshot and entries", of: tail(5n, [1n], SNAPSHOT), lastIndex: 5n },
-    { what: "a snapshot alone", of: tail(5n, [], SNAPSHOT), lastIndex: 4n },
+    { what: "only a snapshot", of: tail(5n, [], SNAPSHOT), lastIndex: 4n },
     { what: "nothing", of: tail(1n, []), lastIndex: undefined },
   ])("the last index comes from the last entry or the snapshot: $what", ({ of, lastIndex }) => {
     expect(of.maybeLastIndex()).toBe(lastIndex);
   });
 
   test.each([
-    { at: 5n, of: tail(5n, [1n]), term: 1n, why: "of an entry" },
-    { at: 6n, of: tail(5n, [1n]), term: undefined, why: "behind the last entry" },
+    { at: 5n, of: tail(5n, [1n]), term: 1n, why: "an entry" },
+    { at: 6n, of: tail(5n, [1n]), term: undefined, why: "after the last entry" },
     { at: 4n, of: tail(5n, [1n]), term: undefined, why: "before the first entry" },
-    { at: 5n, of: tail(5n, [1n], SNAPSHOT), term: 1n, why: "of an entry behind a snapshot" },
-    { at: 6n, of: tail(5n, [1n], SNAPSHOT), term: undefined, why: "behind the last entry" },
-    { at: 4n, of: tail(5n, [1n], SNAPSHOT), term: 1n, why: "of the snapshot" },
+    { at: 5n, of: tail(5n, [1n], SNAPSHOT), term: 1n, why: "an entry after a snapshot" },
+    { at: 6n, of: tail(5n, [1n], SNAPSHOT), term: undefined, why: "after the last entry" },
+    { at: 4n, of: tail(5n, [1n], SNAPSHOT), term: 1n, why: "the snapshot's index" },
     { at: 3n, of: tail(5n, [1n], SNAPSHOT), term: undefined, why: "inside the snapshot" },
-    { at: 5n, of: tail(5n, [], SNAPSHOT), term: undefined, why: "behind a snapshot without entries" },
-    { at: 4n, of: tail(5n, [], SNAPSHOT), term: 1n, why: "of a snapshot without entries" },
-    { at: 5n, of: tail(1n, []), term: undefined, why: "of an empty tail" },
+    { at: 5n, of: tail(5n, [], SNAPSHOT), term: undefined, why: "after a snapshot without entries" },
+    { at: 4n, of: tail(5n, [], SNAPSHOT), term: 1n, why: "the index of a snapshot without entries" },
+    { at: 5n, of: tail(1n, []), term: undefined, why: "an empty tail" },
   ])("the term at $at is $term: $why", ({ at, of, term }) => {
     expect(of.maybeTerm(at)).toBe(term);
   });
@@ -71,7 +71,7 @@ describe("a snapshot", () => {
     const unstable = tail(5n, [1n, 2n], SNAPSHOT);
     unstable.stableSnapshot(4n);
     unstable.stableSnapshot(4n);
-    expect(unstable.snapshot, "told once more, it is gone all the same").toBeUndefined();
+    expect(unstable.snapshot, "a repeated call has no effect").toBeUndefined();
     expect(places(unstable.entries)).toEqual(["5/1", "6/2"]);
     unstable.stableTo(6n, 2n);
     expect(unstable).toMatchObject({ offset: 7n, entries: [] });
@@ -86,11 +86,16 @@ describe("a snapshot", () => {
 
 describe("stableTo", () => {
   test.each([
-    { why: "the first of two", stable: [5n, 1n], left: ["6/1"], offset: 6n },
+    { why: "the first of two entries", stable: [5n, 1n], left: ["6/1"], offset: 6n },
     { why: "both", stable: [6n, 1n], left: [], offset: 7n },
-    { why: "none, another term stands there now", stable: [5n, 2n], left: ["5/1", "6/1"], offset: 5n },
-    { why: "none, what is there now was never written", stable: [7n, 1n], left: ["5/1", "6/1"], offset: 5n },
-    { why: "none, they left long ago", stable: [4n, 1n], left: ["5/1", "6/1"], offset: 5n },
+    {
+      why: "nothing if the entry now has a different term",
+      stable: [5n, 2n],
+      left: ["5/1", "6/1"],
+      offset: 5n,
+    },
+    { why: "nothing if the index is beyond the tail", stable: [7n, 1n], left: ["5/1", "6/1"], offset: 5n },
+    { why: "nothing if the index is before the tail", stable: [4n, 1n], left: ["5/1", "6/1"], offset: 5n },
   ] as const)("stableTo($stable) drops $why", ({ stable: [index, term], left, offset }) => {
     const unstable = tail(5n, [1n, 1n]);
     unstable.stableTo(index, term);
@@ -111,18 +116,32 @@ describe("stableTo", () => {
 describe("appending", () => {
   test.each([
     { why: "at the end", had: [1n], at: 6n, add: [1n, 1n], offset: 5n, has: ["5/1", "6/1", "7/1"] },
-    { why: "over all of it", had: [1n], at: 5n, add: [2n, 2n], offset: 5n, has: ["5/2", "6/2"] },
-    { why: "into the storage", had: [1n], at: 4n, add: [2n, 2n, 2n], offset: 4n, has: ["4/2", "5/2", "6/2"] },
-    { why: "over the last two", had: [1n, 1n, 1n], at: 6n, add: [2n], offset: 5n, has: ["5/1", "6/2"] },
+    { why: "over the whole tail", had: [1n], at: 5n, add: [2n, 2n], offset: 5n, has: ["5/2", "6/2"] },
     {
-      why: "over the last",
+      why: "over stored entries",
+      had: [1n],
+      at: 4n,
+      add: [2n, 2n, 2n],
+      offset: 4n,
+      has: ["4/2", "5/2", "6/2"],
+    },
+    {
+      why: "over the last two entries",
+      had: [1n, 1n, 1n],
+      at: 6n,
+      add: [2n],
+      offset: 5n,
+      has: ["5/1", "6/2"],
+    },
+    {
+      why: "over the last entry",
       had: [1n, 1n, 1n],
       at: 7n,
       add: [2n, 2n],
       offset: 5n,
       has: ["5/1", "6/1", "7/2", "8/2"],
     },
-    { why: "nowhere when there are none", had: [1n], at: 9n, add: [], offset: 5n, has: ["5/1"] },
+    { why: "nowhere if the list is empty", had: [1n], at: 9n, add: [], offset: 5n, has: ["5/1"] },
   ])("puts entries $why", ({ had, at, add, offset, has }) => {
     const unstable = tail(5n, had);
     unstable.truncateAndAppend(entriesAt(at, ...add));

@@ -49,25 +49,25 @@ function releaseBehindLeader(play: Play): void {
 }
 
 export const EVENTS: Readonly<Record<string, (play: Play) => void>> = {
-  "everybody reads and proposes": (play) => play.useAll(),
+  "every node reads and proposes": (play) => play.useAll(),
   "time passes": (play) => play.tick(3),
-  "nobody hears of the leader for an election timeout": (play) => {
+  "the leader is unreachable for an election timeout": (play) => {
     play.isolate(play.leader);
     play.tick(ELECTION_TICKS);
     play.reconnect();
   },
   "another leader is elected": depose,
-  "the leader and those to come are parted from the other voters": (play) => {
+  "the leader and the new members are partitioned from the other voters": (play) => {
     const { id: leader } = play.leader;
     part(play, (id) => id === leader || id > 3n);
   },
-  "the leader and one more are parted from the others": (play) => {
+  "the leader and one follower are partitioned from the others": (play) => {
     const sides = [play.leader.id, play.followers[1].id];
     part(play, (id) => sides.includes(id));
   },
-  "one who misses the leader is elected by one who has restarted": electLonely,
-  "what was late arrives, and the leader hears of nothing": releaseBehindLeader,
-  "leadership goes there and back": (play) => {
+  "a follower that lost the leader is elected by one that has restarted": electLonely,
+  "delayed messages arrive at all nodes except the leader": releaseBehindLeader,
+  "leadership is transferred and transferred back": (play) => {
     const { leader } = play;
     depose(play);
     play.act(play.leader, ({ node }) => node.transferLeader(leader.id));
@@ -80,7 +80,7 @@ export const EVENTS: Readonly<Record<string, (play: Play) => void>> = {
     play.group.crash(play.followers[0]);
     play.tick();
   },
-  "all crash": (play) => {
+  "all nodes crash": (play) => {
     for (const node of play.group.nodes.values()) play.group.crash(node);
     electAnother(play);
   },
@@ -98,10 +98,10 @@ export const EVENTS: Readonly<Record<string, (play: Play) => void>> = {
     for (const node of play.group.nodes.values()) play.group.compact(node);
     play.propose();
   },
-  "a snapshot is asked for": (play) => play.act(play.followers[1], ({ node }) => node.requestSnapshot()),
+  "a snapshot is requested": (play) => play.act(play.followers[1], ({ node }) => node.requestSnapshot()),
   "a follower campaigns": (play) => play.act(play.followers[0], ({ node }) => node.campaign()),
   "a follower forgets its leader": (play) => play.act(play.followers[0], ({ node }) => node.forgetLeader()),
-  "one disk write ends, and no more": (play) => {
+  "exactly one disk write completes": (play) => {
     for (const node of play.group.nodes.values()) play.group.persist(node, 1);
     play.settle();
   },

@@ -9,10 +9,10 @@ import { ELECTION_TICKS, type Play } from "./play.js";
 export interface Feature {
   begin(play: Play): void;
   /** Whether the feature is in progress, assuming that no other one was started. */
-  isUnderWay(play: Play): boolean;
+  isActive(play: Play): boolean;
 }
 
-function isHeld(...types: readonly MessageType[]): Feature["isUnderWay"] {
+function isHeld(...types: readonly MessageType[]): Feature["isActive"] {
   return ({ late }) => types.every((type) => late.some(({ msgType }) => msgType === type));
 }
 
@@ -30,45 +30,45 @@ function keepCommitsSecret(play: Play): void {
 }
 
 export const FEATURES: Readonly<Record<string, Feature>> = {
-  "a read whose round is not answered": {
+  "a read whose heartbeats have no response": {
     begin: (play) => {
       play.holdType(MessageType.MsgHeartbeatResponse);
       // Reads need no heartbeat round until the lease has expired.
       play.tick(2);
       play.read();
     },
-    isUnderWay: isHeld(MessageType.MsgHeartbeatResponse),
+    isActive: isHeld(MessageType.MsgHeartbeatResponse),
   },
-  "a follower's read whose answer is late": {
+  "a follower's read whose response is delayed": {
     begin: (play) => {
       play.holdType(MessageType.MsgReadIndexResp);
       for (const follower of play.followers) play.read(follower);
     },
-    isUnderWay: isHeld(MessageType.MsgReadIndexResp),
+    isActive: isHeld(MessageType.MsgReadIndexResp),
   },
   "a joint configuration": {
     begin: (play) => {
       const [, second] = play.followers;
       play.change(change(`v4 v5 r${second.id}`, ConfChangeTransition.Explicit));
     },
-    isUnderWay: ({ leader }) => leader.node.status().confState.votersOutgoing.length > 0,
+    isActive: ({ leader }) => leader.node.status().confState.votersOutgoing.length > 0,
   },
-  "a joint configuration of which only the leader knows": {
+  "a joint configuration that only the leader has applied": {
     begin: (play) => {
       const [, second] = play.followers;
       keepCommitsSecret(play);
       play.change(change(`v4 v5 r${second.id}`, ConfChangeTransition.Explicit));
     },
-    isUnderWay: ({ leader, followers }) =>
+    isActive: ({ leader, followers }) =>
       leader.node.status().confState.votersOutgoing.length > 0 &&
       followers[0].node.status().confState.votersOutgoing.length === 0,
   },
-  "a commit of which only the leader knows": {
+  "a commit index that only the leader knows": {
     begin: (play) => {
       keepCommitsSecret(play);
       play.propose();
     },
-    isUnderWay: ({ leader, followers }) =>
+    isActive: ({ leader, followers }) =>
       followers[0].node.raft.log.committed < leader.node.raft.log.committed,
   },
   "a membership change that is not committed": {
@@ -76,7 +76,7 @@ export const FEATURES: Readonly<Record<string, Feature>> = {
       holdAcknowledgements(play);
       play.change(change(`r${play.followers[0].id}`));
     },
-    isUnderWay: ({ leader }) => leader.node.status().confState.voters.length === 3 && hasUncommitted(leader),
+    isActive: ({ leader }) => leader.node.status().confState.voters.length === 3 && hasUncommitted(leader),
   },
   "a transfer to a follower that lags": {
     begin: (play) => {
@@ -85,14 +85,14 @@ export const FEATURES: Readonly<Record<string, Feature>> = {
       play.propose();
       play.act(play.leader, ({ node }) => node.transferLeader(target.id));
     },
-    isUnderWay: ({ leader }) => leader.node.raft.role.kind === "leader" && isTransferring(leader),
+    isActive: ({ leader }) => leader.node.raft.role.kind === "leader" && isTransferring(leader),
   },
-  "a transfer whose last word is late": {
+  "a transfer whose MsgTimeoutNow is delayed": {
     begin: (play) => {
       play.holdType(MessageType.MsgTimeoutNow);
       play.act(play.leader, ({ node }) => node.transferLeader(play.followers[0].id));
     },
-    isUnderWay: isHeld(MessageType.MsgTimeoutNow),
+    isActive: isHeld(MessageType.MsgTimeoutNow),
   },
   "entries that only the leader has": {
     begin: (play) => {
@@ -100,30 +100,30 @@ export const FEATURES: Readonly<Record<string, Feature>> = {
       play.hold(({ from, msgType }) => from === leader.id && msgType === MessageType.MsgAppend);
       for (let count = 0; count < 3; count += 1) play.propose(leader);
     },
-    isUnderWay: ({ leader }) => hasUncommitted(leader),
+    isActive: ({ leader }) => hasUncommitted(leader),
   },
   "a follower's slow disk": {
     begin: (play) => {
       play.slowDisks.add(play.followers[0].id);
       for (let count = 0; count < 3; count += 1) play.propose();
     },
-    isUnderWay: ({ followers }) => followers[0].inProgress.length > 0,
+    isActive: ({ followers }) => followers[0].inProgress.length > 0,
   },
   "the leader's slow disk": {
     begin: (play) => {
       play.slowDisks.add(play.leader.id);
       for (let count = 0; count < 3; count += 1) play.propose();
     },
-    isUnderWay: ({ leader }) => leader.inProgress.length > 0,
+    isActive: ({ leader }) => leader.inProgress.length > 0,
   },
   "a slow state machine": {
     begin: (play) => {
       for (const { id } of [play.leader, play.followers[0]]) play.slowMachines.add(id);
       for (let count = 0; count < 3; count += 1) play.propose();
     },
-    isUnderWay: ({ leader }) => leader.toApply.length > 0,
+    isActive: ({ leader }) => leader.toApply.length > 0,
   },
-  "a snapshot on its way": {
+  "a snapshot in flight": {
     begin: (play) => {
       const [, behind] = play.followers;
       play.isolate(behind);
@@ -133,17 +133,17 @@ export const FEATURES: Readonly<Record<string, Feature>> = {
       play.reconnect();
       play.tick(2);
     },
-    isUnderWay: isHeld(MessageType.MsgSnapshot),
+    isActive: isHeld(MessageType.MsgSnapshot),
   },
-  "a snapshot that was asked for": {
+  "a requested snapshot": {
     begin: (play) => {
       holdAcknowledgements(play);
       play.act(play.followers[0], ({ node }) => node.requestSnapshot());
       play.tick();
     },
-    isUnderWay: isHeld(MessageType.MsgAppendResponse),
+    isActive: isHeld(MessageType.MsgAppendResponse),
   },
-  "a leader that was deposed and does not know": {
+  "a deposed leader that has not noticed": {
     begin: (play) => {
       const old = play.leader;
       play.isolate(old);
@@ -153,17 +153,17 @@ export const FEATURES: Readonly<Record<string, Feature>> = {
       play.reconnect();
       play.hold(({ from, to }) => to === old.id || from === old.id);
     },
-    isUnderWay: ({ leader, group }) =>
+    isActive: ({ leader, group }) =>
       leader.isLeader && leader.node.raft.term > 1n && group.blocked.size === 0,
   },
-  "an election whose votes are late": {
+  "an election whose votes are delayed": {
     begin: (play) => {
       play.isolate(play.leader);
       play.holdType(MessageType.MsgRequestVoteResponse, MessageType.MsgRequestPreVoteResponse);
       play.tick(2 * ELECTION_TICKS);
       play.reconnect();
     },
-    isUnderWay: ({ late }) =>
+    isActive: ({ late }) =>
       late.some(({ msgType }) =>
         [MessageType.MsgRequestVoteResponse, MessageType.MsgRequestPreVoteResponse].includes(msgType),
       ),

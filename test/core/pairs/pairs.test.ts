@@ -5,11 +5,11 @@ import { FEATURES } from "./features.js";
 import { meetings, playMeeting } from "./pairs.js";
 import { Play } from "./play.js";
 
-test.each(Object.entries(FEATURES))("can set up %s", (name, { begin, isUnderWay }) => {
+test.each(Object.entries(FEATURES))("can set up %s", (name, { begin, isActive }) => {
   for (let seed = 0; seed < 5; seed += 1) {
     const play = new Play(seed);
     begin(play);
-    expect(isUnderWay(play), `${name}, seed ${seed}\n${play.describe()}`).toBe(true);
+    expect(isActive(play), `${name}, seed ${seed}\n${play.describe()}`).toBe(true);
     play.heal();
   }
 });

@@ -16,7 +16,7 @@ export const ELECTION_TICKS = 6;
 /** Far more rounds than any input causes. */
 const MAX_HOPS = 2_000;
 const MAX_HEALING_TICKS = 300;
-const TOLD_MESSAGES = 40;
+const REPORTED_MESSAGES = 40;
 
 const CONFIGS: readonly Partial<ConfigInput>[] = [
   { checkQuorum: true, preVote: true, readOnlyOption: "leaseBased" },
@@ -177,19 +177,18 @@ export class Play {
     this.#agree();
     this.#expectMore("a proposal is not committed", "commits", () => this.propose());
     for (const id of this.leader.node.status().confState.voters) {
-      this.#expectMore(`a read on voter ${id} is not answered`, "reads", () => this.read(this.node(id)));
+      this.#expectMore(`a read on voter ${id} is not confirmed`, "reads", () => this.read(this.node(id)));
     }
     const [successor] = this.followers;
     if (!this.leader.node.status().confState.voters.includes(successor.id)) return;
-    this.#expectMore(`leadership is not handed to node ${successor.id}`, "elections", () =>
+    this.#expectMore(`leadership is not transferred to node ${successor.id}`, "elections", () =>
       this.act(this.leader, ({ node }) => node.transferLeader(successor.id)),
     );
   }
 
   #agree(): void {
     for (let ticks = 0; !this.group.isInAgreement(); ticks += 1) {
-      if (ticks > MAX_HEALING_TICKS)
-        throw new Error(`no agreement ${ticks} ticks after everything was mended`);
+      if (ticks > MAX_HEALING_TICKS) throw new Error(`no agreement ${ticks} ticks after the faults ended`);
       this.tick();
     }
   }
@@ -197,7 +196,7 @@ export class Play {
   #expectMore(otherwise: string, what: keyof StormGroup["seen"], act: () => void): void {
     const before = this.group.seen[what];
     act();
-    if (this.group.seen[what] === before) throw new Error(`in a group at rest ${otherwise} at once`);
+    if (this.group.seen[what] === before) throw new Error(`in an idle group, ${otherwise} at once`);
   }
 
   settle(): void {
@@ -211,7 +210,7 @@ export class Play {
         else this.#deliver(message);
       }
     }
-    throw new Error(`the nodes still talk after ${MAX_HOPS} rounds`);
+    throw new Error(`the nodes still send messages after ${MAX_HOPS} rounds`);
   }
 
   #work(node: StormNode): void {
@@ -232,12 +231,12 @@ export class Play {
 
   /** Describes the latest messages and the state of every node. */
   describe(): string {
-    const said = this.#delivered
-      .slice(-TOLD_MESSAGES)
+    const recent = this.#delivered
+      .slice(-REPORTED_MESSAGES)
       .map(({ from, to, msgType, term, index, reject, entries }) => {
         const words = `${from}→${to} ${MessageType[msgType]} t${term} i${index}`;
         return `${words}${entries.length > 0 ? ` ${entries.length} entries` : ""}${reject ? " rejected" : ""}`;
       });
-    return [...said, this.group.describe()].join("\n");
+    return [...recent, this.group.describe()].join("\n");
   }
 }

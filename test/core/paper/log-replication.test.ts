@@ -133,32 +133,32 @@ describe("§5.3 a follower", () => {
 
   // The follower's log is 1/1 2/2, and the first entry is committed.
   test.each([
-    { at: "before what is committed", index: 0n, logTerm: 0n, answer: { index: 1n, reject: false } },
-    { at: "at what is committed", index: 1n, logTerm: 1n, answer: { index: 1n, reject: false } },
-    { at: "at what is not committed", index: 2n, logTerm: 2n, answer: { index: 2n, reject: false } },
+    { at: "before the commit index", index: 0n, logTerm: 0n, response: { index: 1n, reject: false } },
+    { at: "at the commit index", index: 1n, logTerm: 1n, response: { index: 1n, reject: false } },
+    { at: "at an uncommitted entry", index: 2n, logTerm: 2n, response: { index: 2n, reject: false } },
     {
-      at: "at an entry that differs",
+      at: "at a conflicting entry",
       index: 2n,
       logTerm: 1n,
-      answer: { index: 2n, reject: true, rejectHint: 1n, logTerm: 1n },
+      response: { index: 2n, reject: true, rejectHint: 1n, logTerm: 1n },
     },
     {
       at: "beyond the log",
       index: 3n,
       logTerm: 3n,
-      answer: { index: 3n, reject: true, rejectHint: 2n, logTerm: 2n },
+      response: { index: 3n, reject: true, rejectHint: 2n, logTerm: 2n },
     },
-  ])("accepts an append only if the previous entry matches: $at", ({ index, logTerm, answer }) => {
+  ])("accepts an append only if the previous entry matches: $at", ({ index, logTerm, response }) => {
     const follower = new TestNode(1n, { voters: VOTERS, logTerms: [1n, 2n], commit: 1n });
     follower.step(newMessage(MessageType.MsgAppend, 1n, { from: 2n, term: 3n, index, logTerm }));
     expect(follower.takeMessages()).toMatchObject([
-      { msgType: MessageType.MsgAppendResponse, to: 2n, term: 3n, ...answer },
+      { msgType: MessageType.MsgAppendResponse, to: 2n, term: 3n, ...response },
     ]);
   });
 
   test.each([
     {
-      what: "appends what is new",
+      what: "appends new entries",
       index: 2n,
       logTerm: 2n,
       terms: [3n],
@@ -166,15 +166,15 @@ describe("§5.3 a follower", () => {
       stored: 1,
     },
     {
-      what: "replaces what conflicts",
+      what: "replaces conflicting entries",
       index: 1n,
       logTerm: 1n,
       terms: [3n, 4n],
       log: ["1/1", "2/3", "3/4"],
       stored: 2,
     },
-    { what: "keeps what it has", index: 0n, logTerm: 0n, terms: [1n], log: ["1/1", "2/2"], stored: 0 },
-    { what: "replaces all", index: 0n, logTerm: 0n, terms: [3n], log: ["1/3"], stored: 1 },
+    { what: "keeps matching entries", index: 0n, logTerm: 0n, terms: [1n], log: ["1/1", "2/2"], stored: 0 },
+    { what: "replaces all entries", index: 0n, logTerm: 0n, terms: [3n], log: ["1/3"], stored: 1 },
   ])("$what: $terms after index $index", ({ index, logTerm, terms, log, stored }) => {
     const follower = new TestNode(1n, { voters: VOTERS, logTerms: [1n, 2n] });
     const sent = entries(index + 1n, terms);
@@ -199,7 +199,10 @@ describe("§5.3, figure 7: divergent follower logs", () => {
       logTerms: [1n, 1n, 1n, 4n, 4n, 5n, 5n, 6n, 6n, 6n, 7n, 7n],
     },
     { follower: "e, which lacks some and has others", logTerms: [1n, 1n, 1n, 4n, 4n, 4n, 4n] },
-    { follower: "f, which went its own way", logTerms: [1n, 1n, 1n, 2n, 2n, 2n, 3n, 3n, 3n, 3n, 3n] },
+    {
+      follower: "f, which has diverged for several terms",
+      logTerms: [1n, 1n, 1n, 2n, 2n, 2n, 3n, 3n, 3n, 3n, 3n],
+    },
   ])("a new leader repairs follower $follower", ({ logTerms }) => {
     const leader = new TestNode(1n, { voters: VOTERS, logTerms: LEADER, term: 8n });
     const follower = new TestNode(2n, { voters: VOTERS, logTerms });

@@ -83,7 +83,7 @@ describe("a joint configuration", () => {
     expect(joint([1n, 2n]).isSingleton()).toBe(false);
     expect(joint([], [1n]).isSingleton()).toBe(false);
     expect(joint([]).isSingleton()).toBe(false);
-    expect(joint([1n]).isJoint(), "joint with nothing to leave").toBe(false);
-    expect(joint([1n], [2n]).isJoint(), "joint with a half to leave").toBe(true);
+    expect(joint([1n]).isJoint(), "joint without outgoing voters").toBe(false);
+    expect(joint([1n], [2n]).isJoint(), "joint with outgoing voters").toBe(true);
   });
 });

@@ -48,7 +48,8 @@ function readSetup({ command, args }: DatadrivenCase): Setup | string {
   }
   const incoming = (given.get("cfg") ?? []).map(toUint);
   const joint = given.get("cfgj");
-  if (joint?.includes("zero") === true && joint.length > 1) throw new Error("cfgj=zero stands alone");
+  if (joint?.includes("zero") === true && joint.length > 1)
+    throw new Error("cfgj=zero cannot be combined with ids");
   const outgoing = joint === undefined || joint[0] === "zero" ? [] : joint.map(toUint);
   const voters = [...new Set([...incoming, ...outgoing])];
 
@@ -181,6 +182,6 @@ function indexText(index: bigint): string {
 }
 
 function toUint(text: string): bigint {
-  if (!/^\d+$/.test(text)) throw new Error(`"${text}" is no whole number`);
+  if (!/^\d+$/.test(text)) throw new Error(`"${text}" is not a whole number`);
   return BigInt(text);
 }

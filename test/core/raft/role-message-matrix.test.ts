@@ -15,13 +15,13 @@ const ROLES = ["follower", "leaderless", "preCandidate", "candidate", "leader", 
 type Role = (typeof ROLES)[number];
 
 /**
- * The outcomes: `handled` changes state, but neither role nor term. `answered` sends a response and keeps role and term.
+ * The outcomes: `handled` changes state, but neither role nor term. `responds` sends a response and keeps role and term.
  * `forwarded` passes the message to the leader with its original sender. `stepsDown` makes the node a follower in the message's
  * term. `campaigns` requests votes. `ignored` and `dropped` change nothing, and `dropped` returns a reason.
  */
-type Fate = "handled" | "answered" | "forwarded" | "stepsDown" | "campaigns" | "ignored" | "dropped";
+type Outcome = "handled" | "responds" | "forwarded" | "stepsDown" | "campaigns" | "ignored" | "dropped";
 /** In the order of {@link ROLES}. */
-type Fates = readonly [Fate, Fate, Fate, Fate, Fate, Fate];
+type Fates = readonly [Outcome, Outcome, Outcome, Outcome, Outcome, Outcome];
 
 const TERMS = ["none", "lower", "equal", "higher"] as const;
 type Terms = (typeof TERMS)[number];
@@ -33,7 +33,7 @@ type Row = { readonly fields?: (term: bigint) => Fields } & (
   | { readonly lower: Fates; readonly equal: Fates; readonly higher: Fates }
 );
 
-function all(fate: Fate): Fates {
+function all(fate: Outcome): Fates {
   return [fate, fate, fate, fate, fate, fate];
 }
 
@@ -72,7 +72,7 @@ const TABLE: Record<MessageType, Row> = {
   },
   [MessageType.MsgAppend]: {
     fields: (term) => ({ index: 3n, logTerm: 5n, commit: 3n, entries: [newNormalEntry(term, 4n)] }),
-    lower: all("answered"),
+    lower: all("responds"),
     equal: ["handled", "handled", "stepsDown", "stepsDown", "ignored", "handled"],
     higher: all("stepsDown"),
   },
@@ -90,7 +90,7 @@ const TABLE: Record<MessageType, Row> = {
   },
   [MessageType.MsgHeartbeat]: {
     fields: () => ({ commit: 3n }),
-    lower: all("answered"),
+    lower: all("responds"),
     equal: ["handled", "handled", "stepsDown", "stepsDown", "ignored", "handled"],
     higher: all("stepsDown"),
   },
@@ -103,7 +103,7 @@ const TABLE: Record<MessageType, Row> = {
   [MessageType.MsgRequestVote]: {
     fields: () => ({ index: 9n, logTerm: 5n }),
     lower: all("ignored"),
-    equal: all("answered"),
+    equal: all("responds"),
     higher: all("stepsDown"),
   },
   [MessageType.MsgRequestVoteResponse]: {
@@ -113,9 +113,9 @@ const TABLE: Record<MessageType, Row> = {
   },
   [MessageType.MsgRequestPreVote]: {
     fields: () => ({ index: 9n, logTerm: 5n }),
-    lower: all("answered"),
-    equal: all("answered"),
-    higher: all("answered"),
+    lower: all("responds"),
+    equal: all("responds"),
+    higher: all("responds"),
   },
   // This row is for a grant. A test below covers a rejection.
   [MessageType.MsgRequestPreVoteResponse]: {
@@ -177,7 +177,7 @@ function messageFor(node: TestNode, msgType: MessageType, terms: Terms): Message
   return newMessage(msgType, node.id, { from: 2n, term, ...TABLE[msgType].fields?.(term) });
 }
 
-function expectFate(node: TestNode, message: Message, fate: Fate): void {
+function expectFate(node: TestNode, message: Message, fate: Outcome): void {
   // Taking an image dominates the run time, so it is skipped where possible.
   const imageOf = () => (["handled", "ignored", "dropped"].includes(fate) ? stateImage(node.node) : "");
   const before = { image: imageOf(), role: node.role, term: node.raft.term };
@@ -185,12 +185,12 @@ function expectFate(node: TestNode, message: Message, fate: Fate): void {
   const changed = imageOf() !== before.image;
   const stays = node.role === before.role && node.raft.term === before.term;
   const sent = node.takeMessages();
-  const fates: Record<Fate, () => void> = {
+  const fates: Record<Outcome, () => void> = {
     handled: () =>
       expect({ accepted, changed, stays }).toEqual({ accepted: true, changed: true, stays: true }),
     ignored: () => expect({ accepted, changed }).toEqual({ accepted: true, changed: false }),
     dropped: () => expect({ accepted, changed }).toEqual({ accepted: false, changed: false }),
-    answered: () => {
+    responds: () => {
       expect({ accepted, stays }).toEqual({ accepted: true, stays: true });
       expect(sent).toMatchObject([{ to: message.from }]);
     },
@@ -229,7 +229,7 @@ const cells = Object.values(MessageType)
 describe.each(ROLES.map((role, column) => ({ role, column })))("a $role", ({ role, column }) => {
   test.each(cells)("treats $name (term: $terms) as the table specifies", ({ msgType, terms, fates }) => {
     const fate = fates[column];
-    if (fate === undefined) throw new Error("the table has a hole");
+    if (fate === undefined) throw new Error("the table lacks this case");
     const node = nodeAs(role);
     expectFate(node, messageFor(node, msgType, terms), fate);
   });
@@ -256,7 +256,7 @@ describe.each(ROLES.map((role, column) => ({ role, column })))("a $role", ({ rol
       const node = nodeAs(role, { checkQuorum: true });
       const knowsLeader = ["follower", "leader", "learner"].includes(role);
       const request = messageFor(node, msgType, "higher");
-      const otherwise = msgType === MessageType.MsgRequestVote ? "stepsDown" : "answered";
+      const otherwise = msgType === MessageType.MsgRequestVote ? "stepsDown" : "responds";
       expectFate(node, request, knowsLeader ? "ignored" : otherwise);
     },
   );

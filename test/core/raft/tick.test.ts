@@ -20,7 +20,7 @@ describe("tick()", () => {
     const leader = leaderOf({ heartbeatTick: 3 });
     for (let round = 0; round < 5; round += 1) {
       const withWork = [1, 2, 3].filter(() => ticked(leader));
-      expect(withWork, `the ticks of round ${round} that bring work`).toEqual([3]);
+      expect(withWork, `the ticks of round ${round} that produce work`).toEqual([3]);
       expect(leader.takeMessages()).toHaveLength(2);
     }
   });

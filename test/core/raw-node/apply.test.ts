@@ -137,15 +137,15 @@ describe("committed entries", () => {
     const limit = entriesSize(entriesOf(1n, 1n, 10n)) - 1;
     const config = { ...PLAIN, id: 1n, randomInt: (min: number) => min, maxCommittedSizePerReady: limit };
     const node = new CheckedNode(config, storage);
-    const handedOut: bigint[] = [];
+    const returned: bigint[] = [];
     for (let round = 0; round < 4; round += 1) {
       const ready = node.ready();
       const light = node.advance(ready);
-      handedOut.push(...[...ready.committedEntries, ...light.committedEntries].map(({ index }) => index));
+      returned.push(...[...ready.committedEntries, ...light.committedEntries].map(({ index }) => index));
       node.advanceApply();
       node.step(newMessage(MessageType.MsgHeartbeat, 1n, { from: 2n, term: 1n, commit: 11n }));
     }
-    expect(handedOut).toEqual([1n, 2n, 3n, 4n, 5n, 6n, 7n, 8n, 9n, 10n, 11n]);
+    expect(returned).toEqual([1n, 2n, 3n, 4n, 5n, 6n, 7n, 8n, 9n, 10n, 11n]);
   });
 });
 
@@ -168,7 +168,7 @@ describe("the applied index", () => {
     expect(range(light.committedEntries)).toBe("1..3");
     expect(node.raft.log.applied).toBe(0n);
     node.act((raw) => raw.advance(raw.ready()));
-    expect(node.raft.log.applied, "handed out by the answer to the first").toBe(3n);
+    expect(node.raft.log.applied, "returned when the first Ready is advanced").toBe(3n);
   });
 });
 
@@ -216,7 +216,7 @@ describe("applying unpersisted entries", () => {
     store(storage, ready);
     follower.act((raw) => raw.advanceAppendAsync(ready));
     expect(ready.committedEntries).toEqual([]);
-    expect(follower.node.hasReady(), "before its disk has them").toBe(false);
+    expect(follower.node.hasReady(), "before they are persisted").toBe(false);
   });
 
   test("a configured limit survives the first election, unlike in raft-rs", () => {

@@ -31,7 +31,7 @@ function fetching(): Fetching {
   expect(typesOf(leader.takeMessages().filter(({ entries }) => entries.length > 0))).toEqual([]);
   storage.triggerLogUnavailable(false);
   const context = storage.takeGetEntriesContext();
-  if (context === undefined) throw new Error("the leader did not ask the storage");
+  if (context === undefined) throw new Error("the leader did not read from the storage");
   return { leader, context };
 }
 
@@ -91,7 +91,7 @@ describe("asynchronously fetched entries", () => {
     leader.act((raw) => raw.onEntriesFetched(context));
     expect(leader.takeMessages()).toEqual([]);
     const own = leader.storage.takeGetEntriesContext();
-    if (own === undefined) throw new Error("the leader did not ask the storage");
+    if (own === undefined) throw new Error("the leader did not read from the storage");
     leader.act((raw) => raw.onEntriesFetched(own));
     expect(typesOf(leader.takeMessages())).toEqual(["MsgAppend"]);
   });

@@ -56,7 +56,7 @@ describe("a proposed membership change", () => {
     readonly entered: Members;
     readonly left?: Members;
   }>([
-    { what: "a voter, in the older form", confChange: changeV1("v2"), entered: { voters: [1n, 2n] } },
+    { what: "a voter with a V1 change", confChange: changeV1("v2"), entered: { voters: [1n, 2n] } },
     { what: "a voter", confChange: change("v2"), entered: { voters: [1n, 2n] } },
     { what: "a learner", confChange: change("l2"), entered: { voters: [1n], learners: [2n] } },
     { what: "a learner, explicitly", confChange: change("l2", Explicit), entered: joint, left: jointLeft },
@@ -111,7 +111,7 @@ describe("a proposed membership change", () => {
     }
     expect(leader.raft.log.lastIndex()).toBe(proposedAt + 1n);
     const [leaving] = lastEntries(leader, 1n);
-    if (leaving === undefined) throw new Error("nothing leaves");
+    if (leaving === undefined) throw new Error("no entry leaves the joint configuration");
     const leave = decodeConfChange(leaving.entryType, leaving.data);
     expect(leave.changes).toEqual([]);
     expect(text(leave.context)).toBe(context);

@@ -54,8 +54,8 @@ describe("step", () => {
 
   test.each([
     { what: "without a term", fields: { from: 2n, term: 0n } },
-    { what: "has no sender", fields: { from: 0n, term: 9n } },
-    { what: "in the name of the node itself", fields: { from: 1n, term: 9n } },
+    { what: "without a sender", fields: { from: 0n, term: 9n } },
+    { what: "from the node's own id", fields: { from: 1n, term: 9n } },
   ])("ignores an invalid message of any type in any role ($what)", ({ fields }) => {
     const requests = ["MsgPropose", "MsgReadIndex", "MsgTransferLeader"];
     for (const msgType of ALL_TYPES.filter((type) => !requests.includes(MessageType[type] ?? ""))) {
@@ -90,8 +90,8 @@ describe("step", () => {
   test("ignores a non-member's response with a higher term", () => {
     const node = new TestNode(1n, { voters: VOTERS }).forceLeader();
     const before = node.node.status();
-    const stranger = newMessage(MessageType.MsgHeartbeatResponse, 1n, { from: 9n, term: 99n });
-    expect(node.act((raw) => raw.step(stranger))).toEqual({ accepted: false, reason: "unknownPeer" });
+    const fromNonMember = newMessage(MessageType.MsgHeartbeatResponse, 1n, { from: 9n, term: 99n });
+    expect(node.act((raw) => raw.step(fromNonMember))).toEqual({ accepted: false, reason: "unknownPeer" });
     expect(node.node.status()).toEqual(before);
   });
 });

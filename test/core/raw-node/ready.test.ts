@@ -179,7 +179,7 @@ test("storing a second membership change also stores the commit of the first", (
   node.act((raw) => raw.applyConfChange(changeV1("v2")));
   node.act((raw) => raw.advanceApply());
   work();
-  expect(storage.initialState().hardState.commit, "nothing has to be stored for it alone").toBeLessThan(3n);
+  expect(storage.initialState().hardState.commit, "it needs no write of its own").toBeLessThan(3n);
 
   node.proposeConfChange(changeV1("v3"));
   storeAndAdvance(node, node.node.ready());
@@ -190,11 +190,11 @@ test("storing a second membership change also stores the commit of the first", (
 
 describe("mustSync", () => {
   const VOTERS = [1n, 2n, 3n];
-  const heard = (fields: object) =>
+  const fromLeader = (fields: object) =>
     newMessage(MessageType.MsgHeartbeat, 1n, { from: 2n, term: 2n, ...fields });
 
   test.each([
-    { what: "a later term", message: heard({ term: 3n }), mustSync: true },
+    { what: "a later term", message: fromLeader({ term: 3n }), mustSync: true },
     {
       what: "a vote",
       message: newMessage(MessageType.MsgRequestVote, 1n, { from: 3n, term: 2n, index: 9n, logTerm: 9n }),
@@ -214,8 +214,8 @@ describe("mustSync", () => {
       }),
       mustSync: true,
     },
-    { what: "a commit index alone", message: heard({ commit: 1n }), mustSync: false },
-    { what: "an answer alone", message: heard({}), mustSync: false },
+    { what: "only a commit index", message: fromLeader({ commit: 1n }), mustSync: false },
+    { what: "only a response", message: fromLeader({}), mustSync: false },
   ])("is $mustSync for a Ready with $what", ({ message, mustSync }) => {
     const node = new TestNode(1n, { voters: VOTERS, logTerms: [1n, 2n], term: 2n });
     node.step(message);

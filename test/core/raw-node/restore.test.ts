@@ -38,11 +38,11 @@ test("restoring keeps a higher term and its vote", () => {
 });
 
 test("a snapshot that excludes the node or is behind the commit index is ignored", () => {
-  const stranger = waiting();
+  const nonMember = waiting();
   const others = newConfState({ voters: [2n, 3n] });
-  expect(stranger.act((raw) => raw.restore(newSnapshot(1n, 1n, others)))).toBe(false);
-  stranger.settle();
-  expect(stranger.storage.lastIndex()).toBe(0n);
+  expect(nonMember.act((raw) => raw.restore(newSnapshot(1n, 1n, others)))).toBe(false);
+  nonMember.settle();
+  expect(nonMember.storage.lastIndex()).toBe(0n);
 
   const member = new TestNode(1n, { voters: [1n], logTerms: [1n, 1n, 1n], term: 1n, commit: 3n });
   expect(member.act((raw) => raw.restore(newSnapshot(2n, 1n, ALONE)))).toBe(false);

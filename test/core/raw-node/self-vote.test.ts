@@ -8,7 +8,7 @@ import { store, typesOf } from "./support.js";
 
 const VOTERS = [1n, 2n, 3n];
 
-function answer(node: TestNode, from: bigint, reject: boolean, term = node.raft.term): void {
+function respond(node: TestNode, from: bigint, reject: boolean, term = node.raft.term): void {
   node.step(newMessage(MessageType.MsgRequestVoteResponse, 1n, { from, term, reject }));
 }
 
@@ -19,7 +19,7 @@ describe("a candidate's vote for itself", () => {
     const ready = node.node.ready();
     store(node.storage, ready);
     node.act((raw) => raw.advanceAppendAsync(ready));
-    answer(node, 2n, false);
+    respond(node, 2n, false);
     expect(node.role).toBe("candidate");
     node.act((raw) => raw.onPersistReady(ready.number));
     expect(node.role).toBe("leader");
@@ -35,7 +35,7 @@ describe("a candidate's vote for itself", () => {
     const second = node.node.ready();
     expect(second.hardState).toBeUndefined();
     node.act((raw) => raw.advanceAppendAsync(second));
-    answer(node, 2n, false);
+    respond(node, 2n, false);
     expect(node.role).toBe("candidate");
     node.act((raw) => raw.onPersistReady(second.number));
     expect(node.role).toBe("leader");
@@ -68,10 +68,10 @@ describe("a candidate's vote for itself", () => {
       const ready = node.node.ready();
       store(node.storage, ready);
       node.act((raw) => raw.advanceAppendAsync(ready));
-      for (const from of [2n, 3n]) answer(node, from, true);
+      for (const from of [2n, 3n]) respond(node, from, true);
       expect(node.role).toBe("follower");
       node.act((raw) => raw.onPersistReady(ready.number));
-      answer(node, 2n, false);
+      respond(node, 2n, false);
       expect(node.role).toBe("follower");
     },
   );
@@ -86,7 +86,7 @@ describe("a candidate's vote for itself", () => {
     const second = node.node.ready();
     store(node.storage, second);
     node.act((raw) => raw.advanceAppendAsync(second));
-    answer(node, 2n, false);
+    respond(node, 2n, false);
     node.act((raw) => raw.onPersistReady(first.number));
     expect(node.role).toBe("candidate");
     node.act((raw) => raw.onPersistReady(second.number));

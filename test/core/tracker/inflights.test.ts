@@ -114,12 +114,18 @@ describe("the byte limit", () => {
   test.for([
     { name: "is always full with no capacity", capacity: 0, maxBytes: 0, sizes: [], full: true },
     { name: "is not full while empty", capacity: 1, maxBytes: 10, sizes: [], full: false },
-    { name: "is full by messages", capacity: 2, maxBytes: 1_000, sizes: [1, 1], full: true },
+    { name: "is full at the message limit", capacity: 2, maxBytes: 1_000, sizes: [1, 1], full: true },
     { name: "is not full below both limits", capacity: 3, maxBytes: 10, sizes: [4, 5], full: false },
     { name: "is full at the byte limit", capacity: 3, maxBytes: 10, sizes: [4, 6], full: true },
-    { name: "may be passed by the last message", capacity: 3, maxBytes: 10, sizes: [4, 99], full: true },
-    { name: "is none when it is 0", capacity: 3, maxBytes: 0, sizes: [1e9, 1e9], full: false },
-    { name: "is none when it is NO_LIMIT", capacity: 3, maxBytes: NO_LIMIT, sizes: [1e9, 1e9], full: false },
+    { name: "may be exceeded by the last message", capacity: 3, maxBytes: 10, sizes: [4, 99], full: true },
+    { name: "is unlimited when it is 0", capacity: 3, maxBytes: 0, sizes: [1e9, 1e9], full: false },
+    {
+      name: "is unlimited when it is NO_LIMIT",
+      capacity: 3,
+      maxBytes: NO_LIMIT,
+      sizes: [1e9, 1e9],
+      full: false,
+    },
   ])("$name", ({ capacity, maxBytes, sizes, full }) => {
     const inflights = new Inflights(capacity, maxBytes);
     for (const [at, bytes] of sizes.entries()) inflights.add(BigInt(at + 1), bytes);

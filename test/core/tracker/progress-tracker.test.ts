@@ -117,7 +117,7 @@ describe("a quorum", () => {
     expect(tracker.quorumRecentlyActive(1n)).toBe(true);
     expect(tracker.ids()).toHaveLength(5);
     const active = tracker.ids().filter((id) => progressOf(tracker, id).recentActive);
-    expect(active, "who still counts as active").toEqual([1n]);
+    expect(active, "the peers that still count as active").toEqual([1n]);
   });
 
   test("counts a voter of both halves as active in both", () => {
@@ -192,7 +192,7 @@ describe("members", () => {
     const tracker = trackerOf({ incoming: [9n, 1n, 5n], learners: [3n] });
     const before = tracker.ids();
     expect(before).toEqual([1n, 3n, 5n, 9n]);
-    expect(tracker.ids(), "walked for every broadcast").toBe(before);
+    expect(tracker.ids(), "every broadcast iterates over it").toBe(before);
     expect(Object.isFrozen(before)).toBe(true);
     tracker.applyConf(
       configuration({ incoming: [1n, 2n, 5n], learners: [3n] }),

@@ -49,9 +49,9 @@ describe("a new progress", () => {
 
 describe("state transitions", () => {
   test.for([
-    { from: "Replicate", pendingSnapshot: NO_INDEX, nextIdx: 2n, why: "forgets what is under way" },
-    { from: "Snapshot", pendingSnapshot: 10n, nextIdx: 11n, why: "continues behind a snapshot that arrived" },
-    { from: "Snapshot", pendingSnapshot: NO_INDEX, nextIdx: 2n, why: "does not trust one that failed" },
+    { from: "Replicate", pendingSnapshot: NO_INDEX, nextIdx: 2n, why: "forgets the appends in flight" },
+    { from: "Snapshot", pendingSnapshot: 10n, nextIdx: 11n, why: "continues after a delivered snapshot" },
+    { from: "Snapshot", pendingSnapshot: NO_INDEX, nextIdx: 2n, why: "ignores a failed snapshot" },
     { from: "Probe", pendingSnapshot: NO_INDEX, nextIdx: 2n, why: "starts over" },
   ] as const)(
     "becomeProbe() from $from (snapshot $pendingSnapshot) $why",
@@ -200,7 +200,7 @@ describe("a rejection", () => {
     readonly next: bigint;
   }>([
     {
-      why: "is stale when it is about what is matched",
+      why: "is stale when it is for the matched index",
       state: "Replicate",
       matched: 5n,
       nextIdx: 10n,
@@ -210,7 +210,7 @@ describe("a rejection", () => {
       next: 10n,
     },
     {
-      why: "is stale when it is about less",
+      why: "is stale when it is for a lower index",
       state: "Replicate",
       matched: 5n,
       nextIdx: 10n,
@@ -220,7 +220,7 @@ describe("a rejection", () => {
       next: 10n,
     },
     {
-      why: "goes back to what is matched, not to the hint",
+      why: "goes back to the matched index, not to the hint",
       state: "Replicate",
       matched: 5n,
       nextIdx: 10n,
@@ -240,7 +240,7 @@ describe("a rejection", () => {
       next: 0n,
     },
     {
-      why: "is stale when it is not about the last probe",
+      why: "is stale when it is not for the last probe",
       state: "Probe",
       matched: 0n,
       nextIdx: 10n,
@@ -280,7 +280,7 @@ describe("a rejection", () => {
       next: 1n,
     },
     {
-      why: "goes back behind the hint",
+      why: "goes back to the entry after the hint",
       state: "Probe",
       matched: 0n,
       nextIdx: 10n,
@@ -290,7 +290,7 @@ describe("a rejection", () => {
       next: 3n,
     },
     {
-      why: "of everything goes back to the first entry",
+      why: "goes back to the first entry if no entry matches",
       state: "Probe",
       matched: 0n,
       nextIdx: 10n,
@@ -300,7 +300,7 @@ describe("a rejection", () => {
       next: 1n,
     },
     {
-      why: "that is late never goes back to what is matched",
+      why: "stays above the matched index when it is late",
       state: "Probe",
       matched: 5n,
       nextIdx: 7n,
@@ -310,7 +310,7 @@ describe("a rejection", () => {
       next: 6n,
     },
     {
-      why: "that is late and about what is matched neither",
+      why: "stays above the matched index when it is late and for that index",
       state: "Probe",
       matched: 5n,
       nextIdx: 6n,
@@ -340,7 +340,7 @@ describe("a rejection", () => {
     expect(progress.maybeDecrTo(5n, 5n, 7n)).toBe(true);
     expect(progress).toMatchObject({ nextIdx: 10n, pendingRequestSnapshot: 7n, paused: false });
     expect(progress.maybeDecrTo(5n, 5n, 8n)).toBe(true);
-    expect(progress.pendingRequestSnapshot, "the first request stands").toBe(7n);
+    expect(progress.pendingRequestSnapshot, "the first request is kept").toBe(7n);
   });
 
   test("with a snapshot request is stale in Replicate only below the matched index", () => {
@@ -453,7 +453,7 @@ describe("flow control", () => {
     expect(progress.inflights.count).toBe(1);
     progress.resume();
     expect(() => progress.sentEntries(1, 10)).toThrow(InvariantViolation);
-    expect(progress.nextIdx, "a refused append must not be reckoned with").toBe(before);
+    expect(progress.nextIdx, "a rejected append must not advance the next index").toBe(before);
   });
 
   test("pauses while the window's capacity is 0", () => {

@@ -90,7 +90,7 @@ describe.each([
   });
 
   test.each([
-    { what: "removes the one that refuses it", joint: false, confChange: changeV1("r4") },
+    { what: "removes the node that rejects it", joint: false, confChange: changeV1("r4") },
     { what: "ends a joint configuration", joint: true, confChange: leaveJoint() },
   ])(
     "a candidate steps down, then wins, after a rejection reveals a change that $what",
@@ -137,7 +137,7 @@ describe("the commit index in vote messages", () => {
   });
 
   test.each([
-    { what: "another term at that index", fields: { commit: 2n, commitTerm: 1n }, committed: 0n },
+    { what: "a different term at that index", fields: { commit: 2n, commitTerm: 1n }, committed: 0n },
     { what: "an index beyond the log", fields: { commit: 9n, commitTerm: 3n }, committed: 0n },
     { what: "no index", fields: { commit: 0n, commitTerm: 3n }, committed: 0n },
     { what: "no term", fields: { commit: 2n, commitTerm: 0n }, committed: 0n },

@@ -152,12 +152,12 @@ test("a node that is not a voter in its own membership follows and never campaig
     new TestNode(1n, { voters: [1n, 2n], config: PATIENT }),
     new TestNode(2n, { voters: [1n], config: PATIENT }),
   ]);
-  const stranger = network.node(2);
-  expect(stranger.node.status().promotable).toBe(false);
-  stranger.tick(3 * ELECTION_TICK);
-  expect(stranger.role).toBe("follower");
+  const nonMember = network.node(2);
+  expect(nonMember.node.status().promotable).toBe(false);
+  nonMember.tick(3 * ELECTION_TICK);
+  expect(nonMember.role).toBe("follower");
   network.campaign(1);
   expect(network.node(1).role).toBe("leader");
-  expect(stranger.role).toBe("follower");
-  expect(stranger.leader).toBe(1n);
+  expect(nonMember.role).toBe("follower");
+  expect(nonMember.leader).toBe(1n);
 });

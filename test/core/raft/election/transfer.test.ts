@@ -28,8 +28,8 @@ const LED_BY = (leader: bigint) => ({ role: "follower", leader, target: undefine
 
 describe("a leadership transfer", () => {
   test.each([
-    { what: "asked of the leader", first: 1, second: 2 },
-    { what: "asked of a follower, which passes it on", first: 2, second: 1 },
+    { what: "requested on the leader", first: 1, second: 2 },
+    { what: "requested on a follower, which forwards it", first: 2, second: 1 },
   ])("to an up-to-date voter completes at once ($what)", ({ first, second }) => {
     const network = ledByOne(3);
     transfer(network, 2, first);

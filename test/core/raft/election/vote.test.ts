@@ -13,7 +13,7 @@ function voteRequest(to: bigint, from: bigint, term: bigint): Message {
   return newMessage(MessageType.MsgRequestVote, to, { from, term, index: 99n, logTerm: term });
 }
 
-function answer(from: bigint, term: bigint, reject = false): Message {
+function voteResponse(from: bigint, term: bigint, reject = false): Message {
   return newMessage(MessageType.MsgRequestVoteResponse, 1n, { from, term, reject });
 }
 
@@ -41,26 +41,26 @@ describe("a campaign", () => {
 
   test("ignores responses from learners and non-members", () => {
     const node = new TestNode(1n, { voters: VOTERS, learners: [4n, 5n] }).forceCandidate();
-    for (const from of [4n, 5n, 6n, 7n]) node.step(answer(from, 1n));
+    for (const from of [4n, 5n, 6n, 7n]) node.step(voteResponse(from, 1n));
     expect(node.role).toBe("candidate");
-    for (const from of [4n, 5n]) node.step(answer(from, 1n, true));
-    node.step(answer(2n, 1n));
+    for (const from of [4n, 5n]) node.step(voteResponse(from, 1n, true));
+    node.step(voteResponse(2n, 1n));
     expect(node.role).toBe("leader");
   });
 
   test("counts only the first response of each voter", () => {
     const node = new TestNode(1n, { voters: [1n, 2n, 3n, 4n, 5n] }).forceCandidate();
-    node.step(answer(2n, 1n, true));
-    node.step(answer(2n, 1n));
-    node.step(answer(3n, 1n));
+    node.step(voteResponse(2n, 1n, true));
+    node.step(voteResponse(2n, 1n));
+    node.step(voteResponse(3n, 1n));
     expect(node.role).toBe("candidate");
-    node.step(answer(4n, 1n));
+    node.step(voteResponse(4n, 1n));
     expect(node.role).toBe("leader");
   });
 
   test("that is lost keeps the term and the candidate's own vote", () => {
     const node = new TestNode(1n, { voters: VOTERS }).forceCandidate();
-    for (const from of [2n, 3n]) node.step(answer(from, 1n, true));
+    for (const from of [2n, 3n]) node.step(voteResponse(from, 1n, true));
     expect(node.role).toBe("follower");
     node.step(voteRequest(1n, 2n, 1n));
     expect(node.takeMessages()).toMatchObject([{ to: 2n, reject: true }]);
@@ -70,7 +70,7 @@ describe("a campaign", () => {
 describe("a vote", () => {
   test.each([
     { what: "a learner", options: { voters: [2n, 3n], learners: [1n] } },
-    { what: "a node that is no member of its own configuration", options: { voters: [2n, 3n] } },
+    { what: "a node that is not in its own configuration", options: { voters: [2n, 3n] } },
   ])("is granted by $what, which may be a voter by now", ({ options }) => {
     const voter = new TestNode(1n, options);
     voter.step(voteRequest(1n, 2n, 1n));

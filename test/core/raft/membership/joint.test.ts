@@ -67,7 +67,7 @@ describe("a joint configuration", () => {
       expected: ["1 2 3 4 && 1 2 3", "1 2 3 4"],
     },
     { why: "one change, explicitly", confChange: change("v4", Explicit), expected: ["1 2 3 4 && 1 2 3"] },
-    { why: "one change needs none", confChange: change("v4"), expected: ["1 2 3 4"] },
+    { why: "a single change does not need it", confChange: change("v4"), expected: ["1 2 3 4"] },
   ])("is entered only when needed: $why", ({ confChange, expected }) => {
     const network = networkOf();
     proposeChange(network, confChange);
@@ -122,18 +122,21 @@ describe("a joint configuration", () => {
     expect(membershipOf(leader)).toBe("1 3 4 5 && 1 2 3");
     network.cut(1, 2);
     network.cut(1, 3);
-    network.propose(1, "of the new half only");
+    network.propose(1, "a majority of the incoming voters only");
     expect(leader.committedData()).toEqual([]);
     network.heal();
     network.isolate(4);
     network.isolate(5);
     network.isolate(3);
-    network.propose(1, "of the old half only");
+    network.propose(1, "a majority of the outgoing voters only");
     // By now, both halves have accepted the older entry.
-    expect(leader.committedData()).toEqual(["of the new half only"]);
+    expect(leader.committedData()).toEqual(["a majority of the incoming voters only"]);
     network.heal();
     network.tick(2);
-    expect(leader.committedData()).toEqual(["of the new half only", "of the old half only"]);
+    expect(leader.committedData()).toEqual([
+      "a majority of the incoming voters only",
+      "a majority of the outgoing voters only",
+    ]);
   });
 
   test("elects only with a majority of both halves", () => {

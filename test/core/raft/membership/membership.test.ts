@@ -20,7 +20,7 @@ describe("an applied change", () => {
     { what: "adds a learner", before: [1n], text: "l2", voters: [1n], learners: [2n] },
     { what: "removes a voter", before: [1n, 2n], text: "r2", voters: [1n], learners: [] },
     { what: "demotes a voter", before: [1n, 2n], text: "l2", voters: [1n], learners: [2n] },
-    { what: "removes a stranger, which is nothing", before: [1n], text: "r9", voters: [1n], learners: [] },
+    { what: "ignores the removal of a non-member", before: [1n], text: "r9", voters: [1n], learners: [] },
   ])("$what", ({ before, text, voters, learners }) => {
     const node = new TestNode(1n, { voters: before });
     const confState = node.act((raw) => raw.applyConfChange(changeV1(text)));

@@ -73,7 +73,7 @@ describe("a restored membership", () => {
   test.each([
     { what: "only an outgoing voter", voters: [1n, 2n], votersOutgoing: [2n, 3n], learnersNext: [] },
     {
-      what: "an outgoing voter that is to learn",
+      what: "an outgoing voter that will become a learner",
       voters: [1n, 2n],
       votersOutgoing: [1n, 3n],
       learnersNext: [3n],

@@ -28,7 +28,7 @@ function read(network: Network, at: number, ...contexts: readonly string[]): voi
 }
 
 /** Returns the reads completed at a node since the last call. */
-function answersAt(network: Network, id: number): { context: string; index: bigint }[] {
+function readStatesAt(network: Network, id: number): { context: string; index: bigint }[] {
   return network
     .node(id)
     .readStates.splice(0)
@@ -54,7 +54,7 @@ describe("a read", () => {
       proposeTen(network);
       // Contexts are opaque: the same one twice makes two reads.
       read(network, at, "a", "a", "b");
-      expect(answersAt(network, at)).toEqual([
+      expect(readStatesAt(network, at)).toEqual([
         { context: "a", index },
         { context: "a", index },
         { context: "b", index },
@@ -68,14 +68,14 @@ describe("a read", () => {
     proposeTen(network);
     network.ignore(MessageType.MsgHeartbeatResponse);
     read(network, at, "a", "a", "b");
-    expect(answersAt(network, at)).toEqual([]);
+    expect(readStatesAt(network, at)).toEqual([]);
     expect(waitingAt(network.node(1))).toBe(3);
 
     network.heal();
     network.propose(1, "later");
     read(network, at, "b");
     // Each read has the commit index from when it was requested.
-    expect(answersAt(network, at)).toEqual([
+    expect(readStatesAt(network, at)).toEqual([
       { context: "a", index: 11n },
       { context: "a", index: 11n },
       { context: "b", index: 11n },
@@ -127,7 +127,7 @@ describe("a read", () => {
     ] as const) {
       proposeTen(network);
       read(network, at, context);
-      expect(answersAt(network, at)).toEqual([{ context, index }]);
+      expect(readStatesAt(network, at)).toEqual([{ context, index }]);
     }
     expect(ofType(network.delivered.slice(asked), MessageType.MsgHeartbeat)).toEqual([]);
   });
@@ -156,24 +156,24 @@ describe("a read that cannot be served yet", () => {
     read(network, 2, "other");
     expect(network.node(1).raft.log.committed).toBe(1n);
     expect(waitingAt(network.node(1))).toBe(2);
-    expect(answersAt(network, 1)).toEqual([]);
+    expect(readStatesAt(network, 1)).toEqual([]);
 
     network.heal();
     network.tick();
     expect(network.node(1).raft.log.committed).toBe(3n);
-    expect(answersAt(network, 1)).toEqual([{ context: "own", index: 3n }]);
-    expect(answersAt(network, 2)).toEqual([{ context: "other", index: 3n }]);
+    expect(readStatesAt(network, 1)).toEqual([{ context: "own", index: 3n }]);
+    expect(readStatesAt(network, 2)).toEqual([{ context: "other", index: 3n }]);
 
     network.propose(1, "x");
     read(network, 1, "again");
-    expect(answersAt(network, 1)).toEqual([{ context: "again", index: 4n }]);
+    expect(readStatesAt(network, 1)).toEqual([{ context: "again", index: 4n }]);
   });
 
   test("is served locally if the forwarding node has become leader", () => {
     const network = ledByOne(3);
     const returned = newMessage(MessageType.MsgReadIndex, 1n, { from: 1n, entries: [asked("a")] });
     network.send(returned);
-    expect(answersAt(network, 1)).toEqual([{ context: "a", index: 1n }]);
+    expect(readStatesAt(network, 1)).toEqual([{ context: "a", index: 1n }]);
   });
 
   test("is rejected beyond maxPendingReads", () => {
@@ -198,7 +198,7 @@ describe("a read that cannot be served yet", () => {
     network.campaign(1);
     expect(network.node(1).role).toBe("leader");
     expect(waitingAt(network.node(1))).toBe(0);
-    expect(answersAt(network, 1)).toEqual([]);
+    expect(readStatesAt(network, 1)).toEqual([]);
   });
 });
 
@@ -218,7 +218,7 @@ describe("a lease read", () => {
       proposeTen(network);
       const mark = network.delivered.length;
       read(network, at, context);
-      expect(answersAt(network, at)).toEqual([{ context, index }]);
+      expect(readStatesAt(network, at)).toEqual([{ context, index }]);
       expect(heartbeatsSince(network, mark)).toBe(0);
     }
   });
@@ -227,7 +227,7 @@ describe("a lease read", () => {
     const network = ledByOne(3, { config: LEASE });
     let mark = network.delivered.length;
     read(network, 1, "none yet");
-    expect(answersAt(network, 1)).toHaveLength(1);
+    expect(readStatesAt(network, 1)).toHaveLength(1);
     expect(heartbeatsSince(network, mark)).toBe(2);
 
     network.tick();
@@ -236,16 +236,16 @@ describe("a lease read", () => {
     // Two ticks short of an election timeout, for the rounding of both clocks.
     leader.tick(7);
     read(network, 1, "just in time");
-    expect(answersAt(network, 1)).toHaveLength(1);
+    expect(readStatesAt(network, 1)).toHaveLength(1);
     leader.tick();
     read(network, 1, "over");
-    expect(answersAt(network, 1)).toEqual([]);
+    expect(readStatesAt(network, 1)).toEqual([]);
 
     network.heal();
     mark = network.delivered.length;
     leader.tick();
     network.settle();
-    expect(answersAt(network, 1)).toEqual([{ context: "over", index: 1n }]);
+    expect(readStatesAt(network, 1)).toEqual([{ context: "over", index: 1n }]);
     expect(heartbeatsSince(network, mark)).toBe(2);
   });
 
@@ -259,7 +259,7 @@ describe("a lease read", () => {
     for (const node of network.nodes) node.act((raw) => raw.setCheckQuorum(false));
     const mark = network.delivered.length;
     read(network, 2, "a");
-    expect(answersAt(network, 2)).toEqual([{ context: "a", index: 1n }]);
+    expect(readStatesAt(network, 2)).toEqual([{ context: "a", index: 1n }]);
     expect(heartbeatsSince(network, mark)).toBe(2);
   });
 });
@@ -283,7 +283,7 @@ describe("the response to a follower's read", () => {
         to !== 2n || (msgType !== MessageType.MsgHeartbeat && msgType !== MessageType.MsgAppend),
     );
     read(network, 2, "d");
-    expect(answersAt(network, 2)).toEqual([{ context: "d", index: 3n }]);
+    expect(readStatesAt(network, 2)).toEqual([{ context: "d", index: 3n }]);
     expect(network.node(2).raft.log.committed).toBe(3n);
     expect(network.node(2).trace).toContainEqual({ type: "committed", index: 3n });
     expect(network.node(2).committedData()).toEqual(["a", "b"]);

@@ -41,7 +41,7 @@ describe("read confirmation", () => {
     queue.recordAck(2n, 99n);
     expect(confirmed(queue)).toEqual([1n]);
     queue.add({ from: 0n, context: new Uint8Array([2]) }, 2n);
-    expect(confirmed(queue), "an echo from before it was asked").toEqual([]);
+    expect(confirmed(queue), "a response to a heartbeat sent before the read").toEqual([]);
   });
 });
 
@@ -51,7 +51,7 @@ describe("the start of the lease", () => {
     const tokens = [10, 20, 30].map((tick) => queue.beginLeaseRound(tick, 100));
     expect(queue.leaseStartTick).toBeUndefined();
     confirmed(queue);
-    expect(queue.leaseStartTick, "nobody has answered").toBeUndefined();
+    expect(queue.leaseStartTick, "no peer has responded").toBeUndefined();
     queue.recordAck(3n, tokens[1] ?? 0n);
     confirmed(queue);
     expect(queue.leaseStartTick).toBe(20);
@@ -90,5 +90,5 @@ test("a token is encoded as exactly eight bytes", () => {
     expect(decodeToken(encodeToken(token))).toBe(token);
   expect([...encodeToken(258n)]).toEqual([0, 0, 0, 0, 0, 0, 1, 2]);
   for (const length of [0, 7, 9]) expect(decodeToken(new Uint8Array(length))).toBeUndefined();
-  expect(decodeToken(new Uint8Array(12).subarray(4)), "a window on a larger buffer").toBe(0n);
+  expect(decodeToken(new Uint8Array(12).subarray(4)), "a view of a larger buffer").toBe(0n);
 });

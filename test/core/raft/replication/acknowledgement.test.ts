@@ -90,7 +90,7 @@ describe("a peer that requests a snapshot", () => {
     const leader = leaderOf([1n, 2n]);
     expect(leader.raft.log.committed).toBe(5n);
     receive(leader, request(leader, { rejectHint: 6n, logTerm: 1n }));
-    expect(leader.raft.log.committed, "its entry 6 is another one").toBe(5n);
+    expect(leader.raft.log.committed, "its entry 6 differs").toBe(5n);
     receive(leader, request(leader, { rejectHint: 6n, logTerm: 2n }));
     expect(leader.raft.log.committed).toBe(6n);
   });

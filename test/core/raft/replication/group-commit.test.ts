@@ -159,15 +159,27 @@ describe("checkGroupCommitConsistent", () => {
 
   test.each([
     { why: "a single node without a group", matched: [8n], groups: [0n], applied: 6n, expected: false },
-    { why: "nothing of this term applied", matched: [8n], groups: [1n], applied: 5n, expected: undefined },
     {
-      why: "nothing of this term committed",
+      why: "no entry of this term is applied",
+      matched: [8n],
+      groups: [1n],
+      applied: 5n,
+      expected: undefined,
+    },
+    {
+      why: "no entry of this term is committed",
       matched: [8n, 2n, 0n],
       groups: [1n, 2n, 1n],
       applied: 0n,
       expected: undefined,
     },
-    { why: "two groups have it", matched: [8n, 2n, 6n], groups: [1n, 1n, 2n], applied: 6n, expected: true },
+    {
+      why: "two groups have the entry",
+      matched: [8n, 2n, 6n],
+      groups: [1n, 1n, 2n],
+      applied: 6n,
+      expected: true,
+    },
     {
       why: "committed, not applied",
       matched: [8n, 2n, 6n],
@@ -178,7 +190,7 @@ describe("checkGroupCommitConsistent", () => {
     { why: "no groups", matched: [8n, 6n, 6n], groups: [0n, 0n, 0n], applied: 6n, expected: false },
     { why: "one group", matched: [8n, 6n, 6n], groups: [1n, 1n, 1n], applied: 6n, expected: false },
     {
-      why: "one group and one in none",
+      why: "one group and a node without a group",
       matched: [8n, 6n, 6n],
       groups: [1n, 1n, 0n],
       applied: 6n,

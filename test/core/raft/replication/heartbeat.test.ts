@@ -69,11 +69,11 @@ describe("a follower that receives a heartbeat", () => {
   const follower = () => new TestNode(1n, { voters: [1n, 2n], logTerms: [1n, 2n, 3n], term: 3n, commit: 2n });
 
   test.each([
-    { told: 3n, committed: 3n },
-    { told: 1n, committed: 2n },
-  ])("with commit index $told ends at $committed", ({ told, committed }) => {
+    { leaderCommit: 3n, committed: 3n },
+    { leaderCommit: 1n, committed: 2n },
+  ])("with commit index $leaderCommit ends at $committed", ({ leaderCommit, committed }) => {
     const node = follower();
-    node.step(fromPeer(node, 2, MessageType.MsgHeartbeat, { commit: told }));
+    node.step(fromPeer(node, 2, MessageType.MsgHeartbeat, { commit: leaderCommit }));
     expect(node.raft.log.committed).toBe(committed);
     expect(node.takeMessages()).toMatchObject([
       { msgType: MessageType.MsgHeartbeatResponse, to: 2n, commit: committed },

@@ -131,8 +131,8 @@ describe("a peer in Probe", () => {
 
 describe("a peer's next index", () => {
   test.each([
-    { state: "Replicate", nextIdx: 2n, nextAfter: 6n, why: "streaming reckons with its arrival" },
-    { state: "Probe", nextIdx: 2n, nextAfter: 2n, why: "a probe has to be answered first" },
+    { state: "Replicate", nextIdx: 2n, nextAfter: 6n, why: "the next index advances optimistically" },
+    { state: "Probe", nextIdx: 2n, nextAfter: 2n, why: "a probe waits for its response" },
   ] as const)("after a proposal in $state: $why", ({ state, nextIdx, nextAfter }) => {
     const leader = leaderOf([1n, 2n], { logTerms: [1n, 1n, 1n] });
     const progress = leader.progress(2);
@@ -147,21 +147,21 @@ describe("a peer's next index", () => {
   // Entries 1 and 2 are old and 3 is the leader's own. The probe in flight follows entry 2.
   test.each([
     {
-      answer: (leader: TestNode) => rejection(leader, 2, 3n, 3n),
-      what: "a refusal of something that was not asked",
+      response: (leader: TestNode) => rejection(leader, 2, 3n, 3n),
+      what: "a rejection of an append that was not sent",
       known: { matched: 0n, nextIdx: 3n },
       sent: [],
       committed: 0n,
     },
     {
-      answer: (leader: TestNode) => rejection(leader, 2, 2n, 1n),
-      what: "a refusal",
+      response: (leader: TestNode) => rejection(leader, 2, 2n, 1n),
+      what: "a rejection",
       known: { matched: 0n, nextIdx: 2n },
       sent: ["1→2 after 1/1: 2/1 3/2, commit 0"],
       committed: 0n,
     },
     {
-      answer: (leader: TestNode) => ack(leader, 2, 2n),
+      response: (leader: TestNode) => ack(leader, 2, 2n),
       what: "an acknowledgement of old entries",
       known: { matched: 2n, nextIdx: 4n },
       sent: ["1→2 after 2/1: 3/2, commit 0"],
@@ -169,23 +169,23 @@ describe("a peer's next index", () => {
     },
     {
       // Peer 3 has not responded to its probe and learns of the commit with the next one.
-      answer: (leader: TestNode) => ack(leader, 2, 3n),
+      response: (leader: TestNode) => ack(leader, 2, 3n),
       what: "an acknowledgement that commits",
       known: { matched: 3n, nextIdx: 4n },
       sent: ["1→2 after 3/2: nothing, commit 3"],
       committed: 3n,
     },
     {
-      answer: (leader: TestNode) => ack(leader, 2, 0n, { commit: 0n }),
-      what: "an acknowledgement of nothing",
+      response: (leader: TestNode) => ack(leader, 2, 0n, { commit: 0n }),
+      what: "an acknowledgement of index 0",
       // Any acknowledgement ends the probing. raft-rs stays in Probe here.
       known: { matched: 0n, nextIdx: 4n },
       sent: ["1→2 after 0/0: 1/1 2/1 3/2, commit 0"],
       committed: 0n,
     },
-  ])("is correct after $what", ({ answer, known, sent, committed }) => {
+  ])("is correct after $what", ({ response, known, sent, committed }) => {
     const leader = leaderOf([1n, 2n, 3n], { logTerms: [1n, 1n] });
-    leader.step(answer(leader));
+    leader.step(response(leader));
     expect(leader.progress(2)).toMatchObject(known);
     expect(appendsOf(leader.takeMessages())).toEqual(sent);
     expect(leader.raft.log.committed).toBe(committed);

@@ -169,7 +169,7 @@ describe("a membership change", () => {
 
   test.each([
     { logTerms: [], pending: 0n, what: "nothing" },
-    { logTerms: [1n], pending: 1n, what: "an entry that may be a change, for all it knows" },
+    { logTerms: [1n], pending: 1n, what: "an entry that might be a membership change" },
   ])("under a new leader waits for $what", ({ logTerms, pending }) => {
     const leader = stuckLeader(logTerms);
     expect(pendingIndexOf(leader)).toBe(pending);

@@ -136,8 +136,8 @@ describe("a follower that receives an append", () => {
   const follower = () => new TestNode(1n, { voters: [1n, 2n], logTerms: [1n, 2n] });
 
   test.each([
-    { after: [2n, 3n], terms: [], commit: 3n, why: "another term stands there" },
-    { after: [3n, 3n], terms: [], commit: 3n, why: "nothing stands there" },
+    { after: [2n, 3n], terms: [], commit: 3n, why: "the previous entry has a different term" },
+    { after: [3n, 3n], terms: [], commit: 3n, why: "the previous entry is missing" },
   ] as const)("rejects it after $after: $why", ({ after: [index, logTerm], commit }) => {
     const node = follower();
     node.step(fromPeer(node, 2, MessageType.MsgAppend, { index, logTerm, commit }));
@@ -149,11 +149,43 @@ describe("a follower that receives an append", () => {
   });
 
   test.each([
-    { after: [1n, 1n], terms: [], commit: 1n, matched: 1n, last: 2n, committed: 1n, why: "nothing new" },
-    { after: [0n, 0n], terms: [2n], commit: 1n, matched: 1n, last: 1n, committed: 1n, why: "replaces all" },
-    { after: [2n, 2n], terms: [2n, 2n], commit: 3n, matched: 4n, last: 4n, committed: 3n, why: "adds two" },
-    { after: [2n, 2n], terms: [2n], commit: 4n, matched: 3n, last: 3n, committed: 3n, why: "adds one" },
-    { after: [1n, 1n], terms: [2n], commit: 4n, matched: 2n, last: 2n, committed: 2n, why: "repeats one" },
+    { after: [1n, 1n], terms: [], commit: 1n, matched: 1n, last: 2n, committed: 1n, why: "no new entries" },
+    {
+      after: [0n, 0n],
+      terms: [2n],
+      commit: 1n,
+      matched: 1n,
+      last: 1n,
+      committed: 1n,
+      why: "replaces all entries",
+    },
+    {
+      after: [2n, 2n],
+      terms: [2n, 2n],
+      commit: 3n,
+      matched: 4n,
+      last: 4n,
+      committed: 3n,
+      why: "appends two entries",
+    },
+    {
+      after: [2n, 2n],
+      terms: [2n],
+      commit: 4n,
+      matched: 3n,
+      last: 3n,
+      committed: 3n,
+      why: "appends one entry",
+    },
+    {
+      after: [1n, 1n],
+      terms: [2n],
+      commit: 4n,
+      matched: 2n,
+      last: 2n,
+      committed: 2n,
+      why: "repeats an entry",
+    },
     {
       after: [1n, 1n],
       terms: [],
@@ -161,11 +193,35 @@ describe("a follower that receives an append", () => {
       matched: 1n,
       last: 2n,
       committed: 1n,
-      why: "vouches for 1 only",
+      why: "matches only up to index 1",
     },
-    { after: [1n, 1n], terms: [2n], commit: 3n, matched: 2n, last: 2n, committed: 2n, why: "vouches for 2" },
-    { after: [2n, 2n], terms: [], commit: 3n, matched: 2n, last: 2n, committed: 2n, why: "vouches for 2" },
-    { after: [2n, 2n], terms: [], commit: 4n, matched: 2n, last: 2n, committed: 2n, why: "to its end" },
+    {
+      after: [1n, 1n],
+      terms: [2n],
+      commit: 3n,
+      matched: 2n,
+      last: 2n,
+      committed: 2n,
+      why: "matches up to index 2",
+    },
+    {
+      after: [2n, 2n],
+      terms: [],
+      commit: 3n,
+      matched: 2n,
+      last: 2n,
+      committed: 2n,
+      why: "matches up to index 2",
+    },
+    {
+      after: [2n, 2n],
+      terms: [],
+      commit: 4n,
+      matched: 2n,
+      last: 2n,
+      committed: 2n,
+      why: "commits up to the last matched entry",
+    },
   ] as const)(
     "acknowledges $matched and commits $committed for $terms after $after with commit $commit: $why",
     ({ after: [index, logTerm], terms, commit, matched, last, committed }) => {

@@ -190,8 +190,8 @@ describe("a follower that receives a snapshot", () => {
     const node = new TestNode(2n, { voters: [1n, 2n] });
     node.step(given(node, snapshot));
     expect(node.leader).toBe(1n);
-    const [answer] = node.takeMessages();
-    expect(answer).toMatchObject({ msgType: MessageType.MsgAppendResponse, index: 11n, reject: false });
+    const [response] = node.takeMessages();
+    expect(response).toMatchObject({ msgType: MessageType.MsgAppendResponse, index: 11n, reject: false });
     expect(node.node.status()).toMatchObject({
       firstIndex: 12n,
       lastIndex: 11n,
@@ -225,9 +225,9 @@ describe("a follower that receives a snapshot", () => {
   });
 
   test.each([
-    { index: 0n, committed: 1n, because: "behindCommit", why: "it is older than what is committed" },
-    { index: 1n, committed: 1n, because: "alreadyInLog", why: "it is what is committed" },
-    { index: 2n, committed: 2n, because: "alreadyInLog", why: "the log has all of it, committed or not" },
+    { index: 0n, committed: 1n, because: "behindCommit", why: "it is before the commit index" },
+    { index: 1n, committed: 1n, because: "alreadyInLog", why: "it is at the commit index" },
+    { index: 2n, committed: 2n, because: "alreadyInLog", why: "the log already has all its entries" },
   ])(
     "keeps its log and commits $committed for a snapshot at $index: $why",
     ({ index, committed, because }) => {

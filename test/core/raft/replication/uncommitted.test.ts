@@ -20,7 +20,7 @@ const REFUSED = { accepted: false, reason: "uncommittedLimit" };
 const TAKEN = { accepted: true };
 
 function uncommittedBytes({ raft }: TestNode): number {
-  if (raft.role.kind !== "leader") throw new Error(`node ${raft.id} does not lead`);
+  if (raft.role.kind !== "leader") throw new Error(`node ${raft.id} is not the leader`);
   return raft.role.uncommitted.bytes;
 }
 

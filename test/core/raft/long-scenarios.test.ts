@@ -28,14 +28,14 @@ test("a follower whose acknowledgement was lost learns the commit after one hear
 
   const before = network.delivered.length;
   network.tick();
-  const heard = network.delivered.slice(before);
-  expect(between(1n, 3n, heard).slice(0, 3)).toEqual([
+  const delivered = network.delivered.slice(before);
+  expect(between(1n, 3n, delivered).slice(0, 3)).toEqual([
     "1 MsgHeartbeat",
     "3 MsgHeartbeatResponse",
     "1 MsgAppend",
   ]);
   // The heartbeat could not carry the commit: the leader did not know that the follower has the entry.
-  expect(ofType(heard, MessageType.MsgHeartbeat).find(({ to }) => to === 3n)?.commit).toBe(1n);
+  expect(ofType(delivered, MessageType.MsgHeartbeat).find(({ to }) => to === 3n)?.commit).toBe(1n);
   expect(follower.raft.log.committed).toBe(2n);
 });
 

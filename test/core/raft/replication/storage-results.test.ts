@@ -40,11 +40,11 @@ function receive(leader: TestNode, message: Message): Message[] {
   return leader.takeMessages();
 }
 
-/** Calls `answer` whenever entries are read for a peer. */
-function onRead(storage: MemoryStorage, answer: (context: GetEntriesContext) => void): void {
+/** Calls `listener` whenever entries are read for a peer. */
+function onRead(storage: MemoryStorage, listener: (context: GetEntriesContext) => void): void {
   const read = storage.entries.bind(storage);
   storage.entries = (low, high, maxBytes, context) => {
-    if (context.purpose === "sendAppend") answer(context);
+    if (context.purpose === "sendAppend") listener(context);
     return read(low, high, maxBytes, context);
   };
 }
@@ -92,7 +92,7 @@ describe("reading entries for a peer", () => {
     expect(receive(leader, EMPTY_PEER(leader))).toEqual([]);
     leader.storage.triggerLogUnavailable(false);
     const context = leader.storage.takeGetEntriesContext();
-    if (context === undefined) throw new Error("the leader did not ask the storage");
+    if (context === undefined) throw new Error("the leader did not read from the storage");
     // In Replicate, only the context keeps the leader from sending more.
     leader.progress(2).becomeReplicate();
     leader.act((raw) => raw.onEntriesFetched(context));
@@ -127,7 +127,7 @@ describe("creating a snapshot for a peer", () => {
   );
 
   test.each([
-    { what: "of nothing", empty: newSnapshot(0n, 0n, newConfState()) },
+    { what: "at index 0", empty: newSnapshot(0n, 0n, newConfState()) },
     { what: "without metadata", empty: create(SnapshotSchema) },
   ])("throws on a snapshot $what, which would erase the peer's log", ({ empty }) => {
     const leader = leaderOfEmptyPeer();

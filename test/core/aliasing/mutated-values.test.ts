@@ -35,14 +35,14 @@ import { bytes, snapshotOf, TestNode, text } from "../../support/test-node.js";
 const VOTERS = [1n, 2n, 3n];
 
 /** Corrupts everything mutable in the value, except the bytes of frozen log entries. */
-function vandalise(value: unknown): void {
+function scramble(value: unknown): void {
   if (typeof value !== "object" || value === null) return;
   if (value instanceof Uint8Array) {
     for (const [position, byte] of value.entries()) value[position] = ~byte;
     return;
   }
   if (isFrozenEntry(value)) return;
-  for (const inside of Object.values(value)) vandalise(inside);
+  for (const inside of Object.values(value)) scramble(inside);
   if (Object.isFrozen(value)) return;
   if (Array.isArray(value)) value.length = 0;
   for (const [name, inside] of Object.entries(value)) Reflect.set(value, name, nonsenseFor(inside));
@@ -70,12 +70,12 @@ function nonsenseFor(value: unknown): unknown {
 /** Corrupts the original and returns an intact copy for the embedder to use. */
 function rescued<T>(value: T): T {
   const copy = structuredClone(value);
-  vandalise(value);
+  scramble(value);
   return copy;
 }
 
 /** A RawNode whose inputs and outputs are corrupted right after each call. */
-class VandalisedNode extends RawNode {
+class ScrambledNode extends RawNode {
   override ready(): Ready {
     return rescued(super.ready());
   }
@@ -120,7 +120,7 @@ class VandalisedNode extends RawNode {
   #baited<T, R>(value: T, input: (bait: T) => R): R {
     const bait = structuredClone(value);
     const result = input(bait);
-    vandalise(bait);
+    scramble(bait);
     return result;
   }
 }
@@ -129,18 +129,18 @@ describe("a storm that corrupts inputs and outputs", () => {
   test.each([1, 2, 3, 4, 5, 6])("runs exactly like an undisturbed storm (seed %i)", (seed) => {
     const events = 3_000;
     const quiet = new Storm({ seed, events });
-    const vandalised = new Storm({
+    const scrambled = new Storm({
       seed,
       events,
-      createNode: (config, storage) => new VandalisedNode(config, storage),
+      createNode: (config, storage) => new ScrambledNode(config, storage),
     });
-    for (const storm of [quiet, vandalised]) {
+    for (const storm of [quiet, scrambled]) {
       storm.run(events);
       storm.heal();
     }
-    expect(vandalised.history()).toEqual(quiet.history());
-    expect(vandalised.describe()).toBe(quiet.describe());
-    expect(vandalised.seen).toEqual(quiet.seen);
+    expect(scrambled.history()).toEqual(quiet.history());
+    expect(scrambled.describe()).toBe(quiet.describe());
+    expect(scrambled.seen).toEqual(quiet.seen);
     expect(quiet.seen.commits).toBeGreaterThan(5);
   });
 });
@@ -219,7 +219,7 @@ describe("values owned by the storage", () => {
     storage.setConfState(newConfState({ voters: [1n] }));
     storage.setHardState(newHardState(1n, 1n, 2n));
     const node = new CheckedNode({ id: 1n, randomInt: (min) => min }, storage);
-    vandalise(node.ready().committedEntries);
+    scramble(node.ready().committedEntries);
     expect(kept).toHaveLength(2);
   });
 
@@ -238,7 +238,7 @@ describe("values owned by the storage", () => {
     );
     const sent = leader.takeMessages().find(({ msgType }) => msgType === MessageType.MsgSnapshot);
     expect(sent?.snapshot?.metadata?.index).toBe(5n);
-    vandalise(sent);
+    scramble(sent);
     expect(cached).toEqual(snapshotOf(5n, 1n, VOTERS));
   });
 
@@ -263,7 +263,7 @@ describe("returned values", () => {
     node.node.campaign();
     const { softState } = node.node.ready();
     expect(softState).toEqual({ leaderId: 0n, raftState: "candidate" });
-    vandalise(softState);
+    scramble(softState);
     expect(node.node.ready().softState).toBeUndefined();
   });
 
@@ -274,7 +274,7 @@ describe("returned values", () => {
     leader.act((raw) => raw.readIndex(bytes("who?")));
     const [first, second] = leader.takeMessages();
     const before = second?.context.slice();
-    vandalise(first);
+    scramble(first);
     expect(second?.context).toEqual(before);
     expect(before).toHaveLength(8);
   });
@@ -285,14 +285,14 @@ describe("returned values", () => {
       target.step(newMessage(MessageType.MsgTimeoutNow, 2n, { from: 1n, term: 1n }));
       return target.takeMessages();
     };
-    vandalise(campaign());
+    scramble(campaign());
     const request = campaign().find(({ to }) => to === 3n);
     expect(request && text(request.context)).toBe("CampaignTransfer");
   });
 
   test("a trace event has its own copy of the membership", () => {
     const node = new TestNode(1n, { voters: VOTERS });
-    vandalise(node.act((raw) => raw.applyConfChange(changeV1("r3"))));
+    scramble(node.act((raw) => raw.applyConfChange(changeV1("r3"))));
     expect(node.trace.at(-1)).toMatchObject({ type: "confChanged", confState: { voters: [1n, 2n] } });
   });
 });
@@ -302,7 +302,7 @@ describe("entry bytes shared between the log and a Ready", () => {
     const network = Network.ofSize(3);
     network.campaign(1);
     const leader = network.node(1);
-    leader.propose("to be ruined");
+    leader.propose("old contents");
     const ready = leader.node.ready();
     for (const { data } of ready.entries) data.fill(0);
     leader.storage.append(ready.entries);
@@ -316,7 +316,7 @@ describe("entry bytes shared between the log and a Ready", () => {
     const leader = new TestNode(1n, { voters: [1n, 2n] }).forceLeader();
     leader.step(newMessage(MessageType.MsgAppendResponse, 1n, { from: 2n, term: 1n, index: 1n }));
     leader.takeMessages();
-    leader.propose("to be ruined");
+    leader.propose("old contents");
     const ready = leader.node.ready();
     for (const { data } of ready.entries) data.fill(0x2e);
     expect(ready.messages.flatMap(({ entries }) => entries.map(({ data }) => text(data)))).toEqual([
