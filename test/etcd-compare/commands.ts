@@ -266,12 +266,12 @@ async function outputOf(
   if (only !== undefined) return String(stdout.match(only));
   // The client's log lines contain timestamps.
   const complaints = stderr.split("\n").filter((line) => !line.startsWith("{"));
-  const said = `${stdout}${complaints.join("\n")}`
+  const output = `${stdout}${complaints.join("\n")}`
     .replace(/127\.0\.0\.1:\d+/g, "ADDRESS")
     .replaceAll(backup, BACKUP)
     .replace(FIELDS_SINCE_3_6, "")
     // Each update of a progress bar overwrites the previous one.
     .replace(/^.*\r/gm, "")
     .replace(/("(cluster_?id|member_?id|raft_?term)" ?: ?)\d+/gi, "$1N");
-  return `${wordsOnly ? said.replace(/[0-9a-f]*\d[0-9a-f.]*(ms|s|µs)?/g, "N") : said}status ${status}`;
+  return `${wordsOnly ? output.replace(/[0-9a-f]*\d[0-9a-f.]*(ms|s|µs)?/g, "N") : output}status ${status}`;
 }

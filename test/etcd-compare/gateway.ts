@@ -50,7 +50,7 @@ export async function compareGateways({ etcd, ours }: Servers): Promise<readonly
   for (const [path, body] of REQUESTS) {
     const text = JSON.stringify(body);
     const [theirs = "", own = ""] = await Promise.all(
-      [etcd, ours].map((address) => answerOf(`http://${address}/v3/${path}`, text)),
+      [etcd, ours].map((address) => responseOf(`http://${address}/v3/${path}`, text)),
     );
     if (theirs !== own)
       differences.push({ request: `curl /v3/${path} -d '${text}'`, etcd: theirs, ours: own });
@@ -58,12 +58,12 @@ export async function compareGateways({ etcd, ours }: Servers): Promise<readonly
   return differences;
 }
 
-async function answerOf(url: string, body: string): Promise<string> {
+async function responseOf(url: string, body: string): Promise<string> {
   const { stdout } = await promisify(execFile)("curl", ["-sS", "-w", "\n%{http_code}", url, "-d", body]);
-  const [answer = "", status] = stdout.split(/\n(?=\d+$)/);
+  const [response = "", status] = stdout.split(/\n(?=\d+$)/);
   // For an unknown path, only the status is compared.
-  if (!answer.startsWith("{") || answer.includes('"Not Found"')) return `${status}`;
-  return `${status} ${withoutPrivate(answer)}`;
+  if (!response.startsWith("{") || response.includes('"Not Found"')) return `${status}`;
+  return `${status} ${withoutPrivate(response)}`;
 }
 
 /** Also sorts the fields by name, because clients ignore their order. */

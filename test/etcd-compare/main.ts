@@ -13,8 +13,8 @@ const SHOWN = 20;
 
 /** Returns the exit status: 0 if nothing differs, 1 if something does, and 2 if the comparison cannot run. */
 export async function main(args: readonly string[], commandMain: string): Promise<number> {
-  const asked = parse(args);
-  if (asked === undefined) {
+  const options = parse(args);
+  if (options === undefined) {
     console.error(USAGE);
     return 2;
   }
@@ -27,19 +27,19 @@ export async function main(args: readonly string[], commandMain: string): Promis
     );
     return 2;
   }
-  console.error(`seed ${asked.seed}, ${asked.count} requests`);
+  console.error(`seed ${options.seed}, ${options.count} requests`);
   const differences = [
-    ...(await withServers(commandMain, (servers) => compareRandomRequests(servers, asked))),
+    ...(await withServers(commandMain, (servers) => compareRandomRequests(servers, options))),
     ...(await withServers(commandMain, compareScenarios)),
     ...(await withServers(commandMain, compareGateways)),
     ...(await withServers(commandMain, compareCommands)),
   ];
-  for (const difference of differences.slice(0, SHOWN)) tell(difference);
+  for (const difference of differences.slice(0, SHOWN)) printDifference(difference);
   console.log(differences.length === 0 ? "no differences" : `${differences.length} differences`);
   return differences.length === 0 ? 0 : 1;
 }
 
-function tell({ request, etcd, ours }: Difference): void {
+function printDifference({ request, etcd, ours }: Difference): void {
   console.log(`${request}\n  etcd: ${etcd.replaceAll("\n", "\n        ")}`);
   console.log(`  ours: ${ours.replaceAll("\n", "\n        ")}\n`);
 }

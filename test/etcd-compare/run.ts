@@ -44,7 +44,7 @@ export async function compareRandomRequests(
     const { header } = await theirs.range({ key: Buffer.from("a") });
     requests.revision = header?.revision ?? 0n;
     const { method, request } = requests.next();
-    const answers = await Promise.all(
+    const responses = await Promise.all(
       sides.map(async (transport) => {
         try {
           const { message } = await transport.unary(METHODS[method], undefined, CALL_MS, undefined, request);
@@ -54,7 +54,7 @@ export async function compareRandomRequests(
         }
       }),
     );
-    const [expected = "", actual = ""] = answers;
+    const [expected = "", actual = ""] = responses;
     if (request.$typeName === "etcdserverpb.CompactionRequest" && expected.startsWith("{")) {
       requests.compacted = request.revision;
     }
@@ -68,11 +68,11 @@ export async function compareRandomRequests(
   const { header } = await theirs.range({ key: Buffer.from("a") });
   const { compacted } = requests;
   const until = header?.revision ?? 0n;
-  const [told = "", toldByUs = ""] = await Promise.all(
+  const [fromEtcd = "", fromUs = ""] = await Promise.all(
     sides.map((transport) => changesOf(createClient(Watch, transport), compacted + 1n, until)),
   );
-  if (told !== toldByUs) {
-    differences.push({ request: `watch from ${compacted + 1n}`, etcd: told, ours: toldByUs });
+  if (fromEtcd !== fromUs) {
+    differences.push({ request: `watch from ${compacted + 1n}`, etcd: fromEtcd, ours: fromUs });
   }
   return differences;
 }

@@ -45,7 +45,7 @@ export async function move(sandbox: Sandbox, commandMain: string, withUsers: boo
   const restore = (file: string, at: number, ...flags: readonly string[]): Promise<string> =>
     command("snapshot", "restore", file, ...identity(at), ...flags);
 
-  step("1. rehearse while etcd runs");
+  step("1. do a dry run while etcd runs");
   const rehearsal = join(sandbox.dir, "rehearsal.db");
   await etcdctlOf(sandbox, endpoints.slice(0, 1), withUsers ? "root:root-secret" : undefined).run(
     "snapshot",
@@ -80,7 +80,7 @@ export async function move(sandbox: Sandbox, commandMain: string, withUsers: boo
   await writer.more();
   await checkClients(await writer.stop());
 
-  step("the way back: keep the current keys");
+  step("rollback: keep the current keys");
   await Sandbox.run(async (other) => {
     const target = (await other.startEtcd(1)).map(({ endpoint }) => endpoint);
     root.start("make-mirror", ...target);
@@ -173,7 +173,7 @@ class Writer {
 
   async more(): Promise<void> {
     const wanted = this.#acknowledged.length + WRITES_PER_PHASE;
-    await eventually(() => assert.ok(this.#acknowledged.length >= wanted, "writes fail"));
+    await eventually(() => assert.ok(this.#acknowledged.length >= wanted, "writes are failing"));
   }
 
   async stop(): Promise<readonly string[]> {

@@ -100,7 +100,7 @@ async function outcome(call: Promise<unknown>): Promise<string> {
 }
 
 describe("a node with tokens", () => {
-  const WAYS: readonly (readonly [string, (baseUrl: string, http: string) => Transport])[] = [
+  const PROTOCOLS: readonly (readonly [string, (baseUrl: string, http: string) => Transport])[] = [
     ["Connect over HTTP/2", (baseUrl) => createConnectTransport({ baseUrl, httpVersion: "2" })],
     [
       "Connect over HTTP/2, as JSON",
@@ -131,7 +131,7 @@ describe("a node with tokens", () => {
   test("requires a token for unary calls and streams in every protocol", async () => {
     const { address, http } = await startOne();
     const seen: Record<string, Record<Role, string>> = {};
-    for (const [name, open] of WAYS) {
+    for (const [name, open] of PROTOCOLS) {
       const transport = open(`http://${address}`, http);
       const kv = createClient(KvService, transport);
       const admin = createClient(RaftAdminService, transport);
@@ -162,7 +162,7 @@ describe("a node with tokens", () => {
       none: unknown,
       unknown,
     };
-    expect(seen).toEqual(Object.fromEntries(WAYS.map(([name]) => [name, expected])));
+    expect(seen).toEqual(Object.fromEntries(PROTOCOLS.map(([name]) => [name, expected])));
   });
 
   test("requires a token for its pages, but not for probes", async () => {
@@ -171,8 +171,8 @@ describe("a node with tokens", () => {
       (await fetch(`${http}${path}`, { method, headers: headersOf(role) })).status;
     for (const path of ["/metrics", "/status", "/metrics?x=1", "/status?verbose"]) {
       for (const method of ["GET", "HEAD"]) {
-        const answers = await Promise.all(EVERY_ROLE.map((role) => status(path, role, method)));
-        expect(answers, `${method} ${path}`).toEqual([403, 200, 200, 403, 401, 401]);
+        const statuses = await Promise.all(EVERY_ROLE.map((role) => status(path, role, method)));
+        expect(statuses, `${method} ${path}`).toEqual([403, 200, 200, 403, 401, 401]);
       }
     }
     for (const path of ["/livez", "/readyz", "/readyz?verbose"]) {
@@ -322,8 +322,8 @@ describe("a cluster with tokens", () => {
     await expect(open({ tls: { ca } }).get("a")).rejects.toMatchObject({ reason: "unauthenticated" });
     const somebody = authority.issue("somebody");
     await expect(open({ tls: somebody }).get("a")).rejects.toMatchObject({ reason: "unauthenticated" });
-    const stranger = { ...createAuthority("another").issue("node"), ca };
-    await expect(open({ tls: stranger }).members()).rejects.toMatchObject({ reason: "unauthenticated" });
+    const untrusted = { ...createAuthority("another").issue("node"), ca };
+    await expect(open({ tls: untrusted }).members()).rejects.toMatchObject({ reason: "unauthenticated" });
     // A node's certificate grants access to peer calls, but not to the store.
     expect((await open({ tls: authority.issue("node") }).members()).members).toHaveLength(2);
     await expect(open({ tls: authority.issue("node") }).get("a")).rejects.toMatchObject({
@@ -348,16 +348,16 @@ describe("client certificates", () => {
       new Promise<{ status: string; reused: boolean; session: Buffer | undefined }>((resolve, reject) => {
         const socket = connect({ port, host: "127.0.0.1", ca, ...identity, ...(session && { session }) });
         let offered: Buffer | undefined;
-        let answer = "";
+        let response = "";
         socket.on("session", (ticket) => {
           offered = ticket;
         });
         socket.on("data", (part) => {
-          answer += part.toString();
+          response += part.toString();
         });
         socket.once("error", reject);
         socket.once("end", () =>
-          resolve({ status: answer.slice(9, 12), reused: socket.isSessionReused(), session: offered }),
+          resolve({ status: response.slice(9, 12), reused: socket.isSessionReused(), session: offered }),
         );
         const head =
           "POST /raftnode.v1.RaftMetricsService/Leader HTTP/1.1\r\nhost: localhost\r\nconnection: close\r\n";
@@ -405,13 +405,13 @@ describe("a node without tokens over HTTP/1.1", () => {
         call.once("error", reject);
         call.end(method === "POST" ? "{}" : "");
       });
-    const ask = async (host: string) => [
+    const send = async (host: string) => [
       await status(host, "POST", "/raftnode.v1.RaftMetricsService/Metrics"),
       await status(host, "GET", "/metrics"),
       await status(host, "GET", "/livez"),
     ];
     for (const host of ["localhost", `LOCALHOST:${port}`, `127.0.0.1:${port}`, "[::1]:80", "127.1.2.3"]) {
-      expect(await ask(host), host).toEqual([200, 200, 200]);
+      expect(await send(host), host).toEqual([200, 200, 200]);
     }
     for (const host of [
       "shop.example",
@@ -420,22 +420,19 @@ describe("a node without tokens over HTTP/1.1", () => {
       "10.0.0.1",
       "a:b:c",
     ]) {
-      expect(await ask(host), host).toEqual([expect.toBeOneOf([400, 401]), 401, 200]);
+      expect(await send(host), host).toEqual([expect.toBeOneOf([400, 401]), 401, 200]);
     }
   });
 });
 
 describe("access configuration errors", () => {
-  const start = (overrides: Partial<PlacementConfig>) =>
+  const start = async (overrides: Partial<PlacementConfig>) =>
     startPlacementCenter({
       id: 1n,
       clusterId: "access",
       dataDir: join(temporaryFolder(), "data"),
       listen: "127.0.0.1:0",
-      members: new Map([
-        [1n, "127.0.0.1:7001"],
-        [2n, "127.0.0.1:7002"],
-      ]),
+      members: new Map((await freePorts(2)).map((port, at) => [BigInt(at + 1), `127.0.0.1:${port}`])),
       ...overrides,
     });
   const certificate = () => {
@@ -498,7 +495,7 @@ describe("WatchedFile", () => {
     const logger = new RecordingLogger();
     const seen: string[] = [];
     const parse = (text: string) => {
-      if (text === "bad") throw new Error("it is bad");
+      if (text === "bad") throw new Error("invalid credential");
       return text;
     };
     writeFileSync(path, "one");

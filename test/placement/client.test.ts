@@ -56,10 +56,10 @@ async function scripted(script: readonly (() => ConnectError | "hang")[] = [], t
   return { calls, address: `127.0.0.1:${listener.address.port}` };
 }
 
-function answer(reason: ErrorReason, leaderAddress = "", retryAfterMs = 0): () => ConnectError {
+function failsWith(reason: ErrorReason, leaderAddress = "", retryAfterMs = 0): () => ConnectError {
   const { code, outcome } = ERROR_TABLE[reason];
   return () =>
-    new ConnectError(`says ${reason}`, code, undefined, [
+    new ConnectError(`failed with ${reason}`, code, undefined, [
       { desc: ErrorDetailSchema, value: { reason, outcome, leaderAddress, retryAfterMs } },
     ]);
 }
@@ -88,7 +88,7 @@ describe("retries", () => {
   test.each(["notLeader", "proposalDropped", "noLeader", "inboxFull"] as const)(
     "retries a write on another node after %s",
     async (reason) => {
-      const first = await scripted([answer(reason)]);
+      const first = await scripted([failsWith(reason)]);
       const second = await scripted();
       expect(await clientOf([first.address, second.address]).set("k", "v")).toMatchObject({ revision: 7n });
       expect([first.calls, second.calls]).toEqual([["set"], ["set"]]);
@@ -96,22 +96,22 @@ describe("retries", () => {
   );
 
   test("waits for retryAfterMs before retrying", async () => {
-    const busy = await scripted([answer("inboxFull", "", 300)]);
+    const busy = await scripted([failsWith("inboxFull", "", 300)]);
     const startedMs = performance.now();
     await clientOf([busy.address]).set("k", "v");
     // The timer may be a millisecond early, never more.
     expect(performance.now() - startedMs).toBeGreaterThanOrEqual(299);
     expect(busy.calls).toEqual(["set", "set"]);
     // The call fails immediately if the delay would pass its deadline.
-    const full = await scripted([answer("noSpace", "", 60_000)]);
+    const full = await scripted([failsWith("noSpace", "", 60_000)]);
     const failure = await failureOf(clientOf([full.address]).set("k", "v"));
     expect(failure).toMatchObject({ reason: "noSpace", outcome: "notApplied" });
     expect(full.calls).toEqual(["set"]);
   });
 
   test("a write fails fast only if every node reports notMember", async () => {
-    const stranger = () => scripted(Array(20).fill(answer("notMember")));
-    const [one, two] = [await stranger(), await stranger()];
+    const nonMember = () => scripted(Array(20).fill(failsWith("notMember")));
+    const [one, two] = [await nonMember(), await nonMember()];
     const failure = await failureOf(clientOf([one.address, two.address]).set("k", "v"));
     expect(failure).toMatchObject({ reason: "notMember", outcome: "notApplied" });
     expect([one.calls, two.calls]).toEqual([["set"], ["set"]]);
@@ -120,7 +120,8 @@ describe("retries", () => {
   });
 
   test("an unimplemented call is tried on each node once", async () => {
-    const older = () => scripted(Array(20).fill(() => new ConnectError("not known", Code.Unimplemented)));
+    const older = () =>
+      scripted(Array(20).fill(() => new ConnectError("outcome unknown", Code.Unimplemented)));
     const [one, two] = [await older(), await older()];
     const failure = await failureOf(clientOf([one.address, two.address]).set("k", "v"));
     expect(failure).toMatchObject({ reason: "unimplemented", outcome: "notApplied" });
@@ -167,7 +168,7 @@ describe("retries", () => {
 
   test("follows a leader hint outside its endpoints, and keeps using that leader", async () => {
     const leader = await scripted();
-    const first = await scripted([answer("notLeader", leader.address)]);
+    const first = await scripted([failsWith("notLeader", leader.address)]);
     const client = clientOf([first.address]);
     await client.set("k", "v");
     await client.set("k", "v");
@@ -177,7 +178,7 @@ describe("retries", () => {
   test.each(["outcomeUnknown", "nodeStopped", "deadlineExceeded", "internal"] as const)(
     "without retryUnknown, a write fails with an unknown outcome after %s",
     async (reason) => {
-      const first = await scripted([answer(reason)]);
+      const first = await scripted([failsWith(reason)]);
       const second = await scripted();
       const client = clientOf([first.address, second.address], { retryUnknown: false });
       const failure = await failureOf(client.set("k", "v"));
@@ -187,7 +188,7 @@ describe("retries", () => {
   );
 
   test("retries a write with an unknown outcome by default", async () => {
-    const first = await scripted([answer("outcomeUnknown")]);
+    const first = await scripted([failsWith("outcomeUnknown")]);
     const second = await scripted();
     const client = clientOf([first.address, second.address]);
     expect(await client.set("k", "v")).toMatchObject({ revision: 7n });
@@ -195,8 +196,8 @@ describe("retries", () => {
   });
 
   test("retries a read on another node after an error or a hang", async () => {
-    const first = await scripted([answer("nodeStopped"), () => "hang"]);
-    const second = await scripted([answer("readDropped")]);
+    const first = await scripted([failsWith("nodeStopped"), () => "hang"]);
+    const second = await scripted([failsWith("readDropped")]);
     const client = clientOf([first.address, second.address], { deadlineMs: 3_000 });
     expect(await inSimulatedTime(() => client.get("k"))).toBeDefined();
     expect([first.calls, second.calls]).toEqual([
@@ -208,23 +209,25 @@ describe("retries", () => {
   test.each(["invalidArgument", "tooLarge", "membershipRefused"] as const)(
     "does not retry after %s",
     async (reason) => {
-      const first = await scripted([answer(reason)]);
+      const first = await scripted([failsWith(reason)]);
       const second = await scripted();
       const failure = await failureOf(clientOf([first.address, second.address]).set("k", "v"));
-      expect(failure).toMatchObject({ reason, outcome: "notApplied", message: `says ${reason}` });
+      expect(failure).toMatchObject({ reason, outcome: "notApplied", message: `failed with ${reason}` });
       expect(second.calls).toEqual([]);
     },
   );
 
   test("reports an unknown outcome if any attempt may have been applied", async () => {
     const first = await scripted([
-      answer("outcomeUnknown"),
-      ...Array.from({ length: 99 }, () => answer("noLeader")),
+      failsWith("outcomeUnknown"),
+      ...Array.from({ length: 99 }, () => failsWith("noLeader")),
     ]);
     const client = clientOf([first.address], { deadlineMs: 300 });
     const failure = await failureOf(inSimulatedTime(() => client.set("k", "v")));
     expect(failure).toMatchObject({ reason: "noLeader", outcome: "unknown" });
-    expect(failure.message).toMatch(/^the call did not succeed within 300 ms; last error: says noLeader/);
+    expect(failure.message).toMatch(
+      /^the call did not succeed within 300 ms; last error: failed with noLeader/,
+    );
   });
 });
 
@@ -248,7 +251,7 @@ describe("unreachable nodes", () => {
 
   test("reports a live node's error rather than a connection failure", async () => {
     const [dead] = await freePorts(1);
-    const alive = await scripted(Array.from({ length: 99 }, () => answer("noLeader")));
+    const alive = await scripted(Array.from({ length: 99 }, () => failsWith("noLeader")));
     const client = clientOf([alive.address, `127.0.0.1:${dead}`], { deadlineMs: 300 });
     const failure = await failureOf(inSimulatedTime(() => client.get("k")));
     expect(failure).toMatchObject({ reason: "noLeader", endpoint: alive.address });
@@ -256,7 +259,7 @@ describe("unreachable nodes", () => {
 
   test("a final timeout does not hide a node's earlier error", async () => {
     const node = await scripted([
-      answer("noLeader"),
+      failsWith("noLeader"),
       ...Array.from({ length: 99 }, () => () => "hang" as const),
     ]);
     const client = clientOf([node.address], { deadlineMs: 1_000 });

@@ -7,7 +7,7 @@ import { RaftMetricsService, Role } from "../../src/gen/service_pb.js";
 import { PlacementClient } from "../../src/placement/client/client.js";
 import { TestCluster } from "./cluster.js";
 
-function ask(address: string) {
+function clusterReport(address: string) {
   const transport = createGrpcTransport({ baseUrl: `http://${address}` });
   return createClient(RaftMetricsService, transport).cluster({});
 }
@@ -19,7 +19,7 @@ test("a follower reports every node's metrics", async () => {
   onTestFinished(() => client.close());
   await client.set("a", "1");
   const follower = await cluster.follower();
-  const { id, nodes } = await ask(cluster.address(follower.node.id));
+  const { id, nodes } = await clusterReport(cluster.address(follower.node.id));
   expect(id).toBe(follower.node.id);
   expect(nodes.map((node) => [node.id, node.address, node.problem, node.metrics?.id])).toEqual(
     [1n, 2n, 3n].map((each) => [each, cluster.address(each), "", each]),
@@ -35,7 +35,7 @@ test("the last running node reports the others as unreachable", async () => {
   await cluster.leader();
   await cluster.stopNode(1n);
   await cluster.stopNode(2n);
-  const { nodes } = await ask(cluster.address(3n));
+  const { nodes } = await clusterReport(cluster.address(3n));
   expect(nodes.map(({ id, metrics }) => ({ id, hasMetrics: metrics !== undefined }))).toEqual([
     { id: 1n, hasMetrics: false },
     { id: 2n, hasMetrics: false },

@@ -107,7 +107,7 @@ export class TestCluster {
   async follower(): Promise<PlacementCenter> {
     const leader = await this.leader();
     const follower = this.nodes.find(({ node }) => node.id !== leader);
-    if (follower === undefined) throw new Error("there is only the leader");
+    if (follower === undefined) throw new Error("the cluster has no follower");
     return follower;
   }
 

@@ -169,26 +169,26 @@ describe("node configuration", () => {
 
   const mistakes: readonly (readonly [string, Partial<PlacementConfig>, string])[] = [
     ["id 0", { id: 0n }, "id must be 1 or higher, got 0"],
-    ["half an id", { id: 1.5 }, "id must be an integer, as in 1 or 1n, got 1.5"],
+    ["a fractional id", { id: 1.5 }, "id must be an integer, as in 1 or 1n, got 1.5"],
     [
-      "an odd cluster id",
+      "a cluster id with a slash",
       { clusterId: "a/b" },
       'cluster id "a/b" must be 1 to 64 letters, digits, ".", "_" or "-"',
     ],
     ["an empty cluster id", { clusterId: "" }, "must be 1 to 64 letters"],
-    ["too long a cluster id", { clusterId: "c".repeat(65) }, "must be 1 to 64 letters"],
-    ["an unknown console", JSON.parse('{ "console": "yes" }'), 'console is "yes": give on, '],
-    ["a malformed listen", { listen: "7001" }, 'listen "7001" has no port'],
-    ["a malformed etcd", { etcd: { host: "h", port: -1 } }, "etcd"],
-    ["a data folder that is no text", JSON.parse('{ "dataDir": null }'), "data folder is empty"],
+    ["an overlong cluster id", { clusterId: "c".repeat(65) }, "must be 1 to 64 letters"],
+    ["an unknown console mode", JSON.parse('{ "console": "yes" }'), 'console is "yes": give on, '],
+    ["a malformed listen address", { listen: "7001" }, 'listen "7001" has no port'],
+    ["a malformed etcd address", { etcd: { host: "h", port: -1 } }, "etcd"],
+    ["a data folder that is not a string", JSON.parse('{ "dataDir": null }'), "data folder is empty"],
     ["no data folder", { dataDir: "" }, "data folder is empty"],
     [
       "members without this node",
       { members: new Map([[2n, "h:1"]]) },
       "members lists 2 but not this node, 1",
     ],
-    ["an undialable advertise", { advertise: "h:0" }, 'advertise "h:0" has port 0'],
-    ["a malformed http", { http: "8080" }, 'http "8080" has no port'],
+    ["an advertised address with port 0", { advertise: "h:0" }, 'advertise "h:0" has port 0'],
+    ["a malformed http address", { http: "8080" }, 'http "8080" has no port'],
     [
       "a limit of 0",
       { limits: { maxValueBytes: 0 } },
@@ -226,7 +226,7 @@ describe("node configuration", () => {
       { hasPeers: true, addresses: { advertise: { port: 9 } } },
     ],
   ])("checks access for %j without starting a node", async (change, checked) => {
-    const problem = new Error("not like this");
+    const problem = new Error("invalid setting");
     const loading = vi.spyOn(NodeAccess, "load").mockRejectedValue(problem);
     onTestFinished(() => loading.mockRestore());
     expect(await findPlacementProblems({ ...good, ...change })).toEqual([problem]);
@@ -315,7 +315,7 @@ type Complete = { readonly [Option in keyof Required<PlacementConfig>]: Placemen
 
 test("every option reaches its component", async () => {
   const [at, away] = await addressesFor(2);
-  if (at === undefined || away === undefined) throw new Error("two were made");
+  if (at === undefined || away === undefined) throw new Error("expected two values");
   const folder = temporaryFolder(onTestFinished);
   const tokensFile = join(folder, "tokens.toml");
   writeFileSync(tokensFile, tokenLines(createToken("shop", ["client"])).join("\n"));

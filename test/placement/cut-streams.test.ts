@@ -49,7 +49,7 @@ test("a watch that is cut at any byte delivers every change once, in order", asy
   for (let number = 1n; number <= last; number += 1n) {
     await direct.set(`k${number % 7n}`, Buffer.alloc(VALUE_BYTES, Number(number)));
   }
-  const told: bigint[] = [];
+  const received: bigint[] = [];
   for await (const { changes } of relayed.watch({ prefix: "k" }, { fromRevision: 1n })) {
     for (const change of changes) {
       if (change.kind !== "set") throw new Error(`${change.key} was deleted`);
@@ -58,11 +58,11 @@ test("a watch that is cut at any byte delivers every change once, in order", asy
         Buffer.from(value).equals(Buffer.alloc(VALUE_BYTES, Number(modRevision))),
         `${modRevision}`,
       ).toBe(true);
-      told.push(modRevision);
+      received.push(modRevision);
     }
-    if (told.at(-1) === last) break;
+    if (received.at(-1) === last) break;
   }
-  expect(told).toEqual(Array.from({ length: Number(last) }, (_, at) => BigInt(at) + 1n));
+  expect(received).toEqual(Array.from({ length: Number(last) }, (_, at) => BigInt(at) + 1n));
   expect(left.length, "unused cuts").toBeLessThan(cuts.length / 2);
 });
 

@@ -115,19 +115,19 @@ async function start(nodes: number) {
 
 test("every RPC rejects missing credentials, unknown tokens and wrong roles", async () => {
   const { authority, tokens, open, bearer } = await start(1);
-  const [stranger, somebody] = [open({}), open(authority.issue("somebody"))];
+  const [anonymous, somebody] = [open({}), open(authority.issue("somebody"))];
   const unknown = createToken("x", ["admin"]).token;
   const found: Record<string, unknown> = {};
   const expected: Record<string, unknown> = {};
   const check = async (method: DescMethod) => {
     const closed = ACCESS_ROLES.filter((role) => !rolesFor(method).includes(role));
-    const [uncertified, ...answers] = await Promise.all([
-      outcome(stranger, method, bearer(tokens.get("admin")?.token)),
+    const [uncertified, ...responses] = await Promise.all([
+      outcome(anonymous, method, bearer(tokens.get("admin")?.token)),
       outcome(somebody, method, {}),
       outcome(somebody, method, bearer(unknown)),
       ...closed.map((role) => outcome(somebody, method, bearer(tokens.get(role)?.token))),
     ]);
-    found[methodName(method)] = [uncertified === "ok", ...answers];
+    found[methodName(method)] = [uncertified === "ok", ...responses];
     // etcd's clients would treat the usual code as an expired login, and keep retrying.
     const nameless = /^(etcdserverpb|v3\w+pb)\./.test(method.parent.typeName)
       ? "InvalidArgument"
@@ -160,7 +160,7 @@ test("peer RPCs require a peer name and the cluster id, and reject removed membe
   const token = bearer(tokens.get("peer")?.token);
   const cluster = { [CLUSTER_HEADER]: "test" };
   for (const method of PlacementCenterService.methods) {
-    const answers = {
+    const responses = {
       noName: await outcome(somebody, method, { ...token, ...cluster, ...from }),
       noCluster: await outcome(node, method, token),
       otherCluster: await outcome(node, method, { [CLUSTER_HEADER]: "other", ...from }),
@@ -168,7 +168,7 @@ test("peer RPCs require a peer name and the cluster id, and reject removed membe
         removed: await outcome(node, method, { ...cluster, ...from }),
       }),
     };
-    expect([method.name, answers]).toEqual([
+    expect([method.name, responses]).toEqual([
       method.name,
       {
         noName: "PermissionDenied",

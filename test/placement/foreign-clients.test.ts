@@ -201,9 +201,9 @@ describe.each(CLIENTS)("%s", (name, create) => {
     });
     await open(mutual).unary(kv.set, { key: key("tls") }, { deadlineMs: 20_000 });
     const unknown = createAuthority("another").issue("somebody");
-    const strangers: readonly Target["tls"][] = [{ ca: authority.certificate }, unknown];
-    for (const stranger of strangers) {
-      const refused = open({ ...mutual, tls: stranger }).unary(kv.get, { key: "a" }, { deadlineMs: 2_000 });
+    const untrustedConfigs: readonly Target["tls"][] = [{ ca: authority.certificate }, unknown];
+    for (const untrusted of untrustedConfigs) {
+      const refused = open({ ...mutual, tls: untrusted }).unary(kv.get, { key: "a" }, { deadlineMs: 2_000 });
       await expect(refused).rejects.toThrow();
     }
   });

@@ -59,11 +59,11 @@ test("all pages have one revision, despite concurrent writes and different nodes
   let revision: bigint | undefined;
   for (let page = 0; page === 0 || pageToken !== undefined; page += 1) {
     const client = clients[page % 3];
-    const answer = await client?.range({ prefix: "k" }, { limit: 7, pageToken });
-    revision ??= answer?.revision;
-    expect(answer?.revision).toBe(revision);
-    seen.push(...shown(answer?.entries ?? []));
-    pageToken = answer?.nextPageToken;
+    const response = await client?.range({ prefix: "k" }, { limit: 7, pageToken });
+    revision ??= response?.revision;
+    expect(response?.revision).toBe(revision);
+    seen.push(...shown(response?.entries ?? []));
+    pageToken = response?.nextPageToken;
     await writer.set("k39", "new");
     await writer.delete("k38");
     await writer.set("k37.5", "inserted");
@@ -212,12 +212,12 @@ test("a prefix is deleted at one revision through any node, and watchers see eve
     const { revision } = await writer.range({ prefix: "jobs/" });
     const watch = client.watch({ prefix: "jobs" }, { fromRevision: revision + 1n });
     await watch.next();
-    const answer = await client.deleteRange({ prefix: "jobs/" }, { previousEntries: true });
-    expect(answer).toMatchObject({ deleted: 2, revision: revision + 1n, refused: false, more: false });
-    expect(shown(answer.entries)).toEqual([`jobs/1=${at}`, `jobs/2=${at}`]);
-    const told = await watch.next();
-    expect(told.value).toMatchObject({
-      revision: answer.revision,
+    const response = await client.deleteRange({ prefix: "jobs/" }, { previousEntries: true });
+    expect(response).toMatchObject({ deleted: 2, revision: revision + 1n, refused: false, more: false });
+    expect(shown(response.entries)).toEqual([`jobs/1=${at}`, `jobs/2=${at}`]);
+    const received = await watch.next();
+    expect(received.value).toMatchObject({
+      revision: response.revision,
       changes: [{ key: "jobs/1" }, { key: "jobs/2" }],
     });
     await watch.return(undefined);
@@ -236,8 +236,8 @@ test("a prefix is deleted at one revision through any node, and watchers see eve
 test("deleteRange asks the members for support if the store has not enabled it yet", async () => {
   const cluster = await TestCluster.start(onTestFinished, 1);
   vi.spyOn(cluster.node(1n).store.commandFormats, "allowed", "get").mockReturnValue(1);
-  const asking = vi.spyOn(CommandFormatMonitor.prototype, "require").mockResolvedValue();
-  onTestFinished(() => asking.mockRestore());
+  const formatCheck = vi.spyOn(CommandFormatMonitor.prototype, "require").mockResolvedValue();
+  onTestFinished(() => formatCheck.mockRestore());
   expect(await clientOf(cluster.endpoints).deleteRange({ prefix: "" })).toMatchObject({ deleted: 0 });
-  expect(asking).toHaveBeenCalledWith(2);
+  expect(formatCheck).toHaveBeenCalledWith(2);
 });

@@ -131,12 +131,12 @@ describe("a lock", () => {
     };
     const waitingB = take("b", second);
     await queued(2);
-    const givingUp = new AbortController();
-    const impatient = third.lock("jobs", { signal: givingUp.signal });
+    const cancelling = new AbortController();
+    const impatient = third.lock("jobs", { signal: cancelling.signal });
     await queued(3);
     const waitingC = take("c", third);
     await queued(4);
-    givingUp.abort(new Error("no time"));
+    cancelling.abort(new Error("no time"));
     await expect(impatient).rejects.toThrow("no time");
     await queued(3);
     expect(had).toEqual(["a"]);

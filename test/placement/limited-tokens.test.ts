@@ -182,13 +182,13 @@ test("each watch is authorized separately, and a change of prefixes ends the str
   const [watch, kv] = [createClient(Watch, transport), createClient(KV, transport)];
   const headers = { token: made.app.token };
   const open = (...keys: string[]) => {
-    const asked = async function* () {
+    const requests = async function* () {
       for (const key of keys) {
         const value = { key: bytes(key) };
         yield create(WatchRequestSchema, { requestUnion: { case: "createRequest", value } });
       }
     };
-    const responses = watch.watch(asked(), { headers })[Symbol.asyncIterator]();
+    const responses = watch.watch(requests(), { headers })[Symbol.asyncIterator]();
     return async () => (await responses.next()).value;
   };
   const refused = {
@@ -214,14 +214,14 @@ test("each watch is authorized separately, and a change of prefixes ends the str
 test("a stream with only forbidden watches ends when its requests do", async () => {
   const { cluster } = await start(1);
   const watch = createClient(Watch, createGrpcTransport({ baseUrl: `http://${cluster.address(1n)}` }));
-  const asked = async function* () {
+  const requests = async function* () {
     const value = { key: bytes("other") };
     yield create(WatchRequestSchema, { requestUnion: { case: "createRequest", value } });
   };
-  const told: boolean[] = [];
-  for await (const { canceled } of watch.watch(asked(), { headers: { token: made.app.token } }))
-    told.push(canceled);
-  expect(told).toEqual([true]);
+  const received: boolean[] = [];
+  for await (const { canceled } of watch.watch(requests(), { headers: { token: made.app.token } }))
+    received.push(canceled);
+  expect(received).toEqual([true]);
 });
 
 test("the JSON gateway accepts a token with or without the Bearer prefix", async () => {

@@ -91,14 +91,14 @@ interface Held {
 const PATIENCE_TURNS = 5_000;
 
 /** Resolves with the result, or with undefined if the promise does not settle soon. */
-export async function soon<T>(answer: Promise<T>): Promise<T | undefined> {
+export async function soon<T>(promise: Promise<T>): Promise<T | undefined> {
   let hasEnded = false;
   const end = () => {
     hasEnded = true;
   };
-  answer.then(end, end);
+  promise.then(end, end);
   await turnsUntil(() => hasEnded);
-  return hasEnded ? answer : undefined;
+  return hasEnded ? promise : undefined;
 }
 
 export async function turnsUntil(isDone: () => boolean): Promise<void> {

@@ -168,13 +168,13 @@ test("every RPC has a known largest response", () => {
 });
 
 // DeleteRange goes last, because it deletes keys that the others read.
-const ASKED = Object.entries(LARGEST)
+const CALLS = Object.entries(LARGEST)
   .filter(([name]) => name !== "KvService/DeleteRange")
   .concat(Object.entries(LARGEST).filter(([name]) => name === "KvService/DeleteRange"))
-  .flatMap(([name, ask]) => (ask === SMALL ? [] : [{ name, ask }]));
+  .flatMap(([name, send]) => (send === SMALL ? [] : [{ name, send }]));
 
-test.each(ASKED)("$name responses fit gRPC's default message limit", async ({ ask }) => {
-  await ask();
+test.each(CALLS)("$name responses fit gRPC's default message limit", async ({ send }) => {
+  await send();
 });
 
 const middle = { case: "interval", value: { start: "big/2", end: "big/5" } } as const;

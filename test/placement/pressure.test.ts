@@ -111,7 +111,7 @@ const UNREAD: readonly Unread[] = [
   },
 ];
 /** Only members may open these. See test/transport/snapshots/snapshot-stream.test.ts. */
-const OF_PEERS: readonly DescMethodStreaming[] = [PlacementCenterService.method.installSnapshot];
+const PEER_METHODS: readonly DescMethodStreaming[] = [PlacementCenterService.method.installSnapshot];
 
 const isStreaming = (method: { readonly methodKind: string }): method is DescMethodStreaming =>
   method.methodKind !== "unary";
@@ -120,7 +120,7 @@ test("every streaming RPC is listed", () => {
   const all = [file_service, file_etcd_rpc, file_etcd_election]
     .flatMap(({ services }) => services.flatMap(({ methods }) => methods))
     .filter(isStreaming);
-  const known = [...UNREAD.map(({ method }) => method), ...OF_PEERS];
+  const known = [...UNREAD.map(({ method }) => method), ...PEER_METHODS];
   expect(all.filter((method) => !known.includes(method)).map(String)).toEqual([]);
 });
 
@@ -143,10 +143,10 @@ async function openUnread(address: string, { method, requests, staysOpen = false
     te: "trailers",
   });
   stream.on("error", () => undefined);
-  const answered = once(stream, "response");
+  const responded = once(stream, "response");
   stream.write(requests);
   if (!staysOpen) stream.end();
-  const [headers] = await answered;
+  const [headers] = await responded;
   expect(headers, `${method}`).toMatchObject({ ":status": 200 });
   return session;
 }

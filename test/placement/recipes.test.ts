@@ -76,7 +76,13 @@ test("leader election: a candidate campaigns again after an outage", async () =>
   const lead = vi.fn(async () => stop.abort());
   await inTime(leadWhenElected(client, "controller", "a", lead, stop.signal));
   expect(lead).toHaveBeenCalledOnce();
-  const refusal = new PlacementError("you may not", "permissionDenied", "notApplied", undefined, undefined);
+  const refusal = new PlacementError(
+    "permission denied",
+    "permissionDenied",
+    "notApplied",
+    undefined,
+    undefined,
+  );
   campaign.mockRejectedValueOnce(refusal);
   const { signal } = new AbortController();
   await expect(leadWhenElected(client, "controller", "a", lead, signal)).rejects.toBe(refusal);

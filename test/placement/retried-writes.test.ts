@@ -8,7 +8,7 @@ import { PlacementError } from "../../src/placement/client/error.js";
 import { freePorts, TestCluster } from "./cluster.js";
 
 /** Starts a proxy that forwards everything until it is told to drop responses. */
-async function answerSwallower(target: string) {
+async function responseDropper(target: string) {
   const [port = 0] = await freePorts(1);
   const [host, targetPort] = target.split(":");
   let swallowing = false;
@@ -48,10 +48,10 @@ async function answerSwallower(target: string) {
 }
 
 /** Writes "mine" to `k` and drops the response. Another client writes "theirs" before the first one notices. */
-async function loseAnswer(retryUnknown: boolean) {
+async function loseResponse(retryUnknown: boolean) {
   const cluster = await TestCluster.start(onTestFinished, 3);
   const [first = "", second = ""] = cluster.endpoints;
-  const proxy = await answerSwallower(first);
+  const proxy = await responseDropper(first);
   const client = new PlacementClient({
     endpoints: [proxy.address, second],
     random: () => 0,
@@ -74,12 +74,12 @@ async function loseAnswer(retryUnknown: boolean) {
 }
 
 test("a retried write returns its first result and does not undo a later write", async () => {
-  const { outcome, before } = await loseAnswer(true);
+  const { outcome, before } = await loseResponse(true);
   expect(outcome).toMatchObject({ revision: before, refused: false });
 });
 
 test("without retryUnknown, a write is not retried and reports an unknown outcome", async () => {
-  const { outcome } = await loseAnswer(false);
+  const { outcome } = await loseResponse(false);
   expect(outcome).toBeInstanceOf(PlacementError);
   expect(outcome).toMatchObject({ outcome: "unknown" });
 });

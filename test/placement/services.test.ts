@@ -174,7 +174,7 @@ describe("membership and leadership", () => {
   });
 
   test("invalid membership changes are rejected with a reason", async () => {
-    const cluster = await TestCluster.start(onTestFinished, 3);
+    const cluster = await TestCluster.start(onTestFinished, 3, { spare: 1 });
     const client = clientOf(cluster.endpoints);
     const reasons = async (calls: readonly Promise<unknown>[]) =>
       (await Promise.all(calls.map((call) => failureOf(call)))).map(({ reason, outcome }) => [
@@ -182,7 +182,9 @@ describe("membership and leadership", () => {
         outcome,
       ]);
     await cluster.leader();
-    expect(await reasons([client.addLearner(4n, "nowhere"), client.addLearner(0n, "127.0.0.1:1")])).toEqual([
+    expect(
+      await reasons([client.addLearner(4n, "nowhere"), client.addLearner(0n, cluster.address(4n))]),
+    ).toEqual([
       ["invalidArgument", "notApplied"],
       ["invalidArgument", "notApplied"],
     ]);
@@ -199,8 +201,8 @@ describe("membership and leadership", () => {
     const connections = dialer();
     for (const { node } of cluster.nodes) {
       const service = createClient(RaftMetricsService, connections.dial(cluster.address(node.id)));
-      const answer = await service.leader({});
-      expect([answer.leaderId, answer.leaderAddress]).toEqual([leader, cluster.address(leader)]);
+      const response = await service.leader({});
+      expect([response.leaderId, response.leaderAddress]).toEqual([leader, cluster.address(leader)]);
       const { membership, clusterId } = await service.members({});
       expect(clusterId).toBe("test");
       expect(membership?.members.map(({ id, address }) => [id, address])).toEqual([...cluster.addresses]);

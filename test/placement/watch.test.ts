@@ -60,7 +60,7 @@ test("every node delivers the same changes in the same order", async () => {
     ),
   );
   await writer.set("x/1", "one");
-  await writer.set("other", "not of interest");
+  await writer.set("other", "unwatched");
   await writer.set("x/1", "two");
   await writer.txn({
     success: [
@@ -173,12 +173,13 @@ test("a watch fails as compacted only if no node retains its revision", async ()
 
 test("a watch fails as compacted even when some endpoints are unreachable", async () => {
   const cluster = await TestCluster.start(onTestFinished, 3, {
+    spare: 1,
     overrides: { limits: { historyRevisions: 10 } },
   });
   const writer = clientOf(cluster.endpoints);
   for (let number = 0; number < 30; number += 1) await writer.set(`k${number}`, "v");
   const [first = "", ...others] = cluster.endpoints;
-  const gone = "127.0.0.1:1";
+  const gone = cluster.address(4n);
   const client = clientOf([first, gone, ...others, gone]);
   const updates = client.watch({ prefix: "k" }, { fromRevision: 5n });
   await expect(updates.next()).rejects.toMatchObject({ reason: "compacted", outcome: "notApplied" });

@@ -62,8 +62,8 @@ const forgetfulNode = (): Routes => (router) => {
 
 /** Nodes on which one write takes, or would take, several calls. */
 const SLOW_NODES: Readonly<Record<string, () => Routes>> = {
-  "never answers": () => (router) => router.service(KvService, { exists: silence, set: silence }),
-  "has forgotten its client": forgetfulNode,
+  "never responds": () => (router) => router.service(KvService, { exists: silence, set: silence }),
+  "has expired its session": forgetfulNode,
 };
 
 test.each(Object.entries(SLOW_NODES))("a write ends at its deadline on a node that %s", async (_, routes) => {
@@ -131,17 +131,17 @@ test.each([
   [0, 1_000],
   [0.8, 1_200],
 ])("adds jitter to a retry delay of one second: random %d waits %d ms", async (random, ms) => {
-  const askedMs: number[] = [];
+  const requestedMs: number[] = [];
   const get = () => {
-    askedMs.push(performance.now());
-    if (askedMs.length > 1) return {};
+    requestedMs.push(performance.now());
+    if (requestedMs.length > 1) return {};
     const { code, outcome } = ERROR_TABLE.inboxFull;
     const value = { reason: "inboxFull", outcome, retryAfterMs: 1_000 };
     throw new ConnectError("busy", code, undefined, [{ desc: ErrorDetailSchema, value }]);
   };
   const { client } = start((router) => router.service(KvService, { get }), { random: () => random });
   await inTime(client.get("k"));
-  const [first = 0, second = 0] = askedMs;
+  const [first = 0, second = 0] = requestedMs;
   expect(second - first).toBeGreaterThanOrEqual(ms);
   expect(second - first).toBeLessThan(ms + 100);
 });
@@ -175,9 +175,9 @@ test("a bare status code determines a write's outcome and whether a read is retr
   const codes = Object.values(Code).filter((code) => typeof code === "number");
   expect(codes.length).toBeGreaterThan(REFUSING.length);
   for (const code of codes) {
-    const asked = { Set: 0, Get: 0 };
-    const refuse = (method: keyof typeof asked) => () => {
-      asked[method] += 1;
+    const attempts = { Set: 0, Get: 0 };
+    const refuse = (method: keyof typeof attempts) => () => {
+      attempts[method] += 1;
       throw new ConnectError("no", code);
     };
     const { client } = start((router) =>
@@ -189,7 +189,7 @@ test("a bare status code determines a write's outcome and whether a read is retr
     await expect(inTime(written), Code[code]).rejects.toMatchObject({ outcome });
     const read = client.get("k", { deadlineMs: 1_000 });
     await expect(inTime(read), Code[code]).rejects.toMatchObject({ outcome: "notApplied" });
-    expect([asked.Set, asked.Get > 1], Code[code]).toEqual([1, !isRefusal]);
+    expect([attempts.Set, attempts.Get > 1], Code[code]).toEqual([1, !isRefusal]);
   }
 });
 

@@ -31,7 +31,7 @@ async function* progressMarks() {
 
 /** Simulates three nodes that serve every call, unless `befall` injects a fault for a node and method. */
 function start(endpoints: readonly string[]) {
-  const asked: string[] = [];
+  const attempts: string[] = [];
   const reads: object[] = [];
   const cluster = {
     members: ["a:1"],
@@ -39,12 +39,12 @@ function start(endpoints: readonly string[]) {
     clusterId: "first",
     befall: (_endpoint: string, _method: string): "refused" | undefined => undefined,
   };
-  const answer = (request: object) => {
+  const respond = (request: object) => {
     reads.push(request);
     return { revision: 1n };
   };
   const node = createRouterTransport((router) => {
-    router.service(KvService, { get: answer, exists: answer, range: answer, watch: progressMarks });
+    router.service(KvService, { get: respond, exists: respond, range: respond, watch: progressMarks });
     router.service(RaftMetricsService, {
       members: () => {
         const { members, index, clusterId } = cluster;
@@ -54,24 +54,24 @@ function start(endpoints: readonly string[]) {
     });
     router.service(RaftAdminService, { takeSnapshot: () => ({}) });
   });
-  const ways = new Map<string, FaultyNetwork>();
+  const networks = new Map<string, FaultyNetwork>();
   const wayTo = (endpoint: string) => {
-    const way = ways.get(endpoint) ?? new FaultyNetwork(node);
-    ways.set(endpoint, way);
-    way.befall = (method) => {
-      asked.push(`${endpoint} ${method}`);
+    const network = networks.get(endpoint) ?? new FaultyNetwork(node);
+    networks.set(endpoint, network);
+    network.befall = (method) => {
+      attempts.push(`${endpoint} ${method}`);
       return cluster.befall(endpoint, method);
     };
-    return way;
+    return network;
   };
   const dialer = {
     dial: (endpoint: string) => wayTo(endpoint).dial(),
-    neverSent: (error: unknown) => [...ways.values()].some((way) => way.neverSent(error)),
+    neverSent: (error: unknown) => [...networks.values()].some((network) => network.neverSent(error)),
     close: async () => {},
   };
   const client = new PlacementClient({ endpoints, dialer, random: () => 0 });
   onTestFinished(() => client.close());
-  return { client, cluster, asked, reads };
+  return { client, cluster, attempts, reads };
 }
 
 /**
@@ -79,15 +79,15 @@ function start(endpoints: readonly string[]) {
  * returns the client's endpoints.
  */
 function teacherOf(
-  { client, cluster, asked }: ReturnType<typeof start>,
+  { client, cluster, attempts }: ReturnType<typeof start>,
   use: () => Promise<unknown> = () => client.get("k"),
 ) {
   return async (...members: readonly string[]) => {
     cluster.members = [...members];
     await vi.advanceTimersByTimeAsync(QUIET_MS);
-    const before = asked.length;
+    const before = attempts.length;
     await inTime(use());
-    await turnsUntil(() => asked.slice(before).some((call) => call.endsWith("Members")));
+    await turnsUntil(() => attempts.slice(before).some((call) => call.endsWith("Members")));
     // The response arrives a few turns after the request.
     let turns = 0;
     await turnsUntil(() => turns++ === 20);
@@ -115,7 +115,7 @@ test("a client that only watches discovers new members without reconnecting", as
   const learn = teacherOf(started, () => updates.next());
   expect(await learn("a:1", "b:1")).toEqual(["a:1", "b:1"]);
   expect(await learn("a:1", "c:1")).toEqual(["a:1", "c:1"]);
-  expect(started.asked.filter((call) => call.endsWith("Watch"))).toHaveLength(1);
+  expect(started.attempts.filter((call) => call.endsWith("Watch"))).toHaveLength(1);
   await updates.return?.(undefined);
 });
 
@@ -151,9 +151,9 @@ const QUESTIONS: readonly (readonly [
 test.each(QUESTIONS)(
   "limits member refreshes: endpoints %j, a call every %i ms, failures: %s",
   async (endpoints, everyMs, fails, least, most) => {
-    const { client, cluster, asked } = start(endpoints);
+    const { client, cluster, attempts } = start(endpoints);
     await inTime(client.get("k"));
-    asked.length = 0;
+    attempts.length = 0;
     for (let call = 0; call < 24; call += 1) {
       await vi.advanceTimersByTimeAsync(everyMs);
       let isDue = fails;
@@ -164,19 +164,19 @@ test.each(QUESTIONS)(
       };
       await inTime(client.get("k"));
     }
-    const questions = asked.filter((call) => call.endsWith("Members")).length;
+    const questions = attempts.filter((call) => call.endsWith("Members")).length;
     expect(questions).toBeGreaterThanOrEqual(least);
     expect(questions).toBeLessThanOrEqual(most);
   },
 );
 
 test("only one member request is in flight at a time, and it times out", async () => {
-  let asked = 0;
+  let attempts = 0;
   const node = createRouterTransport(({ service }) => {
     service(KvService, { get: () => ({}) });
     service(RaftMetricsService, {
       members: (_, { signal }) => {
-        asked += 1;
+        attempts += 1;
         return new Promise((_, reject) => signal.addEventListener("abort", () => reject(signal.reason)));
       },
     });
@@ -186,28 +186,28 @@ test("only one member request is in flight at a time, and it times out", async (
   for (const minutes of [1, 2]) {
     await vi.advanceTimersByTimeAsync(QUIET_MS);
     await inTime(Promise.all(["a", "b", "c"].map((key) => client.get(key))));
-    await turnsUntil(() => asked >= minutes);
-    expect(asked).toBe(minutes);
+    await turnsUntil(() => attempts >= minutes);
+    expect(attempts).toBe(minutes);
     await vi.advanceTimersByTimeAsync(QUIET_MS);
   }
 });
 
 test("calls stick to the last node that responded until it fails", async () => {
-  const { client, cluster, asked } = start(["a:1", "b:1", "c:1"]);
-  const askedWhileDown = async (...down: readonly string[]) => {
+  const { client, cluster, attempts } = start(["a:1", "b:1", "c:1"]);
+  const triedWhileDown = async (...down: readonly string[]) => {
     cluster.befall = (endpoint) => (down.includes(endpoint) ? "refused" : undefined);
-    asked.length = 0;
+    attempts.length = 0;
     await inTime(client.get("k", { deadlineMs: 100 }).catch(() => undefined));
-    return asked.flatMap((call) => (call.endsWith("Get") ? call.slice(0, 3) : []));
+    return attempts.flatMap((call) => (call.endsWith("Get") ? call.slice(0, 3) : []));
   };
-  expect(await askedWhileDown("a:1")).toEqual(["a:1", "b:1"]);
-  expect(await askedWhileDown()).toEqual(["b:1"]);
-  expect((await askedWhileDown("a:1", "b:1", "c:1")).slice(0, 3)).toEqual(["b:1", "a:1", "c:1"]);
-  expect(await askedWhileDown()).toEqual(["a:1"]);
+  expect(await triedWhileDown("a:1")).toEqual(["a:1", "b:1"]);
+  expect(await triedWhileDown()).toEqual(["b:1"]);
+  expect((await triedWhileDown("a:1", "b:1", "c:1")).slice(0, 3)).toEqual(["b:1", "a:1", "c:1"]);
+  expect(await triedWhileDown()).toEqual(["a:1"]);
 });
 
 test("a call to a specific node is retried only there, and does not redirect others", async () => {
-  const { client, cluster, asked } = start(["a:1", "b:1", "c:1"]);
+  const { client, cluster, attempts } = start(["a:1", "b:1", "c:1"]);
   const leader = { leaderId: 2n, leaderAddress: "b:1" };
   const calls: Readonly<Record<string, () => Promise<unknown>>> = {
     Metrics: () => client.metrics("c:1"),
@@ -222,10 +222,10 @@ test("a call to a specific node is retried only there, and does not redirect oth
       if (failures === 2) throw toConnectError(new ServiceError("shuttingDown", "later"), "write", leader);
       return undefined;
     };
-    asked.length = 0;
+    attempts.length = 0;
     await inTime(call());
     await inTime(client.get("k"));
-    expect(asked.filter((each) => !each.endsWith("Members"))).toEqual([
+    expect(attempts.filter((each) => !each.endsWith("Members"))).toEqual([
       ...Array(3).fill(`c:1 ${method}`),
       "a:1 Get",
     ]);
@@ -243,19 +243,19 @@ test.each(["metrics", "takeSnapshot", "compact"] as const)(
 );
 
 test("a write carries its sequence, the finished writes and the newest known revision", async () => {
-  const told: unknown[] = [];
+  const received: unknown[] = [];
   const node = createRouterTransport((router) =>
     router.service(KvService, {
       exists: () => ({ revision: 5n }),
       set: ({ writeId }) => {
-        told.push([writeId?.sequence, writeId?.finishedBelow, writeId?.knownRevision]);
-        return { revision: 5n + BigInt(told.length) };
+        received.push([writeId?.sequence, writeId?.finishedBelow, writeId?.knownRevision]);
+        return { revision: 5n + BigInt(received.length) };
       },
     }),
   );
   const client = new PlacementClient({ endpoints: "a:1", dialer: new FaultyNetwork(node) });
   for (let write = 0; write < 3; write += 1) await inTime(client.set("k", "v"));
-  expect(told).toEqual([
+  expect(received).toEqual([
     [1n, 1n, 5n],
     [2n, 2n, 6n],
     [3n, 3n, 7n],

@@ -8,11 +8,11 @@ import { DeadlineBeforeSending, TransportError } from "../../../src/rpc/transpor
 import { ERROR_TABLE, type ErrorReason, isKnownReason } from "../../../src/services/connect-errors.js";
 import {
   endOf,
+  failsWith,
   inOrder,
   LOST,
   REFUSED,
   type Reply,
-  says,
   scriptedClient,
   UNTRUSTED,
 } from "./scripted-nodes.js";
@@ -20,35 +20,44 @@ import {
 const endpoints = ["a:1", "b:1", "c:1"];
 
 /** `nowhere`: every node would return the error. `elsewhere`: this node always will. `later`: the error may be temporary. */
-const TRIED_AGAIN: Readonly<Record<ErrorReason, "nowhere" | "elsewhere" | "later">> = {
-  invalidArgument: "nowhere",
-  tooLarge: "nowhere",
-  membershipRefused: "nowhere",
-  compacted: "nowhere",
-  sessionExpired: "nowhere",
-  answerLost: "nowhere",
-  txnAnswerLost: "nowhere",
-  leaseNotFound: "nowhere",
-  unsupported: "nowhere",
-  unauthenticated: "nowhere",
-  permissionDenied: "nowhere",
-  notMember: "elsewhere",
-  unknownGroup: "elsewhere",
-  notLeader: "later",
-  noLeader: "later",
-  proposalDropped: "later",
-  readDropped: "later",
-  outcomeUnknown: "later",
-  deadlineExceeded: "later",
-  aborted: "later",
-  internal: "later",
-  nodeStopped: "later",
-  shuttingDown: "later",
-  inboxFull: "later",
-  noSpace: "later",
-  watcherTooSlow: "later",
+const RETRY_POLICY: Readonly<Record<ErrorReason, "never" | "onAnotherNode" | "afterBackoff">> = {
+  invalidArgument: "never",
+  tooLarge: "never",
+  membershipRefused: "never",
+  compacted: "never",
+  sessionExpired: "never",
+  answerLost: "never",
+  txnAnswerLost: "never",
+  leaseNotFound: "never",
+  unsupported: "never",
+  unauthenticated: "never",
+  permissionDenied: "never",
+  notMember: "onAnotherNode",
+  unknownGroup: "onAnotherNode",
+  notLeader: "afterBackoff",
+  noLeader: "afterBackoff",
+  proposalDropped: "afterBackoff",
+  readDropped: "afterBackoff",
+  outcomeUnknown: "afterBackoff",
+  deadlineExceeded: "afterBackoff",
+  aborted: "afterBackoff",
+  internal: "afterBackoff",
+  nodeStopped: "afterBackoff",
+  shuttingDown: "afterBackoff",
+  inboxFull: "afterBackoff",
+  noSpace: "afterBackoff",
+  watcherTooSlow: "afterBackoff",
 };
-const ASKED = { nowhere: ["a:1"], elsewhere: ["a:1", "b:1"], later: ["a:1", "b:1", "a:1"] };
+const RETRY_TITLES = {
+  never: "not retried",
+  onAnotherNode: "retried on another node",
+  afterBackoff: "retried after a backoff",
+};
+const ENDPOINTS_TRIED = {
+  never: ["a:1"],
+  onAnotherNode: ["a:1", "b:1"],
+  afterBackoff: ["a:1", "b:1", "a:1"],
+};
 const OUTCOMES = new Map([
   [ErrorDetail_Outcome.NOT_APPLIED, "notApplied"],
   [ErrorDetail_Outcome.UNKNOWN, "unknown"],
@@ -56,18 +65,18 @@ const OUTCOMES = new Map([
 ]);
 
 describe.each(Object.keys(ERROR_TABLE).filter(isKnownReason))("%s", (reason) => {
-  test(`a read is retried ${TRIED_AGAIN[reason]}`, async () => {
-    const script = inOrder("Get", says(reason), says(reason), {});
+  test(`a read is ${RETRY_TITLES[RETRY_POLICY[reason]]}`, async () => {
+    const script = inOrder("Get", failsWith(reason), failsWith(reason), {});
     const { client, callsOf } = scriptedClient(script, { endpoints: "a:1,b:1" });
     await endOf(client.get("k"));
-    expect(callsOf("Get").map(({ endpoint }) => endpoint)).toEqual(ASKED[TRIED_AGAIN[reason]]);
+    expect(callsOf("Get").map(({ endpoint }) => endpoint)).toEqual(ENDPOINTS_TRIED[RETRY_POLICY[reason]]);
   });
 
   // The client starts a new session after this error; see forgotten-sessions.test.ts.
   if (reason === "sessionExpired") return;
 
   test("a write reports the node's reason and outcome", async () => {
-    const cause = says(reason);
+    const cause = failsWith(reason);
     const { client } = scriptedClient(inOrder("Set", cause), { deadlineMs: 10 });
     const error = await endOf(client.set("k", "v"));
     expect(error).toBeInstanceOf(PlacementError);
@@ -78,17 +87,22 @@ describe.each(Object.keys(ERROR_TABLE).filter(isKnownReason))("%s", (reason) => 
 
 test("an unrecognized reason is not retried, and a missing outcome counts as unknown", async () => {
   const value = { reason: "tooHot", requestId: "17" };
-  const cause = new ConnectError("too hot", Code.Unavailable, undefined, [
+  const cause = new ConnectError("internal failure", Code.Unavailable, undefined, [
     { desc: ErrorDetailSchema, value },
   ]);
   const { client, callsOf } = scriptedClient(inOrder("Set", cause), { endpoints });
   const error = await endOf(client.set("k", "v"));
-  expect(error).toMatchObject({ reason: "tooHot", outcome: "unknown", message: "too hot", requestId: "17" });
+  expect(error).toMatchObject({
+    reason: "tooHot",
+    outcome: "unknown",
+    message: "internal failure",
+    requestId: "17",
+  });
   expect(callsOf("Set")).toHaveLength(1);
 });
 
 describe("transport errors", () => {
-  const tooLarge = new TransportError("tooLarge", "the answer is too large");
+  const tooLarge = new TransportError("tooLarge", "the response is too large");
 
   test.each([
     ["a refused connection", REFUSED, false, "unreachable", true, true],
@@ -110,37 +124,43 @@ describe("transport errors", () => {
   });
 
   test("the message names the node once", () => {
-    const told = (message: string) => failureOf(new ConnectError(message), "a:1", true, () => true).message;
-    expect([told("it broke"), told("a:1 is down")]).toEqual(["a:1: it broke", "a:1 is down"]);
+    const messageOf = (message: string) =>
+      failureOf(new ConnectError(message), "a:1", true, () => true).message;
+    expect([messageOf("it broke"), messageOf("a:1 is down")]).toEqual(["a:1: it broke", "a:1 is down"]);
   });
 });
 
 describe("retry order and backoff", () => {
   /** Returns the node and time of each attempt of a read that gets these replies. */
-  async function wayOf(...replies: readonly Reply[]): Promise<string[]> {
+  async function attemptsOf(...replies: readonly Reply[]): Promise<string[]> {
     const { client, callsOf } = scriptedClient(inOrder("Get", ...replies), { endpoints });
     await endOf(client.get("k"));
     return callsOf("Get").map(({ endpoint, atMs }) => `${endpoint} at ${atMs}`);
   }
-  const follows = (leaderAddress: string) => says("notLeader", { leaderAddress });
+  const follows = (leaderAddress: string) => failsWith("notLeader", { leaderAddress });
 
   test("follows a leader hint at once, unless that node was tried in this round", async () => {
-    const way = await wayOf(follows("c:1"), follows("a:1"), {});
-    expect(way).toEqual(["a:1 at 0", "c:1 at 0", "b:1 at 0"]);
+    const attempts = await attemptsOf(follows("c:1"), follows("a:1"), {});
+    expect(attempts).toEqual(["a:1 at 0", "c:1 at 0", "b:1 at 0"]);
   });
 
   test("starts the next round at the last hinted leader", async () => {
-    const way = await wayOf(REFUSED, REFUSED, follows("b:1"), {});
-    expect(way).toEqual(["a:1 at 0", "b:1 at 0", "c:1 at 0", "b:1 at 10"]);
+    const attempts = await attemptsOf(REFUSED, REFUSED, follows("b:1"), {});
+    expect(attempts).toEqual(["a:1 at 0", "b:1 at 0", "c:1 at 0", "b:1 at 10"]);
   });
 
   test("honours retryAfterMs only after every node has been tried", async () => {
-    const busy = says("inboxFull", { retryAfterMs: 700 });
-    expect(await wayOf(busy, busy, busy, {})).toEqual(["a:1 at 0", "b:1 at 0", "c:1 at 0", "a:1 at 700"]);
+    const busy = failsWith("inboxFull", { retryAfterMs: 700 });
+    expect(await attemptsOf(busy, busy, busy, {})).toEqual([
+      "a:1 at 0",
+      "b:1 at 0",
+      "c:1 at 0",
+      "a:1 at 700",
+    ]);
   });
 
   test("doubles the backoff each round up to 500 ms, even if a node advises less", async () => {
-    const { client, callsOf } = scriptedClient(inOrder("Get", says("noLeader", { retryAfterMs: 1 })));
+    const { client, callsOf } = scriptedClient(inOrder("Get", failsWith("noLeader", { retryAfterMs: 1 })));
     await endOf(client.get("k", { deadlineMs: 1_000 }));
     expect(callsOf("Get").map(({ atMs }) => atMs)).toEqual([0, 10, 30, 70, 150, 310, 560, 810]);
   });
@@ -149,8 +169,8 @@ describe("retry order and backoff", () => {
     const script = inOrder("Get", REFUSED, REFUSED, REFUSED, {});
     const { client, callsOf } = scriptedClient(script, { endpoints, random: () => 0.8 });
     await endOf(client.get("k"));
-    const way = callsOf("Get").map(({ endpoint, atMs }) => `${endpoint} at ${atMs}`);
-    expect(way).toEqual(["c:1 at 0", "b:1 at 0", "a:1 at 0", "c:1 at 18"]);
+    const attempts = callsOf("Get").map(({ endpoint, atMs }) => `${endpoint} at ${atMs}`);
+    expect(attempts).toEqual(["c:1 at 0", "b:1 at 0", "a:1 at 0", "c:1 at 18"]);
   });
 
   test("fails over to discovered members without backoff", async () => {
@@ -165,15 +185,15 @@ describe("retry order and backoff", () => {
   });
 
   test("stops after a round in which every node fails permanently", async () => {
-    const stranger = says("notMember");
-    expect(await wayOf(REFUSED, stranger)).toEqual([
+    const notMember = failsWith("notMember");
+    expect(await attemptsOf(REFUSED, notMember)).toEqual([
       ...["a:1 at 0", "b:1 at 0", "c:1 at 0"],
       ...["a:1 at 10", "b:1 at 10", "c:1 at 10"],
     ]);
   });
 
   test("times out an attempt after half the remaining time, but no sooner than 500 ms", async () => {
-    expect(await wayOf("silence")).toEqual([
+    expect(await attemptsOf("silence")).toEqual([
       ...["a:1 at 0", "b:1 at 2500", "c:1 at 3750"],
       ...["a:1 at 4385", "b:1 at 4885"],
     ]);
@@ -192,7 +212,7 @@ describe("retry order and backoff", () => {
   });
 
   test("a failed call to a specific node does not change the preferred node", async () => {
-    const script = inOrder("Metrics", says("invalidArgument"));
+    const script = inOrder("Metrics", failsWith("invalidArgument"));
     let isDown = true;
     const { client, callsOf } = scriptedClient(
       (call) => (call.endpoint === "a:1" && isDown ? REFUSED : script(call)),
@@ -210,7 +230,7 @@ describe("the error reported at the deadline", () => {
   test.each<[string, readonly Reply[], object]>([
     [
       "reports the last error from a node",
-      [says("inboxFull"), says("noLeader"), REFUSED],
+      [failsWith("inboxFull"), failsWith("noLeader"), REFUSED],
       { reason: "noLeader" },
     ],
     [
@@ -229,10 +249,10 @@ describe("the error reported at the deadline", () => {
       { reason: "deadlineExceeded" },
     ],
     ["reports a refused connection that follows a timeout", ["silence", REFUSED], { reason: "unreachable" }],
-  ])("%s", async (_, replies, told) => {
+  ])("%s", async (_, replies, messageOf) => {
     const { client } = scriptedClient(inOrder("Get", ...replies), { endpoints, deadlineMs: 1_200 });
     const error = await endOf(client.get("k"));
-    expect(error).toMatchObject({ ...told, message: expect.stringContaining("within 1200 ms") });
+    expect(error).toMatchObject({ ...messageOf, message: expect.stringContaining("within 1200 ms") });
   });
 });
 
@@ -245,48 +265,48 @@ describe("cancellation", () => {
   test.each([
     [REFUSED, { reason: "aborted", outcome: "notApplied" }],
     [LOST, { reason: "aborted", outcome: "unknown" }],
-    [says("noLeader"), { reason: "noLeader", outcome: "notApplied" }],
-  ])("aborting between attempts ends the backoff and reports the outcome: %s", async (reply, told) => {
+    [failsWith("noLeader"), { reason: "noLeader", outcome: "notApplied" }],
+  ])("aborting between attempts ends the backoff and reports the outcome: %s", async (reply, messageOf) => {
     const { client, callsOf, nowMs } = scriptedClient(inOrder("Set", reply));
     const leaving = new AbortController();
     setTimeout(() => leaving.abort(), 5);
     const error = await endOf(client.set("k", "v", { signal: leaving.signal }));
     const message = expect.stringMatching(/^the caller cancelled the call; last error: /);
-    expect(error).toMatchObject({ ...told, message });
+    expect(error).toMatchObject({ ...messageOf, message });
     expect({ attempts: callsOf("Set").length, atMs: nowMs() }).toEqual({ attempts: 1, atMs: 5 });
     expect(vi.getTimerCount()).toBe(0);
   });
 
   test.each([
-    [says("answerLost"), { outcome: "applied", message: "says answerLost" }],
+    [failsWith("answerLost"), { outcome: "applied", message: "failed with answerLost" }],
     [REFUSED, { outcome: "notApplied", reason: "aborted" }],
-  ])("aborting during an attempt prevents retries and reports the outcome: %s", async (reply, told) => {
+  ])("aborting during an attempt prevents retries and reports the outcome: %s", async (reply, messageOf) => {
     const leaving = new AbortController();
-    const giveUp = () => {
+    const cancel = () => {
       leaving.abort();
       return reply;
     };
-    const { client, callsOf } = scriptedClient(({ method }) => (method === "Set" ? giveUp() : {}), {
+    const { client, callsOf } = scriptedClient(({ method }) => (method === "Set" ? cancel() : {}), {
       endpoints,
     });
-    expect(await endOf(client.set("k", "v", { signal: leaving.signal }))).toMatchObject(told);
+    expect(await endOf(client.set("k", "v", { signal: leaving.signal }))).toMatchObject(messageOf);
     expect(callsOf("Set")).toHaveLength(1);
   });
 });
 
 test("a non-retryable write reports its last failure, not an earlier node error", async () => {
-  const { client } = scriptedClient(inOrder("Set", says("noLeader"), "silence"), { endpoints });
+  const { client } = scriptedClient(inOrder("Set", failsWith("noLeader"), "silence"), { endpoints });
   const error = await endOf(client.set("k", "v", { retryUnknown: false }));
   expect(error).toMatchObject({ reason: "deadlineExceeded", outcome: "unknown", endpoint: "b:1" });
 });
 
-test("a write is reported as applied once a node says so, even after an unknown outcome", async () => {
-  const { client } = scriptedClient(inOrder("Set", LOST, says("answerLost")));
+test("a write is reported as applied once a node confirms it, even after an unknown outcome", async () => {
+  const { client } = scriptedClient(inOrder("Set", LOST, failsWith("answerLost")));
   expect(await endOf(client.set("k", "v"))).toMatchObject({ reason: "answerLost", outcome: "applied" });
 });
 
 test("the next write marks a failed write as finished, so the store can forget it", async () => {
-  const { client, callsOf } = scriptedClient(inOrder("Set", says("tooLarge"), {}));
+  const { client, callsOf } = scriptedClient(inOrder("Set", failsWith("tooLarge"), {}));
   await endOf(client.set("k", "v"));
   await client.set("k", "v");
   expect(callsOf("Set")[1]?.request).toMatchObject({ writeId: { sequence: "2", finishedBelow: "2" } });
@@ -311,7 +331,7 @@ describe.each(["watchMetrics", "downloadSnapshot"] as const)("%s", (name) => {
   test.each([
     [REFUSED, "unreachable"],
     [LOST, "connectionLost"],
-    [says("nodeStopped"), "nodeStopped"],
+    [failsWith("nodeStopped"), "nodeStopped"],
   ])("fails without trying another node: %s", async (cause, reason) => {
     const { client, sent } = scriptedClient(() => cause, { endpoints });
     const error = await endOf(client[name]("z:1").next());

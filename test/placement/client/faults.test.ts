@@ -52,12 +52,12 @@ const OPERATIONS: Readonly<Record<string, Operation>> = {
   watch: async (client, signal) => {
     const { revision } = await client.set("a", "1", { signal });
     await client.set("a", "2", { signal });
-    const told: unknown[] = [];
+    const received: unknown[] = [];
     for await (const { changes } of client.watch({ key: "a" }, { fromRevision: revision, signal })) {
-      for (const change of changes) told.push(change.kind === "set" && change.entry.text);
-      if (told.length >= 2) return told;
+      for (const change of changes) received.push(change.kind === "set" && change.entry.text);
+      if (received.length >= 2) return received;
     }
-    return told;
+    return received;
   },
   grantLease: async (client, signal) => {
     const lease = await client.grantLease({ ttlMs: 60_000, signal });
@@ -125,8 +125,8 @@ const ITERATIONS: Readonly<Record<string, Iteration>> = {
 
 /** Creates a node that responds to the first step of each iteration and then stays silent. */
 function silentNode() {
-  async function* once<T>(answer: T, { signal }: HandlerContext) {
-    yield answer;
+  async function* once<T>(response: T, { signal }: HandlerContext) {
+    yield response;
     await silence(signal);
   }
   const silence = (signal: AbortSignal) =>
@@ -181,7 +181,7 @@ async function start() {
     await inTime(part.txn({ success: ["a", "b"].map((key) => ({ kind: "set", key, value: "0" })) }));
     network.befall = befall;
     const outcome = await inTime(operation(part, signal, lease)).then(
-      (answer) => ({ answer }),
+      (response) => ({ response }),
       (error: unknown) => ({ error }),
     );
     network.befall = () => undefined;
@@ -212,7 +212,7 @@ test.each(Object.entries(OPERATIONS))(
       steps += 1;
       return undefined;
     });
-    expect(undisturbed.outcome).toHaveProperty("answer");
+    expect(undisturbed.outcome).toHaveProperty("response");
     expect(steps).toBeGreaterThan(0);
     for (const fault of ["refused", "lost"] satisfies Fault[]) {
       for (let failing = 1; failing <= steps; failing += 1) {
@@ -268,11 +268,11 @@ test("no attempt starts after the deadline, even if the backoff timer fires late
     attempts += 1;
     return "refused";
   };
-  const answer = client.get("a", { deadlineMs: 1_000 });
+  const response = client.get("a", { deadlineMs: 1_000 });
   await turnsUntil(() => vi.getTimerCount() > 0);
   // The backoff timer fires late.
   now.mockReturnValue(1_000);
-  await expect(inTime(answer)).rejects.toThrow("did not succeed within 1000 ms");
+  await expect(inTime(response)).rejects.toThrow("did not succeed within 1000 ms");
   expect(attempts).toBe(1);
 });
 
@@ -296,7 +296,7 @@ test("a call with an already aborted signal is rejected without being sent", asy
     attempts += 1;
     return undefined;
   };
-  const signal = AbortSignal.abort(new Error("no more need"));
+  const signal = AbortSignal.abort(new Error("no longer needed"));
   const refusal = { reason: "aborted", outcome: "notApplied", cause: signal.reason };
   await expect(client.set("a", "1", { signal })).rejects.toMatchObject(refusal);
   await expect(client.get("a", { signal })).rejects.toMatchObject(refusal);
@@ -312,16 +312,16 @@ test.each(Object.entries(ITERATIONS))(
     await iterate(client, signal).return(undefined);
     expect(await soon(firstOf(iterate(client, signal), () => true))).toBeDefined();
     expect(network.open).toBe(0);
-    const ways: Readonly<Record<string, (steps: AsyncGenerator<unknown>) => Promise<unknown>>> = {
+    const exits: Readonly<Record<string, (steps: AsyncGenerator<unknown>) => Promise<unknown>>> = {
       return: (steps) => steps.return(undefined),
       throw: (steps) => expect(steps.throw(new Error("enough"))).rejects.toThrow("enough"),
     };
-    for (const [way, leave] of Object.entries(ways)) {
+    for (const [exit, leave] of Object.entries(exits)) {
       const steps = iterate(client, signal);
       await steps.next();
       const next = steps.next();
       await turnsUntil(() => network.open > 0);
-      expect(await soon(leave(steps).then(() => "left")), way).toBe("left");
+      expect(await soon(leave(steps).then(() => "left")), exit).toBe("left");
       expect(await next).toMatchObject({ done: true });
       expect([network.open, getEventListeners(signal, "abort")]).toEqual([0, []]);
     }
@@ -361,12 +361,12 @@ test("closing a client ends a call that is waiting to retry", async () => {
 test("a lease granted while its client closes is not renewed", async () => {
   const { client } = await start();
   const part = client.namespace("part/");
-  for (const [closing, asking] of [
-    [part, part.namespace("of it/")],
+  for (const [closing, calling] of [
+    [part, part.namespace("nested/")],
     [part, part],
     [client, client],
   ] as const) {
-    const granting = asking.grantLease({ ttlMs: LONG_MS });
+    const granting = calling.grantLease({ ttlMs: LONG_MS });
     await closing.close();
     expect((await inTime(granting)).signal.aborted).toBe(true);
   }
@@ -408,8 +408,8 @@ test("locks given up during an outage are freed afterwards, although the lease l
   expect(await queue()).toBe(2);
   network.befall = () => "refused";
   const leftMs = performance.now();
-  leaving.abort(new Error("it took too long"));
-  await expect(inTime(waiting)).rejects.toThrow("it took too long");
+  leaving.abort(new Error("timed out"));
+  await expect(inTime(waiting)).rejects.toThrow("timed out");
   expect(performance.now() - leftMs).toBeLessThan(1_000);
   await expect(inTime(held.release())).rejects.toMatchObject({ reason: "unreachable" });
   network.befall = () => undefined;
@@ -421,7 +421,7 @@ test("locks given up during an outage are freed afterwards, although the lease l
 test("releasing a lock is not retried after permissionDenied or after its lease ends", async () => {
   const { client, network, lease } = await start();
   const own = vi.getTimerCount();
-  const refusal = new ServiceError("permissionDenied", "you may not");
+  const refusal = new ServiceError("permissionDenied", "permission denied");
   network.befall = () => {
     throw toConnectError(refusal, "write", { leaderId: undefined, leaderAddress: undefined });
   };

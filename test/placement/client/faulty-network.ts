@@ -24,9 +24,9 @@ export class FaultyNetwork implements ClientDialer {
         const fault = this.#next(method.name);
         const { own, leave } = this.#enter(signal);
         try {
-          const answer = await node.unary(method, own, ...call);
+          const response = await node.unary(method, own, ...call);
           if (fault === "lost") throw reset();
-          return answer;
+          return response;
         } finally {
           leave();
         }
@@ -35,8 +35,8 @@ export class FaultyNetwork implements ClientDialer {
         const fault = this.#next(method.name);
         const { own, leave } = this.#enter(signal);
         try {
-          const answer = await node.stream(method, own, ...call);
-          return { ...answer, message: untilFault(answer.message, fault, leave) };
+          const response = await node.stream(method, own, ...call);
+          return { ...response, message: untilFault(response.message, fault, leave) };
         } catch (error) {
           leave();
           throw error;

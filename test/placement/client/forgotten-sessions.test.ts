@@ -22,8 +22,8 @@ test.each(OUTCOMES)(
   "a write gets a new sequence only if it cannot have been applied: first fault %s",
   async (fault, numbers, outcome) => {
     const sent: bigint[] = [];
-    const { code, outcome: told } = ERROR_TABLE.sessionExpired;
-    const value = { reason: "sessionExpired", outcome: told };
+    const { code, outcome: reported } = ERROR_TABLE.sessionExpired;
+    const value = { reason: "sessionExpired", outcome: reported };
     const node = createRouterTransport((router) =>
       router.service(KvService, {
         exists: () => ({ revision: 8n }),
@@ -53,17 +53,17 @@ test.each(OUTCOMES)(
   },
 );
 
-const LOOKS: readonly (readonly [string, (request: ExistsRequest) => { revision: bigint }, number])[] = [
+const LOOKUPS: readonly (readonly [string, (request: ExistsRequest) => { revision: bigint }, number])[] = [
   [
-    "a node that lets the client read its own keys alone",
+    "a node that lets the client read only its own keys",
     ({ revisionOnly }) => (revisionOnly ? { revision: 8n } : denied()),
     1,
   ],
-  ["such a node of an older version", () => denied(), 2],
+  ["an older node that denies the revision lookup", () => denied(), 2],
   ["a node that lags behind", () => ({ revision: 7n }), 2],
 ];
 
-test.each(LOOKS)(
+test.each(LOOKUPS)(
   "a client's first write succeeds despite expired sessions on %s",
   async (_, exists, attempts) => {
     let sent = 0;
@@ -88,7 +88,7 @@ test.each(LOOKS)(
 );
 
 function denied(): never {
-  throw toConnectError(new ServiceError("permissionDenied", "these are not your keys"), "read", NO_LEADER);
+  throw toConnectError(new ServiceError("permissionDenied", "permission denied"), "read", NO_LEADER);
 }
 
 const FAULTS = [undefined, "refused", "lost"] as const;
@@ -106,7 +106,7 @@ function forgetfulLeader() {
       exists: () => ({ revision: 8n }),
       txn: () => ({ revision: 8n }),
       set: ({ writeId }) => {
-        if (writeId === undefined) throw new Error("the client numbers its writes");
+        if (writeId === undefined) throw new Error("the write has no id");
         if (sessions.admit(writeId).kind === "expired") {
           throw toConnectError(new ServiceError("sessionExpired", "forgotten"), "write", NO_LEADER);
         }

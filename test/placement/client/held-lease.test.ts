@@ -6,7 +6,7 @@ import { KvService } from "../../../src/gen/service_pb.js";
 import { PlacementClient } from "../../../src/placement/client/client.js";
 import { inTime, SIMULATED_TIMERS } from "../../support/simulated-time.js";
 import { FaultyNetwork } from "./faulty-network.js";
-import { endOf, inOrder, REFUSED, type Script, says, scriptedClient } from "./scripted-nodes.js";
+import { endOf, failsWith, inOrder, REFUSED, type Script, scriptedClient } from "./scripted-nodes.js";
 
 const TTL_MS = 2_000;
 
@@ -43,10 +43,10 @@ function clientOf(keep: (signal: AbortSignal) => Promise<void>, grantingMs = 0):
 
 test("a lease is reported lost before it can expire when no node responds", async () => {
   const client = clientOf(never);
-  const askedMs = performance.now();
+  const requestedMs = performance.now();
   const lease = await inTime(client.grantLease({ ttlMs: TTL_MS }));
   await inTime(new Promise((resolve) => lease.signal.addEventListener("abort", resolve)));
-  const heldMs = performance.now() - askedMs;
+  const heldMs = performance.now() - requestedMs;
   expect(heldMs).toBeGreaterThan(TTL_MS / 2);
   expect(heldMs).toBeLessThan(TTL_MS);
   expect(lease.signal.reason).toMatchObject({ reason: "leaseLost" });
@@ -73,7 +73,7 @@ function grantedAfter(grantingMs: number, otherwise: Script) {
 }
 
 test("grantLease rejects when the lease expired during a slow grant", async () => {
-  const { client } = grantedAfter(TTL_MS / 4, inOrder("KeepLease", says("leaseNotFound")));
+  const { client } = grantedAfter(TTL_MS / 4, inOrder("KeepLease", failsWith("leaseNotFound")));
   expect(await endOf(client.grantLease({ ttlMs: TTL_MS }))).toMatchObject({ reason: "leaseNotFound" });
   expect(vi.getTimerCount()).toBe(0);
 });
@@ -120,7 +120,7 @@ test("an abandoned lease has no time left", async () => {
 });
 
 test("disposing of a lease awaits its revocation and ignores a failure", async () => {
-  const refuse = () => after(100).then(() => says("permissionDenied"));
+  const refuse = () => after(100).then(() => failsWith("permissionDenied"));
   const { client, callsOf, nowMs } = grantedAfter(0, ({ method }) =>
     method === "RevokeLease" ? refuse() : {},
   );

@@ -9,7 +9,7 @@ import { IdleConnections } from "../../../src/placement/client/idle-connections.
 import { RpcMetrics } from "../../../src/transport/transport-metrics.js";
 import { SIMULATED_TIMERS } from "../../support/simulated-time.js";
 
-const LOOK_MS = 300_000;
+const CHECK_INTERVAL_MS = 300_000;
 
 beforeEach(() => {
   vi.useFakeTimers(SIMULATED_TIMERS);
@@ -63,8 +63,8 @@ function start() {
   return { connections, call, openStream };
 }
 
-async function isClosedAfter(looks: number, dialer: CountingDialer): Promise<boolean> {
-  await vi.advanceTimersByTimeAsync(looks * LOOK_MS);
+async function isClosedAfter(checks: number, dialer: CountingDialer): Promise<boolean> {
+  await vi.advanceTimersByTimeAsync(checks * CHECK_INTERVAL_MS);
   return dialer.isClosed;
 }
 

@@ -18,7 +18,7 @@ afterEach(() => {
   vi.useRealTimers();
 });
 
-const answers = fc.array(
+const responses = fc.array(
   fc.record({
     outcome: fc.constantFrom("kept", "kept", "failed", "gone"),
     afterMs: fc.integer({ min: 0, max: 4_000 }),
@@ -27,7 +27,7 @@ const answers = fc.array(
 );
 
 test("a lease is trusted for 90% of its TTL from the last successful renewal request", async () => {
-  const run = async (script: typeof answers extends fc.Arbitrary<infer T> ? T : never, random: number) => {
+  const run = async (script: typeof responses extends fc.Arbitrary<infer T> ? T : never, random: number) => {
     const left = [...script];
     let endsMs = performance.now() + RELIABLE_MS;
     // A renewal is due after a quarter to a third of the TTL, and soon after a failure.
@@ -83,7 +83,7 @@ test("a lease is trusted for 90% of its TTL from the last successful renewal req
     expect(revoked).toBe(0);
   };
   await fc.assert(
-    fc.asyncProperty(answers, fc.double({ min: 0, max: 0.999, noNaN: true }), run),
+    fc.asyncProperty(responses, fc.double({ min: 0, max: 0.999, noNaN: true }), run),
     propertyRuns(60),
   );
 });
@@ -91,14 +91,14 @@ test("a lease is trusted for 90% of its TTL from the last successful renewal req
 test.each(["revoke", "abandon"] as const)(
   "a lease is not renewed after %s, even with a renewal in flight",
   async (end) => {
-    for (const answer of ["kept", "failed"] as const) {
+    for (const response of ["kept", "failed"] as const) {
       let kept = 0;
       let revoked = 0;
       const keep = async (id: bigint) => {
         kept += 1;
         const sent = readClocks();
         await new Promise((resolve) => setTimeout(resolve, 1_000));
-        if (answer === "failed") throw new Error("nobody answers");
+        if (response === "failed") throw new Error("no response");
         return { id, ttlMs: TTL_MS, sent };
       };
       const lease = new Lease(
@@ -124,10 +124,10 @@ test("a lease is marked lost before it is revoked, and stays lost if that fails"
   let wasLost = false;
   const revoke = async () => {
     wasLost = lease.signal.aborted;
-    throw new Error("nobody answers");
+    throw new Error("no response");
   };
   const lease = new Lease(term, { keep: async () => term, revoke, random: () => 0 });
-  await expect(lease.revoke()).rejects.toThrow("nobody answers");
+  await expect(lease.revoke()).rejects.toThrow("no response");
   expect([wasLost, vi.getTimerCount()]).toEqual([true, 0]);
 });
 
@@ -142,7 +142,13 @@ test.each([
   const keep = async (id: bigint, { deadlineMs }: { readonly deadlineMs: number }) => {
     // A real client sends nothing when no time is left.
     if (reason === undefined && deadlineMs > 0) return { id, ttlMs: TTL_MS, sent: readClocks() };
-    throw new PlacementError("not kept", reason ?? "invalidArgument", "notApplied", undefined, undefined);
+    throw new PlacementError(
+      "renewal failed",
+      reason ?? "invalidArgument",
+      "notApplied",
+      undefined,
+      undefined,
+    );
   };
   const term = { id: 7n, ttlMs: TTL_MS, sent: readClocks() };
   const lease = new Lease(term, { keep, revoke: async () => {}, random: () => 0 });

@@ -2,7 +2,7 @@
 
 import { getEventListeners } from "node:events";
 import { describe, expect, test, vi } from "vitest";
-import { endOf, inOrder, type Script, says, scriptedClient } from "./scripted-nodes.js";
+import { endOf, failsWith, inOrder, type Script, scriptedClient } from "./scripted-nodes.js";
 
 const NEXT_PAGE = { nextPageToken: "AQ==" };
 /** The contender that is first in the queue. */
@@ -40,48 +40,48 @@ test("a lock call reads the queue without values", async () => {
 
 test("rereading the queue discards the pages read before", async () => {
   const { client, callsOf } = start(
-    inOrder("Range", { entries: [HOLDER], ...NEXT_PAGE }, says("compacted"), {}),
+    inOrder("Range", { entries: [HOLDER], ...NEXT_PAGE }, failsWith("compacted"), {}),
   );
-  const onWaiting = () => expect.unreachable("the holder has gone");
+  const onWaiting = () => expect.unreachable("the lock has no holder to wait for");
   expect(await endOf(client.lock("job", { onWaiting }))).toMatchObject({ lease: { id: 1n } });
   expect(callsOf("Range")).toHaveLength(3);
 });
 
 test.each([
-  ["its first page is compacted", [says("compacted")], "compacted"],
-  ["a later page is denied", [NEXT_PAGE, says("permissionDenied")], "permissionDenied"],
+  ["its first page is compacted", [failsWith("compacted")], "compacted"],
+  ["a later page is denied", [NEXT_PAGE, failsWith("permissionDenied")], "permissionDenied"],
 ])("the queue is not reread when %s", async (_, pages, reason) => {
   const { client } = start(inOrder("Range", ...pages, {}));
   expect(await endOf(client.lock("job"))).toMatchObject({ reason });
 });
 
-describe.each(["lock", "campaign"] as const)("a %s with a caller-provided lease", (way) => {
+describe.each(["lock", "campaign"] as const)("a %s with a caller-provided lease", (method) => {
   async function holding(script: Script) {
     const started = start(script);
     const lease = await start().client.grantLease({ ttlMs: 600_000 });
     const { client } = started;
-    const lock = await (way === "lock"
+    const lock = await (method === "lock"
       ? client.lock("job", { lease })
       : client.campaign("job", "me", { lease }));
     return { ...started, lease, lock };
   }
 
   test("retries a failed release once a second until it succeeds", async () => {
-    const failure = says("unauthenticated");
+    const failure = failsWith("unauthenticated");
     const { lock, lease, callsOf } = await holding(
-      inOrder("Delete", failure, says("txnAnswerLost"), failure, {}),
+      inOrder("Delete", failure, failsWith("txnAnswerLost"), failure, {}),
     );
     await expect(lock.release()).rejects.toMatchObject({ reason: "unauthenticated" });
     await vi.advanceTimersByTimeAsync(10_000);
     const request = { key: lock.key };
     expect(callsOf("Delete")).toMatchObject([0, 1_000, 2_000, 3_000].map((atMs) => ({ atMs, request })));
-    expect(getEventListeners(lease.signal, "abort"), "only the lease's client listens").toHaveLength(1);
+    expect(getEventListeners(lease.signal, "abort"), "abort listeners on the lease").toHaveLength(1);
   });
 
   test.each(["invalidArgument", "permissionDenied", "tooLarge"] as const)(
     "does not retry a release after %s",
     async (reason) => {
-      const { lock, callsOf } = await holding(inOrder("Delete", says(reason)));
+      const { lock, callsOf } = await holding(inOrder("Delete", failsWith(reason)));
       await expect(lock.release()).rejects.toMatchObject({ reason });
       await vi.advanceTimersByTimeAsync(2_000);
       expect(callsOf("Delete")).toHaveLength(1);
@@ -89,7 +89,7 @@ describe.each(["lock", "campaign"] as const)("a %s with a caller-provided lease"
   );
 
   test("does not retry a release after the client is closed", async () => {
-    const { client, lock, callsOf } = await holding(inOrder("Delete", says("unauthenticated")));
+    const { client, lock, callsOf } = await holding(inOrder("Delete", failsWith("unauthenticated")));
     await expect(lock.release()).rejects.toThrow();
     await client.close();
     await vi.advanceTimersByTimeAsync(2_000);

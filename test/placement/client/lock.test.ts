@@ -6,7 +6,7 @@ import type { LockOptions } from "../../../src/placement/client/lock.js";
 import { inTime, SIMULATED_TIMERS } from "../../support/simulated-time.js";
 import { soon, startMemoryNode, turnsUntil } from "../memory-node.js";
 import { FaultyNetwork } from "./faulty-network.js";
-import { says } from "./scripted-nodes.js";
+import { failsWith } from "./scripted-nodes.js";
 
 beforeEach(() => {
   vi.useFakeTimers(SIMULATED_TIMERS);
@@ -26,7 +26,7 @@ async function start() {
     network.befall = (method) => {
       if (method === "Watch") watches += 1;
       if (method !== "Watch" || watches > 1) return undefined;
-      throw says("compacted");
+      throw failsWith("compacted");
     };
     return () => turnsUntil(() => watches > 1);
   };
@@ -83,7 +83,7 @@ test("the queue is reread when its revision is compacted between two pages", asy
   let pages = 0;
   network.befall = (method) => {
     if (method === "Range") pages += 1;
-    if (method === "Range" && pages === 2) throw says("compacted");
+    if (method === "Range" && pages === 2) throw failsWith("compacted");
     return undefined;
   };
   const outcome = await inTime(client.lock("job")).then(() => "held", String);
@@ -110,16 +110,16 @@ test("an observer sees every value of the leader, and none of other candidates",
   const { client, forgetOnce } = await start();
   const leader = await inTime(client.campaign("boss", "one"));
   const { id: leaseId } = await inTime(client.grantLease({ ttlMs: 10_000 }));
-  const say = (value: string) => inTime(client.set(leader.key, value, { leaseId: leader.lease.id }));
-  const sayWaiting = (value: string) => inTime(client.set("boss/next", value, { leaseId }));
+  const proclaim = (value: string) => inTime(client.set(leader.key, value, { leaseId: leader.lease.id }));
+  const setAsWaiter = (value: string) => inTime(client.set("boss/next", value, { leaseId }));
   const leaders = client.observe("boss");
   const next = async () => (await soon(leaders.next()))?.value?.text;
   expect(await next()).toBe("one");
   // The first watch fails as compacted, so the first value is read and the later ones are watched.
   forgetOnce();
   for (const value of ["two", "three", "four"]) {
-    await sayWaiting(`after ${value}`);
-    await say(value);
+    await setAsWaiter(`after ${value}`);
+    await proclaim(value);
     expect(await next()).toBe(value);
   }
   await inTime(leader.release());
@@ -165,8 +165,8 @@ test("an aborted waiter has left the queue by the time its call rejects", async 
   const { client } = await start();
   const held = await inTime(client.lock("job"));
   const waiting = new AbortController();
-  const given = client.lock("job", { signal: waiting.signal, onWaiting: () => waiting.abort("enough") });
-  const leasesThen = given.catch(() => client.leases());
+  const cancelled = client.lock("job", { signal: waiting.signal, onWaiting: () => waiting.abort("enough") });
+  const leasesThen = cancelled.catch(() => client.leases());
   expect(await soon(leasesThen)).toMatchObject([{ id: held.lease.id }]);
 });
 
@@ -247,7 +247,7 @@ test("a release between reading the queue and watching it is not missed", async 
   network.befall = (method) => (method === "Watch" ? "refused" : undefined);
   const next = await queueUp(client);
   // The release arrives in the same update as this change.
-  await inTime(client.set(held.key, "last words", { leaseId: held.lease.id }));
+  await inTime(client.set(held.key, "final value", { leaseId: held.lease.id }));
   await inTime(held.release());
   network.befall = () => undefined;
   await vi.advanceTimersByTimeAsync(1_000);
@@ -285,7 +285,7 @@ test.each(["Range", "Watch"])("lock and observe reject when a %s is denied", asy
     if (method !== refused) return undefined;
     refusals += 1;
     // Ends the test instead of looping if the client keeps retrying.
-    throw says(refusals <= 2 ? reason : "invalidArgument");
+    throw failsWith(refusals <= 2 ? reason : "invalidArgument");
   };
   const leaders = client.observe("job");
   await expect(inTime(client.lock("job"))).rejects.toMatchObject({ reason });
@@ -298,7 +298,7 @@ test("an already aborted lock call sends nothing, and disposal ignores a failed 
   const { client, network } = await start();
   const held = await inTime(client.lock("job"));
   const calls = vi.spyOn(network, "befall").mockImplementation(() => {
-    throw says("permissionDenied");
+    throw failsWith("permissionDenied");
   });
   const signal = AbortSignal.abort("enough");
   await expect(client.lock("job", { lease: held.lease, signal })).rejects.toBe("enough");

@@ -16,7 +16,7 @@ interface Call {
   readonly method: string;
   /** A `read` can be retried as is, a `write` under its write id, and a `change` not at all. */
   readonly kind: "read" | "write" | "change";
-  readonly ask: (client: PlacementClient, options: RequestOptions) => Promise<unknown>;
+  readonly send: (client: PlacementClient, options: RequestOptions) => Promise<unknown>;
   /** The expected request in the namespace `n/`. */
   readonly request: JsonObject;
   /** All options specific to the call, and the fields that they add to the request. */
@@ -45,7 +45,7 @@ const CALLS: Readonly<Record<string, Call>> = {
     method: "Set",
     kind: "write",
     request: { key: "n/k", value: base64("v") },
-    ask: (client, options) => client.set("k", "v", options),
+    send: (client, options) => client.set("k", "v", options),
     full: [
       { leaseId: 3n, ifModRevision: 0n },
       { leaseId: "3", ifModRevision: "0" },
@@ -55,142 +55,142 @@ const CALLS: Readonly<Record<string, Call>> = {
     method: "Delete",
     kind: "write",
     request: { key: "n/k" },
-    ask: (client, options) => client.delete("k", options),
+    send: (client, options) => client.delete("k", options),
     full: [{ ifModRevision: 0n }, { ifModRevision: "0" }],
   },
   deleteRange: {
     method: "DeleteRange",
     kind: "write",
     request: { range: { prefix: "n/p" } },
-    ask: (client, options) => client.deleteRange({ prefix: "p" }, options),
+    send: (client, options) => client.deleteRange({ prefix: "p" }, options),
     full: [
       { ifUnchangedSince: 0n, previousEntries: true, limit: 1 },
       { ifUnchangedSince: "0", previousEntries: true, limit: 1 },
     ],
   },
-  txn: { method: "Txn", kind: "write", request: {}, ask: (client, options) => client.txn({}, options) },
+  txn: { method: "Txn", kind: "write", request: {}, send: (client, options) => client.txn({}, options) },
   get: {
     method: "Get",
     kind: "read",
     request: { key: "n/k" },
     full: STALE,
-    ask: (client, options) => client.get("k", options),
+    send: (client, options) => client.get("k", options),
   },
   exists: {
     method: "Exists",
     kind: "read",
     request: { key: "n/k" },
     full: STALE,
-    ask: (client, options) => client.exists("k", options),
+    send: (client, options) => client.exists("k", options),
   },
-  range: { ...RANGE, ask: (client, options) => client.range({ prefix: "p" }, options) },
-  entries: { ...RANGE, ask: (client, options) => client.entries({ prefix: "p" }, options).next() },
+  range: { ...RANGE, send: (client, options) => client.range({ prefix: "p" }, options) },
+  entries: { ...RANGE, send: (client, options) => client.entries({ prefix: "p" }, options).next() },
   grantLease: {
     method: "GrantLease",
     kind: "write",
     request: { ttlMs: 60_000 },
-    ask: (client, options) => client.grantLease({ ttlMs: 60_000, ...options }),
+    send: (client, options) => client.grantLease({ ttlMs: 60_000, ...options }),
     full: [{ id: 3n }, { leaseId: "3" }],
   },
   keepLease: {
     method: "KeepLease",
     kind: "read",
     request: { leaseId: "3" },
-    ask: (client, options) => client.keepLease(3n, options),
+    send: (client, options) => client.keepLease(3n, options),
   },
   revokeLease: {
     method: "RevokeLease",
     kind: "write",
     request: { leaseId: "3" },
-    ask: (client, options) => client.revokeLease(3n, options),
+    send: (client, options) => client.revokeLease(3n, options),
   },
   leases: {
     method: "Leases",
     kind: "read",
     request: { limit: 10_000 },
-    ask: (client, options) => client.leases(options),
+    send: (client, options) => client.leases(options),
   },
   login: {
     method: "Authenticate",
     kind: "read",
     request: { name: "ann", password: "secret" },
-    ask: (client, options) => client.login("ann", "secret", options),
+    send: (client, options) => client.login("ann", "secret", options),
   },
   members: {
     method: "Members",
     kind: "read",
     request: {},
-    ask: (client, options) => client.members(options),
+    send: (client, options) => client.members(options),
   },
-  leader: { method: "Leader", kind: "read", request: {}, ask: (client, options) => client.leader(options) },
+  leader: { method: "Leader", kind: "read", request: {}, send: (client, options) => client.leader(options) },
   metrics: {
     method: "Metrics",
     kind: "read",
     at: NODE,
     request: {},
-    ask: (client, options) => client.metrics(NODE, options),
+    send: (client, options) => client.metrics(NODE, options),
   },
   initialize: {
     method: "Initialize",
     kind: "change",
     at: NODE,
     request: { members: SENT_MEMBERS },
-    ask: (client, options) => client.initialize(NODE, MEMBERS, options),
+    send: (client, options) => client.initialize(NODE, MEMBERS, options),
   },
   addLearner: {
     method: "AddLearner",
     kind: "change",
     request: { nodeId: "2", address: "h:2" },
     full: FORCED,
-    ask: (client, options) => client.addLearner(2n, "h:2", options),
+    send: (client, options) => client.addLearner(2n, "h:2", options),
   },
   updateAddress: {
     method: "UpdateAddress",
     kind: "change",
     request: { nodeId: "2", address: "h:2" },
     full: FORCED,
-    ask: (client, options) => client.updateAddress(2n, "h:2", options),
+    send: (client, options) => client.updateAddress(2n, "h:2", options),
   },
   changeMembership: {
     method: "ChangeMembership",
     kind: "change",
     request: { members: SENT_MEMBERS },
     full: FORCED,
-    ask: (client, options) => client.changeMembership(MEMBERS, options),
+    send: (client, options) => client.changeMembership(MEMBERS, options),
   },
   promote: {
     method: "PromoteLearner",
     kind: "change",
     request: { nodeId: "2" },
     full: FORCED,
-    ask: (client, options) => client.promote(2n, options),
+    send: (client, options) => client.promote(2n, options),
   },
   remove: {
     method: "RemoveNode",
     kind: "change",
     request: { nodeId: "2" },
     full: FORCED,
-    ask: (client, options) => client.remove(2n, options),
+    send: (client, options) => client.remove(2n, options),
   },
   transfer: {
     method: "TransferLeader",
     kind: "change",
     request: { nodeId: "2" },
-    ask: (client, options) => client.transfer(2n, options),
+    send: (client, options) => client.transfer(2n, options),
   },
   takeSnapshot: {
     method: "TakeSnapshot",
     kind: "change",
     at: NODE,
     request: {},
-    ask: (client, options) => client.takeSnapshot(NODE, options),
+    send: (client, options) => client.takeSnapshot(NODE, options),
   },
   compact: {
     method: "Compact",
     kind: "change",
     at: NODE,
     request: {},
-    ask: (client, options) => client.compact(NODE, options),
+    send: (client, options) => client.compact(NODE, options),
     full: [
       { upToIndex: 3n, file: true },
       { upToIndex: "3", file: true },
@@ -241,7 +241,7 @@ test("every client method is listed", () => {
   expect([...Object.keys(CALLS), ...Object.keys(STREAMS), ...OTHERS].sort()).toEqual(methods.sort());
 });
 
-const REPEATED = { read: "sent again", write: "sent again if that is wanted", change: "never sent again" };
+const REPEATED = { read: "retried", write: "retried only with retryUnknown", change: "never retried" };
 /** The client's option, the call's option, and whether a write is retried as a result. */
 const RETRY_UNKNOWN = [
   { usually: undefined, here: undefined, repeats: true },
@@ -252,12 +252,12 @@ const RETRY_UNKNOWN = [
 
 const succeed: Script = ({ method }) => (method === "KeepLease" ? { ttlMs: 60_000 } : {});
 
-describe.each(Object.entries(CALLS))("%s", (_, { method, kind, ask, request, full, at = "a:1" }) => {
+describe.each(Object.entries(CALLS))("%s", (_, { method, kind, send, request, full, at = "a:1" }) => {
   test("sends its arguments with the namespace prefix and the group header", async () => {
     const { client, callsOf } = scriptedClient(succeed, { group: 7n });
     const [options, added] = full ?? [{}, {}];
-    await ask(client.namespace("n/"), {});
-    await ask(client.namespace("n/"), options);
+    await send(client.namespace("n/"), {});
+    await send(client.namespace("n/"), options);
     const number = kind === "write" && { writeId: expect.any(Object) };
     const sent = callsOf(method).map((call) => [call.endpoint, call.headers.get(GROUP_HEADER), call.request]);
     expect(sent).toEqual([
@@ -277,7 +277,7 @@ describe.each(Object.entries(CALLS))("%s", (_, { method, kind, ask, request, ful
       [{}, "deadlineExceeded", 2_000],
     ] as const) {
       const begunMs = nowMs();
-      expect(await endOf(ask(client, options))).toMatchObject({ reason, outcome, endpoint: at });
+      expect(await endOf(send(client, options))).toMatchObject({ reason, outcome, endpoint: at });
       expect(nowMs() - begunMs).toBe(limitMs);
     }
   });
@@ -286,7 +286,7 @@ describe.each(Object.entries(CALLS))("%s", (_, { method, kind, ask, request, ful
     for (const { usually, here, repeats } of RETRY_UNKNOWN) {
       const script = inOrder(method, LOST, method === "KeepLease" ? { ttlMs: 60_000 } : {});
       const { client, callsOf } = scriptedClient(script, { retryUnknown: usually });
-      const outcome = await endOf(ask(client, { retryUnknown: here }).then(() => "done"));
+      const outcome = await endOf(send(client, { retryUnknown: here }).then(() => "done"));
       const [first, second] = callsOf(method).map((call) => call.request);
       const isRepeated = kind === "read" || (kind === "write" && repeats);
       expect({ outcome, second }, `retryUnknown is ${usually}, and ${here} for the call`).toMatchObject(
@@ -406,9 +406,9 @@ describe("the known revision sent with each write", () => {
   ];
 
   test.each(ofStore)("the client learns it from the response to %s", async (name) => {
-    const { method, ask } = CALLS[name] ?? expect.unreachable();
+    const { method, send } = CALLS[name] ?? expect.unreachable();
     const { client, sent } = scriptedClient(inOrder(method, { revision: "9" }));
-    await ask(client, {});
+    await send(client, {});
     sent.length = 0;
     await client.namespace("n/").set("k", "v");
     expect(sent).toMatchObject([{ method: "Set", request: { writeId: { knownRevision: "9" } } }]);

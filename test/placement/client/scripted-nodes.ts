@@ -44,13 +44,13 @@ export const UNTRUSTED = Object.assign(new Error("the certificate has expired"),
 export const LOST = new ConnectError("connection reset", Code.Unavailable);
 
 /** Creates the error that a node returns for a write. */
-export function says(
+export function failsWith(
   reason: ErrorReason,
   detail: { readonly leaderAddress?: string; readonly retryAfterMs?: number } = {},
 ): ConnectError {
   const { code, outcome } = ERROR_TABLE[reason];
   const value = { reason, outcome, ...detail };
-  return new ConnectError(`says ${reason}`, code, undefined, [{ desc: ErrorDetailSchema, value }]);
+  return new ConnectError(`failed with ${reason}`, code, undefined, [{ desc: ErrorDetailSchema, value }]);
 }
 
 /** Replies to calls of one method in this order, repeating the last reply. Other calls succeed. */
@@ -103,7 +103,7 @@ const MAX_TIMERS = 1_000;
 type Call = Omit<SentCall, "endpoint" | "atMs">;
 
 function transportTo(script: (call: Call) => ReturnType<Script>): Transport {
-  async function* answers<O extends DescMessage>(output: O, call: Call) {
+  async function* responses<O extends DescMessage>(output: O, call: Call) {
     for (const reply of [await script(call)].flat()) {
       if (reply instanceof Error) throw reply;
       yield reply === "silence" ? await silence(call) : fromJson(output, reply);
@@ -118,7 +118,7 @@ function transportTo(script: (call: Call) => ReturnType<Script>): Transport {
     unary: async (method, signal, timeoutMs, headers, input) => {
       const request = toJson(method.input, create(method.input, input));
       const call = { method: method.name, request, timeoutMs, headers: new Headers(headers), signal };
-      const { value: message } = await answers(method.output, call).next();
+      const { value: message } = await responses(method.output, call).next();
       if (message === undefined) throw new Error(`the script has no reply to ${method.name}`);
       return { ...frame(method), stream: false, method, message };
     },
@@ -126,14 +126,14 @@ function transportTo(script: (call: Call) => ReturnType<Script>): Transport {
       const { value: input } = await inputs[Symbol.asyncIterator]().next();
       const request = toJson(method.input, create(method.input, input));
       const call = { method: method.name, request, timeoutMs, headers: new Headers(headers), signal };
-      return { ...frame(method), stream: true, method, message: answers(method.output, call) };
+      return { ...frame(method), stream: true, method, message: responses(method.output, call) };
     },
   };
 }
 
 function silence({ timeoutMs = 0, signal }: Call): Promise<never> {
   return new Promise((_, reject) => {
-    const late = () => reject(new ConnectError("no answer in time", Code.DeadlineExceeded));
+    const late = () => reject(new ConnectError("response timed out", Code.DeadlineExceeded));
     const timer = timeoutMs > 0 ? setTimeout(late, timeoutMs) : undefined;
     const cancel = () => {
       clearTimeout(timer);

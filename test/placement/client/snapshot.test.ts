@@ -26,17 +26,17 @@ const chunk = (from: number, to: number, offset = from): Part => ({
 
 const OUT_OF_ORDER = "the node sent the parts of its snapshot out of order";
 const STREAMS: Readonly<Record<string, readonly [parts: readonly Part[], problem: string | undefined]>> = {
-  "in one piece": [[info(), chunk(0, 10)], undefined],
-  "in three": [[info(), chunk(0, 3), chunk(3, 4), chunk(4, 10)], undefined],
-  "without a beginning": [[chunk(0, 10)], OUT_OF_ORDER],
-  "with two beginnings": [[info(), info(), chunk(0, 10)], OUT_OF_ORDER],
+  "in one chunk": [[info(), chunk(0, 10)], undefined],
+  "in three chunks": [[info(), chunk(0, 3), chunk(3, 4), chunk(4, 10)], undefined],
+  "without a header": [[chunk(0, 10)], OUT_OF_ORDER],
+  "with two headers": [[info(), info(), chunk(0, 10)], OUT_OF_ORDER],
   "with a gap": [[info(), chunk(0, 3), chunk(4, 10)], OUT_OF_ORDER],
-  "with a part that comes twice": [[info(), chunk(0, 3), chunk(0, 3), chunk(3, 10)], OUT_OF_ORDER],
-  "cut off": [[info(), chunk(0, 3)], "the node sent 3 bytes of 10"],
-  "longer than it was announced": [[info({ sizeBytes: 9n }), chunk(0, 10)], "the node sent 10 bytes of 9"],
-  "with a part that is neither": [[info(), {}, chunk(0, 10)], OUT_OF_ORDER],
-  "of other bytes": [[info(), chunk(0, 5), chunk(0, 5, 5)], "the snapshot was damaged in transit"],
-  "of which nothing comes": [[], "the node sent no snapshot"],
+  "with a duplicate chunk": [[info(), chunk(0, 3), chunk(0, 3), chunk(3, 10)], OUT_OF_ORDER],
+  "that is truncated": [[info(), chunk(0, 3)], "the node sent 3 bytes of 10"],
+  "that is longer than announced": [[info({ sizeBytes: 9n }), chunk(0, 10)], "the node sent 10 bytes of 9"],
+  "with an empty message": [[info(), {}, chunk(0, 10)], OUT_OF_ORDER],
+  "with a wrong checksum": [[info(), chunk(0, 5), chunk(0, 5, 5)], "the snapshot was damaged in transit"],
+  "whose stream is empty": [[], "the node sent no snapshot"],
 };
 
 test.each(Object.entries(STREAMS))("validates a snapshot %s", async (_, [parts, problem]) => {

@@ -80,7 +80,7 @@ test("a watch backs off even when dialling throws", async () => {
   const dialer = {
     dial: () => {
       triedMs.push(performance.now());
-      if (triedMs.length <= 5) throw new Error("there is no way there");
+      if (triedMs.length <= 5) throw new Error("connection failed");
       return network.dial();
     },
     neverSent: () => true,
@@ -95,20 +95,20 @@ test("a watch backs off even when dialling throws", async () => {
 });
 
 test.each([
-  { when: "it was answered before", endpoints: ["a:1"], answersFirst: true },
-  { when: "another node is merely down", endpoints: ["a:1", "down:1"], answersFirst: false },
-])("a watch keeps retrying after a rejected certificate when $when", async ({ endpoints, answersFirst }) => {
+  { when: "it has already received a response", endpoints: ["a:1"], respondsFirst: true },
+  { when: "another node is merely down", endpoints: ["a:1", "down:1"], respondsFirst: false },
+])("a watch keeps retrying after a rejected certificate when $when", async ({ endpoints, respondsFirst }) => {
   vi.useFakeTimers(SIMULATED_TIMERS);
   onTestFinished(() => void vi.useRealTimers());
   async function* watch() {
     yield responseOf([], 1n, false);
   }
   const node = createRouterTransport((router) => router.service(KvService, { watch }));
-  let answers = answersFirst ? 1 : 0;
+  let responsesLeft = respondsFirst ? 1 : 0;
   let refusals = 0;
   const dial = (address: string) => {
-    answers -= 1;
-    if (answers >= 0 || refusals >= 10) return node;
+    responsesLeft -= 1;
+    if (responsesLeft >= 0 || refusals >= 10) return node;
     refusals += 1;
     const code = address === "down:1" ? "ECONNREFUSED" : "CERT_HAS_EXPIRED";
     throw Object.assign(new Error(code), { code });
@@ -117,7 +117,7 @@ test.each([
   const client = new PlacementClient({ endpoints, dialer, random: () => 0 });
   onTestFinished(() => client.close());
   const updates = client.watch({ key: "a" });
-  if (answersFirst) await inTime(updates.next());
+  if (respondsFirst) await inTime(updates.next());
   expect((await inTime(updates.next())).value).toMatchObject({ revision: 1n });
   expect(refusals).toBe(10);
   await updates.return(undefined);
@@ -129,7 +129,7 @@ test("a watch leaves a node after two silent progress intervals, but not for a s
     vi.useRealTimers();
   });
   let streams = 0;
-  let tell = (): void => undefined;
+  let notify = (): void => undefined;
   async function* watch(_: WatchRequest, { signal }: { readonly signal: AbortSignal }) {
     streams += 1;
     const ended = new Promise((resolve) => signal.addEventListener("abort", resolve, { once: true }));
@@ -137,10 +137,10 @@ test("a watch leaves a node after two silent progress intervals, but not for a s
     if (streams === 1) await ended;
     for (let revision = 1n; !signal.aborted; revision += 1n) {
       yield responseOf([], revision, false);
-      const told = new Promise<void>((resolve) => {
-        tell = resolve;
+      const notified = new Promise<void>((resolve) => {
+        notify = resolve;
       });
-      await Promise.race([ended, told]);
+      await Promise.race([ended, notified]);
     }
   }
   const network = new FaultyNetwork(createRouterTransport((router) => router.service(KvService, { watch })));
@@ -160,7 +160,7 @@ test("a watch leaves a node after two silent progress intervals, but not for a s
   expect(await pass(60_000)).toBe(2);
   const second = updates.next();
   expect(await pass(9_900)).toBe(2);
-  tell();
+  notify();
   expect((await inTime(second)).value).toMatchObject({ revision: 2n });
   const third = updates.next();
   expect(await pass(9_900)).toBe(2);
@@ -225,7 +225,7 @@ test("an interrupted watch delivers every change once and in order", async () =>
       Array.from({ length: count }, (_, number) => ({ revision: BigInt(at + 1), key: `k${number}` })),
     );
     const left = [...cuts];
-    const told: Change[] = [];
+    const notified: Change[] = [];
     let known: bigint | undefined;
     /** The actual and expected start revision of each stream. */
     const begun: (readonly [bigint, bigint])[] = [];
@@ -260,7 +260,7 @@ test("an interrupted watch delivers every change once and in order", async () =>
           const { key, modRevision } = change.kind === "set" ? change.entry : change;
           expect(change.kind).toBe(key.endsWith("0") ? "delete" : "set");
           expect(modRevision > known && modRevision <= revision).toBe(true);
-          told.push({ revision: modRevision, key });
+          notified.push({ revision: modRevision, key });
         }
         expect(revision >= known, "the revision went backwards").toBe(true);
         known = revision;
@@ -273,7 +273,7 @@ test("an interrupted watch delivers every change once and in order", async () =>
     if (outcome !== "compacted") expect(outcome).toBe("all");
     else expect(cuts.filter(([, end]) => end === "compacted").length).toBeGreaterThanOrEqual(endpoints);
     const later = changes.filter(({ revision }) => since !== undefined && revision > since);
-    expect(told).toEqual(later.slice(0, outcome === "all" ? undefined : told.length));
+    expect(notified).toEqual(later.slice(0, outcome === "all" ? undefined : notified.length));
     expect(begun.map(([at]) => at)).toEqual(begun.map(([, expected]) => expected));
     expect({ open: network.open, timers: vi.getTimerCount() }).toEqual({ open: 0, timers: 0 });
   };

@@ -1,10 +1,10 @@
 // Tests where and when a watch resumes after a failure, and which failures end it.
 
 import { describe, expect, test, vi } from "vitest";
-import { endOf, inOrder, LOST, REFUSED, type Reply, says, scriptedClient } from "./scripted-nodes.js";
+import { endOf, failsWith, inOrder, LOST, REFUSED, type Reply, scriptedClient } from "./scripted-nodes.js";
 
 const MARK = { revision: "1" };
-const COMPACTED = says("compacted");
+const COMPACTED = failsWith("compacted");
 
 /** Follows a watch on two nodes until it throws or has delivered `updates` updates. */
 async function follow(updates: number, ...streams: readonly (Reply | Reply[])[]) {
@@ -15,36 +15,41 @@ async function follow(updates: number, ...streams: readonly (Reply | Reply[])[])
     return "followed";
   };
   const end = await endOf(run());
-  return { end, way: callsOf("Watch").map(({ endpoint, atMs }) => `${endpoint} at ${atMs}`) };
+  return { end, attempts: callsOf("Watch").map(({ endpoint, atMs }) => `${endpoint} at ${atMs}`) };
 }
 
 test("a watch tries each node once per round with backoff, which a response resets", async () => {
-  const { way } = await follow(2, ...Array(18).fill(REFUSED), [MARK, LOST], REFUSED, MARK);
+  const { attempts } = await follow(2, ...Array(18).fill(REFUSED), [MARK, LOST], REFUSED, MARK);
   const rounds = [0, 10, 30, 70, 150, 310, 630, 1_130, 1_630, 2_130];
-  expect(way).toEqual([...rounds.flatMap((ms) => [`a:1 at ${ms}`, `b:1 at ${ms}`]), "a:1 at 2140"]);
+  expect(attempts).toEqual([...rounds.flatMap((ms) => [`a:1 at ${ms}`, `b:1 at ${ms}`]), "a:1 at 2140"]);
 });
 
 test.each(["invalidArgument", "unauthenticated", "permissionDenied"] as const)(
   "an established watch ends on %s",
   async (reason) => {
-    const { end, way } = await follow(2, [MARK, says(reason)]);
-    expect(end).toMatchObject({ reason, outcome: "notApplied", endpoint: "a:1", message: `says ${reason}` });
-    expect(way).toHaveLength(1);
+    const { end, attempts } = await follow(2, [MARK, failsWith(reason)]);
+    expect(end).toMatchObject({
+      reason,
+      outcome: "notApplied",
+      endpoint: "a:1",
+      message: `failed with ${reason}`,
+    });
+    expect(attempts).toHaveLength(1);
   },
 );
 
 describe("compacted revisions", () => {
   test("a watch fails once every node has reported compaction", async () => {
-    const { end, way } = await follow(1, COMPACTED, REFUSED, REFUSED, COMPACTED);
+    const { end, attempts } = await follow(1, COMPACTED, REFUSED, REFUSED, COMPACTED);
     expect(end).toMatchObject({ reason: "compacted", endpoint: "b:1" });
-    expect(way).toHaveLength(4);
+    expect(attempts).toHaveLength(4);
   });
 
   test("a watch fails if one node reports compaction and the other is down for four rounds", async () => {
     const rounds = Array.from({ length: 9 }, () => [COMPACTED, REFUSED]);
-    const { end, way } = await follow(1, ...rounds.flat());
+    const { end, attempts } = await follow(1, ...rounds.flat());
     expect(end).toMatchObject({ reason: "compacted", endpoint: "a:1" });
-    expect(way).toHaveLength(9);
+    expect(attempts).toHaveLength(9);
   });
 
   test("a watch forgets compaction reports once it makes progress", async () => {
@@ -65,12 +70,12 @@ test("a watch waits at least two seconds for a node, however short the progress 
 });
 
 test("a watch leaves a node that goes silent in the middle of a revision", async () => {
-  const { way } = await follow(2, [MARK, { revision: "2", partial: true }, "silence"], MARK);
-  expect(way).toEqual(["a:1 at 0", "b:1 at 20000"]);
+  const { attempts } = await follow(2, [MARK, { revision: "2", partial: true }, "silence"], MARK);
+  expect(attempts).toEqual(["a:1 at 0", "b:1 at 20000"]);
 });
 
 test("a watch ends without an error when its client is closed", async () => {
-  const { client } = scriptedClient(() => client.close().then(() => says("unauthenticated")));
+  const { client } = scriptedClient(() => client.close().then(() => failsWith("unauthenticated")));
   expect(await endOf(client.watch({ key: "k" }).next())).toEqual({ done: true });
 });
 

@@ -190,10 +190,10 @@ const loginAgain = {
 /** Starts a watch on `app/a` and waits until it is created. */
 async function watching({ watch }: ReturnType<typeof clientsOf>) {
   const value = { key: bytes("app/a") };
-  const asked = async function* () {
+  const requests = async function* () {
     yield create(WatchRequestSchema, { requestUnion: { case: "createRequest", value } });
   };
-  const responses = watch.watch(asked())[Symbol.asyncIterator]();
+  const responses = watch.watch(requests())[Symbol.asyncIterator]();
   expect((await responses.next()).value).toMatchObject({ created: true });
   return responses;
 }
@@ -561,7 +561,7 @@ test("a lagging node admits a user that it has not applied yet, in every API", a
   await root.auth.userAdd({ name: "late", password: "for late" });
   await root.auth.userGrantRole({ user: "late", role: "apps" });
   const { token } = await login("late", await cluster.leader());
-  let asked = 0;
+  let requests = 0;
   const late = clientsOf(cluster.address(node.id), token);
   const ours = new PlacementClient({ endpoints: cluster.address(node.id), token });
   onTestFinished(() => ours.close());
@@ -571,18 +571,18 @@ test("a lagging node admits a user that it has not applied yet, in every API", a
     watching(late),
   ];
   const { mayBeNewUser } = Logins.prototype;
-  const allAsk = new Promise<void>((resolve) => {
+  const allRequested = new Promise<void>((resolve) => {
     const spy = vi.spyOn(Logins.prototype, "mayBeNewUser").mockImplementation(function (
       this: Logins,
       ...shown
     ) {
-      asked += 1;
-      if (asked === calls.length) resolve();
+      requests += 1;
+      if (requests === calls.length) resolve();
       return mayBeNewUser.apply(this, shown);
     });
     onTestFinished(() => spy.mockRestore());
   });
-  await Promise.race([allAsk, Promise.all(calls)]);
+  await Promise.race([allRequested, Promise.all(calls)]);
   catchUp();
   await Promise.all(calls);
 });

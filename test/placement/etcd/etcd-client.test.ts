@@ -107,18 +107,18 @@ test("a watch delivers every change from a revision on, from either API", async 
   await own.set("w/2", "second");
   await own.delete("w/1");
   const watcher = await etcd.watch().prefix("w/").startRevision(header.revision).withPreviousKV().create();
-  const told: string[] = [];
+  const received: string[] = [];
   await new Promise<void>((resolve, reject) => {
     watcher.on("error", reject);
-    watcher.on("put", ({ key, value }) => told.push(`put ${key} ${value}`));
+    watcher.on("put", ({ key, value }) => received.push(`put ${key} ${value}`));
     watcher.on("delete", ({ key }, previous) => {
-      told.push(`delete ${key} ${previous?.value}`);
+      received.push(`delete ${key} ${previous?.value}`);
       if (key.toString() === "w/2") resolve();
     });
     own.delete("w/2").catch(reject);
   });
   await watcher.cancel();
-  expect(told).toEqual(["put w/1 first", "put w/2 second", "delete w/1 first", "delete w/2 second"]);
+  expect(received).toEqual(["put w/1 first", "put w/2 second", "delete w/1 first", "delete w/2 second"]);
 });
 
 test("keys are deleted with their lease, and a lock has one holder", async () => {
@@ -156,8 +156,8 @@ test("the dedicated etcd address serves clients but not peers", async () => {
   expect(await etcd.get("a").string()).toBe("1");
   const body = JSON.stringify({ key: Buffer.from("a").toString("base64") });
   for (let call = 0; call < 3; call += 1) {
-    const answer = await fetch(`${url}/v3/kv/range`, { method: "POST", body });
-    expect(await answer.json()).toMatchObject({ count: "1" });
+    const response = await fetch(`${url}/v3/kv/range`, { method: "POST", body });
+    expect(await response.json()).toMatchObject({ count: "1" });
   }
   expect((await fetch(`${url}/version`)).status).toBe(200);
   const peers = createClient(PlacementCenterService, createGrpcTransport({ baseUrl: url }));

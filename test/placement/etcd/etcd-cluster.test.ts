@@ -78,9 +78,9 @@ test("a lagging node does not report a new member as unknown when its removal is
       await node.addLearner(2n, nodes.address(2n), { force: true });
       return readIndex(options);
     });
-    throw new RaftNodeError("membershipRefused", "another change is under way");
+    throw new RaftNodeError("membershipRefused", "another change is in progress");
   });
-  await expect(cluster.memberRemove({ ID: 2n })).rejects.toThrow("another change is under way");
+  await expect(cluster.memberRemove({ ID: 2n })).rejects.toThrow("another change is in progress");
 });
 
 test("invalid membership changes are rejected with a specific error", async () => {
@@ -217,7 +217,9 @@ describe("a lagging node with TLS", () => {
     await expect(cluster.memberRemove({ ID: 2n })).rejects.toThrow("request timed out");
     failWith("membershipRefused");
     await expect(cluster.memberUpdate({ ID: 2n, peerURLs })).rejects.toThrow("member not found");
-    vi.spyOn(node, "readIndex").mockRejectedValue(new RaftNodeError("inboxFull", "too many wait"));
+    vi.spyOn(node, "readIndex").mockRejectedValue(
+      new RaftNodeError("inboxFull", "too many pending requests"),
+    );
     await expect(cluster.memberRemove({ ID: 2n })).rejects.toThrow("membershipRefused");
     // A list that is not linearizable needs no leader.
     expect((await cluster.memberList({})).members).toMatchObject([{ ID: 1n }]);

@@ -53,9 +53,9 @@ test("no node serves a compacted revision, even after a restart", async () => {
 test("compacting the newest revision twice reports compacted, not a future revision", async () => {
   const kv = createClient(KV, (await startMemoryNode(onTestFinished)).transport);
   await kv.put({ key: bytes("a") });
-  const told: string[] = [];
-  for (const revision of [-1n, 3n, 3n]) told.push(await messageOf(kv.compact({ revision })));
-  expect(told).toEqual([COMPACTED, "ok", COMPACTED]);
+  const received: string[] = [];
+  for (const revision of [-1n, 3n, 3n]) received.push(await messageOf(kv.compact({ revision })));
+  expect(received).toEqual([COMPACTED, "ok", COMPACTED]);
 });
 
 test("auto-compaction removes revisions after the retention time", async () => {

@@ -60,9 +60,9 @@ test("every error maps to etcd's code and message, and keeps its reason and outc
     const [code, sentence = "why"] = known ?? [row.code];
     const value = { reason, outcome: row.outcome };
     const thrown = new ConnectError("why", row.code, undefined, [{ desc: ErrorDetailSchema, value }]);
-    const told = await withEtcdErrors(() => Promise.reject(thrown)).catch(ConnectError.from);
-    const detail = errorDetail(told);
-    expect([detail?.reason, detail?.outcome, told.code, told.rawMessage]).toEqual([
+    const mapped = await withEtcdErrors(() => Promise.reject(thrown)).catch(ConnectError.from);
+    const detail = errorDetail(mapped);
+    expect([detail?.reason, detail?.outcome, mapped.code, mapped.rawMessage]).toEqual([
       reason,
       row.outcome,
       code,
@@ -95,19 +95,19 @@ test("auth management errors map to etcd's codes", async () => {
     ...Object.values(AUTH_PROBLEMS).map((problem) => new RaftNodeError("invalidArgument", problem)),
     new RulesChanged(),
   ];
-  const told = await Promise.all(
+  const mapped = await Promise.all(
     thrown.map((error) =>
       withEtcdErrors(() => Promise.reject(toConnectError(error, "write", NOBODY))).catch(ConnectError.from),
     ),
   );
-  const known = told.filter(({ rawMessage }) => rawMessage.startsWith("etcdserver: "));
+  const known = mapped.filter(({ rawMessage }) => rawMessage.startsWith("etcdserver: "));
   expect(Object.fromEntries(known.map(({ rawMessage, code }) => [rawMessage, code]))).toEqual(SENTENCES);
 });
 
 test.each([KV.method.put, Lock.method.lock, Election.method.observe, Watch.method.watch])(
   "a denied $name call gets etcd's error and is reported as not applied",
   (method) => {
-    const told = (reason: "unauthenticated" | "permissionDenied", isAnonymous: boolean) => {
+    const mapped = (reason: "unauthenticated" | "permissionDenied", isAnonymous: boolean) => {
       const refusal = etcdRefusal(
         method,
         toConnectError(new ServiceError(reason, "no"), "write", NOBODY),
@@ -116,9 +116,9 @@ test.each([KV.method.put, Lock.method.lock, Election.method.observe, Watch.metho
       expect(errorDetail(refusal)).toMatchObject({ reason, outcome: ErrorDetail_Outcome.NOT_APPLIED });
       return [refusal.code, refusal.rawMessage];
     };
-    expect(told("unauthenticated", true)).toEqual([Code.InvalidArgument, "etcdserver: user name is empty"]);
-    expect(told("permissionDenied", false)).toEqual(KNOWN.permissionDenied);
-    expect(told("unauthenticated", false)).toEqual(
+    expect(mapped("unauthenticated", true)).toEqual([Code.InvalidArgument, "etcdserver: user name is empty"]);
+    expect(mapped("permissionDenied", false)).toEqual(KNOWN.permissionDenied);
+    expect(mapped("unauthenticated", false)).toEqual(
       method === Watch.method.watch
         ? [Unavailable, "etcdserver: permission denied: log in again"]
         : KNOWN.unauthenticated,

@@ -73,8 +73,8 @@ test("errors have the same status, code and message as in etcd's gateway", async
   for (const [path, body, status, code, message] of cases) {
     const response = await post(path, body);
     expect(response.status).toBe(status);
-    const answer = await read(response);
-    expect(answer).toEqual({ error: answer["message"], message: expect.stringMatching(message), code });
+    const parsed = await read(response);
+    expect(parsed).toEqual({ error: parsed["message"], message: expect.stringMatching(message), code });
   }
   expect((await fetch(`http://${http}/v3/kv/range`)).status).toBe(405);
   expect((await post("kv/nothing", {})).status).toBe(404);
@@ -100,9 +100,9 @@ test("rejects writes from cross-site browser pages", async () => {
   expect((await sent("application/json")).status).toBe(403);
   expect((await sent("application/json", {})).status).toBe(200);
   // The preflight request that a browser sends before cross-origin JSON.
-  const asked = await post("kv/put", undefined, { method: "OPTIONS", body: null });
-  expect(asked.ok, `status ${asked.status}`).toBe(false);
-  expect(asked.headers.get("access-control-allow-origin"), "the allowed origin").toBeNull();
+  const preflight = await post("kv/put", undefined, { method: "OPTIONS", body: null });
+  expect(preflight.ok, `status ${preflight.status}`).toBe(false);
+  expect(preflight.headers.get("access-control-allow-origin"), "the allowed origin").toBeNull();
 });
 
 test("a watch streams one JSON object per line until the client disconnects", async () => {
@@ -110,8 +110,8 @@ test("a watch streams one JSON object per line until the client disconnects", as
   const gone = new AbortController();
   const watches = [{ key: base64("a") }, { key: base64("b"), watch_id: 5 }];
   const body = watches.map((watch) => JSON.stringify({ create_request: watch })).join("\n");
-  const { body: answer } = await post("watch", body, { signal: gone.signal });
-  const lines = linesOf(answer ?? new ReadableStream());
+  const { body: parsed } = await post("watch", body, { signal: gone.signal });
+  const lines = linesOf(parsed ?? new ReadableStream());
   expect((await lines.next()).value).toMatchObject({ result: { created: true } });
   expect((await lines.next()).value).toMatchObject({ result: { created: true, watch_id: "5" } });
   for (const key of ["b", "a"]) {

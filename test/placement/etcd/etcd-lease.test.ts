@@ -64,13 +64,13 @@ test("a client-chosen lease id works in every call, even if negative", async () 
 test("a lease TTL ranges from one second to centuries", async () => {
   const { lease, keepAlive, parts } = await start();
   await parts.node.propose(encodeAllowFormat(NEWEST_COMMAND_FORMAT));
-  for (const [asked, given] of [
+  for (const [requested, given] of [
     [-5n, 1n],
     [0n, 1n],
     [1n, 1n],
     [9_000_000_000n, 9_000_000_000n],
   ] as const) {
-    const { ID, TTL } = await lease.leaseGrant({ TTL: asked });
+    const { ID, TTL } = await lease.leaseGrant({ TTL: requested });
     expect([TTL, (await lease.leaseTimeToLive({ ID })).grantedTTL, ...(await keepAlive(ID))]).toEqual([
       given,
       given,
@@ -99,7 +99,9 @@ test("a keep-alive stream reports expired leases and keeps renewing the others",
 test("a temporary renewal failure is not reported as an expired lease", async () => {
   const { lease, keepAlive, parts } = await start();
   const { ID } = await lease.leaseGrant({ TTL: 10n });
-  vi.spyOn(parts.writer.lessor, "keep").mockRejectedValue(new RaftNodeError("inboxFull", "too many wait"));
+  vi.spyOn(parts.writer.lessor, "keep").mockRejectedValue(
+    new RaftNodeError("inboxFull", "too many pending requests"),
+  );
   await expect(keepAlive(ID)).rejects.toMatchObject({ rawMessage: "etcdserver: too many requests" });
 });
 
@@ -108,8 +110,8 @@ test("a lease's keys are returned on request, in order, including binary keys", 
   const { ID } = await lease.leaseGrant({ TTL: 10n });
   const keys = [bytes("a"), bytes("b"), Uint8Array.of(0x63, 0xff)];
   for (const key of keys.toReversed()) await kv.put({ key, lease: ID });
-  const told = await lease.leaseTimeToLive({ ID, keys: true });
-  expect(told.keys.map((key) => Uint8Array.from(key))).toEqual(keys);
+  const response = await lease.leaseTimeToLive({ ID, keys: true });
+  expect(response.keys.map((key) => Uint8Array.from(key))).toEqual(keys);
   expect((await lease.leaseTimeToLive({ ID })).keys).toEqual([]);
 });
 

@@ -40,7 +40,7 @@ async function queued(
 
 test("a lock is granted in request order and released with its lease", async () => {
   const [a, b, c] = await clients();
-  if (a === undefined || b === undefined || c === undefined) throw new Error("three nodes were started");
+  if (a === undefined || b === undefined || c === undefined) throw new Error("expected three nodes");
   const [first, second] = [await a.grant(), await b.grant()];
   const name = bytes("job");
   const { key } = await a.lock.lock({ name, lease: first });
@@ -61,7 +61,7 @@ test("a lock is granted in request order and released with its lease", async () 
 
 test("a cancelled waiter leaves the queue", async () => {
   const [a, b] = await clients();
-  if (a === undefined || b === undefined) throw new Error("three nodes were started");
+  if (a === undefined || b === undefined) throw new Error("expected three nodes");
   const name = bytes("job");
   const { key } = await a.lock.lock({ name, lease: await a.grant() });
   const controller = new AbortController();
@@ -77,7 +77,7 @@ test("a cancelled waiter leaves the queue", async () => {
 
 test("a waiter whose lease ends gets an error", async () => {
   const [a, b] = await clients();
-  if (a === undefined || b === undefined) throw new Error("three nodes were started");
+  if (a === undefined || b === undefined) throw new Error("expected three nodes");
   const name = bytes("job");
   const { key } = await a.lock.lock({ name, lease: await a.grant() });
   const lease = await b.grant();
@@ -90,7 +90,7 @@ test("a waiter whose lease ends gets an error", async () => {
 
 test("a candidate without a lease is granted one and waits its turn", async () => {
   const [a, b] = await clients();
-  if (a === undefined || b === undefined) throw new Error("three nodes were started");
+  if (a === undefined || b === undefined) throw new Error("expected three nodes");
   const name = bytes("boss");
   const { leader } = await a.election.campaign({ name, value: bytes("A") });
   const later = b.election.campaign({ name, value: bytes("B") });
@@ -102,7 +102,7 @@ test("a candidate without a lease is granted one and waits its turn", async () =
 
 test("an election has one leader, visible on every node, and only it may proclaim", async () => {
   const [a, b, c] = await clients();
-  if (a === undefined || b === undefined || c === undefined) throw new Error("three nodes were started");
+  if (a === undefined || b === undefined || c === undefined) throw new Error("expected three nodes");
   const name = bytes("boss");
   await expect(c.election.leader({ name })).rejects.toThrow("election: no leader");
   const controller = new AbortController();

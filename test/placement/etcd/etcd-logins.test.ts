@@ -138,10 +138,10 @@ test("all ports of a node share the login limit, the password queue and one logi
   const { parts, ports, verify, letIn } = await startWithTwoPorts();
   const logins = ports.flatMap((port) => [1, 2, 3].map(() => port.authenticate({ name: "root" })));
   await turnsUntil(() => verify.mock.calls.length === logins.length);
-  expect.soft(verify.mock.calls.length, "under way for one address").toBe(4);
+  expect.soft(verify.mock.calls.length, "password checks in flight for one address").toBe(4);
   letIn();
   await Promise.all(logins);
-  expect.soft(new Set(verify.mock.contexts).size, "queues of passwords").toBe(1);
+  expect.soft(new Set(verify.mock.contexts).size, "password check queues").toBe(1);
   expect(parts.machine.auth.state.loginKeys.length, "keys").toBe(1);
 });
 
@@ -160,7 +160,7 @@ test("a login succeeds only once the called node has caught up with the leader",
   letIn();
   // The first login creates the key.
   await ports[0].authenticate({ name: "root" });
-  vi.spyOn(parts.node, "readIndex").mockRejectedValue(new RaftNodeError("noLeader", "it lags"));
+  vi.spyOn(parts.node, "readIndex").mockRejectedValue(new RaftNodeError("noLeader", "the node is lagging"));
   await expect(ports[0].authenticate({ name: "root" })).rejects.toMatchObject({ code: Code.Unavailable });
 });
 

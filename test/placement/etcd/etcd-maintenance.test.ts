@@ -14,20 +14,20 @@ import { soon, startMemoryNode, turnsUntil } from "../memory-node.js";
 import { directContext } from "./direct-call.js";
 
 const NO_SPACE = { alarms: [{ memberID: 1n, alarm: AlarmType.NOSPACE }], errors: ["etcdserver: no space"] };
-const TOLD: Readonly<Record<SpaceState, object>> = {
+const EXPECTED: Readonly<Record<SpaceState, object>> = {
   ok: { alarms: [], errors: [] },
   full: NO_SPACE,
   exhausted: NO_SPACE,
 };
 
-test.each(Object.entries(TOLD))("reports alarms and errors when space is %s", async (space, told) => {
+test.each(Object.entries(EXPECTED))("reports alarms and errors when space is %s", async (space, expected) => {
   const { transport, parts } = await startMemoryNode(onTestFinished);
   const status = parts.node.status();
   vi.spyOn(parts.node, "status").mockReturnValue(Object.assign(status, { space }));
   const maintenance = createClient(Maintenance, transport);
   const { alarms } = await maintenance.alarm({});
   const { errors } = await maintenance.status({});
-  expect({ alarms, errors }).toMatchObject(told);
+  expect({ alarms, errors }).toMatchObject(expected);
 });
 
 test("status reports the node's own state", async () => {
@@ -117,7 +117,7 @@ test("a backup reflects the current store, and each chunk reports the remaining 
 
 test("moveLeader reports a failed transfer", async () => {
   const { transport, parts } = await startMemoryNode(onTestFinished);
-  const late = new RaftNodeError("deadlineExceeded", "it took too long");
+  const late = new RaftNodeError("deadlineExceeded", "timed out");
   const transfer = vi.spyOn(parts.node, "transferLeadership").mockRejectedValue(late);
   await expect(createClient(Maintenance, transport).moveLeader({ targetID: 1n })).rejects.toThrow(
     "request timed out",
@@ -130,7 +130,7 @@ test("moveLeader works on a leader that cannot apply its log", async () => {
   const { node, clock } = parts;
   const dialer = { dial: () => transport, neverSent: () => true };
   const calls = new LeaderCalls({ node, dialer, clock, rulesRevision: () => 1n });
-  vi.spyOn(node, "readIndex").mockRejectedValue(new RaftNodeError("inboxFull", "too many wait"));
+  vi.spyOn(node, "readIndex").mockRejectedValue(new RaftNodeError("inboxFull", "too many pending requests"));
   const maintenance = createClient(Maintenance, createRouterTransport(etcdRoutes({ ...parts, calls })));
   await expect(maintenance.moveLeader({ targetID: 1n })).resolves.toBeDefined();
 });

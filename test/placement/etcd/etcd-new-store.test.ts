@@ -19,11 +19,11 @@ type First = (kv: Client<typeof KV>) => Promise<{ readonly header?: ResponseHead
 /** Each call, and the number of keys that it writes. */
 const FIRST_CALLS: Readonly<Record<string, readonly [First, bigint]>> = {
   "a read": [(kv) => kv.range({ key }), 0n],
-  "a read for which any state will do": [(kv) => kv.range({ key, rangeEnd, serializable: true }), 0n],
-  "a transaction that only reads": [(kv) => kv.txn({ compare: [{ key }] }), 0n],
+  "a serializable read": [(kv) => kv.range({ key, rangeEnd, serializable: true }), 0n],
+  "a read-only transaction": [(kv) => kv.txn({ compare: [{ key }] }), 0n],
   "a deletion": [(kv) => kv.deleteRange({ key }), 0n],
   "a put": [(kv) => kv.put({ key }), 1n],
-  "a put that wants an answer": [(kv) => kv.put({ key, prevKv: true }), 1n],
+  "a put with prevKv": [(kv) => kv.put({ key, prevKv: true }), 1n],
 };
 
 test.each(Object.entries(FIRST_CALLS))(
@@ -49,7 +49,7 @@ test("the first revision has no events, also after a snapshot is restored", asyn
 test("before all members are upgraded, a watch of all keys starts at revision 2", async () => {
   const node = await startMemoryNode(onTestFinished);
   const stream = new Stream(node);
-  stream.ask({ case: "createRequest", value: { rangeEnd: Uint8Array.of(0) } });
+  stream.send({ case: "createRequest", value: { rangeEnd: Uint8Array.of(0) } });
   expect(await stream.next()).toMatchObject({ created: true, header: { revision: 2n } });
   await createClient(KV, node.transport).put({ key });
   expect(await stream.next()).toMatchObject({ events: [{ kv: { key, modRevision: 3n } }] });

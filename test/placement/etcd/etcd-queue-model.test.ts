@@ -23,7 +23,7 @@ interface Candidate {
 const steps = fc.array(
   fc.record({
     kind: fc.constantFrom("campaign", "campaign", "campaign", "proclaim", "proclaim", "resign", "revoke"),
-    who: fc.nat(2),
+    actor: fc.nat(2),
   }),
   { minLength: 4, maxLength: 16 },
 );
@@ -43,7 +43,7 @@ test("an election matches a plain list in leader, value and order", async () => 
       outcome: undefined,
     });
     const candidates = [await newCandidate(), await newCandidate(), await newCandidate()];
-    const queue: { readonly who: Candidate; value: string }[] = [];
+    const queue: { readonly actor: Candidate; value: string }[] = [];
     const leaving = new AbortController();
     const observed: string[] = [];
     const observe = async () => {
@@ -54,36 +54,38 @@ test("an election matches a plain list in leader, value and order", async () => 
     const observing = observe().catch(() => undefined);
     const leaders: string[] = [];
     try {
-      for (const [at, { kind, who: number }] of script.entries()) {
-        const who = candidates[number];
-        if (who === undefined) throw new Error("there are three candidates");
+      for (const [at, { kind, actor: number }] of script.entries()) {
+        const actor = candidates[number];
+        if (actor === undefined) throw new Error("expected three candidates");
         const value = `${number} at ${at}`;
-        const place = queue.findIndex((each) => each.who === who);
+        const place = queue.findIndex((each) => each.actor === actor);
         const stands = queue[place];
         // A waiting candidate cannot act until its turn, but can lose its lease.
-        if (who.outcome === "waits" && kind !== "revoke") continue;
+        if (actor.outcome === "waits" && kind !== "revoke") continue;
         if (kind === "campaign") {
-          if (stands === undefined) queue.push({ who, value });
+          if (stands === undefined) queue.push({ actor, value });
           else stands.value = value;
-          who.outcome = "waits";
-          const before = stands === undefined ? undefined : who.leader;
-          election.campaign({ name, lease: who.lease, value: bytes(value) }, { signal: leaving.signal }).then(
-            ({ leader }) => {
-              // A candidate that is already queued keeps its place.
-              if (before !== undefined) expect.soft(leader).toEqual(before);
-              who.leader = leader;
-              who.outcome = "leads";
-            },
-            () => {
-              who.outcome = "lost";
-            },
-          );
+          actor.outcome = "waits";
+          const before = stands === undefined ? undefined : actor.leader;
+          election
+            .campaign({ name, lease: actor.lease, value: bytes(value) }, { signal: leaving.signal })
+            .then(
+              ({ leader }) => {
+                // A candidate that is already queued keeps its place.
+                if (before !== undefined) expect.soft(leader).toEqual(before);
+                actor.leader = leader;
+                actor.outcome = "leads";
+              },
+              () => {
+                actor.outcome = "lost";
+              },
+            );
         } else if (kind === "revoke") {
-          await leases.leaseRevoke({ ID: who.lease });
+          await leases.leaseRevoke({ ID: actor.lease });
           if (place >= 0) queue.splice(place, 1);
           candidates[number] = await newCandidate();
-        } else if (who.leader !== undefined) {
-          const { leader } = who;
+        } else if (actor.leader !== undefined) {
+          const { leader } = actor;
           if (kind === "resign") {
             await election.resign({ leader });
             if (place >= 0) queue.splice(place, 1);
@@ -97,8 +99,8 @@ test("an election matches a plain list in leader, value and order", async () => 
           }
         }
         const [first] = queue;
-        await turnsUntil(() => first === undefined || first.who.outcome === "leads");
-        const states = queue.map((each) => each.who.outcome);
+        await turnsUntil(() => first === undefined || first.actor.outcome === "leads");
+        const states = queue.map((each) => each.actor.outcome);
         expect(states, `${kind} of ${number}`).toEqual(
           queue.map((_, behind) => (behind === 0 ? "leads" : "waits")),
         );

@@ -197,7 +197,7 @@ test.each(WAITS)("a failed call for %s revokes its implicit lease, but not the c
   await node.kv.put({ key: bytes("other") });
   const reads = vi
     .spyOn(node.parts.node, "readIndex")
-    .mockRejectedValue(new RaftNodeError("inboxFull", "too many wait"));
+    .mockRejectedValue(new RaftNodeError("inboxFull", "too many pending requests"));
   for (const lease of [0n, ID]) {
     await expect(wait(node.transport, lease)).rejects.toThrow("etcdserver: too many requests");
     expect(node.parts.machine.recordCount, "the call has left the queue").toBe(1n);
@@ -262,14 +262,14 @@ test("cleanup after a call uses the caller's token, has a deadline and ignores e
 });
 
 /** Runs `meanwhile` right after the node next reads the queue, before it starts to watch it. */
-function afterNextLook(meanwhile: () => Promise<unknown>): void {
+function afterNextRead(meanwhile: () => Promise<unknown>): void {
   const { range } = EtcdStore.prototype;
-  const look = vi.spyOn(EtcdStore.prototype, "range");
-  onTestFinished(() => look.mockRestore());
-  look.mockImplementationOnce(async function (this: EtcdStore, ...given) {
-    const answer = await range.apply(this, given);
+  const read = vi.spyOn(EtcdStore.prototype, "range");
+  onTestFinished(() => read.mockRestore());
+  read.mockImplementationOnce(async function (this: EtcdStore, ...given) {
+    const response = await range.apply(this, given);
     await meanwhile();
-    return answer;
+    return response;
   });
 }
 
@@ -279,21 +279,21 @@ test.each([
 ])("a release right after the queue is read is not missed when it %s", async (_, changes) => {
   const { kv, lock, election, grant } = await start();
   const leave = (key: string) => async () => {
-    await kv.put({ key: bytes(key), value: bytes("last words") });
+    await kv.put({ key: bytes(key), value: bytes("final value") });
     await kv.deleteRange({ key: bytes(key) });
     for (let change = 0; change < changes; change += 1) await kv.put({ key: bytes("other") });
   };
   for (const key of ["job/first", "job/second"]) await kv.put({ key: bytes(key) });
   const leaving = new AbortController();
   onTestFinished(() => leaving.abort());
-  afterNextLook(leave("job/first"));
+  afterNextRead(leave("job/first"));
   const holders = election.observe({ name }, { signal: leaving.signal })[Symbol.asyncIterator]();
   for (const key of ["job/first", "job/second"]) {
     expect((await soon(holders.next()))?.value).toMatchObject({ kv: { key: bytes(key) } });
   }
   leaving.abort();
   const lease = await grant();
-  afterNextLook(leave("job/second"));
+  afterNextRead(leave("job/second"));
   expect(await soon(lock.lock({ name, lease }))).toBeDefined();
 });
 
@@ -303,11 +303,11 @@ test.each(WAITS)("the implicit lease for %s survives a failed renewal", async (_
   const waiting = wait(node.transport, 0n);
   await turnsUntil(() => node.held().watches > 0);
   const keep = vi.spyOn(node.parts.writer.lessor, "keep");
-  keep.mockRejectedValueOnce(new RaftNodeError("inboxFull", "too many wait"));
+  keep.mockRejectedValueOnce(new RaftNodeError("inboxFull", "too many pending requests"));
   await node.clock.advance(70_000);
   expect(await node.queue()).toHaveLength(2);
   // Without the final renewal, the client could not rely on the full TTL.
-  keep.mockRejectedValueOnce(new RaftNodeError("inboxFull", "too many wait"));
+  keep.mockRejectedValueOnce(new RaftNodeError("inboxFull", "too many pending requests"));
   await node.kv.deleteRange({ key: bytes("job/first") });
   await expect(soon(waiting)).rejects.toThrow("etcdserver: too many requests");
   expect(await node.queue()).toEqual([]);

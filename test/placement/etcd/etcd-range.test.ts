@@ -44,13 +44,13 @@ async function start() {
     await kv.txn({ success: keys.slice(at, at + KEYS_PER_TXN).map((key) => put(key, "0")) });
   }
   let writes = 0;
-  /** Repeatedly writes the first and the last key in one transaction until `answer` settles. */
-  const whileWriting = async <T>(answer: Promise<T>): Promise<T> => {
+  /** Repeatedly writes the first and the last key in one transaction until `response` settles. */
+  const whileWriting = async <T>(response: Promise<T>): Promise<T> => {
     let hasEnded = false;
     const end = () => {
       hasEnded = true;
     };
-    answer.then(end, end);
+    response.then(end, end);
     const written: Promise<unknown>[] = [];
     while (!hasEnded) {
       writes += 1;
@@ -58,7 +58,7 @@ async function start() {
       await new Promise((resolve) => setImmediate(resolve));
     }
     await Promise.all(written);
-    return answer;
+    return response;
   };
   return { kv, parts, maintenance: createClient(Maintenance, transport), whileWriting };
 }
@@ -80,9 +80,9 @@ test("a range is consistent with its response's revision during concurrent write
   const { kv, whileWriting } = await start();
   for (const shape of SHAPES) {
     const request = { key: bytes("k"), rangeEnd: bytes("\0"), ...shape };
-    const answer = await whileWriting(kv.range(request));
-    const revision = answer.header?.revision ?? 0n;
-    expect(shown(await kv.range({ ...request, revision }))).toEqual(shown(answer));
+    const response = await whileWriting(kv.range(request));
+    const revision = response.header?.revision ?? 0n;
+    expect(shown(await kv.range({ ...request, revision }))).toEqual(shown(response));
   }
 });
 
@@ -185,8 +185,8 @@ test("a range reads past revisions, treats one below 1 as current, and rejects a
     [4n, 4n],
     [-1n, 4n],
   ] as const) {
-    const answer = await kv.range({ key, rangeEnd: bytes("b"), revision });
-    expect(answer).toMatchObject({ header: { revision: 4n }, kvs: [{ modRevision }] });
+    const response = await kv.range({ key, rangeEnd: bytes("b"), revision });
+    expect(response).toMatchObject({ header: { revision: 4n }, kvs: [{ modRevision }] });
     expect(await createClient(Maintenance, transport).hashKV({ revision })).toMatchObject({
       hashRevision: modRevision,
     });

@@ -66,9 +66,9 @@ async function openStore() {
   };
   const keys = async (options = {}) => {
     const { responses } = await txn({ success: [range("\0", "\0", options)] });
-    const [answer] = responses;
-    if (answer?.response.case !== "responseRange") throw new Error("no range came back");
-    const { kvs, more, count } = answer.response.value;
+    const [response] = responses;
+    if (response?.response.case !== "responseRange") throw new Error("expected a range response");
+    const { kvs, more, count } = response.response.value;
     return { keys: kvs.map(({ key, value }) => `${text(key)}=${text(value)}`), more, count: Number(count) };
   };
   return { machine, apply, txn, keys };
@@ -146,7 +146,8 @@ test("nested transactions share one revision and compare against the initial sta
   });
   expect(revision).toBe(2n);
   const [, nested, listed] = responses.map(({ response }) => response);
-  if (nested?.case !== "responseTxn" || listed?.case !== "responseRange") throw new Error("other answers");
+  if (nested?.case !== "responseTxn" || listed?.case !== "responseRange")
+    throw new Error("unexpected response types");
   expect(nested.value.succeeded).toBe(true);
   expect(nested.value.responses[1]?.response.value).toMatchObject({
     deleted: 1n,
@@ -195,12 +196,12 @@ test("entries that earlier versions accepted apply the same in one batch or one 
     data: encodeEtcdTxn(create(TxnRequestSchema, request)),
   }));
   const [atOnce, byStep] = [(await openStore()).machine, (await openStore()).machine];
-  const answers = await atOnce.apply(commands, 5n);
+  const responses = await atOnce.apply(commands, 5n);
   for (const [at, command] of commands.entries()) {
     await byStep.flush();
-    expect(await byStep.apply([command], command.index)).toEqual([answers[at]]);
+    expect(await byStep.apply([command], command.index)).toEqual([responses[at]]);
   }
-  expect(answers.map((answer) => decodeResult(answer).rejected)).toEqual(Array(5).fill(""));
+  expect(responses.map((response) => decodeResult(response).rejected)).toEqual(Array(5).fill(""));
   expect(entriesAt(atOnce, 5n)).toEqual(["a=6 v2", "b=1 v1", "c=3 v1", "d=4 v1", "e=5 v1"]);
   expect((await snapshotBytes(atOnce)).equals(await snapshotBytes(byStep))).toBe(true);
 });

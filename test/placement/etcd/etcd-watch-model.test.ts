@@ -145,30 +145,30 @@ test("every watch of a stream matches the model and leaves nothing behind", asyn
         const from = step.back === undefined ? before + 1n : before - step.back;
         const startRevision = step.back === undefined || from < 1n ? 0n : from;
         const value = { key: bytes(first), rangeEnd: bytes(end), ...options, filters: [...options.filters] };
-        stream.ask({ case: "createRequest", value: { ...value, watchId: step.id, startRevision } });
-        const answer = await stream.next();
-        expect(answer.created).toBe(true);
+        stream.send({ case: "createRequest", value: { ...value, watchId: step.id, startRevision } });
+        const reply = await stream.next();
+        expect(reply.created).toBe(true);
         if (end === first) {
           const cancelReason = "mvcc: watcher range is empty";
-          expect(answer).toMatchObject({ watchId: -1n, canceled: true, cancelReason });
+          expect(reply).toMatchObject({ watchId: -1n, canceled: true, cancelReason });
         } else if (step.id !== 0n && open.has(step.id)) {
-          expect(answer).toMatchObject({ watchId: -1n, canceled: true });
-          expect(answer.cancelReason).toContain("duplicate watch ID");
+          expect(reply).toMatchObject({ watchId: -1n, canceled: true });
+          expect(reply.cancelReason).toContain("duplicate watch ID");
         } else {
-          expect(answer.canceled).toBe(false);
-          expect(open.has(answer.watchId), "the id is already in use").toBe(false);
-          if (step.id !== 0n) expect(answer.watchId).toBe(step.id);
+          expect(reply.canceled).toBe(false);
+          expect(open.has(reply.watchId), "the id is already in use").toBe(false);
+          if (step.id !== 0n) expect(reply.watchId).toBe(step.id);
           const begin = startRevision === 0n ? before + 1n : startRevision;
-          expect(answer.header?.revision).toBe(before);
+          expect(reply.header?.revision).toBe(before);
           if (begin < store.kept) {
-            expected.set(answer.watchId, [`forgotten before ${store.kept}`]);
+            expected.set(reply.watchId, [`forgotten before ${store.kept}`]);
           } else {
-            open.set(answer.watchId, { ...step.wanted, begin });
-            expected.set(answer.watchId, store.between(begin, step.wanted));
+            open.set(reply.watchId, { ...step.wanted, begin });
+            expected.set(reply.watchId, store.between(begin, step.wanted));
           }
         }
       } else if (step.kind === "cancel") {
-        stream.ask({ case: "cancelRequest", value: { watchId: step.id } });
+        stream.send({ case: "cancelRequest", value: { watchId: step.id } });
         if (open.delete(step.id)) expected.set(step.id, ["cancelled"]);
       } else if (step.kind === "write") {
         await store.write(step.key, step.value);
@@ -185,7 +185,7 @@ test("every watch of a stream matches the model and leaves nothing behind", asyn
           if (wanted.progressNotify && !isAhead(wanted)) expected.set(watch, ["progress"]);
         }
       }
-      const told = new Map<bigint, string[]>();
+      const received = new Map<bigint, string[]>();
       let isSettled = false;
       const catchUp = async (): Promise<void> => {
         if (step.kind !== "create") return;
@@ -198,14 +198,14 @@ test("every watch of a stream matches the model and leaves nothing behind", asyn
       await caughtUp;
       for (const response of responses) {
         const { watchId, canceled, compactRevision, events } = response;
-        const news = told.get(watchId) ?? [];
-        told.set(watchId, news);
+        const news = received.get(watchId) ?? [];
+        received.set(watchId, news);
         if (canceled) news.push(compactRevision > 0n ? `forgotten before ${compactRevision}` : "cancelled");
         else if (events.length === 0) news.push("progress");
         else news.push(...eventsOf(response, open.get(watchId)?.prevKv === true));
       }
       const some = [...expected].filter(([, news]) => news.length > 0);
-      expect(told, step.kind).toEqual(new Map(some));
+      expect(received, step.kind).toEqual(new Map(some));
     }
     await stream.leave();
     expect(await node.left()).toEqual(NOTHING);
@@ -218,11 +218,11 @@ test("a progress notification never names a revision before the start of a watch
   const store = new Store(node);
   await store.write("a", "1");
   const stream = new Stream(node);
-  stream.ask({ case: "createRequest", value: { key: bytes("b"), startRevision: store.head + 2n } });
+  stream.send({ case: "createRequest", value: { key: bytes("b"), startRevision: store.head + 2n } });
   await stream.next();
   expect(await stream.settledWithoutProgress()).toEqual([]);
   await store.write("a", "2");
-  stream.ask({ case: "progressRequest", value: {} });
+  stream.send({ case: "progressRequest", value: {} });
   expect(await stream.next()).toMatchObject({ watchId: -1n, header: { revision: store.head } });
   await stream.leave();
 });
@@ -234,7 +234,7 @@ test.each([500, 25_000])(
     Object.assign(node.parts, { watchProgressIntervalMs });
     await new Store(node).write("a", "1");
     const stream = new Stream(node);
-    stream.ask({ case: "createRequest", value: { key: bytes("a"), progressNotify: true } });
+    stream.send({ case: "createRequest", value: { key: bytes("a"), progressNotify: true } });
     await stream.settled();
     const counts: number[] = [];
     for (let step = 0; step < 6; step += 1) {
@@ -251,7 +251,7 @@ test("past events follow the created response after a delay, for clients that li
   await new Store(node).write("a", "1");
   const [one, two] = [new Stream(node), new Stream(node)];
   for (const stream of [one, two]) {
-    stream.ask({ case: "createRequest", value: { key: bytes("a"), startRevision: 1n } });
+    stream.send({ case: "createRequest", value: { key: bytes("a"), startRevision: 1n } });
     expect((await stream.next()).created).toBe(true);
   }
   const event = one.next();
@@ -273,15 +273,15 @@ test("a progress request completes when the only lagging watch is cancelled", as
   const node = await startMemoryNode(onTestFinished);
   await new Store(node).write("a", "1");
   const stream = new Stream(node);
-  stream.ask({ case: "createRequest", value: { key: bytes("a"), watchId: 1n } });
-  stream.ask({ case: "createRequest", value: { key: bytes("a"), watchId: 2n, startRevision: 1n } });
+  stream.send({ case: "createRequest", value: { key: bytes("a"), watchId: 1n } });
+  stream.send({ case: "createRequest", value: { key: bytes("a"), watchId: 2n, startRevision: 1n } });
   for (const watchId of [1n, 2n]) expect(await stream.next()).toMatchObject({ watchId, created: true });
-  stream.ask({ case: "progressRequest", value: {} });
+  stream.send({ case: "progressRequest", value: {} });
   // This request's rejection shows that the progress request has arrived.
-  stream.ask({ case: "createRequest", value: { key: bytes("b"), watchId: 2n } });
+  stream.send({ case: "createRequest", value: { key: bytes("b"), watchId: 2n } });
   expect(await stream.next()).toMatchObject({ created: true, canceled: true });
   await node.clock.settle();
-  stream.ask({ case: "cancelRequest", value: { watchId: 2n } });
+  stream.send({ case: "cancelRequest", value: { watchId: 2n } });
   expect(await stream.next()).toMatchObject({ watchId: 2n, canceled: true });
   expect(await stream.next()).toMatchObject({ watchId: -1n, events: [] });
   await stream.leave();
@@ -292,17 +292,17 @@ test("progress is checked once per turn, however many watches catch up in it", a
   await new Store(node).write("a", "1");
   const stream = new Stream(node);
   for (let watch = 0; watch < 100; watch += 1) {
-    stream.ask({ case: "createRequest", value: { key: bytes("b"), startRevision: 1n } });
+    stream.send({ case: "createRequest", value: { key: bytes("b"), startRevision: 1n } });
     expect((await stream.next()).created).toBe(true);
   }
-  const looks = vi.spyOn(node.parts.clock, "soon");
-  stream.ask({ case: "progressRequest", value: {} });
+  const scheduled = vi.spyOn(node.parts.clock, "soon");
+  stream.send({ case: "progressRequest", value: {} });
   const progress = stream.next();
-  await turnsUntil(() => looks.mock.calls.length > 0);
+  await turnsUntil(() => scheduled.mock.calls.length > 0);
   // All watches resume in the same turn.
   await node.clock.stall(CATCH_UP_MS);
   expect(await progress).toMatchObject({ watchId: -1n, events: [] });
-  expect(looks.mock.calls.length).toBeLessThan(10);
+  expect(scheduled.mock.calls.length).toBeLessThan(10);
   await stream.leave();
 });
 
@@ -310,17 +310,17 @@ test("a slowly read watch resumes where it was and delivers every change once", 
   const node = await startMemoryNode(onTestFinished, { maxRevisions: 40 });
   const store = new Store(node);
   const stream = new Stream(node);
-  stream.ask({ case: "createRequest", value: { key: bytes("a"), watchId: 1n } });
+  stream.send({ case: "createRequest", value: { key: bytes("a"), watchId: 1n } });
   expect((await stream.next()).created).toBe(true);
-  const told: bigint[] = [];
+  const received: bigint[] = [];
   const take = async () => {
     for (const { events } of await stream.settled())
-      told.push(...events.map(({ kv }) => kv?.modRevision ?? 0n));
+      received.push(...events.map(({ kv }) => kv?.modRevision ?? 0n));
   };
   for (const writes of [1, 34, 2, 36, 1]) {
     for (let write = 0; write < writes; write += 1) await store.write("a", `${write}`);
     await take();
-    expect(told).toEqual(store.changes.map(({ revision }) => revision));
+    expect(received).toEqual(store.changes.map(({ revision }) => revision));
   }
   await stream.leave();
   expect(await node.left()).toEqual(NOTHING);
@@ -335,18 +335,18 @@ test("fragments of a large revision are contiguous per watch, even if it is canc
   const stream = new Stream(node);
   const value = { key: bytes("a"), rangeEnd: bytes("b"), fragment: true, prevKv: true };
   for (const watchId of [1n, 2n]) {
-    stream.ask({ case: "createRequest", value: { ...value, watchId } });
+    stream.send({ case: "createRequest", value: { ...value, watchId } });
     expect((await stream.next()).created).toBe(true);
   }
   await kv.deleteRange({ key: bytes("a"), rangeEnd: bytes("b") });
-  const told = [await stream.next()];
-  stream.ask({ case: "cancelRequest", value: { watchId: 1n } });
-  told.push(...(await stream.settled()));
+  const received = [await stream.next()];
+  stream.send({ case: "cancelRequest", value: { watchId: 1n } });
+  received.push(...(await stream.settled()));
   // Clients drop responses for other watches while they collect fragments.
-  const parts = told.map(({ watchId, fragment }) => `${watchId}${fragment ? " and more" : ""}`);
+  const parts = received.map(({ watchId, fragment }) => `${watchId}${fragment ? " and more" : ""}`);
   const whole = (id: number) => [...keys.slice(1).map(() => `${id} and more`), `${id}`];
   expect(parts).toEqual([...whole(1), ...whole(2), "1"]);
-  expect(told.at(-1)?.canceled).toBe(true);
+  expect(received.at(-1)?.canceled).toBe(true);
   await stream.leave();
   expect(await node.left()).toEqual(NOTHING);
 });
@@ -354,9 +354,9 @@ test("fragments of a large revision are contiguous per watch, even if it is canc
 test("the id of an ended watch is not reused", async () => {
   const stream = new Stream(await startMemoryNode(onTestFinished));
   for (const watchId of [0n, 1n, 2n]) {
-    stream.ask({ case: "createRequest", value: { key: bytes("a") } });
+    stream.send({ case: "createRequest", value: { key: bytes("a") } });
     expect(await stream.next()).toMatchObject({ watchId, created: true });
-    stream.ask({ case: "cancelRequest", value: { watchId } });
+    stream.send({ case: "cancelRequest", value: { watchId } });
     expect(await stream.next()).toMatchObject({ watchId, canceled: true });
   }
   await stream.leave();
@@ -371,16 +371,16 @@ test("a stream serves up to 10,000 watches, and cancelling one frees a slot", as
   const requests = new Outbox<WatchRequest>();
   const { watch } = etcdWatch(node.parts, new EtcdStore(node.parts));
   const responses = watch(requests, directContext(Watch.method.watch))[Symbol.asyncIterator]();
-  const ask = async (
+  const send = async (
     requestUnion: NonNullable<MessageInitShape<typeof WatchRequestSchema>["requestUnion"]>,
   ) => {
     void requests.push(create(WatchRequestSchema, { requestUnion }));
     return (await responses.next()).value;
   };
-  const begin = (key: string) => ask({ case: "createRequest", value: { key: bytes(key) } });
+  const begin = (key: string) => send({ case: "createRequest", value: { key: bytes(key) } });
   for (let at = 0; at < MAX_WATCHES; at += 1) {
-    const answer = await begin(`k${at}`);
-    if (answer?.watchId !== BigInt(at)) expect(answer).toMatchObject({ watchId: BigInt(at) });
+    const reply = await begin(`k${at}`);
+    if (reply?.watchId !== BigInt(at)) expect(reply).toMatchObject({ watchId: BigInt(at) });
   }
   expect(await begin("k10000")).toMatchObject({
     watchId: -1n,
@@ -388,15 +388,15 @@ test("a stream serves up to 10,000 watches, and cancelling one frees a slot", as
     canceled: true,
     cancelReason: expect.stringContaining("10000 watches are open on this stream"),
   });
-  await ask({ case: "cancelRequest", value: { watchId: 5n } });
+  await send({ case: "cancelRequest", value: { watchId: 5n } });
   expect(await begin("k5")).toMatchObject({ watchId: BigInt(MAX_WATCHES), created: true, canceled: false });
   for (const [key, watchId] of [
     ["k5", 10_000n],
     ["k9999", 9_999n],
   ] as const) {
-    const told = responses.next();
+    const received = responses.next();
     await store.write(key, "1");
-    expect((await told).value).toMatchObject({ watchId, events: [{ kv: { key: Buffer.from(key) } }] });
+    expect((await received).value).toMatchObject({ watchId, events: [{ kv: { key: Buffer.from(key) } }] });
   }
   await responses.return?.();
   expect(await node.left()).toEqual(NOTHING);
@@ -409,7 +409,7 @@ test("with prevKv, every event has its previous value, however large the deletio
   for (const key of keys) await store.write(key, "x".repeat(1024 * 1024));
   const stream = new Stream(node);
   const span = { key: bytes("a"), rangeEnd: bytes("b") };
-  stream.ask({ case: "createRequest", value: { ...span, prevKv: true } });
+  stream.send({ case: "createRequest", value: { ...span, prevKv: true } });
   expect((await stream.next()).created).toBe(true);
   await createClient(KV, node.transport).deleteRange(span);
   const { events } = await stream.next();
@@ -461,7 +461,7 @@ describe("a node without a leader", () => {
 
   async function watching(node: MemoryNode, headers?: HeadersInit) {
     const stream = new Stream(node, headers);
-    stream.ask({ case: "createRequest", value: { key: bytes("a") } });
+    stream.send({ case: "createRequest", value: { key: bytes("a") } });
     expect((await stream.next()).created).toBe(true);
     return stream;
   }

@@ -49,7 +49,7 @@ describe("a half-closed stream", () => {
   test("still delivers changes", async () => {
     const { kv, open } = await start();
     const stream = open();
-    stream.ask({ case: "createRequest", value: { key } });
+    stream.send({ case: "createRequest", value: { key } });
     stream.endRequests();
     expect(await stream.next()).toMatchObject({ created: true, header: { revision: 3n } });
     await kv.put({ key });
@@ -58,7 +58,7 @@ describe("a half-closed stream", () => {
 
   test("ends when its only watch is rejected", async () => {
     const stream = (await start()).open();
-    stream.ask({ case: "createRequest", value: { key: bytes("b"), rangeEnd: key } });
+    stream.send({ case: "createRequest", value: { key: bytes("b"), rangeEnd: key } });
     stream.endRequests();
     expect(await stream.next()).toMatchObject({
       canceled: true,
@@ -71,7 +71,7 @@ describe("a half-closed stream", () => {
     const { node, kv, open } = await start();
     await kv.compact({ revision: 3n });
     const stream = open();
-    stream.ask({ case: "createRequest", value: { key, startRevision: 2n } });
+    stream.send({ case: "createRequest", value: { key, startRevision: 2n } });
     stream.endRequests();
     await stream.next();
     const next = stream.next();
@@ -113,13 +113,13 @@ describe("the Watch handler", () => {
 
   test.each(["begun", "refused", "forbidden"])(
     "reads no further request until the client has received that a watch is %s",
-    async (what) => {
+    async (outcome) => {
       const { node } = await start();
       let read = 0;
       async function* requests() {
         for (; read < 10; read += 1) {
-          const request = creation(what === "refused" ? key : undefined);
-          if (what === "forbidden") filterWatchRequest(request, new ConnectError("no"));
+          const request = creation(outcome === "refused" ? key : undefined);
+          if (outcome === "forbidden") filterWatchRequest(request, new ConnectError("no"));
           yield request;
         }
       }
@@ -151,11 +151,11 @@ describe("the Watch handler", () => {
     const { node } = await start();
     async function* requests() {
       yield creation();
-      throw new ConnectError("a request is damaged", Code.InvalidArgument);
+      throw new ConnectError("a request is malformed", Code.InvalidArgument);
     }
     const responses = responsesTo(node, requests());
     await responses.next();
-    await expect(soon(responses.next())).rejects.toThrow("a request is damaged");
+    await expect(soon(responses.next())).rejects.toThrow("a request is malformed");
     expect(await node.left()).toEqual(NOTHING);
   });
 });
@@ -164,7 +164,7 @@ test("a removed node ends and rejects watches as a non-member, not as leaderless
   const { node, open } = await start({ hasleader: "true" });
   const notMember = { code: Code.Unavailable, rawMessage: expect.stringContaining("is not a member") };
   const earlier = open();
-  earlier.ask({ case: "createRequest", value: { key } });
+  earlier.send({ case: "createRequest", value: { key } });
   await earlier.next();
   const ended = earlier.next().catch((error: unknown) => error);
   await turnsUntil(() => node.held().watches > 0);
@@ -173,7 +173,7 @@ test("a removed node ends and rejects watches as a non-member, not as leaderless
   expect(await ended).toMatchObject(notMember);
   vi.spyOn(node.parts.node, "leaderId", "get").mockReturnValue(undefined);
   const later = open();
-  later.ask({ case: "createRequest", value: { key } });
+  later.send({ case: "createRequest", value: { key } });
   await expect(later.next()).rejects.toMatchObject(notMember);
 });
 
@@ -181,7 +181,7 @@ test("a briefly leaderless node starts watches for clients that do not require a
   const { node, open } = await start({ hasleader: "false" });
   vi.spyOn(node.parts.node, "leaderId", "get").mockReturnValue(undefined);
   const stream = open();
-  stream.ask({ case: "createRequest", value: { key } });
+  stream.send({ case: "createRequest", value: { key } });
   expect(await stream.next()).toMatchObject({ created: true, canceled: false });
   await node.clock.advance(5_000);
   expect(await stream.settled()).toEqual([]);
@@ -194,16 +194,16 @@ test("a response to a lagging watch names no revision whose events are still to 
   const stream = open();
   // The more watches a stream has, the smaller their batches are.
   for (let other = 0; other < 15; other += 1)
-    stream.ask({ case: "createRequest", value: { key: bytes("other") } });
+    stream.send({ case: "createRequest", value: { key: bytes("other") } });
   await stream.settled();
-  stream.ask({ case: "createRequest", value: { key, startRevision: 1n } });
+  stream.send({ case: "createRequest", value: { key, startRevision: 1n } });
   await stream.next();
   const settled = stream.settled();
   await catchUp(node);
-  const told = await settled;
-  expect(told.length).toBeGreaterThan(1);
-  expect(told.map(({ header }) => header?.revision)).toEqual(
-    told.map(({ events }) => events.at(-1)?.kv?.modRevision),
+  const received = await settled;
+  expect(received.length).toBeGreaterThan(1);
+  expect(received.map(({ header }) => header?.revision)).toEqual(
+    received.map(({ events }) => events.at(-1)?.kv?.modRevision),
   );
 });
 
@@ -211,7 +211,7 @@ test("a full catch-up batch names the current revision, as in etcd", async () =>
   const { node, kv, open } = await start();
   await Promise.all(Array.from({ length: 1_005 }, () => kv.put({ key })));
   const stream = open();
-  stream.ask({ case: "createRequest", value: { key, startRevision: 1n } });
+  stream.send({ case: "createRequest", value: { key, startRevision: 1n } });
   await stream.next();
   const settled = stream.settled();
   await catchUp(node);
@@ -230,15 +230,15 @@ test("fragments fill etcd's size limit, and watches without fragment get whole r
   const range = { key, rangeEnd: bytes("f") };
   const stream = open();
   for (const fragment of [true, false]) {
-    stream.ask({ case: "createRequest", value: { ...range, prevKv: true, fragment } });
+    stream.send({ case: "createRequest", value: { ...range, prevKv: true, fragment } });
   }
   await stream.settled();
   await kv.deleteRange(range);
-  const told = (await stream.settled()).map(({ watchId, events, fragment }) => {
+  const received = (await stream.settled()).map(({ watchId, events, fragment }) => {
     const keys = events.map((event) => Buffer.from(event.kv?.key ?? [])).join("");
     return `${watchId}: ${keys}${fragment ? " and more" : ""}`;
   });
-  expect(told.toSorted()).toEqual(["0: a and more", "0: bc and more", "0: de", "1: abcde"]);
+  expect(received.toSorted()).toEqual(["0: a and more", "0: bc and more", "0: de", "1: abcde"]);
 });
 
 test("a revision with too many events to cache is one response, whose encoding has all of them", () => {

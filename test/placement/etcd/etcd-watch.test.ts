@@ -29,7 +29,7 @@ async function connect(history = {}) {
       const { header } = await kv.put({ key: bytes(key), value: bytes(value) });
       return header?.revision ?? 0n;
     },
-    ask: (requestUnion: NonNullable<MessageInitShape<typeof WatchRequestSchema>["requestUnion"]>) => {
+    send: (requestUnion: NonNullable<MessageInitShape<typeof WatchRequestSchema>["requestUnion"]>) => {
       void requests.push(create(WatchRequestSchema, { requestUnion }));
     },
     next: async (): Promise<WatchResponse> => {
@@ -43,24 +43,24 @@ async function connect(history = {}) {
 const shown = ({ events }: WatchResponse) => events.map(({ kv }) => Buffer.from(kv?.key ?? []).toString());
 
 test("watches are created and cancelled on request, each with its own id and filters", async () => {
-  const { put, ask, next } = await connect();
-  ask({ case: "createRequest", value: { key: bytes("a") } });
+  const { put, send, next } = await connect();
+  send({ case: "createRequest", value: { key: bytes("a") } });
   expect(await next()).toMatchObject({ watchId: 0n, created: true });
-  ask({ case: "createRequest", value: { key: bytes("b"), watchId: 7n } });
+  send({ case: "createRequest", value: { key: bytes("b"), watchId: 7n } });
   expect(await next()).toMatchObject({ watchId: 7n, created: true });
-  ask({ case: "createRequest", value: { key: bytes("b"), watchId: 7n } });
+  send({ case: "createRequest", value: { key: bytes("b"), watchId: 7n } });
   expect(await next()).toMatchObject({ watchId: -1n, canceled: true });
   const filters = [WatchCreateRequest_FilterType.NOPUT];
-  ask({ case: "createRequest", value: { rangeEnd: bytes("\0"), filters } });
+  send({ case: "createRequest", value: { rangeEnd: bytes("\0"), filters } });
   expect(await next()).toMatchObject({ watchId: 1n, created: true });
   await put("b");
   await put("a");
-  const told = [await next(), await next()];
-  expect(told.map((response) => [response.watchId, ...shown(response)])).toEqual([
+  const received = [await next(), await next()];
+  expect(received.map((response) => [response.watchId, ...shown(response)])).toEqual([
     [7n, "b"],
     [0n, "a"],
   ]);
-  ask({ case: "cancelRequest", value: { watchId: 0n } });
+  send({ case: "cancelRequest", value: { watchId: 0n } });
   expect(await next()).toMatchObject({ watchId: 0n, canceled: true });
   await put("a");
   await put("b");
@@ -68,15 +68,15 @@ test("watches are created and cancelled on request, each with its own id and fil
 });
 
 test("progress is reported only after every watch has received all earlier events", async () => {
-  const { put, ask, next } = await connect();
-  ask({ case: "createRequest", value: { key: bytes("a") } });
-  ask({ case: "createRequest", value: { key: bytes("b") } });
+  const { put, send, next } = await connect();
+  send({ case: "createRequest", value: { key: bytes("a") } });
+  send({ case: "createRequest", value: { key: bytes("b") } });
   await next();
   await next();
   for (let round = 0; round < 20; round += 1) {
     const revision = await put("a");
     await put("unrelated");
-    ask({ case: "progressRequest", value: {} });
+    send({ case: "progressRequest", value: {} });
     expect(shown(await next())).toEqual(["a"]);
     const progress = await next();
     expect(progress).toMatchObject({ watchId: -1n, events: [] });
@@ -85,12 +85,12 @@ test("progress is reported only after every watch has received all earlier event
 });
 
 test("a watch from a compacted revision reports the oldest retained one", async () => {
-  const { put, ask, next } = await connect({ historyRevisions: 5 });
+  const { put, send, next } = await connect({ historyRevisions: 5 });
   for (let revision = 0n; revision < 20n; ) revision = await put("a");
-  ask({ case: "createRequest", value: { key: bytes("a"), startRevision: 3n } });
+  send({ case: "createRequest", value: { key: bytes("a"), startRevision: 3n } });
   expect(await next()).toMatchObject({ created: true });
   expect(await next()).toMatchObject({ canceled: true, compactRevision: 16n });
-  ask({ case: "createRequest", value: { key: bytes("a"), startRevision: 16n } });
+  send({ case: "createRequest", value: { key: bytes("a"), startRevision: 16n } });
   await next();
   expect((await next()).events.map(({ kv }) => kv?.modRevision)).toEqual([16n, 17n, 18n, 19n, 20n]);
 });
@@ -98,10 +98,10 @@ test("a watch from a compacted revision reports the oldest retained one", async 
 test.each([true, false])(
   "a watch that catches up gets responses below 4 MiB (fragment: %s)",
   async (fragment) => {
-    const { put, ask, next } = await connect();
+    const { put, send, next } = await connect();
     const keys = ["a", "b", "c"];
     for (const key of keys) await put(key, key.repeat(900_000));
-    ask({
+    send({
       case: "createRequest",
       value: { key: bytes("a"), rangeEnd: bytes("d"), startRevision: 1n, fragment },
     });

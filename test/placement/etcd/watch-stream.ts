@@ -22,7 +22,7 @@ export class Stream {
     this.#responses = call[Symbol.asyncIterator]();
   }
 
-  ask(requestUnion: NonNullable<MessageInitShape<typeof WatchRequestSchema>["requestUnion"]>): void {
+  send(requestUnion: NonNullable<MessageInitShape<typeof WatchRequestSchema>["requestUnion"]>): void {
     void this.#requests.push(create(WatchRequestSchema, { requestUnion }));
   }
 
@@ -39,21 +39,21 @@ export class Stream {
 
   /** Sends a progress request and returns all responses before its reply, which needs every watch to have caught up. */
   async settled(): Promise<readonly WatchResponse[]> {
-    this.ask({ case: "progressRequest", value: {} });
-    const said: WatchResponse[] = [];
+    this.send({ case: "progressRequest", value: {} });
+    const received: WatchResponse[] = [];
     for (;;) {
       const response = await this.next();
-      if (response.watchId === -1n && !response.created) return said;
-      said.push(response);
+      if (response.watchId === -1n && !response.created) return received;
+      received.push(response);
     }
   }
 
   /** Like `settled`, but for a stream whose progress request is dropped. A watch from an invalid revision marks the end. */
   async settledWithoutProgress(after?: Promise<void>): Promise<readonly WatchResponse[]> {
-    this.ask({ case: "progressRequest", value: {} });
+    this.send({ case: "progressRequest", value: {} });
     void Promise.resolve(after)
       .then(() => turnsUntil(() => false))
-      .then(() => this.ask({ case: "createRequest", value: { startRevision: -1n } }));
+      .then(() => this.send({ case: "createRequest", value: { startRevision: -1n } }));
     const responses: WatchResponse[] = [];
     for (;;) {
       const { done, value } = await this.#responses.next();

@@ -33,8 +33,8 @@ function overTransport(transport: Transport): ForeignClient {
     unary: async (method, request, call = {}) => {
       const { headers, timeoutMs } = { timeoutMs: undefined, ...optionsOf(call) };
       try {
-        const answer = await transport.unary(method, undefined, timeoutMs, headers, request);
-        return answer.message;
+        const response = await transport.unary(method, undefined, timeoutMs, headers, request);
+        return response.message;
       } catch (error) {
         throw refusalOf(error);
       }
@@ -46,8 +46,8 @@ function overTransport(transport: Transport): ForeignClient {
         const input = (async function* () {
           yield request;
         })();
-        const answer = await transport.stream(method, end.signal, timeoutMs, headers, input);
-        yield* answer.message;
+        const response = await transport.stream(method, end.signal, timeoutMs, headers, input);
+        yield* response.message;
       } catch (error) {
         throw refusalOf(error);
       } finally {

@@ -30,8 +30,8 @@ const FRAME_PREFIX_BYTES = 5;
 const END_OF_STREAM = 2;
 
 /** The head and body of a response, as they arrive. */
-type Answer = AsyncIterable<Buffer>;
-type Post = (url: string, headers: Readonly<Record<string, string>>, body: Uint8Array) => Answer;
+type ResponseBody = AsyncIterable<Buffer>;
+type Post = (url: string, headers: Readonly<Record<string, string>>, body: Uint8Array) => ResponseBody;
 
 export function curlClient(target: Target): ForeignClient {
   const folder = mkdtempSync(join(tmpdir(), "raft-node-curl-"));
@@ -118,12 +118,12 @@ function withNode(tls: Target["tls"]): Post {
   return async function* (url, headers, body) {
     const open = tls === undefined ? requestHttp : requestHttps;
     const call = open(url, { method: "POST", headers, agent: false, ...tls });
-    const answered = new Promise<import("node:http").IncomingMessage>((resolve, reject) => {
+    const responded = new Promise<import("node:http").IncomingMessage>((resolve, reject) => {
       call.once("response", resolve);
       call.once("error", reject);
     });
     call.end(body);
-    const response = await answered;
+    const response = await responded;
     yield Buffer.from(`HTTP/1.1 ${response.statusCode}\r\n\r\n`);
     try {
       yield* response;
@@ -133,9 +133,9 @@ function withNode(tls: Target["tls"]): Post {
   };
 }
 
-async function all(answer: Answer): Promise<Buffer[]> {
+async function all(response: ResponseBody): Promise<Buffer[]> {
   const parts: Buffer[] = [];
-  for await (const part of answer) parts.push(part);
+  for await (const part of response) parts.push(part);
   return parts;
 }
 
@@ -153,12 +153,12 @@ function frame(json: string): Buffer {
 
 /** Parses Connect envelopes, each with a flag, a length and JSON. The last one says how the stream ended. */
 async function* readFrames<O extends DescMessage>(
-  answer: Answer,
+  response: ResponseBody,
   output: O,
 ): AsyncGenerator<MessageShape<O>> {
   let held = Buffer.alloc(0);
   let inBody = false;
-  for await (const part of answer) {
+  for await (const part of response) {
     held = Buffer.concat([held, part]);
     if (!inBody && held.includes("\r\n\r\n")) {
       const { status, rest } = splitHead(held);
@@ -182,6 +182,10 @@ function throwEnd(json: Uint8Array): void {
   const end: unknown = JSON.parse(Buffer.from(json).toString());
   if (typeof end !== "object" || end === null || !("error" in end)) return;
   throw refusalOf(
-    errorFromJsonBytes(Buffer.from(JSON.stringify(end.error)), undefined, new ConnectError("no error in it")),
+    errorFromJsonBytes(
+      Buffer.from(JSON.stringify(end.error)),
+      undefined,
+      new ConnectError("the response has no error"),
+    ),
   );
 }

@@ -29,10 +29,10 @@ export function grpcJsClient({ address, tls }: Target): ForeignClient {
           reader(method.output),
           create(method.input, request),
           ...settings(call),
-          (error, answer) => {
+          (error, response) => {
             if (error !== null) reject(refusalOf(connectError(error)));
-            else if (answer === undefined) reject(new Error("neither answer nor error"));
-            else resolve(answer);
+            else if (response === undefined) reject(new Error("neither a response nor an error"));
+            else resolve(response);
           },
         );
       }),

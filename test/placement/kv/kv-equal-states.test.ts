@@ -25,7 +25,14 @@ import { KvSessions } from "../../../src/placement/kv/kv-sessions.js";
 import { KvStateMachine } from "../../../src/placement/kv/kv-state-machine.js";
 import { propertyRuns } from "../../support/property.js";
 import { encodeRandom, randomCommand, withNumbers } from "./random-commands.js";
-import { authCommand, entriesAt, inChunks, snapshotBytes, temporaryFolder, told } from "./support.js";
+import {
+  authCommand,
+  entriesAt,
+  inChunks,
+  snapshotBytes,
+  temporaryFolder,
+  watchableEvents,
+} from "./support.js";
 
 const HISTORY = { maxRevisions: 12, maxBytes: 30_000 };
 
@@ -53,22 +60,22 @@ const hex = (bytes: Uint8Array) => Buffer.from(bytes).toString("hex");
 
 /** Returns every result in its wire encoding. */
 async function run(machine: KvStateMachine, part: Steps, revisionOf?: (known: bigint) => bigint) {
-  const answers = [];
+  const results = [];
   for (const { command, gap, flush } of part) {
     const index = machine.appliedIndex + BigInt(gap) + 1n;
     const data = encodeRandom(command, revisionOf);
-    const [answer] = await machine.apply([{ index, term: 1n, data }], index);
-    answers.push(hex(answer ?? new Uint8Array()));
+    const [result] = await machine.apply([{ index, term: 1n, data }], index);
+    results.push(hex(result ?? new Uint8Array()));
     const flushed = flush === "no" ? undefined : machine.flush();
     if (flush === "finish") await flushed;
   }
-  return answers;
+  return results;
 }
 
 /** Returns everything observable about a store from a revision on. */
 function viewOf(machine: KvStateMachine, since = 0n) {
   const { history, leases, revision, recordCount, sessionCount, compactedRevision, commandFormats } = machine;
-  const { floor, revisions } = told(history);
+  const { floor, revisions } = watchableEvents(history);
   const from = floor > since ? floor : since;
   const states = [];
   for (let at = from; at <= revision; at += 1n) {
@@ -106,9 +113,9 @@ test("a store behaves the same after a restart or a snapshot install", async () 
         );
         await installed.restore(running.appliedIndex, inChunks(body, 1_000));
 
-        const answers = await run(running, after);
-        expect(await run(reopened, after)).toEqual(answers);
-        expect(await run(installed, after)).toEqual(answers);
+        const results = await run(running, after);
+        expect(await run(reopened, after)).toEqual(results);
+        expect(await run(installed, after)).toEqual(results);
         expect(viewOf(reopened, known)).toEqual(viewOf(running, known));
         expect(viewOf(installed, base)).toEqual(viewOf(running, base));
         const last = await snapshotBytes(running);
@@ -143,9 +150,9 @@ test("clearing or restoring a store leaves nothing of its old state", async () =
   await installed.restore(0n, inChunks(await snapshotBytes(fresh), 500));
   const [expected, ...others] = await Promise.all(
     machines.map(async (machine) => {
-      const answers = [];
-      for (const data of commands("new")) answers.push(await applyNext(machine, data));
-      return { answers, view: viewOf(machine), body: hex(await snapshotBytes(machine)) };
+      const results = [];
+      for (const data of commands("new")) results.push(await applyNext(machine, data));
+      return { results, view: viewOf(machine), body: hex(await snapshotBytes(machine)) };
     }),
   );
   expect(others).toEqual([expected, expected]);
@@ -166,14 +173,14 @@ test("a store restored from a backup behaves the same, with shifted revisions", 
           bodyForNewStore(inChunks(await snapshotBytes(first), 700)),
         );
         const leftOut = restored.revision - base;
-        const answers = await run(first, after);
+        const results = await run(first, after);
         const others = await run(restored, after, (known) => (known > base ? known + leftOut : known));
         const named = (number: bigint) =>
           number > base + leftOut && number < 2n * leftOut ? number - leftOut : number;
         const atBase = (number: bigint) => (number === base + leftOut ? base : named(number));
-        const opened = (answer: string) => decodeResult(Uint8Array.from(Buffer.from(answer, "hex")));
-        expect(others.map((answer) => withNumbers(opened(answer), atBase))).toEqual(
-          answers.map((answer) => withNumbers(opened(answer), (number) => number)),
+        const opened = (result: string) => decodeResult(Uint8Array.from(Buffer.from(result, "hex")));
+        expect(others.map((result) => withNumbers(opened(result), atBase))).toEqual(
+          results.map((result) => withNumbers(opened(result), (number) => number)),
         );
         expect(restored.revision - leftOut).toBe(first.revision);
         expect(entriesAt(restored, restored.revision)).toEqual(entriesAt(first, first.revision));
@@ -297,13 +304,13 @@ test("every field of the store's state survives further commands and a restart",
   await applyNext(machine, encodeMemberChange({ id: 1n, change: { case: "promote", value: true } }));
   const body = await snapshotBytes(machine);
   await machine.close();
-  const told: string[] = [];
+  const received: string[] = [];
   for await (const part of readSnapshot(inChunks(body, 500))) {
-    if (part.kind === "header") told.push(...Object.keys(Object(toJson(KvStoreStateSchema, part.state))));
+    if (part.kind === "header") received.push(...Object.keys(Object(toJson(KvStoreStateSchema, part.state))));
   }
   // Zero and empty fields are omitted, so a new field must be given a value above. `fileFormat` applies only to files.
   const fields = KvStoreStateSchema.fields.map(({ jsonName }) => jsonName);
-  expect(told.sort()).toEqual(fields.filter((name) => name !== "fileFormat").sort());
+  expect(received.sort()).toEqual(fields.filter((name) => name !== "fileFormat").sort());
   const again = await open(dir);
   onTestFinished(() => again.close());
   expect((await snapshotBytes(again)).equals(body)).toBe(true);
@@ -355,8 +362,8 @@ test("sessions expire identically, however often they are reloaded from disk", (
             if (body === undefined) disk.delete(hex(name));
             else disk.set(hex(name), hex(body));
           }
-          const answer = admission.kind === "known" ? hex(admission.result) : admission.kind;
-          return [answer, sessions.bytes, sessions.forgottenRevision, ...[...disk].sort()].join("\n");
+          const result = admission.kind === "known" ? hex(admission.result) : admission.kind;
+          return [result, sessions.bytes, sessions.forgottenRevision, ...[...disk].sort()].join("\n");
         });
         expect(second).toBe(first);
         if (!reload) continue;

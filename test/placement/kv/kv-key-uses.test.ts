@@ -278,7 +278,7 @@ test("a call's permissions cover every step that is forwarded to the leader", as
     on: () => () => {},
   };
   const dialer = { dial: () => leader, neverSent: () => false };
-  const asked = serve({ ...parts, calls: new LeaderCalls({ node: follower, dialer, clock }) });
+  const forwarding = serve({ ...parts, calls: new LeaderCalls({ node: follower, dialer, clock }) });
 
   for (const [name, method] of METHODS) {
     if (!isUnary(method)) continue;
@@ -294,7 +294,7 @@ test("a call's permissions cover every step that is forwarded to the leader", as
       given = usesInStore(method, request) ?? [];
       refused.length = 0;
       // Some calls are rejected because of the store's contents, but only after their steps have been recorded.
-      await callUnary(asked, method, request, {}).catch(() => undefined);
+      await callUnary(forwarding, method, request, {}).catch(() => undefined);
       expect([name, init, refused]).toEqual([name, init, []]);
     }
   }
@@ -336,8 +336,8 @@ async function codeOf(transport: Transport, method: DescMethod, request: Message
   try {
     if (isUnary(method)) await soon(callUnary(transport, method, request, {}));
     if (!isStreaming(method)) return undefined;
-    const answers = transport.stream(method, leaving.signal, undefined, {}, requests());
-    await soon(answers.then(({ message }) => message[Symbol.asyncIterator]().next()));
+    const responses = transport.stream(method, leaving.signal, undefined, {}, requests());
+    await soon(responses.then(({ message }) => message[Symbol.asyncIterator]().next()));
     return undefined;
   } catch (error) {
     return ConnectError.from(error).code;

@@ -29,7 +29,7 @@ function shown(entry: PlainEntry | undefined): string {
 }
 
 /** Returns the net watch events of a revision. A key that is written and deleted within it needs no event. */
-function told({ history }: KvState, revision: bigint): string[] {
+function netEvents({ history }: KvState, revision: bigint): string[] {
   const net = new Map<string, readonly [string, string]>();
   for (const { key, previous, record } of eventsAt(history, revision)) {
     net.set(hex(key), [net.get(hex(key))?.[0] ?? shown(previous), shown(record)]);
@@ -59,15 +59,15 @@ test("every result and every revision matches a plain model", () => {
         const data = encodeRandom({ ...(init.command && { command: init.command }) });
         const command = fromBinary(KvCommandSchema, data);
         index += 1n;
-        const answer = apply(data, term);
-        const result = fromBinary(KvResultSchema, answer);
+        const encodedResult = apply(data, term);
+        const result = fromBinary(KvResultSchema, encodedResult);
         const { rejected } = result;
         // The model does not know which keys nested transactions may write.
         if (rejected.includes("duplicate key") && isNested(command)) continue;
         const expected = plain.apply(command, index, term);
         if (expected.rejected !== undefined && rejected !== "") expected.rejected = rejected;
         const same = create(KvResultSchema, expected);
-        if (Buffer.compare(toBinary(KvResultSchema, same), answer) === 0) continue;
+        if (Buffer.compare(toBinary(KvResultSchema, same), encodedResult) === 0) continue;
         expect([command, toJson(KvResultSchema, result)]).toEqual([command, toJson(KvResultSchema, same)]);
       }
       expect([state.revision, state.compactedRevision, state.commandFormat]).toEqual([
@@ -99,7 +99,7 @@ test("every result and every revision matches a plain model", () => {
         );
         // The values that the compacted revision replaced are gone.
         if (revision > plain.compactedRevision)
-          expect(told(state, revision)).toEqual(changes(plain.states[at - 1], entries));
+          expect(netEvents(state, revision)).toEqual(changes(plain.states[at - 1], entries));
       }
     }),
     propertyRuns(30),

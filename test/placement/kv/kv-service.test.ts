@@ -37,7 +37,7 @@ const LIMITS: Readonly<
   Record<
     string,
     readonly [
-      ask: (client: Client, size: number) => PromiseLike<unknown>,
+      send: (client: Client, size: number) => PromiseLike<unknown>,
       within: number,
       beyond: number,
       reason?: string,
@@ -47,21 +47,21 @@ const LIMITS: Readonly<
   "key to set": [(client, size) => client.set({ key: "k".repeat(size) }), 16_384, 16_385],
   "key to delete": [(client, size) => client.delete({ key: "k".repeat(size) }), 16_384, 16_385],
   "key to get": [(client, size) => client.get({ key: "k".repeat(size) }), 16_384, 16_385],
-  "key to look for": [(client, size) => client.exists({ key: "k".repeat(size) }), 1, 0],
-  "letters of two bytes": [(client, size) => client.get({ key: "ü".repeat(size) }), 8_192, 8_193],
+  "key to check for existence": [(client, size) => client.exists({ key: "k".repeat(size) }), 1, 0],
+  "key of two-byte characters": [(client, size) => client.get({ key: "ü".repeat(size) }), 8_192, 8_193],
   prefix: [
     (client, size) => client.range({ range: { range: { case: "prefix", value: "k".repeat(size) } } }),
     16_384,
     16_385,
   ],
-  "prefix of letters of two bytes": [
+  "prefix of two-byte characters": [
     (client, size) => client.deleteRange({ range: { range: { case: "prefix", value: "ü".repeat(size) } } }),
     8_192,
     8_193,
   ],
   "start of an interval": [(client, size) => client.range(interval("k".repeat(size), "")), 16_384, 16_385],
   "end of an interval": [(client, size) => client.range(interval("a", "k".repeat(size))), 16_384, 16_385],
-  "interval without a key": [(client, size) => client.range(interval("k", "k".repeat(size))), 2, 1],
+  "empty interval": [(client, size) => client.range(interval("k", "k".repeat(size))), 2, 1],
   "keys to watch": [(client, size) => firstOf(client.watch(interval("k".repeat(size), ""))), 16_384, 16_385],
   value: [
     (client, size) => client.set({ key: "k", value: bytes(size) }),
@@ -75,14 +75,14 @@ const LIMITS: Readonly<
     MAX_VALUE_BYTES + 1,
     "tooLarge",
   ],
-  "value on the other branch": [
+  "value in the failure branch": [
     (client, size) => client.txn({ failure: [setOf(size)] }),
     MAX_VALUE_BYTES,
     MAX_VALUE_BYTES + 1,
     "tooLarge",
   ],
-  "entries of a page": [(client, limit) => client.range({ range: ALL, limit }), 10_000, 10_001],
-  "revision of a page": [(client, at) => client.range({ range: ALL, revision: BigInt(at) }), 1, 1_000],
+  "page size": [(client, limit) => client.range({ range: ALL, limit }), 10_000, 10_001],
+  "revision of a range": [(client, at) => client.range({ range: ALL, revision: BigInt(at) }), 1, 1_000],
   comparisons: [
     (client, size) =>
       client.txn({
@@ -95,40 +95,40 @@ const LIMITS: Readonly<
     129,
   ],
   operations: [(client, size) => client.txn({ success: gets(size) }), 128, 129],
-  "operations on the other branch": [(client, size) => client.txn({ failure: gets(size) }), 128, 129],
+  "operations in the failure branch": [(client, size) => client.txn({ failure: gets(size) }), 128, 129],
   "shortest lease": [(client, ttlMs) => client.grantLease({ ttlMs }), 1_000, 999],
   "longest lease": [(client, ms) => client.grantLease({ longTtlMs: BigInt(ms) }), 9e12, 9e12 + 1],
-  "shortest progress": [
+  "shortest progress interval": [
     (client, ms) => firstOf(client.watch({ range: ALL, progressIntervalMs: ms })),
     100,
     99,
   ],
-  "longest progress": [
+  "longest progress interval": [
     (client, ms) => firstOf(client.watch({ range: ALL, progressIntervalMs: ms })),
     600_000,
     600_001,
   ],
   "client id": [(client, size) => client.set({ key: "k", ...id(size) }), 16, 15],
-  "longer client id": [(client, size) => client.set({ key: "k", ...id(size) }), 16, 17],
+  "overlong client id": [(client, size) => client.set({ key: "k", ...id(size) }), 16, 17],
   "first write of a client": [(client, at) => client.set({ key: "k", ...id(16, BigInt(at)) }), 1, 0],
   "finished writes": [(client, below) => client.set({ key: "k", ...id(16, 5n, BigInt(below)) }), 5, 6],
 };
 
-const JUDGED_IN_THE_LOG = ["client id", "longer client id", "first write of a client", "finished writes"];
+const CHECKED_ON_APPLY = ["client id", "overlong client id", "first write of a client", "finished writes"];
 
 test.each(Object.entries(LIMITS))(
   "accepts a request at the limit and rejects one beyond it: %s",
-  async (name, [ask, within, beyond, reason = "invalidArgument"]) => {
+  async (name, [send, within, beyond, reason = "invalidArgument"]) => {
     const { client, state, apply, seen } = startService();
     apply(encodeAllowFormat(NEWEST_COMMAND_FORMAT));
     await client.grantLease({ leaseId: 1n, ttlMs: 1_000 });
     await client.set({ key: "other" });
-    expect(await outcomeOf(ask(client, within))).toBe("ok");
+    expect(await outcomeOf(send(client, within))).toBe("ok");
     const before = state.revision;
     seen.essential = [];
-    expect(await outcomeOf(ask(client, beyond))).toBe(reason);
+    expect(await outcomeOf(send(client, beyond))).toBe(reason);
     expect(state.revision).toBe(before);
-    expect(seen.essential, "proposals").toHaveLength(JUDGED_IN_THE_LOG.includes(name) ? 1 : 0);
+    expect(seen.essential, "proposals").toHaveLength(CHECKED_ON_APPLY.includes(name) ? 1 : 0);
   },
 );
 
@@ -146,7 +146,7 @@ const WRITES: Readonly<
   Record<
     string,
     readonly [
-      ask: (client: Client, id: { writeId?: typeof write.writeId }) => PromiseLike<object>,
+      send: (client: Client, id: { writeId?: typeof write.writeId }) => PromiseLike<object>,
       essential: boolean,
     ]
   >
@@ -166,23 +166,23 @@ const WRITES: Readonly<
 
 test.each(Object.entries(WRITES))(
   "a write with an unknown outcome is retried only if it has an id: %s",
-  async (_, [ask, essential]) => {
+  async (_, [send, essential]) => {
     const { transport, state, apply, seen } = startService();
     const { client } = startService({}, transport);
     apply(encodeAllowFormat(NEWEST_COMMAND_FORMAT));
     await client.grantLease({ leaseId: 1n, ttlMs: 1_000 });
     await client.set({ key: "k", leaseId: 1n });
-    seen.losesAnswers = 1;
+    seen.losesResponses = 1;
     seen.essential = [];
-    const answer = await ask(client, { writeId: write.writeId });
+    const response = await send(client, { writeId: write.writeId });
     expect(seen.essential).toEqual([essential, essential]);
     const { revision, leases } = state;
     const count = leases.count;
     // A repeat returns the stored result and is not applied again.
-    expect(await ask(client, { writeId: write.writeId })).toEqual(answer);
+    expect(await send(client, { writeId: write.writeId })).toEqual(response);
     expect([state.revision, leases.count]).toEqual([revision, count]);
-    seen.losesAnswers = 1;
-    expect(await outcomeOf(ask(client, {}))).toBe("outcomeUnknown");
+    seen.losesResponses = 1;
+    expect(await outcomeOf(send(client, {}))).toBe("outcomeUnknown");
   },
 );
 
@@ -203,13 +203,13 @@ const CALLS: Readonly<
   leases: (client, call) => client.leases({}, call),
 };
 
-test.each(Object.entries(CALLS))("the caller's deadline is passed to the node: %s", async (_, ask) => {
+test.each(Object.entries(CALLS))("the caller's deadline is passed to the node: %s", async (_, send) => {
   const leader = startService({ formats: { require: async () => {} } });
   const follower = startService({}, leader.transport);
   await leader.client.grantLease({ leaseId: 1n, ttlMs: 1_000 });
-  leader.asked.length = 0;
-  await ask(follower.client, { timeoutMs: 50_000 });
-  const deadlines = [...leader.asked, ...follower.asked].map(({ deadlineMs }) => deadlineMs);
+  leader.nodeCalls.length = 0;
+  await send(follower.client, { timeoutMs: 50_000 });
+  const deadlines = [...leader.nodeCalls, ...follower.nodeCalls].map(({ deadlineMs }) => deadlineMs);
   expect(deadlines).toHaveLength(1);
   expect(deadlines[0]).toBeGreaterThan(10_000);
   expect(deadlines[0]).toBeLessThanOrEqual(50_000);
@@ -223,14 +223,14 @@ test.each(["keepLease", "leases"] as const)(
     await client.grantLease({ leaseId: 1n, ttlMs: 1_000 });
     seen.catchUp = () => {
       seen.catchUp = () => {};
-      throw new RaftNodeError("outcomeUnknown", "nobody knows");
+      throw new RaftNodeError("outcomeUnknown", "outcome unknown");
     };
     expect(await outcomeOf(CALLS[name](client, {}))).toBe("ok");
   },
 );
 
 test.each(["get", "exists", "range"] as const)("%s honours the requested consistency", async (name) => {
-  const { client, apply, seen, asked } = startService();
+  const { client, apply, seen, nodeCalls } = startService();
   seen.catchUp = () => apply(encodeSet("k", bytes(1)));
   const read = async (consistency: ReadConsistency, maxStalenessMs = 0) =>
     (await client[name]({ key: "k", range: ALL, consistency, maxStalenessMs })).revision;
@@ -238,14 +238,14 @@ test.each(["get", "exists", "range"] as const)("%s honours the requested consist
   expect(await read(ReadConsistency.LINEARIZABLE)).toBe(1n);
   expect(await read(ReadConsistency.LEADER_LEASE)).toBe(2n);
   expect(await read(ReadConsistency.SERIALIZABLE, 7)).toBe(3n);
-  expect(asked).toMatchObject([{ lease: false }, { lease: true }, { maxStalenessMs: 7 }]);
+  expect(nodeCalls).toMatchObject([{ lease: false }, { lease: true }, { maxStalenessMs: 7 }]);
 });
 
-test("a serializable read at a revision that the node has does not ask the leader", async () => {
-  const { client, apply, asked } = startService();
+test("a serializable read at a revision that the node has does not contact the leader", async () => {
+  const { client, apply, nodeCalls } = startService();
   apply(encodeSet("a", bytes(1)));
   await client.range({ range: ALL, revision: 1n, consistency: ReadConsistency.SERIALIZABLE });
-  expect(asked).toEqual([]);
+  expect(nodeCalls).toEqual([]);
 });
 
 test("responses include all fields of the store's result", async () => {
@@ -350,7 +350,7 @@ test("a retried transaction gets its first result, even if the other branch is t
     failure,
     ...id(16, sequence),
   });
-  seen.losesAnswers = 1;
+  seen.losesResponses = 1;
   expect(await outcomeOf(client.txn(txn(1n)))).toBe("outcomeUnknown");
   expect(await client.txn(txn(1n))).toMatchObject({ succeeded: true, revision: 4n });
   expect(await outcomeOf(client.txn(txn(2n)))).toBe("tooLarge");
@@ -459,17 +459,17 @@ test("a node catches up to a revision from another node, even for a serializable
 });
 
 test("commands in a newer format are written only once all members support it", async () => {
-  const asked: number[] = [];
-  const require = async (format: number) => void asked.push(format);
+  const requiredFormats: number[] = [];
+  const require = async (format: number) => void requiredFormats.push(format);
   const { client } = startService({ formats: { require } });
   await client.set({ key: "k" });
   await client.txn({ success: [remove] });
-  expect(asked).toEqual([]);
+  expect(requiredFormats).toEqual([]);
   const deletion = { operation: { case: "deleteRange" as const, value: { range: ALL } } };
   await client.deleteRange({ range: ALL });
   await client.txn({ failure: [deletion] });
   await client.txn({ success: [...gets(1), deletion] });
-  expect(asked).toEqual([2, 2, 2]);
+  expect(requiredFormats).toEqual([2, 2, 2]);
   const alone = startService();
   expect(await outcomeOf(alone.client.deleteRange({ range: ALL }))).toBe("unsupported");
   alone.apply(encodeAllowFormat(2));

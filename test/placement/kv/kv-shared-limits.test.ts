@@ -54,13 +54,13 @@ const writeId = (client: number, sequence = 1n) => {
 
 /**
  * Returns whether the first client's write is still known after `clients` clients have written, each with a result of
- * `answerBytes`.
+ * `resultBytes`.
  */
-function isFirstKnown(clients: number, answerBytes: number): boolean {
+function isFirstKnown(clients: number, resultBytes: number): boolean {
   const sessions = new KvSessions();
-  const answer = LARGE.subarray(0, answerBytes);
+  const result = LARGE.subarray(0, resultBytes);
   for (let client = 0; client < clients; client += 1) {
-    sessions.record(writeId(client), BigInt(client + 1), 1n, answer);
+    sessions.record(writeId(client), BigInt(client + 1), 1n, result);
   }
   return sessions.admit(writeId(0)).kind === "known";
 }
@@ -80,7 +80,7 @@ function isKnownAfter(entries: number): boolean {
   return sessions.count === 1;
 }
 
-function isAnswerKept(bytes: number): boolean {
+function isResultKept(bytes: number): boolean {
   const sessions = new KvSessions();
   sessions.record(writeId(0), 1n, 1n, LARGE.subarray(0, bytes));
   const admission = sessions.admit(writeId(0));
@@ -118,38 +118,35 @@ const FIRST_AFTER_RESTORE = 3_000_000_000n;
 
 /** For each limit: a predicate on a size, and the largest size that satisfies it. */
 const DECISIONS: Readonly<Record<string, readonly [isSo: (size: number) => boolean, last: number]>> = {
-  "keys that one revision loses": [
+  "keys deleted in one revision": [
     (count) => applyTo(Array<number>(count).fill(0), deletion()).overLimit === "",
     10_000,
   ],
-  "bytes that one revision loses": [
+  "bytes deleted in one revision": [
     (bytes) => applyTo(inParts(bytes), deletion()).overLimit === "",
     67_108_864,
   ],
-  "bytes of a value that is told when it is lost": [
+  "size of a value that a deletion returns": [
     (bytes) => applyTo([bytes], deletion(true)).overLimit === "",
     3_669_966,
   ],
-  "bytes of an entry behind which a transaction still reads another one": [
+  "size of an entry after which a transaction's range continues": [
     (bytes) => {
-      const [answer] = applyTo([bytes, 0], reading).txn?.results ?? [];
-      return answer?.result.case === "range" && answer.result.value.entries.length === 2;
+      const [result] = applyTo([bytes, 0], reading).txn?.results ?? [];
+      return result?.result.case === "range" && result.result.value.entries.length === 2;
     },
     4_194_301,
   ],
-  "bytes that a transaction of etcd's reads": [
-    (bytes) => applyTo([bytes], etcdReading).rejected === "",
-    4_194_302,
-  ],
-  "clients that are remembered": [(clients) => isFirstKnown(clients, 0), 10_000],
-  "clients with long answers that are remembered": [(clients) => isFirstKnown(clients, 16_384), 1_974],
-  "writes of a client that are remembered": [isFirstOfClientKnown, 1_024],
-  "entries for which a client is remembered": [isKnownAfter, 10_000_000],
-  "bytes of an answer that is kept": [isAnswerKept, 16_384],
-  "bytes of a role's name": [(bytes) => usersOf("r".repeat(bytes)).state.roles.length === 1, 128],
-  "bytes of all users and roles": [mayHaveUsersOf, 262_144],
-  "keys of logins": [(count) => keysOfLoginsAfter(count) === count, 32],
-  "revisions that are left out after a restore": [
+  "bytes read by an etcd transaction": [(bytes) => applyTo([bytes], etcdReading).rejected === "", 4_194_302],
+  "client sessions": [(clients) => isFirstKnown(clients, 0), 10_000],
+  "client sessions with large results": [(clients) => isFirstKnown(clients, 16_384), 1_974],
+  "results kept per session": [isFirstOfClientKnown, 1_024],
+  "session lifetime in log entries": [isKnownAfter, 10_000_000],
+  "size of a kept result": [isResultKept, 16_384],
+  "length of a role name": [(bytes) => usersOf("r".repeat(bytes)).state.roles.length === 1, 128],
+  "total size of users and roles": [mayHaveUsersOf, 262_144],
+  "login signing keys": [(count) => keysOfLoginsAfter(count) === count, 32],
+  "revisions skipped after a restore": [
     (back) => compareModRevision(5n, FIRST_AFTER_RESTORE - BigInt(back), [FIRST_AFTER_RESTORE]) === 1,
     999_999_999,
   ],

@@ -174,14 +174,14 @@ describe("commands", () => {
   test("watches are notified once changes are readable, and when the store closes", async () => {
     const { machine } = await openMachine();
     expect(machine.isWatched).toBe(false);
-    const told: unknown[] = [];
+    const received: unknown[] = [];
     machine.history.onChange(keySpan(undefined), () =>
-      told.push([machine.appliedIndex, machine.history.ended]),
+      received.push([machine.appliedIndex, machine.history.ended]),
     );
     expect(machine.isWatched).toBe(true);
     await applyAll(machine, [setCommand(1n, "a", "1"), setCommand(2n, "b", "1")]);
     await machine.close();
-    expect(told).toEqual([
+    expect(received).toEqual([
       [2n, false],
       [2n, true],
     ]);
@@ -347,7 +347,7 @@ describe("disk failures", () => {
           : write.apply(this, given);
       });
     },
-    "closing the file that is replaced": () => {
+    "closing the old file": () => {
       const { close } = KvStore.prototype;
       vi.spyOn(KvStore.prototype, "close").mockImplementation(async function (this: KvStore) {
         await close.call(this);
@@ -355,10 +355,10 @@ describe("disk failures", () => {
         if (this.path.endsWith("state.mdb")) throw new Error("the disk is broken");
       });
     },
-    "putting another file in its place": () => {
+    "replacing the file": () => {
       vi.spyOn(KvStoreBuilder.prototype, "replace").mockRejectedValueOnce(new Error("the disk is broken"));
     },
-    "opening the other file": () => {
+    "opening the new file": () => {
       vi.spyOn(KvStore, "open").mockRejectedValueOnce(new Error("the disk is broken"));
     },
   };
@@ -377,14 +377,17 @@ describe("disk failures", () => {
       await applyAll(machine, [setCommand(1n, "a", "1")]);
       await machine.flush();
       await applyAll(machine, [setCommand(2n, "a", "2")]);
-      let isTold = false;
+      let isNotified = false;
       machine.history.onChange(keySpan(undefined), () => {
-        isTold = true;
+        isNotified = true;
       });
       breakStep();
       const reason = "the disk is broken";
       await expect(machine.restore(3n, inChunks(body, 1_000))).rejects.toThrow(reason);
-      expect({ isTold, historyEnded: machine.history.ended }).toEqual({ isTold: true, historyEnded: true });
+      expect({ isNotified, historyEnded: machine.history.ended }).toEqual({
+        isNotified: true,
+        historyEnded: true,
+      });
       expect(() => machine.apply([setCommand(4n, "a", "4")], 4n)).toThrow(reason);
       expect(() => machine.get("b")).toThrow(reason);
       await expect(machine.snapshot()).rejects.toThrow(reason);

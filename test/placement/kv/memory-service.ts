@@ -24,9 +24,9 @@ export const bytes = (length: number) => new Uint8Array(length);
 export function startService(options: Partial<KvRoutesOptions> = {}, leader?: Transport) {
   const { state, apply } = memoryStore();
   const clock = new ManualClock();
-  const seen = { essential: [] as boolean[], losesAnswers: 0, catchUp: () => {}, stop: () => {} };
+  const seen = { essential: [] as boolean[], losesResponses: 0, catchUp: () => {}, stop: () => {} };
   /** The options of each `propose` and `readIndex` call. */
-  const asked: (ProposeOptions | ReadIndexOptions)[] = [];
+  const nodeCalls: (ProposeOptions | ReadIndexOptions)[] = [];
   const events = new EventEmitter();
   const stopped = new Promise<void>((resolve) => {
     seen.stop = resolve;
@@ -44,18 +44,18 @@ export function startService(options: Partial<KvRoutesOptions> = {}, leader?: Tr
       return () => void events.off(name, listener);
     },
     readIndex: async (call: ReadIndexOptions = {}) => {
-      asked.push(call);
+      nodeCalls.push(call);
       seen.catchUp();
       return 0n;
     },
     propose: async (data: Uint8Array, call: ProposeOptions = {}) => {
-      asked.push(call);
+      nodeCalls.push(call);
       seen.essential.push(call.essential ?? false);
       const result = apply(data);
       state.history.wake();
-      if (seen.losesAnswers === 0) return { index: 0n, result };
-      seen.losesAnswers -= 1;
-      throw new RaftNodeError("outcomeUnknown", "nobody knows");
+      if (seen.losesResponses === 0) return { index: 0n, result };
+      seen.losesResponses -= 1;
+      throw new RaftNodeError("outcomeUnknown", "outcome unknown");
     },
   };
   const machine = {
@@ -85,7 +85,7 @@ export function startService(options: Partial<KvRoutesOptions> = {}, leader?: Tr
     apply,
     clock,
     seen,
-    asked,
+    nodeCalls,
     node,
     events,
   };

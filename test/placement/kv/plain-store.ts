@@ -20,8 +20,8 @@ import type {
 } from "../../../src/gen/service_pb.js";
 import { keyText } from "../../../src/placement/kv/kv-key.js";
 
-type Answer = MessageInitShape<typeof KvResultSchema>;
-type EtcdAnswer = MessageInitShape<typeof EtcdTxnResponseSchema>;
+type Result = MessageInitShape<typeof KvResultSchema>;
+type EtcdResult = MessageInitShape<typeof EtcdTxnResponseSchema>;
 /** A predicate on hex-encoded keys, which sort like their bytes. */
 type Test = (key: string) => boolean;
 
@@ -34,8 +34,8 @@ export interface PlainEntry {
 }
 
 class NotDone extends Error {
-  constructor(readonly answer: Answer) {
-    super("this cannot be done");
+  constructor(readonly result: Result) {
+    super("the command is rejected");
   }
 }
 
@@ -100,20 +100,20 @@ export class PlainStore {
   }
 
   /** Applies a command. Error messages are placeholders, and users and write ids are not modelled. */
-  apply({ command }: KvCommand, index: bigint, term: bigint): Answer {
+  apply({ command }: KvCommand, index: bigint, term: bigint): Result {
     const draft = new Draft(this.states.at(-1) ?? new Map(), this.leases, this.revision + 1n);
     try {
-      const answer = this.#do(draft, command, index, term);
+      const result = this.#do(draft, command, index, term);
       this.leases = draft.leases;
       if (draft.isChanged) this.states.push(draft.entries);
-      return { ...answer, revision: this.revision };
+      return { ...result, revision: this.revision };
     } catch (error) {
-      if (error instanceof NotDone) return { ...error.answer, revision: this.revision };
+      if (error instanceof NotDone) return { ...error.result, revision: this.revision };
       throw error;
     }
   }
 
-  #do(draft: Draft, { case: kind, value }: KvCommand["command"], index: bigint, term: bigint): Answer {
+  #do(draft: Draft, { case: kind, value }: KvCommand["command"], index: bigint, term: bigint): Result {
     switch (kind) {
       case "set": {
         const key = hex(value.key);
@@ -180,8 +180,8 @@ function requireUnchanged({ entries }: Draft, key: string, expected: bigint | un
 }
 
 /** Returns the predicate for a range, and rejects an invalid one. */
-function testOf(asked: KeyRange | undefined): Test {
-  const range = asked?.range;
+function testOf(selection: KeyRange | undefined): Test {
+  const range = selection?.range;
   if (range?.case === "key") return (key) => key === hex(range.value);
   if (range?.case === "prefix") return (key) => key.startsWith(hex(range.value));
   const [start, end] = [hex(range?.value?.start ?? ""), hex(range?.value?.end ?? "")];
@@ -282,7 +282,7 @@ function requireSingleWrites(list: readonly RequestOp[]): void {
 }
 
 /** @param before the state that all comparisons see, including those of nested transactions */
-function etcdTxn(draft: Draft, before: ReadonlyMap<string, PlainEntry>, txn: EtcdTxnRequest): EtcdAnswer {
+function etcdTxn(draft: Draft, before: ReadonlyMap<string, PlainEntry>, txn: EtcdTxnRequest): EtcdResult {
   const succeeded = txn.compare.every((compare) => {
     const found = [...before].filter(([key]) => etcdTest(compare)(key)).map(([, entry]) => entry);
     return (found.length === 0 ? [undefined] : found).every((entry) => etcdHolds(compare, entry));

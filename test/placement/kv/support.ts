@@ -100,7 +100,7 @@ export function appendEvents(history: KvHistory, events: readonly KvEvent[]): vo
 }
 
 /** Returns every event that a watcher could receive. */
-export function told(history: KvHistory) {
+export function watchableEvents(history: KvHistory) {
   const revisions: string[] = [];
   for (let revision = history.floor + 1n; revision <= history.head; revision += 1n) {
     const events = eventsAt(history, revision);

@@ -9,8 +9,8 @@ test("hashes of one password differ, and each verifies only that password", asyn
   const [one, other] = await Promise.all([passwords.hash("secret"), passwords.hash("secret")]);
   expect(one).not.toBe(other);
   expect(one).toMatch(/^scrypt\$16384\$8\$5\$/);
-  const asked = [one, one, other].map((kept) => passwords.verify("secret", kept, "ann"));
-  const [first, again, byOtherHash] = await Promise.all(asked);
+  const checks = [one, one, other].map((kept) => passwords.verify("secret", kept, "ann"));
+  const [first, again, byOtherHash] = await Promise.all(checks);
   expect({ first, again, byOtherHash }).toEqual({ first: true, again: true, byOtherHash: true });
   const wrong = [
     passwords.verify("Secret", one, "ann"),
@@ -56,14 +56,14 @@ test("concurrent checks are each verified against their own hash", async () => {
   const passwords = new Passwords();
   const [one, other] = [cheapHash("one"), cheapHash("other")];
   for (let time = 0; time < 2; time += 1) {
-    const asked = [
+    const checks = [
       passwords.verify("one", one, "ann"),
       // The user has changed her password in the meantime.
       passwords.verify("one", other, "ann"),
       passwords.verify("other", other, "ann"),
       passwords.verify("other", one, "bob"),
     ];
-    const [oldBeforeChange, oldAfterChange, newAfterChange, hersForBob] = await Promise.all(asked);
+    const [oldBeforeChange, oldAfterChange, newAfterChange, hersForBob] = await Promise.all(checks);
     expect({ oldBeforeChange, oldAfterChange, newAfterChange, hersForBob }, `time ${time}`).toEqual({
       oldBeforeChange: true,
       oldAfterChange: false,

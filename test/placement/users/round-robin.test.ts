@@ -6,7 +6,7 @@ import { CallerLimit } from "../../../src/placement/users/caller-limit.js";
 import { RoundRobin } from "../../../src/placement/users/round-robin.js";
 import { propertyRuns } from "../../support/property.js";
 
-const tooMuch = () => new Error("too much");
+const tooMuch = () => new Error("queue is full");
 const settle = () => new Promise((resolve) => setImmediate(resolve));
 
 const MOST = 2;
@@ -41,7 +41,7 @@ test("each caller runs a few tasks, queues the next in order, and has the rest r
         );
         const own = open.filter((each) => each.caller === caller);
         if (own.length < MOST + MAX_WAITING) open.push({ id, caller });
-        else expected.set(id, "too much");
+        else expected.set(id, "queue is full");
       } else {
         const [ended, end] = [...begun][step.ending % begun.size] ?? [];
         if (ended === undefined) continue;
@@ -76,7 +76,7 @@ test("callers take turns, and a full queue evicts from the caller with the most 
       if (name.endsWith("1")) throw new Error("failed");
     };
     return turns.take(name.slice(0, 1), work).catch((error: Error) => {
-      if (error.message === "too much") refused.push(name);
+      if (error.message === "queue is full") refused.push(name);
     });
   };
   for (let time = 0; time < 2; time += 1) {

@@ -135,7 +135,7 @@ describe("auth changes", () => {
           for (const [name, token] of tokens) {
             const isOver = isDone && ended.includes(name);
             if (users.find(token)?.name !== (isOver ? undefined : name)) {
-              expect.fail(`${change.case}: the login of ${name} ${isOver ? "goes on" : "has ended"}`);
+              expect.fail(`${change.case}: the login of ${name} ${isOver ? "is still valid" : "has ended"}`);
             }
             if (isOver) tokens.delete(name);
           }
@@ -172,8 +172,8 @@ describe("auth changes", () => {
 
   test("applied changes notify listeners, and all but login keys bump the revision", () => {
     const auth = new KvAuth();
-    const told: unknown[] = [];
-    const stop = auth.onChange(() => told.push([auth.state.revision, auth.state.users.length]));
+    const received: unknown[] = [];
+    const stop = auth.onChange(() => received.push([auth.state.revision, auth.state.users.length]));
     apply(auth, addUser("a"));
     const earlier = auth.encoded;
     apply(auth, addUser("a"), { case: "addLoginKey", value: {} }, addUser("b"));
@@ -181,7 +181,7 @@ describe("auth changes", () => {
     expect(auth.encoded).toEqual(earlier);
     stop();
     apply(auth, addUser("c"));
-    expect(told).toEqual([
+    expect(received).toEqual([
       [1n, 1],
       [1n, 1],
       [2n, 2],
@@ -210,8 +210,8 @@ describe("auth changes", () => {
     apply(auth, addUser("u"), addRole("r"));
     const before = structuredClone(auth.state);
     const password = { case: "userChangePassword", value: { name: "u" } } as const;
-    for (const asked of [addUser("v"), addUser("u"), password]) {
-      expect(auth.spaceProblem(create(AuthCommandSchema, { change: asked }).change)).toBeUndefined();
+    for (const attempted of [addUser("v"), addUser("u"), password]) {
+      expect(auth.spaceProblem(create(AuthCommandSchema, { change: attempted }).change)).toBeUndefined();
     }
     expect(auth.state).toEqual(before);
   });
@@ -359,11 +359,11 @@ describe("a login", () => {
       fc.property(
         fc.array(permission, { maxLength: 6 }),
         fc.array(range, { minLength: 6 }),
-        (given, asked) => {
+        (given, requested) => {
           const { auth, userAt } = login(...given.map(([[from, to], type]) => permit(from, to, type)));
           const kept = auth.state.roles.flatMap(({ permissions }) => permissions);
           const limits = userAt(0)?.limits;
-          for (const [from, to] of asked) {
+          for (const [from, to] of requested) {
             const ends = given.flatMap(([each]) => [each[0], endOf(each)]);
             const parts = [from, ...ends].filter((at) => at >= from && at < endOf([from, to]));
             const isOpen = (other: Permission_Type) =>
@@ -438,7 +438,7 @@ describe("a login", () => {
       "another role's key": limits?.refusal(KV.method.range, create(RangeRequestSchema, { key: key("a") })),
     };
     const open = Object.entries(refusals).filter(([, refusal]) => refusal === undefined);
-    expect(open.map(([what]) => what)).toEqual(["its user", "its role"]);
+    expect(open.map(([label]) => label)).toEqual(["its user", "its role"]);
     expect(limits).toMatchObject({ prefixes: [], readOnly: true });
   });
 
@@ -485,17 +485,17 @@ describe("a login", () => {
     const { revision } = auth.state;
     const tokens = {
       known: token,
-      "of the last change": since(revision),
-      "of the next change": since(revision + 1n),
-      "of another kind": token.replace(".", ""),
+      "issued at the last change": since(revision),
+      "issued at the next change": since(revision + 1n),
+      "not a login token": token.replace(".", ""),
       empty: ".",
       unreadable: "_w.AA",
     };
     const mayBeNew = () =>
       Object.entries(tokens).flatMap(([name, shown]) => (users.mayBeNewUser?.(shown) ? name : []));
-    expect(mayBeNew()).toEqual(["of the last change", "of the next change"]);
+    expect(mayBeNew()).toEqual(["issued at the last change", "issued at the next change"]);
     apply(auth, { case: "addLoginKey", value: signer.record });
-    expect(mayBeNew()).toEqual(["of the next change"]);
+    expect(mayBeNew()).toEqual(["issued at the next change"]);
     userAt(12);
     expect(mayBeNew()).toEqual([]);
   });

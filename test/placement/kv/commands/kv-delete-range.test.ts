@@ -180,9 +180,9 @@ function etcdDeleteAll(): Uint8Array {
 }
 
 test.each([
-  { api: "the store's", keys: MAX_DELETED_KEYS + 1, valueBytes: 1, fits: true },
+  { api: "the native", keys: MAX_DELETED_KEYS + 1, valueBytes: 1, fits: true },
   { api: "etcd's", keys: MAX_DELETED_KEYS + 1, valueBytes: 1, fits: true },
-  { api: "the store's", keys: 4, valueBytes: 2 ** 20, fits: false },
+  { api: "the native", keys: 4, valueBytes: 2 ** 20, fits: false },
   { api: "etcd's", keys: 11, valueBytes: 2 ** 20, fits: true },
   { api: "etcd's", keys: 12, valueBytes: 2 ** 20, fits: false },
 ])(
@@ -219,7 +219,7 @@ test("a response with deleted entries fits in one 4 MiB message", async () => {
 test("a transaction deletes ranges at its own revision, and later steps see it", async () => {
   const machine = await openMachine();
   await fill(machine, "a/1", "a/2", "b");
-  const { txn: answer } = await applyOne(
+  const { txn: response } = await applyOne(
     machine,
     txn(
       { kind: "deleteRange", keys: { prefix: "a/" }, previousEntries: true },
@@ -227,8 +227,8 @@ test("a transaction deletes ranges at its own revision, and later steps see it",
       { kind: "set", key: "c", value: "new" },
     ),
   );
-  expect(answer?.revision).toBe(4n);
-  const [deleted, left] = answer?.results ?? [];
+  expect(response?.revision).toBe(4n);
+  const [deleted, left] = response?.results ?? [];
   expect(deleted?.result.value).toMatchObject({ deleted: 2n, entries: [{ key: "a/1" }, { key: "a/2" }] });
   expect(left?.result.value).toMatchObject({ entries: [{ key: "b" }] });
   expect(eventsAt(machine.history, 4n).map(({ key }) => key)).toEqual(["a/1", "a/2", "c"]);
@@ -237,11 +237,11 @@ test("a transaction deletes ranges at its own revision, and later steps see it",
 test("rejects a transaction that writes a key inside a range that it deletes", async () => {
   const machine = await openMachine();
   await fill(machine, "a/1");
-  const answer = await applyOne(
+  const response = await applyOne(
     machine,
     txn({ kind: "set", key: "a/1", value: "" }, { kind: "deleteRange", keys: { prefix: "a/" } }),
   );
-  expect(answer.rejected).toBe('success[0]: key "a/1" is written twice');
+  expect(response.rejected).toBe('success[0]: key "a/1" is written twice');
   expect(machine.revision).toBe(1n);
 });
 

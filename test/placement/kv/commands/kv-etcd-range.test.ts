@@ -44,22 +44,22 @@ const request = fc.record({
 
 function rangeOf(
   records: readonly (readonly [string, MessageInitShape<typeof KvRecordSchema>])[],
-  asked: RangeRequest,
+  fields: RangeRequest,
 ): RangeResponse {
   const store = memoryStore();
   for (const [key, record] of records) store.records.set(key, create(KvRecordSchema, record));
   for (const _ of [1, 2, 3]) store.state.history.commit();
-  return finish(store.state.read((view) => readEtcdRange(view, asked)));
+  return finish(store.state.read((view) => readEtcdRange(view, fields)));
 }
 
 const ALL_KEYS = { key: Buffer.of(0), rangeEnd: Buffer.of(0) };
 
 function expectAsPlainList(
   records: readonly (typeof entry extends fc.Arbitrary<infer T> ? T : never)[],
-  asked: Partial<RangeRequest>,
+  fields: Partial<RangeRequest>,
 ): void {
   const entries = records.map((record, at) => [`k${String(at).padStart(5, "0")}`, record] as const);
-  const whole = { ...create(RangeRequestSchema, ALL_KEYS), ...asked };
+  const whole = { ...create(RangeRequestSchema, ALL_KEYS), ...fields };
   const plain = etcdRange(
     entries.map(([key, record]) => [
       Buffer.from(key).toString("hex"),
@@ -83,8 +83,8 @@ test.each([1, 2])("a range too large to sort in one step is sorted with sortOrde
 const { MOD, VALUE } = RangeRequest_SortTarget;
 
 /** Translates the request, and allows a sort by value to hold only `sortValueBytes` of values. */
-function queryOf(asked: Partial<RangeRequest>, sortValueBytes: number): RangeQuery {
-  const query = etcdRangeQuery({ ...create(RangeRequestSchema, ALL_KEYS), ...asked }, 0);
+function queryOf(fields: Partial<RangeRequest>, sortValueBytes: number): RangeQuery {
+  const query = etcdRangeQuery({ ...create(RangeRequestSchema, ALL_KEYS), ...fields }, 0);
   return query.sortValueBytes === undefined ? query : { ...query, sortValueBytes };
 }
 
@@ -92,8 +92,8 @@ test.each<[string, Partial<RangeRequest>, number, number]>([
   ["the neighbours of filtered records", { sortTarget: MOD, minModRevision: 99n }, 10, 50_000],
   ["values that it does not return", { sortTarget: MOD, keysOnly: true }, 1_000, 50_000],
   // One step may compare the records of two scanned chunks, which are half of the 2 MB.
-  ["all values to order their keys", { sortTarget: VALUE, keysOnly: true }, 1_000, 1_500_000],
-])("a sorted range does not retain %s", (_, asked, length, maxBytes) => {
+  ["all values while it sorts by value", { sortTarget: VALUE, keysOnly: true }, 1_000, 1_500_000],
+])("a sorted range does not retain %s", (_, fields, length, maxBytes) => {
   const { records, state } = memoryStore();
   let shared = Buffer.alloc(0);
   for (let at = 0; at < 1_000; at += 1) {
@@ -103,7 +103,7 @@ test.each<[string, Partial<RangeRequest>, number, number]>([
     records.set(`k${1_000 + at}`, create(KvRecordSchema, { value, modRevision: BigInt(at % 100) }));
   }
   state.history.commit();
-  const query = queryOf(asked, 100_000);
+  const query = queryOf(fields, 100_000);
   // So few records are sorted in one step, which therefore compares all that are retained.
   const compared = new Set<ArrayBufferLike>();
   const sortBy = (a: KvRecord, b: KvRecord): number => {
@@ -121,12 +121,12 @@ test.each<[string, Partial<RangeRequest>, number, number]>([
 
 test("keys that are sorted by value in several passes are the same as in one pass", () => {
   const held = fc.integer({ min: 1, max: 6 });
-  const property = fc.property(fc.array(entry), request, held, fc.nat(40), (all, asked, bytes, maxBytes) => {
+  const property = fc.property(fc.array(entry), request, held, fc.nat(40), (all, fields, bytes, maxBytes) => {
     const { records, state } = memoryStore();
     for (const [at, record] of all.entries()) records.set(`k${at}`, create(KvRecordSchema, record));
     for (const _ of [1, 2, 3]) state.history.commit();
     const read = (sortValueBytes: number) => {
-      const query = queryOf({ ...asked, sortTarget: VALUE, keysOnly: true }, sortValueBytes);
+      const query = queryOf({ ...fields, sortTarget: VALUE, keysOnly: true }, sortValueBytes);
       return finish(state.read(({ reader }) => readRange(reader, { ...query, maxBytes })));
     };
     expect(read(bytes)).toEqual(read(Number.POSITIVE_INFINITY));
@@ -136,11 +136,11 @@ test("keys that are sorted by value in several passes are the same as in one pas
 
 test("descending order is by bytes, and lease ids are signed as in etcd", () => {
   const keys = ["\uffee", "\u{1f600}"];
-  const asked = create(RangeRequestSchema, { ...ALL_KEYS, sortOrder: RangeRequest_SortOrder.DESCEND });
+  const fields = create(RangeRequestSchema, { ...ALL_KEYS, sortOrder: RangeRequest_SortOrder.DESCEND });
   expect(
     rangeOf(
       keys.map((key) => [key, { leaseId: 2n ** 64n - 1n }]),
-      asked,
+      fields,
     ),
   ).toMatchObject({
     kvs: keys.toReversed().map((key) => ({ key: Buffer.from(key), lease: -1n })),
@@ -158,8 +158,8 @@ test("a request is a plain get unless a field can change the response", () => {
     keysOnly: true,
     countOnly: true,
   };
-  const isPlain = (asked: MessageInitShape<typeof RangeRequestSchema>) =>
-    isPlainGet(create(RangeRequestSchema, asked));
+  const isPlain = (fields: MessageInitShape<typeof RangeRequestSchema>) =>
+    isPlainGet(create(RangeRequestSchema, fields));
   expect(Object.entries(given).filter(([field, value]) => isPlain({ [field]: value }))).toEqual([]);
   expect(isPlain({ key: Buffer.from("k"), revision: -1n, limit: 1n, serializable: true })).toBe(true);
 });

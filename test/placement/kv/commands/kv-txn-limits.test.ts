@@ -49,49 +49,55 @@ function storeOf(prefixes: readonly string[], count: number, valueBytes: number)
 }
 
 /** Commands that delete all keys under the prefixes in one transaction. */
-const DELETIONS: Readonly<Record<string, (prefixes: readonly string[], isTold: boolean) => Uint8Array>> = {
-  "this project's API": (prefixes, previousEntries) =>
+const DELETIONS: Readonly<
+  Record<string, (prefixes: readonly string[], withPrevious: boolean) => Uint8Array>
+> = {
+  "the native API": (prefixes, previousEntries) =>
     encodeTxn(
       ownTxn(
         ...prefixes.map((prefix) => ({ kind: "deleteRange", keys: { prefix }, previousEntries }) as const),
       ),
     ),
-  "this project's API, when a comparison fails": (prefixes, previousEntries) => {
+  "the native API's failure branch": (prefixes, previousEntries) => {
     const steps = prefixes.map(
       (prefix) => ({ kind: "deleteRange", keys: { prefix }, previousEntries }) as const,
     );
     const compare = [{ key: "none", target: { case: "exists", value: true } } as const];
     return encodeTxn(create(TxnRequestSchema, { compare, failure: ownTxn(...steps).success }));
   },
-  "etcd's API": (prefixes, isTold) =>
-    encodeEtcdTxn(etcdTxn(...prefixes.map((prefix) => remove(prefix, `${prefix}~`, isTold)))),
-  "etcd's API, one within the other": (prefixes, isTold) =>
+  "etcd's API": (prefixes, withPrevious) =>
+    encodeEtcdTxn(etcdTxn(...prefixes.map((prefix) => remove(prefix, `${prefix}~`, withPrevious)))),
+  "nested etcd transactions": (prefixes, withPrevious) =>
     encodeEtcdTxn(
       prefixes.reduceRight(
         (inner, prefix) =>
-          etcdTxn(remove(prefix, `${prefix}~`, isTold), { request: { case: "requestTxn", value: inner } }),
+          etcdTxn(remove(prefix, `${prefix}~`, withPrevious), {
+            request: { case: "requestTxn", value: inner },
+          }),
         etcdTxn(),
       ),
     ),
 };
 
 /** Amounts that exceed a limit for two prefixes, but not for one. */
-const TOO_MUCH: Readonly<Record<string, readonly [count: number, valueBytes: number, isTold: boolean]>> = {
+const TOO_MUCH: Readonly<
+  Record<string, readonly [count: number, valueBytes: number, withPrevious: boolean]>
+> = {
   "too many keys": [6_000, 0, false],
-  "too large values": [40, MIB, false],
-  "too much to be told": [2, MIB, true],
+  "oversized values": [40, MIB, false],
+  "oversized previous entries": [2, MIB, true],
 };
 
 test.each(
   Object.keys(DELETIONS).flatMap((api) => Object.keys(TOO_MUCH).map((amount) => [api, amount] as const)),
 )("deletion limits apply to the whole transaction: %s, %s", (api, amount) => {
   const deletion = DELETIONS[api] ?? expect.fail();
-  const [count, valueBytes, isTold] = TOO_MUCH[amount] ?? expect.fail();
+  const [count, valueBytes, withPrevious] = TOO_MUCH[amount] ?? expect.fail();
   const { state, records, run } = storeOf(["a", "b"], count, valueBytes);
-  const { overLimit, rejected } = run(deletion(["a", "b"], isTold));
+  const { overLimit, rejected } = run(deletion(["a", "b"], withPrevious));
   expect(overLimit + rejected).toMatch(/^more keys are in the range than one revision can lose/);
   expect([state.revision, records.size]).toEqual([0n, 2 * count]);
-  run(deletion(["a"], isTold));
+  run(deletion(["a"], withPrevious));
   expect([state.revision, records.size]).toEqual([1n, count]);
 });
 
@@ -124,14 +130,17 @@ test("a range in a transaction returns at most 1,000 entries", () => {
 });
 
 test.each<[string, TxnStep]>([
-  ["nothing large", { kind: "range", keys: { prefix: "a" }, keysOnly: true }],
-  ["a key", { kind: "get", key: "a0" }],
-  ["a range", { kind: "range", keys: { key: "a0" } }],
-  ["what a deletion tells", { kind: "deleteRange", keys: { key: "a0" }, previousEntries: true }],
+  ["after a keys-only range", { kind: "range", keys: { prefix: "a" }, keysOnly: true }],
+  ["after a get", { kind: "get", key: "a0" }],
+  ["after a range", { kind: "range", keys: { key: "a0" } }],
+  [
+    "after a deletion that returns entries",
+    { kind: "deleteRange", keys: { key: "a0" }, previousEntries: true },
+  ],
 ])("a range in a transaction gets the capacity that earlier steps leave: %s", (name, before) => {
   const { run } = storeOf(["a", "b"], 6, MIB + 1_000);
   const { txn } = run(encodeTxn(ownTxn(before, { kind: "range", keys: { prefix: "b" } })));
-  const length = name === "nothing large" ? 4 : 3;
+  const length = name === "after a keys-only range" ? 4 : 3;
   expect(txn?.results[1]?.result.value).toMatchObject({ entries: { length }, more: true });
 });
 

@@ -61,8 +61,8 @@ function record(name: string): void {
   writeFileSync(new URL(`${name}.json.gz`, FOLDER), gzipSync(JSON.stringify(recordings), { level: 9 }));
 }
 
-const asked = process.env["RECORD_COMMANDS"];
-if (asked !== undefined) record(asked);
+const recordTo = process.env["RECORD_COMMANDS"];
+if (recordTo !== undefined) record(recordTo);
 
 test.each(readdirSync(fileURLToPath(FOLDER)))(
   "recorded commands give the same results and state: %s",
@@ -75,10 +75,10 @@ test.each(readdirSync(fileURLToPath(FOLDER)))(
       const store = newStore();
       for (const [at, command] of commands.entries()) {
         const data = Buffer.from(command, "base64");
-        const answer = base64(store.apply(data));
-        if (answer === answers[at]) continue;
+        const result = base64(store.apply(data));
+        if (result === answers[at]) continue;
         const shown = toJson(KvCommandSchema, fromBinary(KvCommandSchema, data));
-        expect([at, shown, answer]).toEqual([at, shown, answers[at]]);
+        expect([at, shown, result]).toEqual([at, shown, answers[at]]);
       }
       expect(store.digest()).toBe(digest);
     }

@@ -26,7 +26,7 @@ import {
   snapshotBytes,
   temporaryFolder,
   textOf,
-  told,
+  watchableEvents,
 } from "../support.js";
 
 type RandomCommand = Parameters<typeof encodeRandom>[0];
@@ -115,9 +115,9 @@ test("session data counts towards the limit on unflushed bytes", async () => {
   await machine.flush();
   const disk = slowDisk();
   const clientId = Buffer.alloc(16, 1);
-  let answer: ReturnType<KvStateMachine["apply"]> = [];
+  let result: ReturnType<KvStateMachine["apply"]> = [];
   // The changes are tiny, but the session keeps each response.
-  for (let index = 2n; index <= 60n && !(answer instanceof Promise); index += 1n) {
+  for (let index = 2n; index <= 60n && !(result instanceof Promise); index += 1n) {
     const txn = create(TxnRequestSchema, {
       success: [
         { operation: { case: "get", value: { key: "k1" } } },
@@ -125,11 +125,11 @@ test("session data counts towards the limit on unflushed bytes", async () => {
       ],
       writeId: { clientId, sequence: index },
     });
-    answer = machine.apply([{ index, term: 1n, data: encodeTxn(txn) }], index);
+    result = machine.apply([{ index, term: 1n, data: encodeTxn(txn) }], index);
   }
-  expect(answer).toBeInstanceOf(Promise);
+  expect(result).toBeInstanceOf(Promise);
   disk.letAllGo();
-  expect(await answer).toHaveLength(1);
+  expect(await result).toHaveLength(1);
 });
 
 /** Applies commands, and returns a copy of the file as it was after each transaction. */
@@ -163,7 +163,7 @@ test("a store recovers to the same state after a crash between any two transacti
     ];
     const { machine } = await openMachine(options);
     const copies = await copiesOfEachWrite(machine, all);
-    const [body, past] = [await snapshotBytes(machine), told(machine.history)];
+    const [body, past] = [await snapshotBytes(machine), watchableEvents(machine.history)];
     await machine.close();
     for (const [at, dir] of copies.entries()) {
       if (at % 6 !== chosen) continue;
@@ -171,7 +171,7 @@ test("a store recovers to the same state after a crash between any two transacti
       const missing = all.slice(Number(again.appliedIndex));
       if (missing.length > 0) await applyAll(again, missing);
       expect((await snapshotBytes(again)).equals(body)).toBe(true);
-      expect(told(again.history)).toEqual(past);
+      expect(watchableEvents(again.history)).toEqual(past);
       await again.close();
     }
   };

@@ -52,10 +52,10 @@ function expectedStores(applied: bigint): readonly ReadonlyMap<string, Buffer>[]
   return stores;
 }
 
-async function opened<T>(dir: string, look: (machine: KvStateMachine) => Promise<T> | T): Promise<T> {
+async function opened<T>(dir: string, inspect: (machine: KvStateMachine) => Promise<T> | T): Promise<T> {
   const machine = await KvStateMachine.open({ dir });
   try {
-    return await look(machine);
+    return await inspect(machine);
   } finally {
     await machine.close();
   }

@@ -32,21 +32,21 @@ const WRITER = `
 
 test.for([
   {
-    name: "never comes back",
+    name: "hangs",
     faults: { SHIM_SLOW_MS: "60000" },
     code: "writeStalled",
-    says: "within 500 ms",
+    text: "within 500 ms",
   },
-  { name: "meets a full disk", faults: { SHIM_FAIL: "write:1" }, code: "writeFailed", says: "No space left" },
+  { name: "hits a full disk", faults: { SHIM_FAIL: "write:1" }, code: "writeFailed", text: "No space left" },
   {
     name: "is not flushed",
     faults: { SHIM_FAIL: "flush:1" },
     code: "writeFailed",
-    says: "Input/output error",
+    text: "Input/output error",
   },
 ])(
   "a write that $name fails with an error code, and the store still closes",
-  async ({ faults, code, says }, { skip }) => {
+  async ({ faults, code, text }, { skip }) => {
     const folder = await temporaryFolder();
     const library = buildShim(folder);
     if (library === undefined) return skip(NO_SHIM);
@@ -56,11 +56,11 @@ test.for([
       encoding: "utf8",
       timeout: 60_000,
     });
-    const said: { code: string; message: string; hung?: boolean } = JSON.parse(run.stdout);
-    expect(said.code, run.stderr).toBe(code);
-    expect(said.message).toContain(says);
-    expect(said.message).toContain(path);
-    expect(said.hung, "close() hangs").toBeUndefined();
+    const reported: { code: string; message: string; hung?: boolean } = JSON.parse(run.stdout);
+    expect(reported.code, run.stderr).toBe(code);
+    expect(reported.message).toContain(text);
+    expect(reported.message).toContain(path);
+    expect(reported.hung, "close() hangs").toBeUndefined();
     const store = await KvStore.open(path);
     expect(store.readState().appliedIndex).toBe(1n);
     await store.close();

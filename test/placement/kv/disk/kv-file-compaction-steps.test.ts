@@ -111,7 +111,7 @@ test("compaction finishes even if writes outpace it", async () => {
   const { compaction, steps, hooks } = await start();
   const changes = recordRows(keysOf(1_001), undefined);
   hooks.beforeStep = async () => {
-    if (steps.length > 100) throw new Error("it goes on for ever");
+    if (steps.length > 100) throw new Error("the compaction does not finish");
     compaction.written(changes, create(KvStoreStateSchema));
   };
   expect(await compaction.run()).toBe(true);
@@ -177,9 +177,9 @@ test("a failed copy leaves no file open and does not reject stop()", async () =>
 
 test("no compaction starts while stopped, even if requested earlier", async () => {
   const { compaction, steps } = await start();
-  const asked = compaction.run();
+  const requested = compaction.run();
   await compaction.stop();
-  expect([await asked, await compaction.run(), steps]).toEqual([false, false, []]);
+  expect([await requested, await compaction.run(), steps]).toEqual([false, false, []]);
   compaction.resume();
   expect(await compaction.run()).toBe(true);
 });

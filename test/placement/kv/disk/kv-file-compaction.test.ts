@@ -20,7 +20,7 @@ import { KvStore } from "../../../../src/placement/kv/disk/kv-store.js";
 import { KvStateMachine } from "../../../../src/placement/kv/kv-state-machine.js";
 import { beforeFileOperations } from "../../../support/failing-files.js";
 import { RecordingLogger } from "../../../transport/support/doubles.js";
-import { authCommand, inChunks, snapshotBytes, temporaryFolder, told } from "../support.js";
+import { authCommand, inChunks, snapshotBytes, temporaryFolder, watchableEvents } from "../support.js";
 
 async function openMachine(dir = temporaryFolder(onTestFinished)) {
   const logger = new RecordingLogger();
@@ -37,7 +37,7 @@ async function openMachine(dir = temporaryFolder(onTestFinished)) {
 type Opened = Awaited<ReturnType<typeof openMachine>>;
 
 /** Leaves most of the file free. */
-async function makeRoom({ machine, apply }: Opened): Promise<void> {
+async function createFreeSpace({ machine, apply }: Opened): Promise<void> {
   await apply(encodeSet("large", Buffer.alloc(1_000_000)));
   await machine.flush();
   await apply(encodeDelete("large"));
@@ -82,7 +82,7 @@ test("repeated compaction keeps leases, sessions, users and concurrent changes t
   await apply(encodeAllowFormat(NEWEST_COMMAND_FORMAT));
   // More than 1,000 changed keys are copied in an extra pass, before writers block for the rest.
   for (const [round, keys] of [3, 1_500, 3].entries()) {
-    await makeRoom(opened);
+    await createFreeSpace(opened);
     await apply(...metadataOf(3 * round + 1));
     await machine.flush();
     const before = machine.fileBytes;
@@ -95,23 +95,23 @@ test("repeated compaction keeps leases, sessions, users and concurrent changes t
     await machine.compactFile();
     expect(machine.fileBytes).toBeLessThan(before);
   }
-  const [body, history] = [await snapshotBytes(machine), told(machine.history)];
+  const [body, history] = [await snapshotBytes(machine), watchableEvents(machine.history)];
   await machine.close();
   const { machine: again } = await openMachine(dir);
   expect((await snapshotBytes(again)).equals(body)).toBe(true);
-  expect(told(again.history)).toEqual(history);
+  expect(watchableEvents(again.history)).toEqual(history);
 });
 
 const FAILURES: Readonly<Record<string, () => { mockRestore(): void }>> = {
-  "the disk has no room": () => {
+  "the disk is full": () => {
     const { statfs } = fileSystem;
-    const asked = vi.spyOn(fileSystem, "statfs").mockImplementationOnce(async (folder) => {
-      asked.mockRestore();
+    const statfsSpy = vi.spyOn(fileSystem, "statfs").mockImplementationOnce(async (folder) => {
+      statfsSpy.mockRestore();
       syncBuiltinESMExports();
       return Object.assign(await statfs(folder), { bavail: 1 });
     });
     syncBuiltinESMExports();
-    return asked;
+    return statfsSpy;
   },
   "the copy cannot be written": () => {
     const { write } = KvStore.prototype;
@@ -129,7 +129,7 @@ const FAILURES: Readonly<Record<string, () => { mockRestore(): void }>> = {
 
 /** Operations that replace the file. A power cut can bring back the old file until the folder is synced. */
 const REPLACEMENTS: Readonly<Record<string, (machine: KvStateMachine) => Promise<void>>> = {
-  "made small": (machine) => machine.compactFile(),
+  compacted: (machine) => machine.compactFile(),
   restored: async (machine) =>
     machine.restore(machine.appliedIndex, inChunks(await snapshotBytes(machine), 1_000)),
   cleared: (machine) => machine.clear(),
@@ -139,7 +139,7 @@ test.skipIf(process.platform === "win32").each(Object.entries(REPLACEMENTS))(
   "the folder is synced after a store is %s",
   async (_, replace) => {
     const opened = await openMachine();
-    await makeRoom(opened);
+    await createFreeSpace(opened);
     const path = join(opened.dir, "state.mdb");
     const { open } = fileSystem;
     /** The file that had the name whenever its folder was flushed. */
@@ -163,9 +163,9 @@ test.each(Object.entries(REPLACEMENTS))(
   async (_, replace) => {
     const opened = await openMachine();
     const { machine } = opened;
-    await makeRoom(opened);
+    await createFreeSpace(opened);
     await replace(machine);
-    await makeRoom(opened);
+    await createFreeSpace(opened);
     const before = machine.fileBytes;
     await machine.compactFile();
     expect(machine.fileBytes).toBeLessThan(before / 2);
@@ -174,7 +174,7 @@ test.each(Object.entries(REPLACEMENTS))(
 
 test.each(["close", "clear"] as const)("%s() waits until a running compaction is cancelled", async (end) => {
   const opened = await openMachine();
-  await makeRoom(opened);
+  await createFreeSpace(opened);
   const closing = vi.spyOn(KvStore.prototype, "close");
   onTestFinished(() => closing.mockRestore());
   let ended: Promise<void> | undefined;
@@ -217,7 +217,7 @@ test("a reader of the old file can finish after other readers have released it",
   const opened = await openMachine();
   const { machine } = opened;
   await opened.apply(encodeSet("kept", Buffer.alloc(3_000_000, "x")));
-  await makeRoom(opened);
+  await createFreeSpace(opened);
   const expected = await snapshotBytes(machine);
   const [first, second] = [await machine.snapshot(), await machine.snapshot()];
   const { fileBytes } = machine;
@@ -239,7 +239,7 @@ test("a file is not compacted while only a small share of it is free", async () 
   const opened = await openMachine();
   const { machine, apply } = opened;
   await apply(encodeSet("kept", Buffer.alloc(7_000_000)));
-  await makeRoom(opened);
+  await createFreeSpace(opened);
   const { ino } = statSync(join(opened.dir, "state.mdb"));
   await machine.compactFile();
   expect(statSync(join(opened.dir, "state.mdb")).ino).toBe(ino);
@@ -258,7 +258,7 @@ test("opening a store removes the leftovers of an interrupted compaction", async
   const { machine, dir } = await openMachine();
   await machine.close();
   for (const name of ["compacted-7.mdb", "compacted-7.mdb-lock"])
-    writeFileSync(join(dir, name), "half a file");
+    writeFileSync(join(dir, name), "partial file");
   await openMachine(dir);
   expect(readdirSync(dir).sort()).toEqual(["state.mdb", "state.mdb-lock"]);
 });
@@ -268,7 +268,7 @@ test.skipIf(process.platform === "win32")(
   async () => {
     const opened = await openMachine();
     await opened.apply(encodeSet("a", Buffer.from("1")));
-    await makeRoom(opened);
+    await createFreeSpace(opened);
     const expected = await snapshotBytes(opened.machine);
     let isRenamed = false;
     const compacting = beforeFileOperations(
@@ -290,11 +290,11 @@ test.skipIf(process.platform === "win32")(
 
 test("compaction proceeds if the free space cannot be determined", async () => {
   const opened = await openMachine();
-  await makeRoom(opened);
+  await createFreeSpace(opened);
   const before = opened.machine.fileBytes;
-  const asked = vi.spyOn(fileSystem, "statfs").mockRejectedValue(new Error("no such call"));
+  const statfsSpy = vi.spyOn(fileSystem, "statfs").mockRejectedValue(new Error("no such call"));
   const restore = (): void => {
-    asked.mockRestore();
+    statfsSpy.mockRestore();
     syncBuiltinESMExports();
   };
   onTestFinished(restore);
@@ -308,7 +308,7 @@ test.each(Object.entries(FAILURES))(
   "when %s, compaction rejects, cleans up and lets other stores proceed",
   async (_, fail) => {
     const stores = [await openMachine(), await openMachine()];
-    for (const opened of stores) await makeRoom(opened);
+    for (const opened of stores) await createFreeSpace(opened);
     const before = stores.map(({ machine }) => machine.fileBytes);
     const failing = fail();
     onTestFinished(() => failing.mockRestore());

@@ -502,7 +502,7 @@ describe("failed restores", () => {
   test("opening a store removes the leftovers of an interrupted restore", async () => {
     const { machine, dir } = await filled(5);
     await machine.close();
-    writeFileSync(join(dir, "incoming.mdb"), "half a file");
+    writeFileSync(join(dir, "incoming.mdb"), "partial file");
     writeFileSync(join(dir, "incoming.mdb-lock"), "");
     const { machine: again } = await openMachine(dir);
     expect(again.recordCount).toBe(5n);

@@ -22,10 +22,10 @@ async function start(limits: KvWriteLimits = {}) {
     vi.useRealTimers();
     return store.close();
   });
-  const underWay: { resolve(): void; reject(error: Error): void }[] = [];
+  const inFlight: { resolve(): void; reject(error: Error): void }[] = [];
   const writing = vi
     .spyOn(store, "write")
-    .mockImplementation(() => new Promise((resolve, reject) => underWay.push({ resolve, reject })));
+    .mockImplementation(() => new Promise((resolve, reject) => inFlight.push({ resolve, reject })));
   const state = new KvState({}, () => store);
   const failures: Error[] = [];
   const writes: KvWriteBehind = new KvWriteBehind(
@@ -59,7 +59,7 @@ async function start(limits: KvWriteLimits = {}) {
     /** The keys of each write started so far. */
     begun: () => writing.mock.calls.map(([rows]) => rows.map(({ key }) => key).join("")),
     endWrite: async (error?: Error) => {
-      const write = underWay.shift() ?? expect.fail("no write is under way");
+      const write = inFlight.shift() ?? expect.fail("no write is in flight");
       if (error === undefined) write.resolve();
       else write.reject(error);
       await nextTurn();
@@ -119,11 +119,11 @@ test("flushes 8 MiB as soon as the disk is free, and the remainder after the del
 test("waitForCapacity resolves as soon as enough writes have completed", async () => {
   const { writes, set, endWrite } = await start({ flushBytes: 1_000, maxUnflushedBytes: 2_000 });
   for (const key of "abc") await set(key, 1_000);
-  const room = progressOf(writes.waitForCapacity());
+  const capacity = progressOf(writes.waitForCapacity());
   await endWrite();
-  expect(room()).toBe("waits");
+  expect(capacity()).toBe("waits");
   await endWrite();
-  expect(room()).toBe("done");
+  expect(capacity()).toBe("done");
 });
 
 test("a flush waits only for changes applied before it", async () => {
@@ -157,7 +157,9 @@ test("betweenWrites tasks run exclusively and in order", async () => {
 
 test("a failing betweenWrites task rejects only its caller and causes no write", async () => {
   const { writes, failures, begun } = await start();
-  await expect(writes.betweenWrites(() => Promise.reject(new Error("no luck")))).rejects.toThrow("no luck");
+  await expect(writes.betweenWrites(() => Promise.reject(new Error("write failed")))).rejects.toThrow(
+    "write failed",
+  );
   expect(await writes.betweenWrites(async () => "result")).toBe("result");
   await nextTurn();
   expect({ failures, begun: begun() }).toEqual({ failures: [], begun: [] });

@@ -33,7 +33,7 @@ import {
   setCommand,
   snapshotBytes,
   temporaryFolder,
-  told,
+  watchableEvents,
 } from "../support.js";
 
 async function withMachine<T>(
@@ -56,10 +56,10 @@ test("changes applied during a flush are in the history after a restart", async 
     await applyAll(machine, [setCommand(3n, "a", "two"), setCommand(4n, "b", "three")]);
     await writing;
     expect(machine.durableIndex).toBe(2n);
-    return told(machine.history);
+    return watchableEvents(machine.history);
   });
   expect(before.revisions).toHaveLength(3);
-  expect(await withMachine({ dir }, ({ history }) => told(history))).toEqual(before);
+  expect(await withMachine({ dir }, ({ history }) => watchableEvents(history))).toEqual(before);
 });
 
 test("trimmed history is removed from the file too, for any batch size", async () => {
@@ -74,14 +74,16 @@ test("trimmed history is removed from the file too, for any batch size", async (
         await applyAll(machine, [setCommand(index, `k${index % 7n}`, "x".repeat(Number(index % 3_000n)))]);
         if (number % 40 === 0) await machine.flush();
       }
-      return told(machine.history);
+      return watchableEvents(machine.history);
     });
     expect(before.revisions).toHaveLength(Math.min(100, Number(index) - 1));
     // Wider limits would reveal any excess revisions in the file.
-    const wide = await withMachine({ dir }, (machine) => told(machine.history));
+    const wide = await withMachine({ dir }, (machine) => watchableEvents(machine.history));
     expect(wide.revisions.slice(-before.revisions.length)).toEqual(before.revisions);
     expect(wide.revisions.length).toBeLessThan(before.revisions.length + 100);
-    expect(await withMachine({ dir, history }, (machine) => told(machine.history))).toEqual(before);
+    expect(await withMachine({ dir, history }, (machine) => watchableEvents(machine.history))).toEqual(
+      before,
+    );
   }
 });
 

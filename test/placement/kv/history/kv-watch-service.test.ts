@@ -79,10 +79,10 @@ test("changes too large for one response are split into several", async () => {
 });
 
 test("a watch from the next or an earlier revision starts without asking the leader", async () => {
-  const { client, apply, asked } = startService();
+  const { client, apply, nodeCalls } = startService();
   apply(encodeSet("a", bytes(1)));
   for (const fromRevision of [0n, 1n, 2n]) await firstOf(client.watch({ range: ALL, fromRevision }));
-  expect(asked).toEqual([]);
+  expect(nodeCalls).toEqual([]);
   expect(await outcomeOf(firstOf(client.watch({ range: ALL, fromRevision: 3n })))).toBe("compacted");
-  expect(asked).toHaveLength(1);
+  expect(nodeCalls).toHaveLength(1);
 });

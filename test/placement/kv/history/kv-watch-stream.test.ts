@@ -24,7 +24,7 @@ async function watchedMachine(maxWatches: number) {
     term: 1n,
     stopped: new Promise<void>((resolve) => onTestFinished(() => resolve())),
     leaderAddress: undefined,
-    propose: () => Promise.reject(new Error("nothing is proposed here")),
+    propose: () => Promise.reject(new Error("unexpected proposal")),
     readIndex: async () => machine.appliedIndex,
     on: () => () => undefined,
   };

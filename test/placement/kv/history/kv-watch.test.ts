@@ -108,14 +108,14 @@ test("a waiting watch gets a snapshot's changes at once, without previous values
   const history = new KvHistory({}, clock);
   const watch = watchOf(history, { clock });
   await watch.next();
-  const told: WatchEvent[] = [];
-  void watch.next().then(({ value }) => told.push(...(value?.events ?? [])));
+  const received: WatchEvent[] = [];
+  void watch.next().then(({ value }) => received.push(...(value?.events ?? [])));
   await clock.settle();
   const previous = create(KvRecordSchema, { value: Buffer.from("secret"), version: 1n });
   appendEvents(history, [{ key: "k", record: undefined, previous }]);
   history.wake();
   await clock.settle();
-  expect(told.map(({ kind, entry, previous }) => [kind, entry?.key, previous])).toEqual([
+  expect(received.map(({ kind, entry, previous }) => [kind, entry?.key, previous])).toEqual([
     [WatchEvent_Kind.DELETE, "k", undefined],
   ]);
 });
@@ -186,7 +186,10 @@ test("a long scan yields the event loop and continues without going idle", async
   for (let number = 0; number < 9_000; number += 1) appendEvents(history, [other]);
   append(history, "k");
   const turns = vi.spyOn(history.turns, "next");
-  const watch = watchOf(history, { clock, idle: () => expect.fail("it has not seen everything") });
+  const watch = watchOf(history, {
+    clock,
+    idle: () => expect.fail("the watch went idle before it caught up"),
+  });
   await watch.next();
   expect(await nextOf(watch)).toEqual([9_001n, 1]);
   expect(turns).toHaveBeenCalledTimes(3);
@@ -233,14 +236,14 @@ test.each(HUNDRED)(
     const history = new KvHistory(limits, clock);
     for (let number = 0; number < 20; number += 1) append(history, "other");
     history.load(1_000n);
-    const told: (bigint | undefined)[] = [];
-    history.onChange(prefixSpan("k"), (next) => told.push(next));
+    const received: (bigint | undefined)[] = [];
+    history.onChange(prefixSpan("k"), (next) => received.push(next));
     for (let number = 0; number < 60; number += 1) {
       clock.jump(1_000);
       append(history, "other");
     }
     // The watch has seen everything before each of these revisions.
-    expect(told).toEqual([1_026n, 1_051n]);
+    expect(received).toEqual([1_026n, 1_051n]);
   },
 );
 
@@ -311,9 +314,12 @@ test("a watch ends on abort, on an interruption and when the store closes", asyn
   controller.abort();
   expect((await pending).done).toBe(true);
 
-  const hindered = watchOf(history, { progressIntervalMs: 1, interruption: () => new Error("in the way") });
-  await hindered.next();
-  await expect(hindered.next()).rejects.toThrow("in the way");
+  const interrupted = watchOf(history, {
+    progressIntervalMs: 1,
+    interruption: () => new Error("interrupted"),
+  });
+  await interrupted.next();
+  await expect(interrupted.next()).rejects.toThrow("interrupted");
 
   const closed = watchOf(history);
   await closed.next();
@@ -324,11 +330,11 @@ test("a watch ends on abort, on an interruption and when the store closes", asyn
 
 test("a node is isolated only if it has no leader at two consecutive checks", () => {
   const node: { leaderId: bigint | undefined } = { leaderId: 1n };
-  const look = detectIsolation(node);
+  const check = detectIsolation(node);
   const leaders = [undefined, 1n, undefined, 2n, undefined, 1n, undefined, undefined];
   const cutOffAtMarks = leaders.flatMap((leaderId, mark) => {
     node.leaderId = leaderId;
-    return look() === undefined ? [] : [mark];
+    return check() === undefined ? [] : [mark];
   });
   expect(cutOffAtMarks).toEqual([7]);
 });
@@ -367,10 +373,10 @@ test.each([
   const options = { clock, fromRevision, requireServing: () => clock.jump(1) };
   const watches = Array.from({ length: 100 }, () => watchOf(history, options));
   await Promise.all(watches.map((watch) => watch.next()));
-  let told = 0;
+  let received = 0;
   for (const watch of watches) {
     void watch.next().then(() => {
-      told += 1;
+      received += 1;
     });
   }
   if (fromRevision === 0n) {
@@ -379,16 +385,16 @@ test.each([
   }
   // Runs everything that needs no further event loop turn.
   await new Promise((resolve) => setImmediate(resolve));
-  expect(told).toBeLessThan(10);
+  expect(received).toBeLessThan(10);
   // The same bound holds in every later turn.
-  const turns = [told];
-  const look = () => {
-    turns.push(told);
-    if (told < 100) clock.soon(look);
+  const turns = [received];
+  const check = () => {
+    turns.push(received);
+    if (received < 100) clock.soon(check);
   };
-  clock.soon(look);
+  clock.soon(check);
   await clock.settle();
-  expect(told).toBe(100);
+  expect(received).toBe(100);
   expect(Math.max(...turns.map((count, at) => count - (turns[at - 1] ?? 0))), `${turns}`).toBeLessThan(20);
 });
 
@@ -398,7 +404,7 @@ test("queued watches get a large revision's previous values despite later writes
   const options = { clock, fromRevision: 0n, previousValues: true, requireServing: () => clock.jump(1) };
   const watches = Array.from({ length: 30 }, () => watchOf(history, options));
   await Promise.all(watches.map((watch) => watch.next()));
-  const told = watches.map((watch) => watch.next());
+  const received = watches.map((watch) => watch.next());
   await clock.settle();
   const previous = create(KvRecordSchema, { value: Buffer.alloc(5_000), version: 1n });
   appendEvents(
@@ -409,7 +415,7 @@ test("queued watches get a large revision's previous values despite later writes
   await new Promise((resolve) => setImmediate(resolve));
   append(history, "k4");
   await clock.settle();
-  for (const { value } of await Promise.all(told)) {
+  for (const { value } of await Promise.all(received)) {
     const events: readonly WatchEvent[] = value?.events ?? [];
     expect(events.slice(0, 3)).toMatchObject(Array(3).fill({ previousOmitted: false }));
   }
@@ -425,12 +431,12 @@ test("progress is sent after an idle interval and covers unrelated revisions", a
     await clock.advance(600);
     append(history, "other");
     await clock.advance(399);
-    let isTold = false;
+    let isNotified = false;
     void next.then(() => {
-      isTold = true;
+      isNotified = true;
     });
     await clock.settle();
-    expect(isTold).toBe(false);
+    expect(isNotified).toBe(false);
     await clock.advance(1);
     expect(await next).toEqual([revision, 0]);
   }
@@ -444,12 +450,12 @@ test("the progress interval runs from the last event, despite other wake-ups", a
   await clock.advance(700);
   append(history, "k");
   expect(await nextOf(watch)).toEqual([1n, 1]);
-  const toldMs = watch.next().then(() => clock.nowMs());
+  const notifiedMs = watch.next().then(() => clock.nowMs());
   const changedMs = clock.nowMs();
   await clock.advance(400);
   history.wakeAll();
   await clock.advance(2_000);
-  expect((await toldMs) - changedMs).toBe(1_000);
+  expect((await notifiedMs) - changedMs).toBe(1_000);
 });
 
 test.each(HUNDRED)(
@@ -489,11 +495,11 @@ test("a watch matches a plain list from any past or future revision", async () =
     const { signal } = controller;
     const fromRevision = BigInt(from);
     const begin = from === 0 ? before + 1 : from;
-    const told: string[] = [];
+    const received: string[] = [];
     const follow = async () => {
       let known = BigInt(begin) - 1n;
       for await (const { revision, events } of watchOf(history, { clock, signal, fromRevision })) {
-        for (const { entry } of events) told.push(`${entry?.modRevision} ${entry?.key}`);
+        for (const { entry } of events) received.push(`${entry?.modRevision} ${entry?.key}`);
         expect(revision >= known, "the revision went backwards").toBe(true);
         known = revision;
       }
@@ -510,7 +516,7 @@ test("a watch matches a plain list from any past or future revision", async () =
     }
     await clock.settle();
     const expected = changes.map((key, at) => `${at + 1} ${key}`).slice(begin - 1);
-    expect(told).toEqual(expected.filter((change) => !change.endsWith("other")));
+    expect(received).toEqual(expected.filter((change) => !change.endsWith("other")));
     controller.abort();
     await following;
   };

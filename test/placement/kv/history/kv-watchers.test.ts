@@ -21,12 +21,12 @@ const range = fc
 
 const step = fc.oneof(
   { weight: 4, arbitrary: range.map((from) => ({ do: "wait", from }) as const) },
-  { weight: 2, arbitrary: fc.nat(9).map((who) => ({ do: "leave", who }) as const) },
+  { weight: 2, arbitrary: fc.nat(9).map((watcher) => ({ do: "leave", watcher }) as const) },
   {
     weight: 3,
     arbitrary: fc.array(key, { maxLength: 3 }).map((keys) => ({ do: "change", keys }) as const),
   },
-  { weight: 1, arbitrary: fc.constant({ do: "tell all" } as const) },
+  { weight: 1, arbitrary: fc.constant({ do: "notify all" } as const) },
 );
 
 test("notifies exactly the watchers of changed keys, with the first matching revision", () => {
@@ -34,23 +34,23 @@ test("notifies exactly the watchers of changed keys, with the first matching rev
     fc.property(fc.array(step, { maxLength: 40, size: "max" }), (steps) => {
       const watchers = new KvWatchers();
       let waiting: { readonly id: number; readonly includes: (key: string) => boolean; leave(): void }[] = [];
-      let told: string[] = [];
+      let notified: string[] = [];
       let revision = 0n;
       for (const [id, each] of steps.entries()) {
         let expected: string[] = [];
         if (each.do === "wait") {
           const span = keySpan(each.from);
           const leave = watchers.add(span, (since) => {
-            told.push(`${id} since ${since}`);
+            notified.push(`${id} since ${since}`);
             leave();
           });
           waiting.push({ id, includes: span.includes, leave });
         } else if (each.do === "leave") {
-          const [gone] = waiting.splice(each.who, 1);
+          const [gone] = waiting.splice(each.watcher, 1);
           gone?.leave();
           // Leaving twice is harmless.
           gone?.leave();
-        } else if (each.do === "tell all") {
+        } else if (each.do === "notify all") {
           watchers.notifyAll();
           expected = waiting.map((one) => `${one.id} since undefined`);
           waiting = [];
@@ -66,8 +66,8 @@ test("notifies exactly the watchers of changed keys, with the first matching rev
           expected = concerned.map((one) => `${one.id} since ${before + BigInt(firstOf(one)) + 1n}`);
           waiting = waiting.filter((one) => firstOf(one) < 0);
         }
-        expect([watchers.size, ...told.sort()]).toEqual([waiting.length, ...expected.sort()]);
-        told = [];
+        expect([watchers.size, ...notified.sort()]).toEqual([waiting.length, ...expected.sort()]);
+        notified = [];
       }
     }),
     propertyRuns(150),

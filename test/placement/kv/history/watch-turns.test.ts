@@ -24,11 +24,11 @@ test("watches get 5 ms per event loop turn, even after an idle period", async ()
     for (const name of "abcdefghijkl") void work(name);
     expect([done(), turns.areAwaited]).toEqual([`${before}abc`, true]);
     const counts = new Set<number>();
-    const look = () => {
+    const sample = () => {
       counts.add(done().length - before.length);
-      if (turns.areAwaited) clock.soon(look);
+      if (turns.areAwaited) clock.soon(sample);
     };
-    clock.soon(look);
+    clock.soon(sample);
     await clock.advance(1_000);
     expect([done(), turns.areAwaited]).toEqual([`${before}abcdefghijkl`, false]);
     expect([...counts].length).toBeGreaterThanOrEqual(3);

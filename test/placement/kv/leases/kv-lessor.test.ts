@@ -82,7 +82,7 @@ class Seat implements LessorNode {
   roundMs = 0;
   refusesProposals = false;
   /** Makes proposals fail with an unknown outcome. They may still be committed later. */
-  losesAnswers = false;
+  losesResponses = false;
 
   constructor(
     private readonly world: World,
@@ -122,15 +122,15 @@ class Seat implements LessorNode {
   }
 
   async propose(data: Uint8Array): Promise<void> {
-    if (this.refusesProposals) throw new RaftNodeError("proposalDropped", "not now");
+    if (this.refusesProposals) throw new RaftNodeError("proposalDropped", "temporarily unavailable");
     const { term } = this;
     if (term !== this.world.term) throw new RaftNodeError("outcomeUnknown", "deposed");
     const { proposed } = this.world;
     const commit = () => this.world.apply(data, term);
     proposed.push(commit);
-    if (this.losesAnswers) throw new RaftNodeError("outcomeUnknown", "nobody knows");
+    if (this.losesResponses) throw new RaftNodeError("outcomeUnknown", "outcome unknown");
     // Three legs: the request, the disk write and the response.
-    for (let way = 0; way < 3; way += 1) await this.#travel();
+    for (let hop = 0; hop < 3; hop += 1) await this.#travel();
     const at = proposed.indexOf(commit);
     // The log keeps the order of proposals.
     for (const earlier of proposed.splice(0, at + 1)) earlier();
@@ -152,11 +152,11 @@ async function outcomeOf(keeping: Promise<number>): Promise<number | string> {
 }
 
 test("a deposed leader cannot list or find leases", async () => {
-  for (const ask of [(lessor: Lessor) => lessor.list(), (lessor: Lessor) => lessor.find(1n)]) {
+  for (const send of [(lessor: Lessor) => lessor.list(), (lessor: Lessor) => lessor.find(1n)]) {
     const world = new World();
-    await expect(ask(world.first.lessor)).resolves.toBeTruthy();
+    await expect(send(world.first.lessor)).resolves.toBeTruthy();
     world.elect(1);
-    await expect(ask(world.first.lessor), `${ask}`).rejects.toBeInstanceOf(RaftNodeError);
+    await expect(send(world.first.lessor), `${send}`).rejects.toBeInstanceOf(RaftNodeError);
   }
 });
 
@@ -182,7 +182,7 @@ test.each<[string, (lessor: Lessor, call: CallOptions) => Promise<unknown>, unkn
   ["renewed", (lessor, call) => lessor.keep(2n, call), TTL_MS],
   ["looked up", (lessor, call) => lessor.find(2n, call), { lease: { id: 2n }, remainingMs: TTL_MS }],
   ["listed", (lessor, call) => lessor.list(call), [{ lease: { id: 1n } }, { lease: { id: 2n } }]],
-])("a new leader catches up on a granted lease before it is %s", async (_, ask, expected) => {
+])("a new leader catches up on a granted lease before it is %s", async (_, send, expected) => {
   const world = new World();
   const readIndex = vi.spyOn(world.first, "readIndex").mockImplementation(async () => {
     await world.clock.settle();
@@ -190,7 +190,7 @@ test.each<[string, (lessor: Lessor, call: CallOptions) => Promise<unknown>, unkn
     return 0n;
   });
   const call = { deadlineMs: 7 };
-  expect({ answer: await ask(world.first.lessor, call) }).toMatchObject({ answer: expected });
+  expect({ response: await send(world.first.lessor, call) }).toMatchObject({ response: expected });
   expect(readIndex.mock.calls).toEqual([[call]]);
 });
 
@@ -326,7 +326,7 @@ describe("lease lifetime", () => {
 
   test("a lease cannot be renewed while the outcome of its expiry is unknown", async () => {
     const world = new World();
-    world.first.losesAnswers = true;
+    world.first.losesResponses = true;
     await world.clock.advance(TTL_MS + SLACK_MS);
     expect([await outcomeOf(world.first.lessor.keep(1n)), world.isThere]).toEqual(["leaseNotFound", true]);
     world.elect(1, true);
@@ -412,7 +412,7 @@ test("regular renewals propose nothing, and close ones share a read index", asyn
 /** Generates actions, each with the time that passes after it. */
 const steps = fc.array(
   fc.record({
-    what: fc.constantFrom("keep", "keep", "keep", "elect", "transfer", "restart", "stall", "slow"),
+    action: fc.constantFrom("keep", "keep", "keep", "elect", "transfer", "restart", "stall", "slow"),
     at: fc.constantFrom<0 | 1>(0, 1),
     afterMs: fc.integer({ min: 0, max: 3_000 }),
   }),
@@ -428,18 +428,18 @@ test("a lease lives for its TTL from the request of every acknowledged renewal",
         if (!world.isThere) expect(world.clock.nowMs()).toBeGreaterThanOrEqual(promisedUntilMs);
       };
       world.clock.every(50, check);
-      for (const { what, at, afterMs } of schedule) {
-        const askedMs = world.clock.nowMs();
+      for (const { action, at, afterMs } of schedule) {
+        const requestedMs = world.clock.nowMs();
         const seat = world.seats[at];
-        if (what === "elect") world.elect(at, afterMs % 2 === 0);
-        else if (what === "transfer") seat.announceTransfer();
-        else if (what === "restart") seat.restart();
-        else if (what === "stall") await world.clock.stall(afterMs * 5);
-        else if (what === "slow") seat.roundMs = afterMs;
+        if (action === "elect") world.elect(at, afterMs % 2 === 0);
+        else if (action === "transfer") seat.announceTransfer();
+        else if (action === "restart") seat.restart();
+        else if (action === "stall") await world.clock.stall(afterMs * 5);
+        else if (action === "slow") seat.roundMs = afterMs;
         else {
-          void outcomeOf(seat.lessor.keep(1n)).then((told) => {
-            if (typeof told !== "number") return;
-            promisedUntilMs = Math.max(promisedUntilMs, askedMs + told);
+          void outcomeOf(seat.lessor.keep(1n)).then((received) => {
+            if (typeof received !== "number") return;
+            promisedUntilMs = Math.max(promisedUntilMs, requestedMs + received);
             check();
           });
         }

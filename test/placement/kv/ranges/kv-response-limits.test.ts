@@ -75,10 +75,10 @@ test("a watch response is split into parts that fit, each safe to resume from", 
         return create(WatchEventSchema, { entry: entryOf(value, last), ...before });
       });
       const parts = [...splitResponse(create(WatchResponseSchema, { revision: last, events }))];
-      const told = parts.flatMap((part) => part.events);
-      expect(told).toHaveLength(events.length);
-      expect(told.every(({ entry }, at) => entry === events[at]?.entry)).toBe(true);
-      for (const [at, { previous, previousOmitted }] of told.entries()) {
+      const received = parts.flatMap((part) => part.events);
+      expect(received).toHaveLength(events.length);
+      expect(received.every(({ entry }, at) => entry === events[at]?.entry)).toBe(true);
+      for (const [at, { previous, previousOmitted }] of received.entries()) {
         const before = events[at]?.previous;
         expect(previousOmitted).toBe(before !== undefined && previous === undefined);
         if (previousOmitted)
@@ -154,12 +154,14 @@ test("a transaction is admitted only if its response will fit", () => {
       for (const name of ["a1", "a2", "a3", "b1", "b2"])
         records.set(name, create(KvRecordSchema, { value: bytesOfSize(MIB) }));
       const problem = finish(state.read((view) => txnResponseProblem(view, txn)));
-      const answer = decodeResult(apply(encodeTxn(txn))).txn ?? create(TxnResponseSchema);
+      const response = decodeResult(apply(encodeTxn(txn))).txn ?? create(TxnResponseSchema);
       if (problem === undefined) {
-        expect(toBinary(TxnResponseSchema, limitTxnResponse(answer)).length).toBeLessThan(MAX_MESSAGE_BYTES);
+        expect(toBinary(TxnResponseSchema, limitTxnResponse(response)).length).toBeLessThan(
+          MAX_MESSAGE_BYTES,
+        );
       } else if (operations.every((each) => each.operation.case !== "deleteRange")) {
         // With a range deletion, the estimate may count a value that is deleted before it is read.
-        expect(() => limitTxnResponse(answer)).toThrow(
+        expect(() => limitTxnResponse(response)).toThrow(
           isMet ? /was applied; its reads exceed/ : /did not hold; its reads exceed/,
         );
       }

@@ -32,12 +32,12 @@ const readLarge = { kind: "get", key: "large" } as const;
 const TRANSACTIONS: readonly (readonly [string, Txn, string])[] = [
   ["without comparisons", { success: [mark, readLarge] }, "applied"],
   [
-    "whose comparisons hold",
+    "whose comparisons succeed",
     { compare: [{ key: "large", exists: true }], success: [mark, readLarge] },
     "unknown",
   ],
   [
-    "whose comparisons do not hold",
+    "whose comparisons fail",
     { compare: [{ key: "large", exists: false }], success: [mark], failure: [readLarge] },
     "unknown",
   ],
@@ -66,9 +66,9 @@ const TTL_MS = 10_000;
 /** Each row has the grant's duration and the number of failed renewals. With `true`, the caller aborts instead. */
 const GRANTS: readonly (readonly [string, number, number | true, unknown])[] = [
   ["that is renewed in time", 3_000, 1, { id: 7n }],
-  ["with time left is handed over unrenewed", 3_000, Number.POSITIVE_INFINITY, { id: 7n }],
-  ["whose time may be over", 9_500, Number.POSITIVE_INFINITY, { reason: "unreachable", outcome: "applied" }],
-  ["whose caller gives up", 3_000, true, { outcome: "applied" }],
+  ["that has time left and is not renewed", 3_000, Number.POSITIVE_INFINITY, { id: 7n }],
+  ["that may have expired", 9_500, Number.POSITIVE_INFINITY, { reason: "unreachable", outcome: "applied" }],
+  ["whose caller cancels", 3_000, true, { outcome: "applied" }],
 ];
 
 test.each(GRANTS)(
@@ -93,9 +93,9 @@ test.each(GRANTS)(
     const deadlineMs = grantingMs + 1_000;
     const sentMs = performance.now();
     const granting = client.grantLease({ id: 7n, ttlMs: TTL_MS, deadlineMs, signal: leaving.signal });
-    const answer = await inTime(granting.catch((failure: unknown) => failure));
+    const response = await inTime(granting.catch((failure: unknown) => failure));
     expect(performance.now() - sentMs).toBeLessThanOrEqual(deadlineMs);
-    expect(answer).toMatchObject(Object(outcome));
+    expect(response).toMatchObject(Object(outcome));
     expect(sent.KeepLease).toBeGreaterThan(0);
     network.befall = () => undefined;
     expect(await inTime(client.leases())).toMatchObject([{ id: 7n }]);
@@ -105,14 +105,14 @@ test.each(GRANTS)(
 /** The latency of the last response. */
 const SLOW_MS = 2_000;
 
-type Way = readonly [
+type Case = readonly [
   call: string,
   had: (client: PlacementClient, isRenewed: () => boolean) => Promise<Lease>,
 ];
 
-const WAYS: Readonly<Record<string, Way>> = {
+const CASES: Readonly<Record<string, Case>> = {
   "was granted": ["GrantLease", (client) => client.grantLease({ ttlMs: TTL_MS })],
-  "was there already": [
+  "already existed": [
     "KeepLease",
     async (client) => {
       const granted = await client.grantLease({ ttlMs: TTL_MS });
@@ -130,19 +130,19 @@ const WAYS: Readonly<Record<string, Way>> = {
   ],
 };
 
-test.each(Object.entries(WAYS))(
+test.each(Object.entries(CASES))(
   "the TTL of a lease that %s counts from the request, not the response",
   async (_, [slow, had]) => {
     const { client, network } = await start();
     await inTime(client.exists("a"));
-    let askedMs = Number.POSITIVE_INFINITY;
+    let requestedMs = Number.POSITIVE_INFINITY;
     network.befall = (method) => {
       if (method !== slow) return undefined;
-      askedMs = performance.now();
+      requestedMs = performance.now();
       vi.setSystemTime(Date.now() + SLOW_MS);
       return undefined;
     };
-    const lease = await inTime(had(client, () => askedMs < performance.now()));
+    const lease = await inTime(had(client, () => requestedMs < performance.now()));
     // A tenth of the TTL is reserved for clock drift.
     const leftMs = 0.9 * TTL_MS - SLOW_MS;
     expect(lease.remainingMs).toBeLessThanOrEqual(leftMs);

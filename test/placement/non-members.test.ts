@@ -59,9 +59,9 @@ test("a removed node and a node that waits to be added reject all reads", async 
 
     // The node does not redirect to its last known leader either. A client that lists only this node should learn that it is the
     // wrong one.
-    const misled = new PlacementClient({ endpoints: [cluster.address(id)] });
-    onTestFinished(() => misled.close());
-    const read = misled.get("k", { consistency: "serializable" });
+    const misconfigured = new PlacementClient({ endpoints: [cluster.address(id)] });
+    onTestFinished(() => misconfigured.close());
+    const read = misconfigured.get("k", { consistency: "serializable" });
     await expect(read).rejects.toMatchObject({ reason: "notMember", outcome: "notApplied" });
 
     // After this error, etcd's clients fail over to another node, including their watches.
@@ -71,18 +71,18 @@ test("a removed node and a node that waits to be added reject all reads", async 
     await expect(createClient(KV, etcd).range({ ...value, serializable: true })).rejects.toMatchObject(
       stopped,
     );
-    const asked = (async function* () {
+    const requests = (async function* () {
       yield create(WatchRequestSchema, { requestUnion: { case: "createRequest", value } });
     })();
-    const answers = createClient(Watch, etcd).watch(asked)[Symbol.asyncIterator]();
-    await expect(answers.next()).rejects.toMatchObject(stopped);
+    const responses = createClient(Watch, etcd).watch(requests)[Symbol.asyncIterator]();
+    await expect(responses.next()).rejects.toMatchObject(stopped);
 
     const { host, port } = cluster.node(id).httpAddress ?? { host: "", port: 0 };
-    const answer = await fetch(`http://${host}:${port}/raftnode.v1.KvService/Get`, {
+    const response = await fetch(`http://${host}:${port}/raftnode.v1.KvService/Get`, {
       method: "POST",
       headers: { "content-type": "application/json" },
       body: JSON.stringify({ key: "k", consistency: "READ_CONSISTENCY_SERIALIZABLE" }),
     });
-    expect([answer.status, await answer.json()]).toMatchObject([400, { code: "failed_precondition" }]);
+    expect([response.status, await response.json()]).toMatchObject([400, { code: "failed_precondition" }]);
   }
 });

@@ -34,8 +34,8 @@ test("a single-key read returns the same alone and in a transaction, with any op
   // A new store uses up the first revisions.
   for (const value of ["old", "new"]) await kv.put({ key, value: bytes(value) });
   for (const options of RANGES) {
-    for (const asked of [key, bytes("none")]) {
-      const value = { key: asked, ...options };
+    for (const requested of [key, bytes("none")]) {
+      const value = { key: requested, ...options };
       const { responses } = await kv.txn({ success: [{ request: { case: "requestRange", value } }] });
       expect([options, await kv.range(value)]).toEqual([options, responses[0]?.response.value]);
     }
@@ -47,25 +47,25 @@ test("a single-key read returns the same alone and in a transaction, with any op
 test("only serializable reads skip the read index, alone or in a transaction", async () => {
   const { kv, node } = await start();
   await kv.put({ key });
-  const asked = vi.spyOn(node, "readIndex");
-  const asksLeader = async (read: () => Promise<unknown>) => {
-    asked.mockClear();
+  const requested = vi.spyOn(node, "readIndex");
+  const contactsLeader = async (read: () => Promise<unknown>) => {
+    requested.mockClear();
     await read();
-    return asked.mock.calls.length > 0;
+    return requested.mock.calls.length > 0;
   };
   const requestOf = (value: MessageInitShape<typeof RangeRequestSchema>) => ({
     request: { case: "requestRange", value } as const,
   });
   for (const range of [{ key }, { key, rangeEnd: bytes("l") }]) {
     const [stale, newest] = [requestOf({ ...range, serializable: true }), requestOf(range)];
-    const leaderIsAsked = {
-      staleRange: await asksLeader(() => kv.range({ ...range, serializable: true })),
-      staleTxn: await asksLeader(() => kv.txn({ success: [stale], failure: [stale] })),
-      newestRange: await asksLeader(() => kv.range(range)),
-      newestOnSuccess: await asksLeader(() => kv.txn({ success: [stale, newest] })),
-      newestOnFailure: await asksLeader(() => kv.txn({ success: [stale], failure: [newest] })),
+    const leaderIsContacted = {
+      staleRange: await contactsLeader(() => kv.range({ ...range, serializable: true })),
+      staleTxn: await contactsLeader(() => kv.txn({ success: [stale], failure: [stale] })),
+      newestRange: await contactsLeader(() => kv.range(range)),
+      newestOnSuccess: await contactsLeader(() => kv.txn({ success: [stale, newest] })),
+      newestOnFailure: await contactsLeader(() => kv.txn({ success: [stale], failure: [newest] })),
     };
-    expect(leaderIsAsked).toEqual({
+    expect(leaderIsContacted).toEqual({
       staleRange: false,
       staleTxn: false,
       newestRange: true,
@@ -74,36 +74,36 @@ test("only serializable reads skip the read index, alone or in a transaction", a
     });
   }
   // A transaction that only compares needs the current state.
-  expect(await asksLeader(() => kv.txn({ compare: [{ key }] }))).toBe(true);
+  expect(await contactsLeader(() => kv.txn({ compare: [{ key }] }))).toBe(true);
 });
 
 const LEASE = 7n;
 const PUTS: Readonly<Record<string, MessageInitShape<typeof PutRequestSchema>>> = {
   "a value": { key, value: bytes("1") },
-  "nothing under a lease": { key, lease: LEASE },
-  "no lease that there is": { key, lease: 404n },
+  "an empty value with a lease": { key, lease: LEASE },
+  "an unknown lease": { key, lease: 404n },
   "the longest key": { key: Buffer.alloc(1_024, "k") },
-  "a longer one": { key: Buffer.alloc(1_025, "k") },
+  "an overlong key": { key: Buffer.alloc(1_025, "k") },
   "no key": {},
-  "a key that is no text": { key: Buffer.of(0x6b, 0xff), value: bytes("1") },
+  "a binary key": { key: Buffer.of(0x6b, 0xff), value: bytes("1") },
   "the largest value": { key, value: Buffer.alloc(MIB) },
-  "a larger one": { key, value: Buffer.alloc(MIB + 1) },
-  "the largest value under a lease": { key, value: Buffer.alloc(16_384), lease: LEASE },
-  "a larger one under a lease": { key, value: Buffer.alloc(16_385), lease: LEASE },
+  "an oversized value": { key, value: Buffer.alloc(MIB + 1) },
+  "the largest leased value": { key, value: Buffer.alloc(16_384), lease: LEASE },
+  "an oversized leased value": { key, value: Buffer.alloc(16_385), lease: LEASE },
 };
 
 test.each(Object.entries(PUTS))("a put has the same result or error on every path: %s", async (_, value) => {
   const { kv, lease } = await start();
   await lease.leaseGrant({ ID: LEASE, TTL: 60n });
   const put = { request: { case: "requestPut", value } } as const;
-  const ways = [
+  const writes = [
     () => kv.put(value),
     () => kv.put({ ...value, prevKv: true }),
     () => kv.txn({ success: [put] }),
     () => kv.txn({ success: [{ request: { case: "requestTxn", value: { success: [put] } } }] }),
   ];
   const outcomes: unknown[] = [];
-  for (const write of ways) {
+  for (const write of writes) {
     await kv.deleteRange({ key: bytes("\0"), rangeEnd: bytes("\0") });
     const refusal = await write().then(() => undefined, ConnectError.from);
     const { kvs } = await kv.range({ key: bytes("\0"), rangeEnd: bytes("\0") });

@@ -16,7 +16,7 @@ const PLACES: Readonly<Record<string, () => Promise<Place>>> = {
     const { endpoints } = await TestCluster.start((end) => ending.push(end), 3);
     return { client: () => new PlacementClient({ endpoints, deadlineMs: 15_000 }) };
   },
-  "the stand-in": async () => {
+  MemoryPlacementCenter: async () => {
     const center = new MemoryPlacementCenter();
     ending.push(() => center.close());
     return center;

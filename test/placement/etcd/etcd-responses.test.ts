@@ -33,25 +33,25 @@ const bytes = (text: string) => Uint8Array.from(Buffer.from(text));
 interface Step {
   readonly method: DescMethod;
   /** Resolves with the response, or with the first one of a stream. */
-  readonly ask: (transport: Transport) => Promise<unknown>;
+  readonly send: (transport: Transport) => Promise<unknown>;
   /** The expected response, without the header. */
-  readonly answer: object;
+  readonly expected: object;
 }
 
 function call<I extends DescMessage, O extends DescMessage>(
   method: DescMethodUnary<I, O>,
   request: MessageInitShape<I>,
-  answer: object = {},
+  expected: object = {},
 ): Step {
-  return { method, ask: (transport) => callUnary(transport, method, request, {}), answer };
+  return { method, send: (transport) => callUnary(transport, method, request, {}), expected };
 }
 
 function stream<I extends DescMessage, O extends DescMessage>(
   method: DescMethodStreaming<I, O>,
   request: MessageInitShape<I>,
-  answer: object,
+  expected: object,
 ): Step {
-  const ask = async (transport: Transport) => {
+  const send = async (transport: Transport) => {
     const leaving = new AbortController();
     async function* requests() {
       yield request;
@@ -63,7 +63,7 @@ function stream<I extends DescMessage, O extends DescMessage>(
       leaving.abort();
     }
   };
-  return { method, ask, answer };
+  return { method, send, expected };
 }
 
 const [a, b, job, boss] = [bytes("a"), bytes("b"), bytes("job"), bytes("boss")];
@@ -210,13 +210,16 @@ function startNode() {
 test("every response has the expected body, member id, term and revision", async () => {
   const { transport, parts } = await startNode();
   const { machine, node } = parts;
-  for (const { method, ask, answer } of STEPS) {
-    const given = await ask(transport);
+  for (const { method, send, expected } of STEPS) {
+    const actual = await send(transport);
     const revision = method.parent === Cluster ? 0n : machine.revision;
     const header = { memberId: 1n, raftTerm: node.term, revision, clusterId: CLUSTER_ID };
     const isHeadless = HEADLESS.includes(method);
-    expect([method.name, given]).toMatchObject([method.name, isHeadless ? answer : { ...answer, header }]);
-    if (isHeadless) expect([method.name, given]).not.toHaveProperty("[1].header");
+    expect([method.name, actual]).toMatchObject([
+      method.name,
+      isHeadless ? expected : { ...expected, header },
+    ]);
+    if (isHeadless) expect([method.name, actual]).not.toHaveProperty("[1].header");
   }
 });
 
@@ -234,22 +237,22 @@ const KNOWN_SINCE: Readonly<Record<string, number>> = {
 test("every write requires the command format that introduced its command", async () => {
   const { transport, parts } = await startNode();
   const proposed = vi.spyOn(parts.writer, "propose");
-  for (const { ask } of STEPS) await ask(transport);
-  const asked = proposed.mock.calls.map(([command, , format = 1]) => {
+  for (const { send } of STEPS) await send(transport);
+  const proposals = proposed.mock.calls.map(([command, , format = 1]) => {
     const { case: kind = "" } = fromBinary(KvCommandSchema, command).command;
     return [kind, format] as const;
   });
-  expect(asked).toEqual(asked.map(([kind]) => [kind, KNOWN_SINCE[kind]]));
-  expect(Object.fromEntries(asked)).toEqual(KNOWN_SINCE);
+  expect(proposals).toEqual(proposals.map(([kind]) => [kind, KNOWN_SINCE[kind]]));
+  expect(Object.fromEntries(proposals)).toEqual(KNOWN_SINCE);
 });
 
 test("every proposal and read index carries the call's deadline", async () => {
   const { transport, parts } = await startNode();
   const [proposed, confirmed] = [vi.spyOn(parts.node, "propose"), vi.spyOn(parts.node, "readIndex")];
-  for (const { method, ask } of STEPS) {
+  for (const { method, send } of STEPS) {
     proposed.mockClear();
     confirmed.mockClear();
-    await ask(transport);
+    await send(transport);
     // A login key is created for all callers that wait for it, not for one call.
     const proposals = method === auth.authenticate ? [] : proposed.mock.calls.map(([, options]) => options);
     for (const options of [...proposals, ...confirmed.mock.calls.map(([options]) => options)]) {
@@ -269,11 +272,11 @@ const WRITES: readonly DescMethod[] = [
 test("a write's response has its own revision, even from a lagging follower", async () => {
   const { transport: leader, parts } = await startNode();
   const follower = followerOf(leader, (await startMemoryNode(onTestFinished)).parts);
-  for (const { method, ask } of STEPS) {
+  for (const { method, send } of STEPS) {
     const changesKeys = WRITES.includes(method) && method.parent !== Auth && method.parent !== Maintenance;
-    const given = await ask(changesKeys ? follower : leader);
+    const actual = await send(changesKeys ? follower : leader);
     const header = { revision: parts.machine.revision };
-    if (changesKeys) expect.soft(given, method.name).toMatchObject({ header });
+    if (changesKeys) expect.soft(actual, method.name).toMatchObject({ header });
   }
 });
 
@@ -282,28 +285,28 @@ test("writes applied in one batch each report their own revision", async () => {
   await kv.put({ key: job });
   const keys = ["a", "b", "c", "d"].map(bytes);
   // With `prevKv`, a put is a transaction.
-  const answers = await Promise.all(keys.map((key, at) => kv.put({ key, prevKv: at % 2 === 1 })));
+  const responses = await Promise.all(keys.map((key, at) => kv.put({ key, prevKv: at % 2 === 1 })));
   const { kvs } = await kv.range({ key: a, rangeEnd: job });
-  expect(answers.map(({ header }) => header?.revision)).toEqual(kvs.map(({ modRevision }) => modRevision));
+  expect(responses.map(({ header }) => header?.revision)).toEqual(kvs.map(({ modRevision }) => modRevision));
 });
 
 test("a forwarded write is not retried after a lost response, as it has no write id", async () => {
   const { transport: leader, parts } = await startNode();
   let sent = 0;
-  const unary: Transport["unary"] = async (...given) => {
+  const unary: Transport["unary"] = async (...actual) => {
     sent += 1;
-    await leader.unary(...given);
+    await leader.unary(...actual);
     throw new ConnectError("the connection broke", Code.Unavailable);
   };
   const follower = followerOf({ ...leader, unary }, parts);
   const tried = new Set<DescMethod>();
-  for (const { method, ask } of STEPS) {
+  for (const { method, send } of STEPS) {
     if (!WRITES.includes(method)) {
-      await ask(leader);
+      await send(leader);
       continue;
     }
     sent = 0;
-    const problem = await ask(follower).then(() => "done", ConnectError.from);
+    const problem = await send(follower).then(() => "done", ConnectError.from);
     expect([method.name, problem, sent]).toMatchObject([method.name, { code: Code.Unavailable }, 1]);
     tried.add(method);
   }
@@ -311,7 +314,7 @@ test("a forwarded write is not retried after a lost response, as it has no write
 });
 
 /** Only the leader tracks lease times and checks passwords. */
-const OF_THE_LEADER: readonly DescMethod[] = [
+const LEADER_ONLY: readonly DescMethod[] = [
   ...[Lease.method.leaseKeepAlive, Lease.method.leaseTimeToLive],
   Auth.method.authenticate,
 ];
@@ -319,14 +322,14 @@ const OF_THE_LEADER: readonly DescMethod[] = [
 test("a follower forwards lease renewals, TTL queries and logins to the leader", async () => {
   const { transport: leader } = await startNode();
   const follower = followerOf(leader, (await startMemoryNode(onTestFinished)).parts);
-  for (const { method, ask, answer } of STEPS) {
-    const given = await ask(OF_THE_LEADER.includes(method) ? follower : leader);
-    expect(given, method.name).toMatchObject(answer);
+  for (const { method, send, expected } of STEPS) {
+    const actual = await send(LEADER_ONLY.includes(method) ? follower : leader);
+    expect(actual, method.name).toMatchObject(expected);
   }
 });
 
 /** These calls report on the node itself, so they need no other node. */
-const OF_THE_NODE: readonly DescMethod[] = [Maintenance.method.status, Maintenance.method.alarm];
+const NODE_LOCAL: readonly DescMethod[] = [Maintenance.method.status, Maintenance.method.alarm];
 
 test("reads of users, leases, elections and members are linearizable, but status is local", async () => {
   const { transport, parts } = await startNode();
@@ -338,11 +341,11 @@ test("reads of users, leases, elections and members are linearizable, but status
     KV.method.rangeStream,
   ];
   const confirmations = vi.spyOn(parts.node, "readIndex");
-  for (const { method, ask } of STEPS) {
+  for (const { method, send } of STEPS) {
     confirmations.mockClear();
-    await ask(transport);
+    await send(transport);
     if (confirmed.includes(method)) expect(confirmations, method.name).toHaveBeenCalled();
-    if (OF_THE_NODE.includes(method)) expect(confirmations, method.name).not.toHaveBeenCalled();
+    if (NODE_LOCAL.includes(method)) expect(confirmations, method.name).not.toHaveBeenCalled();
   }
 });
 
@@ -355,9 +358,9 @@ test("a stopping node rejects calls with etcd's error, so that clients fail over
     ...[call(memberAdd, { peerURLs, isLearner: true }), call(memberPromote, { ID: 2n })],
     ...[call(memberUpdate, { ID: 2n, peerURLs }), call(memberRemove, { ID: 2n })],
   ];
-  for (const { method, ask } of [...STEPS, ...changes]) {
-    if (OF_THE_NODE.includes(method)) continue;
-    await expect(ask(transport), method.name).rejects.toMatchObject({
+  for (const { method, send } of [...STEPS, ...changes]) {
+    if (NODE_LOCAL.includes(method)) continue;
+    await expect(send(transport), method.name).rejects.toMatchObject({
       code: Code.Unavailable,
       rawMessage: "etcdserver: server stopped",
     });
@@ -386,11 +389,11 @@ test("writes that free space or manage users are accepted when space is low", as
     [call(auth.userAdd, { name: "root", options: { noPassword: true } }), true],
   ];
   // A new store first writes a key of its own.
-  await call(put, { key: b }).ask(transport);
-  for (const [at, [{ method, ask }, isEssential]] of writes.entries()) {
+  await call(put, { key: b }).send(transport);
+  for (const [at, [{ method, send }, isEssential]] of writes.entries()) {
     proposed.mockClear();
-    await ask(transport);
-    const told = proposed.mock.calls.map(([, options]) => options?.essential === true);
-    expect([at, method.name, told]).toEqual([at, method.name, [isEssential]]);
+    await send(transport);
+    const essentials = proposed.mock.calls.map(([, options]) => options?.essential === true);
+    expect([at, method.name, essentials]).toEqual([at, method.name, [isEssential]]);
   }
 });

@@ -9,7 +9,7 @@ import { type MemoryNode, NOTHING, soon, startMemoryNode, turnsUntil } from "../
 
 const bytes = (text: string) => Uint8Array.from(Buffer.from(text));
 const name = bytes("job");
-const PATIENCE_LOOKS = 100;
+const MAX_POLLS = 100;
 
 async function start() {
   const node = await startMemoryNode(onTestFinished);
@@ -20,7 +20,7 @@ async function start() {
     /** Resolves once the queue has `length` keys. */
     queueOf: async (length: number) => {
       let found: string[] = [];
-      for (let looks = 0; looks < PATIENCE_LOOKS; looks += 1) {
+      for (let polls = 0; polls < MAX_POLLS; polls += 1) {
         const { kvs } = await kv.range({ key: bytes("job/"), rangeEnd: bytes("job0") });
         found = kvs.map(({ key }) => Buffer.from(key).toString());
         if (found.length === length) return found;
@@ -109,11 +109,11 @@ const STREAMS: readonly (readonly [string, Open])[] = [
     (transport, _, signal) => createClient(Watch, transport).watch(forever(watch, signal), { signal }),
   ],
   [
-    "a stream that keeps leases alive",
+    "a lease keep-alive stream",
     (transport, ID, signal) =>
       createClient(Lease, transport).leaseKeepAlive(forever({ ID }, signal), { signal }),
   ],
-  ["an observer of an election", observe],
+  ["an election observer", observe],
 ];
 
 test("cancelled streams hold no resources, before or after their first response", async () => {
@@ -123,12 +123,12 @@ test("cancelled streams hold no resources, before or after their first response"
     for (const isOccupied of [false, true]) {
       await (isOccupied ? node.occupy() : node.free());
       const leaving = new AbortController();
-      const answers = open(node.transport, ID, leaving.signal)[Symbol.asyncIterator]();
-      const first = answers.next().catch(() => undefined);
+      const responses = open(node.transport, ID, leaving.signal)[Symbol.asyncIterator]();
+      const first = responses.next().catch(() => undefined);
       if (isOccupied) expect(await soon(first)).toMatchObject({ done: false });
       leaving.abort();
       await soon(first);
-      await soon(answers.next().catch(() => undefined));
+      await soon(responses.next().catch(() => undefined));
       expect(await node.left()).toEqual(NOTHING);
     }
   }
@@ -148,9 +148,9 @@ const STOPPED = { code: Code.Unavailable, rawMessage: "etcdserver: server stoppe
 test.each(STREAMS)("%s ends as soon as the node stops, even while idle", async (_, open) => {
   const node = await start();
   await node.occupy();
-  const answers = open(node.transport, await node.grant(), signalOfTest())[Symbol.asyncIterator]();
-  await answers.next();
-  const end = endOf(answers.next());
+  const responses = open(node.transport, await node.grant(), signalOfTest())[Symbol.asyncIterator]();
+  await responses.next();
+  const end = endOf(responses.next());
   let turn = 0;
   await turnsUntil(() => turn++ === 10);
   await node.parts.calls.drain(0);

@@ -96,12 +96,12 @@ function node() {
   });
 }
 
-type Ask = (client: PlacementClient) => Promise<unknown>;
+type Send = (client: PlacementClient) => Promise<unknown>;
 
 const keys = { prefix: "" };
 const at = "node:1";
 
-const CALLS: Readonly<Record<string, readonly [ask: Ask, answer: unknown]>> = {
+const CALLS: Readonly<Record<string, readonly [send: Send, expected: unknown]>> = {
   set: [(client) => client.set("k", "v"), { revision: REVISION, refused: true, modRevision: 10n }],
   delete: [(client) => client.delete("k"), { deleted: true, revision: REVISION, refused: true }],
   deleteRange: [(client) => client.deleteRange(keys), { ...DELETION, deleted: 9, entries: [KEYED] }],
@@ -183,11 +183,11 @@ test("every client method is listed", () => {
   expect([...Object.keys(CALLS), ...OTHERS].sort()).toEqual(methods.sort());
 });
 
-test.each(Object.entries(CALLS))("%s maps its response", async (_, [ask, answer]) => {
+test.each(Object.entries(CALLS))("%s maps its response", async (_, [send, expected]) => {
   const client = new PlacementClient({ endpoints: at, dialer: new FaultyNetwork(node()) });
   onTestFinished(() => client.close());
-  const got = await ask(client);
-  expect({ answer: got }).toMatchObject({ answer });
+  const got = await send(client);
+  expect({ result: got }).toMatchObject({ result: expected });
   for (const view of viewsIn(got)) expect(JSON.parse(JSON.stringify(view))).toEqual(toJson(view));
 });
 
@@ -207,9 +207,9 @@ const EMPTY: Readonly<Record<string, unknown>> = {
   compact: { firstIndex: 0n, fileBytes: 0n, freeBytes: 0n, fileKept: false },
 };
 
-test.each(Object.entries(EMPTY))("%s maps an empty response", async (name, answer) => {
-  const [ask] = CALLS[name] ?? expect.unreachable();
-  expect(await ask(scriptedClient(() => ({})).client)).toEqual(answer);
+test.each(Object.entries(EMPTY))("%s maps an empty response", async (name, expected) => {
+  const [send] = CALLS[name] ?? expect.unreachable();
+  expect(await send(scriptedClient(() => ({})).client)).toEqual(expected);
 });
 
 test("a namespaced transaction strips key prefixes and skips unknown results", async () => {
@@ -229,8 +229,8 @@ test("a namespaced transaction strips key prefixes and skips unknown results", a
 });
 
 /** Returns the objects that callers may log: the result, and every change and entry in it. */
-function viewsIn(answer: unknown): object[] {
-  const isView = typeof answer === "object" && answer !== null;
-  if (!isView || answer instanceof Uint8Array || answer instanceof Lease) return [];
-  return [answer, ...Object.values(answer).flatMap(viewsIn)];
+function viewsIn(value: unknown): object[] {
+  const isView = typeof value === "object" && value !== null;
+  if (!isView || value instanceof Uint8Array || value instanceof Lease) return [];
+  return [value, ...Object.values(value).flatMap(viewsIn)];
 }
