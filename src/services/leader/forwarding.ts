@@ -95,8 +95,7 @@ export class Forwarder {
     budget: CallBudget,
     context: HandlerContext,
   ): Promise<T> {
-    const { ending, deadlineMs = 0 }: CallOptions =
-      operation.withoutSignal === true ? budget.optionsWithoutSignal() : budget.options();
+    const { ending, deadlineMs = 0 } = optionsFor(operation, budget);
     const headers = clientHeadersOf(context);
     Object.assign(headers, this.identityHeaders?.(context));
     headers[FORWARDED_HEADER] = this.node.id.toString();
@@ -122,6 +121,14 @@ export class Forwarder {
       throw new ForwardedCallLost(`the call to the leader at ${address} was lost before its response`, error);
     }
   }
+}
+
+/** Returns the options for one attempt of `operation`, without a signal if the operation needs none. */
+export function optionsFor(
+  { lean, withoutSignal = lean }: Pick<LeaderOperation<unknown>, "lean" | "withoutSignal">,
+  budget: CallBudget,
+): CallOptions {
+  return withoutSignal === true ? budget.optionsWithoutSignal() : budget.options();
 }
 
 function deadlineExceeded(budget: CallBudget, cause: unknown): RaftNodeError {

@@ -33,6 +33,7 @@ import {
   isForwarded,
   isTraced,
   type LeaderOperation,
+  optionsFor,
   type PeerDialer,
 } from "./forwarding.js";
 import { markAsHandlerError, withoutMark } from "./handler-errors.js";
@@ -418,13 +419,6 @@ export class LeaderCalls {
     });
     for (const cancel of undo) cancel();
   }
-}
-
-function optionsFor(
-  { lean, withoutSignal = lean }: Pick<LeaderOperation<unknown>, "lean" | "withoutSignal">,
-  budget: CallBudget,
-): CallOptions {
-  return withoutSignal === true ? budget.optionsWithoutSignal() : budget.options();
 }
 
 function tooManyWaiting(count: number): RaftNodeError {

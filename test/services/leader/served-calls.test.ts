@@ -116,6 +116,22 @@ test.each([
   expect([here, there]).toEqual([[expected, expected, expected], [expected]]);
 });
 
+test.each([
+  ["no option", {}, true],
+  ["withoutSignal", { withoutSignal: true }, false],
+  ["the deprecated lean", { lean: true }, false],
+  ["withoutSignal overriding lean", { lean: true, withoutSignal: false }, true],
+])("a forwarded call uses its context's signal unless it opts out: %s", async (_, option, expected) => {
+  const ending = { hasEnded: false, onEnd: () => () => {} };
+  const context = Object.assign(contextOf(), { ending, hasRequestHeader: () => false });
+  const usesSignal = await setUp(FOLLOWER).calls.write(context, {
+    ...option,
+    here: () => expect.unreachable("another node leads"),
+    there: async (_transport, { signal }) => signal === context.signal,
+  });
+  expect(usesSignal).toBe(expected);
+});
+
 test("the wait for a leader counts against a call's deadline", async () => {
   const node = new FakeNode();
   const { calls, clock } = setUp({}, { node, random: () => 0.5 });
