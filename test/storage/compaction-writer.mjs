@@ -7,7 +7,7 @@ import { newHardState, newNormalEntry } from "../../dist/core/messages.js";
 import { GroupLogs } from "../../dist/storage/group-logs.js";
 
 const [, , dir] = process.argv;
-const say = (line) => writeSync(1, `${line}\n`);
+const print = (line) => writeSync(1, `${line}\n`);
 const logs = await GroupLogs.open({
   dir,
   clusterId: "test-cluster",
@@ -26,12 +26,12 @@ const append = async (from, to, term, commit) => {
   const hardState = newHardState(BigInt(term), 0n, BigInt(commit));
   const write = { snapshot: undefined, entries, hardState, mustSync: true };
   await Promise.all(both.map((log) => log.append(write)));
-  say(`acked ${to}`);
+  print(`acked ${to}`);
 };
 
 await append(1, 750, 1, 700);
 await compact(100);
-say("begins");
+print("begins");
 let compacting = true;
 const compacted = logs.compactFile().finally(() => {
   compacting = false;
@@ -46,5 +46,5 @@ for (let cut = 110; compacting; cut += 10) {
 if (!(await compacted)) throw new Error("the file was not compacted");
 // This is the first entry that exists only in the new file, so it depends on the rename being durable.
 await append(last + 1, last + 1, 2, last + 1);
-say("ends");
+print("ends");
 await logs.close();

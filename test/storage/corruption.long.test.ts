@@ -116,8 +116,8 @@ class Opener {
 
   async open(file: string): Promise<string> {
     this.#child.stdin.write(`${file}\n`);
-    const answer = await this.#lines.next();
-    if (answer.done !== true) return answer.value;
+    const response = await this.#lines.next();
+    if (response.done !== true) return response.value;
     const [code, signal] = await once(this.#child, "close");
     return `ended with ${code ?? signal}`;
   }
@@ -138,8 +138,8 @@ const OPENER = `
   for await (const file of createInterface({ input: process.stdin })) {
     const { groups, shared, isShared } = await loadLogFile(file);
     const environment = LogEnvironment.open(file, isShared ? shared : undefined);
-    const sound = [...groups].filter(([, loaded]) => !(loaded instanceof Error)).map(([groupId]) => groupId);
-    for (const groupId of sound) {
+    const intact = [...groups].filter(([, loaded]) => !(loaded instanceof Error)).map(([groupId]) => groupId);
+    for (const groupId of intact) {
       for (let index = 151n; index <= 410n; index += 1n) environment.readEntries(groupId, index, index + 1n, 0);
     }
     for (let batch = 0n; batch < 3n; batch += 1n) {
@@ -149,7 +149,7 @@ const OPENER = `
       const extent = { boundary: { index: cut + 60n, term: 1n }, last: entries.at(-1).index };
       shared.collectAll();
       await environment.write(
-        sound.map((groupId) => ({ groupId, records: new Map(), entries, removals, extent, hardState, hasNewState: true })),
+        intact.map((groupId) => ({ groupId, records: new Map(), entries, removals, extent, hardState, hasNewState: true })),
         1000,
       );
     }

@@ -154,7 +154,7 @@ function found(log) {
   };
 }
 
-const say = (line) => writeSync(1, `${line}\n`);
+const print = (line) => writeSync(1, `${line}\n`);
 
 async function open(dir) {
   const snapshots = await SnapshotFiles.open(join(dir, "snapshots"));
@@ -178,7 +178,7 @@ function check(log, seed) {
   if (expected.some((state) => isDeepStrictEqual(actual, state))) return { number, model };
   const brief = ({ entries, ...rest }) => ({ ...rest, entries: entries.length });
   throw new Error(
-    `wrong after operation ${number}: ${JSON.stringify([brief(actual), ...expected.map(brief)])}`,
+    `unexpected state after operation ${number}: ${JSON.stringify([brief(actual), ...expected.map(brief)])}`,
   );
 }
 
@@ -198,8 +198,8 @@ async function write(dir, seed, operations, groups) {
     opened.push({ group, log, ...check(log, seed + group) });
   }
   const guests = groups > 1 ? checkGuests(logs) : undefined;
-  for (const { number, group } of opened) say(`opened ${number} ${group}`);
-  if (guests !== undefined) say(`opened ${guests} guests`);
+  for (const { number, group } of opened) print(`opened ${number} ${group}`);
+  if (guests !== undefined) print(`opened ${guests} guests`);
   const writing = opened.map((each) =>
     writeGroup({ ...each, seed: seed + each.group, operations, compactNow }),
   );
@@ -224,7 +224,7 @@ async function writeGroup({ group, log, number: before, model: found, seed, oper
     const acked = number;
     written.then(() => {
       outstanding -= 1;
-      say(`acked ${acked} ${group}`);
+      print(`acked ${acked} ${group}`);
       wake();
     });
     if (outstanding >= MAX_OUTSTANDING) {
@@ -245,7 +245,7 @@ async function receiveGuests(logs, snapshots, before, operations) {
       const entries = [newNormalEntry(1n, 1n, new Uint8Array(300))];
       await log.append({ snapshot: undefined, entries, hardState: newHardState(1n, 0n, 0n), mustSync: true });
     }
-    say(`acked ${step} guests`);
+    print(`acked ${step} guests`);
   }
 }
 
@@ -256,7 +256,7 @@ function checkGuests(logs) {
   while (logs.isRemoved(FIRST_GUEST + BigInt(gone + 1))) gone += 1;
   if (here.length === 0) return gone * 2;
   if (here.length === 1 && here[0] === FIRST_GUEST + BigInt(gone + 1)) return gone * 2 + 1;
-  throw new Error(`${gone} guests are gone, but ${here} are here`);
+  throw new Error(`${gone} guests were removed, but ${here} remain`);
 }
 
 /** Opens the folder named by each line of input, and prints the result. */
@@ -266,9 +266,9 @@ async function checkFolders(seed) {
       const { logs, snapshots } = await open(dir);
       const { number } = check(await logs.openGroup(0n, { snapshots }), seed);
       await logs.close();
-      say(`opened ${number}`);
+      print(`opened ${number}`);
     } catch (error) {
-      say(`refused: ${error.message}`);
+      print(`refused: ${error.message}`);
     }
   }
 }

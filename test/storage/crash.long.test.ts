@@ -105,8 +105,8 @@ async function killInFolder(dir: string, seed: number, kills: number, tally: Tal
   for (let round = 0; round < kills; round += 1) {
     // The first writers are killed before or while they open the folder.
     const killed = await writeUntilKilled(dir, seed, groups, round < 3 ? "starting" : "writing");
-    const context = `seed ${seed}, round ${round}: ${killed.complaint}`;
-    expect(killed.complaint, context).toBe("");
+    const context = `seed ${seed}, round ${round}: ${killed.errorOutput}`;
+    expect(killed.errorOutput, context).toBe("");
     for (const [group, number] of killed.opened) {
       expect(number, `${context}, group ${group}`).toBeGreaterThanOrEqual(acked.get(group) ?? 0);
     }
@@ -120,7 +120,7 @@ interface Killed {
   readonly opened: ReadonlyMap<string, number>;
   readonly acked: ReadonlyMap<string, number>;
   /** Any output other than progress lines. */
-  readonly complaint: string;
+  readonly errorOutput: string;
 }
 
 async function writeUntilKilled(
@@ -132,9 +132,9 @@ async function writeUntilKilled(
   const args = [WRITER, dir, String(seed), "Infinity", String(groups)];
   const child = spawn(process.execPath, args, { stdio: ["ignore", "pipe", "pipe"] });
   const closed = once(child, "close");
-  let complaint = "";
+  let errorOutput = "";
   child.stderr.on("data", (chunk) => {
-    complaint += String(chunk);
+    errorOutput += String(chunk);
   });
   const opened = new Map<string, number>();
   const acked = new Map<string, number>();
@@ -148,9 +148,9 @@ async function writeUntilKilled(
       if (opened.size === 0 && when === "writing") kill(WITHIN_WRITING_MS);
       opened.set(group, Number(number));
     } else if (word === "acked") acked.set(group, Number(number));
-    else complaint += line;
+    else errorOutput += line;
   }
   const [code] = await closed;
-  if (code !== null) complaint += ` exited unexpectedly with ${code}`;
-  return { opened, acked, complaint };
+  if (code !== null) errorOutput += ` exited unexpectedly with ${code}`;
+  return { opened, acked, errorOutput };
 }

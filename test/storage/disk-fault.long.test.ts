@@ -62,12 +62,12 @@ test.for(FAULTS)(
       encoding: "utf8",
       timeout: 60_000,
     });
-    const said: { outcomes: string[]; fatal: string[]; usedBytes: number } = JSON.parse(run.stdout);
-    expect(said.usedBytes).toBeGreaterThan(0);
-    expect(said.fatal).toEqual(["writeFailed"]);
-    expect(said.outcomes).toHaveLength(4);
-    for (const outcome of said.outcomes) expect(outcome).toMatch(/^writeFailed: /);
-    expect(said.outcomes[0]).toMatch(reason);
+    const output: { outcomes: string[]; fatal: string[]; usedBytes: number } = JSON.parse(run.stdout);
+    expect(output.usedBytes).toBeGreaterThan(0);
+    expect(output.fatal).toEqual(["writeFailed"]);
+    expect(output.outcomes).toHaveLength(4);
+    for (const outcome of output.outcomes) expect(outcome).toMatch(/^writeFailed: /);
+    expect(output.outcomes[0]).toMatch(reason);
     // The failed write may or may not have reached the disk. Later writes never do.
     const log = await openLog(dir);
     expect([numbered(1, 5, 1), numbered(1, 6, 1)]).toContainEqual(contents(log));
@@ -176,7 +176,7 @@ const SLOW_WRITER = `
   const log = await LmdbStorage.open({
     dir: process.argv[2], clusterId: "test-cluster", nodeId: 1n, snapshots: { latest: () => undefined },
   });
-  const say = (line) => writeSync(1, line + "\\n");
+  const print = (line) => writeSync(1, line + "\\n");
   const append = async (index) => {
     await log.append({
       snapshot: undefined, hardState: undefined, mustSync: true,
@@ -185,9 +185,9 @@ const SLOW_WRITER = `
         syncLog: false,
       }],
     });
-    say("acked " + index);
+    print("acked " + index);
   };
-  say("begins");
+  print("begins");
   writeFileSync(SHIM_HOLD, "");
   const { size } = statSync(SHIM_JOURNAL);
   const first = append(1n);
@@ -195,7 +195,7 @@ const SLOW_WRITER = `
   const others = Array.from({ length: 60 }, (_, at) => append(BigInt(at + 2)));
   rmSync(SHIM_HOLD);
   await Promise.all([first, ...others]);
-  say("ends");
+  print("ends");
   process.exit(0);
 `;
 
@@ -212,8 +212,8 @@ test("on a slow disk 60 appends share one flush, and none is acknowledged before
   });
   expect(run.status, run.stderr).toBe(0);
   const steps = readJournal(journal)
-    .filter(({ kind }) => kind === "flush" || kind === "syncedWrite" || kind === "said")
-    .map(({ kind, bytes }) => (kind === "said" ? bytes.toString().trim().split(" ")[0] : kind));
+    .filter(({ kind }) => kind === "flush" || kind === "syncedWrite" || kind === "printed")
+    .map(({ kind, bytes }) => (kind === "printed" ? bytes.toString().trim().split(" ")[0] : kind));
   const during = steps.slice(steps.indexOf("begins") + 1, steps.indexOf("ends"));
   const acked = Array.from({ length: 60 }, () => "acked");
   expect(during).toEqual(["flush", "syncedWrite", "acked", "flush", "syncedWrite", ...acked]);

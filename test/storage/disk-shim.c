@@ -28,7 +28,7 @@
 #include <time.h>
 #include <unistd.h>
 
-enum { OPEN = 1, WRITE, SYNCED_WRITE, TRUNCATE, FLUSH, RENAME, UNLINK, SAID, FOLDER };
+enum { OPEN = 1, WRITE, SYNCED_WRITE, TRUNCATE, FLUSH, RENAME, UNLINK, PRINTED, FOLDER };
 
 #define MAX_FD 4096
 static struct { uint32_t file; int synced, folder; char path[PATH_MAX]; } fds[MAX_FD];
@@ -217,7 +217,7 @@ ssize_t write(int fd, const void *data, size_t length) {
   if (tracked(fd)) return write_at(fd, &piece, 1, 0, 0);
   if (fd == 1) {
     pthread_mutex_lock(&lock);
-    record(SAID, 0, 0, &piece, 1);
+    record(PRINTED, 0, 0, &piece, 1);
     pthread_mutex_unlock(&lock);
   }
   return real_write(fd, data, length);

@@ -70,7 +70,7 @@ describe.each<LockKind>(["socket", "file"])("a %s lock", (kind) => {
   });
 
   test("has at most one holder when a second caller arrives between any two steps", async () => {
-    for (let at = 0, hasCome = true; hasCome; at += 1) {
+    for (let at = 0, hasArrived = true; hasArrived; at += 1) {
       const dir = await temporaryFolder();
       const locks: FolderLock[] = [];
       const acquire = async (): Promise<void> => {
@@ -78,11 +78,11 @@ describe.each<LockKind>(["socket", "file"])("a %s lock", (kind) => {
         if (lock !== undefined) locks.push(lock);
       };
       let steps = 0;
-      hasCome = false;
+      hasArrived = false;
       await beforeFileOperations(acquire, () => {
         steps += 1;
-        if (hasCome || steps <= at) return undefined;
-        hasCome = true;
+        if (hasArrived || steps <= at) return undefined;
+        hasArrived = true;
         return acquire();
       });
       expect(locks.length, `before step ${at}`).toBeLessThanOrEqual(1);
@@ -155,19 +155,19 @@ test("ignores files whose names only resemble a claim", async () => {
 });
 
 test.each([
-  { answer: "ECONNREFUSED", held: false },
-  { answer: "ENOENT", held: false },
-  { answer: "ENOTSOCK", held: false },
-  { answer: "EAGAIN", held: true },
-  { answer: "EACCES", held: true },
-  { answer: "nothing", held: true },
-])("a socket that responds with $answer counts as live: $held", async ({ answer, held }) => {
+  { response: "ECONNREFUSED", held: false },
+  { response: "ENOENT", held: false },
+  { response: "ENOTSOCK", held: false },
+  { response: "EAGAIN", held: true },
+  { response: "EACCES", held: true },
+  { response: "nothing", held: true },
+])("a socket that responds with $response counts as live: $held", async ({ response, held }) => {
   const dir = await temporaryFolder();
   await writeFile(join(dir, "lock-7-0123456789ab"), "");
   const connect = vi.spyOn(Socket.prototype, "connect").mockImplementation(function (this: Socket) {
     queueMicrotask(() => {
-      if (answer === "nothing") this.emit("timeout");
-      else this.emit("error", Object.assign(new Error(answer), { code: answer }));
+      if (response === "nothing") this.emit("timeout");
+      else this.emit("error", Object.assign(new Error(response), { code: response }));
     });
     return this;
   });
@@ -198,7 +198,7 @@ test("the lock's socket closes incoming connections and survives accept errors",
 test("falls back to a file if the file system does not support sockets", async () => {
   const dir = await temporaryFolder();
   const listen = vi.spyOn(Server.prototype, "listen").mockImplementation(function (this: Server) {
-    queueMicrotask(() => this.emit("error", new Error("EOPNOTSUPP: as the test wants it")));
+    queueMicrotask(() => this.emit("error", new Error("EOPNOTSUPP: injected failure")));
     return this;
   });
   onTestFinished(() => listen.mockRestore());
@@ -283,7 +283,7 @@ test("a node:cluster worker owns its lock, not the primary", async () => {
   });
   onTestFinished(() => void primary.kill("SIGKILL"));
   const [pid]: unknown[] = await once(primary, "message");
-  if (typeof pid !== "number") throw new Error("it names its worker");
+  if (typeof pid !== "number") throw new Error("the primary did not send its worker's process ID");
   onTestFinished(() => void process.kill(pid, "SIGKILL"));
   expect(await findHolder(dir)).toMatchObject({ pid });
 });
@@ -305,7 +305,8 @@ describe("a file claim", () => {
   const claimIn = async (dir: string): Promise<object> => {
     const [name = ""] = await readdir(dir);
     const claim: unknown = JSON.parse(await readFile(join(dir, name), "utf8"));
-    if (typeof claim !== "object" || claim === null) throw new Error("it describes a process");
+    if (typeof claim !== "object" || claim === null)
+      throw new Error("the lock file does not describe a process");
     return claim;
   };
   /** Returns the claim that this process writes. */

@@ -8,8 +8,8 @@ import { contents, entriesOf, numbered, openGroup, openGroups, temporaryFolder, 
 
 test.each([
   ["is new", 4n],
-  ["is there already", 3n],
-  ["is the folder's own", 0n],
+  ["already exists", 3n],
+  ["is the folder's default group", 0n],
 ])("a failed open can be retried for a group that %s", async (_, groupId) => {
   const dir = await temporaryFolder();
   const before = await openGroups(dir);
@@ -66,6 +66,9 @@ test.each(["opened", "removed"])(
     const call = what === "opened" ? logs.openGroup(4n, { snapshots }) : logs.removeGroup(3n);
     await Promise.all([expect(call).rejects.toMatchObject({ code: "writeFailed" }), logs.close()]);
     expect(await findHolder(dir)).toBeUndefined();
-    await expect(logs.compactFile(), "the failure says more").rejects.toMatchObject({ code: "writeFailed" });
+    await expect(
+      logs.compactFile(),
+      "the write failure takes precedence over the closed error",
+    ).rejects.toMatchObject({ code: "writeFailed" });
   },
 );

@@ -67,12 +67,9 @@ describe("a bootstrap membership", () => {
 
   test.each<[string, (log: LmdbStorage) => Promise<void>]>([
     ["has voted", (log) => log.append({ ...writeOf([]), hardState: newHardState(3n, 2n, 0n) })],
+    ["has seen a later term", (log) => log.append({ ...writeOf([]), hardState: newHardState(3n, 0n, 0n) })],
     [
-      "has heard of a later term",
-      (log) => log.append({ ...writeOf([]), hardState: newHardState(3n, 0n, 0n) }),
-    ],
-    [
-      "was told of members",
+      "has a membership",
       (log) => log.saveMembership({ ...MEMBERS, confState: newConfState({ voters: [7n] }) }),
     ],
   ])("is ignored by a blank folder that %s", async (_name, begin) => {
@@ -145,14 +142,14 @@ describe("appending", () => {
 describe("invalid appends", () => {
   test.each([
     ["leaves a gap", writeOf(entriesOf(12, 12, 1))],
-    ["lies before the first entry", writeOf(entriesOf(1, 1, 1))],
+    ["starts before the first entry", writeOf(entriesOf(1, 1, 1))],
     ["skips an index", writeOf([...entriesOf(11, 11, 1), ...entriesOf(13, 13, 1)])],
-    ["has falling terms", writeOf([...entriesOf(11, 11, 2), ...entriesOf(12, 12, 1)])],
-    ["replaces what is committed", writeOf(entriesOf(5, 6, 2))],
-    ["commits what is not there", writeOf([], 11)],
-    ["takes a commit back", writeOf([], 4)],
-    ["goes back to an older term", writeOf([], 5, 0)],
-    ["brings an older snapshot", snapshotWrite(newSnapshot(0n, 0n, newConfState()))],
+    ["has decreasing terms", writeOf([...entriesOf(11, 11, 2), ...entriesOf(12, 12, 1)])],
+    ["replaces committed entries", writeOf(entriesOf(5, 6, 2))],
+    ["commits beyond the last entry", writeOf([], 11)],
+    ["lowers the commit index", writeOf([], 4)],
+    ["lowers the term", writeOf([], 5, 0)],
+    ["installs an older snapshot", snapshotWrite(newSnapshot(0n, 0n, newConfState()))],
   ])("an append that %s is rejected, as are all later writes", async (_name, write) => {
     const dir = await temporaryFolder();
     const fatal: Error[] = [];
@@ -337,14 +334,14 @@ describe("snapshot requests", () => {
     await log.append(writeOf(entriesOf(2, 20, 1), 20));
     const wanted: string[] = [];
     log.onSnapshotWanted = (index, to) => wanted.push(`${index} for ${to}`);
-    const ask = (index: bigint, to: bigint): Snapshot | string => {
+    const request = (index: bigint, to: bigint): Snapshot | string => {
       try {
         return log.storage.snapshot(index, to);
       } catch (error) {
         return error instanceof StorageError ? error.code : String(error);
       }
     };
-    expect(ask(0n, 2n)).toBe("snapshotTemporarilyUnavailable");
+    expect(request(0n, 2n)).toBe("snapshotTemporarilyUnavailable");
     const confState = newConfState({
       voters: [1n, 2n],
       votersOutgoing: [1n, 3n],
@@ -352,15 +349,15 @@ describe("snapshot requests", () => {
       learnersNext: [5n],
     });
     const { metadata } = newSnapshot(10n, 1n, confState);
-    if (metadata === undefined) throw new Error("a snapshot has metadata");
+    if (metadata === undefined) throw new Error("the snapshot has no metadata");
     const snapshot = await snapshots.create(metadata, MEMBERS, (sink) => sink(new Uint8Array(10)));
-    for (const member of [2n, 3n, 4n, 5n]) expect(ask(10n, member)).toEqual(snapshot);
-    expect(ask(10n, 6n)).toBe("snapshotTemporarilyUnavailable");
-    expect(ask(11n, 2n)).toBe("snapshotTemporarilyUnavailable");
+    for (const member of [2n, 3n, 4n, 5n]) expect(request(10n, member)).toEqual(snapshot);
+    expect(request(10n, 6n)).toBe("snapshotTemporarilyUnavailable");
+    expect(request(11n, 2n)).toBe("snapshotTemporarilyUnavailable");
     await log.compact(10n);
-    expect(ask(10n, 2n)).toEqual(snapshot);
+    expect(request(10n, 2n)).toEqual(snapshot);
     await log.compact(11n);
-    expect(ask(10n, 2n)).toBe("snapshotTemporarilyUnavailable");
+    expect(request(10n, 2n)).toBe("snapshotTemporarilyUnavailable");
     expect(wanted).toEqual(["0 for 2", "10 for 6", "11 for 2", "10 for 2"]);
   });
 });

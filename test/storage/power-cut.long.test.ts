@@ -42,11 +42,11 @@ test(
     const checker = spawn(process.execPath, [LOG_WRITER, "check", String(SEED)], {
       stdio: ["pipe", "pipe", "inherit"],
     });
-    const answers = createInterface({ input: checker.stdout })[Symbol.asyncIterator]();
+    const responses = createInterface({ input: checker.stdout })[Symbol.asyncIterator]();
     let last = 0;
     for await (const { acknowledged, context, image } of cuts(journal, join(folder, "image"), CUTS)) {
       checker.stdin.write(`${image}\n`);
-      const { value } = await answers.next();
+      const { value } = await responses.next();
       const [word, number] = String(value).split(" ");
       expect(word, `${context}: ${value}`).toBe("opened");
       expect(Number(number), context).toBeGreaterThanOrEqual(acknowledged);
@@ -179,7 +179,7 @@ async function* cuts(journal: Recording, image: string, count: number): AsyncGen
   let acknowledged = 0;
   for (const [at, each] of journal.records.entries()) {
     disk.take(each);
-    if (each.kind === "said") acknowledged = Math.max(acknowledged, acknowledgedIn(each));
+    if (each.kind === "printed") acknowledged = Math.max(acknowledged, acknowledgedIn(each));
     const isLast = at === journal.length - 1;
     const times = Math.floor(count / journal.length + random());
     for (let time = isLast ? 0 : 1; time <= times; time += 1) {
@@ -208,7 +208,7 @@ async function* everyCut(
   let cutsMade = 0;
   for (const [at, each] of journal.records.entries()) {
     disk.take(each);
-    if (each.kind === "said") {
+    if (each.kind === "printed") {
       // The last number counts, not the highest, because replacing a suffix may shorten the log.
       acknowledged = acknowledgedIn(each) || acknowledged;
       const words = each.bytes.toString().trim();

@@ -46,7 +46,7 @@ type RecordKind =
   | "flush"
   | "rename"
   | "unlink"
-  | "said"
+  | "printed"
   | "folder";
 
 const KINDS: readonly RecordKind[] = [
@@ -57,7 +57,7 @@ const KINDS: readonly RecordKind[] = [
   "flush",
   "rename",
   "unlink",
-  "said",
+  "printed",
   "folder",
 ];
 
@@ -154,7 +154,7 @@ export class CachedDisk {
       case "unlink":
         this.#rename(record, bytes.toString(), undefined);
         return;
-      case "said":
+      case "printed":
         return;
     }
   }
@@ -214,7 +214,7 @@ export class CachedDisk {
 
   #inode(file: number): Inode {
     const inode = this.#inodes.get(file);
-    if (inode === undefined) throw new Error(`the journal does not say what file ${file} is`);
+    if (inode === undefined) throw new Error(`the journal has no inode for file ${file}`);
     return inode;
   }
 }

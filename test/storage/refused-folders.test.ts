@@ -44,7 +44,7 @@ const CONTEXT_LENGTH_AT = 25;
 interface Case {
   readonly what: string;
   /** Returns the bytes that replace a valid file. */
-  readonly bytes?: (sound: Buffer) => Buffer;
+  readonly bytes?: (intact: Buffer) => Buffer;
   /** Records with valid checksums to put into a valid file. */
   readonly records?: readonly (readonly [RecordKey, Uint8Array])[];
   readonly change?: Partial<GroupChange>;
@@ -52,11 +52,11 @@ interface Case {
   readonly by?: Partial<LogIdentity>;
   readonly code: string;
   readonly key?: string;
-  readonly says?: string;
+  readonly messagePart?: string;
 }
 
-function patched(sound: Buffer, patch: (bytes: Buffer) => void): Buffer {
-  const bytes = Buffer.from(sound);
+function patched(intact: Buffer, patch: (bytes: Buffer) => void): Buffer {
+  const bytes = Buffer.from(intact);
   patch(bytes);
   return bytes;
 }
@@ -71,17 +71,17 @@ const CASES: readonly Case[] = [
   { what: "a few bytes", bytes: () => Buffer.from("hello"), code: "truncated" },
   { what: "text", bytes: () => Buffer.alloc(100_000, "this is text "), code: "notLmdb" },
   { what: "zeros", bytes: () => Buffer.alloc(65_536), code: "notLmdb" },
-  { what: "a file cut off", bytes: (sound) => sound.subarray(0, 2 * PAGE_BYTES), code: "truncated" },
+  { what: "a truncated file", bytes: (intact) => intact.subarray(0, 2 * PAGE_BYTES), code: "truncated" },
   {
     what: "a database of stock LMDB",
-    bytes: (sound) => patched(sound, (bytes) => void bytes.writeUInt8(bytes.readUInt8(28) - 1, 28)),
+    bytes: (intact) => patched(intact, (bytes) => void bytes.writeUInt8(bytes.readUInt8(28) - 1, 28)),
     code: "version",
-    says: "data version 1",
+    messagePart: "data version 1",
   },
   {
-    what: "a list of free pages that begins further away than any file reaches",
-    bytes: (sound) =>
-      patched(sound, (bytes) => {
+    what: "a free list whose root is beyond any possible file size",
+    bytes: (intact) =>
+      patched(intact, (bytes) => {
         for (const metaPage of [0, PAGE_BYTES]) bytes.writeBigUInt64LE(2n ** 47n, metaPage + 88);
       }),
     code: "corrupt",
@@ -92,36 +92,36 @@ const CASES: readonly Case[] = [
     records: [[RECORD_KEYS.format, encodeIndex(3n)]],
     code: "version",
     key: RECORD_KEYS.format,
-    says: "use the program version that wrote it",
+    messagePart: "use the program version that wrote it",
   },
   { what: "a lost entry", change: { removals: [20n] }, code: "gap", key: "/raft/entry/20" },
   { what: "a lost last entry", change: { removals: [30n] }, code: "gap", key: "/raft/entry/30" },
   {
-    what: "a term that falls",
+    what: "a decreasing term",
     change: { entries: entriesOf(15, 15, 2) },
     code: "inconsistent",
     key: "/raft/entry/16",
   },
   {
-    what: "a commit index behind the log",
+    what: "a commit index beyond the last entry",
     records: [[RECORD_KEYS.hardState, committedTo(31n)]],
     code: "inconsistent",
     key: RECORD_KEYS.hardState,
   },
   {
-    what: "a commit index before the log",
+    what: "a commit index before the first entry",
     records: [[RECORD_KEYS.hardState, committedTo(9n)]],
     code: "inconsistent",
     key: RECORD_KEYS.hardState,
   },
   {
-    what: "a log that does not begin where it was cut",
+    what: "a first index that does not follow the compacted index",
     records: [[RECORD_KEYS.firstIndex, encodeIndex(12n)]],
     code: "inconsistent",
     key: RECORD_KEYS.firstIndex,
   },
   {
-    what: "a log that ends before it begins",
+    what: "a last index below the first index",
     records: [[RECORD_KEYS.lastIndex, encodeIndex(9n)]],
     code: "inconsistent",
     key: RECORD_KEYS.lastIndex,
@@ -130,13 +130,13 @@ const CASES: readonly Case[] = [
     what: "the folder of another cluster",
     by: { clusterId: "another" },
     code: "foreignCluster",
-    says: 'belongs to cluster "test-cluster", this node to cluster "another"',
+    messagePart: 'belongs to cluster "test-cluster", this node to cluster "another"',
   },
   {
     what: "the folder of another node",
     by: { nodeId: 2n },
     code: "foreignNode",
-    says: "belongs to node 1, this is node 2; point the node at",
+    messagePart: "belongs to node 1, this is node 2; point the node at",
   },
 ];
 
@@ -147,9 +147,9 @@ test("each unusable folder is rejected with a specific error and left unchanged"
   await log.append(writeOf(entriesOf(2, 30, 1), 25));
   await log.compact(10n);
   await log.close();
-  const sound = readFileSync(file);
-  for (const { what, bytes, records = [], change, by, code, key, says = ADVICE } of CASES) {
-    writeFileSync(file, bytes?.(sound) ?? sound);
+  const intact = readFileSync(file);
+  for (const { what, bytes, records = [], change, by, code, key, messagePart = ADVICE } of CASES) {
+    writeFileSync(file, bytes?.(intact) ?? intact);
     if (records.length > 0 || change !== undefined) {
       const environment = LogEnvironment.open(file);
       await environment.putRecords(new Map(records));
@@ -159,13 +159,13 @@ test("each unusable folder is rejected with a specific error and left unchanged"
     const before = readFileSync(file);
     const fault: unknown = await openLog(dir, by).catch((error: unknown) => error);
     expect(fault, what).toBeInstanceOf(StorageFault);
-    expect(fault, what).toMatchObject({ code, file, message: expect.stringContaining(says) });
+    expect(fault, what).toMatchObject({ code, file, message: expect.stringContaining(messagePart) });
     if (key !== undefined) expect(fault, what).toHaveProperty("key", key);
     expect(readFileSync(file).equals(before), what).toBe(true);
     expect(await findHolder(dir), what).toBeUndefined();
     if (process.platform === "linux") expect(openFiles(dir), what).toEqual([]);
   }
-  writeFileSync(file, sound);
+  writeFileSync(file, intact);
   expect(contents(await openLog(dir))).toEqual(numbered(11, 30, 1));
 });
 
@@ -177,7 +177,7 @@ test.each([undefined, "entries", "groups", "another"])(
     for (const groupId of [0n, 1n])
       await (await openGroup(logs, groupId)).append(writeOf(entriesOf(2, 5, 1)));
     await logs.close();
-    await putRaw(join(dir, "raft.mdb"), name, Buffer.from("/raft/later"), Buffer.from("a version to come"));
+    await putRaw(join(dir, "raft.mdb"), name, Buffer.from("/raft/later"), Buffer.from("a future version"));
     await expect(openLog(dir)).rejects.toBeInstanceOf(StorageFault);
     const inspector = await LogInspector.open(dir);
     const { problems } = await verifyLog(inspector);
@@ -191,25 +191,25 @@ test.each([undefined, "entries", "groups", "another"])(
 /** Cases for group 7, whose log holds entries 2 to 6, committed up to 4. */
 const GROUP_CASES: readonly Omit<Case, "by" | "bytes" | "records">[] = [
   {
-    what: "a commit index behind the log",
+    what: "a commit index beyond the last entry",
     change: { extent: extentOf(1n, 6n), hardState: newHardState(1n, 0n, 7n), hasNewState: true },
     code: "inconsistent",
     key: "/group/7/raft/state",
   },
   {
-    what: "a commit index before the log",
+    what: "a commit index before the first entry",
     change: { extent: extentOf(5n, 6n), hardState: newHardState(1n, 0n, 4n), hasNewState: true },
     code: "inconsistent",
     key: "/group/7/raft/state",
   },
   {
-    what: "a log that ends behind its last entry",
+    what: "a last index beyond the last entry",
     change: { extent: extentOf(1n, 7n), hardState: newHardState(1n, 0n, 4n), hasNewState: true },
     code: "gap",
     key: "/group/7/raft/entry/7",
   },
   {
-    what: "a term that falls",
+    what: "a decreasing term",
     change: {
       entries: entriesOf(7, 7, 0),
       extent: extentOf(1n, 7n),
@@ -236,11 +236,11 @@ async function twoGroups(): Promise<string> {
 }
 
 test("contradictory records reject only their own group", async () => {
-  const sound = readFileSync(await twoGroups());
+  const intact = readFileSync(await twoGroups());
   for (const { what, change, code, key } of GROUP_CASES) {
     const dir = await temporaryFolder();
     const file = join(dir, "raft.mdb");
-    writeFileSync(file, sound);
+    writeFileSync(file, intact);
     const { shared } = await loadLogFile(file);
     const environment = LogEnvironment.open(file, shared);
     await environment.write([changeOf({ groupId: 7n, ...change })]);
@@ -253,13 +253,13 @@ test("contradictory records reject only their own group", async () => {
 
 test("a truncated record is rejected, and reported by the inspector", async () => {
   const whole = await twoGroups();
-  const sound = readFileSync(whole);
+  const intact = readFileSync(whole);
   const file = join(await temporaryFolder(), "raft.mdb");
   for (const { name, key, value } of recordsIn(whole)) {
     for (const length of [0, 4, 24]) {
       if (length >= value.length) continue;
       const what = `${length} bytes of ${JSON.stringify(name)}`;
-      writeFileSync(file, sound);
+      writeFileSync(file, intact);
       await putRaw(file, /^(\w+): /.exec(name)?.[1], key, value.subarray(0, length));
       const loaded = await loadLogFile(file).catch((error: unknown) => error);
       const found = loaded instanceof Error ? [loaded] : Object(loaded).groups.values();
@@ -274,7 +274,7 @@ test("a truncated record is rejected, and reported by the inspector", async () =
 test("an entry with an overlong context is rejected, and reported by the inspector", async () => {
   const file = await twoGroups();
   const entry = recordsIn(file).find(({ name }) => name.startsWith("entries: ") && name.endsWith("\x03"));
-  if (entry === undefined) throw new Error("it was written");
+  if (entry === undefined) throw new Error("entry 3 is not in the file");
   const claims = Buffer.from(entry.value);
   claims.writeUInt32BE(claims.length, CONTEXT_LENGTH_AT);
   claims.writeUInt32BE(crc32ByTable(claims.subarray(4)));

@@ -30,25 +30,25 @@ const MIB = 1024 ** 2;
 const LIMITS: SpaceLimits = { quotaBytes: 1000, minFreeBytes: 400, reserveBytes: 100 };
 
 function guarded(limits: Partial<SpaceLimits> = LIMITS) {
-  const disk = { used: 0, free: 10_000, looks: 0 };
+  const disk = { used: 0, free: 10_000, checks: 0 };
   const clock = new ManualClock();
   const guard = new SpaceGuard({
     limits,
     usedBytes: () => disk.used,
     freeBytes: async () => {
-      disk.looks += 1;
+      disk.checks += 1;
       return disk.free;
     },
     after: (delayMs, run) => clock.after(delayMs, run),
   });
-  const told: SpaceState[] = [];
-  guard.watch((state) => told.push(state));
+  const notified: SpaceState[] = [];
+  guard.watch((state) => notified.push(state));
   const at = async (used: number, free: number): Promise<SpaceState> => {
     Object.assign(disk, { used, free });
     await guard.check();
     return guard.state;
   };
-  return { guard, disk, clock, told, at };
+  return { guard, disk, clock, notified, at };
 }
 
 test("the quota leads to full, then exhausted, and to ok again 10% below it", async () => {
@@ -81,30 +81,30 @@ test("figures reports the values behind the state", async () => {
 });
 
 test("notifies listeners of every change, and of every check while action is needed", async () => {
-  const { at, told } = guarded();
+  const { at, notified } = guarded();
   for (const used of [0, 499, 1000, 1000, 1200, 0, 0, 500, 500, 0, 0]) await at(used, 10_000);
-  expect(told).toEqual(["full", "full", "exhausted", "ok", "ok", "ok", "ok"]);
+  expect(notified).toEqual(["full", "full", "exhausted", "ok", "ok", "ok", "ok"]);
 });
 
 test("notifies listeners of recovered space, even if the log is small", async () => {
-  const { at, told } = guarded();
+  const { at, notified } = guarded();
   for (const free of [399, 450, 450, 500, 500]) await at(0, free);
-  expect(told).toEqual(["full", "full", "full", "ok"]);
+  expect(notified).toEqual(["full", "full", "full", "ok"]);
 });
 
 test("unsubscribing removes only that subscription, even for a shared listener", async () => {
-  const { guard, at, told } = guarded();
-  const listener = (state: SpaceState) => told.push(state);
-  const heard: number[] = [];
+  const { guard, at, notified } = guarded();
+  const listener = (state: SpaceState) => notified.push(state);
+  const notificationCounts: number[] = [];
   for (const cancel of [guard.watch(listener), guard.watch(listener)]) {
     cancel();
     cancel();
-    told.length = 0;
+    notified.length = 0;
     await at(1000, 10_000);
-    heard.push(told.length);
+    notificationCounts.push(notified.length);
   }
   // One more listener is subscribed from the start.
-  expect(heard).toEqual([2, 1]);
+  expect(notificationCounts).toEqual([2, 1]);
 });
 
 test("a log is large at half its quota, or when it matches the space left", async () => {
@@ -115,8 +115,8 @@ test("a log is large at half its quota, or when it matches the space left", asyn
   };
   expect(await large(499, 10_000), "just under half its quota").toBe(false);
   expect(await large(500, 10_000), "at half its quota").toBe(true);
-  expect(await large(99, 500), "just under what is left beside it").toBe(false);
-  expect(await large(100, 500), "at what is left beside it").toBe(true);
+  expect(await large(99, 500), "just under the remaining free space").toBe(false);
+  expect(await large(100, 500), "equal to the remaining free space").toBe(true);
 });
 
 test("a large log is near its limit at 75% of its quota or when free space is low", async () => {
@@ -127,24 +127,24 @@ test("a large log is near its limit at 75% of its quota or when free space is lo
   };
   expect(await near(749, 10_000), "just under three quarters of its quota").toBe(false);
   expect(await near(750, 10_000), "at three quarters of its quota").toBe(true);
-  expect(await near(400, 800), "with just enough free").toBe(false);
-  expect(await near(400, 799), "with a byte less free").toBe(true);
-  expect(await near(10, 500), "a small log is not to blame").toBe(false);
+  expect(await near(400, 800), "with just enough free space").toBe(false);
+  expect(await near(400, 799), "with one byte too little free space").toBe(true);
+  expect(await near(10, 500), "a small log on a nearly full disk").toBe(false);
 });
 
 test("checks periodically, and immediately after many bytes are written", async () => {
   const { guard, disk, clock } = guarded({ reserveBytes: 16 * MIB, minFreeBytes: 16 * MIB });
   await guard.start();
-  expect(disk.looks).toBe(1);
+  expect(disk.checks).toBe(1);
   await clock.advance(999);
-  expect(disk.looks).toBe(1);
+  expect(disk.checks).toBe(1);
   await clock.advance(1);
-  expect(disk.looks).toBe(2);
+  expect(disk.checks).toBe(2);
   expect(clock.timerCount).toBe(1);
   guard.wrote(MIB);
-  expect(disk.looks).toBe(2);
+  expect(disk.checks).toBe(2);
   guard.wrote(MIB);
-  expect(disk.looks).toBe(3);
+  expect(disk.checks).toBe(3);
   guard.stop();
   expect(clock.timerCount).toBe(0);
 });
@@ -152,28 +152,28 @@ test("checks periodically, and immediately after many bytes are written", async 
 test("checks after a fraction of the quota if that is smaller than the reserve", async () => {
   const { guard, disk } = guarded({ quotaBytes: 16 * MIB });
   guard.wrote(2 * MIB - 1);
-  expect(disk.looks).toBe(0);
+  expect(disk.checks).toBe(0);
   guard.wrote(1);
-  expect(disk.looks).toBe(1);
+  expect(disk.checks).toBe(1);
 });
 
 test("does not check after every small write when there is no reserve", async () => {
   const { guard, disk } = guarded({ reserveBytes: 0 });
   for (let write = 0; write < 1024; write += 1) guard.wrote(1023);
-  expect(disk.looks).toBe(0);
+  expect(disk.checks).toBe(0);
   guard.wrote(1024);
-  expect(disk.looks).toBe(1);
+  expect(disk.checks).toBe(1);
   // This joins the check in flight. The byte count restarts afterwards.
   await guard.check();
   guard.wrote(1023);
-  expect(disk.looks).toBe(1);
+  expect(disk.checks).toBe(1);
 });
 
 test("assumes enough space if the free-space query fails", async () => {
   const guard = new SpaceGuard({
     limits: LIMITS,
     usedBytes: () => 0,
-    freeBytes: () => Promise.reject(new Error("no such call")),
+    freeBytes: () => Promise.reject(new Error("statfs is not supported")),
     after: () => () => {},
   });
   await guard.check();
@@ -181,8 +181,8 @@ test("assumes enough space if the free-space query fails", async () => {
 });
 
 test("discards the last free-space value when the query starts failing", async () => {
-  const answers = [0];
-  const freeBytes = async () => answers.pop() ?? Promise.reject(new Error("no such call"));
+  const results = [0];
+  const freeBytes = async () => results.pop() ?? Promise.reject(new Error("statfs is not supported"));
   const guard = new SpaceGuard({ limits: LIMITS, usedBytes: () => 0, freeBytes, after: () => () => {} });
   await guard.check();
   expect([guard.state, guard.freeBytes]).toEqual(["exhausted", 0]);
@@ -192,13 +192,13 @@ test("discards the last free-space value when the query starts failing", async (
 });
 
 test("stop() ignores a check in flight and schedules no more", async () => {
-  const { guard, disk, clock, told } = guarded();
+  const { guard, disk, clock, notified } = guarded();
   disk.used = 1000;
   const started = guard.start();
   guard.stop();
   await started;
   await guard.start();
-  expect([guard.state, told, clock.timerCount]).toEqual(["ok", [], 0]);
+  expect([guard.state, notified, clock.timerCount]).toEqual(["ok", [], 0]);
 });
 
 test("a listener added during a notification is first called at the next check", async () => {
@@ -224,7 +224,10 @@ test("free space excludes the blocks reserved for root", async () => {
   expect(await freeBytesOf(folder)).toBe(7 * 512);
   statfs.mockClear();
   const log = await openLog(folder, { clock: WITHOUT_TIMERS });
-  expect([log.stats().diskFreeBytes, statfs.mock.calls[0]], "where the log is").toEqual([7 * 512, [folder]]);
+  expect(
+    [log.stats().diskFreeBytes, statfs.mock.calls[0]],
+    "free space is measured in the log's folder",
+  ).toEqual([7 * 512, [folder]]);
 });
 
 test.each([

@@ -9,8 +9,8 @@ import { StorageFault } from "../../../src/storage/storage-fault.js";
 import { openFiles } from "../../support/open-files.js";
 import {
   child,
-  DrawnFile,
   described,
+  HandmadeFile,
   HEADER,
   KIND,
   LARGE_VALUE,
@@ -23,12 +23,12 @@ import {
   numbers,
   PAGE_BYTES,
   TRANSACTION,
-} from "./drawn-file.js";
+} from "./handmade-file.js";
 
-type Damage = (file: DrawnFile) => unknown;
+type Damage = (file: HandmadeFile) => unknown;
 
 function saved(damage: Damage): Promise<string> {
-  const file = new DrawnFile();
+  const file = new HandmadeFile();
   damage(file);
   return file.save();
 }
@@ -43,7 +43,7 @@ describe("an audit", () => {
     );
 
   test("visits every record of a valid file and counts its pages", async () => {
-    const path = await new DrawnFile().save();
+    const path = await new HandmadeFile().save();
     const seen: string[] = [];
     const visitor = (name: string) => (key: Buffer, value: Buffer) => seen.push(`${name} ${key}=${value}`);
     const report = await verifyLmdbFile(path, visitor("root"), new Map([["letters", visitor("letter")]]));
@@ -61,7 +61,7 @@ describe("an audit", () => {
   });
 
   test("requires exactly the expected databases, except optional ones", async () => {
-    const path = await new DrawnFile().save();
+    const path = await new HandmadeFile().save();
     expect(await verdictOn(path, [])).toBe('corrupt at "letters": there should be no such database');
     expect(await verdictOn(path, ["letters", "more"])).toBe('corrupt at "more": the database is missing');
     expect(await verdictOn(path, ["letters", "more"], new Set(["more"]))).toBe("sound");
@@ -71,17 +71,14 @@ describe("an audit", () => {
   test.each<[string, Damage]>([
     ["an empty database", (file) => file.letters({})],
     ["a list without free pages", (file) => file.free(numbers(0), numbers(1, 12, 7))],
+    ["a free page range whose first page was reused", (file) => file.free(numbers(2, -2, 0), numbers(1, -2))],
     [
-      "a range of free pages whose first one was taken back",
-      (file) => file.free(numbers(2, -2, 0), numbers(1, -2)),
-    ],
-    [
-      "a key in a branch that is smaller than all behind it",
+      "a branch key that is smaller than all keys of its child",
       (file) => file.branch(4, child("", 5), child("dd", 6)),
     ],
-    ["a first key in a branch, which means nothing", (file) => file.branch(6, child("z", 9))],
+    ["a branch whose unused first key is set", (file) => file.branch(6, child("z", 9))],
     [
-      "free pages behind its end",
+      "free pages beyond its end",
       (file) => Object.assign(file, { bytes: file.bytes.subarray(0, 12 * PAGE_BYTES) }),
     ],
   ])("accepts a file with %s", async (_, change) => {
@@ -257,10 +254,10 @@ test.each([
   { transactions: [0, 1], newest: 1 },
   { transactions: [0, 0], newest: 0 },
 ])("meta page $newest is used when the transactions are $transactions", async ({ transactions, newest }) => {
-  const path = await saved((drawn) => {
+  const path = await saved((file) => {
     for (const [page, transaction] of transactions.entries()) {
-      drawn.set(page, META.transaction, transaction);
-      drawn.set(page, META.lastPage, 100 + page);
+      file.set(page, META.transaction, transaction);
+      file.set(page, META.lastPage, 100 + page);
     }
   });
   const file = LmdbFile.open(path);
@@ -285,7 +282,7 @@ describe("a plain read", () => {
     }
   };
   const withoutF = (problem: string) => `a b c d e [the value of f, "f": ${problem}]`;
-  const withF = (file: DrawnFile, f: Buffer) => file.leaf(9, node("e", "E"), f);
+  const withF = (file: HandmadeFile, f: Buffer) => file.leaf(9, node("e", "E"), f);
 
   test.each<[string, Damage]>([
     ["a b c d e f", () => {}],

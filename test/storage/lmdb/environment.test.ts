@@ -109,7 +109,7 @@ test("nothing is written when part of a batch cannot be encoded", async () => {
 test("stats() returns the last known size when lmdb throws", async () => {
   const environment = await filled();
   const { groupStore } = environment;
-  if (groupStore === undefined) throw new Error("there are groups");
+  if (groupStore === undefined) throw new Error("expected at least one group");
   const before = environment.stats();
   vi.spyOn(groupStore, "getStats").mockImplementation(() => {
     throw new Error("MDB_PANIC");

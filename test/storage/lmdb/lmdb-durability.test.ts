@@ -23,12 +23,12 @@ const PROLOGUE = `
   const key = Buffer.from("key");
   const batch = (value) => root.batch(() => root.put(key, Buffer.from(value)));
   const seen = () => root.get(key)?.toString() ?? "nothing";
-  const say = (line) => writeSync(1, line + "\\n");
+  const print = (line) => writeSync(1, line + "\\n");
   await batch("first");
 `;
 
 interface Pinned {
-  readonly said: readonly string[];
+  readonly output: readonly string[];
   /** Disk operations and output lines, in order. */
   readonly steps: readonly string[];
 }
@@ -52,9 +52,9 @@ async function run(script: string, settings: Record<string, string>): Promise<Pi
   // lmdb prints its own messages about failures.
   expect(child.status, child.stderr).toBe(0);
   const steps = readJournal(journal)
-    .filter(({ kind }) => ["write", "syncedWrite", "flush", "said"].includes(kind))
-    .map(({ kind, bytes }) => (kind === "said" ? bytes.toString().trim() : kind));
-  return { said: child.stdout.trim().split("\n"), steps };
+    .filter(({ kind }) => ["write", "syncedWrite", "flush", "printed"].includes(kind))
+    .map(({ kind, bytes }) => (kind === "printed" ? bytes.toString().trim() : kind));
+  return { output: child.stdout.trim().split("\n"), steps };
 }
 
 test("lmdb is the version whose durability was verified", () => {
@@ -74,10 +74,13 @@ test("lmdb creates the data format that the file check expects", async () => {
 
 describe("lmdb with the log's options", () => {
   test("a batch resolves after its pages are flushed and its meta page is synced", async ({ skip }) => {
-    const pinned = await run('say("begin"); await batch("second"); say("answered"); await root.close();', {});
+    const pinned = await run(
+      'print("begin"); await batch("second"); print("resolved"); await root.close();',
+      {},
+    );
     if (pinned === undefined) return skip(NO_SHIM);
     const { steps } = pinned;
-    const during = steps.slice(steps.indexOf("begin") + 1, steps.indexOf("answered"));
+    const during = steps.slice(steps.indexOf("begin") + 1, steps.indexOf("resolved"));
     // lmdb writes any number of pages, flushes once, then writes the meta page through a synchronous descriptor.
     expect(during.join(" ")).toMatch(/^(write )+flush syncedWrite$/);
   });
@@ -88,20 +91,20 @@ describe("lmdb with the log's options", () => {
         import { rmSync, statSync, writeFileSync } from "node:fs";
         const { SHIM_HOLD, SHIM_JOURNAL } = process.env;
         writeFileSync(SHIM_HOLD, "");
-        let answered = false;
+        let resolved = false;
         const { size } = statSync(SHIM_JOURNAL);
-        const written = batch("second").then((taken) => { answered = taken; });
+        const written = batch("second").then((taken) => { resolved = taken; });
         while (statSync(SHIM_JOURNAL).size === size) await new Promise((resolve) => setTimeout(resolve, 1));
-        say(seen() + " " + answered);
+        print(seen() + " " + resolved);
         rmSync(SHIM_HOLD);
         await written;
-        say(seen() + " " + answered);
+        print(seen() + " " + resolved);
         await root.close();
       `,
       {},
     );
     if (pinned === undefined) return skip(NO_SHIM);
-    expect(pinned.said).toEqual(["first false", "second true"]);
+    expect(pinned.output).toEqual(["first false", "second true"]);
   });
 
   const FAILING = `
@@ -112,31 +115,31 @@ describe("lmdb with the log's options", () => {
       await Promise.resolve(error.commitError).catch(() => {});
       return "rejected";
     });
-    say(outcome);
+    print(outcome);
   `;
 
   test("a batch whose flush fails is rejected and stays invisible", async ({ skip }) => {
-    const pinned = await run(`${FAILING} say(seen()); process.exit(0);`, { SHIM_FAIL: "flush:1" });
+    const pinned = await run(`${FAILING} print(seen()); process.exit(0);`, { SHIM_FAIL: "flush:1" });
     if (pinned === undefined) return skip(NO_SHIM);
-    expect(pinned.said).toEqual(["rejected", "first"]);
+    expect(pinned.output).toEqual(["rejected", "first"]);
   });
 
   test("lmdb accepts writes after a failed flush, so the log has to stop them", async ({ skip }) => {
-    const script = `${FAILING} say(String(await batch("third"))); process.exit(0);`;
+    const script = `${FAILING} print(String(await batch("third"))); process.exit(0);`;
     const pinned = await run(script, { SHIM_FAIL: "flush:1" });
     if (pinned === undefined) return skip(NO_SHIM);
-    expect(pinned.said).toEqual(["rejected", "true"]);
+    expect(pinned.output).toEqual(["rejected", "true"]);
   });
 
   test("a batch whose meta page cannot be written is rejected", async ({ skip }) => {
     const pinned = await run(`${FAILING} process.exit(0);`, { SHIM_FAIL: "meta:1" });
     if (pinned === undefined) return skip(NO_SHIM);
-    expect(pinned.said).toEqual(["rejected"]);
+    expect(pinned.output).toEqual(["rejected"]);
   });
 
   test("a batch is rejected and stays invisible when the disk is full", async ({ skip }) => {
-    const pinned = await run(`${FAILING} say(seen()); process.exit(0);`, { SHIM_FAIL: "write:1" });
+    const pinned = await run(`${FAILING} print(seen()); process.exit(0);`, { SHIM_FAIL: "write:1" });
     if (pinned === undefined) return skip(NO_SHIM);
-    expect(pinned.said).toEqual(["rejected", "first"]);
+    expect(pinned.output).toEqual(["rejected", "first"]);
   });
 });

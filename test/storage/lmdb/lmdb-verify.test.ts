@@ -66,7 +66,7 @@ async function opened(bytes: Buffer) {
     change(changed);
     writeFileSync(path, changed.subarray(0, length));
     return loadLogFile(path).then(
-      () => "taken for sound",
+      () => "accepted",
       (error: unknown) => error,
     );
   };
@@ -81,7 +81,7 @@ test("rejects a file that lists a used page as free, alone or at either end of a
   const { records, free, heads, outcomeOf } = await opened(await usedFile());
   const followed = heads.find((page) => free.has(page + 1)) ?? 0;
   const preceded = heads.find((page) => free.has(page - 1)) ?? 0;
-  const lies = [
+  const corruptions = [
     { page: followed, slots: [followed] },
     { page: followed, slots: [-2, followed] },
     { page: preceded, slots: [-2, preceded - 1] },
@@ -89,7 +89,7 @@ test("rejects a file that lists a used page as free, alone or at either end of a
   const lists = records.filter((record) => pagesIn(record).length > 1);
   expect(lists.length).toBeGreaterThan(0);
   for (const record of lists) {
-    for (const { page, slots } of lies) {
+    for (const { page, slots } of corruptions) {
       const changed = Buffer.from(record);
       for (const [at, slot] of slots.entries()) changed.writeBigInt64LE(BigInt(slot), (at + 1) * SLOT_BYTES);
       const outcome = await outcomeOf((bytes) => replaceAll(bytes, record, changed));
@@ -101,7 +101,7 @@ test("rejects a file that lists a used page as free, alone or at either end of a
 test("rejects a file that lists a free page twice", async () => {
   const { records, outcomeOf } = await opened(await usedFile());
   const [list, other] = records.filter((record) => pagesIn(record).length > 1);
-  if (list === undefined || other === undefined) throw new Error("there are several lists");
+  if (list === undefined || other === undefined) throw new Error("expected at least two free lists");
   const [own = 0] = pagesIn(list);
   const [others = 0] = pagesIn(other);
   for (const [page, slots] of [
@@ -120,10 +120,10 @@ test("rejects a file with a damaged header on any used page", async () => {
   const bytes = await usedFile();
   const { transaction, heads, outcomeOf } = await opened(bytes);
   const damages: Readonly<Record<string, (copy: Buffer, at: number) => void>> = {
-    "another page": (copy, at) => copy.writeBigUInt64LE(copy.readBigUInt64LE(at) + 1n, at),
-    "of a later transaction": (copy, at) => copy.writeBigUInt64LE(transaction + 1n, at + 8),
-    "of another kind": (copy, at) => copy.writeUInt16LE(copy.readUInt16LE(at + 18) ^ 0x10, at + 18),
-    "of another size": (copy, at) => copy.writeUInt16LE(copy.readUInt16LE(at + 20) + 2, at + 20),
+    "a wrong page number": (copy, at) => copy.writeBigUInt64LE(copy.readBigUInt64LE(at) + 1n, at),
+    "a future transaction ID": (copy, at) => copy.writeBigUInt64LE(transaction + 1n, at + 8),
+    "wrong page flags": (copy, at) => copy.writeUInt16LE(copy.readUInt16LE(at + 18) ^ 0x10, at + 18),
+    "a wrong size": (copy, at) => copy.writeUInt16LE(copy.readUInt16LE(at + 20) + 2, at + 20),
   };
   expect(new Set(heads.map((page) => kindOf(bytes, page)))).toEqual(
     new Set([BRANCH_FLAG, LEAF_FLAG, OVERFLOW_FLAG]),
@@ -138,21 +138,21 @@ test("rejects a file with a damaged header on any used page", async () => {
 
 test("rejects a file with an invalid meta page", async () => {
   const { outcomeOf } = await opened(await usedFile());
-  const lies: Readonly<Record<string, (copy: Buffer, at: number) => void>> = {
-    "that it is none": (copy, at) => copy.writeUInt16LE(LEAF_FLAG, at + 18),
-    "that it is of another program": (copy, at) => copy.writeUInt32LE(0, at + 24),
-    "another version": (copy, at) => copy.writeUInt32LE(copy.readUInt32LE(at + 28) + 1, at + 28),
-    "a size that no page has": (copy, at) => copy.writeUInt32LE(PAGE_BYTES + 1, at + 48),
-    "a size that its pages do not have": (copy, at) => copy.writeUInt32LE(PAGE_BYTES / 2, at + 48),
-    "another kind of file": (copy, at) => copy.writeUInt16LE(copy.readUInt16LE(at + 52) ^ 0x10, at + 52),
-    "that there are no pages": (copy, at) => copy.writeBigUInt64LE(0n, at + 144),
-    "that there are more pages than fit": (copy, at) => copy.writeBigUInt64LE(2n ** 60n, at + 144),
-    "the transaction of the other one": (copy, at) => addTo(copy, at + 152, 1n),
-    "a transaction that is to come": (copy, at) => addTo(copy, at + 152, 4n),
+  const corruptions: Readonly<Record<string, (copy: Buffer, at: number) => void>> = {
+    "no meta page flag": (copy, at) => copy.writeUInt16LE(LEAF_FLAG, at + 18),
+    "a wrong magic number": (copy, at) => copy.writeUInt32LE(0, at + 24),
+    "a wrong version": (copy, at) => copy.writeUInt32LE(copy.readUInt32LE(at + 28) + 1, at + 28),
+    "an invalid page size": (copy, at) => copy.writeUInt32LE(PAGE_BYTES + 1, at + 48),
+    "a page size that differs from the file's": (copy, at) => copy.writeUInt32LE(PAGE_BYTES / 2, at + 48),
+    "wrong file flags": (copy, at) => copy.writeUInt16LE(copy.readUInt16LE(at + 52) ^ 0x10, at + 52),
+    "a last page of 0": (copy, at) => copy.writeBigUInt64LE(0n, at + 144),
+    "an impossibly large last page": (copy, at) => copy.writeBigUInt64LE(2n ** 60n, at + 144),
+    "the other meta page's transaction ID": (copy, at) => addTo(copy, at + 152, 1n),
+    "a future transaction ID": (copy, at) => addTo(copy, at + 152, 4n),
   };
   for (const page of [0, 1]) {
-    for (const [what, lie] of Object.entries(lies)) {
-      const outcome = await outcomeOf((copy) => lie(copy, page * PAGE_BYTES));
+    for (const [what, corrupt] of Object.entries(corruptions)) {
+      const outcome = await outcomeOf((copy) => corrupt(copy, page * PAGE_BYTES));
       expect(outcome, `page ${page}: ${what}`).toBeInstanceOf(StorageFault);
     }
   }
@@ -193,12 +193,12 @@ test("rejects a file with two swapped keys, which lmdb would not find", async ()
   const { outcomeOf } = await opened(await usedFile());
   const [first, second] = [entryKey(50n), entryKey(52n)];
   const outcome = await outcomeOf((copy) => {
-    const sound = Buffer.from(copy);
+    const intact = Buffer.from(copy);
     for (const [from, to] of [
       [first, second],
       [second, first],
     ] as const)
-      for (let at = sound.indexOf(from); at >= 0; at = sound.indexOf(from, at + 1)) to.copy(copy, at);
+      for (let at = intact.indexOf(from); at >= 0; at = intact.indexOf(from, at + 1)) to.copy(copy, at);
   });
   expect(outcome).toMatchObject({ code: "corrupt" });
 });
@@ -219,7 +219,7 @@ test("tolerates only a few lost pages beyond the end of the file", async () => {
       for (const at of [0, PAGE_BYTES]) copy.writeBigUInt64LE(BigInt(count - 1), at + 144);
     });
   const most = bytes.length / PAGE_BYTES + free.size + TOLERATED;
-  expect(await withPages(most)).toBe("taken for sound");
+  expect(await withPages(most)).toBe("accepted");
   expect(await withPages(most + 1)).toMatchObject({ code: "truncated" });
 });
 

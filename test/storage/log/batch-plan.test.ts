@@ -31,7 +31,7 @@ test.each<[string, readonly LogChange[], string, string]>([
   ["nothing", [{}], "", ""],
   ["nothing, twice", [{}, {}], "", ""],
   ["entries", [append], "last_index", ""],
-  ["entries that replace as many", [{ entries: entriesOf(20, 20, 2) }], "", ""],
+  ["entries that replace the same number of entries", [{ entries: entriesOf(20, 20, 2) }], "", ""],
   ["a vote", [vote], "hard_state", "state"],
   ["a vote and entries", [vote, append], "hard_state last_index", ""],
   ["members", [members(5n)], "conf_state", "conf_state"],
@@ -85,9 +85,9 @@ test.each([0n, 7n])("the last change to each record wins: group %d", (groupId) =
 });
 
 test.each<[string, LogChange, readonly string[]]>([
-  ["cuts off", { compaction: { index: 21n, term: 1n } }, ["22/1"]],
-  ["replaces from further back", { entries: entriesOf(19, 19, 2) }, ["19/2"]],
-  ["replaces by a snapshot", install(21n, 2n), []],
+  ["truncates", { compaction: { index: 21n, term: 1n } }, ["22/1"]],
+  ["overwrites from an earlier index", { entries: entriesOf(19, 19, 2) }, ["19/2"]],
+  ["replaces with a snapshot", install(21n, 2n), []],
 ])("skips entries that a later change %s", (_, later, left) => {
   expect(places(plan(7n, append, later).entries)).toEqual(left);
 });

@@ -46,17 +46,17 @@ async function stateOf({ logs, group }: Folder): Promise<object[]> {
   return all.map((log) => ({ id: log.groupId, entries: contents(log), ...log.storage.initialState() }));
 }
 
-/** Runs `happen` just before writes are first paused, and counts the pauses. */
-function beforeWritesWait(happen: () => Promise<unknown>): { readonly attempts: number } {
+/** Runs `action` just before writes are first paused, and counts the pauses. */
+function beforeWritesWait(action: () => Promise<unknown>): { readonly attempts: number } {
   const { exclusively } = LogWriter.prototype;
   const count = { attempts: 0 };
-  let isHappening = false;
+  let isActing = false;
   const watched = vi.spyOn(LogWriter.prototype, "exclusively");
   watched.mockImplementation(async function (this: LogWriter, run) {
-    if (!isHappening && ++count.attempts === 1) {
-      isHappening = true;
-      await happen();
-      isHappening = false;
+    if (!isActing && ++count.attempts === 1) {
+      isActing = true;
+      await action();
+      isActing = false;
     }
     return exclusively.call(this, run);
   });
@@ -73,21 +73,21 @@ const install = (index: bigint) => (log: GroupLog) =>
 
 test.each<[string, bigint[], bigint, (log: GroupLog) => Promise<unknown>, number]>([
   ["a few entries", [0n], 0n, append(21, 128), 1],
-  ["more entries than writes wait for", [0n], 0n, append(21, 129), 2],
-  ["entries in the place of as many", [0n], 0n, append(20, 1, 2), 1],
-  ["fewer entries in the place of more", [0n], 0n, append(15, 2, 2), 1],
+  ["too many entries to copy while writes are paused", [0n], 0n, append(21, 129), 2],
+  ["entries that replace the same number of entries", [0n], 0n, append(20, 1, 2), 1],
+  ["entries that replace a longer suffix", [0n], 0n, append(15, 2, 2), 1],
   ["a compaction", [0n], 0n, (log) => log.compact(10n), 1],
   ["a snapshot within the log", [0n], 0n, install(15n), 1],
-  ["a snapshot behind the log", [0n], 0n, install(2n ** 40n), 1],
-  ["the first other group", [0n], 7n, append(2, 20), 2],
+  ["a snapshot beyond the end of the log", [0n], 0n, install(2n ** 40n), 1],
+  ["the first group besides group 0", [0n], 7n, append(2, 20), 2],
   ["a few entries of another group", [7n], 7n, append(21, 1_024), 1],
-  ["more entries of another group than writes wait for", [7n], 7n, append(21, 1_025), 2],
+  ["too many entries of another group to copy during the pause", [7n], 7n, append(21, 1_025), 2],
   ["a snapshot of another group", [7n], 7n, install(15n), 1],
-])("the new file includes a last-moment change: %s", async (_, groupIds, groupId, happen, attempts) => {
+])("the new file includes a last-moment change: %s", async (_, groupIds, groupId, action, attempts) => {
   const folder = await filled(...groupIds);
   let expected: object[] = [];
   const count = beforeWritesWait(async () => {
-    await happen(await folder.group(groupId));
+    await action(await folder.group(groupId));
     expected = await stateOf(folder);
   });
   expect(await folder.logs.compactFile()).toBe(true);
@@ -99,11 +99,15 @@ test.each<[string, bigint[], bigint, (log: GroupLog) => Promise<unknown>, number
   await first.saveMembership(first.membership);
   await folder.logs.close();
   const stored = recordsIn(join(folder.dir, "raft.mdb"));
-  const ofFirst = stored.filter(({ name, value }) => name.startsWith("entries: ") && value.length > 0);
-  const ofOthers = stored.filter(({ name }) => name.startsWith("groups: l"));
+  const defaultGroupEntries = stored.filter(
+    ({ name, value }) => name.startsWith("entries: ") && value.length > 0,
+  );
+  const otherGroupEntries = stored.filter(({ name }) => name.startsWith("groups: l"));
   const again = await open(folder.dir);
-  expect(ofFirst).toHaveLength((await again.group(0n)).stats().entries);
-  expect(folder.logs.stats().garbageKeys).toBe(ofOthers.length - (await again.group(7n)).stats().entries);
+  expect(defaultGroupEntries).toHaveLength((await again.group(0n)).stats().entries);
+  expect(folder.logs.stats().garbageKeys).toBe(
+    otherGroupEntries.length - (await again.group(7n)).stats().entries,
+  );
   expect(await stateOf(again)).toEqual(expect.arrayContaining(expected));
 });
 
@@ -122,7 +126,7 @@ test.each([20, 200])("a missing entry among %d fails the compaction and is named
   onTestFinished(() => write.mockRestore());
   await (await folder.group(0n)).append(writeOf(entriesOf(2, last, 1)));
   const [environment] = write.mock.contexts;
-  if (!(environment instanceof LogEnvironment)) throw new Error("it was written to");
+  if (!(environment instanceof LogEnvironment)) throw new Error("no write reached the environment");
   await environment.write([changeOf({ removals: [15n] })]);
   await expect(folder.logs.compactFile()).rejects.toMatchObject({ code: "gap", key: "/raft/entry/15" });
   expect(recordsIn(environment.file).map(({ key }) => key)).toContainEqual(entryKey(BigInt(last)));

@@ -85,10 +85,10 @@ test("a cancelled compaction is not counted, and a failed one is logged once", a
 test("no compaction starts after stop(), even one that was checking free space", async () => {
   const freeBytes = vi.fn(async () => 2 ** 40);
   const { compaction, rewrite } = await decider({}, { freeBytes });
-  const [looking] = await Promise.all([compaction.run(), compaction.stop()]);
+  const [duringCheck] = await Promise.all([compaction.run(), compaction.stop()]);
   compaction.maybeRun();
-  expect(looking, "the one that was looking for room compacted").toBe(false);
-  expect(await compaction.run(), "one after the stop compacted").toBe(false);
+  expect(duringCheck, "the result of a run that was checking free space").toBe(false);
+  expect(await compaction.run(), "the result of a run after the stop").toBe(false);
   expect(freeBytes).toHaveBeenCalledOnce();
   expect(rewrite).not.toHaveBeenCalled();
 });

@@ -44,12 +44,12 @@ function replayed(stored: string): string {
 }
 
 test.each([
-  ["was cut off", "1/1! 2/2! 3/2 4/2 |", "3/2 4/2, committed up to 2"],
-  ["lay behind the end by then", "3/2 4/2 5/2 6/2! 8/2 |", "3/2 4/2, committed up to 2"],
-  ["was replaced before", "3/2 4/2! 3/3 4/3 |", "3/3 4/3, committed up to 2"],
-  ["is left of what was replaced, behind a gap", "4/2 3/3 4/3 |", "3/3 4/3, committed up to 2"],
-  ["was replaced since", "3/2 4/2 | 5/2! 6/2 4/3", "3/2 4/3, committed up to 2"],
-  ["was replaced since, and partly deleted", "3/2 | 5/2 4/3", "3/2 4/3, committed up to 2"],
+  ["was compacted", "1/1! 2/2! 3/2 4/2 |", "3/2 4/2, committed up to 2"],
+  ["is beyond the recorded last index", "3/2 4/2 5/2 6/2! 8/2 |", "3/2 4/2, committed up to 2"],
+  ["was replaced before the state record", "3/2 4/2! 3/3 4/3 |", "3/3 4/3, committed up to 2"],
+  ["remains from a replaced suffix, after a gap", "4/2 3/3 4/3 |", "3/3 4/3, committed up to 2"],
+  ["was replaced after the state record", "3/2 4/2 | 5/2! 6/2 4/3", "3/2 4/3, committed up to 2"],
+  ["belongs to a replaced, partly deleted suffix", "3/2 | 5/2 4/3", "3/2 4/3, committed up to 2"],
   ["was replaced by lower terms", "3/2 4/5 | 4/3 5/4", "3/2 4/3 5/4, committed up to 2"],
 ])("ignores an entry that %s: %s", (_, stored, log) => {
   expect(replayed(stored)).toBe(log);

@@ -33,8 +33,8 @@ const SEED = Number(process.env["COMPACTION_SEED"] ?? Math.floor(Math.random() *
 const HISTORIES = 12;
 const MIB = 1024 ** 2;
 
-const say = () => {};
-const SILENT: Logger = { debug: say, info: say, warn: say, error: say };
+const ignore = () => {};
+const SILENT: Logger = { debug: ignore, info: ignore, warn: ignore, error: ignore };
 
 /** Writes 1,000 entries of 4,000 bytes, then compacts the log up to index 600. */
 async function holedLog(dir: string, logger?: Logger): Promise<LmdbStorage> {
@@ -52,15 +52,15 @@ async function sizeOf(dir: string): Promise<number> {
 
 test("returns free pages to the file system and keeps the log", async () => {
   const dir = await temporaryFolder();
-  const told: object[] = [];
-  const log = await holedLog(dir, { ...SILENT, info: (fields) => told.push(fields) });
+  const logged: object[] = [];
+  const log = await holedLog(dir, { ...SILENT, info: (fields) => logged.push(fields) });
   const before = await sizeOf(dir);
   const { fileBytes: bytesBefore, freeBytes } = log.stats();
   expect(freeBytes).toBeGreaterThan(before / 3);
   expect(await log.compactFile()).toBe(true);
   expect(await sizeOf(dir)).toBeLessThan(before * 0.7);
   const { fileBytes, fileCompactions } = log.stats();
-  expect(told.at(-1)).toEqual({ fileBytes, givenBackBytes: bytesBefore - fileBytes });
+  expect(logged.at(-1)).toEqual({ fileBytes, givenBackBytes: bytesBefore - fileBytes });
   expect(fileBytes).toBeLessThan(before * 0.7);
   expect(fileCompactions).toBe(1);
   expect(contents(log)).toEqual(numbered(601, 1001, 1));
@@ -88,31 +88,31 @@ test("keeps the log when compacting repeatedly or closing meanwhile", async () =
 test("concurrent calls share one compaction", async () => {
   const log = await holedLog(await temporaryFolder());
   const [first, second] = await Promise.all([log.compactFile(), log.compactFile()]);
-  expect({ first, second }, "who is told that it was compacted").toEqual({ first: true, second: true });
+  expect({ first, second }, "both callers see the compaction succeed").toEqual({ first: true, second: true });
   expect(log.stats().fileCompactions).toBe(1);
 });
 
 test.each([
-  { freeBytes: 64 * MIB, usedBytes: 21 * MIB, isWorthIt: true },
-  { freeBytes: 64 * MIB - 1, usedBytes: MIB, isWorthIt: false },
-  { freeBytes: 64 * MIB, usedBytes: 22 * MIB, isWorthIt: false },
-])("applies the default thresholds: %j", async ({ freeBytes, usedBytes, isWorthIt }) => {
-  let looks = 0;
+  { freeBytes: 64 * MIB, usedBytes: 21 * MIB, isWorthwhile: true },
+  { freeBytes: 64 * MIB - 1, usedBytes: MIB, isWorthwhile: false },
+  { freeBytes: 64 * MIB, usedBytes: 22 * MIB, isWorthwhile: false },
+])("applies the default thresholds: %j", async ({ freeBytes, usedBytes, isWorthwhile }) => {
+  let checks = 0;
   const log = await openLog(await temporaryFolder(), {
     bootstrap: MEMBERS,
     clock: WITHOUT_TIMERS,
     freeBytes: async () => {
-      looks += 1;
+      checks += 1;
       return 2 ** 40;
     },
   });
   await log.append(writeOf(entriesOf(2, 20, 1), 20));
-  const looksBefore = looks;
+  const checksBefore = checks;
   onTestFinished(() => void vi.restoreAllMocks());
   const fileBytes = freeBytes + usedBytes;
   vi.spyOn(LogEnvironment.prototype, "stats").mockReturnValue({ fileBytes, usedBytes, freeBytes });
   await log.compact(10n);
-  expect(looks > looksBefore).toBe(isWorthIt);
+  expect(checks > checksBefore).toBe(isWorthwhile);
 });
 
 test.skipIf(process.platform !== "linux")(
@@ -247,7 +247,7 @@ test.each([0n, 1n])("aborts when group %d grows faster than it is copied", async
   let slices = 0;
   beforeCopying(groupId === 0n ? "writeRecords" : "writeItems", async () => {
     slices += 1;
-    if (slices > 50) throw new Error("it never ends");
+    if (slices > 50) throw new Error("the compaction did not abort");
     // This is more than one slice of the copy.
     await log.append(writeOf(entriesOf(last + 1, last + 1_100, 1)));
     last += 1_100;
@@ -295,7 +295,9 @@ test("a failed automatic compaction is logged and retried later", async () => {
   });
   await log.append(writeOf(entriesOf(2, 1001, 1, 4000), 1001));
   onTestFinished(() => void vi.restoreAllMocks());
-  vi.spyOn(LogEnvironment.prototype, "writeRecords").mockRejectedValueOnce(new Error("a disk that fails"));
+  vi.spyOn(LogEnvironment.prototype, "writeRecords").mockRejectedValueOnce(
+    new Error("injected disk failure"),
+  );
   await log.compact(950n);
   await expect.poll(() => errors).toEqual([expect.stringContaining("could not be compacted")]);
   expect(log.stats().fileCompactions).toBe(0);
@@ -306,22 +308,22 @@ test("a failed automatic compaction is logged and retried later", async () => {
 
 test("starts automatically when most of the file is free", async () => {
   const dir = await temporaryFolder();
-  let looks = 0;
+  let checks = 0;
   const log = await openLog(dir, {
     bootstrap: MEMBERS,
     compactFileBytes: MIB,
     clock: WITHOUT_TIMERS,
     freeBytes: async () => {
-      looks += 1;
+      checks += 1;
       return 2 ** 40;
     },
   });
   await log.append(writeOf(entriesOf(2, 1001, 1, 4000), 1001));
   const before = await sizeOf(dir);
-  const looksBefore = looks;
+  const checksBefore = checks;
   await log.compact(600n);
   expect(log.stats().freeBytes).toBeGreaterThan(log.stats().usedBytes);
-  expect(looks, "a log that is cut again and again would be copied each time").toBe(looksBefore);
+  expect(checks, "frequent log compactions must not each copy the file").toBe(checksBefore);
   await log.compact(950n);
   // Closing would wait for the running compaction or cancel it, leaving it to the next start.
   await expect.poll(() => log.stats().fileCompactions).toBe(1);
@@ -343,34 +345,35 @@ test("a mostly free file is compacted at the next start", async () => {
 test("needs free space only for the live data plus a margin", async () => {
   const dir = await temporaryFolder();
   await (await holedLog(dir)).close();
-  let roomBytes = 0;
+  let availableBytes = 0;
   const log = await openLog(dir, {
-    freeBytes: async () => roomBytes,
+    freeBytes: async () => availableBytes,
     compactFileBytes: Number.POSITIVE_INFINITY,
   });
   const { fileBytes, freeBytes } = log.stats();
-  roomBytes = fileBytes - freeBytes;
+  availableBytes = fileBytes - freeBytes;
   expect(await log.compactFile()).toBe(false);
   expect(log.stats()).toMatchObject({ fileBytes, fileCompactions: 0 });
-  roomBytes += 16 * MIB;
+  availableBytes += 16 * MIB;
   expect(await log.compactFile()).toBe(true);
   expect(log.stats().fileBytes).toBeLessThan(fileBytes);
 });
 
 test("warns once per space shortage, and proceeds if free space is unknown", async () => {
-  let roomBytes: number | undefined = 2 ** 40;
+  let availableBytes: number | undefined = 2 ** 40;
   const warnings: string[] = [];
   const log = await openLog(await temporaryFolder(), {
     bootstrap: MEMBERS,
     compactFileBytes: Number.POSITIVE_INFINITY,
     freeBytes: async () => {
-      if (roomBytes === undefined) throw new Error("no such call");
-      return roomBytes;
+      if (availableBytes === undefined) throw new Error("statfs is not supported");
+      return availableBytes;
     },
     logger: { ...SILENT, warn: (_, message) => warnings.push(message) },
   });
   const outcomes: [boolean, number][] = [];
-  for (roomBytes of [0, 0, 2 ** 40, 0, undefined]) outcomes.push([await log.compactFile(), warnings.length]);
+  for (availableBytes of [0, 0, 2 ** 40, 0, undefined])
+    outcomes.push([await log.compactFile(), warnings.length]);
   expect(outcomes).toEqual([
     [false, 1],
     [false, 1],
@@ -381,25 +384,25 @@ test("warns once per space shortage, and proceeds if free space is unknown", asy
 });
 
 describe("changes during a file compaction", () => {
-  const SOME = numbered(2, 300, 1);
+  const INITIAL_ENTRIES = numbered(2, 300, 1);
   test.each<[string, bigint[], (logs: GroupLogs) => Promise<unknown>, [bigint, string[]][]]>([
     [
-      "the first group beside group 0",
+      "the first group besides group 0",
       [],
       async (logs) => (await openGroup(logs, 1n)).append(writeOf(entriesOf(2, 5, 1))),
       [[1n, numbered(2, 5, 1)]],
     ],
-    ["the end of a group", [1n, 2n], (logs) => logs.removeGroup(1n), [[2n, SOME]]],
+    ["the removal of a group", [1n, 2n], (logs) => logs.removeGroup(1n), [[2n, INITIAL_ENTRIES]]],
     [
       "another group",
       [1n],
       async (logs) => (await openGroup(logs, 2n)).append(writeOf(entriesOf(2, 5, 1))),
       [
-        [1n, SOME],
+        [1n, INITIAL_ENTRIES],
         [2n, numbered(2, 5, 1)],
       ],
     ],
-  ])("the new file reflects %s", async (_name, others, happen, left) => {
+  ])("the new file reflects %s", async (_name, others, action, left) => {
     const dir = await temporaryFolder();
     const logs = await openGroups(dir, { compactFileBytes: Number.POSITIVE_INFINITY });
     for (const groupId of [0n, ...others])
@@ -410,14 +413,14 @@ describe("changes during a file compaction", () => {
       this: LogEnvironment,
       ...args
     ) {
-      await happen(logs);
+      await action(logs);
       return Reflect.apply(writeRecords, this, args);
     });
     expect(await logs.compactFile()).toBe(true);
     await logs.close();
     const again = await openGroups(dir);
     const found = again.groupIds.map(async (groupId) => [groupId, contents(await openGroup(again, groupId))]);
-    expect(await Promise.all(found)).toEqual([[0n, SOME], ...left]);
+    expect(await Promise.all(found)).toEqual([[0n, INITIAL_ENTRIES], ...left]);
     expect(again.isRemoved(1n)).toBe(!left.some(([groupId]) => groupId === 1n));
   });
 });
@@ -425,17 +428,17 @@ describe("changes during a file compaction", () => {
 test("starts on an idle log as soon as a nearly full disk has enough space", async () => {
   const dir = await temporaryFolder();
   await (await holedLog(dir)).close();
-  let roomBytes = 0;
+  let availableBytes = 0;
   const warnings: string[] = [];
   const log = await openLog(dir, {
-    freeBytes: async () => roomBytes,
+    freeBytes: async () => availableBytes,
     // This exceeds the file's free bytes, but a fraction of it is enough while space is short.
     compactFileBytes: 8 * MIB,
     logger: { ...SILENT, warn: (_, message) => warnings.push(message) },
     clock: { ...systemClock, after: (delayMs, run) => systemClock.after(delayMs / 100, run) },
   });
   await expect.poll(() => warnings).toHaveLength(1);
-  roomBytes = 100 * MIB;
+  availableBytes = 100 * MIB;
   await expect.poll(() => log.stats().fileCompactions).toBe(1);
   expect(log.space.state).not.toBe("ok");
   expect(warnings).toEqual(["not enough disk space to compact the log file: neededBytes must be free"]);
@@ -446,7 +449,7 @@ test("removes the temporary files of a compaction interrupted by a crash", async
   await (await holedLog(dir)).close();
   await writeFile(join(dir, "raft-new-7.mdb"), "half a file");
   await writeFile(join(dir, "raft-new-7.mdb-lock"), "");
-  await writeFile(join(dir, "raft-copy.mdb"), "an operator's");
+  await writeFile(join(dir, "raft-copy.mdb"), "an operator's copy");
   expect(contents(await openLog(dir))).toEqual(numbered(601, 1001, 1));
   expect((await readdir(dir)).filter((name) => name.startsWith("raft-"))).toEqual(["raft-copy.mdb"]);
 });
@@ -477,8 +480,8 @@ describe("a batch concurrent with the free-space check", () => {
     await begun;
     return { written };
   };
-  const filled = async (dir: string, look: () => Promise<unknown>): Promise<LmdbStorage> => {
-    const freeBytes = () => look().then(() => 2 ** 40);
+  const filled = async (dir: string, onCheck: () => Promise<unknown>): Promise<LmdbStorage> => {
+    const freeBytes = () => onCheck().then(() => 2 ** 40);
     const log = await openLog(dir, {
       bootstrap: MEMBERS,
       compactFileBytes: Number.POSITIVE_INFINITY,
@@ -490,18 +493,18 @@ describe("a batch concurrent with the free-space check", () => {
   };
 
   test("is not waited for if it has already finished", async () => {
-    let underWay: Promise<void> | undefined;
+    let inFlight: Promise<void> | undefined;
     const dir = await temporaryFolder();
-    const log = await filled(dir, async () => underWay);
-    ({ written: underWay } = await replace(log));
+    const log = await filled(dir, async () => inFlight);
+    ({ written: inFlight } = await replace(log));
     expect(await log.compactFile()).toBe(true);
     expect(contents(log)).toEqual(REPLACED);
   }, 10_000);
 
   test("replaces the old entries in the new file if it is still in flight", async () => {
     const dir = await temporaryFolder();
-    let look = async (): Promise<unknown> => undefined;
-    const log = await filled(dir, () => look());
+    let onCheck = async (): Promise<unknown> => undefined;
+    const log = await filled(dir, () => onCheck());
     const { writeRecords } = LogEnvironment.prototype;
     // The batch reaches the disk after everything before the replaced entries is copied, which takes three slices.
     let slices = 0;
@@ -517,7 +520,7 @@ describe("a batch concurrent with the free-space check", () => {
       if (slices === 3) onCopied();
       return Reflect.apply(writeRecords, this, args);
     });
-    look = () => replace(log, copied);
+    onCheck = () => replace(log, copied);
     expect(await log.compactFile()).toBe(true);
     expect(contents(log)).toEqual(REPLACED);
     await log.close();
@@ -552,7 +555,10 @@ describe(`file compaction with random concurrent writes (seed ${SEED})`, () => {
     const inspector = await LogInspector.open(dir);
     const report = await verifyLog(inspector);
     await inspector.close();
-    expect(report, "what was cut or replaced meanwhile").toMatchObject({ problems: [], leftovers: 0 });
+    expect(report, "compacted and replaced entries leave no leftovers").toMatchObject({
+      problems: [],
+      leftovers: 0,
+    });
     const again = await openLog(dir, { cacheBytes: 0 });
     expect(contents(again)).toEqual(writer.expected);
     expect(again.storage.firstIndex()).toBe(writer.first);

@@ -53,7 +53,7 @@ test("a new commit index is flushed only with mustSync, entries or a snapshot", 
   const { log } = await filled();
   const writes: Readonly<Record<string, LogWrite>> = {
     alone: { ...writeOf([], 21), mustSync: false },
-    "as its caller wants": writeOf([], 22),
+    "with mustSync": writeOf([], 22),
     "with entries": { ...writeOf(entriesOf(31, 31, 1), 23), mustSync: false },
     "with a snapshot": { ...install(40n), hardState: newHardState(1n, 0n, 40n), mustSync: false },
   };
@@ -63,7 +63,7 @@ test("a new commit index is flushed only with mustSync, entries or a snapshot", 
     await log.append(write);
     if (log.stats().batches > batches) written.push(name);
   }
-  expect(written).toEqual(["as its caller wants", "with entries", "with a snapshot"]);
+  expect(written).toEqual(["with mustSync", "with entries", "with a snapshot"]);
 });
 
 describe("a snapshot", () => {
@@ -102,7 +102,7 @@ describe("a snapshot", () => {
     expect(logger.error.mock.calls).toEqual([
       [{ error, group: 7n }, expect.stringContaining("invalid write")],
     ]);
-    expect(onFatal, "the file is sound").not.toHaveBeenCalled();
+    expect(onFatal, "the file is intact, so the error is not fatal").not.toHaveBeenCalled();
     await expect(log.compactFile()).rejects.toBe(error);
     await log.close();
     await expect(openGroup(logs, 7n)).rejects.toMatchObject({ code: "closed", cause: error });
@@ -128,7 +128,7 @@ test("the caller may modify an address right after saving it", async () => {
 
 test("entries leave the cache when read for applying, but not when read for a peer", async () => {
   const [entry] = entriesOf(2, 2, 1);
-  if (entry === undefined) throw new Error("there is one");
+  if (entry === undefined) throw new Error("expected an entry");
   const recordBytes = ENTRY_HEADER_BYTES + entry.data.length;
   const { log } = await filled({ cacheBytes: 2 * recordBytes });
   const heldAfter = (purpose: "ready" | "other", fitting: number): number => {

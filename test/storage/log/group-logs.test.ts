@@ -36,9 +36,9 @@ const SEED = Number(process.env["GROUPS_SEED"] ?? Math.floor(Math.random() * 2 *
 const HISTORIES = 2;
 
 describe.each([
-  { name: "whose file is opened again", cacheBytes: undefined, reopensFile: true },
+  { name: "with the file reopened", cacheBytes: undefined, reopensFile: true },
   { name: "without a cache", cacheBytes: 0, reopensFile: true },
-  { name: "that is closed and opened while the others go on", cacheBytes: 0, reopensFile: false },
+  { name: "reopened while the others keep running", cacheBytes: 0, reopensFile: false },
 ])("a group among others, $name", ({ cacheBytes, reopensFile }) => {
   const open = async (dir: string): Promise<DurableLogUnderTest> => {
     const logs = await openGroups(dir, { cacheBytes });
@@ -88,17 +88,13 @@ describe("groups that share a file", () => {
     ["a snapshot", (log) => log.append(snapshotAt(50)), []],
     ["a compaction", (log) => log.compact(20n), numbered(21, 30, 1)],
     [
-      "another leader",
+      "entries replaced by a new leader",
       (log) => log.append(writeOf(entriesOf(25, 26, 2))),
       [...numbered(2, 24, 1), "25/2", "26/2"],
     ],
-    [
-      "an append that cannot be right",
-      (log) => log.append(writeOf(entriesOf(90, 90, 1))).catch(() => {}),
-      FIRST,
-    ],
-    ["its end", (log) => log.close(), FIRST],
-  ])("other groups are not affected by one group's event: %s", async (_name, happen, left) => {
+    ["an invalid append", (log) => log.append(writeOf(entriesOf(90, 90, 1))).catch(() => {}), FIRST],
+    ["closing the group", (log) => log.close(), FIRST],
+  ])("other groups are not affected by one group's event: %s", async (_name, action, left) => {
     const dir = await temporaryFolder();
     const logs = await openGroups(dir);
     const [first, second, third] = await Promise.all([
@@ -107,7 +103,7 @@ describe("groups that share a file", () => {
       openGroup(logs, 2n),
     ]);
     for (const log of [first, second, third]) await log.append(writeOf(entriesOf(2, 30, 1), 20));
-    await happen(second);
+    await action(second);
     for (const log of [first, third]) {
       await log.append(writeOf(entriesOf(31, 40, 1), 31));
       expect(contents(log)).toEqual(numbered(2, 40, 1));
@@ -160,7 +156,7 @@ test("a closed folder rejects every call", async () => {
   const stats = first.stats();
   await logs.close();
   expect(await refusals(logs, first)).toEqual(new Set(["closed"]));
-  expect(first.stats(), "whoever looks at it sees what it was").toEqual(stats);
+  expect(first.stats(), "a closed log still reports its last stats").toEqual(stats);
 });
 
 /** Calls every operation and returns the set of outcomes. */
@@ -174,13 +170,13 @@ async function refusals(logs: GroupLogs, log: GroupLog): Promise<ReadonlySet<str
     () => log.compact(1n),
     () => log.compactFile(),
   ];
-  const answers = calls.map((call) =>
+  const outcomes = calls.map((call) =>
     call().then(
       () => `${call}: done`,
       (error: StorageFault) => error.code,
     ),
   );
-  return new Set(await Promise.all(answers));
+  return new Set(await Promise.all(outcomes));
 }
 
 test.each([0n, 1n])(
@@ -218,9 +214,9 @@ test("groups share one cache limit, and closed groups release their share", asyn
   for (const log of groups) await fill(log, 200);
   const cached = groups.map((log) => log.stats().cachedBytes);
   expect(cached.reduce((sum, bytes) => sum + bytes, 0)).toBeLessThanOrEqual(cacheBytes);
-  expect([cached[0], cached[9]], "what came last stays").toEqual([0, 200 * entryBytes]);
+  expect([cached[0], cached[9]], "the most recent entries stay cached").toEqual([0, 200 * entryBytes]);
   const [last, ...others] = groups.toReversed();
-  if (last === undefined) throw new Error("there are groups");
+  if (last === undefined) throw new Error("expected at least one group");
   await Promise.all(others.map((log) => log.close()));
   await fill(last, 700);
   expect(last.stats().cachedBytes).toBe(900 * entryBytes);
@@ -371,7 +367,7 @@ describe("compacted entries of groups", () => {
     const space = { quotaBytes: 200_000, minFreeBytes: 0, reserveBytes: 0 };
     const { logs, groups } = await fill(await temporaryFolder(), { space }, 24);
     const [log] = groups;
-    if (log === undefined) throw new Error("there are groups");
+    if (log === undefined) throw new Error("expected at least one group");
     await vi.waitFor(() => expect(log.space.state).not.toBe("ok"), 10_000);
     await Promise.all(groups.map((each) => each.compact(201n)));
     expect(logs.stats()).toMatchObject({ garbageKeys: 0, space: "ok" });
@@ -383,7 +379,7 @@ describe("compacted entries of groups", () => {
 describe("damage", () => {
   test.each([
     ["an entry", "17/1 ", "checksum", "/group/2/raft/entry/17"],
-    ["the members", "node-2:4002", "checksum", "/group/2/raft/conf_state"],
+    ["the membership", "node-2:4002", "checksum", "/group/2/raft/conf_state"],
   ])("damage to %s rejects only that group and names the record", async (_name, text, code, key) => {
     const dir = await temporaryFolder();
     const logs = await openGroups(dir);
@@ -398,19 +394,19 @@ describe("damage", () => {
     }
     await logs.close();
     flipBit(join(dir, "raft.mdb"), text);
-    const leftOfIt = () =>
+    const remainingRecords = () =>
       recordsIn(join(dir, "raft.mdb")).flatMap((record) =>
         readGroupKey(record.key)?.groupId === 2n ? [`${record.key.toString("hex")} ${record.value}`] : [],
       );
-    const before = leftOfIt();
+    const before = remainingRecords();
     expect(before.length).toBeGreaterThan(19);
     const again = await openGroups(dir);
     for (const groupId of [0n, 1n])
       expect(contents(await openGroup(again, groupId))).toEqual(numbered(2, 20, 3));
     await expect(openGroup(again, 2n)).rejects.toMatchObject({ code, key });
     // The damaged group's records are kept until the group is removed.
-    expect(await again.compactFile(), "the file is written anew").toBe(true);
-    expect(leftOfIt()).toEqual(before);
+    expect(await again.compactFile(), "the file is compacted").toBe(true);
+    expect(remainingRecords()).toEqual(before);
     await expect(openGroup(again, 2n)).rejects.toMatchObject({ code, key });
     await again.removeGroup(2n);
     await again.close();
@@ -436,8 +432,8 @@ describe("damage", () => {
       await again.close();
       outcomes.push(`${found.kind === "entry" ? found.index : found.name}: ${outcome}`);
     }
-    const sound = [...numbered(2, 4, 1), ...numbered(5, 7, 2)];
-    const replaced = [5, 6].map((index) => `${index}: ${sound}`);
+    const intact = [...numbered(2, 4, 1), ...numbered(5, 7, 2)];
+    const replaced = [5, 6].map((index) => `${index}: ${intact}`);
     const needed = (name: number | string) => `${name}: checksum`;
     expect(outcomes).toEqual([
       ...["/raft/conf_state", "/raft/state", 2, 3, 4].map(needed),

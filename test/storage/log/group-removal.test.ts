@@ -55,7 +55,7 @@ test("a removed group leaves only a tombstone, and cannot be opened", async () =
   await Promise.all([gone, stays].map((log) => log.append(writeOf(entriesOf(2, 30, 1)))));
   await logs.removeGroup(5n);
   await expect(gone.append(writeOf(entriesOf(31, 31, 1)))).rejects.toMatchObject({ code: "closed" });
-  expect(gone.stats().cachedBytes, "what it kept in memory").toBe(0);
+  expect(gone.stats().cachedBytes, "the removed group's cache is released").toBe(0);
   expect(contents(stays)).toEqual(numbered(2, 30, 1));
   const check = async (opened: GroupLogs): Promise<void> => {
     expect(opened.groupIds).toEqual([6n]);
@@ -68,8 +68,8 @@ test("a removed group leaves only a tombstone, and cannot be opened", async () =
   await check(logs);
   await logs.close();
   const records = recordsIn(join(dir, "raft.mdb")).map(({ name }) => name);
-  const ofGroup = records.filter((name) => name.startsWith("groups: g\0\0\0\0\0\0\0\x05"));
-  expect(ofGroup).toEqual([expect.stringMatching(/\/raft\/removed$/)]);
+  const groupRecords = records.filter((name) => name.startsWith("groups: g\0\0\0\0\0\0\0\x05"));
+  expect(groupRecords).toEqual([expect.stringMatching(/\/raft\/removed$/)]);
   const again = await openGroups(dir);
   await check(again);
   expect(contents(await openGroup(again, 6n))).toEqual(numbered(2, 30, 1));
@@ -131,20 +131,20 @@ test("removeGroup() resolves only once the removal is durable, also when repeate
   const logs = await openGroups(await temporaryFolder());
   await (await openGroup(logs, 5n)).append(writeOf(entriesOf(2, 30, 1)));
   const { release } = holdNextBatch();
-  let answers = 0;
+  let settledCalls = 0;
   const remove = () =>
     logs.removeGroup(5n).then(() => {
-      answers += 1;
+      settledCalls += 1;
     });
   const removals = [remove(), remove()];
   for (let turn = 0; turn < QUIET_TURNS; turn += 1) await nextTurn();
   removals.push(remove());
   await nextTurn();
-  expect([answers, logs.groupIds]).toEqual([0, []]);
+  expect([settledCalls, logs.groupIds]).toEqual([0, []]);
   release();
   await Promise.all(removals);
   await remove();
-  expect(answers).toBe(4);
+  expect(settledCalls).toBe(4);
 });
 
 test("a group removed while opening yields a closed log", async () => {

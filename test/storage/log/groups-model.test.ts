@@ -13,7 +13,7 @@ import { propertyRuns } from "../../support/property.js";
 import { contents, entriesOf, MEMBERS, numbered, openGroups, temporaryFolder, writeOf } from "../support.js";
 
 const SPACE = { quotaBytes: 1, minFreeBytes: 0, reserveBytes: 0 };
-const AT_ONCE = 3;
+const CONCURRENT_GROUPS = 3;
 
 const KINDS = ["append", "append", "append", "replace", "cut", "damage", "remove", "compact file"] as const;
 
@@ -24,7 +24,7 @@ interface Step {
 }
 
 const step: fc.Arbitrary<Step> = fc.record({
-  nth: fc.nat(AT_ONCE - 1),
+  nth: fc.nat(CONCURRENT_GROUPS - 1),
   kind: fc.constantFrom(...KINDS),
   size: fc.integer({ min: 1, max: 20 }),
 });
@@ -51,7 +51,7 @@ class Folder {
   readonly #groups = new Map<bigint, Model | "checksum" | "removed">();
 
   /** IDs of the groups in use. A removed group is replaced by a new one. */
-  readonly #ids = Array.from({ length: AT_ONCE }, (_, nth) => BigInt(nth + 1));
+  readonly #ids = Array.from({ length: CONCURRENT_GROUPS }, (_, nth) => BigInt(nth + 1));
 
   private constructor(
     private readonly dir: string,
@@ -75,7 +75,7 @@ class Folder {
       // Removing an unknown group leaves its ID free.
       if (this.#groups.has(groupId)) {
         this.#groups.set(groupId, "removed");
-        this.#ids[nth] = groupId + BigInt(AT_ONCE);
+        this.#ids[nth] = groupId + BigInt(CONCURRENT_GROUPS);
       }
     } else if (typeof model === "string") {
       await expect(this.#open(groupId)).rejects.toMatchObject({ code: model });

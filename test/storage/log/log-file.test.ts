@@ -29,7 +29,7 @@ const CALLS = 2;
 /** Event loop turns needed for finished work to wake its continuations. */
 const QUIET_TURNS = 5;
 /** A busy disk may take this long and still succeed. */
-const PATIENCE_MS = 10_000;
+const TIMEOUT_MS = 10_000;
 
 /** The asynchronous lmdb operations. */
 const OPERATIONS = ["write", "writeRecords", "writeItems", "prepareForGroups", "close"] as const;
@@ -73,7 +73,7 @@ class Steps {
   readonly isHit: Promise<void>;
   readonly #undo: (() => void)[] = [];
   #count = 0;
-  #underWay = 0;
+  #inFlight = 0;
   #stuck: { readonly environment: object; readonly released: Promise<void> } | undefined;
   #onHit: () => void = () => {};
   #release: () => void = () => {};
@@ -81,7 +81,7 @@ class Steps {
   constructor(
     private readonly name: string,
     private readonly nth: number,
-    private readonly fate: "fails" | "never ends",
+    private readonly failureMode: "fails" | "hangs",
   ) {
     this.isHit = new Promise((resolve) => {
       this.#onHit = resolve;
@@ -96,7 +96,7 @@ class Steps {
 
   /** True when nothing is in flight except the hanging call. */
   get isQuiet(): boolean {
-    return this.#underWay === 0 && !process.getActiveResourcesInfo().some((name) => name.startsWith("FSReq"));
+    return this.#inFlight === 0 && !process.getActiveResourcesInfo().some((name) => name.startsWith("FSReq"));
   }
 
   /** Removes the hooks and releases the hanging call. */
@@ -119,28 +119,28 @@ class Steps {
     if (name === this.name && this.#count === this.nth + 1) {
       this.hasHit = true;
       this.#onHit();
-      if (this.fate === "fails") throw new Error("EIO: as the test wants it");
+      if (this.failureMode === "fails") throw new Error("EIO: injected failure");
       const released = new Promise<void>((resolve) => {
         this.#release = resolve;
       });
       this.#stuck = { environment, released };
       await released;
     } else if (name === "close" && this.#stuck?.environment === environment) await this.#stuck.released;
-    this.#underWay += 1;
+    this.#inFlight += 1;
     try {
       return await real();
     } finally {
-      this.#underWay -= 1;
+      this.#inFlight -= 1;
     }
   }
 }
 
 /** Runs a workload on three groups and records the acknowledged writes. */
-class Life {
+class Workload {
   readonly #acknowledged = new Map<bigint, readonly string[]>();
   #isRemoved = false;
 
-  async live(logs: GroupLogs, snapshots: SnapshotFiles): Promise<void> {
+  async run(logs: GroupLogs, snapshots: SnapshotFiles): Promise<void> {
     const groups = await Promise.all(
       [0n, 1n, 2n].map((groupId) => openGroup(logs, groupId, { snapshots, bootstrap: MEMBERS })),
     );
@@ -173,9 +173,9 @@ class Life {
 }
 
 /** Returns a logger that collects error messages. */
-function errorsTo(told: string[]): Logger {
-  const say = (): void => {};
-  return { debug: say, info: say, warn: say, error: (_, message) => told.push(message) };
+function errorsTo(logged: string[]): Logger {
+  const ignore = (): void => {};
+  return { debug: ignore, info: ignore, warn: ignore, error: (_, message) => logged.push(message) };
 }
 
 /** Checks for a writable descriptor only, because an unfinished copy may still be reading the file. */
@@ -192,12 +192,12 @@ function isWrittenTo(file: string): boolean {
   });
 }
 
-describe.skipIf(process.platform !== "linux").each(["fails", "never ends"] as const)(
+describe.skipIf(process.platform !== "linux").each(["fails", "hangs"] as const)(
   "an lmdb operation that %s",
-  (fate) => {
+  (failureMode) => {
     test.each(OPERATIONS)("loses no acknowledged write: %s", async (name) => {
       for (let nth = 0; nth < CALLS; nth += 1) {
-        const isHit = await liveWith(name, nth, fate);
+        const isHit = await runWithFault(name, nth, failureMode);
         if (nth === 0) expect(isHit).toBe(true);
       }
     });
@@ -225,13 +225,18 @@ test("an idle open log does not keep the process alive", async () => {
 });
 
 test("opening is logged at info level for group 0, and at debug level for others", async () => {
-  const told: string[] = [];
-  const tell = (level: string) => (fields: object) =>
-    told.push(`${level}: ${"group" in fields ? fields.group : 0}`);
-  const logger = { debug: tell("debug"), info: tell("info"), warn: tell("warn"), error: tell("error") };
+  const logged: string[] = [];
+  const record = (level: string) => (fields: object) =>
+    logged.push(`${level}: ${"group" in fields ? fields.group : 0}`);
+  const logger = {
+    debug: record("debug"),
+    info: record("info"),
+    warn: record("warn"),
+    error: record("error"),
+  };
   const logs = await openGroups(await temporaryFolder(), { logger });
   for (const groupId of [0n, 7n]) await openGroup(logs, groupId);
-  expect(told).toEqual(["info: 0", "debug: 7"]);
+  expect(logged).toEqual(["info: 0", "debug: 7"]);
 });
 
 test("close() flushes deferred writes before closing the file", async () => {
@@ -266,16 +271,16 @@ test.each([
 ])("with watchdogMs %s, a write times out after %d ms and onFatal is called once", async (watchdogMs, ms) => {
   const clock = new TestClock();
   const fatal: Error[] = [];
-  const told: string[] = [];
+  const logged: string[] = [];
   const logs = await openGroups(await temporaryFolder(), {
     clock,
-    logger: errorsTo(told),
+    logger: errorsTo(logged),
     watchdogMs,
     freeBytes: async () => 2 ** 40,
     onFatal: (error) => fatal.push(error),
   });
   const log = await openGroup(logs, 0n);
-  const steps = new Steps("write", 0, "never ends");
+  const steps = new Steps("write", 0, "hangs");
   onTestFinished(() => steps.end());
   const begunMs = clock.nowMs();
   const written = log.append(writeOf(entriesOf(2, 5, 1))).catch((error: unknown) => error);
@@ -287,25 +292,25 @@ test.each([
     message: expect.stringContaining(`within ${ms} ms`),
   });
   expect(fatal).toEqual([await written]);
-  expect(told).toEqual([expect.stringContaining("the log has failed")]);
+  expect(logged).toEqual([expect.stringContaining("the log has failed")]);
 });
 
-async function liveWith(name: string, nth: number, fate: "fails" | "never ends"): Promise<boolean> {
+async function runWithFault(name: string, nth: number, failureMode: "fails" | "hangs"): Promise<boolean> {
   const dir = realpathSync(await temporaryFolder());
   const snapshots = await SnapshotFiles.open(join(dir, "snapshots"));
   const clock = new TestClock();
-  const told: string[] = [];
+  const logged: string[] = [];
   const logs = await openGroups(dir, {
     clock,
-    logger: errorsTo(told),
+    logger: errorsTo(logged),
     freeBytes: async () => 2 ** 40,
     compactFileBytes: Number.POSITIVE_INFINITY,
   });
-  const steps = new Steps(name, nth, fate);
+  const steps = new Steps(name, nth, failureMode);
   onTestFinished(() => steps.end());
-  const life = new Life();
-  const lived = life.live(logs, snapshots).catch(() => {});
-  await Promise.race([lived, steps.isHit]);
+  const workload = new Workload();
+  const finished = workload.run(logs, snapshots).catch(() => {});
+  await Promise.race([finished, steps.isHit]);
   let isClosed = false;
   const end = (): void => {
     isClosed = true;
@@ -316,16 +321,18 @@ async function liveWith(name: string, nth: number, fate: "fails" | "never ends")
     quiet = steps.hasHit && steps.isQuiet ? quiet + 1 : 0;
     if (quiet > QUIET_TURNS) clock.pass();
   }
-  expect(clock.timers, `call ${nth}: keep the process alive`).toBe(0);
-  if (fate === "never ends" && steps.hasHit)
-    expect(clock.nowMs(), `call ${nth}: given up after`).toBeGreaterThanOrEqual(PATIENCE_MS);
+  expect(clock.timers, `call ${nth}: timers that keep the process alive`).toBe(0);
+  if (failureMode === "hangs" && steps.hasHit)
+    expect(clock.nowMs(), `call ${nth}: time until the timeout`).toBeGreaterThanOrEqual(TIMEOUT_MS);
   const holder = await findHolder(dir);
-  expect(holder !== undefined, `call ${nth}: is locked`).toBe(isWrittenTo(join(dir, LOG)));
-  const isStuck = told.some((message) => message.includes("does not close the file"));
-  expect(isStuck, `call ${nth}: what to do is said`).toBe(holder !== undefined && fate === "never ends");
+  expect(holder !== undefined, `call ${nth}: the folder is locked`).toBe(isWrittenTo(join(dir, LOG)));
+  const isStuck = logged.some((message) => message.includes("does not close the file"));
+  expect(isStuck, `call ${nth}: the error explains the remedy`).toBe(
+    holder !== undefined && failureMode === "hangs",
+  );
   const copy = await temporaryFolder();
   if (holder !== undefined) copyFileSync(join(dir, LOG), join(copy, LOG));
   steps.end();
-  await life.requireIn(holder === undefined ? dir : copy);
+  await workload.requireIn(holder === undefined ? dir : copy);
   return steps.hasHit;
 }

@@ -75,17 +75,17 @@ const lastOf = ({ boundary, entries }: Model): bigint => boundary.index + BigInt
 
 /** A cache that tracks the bytes and entries reported to it. */
 class WatchedCache extends EntryCache {
-  readonly told = { bytes: 0, entries: 0 };
+  readonly reported = { bytes: 0, entries: 0 };
 
   override added(log: CachingLog, bytes: number): void {
-    this.told.bytes += bytes;
-    this.told.entries += 1;
+    this.reported.bytes += bytes;
+    this.reported.entries += 1;
     super.added(log, bytes);
   }
 
   override removed(bytes: number, entries: number): void {
-    this.told.bytes -= bytes;
-    this.told.entries -= entries;
+    this.reported.bytes -= bytes;
+    this.reported.entries -= entries;
     super.removed(bytes, entries);
   }
 }
@@ -102,7 +102,7 @@ class Harness {
   readonly #view: LogView;
   #extent: LogExtent = { boundary: { index: 0n, term: 0n }, last: 0n };
   #queue: { readonly change: LogChange; readonly after: Model }[] = [];
-  #underWay: { readonly changes: number; readonly apply: () => void } | undefined;
+  #inFlight: { readonly changes: number; readonly apply: () => void } | undefined;
   #term = 1n;
   #applied = 0n;
 
@@ -118,7 +118,7 @@ class Harness {
         for (let index = low; index < high; index += 1n) {
           const entry = this.#disk.get(index);
           if (entry === undefined)
-            throw new Error(`entry ${index} was read from the disk before it was there`);
+            throw new Error(`entry ${index} was read from the disk before it was written`);
           bytes += entrySize(entry);
           if (bytes > maxBytes && result.length > 0) break;
           result.push(entry);
@@ -161,10 +161,10 @@ class Harness {
 
   /** Writes and applies everything, then compares the disk with the model, dead keys included. */
   drain(): void {
-    while (this.#queue.length > 0 || this.#underWay !== undefined || !this.#garbage.isEmpty) {
+    while (this.#queue.length > 0 || this.#inFlight !== undefined || !this.#garbage.isEmpty) {
       this.#form(4);
       this.#finish();
-      if (this.#queue.length === 0 && this.#underWay === undefined && !this.#garbage.isEmpty) {
+      if (this.#queue.length === 0 && this.#inFlight === undefined && !this.#garbage.isEmpty) {
         const change = planBatch(this.#log, [], 100);
         for (const index of change.removals) this.#disk.delete(index);
       }
@@ -179,7 +179,7 @@ class Harness {
     expect(() => this.#view.term(lastOf(this.model) + 1n)).toThrow(StorageError);
     if (index > 0n) expect(() => this.#view.term(index - 1n)).toThrow(StorageError);
     this.#view.release();
-    expect([this.#view.cachedBytes, this.#cache.told]).toEqual([0, { bytes: 0, entries: 0 }]);
+    expect([this.#view.cachedBytes, this.#cache.reported]).toEqual([0, { bytes: 0, entries: 0 }]);
   }
 
   compareView(): void {
@@ -191,7 +191,7 @@ class Harness {
     const all = this.#view.entries(boundary.index + 1n, lastOf(this.model) + 1n, Number.POSITIVE_INFINITY);
     requireSame(all, entries);
     const { cachedBytes } = this.#view;
-    expect(this.#cache.told).toEqual({ bytes: cachedBytes, entries: cachedBytes / RECORD_BYTES });
+    expect(this.#cache.reported).toEqual({ bytes: cachedBytes, entries: cachedBytes / RECORD_BYTES });
     expect(cachedBytes).toBeLessThanOrEqual(entries.length * RECORD_BYTES);
   }
 
@@ -231,7 +231,7 @@ class Harness {
   }
 
   #form(changes: number): void {
-    if (this.#underWay !== undefined) return;
+    if (this.#inFlight !== undefined) return;
     const batch = this.#queue.slice(0, changes);
     const newest = batch[batch.length - 1];
     if (newest === undefined) return;
@@ -240,7 +240,7 @@ class Harness {
       batch.map((queued) => queued.change),
       2,
     );
-    this.#underWay = {
+    this.#inFlight = {
       changes: batch.length,
       apply: () => {
         for (const index of change.removals) this.#disk.delete(index);
@@ -252,10 +252,10 @@ class Harness {
   }
 
   #finish(): void {
-    if (this.#underWay === undefined) return;
-    this.#underWay.apply();
-    this.#queue = this.#queue.slice(this.#underWay.changes);
-    this.#underWay = undefined;
+    if (this.#inFlight === undefined) return;
+    this.#inFlight.apply();
+    this.#queue = this.#queue.slice(this.#inFlight.changes);
+    this.#inFlight = undefined;
     let durable = this.#extent.last;
     for (const { change } of this.#queue) {
       if (change.reset !== undefined) return;

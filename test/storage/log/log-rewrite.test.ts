@@ -11,7 +11,7 @@ import { places } from "../../support/entries.js";
 import { changeOf, entriesOf, numbered, temporaryFolder } from "../support.js";
 
 /** Creates a rewrite of a file with `last` entries in group 0 and `ofOther` entries in group 7. */
-async function rewriteOf(last: number, ofOther = 0) {
+async function rewriteOf(last: number, otherLast = 0) {
   const dir = await temporaryFolder();
   const shared = new SharedLog();
   const environment = LogEnvironment.open(join(dir, "raft.mdb"), shared);
@@ -19,7 +19,7 @@ async function rewriteOf(last: number, ofOther = 0) {
   let extent = extentTo(last);
   await environment.write([
     changeOf({ entries: entriesOf(1, last, 1) }),
-    changeOf({ groupId: 7n, entries: entriesOf(1, ofOther, 1), extent: extentTo(ofOther) }),
+    changeOf({ groupId: 7n, entries: entriesOf(1, otherLast, 1), extent: extentTo(otherLast) }),
   ]);
   let rewritten: RewrittenLog | undefined;
   let batch = Promise.resolve();
@@ -47,7 +47,7 @@ async function rewriteOf(last: number, ofOther = 0) {
     return batch;
   };
   const run = async () => {
-    if (!(await rewrite.run()) || rewritten === undefined) return "given up";
+    if (!(await rewrite.run()) || rewritten === undefined) return "aborted";
     const entries = places(rewritten.environment.readEntries(0n, 1n, extent.last + 1n, Infinity));
     return { entries, garbage: rewritten.garbage.filter(({ from, to }) => from <= to) };
   };
@@ -119,6 +119,6 @@ test("a cancelled copy stops copying other groups' entries", async () => {
     .spyOn(LogEnvironment.prototype, "writeItems")
     .mockImplementation(async () => rewrite.abandon());
   onTestFinished(() => writeItems.mockRestore());
-  expect(await run()).toBe("given up");
+  expect(await run()).toBe("aborted");
   expect(writeItems).toHaveBeenCalledOnce();
 });

@@ -24,8 +24,8 @@ test.each([
   ["begin after a gap", entriesAt(15n, 3n)],
   ["have a gap", [...entriesAt(12n, 4n), ...entriesAt(14n, 4n)]],
   ["repeat an index", [...entriesAt(12n, 4n), ...entriesAt(12n, 4n)]],
-  ["are older than the last one", entriesAt(14n, 2n)],
-  ["are older than the one before the log", entriesAt(11n, 1n)],
+  ["have a lower term than the last entry", entriesAt(14n, 2n)],
+  ["have a lower term than the last compacted entry", entriesAt(11n, 1n)],
   ["have decreasing terms", entriesAt(12n, 5n, 4n)],
 ])("rejects entries that %s, and changes nothing", (_, entries) => {
   const view = filled();

@@ -362,12 +362,12 @@ describe("write failures", () => {
   test.each([
     ["No space left on device", () => Promise.reject(new Error("No space left on device"))],
     ["Commit failed", () => Promise.resolve()],
-  ])("the error includes lmdb's commitError, if there is one: %s", async (says, reason) => {
+  ])("the error includes lmdb's commitError, if there is one: %s", async (messagePart, reason) => {
     const disk = new Disk();
     const written = outcome(disk.log.enqueue({ entries: entriesOf(1, 1, 1) }));
     await disk.settle();
     disk.fail(Object.assign(new Error("Commit failed"), { commitError: reason() }));
-    expect(await written).toMatchObject({ message: expect.stringContaining(says) });
+    expect(await written).toMatchObject({ message: expect.stringContaining(messagePart) });
     expect(disk.timers).toBe(0);
   });
 
@@ -386,7 +386,7 @@ describe("write failures", () => {
   test("pending writes are rejected even if onFatal throws", async () => {
     const disk = new Disk();
     disk.fatal.push = () => {
-      throw new Error("an embedder's mistake");
+      throw new Error("a bug in the application");
     };
     const written = outcome(disk.log.enqueue({ entries: entriesOf(1, 1, 1) }));
     await disk.settle();
@@ -442,24 +442,23 @@ describe("write failures", () => {
 /** Every awaitable call, and whether it rejects when the writer fails. */
 const WAITS: Readonly<Record<string, { wait: (disk: Disk) => Promise<unknown>; isRefused: boolean }>> = {
   "a change": { wait: ({ log }) => log.enqueue({ entries: entriesOf(5002, 5002, 1) }), isRefused: true },
-  "all that was written": { wait: ({ log }) => log.flush(), isRefused: false },
-  "what runs between batches": { wait: ({ writer }) => writer.exclusively(async () => {}), isRefused: true },
-  "what writes between batches": {
+  "a flush": { wait: ({ log }) => log.flush(), isRefused: false },
+  "an exclusive task": { wait: ({ writer }) => writer.exclusively(async () => {}), isRefused: true },
+  "an exclusive write": {
     wait: ({ writer }) => writer.writeExclusively(async () => {}),
     isRefused: true,
   },
   "dead keys": { wait: ({ writer }) => writer.garbageCollected(), isRefused: false },
-  "the end": { wait: ({ writer }) => writer.stop(), isRefused: false },
+  "the writer's stop": { wait: ({ writer }) => writer.stop(), isRefused: false },
 };
 
 describe("pending calls", () => {
-  const underWay: Readonly<Record<string, (disk: Disk) => unknown>> = {
+  const inFlight: Readonly<Record<string, (disk: Disk) => unknown>> = {
     "a batch": ({ log }) => log.enqueue({ entries: entriesOf(5001, 5001, 1) }).catch(() => {}),
     "the deletion of dead keys": () => {},
-    "something between batches": ({ writer }) =>
-      writer.exclusively(() => new Promise(() => {})).catch(() => {}),
+    "an exclusive task": ({ writer }) => writer.exclusively(() => new Promise(() => {})).catch(() => {}),
   };
-  const cases = Object.keys(underWay).flatMap((name) =>
+  const cases = Object.keys(inFlight).flatMap((name) =>
     Object.keys(WAITS).map((what) => [name, what] as const),
   );
 
@@ -467,21 +466,21 @@ describe("pending calls", () => {
     const garbage = new Garbage();
     garbage.add(1n, 5000n);
     const disk = new Disk({ garbage, first: 5001n });
-    underWay[name]?.(disk);
+    inFlight[name]?.(disk);
     await disk.settle();
-    let answer: string | undefined;
+    let result: string | undefined;
     WAITS[what]?.wait(disk).then(
       () => {
-        answer = "done";
+        result = "done";
       },
       (error: StorageFault) => {
-        answer = error.code;
+        result = error.code;
       },
     );
     await disk.settle();
     disk.passTime(WATCHDOG_MS);
     await disk.settle();
-    expect(answer).toBe(WAITS[what]?.isRefused === true ? "writeStalled" : "done");
+    expect(result).toBe(WAITS[what]?.isRefused === true ? "writeStalled" : "done");
     expect(disk.fatal).toHaveLength(1);
     expect(disk.timers).toBe(0);
   });
@@ -494,13 +493,13 @@ test.each(Object.keys(WAITS))("after a failure, waiting for %s settles", async (
   await disk.settle();
   disk.fail(new Error("the disk is gone"));
   await disk.settle();
-  let isAnswered = false;
-  const answer = (): void => {
-    isAnswered = true;
+  let isSettled = false;
+  const onSettled = (): void => {
+    isSettled = true;
   };
-  WAITS[what]?.wait(disk).then(answer, answer);
+  WAITS[what]?.wait(disk).then(onSettled, onSettled);
   await disk.settle();
-  expect(isAnswered).toBe(true);
+  expect(isSettled).toBe(true);
 });
 
 function indexesOf(change: GroupChange): number[] {

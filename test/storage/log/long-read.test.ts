@@ -29,10 +29,10 @@ import {
   writeOf,
 } from "../support.js";
 
-const ANYBODY = { canAsync: false, purpose: "other" } as const;
+const READ_CONTEXT = { canAsync: false, purpose: "other" } as const;
 
 function read(log: DurableLog, low: bigint, high: bigint, maxBytes: number): readonly Entry[] {
-  return log.storage.entries(low, high, maxBytes, ANYBODY);
+  return log.storage.entries(low, high, maxBytes, READ_CONTEXT);
 }
 
 /** Writes entries 2 to 1,001 in two terms. Every hundredth needs overflow pages. */

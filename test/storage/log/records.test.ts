@@ -41,8 +41,8 @@ test("an entry round-trips with its hard state, even with an unknown type", () =
     fc.tuple(u64, u64, u64).map((values) => newHardState(...values)),
     { nil: undefined, freq: 2 },
   );
-  const property = fc.property(fields, u64, hardStates, (drawn, groupId, hardState) => {
-    const entry = { ...newNormalEntry(0n, 0n), ...drawn };
+  const property = fc.property(fields, u64, hardStates, (generated, groupId, hardState) => {
+    const entry = { ...newNormalEntry(0n, 0n), ...generated };
     const record = shifted(recordOf(entry, groupId, hardState));
     expect(entryRecordProblem(entry.index, record, groupChecksum(groupId))).toBeUndefined();
     expect(readEntryRecord(record)).toEqual(entry);

@@ -16,8 +16,8 @@ import {
 
 /** The ways in which lmdb reports a failure. */
 const REFUSALS: Readonly<Record<string, () => Promise<boolean>>> = {
-  "says no": async () => false,
-  "fails, and tells why in a promise of its own": async () => {
+  "returns false": async () => false,
+  "rejects with the cause in a separate promise": async () => {
     throw Object.assign(new Error("Commit failed"), { commitError: Promise.reject(new Error("EIO")) });
   },
 };

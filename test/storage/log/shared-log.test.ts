@@ -135,10 +135,10 @@ class Harness {
       for (let walk = 0; this.#log.isCollecting && walk < MAX_WALKS; walk += 1) this.#collect(5);
     }
     expect(this.#log.isCollecting).toBe(false);
-    const living = [...this.#groups.values()].flatMap(({ keys }) => keys);
-    expect([...this.#database].sort()).toEqual(living.sort());
+    const liveKeys = [...this.#groups.values()].flatMap(({ keys }) => keys);
+    expect([...this.#database].sort()).toEqual(liveKeys.sort());
     expect(this.#log.dead).toBe(0);
-    expect(this.#log.size).toBe(living.length);
+    expect(this.#log.size).toBe(liveKeys.length);
     for (const [group, { boundary, keys, isDamaged }] of this.#groups) {
       if (isDamaged) continue;
       for (const [at, key] of keys.entries()) {
@@ -172,10 +172,10 @@ test("deletes all dead keys and no live ones", () => {
 });
 
 test.each([
-  { dead: 299, entryBytes: ENTRY_BYTES, isWorthIt: false },
-  { dead: 300, entryBytes: ENTRY_BYTES, isWorthIt: true },
-  { dead: 899, entryBytes: 1_000, isWorthIt: false },
-  { dead: 899, entryBytes: 1_200, isWorthIt: true },
+  { dead: 299, entryBytes: ENTRY_BYTES, isWorthwhile: false },
+  { dead: 300, entryBytes: ENTRY_BYTES, isWorthwhile: true },
+  { dead: 899, entryBytes: 1_000, isWorthwhile: false },
+  { dead: 899, entryBytes: 1_200, isWorthwhile: true },
 ])("a walk needs enough dead entries and bytes: $dead of 900, $entryBytes bytes each", (given) => {
   const log = new SharedLog();
   const group = log.groupOf(1n);
@@ -184,7 +184,7 @@ test.each([
   log.grew(900 * given.entryBytes);
   expect(log.isCollecting).toBe(false);
   log.write(group, { entries: [], extent: extent(given.dead) });
-  expect([log.dead, log.isCollecting]).toEqual([given.dead, given.isWorthIt]);
+  expect([log.dead, log.isCollecting]).toEqual([given.dead, given.isWorthwhile]);
 });
 
 describe("a walk", () => {
@@ -239,7 +239,7 @@ describe("a walk", () => {
   });
 
   test.each([
-    ["they were deleted", ({ step }: ReturnType<typeof found>) => step(100)],
+    ["the dead entries were deleted", ({ step }: ReturnType<typeof found>) => step(100)],
     [
       "the file was replaced meanwhile",
       ({ log, step }: ReturnType<typeof found>) => [step(1), log.moved(11)],

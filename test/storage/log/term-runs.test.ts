@@ -10,11 +10,11 @@ const steps = fc.array(fc.tuple(fc.constantFrom("append", "append", "truncate", 
 });
 
 test("every term, including the last, matches a plain list", () => {
-  const property = fc.property(steps, (drawn) => {
+  const property = fc.property(steps, (generated) => {
     const runs = new TermRuns();
     const terms: bigint[] = [];
     let first = 0;
-    for (const [step, number] of drawn) {
+    for (const [step, number] of generated) {
       // This is the index of an existing entry, or the one after the last.
       const index = first + (number % (terms.length - first + 1));
       if (step === "append") {

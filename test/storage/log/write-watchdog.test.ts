@@ -20,9 +20,9 @@ test("the timeout restarts after the machine was suspended", async () => {
 });
 
 test.each([
-  ["while the timer of another one runs", () => {}],
-  ["after all have ended", (watchdog: WriteWatchdog) => watchdog.stop()],
-  ["after a long rest", (_: WriteWatchdog, clock: ManualClock) => clock.advance(2 * LIMIT_MS)],
+  ["while another write's timer is running", () => {}],
+  ["after all writes have ended", (watchdog: WriteWatchdog) => watchdog.stop()],
+  ["after a long idle period", (_: WriteWatchdog, clock: ManualClock) => clock.advance(2 * LIMIT_MS)],
 ])("a write that begins %s gets exactly the full timeout", async (_, rest) => {
   const clock = new ManualClock();
   const watchdog = new WriteWatchdog(clock, LIMIT_MS, onStalled);

@@ -58,18 +58,18 @@ test("files are flushed before their rename, and folders before the call resolve
   const [own, others, dir] = [await temporaryFolder(), await temporaryFolder(), await temporaryFolder()];
   const [sender, files] = [await SnapshotFiles.open(others), await SnapshotFiles.open(own)];
   const snapshot = await sender.create(metadata, MEMBERS, (sink) => sink(BODY.subarray(0, PAGE_BYTES)));
-  expect(disk.unflushedPages(others), "a snapshot that was made").toBe(0);
+  expect(disk.unflushedPages(others), "a created snapshot").toBe(0);
   const receiver = await files.receive(fromBinary(SnapshotDescriptorSchema, snapshot.data));
   await receiver.write(0, BODY.subarray(0, PAGE_BYTES));
   await receiver.finish();
-  expect(disk.unflushedPages(own), "a body that has arrived").toBe(0);
+  expect(disk.unflushedPages(own), "a received body").toBe(0);
   await files.install(snapshot);
-  expect(disk.unflushedPages(own), "a snapshot that was installed").toBe(0);
+  expect(disk.unflushedPages(own), "an installed snapshot").toBe(0);
   const log = await openLog(dir, { bootstrap: MEMBERS, snapshots: files });
   expect(disk.unflushedPages(dir), "a new log").toBe(0);
   await log.append(writeOf(entriesOf(2, 20, 1)));
   expect(await log.compactFile()).toBe(true);
-  expect(disk.unflushedPages(dir), "a log that was written anew").toBe(0);
+  expect(disk.unflushedPages(dir), "a compacted log file").toBe(0);
   expect(disk.renamed.map(({ name }) => name.replace(/.*\./, ""))).toEqual(
     expect.arrayContaining(["body", "snap", "mdb"]),
   );
@@ -106,7 +106,7 @@ async function forgetfulDisk(): Promise<ForgetfulDisk> {
       flushesBefore -= 1;
       if (flushesBefore === -1) {
         for (const page of pages.keys()) pages.set(page, "lost");
-        throw new Error("EIO: the flush fails as the test wants it");
+        throw new Error("EIO: injected flush failure");
       }
       await Reflect.apply(target, self, args);
       for (const page of unflushed) pages.delete(page);

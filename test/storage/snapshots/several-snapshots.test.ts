@@ -28,7 +28,7 @@ async function make(files: SnapshotFiles, index: bigint): Promise<Sent> {
 }
 
 /** Returns two snapshots of the same size from another node. */
-async function sentOnes(): Promise<readonly [Sent, Sent]> {
+async function sentSnapshots(): Promise<readonly [Sent, Sent]> {
   const sender = await SnapshotFiles.open(await temporaryFolder());
   return [await make(sender, 10n), await make(sender, 20n)];
 }
@@ -40,7 +40,7 @@ async function receive(files: SnapshotFiles, { descriptor, body }: Sent, end = B
 }
 
 test("a transfer resumes with its own checksum after another transfer", async () => {
-  const [first, second] = await sentOnes();
+  const [first, second] = await sentSnapshots();
   const files = await SnapshotFiles.open(await temporaryFolder());
   await receive(files, first, 7_000);
   await receive(files, second, 7_000);
@@ -50,7 +50,7 @@ test("a transfer resumes with its own checksum after another transfer", async ()
 });
 
 test.each([1, 2])("installing %d of two received snapshots leaves only the newest", async (installed) => {
-  const sent = await sentOnes();
+  const sent = await sentSnapshots();
   const dir = await temporaryFolder();
   const files = await SnapshotFiles.open(dir);
   for (const each of sent) await receive(files, each);
@@ -62,7 +62,7 @@ test.each([1, 2])("installing %d of two received snapshots leaves only the newes
 });
 
 test("a pending snapshot survives installing one received before a restart", async () => {
-  const [first, second] = await sentOnes();
+  const [first, second] = await sentSnapshots();
   const dir = await temporaryFolder();
   await receive(await SnapshotFiles.open(dir), first);
   const files = await SnapshotFiles.open(dir);
@@ -92,7 +92,7 @@ test("an old snapshot is kept while it is opened, and not found while it is remo
 });
 
 test("creating a snapshot is not disturbed by other snapshots made or received", async () => {
-  const [first, second] = await sentOnes();
+  const [first, second] = await sentSnapshots();
   const files = await SnapshotFiles.open(await temporaryFolder());
   const metadata = create(SnapshotMetadataSchema, { index: 30n, term: 2n });
   const snapshot = await files.create(metadata, MEMBERS, async (sink) => {
@@ -120,7 +120,7 @@ test("a snapshot at the same index replaces the previous one", async () => {
 });
 
 test("a transfer resumes after all stored bytes, including those of a failed write", async () => {
-  const [sent] = await sentOnes();
+  const [sent] = await sentSnapshots();
   const dir = await temporaryFolder();
   const files = await SnapshotFiles.open(dir);
   await receive(files, sent, 7_000);
@@ -131,7 +131,7 @@ test("a transfer resumes after all stored bytes, including those of a failed wri
 });
 
 test("a transfer restarts when its partial file is too long", async () => {
-  const [sent] = await sentOnes();
+  const [sent] = await sentSnapshots();
   const dir = await temporaryFolder();
   writeFileSync(join(dir, `${sent.descriptor.snapshotId}.part`), Buffer.alloc(BODY_BYTES + 1));
   const files = await SnapshotFiles.open(dir);
@@ -191,7 +191,7 @@ test("create() waits until older snapshots are removed, even by another caller",
   const hasBegun = new Promise<void>((resolve) => {
     begin = resolve;
   });
-  const mayGoOn = new Promise<void>((resolve) => {
+  const resumed = new Promise<void>((resolve) => {
     go = resolve;
   });
   let removals = 0;
@@ -212,13 +212,13 @@ test("create() waits until older snapshots are removed, even by another caller",
       if (name === "rm") removals += 1;
       if (name !== "rm" || removals > 1) return undefined;
       begin();
-      return mayGoOn;
+      return resumed;
     },
   );
 });
 
 test("createFolderLater defers the folder until the first snapshot", async () => {
-  const [first] = await sentOnes();
+  const [first] = await sentSnapshots();
   for (const begin of [
     (files: SnapshotFiles) => make(files, 10n),
     (files: SnapshotFiles) => receive(files, first).then(() => files.install(first.snapshot)),

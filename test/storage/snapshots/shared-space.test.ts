@@ -27,7 +27,7 @@ async function diskWith(...names: readonly string[]) {
       .toSorted();
   const freeBytes = async () => (names.length - left().length) * FILE_BYTES;
   const space = new SnapshotSpace(dir, { keepFreeBytes: 0, freeBytes });
-  for (const folder of ["a", "b", "not made yet"]) space.enter(at(folder));
+  for (const folder of ["a", "b", "not created yet"]) space.enter(at(folder));
   return { space, at, add, left };
 }
 
@@ -131,7 +131,9 @@ test("bytes that arrive during a free-space check are not counted twice", async 
 });
 
 test("assumes enough space if the free-space query fails", async () => {
-  const space = new SnapshotSpace("/data", { freeBytes: () => Promise.reject(new Error("no such call")) });
+  const space = new SnapshotSpace("/data", {
+    freeBytes: () => Promise.reject(new Error("statfs is not supported")),
+  });
   await expect(space.check("new", 2 ** 60)).resolves.toBeUndefined();
 });
 

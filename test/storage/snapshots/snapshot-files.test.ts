@@ -58,9 +58,9 @@ describe("creating a snapshot", () => {
     const files = await SnapshotFiles.open(dir);
     const broken = files.create(metadata(10n), MEMBERS, async (sink) => {
       await sink(bytes(1000, 1));
-      throw new Error("the state machine gave up");
+      throw new Error("the state machine failed");
     });
-    await expect(broken).rejects.toThrow("the state machine gave up");
+    await expect(broken).rejects.toThrow("the state machine failed");
     expect(files.latest()).toBeUndefined();
     expect(readdirSync(dir)).toEqual([]);
   });
@@ -71,7 +71,7 @@ describe("creating a snapshot", () => {
     const broken = files.create(metadata(10n), MEMBERS, async (sink) => {
       void sink(bytes(1000, 1));
       void sink(bytes(1, 1));
-      throw new Error("the state machine gave up");
+      throw new Error("the state machine failed");
     });
     await expect(broken).rejects.toMatchObject({ code: "tooLarge" });
     expect(readdirSync(dir)).toEqual([]);
@@ -256,18 +256,18 @@ describe("receiving a snapshot", () => {
   });
 
   test.each([
-    ["is gone", 0],
-    ["was cut", 40_000],
+    ["is missing", 0],
+    ["was truncated", 40_000],
     ["has a part of the next chunk", 80_000],
-  ])("resumes from the stored bytes when the partial file %s", async (_, bytesThere) => {
+  ])("resumes from the stored bytes when the partial file %s", async (_, storedBytes) => {
     const { files, receiver, snapshot, body } = await transfer();
     await receiver.write(0, body.subarray(0, 70_000));
     await receiver.suspend();
     const part = join(files.dir, `${describeOf(snapshot).snapshotId}.part`);
-    if (bytesThere === 0) rmSync(part);
-    else writeFileSync(part, body.subarray(0, bytesThere));
+    if (storedBytes === 0) rmSync(part);
+    else writeFileSync(part, body.subarray(0, storedBytes));
     const next = later(await files.receive(describeOf(snapshot)));
-    expect(next.receivedBytes).toBe(bytesThere);
+    expect(next.receivedBytes).toBe(storedBytes);
     await send(next, body);
     await next.finish();
     await files.install(snapshot);
@@ -396,7 +396,7 @@ describe("crashes and disk faults", () => {
       await busy.install(snapshot);
     };
     await beforeFileOperations(work, (name) =>
-      name === "rm" ? Promise.reject(new Error("EBUSY: somebody copies it")) : undefined,
+      name === "rm" ? Promise.reject(new Error("EBUSY: the file is in use")) : undefined,
     );
     expect(busy.latest()).toEqual(snapshot);
     expect(readdirSync(dir).filter((name) => name.endsWith(".snap"))).toHaveLength(3);
@@ -449,7 +449,7 @@ describe("crashes and disk faults", () => {
     if (how === "gone") rmSync(file);
     else writeFileSync(file, how === "cut" ? body.subarray(1) : bytes(body.length, 77));
     await expect(read()).rejects.toThrow();
-    expect(files.latest(), "another one has to be made").toBeUndefined();
+    expect(files.latest(), "the damaged snapshot is no longer offered").toBeUndefined();
     const again = later(await files.receive(descriptor));
     expect(again.receivedBytes).toBe(0);
     await arrive(again);
@@ -495,7 +495,7 @@ describe("crashes and disk faults", () => {
     const whole = readFileSync(file);
     for (let size = 0; size < whole.length; size += 97) {
       writeFileSync(file, whole.subarray(0, size));
-      await expect(SnapshotFiles.open(dir), `cut to ${size}`).rejects.toMatchObject({
+      await expect(SnapshotFiles.open(dir), `truncated to ${size}`).rejects.toMatchObject({
         name: "StorageFault",
         file,
       });
@@ -577,7 +577,7 @@ function expectBytes(found: Uint8Array, expected: Uint8Array): void {
 
 function metadata(index: bigint): SnapshotMetadata {
   const { metadata } = newSnapshot(index, 2n, newConfState({ voters: [1n, 2n, 3n] }));
-  if (metadata === undefined) throw new Error("a snapshot has metadata");
+  if (metadata === undefined) throw new Error("the snapshot has no metadata");
   return metadata;
 }
 

@@ -87,13 +87,13 @@ class Harness {
     this.#known.push(known);
     this.#there.add(known);
     if (this.#latest === undefined || known.index >= this.#latest.index) this.#latest = known;
-    this.#tidy();
+    this.#removeUnused();
   }
 
   async #receive(index: number): Promise<Known> {
     const known = await make(this.others, index);
     const snapshot = this.others.latest();
-    if (snapshot === undefined) throw new Error("it was just made");
+    if (snapshot === undefined) throw new Error("the new snapshot is missing");
     const receiver = await this.files.receive(fromBinary(SnapshotDescriptorSchema, snapshot.data));
     await receiver.write(0, bodyOf(index));
     await receiver.finish();
@@ -121,10 +121,10 @@ class Harness {
   async #close(opened: Opened, times: number): Promise<void> {
     opened.isClosed = true;
     await Promise.all(Array.from({ length: times }, () => opened.reader.close()));
-    this.#tidy();
+    this.#removeUnused();
   }
 
-  #tidy(): void {
+  #removeUnused(): void {
     const isRead = (known: Known) => this.#readers.some(({ of, isClosed }) => of === known && !isClosed);
     this.#there = new Set([...this.#there].filter((known) => known === this.#latest || isRead(known)));
   }

@@ -23,22 +23,22 @@ const MAX_BYTES = 30_000;
 /** A file has a description after its body. */
 const DISK_BYTES = KEEP_BYTES + 2 * MAX_BYTES + 1_000;
 
-const FATES = [
-  "breaks off",
+const OUTCOMES = [
+  "is interrupted",
   "is ignored",
   "is installed",
   "waits to be installed",
-  "meets a restart",
+  "arrives after a restart",
 ] as const;
 
 interface Offer {
-  readonly fate: (typeof FATES)[number];
+  readonly outcome: (typeof OUTCOMES)[number];
   readonly sizeBytes: number;
   readonly isRepeated: boolean;
 }
 
 const offer: fc.Arbitrary<Offer> = fc.record({
-  fate: fc.constantFrom(...FATES),
+  outcome: fc.constantFrom(...OUTCOMES),
   sizeBytes: fc.integer({ min: MAX_BYTES / 2, max: MAX_BYTES }),
   isRepeated: fc.boolean(),
 });
@@ -58,11 +58,11 @@ class Follower {
     return new Follower(dir, await open(dir));
   }
 
-  async take({ fate, sizeBytes, isRepeated }: Offer): Promise<void> {
+  async take({ outcome, sizeBytes, isRepeated }: Offer): Promise<void> {
     const last = isRepeated ? this.#last : undefined;
     const { snapshot, descriptor } = last ?? this.#make(sizeBytes);
     this.#last = { snapshot, descriptor };
-    if (fate === "meets a restart") {
+    if (outcome === "arrives after a restart") {
       this.files = await open(this.dir);
       this.#awaited = undefined;
     }
@@ -72,22 +72,23 @@ class Follower {
       expect(this.#awaited, "the offer was refused").toBeDefined();
       return this.#installAwaited();
     }
-    const end = fate === "breaks off" ? Number(descriptor.sizeBytes) - 1 : Number(descriptor.sizeBytes);
+    const end =
+      outcome === "is interrupted" ? Number(descriptor.sizeBytes) - 1 : Number(descriptor.sizeBytes);
     const { receivedBytes } = receiver;
     if (receivedBytes < end) await receiver.write(receivedBytes, new Uint8Array(end - receivedBytes));
     expect(freeBytesIn(this.dir)).toBeGreaterThanOrEqual(KEEP_BYTES);
-    if (fate === "breaks off") return receiver.suspend();
+    if (outcome === "is interrupted") return receiver.suspend();
     await receiver.finish();
-    if (fate === "is ignored") return this.files.release(descriptor.snapshotId);
+    if (outcome === "is ignored") return this.files.release(descriptor.snapshotId);
     this.#awaited = snapshot;
-    if (fate !== "waits to be installed") await this.#installAwaited();
+    if (outcome !== "waits to be installed") await this.#installAwaited();
   }
 
   async #installAwaited(): Promise<void> {
     if (this.#awaited === undefined) return;
     await this.files.install(this.#awaited);
     this.#awaited = undefined;
-    expect(readdirSync(this.dir), "nothing is left beside it").toHaveLength(1);
+    expect(readdirSync(this.dir), "only the installed snapshot remains").toHaveLength(1);
   }
 
   #make(sizeBytes: number) {
@@ -154,7 +155,7 @@ test("a reservation also limits snapshot creation, and ends with its group", asy
 
 test.each([0, 20])(
   "a transfer that loses its space after %d MiB stops at the reserve and resumes",
-  async (goesAt) => {
+  async (spaceLostAt) => {
     const MIB = 1024 ** 2;
     const dir = await temporaryFolder();
     const others = { bytes: 0 };
@@ -164,7 +165,7 @@ test.each([0, 20])(
     const receiver = await files.receive(descriptor);
     const writing = async () => {
       for (let at = 0; at < 40; at += 1) {
-        if (at === goesAt) others.bytes = 8 * MIB;
+        if (at === spaceLostAt) others.bytes = 8 * MIB;
         await receiver.write(at * MIB, new Uint8Array(MIB));
       }
     };
@@ -235,15 +236,15 @@ test.each(["made", "received"])(
   "while a snapshot is %s, a check every 16 MiB may evict the latest one",
   async (how) => {
     const dir = await temporaryFolder();
-    const answers: number[] = [];
-    const freeBytes = vi.fn(async () => answers.pop() ?? 2 ** 40);
+    const results: number[] = [];
+    const freeBytes = vi.fn(async () => results.pop() ?? 2 ** 40);
     const files = await SnapshotFiles.open(dir, { freeBytes, canDropLatest: () => true });
     await make(files, 10n, 1_000);
     const writeTo = async (sink: (piece: Uint8Array) => Promise<void>): Promise<void> => {
       freeBytes.mockClear();
-      answers.push(0);
+      results.push(0);
       for (const bytes of [1, 16 * PIECE_BYTES - 1, 1, 1, 1]) await sink(new Uint8Array(bytes));
-      expect(freeBytes, "before and after it has gone").toHaveBeenCalledTimes(2);
+      expect(freeBytes, "free space is checked before and after the eviction").toHaveBeenCalledTimes(2);
       expect(files.latest()).toBeUndefined();
     };
     if (how === "made") await files.create(create(SnapshotMetadataSchema, { index: 11n }), MEMBERS, writeTo);

@@ -85,21 +85,21 @@ function withoutKind(file: Buffer, key: Buffer): Buffer {
 
 /** Yields separate damage to each value, each entry key and each page. */
 function* damagesTo(path: string): Generator<Damage> {
-  const sound = readFileSync(path);
+  const intact = readFileSync(path);
   for (const { name, key, value } of recordsIn(path)) {
     const found = readGroupKey(key);
     const owner = found?.groupId ?? 0n;
     const what = JSON.stringify(name);
-    if (value.length > 0) yield { what, bytes: damaged(sound, value), owner };
+    if (value.length > 0) yield { what, bytes: damaged(intact, value), owner };
     if (found?.kind === "entry" || entryKeyIndex(key) !== undefined)
-      yield { what: `the index in ${what}`, bytes: damaged(sound, key), owner };
-    if (found !== undefined) yield { what: `the kind of ${what}`, bytes: withoutKind(sound, key) };
+      yield { what: `the index in ${what}`, bytes: damaged(intact, key), owner };
+    if (found !== undefined) yield { what: `the kind of ${what}`, bytes: withoutKind(intact, key) };
     if (found?.kind === "entry") {
-      yield { what: `the group in ${what}`, bytes: damaged(sound, key.subarray(0, GROUP_ENDS_AT)), owner };
+      yield { what: `the group in ${what}`, bytes: damaged(intact, key.subarray(0, GROUP_ENDS_AT)), owner };
     }
   }
-  for (let at = META_PAGES * PAGE_BYTES; at < sound.length; at += PAGE_BYTES) {
-    yield { what: `page ${at / PAGE_BYTES}`, bytes: Buffer.from(sound).fill(0xff, at, at + PAGE_BYTES) };
+  for (let at = META_PAGES * PAGE_BYTES; at < intact.length; at += PAGE_BYTES) {
+    yield { what: `page ${at / PAGE_BYTES}`, bytes: Buffer.from(intact).fill(0xff, at, at + PAGE_BYTES) };
   }
 }
 
@@ -125,14 +125,14 @@ test("the error for an unknown group lists up to ten groups and counts the rest"
   const dir = await temporaryFolder();
   const logs = await openGroups(dir);
   const ids = Array.from({ length: 12 }, (_, at) => BigInt(at + 1));
-  const answers: string[] = [];
+  const messages: string[] = [];
   for (const groupId of ids) {
     await openGroup(logs, groupId);
     const error: unknown = await LogInspector.open(dir, { group: 99n }).catch((fault: unknown) => fault);
-    answers.push(faultOf(error).message.split("; ").at(-1) ?? "");
+    messages.push(faultOf(error).message.split("; ").at(-1) ?? "");
   }
   const ten = "it has group 0, and 1, 2, 3, 4, 5, 6, 7, 8, 9, 10";
-  expect([answers[0], ...answers.slice(9)]).toEqual([
+  expect([messages[0], ...messages.slice(9)]).toEqual([
     "it has group 0, and 1",
     ten,
     `${ten} and 1 more`,
@@ -143,13 +143,13 @@ test("the error for an unknown group lists up to ten groups and counts the rest"
 test("damage never makes an entry appear more certain than it is", async () => {
   const whole = await usedFile();
   const file = join(await temporaryFolder(), "raft.mdb");
-  const sound = await Promise.all(
+  const intact = await Promise.all(
     GROUPS.map(async (group) => ({ group, known: (await inspect(whole, group)).entries })),
   );
-  expect(new Set(sound.at(-1)?.known.values())).toEqual(new Set(["leftover", "committed", "uncommitted"]));
+  expect(new Set(intact.at(-1)?.known.values())).toEqual(new Set(["leftover", "committed", "uncommitted"]));
   for (const { what, bytes, owner } of damagesTo(whole)) {
     writeFileSync(file, bytes);
-    for (const { group, known } of sound) {
+    for (const { group, known } of intact) {
       const place = `group ${group}, with damage to ${what}`;
       const shown = await inspect(file, group).catch(faultOf);
       if (shown instanceof StorageFault) {

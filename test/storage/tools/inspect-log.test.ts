@@ -197,7 +197,7 @@ describe("a log that a node has open", () => {
 
   test.each([1, 2])(
     "is read consistently when its file is replaced just before open number %d",
-    async (look) => {
+    async (nthOpen) => {
       const dir = await temporaryFolder();
       const log = await openLog(dir, { bootstrap: MEMBERS, compactFileBytes: Number.POSITIVE_INFINITY });
       await log.append(writeOf(entriesOf(2, 500, 1, 300), 500));
@@ -210,15 +210,15 @@ describe("a log that a node has open", () => {
       };
       show("before");
       const { open } = LmdbFile;
-      let looks = 0;
+      let opens = 0;
       vi.spyOn(LmdbFile, "open").mockImplementation((file) => {
-        looks += 1;
-        if (looks === look) show("after");
+        opens += 1;
+        if (opens === nthOpen) show("after");
         return open(file);
       });
       onTestFinished(() => void vi.restoreAllMocks());
       const inspector = await inspect(dir);
-      expect(looks).toBeGreaterThanOrEqual(look);
+      expect(opens).toBeGreaterThanOrEqual(nthOpen);
       for (let first = 501; first < 2_500; first += 100) {
         await log.append(writeOf(entriesOf(first, first + 99, 1, 300), first + 99));
         await log.compact(BigInt(first + 50));
@@ -233,14 +233,14 @@ describe("a log that a node has open", () => {
     const log = await openLog(dir, { bootstrap: MEMBERS });
     const early = LmdbFile.open(join(dir, "raft.mdb"));
     await log.append(writeOf(entriesOf(2, 5, 1)));
-    const looks = vi.spyOn(LmdbFile, "open").mockReturnValueOnce(early);
+    const opens = vi.spyOn(LmdbFile, "open").mockReturnValueOnce(early);
     const later = vi.spyOn(early, "readAgain");
-    for (let look = 0; look < 10; look += 1) {
+    for (let nthOpen = 0; nthOpen < 10; nthOpen += 1) {
       later.mockImplementationOnce(() => {
-        throw new Error("the meta pages do not fit together");
+        throw new Error("the meta pages are inconsistent");
       });
     }
-    onTestFinished(() => looks.mockRestore());
+    onTestFinished(() => opens.mockRestore());
     expect(shown((await inspect(dir)).items())).toEqual(numbered(2, 5, 1));
   });
 
@@ -257,19 +257,19 @@ describe("a log that a node has open", () => {
     const log = await openLog(dir, { bootstrap: MEMBERS });
     const { open } = LmdbFile;
     onTestFinished(() => void vi.restoreAllMocks());
-    const lookWith = async (failing: number): Promise<void> => {
-      let looks = 0;
+    const inspectWithFailure = async (failing: number): Promise<void> => {
+      let opens = 0;
       vi.spyOn(LmdbFile, "open").mockImplementation((file) => {
-        looks += 1;
-        if (looks === failing) throw new Error("the meta pages do not fit together");
+        opens += 1;
+        if (opens === failing) throw new Error("the meta pages are inconsistent");
         return open(file);
       });
       await (await LogInspector.open(dir)).close();
-      expect(looks).toBeGreaterThan(failing);
+      expect(opens).toBeGreaterThan(failing);
     };
-    for (const failing of [1, 2]) await lookWith(failing);
+    for (const failing of [1, 2]) await inspectWithFailure(failing);
     await log.close();
-    await expect(lookWith(1)).rejects.toThrow("do not fit together");
+    await expect(inspectWithFailure(1)).rejects.toThrow("are inconsistent");
   });
 });
 
@@ -323,9 +323,9 @@ function failToReplace(log: LmdbStorage): Promise<boolean> {
 }
 
 test.each<[string, (log: LmdbStorage) => Promise<unknown>]>([
-  ["its first file", async () => {}],
+  ["its original file", async () => {}],
   ["a compacted file", (log) => expect(log.compactFile()).resolves.toBe(true)],
-  ["one that could not be replaced", (log) => expect(failToReplace(log)).rejects.toThrow("EIO")],
+  ["a file whose replacement failed", (log) => expect(failToReplace(log)).rejects.toThrow("EIO")],
 ])("another process reads a node's log consistently, in %s", async (_file, prepare) => {
   const dir = await temporaryFolder();
   const log = await openLog(dir, { bootstrap: MEMBERS });
@@ -427,7 +427,7 @@ describe("a damaged log", () => {
   test(`yields a report or a StorageFault for any corrupted bytes (seed ${SEED})`, async () => {
     const dir = await usedFolder();
     const file = join(dir, "raft.mdb");
-    const sound = readFileSync(file);
+    const intact = readFileSync(file);
     const expected = new Set([...numbered(151, 394, 1), ...numbered(395, 410, 3)]);
     let state = SEED;
     const random = (bound: number): number => {
@@ -435,7 +435,7 @@ describe("a damaged log", () => {
       return Math.floor((state / 0x80000000) * bound);
     };
     for (let round = 0; round < 50; round += 1) {
-      const bytes = Buffer.from(sound);
+      const bytes = Buffer.from(intact);
       for (let edits = 1 + random(8); edits > 0; edits -= 1) bytes[random(bytes.length)] = random(256);
       writeFileSync(file, bytes);
       try {
@@ -486,13 +486,13 @@ test("verifyLog counts entries by type and reports its progress", async () => {
     ]),
   );
   await log.close();
-  const told: (number | string)[] = [];
+  const events: (number | string)[] = [];
   const report = await verifyLog(await inspect(dir), (items) => {
-    told.push(items);
-    setImmediate(() => told.push("others have their turn"));
+    events.push(items);
+    setImmediate(() => events.push("the event loop ran"));
   });
   expect(report.byType).toEqual({ normal: 4_997, empty: 1, membership: 1 });
-  expect(told).toEqual([4_096, "others have their turn"]);
+  expect(events).toEqual([4_096, "the event loop ran"]);
 });
 
 test("an open log's size statistics match an inspection of its file", async () => {
@@ -512,7 +512,7 @@ test("an open log's size statistics match an inspection of its file", async () =
   expect(usedBytes + freeBytes).toBe(fileBytes);
   await logs.close();
   const { pages } = await reportOf(dir);
-  if (pages === undefined) throw new Error("it is sound");
+  if (pages === undefined) throw new Error("the report has no page statistics");
   expect(pages.usedPages + pages.freePages).toBe(fileBytes / pages.pageBytes);
   // The free list uses a few pages itself, which lmdb does not count.
   const listPages = pages.usedPages - usedBytes / pages.pageBytes;

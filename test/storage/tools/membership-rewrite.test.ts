@@ -198,13 +198,13 @@ describe("runs that change nothing", () => {
   });
 
   test.each([
-    { part: "17/3 ", key: "/raft/entry/17", says: "move the folder away" },
-    { part: "test-cluster", key: "/raft/identity", says: "recover another node" },
-  ])("a log with a damaged $key is refused and left unlocked", async ({ part, key, says }) => {
+    { part: "17/3 ", key: "/raft/entry/17", messagePart: "move the folder away" },
+    { part: "test-cluster", key: "/raft/identity", messagePart: "recover another node" },
+  ])("a log with a damaged $key is refused and left unlocked", async ({ part, key, messagePart }) => {
     const dir = await stoppedLog();
     const file = join(dir, "raft.mdb");
     writeFileSync(file, damaged(readFileSync(file), Buffer.from(part)));
-    const message = expect.stringContaining(says);
+    const message = expect.stringContaining(messagePart);
     await expect(rewriteTo(dir, {})).rejects.toMatchObject({ code: "checksum", key, message });
     expect(await findHolder(dir)).toBeUndefined();
   });
@@ -219,9 +219,9 @@ describe("runs that change nothing", () => {
 });
 
 test.each([
-  { after: "members were left out", members: SURVIVORS },
+  { after: "members were removed", members: SURVIVORS },
   { after: "addresses were changed", members: new Map([1n, 2n, 3n].map((id) => [id, `new-${id}:4001`])) },
-  { after: "a mere restart", members: undefined },
+  { after: "a plain restart", members: undefined },
 ])("after $after, the log serves no snapshot with an outdated membership", async ({ members }) => {
   const dir = await stoppedLog();
   const snapshots = await SnapshotFiles.open(await temporaryFolder());

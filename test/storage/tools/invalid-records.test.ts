@@ -23,7 +23,7 @@ import { encodeIndex } from "../../../src/storage/log/records/record-values.js";
 import { StorageFault } from "../../../src/storage/storage-fault.js";
 import { findLogFile, LogInspector } from "../../../src/storage/tools/inspect-log.js";
 import { verifyLog } from "../../../src/storage/tools/verify-log.js";
-import { DrawnFile, described, HEADER, NODE, node, PAGE_BYTES } from "../lmdb/drawn-file.js";
+import { described, HandmadeFile, HEADER, NODE, node, PAGE_BYTES } from "../lmdb/handmade-file.js";
 import { putRaw, recordOf, recordsIn } from "../stored-records.js";
 import {
   contents,
@@ -38,15 +38,15 @@ import {
 
 const SNAPSHOT = newSnapshot(2n, 1n, newConfState({ voters: [1n, 2n, 3n] }));
 const HARD_STATE = newHardState(3n, 1n, 6n);
-const JUNK = Buffer.from("no record at all");
+const JUNK = Buffer.from("not a valid record");
 
-let sound: Buffer | undefined;
+let intact: Buffer | undefined;
 
 /**
  * Groups 0, 7 and 8 hold entries 5 to 9 of term 2, committed up to 6. Groups 7 and 8 have entries 3 and 4 as leftovers. Group 9
  * was removed.
  */
-async function writeSoundFile(): Promise<Buffer> {
+async function writeIntactFile(): Promise<Buffer> {
   const dir = await temporaryFolder();
   const logs = await openGroups(dir);
   for (const groupId of [7n, 8n, 9n, 0n]) {
@@ -67,9 +67,9 @@ async function writeSoundFile(): Promise<Buffer> {
 type Edit = (file: string) => Promise<void>;
 
 async function fileWith(...edits: readonly Edit[]): Promise<string> {
-  sound ??= await writeSoundFile();
+  intact ??= await writeIntactFile();
   const file = join(await temporaryFolder(), "raft.mdb");
-  writeFileSync(file, sound);
+  writeFileSync(file, intact);
   for (const edit of edits) await edit(file);
   return file;
 }
@@ -91,16 +91,16 @@ function entryOfTerm(index: bigint, term: bigint): Edit {
   return entry(index, recordOf(newNormalEntry(term, index)));
 }
 
-function ofGroups(key: Buffer, value?: Buffer): Edit {
+function groupsEdit(key: Buffer, value?: Buffer): Edit {
   return (file) => putRaw(file, "groups", key, value);
 }
 
 function recordOfGroup(groupId: bigint, key: GroupRecordKey, value?: Buffer): Edit {
-  return ofGroups(groupRecordKey(groupId, key), value);
+  return groupsEdit(groupRecordKey(groupId, key), value);
 }
 
 function entryOfSeven(index: bigint, value?: Buffer): Edit {
-  return ofGroups(groupEntryKey(Number(index) - 2, 7n, index), value);
+  return groupsEdit(groupEntryKey(Number(index) - 2, 7n, index), value);
 }
 
 async function inspect(file: string, group?: bigint): Promise<LogInspector> {
@@ -120,9 +120,9 @@ async function refusalsOf(file: string): Promise<string[]> {
     ({ groups }) => [...groups],
     (error: unknown) => [["all", error] as const],
   );
-  return found.flatMap(([whom, fault]) => {
-    if (fault instanceof StorageFault) return [`${whom}: ${fault.code} at ${fault.key}`];
-    return fault instanceof Error ? [`${whom}: ${fault}`] : [];
+  return found.flatMap(([scope, fault]) => {
+    if (fault instanceof StorageFault) return [`${scope}: ${fault.code} at ${fault.key}`];
+    return fault instanceof Error ? [`${scope}: ${fault}`] : [];
   });
 }
 
@@ -132,14 +132,14 @@ const membersAsOf = (index: bigint) =>
   sealed(RECORD_KEYS.confState, toBinary(MembershipRecordSchema, { ...MEMBERS, index }));
 
 test.each<[string, readonly Edit[], readonly string[], readonly string[]]>([
-  ["nothing wrong", [], [], []],
+  ["no damage", [], [], []],
   [
-    "damage to what is outside of the logs",
-    [entryOfSeven(4n, JUNK), ofGroups(groupEntryKey(19, 9n, 7n), JUNK)],
+    "damaged entries outside the logs",
+    [entryOfSeven(4n, JUNK), groupsEdit(groupEntryKey(19, 9n, 7n), JUNK)],
     [],
     [],
   ],
-  ["a damaged note that a group was removed", [recordOfGroup(9n, GROUP_RECORD_KEYS.removed, JUNK)], [], []],
+  ["a damaged tombstone", [recordOfGroup(9n, GROUP_RECORD_KEYS.removed, JUNK)], [], []],
   ["a membership as of the last entry", [membersAsOf(9n)], [], []],
   [
     "a membership as of a later entry",
@@ -148,7 +148,7 @@ test.each<[string, readonly Edit[], readonly string[], readonly string[]]>([
     ["/raft/conf_state: the membership is as of index 10, but the log ends at 9"],
   ],
   [
-    "a later format",
+    "a newer format",
     [sealed(RECORD_KEYS.format, encodeIndex(3n))],
     ["all: version at /raft/format"],
     ["/raft/format: the log has format version 3, this program reads versions 1 and 2"],
@@ -202,7 +202,7 @@ test.each<[string, readonly Edit[], readonly string[], readonly string[]]>([
     ['"/raft/later": the key is unknown to this program'],
   ],
   [
-    "a first index and a last one before the place where it was cut",
+    "first and last indexes within the compacted range",
     [sealed(RECORD_KEYS.firstIndex, encodeIndex(4n)), sealed(RECORD_KEYS.lastIndex, encodeIndex(3n))],
     ["0: inconsistent at /raft/first_index"],
     [
@@ -213,49 +213,49 @@ test.each<[string, readonly Edit[], readonly string[], readonly string[]]>([
   ],
   ["no first entry", [entry(5n)], ["0: gap at /raft/entry/5"], [`/raft/entry/5: ${LOST}`]],
   [
-    "two damaged entries, and one missing behind them",
+    "two damaged entries followed by a missing one",
     [entry(6n, JUNK), entry(8n, JUNK), entry(9n)],
     ["0: checksum at /raft/entry/6"],
     [`/raft/entry/6: ${CHANGED}`, `/raft/entry/8: ${CHANGED}`, `/raft/entry/8 to 9: 2 entries are ${LOST}`],
   ],
   [
-    "a term lower than where it was cut",
+    "a term lower than that of the last compacted entry",
     [entryOfTerm(5n, 1n)],
     ["0: inconsistent at /raft/entry/5"],
     ["/raft/entry/5: its term 1 is lower than the term 2 before it"],
   ],
   [
-    "another key among the entries",
+    "an unknown key among the entries",
     [(file) => putRaw(file, "entries", Buffer.from("other"), JUNK)],
     ['all: inconsistent at "other"'],
     ['"other": the key is not that of an entry'],
   ],
   [
-    "another key among those of the groups",
-    [ofGroups(Buffer.from("other"), JUNK)],
+    "an unknown key in the groups database",
+    [groupsEdit(Buffer.from("other"), JUNK)],
     ['all: inconsistent at "other"'],
     ['"other": the key is unknown to this program'],
   ],
   [
-    "something wrong beside another key among those of the groups",
-    [entry(5n), ofGroups(Buffer.from("other"), JUNK)],
+    "a missing entry and an unknown key in the groups database",
+    [entry(5n), groupsEdit(Buffer.from("other"), JUNK)],
     ['all: inconsistent at "other"'],
     [`/raft/entry/5: ${LOST}`, '"other": the key is unknown to this program'],
   ],
   [
     "an unknown record of a group",
-    [ofGroups(groupRecordKey(7n, GROUP_RECORD_KEYS.state).fill("X", 15), JUNK)],
+    [groupsEdit(groupRecordKey(7n, GROUP_RECORD_KEYS.state).fill("X", 15), JUNK)],
     ['7: inconsistent at "/group/7/raft/XXXXX"'],
     ['"/group/7/raft/XXXXX": the key is unknown to this program'],
   ],
   [
     "entries of a group that has no records",
-    [ofGroups(groupEntryKey(99, 5n, 2n), recordOf(newNormalEntry(1n, 2n), 5n))],
+    [groupsEdit(groupEntryKey(99, 5n, 2n), recordOf(newNormalEntry(1n, 2n), 5n))],
     ["5: inconsistent at /group/5/raft/state"],
     ["/group/5/raft/state: the record is missing"],
   ],
   [
-    "something wrong in each of two groups",
+    "damage in two groups",
     [entryOfSeven(8n), recordOfGroup(8n, GROUP_RECORD_KEYS.confState)],
     ["7: gap at /group/7/raft/entry/8", "8: inconsistent at /group/8/raft/conf_state"],
     [
@@ -309,7 +309,7 @@ describe("a node", () => {
   });
 
   test("starts collecting on load if dead entries take enough space", async () => {
-    const file = await fileWith(ofGroups(groupEntryKey(99, 9n, 10n), Buffer.alloc(2 * 1024 ** 2)));
+    const file = await fileWith(groupsEdit(groupEntryKey(99, 9n, 10n), Buffer.alloc(2 * 1024 ** 2)));
     expect((await loadLogFile(file)).shared.isCollecting).toBe(true);
   });
 
@@ -322,7 +322,9 @@ describe("a node", () => {
     await logs.close();
     expect(await verifyLog(await inspect(file))).toMatchObject({ problems: [], entries: 5, leftovers: 0 });
     const keys = recordsIn(file).map(({ key }) => key);
-    expect(keys, "tells earlier versions of other groups").toContainEqual(entryKey(GROUPS_MARK));
+    expect(keys, "the marker that warns older versions of other groups").toContainEqual(
+      entryKey(GROUPS_MARK),
+    );
   });
 });
 
@@ -367,14 +369,14 @@ describe("the inspector", () => {
     ],
     [["/group/7/raft/conf_state: the record is missing"], [recordOfGroup(7n, GROUP_RECORD_KEYS.confState)]],
     [["/raft/identity: the checksum does not match"], [record(RECORD_KEYS.identity, JUNK)]],
-    [['"other": the key is unknown to this program'], [ofGroups(Buffer.from("other"), JUNK)]],
+    [['"other": the key is unknown to this program'], [groupsEdit(Buffer.from("other"), JUNK)]],
     [
       ["/group/7/raft/entry/7: its term 2 is lower than the term 3 before it"],
       [entryOfSeven(6n, recordOf(newNormalEntry(3n, 6n), 7n))],
     ],
     [
       ["/group/8/raft/entry/10: the key is damaged: the entry is of group 7"],
-      [ofGroups(groupEntryKey(99, 8n, 10n), recordOf(newNormalEntry(2n, 10n), 7n))],
+      [groupsEdit(groupEntryKey(99, 8n, 10n), recordOf(newNormalEntry(2n, 10n), 7n))],
     ],
   ])("reports for group 7: %j", async (problems, edits) => {
     expect(await problemsOf(await fileWith(...edits), 7n)).toEqual(problems);
@@ -395,7 +397,7 @@ describe("the inspector", () => {
 
   test.each([
     { lost: "record", edit: entryOfSeven(7n, JUNK), lastIndex: 9n, hardState: HARD_STATE },
-    { lost: "key", edit: ofGroups(Buffer.from("other"), JUNK), lastIndex: undefined, hardState: undefined },
+    { lost: "key", edit: groupsEdit(Buffer.from("other"), JUNK), lastIndex: undefined, hardState: undefined },
   ])(
     "knows a group's last index unless a key is lost: an entry without its $lost",
     async ({ edit, lastIndex, hardState }) => {
@@ -405,7 +407,7 @@ describe("the inspector", () => {
   );
 
   test("distinguishes a removed group from an unknown one, even with damaged keys", async () => {
-    const [whole, unclear] = [await fileWith(), await fileWith(ofGroups(Buffer.from("h"), JUNK))];
+    const [whole, unclear] = [await fileWith(), await fileWith(groupsEdit(Buffer.from("h"), JUNK))];
     for (const file of [whole, unclear]) {
       await expect(inspect(file, 9n)).rejects.toMatchObject({
         code: "removed",
@@ -423,7 +425,7 @@ describe("the inspector", () => {
   });
 
   test("reports damaged databases and pages", async () => {
-    const drawn = new DrawnFile();
+    const drawn = new HandmadeFile();
     const path = join(await temporaryFolder(), "raft.mdb");
     const shown = async (): Promise<string[]> => {
       writeFileSync(path, drawn.bytes);
@@ -446,7 +448,7 @@ describe("the inspector", () => {
 
   test("reports a truncated file, and a group missing from it as corrupt", async () => {
     const path = join(await temporaryFolder(), "raft.mdb");
-    writeFileSync(path, new DrawnFile().bytes.subarray(0, 3 * PAGE_BYTES));
+    writeFileSync(path, new HandmadeFile().bytes.subarray(0, 3 * PAGE_BYTES));
     expect(await problemsOf(path)).toContain(
       "the file: the file is too short (1536 bytes): page 3 is beyond its end",
     );

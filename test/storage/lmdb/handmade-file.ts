@@ -71,7 +71,7 @@ export const LETTERS = { depth: 3, branches: 3, leaves: 3, overflow: 2, entries:
  *                           └─ 6 ─── 9: e f, whose value is on 10 and 11
  * ```
  */
-export class DrawnFile {
+export class HandmadeFile {
   bytes = Buffer.alloc((LAST_PAGE + 1) * PAGE_BYTES);
 
   constructor() {
@@ -121,7 +121,7 @@ export class DrawnFile {
 
   /** Writes the file and resolves with its path. */
   async save(): Promise<string> {
-    const path = join(await temporaryFolder(), "drawn.mdb");
+    const path = join(await temporaryFolder(), "handmade.mdb");
     writeFileSync(path, this.bytes);
     return path;
   }

@@ -137,12 +137,14 @@ test("a compacted file never appears next to the old file's reader table", async
   );
   expect(await done).toBe(true);
   const [file, readers] = inodesIn(dir);
-  const unknown = moments.filter(([fileThen, readersThen]) => fileThen === file && readersThen !== readers);
+  const unknown = moments.filter(
+    ([earlierFile, earlierReaders]) => earlierFile === file && earlierReaders !== readers,
+  );
   expect([moments.length, unknown]).toEqual([2, []]);
 });
 
 test("lmdb never creates a file on a full disk, which would crash the process", async () => {
-  const full = Object.assign(new Error("ENOSPC: as the test wants it"), { code: "ENOSPC" });
+  const full = Object.assign(new Error("ENOSPC: injected failure"), { code: "ENOSPC" });
   const onFullDisk = <T>(call: () => Promise<T>): Promise<T> =>
     beforeFileOperations(call, (name) => (name === "writeFile" ? Promise.reject(full) : undefined));
   const begin = vi.spyOn(LogEnvironment, "open");
@@ -186,23 +188,23 @@ test("a failed snapshot creation leaves no files and can be retried", async () =
 });
 
 test.each([
-  { code: "ENOSPC", says: "noSpace" },
-  { code: "EDQUOT", says: "noSpace" },
-  { code: "EIO", says: "EIO" },
-])("disk error $code fails a snapshot with $says", async ({ code, says }) => {
+  { code: "ENOSPC", reported: "noSpace" },
+  { code: "EDQUOT", reported: "noSpace" },
+  { code: "EIO", reported: "EIO" },
+])("disk error $code fails a snapshot with $reported", async ({ code, reported }) => {
   const files = await SnapshotFiles.open(await temporaryFolder(), { freeBytes: async () => 2 ** 40 });
   const metadata = create(SnapshotMetadataSchema, { index: 10n, term: 1n });
-  const refusal = Object.assign(new Error("as the test wants it"), { code });
+  const refusal = Object.assign(new Error("injected failure"), { code });
   const made = beforeFileOperations(
     () => files.create(metadata, MEMBERS, (sink) => sink(BODY)),
     (name) => (name === "write" ? Promise.reject(refusal) : undefined),
   );
-  await expect(made).rejects.toMatchObject(says === code ? { code } : { code: says, cause: refusal });
+  await expect(made).rejects.toMatchObject(reported === code ? { code } : { code: reported, cause: refusal });
 });
 
 test("a disk error fails a snapshot even if its writer does not await the sink", async () => {
-  const unheard: unknown[] = [];
-  const note = (error: unknown): void => void unheard.push(error);
+  const unhandled: unknown[] = [];
+  const note = (error: unknown): void => void unhandled.push(error);
   process.on("unhandledRejection", note);
   onTestFinished(() => void process.off("unhandledRejection", note));
   const files = await SnapshotFiles.open(await temporaryFolder(), { freeBytes: async () => 2 ** 40 });
@@ -213,10 +215,10 @@ test("a disk error fails a snapshot even if its writer does not await the sink",
         for (let piece = 0; piece < 3; piece += 1) void sink(BODY);
         await quiet();
       }),
-    (name) => (name === "write" ? Promise.reject(new Error("EIO: as the test wants it")) : undefined),
+    (name) => (name === "write" ? Promise.reject(new Error("EIO: injected failure")) : undefined),
   );
   await expect(made).rejects.toThrow("EIO");
-  expect(unheard).toEqual([]);
+  expect(unhandled).toEqual([]);
 });
 
 test("short reads and writes do not corrupt a snapshot", async () => {
@@ -288,7 +290,7 @@ async function requireWorks<T>(name: string, call: T | Promise<T>): Promise<T> {
   try {
     return await call;
   } catch (error) {
-    throw new Error(`${name} fails although only a step before it did`, { cause: error });
+    throw new Error(`${name} failed although the fault was injected into an earlier step`, { cause: error });
   }
 }
 

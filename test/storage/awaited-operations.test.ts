@@ -55,7 +55,7 @@ async function holdEach(watch: Watch, prepare: Prepare): Promise<readonly string
     const call = await prepare(await temporaryFolder());
     await quiet();
     let count = 0;
-    let isAnswered = false;
+    let isSettled = false;
     let release = (): void => {};
     let onHeld = (): void => {};
     const isHeld = new Promise<void>((resolve) => {
@@ -64,7 +64,7 @@ async function holdEach(watch: Watch, prepare: Prepare): Promise<readonly string
     const ended = watch(
       async () => {
         await call();
-        isAnswered = true;
+        isSettled = true;
         // An operation that only starts now was not awaited either.
         await quiet();
       },
@@ -82,7 +82,7 @@ async function holdEach(watch: Watch, prepare: Prepare): Promise<readonly string
     await Promise.race([isHeld, ended]);
     if (count !== Number.POSITIVE_INFINITY) return held;
     await quiet();
-    expect(isAnswered, `answered before "${held.at(-1)}", operation ${held.length}`).toBe(false);
+    expect(isSettled, `settled before "${held.at(-1)}", operation ${held.length}`).toBe(false);
     release();
     await ended;
   }
@@ -117,9 +117,9 @@ async function transferTo(dir: string): Promise<Transfer> {
 }
 
 const WITH_FILES: Readonly<Record<string, Prepare>> = {
-  "a folder is made": async (dir) => () => makeFolderDurable(join(dir, "a", "b")),
+  "a folder is created": async (dir) => () => makeFolderDurable(join(dir, "a", "b")),
   "a folder is locked by a file": async (dir) => () => FolderLock.acquire(dir, "file"),
-  "a log is begun": async (dir) => () => openGroups(join(dir, "log"), OPTIONS),
+  "a log is created": async (dir) => () => openGroups(join(dir, "log"), OPTIONS),
   "a log is opened": async (dir) => {
     await (await openGroups(dir, OPTIONS)).close();
     return () => openGroups(dir, OPTIONS);
@@ -128,11 +128,11 @@ const WITH_FILES: Readonly<Record<string, Prepare>> = {
     const { logs } = await filledGroups(dir);
     return () => logs.close();
   },
-  "the file of a log is written anew": async (dir) => {
+  "a log's file is compacted": async (dir) => {
     const { logs } = await filledGroups(dir);
     return () => logs.compactFile();
   },
-  "a snapshot is made in the place of another": async (dir) => {
+  "a new snapshot replaces another": async (dir) => {
     const files = await SnapshotFiles.open(dir, OPTIONS);
     await make(files, 10n);
     return () => make(files, 11n);
@@ -144,17 +144,17 @@ const WITH_FILES: Readonly<Record<string, Prepare>> = {
     await make(files, 11n);
     return () => reader.close();
   },
-  "a snapshot that the log has passed is removed": async (dir) => {
+  "an obsolete snapshot is removed": async (dir) => {
     const files = await SnapshotFiles.open(dir, OPTIONS);
     await make(files, 10n);
     return () => files.removeBefore(11n);
   },
   "a snapshot is offered": async (dir) => (await transferTo(dir)).receive,
-  "a piece of a snapshot arrives": async (dir) => {
+  "a snapshot chunk is received": async (dir) => {
     const receiver = await (await transferTo(dir)).receive();
     return () => receiver.write(0, BODY);
   },
-  "a snapshot has arrived": async (dir) => {
+  "a snapshot transfer finishes": async (dir) => {
     const receiver = await (await transferTo(dir)).receive();
     await receiver.write(0, BODY);
     return () => receiver.finish();
@@ -182,7 +182,7 @@ const WITH_LMDB: Readonly<Record<string, Prepare>> = {
     const { log } = await filledGroups(dir);
     return () => log.compact(10n);
   },
-  "a group begins": async (dir) => {
+  "a group is created": async (dir) => {
     const logs = await openGroups(dir, OPTIONS);
     return () => openGroup(logs, 1n);
   },
@@ -190,23 +190,23 @@ const WITH_LMDB: Readonly<Record<string, Prepare>> = {
     const { logs } = await filledGroups(dir);
     return () => logs.removeGroup(1n);
   },
-  "the file is written anew": async (dir) => {
+  "the file is compacted": async (dir) => {
     const { logs } = await filledGroups(dir);
     return () => logs.compactFile();
   },
-  "a group is closed with something that could wait": async (dir) => {
+  "a group with a deferred write is closed": async (dir) => {
     const { log } = await filledGroups(dir);
     await log.append(writeOf(entriesOf(21, 30, 1)));
     await log.append({ ...writeOf([], 30), mustSync: false });
     return () => log.close();
   },
-  "all are closed": async (dir) => {
+  "all groups are closed": async (dir) => {
     const { logs, log } = await filledGroups(dir);
     await log.append(writeOf(entriesOf(21, 30, 1)));
     await log.append({ ...writeOf([], 30), mustSync: false });
     return () => logs.close();
   },
-  "a membership is changed by hand": async (dir) => {
+  "a membership is rewritten offline": async (dir) => {
     await (await filledGroups(dir)).logs.close();
     const rewrite = await MembershipRewrite.open(dir);
     const plan = { clusterId: "reborn", memberships: new Map([[0n, MEMBERS]]), tombstones: [] };
@@ -215,9 +215,9 @@ const WITH_LMDB: Readonly<Record<string, Prepare>> = {
 };
 
 describe.each([
-  { of: "files", watch: beforeFileOperations satisfies Watch, tasks: WITH_FILES },
-  { of: "lmdb", watch: beforeLmdbOperations satisfies Watch, tasks: WITH_LMDB },
-])("operations on $of", ({ watch, tasks }) => {
+  { layer: "files", watch: beforeFileOperations satisfies Watch, tasks: WITH_FILES },
+  { layer: "lmdb", watch: beforeLmdbOperations satisfies Watch, tasks: WITH_LMDB },
+])("operations on $layer", ({ watch, tasks }) => {
   test.each(Object.entries(tasks))("every operation is awaited when %s", async (_name, prepare) => {
     expect(await holdEach(watch, prepare)).not.toEqual([]);
   });
