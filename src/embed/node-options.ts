@@ -4,7 +4,9 @@
 import { existsSync } from "node:fs";
 import { join } from "node:path";
 import type { GroupId, NodeId } from "../core/types.js";
-import { RaftNodeError } from "../node/errors.js";
+import { invalid } from "../node/errors.js";
+import { MAX_MEMBERS } from "../node/membership/initialize.js";
+import { MAX_ID } from "../node/membership/membership-change.js";
 import {
   completeCompaction,
   completeLimits,
@@ -34,10 +36,8 @@ export type MembersOption =
 /** Creates the error that is thrown for an invalid value. */
 export type CreateError = (message: string) => Error;
 
-const MAX_MEMBERS = 100;
 /** Folder names that the node uses itself, so the state machine cannot. */
 const OWN_FOLDERS: readonly unknown[] = ["log", "snapshots"];
-const MAX_ID = (1n << 64n) - 1n;
 
 /** Accepts `unknown`, because callers may be plain JavaScript. */
 export function readId(value: unknown, name: string, createError: CreateError): NodeId {
@@ -248,10 +248,6 @@ export function checkGroupOptions(options: GivenGroupOptions): void {
 
 export function memberList(members: ReadonlyMap<NodeId, string>): MemberList {
   return [...members].map(([id, address]) => ({ id, address }));
-}
-
-export function invalid(message: string): RaftNodeError {
-  return new RaftNodeError("invalidArgument", message);
 }
 
 function requireText(value: unknown, name: string, wanted: string): void {

@@ -132,3 +132,7 @@ export class RaftNodeError extends Error {
     this.mayBeApplied = detail.mayBeApplied ?? UNCERTAIN.has(code);
   }
 }
+
+export function invalid(message: string): RaftNodeError {
+  return new RaftNodeError("invalidArgument", message);
+}

@@ -4,7 +4,7 @@ import { type Config, type ConfigInput, DEFAULT_CONFIG, validateConfig } from ".
 import { defined } from "../core/defined.js";
 import { ConfigInvalid } from "../core/errors.js";
 import type { NodeId } from "../core/types.js";
-import { RaftNodeError } from "./errors.js";
+import { invalid, RaftNodeError } from "./errors.js";
 import type {
   Clock,
   DurableLog,
@@ -265,8 +265,4 @@ export function completeTickInterval(input: number | undefined): number {
   const tickIntervalMs = input ?? DEFAULT_TICK_INTERVAL_MS;
   if (!(tickIntervalMs > 0)) throw invalid(`tickIntervalMs must be greater than 0, got ${tickIntervalMs}`);
   return tickIntervalMs;
-}
-
-function invalid(message: string): RaftNodeError {
-  return new RaftNodeError("invalidArgument", message);
 }

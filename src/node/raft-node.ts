@@ -5,7 +5,7 @@ import { withJson } from "../core/json-view.js";
 import type { LogIndex, NodeId, Term } from "../core/types.js";
 import { type ConfChangeV2, ConfChangeV2Schema, ConfStateSchema } from "../gen/eraftpb_pb.js";
 import { isSameAddress } from "../util/same-address.js";
-import { NodeRemoved, RaftNodeError } from "./errors.js";
+import { invalid, NodeRemoved, RaftNodeError } from "./errors.js";
 import type { EventStream, EventStreamOptions } from "./event-stream.js";
 import type { NodeEvents } from "./events.js";
 import type { Impairment } from "./health/impairment.js";
@@ -13,6 +13,7 @@ import { systemClock } from "./loop/system-clock.js";
 import { type InitialMember, initialize } from "./membership/initialize.js";
 import { confStateOf, isLearner, isMember, type Membership, wasRemoved } from "./membership/membership.js";
 import {
+  MAX_ID,
   type MembershipOptions,
   type MembershipStep,
   readNodeId,
@@ -43,7 +44,6 @@ import { recover } from "./snapshots/recovery.js";
 import type { NodeStatus } from "./status.js";
 import { drain, handOver, type StopOptions, stopInOrder } from "./stopping.js";
 
-const MAX_NODE_ID = 2n ** 64n - 1n;
 const RECOVERY_WARNING_MS = 30_000;
 
 /**
@@ -78,8 +78,8 @@ export class RaftNode implements AsyncDisposable {
    * @throws InvariantViolation if the log, the state and the snapshots are inconsistent.
    */
   static async start(options: RaftNodeOptions): Promise<RaftNode> {
-    if (options.id <= 0n || options.id > MAX_NODE_ID) {
-      throw new RaftNodeError("invalidArgument", `id must be in [1, ${MAX_NODE_ID}], got ${options.id}`);
+    if (options.id <= 0n || options.id > MAX_ID) {
+      throw invalid(`id must be in [1, ${MAX_ID}], got ${options.id}`);
     }
     const { id, log, snapshots, stateMachine, clock = systemClock } = options;
     const logger = safeLogger(options.logger ?? SILENT);

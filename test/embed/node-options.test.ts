@@ -8,11 +8,11 @@ import {
   checkHostOptions,
   checkMembers,
   checkNodeOptions,
-  invalid,
   readGroupId,
   readId,
   readMembers,
 } from "../../src/embed/node-options.js";
+import { invalid } from "../../src/node/errors.js";
 
 const HOST = { id: 1, clusterId: "c", dataDir: "d", listen: "127.0.0.1:7001" };
 const GROUP = { stateMachine: () => undefined };

@@ -6,11 +6,11 @@ export class Reloader {
   readonly #stop: Cancel;
   #inFlight: Promise<boolean> | undefined;
 
-  /** @param look resolves with true if something has changed. It must not reject. */
+  /** @param check resolves with true if something has changed. It must not reject. */
   constructor(
     clock: Clock,
     intervalMs: number,
-    private readonly look: () => Promise<boolean>,
+    private readonly check: () => Promise<boolean>,
   ) {
     this.#stop = clock.every(intervalMs, () => {
       if (this.#inFlight === undefined) void this.reload();
@@ -19,7 +19,7 @@ export class Reloader {
 
   async reload(): Promise<boolean> {
     // A check in flight may have read the file before it changed, so run another one after it.
-    const inFlight = (this.#inFlight ?? Promise.resolve(false)).then(() => this.look());
+    const inFlight = (this.#inFlight ?? Promise.resolve(false)).then(() => this.check());
     this.#inFlight = inFlight;
     const isNew = await inFlight;
     if (this.#inFlight === inFlight) this.#inFlight = undefined;

@@ -6,11 +6,12 @@ import { Machine } from "../../machine/machine.js";
 import { createReplica, type Replica } from "../../machine/replica/replica.js";
 import type { ReplicaPort } from "../../machine/replica/replica-port.js";
 import { openMachine, type TypedStateMachine } from "../../machine/typed-state-machine.js";
+import { invalid } from "../../node/errors.js";
 import { systemClock } from "../../node/loop/system-clock.js";
 import type { Logger } from "../../node/ports.js";
 import { DEFAULT_CALL_BUDGET } from "../../services/leader/call-budget.js";
 import type { RaftGroup } from "../embedded-node.js";
-import { invalid, shown } from "../node-options.js";
+import { shown } from "../node-options.js";
 import type { GroupOptions } from "./group-options.js";
 
 /** A group that runs a typed machine: the typed API together with the node, its metrics and the rest of `RaftGroup`. */

@@ -1,13 +1,13 @@
 // The first step of opening a group: opens its snapshots, log and state machine.
 
 import { join } from "node:path";
+import { invalid } from "../../node/errors.js";
 import { completeCompaction } from "../../node/options.js";
 import type { StateMachine } from "../../node/ports.js";
 import type { GroupLog } from "../../storage/group-log.js";
 import { SnapshotFiles } from "../../storage/snapshots/snapshot-files.js";
 import type { StoreRules } from "../access.js";
 import { groupFolder } from "../host/host-folder.js";
-import { invalid } from "../node-options.js";
 import { bootstrapIfNew, emptyBootstrap } from "./bootstrap-log.js";
 import type { GroupStartup } from "./group-startup.js";
 

@@ -15,7 +15,7 @@ import {
   WriteResponseSchema,
 } from "../../gen/service_pb.js";
 import type { StateCallOptions, StateReadOptions } from "../../machine/replica/replica-port.js";
-import { RaftNodeError } from "../../node/errors.js";
+import { invalid, RaftNodeError } from "../../node/errors.js";
 import type { CallEnding, StateMachine } from "../../node/ports.js";
 import type { RaftNode } from "../../node/raft-node.js";
 import { CallContext } from "../../rpc/calls/call-context.js";
@@ -101,7 +101,7 @@ export class StateCalls<M extends StateMachine> {
     const { consistency = "linearizable", maxStalenessMs } = options;
     if (LEVELS[consistency] === undefined) {
       const known = Object.keys(LEVELS).join(", ");
-      throw new RaftNodeError("invalidArgument", `consistency must be one of ${known}, got ${consistency}`);
+      throw invalid(`consistency must be one of ${known}, got ${consistency}`);
     }
     const { calls, stateMachine } = this.options;
     const level = {
@@ -148,7 +148,7 @@ export class StateCalls<M extends StateMachine> {
     run: (context: HandlerContext) => Promise<T>,
   ): Promise<T> {
     if (deadlineMs !== undefined && !(deadlineMs > 0)) {
-      throw new RaftNodeError("invalidArgument", `deadlineMs must be greater than 0, got ${deadlineMs}`);
+      throw invalid(`deadlineMs must be greater than 0, got ${deadlineMs}`);
     }
     requireWanted(signal);
     const context = new CallContext({

@@ -1,8 +1,8 @@
 // The addresses at which a process is reached.
 
 import { hostname } from "node:os";
+import { invalid } from "../../node/errors.js";
 import { formatAddress, type HostAndPort, splitAddress } from "../../services/address.js";
-import { invalid } from "../node-options.js";
 import { isLoopbackHost } from "../tls.js";
 import type { CheckedHostOptions } from "./host-options.js";
 

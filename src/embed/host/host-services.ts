@@ -15,12 +15,12 @@ import {
   type Recipient,
   type UpdateDirectoryRequest,
 } from "../../gen/service_pb.js";
+import { invalid } from "../../node/errors.js";
 import type { Routes } from "../../rpc/calls/routing.js";
 import { callerView } from "../../services/access/access-service.js";
 import { changeLogLevel } from "../../services/admin-service.js";
-import { ServiceError, toConnectError } from "../../services/connect-errors.js";
+import { NO_LEADER, ServiceError, toConnectError } from "../../services/connect-errors.js";
 import { queryPeer } from "../../services/query-peer.js";
-import { invalid } from "../node-options.js";
 import type { Directory } from "./directory/directory.js";
 import { type CompactedGroups, compactGroups } from "./groups/compact-groups.js";
 import { mergePages, pageOfGroups, pageSize } from "./groups/group-list.js";
@@ -36,8 +36,6 @@ export interface ManagedHost {
   readonly replicas: ReplicaRequests;
   balanceLeaders(): Promise<BalanceResult>;
 }
-
-const NO_LEADER = { leaderId: undefined, leaderAddress: undefined };
 
 async function respondWith<T>(respond: () => T | Promise<T>): Promise<T> {
   try {

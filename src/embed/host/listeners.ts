@@ -1,5 +1,6 @@
 // Opens the listeners of a process, which makes it reachable.
 
+import { invalid } from "../../node/errors.js";
 import { MAX_DELAY_MS } from "../../node/loop/system-clock.js";
 import type { NodeHandler } from "../../rpc/adapters/pages.js";
 import type { Routes } from "../../rpc/calls/routing.js";
@@ -16,7 +17,7 @@ import { type WebFiles, webFileHandler } from "../http/web-files.js";
 import { adapterOptions, GROUP_SERVICES } from "../mount/adapter-options.js";
 import { MountedRoutes } from "../mount/mounted-routes.js";
 import { peerTls } from "../node-certificates.js";
-import { invalid, readAddress } from "../node-options.js";
+import { readAddress } from "../node-options.js";
 import type { Certificates, ServerTls } from "../tls.js";
 import { advertisedAddress } from "./addresses.js";
 import type { HostProcess } from "./host-process.js";

@@ -2,7 +2,7 @@
 
 import type { GroupId, NodeId } from "../../core/types.js";
 import type { Machine } from "../../machine/machine.js";
-import { NodeRemoved } from "../../node/errors.js";
+import { invalid, NodeRemoved } from "../../node/errors.js";
 import { NO_MEMBERSHIP } from "../../node/membership/membership.js";
 import { readInvitation } from "../../node/membership/readmission.js";
 import type { StateMachine } from "../../node/ports.js";
@@ -19,7 +19,6 @@ import {
   checkGroupOptions,
   checkHostOptions,
   checkMembers,
-  invalid,
   memberList,
   readGroupId,
   readMembers,

@@ -22,7 +22,7 @@ import { CallService } from "../../gen/service_pb.js";
 import type { CallGuard } from "../../rpc/calls/call-guard.js";
 import { type Connection, connectionKey } from "../../rpc/calls/connection.js";
 import type { Routes } from "../../rpc/calls/routing.js";
-import { ShuttingDown, toConnectError } from "../../services/connect-errors.js";
+import { NO_LEADER, ShuttingDown, toConnectError } from "../../services/connect-errors.js";
 import { eachRoute, type RouteOptions } from "../../services/each-route.js";
 import type { RoutesOfGroup } from "../../transport/group-routing.js";
 import { unknownGroup } from "../../transport/group-routing.js";
@@ -48,7 +48,6 @@ interface Route {
   handler?: UniversalHandler;
 }
 
-const NO_LEADER = { leaderId: undefined, leaderAddress: undefined };
 const COMPRESSION = { acceptCompression: [compressionGzip, compressionBrotli] };
 
 export class MountedRoutes {

@@ -8,7 +8,7 @@ import { ConfStateSchema, SnapshotMetadataSchema, SnapshotSchema } from "../../g
 import { MembershipRecordSchema, SnapshotDescriptorSchema } from "../../gen/records_pb.js";
 import { canonicalAddress, isSameAddress } from "../../util/same-address.js";
 import { toError } from "../../util/thrown.js";
-import { RaftNodeError } from "../errors.js";
+import { invalid, RaftNodeError } from "../errors.js";
 import type { EventHub } from "../events.js";
 import type { NodeContext } from "../node-context.js";
 import type { Cancel, MembershipRecord, Snapshot } from "../ports.js";
@@ -22,7 +22,7 @@ import {
   type Membership,
   memberIds,
 } from "./membership.js";
-import { invalid, readNodeId, refused, requireAddress } from "./membership-change.js";
+import { readNodeId, refused, requireAddress } from "./membership-change.js";
 import type { Peers } from "./peers.js";
 
 export interface InitializeContext extends Pick<NodeContext, "calls" | "term"> {
@@ -43,7 +43,7 @@ export interface InitialMember {
   readonly learner?: boolean | undefined;
 }
 
-const MAX_MEMBERS = 100;
+export const MAX_MEMBERS = 100;
 
 /**
  * Builds the bootstrap record, which is the same on every member.

@@ -12,7 +12,7 @@ import {
 } from "../../gen/eraftpb_pb.js";
 import { MembershipContextSchema } from "../../gen/records_pb.js";
 import { isSameAddress } from "../../util/same-address.js";
-import { RaftNodeError } from "../errors.js";
+import { invalid, RaftNodeError } from "../errors.js";
 import type { CallOptions } from "../requests/calls.js";
 import { addressList, isJoint, isLearner, isMember, isVoter, type Membership } from "./membership.js";
 
@@ -49,7 +49,7 @@ export interface MembershipOptions extends CallOptions {
 }
 
 const MAX_STEPS = 64;
-const MAX_ID = 2n ** 64n - 1n;
+export const MAX_ID = 2n ** 64n - 1n;
 
 /** @throws RaftNodeError `invalidArgument` */
 export function readNodeId(given: NodeId | number): NodeId {
@@ -237,10 +237,6 @@ function confChangeTypeOf(step: MembershipStep, membership: Membership): ConfCha
     default:
       return assertNever(step);
   }
-}
-
-export function invalid(message: string): RaftNodeError {
-  return new RaftNodeError("invalidArgument", message);
 }
 
 export function refused(message: string): RaftNodeError {

@@ -2,8 +2,9 @@
 
 import type { NodeId } from "../../core/types.js";
 import { isSameAddress } from "../../util/same-address.js";
+import { invalid } from "../errors.js";
 import { isJoint, isMember, isVoter, type Membership, memberIds } from "./membership.js";
-import { invalid, type MembershipChange, type MembershipStep, refused } from "./membership-change.js";
+import { type MembershipChange, type MembershipStep, refused } from "./membership-change.js";
 
 /** A member of the target membership, as passed to `RaftNode.changeMembershipTo`. */
 export interface TargetMember {

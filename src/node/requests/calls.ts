@@ -2,7 +2,7 @@
 
 import { RingMap } from "../../util/ring-map.js";
 import { onAbortOf } from "../../util/shared-signal.js";
-import { RaftNodeError } from "../errors.js";
+import { invalid, RaftNodeError } from "../errors.js";
 import type { NodeMetrics } from "../metrics.js";
 import type { CallEnding, Cancel, Clock } from "../ports.js";
 
@@ -131,7 +131,7 @@ export class Calls {
   open<T>(kind: CallKind, options: CallOptions | undefined, hooks: CallHooks): Call<T> {
     const deadlineMs = options?.deadlineMs ?? this.defaultDeadlineMs;
     if (!(deadlineMs > 0)) {
-      throw new RaftNodeError("invalidArgument", `deadlineMs must be greater than 0, got ${deadlineMs}`);
+      throw invalid(`deadlineMs must be greater than 0, got ${deadlineMs}`);
     }
     const { ending } = options ?? {};
     if (ending !== undefined ? ending.hasEnded : options?.signal?.aborted === true) {

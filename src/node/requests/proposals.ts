@@ -6,7 +6,7 @@ import type { RawNode } from "../../core/raw-node.js";
 import type { LogIndex } from "../../core/types.js";
 import type { Entry } from "../../gen/eraftpb_pb.js";
 import { isBytes } from "../../util/bytes.js";
-import { RaftNodeError } from "../errors.js";
+import { invalid, RaftNodeError } from "../errors.js";
 import type { NodeContext } from "../node-context.js";
 import type { ProposalTrace, TraceProposal } from "../tracing.js";
 import type { Call, CallHooks, CallOptions, Calls } from "./calls.js";
@@ -155,7 +155,7 @@ export class Proposals {
     // A command larger than the whole queue would never fit, however often it is retried.
     const maxBytes = Math.min(this.options.maxCommandBytes(), this.options.maxPendingBytes);
     if (!isBytes(data)) {
-      throw new RaftNodeError("invalidArgument", "a command must be bytes, as in Buffer.from(text)");
+      throw invalid("a command must be bytes, as in Buffer.from(text)");
     }
     if (data.length === 0) {
       throw new RaftNodeError(

@@ -4,7 +4,7 @@ import { assertNever } from "../../core/errors.js";
 import { leaderOf } from "../../core/raft/state.js";
 import type { RawNode } from "../../core/raw-node.js";
 import { type DropReason, NO_NODE, type NodeId } from "../../core/types.js";
-import { RaftNodeError } from "../errors.js";
+import { invalid, RaftNodeError } from "../errors.js";
 import { impairmentOf } from "../health/impairment.js";
 
 export function notLeader(leaderId: NodeId | undefined): RaftNodeError {
@@ -58,7 +58,7 @@ export function proposalDropped(reason: DropReason, leaderId: NodeId | undefined
     case "forwardingDisabled":
       return notLeader(leaderId);
     case "malformedConfChange":
-      return new RaftNodeError("invalidArgument", "the data is not an encoded ConfChangeV2");
+      return invalid("the data is not an encoded ConfChangeV2");
     case "notMember":
       return dropped(reason, "the leader is no longer a member of the group");
     case "transferInProgress":

@@ -4,7 +4,7 @@
 import type { RawNode } from "../../core/raw-node.js";
 import type { ProgressStatus, Status } from "../../core/status.js";
 import type { LogIndex, NodeId } from "../../core/types.js";
-import { RaftNodeError } from "../errors.js";
+import { invalid, RaftNodeError } from "../errors.js";
 import type { EventHub } from "../events.js";
 import { isVoter } from "../membership/membership.js";
 import type { Peers } from "../membership/peers.js";
@@ -149,10 +149,10 @@ export async function transferLeadership(
   if (to === undefined && !context.isLeader) throw notLeader(leaderId);
   const target = to ?? mostUpToDate(context.coreStatus(), context.options.id, peers);
   if (target === undefined) {
-    throw new RaftNodeError("invalidArgument", "there is no other voter that could lead");
+    throw invalid("there is no other voter that could lead");
   }
   if (!isVoter(peers.membership, target)) {
-    throw new RaftNodeError("invalidArgument", `node ${target} is not a voter and cannot lead`);
+    throw invalid(`node ${target} is not a voter and cannot lead`);
   }
   if (leaderId === target) return target;
   if (context.isLeader && !requests.transfers.inProgress) context.events.emit("transfer", { to: target });

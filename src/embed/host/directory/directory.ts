@@ -10,8 +10,9 @@ import {
   ProcessDirectorySchema,
   ProcessState,
 } from "../../../gen/service_pb.js";
+import { invalid } from "../../../node/errors.js";
 import { DurableTextFile } from "../../files/durable-text-file.js";
-import { invalid, type MemberList, readId, requireDialable } from "../../node-options.js";
+import { type MemberList, readId, requireDialable } from "../../node-options.js";
 import { advertisedAddress } from "../addresses.js";
 import { directoryFile } from "../host-folder.js";
 import type { HostProcess } from "../host-process.js";

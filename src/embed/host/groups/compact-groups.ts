@@ -2,8 +2,8 @@
 
 import { create } from "@bufbuild/protobuf";
 import { type CompactRequest, type CompactResponse, CompactResponseSchema } from "../../../gen/service_pb.js";
+import { invalid } from "../../../node/errors.js";
 import type { StateMachine } from "../../../node/ports.js";
-import { invalid } from "../../node-options.js";
 import type { HostProcess } from "../host-process.js";
 import type { HostedGroups } from "./hosted-groups.js";
 

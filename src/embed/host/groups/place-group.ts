@@ -11,12 +11,12 @@ import {
   ProcessState,
   RaftHostService,
 } from "../../../gen/service_pb.js";
-import { RaftNodeError } from "../../../node/errors.js";
+import { invalid, RaftNodeError } from "../../../node/errors.js";
 import type { StateMachine } from "../../../node/ports.js";
 import { queryPeer } from "../../../services/query-peer.js";
 import { delay } from "../../../util/delay.js";
 import type { RaftGroup } from "../../embedded-node.js";
-import { invalid, type MemberList, readId, shown } from "../../node-options.js";
+import { type MemberList, readId, shown } from "../../node-options.js";
 import type { Directory } from "../directory/directory.js";
 import { initialMembers } from "../directory/entries.js";
 import type { HostProcess } from "../host-process.js";

@@ -8,12 +8,12 @@ import {
   type ProbeGroupResponse,
   ProbeGroupResponseSchema,
 } from "../../../gen/service_pb.js";
-import { BootstrapMismatch } from "../../../node/errors.js";
+import { BootstrapMismatch, invalid } from "../../../node/errors.js";
 import { hasInitialState, NO_BOOTSTRAP_ID } from "../../../node/membership/bootstrap-id.js";
 import { refused } from "../../../node/membership/membership-change.js";
 import type { StateMachine } from "../../../node/ports.js";
 import { membershipMessage } from "../../../services/membership/membership-message.js";
-import { checkMembers, invalid, memberList, readMembers } from "../../node-options.js";
+import { checkMembers, memberList, readMembers } from "../../node-options.js";
 import type { Directory } from "../directory/directory.js";
 import { initialMembers } from "../directory/entries.js";
 import type { HostProcess } from "../host-process.js";

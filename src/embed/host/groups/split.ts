@@ -1,7 +1,7 @@
 // Splits a group: the parent's `apply` hands a part of its state to a new group with the same members.
 
 import type { GroupId, NodeId } from "../../../core/types.js";
-import { RaftNodeError } from "../../../node/errors.js";
+import { invalid, RaftNodeError } from "../../../node/errors.js";
 import { splitStateId } from "../../../node/membership/bootstrap-id.js";
 import type { InitialMember } from "../../../node/membership/initialize.js";
 import type { Membership } from "../../../node/membership/membership.js";
@@ -47,8 +47,7 @@ export function splitGroup<M extends StateMachine>(
       `group ${parent} cannot be split into group ${id}: choose an unused id`,
     );
   const node = groups.find(parent)?.open?.started.node;
-  if (node === undefined)
-    throw new RaftNodeError("invalidArgument", `group ${parent} is not open in this process`);
+  if (node === undefined) throw invalid(`group ${parent} is not open in this process`);
   return node.extendApply(() => createChild(host, groups, split, node.membership));
 }
 
