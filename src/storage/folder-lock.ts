@@ -6,7 +6,7 @@ import { randomBytes } from "node:crypto";
 import { closeSync, openSync } from "node:fs";
 import { readdir, readFile, rm, writeFile } from "node:fs/promises";
 import { createConnection, createServer, type Server } from "node:net";
-import { basename, join } from "node:path";
+import { basename, dirname, join } from "node:path";
 import { StorageFault } from "./storage-fault.js";
 
 const PREFIX = "lock-";
@@ -58,7 +58,7 @@ export class FolderLock {
 
   static async #claim(dir: string, kind: LockKind): Promise<FolderLock> {
     const file = join(dir, `${PREFIX}${process.pid}-${randomBytes(6).toString("hex")}`);
-    const server = kind === "socket" ? await listen(dir, file) : undefined;
+    const server = kind === "socket" ? await listen(file) : undefined;
     if (server !== undefined) return new FolderLock(file, server);
     const description = JSON.stringify(await describeProcess(process.pid));
     await writeFile(file + FILE_ENDING, description, { flag: "wx" });
@@ -95,9 +95,9 @@ function defaultKind(): LockKind {
 }
 
 /** Listens on a socket at `file`. Returns undefined if the file system does not support sockets. */
-async function listen(dir: string, file: string): Promise<Server | undefined> {
+async function listen(file: string): Promise<Server | undefined> {
   const server = createServer((socket) => socket.destroy());
-  const listening = await withShortPath(dir, file, (path) => {
+  const listening = await withShortPath(file, (path) => {
     return new Promise<boolean>((resolve) => {
       server.once("error", () => resolve(false));
       // `exclusive`: otherwise the primary process of `node:cluster` would hold the socket for its workers. `writableAll`: a user
@@ -117,8 +117,7 @@ async function isAlive(file: string): Promise<boolean> {
 }
 
 async function isListening(file: string): Promise<boolean> {
-  const dir = join(file, "..");
-  const outcome = await withShortPath(dir, file, (path) => {
+  const outcome = await withShortPath(file, (path) => {
     return new Promise<boolean>((resolve) => {
       const socket = createConnection({ path });
       // A suspended process still has its socket, so anything but a clear refusal counts as alive.
@@ -137,14 +136,10 @@ async function isListening(file: string): Promise<boolean> {
 }
 
 /** Calls `use` with a path that fits into a socket address. Returns undefined if there is no such path. */
-async function withShortPath<T>(
-  dir: string,
-  file: string,
-  use: (path: string) => Promise<T>,
-): Promise<T | undefined> {
+async function withShortPath<T>(file: string, use: (path: string) => Promise<T>): Promise<T | undefined> {
   if (Buffer.byteLength(file) <= MAX_SOCKET_PATH_BYTES) return use(file);
   if (process.platform !== "linux") return undefined;
-  const descriptor = openSync(dir, "r");
+  const descriptor = openSync(dirname(file), "r");
   try {
     return await use(`/proc/self/fd/${descriptor}/${basename(file)}`);
   } finally {
@@ -180,20 +175,12 @@ async function isProcessAlive(file: string): Promise<boolean> {
 
 async function describeProcess(pid: number): Promise<ProcessDescription> {
   const [stat, boot] = await Promise.all([
-    readOr(`/proc/${pid}/stat`, ""),
-    readOr("/proc/sys/kernel/random/boot_id", ""),
+    readFile(`/proc/${pid}/stat`, "utf8").catch(() => ""),
+    readFile("/proc/sys/kernel/random/boot_id", "utf8").catch(() => ""),
   ]);
   // The program name, in parentheses, may contain any character. The start time is field 22.
   const start = stat.slice(stat.lastIndexOf(")") + 2).split(" ")[19] ?? "";
   return { pid, start, boot: boot.trim() };
-}
-
-async function readOr(file: string, otherwise: string): Promise<string> {
-  try {
-    return await readFile(file, "utf8");
-  } catch {
-    return otherwise;
-  }
 }
 
 function isProcessDescription(value: unknown): value is ProcessDescription {

@@ -1,7 +1,7 @@
 // The durable log of one group: the view that the core reads (`storage`), and the writes that must survive a crash. All groups of
 // a process share one file.
 
-import { equals, fromBinary, toBinary } from "@bufbuild/protobuf";
+import { equals, toBinary } from "@bufbuild/protobuf";
 import { InvariantViolation, StorageError } from "../core/errors.js";
 import type { InitialState, Storage } from "../core/log/storage.js";
 import {
@@ -19,11 +19,7 @@ import {
   type Snapshot,
   SnapshotSchema,
 } from "../gen/eraftpb_pb.js";
-import {
-  type MembershipRecord,
-  MembershipRecordSchema,
-  SnapshotDescriptorSchema,
-} from "../gen/records_pb.js";
+import { type MembershipRecord, MembershipRecordSchema } from "../gen/records_pb.js";
 import type { DurableLog, LogWrite, SnapshotStore, SpaceWatch } from "../node/ports.js";
 import { toError } from "../util/thrown.js";
 import type { LogChange } from "./log/batch-plan.js";
@@ -33,6 +29,7 @@ import type { LogFile, LogFileStats } from "./log/log-file.js";
 import { LogView } from "./log/log-view.js";
 import { firstGroupRun, LONG_READ_ENTRIES, readLongRun, sharedRun } from "./log/long-read.js";
 import type { LogIdentity } from "./log/records/record-values.js";
+import { descriptorOf } from "./snapshots/snapshot-file.js";
 import { StorageFault } from "./storage-fault.js";
 
 export interface GroupLogOptions {
@@ -355,7 +352,7 @@ export class GroupLog implements DurableLog {
 
 /** Returns a snapshot's membership: the ids come from its metadata, the addresses from its descriptor. */
 function membershipOf(snapshot: Snapshot, before: MembershipRecord): MembershipRecord {
-  const described = fromBinary(SnapshotDescriptorSchema, snapshot.data).membership;
+  const described = descriptorOf(snapshot).membership;
   const { index } = snapshotPosition(snapshot);
   return {
     $typeName: "raftnode.records.v1.MembershipRecord",

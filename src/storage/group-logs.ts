@@ -77,8 +77,7 @@ export class GroupLogs {
    * @throws StorageFault if the group is damaged, was removed, or is already open
    */
   async openGroup(groupId: GroupId, options: GroupLogOptions): Promise<GroupLog> {
-    const closed = this.#file.whyClosed();
-    if (closed !== undefined) throw closed;
+    this.#file.requireOpen();
     if (groupId < 0n || groupId > MAX_GROUP_ID) {
       throw new RangeError(`a group's id must be 0 to 2^64 - 1, got ${groupId}`);
     }
@@ -113,8 +112,7 @@ export class GroupLogs {
 
   /** Replaces the tombstone of a group with an empty log, in one write. Resolves when the group can be opened. */
   async readmitGroup(groupId: GroupId, start: Pick<LoadedLog, "hardState" | "membership">): Promise<void> {
-    const closed = this.#file.whyClosed();
-    if (closed !== undefined) throw closed;
+    this.#file.requireOpen();
     if (this.tombstoneOf(groupId) === undefined) throw new RangeError(`group ${groupId} has no tombstone`);
     const loaded = { ...blankLog(), ...start };
     const writer = new GroupWriter(this.#file.writer, groupId, NO_LOG);
@@ -132,8 +130,7 @@ export class GroupLogs {
   async removeGroup(groupId: GroupId): Promise<void> {
     if (groupId === 0n)
       throw new RangeError("group 0 cannot be removed: delete the data folder of the process instead");
-    const closed = this.#file.whyClosed();
-    if (closed !== undefined) throw closed;
+    this.#file.requireOpen();
     const known = this.#groups.get(groupId);
     if (known === undefined) return this.#removals.get(groupId);
     this.#removed.set(groupId, create(TombstoneSchema));
@@ -167,8 +164,7 @@ export class GroupLogs {
 
   /** Returns the file's free space to the file system; see `GroupLog.compactFile`. */
   async compactFile(): Promise<boolean> {
-    const closed = this.#file.whyClosed();
-    if (closed !== undefined) throw closed;
+    this.#file.requireOpen();
     return this.#file.compact();
   }
 

@@ -90,6 +90,11 @@ export class StorageFault extends Error {
   }
 }
 
+/** Formats a key of unknown form for a message. */
+export function quotedKey(key: Buffer): string {
+  return JSON.stringify(key.toString("latin1"));
+}
+
 export function missingEntry(file: string, key: string): StorageFault {
   return new StorageFault("gap", {
     file,

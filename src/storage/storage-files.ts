@@ -34,13 +34,7 @@ export function isMissing(file: string): boolean {
 /** Flushes a folder, so that the creation, renaming or removal of its files is durable. */
 export async function syncFolder(folder: string): Promise<void> {
   // Windows cannot open folders, and its file systems order metadata writes themselves.
-  if (process.platform === "win32") return;
-  const handle = await open(folder, "r");
-  try {
-    await handle.sync();
-  } finally {
-    await handle.close();
-  }
+  if (process.platform !== "win32") await flush(folder, "r");
 }
 
 /**
@@ -74,8 +68,12 @@ export async function makeFolderDurable(folder: string): Promise<void> {
   }
 }
 
-export async function syncFile(file: string): Promise<void> {
-  const handle = await open(file, "r+");
+export function syncFile(file: string): Promise<void> {
+  return flush(file, "r+");
+}
+
+async function flush(path: string, flags: "r" | "r+"): Promise<void> {
+  const handle = await open(path, flags);
   try {
     await handle.sync();
   } finally {

@@ -1,16 +1,15 @@
 // An in-memory DurableLog. It keeps written and durable data apart, so a test can delay writes, fail them, or crash between the two.
 
-import { fromBinary } from "@bufbuild/protobuf";
 import { StorageError } from "../core/errors.js";
 import { MemoryStorage } from "../core/log/memory-storage.js";
 import type { Storage } from "../core/log/storage.js";
 import { newSnapshot } from "../core/messages.js";
 import type { LogIndex } from "../core/types.js";
-import { SnapshotDescriptorSchema } from "../gen/records_pb.js";
 import { systemClock } from "../node/loop/system-clock.js";
 import { bootstrapRecord, type InitialMember } from "../node/membership/initialize.js";
 import { NO_MEMBERSHIP, toRecord } from "../node/membership/membership.js";
 import type { Clock, DurableLog, LogWrite, MembershipRecord, Snapshot } from "../node/ports.js";
+import { descriptorOf } from "../node/snapshots/snapshot-bodies.js";
 
 export interface MemoryLogOptions {
   /** Writes become durable in this clock's next turn. Default: real time. */
@@ -92,8 +91,7 @@ export class MemoryLog implements DurableLog {
       if (snapshot !== undefined) {
         contents.storage.applySnapshot(snapshot);
         contents.installedSnapshot = snapshot;
-        contents.membership =
-          fromBinary(SnapshotDescriptorSchema, snapshot.data).membership ?? contents.membership;
+        contents.membership = descriptorOf(snapshot).membership ?? contents.membership;
       }
       contents.storage.append(entries);
       if (hardState !== undefined) contents.storage.setHardState(hardState);

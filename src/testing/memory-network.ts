@@ -4,7 +4,7 @@
 import { fromBinary, toBinary } from "@bufbuild/protobuf";
 import type { NodeId } from "../core/types.js";
 import { type Message, MessageSchema, MessageType } from "../gen/eraftpb_pb.js";
-import { SnapshotDescriptorSchema } from "../gen/records_pb.js";
+import { type SnapshotDescriptor, SnapshotDescriptorSchema } from "../gen/records_pb.js";
 import type { Clock, PeerInbox, PeerTransport, SnapshotStore } from "../node/ports.js";
 import { Partitions } from "./partitions.js";
 
@@ -105,13 +105,13 @@ export class MemoryNetwork {
         to !== undefined && known && this.connects(from.inbox.id, message.to) && this.filter(message);
       if (!arrives || !to.inbox.admits(from.inbox.id)) {
         if (arrives && to.inbox.hasRemoved?.(from.inbox.id) === true) from.inbox.reportRemoved?.();
-        from.inbox.reportUnreachable(message.to);
-        if (message.msgType === MessageType.MsgSnapshot) from.inbox.reportSnapshot(message.to, false);
+        reportLost(from, message);
         return;
       }
       to.heardFrom.add(from.inbox.id);
       const delivered = fromBinary(MessageSchema, bytes);
-      if (message.msgType === MessageType.MsgSnapshot && sizeOf(delivered) > 0n) {
+      // An empty body is not transferred.
+      if (message.msgType === MessageType.MsgSnapshot && descriptorIn(delivered).sizeBytes > 0n) {
         void this.#carrySnapshot(from, to, delivered);
         return;
       }
@@ -119,8 +119,7 @@ export class MemoryNetwork {
         to.inbox.step([delivered]);
         if (message.msgType === MessageType.MsgSnapshot) from.inbox.reportSnapshot(message.to, true);
       } catch {
-        from.inbox.reportUnreachable(message.to);
-        if (message.msgType === MessageType.MsgSnapshot) from.inbox.reportSnapshot(message.to, false);
+        reportLost(from, message);
       }
     });
   }
@@ -133,7 +132,7 @@ export class MemoryNetwork {
 
   async #carrySnapshot(from: Station, to: Station, message: Message): Promise<void> {
     try {
-      const descriptor = fromBinary(SnapshotDescriptorSchema, message.snapshot?.data ?? new Uint8Array(0));
+      const descriptor = descriptorIn(message);
       const reader = await from.snapshots.openRead(descriptor.snapshotId);
       try {
         const receiver = await to.snapshots.receive(descriptor);
@@ -151,7 +150,11 @@ export class MemoryNetwork {
   }
 }
 
-/** Returns the size of a snapshot's body. An empty body is not transferred. */
-function sizeOf(message: Message): bigint {
-  return fromBinary(SnapshotDescriptorSchema, message.snapshot?.data ?? new Uint8Array(0)).sizeBytes;
+function reportLost({ inbox }: Station, { msgType, to }: Message): void {
+  inbox.reportUnreachable(to);
+  if (msgType === MessageType.MsgSnapshot) inbox.reportSnapshot(to, false);
+}
+
+function descriptorIn(message: Message): SnapshotDescriptor {
+  return fromBinary(SnapshotDescriptorSchema, message.snapshot?.data ?? new Uint8Array(0));
 }

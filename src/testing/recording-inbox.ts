@@ -17,7 +17,7 @@ export class RecordingInbox implements PeerInbox {
   refusal: Error | undefined;
   admitted: (from: NodeId) => boolean = () => true;
   isClosed = false;
-  #waiters = new Set<() => void>();
+  readonly #waiters: (() => void)[] = [];
 
   constructor(readonly id: NodeId) {}
 
@@ -55,7 +55,7 @@ export class RecordingInbox implements PeerInbox {
     try {
       while (!condition(this)) {
         if (expired) throw new Error(`timed out after ${timeoutMs} ms; recorded: ${this.#summary()}`);
-        await new Promise<void>((resolve) => this.#waiters.add(resolve));
+        await new Promise<void>((resolve) => this.#waiters.push(resolve));
       }
     } finally {
       clearTimeout(timer);
@@ -63,9 +63,7 @@ export class RecordingInbox implements PeerInbox {
   }
 
   #wake(): void {
-    const waiters = this.#waiters;
-    this.#waiters = new Set();
-    for (const wake of waiters) wake();
+    for (const wake of this.#waiters.splice(0)) wake();
   }
 
   #summary(): string {

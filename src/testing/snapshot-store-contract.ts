@@ -2,16 +2,12 @@
 // keep working. The store chooses its checksum, so received snapshots come from another instance of the same store.
 
 import assert from "node:assert/strict";
-import { create, fromBinary } from "@bufbuild/protobuf";
+import { create } from "@bufbuild/protobuf";
 import { newConfState } from "../core/messages.js";
 import { type Snapshot, SnapshotMetadataSchema } from "../gen/eraftpb_pb.js";
-import {
-  type MembershipRecord,
-  MembershipRecordSchema,
-  type SnapshotDescriptor,
-  SnapshotDescriptorSchema,
-} from "../gen/records_pb.js";
-import type { SnapshotReader, SnapshotReceiver, SnapshotStore } from "../node/ports.js";
+import { type MembershipRecord, MembershipRecordSchema } from "../gen/records_pb.js";
+import type { SnapshotReader, SnapshotStore } from "../node/ports.js";
+import { descriptorOf } from "../node/snapshots/snapshot-bodies.js";
 import type { ContractCase } from "./contract-case.js";
 
 export interface SnapshotStoreUnderTest {
@@ -143,9 +139,9 @@ export function snapshotStoreContract(make: () => Promise<SnapshotStoreUnderTest
       const snapshot = await sent();
       const receiver = await store.receive(descriptorOf(snapshot));
       await receiver.write(0, BODY.subarray(0, 5_000));
-      await refused(receiver, 4_999, BODY.subarray(4_999, 6_000));
-      await refused(receiver, 5_001, BODY.subarray(5_001, 6_000));
-      await refused(receiver, 5_000, BODY);
+      await assert.rejects(receiver.write(4_999, BODY.subarray(4_999, 6_000)));
+      await assert.rejects(receiver.write(5_001, BODY.subarray(5_001, 6_000)));
+      await assert.rejects(receiver.write(5_000, BODY));
       assert.equal(receiver.receivedBytes, 5_000);
       await receiver.write(5_000, BODY.subarray(5_000));
       await receiver.finish();
@@ -210,10 +206,6 @@ async function receiveIn(store: SnapshotStore, snapshot: Snapshot, body: Uint8Ar
   await receiver.finish();
 }
 
-async function refused(receiver: SnapshotReceiver, offset: number, data: Uint8Array): Promise<void> {
-  await assert.rejects(receiver.write(offset, data));
-}
-
 /** Reads in chunks, as transfers and restores do. */
 async function readAll(store: SnapshotStore, snapshot: Snapshot): Promise<Buffer> {
   const reader: SnapshotReader = await store.openRead(descriptorOf(snapshot).snapshotId);
@@ -244,8 +236,4 @@ function membershipAt(index: number): MembershipRecord {
     index: BigInt(index - 1),
     addresses: [1n, 2n].map((id) => ({ id, address: `node-${id}.example:7001` })),
   });
-}
-
-function descriptorOf(snapshot: Snapshot): SnapshotDescriptor {
-  return fromBinary(SnapshotDescriptorSchema, snapshot.data);
 }

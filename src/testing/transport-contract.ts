@@ -1,6 +1,7 @@
 // Tests that every PeerTransport must pass between two nodes, whether it is built in or custom.
 
 import assert from "node:assert/strict";
+import { setImmediate as nextTurn, setTimeout as sleep } from "node:timers/promises";
 import { create, equals, toBinary } from "@bufbuild/protobuf";
 import { newConfState, newMessage, newNormalEntry } from "../core/messages.js";
 import type { NodeId } from "../core/types.js";
@@ -16,6 +17,9 @@ import type { PeerInbox, PeerTransport, SnapshotStore } from "../node/ports.js";
 import type { ContractCase } from "./contract-case.js";
 import { MemorySnapshots } from "./memory-snapshots.js";
 import { RecordingInbox } from "./recording-inbox.js";
+
+/** The wait before a lost message is sent again. */
+const RESEND_MS = 20;
 
 /** One node's endpoint, for both sending and receiving. */
 export interface TransportEndpoint {
@@ -73,7 +77,7 @@ export function transportContract(
     const [one, two] = await network.pair();
     for (let index = 1; index <= 300; index += 1) {
       one.transport.send([append(index, index % 7 === 0 ? 50_000 : 10)]);
-      if (index % 50 === 0) await turn();
+      if (index % 50 === 0) await nextTurn();
     }
     await two.inbox.until(({ stepped }) => stepped.length >= 300);
     const indexes = two.inbox.stepped.map(({ index }) => Number(index));
@@ -144,7 +148,7 @@ export function transportContract(
     network.introduce(one, again);
     for (let index = 2; again.inbox.stepped.length === 0; index += 1) {
       one.transport.send([append(index)]);
-      await Promise.race([again.inbox.until(({ stepped }) => stepped.length > 0), pause()]);
+      await Promise.race([again.inbox.until(({ stepped }) => stepped.length > 0), sleep(RESEND_MS)]);
     }
   });
 
@@ -236,7 +240,7 @@ export function transportContract(
     one.transport.send([append(1)]);
     one.transport.setMembers(new Map([[2n, two.address]]));
     await one.transport.close();
-    await turn();
+    await nextTurn();
     assert.deepEqual(two.inbox.stepped, []);
   });
 
@@ -346,13 +350,4 @@ function snapshot(snapshotId: string, sizeBytes: number): Message {
       metadata: create(SnapshotMetadataSchema, { index: 9n, term: 2n, confState }),
     }),
   });
-}
-
-function turn(): Promise<void> {
-  return new Promise((resolve) => setImmediate(resolve));
-}
-
-/** Waits before a lost message is sent again. */
-function pause(): Promise<void> {
-  return new Promise((resolve) => setTimeout(resolve, 20));
 }

@@ -142,7 +142,7 @@ export class GroupStore {
 }
 
 /** @param sequence the sequence number of the next entry to be written */
-export function groupRecords(change: GroupChange, sequence: number, checksum: number): StoredItem[] {
+function groupRecords(change: GroupChange, sequence: number, checksum: number): StoredItem[] {
   const { groupId, extent, hardState } = change;
   const records: StoredItem[] = [];
   const add = (key: GroupRecordKey, payload: Uint8Array): void => {

@@ -12,7 +12,7 @@ export const NODE_HEADER_BYTES = 8;
 export const BIG_DATA_FLAG = 0x01;
 export const SUB_TREE_FLAG = 0x02;
 /** An overflow reference holds a page number, a transaction and a page count. */
-export const OVERFLOW_REFERENCE_BYTES = 24;
+const OVERFLOW_REFERENCE_BYTES = 24;
 /** Deeper than any tree of 2^64 pages. */
 export const MAX_TREE_DEPTH = 32;
 

@@ -1,6 +1,6 @@
 // Reads the records of one B+tree directly from an LMDB file, and skips damaged parts.
 
-import { StorageFault } from "../storage-fault.js";
+import { quotedKey, StorageFault } from "../storage-fault.js";
 import { type LmdbFile, readPlainTreeInfo, TREE_INFO_BYTES, type TreeInfo } from "./lmdb-file.js";
 import {
   BIG_DATA_FLAG,
@@ -193,5 +193,5 @@ function damage(place: string, problem: string): TreeItem {
 }
 
 function lostValue(key: Buffer, problem: string): TreeItem {
-  return { kind: "damage", place: JSON.stringify(key.toString("latin1")), problem, key };
+  return { kind: "damage", place: quotedKey(key), problem, key };
 }

@@ -1,6 +1,7 @@
 // Reads a whole LMDB file without lmdb. Every page that lmdb would follow is checked before its contents are used, so that a
 // damaged file causes an error and never a crash.
 
+import { quotedKey } from "../storage-fault.js";
 import { corrupt, LmdbFile, META_PAGES, type TreeInfo } from "./lmdb-file.js";
 import { databaseName } from "./lmdb-tree.js";
 import { PageSet } from "./page-set.js";
@@ -60,10 +61,13 @@ export async function verifyOpenFile(
     value: root,
     tree: (key, info) => trees.set(databaseName(key), info),
   });
+  const unexpectedTree = (key: Buffer): never => {
+    throw corrupt(path, quotedKey(key), "a value should be here, not a database");
+  };
   for (const [name, info] of trees) {
     const value = databases.get(name);
     if (value === undefined) throw corrupt(path, JSON.stringify(name), "there should be no such database");
-    await new TreeAudit(file, used, `the database ${name}`, info).run({ value, tree: unexpectedTree(path) });
+    await new TreeAudit(file, used, `the database ${name}`, info).run({ value, tree: unexpectedTree });
   }
   for (const name of databases.keys()) {
     if (trees.has(name) || optional.has(name)) continue;
@@ -78,12 +82,6 @@ export async function verifyOpenFile(
     usedPages: used.size + META_PAGES,
     freePages: free.count,
     transaction: meta.transaction,
-  };
-}
-
-function unexpectedTree(path: string): (key: Buffer) => never {
-  return (key) => {
-    throw corrupt(path, JSON.stringify(key.toString("latin1")), "a value should be here, not a database");
   };
 }
 

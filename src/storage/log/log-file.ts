@@ -192,6 +192,12 @@ export class LogFile {
     return this.closedFault();
   }
 
+  /** @throws the reason why writes are rejected */
+  requireOpen(): void {
+    const closed = this.whyClosed();
+    if (closed !== undefined) throw closed;
+  }
+
   closedFault(): StorageFault {
     return new StorageFault("closed", {
       file: this.#environment.file,

@@ -57,8 +57,8 @@ export class LogWriter {
   /** The batch in flight, or the running exclusive task. */
   #inFlight: readonly (QueuedChange | ExclusiveTask)[] = [];
   readonly #watchdog: WriteWatchdog;
-  #garbageWaiters: (() => void)[] = [];
-  #idleWaiters: (() => void)[] = [];
+  readonly #garbageWaiters: (() => void)[] = [];
+  readonly #idleWaiters: (() => void)[] = [];
   #batches = 0;
   #changes = 0;
 
@@ -268,15 +268,11 @@ export class LogWriter {
   }
 
   #releaseGarbageWaiters(): void {
-    const waiters = this.#garbageWaiters;
-    this.#garbageWaiters = [];
-    for (const release of waiters) release();
+    for (const release of this.#garbageWaiters.splice(0)) release();
   }
 
   #releaseIdleWaiters(): void {
-    const waiters = this.#idleWaiters;
-    this.#idleWaiters = [];
-    for (const release of waiters) release();
+    for (const release of this.#idleWaiters.splice(0)) release();
   }
 }
 

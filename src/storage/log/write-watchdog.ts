@@ -6,23 +6,20 @@ import type { Cancel, Clock } from "../../node/ports.js";
 const MAX_TIMER_DELAY = 0.25;
 
 export class WriteWatchdog {
-  readonly #clock: Pick<Clock, "nowMs" | "after">;
-  readonly #limitMs: number;
-  readonly #onStalled: () => void;
   #begunMs: number | undefined;
   #cancel: Cancel | undefined;
 
   /** `onStalled` is called when a write has been in flight for `limitMs`. */
-  constructor(clock: Pick<Clock, "nowMs" | "after">, limitMs: number, onStalled: () => void) {
-    this.#clock = clock;
-    this.#limitMs = limitMs;
-    this.#onStalled = onStalled;
-  }
+  constructor(
+    private readonly clock: Pick<Clock, "nowMs" | "after">,
+    private readonly limitMs: number,
+    private readonly onStalled: () => void,
+  ) {}
 
   /** Starts watching a write. Only one write may be in flight at a time. */
   begin(): void {
-    this.#begunMs = this.#clock.nowMs();
-    if (this.#cancel === undefined) this.#checkAfter(this.#limitMs);
+    this.#begunMs = this.clock.nowMs();
+    if (this.#cancel === undefined) this.#checkAfter(this.limitMs);
   }
 
   end(): void {
@@ -37,17 +34,17 @@ export class WriteWatchdog {
   }
 
   #checkAfter(delayMs: number): void {
-    const dueMs = this.#clock.nowMs() + delayMs;
-    this.#cancel = this.#clock.after(delayMs, () => {
+    const dueMs = this.clock.nowMs() + delayMs;
+    this.#cancel = this.clock.after(delayMs, () => {
       this.#cancel = undefined;
       if (this.#begunMs === undefined) return;
-      const nowMs = this.#clock.nowMs();
+      const nowMs = this.clock.nowMs();
       // The write may have finished during the pause, with its callback still queued, so restart its timeout.
-      if (nowMs - dueMs > this.#limitMs * MAX_TIMER_DELAY) this.#begunMs = nowMs;
-      const remainingMs = this.#begunMs + this.#limitMs - nowMs;
+      if (nowMs - dueMs > this.limitMs * MAX_TIMER_DELAY) this.#begunMs = nowMs;
+      const remainingMs = this.#begunMs + this.limitMs - nowMs;
       // Timers may fire slightly early according to the clock.
       if (remainingMs >= 1) this.#checkAfter(remainingMs);
-      else this.#onStalled();
+      else this.onStalled();
     });
   }
 }

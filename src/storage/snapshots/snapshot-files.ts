@@ -2,7 +2,7 @@
 
 import { randomBytes } from "node:crypto";
 import { existsSync, statSync } from "node:fs";
-import { open, readdir, rename, rm } from "node:fs/promises";
+import { type FileHandle, open, readdir, rename, rm } from "node:fs/promises";
 import { join } from "node:path";
 import { create, toBinary } from "@bufbuild/protobuf";
 import { snapshotPosition } from "../../core/messages.js";
@@ -90,7 +90,7 @@ export class SnapshotFiles implements SnapshotStore {
   /** The latest snapshot, if a reader found its file damaged. The file is kept until there is a new one: it may be the only copy. */
   #unreadable: Snapshot | undefined;
   #cleaningUp: Promise<void> = Promise.resolve();
-  #turns: Promise<void> = Promise.resolve();
+  #turns: Promise<unknown> = Promise.resolve();
   #leftoversRemoved: Promise<void> | undefined;
 
   private constructor(dir: string, options: SnapshotFilesOptions) {
@@ -202,10 +202,7 @@ export class SnapshotFiles implements SnapshotStore {
   /** Serializes calls, so that two that receive or install the same body do not race while it is renamed. */
   #inTurn<T>(run: () => Promise<T>): Promise<T> {
     const result = this.#turns.then(run);
-    this.#turns = result.then(
-      () => {},
-      () => {},
-    );
+    this.#turns = result.catch(() => {});
     return result;
   }
 
@@ -297,7 +294,7 @@ export class SnapshotFiles implements SnapshotStore {
   }
 
   async #writeBody(
-    handle: Awaited<ReturnType<typeof open>>,
+    handle: FileHandle,
     file: string,
     write: (sink: SnapshotSink) => Promise<void>,
   ): Promise<{ sizeBytes: number; crc: number }> {

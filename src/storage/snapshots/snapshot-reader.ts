@@ -9,29 +9,19 @@ import { damaged } from "./snapshot-file.js";
 
 export class FileReader implements SnapshotReader {
   readonly sizeBytes: number;
-  readonly #file: string;
-  readonly #handle: FileHandle;
-  readonly #expectedCrc: number;
-  readonly #release: () => Promise<void>;
-  readonly #onUnreadable: () => void;
   /** The length of the prefix that was read contiguously. `#crc` is its checksum. */
   #checkedBytes = 0;
   #crc = 0;
   #closing: Promise<void> | undefined;
 
   private constructor(
-    file: string,
-    handle: FileHandle,
-    descriptor: SnapshotDescriptor,
-    release: () => Promise<void>,
-    onUnreadable: () => void,
+    private readonly file: string,
+    private readonly handle: FileHandle,
+    private readonly descriptor: SnapshotDescriptor,
+    private readonly release: () => Promise<void>,
+    private readonly onUnreadable: () => void,
   ) {
-    this.#file = file;
-    this.#handle = handle;
     this.sizeBytes = Number(descriptor.sizeBytes);
-    this.#expectedCrc = descriptor.crc32;
-    this.#release = release;
-    this.#onUnreadable = onUnreadable;
   }
 
   /** @param onUnreadable called if the file turns out to be missing or damaged */
@@ -55,7 +45,7 @@ export class FileReader implements SnapshotReader {
       return await this.#read(offset, maxBytes, memory);
     } catch (error) {
       // An error after the reader was closed says nothing about the file.
-      if (this.#closing === undefined && isAboutFile(error)) this.#onUnreadable();
+      if (this.#closing === undefined && isAboutFile(error)) this.onUnreadable();
       throw error;
     }
   }
@@ -66,8 +56,8 @@ export class FileReader implements SnapshotReader {
     const bytes = fits ? memory.subarray(0, length) : new Uint8Array(length);
     let filled = 0;
     while (filled < length) {
-      const { bytesRead } = await this.#handle.read(bytes, filled, length - filled, offset + filled);
-      if (bytesRead === 0) throw damaged("incomplete", this.#file, `it ends at byte ${offset + filled}`);
+      const { bytesRead } = await this.handle.read(bytes, filled, length - filled, offset + filled);
+      if (bytesRead === 0) throw damaged("incomplete", this.file, `it ends at byte ${offset + filled}`);
       filled += bytesRead;
     }
     this.#check(offset, bytes);
@@ -75,7 +65,7 @@ export class FileReader implements SnapshotReader {
   }
 
   close(): Promise<void> {
-    this.#closing ??= this.#handle.close().then(() => this.#release());
+    this.#closing ??= this.handle.close().then(() => this.release());
     return this.#closing;
   }
 
@@ -83,8 +73,8 @@ export class FileReader implements SnapshotReader {
     if (offset !== this.#checkedBytes || bytes.length === 0) return;
     this.#crc = crc32(bytes, this.#crc);
     this.#checkedBytes += bytes.length;
-    if (this.#checkedBytes === this.sizeBytes && this.#crc !== this.#expectedCrc) {
-      throw damaged("checksum", this.#file, "the body's checksum does not match");
+    if (this.#checkedBytes === this.sizeBytes && this.#crc !== this.descriptor.crc32) {
+      throw damaged("checksum", this.file, "the body's checksum does not match");
     }
   }
 }

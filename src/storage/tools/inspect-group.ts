@@ -1,9 +1,6 @@
 // Reads the data of groups other than group 0 for inspection tools, skipping damaged parts.
 
-import { fromBinary } from "@bufbuild/protobuf";
 import type { GroupId } from "../../core/types.js";
-import { SnapshotSchema } from "../../gen/eraftpb_pb.js";
-import { MembershipRecordSchema } from "../../gen/records_pb.js";
 import type { LmdbFile, TreeInfo } from "../lmdb/lmdb-file.js";
 import { readTree } from "../lmdb/lmdb-tree.js";
 import { EntryReplay } from "../log/loading/entry-replay.js";
@@ -17,7 +14,8 @@ import {
 } from "../log/records/group-keys.js";
 import { entryKeyName, GROUP_RECORD_KEYS, type GroupRecordKey } from "../log/records/keys.js";
 import { entryRecordIndex, entryRecordProblem, groupChecksum } from "../log/records/record-codec.js";
-import { decodeGroupState } from "../log/records/record-values.js";
+import { decodeGroupState, decodeMembership, decodeSnapshot } from "../log/records/record-values.js";
+import { quotedKey } from "../storage-fault.js";
 import { type LogProblem, type LogRecords, readSealed } from "./log-items.js";
 
 export interface GroupList {
@@ -81,10 +79,8 @@ export class GroupInspection {
       firstIndex: boundary && boundary.index + 1n,
       lastIndex: this.#replay?.last,
       hardState: this.#replay?.hardState,
-      membership: this.#read(GROUP_RECORD_KEYS.confState, (payload) =>
-        fromBinary(MembershipRecordSchema, payload),
-      ),
-      snapshot: this.#read(GROUP_RECORD_KEYS.snapshot, (payload) => fromBinary(SnapshotSchema, payload)),
+      membership: this.#read(GROUP_RECORD_KEYS.confState, decodeMembership),
+      snapshot: this.#read(GROUP_RECORD_KEYS.snapshot, decodeSnapshot),
     };
   }
 
@@ -137,7 +133,7 @@ export class GroupInspection {
       if (key?.kind === "record") continue;
       if (item.kind === "value" && key !== undefined) yield { key, record: item.value };
       else {
-        const place = item.kind === "damage" ? item.place : JSON.stringify(item.key.toString("latin1"));
+        const place = item.kind === "damage" ? item.place : quotedKey(item.key);
         const problem = item.kind === "damage" ? item.problem : "the key is unknown to this program";
         yield { key, record: NO_RECORD, problem: { place, problem } };
       }

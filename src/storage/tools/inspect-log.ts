@@ -3,11 +3,8 @@
 
 import { existsSync, statSync } from "node:fs";
 import { basename, dirname, join } from "node:path";
-import { type DescMessage, fromBinary, type MessageShape } from "@bufbuild/protobuf";
 import { open } from "lmdb";
 import type { GroupId, LogIndex } from "../../core/types.js";
-import { HardStateSchema, SnapshotSchema } from "../../gen/eraftpb_pb.js";
-import { MembershipRecordSchema } from "../../gen/records_pb.js";
 import { findHolder } from "../folder-lock.js";
 import { environmentOptions } from "../lmdb/environment-options.js";
 import { corrupt, LmdbFile, type TreeInfo } from "../lmdb/lmdb-file.js";
@@ -21,8 +18,15 @@ import {
   RECORD_KEYS,
   type RecordKey,
 } from "../log/records/keys.js";
-import { decodeIdentity, decodeIndex, decodePosition } from "../log/records/record-values.js";
-import { StorageFault } from "../storage-fault.js";
+import {
+  decodeHardState,
+  decodeIdentity,
+  decodeIndex,
+  decodeMembership,
+  decodePosition,
+  decodeSnapshot,
+} from "../log/records/record-values.js";
+import { quotedKey, StorageFault } from "../storage-fault.js";
 import { LOG_FILE } from "../storage-files.js";
 import { GroupInspection, type GroupList, listGroups } from "./inspect-group.js";
 import {
@@ -134,10 +138,10 @@ export class LogInspector {
     for (const item of readTree(this.file, entries, span)) {
       if (item.kind === "damage") yield damage(item.place, item.problem);
       else if (item.kind === "tree")
-        yield damage(nameOf(item.key), "a tree was found where an entry was expected");
+        yield damage(quotedKey(item.key), "a tree was found where an entry was expected");
       else {
         const index = entryKeyIndex(item.key);
-        if (index === undefined) yield damage(nameOf(item.key), "the key is not that of an entry");
+        if (index === undefined) yield damage(quotedKey(item.key), "the key is not that of an entry");
         else if (index !== GROUPS_MARK && index >= from && index <= to)
           yield readEntry(0n, index, item.value, this.#standingOf(index));
       }
@@ -262,7 +266,7 @@ function readRecords(file: LmdbFile): GroupContents & { readonly groupTree: Tree
     else if (item.kind === "value") sealed.set(item.key.toString("latin1"), Buffer.from(item.value));
     else if (databaseName(item.key) === ENTRIES_DATABASE) entries = item.info;
     else if (databaseName(item.key) === GROUPS_DATABASE) groupTree = item.info;
-    else problems.push({ place: nameOf(item.key), problem: "there should be no such database" });
+    else problems.push({ place: quotedKey(item.key), problem: "there should be no such database" });
   }
   if (entries === undefined) problems.push({ place: "the database entries", problem: "it is missing" });
   const known: ReadonlySet<string> = new Set(Object.values(RECORD_KEYS));
@@ -278,17 +282,9 @@ function readRecords(file: LmdbFile): GroupContents & { readonly groupTree: Tree
     boundary: read(RECORD_KEYS.boundary, decodePosition),
     firstIndex: read(RECORD_KEYS.firstIndex, decodeIndex),
     lastIndex: read(RECORD_KEYS.lastIndex, decodeIndex),
-    hardState: read(RECORD_KEYS.hardState, messageOf(HardStateSchema)),
-    membership: read(RECORD_KEYS.confState, messageOf(MembershipRecordSchema)),
-    snapshot: read(RECORD_KEYS.snapshot, messageOf(SnapshotSchema)),
+    hardState: read(RECORD_KEYS.hardState, decodeHardState),
+    membership: read(RECORD_KEYS.confState, decodeMembership),
+    snapshot: read(RECORD_KEYS.snapshot, decodeSnapshot),
   };
   return { records, problems, entries, groupTree };
-}
-
-function messageOf<Desc extends DescMessage>(schema: Desc): (payload: Uint8Array) => MessageShape<Desc> {
-  return (payload) => fromBinary(schema, payload);
-}
-
-function nameOf(key: Buffer): string {
-  return JSON.stringify(key.toString("latin1"));
 }

@@ -60,7 +60,7 @@ export async function verifyLog(
   let items = 0;
   for (const item of inspector.items()) {
     if (item.kind === "damage") scan.damaged(item);
-    else scan.take(item.entry.index, item.entry.term, item);
+    else scan.take(item);
     items += 1;
     if (items % ITEMS_PER_TURN === 0) {
       progress(items);
@@ -142,7 +142,8 @@ class LogScan {
     this.#add({ place: problem.place, problem: problem.problem });
   }
 
-  take(index: LogIndex, term: Term, item: EntryItem): void {
+  take(item: EntryItem): void {
+    const { index, term } = item.entry;
     if (item.standing === "leftover") {
       this.#leftovers += 1;
       return;

@@ -35,10 +35,11 @@ interface Outcome {
   readonly view: StateView;
 }
 
+type ReplicaName = "reference" | "twin" | "restored" | "lagging";
 type Replica<Subject> = OpenMachine<unknown, Subject>;
 
 export class Audit<Subject> {
-  readonly #replicas = new Map<"reference" | "twin" | "restored" | "lagging", Replica<Subject>>();
+  readonly #replicas = new Map<ReplicaName, Replica<Subject>>();
 
   constructor(private readonly parts: AuditParts<Subject>) {}
 
@@ -71,10 +72,7 @@ export class Audit<Subject> {
     );
   }
 
-  async #replica(
-    name: "reference" | "twin" | "restored" | "lagging",
-    ambient: Ambient,
-  ): Promise<Replica<Subject>> {
+  async #replica(name: ReplicaName, ambient: Ambient): Promise<Replica<Subject>> {
     const context = { id: name === "twin" ? 2n : 1n, storage: new Map<string, Uint8Array>() };
     const replica = this.#replicas.get(name) ?? (await ambient.run(() => this.parts.driver.open(context)));
     this.#replicas.set(name, replica);

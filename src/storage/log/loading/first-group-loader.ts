@@ -1,13 +1,10 @@
 // Loads the log of group 0, whose entries are stored in index order, and checks them against its records.
 
-import { fromBinary } from "@bufbuild/protobuf";
 import type { LogIndex } from "../../../core/types.js";
-import { HardStateSchema, SnapshotSchema } from "../../../gen/eraftpb_pb.js";
-import { MembershipRecordSchema } from "../../../gen/records_pb.js";
 import { Garbage } from "../garbage.js";
 import { GROUPS_MARK, RECORD_KEYS } from "../records/keys.js";
 import { entryRecordProblem } from "../records/record-codec.js";
-import { decodeIndex, decodePosition } from "../records/record-values.js";
+import { decodeHardState, decodeIndex, decodePosition } from "../records/record-values.js";
 import { EntryChain, type LoadedLog, type SealedRecords } from "./loaded-log.js";
 import { contradictions } from "./record-consistency.js";
 
@@ -46,15 +43,8 @@ function readRecords(records: SealedRecords): Omit<LoadedLog, "terms" | "garbage
   const boundary = records.read(RECORD_KEYS.boundary, decodePosition);
   const firstIndex = records.read(RECORD_KEYS.firstIndex, decodeIndex);
   const lastIndex = records.read(RECORD_KEYS.lastIndex, decodeIndex);
-  const hardState = records.read(RECORD_KEYS.hardState, (payload) => fromBinary(HardStateSchema, payload));
+  const hardState = records.read(RECORD_KEYS.hardState, decodeHardState);
   const [found] = contradictions({ boundary, firstIndex, lastIndex, hardState });
   if (found !== undefined) throw records.fault(found.key, found.problem);
-  return {
-    extent: { boundary, last: lastIndex },
-    hardState,
-    membership: records.read(RECORD_KEYS.confState, (payload) => fromBinary(MembershipRecordSchema, payload)),
-    snapshot: records.has(RECORD_KEYS.snapshot)
-      ? records.read(RECORD_KEYS.snapshot, (payload) => fromBinary(SnapshotSchema, payload))
-      : undefined,
-  };
+  return { extent: { boundary, last: lastIndex }, hardState, ...records.readCommon() };
 }

@@ -1,9 +1,6 @@
 // Loads and validates the log of a group other than group 0.
 
-import { fromBinary } from "@bufbuild/protobuf";
 import type { GroupId, LogIndex } from "../../../core/types.js";
-import { SnapshotSchema } from "../../../gen/eraftpb_pb.js";
-import { MembershipRecordSchema } from "../../../gen/records_pb.js";
 import type { StorageFault } from "../../storage-fault.js";
 import type { EntryPositions } from "../entry-positions.js";
 import type { GroupEntryKey } from "../records/group-keys.js";
@@ -36,14 +33,7 @@ export class GroupLoader {
     this.#boundary = state.extent.boundary;
     this.sequence = state.sequence;
     this.#replay = new EntryReplay(file, groupId, state);
-    this.#rest = {
-      membership: records.read(GROUP_RECORD_KEYS.confState, (payload) =>
-        fromBinary(MembershipRecordSchema, payload),
-      ),
-      snapshot: records.has(GROUP_RECORD_KEYS.snapshot)
-        ? records.read(GROUP_RECORD_KEYS.snapshot, (payload) => fromBinary(SnapshotSchema, payload))
-        : undefined,
-    };
+    this.#rest = records.readCommon();
   }
 
   get positions(): EntryPositions {

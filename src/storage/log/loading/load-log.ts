@@ -8,7 +8,7 @@ import { HardStateSchema } from "../../../gen/eraftpb_pb.js";
 import { MembershipRecordSchema, type Tombstone, TombstoneSchema } from "../../../gen/records_pb.js";
 import { LmdbFile } from "../../lmdb/lmdb-file.js";
 import { verifyOpenFile } from "../../lmdb/lmdb-verify.js";
-import { damagedRecord, inconsistentRecord, StorageFault } from "../../storage-fault.js";
+import { damagedRecord, inconsistentRecord, quotedKey, StorageFault } from "../../storage-fault.js";
 import { GROUPS_DATABASE, type GroupEntryKey, groupKeyName, readGroupKey } from "../records/group-keys.js";
 import {
   ENTRIES_DATABASE,
@@ -100,11 +100,7 @@ class FileLoader {
     this.#begin();
     const index = entryKeyIndex(key);
     if (index === undefined) {
-      throw inconsistentRecord(
-        this.file,
-        JSON.stringify(key.toString("latin1")),
-        "the key is not that of an entry",
-      );
+      throw inconsistentRecord(this.file, quotedKey(key), "the key is not that of an entry");
     }
     if (this.#first instanceof FirstGroupLoader) this.#first.take(index, value);
   }
@@ -114,8 +110,7 @@ class FileLoader {
     this.#begin();
     const item = readGroupKey(key);
     if (item === undefined) {
-      const name = JSON.stringify(key.toString("latin1"));
-      throw inconsistentRecord(this.file, name, "the key is unknown to this program");
+      throw inconsistentRecord(this.file, quotedKey(key), "the key is unknown to this program");
     }
     if (item.kind === "record") {
       if (this.#current?.groupId !== item.groupId) this.#endRecords();

@@ -7,9 +7,14 @@ import type { MembershipRecord } from "../../../gen/records_pb.js";
 import { damagedRecord, inconsistentRecord, missingEntry, type StorageFault } from "../../storage-fault.js";
 import type { Garbage } from "../garbage.js";
 import { groupKeyName } from "../records/group-keys.js";
-import { entryKeyName, type GroupRecordKey, type RecordKey } from "../records/keys.js";
+import { entryKeyName, type GroupRecordKey, RECORD_KEYS, type RecordKey } from "../records/keys.js";
 import { entryRecordTerm, groupChecksum, unsealRecord } from "../records/record-codec.js";
-import type { LogExtent, LogPosition } from "../records/record-values.js";
+import {
+  decodeMembership,
+  decodeSnapshot,
+  type LogExtent,
+  type LogPosition,
+} from "../records/record-values.js";
 import { TermRuns } from "../term-runs.js";
 
 export interface LoadedLog {
@@ -31,10 +36,6 @@ export class SealedRecords {
     private readonly records: ReadonlyMap<string, Buffer>,
   ) {}
 
-  has(key: RecordKey | GroupRecordKey): boolean {
-    return this.records.has(key);
-  }
-
   /**
    * Verifies and decodes a record.
    * @throws StorageFault if it is missing, damaged, or cannot be decoded
@@ -49,6 +50,15 @@ export class SealedRecords {
     } catch {
       throw this.fault(key, "the record cannot be decoded");
     }
+  }
+
+  /** Reads the records that are the same in group 0 and in the other groups. */
+  readCommon(): Pick<LoadedLog, "membership" | "snapshot"> {
+    const { confState, snapshot } = RECORD_KEYS;
+    return {
+      membership: this.read(confState, decodeMembership),
+      snapshot: this.records.has(snapshot) ? this.read(snapshot, decodeSnapshot) : undefined,
+    };
   }
 
   /** @throws StorageFault if a record has an unknown key */

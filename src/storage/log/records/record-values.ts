@@ -1,8 +1,10 @@
-// Encodes the metadata values that are not protobuf messages: indexes, positions, identities and group states.
+// Encodes and decodes the payloads of metadata records.
 
+import { fromBinary } from "@bufbuild/protobuf";
 import { newHardState } from "../../../core/messages.js";
 import type { LogIndex, NodeId, Term } from "../../../core/types.js";
-import type { HardState } from "../../../gen/eraftpb_pb.js";
+import { type HardState, HardStateSchema, type Snapshot, SnapshotSchema } from "../../../gen/eraftpb_pb.js";
+import { type MembershipRecord, MembershipRecordSchema } from "../../../gen/records_pb.js";
 
 const GROUP_STATE_BYTES = 56;
 
@@ -50,6 +52,18 @@ export function decodeIndex(payload: Uint8Array): LogIndex {
 
 export function decodePosition(payload: Uint8Array): LogPosition {
   return { index: decodeIndex(payload.subarray(0, 8)), term: decodeIndex(payload.subarray(8, 16)) };
+}
+
+export function decodeHardState(payload: Uint8Array): HardState {
+  return fromBinary(HardStateSchema, payload);
+}
+
+export function decodeMembership(payload: Uint8Array): MembershipRecord {
+  return fromBinary(MembershipRecordSchema, payload);
+}
+
+export function decodeSnapshot(payload: Uint8Array): Snapshot {
+  return fromBinary(SnapshotSchema, payload);
 }
 
 /** The contents of a group's state record. */
