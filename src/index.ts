@@ -129,7 +129,7 @@ export type {
 } from "./node/membership/membership-change.js";
 export type { TargetMember } from "./node/membership/membership-target.js";
 export { type MemoryState, MemoryStateMachine } from "./node/memory-state-machine.js";
-export type { CounterName, HistogramView, NodeMetricsView } from "./node/metrics.js";
+export type { CounterName, NodeMetricsView } from "./node/metrics.js";
 export type { NodeLimits, RaftNodeOptions, RaftOptions } from "./node/options.js";
 export type {
   CallEnding,
@@ -279,3 +279,4 @@ export {
   type RpcMetricsView,
   type TransportMetricsView,
 } from "./transport/transport-metrics.js";
+export type { HistogramView } from "./util/histogram.js";

@@ -3,7 +3,7 @@
 import type { Message } from "@bufbuild/protobuf";
 import type { HandlerContext } from "@connectrpc/connect";
 import type { GroupId } from "../core/types.js";
-import type { HistogramView, NodeMetricsView } from "../node/metrics.js";
+import type { NodeMetricsView } from "../node/metrics.js";
 import type { Logger, StateMachine } from "../node/ports.js";
 import type { RaftNode } from "../node/raft-node.js";
 import type { TokenTable } from "../services/access/access-tokens.js";
@@ -14,6 +14,7 @@ import type { LeaderCalls } from "../services/leader/leader-calls.js";
 import type { MembershipCalls } from "../services/membership/membership-calls.js";
 import type { LmdbStorageStats } from "../storage/lmdb-storage.js";
 import type { TransportMetricsView } from "../transport/transport-metrics.js";
+import type { HistogramView } from "../util/histogram.js";
 import type { CertificateExpiry } from "./certificate-expiry.js";
 import type { GroupWriteOptions, StateReadOptions, WriteResult } from "./group/state-calls.js";
 import type { OpenFilesView } from "./host/monitoring/open-files.js";

@@ -5,6 +5,7 @@ import { Code, ConnectError } from "@connectrpc/connect";
 import type { NodeId } from "../core/types.js";
 import type { Clock } from "../node/ports.js";
 import { classifyFailure, type FailureClass } from "../rpc/transport-errors.js";
+import { Histogram, type HistogramView } from "../util/histogram.js";
 
 /** The bounds start at 0.1 ms and double, like those of etcd's peer round trips. */
 export const ROUND_TRIP_BOUNDS_MS: readonly number[] = Array.from(
@@ -13,14 +14,7 @@ export const ROUND_TRIP_BOUNDS_MS: readonly number[] = Array.from(
 );
 
 /** A histogram of durations. */
-export interface DurationHistogramView {
-  readonly boundsMs: readonly number[];
-  /** The count of each bucket, not cumulative. The last one counts the values above all bounds. */
-  readonly counts: readonly number[];
-  readonly count: number;
-  readonly sumMs: number;
-  readonly maxMs: number;
-}
+export type DurationHistogramView = HistogramView;
 
 /** The metrics of one RPC on the caller's side. */
 export interface RpcMetricsView {
@@ -122,35 +116,9 @@ export interface TransportMetricsView {
 
 const MAX_SENDERS = 256;
 
-class DurationHistogram {
-  readonly #counts = new Array<number>(ROUND_TRIP_BOUNDS_MS.length + 1).fill(0);
-  #count = 0;
-  #sumMs = 0;
-  #maxMs = 0;
-
-  record(durationMs: number): void {
-    const found = ROUND_TRIP_BOUNDS_MS.findIndex((bound) => durationMs <= bound);
-    const slot = found < 0 ? ROUND_TRIP_BOUNDS_MS.length : found;
-    this.#counts[slot] = (this.#counts[slot] ?? 0) + 1;
-    this.#count += 1;
-    this.#sumMs += durationMs;
-    this.#maxMs = Math.max(this.#maxMs, durationMs);
-  }
-
-  view(): DurationHistogramView {
-    return {
-      boundsMs: ROUND_TRIP_BOUNDS_MS,
-      counts: [...this.#counts],
-      count: this.#count,
-      sumMs: this.#sumMs,
-      maxMs: this.#maxMs,
-    };
-  }
-}
-
 /** Counts the calls of one RPC to one peer. */
 export class RpcMetrics {
-  readonly #duration = new DurationHistogram();
+  readonly #duration = new Histogram(ROUND_TRIP_BOUNDS_MS);
   readonly #failures = new Map<FailureClass, number>();
   #calls = 0;
   #inFlight = 0;

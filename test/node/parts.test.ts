@@ -9,10 +9,11 @@ import { RaftNodeError } from "../../src/node/errors.js";
 import { Inbox } from "../../src/node/loop/inbox.js";
 import { systemClock } from "../../src/node/loop/system-clock.js";
 import { Ticker } from "../../src/node/loop/ticker.js";
-import { Histogram, NodeMetrics } from "../../src/node/metrics.js";
+import { NodeMetrics } from "../../src/node/metrics.js";
 import { raftConfig } from "../../src/node/options.js";
 import { type Call, Calls } from "../../src/node/requests/calls.js";
 import { ManualClock } from "../../src/testing/manual-clock.js";
+import { Histogram } from "../../src/util/histogram.js";
 import { propertyRuns } from "../support/property.js";
 
 const beat = () => newMessage(MessageType.MsgHeartbeat, 1n);

@@ -2,10 +2,10 @@
 
 import type { DescMethod, DescService } from "@bufbuild/protobuf";
 import { Code, type HandlerContext } from "@connectrpc/connect";
-import { Histogram } from "../../node/metrics.js";
 import type { CallObserver } from "../../rpc/calls/route-table.js";
 import { isForwarded } from "../../services/leader/forwarding.js";
 import type { PrometheusText } from "../../services/monitoring/prometheus-text.js";
+import { Histogram } from "../../util/histogram.js";
 
 /** The default buckets of Prometheus, which etcd uses for calls. */
 const BOUNDS_MS = [5, 10, 25, 50, 100, 250, 500, 1_000, 2_500, 5_000, 10_000];

@@ -13,7 +13,6 @@ import type { TxnRequest, TxnResponse } from "../../gen/etcd/rpc_pb.js";
 import type { KvRecord } from "../../gen/records_pb.js";
 import { RaftNodeError } from "../../node/errors.js";
 import { systemClock } from "../../node/loop/system-clock.js";
-import type { HistogramView } from "../../node/metrics.js";
 import type {
   Command,
   CommandFormats,
@@ -24,6 +23,7 @@ import type {
 } from "../../node/ports.js";
 import { ServiceError } from "../../services/connect-errors.js";
 import { isMissing, makeFolderDurable } from "../../storage/storage-files.js";
+import type { HistogramView } from "../../util/histogram.js";
 import { toError } from "../../util/thrown.js";
 import { readEtcdTxn } from "../etcd/etcd-reads.js";
 import type { KvAuth } from "../users/auth.js";

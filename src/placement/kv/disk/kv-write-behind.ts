@@ -4,8 +4,8 @@
 import { create } from "@bufbuild/protobuf";
 import type { LogIndex } from "../../../core/types.js";
 import { type KvStoreState, KvStoreStateSchema } from "../../../gen/records_pb.js";
-import { Histogram } from "../../../node/metrics.js";
 import type { StateMachineSnapshot } from "../../../node/ports.js";
+import { Histogram } from "../../../util/histogram.js";
 import type { KvState } from "../kv-state.js";
 import type { TableBatch } from "../tables/buffered-table.js";
 import type { StoredRow } from "../tables/rows.js";
