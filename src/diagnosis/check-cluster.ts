@@ -52,7 +52,7 @@ export function checkCluster(results: readonly NodeResult[]): Finding[] {
   ];
 }
 
-export const START_ADVICE =
+const START_ADVICE =
   "check that the node is running, and read the end of its log; if it cannot be restarted, replace it (docs/operations.md)";
 
 export const LAG_ADVICE =

@@ -19,8 +19,6 @@ import { groupBy } from "./group-by.js";
 import { type GroupView, isRunning, named, viewOf } from "./group-view.js";
 import { hasResponded, type NodeResult } from "./node-result.js";
 
-export { causeOf, someOf } from "./group-view.js";
-
 export interface HostFacts {
   /** An id of 0 marks an endpoint that does not respond and is not the address of any process. */
   readonly processes: readonly ProcessReport[];

@@ -8,9 +8,10 @@ import {
   ProcessState,
 } from "../gen/service_pb.js";
 import { isRunningAt } from "../util/operation-lease.js";
-import { type HostFacts, someOf } from "./check-groups.js";
+import type { HostFacts } from "./check-groups.js";
 import { countOf, type Finding, passing, problem, warning } from "./finding.js";
 import { groupBy } from "./group-by.js";
+import { named } from "./group-view.js";
 
 export interface HostSurvey extends HostFacts {
   /** Undefined if the processes run an older version. */
@@ -33,10 +34,6 @@ export function checkPlacement(survey: HostSurvey): Finding[] {
     ...checkLearners(survey, led),
     ...checkZones(survey, led),
   ];
-}
-
-function named(groups: readonly { readonly id: bigint }[]): string {
-  return `${groups.length === 1 ? "group" : "groups"} ${someOf(groups.map(({ id }) => id))}`;
 }
 
 function checkOperation({ directory, processes }: HostSurvey): Finding[] {

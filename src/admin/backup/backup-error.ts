@@ -53,3 +53,9 @@ export function damagedBackup(path: string, problem: string): BackupError {
 export function unreadableBackup(problem: string): BackupError {
   return new BackupError("backupUnreadable", `the backup cannot be read: ${problem}`);
 }
+
+/** Converts an error of the file system. Returns any other error unchanged. */
+export function asUnwritable(error: unknown): unknown {
+  if (!(error instanceof Error && "syscall" in error)) return error;
+  return new BackupError("backupUnwritable", `the backup cannot be written: ${error.message}`);
+}

@@ -6,13 +6,18 @@ import { type SnapshotInfo, SnapshotInfoSchema } from "../../gen/service_pb.js";
 import { fromRecord } from "../../node/membership/membership.js";
 import { membershipMessage } from "../../services/membership/membership-message.js";
 import { crc32 } from "../../storage/checksum.js";
-import { descriptorOf, READ_BYTES, readTrailer, writeFully } from "../../storage/snapshots/snapshot-file.js";
+import {
+  descriptorOf,
+  MAX_DESCRIPTION_BYTES,
+  READ_BYTES,
+  readExactly,
+  readTrailer,
+  writeFully,
+} from "../../storage/snapshots/snapshot-file.js";
 import { StorageFault } from "../../storage/storage-fault.js";
 import { messageOf } from "../../util/thrown.js";
 import { damagedBackup, unreadableBackup } from "./backup-error.js";
 import { BACKUP_FOOTER_BYTES, decodeBackupFooter, encodeBackupTrailer } from "./backup-format.js";
-
-const MAX_DESCRIPTION_BYTES = 16 * 1024 * 1024;
 
 /** An open backup. The caller closes it. */
 export class BackupFile {
@@ -80,12 +85,13 @@ async function openForReading(path: string): Promise<FileHandle> {
 /** Returns undefined if the file has no backup footer. */
 async function readBackupTrailer(path: string, handle: FileHandle): Promise<SnapshotInfo | undefined> {
   const { size } = await handle.stat();
-  const end = await readAt(handle, size - BACKUP_FOOTER_BYTES, BACKUP_FOOTER_BYTES);
+  const end = await readExactly(handle, size - BACKUP_FOOTER_BYTES, BACKUP_FOOTER_BYTES);
   const footer = end && decodeBackupFooter(end);
   if (footer === undefined) return undefined;
   const { length, checksum } = footer;
   const bodyBytes = size - BACKUP_FOOTER_BYTES - length;
-  const description = length > MAX_DESCRIPTION_BYTES ? undefined : await readAt(handle, bodyBytes, length);
+  const description =
+    length > MAX_DESCRIPTION_BYTES ? undefined : await readExactly(handle, bodyBytes, length);
   if (description === undefined || crc32(description) !== checksum) {
     throw damagedBackup(path, "the checksum of its description does not match");
   }
@@ -109,13 +115,6 @@ async function readNodeSnapshot(path: string, handle: FileHandle): Promise<Snaps
     if (!(error instanceof StorageFault)) throw error;
     throw damagedBackup(path, "it is not a backup, or it is incomplete");
   }
-}
-
-async function readAt(handle: FileHandle, offset: number, length: number): Promise<Buffer | undefined> {
-  if (offset < 0) return undefined;
-  const bytes = Buffer.alloc(length);
-  const { bytesRead } = await handle.read(bytes, 0, length, offset);
-  return bytesRead === length ? bytes : undefined;
 }
 
 /** Writes a body in chunks, and then the trailer. The file is durable when `finish` resolves. */

@@ -5,7 +5,7 @@ import { toBinary } from "@bufbuild/protobuf";
 import { type SnapshotInfo, SnapshotInfoSchema } from "../../gen/service_pb.js";
 import { crc32ByTable } from "../../util/crc32.js";
 
-export const BACKUP_MAGIC: Uint8Array = new TextEncoder().encode("RAFTBAK1");
+const BACKUP_MAGIC: Uint8Array = new TextEncoder().encode("RAFTBAK1");
 export const BACKUP_FOOTER_BYTES = BACKUP_MAGIC.length + 8;
 
 /** Returns the bytes that follow the body. */

@@ -4,8 +4,7 @@ import { access, open, rename } from "node:fs/promises";
 import { dirname, resolve } from "node:path";
 import type { SnapshotInfo } from "../../gen/service_pb.js";
 import { syncFolder } from "../../storage/storage-files.js";
-import { messageOf } from "../../util/thrown.js";
-import { BackupError } from "./backup-error.js";
+import { asUnwritable, BackupError } from "./backup-error.js";
 import { BackupWriter } from "./backup-file.js";
 import { writeExclusively } from "./exclusive-write.js";
 import { type OnProgress, progressOf, type StateFormat } from "./state-format.js";
@@ -64,8 +63,7 @@ export async function saveFile<C>(
     });
   } catch (error) {
     if (signal?.aborted === true) throw new BackupError("interrupted", "interrupted: no backup was written");
-    if (!(error instanceof Error && "syscall" in error)) throw error;
-    throw new BackupError("backupUnwritable", `the backup cannot be written: ${messageOf(error)}`);
+    throw asUnwritable(error);
   }
 }
 

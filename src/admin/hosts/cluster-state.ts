@@ -3,6 +3,7 @@
 import type { GroupId, NodeId } from "../../core/types.js";
 import type { HostSurvey } from "../../diagnosis/check-placement.js";
 import { groupBy } from "../../diagnosis/group-by.js";
+import { isRunning } from "../../diagnosis/group-view.js";
 import { firstEntry } from "../../embed/host/directory/directory.js";
 import {
   type DirectoryEntry,
@@ -70,10 +71,6 @@ function groupOf(id: GroupId, reports: readonly GroupReport[]): ClusterGroup {
     .sort((a, b) => Number(b.term - a.term));
   if (leader === undefined || leader.members.length === 0) return { id, members: undefined, reports };
   return { id, members: leader.members, reports: [leader, ...reports.filter((report) => report !== leader)] };
-}
-
-export function isRunning({ state }: GroupReport): boolean {
-  return state === GroupState.RUNNING;
 }
 
 /**

@@ -2,11 +2,11 @@
 // come first, so any operation leaves the groups with the members that were intended.
 
 import type { GroupId, NodeId } from "../../core/types.js";
-import { someOf } from "../../diagnosis/check-groups.js";
 import { groupBy } from "../../diagnosis/group-by.js";
+import { isRunning, someOf } from "../../diagnosis/group-view.js";
 import { GroupState, type Member, ProcessState } from "../../gen/service_pb.js";
 import { isSameAddress } from "../../util/same-address.js";
-import { type ClusterGroup, type ClusterState, isRunning, leftoversOf } from "./cluster-state.js";
+import { type ClusterGroup, type ClusterState, leftoversOf } from "./cluster-state.js";
 import {
   commandOf,
   concerns,

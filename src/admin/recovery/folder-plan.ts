@@ -3,12 +3,7 @@
 import { create, equals } from "@bufbuild/protobuf";
 import { newConfState } from "../../core/messages.js";
 import { type GroupId, type LogIndex, type NodeId, sortedIds } from "../../core/types.js";
-import {
-  type MembershipRecord,
-  MembershipRecordSchema,
-  type SurvivingReplica,
-  type SurvivorReport,
-} from "../../gen/records_pb.js";
+import { type MembershipRecord, MembershipRecordSchema, type SurvivorReport } from "../../gen/records_pb.js";
 import {
   addressList,
   addressMap,
@@ -175,7 +170,7 @@ function requireCurrent(
   const logEnds = ({ replicas }: SurvivorReport): string =>
     replicas
       .filter(({ groupId }) => isRecovered(groupId))
-      .map(({ groupId, lastTerm, lastIndex }: SurvivingReplica) => `${groupId} ${lastTerm} ${lastIndex}`)
+      .map(({ groupId, lastTerm, lastIndex }) => `${groupId} ${lastTerm} ${lastIndex}`)
       .join();
   if (logEnds(own) === logEnds(reported)) return;
   throw new RecoveryError(

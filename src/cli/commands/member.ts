@@ -4,6 +4,7 @@ import { Command, Option } from "commander";
 import { DEFAULT_PARALLEL, DEFAULT_WAIT_MS, MAX_PARALLEL } from "../../admin/hosts/executor.js";
 import type { HostOperation } from "../../admin/hosts/operation.js";
 import type { HostSurvey } from "../../diagnosis/check-placement.js";
+import { MAX_REPLICAS } from "../../embed/host/groups/place-group.js";
 import { ProcessState } from "../../gen/service_pb.js";
 import type { ClusterMember, ClusterMembers, PlacementClient } from "../../placement/client/client.js";
 import {
@@ -49,7 +50,6 @@ interface SetOptions extends ShrinkOptions {
 }
 
 const MAX_WAIT_MS = 86_400_000;
-const MAX_REPLICAS = 100;
 
 /** Runs a call that reads or changes the membership, and prints the result. */
 type Show = (

@@ -3,6 +3,7 @@
 import { existsSync, statSync } from "node:fs";
 import { Command, InvalidArgumentError, Option } from "commander";
 import type { OnProgress } from "../../admin/backup/state-format.js";
+import { MAX_PARALLEL } from "../../admin/hosts/executor.js";
 import type * as Backups from "../../backup.js";
 import type { BackupDescription } from "../../backup.js";
 import {
@@ -29,7 +30,6 @@ import { listenForStop } from "../processes/stop-signals.js";
 
 /** Limited because the store keeps a record of each restore. */
 const MAX_RESTORED_BEFORE = 1_000;
-const MAX_PARALLEL = 256;
 
 interface SaveOptions extends ClientOptions {
   readonly from?: string;

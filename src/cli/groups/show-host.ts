@@ -1,8 +1,9 @@
 // Formats multi-group processes and their unhealthy groups for `status`.
 
-import { causeOf, type HostFacts, someOf } from "../../diagnosis/check-groups.js";
+import type { HostFacts } from "../../diagnosis/check-groups.js";
 import type { HostSurvey } from "../../diagnosis/check-placement.js";
 import { groupBy } from "../../diagnosis/group-by.js";
+import { causeOf, someOf } from "../../diagnosis/group-view.js";
 import { type GroupReport, GroupState, type ProcessReport, ProcessState } from "../../gen/service_pb.js";
 import { formatTable, toJsonLine } from "../output.js";
 

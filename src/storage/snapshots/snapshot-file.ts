@@ -11,7 +11,7 @@ import { StorageFault } from "../storage-fault.js";
 const FOOTER_MAGIC = Buffer.from("RAFTSNP1");
 /** The footer holds the magic bytes, and the length and checksum of the description. */
 const FOOTER_BYTES = FOOTER_MAGIC.length + 8;
-const MAX_DESCRIPTION_BYTES = 16 * 1024 * 1024;
+export const MAX_DESCRIPTION_BYTES = 16 * 1024 * 1024;
 export const READ_BYTES = 1024 * 1024;
 /** Bytes written between free space checks while a body is created or received. */
 export const BYTES_BETWEEN_CHECKS = 16 * 1024 * 1024;
@@ -85,7 +85,12 @@ export function damaged(code: "incomplete" | "checksum", file: string, problem: 
   });
 }
 
-async function readExactly(handle: FileHandle, offset: number, length: number): Promise<Buffer | undefined> {
+/** Returns undefined if the range is not within the file. */
+export async function readExactly(
+  handle: FileHandle,
+  offset: number,
+  length: number,
+): Promise<Buffer | undefined> {
   if (offset < 0) return undefined;
   const bytes = Buffer.alloc(length);
   let filled = 0;

@@ -8,7 +8,7 @@ import { type GroupReport, GroupState } from "../../../gen/service_pb.js";
 import { bootstrapIdOf, hasInitialState, splitStateId } from "../../../node/membership/bootstrap-id.js";
 import { forEachConcurrently } from "../../../util/for-each-concurrently.js";
 import { messageOf } from "../../../util/thrown.js";
-import { BackupError } from "../backup-error.js";
+import { asUnwritable, BackupError } from "../backup-error.js";
 import { withLockOn } from "../exclusive-write.js";
 import { BackupDraft, requireTarget } from "./backup-draft.js";
 
@@ -79,8 +79,7 @@ export async function saveGroups(request: SaveGroupsRequest): Promise<void> {
   } catch (error) {
     if (request.signal?.aborted === true)
       throw new BackupError("interrupted", "interrupted: repeat the command to resume the backup");
-    if (!(error instanceof Error && "syscall" in error)) throw error;
-    throw new BackupError("backupUnwritable", `the backup cannot be written: ${messageOf(error)}`);
+    throw asUnwritable(error);
   }
 }
 

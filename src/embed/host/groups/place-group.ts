@@ -36,7 +36,7 @@ type Parts = Omit<PlacementParts<StateMachine>, "groups">;
 const DEFAULT_DEADLINE_MS = 10_000;
 const CALL = { timeoutMs: 2_000 };
 const RETRY_MS = 100;
-const MAX_REPLICAS = 100;
+export const MAX_REPLICAS = 100;
 
 export async function placeGroup<M extends StateMachine>(
   parts: PlacementParts<M>,
