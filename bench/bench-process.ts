@@ -3,7 +3,7 @@
 import { type ChildProcess, spawn } from "node:child_process";
 
 /** The calls that a process serves, by name. */
-export type CallMap = Readonly<Record<string, { readonly args: object; readonly answer: unknown }>>;
+export type CallMap = Readonly<Record<string, { readonly args: object; readonly response: unknown }>>;
 
 /** Startup settings, passed as JSON in an environment variable. */
 export interface ProcessSettings {
@@ -12,7 +12,7 @@ export interface ProcessSettings {
 }
 
 export type Handlers<Calls extends CallMap> = {
-  readonly [Name in keyof Calls]: (args: Calls[Name]["args"]) => Promise<Calls[Name]["answer"]>;
+  readonly [Name in keyof Calls]: (args: Calls[Name]["args"]) => Promise<Calls[Name]["response"]>;
 };
 
 interface Call {
@@ -98,7 +98,7 @@ export class BenchProcess<Calls extends CallMap> {
   async call<Name extends keyof Calls>(
     name: Name,
     args: Calls[Name]["args"],
-  ): Promise<Calls[Name]["answer"]> {
+  ): Promise<Calls[Name]["response"]> {
     this.#calls += 1;
     const callId = this.#calls;
     const message = await new Promise<CallResponse>((resolve, reject) => {

@@ -16,11 +16,11 @@ export interface FailoverSettings extends ProcessSettings {
 
 export type FailoverCalls = {
   /** The leader of each group as this process knows it, or 0. */
-  leaders: { args: object; answer: readonly number[] };
+  leaders: { args: object; response: readonly number[] };
   /** The number of groups that are awake. */
-  awake: { args: object; answer: number };
+  awake: { args: object; response: number };
   /** Writes to the groups at these positions at once. Returns when each write was acknowledged, in milliseconds since the epoch. */
-  write: { args: { readonly positions: readonly number[] }; answer: readonly number[] };
+  write: { args: { readonly positions: readonly number[] }; response: readonly number[] };
 };
 
 type Group = Pick<RaftGroup<BenchMachine>, "node" | "write">;

@@ -24,20 +24,20 @@ export interface HostMemory extends Memory {
 
 export type HostCalls = {
   /** Creates groups 1 to `count`; resolves with how long that took, in milliseconds. */
-  createGroups: { args: { readonly count: number }; answer: number };
+  createGroups: { args: { readonly count: number }; response: number };
   /** Resolves when every local group has a leader other than `lost`. Returns the time in milliseconds since the epoch. */
-  allLed: { args: { readonly lost: number }; answer: number };
-  counts: { args: object; answer: HostCounts };
+  allLed: { args: { readonly lost: number }; response: number };
+  counts: { args: object; response: HostCounts };
   /** Memory use after a full garbage collection. */
-  memory: { args: object; answer: HostMemory };
+  memory: { args: object; response: HostMemory };
   /** Runs one round of leader balancing. Returns the number of groups that this process led but another should lead. */
-  balance: { args: object; answer: number };
+  balance: { args: object; response: number };
   /** Counts the groups from 1 to `groups` that this process leads. */
-  ledOf: { args: { readonly groups: number }; answer: number };
+  ledOf: { args: { readonly groups: number }; response: number };
   /** Writes to the groups from 1 to `groups` that this process leads, keeping `inFlight` writes in flight until `endLoad`. */
   startLoad: {
     args: { readonly groups: number; readonly inFlight: number; readonly bytes: number };
-    answer: true;
+    response: true;
   };
-  endLoad: { args: object; answer: Latencies };
+  endLoad: { args: object; response: Latencies };
 };

@@ -39,16 +39,16 @@ export interface TakenOver {
 
 export type Calls = {
   /** Proposes on the leader, keeping `inFlight` proposals in flight until `endLoad`. */
-  startLoad: { args: { readonly inFlight: number; readonly bytes: number }; answer: true };
-  endLoad: { args: object; answer: Latencies };
-  counts: { args: object; answer: Counts };
-  position: { args: object; answer: Position };
+  startLoad: { args: { readonly inFlight: number; readonly bytes: number }; response: true };
+  endLoad: { args: object; response: Latencies };
+  counts: { args: object; response: Counts };
+  position: { args: object; response: Position };
   /** The highest memory use since the last call. */
-  peakMemory: { args: object; answer: Memory };
+  peakMemory: { args: object; response: Memory };
   /** Resolves when this node has become leader and applied a proposal of its own. */
-  proposeWhenLeading: { args: object; answer: TakenOver | "gaveUp" };
-  giveUp: { args: object; answer: true };
-  addLearner: { args: { readonly id: number; readonly address: string }; answer: true };
+  proposeWhenLeading: { args: object; response: TakenOver | "gaveUp" };
+  giveUp: { args: object; response: true };
+  addLearner: { args: { readonly id: number; readonly address: string }; response: true };
 };
 
 /**

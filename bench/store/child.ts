@@ -32,11 +32,11 @@ export interface Writes {
 
 export type StoreCalls = {
   /** Waits until the cluster is formed. Returns whether this node leads. */
-  isLeader: { args: object; answer: boolean };
-  write: { args: Writes; answer: undefined };
+  isLeader: { args: object; response: boolean };
+  write: { args: Writes; response: undefined };
   /** Waits until this node has applied, cleaned and flushed everything. Returns what happened since the last call. */
-  settle: { args: object; answer: Turn & { readonly term: number; readonly wasImpaired: boolean } };
-  memory: { args: object; answer: Readonly<Record<"heap" | "anonymous" | "history", number>> };
+  settle: { args: object; response: Turn & { readonly term: number; readonly wasImpaired: boolean } };
+  memory: { args: object; response: Readonly<Record<"heap" | "anonymous" | "history", number>> };
 };
 
 const VALUE_BYTES = 256;

@@ -3,7 +3,7 @@
 
 import { expect, onTestFinished, test } from "vitest";
 import { TestCluster } from "../placement/cluster.js";
-import { onceAllAnswer } from "../services/nodes.js";
+import { onceAllRespond } from "../services/nodes.js";
 import { runInProcess } from "./recorded-output.js";
 
 test("replaces the leader with a new node, and a rerun changes nothing", async () => {
@@ -31,7 +31,7 @@ test("replaces the leader with a new node, and a rerun changes nothing", async (
 
   const replace = ["member", "replace", leaderId, "--with", `4=${address}`, "--json", ...endpoints];
   let notes = "";
-  const done = await onceAllAnswer(async () => {
+  const done = await onceAllRespond(async () => {
     const ran = await runInProcess(...replace);
     notes += `${ran.notes}\n`;
     if (ran.status !== 0) throw new Error(ran.notes);

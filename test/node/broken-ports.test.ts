@@ -14,7 +14,7 @@ import {
 } from "../support/node-harness.js";
 import { MemoryLog } from "../support/node-log.js";
 import { bytesOf, NotebookMachine } from "../support/node-machine.js";
-import { answerOf, settledGroup } from "./support.js";
+import { resultOf, settledGroup } from "./support.js";
 
 const BROKEN = new Error("it is broken");
 
@@ -67,7 +67,7 @@ test("a transport that throws on an acknowledgement between turns fails the node
     if (event.startsWith("send MsgAppendResponse") && acknowledgements++ === 0) throw BROKEN;
   });
   const { node } = await group.restart(group.crash(follower.id), { transport: connect });
-  await answerOf(group, leader.node.propose(bytesOf("x")));
+  await resultOf(group, leader.node.propose(bytesOf("x")));
   expect(node.failure?.message).toContain(BROKEN.message);
   await group.stop();
 });

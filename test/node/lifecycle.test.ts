@@ -16,7 +16,7 @@ import {
   TICK_MS,
 } from "../support/node-harness.js";
 import { bytesOf } from "../support/node-machine.js";
-import { answerOf, gateOf, holdDisk, holdMachine, settledGroup } from "./support.js";
+import { gateOf, holdDisk, holdMachine, resultOf, settledGroup } from "./support.js";
 
 const IDS = [1n, 2n, 3n];
 
@@ -188,7 +188,7 @@ test("stop() with handOverMs 0 neither transfers leadership nor waits", async ()
 test("stop() closes the transport, log and state machine once, in that order", async () => {
   const { group, follower } = await settledGroup();
   follower.events.length = 0;
-  await answerOf(group, Promise.all([follower.node.stop(), follower.node.stop()]));
+  await resultOf(group, Promise.all([follower.node.stop(), follower.node.stop()]));
   expect(follower.events.filter((event) => event.endsWith(".close") || event === "transport.close")).toEqual([
     "transport.close",
     "log.close",
@@ -518,7 +518,7 @@ test.each<readonly [string, Station["machine"]["apply"], RegExp]>([
   const { node, machine } = group.at(1n);
   await group.clock.settle();
   machine.apply = apply;
-  expect(await answerOf(group, codeOf(node.propose(bytesOf("x"))))).toBe("outcomeUnknown");
+  expect(await resultOf(group, codeOf(node.propose(bytesOf("x"))))).toBe("outcomeUnknown");
   expect((await node.fatal).message).toMatch(problem);
   await group.stop();
 });

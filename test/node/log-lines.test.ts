@@ -8,7 +8,7 @@ import { SILENT } from "../../src/node/options.js";
 import { change } from "../support/conf-changes.js";
 import { addressOf, ELECTION_MS, errorOf, Group, TICK_MS } from "../support/node-harness.js";
 import { bytesOf, NotebookMachine } from "../support/node-machine.js";
-import { answerOf, holdDisk, loggerInto } from "./support.js";
+import { holdDisk, loggerInto, resultOf } from "./support.js";
 
 async function alone() {
   const lines: unknown[] = [];
@@ -36,10 +36,10 @@ test("logs each change of the disk space state with its figures", async () => {
 
 test("logs applied and refused membership changes", async () => {
   const { group, lines, node } = await alone();
-  await answerOf(group, node.addLearner(2n, addressOf(2n)));
+  await resultOf(group, node.addLearner(2n, addressOf(2n)));
   const refused = errorOf(node.proposeConfChange(toBinary(ConfChangeV2Schema, change("r1"))));
   const error = expect.any(ConfChangeError);
-  expect(await answerOf(group, refused)).toMatchObject({ code: "membershipRefused", cause: error });
+  expect(await resultOf(group, refused)).toMatchObject({ code: "membershipRefused", cause: error });
   expect(lines).toEqual([
     ["info", "the membership has changed", { index: 3n, voters: ["1"] }],
     ["warn", expect.stringContaining("was not applied"), { index: 4n, error }],
@@ -54,7 +54,7 @@ test("logs the duration of slow disk writes and event loop stalls", async () => 
   const written = node.propose(bytesOf("x"));
   await group.clock.advance(7 * TICK_MS);
   release();
-  await answerOf(group, written);
+  await resultOf(group, written);
   await group.clock.stall(9 * TICK_MS);
   expect(lines).toEqual([
     ["warn", expect.stringContaining("is still running"), { durationMs: 500 }],
@@ -66,9 +66,9 @@ test("logs the duration of slow disk writes and event loop stalls", async () => 
 
 test("logs nothing when a leader stops and its only peer is a learner", async () => {
   const { group, lines, node } = await alone();
-  await answerOf(group, node.addLearner(2n, addressOf(2n)));
+  await resultOf(group, node.addLearner(2n, addressOf(2n)));
   lines.length = 0;
-  await answerOf(group, node.stop());
+  await resultOf(group, node.stop());
   expect(lines).toEqual([]);
   expect(group.clock.timerCount).toBe(0);
 });
@@ -76,8 +76,8 @@ test("logs nothing when a leader stops and its only peer is a learner", async ()
 test("a logger that throws does not stop a node from restoring or working", async () => {
   const group = await Group.led([1n]);
   await group.propose(1n, "x");
-  await answerOf(group, group.node(1n).takeSnapshot());
-  await answerOf(group, group.node(1n).compact());
+  await resultOf(group, group.node(1n).takeSnapshot());
+  await resultOf(group, group.node(1n).compact());
   const info = () => {
     throw new Error("the pipe is closed");
   };

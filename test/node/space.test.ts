@@ -13,7 +13,7 @@ import {
   type Station,
 } from "../support/node-harness.js";
 import { bytesOf, textOf } from "../support/node-machine.js";
-import { answerOf, settledGroup } from "./support.js";
+import { resultOf, settledGroup } from "./support.js";
 
 const IDS = [1n, 2n, 3n];
 
@@ -172,8 +172,8 @@ test.each([
 test("a full leader still serves reads and membership changes", async () => {
   const { group, leader, follower } = await settledGroup();
   leader.log.space.found("full");
-  expect(await answerOf(group, leader.node.readIndex())).toBeGreaterThan(0n);
-  expect((await answerOf(group, leader.node.removeNode(follower.id))).voters).toHaveLength(2);
+  expect(await resultOf(group, leader.node.readIndex())).toBeGreaterThan(0n);
+  expect((await resultOf(group, leader.node.removeNode(follower.id))).voters).toHaveLength(2);
   await group.stop();
 });
 
@@ -248,7 +248,7 @@ test("a restarted node can compact its log before it applies anything", async ()
   log.space.found("exhausted");
   await group.clock.settle();
   expect(applied - node.status().firstIndex).toBeLessThan(4n);
-  expect((await answerOf(group, node.compact())).firstIndex).toBe(applied + 1n);
+  expect((await resultOf(group, node.compact())).firstIndex).toBe(applied + 1n);
   await group.stop();
 });
 

@@ -9,7 +9,7 @@ import { SILENT } from "../../src/node/options.js";
 import { addressOf, ELECTION_MS, Group, type Station } from "../support/node-harness.js";
 import { bytesOf } from "../support/node-machine.js";
 import { nodeStatus } from "../support/node-status.js";
-import { answerOf, holdDisk, holdMachine, settledGroup } from "./support.js";
+import { holdDisk, holdMachine, resultOf, settledGroup } from "./support.js";
 
 test("a node without a group has an empty status", async () => {
   const group = await Group.of([]);
@@ -39,7 +39,7 @@ test("a leader under load reports the progress of each stage", async () => {
     await group.clock.settle();
   };
   await write(2);
-  await answerOf(group, node.takeSnapshot());
+  await resultOf(group, node.takeSnapshot());
   await write(1);
   const releases = [holdMachine(leader)];
   await write(1);
@@ -88,7 +88,7 @@ test("a leader under load reports the progress of each stage", async () => {
 test("a learner reports its leader's address and is not promotable", async () => {
   const group = await Group.led([1n]);
   const { node } = await group.add(2n);
-  await answerOf(group, group.node(1n).addLearner(2n, addressOf(2n)));
+  await resultOf(group, group.node(1n).addLearner(2n, addressOf(2n)));
   await group.clock.advance(ELECTION_MS);
   const leader = { leaderId: 1n, leaderAddress: addressOf(1n) };
   expect(node.status()).toMatchObject({ ...leader, vote: undefined, member: true, promotable: false });
@@ -111,11 +111,11 @@ test("each event is emitted once, with its term, over a group's lifetime", async
   const group = await Group.of([]);
   const [first, second, third] = [await group.add(1n), await group.add(2n), await group.add(3n)];
   const received = [first, second, third].map(recordEvents);
-  await answerOf(group, first.node.initialize([{ id: 1, address: addressOf(1n) }]));
+  await resultOf(group, first.node.initialize([{ id: 1, address: addressOf(1n) }]));
   await group.elect();
-  await answerOf(group, first.node.addLearner(2n, addressOf(2n)));
+  await resultOf(group, first.node.addLearner(2n, addressOf(2n)));
   await group.clock.advance(ELECTION_MS);
-  await answerOf(group, first.node.updateAddress(2n, "elsewhere:1"));
+  await resultOf(group, first.node.updateAddress(2n, "elsewhere:1"));
   await group.stop();
   expect(received).toEqual([
     [

@@ -6,11 +6,11 @@ import type { RaftNode } from "../../src/node/raft-node.js";
 import { ELECTION_MS, Group, TICK_MS } from "../support/node-harness.js";
 import { TestLiveness } from "../support/node-liveness.js";
 import { bytesOf } from "../support/node-machine.js";
-import { answerOf, gateOf, holdDisk, holdMachine, settledGroup } from "./support.js";
+import { gateOf, holdDisk, holdMachine, resultOf, settledGroup } from "./support.js";
 
 async function durationMs(group: Group, work: Promise<unknown>): Promise<number> {
   const startMs = group.clock.nowMs();
-  return answerOf(
+  return resultOf(
     group,
     work.then(() => group.clock.nowMs() - startMs),
   );
@@ -94,7 +94,7 @@ test("a failed node closes its transport once, and the rest after apply returns"
   const closed = () => events.filter((event) => event.endsWith(".close"));
   expect(closed()).toEqual(["transport.close"]);
   release();
-  await answerOf(group, stopped);
+  await resultOf(group, stopped);
   expect(closed()).toEqual(["transport.close", "log.close", "machine.close"]);
 });
 
@@ -102,7 +102,7 @@ test("a failed leader notifies each member once that it has stepped down", async
   const { group, leader, follower, other } = await settledGroup({ liveness: new TestLiveness() });
   leader.events.length = 0;
   leader.node.fail(new Error("its disk is gone"));
-  await answerOf(group, leader.node.stop());
+  await resultOf(group, leader.node.stop());
   expect(leader.events.filter((event) => event.startsWith("send"))).toEqual(
     [follower, other].map(({ id }) => `send MsgHeartbeatResponse to ${id} index=0`),
   );

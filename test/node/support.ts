@@ -16,14 +16,14 @@ export async function settledGroup(options: TestOptions = {}) {
 }
 
 /** Runs the group until the call has settled. */
-export async function answerOf<T>(group: Group, call: Promise<T>): Promise<T> {
+export async function resultOf<T>(group: Group, call: Promise<T>): Promise<T> {
   await group.settled(call);
   return call;
 }
 
 /** Runs the group until the call has failed, and returns its error. */
 export function refusalOf(group: Group, call: Promise<unknown>): Promise<RaftNodeError> {
-  return answerOf(group, errorOf(call));
+  return resultOf(group, errorOf(call));
 }
 
 /** Returns a resolve function and its promise. */

@@ -19,7 +19,7 @@ import { PlacementClient } from "../../src/placement/client/client.js";
 import { ACCESS_ROLES, methodName, rolesFor } from "../../src/services/access/access-policy.js";
 import { createToken, tokenLines } from "../../src/services/access/access-tokens.js";
 import { CLUSTER_HEADER, FROM_HEADER } from "../../src/transport/headers.js";
-import { onceAllAnswer } from "../services/nodes.js";
+import { onceAllRespond } from "../services/nodes.js";
 import { createAuthority, type Identity } from "../transport/support/certificates.js";
 import { TestCluster } from "./cluster.js";
 
@@ -154,7 +154,7 @@ test("peer RPCs require a peer name and the cluster id, and reject removed membe
     deadlineMs: 15_000,
   });
   onTestFinished(() => admin.close());
-  await onceAllAnswer(() => admin.remove(removed));
+  await onceAllRespond(() => admin.remove(removed));
   const from = { [FROM_HEADER]: `${removed}` };
   const [somebody, node] = [open(authority.issue("somebody")), open(authority.issue("node"))];
   const token = bearer(tokens.get("peer")?.token);

@@ -9,7 +9,7 @@ import { KV, Watch, WatchRequestSchema } from "../../src/gen/etcd/rpc_pb.js";
 import { KvService, ReadConsistency } from "../../src/gen/service_pb.js";
 import { PlacementClient } from "../../src/placement/client/client.js";
 import { errorDetail } from "../../src/services/connect-errors.js";
-import { onceAllAnswer } from "../services/nodes.js";
+import { onceAllRespond } from "../services/nodes.js";
 import { TestCluster } from "./cluster.js";
 
 const consistency = ReadConsistency.SERIALIZABLE;
@@ -41,7 +41,7 @@ test("a removed node and a node that waits to be added reject all reads", async 
   // This watch starts while the node is a member, and its next progress mark is ten minutes away.
   const watch = kvOf(removed).watch({ range, progressIntervalMs: 600_000 })[Symbol.asyncIterator]();
   expect((await watch.next()).value?.revision).toBe(1n);
-  await onceAllAnswer(() => client.remove(removed));
+  await onceAllRespond(() => client.remove(removed));
   expect(await reasonOf(watch.next())).toBe("notMember");
   await client.delete("k");
   await cluster.startNode(4n, { join: true });

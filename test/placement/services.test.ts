@@ -15,7 +15,7 @@ import { PlacementClient } from "../../src/placement/client/client.js";
 import { PlacementError } from "../../src/placement/client/error.js";
 import { errorDetail } from "../../src/services/connect-errors.js";
 import { FORWARDED_HEADER } from "../../src/services/leader/forwarding.js";
-import { onceAllAnswer } from "../services/nodes.js";
+import { onceAllRespond } from "../services/nodes.js";
 import { TestCluster } from "./cluster.js";
 
 function clientOf(endpoints: readonly string[]): PlacementClient {
@@ -168,7 +168,7 @@ describe("membership and leadership", () => {
     expect(metrics.peers.map(({ id }) => id)).toEqual([1n, 2n, 3n]);
 
     const gone = follower.node.id === 1n ? 2n : 1n;
-    const left = await onceAllAnswer(() => client.remove(gone));
+    const left = await onceAllRespond(() => client.remove(gone));
     expect(left.members.map(({ id }) => id)).not.toContain(gone);
     expect(await client.get("before")).toBeDefined();
   });

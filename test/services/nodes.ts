@@ -83,7 +83,7 @@ export async function leaderOf(
 }
 
 /** Retries a change that the leader refuses because members have not responded recently, as happens on a busy machine. */
-export async function onceAllAnswer<T>(change: () => Promise<T>): Promise<T> {
+export async function onceAllRespond<T>(change: () => Promise<T>): Promise<T> {
   for (;;) {
     try {
       return await change();
@@ -132,6 +132,9 @@ export async function errorOf(call: Promise<unknown>): Promise<ConnectError> {
 }
 
 /** Waits until the state machines of all nodes hold `text`. */
-export async function allSay(nodes: readonly EmbeddedNode<TextStateMachine>[], text: string): Promise<void> {
+export async function untilAllHold(
+  nodes: readonly EmbeddedNode<TextStateMachine>[],
+  text: string,
+): Promise<void> {
   await expect.poll(() => nodes.map(({ stateMachine }) => stateMachine.text)).toEqual(nodes.map(() => text));
 }

@@ -14,7 +14,6 @@ import { ManualClock } from "../../src/testing/manual-clock.js";
 import { FAKE_DIALER } from "./fakes.js";
 import {
   addressesFor,
-  allSay,
   leaderOf,
   PROTOCOLS,
   type Protocol,
@@ -24,6 +23,7 @@ import {
   startWords,
   temporaryFolder,
   transportTo,
+  untilAllHold,
 } from "./nodes.js";
 
 async function download(admin: ReturnType<typeof adminOf>, take: boolean) {
@@ -60,7 +60,7 @@ describe.each(PROTOCOLS)("a backup over %s", (protocol) => {
     expect(first.info?.index).toBeGreaterThanOrEqual(index);
 
     await leader.node.propose(Buffer.from("two"));
-    await allSay([follower], "one two");
+    await untilAllHold([follower], "one two");
     expect((await download(admin, false)).body.toString()).toBe("one ");
     const { snapshot } = await admin.takeSnapshot({});
     expect(snapshot?.membership?.members.map(({ id, address }) => ({ id, address }))).toEqual(members);

@@ -74,7 +74,7 @@ export class SharedStore {
     // Acts like an unrelated server at the address, so that clients fail without waiting.
     const unrelated = createRouterTransport(() => {});
     callInMemory((endpoint) => {
-      const node = this.#answering().find(({ listen }) => listen === endpoint);
+      const node = this.#responding().find(({ listen }) => listen === endpoint);
       if (node === undefined) return unrelated;
       if (!transports.has(node)) transports.set(node, this.#serve(node));
       return transports.get(node);
@@ -93,21 +93,21 @@ export class SharedStore {
     return performance.now() - (this.#startedAtMs.get(node) ?? Number.POSITIVE_INFINITY);
   }
 
-  #answering(): StandIn[] {
+  #responding(): StandIn[] {
     return this.nodes.filter((node) => node.ending === undefined && this.#ageMs(node) >= STEP_MS);
   }
 
   /** Replaces a killed leader with the first of the other nodes. */
   #electIfKilled(): void {
     if (this.nodes.findLast(({ id }) => id === this.#wanted)?.ending === undefined) return;
-    this.#wanted = this.#answering()[0]?.id ?? 0;
+    this.#wanted = this.#responding()[0]?.id ?? 0;
     this.#electedAtMs = performance.now() + STEP_MS;
     this.#term += 1n;
   }
 
   #leader(): StandIn | undefined {
     this.#electIfKilled();
-    return this.#answering().find(({ id }) => id === this.#wanted);
+    return this.#responding().find(({ id }) => id === this.#wanted);
   }
 
   #appliedBy(node: StandIn): number {

@@ -43,9 +43,9 @@ function hosts(byEndpoint: Readonly<Record<string, Host>>, members: { id: bigint
     const host = byEndpoint[endpoint];
     if (host === undefined) return undefined;
     const { processes = () => ({ id: 1n, processes: ALL }), groups = pages, ...others } = host;
-    const answers: Host = { ...others, processes, groups };
+    const responses: Host = { ...others, processes, groups };
     return createRouterTransport((router) => {
-      router.service(RaftHostService, answers);
+      router.service(RaftHostService, responses);
       router.service(RaftMetricsService, {
         metrics: () => ({ id: BigInt(endpoint.slice(2)), term: 4n, membership: { members } }),
       });

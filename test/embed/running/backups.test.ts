@@ -16,7 +16,7 @@ import { runInProcess } from "../../cli/recorded-output.js";
 import {
   addressesFor,
   leaderOf,
-  onceAllAnswer,
+  onceAllRespond,
   startGroup,
   startWords,
   type TestAddress,
@@ -36,7 +36,7 @@ test("restoring a follower's backup keeps the state and drops the old learners",
   const learner = addresses[2];
   if (learner === undefined) throw new Error("expected a spare address");
   nodes.push(await startWords(learner));
-  await onceAllAnswer(() => leader.node.addLearner(learner.id, learner.address));
+  await onceAllRespond(() => leader.node.addLearner(learner.id, learner.address));
   const { index } = await leader.write("saved", PATIENT);
   const file = join(temporaryFolder(), "backup");
   const follower = nodes.find((each) => each !== leader) ?? leader;

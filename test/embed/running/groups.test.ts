@@ -11,7 +11,7 @@ import { GroupState, RaftHostService, RaftMetricsService } from "../../../src/ge
 import { SILENT } from "../../../src/node/options.js";
 import { GROUP_HEADER } from "../../../src/transport/headers.js";
 import { runInProcess } from "../../cli/recorded-output.js";
-import { addressesFor, onceAllAnswer, temporaryFolder, transportTo } from "../../services/nodes.js";
+import { addressesFor, onceAllRespond, temporaryFolder, transportTo } from "../../services/nodes.js";
 import { BlockedTextStateMachine } from "../../support/text-state-machine.js";
 
 import {
@@ -215,11 +215,11 @@ describe("a group's lifecycle", () => {
     const leader = await leaderOf(hosts, 7);
     await leader.node.addLearner(fourth.at.id, fourth.at.address);
     await expect.poll(() => fourth.host.group(7)?.stateMachine.text).toBe("before");
-    await onceAllAnswer(() => leader.node.promote(4n));
+    await onceAllRespond(() => leader.node.promote(4n));
     expect(await fourth.host.group(7)?.read(textOf)).toBe("before");
 
     const successor = await leaderOf(hosts, 7);
-    await onceAllAnswer(() => successor.node.removeNode(4n));
+    await onceAllRespond(() => successor.node.removeNode(4n));
     await expect.poll(() => fourth.host.groups()).toMatchObject([{ id: 7n, state: "removed" }]);
     await fourth.host.close();
     const { host } = await start(fourth.at, fourth.dataDir);

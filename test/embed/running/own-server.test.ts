@@ -20,7 +20,7 @@ import {
   addressesFor,
   errorOf,
   leaderOf,
-  onceAllAnswer,
+  onceAllRespond,
   PROTOCOLS,
   refusalOf,
   startWords,
@@ -88,7 +88,7 @@ describe.each(Object.entries(SERVERS))("on %s", (_, serve) => {
 
     await leader.node.takeSnapshot();
     await leader.node.compact();
-    await onceAllAnswer(() => leader.node.addLearner(3n, addresses[2]?.address ?? ""));
+    await onceAllRespond(() => leader.node.addLearner(3n, addresses[2]?.address ?? ""));
     await expect.poll(() => joiner.stateMachine.text.length).toBe(text.length);
     await expect.poll(() => joiner.metrics().node.counters.snapshotsInstalled).toBeGreaterThan(0);
   });

@@ -29,7 +29,7 @@ async function pageOf(baseUrl: string, version: Version, path: string, headers: 
 
 async function codeOf(call: Promise<unknown>): Promise<string> {
   return call.then(
-    () => "answered",
+    () => "served",
     (error: unknown) => Code[ConnectError.from(error).code] ?? "unknown",
   );
 }
@@ -76,7 +76,7 @@ test("each port serves only its intended callers and routes", async () => {
     };
   };
   const common = {
-    group: "answered",
+    group: "served",
     otherGroup: "NotFound",
     nobody: "Unauthenticated",
     tooLarge: "ResourceExhausted",

@@ -46,7 +46,7 @@ async function startTwo(options: Partial<RaftHostOptions<TextStateMachine>> = {}
 const isUnary = (method: DescMethod): method is DescMethodUnary => method.methodKind === "unary";
 const isStreaming = (method: DescMethod): method is DescMethodStreaming => !isUnary(method);
 
-/** Returns the reason for which an empty request is rejected, or "answered". */
+/** Returns the reason for which an empty request is rejected, or "served". */
 async function outcomeOf(transport: Transport, method: DescMethod): Promise<string | undefined> {
   try {
     if (isUnary(method)) await transport.unary(method, undefined, 10_000, undefined, {});
@@ -57,7 +57,7 @@ async function outcomeOf(transport: Transport, method: DescMethod): Promise<stri
       const { message } = await transport.stream(method, undefined, 10_000, undefined, requests());
       for await (const _ of message) break;
     }
-    return "answered";
+    return "served";
   } catch (error) {
     return errorDetail(error)?.reason ?? String(error);
   }
@@ -162,10 +162,10 @@ test("without group 0, group requests that name no group fail with unknownGroup"
   const [at] = await addressesFor(1);
   if (at === undefined) throw new Error("one was made");
   await start(at);
-  const answers: Record<string, string> = {
-    metrics: "answered",
-    whoAmI: "answered",
-    compact: "answered",
+  const responses: Record<string, string> = {
+    metrics: "served",
+    whoAmI: "served",
+    compact: "served",
     // The log level is shared by all groups, and this program provides no way to change it.
     logLevel: "unsupported",
   };
@@ -173,7 +173,7 @@ test("without group 0, group requests that name no group fail with unknownGroup"
     const transport = transportTo(at, protocol);
     for (const service of [RaftMetricsService, RaftAdminService, AccessService]) {
       for (const method of service.methods) {
-        const expected = answers[method.localName] ?? "unknownGroup";
+        const expected = responses[method.localName] ?? "unknownGroup";
         expect(await outcomeOf(transport, method), `${method.name} over ${protocol}`).toBe(expected);
       }
     }

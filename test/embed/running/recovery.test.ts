@@ -9,7 +9,7 @@ import { embedRaftNode } from "../../../src/embed/embed-raft-node.js";
 import { RaftAdminService } from "../../../src/gen/service_pb.js";
 import { NodeRemoved } from "../../../src/node/errors.js";
 import { freePorts } from "../../placement/cluster.js";
-import { onceAllAnswer, refusalOf, transportTo } from "../../services/nodes.js";
+import { onceAllRespond, refusalOf, transportTo } from "../../services/nodes.js";
 import { TextStateMachine } from "../../support/text-state-machine.js";
 import { temporaryFolder } from "../host.js";
 
@@ -43,7 +43,7 @@ test("a removed node refuses to restart, and the group keeps working", async () 
   const removedNode = nodes.find(({ node }) => node.id !== leaderId);
   if (leader === undefined || removedNode === undefined) throw new Error("no leader");
   const events = removedNode.node.events("membership");
-  await onceAllAnswer(() => leader.node.removeNode(removedNode.node.id, { deadlineMs: 20_000 }));
+  await onceAllRespond(() => leader.node.removeNode(removedNode.node.id, { deadlineMs: 20_000 }));
   expect((await events.next()).value).toMatchObject({ removed: true });
   await removedNode.close();
   const again = embed(removedNode.node.id, ports, dataDir);
@@ -64,7 +64,7 @@ test.each([
   const removedNode = nodes.find(({ node }) => node.id !== leaderId);
   if (leader === undefined || removedNode === undefined) throw new Error("no leader");
   await removedNode.close();
-  const { index } = await onceAllAnswer(() =>
+  const { index } = await onceAllRespond(() =>
     leader.node.removeNode(removedNode.node.id, { deadlineMs: 20_000 }),
   );
   if (startAnew) {

@@ -4,7 +4,7 @@ import { mkdirSync, readFileSync, writeFileSync } from "node:fs";
 import { dirname, join } from "node:path";
 import { gunzipSync } from "node:zlib";
 import { expect, test } from "vitest";
-import { addressesFor, onceAllAnswer, temporaryFolder } from "../../services/nodes.js";
+import { addressesFor, onceAllRespond, temporaryFolder } from "../../services/nodes.js";
 import { TextStateMachine } from "../../support/text-state-machine.js";
 import { SHARD, start, textOf } from "./hosts.js";
 
@@ -23,7 +23,7 @@ test("a group returns to a process that has deleted it, kept it, or restarted wi
     await node.addLearner(second.id, second.address);
     await expect.poll(() => other.host.groups()).toMatchObject([{ state: "running", learners: [2n] }]);
     expect(await other.host.group(7)?.read(textOf)).toBe(expected);
-    await onceAllAnswer(() => node.removeNode(second.id));
+    await onceAllRespond(() => node.removeNode(second.id));
     await expect.poll(() => other.host.groups()).toMatchObject([{ state: "removed" }]);
   };
   const restart = async (): Promise<void> => {
@@ -53,7 +53,7 @@ test("a replica that stops between applying its removal and its return starts ag
   await write("first");
   await node.addLearner(second.id, second.address);
   await expect.poll(() => other.host.groups()).toMatchObject([{ learners: [2n] }]);
-  await onceAllAnswer(() => node.removeNode(second.id));
+  await onceAllRespond(() => node.removeNode(second.id));
   await expect.poll(() => other.host.groups()).toMatchObject([{ state: "removed" }]);
   // The second process acknowledges this command, and fails when it applies it.
   await write("poison");

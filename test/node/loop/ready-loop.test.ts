@@ -6,7 +6,7 @@ import { newMessage } from "../../../src/core/messages.js";
 import { MessageType } from "../../../src/gen/eraftpb_pb.js";
 import { addressOf, ELECTION_MS, Group, type Station } from "../../support/node-harness.js";
 import { bytesOf } from "../../support/node-machine.js";
-import { answerOf, holdDisk, holdMachine, settledGroup } from "../support.js";
+import { holdDisk, holdMachine, resultOf, settledGroup } from "../support.js";
 
 async function ledGroup() {
   const settled = await settledGroup();
@@ -85,8 +85,8 @@ test("durableTerm is the term on disk", async () => {
 test("Readys are written concurrently and acknowledged in order", async () => {
   const { group, leader, follower } = await ledGroup();
   const release = holdDisk(follower);
-  const { index: x } = await answerOf(group, leader.node.propose(bytesOf("x")));
-  const { index: y } = await answerOf(group, leader.node.propose(bytesOf("y")));
+  const { index: x } = await resultOf(group, leader.node.propose(bytesOf("x")));
+  const { index: y } = await resultOf(group, leader.node.propose(bytesOf("y")));
   const waiting = follower.log.waiting.filter((write) => write.includes("entries"));
   expect(waiting).toHaveLength(2);
   expect(follower.node.status().readysInFlight).toBeGreaterThanOrEqual(2);
@@ -272,7 +272,7 @@ test("reads for applying are marked, so that the log need not cache their entrie
 
 test("a follower's snapshot request is sent without waiting for a tick", async () => {
   const { group, follower } = await ledGroup();
-  await answerOf(group, follower.node.requestSnapshot());
+  await resultOf(group, follower.node.requestSnapshot());
   expect(count(follower.events, /^send MsgAppendResponse/)).toBe(1);
   await group.stop();
 });
@@ -304,7 +304,7 @@ test("a joint configuration is left without waiting for a tick", async () => {
 test("appends to a lagging follower respect maxSizePerMsg", async () => {
   const { group, leader, follower } = await settledGroup({ raft: { maxSizePerMsg: 250 } });
   group.network.isolate(follower.id);
-  for (let nth = 0; nth < 6; nth += 1) await answerOf(group, leader.node.propose(new Uint8Array(100)));
+  for (let nth = 0; nth < 6; nth += 1) await resultOf(group, leader.node.propose(new Uint8Array(100)));
   group.network.heal();
   const sizes: number[] = [];
   group.network.filter = ({ entries }) => sizes.push(entries.length) > 0;
@@ -320,7 +320,7 @@ test.each([true, false])(
     const { node, snapshots } = group.at(1n);
     await group.add(2n);
     snapshots.openRead = () => new Promise(() => {});
-    const { index } = await answerOf(group, node.addLearner(2n, addressOf(2n)));
+    const { index } = await resultOf(group, node.addLearner(2n, addressOf(2n)));
     await group.clock.advance(ELECTION_MS);
     expect(node.snapshotReceivers).toEqual([2n]);
     group.network.inboxOf(1n).reportSnapshot(2n, delivered);

@@ -4,7 +4,7 @@ import { expect, onTestFinished, test, vi } from "vitest";
 import { RawNode } from "../../../src/core/raw-node.js";
 import type { InitialMember } from "../../../src/node/membership/initialize.js";
 import { addressOf, ELECTION_MS, errorOf, Group, TICK_MS } from "../../support/node-harness.js";
-import { answerOf, holdDisk } from "../support.js";
+import { holdDisk, resultOf } from "../support.js";
 
 const membersOf = (...ids: bigint[]): InitialMember[] => ids.map((id) => ({ id, address: addressOf(id) }));
 
@@ -152,7 +152,7 @@ test("the same nodes with other addresses or roles count as another group", asyn
 
 test("repeating initialize() succeeds even if the address is no longer valid", async () => {
   const group = await waiting(1n, 2n);
-  await answerOf(group, group.node(1n).initialize(membersOf(1n)));
+  await resultOf(group, group.node(1n).initialize(membersOf(1n)));
   for (const id of [1n, 2n]) {
     const crashed = group.crash(id);
     const connect = group.network.connect(crashed.snapshots, () => {});

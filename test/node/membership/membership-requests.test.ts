@@ -10,7 +10,7 @@ import type { RaftNode } from "../../../src/node/raft-node.js";
 import { change } from "../../support/conf-changes.js";
 import { addressOf, codeOf, ELECTION_MS, errorOf, Group } from "../../support/node-harness.js";
 import { TestLiveness } from "../../support/node-liveness.js";
-import { answerOf, holdDisk, holdMachine, settledGroup } from "../support.js";
+import { holdDisk, holdMachine, resultOf, settledGroup } from "../support.js";
 
 const VOTERS = [1n, 2n, 3n];
 
@@ -24,16 +24,16 @@ const REPEATED = Object.entries<(node: RaftNode) => Promise<unknown>>({
 
 test.each(REPEATED)("a no-op %s succeeds only on the leader", async (_, request) => {
   const { group, leader, follower, other } = await settledGroup();
-  const membership = await answerOf(group, leader.node.addLearner(4n, addressOf(4n)));
+  const membership = await resultOf(group, leader.node.addLearner(4n, addressOf(4n)));
   expect(await request(leader.node)).toBe(membership);
   expect(await errorOf(request(follower.node))).toMatchObject({ code: "notLeader", leaderHint: leader.id });
 
   const release = holdMachine(follower);
-  await answerOf(group, leader.node.transferLeadership(follower.id));
+  await resultOf(group, leader.node.transferLeadership(follower.id));
   const deposed = errorOf(request(follower.node));
-  await answerOf(group, follower.node.transferLeadership(other.id));
+  await resultOf(group, follower.node.transferLeadership(other.id));
   release();
-  expect(await answerOf(group, deposed)).toMatchObject({ code: "notLeader", leaderHint: other.id });
+  expect(await resultOf(group, deposed)).toMatchObject({ code: "notLeader", leaderHint: other.id });
   await group.stop();
 });
 
@@ -50,7 +50,7 @@ test("a change during a leadership transfer is dropped and can be retried", asyn
   group.network.filter = () => false;
   leader.node.transferLeadership(follower.id).catch(() => {});
   await group.clock.settle();
-  const refused = await answerOf(group, errorOf(leader.node.addLearner(4n, addressOf(4n))));
+  const refused = await resultOf(group, errorOf(leader.node.addLearner(4n, addressOf(4n))));
   expect(refused).toMatchObject({ code: "proposalDropped", reason: "transferInProgress" });
   await group.stop();
 });
@@ -58,7 +58,7 @@ test("a change during a leadership transfer is dropped and can be retried", asyn
 test("a new leader that is still applying honours aborts and refuses invalid changes", async () => {
   const { group, leader, follower } = await settledGroup();
   const release = holdMachine(follower);
-  await answerOf(group, leader.node.transferLeadership(follower.id));
+  await resultOf(group, leader.node.transferLeadership(follower.id));
   const caller = new AbortController();
   const options = { signal: caller.signal };
   const { node } = follower;
@@ -101,7 +101,7 @@ test.each([
 test("the same change is proposed with a new request ID each time", async () => {
   const group = await Group.led([1n]);
   const { node, log } = group.at(1n);
-  for (let times = 0; times < 2; times += 1) await answerOf(group, node.updateAddress(1n, "elsewhere:1"));
+  for (let times = 0; times < 2; times += 1) await resultOf(group, node.updateAddress(1n, "elsewhere:1"));
   const [first, second] = log.storage
     .entries(2n, node.applied + 1n, Number.POSITIVE_INFINITY, { canAsync: false, purpose: "other" })
     .filter(({ entryType }) => entryType === EntryType.EntryConfChangeV2)
@@ -116,7 +116,7 @@ test("a change that times out in its joint configuration reports mayBeApplied", 
   leader.node.on("membership", () => group.network.isolate(leader.id));
   const steps = [8n, 9n].map((id) => ({ type: "addLearner", id, address: addressOf(id) }) as const);
   const late = errorOf(leader.node.changeMembership(steps, { deadlineMs: ELECTION_MS / 2 }));
-  expect(await answerOf(group, late)).toMatchObject({ code: "deadlineExceeded", mayBeApplied: true });
+  expect(await resultOf(group, late)).toMatchObject({ code: "deadlineExceeded", mayBeApplied: true });
   await group.stop();
 });
 
@@ -124,7 +124,7 @@ test("a learner's lag includes uncommitted entries", async () => {
   const group = await Group.led([1n], { limits: { maxPromoteLagEntries: 1 } });
   const { node } = group.at(1n);
   await group.add(2n);
-  await answerOf(group, node.addLearner(2n, addressOf(2n)));
+  await resultOf(group, node.addLearner(2n, addressOf(2n)));
   await group.clock.advance(ELECTION_MS);
   group.network.isolate(2n);
   const release = holdDisk(group.at(1n));
@@ -146,7 +146,7 @@ test.each([
 ])("a new leader applies its log before it hands over and leaves: $meanwhile", async (given) => {
   const { group, leader, follower, other } = await settledGroup();
   const release = holdMachine(follower);
-  await answerOf(group, leader.node.transferLeadership(follower.id));
+  await resultOf(group, leader.node.transferLeadership(follower.id));
   group.network.filter = ({ msgType, from }) =>
     msgType !== MessageType.MsgTimeoutNow && !(given.isSilent && from === other.id);
   const startMs = group.clock.nowMs();
@@ -154,7 +154,7 @@ test.each([
   const ended = codeOf(removed).then((code) => ({ code, afterMs: group.clock.nowMs() - startMs }));
   await group.clock.advance(1.5 * ELECTION_MS);
   release();
-  expect(await answerOf(group, ended)).toEqual({ code: given.code, afterMs: given.afterMs });
+  expect(await resultOf(group, ended)).toEqual({ code: given.code, afterMs: given.afterMs });
   await group.stop();
 });
 
@@ -167,7 +167,7 @@ test.each<[string, (node: RaftNode, options: MembershipOptions) => Promise<unkno
   group.network.isolate(3n);
   await group.clock.advance(2 * ELECTION_MS);
   expect(await codeOf(request(leader.node, { force: false }))).toBe("membershipRefused");
-  await answerOf(group, request(leader.node, { force: true }));
+  await resultOf(group, request(leader.node, { force: true }));
   expect(leader.node.membership.voters).toEqual([1n, 3n]);
   await group.stop();
 });

@@ -15,7 +15,7 @@ import type { MembershipOptions } from "../../../src/node/membership/membership-
 import type { RaftNode } from "../../../src/node/raft-node.js";
 import { addressOf, ELECTION_MS, errorOf, Group } from "../../support/node-harness.js";
 import { bytesOf } from "../../support/node-machine.js";
-import { answerOf, holdDisk, holdMachine, refusalOf, settledGroup } from "../support.js";
+import { holdDisk, holdMachine, refusalOf, resultOf, settledGroup } from "../support.js";
 
 const IDS = [1n, 2n, 3n];
 
@@ -27,7 +27,7 @@ test("a blank node joins as a learner, catches up by snapshot, is promoted and l
   const roles: string[] = [];
   blank.node.on("role", ({ role }) => roles.push(role));
 
-  const added = await answerOf(group, leader.node.addLearner(4n, addressOf(4n)));
+  const added = await resultOf(group, leader.node.addLearner(4n, addressOf(4n)));
   expect(added.learners).toEqual([4n]);
   expect(added.addresses.get(4n)).toBe(addressOf(4n));
   await group.clock.advance(ELECTION_MS);
@@ -36,10 +36,10 @@ test("a blank node joins as a learner, catches up by snapshot, is promoted and l
   expect(blank.node.status()).toMatchObject({ role: "learner", member: true });
   expect(blank.node.membership.addresses.get(leader.id)).toBe(addressOf(leader.id));
 
-  const promoted = await answerOf(group, leader.node.promote(4n));
+  const promoted = await resultOf(group, leader.node.promote(4n));
   expect(promoted.voters).toEqual([1n, 2n, 3n, 4n]);
   await group.clock.advance(300);
-  expect(await answerOf(group, leader.node.transferLeadership(4n))).toBe(4n);
+  expect(await resultOf(group, leader.node.transferLeadership(4n))).toBe(4n);
   expect(blank.node.isLeader).toBe(true);
   expect(roles).toEqual(["learner", "follower", "candidate", "leader"]);
   expect(await group.propose(4n, "d")).toMatch(/^d@/);
@@ -57,7 +57,7 @@ test("a newly elected leader queues a change instead of refusing it", async () =
   const transfer = leader.node.transferLeadership(next.id);
   await group.settled(Promise.all([write, transfer]));
   if (change === undefined) throw new Error("the follower never became leader");
-  expect((await answerOf(group, change)).learners).toEqual([9n]);
+  expect((await resultOf(group, change)).learners).toEqual([9n]);
   await group.stop();
 });
 
@@ -65,7 +65,7 @@ test("a removed node learns of its removal, stays up and does not disrupt the gr
   const { group, leader, follower: gone } = await settledGroup();
   const reported: boolean[] = [];
   gone.node.on("membership", ({ removed }) => reported.push(removed));
-  const after = await answerOf(group, leader.node.removeNode(gone.id));
+  const after = await resultOf(group, leader.node.removeNode(gone.id));
   expect(after.voters).not.toContain(gone.id);
   expect(after.addresses.has(gone.id)).toBe(false);
   await group.clock.advance(5 * ELECTION_MS);
@@ -80,7 +80,7 @@ test("a removed node learns of its removal, stays up and does not disrupt the gr
 
 test("a leader that removes itself steps down, and the group continues", async () => {
   const { group, leader, followers } = await settledGroup();
-  await answerOf(group, leader.node.removeNode(leader.id));
+  await resultOf(group, leader.node.removeNode(leader.id));
   await group.clock.advance(4 * ELECTION_MS);
   expect(leader.node.isLeader).toBe(false);
   const next = group.stations.find(({ node }) => node.isLeader);
@@ -134,9 +134,9 @@ test("a multi-step change uses joint consensus and resolves after leaving it", a
   leader.node.on("membership", ({ membership }) =>
     kinds.push(membership.votersOutgoing.length > 0 ? "joint" : "simple"),
   );
-  await answerOf(group, leader.node.addLearner(4n, addressOf(4n)));
+  await resultOf(group, leader.node.addLearner(4n, addressOf(4n)));
   await group.clock.advance(ELECTION_MS);
-  const after = await answerOf(
+  const after = await resultOf(
     group,
     leader.node.changeMembership([
       { type: "promote", id: 4n },
@@ -193,7 +193,7 @@ test("a second change while one is pending is refused and changes nothing", asyn
   expect((await two).message).toContain("another change is pending");
   expect((await one).learners).toEqual([4n]);
   // The next change is accepted as soon as the first has resolved.
-  expect((await answerOf(group, leader.node.addLearner(5n, addressOf(5n)))).learners).toEqual([4n, 5n]);
+  expect((await resultOf(group, leader.node.addLearner(5n, addressOf(5n)))).learners).toEqual([4n, 5n]);
   await group.stop();
 });
 
@@ -201,7 +201,7 @@ test("a change is refused if another is applied between its validation and propo
   const group = await Group.led([1n]);
   const leader = group.at(1n);
   const { node, log } = leader;
-  await answerOf(group, node.addLearner(4n, addressOf(4n)));
+  await resultOf(group, node.addLearner(4n, addressOf(4n)));
   const release = holdDisk({ log });
   const removed = node.removeNode(4n);
   await group.clock.settle();
@@ -228,8 +228,8 @@ test("a membership listener can start the next change at once", async () => {
       resolve(node.addLearner(5n, addressOf(5n)));
     });
   });
-  await answerOf(group, node.addLearner(4n, addressOf(4n)));
-  expect((await answerOf(group, next)).learners).toEqual([4n, 5n]);
+  await resultOf(group, node.addLearner(4n, addressOf(4n)));
+  expect((await resultOf(group, next)).learners).toEqual([4n, 5n]);
   await group.stop();
 });
 
@@ -287,14 +287,14 @@ test("invalid changes are refused before they reach the log", async () => {
 test("addLearner() and promote() are idempotent", async () => {
   const { group, leader } = await settledGroup();
   const { node } = leader;
-  const added = await answerOf(group, node.addLearner(4n, addressOf(4n)));
-  expect(await answerOf(group, node.addLearner(4n, addressOf(4n)))).toEqual(added);
+  const added = await resultOf(group, node.addLearner(4n, addressOf(4n)));
+  expect(await resultOf(group, node.addLearner(4n, addressOf(4n)))).toEqual(added);
   expect((await refusalOf(group, node.addLearner(4n, "elsewhere:1"))).message).toContain(
     "is already a member",
   );
-  const promoted = await answerOf(group, node.promote(4n, { force: true }));
+  const promoted = await resultOf(group, node.promote(4n, { force: true }));
   const { lastIndex } = node.status();
-  expect(await answerOf(group, node.promote(4n))).toEqual(promoted);
+  expect(await resultOf(group, node.promote(4n))).toEqual(promoted);
   expect(node.status().lastIndex).toBe(lastIndex);
   await group.stop();
 });
@@ -303,25 +303,25 @@ test("node IDs can be numbers", async () => {
   const { group, leader, follower } = await settledGroup();
   const { node } = leader;
   await group.add(4n);
-  expect((await answerOf(group, node.addLearner(4, addressOf(4n)))).learners).toEqual([4n]);
+  expect((await resultOf(group, node.addLearner(4, addressOf(4n)))).learners).toEqual([4n]);
   await group.clock.advance(ELECTION_MS);
-  expect((await answerOf(group, node.promote(4))).voters).toEqual([1n, 2n, 3n, 4n]);
-  expect((await answerOf(group, node.updateAddress(4, "d:1"))).addresses.get(4n)).toBe("d:1");
-  expect((await answerOf(group, node.removeNode(4))).voters).toEqual([1n, 2n, 3n]);
+  expect((await resultOf(group, node.promote(4))).voters).toEqual([1n, 2n, 3n, 4n]);
+  expect((await resultOf(group, node.updateAddress(4, "d:1"))).addresses.get(4n)).toBe("d:1");
+  expect((await resultOf(group, node.removeNode(4))).voters).toEqual([1n, 2n, 3n]);
   const target = [1, 2, 3].map((id) => ({ id }));
-  expect((await answerOf(group, node.changeMembershipTo(target))).voters).toEqual([1n, 2n, 3n]);
+  expect((await resultOf(group, node.changeMembershipTo(target))).voters).toEqual([1n, 2n, 3n]);
   const { id } = follower;
-  expect(await answerOf(group, node.transferLeadership(Number(id)))).toBe(id);
+  expect(await resultOf(group, node.transferLeadership(Number(id)))).toBe(id);
   await group.stop();
 });
 
 test("a learner that lags is promoted only by force", async () => {
   const { group, leader } = await settledGroup();
-  await answerOf(group, leader.node.addLearner(4n, addressOf(4n)));
+  await resultOf(group, leader.node.addLearner(4n, addressOf(4n)));
   const error = await refusalOf(group, leader.node.promote(4n));
   expect(error.code).toBe("membershipRefused");
   expect(error.message).toContain("has not caught up");
-  const forced = await answerOf(group, leader.node.promote(4n, { force: true }));
+  const forced = await resultOf(group, leader.node.promote(4n, { force: true }));
   expect(forced.voters).toEqual([1n, 2n, 3n, 4n]);
   await group.stop();
 });
@@ -332,7 +332,7 @@ test("a removal that leaves too few responsive voters needs force", async () => 
   await group.clock.advance(2 * ELECTION_MS);
   const error = await refusalOf(group, leader.node.removeNode(up.id));
   expect(error.message).toContain("only 1 of the 2 voters");
-  expect((await answerOf(group, leader.node.removeNode(down.id))).voters).toHaveLength(2);
+  expect((await resultOf(group, leader.node.removeNode(down.id))).voters).toHaveLength(2);
   await group.stop();
 });
 
@@ -343,14 +343,14 @@ test("adding an unknown voter to a single-node group needs force", async () => {
   const error = await refusalOf(group, leader.node.changeMembership([add]));
   expect(error.message).toContain("add new ones as learners");
   await group.add(2n);
-  const forced = await answerOf(group, leader.node.changeMembership([add], { force: true }));
+  const forced = await resultOf(group, leader.node.changeMembership([add], { force: true }));
   expect(forced.voters).toEqual([1n, 2n]);
   await group.stop();
 });
 
 test("a member's new address reaches every node", async () => {
   const { group, leader, follower: moved } = await settledGroup();
-  await answerOf(group, leader.node.updateAddress(moved.id, "elsewhere:1"));
+  await resultOf(group, leader.node.updateAddress(moved.id, "elsewhere:1"));
   await group.clock.advance(300);
   for (const { id, node } of group.stations) {
     expect(node.membership.addresses.get(moved.id)).toBe("elsewhere:1");
@@ -413,7 +413,7 @@ test("other changes are refused during an explicit joint configuration", async (
     "another change is pending: joint consensus is in progress",
   ]);
   expect((await propose({})).votersOutgoing).toEqual([]);
-  expect((await answerOf(group, leader.node.addLearner(5n, addressOf(5n)))).learners).toEqual([4n, 5n]);
+  expect((await resultOf(group, leader.node.addLearner(5n, addressOf(5n)))).learners).toEqual([4n, 5n]);
   await group.stop();
 });
 
@@ -424,9 +424,9 @@ test("the inbox rejects a removed node until it is added again, but admits stran
     [gone.id, 9n, leader.id].filter((id) => inbox.admits(id)),
     "admitted",
   ).toEqual([gone.id, 9n]);
-  await answerOf(group, leader.node.removeNode(gone.id));
+  await resultOf(group, leader.node.removeNode(gone.id));
   expect(inbox.admits(gone.id)).toBe(false);
-  await answerOf(group, leader.node.addLearner(gone.id, addressOf(gone.id)));
+  await resultOf(group, leader.node.addLearner(gone.id, addressOf(gone.id)));
   expect(inbox.admits(gone.id)).toBe(true);
   await group.stop();
   expect(inbox.admits(9n)).toBe(false);
@@ -434,7 +434,7 @@ test("the inbox rejects a removed node until it is added again, but admits stran
 
 test("a removed node rejects calls with notMember until it is added again", async () => {
   const { group, leader, follower: gone } = await settledGroup();
-  await answerOf(group, leader.node.removeNode(gone.id));
+  await resultOf(group, leader.node.removeNode(gone.id));
   await group.clock.advance(300);
   expect(gone.warnings).toContain(
     "this node was removed from its group: stop it, unless it has other groups",
@@ -446,9 +446,9 @@ test("a removed node rejects calls with notMember until it is added again", asyn
       "this node was removed from its group and no longer participates; nothing was done; use another node",
     ]);
   }
-  await answerOf(group, leader.node.addLearner(gone.id, addressOf(gone.id)));
+  await resultOf(group, leader.node.addLearner(gone.id, addressOf(gone.id)));
   await group.clock.advance(ELECTION_MS);
-  expect(await answerOf(group, gone.node.readIndex())).toBeGreaterThan(0n);
+  expect(await resultOf(group, gone.node.readIndex())).toBeGreaterThan(0n);
   await group.stop();
 });
 
@@ -456,7 +456,7 @@ test("removal ends a node's pending calls at once, and the removal itself resolv
   const { group, leader, follower: gone } = await settledGroup();
   group.network.filter = ({ msgType }) => msgType !== MessageType.MsgReadIndex;
   const read = errorOf(gone.node.readIndex({ deadlineMs: 60_000 }));
-  await answerOf(group, leader.node.removeNode(gone.id));
+  await resultOf(group, leader.node.removeNode(gone.id));
   await group.settled(read, 3);
   expect([(await read).code, (await read).message]).toEqual([
     "notMember",
@@ -482,13 +482,13 @@ test("removal ends a node's pending calls at once, and the removal itself resolv
 test("a node removed while offline and added again stays a member without a leader", async () => {
   const { group, leader, follower } = await settledGroup();
   const gone = group.crash(follower.id);
-  await answerOf(group, leader.node.removeNode(gone.id));
+  await resultOf(group, leader.node.removeNode(gone.id));
   const { node } = await group.restart(gone);
   await group.clock.advance(3 * ELECTION_MS);
   expect((await errorOf(node.readIndex())).code).toBe("notMember");
-  await answerOf(group, leader.node.addLearner(gone.id, addressOf(gone.id)));
+  await resultOf(group, leader.node.addLearner(gone.id, addressOf(gone.id)));
   await group.clock.advance(ELECTION_MS);
-  await answerOf(group, leader.node.promote(gone.id));
+  await resultOf(group, leader.node.promote(gone.id));
   group.network.isolate(gone.id);
   await group.clock.advance(3 * ELECTION_MS);
   expect([node.leaderId, node.isMember]).toEqual([undefined, true]);
@@ -497,7 +497,7 @@ test("a node removed while offline and added again stays a member without a lead
 
 test("a removed node refuses to restart, with NodeRemoved", async () => {
   const { group, leader, follower: gone } = await settledGroup();
-  await answerOf(group, leader.node.removeNode(gone.id));
+  await resultOf(group, leader.node.removeNode(gone.id));
   await group.clock.advance(300);
   const crashed = group.crash(gone.id);
   const error: unknown = await group.restart(crashed).catch((failure: unknown) => failure);
@@ -513,7 +513,7 @@ test("a node that crashes before or while joining is not treated as removed", as
   const { group, leader } = await settledGroup();
   await group.add(4n);
   await group.restart(group.crash(4n));
-  await answerOf(group, leader.node.addLearner(4n, addressOf(4n)));
+  await resultOf(group, leader.node.addLearner(4n, addressOf(4n)));
   await group.clock.advance(ELECTION_MS);
   const again = await group.restart(group.crash(4n));
   await group.clock.advance(ELECTION_MS);

@@ -15,7 +15,7 @@ import { addressOf, ELECTION_MS, errorOf, Group, type Station } from "../../supp
 import { TestLiveness } from "../../support/node-liveness.js";
 import { MemoryLog } from "../../support/node-log.js";
 import { NotebookMachine } from "../../support/node-machine.js";
-import { answerOf } from "../support.js";
+import { resultOf } from "../support.js";
 
 const OLD = create(TombstoneSchema, { term: 7n, vote: 2n, lastIndex: 50n, lastTerm: 5n, bootstrapId: 8n });
 
@@ -133,7 +133,7 @@ test("a late acknowledgement of the deleted replica neither ends the invitations
   stale.send([late]);
   await group.clock.advance(ELECTION_MS / 2);
   expect(node.status().progress.find((peer) => peer.id === returning)?.matched).toBe(late.index);
-  expect((await answerOf(group, errorOf(node.promote(returning)))).message).toContain("has not caught up");
+  expect((await resultOf(group, errorOf(node.promote(returning)))).message).toContain("has not caught up");
 
   const invitations = listenAs(group, returning);
   await group.clock.advance(ELECTION_MS);

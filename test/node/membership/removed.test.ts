@@ -5,7 +5,7 @@ import { newMessage } from "../../../src/core/messages.js";
 import { MessageType } from "../../../src/gen/eraftpb_pb.js";
 import { addressOf, ELECTION_MS, errorOf, Group, TICK_MS } from "../../support/node-harness.js";
 import { bytesOf } from "../../support/node-machine.js";
-import { answerOf, holdMachine, settledGroup } from "../support.js";
+import { holdMachine, resultOf, settledGroup } from "../support.js";
 
 test("a node notified of its removal warns once and rejects its pending calls", async () => {
   const { group, leader } = await settledGroup();
@@ -44,7 +44,7 @@ test("a command still queued when its node is removed is never proposed", async 
   leader.log.saveMembership = async () => {};
   release();
   expect(await queued).toMatchObject({ code: "notMember", mayBeApplied: false });
-  await answerOf(group, Promise.all([written, removed]));
+  await resultOf(group, Promise.all([written, removed]));
   await group.stop();
 });
 
@@ -53,7 +53,7 @@ test("a follower ignores a removal report until it loses its leader", async () =
   const read = follower.node.readIndex();
   group.network.inboxOf(follower.id).reportRemoved?.();
   expect(follower.node.isMember).toBe(true);
-  await answerOf(group, read);
+  await resultOf(group, read);
   group.network.isolate(follower.id);
   await group.clock.advance(2 * ELECTION_MS);
   expect(follower.node.isMember).toBe(false);
@@ -64,13 +64,13 @@ test("a blank or stopped node ignores a removal report", async () => {
   const group = await Group.of([1n, 2n]);
   const [blank, stopped] = [await group.add(3n), group.at(1n)];
   const inboxes = [blank, stopped].map(({ id }) => group.network.inboxOf(id));
-  await answerOf(group, stopped.node.stop());
+  await resultOf(group, stopped.node.stop());
   for (const inbox of inboxes) {
     inbox.reportRemoved?.();
     expect(inbox.hasRemoved?.(2n), "it does not report other nodes as removed").toBe(false);
   }
   expect([blank.warnings, stopped.warnings]).toEqual([[], []]);
-  await answerOf(group, blank.node.initialize([{ id: 3n, address: addressOf(3n) }]));
+  await resultOf(group, blank.node.initialize([{ id: 3n, address: addressOf(3n) }]));
   await group.stop();
 });
 
@@ -79,7 +79,7 @@ test("a candidate whose addition is committed but not applied is not seen as rem
   const release = holdMachine(follower);
   await group.propose(leader.id, "holds the follower up");
   const step = { type: "addVoter", id: 4n, address: addressOf(4n) } as const;
-  const { index } = await answerOf(group, leader.node.changeMembership([step]));
+  const { index } = await resultOf(group, leader.node.changeMembership([step]));
   expect(follower.node.commit).toBe(index);
   const inbox = group.network.inboxOf(follower.id);
   inbox.step([newMessage(MessageType.MsgRequestPreVote, follower.id, { from: 4n, term: 9n, index })]);
@@ -91,11 +91,11 @@ test("a candidate whose addition is committed but not applied is not seen as rem
 
 test("a removed member stays a peer for an election timeout, or until the node stops", async () => {
   const { group, leader, follower, other } = await settledGroup();
-  await answerOf(group, leader.node.removeNode(follower.id));
+  await resultOf(group, leader.node.removeNode(follower.id));
   await group.clock.advance(ELECTION_MS - TICK_MS);
   expect(group.network.members.get(leader.id)?.has(follower.id)).toBe(true);
   await group.clock.advance(TICK_MS);
   expect(group.network.members.get(leader.id)?.has(follower.id)).toBe(false);
-  await answerOf(group, leader.node.removeNode(other.id));
+  await resultOf(group, leader.node.removeNode(other.id));
   await expect(group.stop(), "no timer is left").resolves.toBeUndefined();
 });

@@ -6,7 +6,7 @@ import { ConfChangeTransition, ConfChangeV2Schema, MessageType } from "../../../
 import { change } from "../../support/conf-changes.js";
 import { ELECTION_MS, Group, type Station, TICK_MS } from "../../support/node-harness.js";
 import { bytesOf } from "../../support/node-machine.js";
-import { answerOf, holdDisk, holdMachine, settledGroup } from "../support.js";
+import { holdDisk, holdMachine, resultOf, settledGroup } from "../support.js";
 
 const MIN_LEADERSHIP_MS = 60_000;
 
@@ -77,7 +77,7 @@ test.each([
   const written = leader.node.propose(bytesOf("x"));
   await group.clock.advance(forMs);
   release();
-  await answerOf(group, written);
+  await resultOf(group, written);
   expect(transferAttempts(leader)).toBe(0);
   await group.stop();
 });
@@ -86,12 +86,12 @@ test("a leader whose disk hangs keeps leading if the new voters need it for a qu
   const { group, leader } = await settledGroup();
   await leadLongEnough(group);
   const joint = change("v8 v9", ConfChangeTransition.Explicit);
-  await answerOf(group, leader.node.proposeConfChange(toBinary(ConfChangeV2Schema, joint)));
+  await resultOf(group, leader.node.proposeConfChange(toBinary(ConfChangeV2Schema, joint)));
   const release = holdDisk(leader);
   const written = leader.node.propose(bytesOf("x"));
   await group.clock.advance(2 * ELECTION_MS);
   expect(transferAttempts(leader)).toBe(0);
   release();
-  await answerOf(group, written);
+  await resultOf(group, written);
   await group.stop();
 });

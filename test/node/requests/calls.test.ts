@@ -14,7 +14,7 @@ import { kept } from "../../support/garbage.js";
 import { addressOf, codeOf, ELECTION_MS, errorOf, Group, type Station } from "../../support/node-harness.js";
 import { TestLiveness } from "../../support/node-liveness.js";
 import { bytesOf } from "../../support/node-machine.js";
-import { answerOf, gateOf, holdDisk } from "../support.js";
+import { gateOf, holdDisk, resultOf } from "../support.js";
 
 const VOTERS = [1n, 2n, 3n];
 /** Members that do not run, so that there are nodes to add, promote and remove. */
@@ -206,7 +206,7 @@ test.each(Object.entries(KINDS))(
 
     release();
     await group.clock.advance(ELECTION_MS / 2);
-    await answerOf(group, submit({ signal }));
+    await resultOf(group, submit({ signal }));
     expect(getEventListeners(signal, "abort")).toEqual([]);
     // A group sleeps only when no call is pending and its leader has stopped waiting for the dead learners.
     await group.clock.advance((SILENT_LEARNER_TIMEOUTS + 10) * ELECTION_MS);

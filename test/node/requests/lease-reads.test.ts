@@ -9,7 +9,7 @@ import type { RaftNode } from "../../../src/node/raft-node.js";
 import { ManualClock } from "../../../src/testing/manual-clock.js";
 import { ELECTION_MS, errorOf, Group, TICK_MS } from "../../support/node-harness.js";
 import { bytesOf } from "../../support/node-machine.js";
-import { answerOf, holdMachine, settledGroup } from "../support.js";
+import { holdMachine, resultOf, settledGroup } from "../support.js";
 
 const IDS = [1n, 2n, 3n];
 const LEASE_MS = 5 * TICK_MS;
@@ -22,7 +22,7 @@ async function servedAtOnce(group: Group, node: RaftNode): Promise<boolean> {
   return node.metrics.counters.readsWithoutRound > before;
 }
 
-const read = (group: Group, node: RaftNode): Promise<bigint> => answerOf(group, node.readIndex());
+const read = (group: Group, node: RaftNode): Promise<bigint> => resultOf(group, node.readIndex());
 
 test("after one round, the leader serves lease reads until the lease expires", async () => {
   const { group, leader } = await settledGroup({ leaseReads: true });
@@ -169,7 +169,7 @@ test("a re-elected leader has no lease until its next round", async () => {
 test("a membership change ends the lease, and the next round starts another", async () => {
   const { group, leader } = await settledGroup({ leaseReads: true });
   await read(group, leader.node);
-  await answerOf(group, leader.node.addLearner(4n, "node-4:7000"));
+  await resultOf(group, leader.node.addLearner(4n, "node-4:7000"));
   expect(await servedAtOnce(group, leader.node)).toBe(false);
   await read(group, leader.node);
   expect(await servedAtOnce(group, leader.node)).toBe(true);
@@ -189,7 +189,7 @@ test("maxStalenessMs is served locally if recent enough, and needs a round other
   expect((await refused).code).toBe("noLeader");
   group.network.heal();
   await group.clock.advance(2 * ELECTION_MS);
-  await answerOf(group, follower.node.readIndex({ maxStalenessMs: 400 }));
+  await resultOf(group, follower.node.readIndex({ maxStalenessMs: 400 }));
   await follower.node.readIndex({ maxStalenessMs: 400 });
   expect(without()).toBe(2);
   expect(leader.node.metrics.counters.readsWithoutRound).toBe(0);

@@ -18,7 +18,7 @@ import {
   TICK_MS,
 } from "../../support/node-harness.js";
 import { bytesOf, textOf } from "../../support/node-machine.js";
-import { answerOf, holdDisk, holdMachine, refusalOf, settledGroup } from "../support.js";
+import { holdDisk, holdMachine, refusalOf, resultOf, settledGroup } from "../support.js";
 
 const IDS = [1n, 2n, 3n];
 
@@ -40,7 +40,7 @@ test("an oversized command gets its own batch, and order is preserved", async ()
   const group = await Group.led([1n], { limits: { proposalBatchBytes: 4 } });
   const { node, machine } = group.at(1n);
   const texts = ["large", "a", "b", "larger", "c"];
-  await answerOf(group, Promise.all(texts.map((text) => node.propose(bytesOf(text)))));
+  await resultOf(group, Promise.all(texts.map((text) => node.propose(bytesOf(text)))));
   expect([machine.commands, node.metrics.counters.proposalBatches]).toEqual([texts, 4]);
   await group.stop();
 });
@@ -66,9 +66,9 @@ test("a command times out with outcomeUnknown even if its node is re-elected", a
   const { group, leader, follower } = await settledGroup();
   const release = holdMachine(leader);
   const code = codeOf(leader.node.propose(bytesOf("x"), { deadlineMs: ELECTION_MS }));
-  await answerOf(group, leader.node.transferLeadership(follower.id));
-  await answerOf(group, follower.node.transferLeadership(leader.id));
-  expect(await answerOf(group, code)).toBe("outcomeUnknown");
+  await resultOf(group, leader.node.transferLeadership(follower.id));
+  await resultOf(group, follower.node.transferLeadership(leader.id));
+  expect(await resultOf(group, code)).toBe("outcomeUnknown");
   release();
   await group.stop();
 });

@@ -7,11 +7,11 @@ import type { RaftNodeError } from "../../../src/node/errors.js";
 import { kept } from "../../support/garbage.js";
 import { ELECTION_MS, errorOf, Group, type Station, TICK_MS } from "../../support/node-harness.js";
 import { bytesOf } from "../../support/node-machine.js";
-import { answerOf, holdDisk, holdMachine, settledGroup } from "../support.js";
+import { holdDisk, holdMachine, resultOf, settledGroup } from "../support.js";
 
 const IDS = [1n, 2n, 3n];
 
-const read = (group: Group, { node }: Station): Promise<bigint> => answerOf(group, node.readIndex());
+const read = (group: Group, { node }: Station): Promise<bigint> => resultOf(group, node.readIndex());
 
 test("reads on the leader and on a follower see all acknowledged writes", async () => {
   const { group, leader, follower } = await settledGroup();
@@ -126,7 +126,7 @@ test("a read whose response is lost is retried", async () => {
     lost += 1;
     return false;
   };
-  await answerOf(group, follower.node.readIndex({ deadlineMs: 10 * ELECTION_MS }));
+  await resultOf(group, follower.node.readIndex({ deadlineMs: 10 * ELECTION_MS }));
   expect(lost).toBe(1);
   expect(follower.node.metrics.counters).toMatchObject({ readRounds: 2, slowReadRounds: 1, readsFailed: 0 });
   await group.stop();
@@ -294,7 +294,7 @@ test("reads under a new leader see its predecessor's acknowledged writes", async
   await group.propose(leader.id, "acknowledged");
   group.network.isolate(leader.id);
   await group.clock.advance(3 * ELECTION_MS);
-  await answerOf(group, follower.node.readIndex({ deadlineMs: 10 * ELECTION_MS }));
+  await resultOf(group, follower.node.readIndex({ deadlineMs: 10 * ELECTION_MS }));
   expect(follower.machine.commands).toEqual(["acknowledged"]);
   await group.stop();
 });

@@ -4,7 +4,7 @@ import { expect, test } from "vitest";
 import { MessageType } from "../../../src/gen/eraftpb_pb.js";
 import type { MembershipStep } from "../../../src/node/membership/membership-change.js";
 import { addressOf, ELECTION_MS, errorOf, Group, TICK_MS } from "../../support/node-harness.js";
-import { answerOf, refusalOf, settledGroup } from "../support.js";
+import { refusalOf, resultOf, settledGroup } from "../support.js";
 
 const IDS = [1n, 2n, 3n];
 
@@ -19,7 +19,7 @@ test("with handOver, a leader transfers before its removal and avoids an electio
   const next = group.leader();
   expect([refusal.code, refusal.leaderHint]).toEqual(["notLeader", next?.id]);
   expect(next?.id).not.toBe(leader.id);
-  const membership = await answerOf(
+  const membership = await resultOf(
     group,
     group.node(next?.id ?? 0n).removeNode(leader.id, { handOver: true }),
   );
@@ -70,7 +70,7 @@ test("a transfer waits for a target that is restarting, while writes continue", 
   await group.settled(group.node(starting.id).transferLeadership(leader.id));
   group.crash(starting.id);
   await group.clock.advance(2 * TICK_MS);
-  expect(await answerOf(group, leader.node.transferLeadership())).toBe(other.id);
+  expect(await resultOf(group, leader.node.transferLeadership())).toBe(other.id);
   await group.stop();
 });
 
@@ -80,7 +80,7 @@ test("leadership moves to the given voter, or else to the most up-to-date one", 
   await group.propose(leader.id, "x");
   await group.clock.advance(300);
   group.network.heal();
-  expect(await answerOf(group, leader.node.transferLeadership())).toBe(near.id);
+  expect(await resultOf(group, leader.node.transferLeadership())).toBe(near.id);
   await group.clock.advance(300);
   const back = far.node.transferLeadership(leader.id);
   await group.settled(back);
@@ -217,7 +217,7 @@ test("a node that has handed over is not a transfer target until it leads again"
 
 test("a learner is no valid target, and a follower without a target names the leader", async () => {
   const { group, leader, follower } = await settledGroup();
-  await answerOf(group, leader.node.addLearner(4n, addressOf(4n)));
+  await resultOf(group, leader.node.addLearner(4n, addressOf(4n)));
   expect((await refusalOf(group, leader.node.transferLeadership(4n))).code).toBe("invalidArgument");
   expect((await errorOf(follower.node.transferLeadership())).leaderHint).toBe(leader.id);
   await group.stop();
@@ -227,8 +227,8 @@ test("a transfer does not resolve when a different node becomes leader", async (
   const { group, leader, follower, other } = await settledGroup();
   group.network.filter = ({ msgType }) => msgType !== MessageType.MsgTransferLeader;
   const requested = errorOf(follower.node.transferLeadership(follower.id, { deadlineMs: ELECTION_MS }));
-  await answerOf(group, leader.node.transferLeadership(other.id));
-  expect((await answerOf(group, requested)).message).toBe(
+  await resultOf(group, leader.node.transferLeadership(other.id));
+  expect((await resultOf(group, requested)).message).toBe(
     `node ${follower.id} did not become leader before the deadline`,
   );
   await group.stop();
@@ -248,7 +248,7 @@ test("a follower repeats a transfer request only after the leader has abandoned 
 test("a leader that cannot hand over removes itself after an election timeout", async () => {
   const { group, leader } = await settledGroup();
   group.network.filter = ({ msgType }) => msgType !== MessageType.MsgTimeoutNow;
-  const { voters } = await answerOf(group, leader.node.removeNode(leader.id, { handOver: true }));
+  const { voters } = await resultOf(group, leader.node.removeNode(leader.id, { handOver: true }));
   expect(voters).not.toContain(leader.id);
   expect(leader.warnings).toContain("leadership was not transferred before this node leaves the group");
   await group.stop();

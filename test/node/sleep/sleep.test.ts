@@ -14,7 +14,7 @@ import {
 } from "../../support/node-harness.js";
 import { TestLiveness } from "../../support/node-liveness.js";
 import { bytesOf } from "../../support/node-machine.js";
-import { answerOf } from "../support.js";
+import { resultOf } from "../support.js";
 
 const IDS = [1n, 2n, 3n];
 /** A group sleeps after it has been idle for this long. */
@@ -326,7 +326,7 @@ test("a single voter sleeps too", async () => {
 test("members still count as active for a membership change after a long sleep", async () => {
   const { group, leader, follower } = await sleepingGroup();
   await group.clock.advance(100 * ELECTION_MS);
-  expect((await answerOf(group, leader.node.removeNode(follower.id))).voters).not.toContain(follower.id);
+  expect((await resultOf(group, leader.node.removeNode(follower.id))).voters).not.toContain(follower.id);
   await group.stop();
 });
 
@@ -335,7 +335,7 @@ test("a member silent since the group woke is inactive, even if its process live
   await group.propose(leader.id, "x");
   group.network.isolate(follower.id);
   await group.clock.advance(2 * ELECTION_MS);
-  expect((await answerOf(group, errorOf(leader.node.removeNode(other.id)))).code).toBe("membershipRefused");
+  expect((await resultOf(group, errorOf(leader.node.removeNode(other.id)))).code).toBe("membershipRefused");
   await group.stop();
 });
 

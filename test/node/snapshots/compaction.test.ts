@@ -11,7 +11,7 @@ import {
   type TestOptions,
 } from "../../support/node-harness.js";
 import { NotebookMachine } from "../../support/node-machine.js";
-import { answerOf, gateOf } from "../support.js";
+import { gateOf, resultOf } from "../support.js";
 
 const ALWAYS: TestOptions = { compaction: { afterEntries: 8, keepEntries: 2, snapshots: "always" } };
 
@@ -144,7 +144,7 @@ test("a failed takeSnapshot() rejects, and the next call tries again", async () 
     await failed;
     expect(node.metrics.counters.snapshotFailures).toBe(times);
     snapshots.create = create;
-    expect((await answerOf(group, node.takeSnapshot())).metadata?.index).toBe(node.applied);
+    expect((await resultOf(group, node.takeSnapshot())).metadata?.index).toBe(node.applied);
   }
   await group.stop();
 });

@@ -2,13 +2,13 @@
 
 import { expect, test, vi } from "vitest";
 import { errorOf, Group, type Station, TICK_MS } from "../../support/node-harness.js";
-import { answerOf, gateOf, holdDisk } from "../support.js";
+import { gateOf, holdDisk, resultOf } from "../support.js";
 
 /** One voter with some commands in its log. */
 async function writtenTo() {
   const group = await Group.led([1n]);
   for (const text of ["a", "b", "c", "d"]) await group.propose(1n, text);
-  const run = <T>(work: Promise<T>): Promise<T> => answerOf(group, work);
+  const run = <T>(work: Promise<T>): Promise<T> => resultOf(group, work);
   return { group, run, ...group.at(1n) };
 }
 

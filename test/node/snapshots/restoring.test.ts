@@ -11,7 +11,7 @@ import {
   Group,
   type Station,
 } from "../../support/node-harness.js";
-import { answerOf, gateOf } from "../support.js";
+import { gateOf, resultOf } from "../support.js";
 
 /**
  * Node 1 leads. Node 2 has the whole log and the shortest election timeout of the followers, and restores a snapshot until
@@ -186,7 +186,7 @@ test("stop() finishes a requested restore, which a restart would not repeat", as
   await group.clock.advance(2 * ELECTION_MS);
   const { applied } = follower.node.status();
   expect([follower.node.status().snapshotIndex, follower.machine.restoredAt]).toEqual([applied, []]);
-  await answerOf(group, follower.node.stop());
+  await resultOf(group, follower.node.stop());
   expect(follower.machine.restoredAt).toEqual([applied]);
   await group.stop();
 });

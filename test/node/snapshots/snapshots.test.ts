@@ -12,7 +12,7 @@ import {
 } from "../../support/node-harness.js";
 import { MemoryLog } from "../../support/node-log.js";
 import { bytesOf, NotebookMachine } from "../../support/node-machine.js";
-import { answerOf, gateOf, settledGroup } from "../support.js";
+import { gateOf, resultOf, settledGroup } from "../support.js";
 
 const IDS = [1n, 2n, 3n];
 const SMALL_LOG = { compaction: { afterEntries: 4, keepEntries: 2 } };
@@ -91,12 +91,12 @@ test("the snapshot for a joining node lists it as a member", async () => {
   const created: bigint[] = [];
   leader.node.on("snapshot", ({ index }) => created.push(index));
   const one = await group.add(4n);
-  await answerOf(group, leader.node.addLearner(4n, addressOf(4n)));
+  await resultOf(group, leader.node.addLearner(4n, addressOf(4n)));
   await group.clock.advance(ELECTION_MS);
   expect(one.machine.commands).toEqual(leader.machine.commands);
   // The snapshot made for the first learner does not list the second.
   const two = await group.add(5n);
-  await answerOf(group, leader.node.addLearner(5n, addressOf(5n)));
+  await resultOf(group, leader.node.addLearner(5n, addressOf(5n)));
   await group.clock.advance(ELECTION_MS);
   expect(two.machine.commands).toEqual(leader.machine.commands);
   expect(two.node.membership).toEqual(leader.node.membership);
@@ -176,7 +176,7 @@ test("membership changes in effect before a crash are not applied again", async 
   const { group, leader } = await settledGroup();
   await group.add(4n);
   for (const { machine } of group.stations) machine.lazy = true;
-  await answerOf(group, leader.node.addLearner(4n, addressOf(4n)));
+  await resultOf(group, leader.node.addLearner(4n, addressOf(4n)));
   await group.clock.advance(ELECTION_MS);
   const promoted = leader.node.promote(4n);
   await group.settled(promoted);
@@ -243,7 +243,7 @@ test("the log is advanced to a snapshot that the state already has", async () =>
   });
   expect(node.membership.learners).toEqual([4n]);
   expect(machine.commands).toEqual(["kept"]);
-  await answerOf(group, node.stop());
+  await resultOf(group, node.stop());
   await group.stop();
 });
 
@@ -259,7 +259,7 @@ test.each([
   await group.settled(leader.node.addLearner(4n, addressOf(4n)));
   await group.clock.advance(300);
   group.network.isolate(follower.id);
-  await answerOf(group, leader.node.removeNode(4n));
+  await resultOf(group, leader.node.removeNode(4n));
   await proposeMany(group, leader, 20);
   hold(follower, installed);
   group.network.heal();

@@ -6,15 +6,15 @@ import { describe, expect, test } from "vitest";
 import { RaftAdminService } from "../../../src/gen/service_pb.js";
 import {
   addressesFor,
-  allSay,
   leaderOf,
-  onceAllAnswer,
+  onceAllRespond,
   PROTOCOLS,
   refusalOf,
   startGroup,
   startWords,
   temporaryFolder,
   transportTo,
+  untilAllHold,
 } from "../nodes.js";
 
 describe.each(PROTOCOLS)("membership over %s", (protocol) => {
@@ -38,12 +38,12 @@ describe.each(PROTOCOLS)("membership over %s", (protocol) => {
     const again = await admin.changeMembership({ members: learners });
     expect(again.membership).toEqual(grown.membership);
 
-    await allSay(joining, "word");
+    await untilAllHold(joining, "word");
     const caughtUp = () =>
       leader.node.status().progress.every(({ matched }) => matched >= (grown.membership?.index ?? 0n));
     await expect.poll(caughtUp).toBe(true);
     // Changing two voters uses joint consensus, which has ended by the time of the response.
-    const voters = await onceAllAnswer(() =>
+    const voters = await onceAllRespond(() =>
       admin.changeMembership({ members: [{ id: 1n }, { id: 2n }, { id: 3n }] }),
     );
     expect(voters.membership?.members).toMatchObject([1n, 2n, 3n].map((id) => ({ id, learner: false })));
@@ -65,7 +65,7 @@ test("a leader that is removed or demoted transfers leadership first", async () 
   if (follower === undefined) throw new Error("a node is missing");
   const { term } = leader.node;
   const viaFollower = createClient(RaftAdminService, transportTo(follower));
-  const removed = await onceAllAnswer(() => viaFollower.removeNode({ nodeId: leader.node.id }));
+  const removed = await onceAllRespond(() => viaFollower.removeNode({ nodeId: leader.node.id }));
   const left = members.filter(({ id }) => id !== leader.node.id);
   expect(removed.membership?.members).toMatchObject(left);
   // The term rises by one, because a transfer needs no contested election.
@@ -74,7 +74,7 @@ test("a leader that is removed or demoted transfers leadership first", async () 
   const next = await leaderOf(nodes.filter((each) => each !== leader));
   const target = left.map(({ id }) => ({ id, learner: id === next.node.id }));
   const viaLeader = createClient(RaftAdminService, transportTo(next));
-  const demoted = await onceAllAnswer(() => viaLeader.changeMembership({ members: target }));
+  const demoted = await onceAllRespond(() => viaLeader.changeMembership({ members: target }));
   expect(demoted.membership?.members).toMatchObject(target);
   expect(next.node.isLeader).toBe(false);
 });
@@ -203,5 +203,5 @@ test("a node that has moved is reached at its new address", async () => {
   const leader = await leaderOf([...stay, moved]);
   await leader.node.propose(Buffer.from("after"));
   const nodes = [...stay, moved];
-  await allSay(nodes, "after");
+  await untilAllHold(nodes, "after");
 });

@@ -11,7 +11,6 @@ import { LmdbStorage } from "../../../src/storage/lmdb-storage.js";
 import { SnapshotFiles } from "../../../src/storage/snapshots/snapshot-files.js";
 import {
   addressesFor,
-  allSay,
   leaderOf,
   PROTOCOLS,
   refusalOf,
@@ -19,6 +18,7 @@ import {
   TICK_MS,
   temporaryFolder,
   transportTo,
+  untilAllHold,
 } from "../nodes.js";
 
 test.each(PROTOCOLS)("a request to one node over %s initializes the whole group", async (protocol) => {
@@ -31,7 +31,7 @@ test.each(PROTOCOLS)("a request to one node over %s initializes the whole group"
   expect(membership).toMatchObject({ index: 1n, members, joint: false });
   const leader = await leaderOf(nodes);
   await leader.node.propose(Buffer.from("word"));
-  await allSay(nodes, "word");
+  await untilAllHold(nodes, "word");
   for (const { node } of nodes) expect(node.membership.voters).toEqual([1n, 2n, 3n]);
 });
 
@@ -46,7 +46,7 @@ test("concurrent and repeated requests to all nodes create one group", async () 
   }
   const leader = await leaderOf(nodes);
   await leader.node.propose(Buffer.from("word"));
-  await allSay(nodes, "word");
+  await untilAllHold(nodes, "word");
 });
 
 test("a single node serves writes, and keeps them across a restart", async () => {
@@ -96,7 +96,7 @@ test("a learner may be among the first members", async () => {
   const [first] = nodes;
   await first?.node.leaderKnown();
   await first?.node.propose(Buffer.from("word"));
-  await allSay(nodes, "word");
+  await untilAllHold(nodes, "word");
 });
 
 test("a node that is already a member refuses, as does any node for an invalid request", async () => {
