@@ -18,7 +18,7 @@ const range = { range: { case: "prefix", value: "" } } as const;
 async function reasonOf(call: Promise<unknown>): Promise<string | undefined> {
   try {
     await call;
-    return "answered";
+    return "served";
   } catch (error) {
     return errorDetail(error)?.reason;
   }

@@ -312,7 +312,7 @@ test.each(["suspended", "superseded"])(
       });
       const outcome = await received.catch((error: unknown) => error);
       const hasBody = existsSync(join(dir, `${descriptor.snapshotId}.body`));
-      const isLost = String(outcome).includes("sync fails") && !hasBody;
+      const isLost = String(outcome).includes("injected failure of sync") && !hasBody;
       if (end === "suspended") await requireWorks("suspend", first?.suspend());
       const next = await requireWorks("receive", files.receive(descriptor));
       // Data is resent only if its flush failed.
