@@ -39,11 +39,11 @@ const INSIDES: Grammar["insides"] = new Map<string, DescMessage>([
   ["eraftpb.Snapshot.data", SnapshotDescriptorSchema],
   ["eraftpb.ConfChangeV2.context", MembershipContextSchema],
 ]);
-export const ANYTHING: Grammar = { insides: INSIDES, likely: new Map() };
+export const UNCONSTRAINED: Grammar = { insides: INSIDES, likely: new Map() };
 const FEW = [0n, 1n, 2n, 3n, 4n, 5n];
 
 /** Generates messages that a node accepts, because they seem to come from a member and are addressed to it. */
-function speaking(from: bigint): Grammar {
+function grammarFrom(from: bigint): Grammar {
   const likely = new Map([
     ["eraftpb.Message.to", [NODE_ID]],
     ["eraftpb.Message.from", [from]],
@@ -84,7 +84,7 @@ interface Call {
 
 export const unauthenticatedFuzzer: Fuzzer = {
   name: "calls of strangers",
-  who: "stranger",
+  source: "unauthorized",
   sendInput: (random, target) => {
     const authorization = anyAuthorization(random, target);
     return send(
@@ -96,7 +96,7 @@ export const unauthenticatedFuzzer: Fuzzer = {
 
 export const clientFuzzer: Fuzzer = {
   name: "calls of clients",
-  who: "client",
+  source: "client",
   sendInput: (random, target) =>
     send(
       target,
@@ -109,7 +109,7 @@ export const clientFuzzer: Fuzzer = {
 /** Has the peer token, but a foreign cluster id or an invalid node id. */
 export const wrongPeerFuzzer: Fuzzer = {
   name: "peers that are none",
-  who: "stranger",
+  source: "unauthorized",
   sendInput: (random, target) => {
     const isForeign = random.chance(0.5);
     return send(
@@ -122,9 +122,9 @@ export const wrongPeerFuzzer: Fuzzer = {
           "raft-cluster-id": isForeign ? random.pick(["other", "", "fuzz2", "FUZZ"]) : CLUSTER_ID,
           "raft-from": isForeign ? "2" : random.pick(["1", "0", "-1", "18446744073709551616", "x", ""]),
           "raft-incarnation": anyHeader(random),
-          "raft-address": random.pick(["127.0.0.1:1", "x", ""]),
+          "raft-address": random.pick([`127.0.0.1:${target.listenPort}`, "x", ""]),
         },
-        speaking(2n),
+        grammarFrom(2n),
       ),
     );
   },
@@ -132,7 +132,7 @@ export const wrongPeerFuzzer: Fuzzer = {
 
 export const peerFuzzer: Fuzzer = {
   name: "members gone mad",
-  who: "peer",
+  source: "peer",
   sendInput: (random, target) => {
     // An unknown peer may have joined while this node was away.
     const from = random.pick([...PRETENDED_PEERS, UNKNOWN_PEER]);
@@ -141,19 +141,19 @@ export const peerFuzzer: Fuzzer = {
       "raft-cluster-id": CLUSTER_ID,
       "raft-from": String(from),
       "raft-incarnation": random.pick(["one", "two"]),
-      "raft-address": "127.0.0.1:2",
+      "raft-address": random.pick(target.peerAddresses),
     };
-    return send(target, anyCall(random, random.pick(PEER_METHODS), headers, speaking(from)));
+    return send(target, anyCall(random, random.pick(PEER_METHODS), headers, grammarFrom(from)));
   },
 };
 
 /** Clients with a certificate from the cluster's CA whose names are not on the list of peers. */
 export const certifiedClientFuzzer: Fuzzer = {
-  name: "clients that would be peers",
-  who: "stranger",
+  name: "clients that pose as peers",
+  source: "unauthorized",
   sendInput: (random, target) => {
     const headers = { "raft-cluster-id": CLUSTER_ID, "raft-from": "2", "raft-incarnation": "one" };
-    return send(target, anyCall(random, random.pick(PEER_METHODS), headers, speaking(2n)), CLIENT);
+    return send(target, anyCall(random, random.pick(PEER_METHODS), headers, grammarFrom(2n)), CLIENT);
   },
 };
 
@@ -166,8 +166,8 @@ const PIECE = Buffer.alloc(64 * 1024);
  * memory.
  */
 export const unfinishedCallFuzzer: Fuzzer = {
-  name: "requests without an end",
-  who: "stranger",
+  name: "unfinished requests",
+  source: "unauthorized",
   async sendInput(random, { listenPort }) {
     const session = connectHttp2(`http://127.0.0.1:${listenPort}`);
     session.on("error", () => undefined);
@@ -183,7 +183,7 @@ export const unfinishedCallFuzzer: Fuzzer = {
     }
     await new Promise((resolve) => setTimeout(resolve, CALL_MS));
     session.destroy();
-    return { what: types.join(", "), accepted: false };
+    return { description: types.join(", "), accepted: false };
   },
 };
 
@@ -199,8 +199,8 @@ function anyHeader(random: Random): string {
 }
 
 /** Half of all calls are valid except for their messages, because only those get past the framing. */
-function anyCall(random: Random, method: DescMethod, more: Call["headers"], grammar = ANYTHING): Call {
-  if (random.chance(0.5)) return rightlyFramedCall(random, method, more, grammar);
+function anyCall(random: Random, method: DescMethod, more: Call["headers"], grammar = UNCONSTRAINED): Call {
+  if (random.chance(0.5)) return wellFramedCall(random, method, more, grammar);
   const type = random.pick(CONTENT_TYPES);
   const headers: { [name: string]: string } = { "content-type": type, te: "trailers", ...more };
   if (random.chance(0.2))
@@ -222,12 +222,7 @@ function anyCall(random: Random, method: DescMethod, more: Call["headers"], gram
   return { path, headers, body: anyBody(random, method, type, grammar) };
 }
 
-function rightlyFramedCall(
-  random: Random,
-  method: DescMethod,
-  more: Call["headers"],
-  grammar: Grammar,
-): Call {
+function wellFramedCall(random: Random, method: DescMethod, more: Call["headers"], grammar: Grammar): Call {
   const path = `/${method.parent.typeName}/${method.name}`;
   const isUnary = method.methodKind === "unary";
   const count = method.methodKind === "client_streaming" ? random.int(1, 5) : 1;
@@ -336,11 +331,11 @@ async function send(
     stream.on("error", () => undefined);
     let end = "";
     // gRPC puts its status in the trailers, or in the headers if there is no body. The other protocols put it in the body.
-    stream.on("response", (answer) => {
-      isGood = answer[":status"] === 200 && (answer["grpc-status"] ?? "0") === "0";
+    stream.on("response", (fields) => {
+      isGood = fields[":status"] === 200 && (fields["grpc-status"] ?? "0") === "0";
     });
-    stream.on("trailers", (answer) => {
-      isGood &&= (answer["grpc-status"] ?? "0") === "0";
+    stream.on("trailers", (fields) => {
+      isGood &&= (fields["grpc-status"] ?? "0") === "0";
     });
     stream.once("close", () => {
       clearTimeout(late);
@@ -354,7 +349,7 @@ async function send(
     stream.end(body);
   });
   return {
-    what: `${path} ${JSON.stringify({ ...headers, authorization: headers["authorization"] && "…" })} ${shown(body)}`,
+    description: `${path} ${JSON.stringify({ ...headers, authorization: headers["authorization"] && "…" })} ${shown(body)}`,
     accepted,
   };
 }

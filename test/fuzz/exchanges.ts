@@ -10,24 +10,24 @@ import {
 } from "../../src/rpc/exchange/exchange-codec.js";
 import { FrameReader, framed } from "../../src/rpc/wire/message-frames.js";
 import type { Random } from "../../src/testing/time/random.js";
-import { ANYTHING, anyAuthorization, CALL_MS, CLIENT_METHODS, METHODS, sessionTo } from "./calls.js";
+import { anyAuthorization, CALL_MS, CLIENT_METHODS, METHODS, sessionTo, UNCONSTRAINED } from "./calls.js";
 import { type Fuzzer, type FuzzInput, shown } from "./fuzzer.js";
 import { anyMessage, anyString, damaged, randomBytes } from "./hostile.js";
 import type { Target } from "./target.js";
 
-const MAX_ANSWER_BYTES = 64 * 1024 * 1024;
+const MAX_RESPONSE_BYTES = 64 * 1024 * 1024;
 const FLOOD_BYTES = 500_000;
 const IDS = [0, 1, 2, 3, 2 ** 32 - 1];
 
 export const unauthenticatedExchangeFuzzer: Fuzzer = {
-  name: "exchanges of strangers",
-  who: "stranger",
+  name: "unauthenticated exchanges",
+  source: "unauthorized",
   sendInput: (random, target) => exchange(random, target, METHODS, () => anyAuthorization(random, target)),
 };
 
 export const clientExchangeFuzzer: Fuzzer = {
-  name: "exchanges of clients",
-  who: "client",
+  name: "client exchanges",
+  source: "client",
   sendInput: (random, target) =>
     exchange(random, target, CLIENT_METHODS, () =>
       random.chance(0.8) ? `Bearer ${target.tokens.client}` : anyAuthorization(random, target),
@@ -44,7 +44,7 @@ async function exchange(
   const messages = Array.from({ length: random.int(1, 5) }, () => anyRequest(random, methods, authorization));
   const accepted = await new Promise<boolean>((resolve) => {
     let isAccepted = false;
-    const reader = new FrameReader(MAX_ANSWER_BYTES);
+    const reader = new FrameReader(MAX_RESPONSE_BYTES);
     const stream = sessionTo(target.listenPort).request({
       ":method": "POST",
       ":path": EXCHANGE_PATH,
@@ -65,7 +65,7 @@ async function exchange(
     for (const message of messages) stream.write(message);
     if (random.chance(0.9)) stream.end();
   });
-  return { what: `exchange ${messages.map(shown).join(" ")}`, accepted };
+  return { description: `exchange ${messages.map(shown).join(" ")}`, accepted };
 }
 
 function anyRequest(random: Random, methods: readonly DescMethod[], authorization: () => string): Uint8Array {
@@ -112,7 +112,7 @@ function anyCall(
     id: random.chance(0.98) ? at + 10 : random.pick(IDS),
     path: random.chance(0.95) ? `/${method.parent.typeName}/${method.name}` : anyString(random),
     headers: random.chance(0.7) ? { authorization: authorization(), ...more } : more,
-    body: anyMessage(random, method.input, ANYTHING),
+    body: anyMessage(random, method.input, UNCONSTRAINED),
     timeoutMs: random.pick([0, 0, 1, 1_000, 2 ** 32 - 1]),
   };
 }

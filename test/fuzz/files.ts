@@ -27,7 +27,7 @@ const COMMAND_MS = 30_000;
 
 export const configurationFuzzer: Fuzzer = {
   name: "configuration files",
-  who: "file",
+  source: "file",
   async sendInput(random) {
     const text = Array.from({ length: 20 }, () => configurationLine(random)).join("\n");
     const bytes = random.chance(0.4) ? damaged(random, Buffer.from(text)) : Buffer.from(text);
@@ -40,7 +40,7 @@ export const configurationFuzzer: Fuzzer = {
       });
     });
     expectOnly(AccessConfigInvalid, bytes, () => parseTokens(bytes.toString("utf8"), "tokens.toml"));
-    return { what: shown(bytes), accepted };
+    return { description: shown(bytes), accepted };
   },
 };
 
@@ -65,7 +65,7 @@ function configurationLine(random: Random): string {
 /** Copies the fuzzed node's log while it is being written, and damages the copy. */
 export const logFileFuzzer: Fuzzer = {
   name: "damaged logs and snapshots",
-  who: "file",
+  source: "file",
   async sendInput(random, target) {
     const folder = mkdtempSync(join(tmpdir(), "raft-node-fuzz-"));
     try {
@@ -74,8 +74,8 @@ export const logFileFuzzer: Fuzzer = {
       const files = filesUnder(folder).filter((file) => statSync(file).size > 0);
       const file = random.pick(files);
       const bytes = readFileSync(file);
-      const wounded = random.chance(0.1) ? randomBytes(random, 9_000) : wound(random, bytes);
-      writeFileSync(file, wounded);
+      const corrupted = random.chance(0.1) ? randomBytes(random, 9_000) : corrupt(random, bytes);
+      writeFileSync(file, corrupted);
       const command = random.pick([
         ["log", "verify", folder],
         ["log", "dump", folder, "--json"],
@@ -99,14 +99,17 @@ export const logFileFuzzer: Fuzzer = {
         ],
       ]);
       const accepted = await runCommand(target, command);
-      return { what: `${command.join(" ")} with ${wounded.length} of ${bytes.length} bytes`, accepted };
+      return {
+        description: `${command.join(" ")} with ${corrupted.length} of ${bytes.length} bytes`,
+        accepted,
+      };
     } finally {
       rmSync(folder, { recursive: true, force: true });
     }
   },
 };
 
-function wound(random: Random, bytes: Buffer): Buffer {
+function corrupt(random: Random, bytes: Buffer): Buffer {
   const result = Buffer.from(bytes);
   if (random.chance(0.2)) return result.subarray(0, random.int(0, result.length));
   for (let times = random.int(1, 30); times > 0; times -= 1) {
@@ -121,17 +124,17 @@ function wound(random: Random, bytes: Buffer): Buffer {
 function runCommand({ main }: Target, args: readonly string[]): Promise<boolean> {
   return new Promise((resolve, reject) => {
     const child = spawn(process.execPath, [main, ...args], { stdio: ["ignore", "ignore", "pipe"] });
-    let words = "";
+    let stderr = "";
     child.stderr.setEncoding("utf8").on("data", (text: string) => {
-      words = (words + text).slice(-20_000);
+      stderr = (stderr + text).slice(-20_000);
     });
     const late = setTimeout(() => child.kill("SIGKILL"), COMMAND_MS);
     child.once("close", (status, signal) => {
       clearTimeout(late);
       const command = `placement-center ${args.join(" ")}`;
-      if (signal !== null) reject(new TargetFailed(`${command} was ended by ${signal}: ${words}`));
-      else if (/^\s+at .+:\d+:\d+\)?$/m.test(words))
-        reject(new TargetFailed(`${command} ended with ${status} and a stack trace: ${words}`));
+      if (signal !== null) reject(new TargetFailed(`${command} was killed by ${signal}: ${stderr}`));
+      else if (/^\s+at .+:\d+:\d+\)?$/m.test(stderr))
+        reject(new TargetFailed(`${command} ended with ${status} and a stack trace: ${stderr}`));
       else resolve(status === 0);
     });
   });
@@ -147,7 +150,7 @@ function expectOnly(
     return true;
   } catch (error) {
     if (error instanceof expected) return false;
-    throw new TargetFailed(`${shown(bytes)} led to ${String(error)}, which is no ${expected.name}`);
+    throw new TargetFailed(`${shown(bytes)} led to ${String(error)}, which is not a ${expected.name}`);
   }
 }
 

@@ -22,11 +22,11 @@ const REQUEST = Buffer.from([0x83, 0x86, 0x84, 0x41, 0x01, 0x61]);
 
 export const frameFuzzer: Fuzzer = {
   name: "HTTP/2 frames",
-  who: "stranger",
+  source: "unauthorized",
   async sendInput(random, { listenPort }) {
     const pieces = [random.chance(0.95) ? PREFACE : damaged(random, PREFACE), ...hostileFrames(random)];
     await sendBytes(listenPort, pieces);
-    return { what: shown(Buffer.concat(pieces)), accepted: false };
+    return { description: shown(Buffer.concat(pieces)), accepted: false };
   },
 };
 
@@ -85,9 +85,11 @@ export function hostileFrames(random: Random): readonly Buffer[] {
 function someFrames(random: Random): readonly Buffer[] {
   return Array.from({ length: random.int(1, 20) }, () => {
     const payload = randomBytes(random, 200);
-    const lie = random.chance(0.2) ? random.pick([0, 1, 16_384, 16_385, 2 ** 24 - 1]) : payload.length;
+    const claimedLength = random.chance(0.2)
+      ? random.pick([0, 1, 16_384, 16_385, 2 ** 24 - 1])
+      : payload.length;
     const stream = random.pick([0, 1, 2, 3, 5, 2 ** 31 - 1, 2 ** 31]);
-    return frame(random.pick(FRAME_TYPES), random.int(0, 256), stream, payload, lie);
+    return frame(random.pick(FRAME_TYPES), random.int(0, 256), stream, payload, claimedLength);
   });
 }
 

@@ -7,17 +7,17 @@ import type { Target } from "./target.js";
 export interface Fuzzer {
   readonly name: string;
   /**
-   * The source of the input. A `stranger` has no credentials and may change nothing. A `client` may only write keys. A `peer` is
+   * The source of the input. An `unauthorized` caller has no valid credentials and may change nothing. A `client` may only write keys. A `peer` is
    * trusted as a member, and the node must survive its messages. A `file` is passed to the commands by a person or a bad disk.
    */
-  readonly who: "stranger" | "client" | "peer" | "file";
+  readonly source: "unauthorized" | "client" | "peer" | "file";
   /** Sends one input. Rejects only if the node or a command misbehaved. */
   sendInput(random: Random, target: Target): Promise<FuzzInput>;
 }
 
 export interface FuzzInput {
   /** A description of the input, for the report. */
-  readonly what: string;
+  readonly description: string;
   /** Whether the input appears to have been accepted. Inputs that never reach a service test only the guard. */
   readonly accepted: boolean;
 }

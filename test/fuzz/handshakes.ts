@@ -15,7 +15,7 @@ import { NODE_NAME } from "./target.js";
 /** The CA of the fuzzed node that requires client certificates. */
 export const AUTHORITY = createAuthority("fuzz");
 export const CLIENT: Identity = AUTHORITY.issue("a-client");
-const STRANGERS: readonly Partial<Identity>[] = [
+const UNTRUSTED_IDENTITIES: readonly Partial<Identity>[] = [
   {},
   createAuthority("fuzz").issue(NODE_NAME),
   AUTHORITY.issue(NODE_NAME, { until: "210101" }),
@@ -36,7 +36,7 @@ const GET =
 
 export const tlsBytesFuzzer: Fuzzer = {
   name: "bytes before TLS",
-  who: "stranger",
+  source: "unauthorized",
   async sendInput(random, { listenPort, httpPort }) {
     const port = random.pick([listenPort, httpPort]);
     const hello = await clientHello();
@@ -49,37 +49,37 @@ export const tlsBytesFuzzer: Fuzzer = {
       () => Buffer.concat(someRecords(random)),
     ])();
     await sendBytes(port, [bytes]);
-    return { what: shown(bytes), accepted: false };
+    return { description: shown(bytes), accepted: false };
   },
 };
 
 /** Without a valid certificate, the HTTP/2 listener must send nothing and the HTTP/1.1 listener must serve no route. */
 export const wrongCertificateFuzzer: Fuzzer = {
   name: "wrong certificates",
-  who: "stranger",
+  source: "unauthorized",
   async sendInput(random, { listenPort, httpPort }) {
     const isHttp2 = random.chance(0.7);
-    const at = random.int(0, STRANGERS.length);
-    const options = handshake(random, STRANGERS[at] ?? {});
+    const at = random.int(0, UNTRUSTED_IDENTITIES.length);
+    const options = handshake(random, UNTRUSTED_IDENTITIES[at] ?? {});
     const request = isHttp2 ? Buffer.concat([PREFACE, ...hostileFrames(random)]) : Buffer.from(`${GET}\r\n`);
-    const answer = await overTls(isHttp2 ? listenPort : httpPort, options, request);
+    const fields = await overTls(isHttp2 ? listenPort : httpPort, options, request);
     return {
-      what: `certificate ${at}, ${options.ALPNProtocols}, ${options.maxVersion}: ${answer.slice(0, 100)}`,
-      accepted: isHttp2 ? answer !== "" : answer.startsWith("HTTP/1.1 200"),
+      description: `certificate ${at}, ${options.ALPNProtocols}, ${options.maxVersion}: ${fields.slice(0, 100)}`,
+      accepted: isHttp2 ? fields !== "" : fields.startsWith("HTTP/1.1 200"),
     };
   },
 };
 
 export const tlsClientFuzzer: Fuzzer = {
   name: "bytes within TLS",
-  who: "client",
+  source: "client",
   async sendInput(random, { listenPort }) {
     const options = handshake(random, CLIENT);
     const bytes = Buffer.concat([PREFACE, ...hostileFrames(random)]);
-    const answer = await overTls(listenPort, options, bytes, random.chance(0.2) ? 5 : 0);
+    const fields = await overTls(listenPort, options, bytes, random.chance(0.2) ? 5 : 0);
     return {
-      what: `${options.ALPNProtocols}, ${options.maxVersion}: ${shown(bytes)}`,
-      accepted: answer !== "",
+      description: `${options.ALPNProtocols}, ${options.maxVersion}: ${shown(bytes)}`,
+      accepted: fields !== "",
     };
   },
 };
@@ -101,15 +101,15 @@ function overTls(
   renegotiations = 0,
 ): Promise<string> {
   return new Promise((resolve) => {
-    let answer = "";
+    let fields = "";
     const socket = connectTls({ host: "127.0.0.1", port, ...options });
     socket.setTimeout(QUIET_MS, () => socket.destroy());
     // A reset or an alert is expected.
     socket.on("error", () => undefined);
     socket.on("data", (piece: Buffer) => {
-      answer += piece.toString("latin1");
+      fields += piece.toString("latin1");
     });
-    socket.once("close", () => resolve(answer));
+    socket.once("close", () => resolve(fields));
     socket.once("secureConnect", () => {
       for (let left = renegotiations; left > 0; left -= 1) socket.renegotiate({}, () => undefined);
       socket.write(bytes);

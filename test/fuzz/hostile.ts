@@ -37,8 +37,9 @@ const STRINGS = [
   "{{}}",
   "__proto__",
   "constructor",
-  "127.0.0.1:1",
-  "[::1]:99999",
+  // These addresses are invalid, because the node would dial a valid one that it finds in a membership change.
+  "127.0.0.1:",
+  "[::1]:999999",
   "localhost",
   "x".repeat(2_000),
   "x".repeat(16_385),

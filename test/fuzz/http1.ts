@@ -72,7 +72,7 @@ const HEADERS = [
 
 export const http1Fuzzer: Fuzzer = {
   name: "HTTP/1.1 bytes",
-  who: "stranger",
+  source: "unauthorized",
   async sendInput(random, { httpPort, listenPort }) {
     const requests = Array.from({ length: random.chance(0.2) ? random.int(2, 50) : 1 }, () =>
       request(random),
@@ -80,7 +80,7 @@ export const http1Fuzzer: Fuzzer = {
     const bytes = Buffer.concat(requests);
     const sent = random.chance(0.3) ? damaged(random, bytes) : bytes;
     await sendBytes(random.chance(0.85) ? httpPort : listenPort, [sent]);
-    return { what: shown(sent), accepted: false };
+    return { description: shown(sent), accepted: false };
   },
 };
 

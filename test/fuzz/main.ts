@@ -10,23 +10,23 @@ const USAGE = "usage: npm run fuzz -- [--seconds N] [--seed N] [--json]";
 
 /** Returns the exit status: 0 if the nodes survived, 1 on a problem, 2 for invalid arguments. */
 export async function main(args: readonly string[], commandMain: string): Promise<number> {
-  const asked = parse(args);
-  if (typeof asked === "string") {
-    console.error(`${asked}\n${USAGE}`);
+  const options = parse(args);
+  if (typeof options === "string") {
+    console.error(`${options}\n${USAGE}`);
     return 2;
   }
   const dir = mkdtempSync(join(tmpdir(), "raft-node-fuzz-"));
-  console.error(`seed ${asked.seed}`);
-  const report = await fuzz({ ...asked, main: commandMain, dir, tell: (line) => console.error(line) });
+  console.error(`seed ${options.seed}`);
+  const report = await fuzz({ ...options, main: commandMain, dir, tell: (line) => console.error(line) });
   const { suspects, ...summary } = report;
-  console.log(asked.json ? JSON.stringify(summary) : summary);
+  console.log(options.json ? JSON.stringify(summary) : summary);
   if (report.problem === undefined) {
     rmSync(dir, { recursive: true, force: true, maxRetries: 10 });
     return 0;
   }
   const file = join(dir, "suspects.txt");
   writeFileSync(file, suspects.join("\n"));
-  console.error(`FAILED with seed ${asked.seed}: ${report.problem}\nthe last inputs are in ${file}`);
+  console.error(`FAILED with seed ${options.seed}: ${report.problem}\nthe last inputs are in ${file}`);
   return 1;
 }
 

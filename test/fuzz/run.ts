@@ -95,7 +95,7 @@ export async function fuzz({ seed, seconds, main, dir, tell }: FuzzOptions): Pro
       for (const { fuzzer, at, count } of ROUND) {
         suspects = [];
         const target = targets[at];
-        const before = fuzzer.who === "stranger" ? await target.fingerprint() : "";
+        const before = fuzzer.source === "unauthorized" ? await target.fingerprint() : "";
         const acceptedCount = await sendInputs(
           fuzzer,
           target,
@@ -105,12 +105,12 @@ export async function fuzz({ seed, seconds, main, dir, tell }: FuzzOptions): Pro
         );
         inputs.set(fuzzer.name, (inputs.get(fuzzer.name) ?? 0) + count);
         accepted.set(fuzzer.name, (accepted.get(fuzzer.name) ?? 0) + acceptedCount);
-        if (fuzzer.who === "stranger" && acceptedCount > 0) {
+        if (fuzzer.source === "unauthorized" && acceptedCount > 0) {
           return report(`${fuzzer.name}: ${acceptedCount} were accepted`);
         }
-        await target.check(fuzzer.who !== "stranger");
+        await target.check(fuzzer.source !== "unauthorized");
         peakMib = Math.max(peakMib, target.rssMib());
-        const after = fuzzer.who === "stranger" ? await target.fingerprint() : "";
+        const after = fuzzer.source === "unauthorized" ? await target.fingerprint() : "";
         if (before !== after) return report(`${fuzzer.name} changed ${before} to ${after}`);
       }
       if (round % ROUNDS_UNTIL_RESTART === 0) {
@@ -120,7 +120,7 @@ export async function fuzz({ seed, seconds, main, dir, tell }: FuzzOptions): Pro
         }
       }
       tell(
-        `round ${round}: ${[...inputs.values()].reduce((sum, count) => sum + count, 0)} inputs, all nodes are well, ${peakMib.toFixed(0)} MiB at most`,
+        `round ${round}: ${[...inputs.values()].reduce((sum, count) => sum + count, 0)} inputs, all nodes are healthy, ${peakMib.toFixed(0)} MiB at most`,
       );
     }
     return report();
@@ -145,7 +145,7 @@ async function sendInputs(
     while (left > 0) {
       left -= 1;
       const input = await fuzzer.sendInput(own, target);
-      sent.push(`${fuzzer.name}: ${input.what}`);
+      sent.push(`${fuzzer.name}: ${input.description}`);
       if (input.accepted) accepted += 1;
     }
   };

@@ -1,9 +1,11 @@
 // The node that is fuzzed: a real process, whose health, memory and state are checked between inputs with valid credentials.
 
 import { type ChildProcess, spawn } from "node:child_process";
+import { once } from "node:events";
 import { closeSync, mkdirSync, openSync, readFileSync, rmSync, writeFileSync } from "node:fs";
 import { get as httpGet } from "node:http";
 import { get as httpsGet } from "node:https";
+import { createServer, type Server } from "node:net";
 import { join } from "node:path";
 import { setTimeout as sleep } from "node:timers/promises";
 import { PlacementClient } from "../../src/placement/client/client.js";
@@ -40,22 +42,31 @@ export class Target {
   readonly main: string;
   readonly listenPort: number;
   readonly httpPort: number;
+  /** The addresses of the impersonated peers. The fuzzer listens on them, and closes every connection. */
+  readonly peerAddresses: readonly string[];
   readonly tokens: { readonly admin: string; readonly client: string; readonly peer: string };
   readonly logFile: string;
   readonly dataDir: string;
   readonly #options: TargetOptions;
   readonly #operator: Identity | undefined;
+  readonly #peerServers: Server[] = [];
   #child: ChildProcess | undefined;
   #exit: string | undefined;
-  #restMib = 0;
-  #song = 0;
+  #idleMib = 0;
+  #canaryVersion = 0;
 
-  private constructor(options: TargetOptions, listenPort: number, httpPort: number) {
+  private constructor(
+    options: TargetOptions,
+    listenPort: number,
+    httpPort: number,
+    peerPorts: readonly number[],
+  ) {
     this.name = options.name;
     this.main = options.main;
     this.#options = options;
     this.listenPort = listenPort;
     this.httpPort = httpPort;
+    this.peerAddresses = peerPorts.map((port) => `127.0.0.1:${port}`);
     mkdirSync(options.dir, { recursive: true });
     this.dataDir = join(options.dir, "data");
     this.logFile = join(options.dir, "node.log");
@@ -68,12 +79,17 @@ export class Target {
   }
 
   static async start(options: TargetOptions): Promise<Target> {
-    const [listenPort = 0, httpPort = 0] = await freePorts(2);
-    const target = new Target(options, listenPort, httpPort);
+    const [listenPort = 0, httpPort = 0, ...peerPorts] = await freePorts(2 + options.pretendedPeers.length);
+    const target = new Target(options, listenPort, httpPort, peerPorts);
+    for (const port of peerPorts) {
+      const server = createServer((socket) => socket.destroy()).unref();
+      target.#peerServers.push(server);
+      await once(server.listen(port, "127.0.0.1"), "listening");
+    }
     await target.#spawn();
     if (!target.#isAlone) return target;
     await target.#writeCanaries();
-    target.#restMib = target.rssMib();
+    target.#idleMib = target.rssMib();
     return target;
   }
 
@@ -116,7 +132,7 @@ export class Target {
   async check(mayHaveChanged = false): Promise<void> {
     if (this.#exit !== undefined) {
       if (this.#isAlone || !this.#reportsDataLoss()) {
-        throw new TargetFailed(`the process ended: ${this.#exit}; its log is ${this.logFile}`);
+        throw new TargetFailed(`the process exited: ${this.#exit}; its log is ${this.logFile}`);
       }
       rmSync(this.dataDir, { recursive: true });
       await this.restart();
@@ -124,14 +140,14 @@ export class Target {
     const status = await this.#probe().catch(async (error: unknown) => {
       // An exiting process closes its listeners first.
       for (let waits = 0; waits < 50 && this.#exit === undefined; waits += 1) await sleep(100);
-      if (this.#exit === undefined) throw new TargetFailed(`/livez does not answer: ${String(error)}`);
+      if (this.#exit === undefined) throw new TargetFailed(`/livez does not respond: ${String(error)}`);
       return undefined;
     });
     if (this.#exit !== undefined) return this.check(mayHaveChanged);
-    if (status !== 200) throw new TargetFailed(`/livez answers ${status}`);
-    if (this.#restMib === 0) this.#restMib = this.rssMib();
-    const growth = this.rssMib() - this.#restMib;
-    if (growth > MAX_GROWTH_MIB) throw new TargetFailed(`it has grown by ${growth.toFixed(0)} MiB`);
+    if (status !== 200) throw new TargetFailed(`/livez responds with ${status}`);
+    if (this.#idleMib === 0) this.#idleMib = this.rssMib();
+    const growth = this.rssMib() - this.#idleMib;
+    if (growth > MAX_GROWTH_MIB) throw new TargetFailed(`the node's memory grew by ${growth.toFixed(0)} MiB`);
     if (!this.#isAlone) return;
     if (mayHaveChanged) await this.#writeCanaries();
     await this.#requireCanaries();
@@ -163,19 +179,20 @@ export class Target {
   }
 
   async #writeCanaries(): Promise<void> {
-    this.#song += 1;
+    this.#canaryVersion += 1;
     await this.#withClient(async (client) => {
       const call = { deadlineMs: HEALTH_MS };
-      for (let at = 0; at < CANARIES; at += 1) await client.set(`canary/${at}`, `${this.#song}`, call);
+      for (let at = 0; at < CANARIES; at += 1)
+        await client.set(`canary/${at}`, `${this.#canaryVersion}`, call);
     });
   }
 
   async #requireCanaries(): Promise<void> {
     await this.#withClient(async (client) => {
       const { entries } = await client.range({ prefix: "canary/" }, { deadlineMs: HEALTH_MS });
-      const good = entries.filter(({ value }) => Buffer.from(value).toString() === `${this.#song}`);
+      const good = entries.filter(({ value }) => Buffer.from(value).toString() === `${this.#canaryVersion}`);
       if (good.length === CANARIES) return;
-      throw new TargetFailed(`only ${good.length} of ${CANARIES} canaries are well`);
+      throw new TargetFailed(`only ${good.length} of ${CANARIES} canary keys are intact`);
     });
   }
 
@@ -185,7 +202,7 @@ export class Target {
       await run(client);
     } catch (error) {
       if (error instanceof TargetFailed) throw error;
-      throw new TargetFailed(`it does not serve: ${String(error)}`);
+      throw new TargetFailed(`the node does not serve requests: ${String(error)}`);
     } finally {
       await client.close();
     }
@@ -202,6 +219,7 @@ export class Target {
   async close(): Promise<void> {
     this.#child?.removeAllListeners("exit");
     await this.#end("SIGKILL");
+    for (const server of this.#peerServers) server.close();
   }
 
   #client(): PlacementClient {
@@ -232,10 +250,8 @@ export class Target {
   async #spawn(): Promise<void> {
     const { main, pretendedPeers } = this.#options;
     const address = `127.0.0.1:${this.listenPort}`;
-    // Nothing listens on the peers' addresses.
-    const members = [`${NODE_ID}=${address}`, ...pretendedPeers.map((id) => `${id}=127.0.0.1:${id}`)].join(
-      ",",
-    );
+    const peers = pretendedPeers.map((id, at) => `${id}=${this.peerAddresses[at]}`);
+    const members = [`${NODE_ID}=${address}`, ...peers].join(",");
     const log = openSync(this.logFile, "a");
     const child = spawn(
       process.execPath,
@@ -264,7 +280,7 @@ export class Target {
     });
     await new Promise<void>((resolve, reject) => {
       const late = setTimeout(
-        () => reject(new TargetFailed(`it did not start within ${START_MS} ms: see ${this.logFile}`)),
+        () => reject(new TargetFailed(`the node did not start within ${START_MS} ms: see ${this.logFile}`)),
         START_MS,
       );
       child.once("message", () => {
@@ -273,7 +289,7 @@ export class Target {
       });
       child.once("close", () => {
         clearTimeout(late);
-        reject(new TargetFailed(`it ended while starting: see ${this.logFile}`));
+        reject(new TargetFailed(`the node exited while starting: see ${this.logFile}`));
       });
     });
     child.removeAllListeners("close");

@@ -28,7 +28,7 @@ const LARGE_CALLS = 90;
 const LIMITS = { maxCallMemoryBytes: BUDGET_BYTES, maxMessageBytes: 300 * KiB, maxEnvelopeBytes: KiB };
 const TXN = "/etcdserverpb.KV/Txn";
 
-interface Way {
+interface Protocol {
   readonly http: "1.1" | "2";
   readonly path: string;
   readonly type: string;
@@ -39,7 +39,7 @@ interface Way {
 const stream = (kind: string): string => `/etcdserverpb.Watch/${kind}_streaming`;
 const CONNECT = { path: TXN, type: "application/proto", encoding: "content-encoding" };
 const GATEWAY = { path: "/json/txn", type: "application/json" };
-const WAYS: Readonly<Record<string, Way>> = {
+const PROTOCOLS: Readonly<Record<string, Protocol>> = {
   gRPC: { http: "2", path: TXN, type: "application/grpc", encoding: "grpc-encoding" },
   "a gRPC stream": { http: "2", path: stream("bidi"), type: "application/grpc", encoding: "grpc-encoding" },
   "Connect in JSON": { ...CONNECT, http: "2", type: "application/json" },
@@ -74,7 +74,7 @@ const FLOODS: Readonly<Record<string, Flood>> = {
   "requests that wait in their handlers": { calls: LARGE_CALLS, request: LARGE },
   "compressed requests": { calls: LARGE_CALLS, request: LARGE, isCompressed: true },
   "requests of many small fields": { calls: LARGE_CALLS, request: { compare: Array(1_500).fill({}) } },
-  "cancelled calls whose handlers go on": {
+  "cancelled calls whose handlers keep running": {
     calls: LARGE_CALLS,
     request: LARGE,
     headers: { "x-ignore-cancel": "1" },
@@ -133,7 +133,7 @@ async function sendAsPeer(): Promise<unknown> {
   return headers[":status"];
 }
 
-function bodyOf({ path, type }: Way, { request, isCompressed }: Flood): Buffer {
+function bodyOf({ path, type }: Protocol, { request, isCompressed }: Flood): Buffer {
   const message = create(TxnRequestSchema, request);
   const isJson = type.endsWith("json");
   const plain = Buffer.from(
@@ -147,30 +147,30 @@ function bodyOf({ path, type }: Way, { request, isCompressed }: Flood): Buffer {
 }
 
 /** Sends the flood without reading anything, and resolves with a function that disconnects. */
-async function flood(way: Way, what: Flood): Promise<() => void> {
-  const whole = bodyOf(way, what);
-  const body = what.isIncomplete === true ? whole.subarray(0, -1) : whole;
-  const encoding = what.isCompressed === true ? { [way.encoding ?? ""]: "gzip" } : {};
-  const headers = { "content-type": way.type, ...what.headers, ...encoding };
+async function flood(protocol: Protocol, kind: Flood): Promise<() => void> {
+  const whole = bodyOf(protocol, kind);
+  const body = kind.isIncomplete === true ? whole.subarray(0, -1) : whole;
+  const encoding = kind.isCompressed === true ? { [protocol.encoding ?? ""]: "gzip" } : {};
+  const headers = { "content-type": protocol.type, ...kind.headers, ...encoding };
   const clients: (Socket | ClientHttp2Session)[] = [];
   const session = connectHttp2(`http://127.0.0.1:${idle.port}`, {
     settings: { initialWindowSize: 0 },
     maxSessionMemory: 1_000,
   }).on("error", () => undefined);
   await once(session, "remoteSettings");
-  const repeats = way.http === "1.1" && what.isPipelined === true ? what.calls : 1;
-  for (let sent = 0; sent < what.calls; sent += repeats) {
+  const repeats = protocol.http === "1.1" && kind.isPipelined === true ? kind.calls : 1;
+  for (let sent = 0; sent < kind.calls; sent += repeats) {
     // The server may end a flood by closing its connection.
-    if (way.http === "2" && (session.closed || session.destroyed)) break;
+    if (protocol.http === "2" && (session.closed || session.destroyed)) break;
     const call =
-      way.http === "2"
-        ? session.request({ ":method": "POST", ":path": way.path, ...headers })
+      protocol.http === "2"
+        ? session.request({ ":method": "POST", ":path": protocol.path, ...headers })
         : connect(idle.port, "127.0.0.1").pause();
     call.on("error", () => undefined);
     if ("remotePort" in call) {
       clients.push(call);
       const lines = Object.entries({ ...headers, host: "localhost", "content-length": whole.length });
-      const head = `POST ${way.path} HTTP/1.1\r\n${lines.map((line) => `${line.join(": ")}\r\n`).join("")}\r\n`;
+      const head = `POST ${protocol.path} HTTP/1.1\r\n${lines.map((line) => `${line.join(": ")}\r\n`).join("")}\r\n`;
       call.write(
         head + (repeats === 1 ? "" : `${body.toString("latin1")}${head}`.repeat(repeats - 1)),
         "latin1",
@@ -180,10 +180,10 @@ async function flood(way: Way, what: Flood): Promise<() => void> {
       call.once("close", resolve);
       // An evicted call gets a response, and then neither closes nor finishes its write while that is unread.
       call.once("response", resolve);
-      if (way.http === "2" && what.isIncomplete !== true) call.end(body, () => resolve(undefined));
+      if (protocol.http === "2" && kind.isIncomplete !== true) call.end(body, () => resolve(undefined));
       else call.write(body, resolve);
     });
-    if (what.isCancelled !== true) continue;
+    if (kind.isCancelled !== true) continue;
     await sendAsPeer();
     call.destroy();
   }
@@ -207,12 +207,12 @@ async function expectBounded(disconnect: () => void): Promise<void> {
   expect(after.usedBytes - idle.usedBytes, "memory kept after the flood").toBeLessThan(BUDGET_BYTES);
 }
 
-describe.each(Object.entries(WAYS))("floods over %s", (_, way) => {
+describe.each(Object.entries(PROTOCOLS))("floods over %s", (_, protocol) => {
   const possible = Object.entries(FLOODS).filter(
-    ([, what]) => !what.isCompressed || way.encoding !== undefined,
+    ([, kind]) => !kind.isCompressed || protocol.encoding !== undefined,
   );
-  test.each(possible)("the server stays within its budget under %s", async (_, what) =>
-    expectBounded(await flood(way, what)),
+  test.each(possible)("the server stays within its budget under %s", async (_, kind) =>
+    expectBounded(await flood(protocol, kind)),
   );
 });
 

@@ -87,7 +87,7 @@ test("classifies a peer's error by its code and detail", () => {
     "tooLarge",
   );
   // The classification survives the trip from one node to another.
-  expect(classifyFailure(toPeerError(new TransportError("busy", "no room")))).toBe("busy");
+  expect(classifyFailure(toPeerError(new TransportError("busy", "no capacity")))).toBe("busy");
 });
 
 test("maps failures to Connect codes that indicate whether to retry", () => {
@@ -133,17 +133,17 @@ test.each([
       "CERT_SIGNATURE_FAILURE",
     ],
   ],
-])("explains a TLS error: %s", (words, codes) => {
+])("explains a TLS error: %s", (text, codes) => {
   for (const code of codes) {
     const error = errorOf(code, "ssl/record/ssl3_record.c:354");
-    expect(describeError(error), code).toContain(words);
+    expect(describeError(error), code).toContain(text);
     expect(isTlsMismatch(error), code).toBe(true);
   }
 });
 
 test("describes other errors and non-errors by their own text", () => {
-  const thrown = [errorOf("EPIPE", "write EPIPE"), new Error("no"), "just words", undefined];
-  expect(thrown.map(describeError)).toEqual(["write EPIPE", "no", "just words", "undefined"]);
+  const thrown = [errorOf("EPIPE", "write EPIPE"), new Error("no"), "a plain string", undefined];
+  expect(thrown.map(describeError)).toEqual(["write EPIPE", "no", "a plain string", "undefined"]);
 });
 
 test("the outermost classification wins, even in a circular chain of causes", () => {

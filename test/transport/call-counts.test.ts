@@ -18,7 +18,7 @@ test("counts every call once, and times only those with an immediate response", 
   const clock = new ManualClock();
   const metrics = new RpcMetrics(clock);
   const times = [0, ...ROUND_TRIP_BOUNDS_MS.flatMap((bound) => [bound, bound * 1.5]), 1e6, 1];
-  const outcomes = ["answered", "answered late", "busy", "deadline"] as const;
+  const outcomes = ["responded", "responded late", "busy", "deadline"] as const;
   const calls = times.flatMap((ms) => outcomes.map((outcome) => ({ ms, outcome })));
   const measured: number[] = [];
   for (const { ms, outcome } of calls) {
@@ -28,9 +28,9 @@ test("counts every call once, and times only those with an immediate response", 
       clock.jump(ms);
       if (outcome === "busy" || outcome === "deadline") throw new TransportError(outcome, "no");
       return outcome;
-    }, outcome !== "answered late");
+    }, outcome !== "responded late");
     expect(await call.catch(({ failure }: TransportError) => failure)).toBe(outcome);
-    if (outcome === "answered") measured.push(clock.nowMs() - startedAtMs);
+    if (outcome === "responded") measured.push(clock.nowMs() - startedAtMs);
   }
   const between = (above: number, most: number) => measured.filter((ms) => ms > above && ms <= most).length;
   const bounds = [-1, ...ROUND_TRIP_BOUNDS_MS, Number.POSITIVE_INFINITY];
@@ -71,8 +71,8 @@ test("counts inbound calls per peer, for at most 256 peers", () => {
     }
     const viewOf = (id: bigint, name: string) => {
       const own = steps.filter(({ from, rpc }) => from === id && rpc === name);
-      const done = (...what: readonly string[]) => own.filter(({ does }) => what.includes(does));
-      const sum = (what: string) => done(what).reduce((all, { count }) => all + count, 0);
+      const done = (...kinds: readonly string[]) => own.filter(({ does }) => kinds.includes(does));
+      const sum = (kinds: string) => done(kinds).reduce((all, { count }) => all + count, 0);
       return {
         calls: done("end", "fail").length,
         refusals: tally(done("fail", "refuse").map(({ code }) => Code[code])),
@@ -111,7 +111,7 @@ test("round-trip buckets match etcd's: inclusive bounds that double from 0.1 ms"
     });
   }
   expect(metrics.view().duration.counts).toEqual([...ROUND_TRIP_BOUNDS_MS.map(() => 1), 0]);
-  expect(new Set(before.duration.counts), "what was shown stays as it was").toEqual(new Set([0]));
+  expect(new Set(before.duration.counts), "an earlier view does not change").toEqual(new Set([0]));
 });
 
 test("counts failures with a custom classifier", async () => {

@@ -5,7 +5,7 @@ import type { NodeId } from "../../src/core/types.js";
 import { ManualClock } from "../../src/testing/manual-clock.js";
 import { CrashDetector } from "../../src/transport/liveness/crash-detector.js";
 
-interface Scene {
+interface Fixture {
   readonly clock: ManualClock;
   readonly detector: CrashDetector;
   readonly probed: NodeId[];
@@ -14,7 +14,7 @@ interface Scene {
   connect(id: NodeId): () => void;
 }
 
-function scene(): Scene {
+function fixture(): Fixture {
   const clock = new ManualClock();
   const probed: NodeId[] = [];
   const reported: NodeId[] = [];
@@ -33,7 +33,7 @@ function scene(): Scene {
 }
 
 test("a peer is down from a refusal after its last connection until its next request", () => {
-  const { detector, probed, reported, connect } = scene();
+  const { detector, probed, reported, connect } = fixture();
   for (const close of [connect(2n), connect(2n)]) {
     detector.refused(2n);
     close();
@@ -48,7 +48,7 @@ test("a peer is down from a refusal after its last connection until its next req
 });
 
 test("refusals do not count where inbound connections cannot be observed", () => {
-  const { detector } = scene();
+  const { detector } = fixture();
   detector.refused(2n);
   expect(detector.isDown(2n)).toBe(false);
   detector.heard(2n, {});
@@ -57,7 +57,7 @@ test("refusals do not count where inbound connections cannot be observed", () =>
 });
 
 test("when a peer crashes, an old refusal of another peer is checked again", () => {
-  const { clock, detector, probed, connect } = scene();
+  const { clock, detector, probed, connect } = fixture();
   const close = connect(2n);
   detector.refused(3n);
   clock.jump(1_000);
@@ -67,7 +67,7 @@ test("when a peer crashes, an old refusal of another peer is checked again", () 
 });
 
 test("a peer that closes every connection is not dialled in a tight loop", () => {
-  const { clock, detector, probed, connect } = scene();
+  const { clock, detector, probed, connect } = fixture();
   connect(2n)();
   for (let times = 0; times < 100; times += 1) detector.disconnected(2n);
   const dials = probed.length;

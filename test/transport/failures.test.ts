@@ -27,7 +27,11 @@ const LIMITS: Partial<TransportLimits> = {
   envelopeDeadlineMs: 20_000,
   closeGraceMs: 50,
 };
-const IMPATIENT: Partial<TransportLimits> = { connectTimeoutMs: 100, pingIntervalMs: 40, pingTimeoutMs: 60 };
+const SHORT_TIMEOUTS: Partial<TransportLimits> = {
+  connectTimeoutMs: 100,
+  pingIntervalMs: 40,
+  pingTimeoutMs: 60,
+};
 
 async function start(options: TestNodeOptions): Promise<TestNode> {
   const node = await startTestNode({ ...options, limits: { ...LIMITS, ...options.limits } });
@@ -76,13 +80,17 @@ async function serverThat(treat: (stream: ServerHttp2Stream) => void): Promise<n
 }
 
 /** Acknowledges every call of an exchange. */
-function answerCalls(stream: ServerHttp2Stream): void {
+function respondToCalls(stream: ServerHttp2Stream): void {
   const reader = new FrameReader(Number.POSITIVE_INFINITY);
   stream.respond({ ":status": 200 });
   stream.on("data", (piece: Buffer) => {
     for (const { body } of reader.push(piece)) {
-      const answers = [...readRequest(body)].map(({ id }) => ({ id, failed: false, body: new Uint8Array() }));
-      stream.write(encodeResponse(answers));
+      const responses = [...readRequest(body)].map(({ id }) => ({
+        id,
+        failed: false,
+        body: new Uint8Array(),
+      }));
+      stream.write(encodeResponse(responses));
     }
   });
 }
@@ -143,7 +151,7 @@ describe("classification of failed envelopes", () => {
   });
 
   it("frozen: the peer accepts TCP but never responds", async () => {
-    const one = await start({ id: 1n, limits: IMPATIENT });
+    const one = await start({ id: 1n, limits: SHORT_TIMEOUTS });
     const frozen = await rawServer();
     onTestFinished(() => frozen.close());
     pointAt(one, frozen.port);
@@ -151,7 +159,7 @@ describe("classification of failed envelopes", () => {
   });
 
   it("frozen: the peer stalls during a call, and delivery resumes when it recovers", async () => {
-    const one = await start({ id: 1n, limits: IMPATIENT });
+    const one = await start({ id: 1n, limits: SHORT_TIMEOUTS });
     const two = await start({ id: 2n });
     const wire = await wireTo(two.listener.address.port);
     onTestFinished(() => wire.close());
@@ -165,7 +173,7 @@ describe("classification of failed envelopes", () => {
   });
 
   it("frozen: a half-open connection is replaced by a new one", async () => {
-    const one = await start({ id: 1n, limits: IMPATIENT });
+    const one = await start({ id: 1n, limits: SHORT_TIMEOUTS });
     const two = await start({ id: 2n });
     const wire = await wireTo(two.listener.address.port);
     onTestFinished(() => wire.close());
@@ -182,7 +190,7 @@ describe("classification of failed envelopes", () => {
     const one = await start({ id: 1n, limits: { envelopeDeadlineMs: 100 } });
     let reads = false;
     const port = await serverThat((stream) => {
-      if (reads) answerCalls(stream);
+      if (reads) respondToCalls(stream);
       else stream.pause();
     });
     pointAt(one, port);
@@ -212,12 +220,12 @@ describe("classification of failed envelopes", () => {
           arrived.push(Buffer.from(body));
           if (arrived.length > 1) continue;
           stream.pause();
-          const answers = [...readRequest(body)].map(({ id }) => ({
+          const responses = [...readRequest(body)].map(({ id }) => ({
             id,
             failed: false,
             body: new Uint8Array(),
           }));
-          stream.write(encodeResponse(answers));
+          stream.write(encodeResponse(responses));
         }
       });
     });
@@ -339,8 +347,10 @@ describe("an unresponsive peer", () => {
     expect(one.transport.metrics().lostHeartbeats).toBe(17);
     wire.thaw();
     await two.inbox.until((inbox) => inbox.stepped.length === 11);
-    const answers = two.inbox.stepped.filter((message) => message.msgType === MessageType.MsgAppendResponse);
-    expect(answers.map((message) => message.index)).toEqual(
+    const responses = two.inbox.stepped.filter(
+      (message) => message.msgType === MessageType.MsgAppendResponse,
+    );
+    expect(responses.map((message) => message.index)).toEqual(
       Array.from({ length: 10 }, (_, nth) => BigInt(11 + nth)),
     );
     // The counter must outlive the peer, or it would appear to reset.
@@ -354,7 +364,7 @@ describe("an unresponsive peer", () => {
     const port = await serverThat((stream) => {
       calls += 1;
       if (calls === 1) stream.once("data", () => stream.close(2));
-      else answerCalls(stream);
+      else respondToCalls(stream);
     });
     pointAt(one, port);
     one.transport.send([append(1n, 2n, 1n)]);
@@ -380,7 +390,7 @@ describe("an unresponsive peer", () => {
   it("heartbeats and liveness probes bypass a stalled append", async () => {
     const one = await startTestHost(1n, { limits: { closeGraceMs: 50, envelopeDeadlineMs: 600_000 } });
     onTestFinished(() => one.close());
-    const heard: number[] = [];
+    const received: number[] = [];
     let isStuck = false;
     const port = await serverThat((stream) => {
       const reader = new FrameReader(Number.POSITIVE_INFINITY);
@@ -392,17 +402,17 @@ describe("an unresponsive peer", () => {
           return;
         }
         for (const { body } of reader.push(piece))
-          for (const call of readRequest(body)) if (call.kind === "call") heard.push(call.body.length);
+          for (const call of readRequest(body)) if (call.kind === "call") received.push(call.body.length);
       });
     });
     const { transport } = one.group(7n, new Map([[2n, `127.0.0.1:${port}`]]));
     transport.send([append(1n, 2n, 1n, 1_000_000)]);
     await expect.poll(() => isStuck, { interval: 1 }).toBe(true);
     transport.send([heartbeat(1n, 2n)]);
-    await expect.poll(() => heard.length, { interval: 1 }).toBe(1);
+    await expect.poll(() => received.length, { interval: 1 }).toBe(1);
     one.transport.liveness.watch(() => {});
     // A liveness probe carries no message.
-    await expect.poll(() => heard.at(-1), { interval: 1 }).toBe(0);
+    await expect.poll(() => received.at(-1), { interval: 1 }).toBe(0);
   });
 
   it("an invalid address is reported on every send and logged once", async () => {

@@ -55,7 +55,7 @@ function countingClock(): { readonly clock: Clock; readonly timers: ReadonlySet<
 interface Opened {
   readonly from: TestGroup;
   readonly to: TestGroup;
-  readonly said: number[];
+  readonly sent: number[];
   snapshots: number;
 }
 
@@ -77,12 +77,12 @@ it("each group receives its own messages while others close, and leaks nothing",
     const addresses = new Map([[2n, two.address]]);
     const open = new Map<GroupId, Opened>();
     const closing = new Map<GroupId, Promise<void>>();
-    const end = async ({ from, to, said }: Opened): Promise<void> => {
+    const end = async ({ from, to, sent }: Opened): Promise<void> => {
       await from.transport.close();
-      await to.inbox.until(({ stepped }) => stepped.filter(({ index: at }) => at > 0n).length >= said.length);
+      await to.inbox.until(({ stepped }) => stepped.filter(({ index: at }) => at > 0n).length >= sent.length);
       await to.transport.close();
-      const heard = to.inbox.stepped.map(({ index: at }) => Number(at));
-      expect(heard.filter((at) => at > 0)).toEqual(said);
+      const received = to.inbox.stepped.map(({ index: at }) => Number(at));
+      expect(received.filter((at) => at > 0)).toEqual(sent);
       expect(from.inbox.unreachable).toEqual([]);
     };
     for (const { id, does, bytes, count } of steps) {
@@ -91,7 +91,7 @@ it("each group receives its own messages while others close, and leaks nothing",
       const group = open.get(id) ?? {
         from: one.group(id, addresses),
         to: two.group(id),
-        said: [],
+        sent: [],
         snapshots: 0,
       };
       open.set(id, group);
@@ -101,7 +101,7 @@ it("each group receives its own messages while others close, and leaks nothing",
       };
       if (does === "send") {
         const indexes = Array.from({ length: count }, () => ++index);
-        group.said.push(...indexes);
+        group.sent.push(...indexes);
         group.from.transport.send(indexes.map((at) => append(1n, 2n, BigInt(at), bytes)));
         group.from.transport.send([heartbeat(1n, 2n)]);
       } else if (does === "snapshot" && group.from.inbox.snapshotReports.length === group.snapshots) {
@@ -161,36 +161,37 @@ it("messages are never duplicated or reordered, and losses are reported", async 
     const groups = new Map(
       [1n, 2n, 3n].map((id) => [
         id,
-        { from: one.group(id, addresses), to: two.group(id), said: [] as number[] },
+        { from: one.group(id, addresses), to: two.group(id), sent: [] as number[] },
       ]),
     );
     let index = 0;
-    const say = (id: GroupId, count: number, bytes: number): void => {
+    const send = (id: GroupId, count: number, bytes: number): void => {
       const indexes = Array.from({ length: count }, () => ++index);
-      groups.get(id)?.said.push(...indexes);
+      groups.get(id)?.sent.push(...indexes);
       groups.get(id)?.from.transport.send(indexes.map((at) => append(1n, 2n, BigInt(at), bytes)));
     };
-    for (const todo of steps) {
-      if (todo.does === "send") say(todo.id, todo.count, todo.bytes);
-      else if (todo.does === "cut") wire.cut();
-      else if (todo.does === "pause") for (let turns = 0; turns < 5; turns += 1) await turn();
+    for (const action of steps) {
+      if (action.does === "send") send(action.id, action.count, action.bytes);
+      else if (action.does === "cut") wire.cut();
+      else if (action.does === "pause") for (let turns = 0; turns < 5; turns += 1) await turn();
       else {
-        const inbox = groups.get(todo.id)?.to.inbox;
+        const inbox = groups.get(action.id)?.to.inbox;
         if (inbox !== undefined)
-          inbox.refusal = todo.does === "refuse" ? new RaftNodeError("inboxFull", "full") : undefined;
+          inbox.refusal = action.does === "refuse" ? new RaftNodeError("inboxFull", "full") : undefined;
       }
     }
     const peer = () => one.transport.metrics().peers[0];
     const isQuiet = () => (peer()?.queued ?? 0) + (peer()?.inFlight ?? 0) === 0;
     while (!isQuiet()) await turn();
-    for (const [id, { from, to, said }] of groups) {
+    for (const [id, { from, to, sent }] of groups) {
       to.inbox.refusal = undefined;
-      const heard = to.inbox.stepped.map(({ index: at }) => Number(at));
-      expect(heard).toEqual(said.filter((at) => heard.includes(at)));
-      if (heard.length < said.length) await from.inbox.until(({ unreachable }) => unreachable.includes(2n));
+      const received = to.inbox.stepped.map(({ index: at }) => Number(at));
+      expect(received).toEqual(sent.filter((at) => received.includes(at)));
+      if (received.length < sent.length)
+        await from.inbox.until(({ unreachable }) => unreachable.includes(2n));
       // Delivery resumes normally.
-      while (to.inbox.stepped.length === heard.length) {
-        say(id, 1, 10);
+      while (to.inbox.stepped.length === received.length) {
+        send(id, 1, 10);
         await pause();
       }
     }

@@ -12,11 +12,16 @@ import {
 } from "../../src/transport/headers.js";
 
 test("a node identifies itself with the headers that other versions read", () => {
-  const identity = { id: 12n, clusterId: "漢", incarnation: "third life", advertisedAddress: "twelve:1" };
+  const identity = {
+    id: 12n,
+    clusterId: "漢",
+    incarnation: "third incarnation",
+    advertisedAddress: "twelve:1",
+  };
   expect(identityHeaders(identity)).toEqual({
     "raft-cluster-id": "%E6%BC%A2",
     "raft-from": "12",
-    "raft-incarnation": "third life",
+    "raft-incarnation": "third incarnation",
     "raft-address": "twelve:1",
   });
   expect([IDENTITY_HEADER, GROUP_HEADER]).toEqual(["raft-stores", "raft-group"]);

@@ -10,8 +10,8 @@ import { createConnectTransport } from "../../src/transport/connect-transport.js
 import { createHostTransport, type HostTransportOptions } from "../../src/transport/host-transport.js";
 import { append, heartbeat, RecordingLogger, snapshotMessage } from "./support/doubles.js";
 import { startTestHost } from "./support/hosts.js";
-import { PATIENT } from "./support/pair.js";
-import { startPatientPeer } from "./support/patient-peer.js";
+import { startManualPeer } from "./support/manual-peer.js";
+import { LONG_TIMEOUTS } from "./support/pair.js";
 import { rawServer } from "./support/sockets.js";
 import { expectSoon, gate, stateOf } from "./support/waiting.js";
 
@@ -21,7 +21,7 @@ const NODE = { id: 1n, clusterId: "test-cluster", incarnation: "i", advertisedAd
 /** Creates the sending side of node 1, with a manual clock. */
 function open(options: Partial<HostTransportOptions> = {}) {
   const [clock, logger] = [new ManualClock(), new RecordingLogger()];
-  const limits = { ...PATIENT, closeGraceMs: GRACE_MS, ...options.limits };
+  const limits = { ...LONG_TIMEOUTS, closeGraceMs: GRACE_MS, ...options.limits };
   const host = createHostTransport({ ...NODE, clock, logger, ...options, limits });
   onTestFinished(async () => {
     void host.close();
@@ -38,22 +38,22 @@ function open(options: Partial<HostTransportOptions> = {}) {
 }
 
 /** Starts node 2 with group 7 behind a proxy that tracks its connections, and drops new ones while it is shut. */
-async function behindDoor() {
+async function behindProxy() {
   const two = await startTestHost(2n, { receiving: { learnAddress: undefined } });
   onTestFinished(() => two.close());
-  const door = { isShut: false, sockets: new Set<Socket>() };
+  const proxy = { isShut: false, sockets: new Set<Socket>() };
   const server = await rawServer((socket) => {
-    if (door.isShut) return void socket.destroy();
+    if (proxy.isShut) return void socket.destroy();
     const inner = connect(Number(two.address.split(":")[1]), "127.0.0.1").on("error", () => undefined);
-    door.sockets.add(socket);
+    proxy.sockets.add(socket);
     socket.once("close", () => {
-      door.sockets.delete(socket);
+      proxy.sockets.delete(socket);
       inner.destroy();
     });
     socket.pipe(inner).pipe(socket);
   });
   onTestFinished(() => server.close());
-  return { door, there: two.group(7n), address: `127.0.0.1:${server.port}`, dials: server.accepted };
+  return { proxy, there: two.group(7n), address: `127.0.0.1:${server.port}`, dials: server.accepted };
 }
 
 describe("addresses", () => {
@@ -115,7 +115,7 @@ describe("addresses", () => {
   });
 
   it("this node's own address does not evict a learned one", async () => {
-    const { address } = await startPatientPeer();
+    const { address } = await startManualPeer();
     const { host, group, two } = open({ limits: { maxLearnedAddresses: 1 } });
     for (const id of [2n, 1n]) host.learnAddress(id, address);
     group(7n).transport.send([heartbeat(1n, 2n)]);
@@ -126,14 +126,14 @@ describe("addresses", () => {
 
 describe("undeliverable messages", () => {
   it.each([
-    { what: "a message", message: heartbeat(1n, 9n), unreachable: [9n], snapshotReports: [] },
+    { label: "a message", message: heartbeat(1n, 9n), unreachable: [9n], snapshotReports: [] },
     {
-      what: "a snapshot",
+      label: "a snapshot",
       message: snapshotMessage(1n, 9n, "", 0),
       unreachable: [],
       snapshotReports: [{ id: 9n, delivered: false }],
     },
-  ])("a failure is reported asynchronously for $what", async ({ message, unreachable, snapshotReports }) => {
+  ])("a failure is reported asynchronously for $label", async ({ message, unreachable, snapshotReports }) => {
     const { clock, group } = open();
     const { inbox, transport } = group(7n);
     transport.send([message]);
@@ -152,7 +152,7 @@ describe("undeliverable messages", () => {
   });
 
   it("a message to this node is logged as an error and does not block others", async () => {
-    const { address } = await startPatientPeer();
+    const { address } = await startManualPeer();
     const { host, logger, group } = open();
     const { transport } = group(7n);
     transport.setMembers(new Map([1n, 2n].map((id) => [id, address])));
@@ -165,17 +165,17 @@ describe("undeliverable messages", () => {
 describe("a peer", () => {
   /** Returns a watched peer that is alive, with nothing in flight. */
   async function watched(options?: Partial<HostTransportOptions>) {
-    const peer = await behindDoor();
+    const peer = await behindProxy();
     const opened = open(options);
     const { clock, host, group, two } = opened;
-    const told: ("alive" | "lost")[] = [];
+    const notifications: ("alive" | "lost")[] = [];
     group(7n, peer.address);
-    host.liveness.watch((_, isAlive) => told.push(isAlive ? "alive" : "lost"));
+    host.liveness.watch((_, isAlive) => notifications.push(isAlive ? "alive" : "lost"));
     await clock.settle();
-    host.observeIncarnation(2n, "first life");
+    host.observeIncarnation(2n, "first incarnation");
     await expectSoon(clock, two).toMatchObject({ isAlive: true, sendRaftMessage: { inFlight: 0 } });
     await clock.advance(0);
-    return { ...opened, ...peer, told };
+    return { ...opened, ...peer, notifications };
   }
 
   it.each([
@@ -184,37 +184,37 @@ describe("a peer", () => {
   ])(
     "is lost one tick after a silent election timeout: %s means %i ms",
     async (electionTimeoutMs, timeoutMs) => {
-      const { clock, host, told } = await watched({ electionTimeoutMs });
+      const { clock, host, notifications } = await watched({ electionTimeoutMs });
       await clock.advance(timeoutMs);
-      expect(told).toEqual(["alive"]);
+      expect(notifications).toEqual(["alive"]);
       await clock.advance(timeoutMs / 4);
-      expect({ told, isAlive: host.liveness.isAlive(2n) }).toEqual({
-        told: ["alive", "lost"],
+      expect({ notifications, isAlive: host.liveness.isAlive(2n) }).toEqual({
+        notifications: ["alive", "lost"],
         isAlive: false,
       });
     },
   );
 
   it("stays alive while its requests carry the same incarnation", async () => {
-    const { clock, host, two, told } = await watched();
+    const { clock, host, two, notifications } = await watched();
     for (let ticks = 0; ticks < 6; ticks += 1) {
-      host.observeIncarnation(2n, "first life");
+      host.observeIncarnation(2n, "first incarnation");
       await clock.advance(250);
       await expectSoon(clock, two).toMatchObject({ sendRaftMessage: { inFlight: 0 } });
     }
-    expect(told).toEqual(["alive"]);
+    expect(notifications).toEqual(["alive"]);
   });
 
   it("is seen to restart even if unrelated groups change their members", async () => {
-    const { clock, host, group, told } = await watched();
+    const { clock, host, group, notifications } = await watched();
     group(8n).transport.setMembers(new Map());
-    host.observeIncarnation(2n, "second life");
+    host.observeIncarnation(2n, "second incarnation");
     await clock.advance(0);
-    expect(told).toEqual(["alive", "lost", "alive"]);
+    expect(notifications).toEqual(["alive", "lost", "alive"]);
   });
 
   it("still counts towards lostHeartbeats after it leaves", async () => {
-    const { address } = await startPatientPeer();
+    const { address } = await startManualPeer();
     const { host, group } = open({ limits: { maxQueuedHeartbeats: 1 } });
     const { transport } = group(7n);
     for (const ids of [
@@ -228,22 +228,22 @@ describe("a peer", () => {
   });
 
   it("is lost immediately when its connection closes and it refuses a new one", async () => {
-    const { clock, door, two } = await watched();
+    const { clock, proxy, two } = await watched();
     await clock.advance(250);
     await expectSoon(clock, two).toMatchObject({ sendRaftMessage: { inFlight: 0 } });
-    door.isShut = true;
-    for (const socket of door.sockets) socket.destroy();
+    proxy.isShut = true;
+    for (const socket of proxy.sockets) socket.destroy();
     await expectSoon(clock, two).toMatchObject({ isAlive: false, connected: false });
   });
 
   it("does not count as restarted for its first or an unchanged incarnation", async () => {
-    const { address, dials } = await behindDoor();
+    const { address, dials } = await behindProxy();
     const { clock, host, group, two } = open();
     // The incarnation of an unknown node is not recorded.
-    host.observeIncarnation(2n, "as a stranger");
+    host.observeIncarnation(2n, "as a non-member");
     group(7n, address).transport.send([heartbeat(1n, 2n)]);
     await expectSoon(clock, two).toMatchObject({ sendRaftMessage: { messages: 1 } });
-    for (const _ of [1, 2]) host.observeIncarnation(2n, "first life");
+    for (const _ of [1, 2]) host.observeIncarnation(2n, "first incarnation");
     expect([two()?.connected, dials()]).toEqual([true, 1]);
   });
 
@@ -251,8 +251,8 @@ describe("a peer", () => {
     [0, 50],
     [0.8, 90],
   ])("is redialled after a random backoff: %d means %i ms", async (chance, waitMs) => {
-    const { door, address, dials } = await behindDoor();
-    door.isShut = true;
+    const { proxy, address, dials } = await behindProxy();
+    proxy.isShut = true;
     const { clock, group } = open({ random: () => chance, limits: { backoffMinMs: 100 } });
     const { inbox, transport } = group(7n, address);
     const dialled: number[] = [];
@@ -266,22 +266,22 @@ describe("a peer", () => {
   });
 
   it("is disconnected when it leaves the membership", async () => {
-    const { door, there, address } = await behindDoor();
+    const { proxy, there, address } = await behindProxy();
     const { clock, group } = open();
     const { inbox, snapshots, transport } = group(7n, address);
     snapshots.bodies.set("s-1", new Uint8Array(10));
     transport.send([heartbeat(1n, 2n), snapshotMessage(1n, 2n, "s-1", 10)]);
     await expectSoon(clock, () => [there.inbox.stepped.length, inbox.snapshotReports.length]).toEqual([2, 1]);
-    expect(door.sockets.size).toBe(2);
+    expect(proxy.sockets.size).toBe(2);
     transport.setMembers(new Map());
-    await expectSoon(clock, () => ({ sockets: door.sockets.size, timers: clock.timerCount })).toEqual({
+    await expectSoon(clock, () => ({ sockets: proxy.sockets.size, timers: clock.timerCount })).toEqual({
       sockets: 0,
       timers: 0,
     });
   });
 });
 
-describe.each(["group", "process"] as const)("closing a %s", (what) => {
+describe.each(["group", "process"] as const)("closing a %s", (label) => {
   it("aborts its file tasks and waits for all of them", async () => {
     const { host, group } = open();
     const { transport } = group(7n);
@@ -289,23 +289,23 @@ describe.each(["group", "process"] as const)("closing a %s", (what) => {
     const gates = [gate(), gate()];
     for (const { opened } of gates)
       host.groups.find(7n)?.tasks.add({ abort: ({ failure }) => aborted.push(failure), ended: opened });
-    const closing = (what === "group" ? transport : host).close();
+    const closing = (label === "group" ? transport : host).close();
     for (const { open } of gates) {
-      expect([await stateOf(closing), aborted]).toEqual(["under way", ["stopped", "stopped"]]);
+      expect([await stateOf(closing), aborted]).toEqual(["pending", ["stopped", "stopped"]]);
       // A later close() of the group waits too.
-      expect(await stateOf(transport.close())).toBe("under way");
+      expect(await stateOf(transport.close())).toBe("pending");
       open();
     }
     await closing;
   });
 
   it("waits for a peer up to the grace period, and accepts no new messages", async () => {
-    const peer = await startPatientPeer();
+    const peer = await startManualPeer();
     const { clock, host, group, two } = open();
     const { transport } = group(7n, peer.address);
     transport.send([append(1n, 2n, 1n)]);
     await expectSoon(clock, () => peer.arrived).toEqual(["1"]);
-    void (what === "group" ? transport : host).close();
+    void (label === "group" ? transport : host).close();
     transport.send([append(1n, 2n, 2n)]);
     await clock.advance(GRACE_MS - 1);
     expect(two()).toMatchObject({ inFlight: 1, queued: 0 });
@@ -316,7 +316,7 @@ describe.each(["group", "process"] as const)("closing a %s", (what) => {
 
 describe("a peer shared by a closing group and a newer one", () => {
   async function named() {
-    const { address } = await startPatientPeer();
+    const { address } = await startManualPeer();
     const opened = open();
     const { transport } = opened.group(7n, address);
     transport.send([append(1n, 2n, 1n)]);
@@ -344,7 +344,7 @@ describe("a peer shared by a closing group and a newer one", () => {
 });
 
 it("a group that was its peer's only user is unregistered after closing", async () => {
-  const { address } = await startPatientPeer();
+  const { address } = await startManualPeer();
   const { clock, host, group } = open();
   const { transport } = group(7n, address);
   transport.send([heartbeat(1n, 2n)]);
@@ -354,27 +354,27 @@ it("a group that was its peer's only user is unregistered after closing", async 
 
 describe("a closing host", () => {
   it("waits for connections that it had already released", async () => {
-    const peer = await startPatientPeer();
+    const peer = await startManualPeer();
     const { clock, host, group } = open();
     const { transport } = group(7n, peer.address);
     transport.send([append(1n, 2n, 1n)]);
     await expectSoon(clock, () => peer.arrived).toEqual(["1"]);
     transport.setMembers(new Map());
     const closing = host.close();
-    expect(await stateOf(closing)).toBe("under way");
-    peer.answer("1");
+    expect(await stateOf(closing)).toBe("pending");
+    peer.respond("1");
     await closing;
   });
 
   it("keeps its last messages in flight, even if the peer restarts or moves", async () => {
-    const [peer, elsewhere] = [await startPatientPeer(), await startPatientPeer()];
+    const [peer, elsewhere] = [await startManualPeer(), await startManualPeer()];
     const { clock, host, group, two } = open();
     host.learnAddress(2n, peer.address);
-    host.observeIncarnation(2n, "first life");
+    host.observeIncarnation(2n, "first incarnation");
     group(7n).transport.send([append(1n, 2n, 1n)]);
     await expectSoon(clock, () => peer.arrived).toEqual(["1"]);
     void host.close();
-    host.observeIncarnation(2n, "second life");
+    host.observeIncarnation(2n, "second incarnation");
     host.learnAddress(2n, elsewhere.address);
     expect(two()).toMatchObject({ address: peer.address, connected: true, inFlight: 1 });
   });

@@ -35,9 +35,9 @@ const BEAT = heartbeat(1n, 2n);
 const clientOf = (routes: (router: ConnectRouter) => void) =>
   createClient(PlacementCenterService, createRouterTransport(routes));
 
-function answerOf(call: Promise<unknown>): Promise<string> {
+function responseOf(call: Promise<unknown>): Promise<string> {
   return call.then(
-    () => "taken in",
+    () => "accepted",
     (error: unknown) => Code[ConnectError.from(error).code],
   );
 }
@@ -133,7 +133,7 @@ describe("an envelope", () => {
   ])("fails as a whole if it has only group 0 and %s", async (_, messages, code) => {
     const { client, counted } = open();
     const message = encodeMessages(messages);
-    expect(await answerOf(client.sendRaftMessage({ message }, { headers }))).toBe(code);
+    expect(await responseOf(client.sendRaftMessage({ message }, { headers }))).toBe(code);
     expect(counted()?.sendRaftMessage).toEqual({
       calls: 1,
       inFlight: 0,
@@ -146,14 +146,14 @@ describe("an envelope", () => {
   it("is rejected when it exceeds the maximum request size", async () => {
     const { client, groups } = open();
     const message = encodeMessages(new Array<Message>(20).fill(append(1n, 2n, 1n, 950)));
-    expect(await answerOf(client.sendRaftMessage({ message }, { headers }))).toBe("ResourceExhausted");
+    expect(await responseOf(client.sendRaftMessage({ message }, { headers }))).toBe("ResourceExhausted");
     await client.sendRaftMessage({ message: message.slice(0, 2) }, { headers });
     expect(groups[0].inbox.batches).toEqual([2]);
   });
 
   it("fails with NotFound if it has only group 0, which is not open", async () => {
     const { client } = open({ groups: { find: () => undefined } });
-    expect(await answerOf(client.sendRaftMessage({ message: encodeMessages([BEAT]) }, { headers }))).toBe(
+    expect(await responseOf(client.sendRaftMessage({ message: encodeMessages([BEAT]) }, { headers }))).toBe(
       "NotFound",
     );
   });
@@ -168,13 +168,13 @@ describe("an envelope", () => {
 
 describe("a sender", () => {
   it("is verified with an empty identity by default, and an invalid address is ignored", async () => {
-    const heard: unknown[] = [];
+    const received: unknown[] = [];
     const { client } = open({
-      verifyPeer: (...shown) => void heard.push(shown),
-      learnAddress: (...learned) => heard.push(learned),
+      verifyPeer: (...shown) => void received.push(shown),
+      learnAddress: (...learned) => received.push(learned),
     });
     await client.sendRaftMessage({}, { headers: { ...headers, "raft-address": "http://one:1" } });
-    expect(heard).toEqual([[1n, ""]]);
+    expect(received).toEqual([[1n, ""]]);
   });
 
   it("is notified of its removal before it is verified", async () => {
@@ -191,7 +191,7 @@ describe("a sender", () => {
     ["cc", "PermissionDenied"],
   ])("is rejected by cluster c if its cluster is %j", async (cluster, code) => {
     const call = open().client.sendRaftMessage({}, { headers: { ...headers, "raft-cluster-id": cluster } });
-    expect(await answerOf(call)).toBe(code);
+    expect(await responseOf(call)).toBe(code);
   });
 });
 
@@ -206,13 +206,13 @@ describe("a snapshot", () => {
 
   it.each([
     ["for a group that is not open", 8n, WITH_BODY, "NotFound"],
-    ["for a group that its sender is no member of", 1n, WITH_BODY, "PermissionDenied"],
+    ["for a group that its sender is not a member of", 1n, WITH_BODY, "PermissionDenied"],
     ["whose message is too large", 2n, { ...WITH_BODY, context: new Uint8Array(1_000) }, "ResourceExhausted"],
   ])("a snapshot %s is rejected before any write", async (_, groupId, message, code) => {
     const { client, groups, opened, counted } = open();
     groups[1].inbox.admitted = () => false;
     expect(
-      await answerOf(client.installSnapshot(partsOf(groupId, message, new Uint8Array(10)), { headers })),
+      await responseOf(client.installSnapshot(partsOf(groupId, message, new Uint8Array(10)), { headers })),
     ).toBe(code);
     expect([groups.flatMap(({ snapshots }) => snapshots.writes), opened]).toEqual([[], []]);
     expect(counted()?.installSnapshot).toEqual({
@@ -227,7 +227,7 @@ describe("a snapshot", () => {
   it("is accepted and logged even if group 0 rejects its sender", async () => {
     const { client, groups, logger } = open();
     groups[0].inbox.admitted = () => false;
-    await answerOf(client.installSnapshot(partsOf(1n, WITH_BODY, new Uint8Array(4)), { headers }));
+    await responseOf(client.installSnapshot(partsOf(1n, WITH_BODY, new Uint8Array(4)), { headers }));
     await client.installSnapshot(partsOf(2n, WITH_BODY, new Uint8Array(10)), { headers });
     expect(groups.map(({ inbox }) => inbox.batches)).toEqual([[], [], [1], [], []]);
     const fields = { peer: "1", snapshot: "s-1", sizeBytes: 10 };
@@ -259,7 +259,7 @@ describe("a snapshot", () => {
   it("is not counted as accepted when the group's inbox is full", async () => {
     const { client, groups, counted } = open();
     groups[1].inbox.refusal = new RaftNodeError("inboxFull", "full");
-    await answerOf(client.installSnapshot(partsOf(1n, WITH_BODY, new Uint8Array(10)), { headers }));
+    await responseOf(client.installSnapshot(partsOf(1n, WITH_BODY, new Uint8Array(10)), { headers }));
     expect(counted()?.installSnapshot).toEqual({
       calls: 1,
       inFlight: 0,
@@ -273,7 +273,7 @@ describe("a snapshot", () => {
     const { client, groups } = open();
     const data = new Uint8Array(maxRequestBytes(LIMITS) + 1);
     const parts = partsOf(1n, snapshotMessage(1n, 2n, "s-1", data.length), data);
-    expect(await answerOf(client.installSnapshot(parts, { headers }))).toBe("ResourceExhausted");
+    expect(await responseOf(client.installSnapshot(parts, { headers }))).toBe("ResourceExhausted");
     expect(groups[1].snapshots.writes).toEqual([]);
   });
 });
@@ -289,12 +289,12 @@ describe("a call to one group", () => {
   });
 
   it("a command is unimplemented without a handler", async () => {
-    expect(await answerOf(clientWith({}).sendRaftCommand({}, { headers }))).toBe("Unimplemented");
+    expect(await responseOf(clientWith({}).sendRaftCommand({}, { headers }))).toBe("Unimplemented");
   });
 
   it("a command is also verified under the option's old name", async () => {
     const { client } = openAlone({ objection: () => "it has another data folder" });
-    expect(await answerOf(client.sendRaftCommand({}, { headers }))).toBe("PermissionDenied");
+    expect(await responseOf(client.sendRaftCommand({}, { headers }))).toBe("PermissionDenied");
   });
 
   it("a membership change is passed on unchanged, and aborted when the caller cancels", async () => {
@@ -308,24 +308,24 @@ describe("a call to one group", () => {
       },
     });
     const caller = new AbortController();
-    const answer = answerOf(client.sendRaftConfChange(change(3), { headers, signal: caller.signal }));
+    const response = responseOf(client.sendRaftConfChange(change(3), { headers, signal: caller.signal }));
     await proposed.opened;
     caller.abort();
-    expect(await answer).toBe("Canceled");
+    expect(await response).toBe("Canceled");
     expect(seen).toMatchObject([{ bytes: [...change(3).message], signal: { aborted: true } }]);
   });
 
   it.each([
-    [LIMITS.maxMessageBytes, "taken in"],
+    [LIMITS.maxMessageBytes, "accepted"],
     [maxRequestBytes(LIMITS), "ResourceExhausted"],
-  ])("a payload of %i bytes plus framing gets the result: %s", async (bytes, answer) => {
+  ])("a payload of %i bytes plus framing gets the result: %s", async (bytes, response) => {
     const client = clientWith({
       proposeConfChange: async () => new Uint8Array(),
       takeCommand: async () => create(WriteResponseSchema),
     });
-    expect(await answerOf(client.sendRaftConfChange(change(bytes), { headers }))).toBe(answer);
-    expect(await answerOf(client.sendRaftCommand({ command: new Uint8Array(bytes) }, { headers }))).toBe(
-      answer,
+    expect(await responseOf(client.sendRaftConfChange(change(bytes), { headers }))).toBe(response);
+    expect(await responseOf(client.sendRaftCommand({ command: new Uint8Array(bytes) }, { headers }))).toBe(
+      response,
     );
   });
 });

@@ -26,10 +26,10 @@ interface Pair {
 }
 
 /** Long enough for a busy machine. No test waits for these timeouts. */
-const PATIENCE = { closeGraceMs: 60_000, envelopeDeadlineMs: 60_000 };
+const LONG_TIMEOUTS = { closeGraceMs: 60_000, envelopeDeadlineMs: 60_000 };
 
 async function pair(options?: TestHostOptions): Promise<Pair> {
-  const one = await start(1n, { limits: PATIENCE });
+  const one = await start(1n, { limits: LONG_TIMEOUTS });
   const two = await start(2n, options);
   return { one, two, group: (id) => [one.group(id, addressesOf(two)), two.group(id, addressesOf(one))] };
 }
@@ -110,9 +110,9 @@ describe("messages of several groups", () => {
     const { group } = await pair();
     const [gone, goneThere] = group(removed.id);
     const [stays, staysThere] = group(2n);
-    const told: string[] = [];
-    Object.assign(gone.inbox, { reportRemoved: () => told.push("gone") });
-    Object.assign(stays.inbox, { reportRemoved: () => told.push("stays") });
+    const notifications: string[] = [];
+    Object.assign(gone.inbox, { reportRemoved: () => notifications.push("gone") });
+    Object.assign(stays.inbox, { reportRemoved: () => notifications.push("stays") });
     goneThere.inbox.admitted = () => false;
     Object.assign(goneThere.inbox, { hasRemoved: () => true });
     // The first message leaves alone, and the others together.
@@ -120,7 +120,7 @@ describe("messages of several groups", () => {
     for (const { transport } of all) transport.send([heartbeat(1n, 2n)]);
     await gone.inbox.until(({ unreachable }) => unreachable.length > 0);
     await staysThere.inbox.until(({ stepped }) => stepped.length === all.length - 1);
-    expect(told).toEqual(["gone"]);
+    expect(notifications).toEqual(["gone"]);
     expect(goneThere.inbox.stepped).toEqual([]);
   });
 });
@@ -133,12 +133,12 @@ describe("the queue to a peer", () => {
     for (const [{ transport }] of groups)
       for (const commit of [1n, 2n, 3n, 4n, 5n]) transport.send([heartbeat(1n, 2n, commit)]);
     expect(one.transport.metrics().peers).toMatchObject([{ queued: 6, lostHeartbeats: 8 }]);
-    const heard = groups.map(async ([, { inbox }], nth) => {
+    const received = groups.map(async ([, { inbox }], nth) => {
       await inbox.until(({ stepped }) => stepped.length === (nth === 0 ? 3 : 2));
       return inbox.stepped.map(({ commit }) => commit);
     });
     // The very first heartbeat left immediately.
-    expect(await Promise.all(heard)).toEqual([
+    expect(await Promise.all(received)).toEqual([
       [1n, 4n, 5n],
       [4n, 5n],
       [4n, 5n],
@@ -149,18 +149,18 @@ describe("the queue to a peer", () => {
     const one = await start(1n, { limits: { maxQueuedControlMessages: 4 } });
     const two = await start(2n);
     const groups = [1n, 2n, 3n, 4n].map((id) => [one.group(id, addressesOf(two)), two.group(id)] as const);
-    const answer = (index: number) =>
+    const response = (index: number) =>
       Object.assign(append(1n, 2n, BigInt(index), 0, 0), { msgType: MessageType.MsgAppendResponse });
     // Nothing else leaves until this heartbeat's response arrives.
     groups[0]?.[0].transport.send([heartbeat(1n, 2n)]);
-    for (const [{ transport }] of groups) for (const index of count(5)) transport.send([answer(index)]);
+    for (const [{ transport }] of groups) for (const index of count(5)) transport.send([response(index)]);
     expect(one.transport.metrics().peers).toMatchObject([{ queued: 7, droppedMessages: 13 }]);
     const [, , , [last] = []] = groups;
     await last?.inbox.until(({ unreachable }) => unreachable.length > 0);
     /** The first group gets the heartbeat and four messages. Each further one gets half of the remaining capacity. */
-    const room = [5, 2, 1, 0];
+    const capacity = [5, 2, 1, 0];
     for (const [nth, [from, to]] of groups.entries()) {
-      const length = room[nth] ?? 0;
+      const length = capacity[nth] ?? 0;
       await to.inbox.until(({ stepped }) => stepped.length === length);
       expect(indexes(to)).toEqual(count(5).slice(5 - length));
       expect(from.inbox.unreachable).toEqual(from === last ? [2n] : []);
@@ -264,11 +264,11 @@ describe("closing a group", () => {
 
   it.each(["group", "process"])(
     "a second close() of the %s also waits for the last messages",
-    async (what) => {
+    async (kind) => {
       const { one, group } = await pair();
       const [from, to] = group(1n);
       from.transport.send([append(1n, 2n, 0n)]);
-      const { transport } = what === "group" ? from : one;
+      const { transport } = kind === "group" ? from : one;
       const first = transport.close();
       await transport.close();
       expect(indexes(to)).toEqual([0]);
@@ -276,13 +276,13 @@ describe("closing a group", () => {
     },
   );
 
-  it.each(["group", "process"])("closing the %s does not wait long for a silent peer", async (what) => {
+  it.each(["group", "process"])("closing the %s does not wait long for a silent peer", async (kind) => {
     const silent = await rawServer();
-    const patience = { connectTimeoutMs: 600_000, envelopeDeadlineMs: 600_000 };
-    const one = await start(1n, { limits: { ...patience, closeGraceMs: 20 } });
+    const timeouts = { connectTimeoutMs: 600_000, envelopeDeadlineMs: 600_000 };
+    const one = await start(1n, { limits: { ...timeouts, closeGraceMs: 20 } });
     const group = one.group(7n, new Map([[2n, `127.0.0.1:${silent.port}`]]));
     group.transport.send([append(1n, 2n, 1n)]);
-    await (what === "group" ? group : one).transport.close();
+    await (kind === "group" ? group : one).transport.close();
     group.transport.send([append(1n, 2n, 2n)]);
     expect(one.transport.metrics().peers).toEqual([]);
     await silent.close();
@@ -358,12 +358,12 @@ describe("snapshots of several groups", () => {
     }
     // The limit is two concurrent transfers, and both start before either ends.
     let waiting = 0;
-    const { opened: bothHere, open: goOn } = gate();
+    const { opened: bothHere, open: resume } = gate();
     for (const [, { snapshots }] of pairs) {
       snapshots.beforeWrite = (offset) => {
         if (offset > 0) return;
         waiting += 1;
-        if (waiting === 2) goOn();
+        if (waiting === 2) resume();
         return bothHere;
       };
     }
@@ -394,7 +394,7 @@ describe("snapshots of several groups", () => {
     expect(order).toEqual([2n, 3n, 2n, 2n]);
   });
 
-  it.each(["snapshot", "group", "process"])("leave no file open after their %s ends", async (what) => {
+  it.each(["snapshot", "group", "process"])("leave no file open after their %s ends", async (kind) => {
     const { one, group } = await pair();
     const [from, to] = group(1n);
     let read = 0;
@@ -420,19 +420,19 @@ describe("snapshots of several groups", () => {
       };
       return Object.assign(receiver, { finish: ended(receiver.finish), suspend: ended(receiver.suspend) });
     };
-    let goOn = (): void => {};
+    let resume = (): void => {};
     const arrived = new Promise<void>((resolve) => {
       to.snapshots.beforeWrite = () => {
         resolve();
-        return what === "snapshot" ? undefined : new Promise<void>((release) => (goOn = release));
+        return kind === "snapshot" ? undefined : new Promise<void>((release) => (resume = release));
       };
     });
     from.transport.send([snapshotMessage(1n, 2n, "s-1", 600_000)]);
     await arrived;
-    if (what === "snapshot") await from.inbox.until(({ snapshotReports }) => snapshotReports.length === 1);
-    else await (what === "group" ? from : one).transport.close();
+    if (kind === "snapshot") await from.inbox.until(({ snapshotReports }) => snapshotReports.length === 1);
+    else await (kind === "group" ? from : one).transport.close();
     expect(read).toBe(0);
-    goOn();
+    resume();
     await expect.poll(() => written, { interval: 1 }).toBe(0);
   });
 
@@ -441,7 +441,7 @@ describe("snapshots of several groups", () => {
     const [leaving, leavingThere] = group(1n);
     const [staying, stayingThere] = group(2n);
     const { opened: hasArrived, open: arrived } = gate();
-    const { opened: closed, open: goOn } = gate();
+    const { opened: closed, open: resume } = gate();
     for (const { snapshots } of [leavingThere, stayingThere]) {
       snapshots.beforeWrite = () => {
         arrived();
@@ -454,7 +454,7 @@ describe("snapshots of several groups", () => {
     }
     await hasArrived;
     const closing = leavingThere.transport.close();
-    goOn();
+    resume();
     await closing;
     await leaving.inbox.until(({ snapshotReports }) => snapshotReports.length > 0);
     await staying.inbox.until(({ snapshotReports }) => snapshotReports.length > 0);
@@ -470,20 +470,20 @@ describe("a peer's liveness", () => {
     const two = await start(2n, options);
     one.group(7n, addressesOf(two));
     two.group(7n, addressesOf(one));
-    const told: string[] = [];
+    const notifications: string[] = [];
     let wake = (): void => {};
     one.transport.liveness.watch((id, isAlive) => {
-      told.push(`${id} ${isAlive ? "lives" : "is lost"}`);
+      notifications.push(`${id} ${isAlive ? "alive" : "lost"}`);
       wake();
     });
     two.transport.liveness.watch(() => {});
     const until = async (count: number): Promise<string[]> => {
-      while (told.length < count) {
+      while (notifications.length < count) {
         await new Promise<void>((resolve) => {
           wake = resolve;
         });
       }
-      return told;
+      return notifications;
     };
     return { one, two, until };
   }
@@ -492,19 +492,19 @@ describe("a peer's liveness", () => {
     const sending = { electionTimeoutMs: 2_000 };
     const { one, two, until } = await watched({ sending });
     one.transport.liveness.watch(() => {});
-    expect(await until(1)).toEqual(["2 lives"]);
+    expect(await until(1)).toEqual(["2 alive"]);
     expect(one.transport.metrics().peers).toMatchObject([{ id: 2n, connected: true, isAlive: true }]);
     // This restart is so quick that no heartbeat is missed.
     one.transport.observeIncarnation(2n, "quick");
-    expect((await until(3)).splice(1)).toEqual(["2 is lost", "2 lives"]);
+    expect((await until(3)).splice(1)).toEqual(["2 lost", "2 alive"]);
     await two.close();
-    expect(await until(2)).toEqual(["2 lives", "2 is lost"]);
+    expect(await until(2)).toEqual(["2 alive", "2 lost"]);
     expect(one.transport.metrics().peers).toMatchObject([{ id: 2n, isAlive: false }]);
     const port = Number(two.address.split(":")[1]);
     const again = await start(2n, { port, incarnation: "another", sending });
     again.group(7n, addressesOf(one));
     again.transport.liveness.watch(() => {});
-    expect(await until(3)).toEqual(["2 lives", "2 is lost", "2 lives"]);
+    expect(await until(3)).toEqual(["2 alive", "2 lost", "2 alive"]);
     expect(one.transport.metrics().peers[0]?.sendRaftMessage.messages).toBe(0);
   });
 
@@ -538,19 +538,19 @@ describe("a peer's liveness", () => {
     try {
       one.group(7n, new Map([[2n, `127.0.0.1:${wire.port}`]]));
       two.group(7n, addressesOf(one));
-      const told: boolean[] = [];
-      const lives = new Promise<void>((resolve) => {
+      const notifications: boolean[] = [];
+      const alive = new Promise<void>((resolve) => {
         one.transport.liveness.watch((_, isAlive) => {
-          told.push(isAlive);
+          notifications.push(isAlive);
           resolve();
         });
       });
       two.transport.liveness.watch(() => {});
-      await lives;
+      await alive;
       const dials = wire.accepted();
       wire.cut();
       while (wire.accepted() === dials) await new Promise((resolve) => setTimeout(resolve, 5));
-      expect(told).toEqual([true]);
+      expect(notifications).toEqual([true]);
     } finally {
       await wire.close();
     }

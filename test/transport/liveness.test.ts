@@ -13,8 +13,8 @@ import { propertyRuns } from "../support/property.js";
 /** Sets up one peer with a one-second election timeout. The test controls whether it responds and sends requests. */
 function setUp() {
   const clock = new ManualClock();
-  const told: string[] = [];
-  const peer = { answers: true, speaks: true, asked: 0 };
+  const notifications: string[] = [];
+  const peer = { responds: true, sends: true, asked: 0 };
   let members: readonly NodeId[] = [2n];
   const liveness = new ProcessLiveness({
     clock,
@@ -22,18 +22,19 @@ function setUp() {
     peers: () => members,
     sendHeartbeat: (to) => {
       peer.asked += 1;
-      if (peer.answers) clock.after(1, () => liveness.responded(to));
+      if (peer.responds) clock.after(1, () => liveness.responded(to));
       else clock.after(800, () => liveness.failed(to, "deadline"));
     },
   });
   clock.every(250, () => {
-    if (peer.speaks) liveness.heard(2n);
+    if (peer.sends) liveness.heard(2n);
   });
-  const watch = () => liveness.watch((id, isAlive) => told.push(`${id} ${isAlive ? "lives" : "is lost"}`));
+  const watch = () =>
+    liveness.watch((id, isAlive) => notifications.push(`${id} ${isAlive ? "alive" : "lost"}`));
   const setMembers = (ids: readonly NodeId[]): void => {
     members = ids;
   };
-  return { clock, told, peer, liveness, watch, setMembers };
+  return { clock, notifications, peer, liveness, watch, setMembers };
 }
 
 describe("a peer process", () => {
@@ -100,44 +101,44 @@ describe("a peer process", () => {
     expect(liveness.isAlive(2n)).toBe(true);
   });
 
-  it.each(["answers", "speaks"] as const)(
+  it.each(["responds", "sends"] as const)(
     "is alive only while both directions work: %s",
     async (direction) => {
-      const { clock, told, peer, watch } = setUp();
+      const { clock, notifications, peer, watch } = setUp();
       watch();
       await clock.advance(1_000);
-      expect(told).toEqual(["2 lives"]);
+      expect(notifications).toEqual(["2 alive"]);
       peer[direction] = false;
       await clock.advance(900);
-      expect(told).toEqual(["2 lives"]);
+      expect(notifications).toEqual(["2 alive"]);
       await clock.advance(600);
-      expect(told).toEqual(["2 lives", "2 is lost"]);
+      expect(notifications).toEqual(["2 alive", "2 lost"]);
       peer[direction] = true;
       await clock.advance(1_200);
-      expect(told).toEqual(["2 lives", "2 is lost", "2 lives"]);
+      expect(notifications).toEqual(["2 alive", "2 lost", "2 alive"]);
     },
   );
 
   it("is lost at once after a disconnect only if a new connection is refused", async () => {
-    const { clock, told, peer, liveness, watch } = setUp();
+    const { clock, notifications, peer, liveness, watch } = setUp();
     watch();
     await clock.advance(1_000);
     liveness.disconnected(2n);
     await clock.advance(10);
-    expect(told).toEqual(["2 lives"]);
+    expect(notifications).toEqual(["2 alive"]);
     await clock.advance(250);
-    peer.answers = false;
-    peer.speaks = false;
+    peer.responds = false;
+    peer.sends = false;
     const { asked } = peer;
     liveness.disconnected(2n);
     expect(peer.asked).toBe(asked + 1);
     liveness.failed(2n, "refused");
     await clock.advance(1);
-    expect(told).toEqual(["2 lives", "2 is lost"]);
+    expect(notifications).toEqual(["2 alive", "2 lost"]);
   });
 
   it("is probed at most once per tick for repeated disconnects", async () => {
-    const { clock, told, peer, liveness, watch } = setUp();
+    const { clock, notifications, peer, liveness, watch } = setUp();
     watch();
     await clock.advance(1_010);
     for (const _ of [1, 2]) {
@@ -149,71 +150,71 @@ describe("a peer process", () => {
       expect(peer.asked - asked).toBe(1);
       await clock.advance(250);
     }
-    expect(told).toEqual(["2 lives"]);
+    expect(notifications).toEqual(["2 alive"]);
   });
 
   it("is probed as soon as it sends a request after being lost", async () => {
-    const { clock, told, peer, liveness, watch } = setUp();
+    const { clock, notifications, peer, liveness, watch } = setUp();
     watch();
     await clock.advance(1_000);
-    Object.assign(peer, { answers: false, speaks: false });
+    Object.assign(peer, { responds: false, sends: false });
     await clock.advance(2_100);
     liveness.failed(2n, "deadline");
     const { asked } = peer;
-    peer.answers = true;
+    peer.responds = true;
     liveness.heard(2n);
     expect(peer.asked).toBe(asked + 1);
     await clock.advance(10);
-    expect(told).toEqual(["2 lives", "2 is lost", "2 lives"]);
+    expect(notifications).toEqual(["2 alive", "2 lost", "2 alive"]);
   });
 
   it("is not lost while it responds with busy", async () => {
-    const { clock, told, peer, liveness, watch } = setUp();
+    const { clock, notifications, peer, liveness, watch } = setUp();
     watch();
     await clock.advance(1_000);
-    peer.answers = false;
+    peer.responds = false;
     clock.every(250, () => liveness.failed(2n, "busy"));
     await clock.advance(10_000);
-    expect(told).toEqual(["2 lives"]);
+    expect(notifications).toEqual(["2 alive"]);
   });
 
   it("is not lost because the local process stalled", async () => {
-    const { clock, told, watch } = setUp();
+    const { clock, notifications, watch } = setUp();
     watch();
     await clock.advance(1_000);
     for (const times of [1, 2, 3]) {
       await clock.stall(times * 10_000);
       await clock.advance(250);
     }
-    expect(told).toEqual(["2 lives"]);
+    expect(notifications).toEqual(["2 alive"]);
   });
 
   it("is not lost if its request is read right after the deciding tick", async () => {
-    const { clock, told, peer, liveness, watch } = setUp();
+    const { clock, notifications, peer, liveness, watch } = setUp();
     watch();
     await clock.advance(1_010);
-    peer.speaks = false;
+    peer.sends = false;
     liveness.heard(2n);
     await clock.advance(1_000);
     // This is due together with the fifth tick, which runs first.
     clock.after(250, () => liveness.heard(2n));
     await clock.stall(250);
     await clock.advance(10);
-    expect(told).toEqual(["2 lives"]);
+    expect(notifications).toEqual(["2 alive"]);
   });
 
   it("is reported as lost and then alive after a restart", async () => {
-    const { clock, told, liveness, watch } = setUp();
+    const { clock, notifications, liveness, watch } = setUp();
     watch();
     await clock.advance(1_000);
     liveness.restarted(2n);
     expect(liveness.isAlive(2n)).toBe(true);
     await clock.advance(100);
-    expect(told).toEqual(["2 lives", "2 is lost", "2 lives"]);
+    expect(notifications).toEqual(["2 alive", "2 lost", "2 alive"]);
   });
 
   it("is forgotten when no group has it as a member", async () => {
-    const { clock, told, peer, liveness, watch, setMembers } = setUp();
+    const { clock, notifications, peer, liveness, watch, setMembers } = setUp();
     watch();
     await clock.advance(1_000);
     setMembers([]);
@@ -221,7 +222,7 @@ describe("a peer process", () => {
     const { asked } = peer;
     await clock.advance(5_000);
     expect([peer.asked, liveness.isAlive(2n)]).toEqual([asked, false]);
-    expect(told).toEqual(["2 lives"]);
+    expect(notifications).toEqual(["2 alive"]);
   });
 });
 
@@ -229,14 +230,14 @@ describe("notifications to a thousand groups", () => {
   function thousand() {
     const clock = new ManualClock();
     const watchers = new LivenessNotifier(clock);
-    const told = Array.from({ length: 1_000 }, () => ({ lives: 0, lost: 0 }));
-    for (const one of told) {
+    const notifications = Array.from({ length: 1_000 }, () => ({ alive: 0, lost: 0 }));
+    for (const one of notifications) {
       watchers.add((_, isAlive) => {
-        if (isAlive) one.lives += 1;
+        if (isAlive) one.alive += 1;
         else one.lost += 1;
       });
     }
-    const sum = (what: "lives" | "lost") => told.reduce((all, each) => all + each[what], 0);
+    const sum = (state: "alive" | "lost") => notifications.reduce((all, each) => all + each[state], 0);
     return { clock, watchers, sum };
   }
 
@@ -244,7 +245,7 @@ describe("notifications to a thousand groups", () => {
     const { clock, watchers, sum } = thousand();
     watchers.update(2n, true);
     await clock.advance(500);
-    expect([sum("lives"), sum("lost")]).toEqual([1_000, 0]);
+    expect([sum("alive"), sum("lost")]).toEqual([1_000, 0]);
     watchers.update(2n, false);
     await clock.advance(100);
     expect(sum("lost")).toBeGreaterThan(0);
@@ -253,7 +254,7 @@ describe("notifications to a thousand groups", () => {
     expect(sum("lost")).toBe(1_000);
     watchers.update(2n, true);
     await clock.advance(500);
-    expect(sum("lives")).toBe(2_000);
+    expect(sum("alive")).toBe(2_000);
   });
 
   it("a flapping process does not wake every group each time", async () => {
@@ -264,12 +265,12 @@ describe("notifications to a thousand groups", () => {
       watchers.update(2n, false);
       await clock.advance(1_000);
     }
-    expect(sum("lives")).toBeLessThan(10_000);
+    expect(sum("alive")).toBeLessThan(10_000);
     // No watcher is left with a stale state.
-    expect(sum("lost")).toBe(sum("lives"));
+    expect(sum("lost")).toBe(sum("alive"));
     watchers.update(2n, true);
     await clock.advance(60_000);
-    expect(sum("lives") - sum("lost")).toBe(1_000);
+    expect(sum("alive") - sum("lost")).toBe(1_000);
   });
 
   it("a recovery is reported quickly if the flapping was long ago", async () => {
@@ -281,11 +282,11 @@ describe("notifications to a thousand groups", () => {
     }
     watchers.update(2n, true);
     await clock.advance(20 * 30_000);
-    const known = sum("lives");
+    const known = sum("alive");
     watchers.update(2n, false);
     watchers.update(2n, true);
     await clock.advance(1_000);
-    expect(sum("lives") - known).toBe(1_000);
+    expect(sum("alive") - known).toBe(1_000);
   });
 
   it.each([
@@ -308,9 +309,9 @@ describe("notifications to a thousand groups", () => {
       }
       watchers.update(2n, true);
       await clock.advance(pauseMs - 1);
-      expect(sum("lives")).toBe(64);
+      expect(sum("alive")).toBe(64);
       await clock.advance(1);
-      expect(sum("lives")).toBe(128);
+      expect(sum("alive")).toBe(128);
     },
   );
 
@@ -320,29 +321,29 @@ describe("notifications to a thousand groups", () => {
     await clock.advance(0);
     watchers.forget(2n);
     await clock.advance(500);
-    expect([sum("lives"), watchers.isAlive(2n), watchers.isAlive(3n)]).toEqual([64 + 1_000, false, true]);
+    expect([sum("alive"), watchers.isAlive(2n), watchers.isAlive(3n)]).toEqual([64 + 1_000, false, true]);
   });
 
   it("at most 64 watchers are notified per turn", async () => {
-    let told = 0;
+    let notifications = 0;
     const turns: number[] = [];
     class CountingClock extends ManualClock {
       override after(delayMs: number, run: () => void): Cancel {
         return super.after(delayMs, () => {
-          const before = told;
+          const before = notifications;
           run();
-          turns.push(told - before);
+          turns.push(notifications - before);
         });
       }
     }
     const clock = new CountingClock();
     const watchers = new LivenessNotifier(clock);
-    for (let nth = 0; nth < 1_000; nth += 1) watchers.add(() => (told += 1));
+    for (let nth = 0; nth < 1_000; nth += 1) watchers.add(() => (notifications += 1));
     for (const isAlive of [true, false]) {
       watchers.update(2n, isAlive);
       await clock.advance(1_000);
     }
-    expect([told, Math.max(...turns)]).toEqual([2_000, 64]);
+    expect([notifications, Math.max(...turns)]).toEqual([2_000, 64]);
   });
 
   /** Throws on endless timers, since a notification loop without a pause would block everything else. */
@@ -350,7 +351,7 @@ describe("notifications to a thousand groups", () => {
     #timers = 0;
     override after(delayMs: number, run: () => void): Cancel {
       this.#timers += 1;
-      if (this.#timers > 5_000) throw new Error("the timers do not come to an end");
+      if (this.#timers > 5_000) throw new Error("the timers never stop");
       return super.after(delayMs, run);
     }
   }
@@ -376,8 +377,8 @@ describe("notifications to a thousand groups", () => {
           };
           all.push(one);
           one.cancel = watchers.add((_, isAlive) => {
-            if (one.hasLeft) throw new Error("it has left");
-            if (isAlive === one.believes) throw new Error("it was known");
+            if (one.hasLeft) throw new Error("a removed watcher was notified");
+            if (isAlive === one.believes) throw new Error("a watcher was notified of an unchanged state");
             one.believes = isAlive;
             one.hasMissedLoss &&= isAlive;
           });
@@ -410,36 +411,38 @@ describe("notifications to a thousand groups", () => {
     clock.jump(3_600_000);
     for (const isAlive of [false, true, false, true, false, true]) watchers.update(2n, isAlive);
     await clock.advance(19);
-    expect(sum("lives")).toBe(64);
+    expect(sum("alive")).toBe(64);
   });
 
   it("late watchers are notified of losses, and removed watchers are not", async () => {
     const clock = new ManualClock();
     const watchers = new LivenessNotifier(clock);
-    const told: string[] = [];
+    const notifications: string[] = [];
     for (const id of [2n, 3n]) watchers.update(id, true);
     // This is more than one batch of watchers.
-    const cancels = Array.from({ length: 100 }, () => watchers.add((id) => told.push(`gone: ${id}`)));
-    watchers.add((id, isAlive) => told.push(`${id} ${isAlive ? "lives" : "is lost"}`));
+    const cancels = Array.from({ length: 100 }, () =>
+      watchers.add((id) => notifications.push(`gone: ${id}`)),
+    );
+    watchers.add((id, isAlive) => notifications.push(`${id} ${isAlive ? "alive" : "lost"}`));
     for (const cancel of cancels) cancel();
     for (const id of [2n, 3n]) watchers.update(id, false);
     await clock.stall(0);
-    expect(told).toEqual(["2 is lost", "3 is lost"]);
+    expect(notifications).toEqual(["2 lost", "3 lost"]);
   });
 
   it("a watcher may unsubscribe during a notification", async () => {
     const clock = new ManualClock();
     const watchers = new LivenessNotifier(clock);
-    const told: number[] = [];
+    const notifications: number[] = [];
     const cancels = [0, 1, 2].map((nth) =>
       watchers.add(() => {
-        told.push(nth);
+        notifications.push(nth);
         for (const cancel of cancels) cancel();
       }),
     );
     watchers.update(2n, true);
     await clock.advance(100);
-    expect(told).toEqual([0]);
+    expect(notifications).toEqual([0]);
   });
 });
 
@@ -474,11 +477,11 @@ describe("random events with two peers", () => {
     often(1, fc.record({ does: fc.constant("members" as const), ids: fc.subarray([2n, 3n]) })),
     often(1, fc.record({ does: fc.constant("watch" as const) })),
   );
-  type Sign = "tick" | "heard" | "responded" | "refused";
+  type Observation = "tick" | "heard" | "responded" | "refused";
 
   /** Returns whether both directions worked within the last four ticks, with no refused connection since the last response. */
-  function lives(history: readonly Sign[] = []): boolean {
-    const isRecent = (sign: Sign): boolean => {
+  function expectedAlive(history: readonly Observation[] = []): boolean {
+    const isRecent = (sign: Observation): boolean => {
       const at = history.lastIndexOf(sign);
       return at >= 0 && history.slice(at).filter((each) => each === "tick").length <= 4;
     };
@@ -489,8 +492,8 @@ describe("random events with two peers", () => {
   it("peers are alive while both directions work, and are probed when idle", async () => {
     const property = fc.asyncProperty(fc.array(step, { maxLength: 60, size: "max" }), async (steps) => {
       const clock = new ManualClock();
-      const histories = new Map<NodeId, Sign[]>();
-      const underWay = new Set<NodeId>();
+      const histories = new Map<NodeId, Observation[]>();
+      const inFlight = new Set<NodeId>();
       const sent = new Set<NodeId>();
       let members: readonly NodeId[] = [2n, 3n];
       const liveness = new ProcessLiveness({
@@ -498,26 +501,26 @@ describe("random events with two peers", () => {
         electionTimeoutMs: 1_000,
         peers: () => members,
         sendHeartbeat: (to) => {
-          expect(underWay.has(to), "one has no answer yet").toBe(false);
-          underWay.add(to);
+          expect(inFlight.has(to), "a probe is already in flight").toBe(false);
+          inFlight.add(to);
         },
       });
       let stopWatching: Cancel | undefined;
       const ticked = (): void => {
         for (const known of histories.keys()) if (!members.includes(known)) histories.delete(known);
-        for (const known of [...underWay]) if (!members.includes(known)) underWay.delete(known);
+        for (const known of [...inFlight]) if (!members.includes(known)) inFlight.delete(known);
         for (const member of members) {
           histories.set(member, [...(histories.get(member) ?? []), "tick"]);
-          expect(underWay.has(member) || sent.has(member), "it is asked").toBe(true);
+          expect(inFlight.has(member) || sent.has(member), "the member is probed").toBe(true);
         }
         sent.clear();
       };
-      for (const todo of steps) {
-        if (todo.does === "tick") {
+      for (const action of steps) {
+        if (action.does === "tick") {
           await clock.advance(250);
           if (stopWatching !== undefined) ticked();
-        } else if (todo.does === "members") members = todo.ids;
-        else if (todo.does === "watch") {
+        } else if (action.does === "members") members = action.ids;
+        else if (action.does === "watch") {
           if (stopWatching === undefined) {
             stopWatching = liveness.watch(() => undefined);
             await clock.settle();
@@ -525,21 +528,21 @@ describe("random events with two peers", () => {
           } else {
             stopWatching();
             stopWatching = undefined;
-            for (const all of [histories, underWay, sent]) all.clear();
+            for (const all of [histories, inFlight, sent]) all.clear();
             expect(clock.timerCount).toBe(0);
           }
         } else {
-          const { id } = todo;
+          const { id } = action;
           const history = histories.get(id);
-          const sign = todo.does === "failed" ? outcomes[todo.failure] : todo.does;
-          if (sign === "responded" || todo.does === "failed") underWay.delete(id);
-          if (sign === "disconnected" && lives(history)) underWay.delete(id);
+          const sign = action.does === "failed" ? outcomes[action.failure] : action.does;
+          if (sign === "responded" || action.does === "failed") inFlight.delete(id);
+          if (sign === "disconnected" && expectedAlive(history)) inFlight.delete(id);
           if (sign === "sent" && history !== undefined) sent.add(id);
           if (sign === "heard" || sign === "responded" || sign === "refused") history?.push(sign);
-          if (todo.does === "failed") liveness.failed(id, todo.failure);
-          else liveness[todo.does](id);
+          if (action.does === "failed") liveness.failed(id, action.failure);
+          else liveness[action.does](id);
         }
-        const expected = [2n, 3n].map((id) => lives(histories.get(id)));
+        const expected = [2n, 3n].map((id) => expectedAlive(histories.get(id)));
         expect([2n, 3n].map((id) => liveness.isAlive(id))).toEqual(expected);
       }
     });

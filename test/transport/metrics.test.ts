@@ -89,9 +89,9 @@ describe("metrics", () => {
     ["introduction", "objection"],
   ])("count a request whose %s does not satisfy %s", async (header, verify) => {
     const one = await startTestNode({ id: 1n, sending: { [header]: () => "folder-7" } });
-    const heard: string[] = [];
-    const reject = (id: bigint, said: string) => {
-      heard.push(`${id} ${said}`);
+    const received: string[] = [];
+    const reject = (id: bigint, text: string) => {
+      received.push(`${id} ${text}`);
       return "it has another data folder";
     };
     const two = await startTestNode({ id: 2n, receiving: { [verify]: reject } });
@@ -99,7 +99,7 @@ describe("metrics", () => {
     introduce(one, two);
     one.transport.send([append(1n, 2n, 1n)]);
     expect((await settled(one)).sendRaftMessage.failures).toEqual({ rejected: 1 });
-    expect(heard).toEqual(["1 folder-7"]);
+    expect(received).toEqual(["1 folder-7"]);
     expect(two.inbox.stepped).toEqual([]);
     expect(two.transport.metrics().rejectedRequests).toEqual({ PermissionDenied: 1 });
   });

@@ -27,10 +27,10 @@ async function startPeer(port = 0): Promise<Peer> {
   return { process: child, lines, port: Number(first?.replace("port ", "")) };
 }
 
-async function startSender(patienceMs: number): Promise<TestNode> {
-  const patience = { connectTimeoutMs: patienceMs, pingIntervalMs: patienceMs, pingTimeoutMs: patienceMs };
+async function startSender(timeoutMs: number): Promise<TestNode> {
+  const timeouts = { connectTimeoutMs: timeoutMs, pingIntervalMs: timeoutMs, pingTimeoutMs: timeoutMs };
   const limits = {
-    ...patience,
+    ...timeouts,
     backoffMinMs: 5,
     backoffMaxMs: 20,
     envelopeDeadlineMs: 20_000,

@@ -30,7 +30,7 @@ describe("a peer that restarts", () => {
     await sendUntilDelivered(one, two);
     const { port } = two.listener.address;
     await two.close();
-    const again = await start({ id: 2n, port, incarnation: "second life" });
+    const again = await start({ id: 2n, port, incarnation: "second incarnation" });
     await sendUntilDelivered(one, again);
     expect(one.transport.metrics().peers[0]?.connected).toBe(true);
   });
@@ -51,7 +51,7 @@ describe("a peer that restarts", () => {
     wire.freeze();
     one.transport.send([append(1n, 2n, 1n)]);
     expect(one.transport.metrics().peers[0]?.inFlight).toBe(1);
-    const successor = await start({ id: 2n, incarnation: "second life" });
+    const successor = await start({ id: 2n, incarnation: "second incarnation" });
     successor.transport.setMembers(new Map([[1n, one.address]]));
     await sendUntilDelivered(successor, one);
     await one.inbox.until((inbox) => inbox.unreachable.includes(2n));
@@ -67,7 +67,7 @@ describe("a peer that restarts", () => {
     const wire = await wireTo(two.listener.address.port);
     onTestFinished(() => wire.close());
     one.transport.setMembers(new Map([[2n, `127.0.0.1:${wire.port}`]]));
-    one.transport.observeIncarnation(2n, "first life");
+    one.transport.observeIncarnation(2n, "first incarnation");
     for (const name of ["s-1", "s-2"]) one.snapshots.bodies.set(name, new Uint8Array(600_000));
     let hasBegun = false;
     let release = (): void => {};
@@ -81,7 +81,7 @@ describe("a peer that restarts", () => {
     await expect.poll(() => hasBegun, { interval: 1 }).toBe(true);
     two.snapshots.beforeWrite = () => {};
     wire.loseFarEnds();
-    one.transport.observeIncarnation(2n, "second life");
+    one.transport.observeIncarnation(2n, "second incarnation");
     await one.inbox.until(({ snapshotReports }) => snapshotReports.length === 1);
     one.transport.send([snapshotMessage(1n, 2n, "s-2", 600_000)]);
     await one.inbox.until(({ snapshotReports }) => snapshotReports.length === 2);
@@ -110,7 +110,7 @@ describe("a peer that restarts", () => {
     const one = await start({ id: 1n, limits: { backoffMinMs: 60_000, backoffMaxMs: 60_000 } });
     const two = await start({ id: 2n });
     let isThere = false;
-    const door = await rawServer((socket) => {
+    const proxy = await rawServer((socket) => {
       if (!isThere) {
         socket.destroy();
         return;
@@ -118,8 +118,8 @@ describe("a peer that restarts", () => {
       const inner = connect(two.listener.address.port, "127.0.0.1").on("error", () => {});
       socket.pipe(inner).pipe(socket);
     });
-    onTestFinished(() => door.close());
-    one.transport.setMembers(new Map([[2n, `127.0.0.1:${door.port}`]]));
+    onTestFinished(() => proxy.close());
+    one.transport.setMembers(new Map([[2n, `127.0.0.1:${proxy.port}`]]));
     one.transport.send([heartbeat(1n, 2n)]);
     await one.inbox.until(({ unreachable }) => unreachable.length === 1);
     isThere = true;
@@ -192,9 +192,9 @@ describe("peer addresses", () => {
 
   it("the number of learned addresses is bounded", async () => {
     const one = await start({ id: 1n, limits: { maxLearnedAddresses: 3 } });
-    const stranger = await start({ id: 10n });
+    const outsider = await start({ id: 10n });
     for (let id = 10n; id < 20n; id += 1n) {
-      one.transport.learnAddress(id, stranger.address);
+      one.transport.learnAddress(id, outsider.address);
       one.transport.send([heartbeat(1n, id)]);
     }
     expect(one.transport.metrics().peers.map((peer) => peer.id)).toEqual([17n, 18n, 19n]);

@@ -56,12 +56,12 @@ describe("mutual TLS", () => {
 
   it("rejects a peer of another authority, and one without a certificate", async () => {
     const two = await start({ id: 2n, identity: () => authority.issue("node-2") });
-    const stranger = await start({
+    const outsider = await start({
       id: 1n,
       identity: () => ({ ...otherAuthority.issue("node-1"), ca: authority.certificate }),
     });
-    introduce(stranger, two);
-    expect(await failureOfSending(stranger)).toMatch(/unknown ca|certificate/i);
+    introduce(outsider, two);
+    expect(await failureOfSending(outsider)).toMatch(/unknown ca|certificate/i);
     const nameless = connectTls({
       host: "127.0.0.1",
       port: two.listener.address.port,

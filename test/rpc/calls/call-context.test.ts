@@ -7,7 +7,7 @@ import { KvService } from "../../../src/gen/service_pb.js";
 import { CallContext, type CallContextInit } from "../../../src/rpc/calls/call-context.js";
 import { connectionOf } from "../../../src/rpc/calls/connection.js";
 import { MAX_31_BITS } from "../../../src/rpc/limits.js";
-import { nearStream } from "../support/streams.js";
+import { inMemoryStream } from "../support/streams.js";
 
 beforeEach(() => void vi.useFakeTimers({ toFake: ["setTimeout", "clearTimeout", "performance"] }));
 afterEach(() => void vi.useRealTimers());
@@ -15,7 +15,7 @@ afterEach(() => void vi.useRealTimers());
 const CLOSING = new ConnectError("this node is shutting down", Code.Unavailable);
 
 function open(init: Partial<CallContextInit> = {}) {
-  const { stream } = nearStream();
+  const { stream } = inMemoryStream();
   const shutdown = new AbortController();
   const context = new CallContext({
     method: KvService.method.get,
@@ -30,10 +30,10 @@ function open(init: Partial<CallContextInit> = {}) {
   return { context, stream, shutdown };
 }
 
-type Scene = ReturnType<typeof open>;
+type Fixture = ReturnType<typeof open>;
 
-const ENDINGS: readonly (readonly [string, (scene: Scene) => void, Code])[] = [
-  ["its client leaves", ({ stream }) => stream.close(), Code.Canceled],
+const ENDINGS: readonly (readonly [string, (fixture: Fixture) => void, Code])[] = [
+  ["its client disconnects", ({ stream }) => stream.close(), Code.Canceled],
   ["the node closes", ({ shutdown }) => shutdown.abort(CLOSING), Code.Unavailable],
 ];
 
@@ -76,28 +76,31 @@ test("values and headers set on a context persist and are not shared", () => {
 });
 
 test.each(ENDINGS)("the signal and the remaining listeners of a call fire when %s", (_, end, code) => {
-  const scene = open();
-  const { ending, signal } = scene.context;
-  const told: string[] = [];
-  ending.onEnd(() => told.push("who listens"));
-  ending.onEnd(() => told.push("who has stopped"))();
+  const fixture = open();
+  const { ending, signal } = fixture.context;
+  const notifications: string[] = [];
+  ending.onEnd(() => notifications.push("subscribed"));
+  ending.onEnd(() => notifications.push("unsubscribed"))();
   expect(ending.hasEnded).toBe(false);
-  end(scene);
-  expect({ told, hasEnded: ending.hasEnded }).toEqual({ told: ["who listens"], hasEnded: true });
+  end(fixture);
+  expect({ notifications, hasEnded: ending.hasEnded }).toEqual({
+    notifications: ["subscribed"],
+    hasEnded: true,
+  });
   expect(signal.reason).toMatchObject({ code });
 });
 
 test.each(ENDINGS)("a signal that is first read after %s is already aborted", (_, end, code) => {
-  const scene = open();
-  end(scene);
-  expect(scene.context.hasEnded).toBe(true);
-  expect(scene.context.signal.reason).toMatchObject({ code });
+  const fixture = open();
+  end(fixture);
+  expect(fixture.context.hasEnded).toBe(true);
+  expect(fixture.context.signal.reason).toMatchObject({ code });
 });
 
 test("shutdown takes precedence over cancellation as the abort reason", () => {
-  const scene = open();
-  for (const [, end] of ENDINGS) end(scene);
-  expect(scene.context.signal.reason).toBe(CLOSING);
+  const fixture = open();
+  for (const [, end] of ENDINGS) end(fixture);
+  expect(fixture.context.signal.reason).toBe(CLOSING);
 });
 
 test.each([

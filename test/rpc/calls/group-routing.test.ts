@@ -18,8 +18,8 @@ import { http1OnSharedPort, listenHttp2 } from "../../../src/transport/listeners
 import { propertyRuns } from "../../support/property.js";
 import { RecordingLogger } from "../../transport/support/doubles.js";
 import { exchangeOn, sessionTo } from "../support/loopback.js";
-import { GATEWAY, openOnHttp1, openOnHttp2 } from "../support/ways.js";
-import { nearNode } from "./near-node.js";
+import { GATEWAY, openOnHttp1, openOnHttp2 } from "../support/protocols.js";
+import { inMemoryNode } from "./in-memory-node.js";
 
 /** A store that responds with its own name. */
 const storeOf =
@@ -80,12 +80,12 @@ async function outcome(work: Promise<string>): Promise<string> {
 
 function unary(transport: Transport, group?: string): Promise<string> {
   const headers = group === undefined ? {} : { "raft-group": group };
-  const answer = createClient(KvService, transport).get({ key: "a" }, { headers });
-  return outcome(answer.then(({ value }) => Buffer.from(value).toString()));
+  const response = createClient(KvService, transport).get({ key: "a" }, { headers });
+  return outcome(response.then(({ value }) => Buffer.from(value).toString()));
 }
 
 describe("a unary call", () => {
-  it.each([...dials, ["a stream that many share", overExchange] as const])(
+  it.each([...dials, ["a shared stream", overExchange] as const])(
     "is routed to its group's handlers: %s",
     async (_, dial) => {
       const { baseUrl } = await setUp();
@@ -123,13 +123,13 @@ describe("a unary call", () => {
 });
 
 it("group routes share the process's guard and limits, and its routes win for group 0", async () => {
-  const ofGroup = storeOf("the group's");
-  const { open } = nearNode({
+  const ofGroup = storeOf("the group's value");
+  const { open } = inMemoryNode({
     selectRoutes: selectByGroup(storeOf("own"), () => ofGroup),
     maxBytes: 20,
     maxResponseBytes: 100,
     guard: ({ authorization }) => {
-      if (authorization === undefined) throw new ConnectError("who are you?", Code.Unauthenticated);
+      if (authorization === undefined) throw new ConnectError("unknown caller", Code.Unauthenticated);
       return undefined;
     },
   });
@@ -139,8 +139,8 @@ it("group routes share the process's guard and limits, and its routes win for gr
   expect(await ask({ "raft-group": "0", token: "a" })).toContain("own");
   const inJson = await open({ path: "/json/get", type: "application/json" }, { token: "a" }).finish();
   expect(inJson.body).toContain(btoa("own"));
-  expect(await ask({ "raft-group": "7", token: "a" })).toContain("the group's");
-  expect(await ask({ "raft-group": "7" })).toContain("who are you?");
+  expect(await ask({ "raft-group": "7", token: "a" })).toContain("the group's value");
+  expect(await ask({ "raft-group": "7" })).toContain("unknown caller");
   expect(await ask({ "raft-group": "7", token: "a" }, "x".repeat(21))).toContain("readMaxBytes 20");
 });
 
@@ -164,23 +164,25 @@ describe.each(["1.1", "2"])("a JSON call over HTTP/%s", (http) => {
     onTestFinished(() => session.destroy());
     const ask = async (path: string, group?: string): Promise<string> => {
       const headers = group === undefined ? {} : { "raft-group": group };
-      const way = { path, type: "application/json" };
+      const protocol = { path, type: "application/json" };
       const call =
         http === "2"
-          ? openOnHttp2(session, way, headers)
-          : openOnHttp1(Number(new URL(baseUrl).port), way, headers);
+          ? openOnHttp2(session, protocol, headers)
+          : openOnHttp1(Number(new URL(baseUrl).port), protocol, headers);
       call.request.end("{}");
-      const { status, body } = await call.answer;
+      const { status, body } = await call.response;
       return `${status} ${Buffer.concat(await body.toArray())}`;
     };
-    for (const [group, answers] of [
+    for (const [group, responses] of [
       [undefined, "0"],
       ["0", "0"],
       ["7", "7"],
       ["8", "8"],
     ] as const) {
-      expect(await ask("/json/get", group)).toContain(Buffer.from(answers).toString("base64"));
-      expect(await ask("/json/watch", group)).toContain(answers === "0" ? "{}" : `"revision":"${answers}"`);
+      expect(await ask("/json/get", group)).toContain(Buffer.from(responses).toString("base64"));
+      expect(await ask("/json/watch", group)).toContain(
+        responses === "0" ? "{}" : `"revision":"${responses}"`,
+      );
     }
     for (const path of GATEWAY.keys())
       expect(await ask(path, "9")).toMatch(/^404 .*group 9 is not open here/);

@@ -9,20 +9,20 @@ import { Lease } from "../../../src/gen/etcd/rpc_pb.js";
 import { KvService } from "../../../src/gen/service_pb.js";
 import { http1OnSharedPort, listenHttp2 } from "../../../src/transport/listeners.js";
 import { onLoopback } from "../support/loopback.js";
-import { GATEWAY, openOnHttp1, openOnHttp2 } from "../support/ways.js";
-import { type NearNodeOptions, nearNode, settle } from "./near-node.js";
+import { GATEWAY, openOnHttp1, openOnHttp2 } from "../support/protocols.js";
+import { type InMemoryNodeOptions, inMemoryNode, settle } from "./in-memory-node.js";
 
 /** Large enough to be worth compressing. */
 const VALUE = Buffer.alloc(4_096, "v");
-const SERVED = { status: 200, answer: { value: VALUE.toString("base64") }, keys: ["k"] };
-const refused = (status: number, words: string) => ({
+const SERVED = { status: 200, response: { value: VALUE.toString("base64") }, keys: ["k"] };
+const refused = (status: number, wording: string) => ({
   status,
   keys: [],
-  answer: expect.objectContaining({ message: expect.stringContaining(words) }),
+  response: expect.objectContaining({ message: expect.stringContaining(wording) }),
 });
 
 interface Case {
-  readonly what: string;
+  readonly label: string;
   readonly headers?: Readonly<Record<string, string>>;
   readonly body?: object;
   readonly expected: object;
@@ -30,18 +30,18 @@ interface Case {
 
 const CASES: readonly Case[] = [
   {
-    what: "accepts compressed answers, as most HTTP libraries do",
+    label: "accepts compressed responses, as most HTTP libraries do",
     headers: { "accept-encoding": "gzip, deflate, br" },
     expected: SERVED,
   },
-  { what: "has a field of a later version", body: { key: "k", later: 1 }, expected: SERVED },
+  { label: "has a field of a later version", body: { key: "k", later: 1 }, expected: SERVED },
   {
-    what: "has a deadline that is none",
+    label: "has an invalid deadline",
     headers: { "grpc-timeout": "1week" },
     expected: refused(400, "1week"),
   },
   {
-    what: "is too large",
+    label: "is too large",
     body: { key: "k".repeat(30_000) },
     expected: refused(429, "larger than configured readMaxBytes"),
   },
@@ -66,16 +66,17 @@ async function ask(http: "1.1" | "2", { headers, body = { key: "k" } }: Pick<Cas
     session?.destroy();
     await listener.close();
   });
-  const way = { path: "/json/get", type: "application/json" };
-  const call = session === undefined ? openOnHttp1(port, way, headers) : openOnHttp2(session, way, headers);
+  const protocol = { path: "/json/get", type: "application/json" };
+  const call =
+    session === undefined ? openOnHttp1(port, protocol, headers) : openOnHttp2(session, protocol, headers);
   call.request.end(JSON.stringify(body));
-  const { status, body: said } = await call.answer;
-  const answer: unknown = JSON.parse(await text(said));
-  return { status, answer, keys };
+  const { status, body: wording } = await call.response;
+  const response: unknown = JSON.parse(await text(wording));
+  return { status, response, keys };
 }
 
 test.each(CASES.flatMap((each) => (["1.1", "2"] as const).map((http) => ({ ...each, http }))))(
-  "handles a request that $what, on HTTP/$http",
+  "handles a request that $label, on HTTP/$http",
   async ({ http, expected, ...request }) => {
     expect(await ask(http, request)).toEqual(expected);
   },
@@ -98,8 +99,8 @@ const GET = { path: "/json/get", type: "application/json" };
 const WATCH = { ...GET, path: "/json/watch" };
 const HEADERS = { "content-type": "application/json", "cache-control": "no-store" };
 
-const nodeOf = (store: Partial<ServiceImpl<typeof KvService>>, options: NearNodeOptions = {}) =>
-  nearNode({ routes: (router) => router.service(KvService, store), ...options });
+const nodeOf = (store: Partial<ServiceImpl<typeof KvService>>, options: InMemoryNodeOptions = {}) =>
+  inMemoryNode({ routes: (router) => router.service(KvService, store), ...options });
 
 describe("a unary call", () => {
   const echo = () => nodeOf({ get: ({ key }) => ({ value: Buffer.from(key), modRevision: 7n }) });
@@ -119,7 +120,7 @@ describe("a unary call", () => {
     "keeps every digit of the JSON number %s",
     async (id) => {
       const { leaseGrant } = Lease.method;
-      const { open } = nearNode({
+      const { open } = inMemoryNode({
         gateway: new Map([[GET.path, leaseGrant]]),
         routes: (router) => router.rpc(leaseGrant, ({ ID }) => ({ ID })),
       });
@@ -130,7 +131,7 @@ describe("a unary call", () => {
 
   test("keeps a large number in a google.protobuf.Struct numeric", async () => {
     const method = { ...KvService.method.get, input: StructSchema, output: StructSchema };
-    const { open } = nearNode({ routes: (router) => router.rpc(method, (request) => request) });
+    const { open } = inMemoryNode({ routes: (router) => router.rpc(method, (request) => request) });
     expect((await open(GET).finish('{"a":9007199254740994}')).body).toBe('{"a":9007199254740994}');
   });
 
@@ -162,11 +163,11 @@ describe("a unary call", () => {
   });
 
   test("an asynchronous guard rejects a call before its body is complete", async () => {
-    const guard = () => Promise.reject(new ConnectError("who are you?", Code.Unauthenticated));
-    const { stream, heard } = nodeOf({}, { guard }).open(GET);
+    const guard = () => Promise.reject(new ConnectError("unknown caller", Code.Unauthenticated));
+    const { stream, received } = nodeOf({}, { guard }).open(GET);
     stream.take(Buffer.from("{"));
     await settle();
-    expect(heard.headers).toMatchObject([{ ":status": "401" }]);
+    expect(received.headers).toMatchObject([{ ":status": "401" }]);
   });
 
   test("logs an unexpected error from outside the handler", async () => {
@@ -202,20 +203,20 @@ describe("a stream", () => {
 
   test("responds to each streamed request as soon as it is complete", async () => {
     const { leaseKeepAlive } = Lease.method;
-    const { open } = nearNode({
+    const { open } = inMemoryNode({
       gateway: new Map([[WATCH.path, leaseKeepAlive]]),
       routes: (router) =>
         router.rpc(leaseKeepAlive, async function* (requests) {
           for await (const { ID } of requests) yield { ID };
         }),
     });
-    const { stream, heard, finish } = open(WATCH);
+    const { stream, received, finish } = open(WATCH);
     stream.take(Buffer.from('{"ID":1}{"ID"'));
-    await expect.poll(() => heard.body, { interval: 1 }).toBe('{"result":{"ID":"1"}}\n');
+    await expect.poll(() => received.body, { interval: 1 }).toBe('{"result":{"ID":"1"}}\n');
     expect((await finish(":2}")).body).toBe('{"result":{"ID":"1"}}\n{"result":{"ID":"2"}}\n');
   });
 
-  test.each(["reads on", "leaves"])("applies backpressure until a stalled client %s", async (does) => {
+  test.each(["resumes reading", "leaves"])("applies backpressure until a stalled client %s", async (does) => {
     const MANY = 30;
     const events = [{ entry: { value: Buffer.alloc(30_000) } }];
     const made = { count: 0, isOver: false };

@@ -9,7 +9,7 @@ import { describe, expect, test } from "vitest";
 import { KvService } from "../../../src/gen/service_pb.js";
 import { connectionOfRequest } from "../../../src/rpc/adapters/pages.js";
 import { FrameReader } from "../../../src/rpc/wire/message-frames.js";
-import { CALLER, nearNode, wordsOf } from "./near-node.js";
+import { CALLER, inMemoryNode, textOf } from "./in-memory-node.js";
 
 const PAGE = { path: "/page?a=1", type: "text/plain" };
 const GET = "/raftnode.v1.KvService/Get";
@@ -20,7 +20,7 @@ test.each([
   [{ host: "own.name" }, "own.name"],
 ])("a page handler gets the whole request and sends its whole response: %j", async (shown, host) => {
   const asked: unknown[] = [];
-  const { open } = nearNode({
+  const { open } = inMemoryNode({
     fallback: async (request, response) => {
       const { method, url, headers, socket }: Pick<IncomingMessage, "method" | "url" | "headers" | "socket"> =
         request;
@@ -34,11 +34,11 @@ test.each([
         isEncrypted: "encrypted" in socket && socket.encrypted,
         connection: connectionOfRequest(request),
       });
-      response.writeHead(418, { "x-answer": "1" });
+      response.writeHead(418, { "x-response": "1" });
       response.end("tea");
     },
   });
-  const heard = await open(PAGE, { ":method": "PUT", "x-asked": "1", ...shown }).finish("coffee");
+  const received = await open(PAGE, { ":method": "PUT", "x-asked": "1", ...shown }).finish("coffee");
   expect(asked).toMatchObject([
     {
       method: "PUT",
@@ -50,8 +50,8 @@ test.each([
       connection: { remoteAddress: CALLER.remoteAddress },
     },
   ]);
-  expect(heard).toMatchObject({
-    headers: [{ ":status": "418", "x-answer": "1" }],
+  expect(received).toMatchObject({
+    headers: [{ ":status": "418", "x-response": "1" }],
     body: "tea",
     ends: ["with data"],
   });
@@ -60,7 +60,7 @@ test.each([
 test.each(["before", "within"])(
   "a page handler that aborts %s its response resets with INTERNAL_ERROR",
   async (when) => {
-    const { open } = nearNode({
+    const { open } = inMemoryNode({
       fallback: (_, response: Writable) => {
         if (when === "before") response.destroy();
         else response.write("the beginning", () => setImmediate(() => response.destroy()));
@@ -71,7 +71,7 @@ test.each(["before", "within"])(
 );
 
 test("a page handler that throws mid-response causes no second response", async () => {
-  const { open } = nearNode({
+  const { open } = inMemoryNode({
     fallback: (_, response) => {
       response.writeHead(200);
       setImmediate(() => response.end("the page"));
@@ -82,7 +82,7 @@ test("a page handler that throws mid-response causes no second response", async 
 });
 
 test("an unknown path gets 404 and logs no warning", async () => {
-  const { open, logger } = nearNode({ routes: (router) => router.service(KvService, {}) });
+  const { open, logger } = inMemoryNode({ routes: (router) => router.service(KvService, {}) });
   expect(await open(PAGE).finish()).toMatchObject({
     headers: [{ ":status": "404", "content-type": TEXT }],
     body: expect.stringContaining("no such path"),
@@ -91,7 +91,7 @@ test("an unknown path gets 404 and logs no warning", async () => {
 });
 
 test("the end-of-stream error of a rejected stream may contain non-ASCII text", async () => {
-  const call = nearNode().open({ path: GET, type: "application/connect+json" }, { "raft-group": "fünf" });
+  const call = inMemoryNode().open({ path: GET, type: "application/connect+json" }, { "raft-group": "fünf" });
   const frames = [...new FrameReader(1_000).push(Buffer.from((await call.finish()).body, "latin1"))];
   expect(frames.map(({ flags, body }) => [flags, endStreamFromJson(body).error?.rawMessage])).toEqual([
     [endStreamFlag, expect.stringContaining('not "fünf"')],
@@ -99,7 +99,7 @@ test("the end-of-stream error of a rejected stream may contain non-ASCII text", 
 });
 
 test("the host header is used when :authority is missing", async () => {
-  const { open } = nearNode({
+  const { open } = inMemoryNode({
     routes: (router) => router.rpc(KvService.method.get, (_, { url }) => ({ value: Buffer.from(url) })),
   });
   const call = open(
@@ -110,19 +110,19 @@ test("the host header is used when :authority is missing", async () => {
 });
 
 test("a stream is served even if its :authority is malformed", async () => {
-  const { open } = nearNode({
+  const { open } = inMemoryNode({
     routes: (router) => router.rpc(KvService.method.watch, async function* () {}),
   });
-  const way = { path: "/raftnode.v1.KvService/Watch", type: "application/grpc" };
-  const heard = await open(way, { ":authority": "10.0.0.1:1%2C10.0.0.2:1" }).finish(Buffer.alloc(5));
-  expect(wordsOf(heard)).toContain('"grpc-status":"0"');
+  const protocol = { path: "/raftnode.v1.KvService/Watch", type: "application/grpc" };
+  const received = await open(protocol, { ":authority": "10.0.0.1:1%2C10.0.0.2:1" }).finish(Buffer.alloc(5));
+  expect(textOf(received)).toContain('"grpc-status":"0"');
 });
 
 describe.each(["2", "1.1"] as const)("a call on HTTP/%s", (http) => {
-  const words = "group 9 is not open here";
+  const text = "group 9 is not open here";
   const inHeaders = {
     "grpc-status": "5",
-    "grpc-message": words,
+    "grpc-message": text,
     "grpc-status-details-bin": expect.any(String),
   };
 
@@ -144,10 +144,10 @@ describe.each(["2", "1.1"] as const)("a call on HTTP/%s", (http) => {
       /^\{"code":"not_found".*"details"/,
     ],
   ])("a %s call to a group that is not open fails in its own protocol", async (type, headers, body) => {
-    const heard = await nearNode().open({ http, path: GET, type }, { "raft-group": "9" }).finish();
-    expect(heard).toMatchObject({ headers: [headers], body: expect.stringMatching(body) });
+    const received = await inMemoryNode().open({ http, path: GET, type }, { "raft-group": "9" }).finish();
+    expect(received).toMatchObject({ headers: [headers], body: expect.stringMatching(body) });
     // gRPC reads a status from the headers only if they end the stream.
-    if (http === "2") expect(heard.ends).toEqual([heard.body === "" ? "with headers" : "with data"]);
+    if (http === "2") expect(received.ends).toEqual([received.body === "" ? "with headers" : "with data"]);
   });
 
   test.each([
@@ -155,11 +155,11 @@ describe.each(["2", "1.1"] as const)("a call on HTTP/%s", (http) => {
     ["application/grpc-web+proto", /"grpc-status":"12"/],
     ["application/connect+proto", /":status":"404"/],
   ])("an unknown method is unimplemented for a client that sends %s", async (type, status) => {
-    expect(wordsOf(await nearNode().open({ http, path: "/a.B/C", type }).finish())).toMatch(status);
+    expect(textOf(await inMemoryNode().open({ http, path: "/a.B/C", type }).finish())).toMatch(status);
   });
 
   test.each([GET, "/json/get"])("the query string is ignored when routing %s", async (path) => {
-    const { open } = nearNode({
+    const { open } = inMemoryNode({
       routes: (router) => router.rpc(KvService.method.get, () => ({ found: true })),
     });
     const { body } = await open({ http, path: `${path}?a=1?b`, type: "application/json" }).finish("{}");

@@ -8,8 +8,8 @@ import { KvService } from "../../../src/gen/service_pb.js";
 import { type CallGuard, UNAUTHENTICATED } from "../../../src/rpc/calls/call-guard.js";
 import { EXCHANGE_PATH, encodeRequest } from "../../../src/rpc/exchange/exchange-codec.js";
 import { framed } from "../../../src/rpc/wire/message-frames.js";
-import { WAYS, type Way } from "../support/ways.js";
-import { nearNode, settle, wordsOf } from "./near-node.js";
+import { PROTOCOLS, type Protocol } from "../support/protocols.js";
+import { inMemoryNode, settle, textOf } from "./in-memory-node.js";
 
 const GET = "/raftnode.v1.KvService/Get";
 const EXHAUSTED = /resource_exhausted|(grpc-status|code)\W+8|larger than configured|too many fields/;
@@ -25,10 +25,10 @@ function nodeWith(guard?: CallGuard, maxBytes = 100_000) {
     });
     router.rpc(KV.method.txn, () => ({ succeeded: served.push("txn") > 0 }));
   };
-  return { ...nearNode({ routes, guard, maxBytes }), served };
+  return { ...inMemoryNode({ routes, guard, maxBytes }), served };
 }
 
-function bodyOf({ path, type }: Way, binary: Buffer, json: string): Buffer {
+function bodyOf({ path, type }: Protocol, binary: Buffer, json: string): Buffer {
   if (path === EXCHANGE_PATH) {
     return Buffer.concat(encodeRequest([{ id: 1, path: GET, headers: {}, body: binary, timeoutMs: 0 }], []));
   }
@@ -42,27 +42,27 @@ const LARGE = [
   `{"unknown":"${"x".repeat(16_384)}"}`,
 ] as const;
 
-describe.each(WAYS)("%s", (_, way) => {
+describe.each(PROTOCOLS)("%s", (_, protocol) => {
   test("rejects an unknown caller without decoding its request", async () => {
     const { open } = nodeWith(() => {
       throw new ConnectError("unknown caller", Code.Unauthenticated);
     });
-    const malformed = bodyOf(way, Buffer.from([0xff]), "{x}");
-    expect(wordsOf(await open(way).finish(malformed))).toContain("unknown caller");
+    const malformed = bodyOf(protocol, Buffer.from([0xff]), "{x}");
+    expect(textOf(await open(protocol).finish(malformed))).toContain("unknown caller");
   });
 
   test("accepts only small requests for a method that needs no credentials", async () => {
     const [login, other] = [nodeWith(() => UNAUTHENTICATED), nodeWith()];
-    await other.open(way).finish(bodyOf(way, ...LARGE));
-    expect(wordsOf(await login.open(way).finish(bodyOf(way, ...LARGE)))).toMatch(EXHAUSTED);
+    await other.open(protocol).finish(bodyOf(protocol, ...LARGE));
+    expect(textOf(await login.open(protocol).finish(bodyOf(protocol, ...LARGE)))).toMatch(EXHAUSTED);
     expect([login.served.length, other.served.length]).toEqual([0, 1]);
   });
 
   test("rejects a request with too many fields before decoding it", async () => {
     const { open, served } = nodeWith();
     const nested = `{"unknown":${"[".repeat(20_000)}${"]".repeat(20_000)}}`;
-    const body = bodyOf(way, Buffer.alloc(60_000, Buffer.from([0xf8, 0x07, 0])), nested);
-    expect(wordsOf(await open(way).finish(body))).toContain("too many fields");
+    const body = bodyOf(protocol, Buffer.alloc(60_000, Buffer.from([0xf8, 0x07, 0])), nested);
+    expect(textOf(await open(protocol).finish(body))).toContain("too many fields");
     expect(served).toEqual([]);
   });
 });
@@ -73,13 +73,13 @@ test.each([
   ["as numbers", [0x08, 0]],
 ])("rejects too many empty comparisons when they are tagged %s", async (_, field) => {
   const call = nodeWith().open({ path: "/etcdserverpb.KV/Txn", type: "application/proto" });
-  expect(wordsOf(await call.finish(Buffer.alloc(8_000, Buffer.from(field))))).toContain("too many fields");
+  expect(textOf(await call.finish(Buffer.alloc(8_000, Buffer.from(field))))).toContain("too many fields");
 });
 
 test("a compressed login may not expand beyond the small limit", async () => {
   const { open, served } = nodeWith(() => UNAUTHENTICATED);
   const call = open({ path: GET, type: "application/proto" }, { "content-encoding": "gzip" });
-  expect(wordsOf(await call.finish(gzipSync(LARGE[0])))).toMatch(EXHAUSTED);
+  expect(textOf(await call.finish(gzipSync(LARGE[0])))).toMatch(EXHAUSTED);
   expect(served).toEqual([]);
 });
 
@@ -104,5 +104,5 @@ test("an exchange ends when a call has too many headers", async () => {
   const headers = Object.fromEntries(Array.from({ length: 10_000 }, (_, nth) => [`h${nth}`, ""]));
   const calls = encodeRequest([{ id: 1, path: GET, headers, body: Buffer.alloc(0), timeoutMs: 0 }], []);
   const call = nodeWith().open({ path: EXCHANGE_PATH, type: "application/connect+proto" });
-  expect(wordsOf(await call.finish(Buffer.concat(calls)))).toContain("headers of a call exceed");
+  expect(textOf(await call.finish(Buffer.concat(calls)))).toContain("headers of a call exceed");
 });

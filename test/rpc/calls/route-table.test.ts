@@ -8,8 +8,8 @@ import { describe, expect, test, vi } from "vitest";
 import { GetRequestSchema, KvService } from "../../../src/gen/service_pb.js";
 import type { CallGuard } from "../../../src/rpc/calls/call-guard.js";
 import type { Routes } from "../../../src/rpc/calls/routing.js";
-import { WAYS } from "../support/ways.js";
-import { nearNode, wordsOf } from "./near-node.js";
+import { PROTOCOLS } from "../support/protocols.js";
+import { inMemoryNode, textOf } from "./in-memory-node.js";
 
 type Own = Partial<UniversalHandlerOptions>;
 
@@ -21,9 +21,9 @@ const FIELD_BYTES = 2;
 const requestOf = (bytes: number) =>
   toBinary(GetRequestSchema, create(GetRequestSchema, { key: "k".repeat(bytes - FIELD_BYTES) }));
 
-const REGISTERED: Readonly<Record<string, (answer: () => object, own: Own) => Routes>> = {
-  "as a service": (answer, own) => (router) => router.service(KvService, { get: answer }, own),
-  "as a method": (answer, own) => (router) => router.rpc(get, answer, own),
+const REGISTERED: Readonly<Record<string, (response: () => object, own: Own) => Routes>> = {
+  "as a service": (response, own) => (router) => router.service(KvService, { get: response }, own),
+  "as a method": (response, own) => (router) => router.rpc(get, response, own),
 };
 
 describe.each(Object.entries(REGISTERED))("a route registered %s", (_, routesOf) => {
@@ -34,10 +34,10 @@ describe.each(Object.entries(REGISTERED))("a route registered %s", (_, routesOf)
     [{ readMaxBytes: 20, writeMaxBytes: 30, interceptors: [] }, 20, 30],
   ])("options %j limit requests to %i bytes and responses to %i", async (own, read, written) => {
     for (const http of ["2", "1.1"] as const) {
-      const ask = async (requestBytes: number, answerBytes: number) => {
-        const routes = routesOf(() => ({ value: Buffer.alloc(answerBytes - FIELD_BYTES) }), own);
-        const call = nearNode({ routes, maxBytes: 50 }).open({ ...BINARY, http });
-        return wordsOf(await call.finish(requestOf(requestBytes)));
+      const ask = async (requestBytes: number, responseBytes: number) => {
+        const routes = routesOf(() => ({ value: Buffer.alloc(responseBytes - FIELD_BYTES) }), own);
+        const call = inMemoryNode({ routes, maxBytes: 50 }).open({ ...BINARY, http });
+        return textOf(await call.finish(requestOf(requestBytes)));
       };
       expect(await ask(read, written)).toContain('":status":"200"');
       expect(await ask(read + 1, written)).toMatch(new RegExp(`resource_exhausted.*readMaxBytes ${read}`));
@@ -57,12 +57,12 @@ describe.each(Object.entries(REGISTERED))("a route registered %s", (_, routesOf)
           return next(request);
         },
     );
-    const answer = () => {
+    const response = () => {
       passed.push("handler");
       return {};
     };
-    const { open } = nearNode({
-      routes: routesOf(answer, { interceptors, readMaxBytes: 100 }),
+    const { open } = inMemoryNode({
+      routes: routesOf(response, { interceptors, readMaxBytes: 100 }),
       guard: () => ({
         authorizeRequest: () => void passed.push("guard"),
         onWithdrawn: () => () => undefined,
@@ -73,8 +73,8 @@ describe.each(Object.entries(REGISTERED))("a route registered %s", (_, routesOf)
   });
 
   test("can require Connect's version header", async () => {
-    const { open } = nearNode({ routes: routesOf(() => ({}), { requireConnectProtocolHeader: true }) });
-    expect(wordsOf(await open(BINARY).finish())).toContain("missing required header");
+    const { open } = inMemoryNode({ routes: routesOf(() => ({}), { requireConnectProtocolHeader: true }) });
+    expect(textOf(await open(BINARY).finish())).toContain("missing required header");
   });
 });
 
@@ -85,18 +85,21 @@ test.each([
   async function* watch() {
     yield { revision: 2n ** 60n };
   }
-  const { open } = nearNode({ routes: (router) => router.rpc(KvService.method.watch, watch, own), maxBytes });
+  const { open } = inMemoryNode({
+    routes: (router) => router.rpc(KvService.method.watch, watch, own),
+    maxBytes,
+  });
   const ask = async (bytes: number) => {
     const call = open({ path: "/raftnode.v1.KvService/Watch", type: "application/grpc" });
-    return wordsOf(await call.finish(Buffer.from([0, 0, 0, 0, bytes, ...Buffer.alloc(bytes)])));
+    return textOf(await call.finish(Buffer.from([0, 0, 0, 0, bytes, ...Buffer.alloc(bytes)])));
   };
   expect(await ask(0)).toContain("writeMaxBytes 5");
   expect(await ask(6)).toContain("readMaxBytes 5");
 });
 
-test.each(WAYS.filter(([, { http }]) => http === "2"))(
+test.each(PROTOCOLS.filter(([, { http }]) => http === "2"))(
   "an interceptor sees the handler's own error in %s",
-  async (_, way) => {
+  async (_, protocol) => {
     const translate: Interceptor = (next) => async (request) => {
       try {
         const response = await next(request);
@@ -111,7 +114,7 @@ test.each(WAYS.filter(([, { http }]) => http === "2"))(
     };
     const routes: Routes = (router) =>
       router.service(KvService, { get: fail, watch: fail }, { interceptors: [translate] });
-    expect(wordsOf(await nearNode({ routes }).open(way).finish(way.body(0)))).toContain(
+    expect(textOf(await inMemoryNode({ routes }).open(protocol).finish(protocol.body(0)))).toContain(
       "translated RangeError: own",
     );
   },
@@ -122,7 +125,7 @@ test.each([
   [{ compressMinBytes: 100 }, "gzip"],
 ])("a route with the options %j compresses its response with %s", async (own, encoding) => {
   const value = Buffer.alloc(1_000);
-  const { open } = nearNode({ routes: (router) => router.rpc(get, () => ({ value }), own) });
+  const { open } = inMemoryNode({ routes: (router) => router.rpc(get, () => ({ value }), own) });
   const { headers, body } = await open(BINARY, { "accept-encoding": "gzip" }).finish();
   expect(headers[0]?.["content-encoding"]).toBe(encoding);
   const bytes = Buffer.from(body, "latin1");
@@ -135,13 +138,13 @@ test("routes can be chained and listed, and the last one for a path wins", async
     const { handlers } = router.service(KvService, {}).rpc(get, () => ({ found: true }));
     paths = handlers.map(({ requestPath }) => requestPath);
   };
-  const { body } = await nearNode({ routes }).open({ path, type: "application/json" }).finish("{}");
+  const { body } = await inMemoryNode({ routes }).open({ path, type: "application/json" }).finish("{}");
   expect(body).toBe('{"found":true}');
   expect(paths).toEqual(KvService.methods.map(({ name }) => `/raftnode.v1.KvService/${name}`));
 });
 
 test("a Connect response has a content-length header", async () => {
-  const { open } = nearNode({ routes: (router) => router.rpc(get, () => ({ found: true })) });
+  const { open } = inMemoryNode({ routes: (router) => router.rpc(get, () => ({ found: true })) });
   const { headers, body } = await open(BINARY).finish();
   expect(headers).toEqual([
     { ":status": "200", "content-type": BINARY.type, "content-length": `${body.length}` },
@@ -151,14 +154,14 @@ test("a Connect response has a content-length header", async () => {
 test("the guard runs once for a complete request and sees the decoded message", async () => {
   const authorizeRequest = vi.fn();
   const guard = vi.fn<CallGuard>(() => ({ authorizeRequest, onWithdrawn: () => () => undefined }));
-  const { open } = nearNode({ routes: (router) => router.rpc(get, () => ({})), guard });
+  const { open } = inMemoryNode({ routes: (router) => router.rpc(get, () => ({})), guard });
   await open(BINARY).finish(requestOf(5));
   expect(guard.mock.calls.map(([{ method }]) => method.name)).toEqual(["Get"]);
   expect(authorizeRequest.mock.calls).toMatchObject([[{ key: "kkk" }]]);
 });
 
 test.each([
-  ["answers", undefined, Code.Canceled],
+  ["responds", undefined, Code.Canceled],
   ["fails", new ConnectError("no", Code.NotFound), Code.NotFound],
 ])("the call's signal aborts when the handler %s", async (_, error, code) => {
   const signals: AbortSignal[] = [];
@@ -168,8 +171,8 @@ test.each([
       return error === undefined ? {} : Promise.reject(error);
     });
   // The client reads nothing, so its stream stays open.
-  const { finish, heard } = nearNode({ routes }).open({ path, type: "application/grpc" }, {}, 0);
+  const { finish, received } = inMemoryNode({ routes }).open({ path, type: "application/grpc" }, {}, 0);
   void finish(Buffer.alloc(5));
-  await expect.poll(() => heard.headers, { interval: 1 }).not.toEqual([]);
+  await expect.poll(() => received.headers, { interval: 1 }).not.toEqual([]);
   expect(signals.map(({ reason }) => reason)).toMatchObject([{ code }]);
 });

@@ -5,22 +5,22 @@ import { Code, ConnectError, type MethodImpl } from "@connectrpc/connect";
 import { createMethodUrl } from "@connectrpc/connect/protocol";
 import { expect, test } from "vitest";
 import { Watch } from "../../../src/gen/etcd/rpc_pb.js";
-import { nearNode, settle } from "./near-node.js";
+import { inMemoryNode, settle } from "./in-memory-node.js";
 
 const { watch } = Watch.method;
 /** An empty message in its frame. */
 const MESSAGE = Buffer.alloc(5);
 
-/** @param room the send window for the response */
-function open(handler: MethodImpl<typeof watch>, room?: number) {
-  const node = nearNode({ routes: (router) => router.rpc(watch, handler) });
-  const way = { path: createMethodUrl("/", watch), type: "application/grpc" };
-  return { ...node, ...node.open(way, { ":scheme": "https" }, room) };
+/** @param capacity the send window for the response */
+function open(handler: MethodImpl<typeof watch>, capacity?: number) {
+  const node = inMemoryNode({ routes: (router) => router.rpc(watch, handler) });
+  const protocol = { path: createMethodUrl("/", watch), type: "application/grpc" };
+  return { ...node, ...node.open(protocol, { ":scheme": "https" }, capacity) };
 }
 
 test("requests are flow-controlled until the handler reads them", async () => {
   const go = new AbortController();
-  const { stream, heard, finish } = open(async function* (requests) {
+  const { stream, received, finish } = open(async function* (requests) {
     for await (const _ of requests) {
       if (!go.signal.aborted) await once(go.signal, "abort");
       yield {};
@@ -30,7 +30,7 @@ test("requests are flow-controlled until the handler reads them", async () => {
     stream.take(MESSAGE);
     await settle();
   }
-  expect(heard.releasedBytes).toBe(MESSAGE.length);
+  expect(received.releasedBytes).toBe(MESSAGE.length);
   go.abort();
   expect((await finish()).body).toHaveLength(10 * MESSAGE.length);
 });

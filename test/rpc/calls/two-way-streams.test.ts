@@ -34,14 +34,14 @@ test("requests are still received after a response was blocked by flow control",
     routes: (router) =>
       router.service(Watch, {
         watch: async function* (requests) {
-          const heard = new Queue<bigint>();
+          const received = new Queue<bigint>();
           const listening = (async () => {
             for await (const { requestUnion } of requests) {
-              if (requestUnion.case === "cancelRequest") heard.push(requestUnion.value.watchId);
+              if (requestUnion.case === "cancelRequest") received.push(requestUnion.value.watchId);
             }
           })();
           listening.catch(() => undefined);
-          for await (const watchId of heard) yield { watchId, cancelReason: LARGE };
+          for await (const watchId of received) yield { watchId, cancelReason: LARGE };
         },
       }),
   });
@@ -55,12 +55,12 @@ test("requests are still received after a response was blocked by flow control",
   );
   const asked = new Queue<{ requestUnion: { case: "cancelRequest"; value: { watchId: bigint } } }>();
   const ended = new AbortController();
-  const answers = client.watch(asked, { signal: ended.signal })[Symbol.asyncIterator]();
+  const responses = client.watch(asked, { signal: ended.signal })[Symbol.asyncIterator]();
   for (const watchId of [1n, 2n, 3n]) {
     asked.push({ requestUnion: { case: "cancelRequest", value: { watchId } } });
-    const { value } = await answers.next();
+    const { value } = await responses.next();
     expect([value?.watchId, value?.cancelReason.length]).toEqual([watchId, LARGE.length]);
   }
   ended.abort();
-  await answers.next().catch(() => undefined);
+  await responses.next().catch(() => undefined);
 });

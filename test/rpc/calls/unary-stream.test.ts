@@ -105,7 +105,7 @@ beforeAll(async () => {
   };
 });
 
-interface Answer {
+interface Reply {
   readonly headers: Record<string, unknown>;
   readonly trailers: Record<string, unknown>;
   readonly body: string;
@@ -131,14 +131,14 @@ function exchange(
   session: ClientHttp2Session,
   headers: Record<string, string>,
   body: Uint8Array,
-): Promise<Answer> {
+): Promise<Reply> {
   return new Promise((resolve, reject) => {
     const stream = session.request({ ":method": "POST", ":path": "/raftnode.v1.KvService/Get", ...headers });
-    let answered: IncomingHttpHeaders = {};
+    let responded: IncomingHttpHeaders = {};
     let trailers: IncomingHttpHeaders = {};
     const chunks: Buffer[] = [];
     stream.on("response", (received) => {
-      answered = received;
+      responded = received;
     });
     stream.on("trailers", (received) => {
       trailers = received;
@@ -147,9 +147,9 @@ function exchange(
     stream.on("error", reject);
     stream.on("close", () => {
       const text = Buffer.concat(chunks);
-      const isJson = String(answered["content-type"]).includes("json");
+      const isJson = String(responded["content-type"]).includes("json");
       resolve({
-        headers: plain(answered),
+        headers: plain(responded),
         trailers: plain(trailers),
         body: isJson ? withoutSize(JSON.stringify(JSON.parse(text.toString()))) : text.toString("hex"),
       });
@@ -264,22 +264,22 @@ const CASES: readonly Case[] = [
     body: request("a"),
   },
   {
-    title: "a deadline that is not",
+    title: "an exceeded deadline",
     headers: { ...CONNECT, "connect-timeout-ms": "20" },
     body: request("waits"),
   },
   {
-    title: "a gRPC deadline that is not",
+    title: "an exceeded gRPC deadline",
     headers: { ...GRPC, "grpc-timeout": "20m" },
     body: framed(request("waits")),
   },
   {
-    title: "a deadline that is no number",
+    title: "a non-numeric deadline",
     headers: { ...CONNECT, "connect-timeout-ms": "soon" },
     body: request("a"),
   },
   {
-    title: "a gRPC deadline that is none",
+    title: "an invalid gRPC deadline",
     headers: { ...GRPC, "grpc-timeout": "1week" },
     body: framed(request("a")),
   },

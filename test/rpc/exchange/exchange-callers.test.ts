@@ -15,9 +15,9 @@ import { exchangeOn, onLoopback, sessionTo } from "../support/loopback.js";
 import { get as getOver } from "./exchange-pair.js";
 
 /** A detail that cannot be encoded, because its value is out of range. */
-const UNFIT = { desc: ErrorDetailSchema, value: { leaderId: -1n } };
+const UNENCODABLE = { desc: ErrorDetailSchema, value: { leaderId: -1n } };
 
-/** Starts a server that records the requested keys and responds to `late` only after `answerLate`. */
+/** Starts a server that records the requested keys and responds to `late` only after `respondLate`. */
 async function open(options: Partial<ExchangeClientOptions> = {}) {
   const asked: string[] = [];
   const late = gate();
@@ -29,7 +29,8 @@ async function open(options: Partial<ExchangeClientOptions> = {}) {
           asked.push(key);
           if (key === "deadline") return { value: Buffer.from(timeoutMs() === undefined ? "none" : "some") };
           if (key.startsWith("late")) await late.opened;
-          if (key === "no") throw new ConnectError("not here", Code.FailedPrecondition, undefined, [UNFIT]);
+          if (key === "no")
+            throw new ConnectError("not here", Code.FailedPrecondition, undefined, [UNENCODABLE]);
           return { value: Buffer.from(key) };
         },
       }),
@@ -40,7 +41,7 @@ async function open(options: Partial<ExchangeClientOptions> = {}) {
 
   return {
     asked,
-    answerLate: late.open,
+    respondLate: late.open,
     session,
     exchange,
     get: (key: string, call?: Partial<UnaryCall>) => getOver(exchange, key, { deadlineMs: 60_000, ...call }),
@@ -66,15 +67,15 @@ test("a call without a deadline waits until it is cancelled", async () => {
 });
 
 test("cancelling a call on a closed exchange does not affect the other calls", async () => {
-  const { asked, answerLate, exchange, get } = await open();
+  const { asked, respondLate, exchange, get } = await open();
   const caller = new AbortController();
-  const given = get("late, for nobody", { signal: caller.signal });
+  const given = get("late and cancelled", { signal: caller.signal });
   const waiting = get("late");
   await expect.poll(() => asked.length, { interval: 1 }).toBe(2);
   exchange.close();
   caller.abort(new Error("enough"));
   await expect(given).rejects.toThrow("enough");
-  answerLate();
+  respondLate();
   expect(await waiting).toBe("late");
 });
 
@@ -156,7 +157,7 @@ test("an oversized response fails its stream, and the next call opens a new one"
 
 test("a response does not retain the buffer of its batch", async () => {
   const { exchange } = await open();
-  const answers = await Promise.all(
+  const responses = await Promise.all(
     Array.from({ length: 100 }, (_, nth) =>
       callByExchange(exchange, KvService.method.get, {
         input: { key: `key ${nth}` },
@@ -166,5 +167,5 @@ test("a response does not retain the buffer of its batch", async () => {
       }),
     ),
   );
-  for (const { message } of answers) expect(message.value.buffer.byteLength).toBeLessThan(100);
+  for (const { message } of responses) expect(message.value.buffer.byteLength).toBeLessThan(100);
 });

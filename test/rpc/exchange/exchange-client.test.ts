@@ -33,7 +33,7 @@ function open(options: Partial<ExchangeClientOptions> = {}) {
     void client
       .call({ path, headers: {}, body: new Uint8Array(), deadlineMs: undefined, ...more })
       .then(
-        (answer) => Buffer.from(answer).toString(),
+        (response) => Buffer.from(response).toString(),
         (error: unknown) => error,
       )
       .then((outcome) => Object.assign(outcomes, { [path]: outcome }));
@@ -54,7 +54,7 @@ function open(options: Partial<ExchangeClientOptions> = {}) {
   };
 }
 
-type Scene = ReturnType<typeof open>;
+type Fixture = ReturnType<typeof open>;
 
 function messagesOn({ sent }: HeldStream) {
   return [...new FrameReader(1_000_000).push(sent)].map(({ body }) => [...readRequest(body)]);
@@ -64,8 +64,8 @@ function nameOf(part: ReturnType<typeof messagesOn>[number][number]): string {
   return part.kind === "call" ? part.path : `cancel ${part.id}`;
 }
 
-const answerTo = (...ids: readonly number[]) =>
-  encodeResponse(ids.map((id) => ({ id, failed: false, body: Buffer.from(`answer ${id}`) })));
+const responseTo = (...ids: readonly number[]) =>
+  encodeResponse(ids.map((id) => ({ id, failed: false, body: Buffer.from(`response ${id}`) })));
 const endOf = (json: string) => Buffer.from([endStreamFlag, 0, 0, 0, json.length, ...Buffer.from(json)]);
 
 describe("outgoing messages", () => {
@@ -133,13 +133,13 @@ describe("outgoing messages", () => {
   test("report a cancellation, but not after a timeout or a response", async () => {
     const { peer, clock, call, send, sent } = open();
     const caller = new AbortController();
-    call("answered", { signal: caller.signal });
+    call("responded", { signal: caller.signal });
     call("gone", { signal: caller.signal });
     await send("late", { deadlineMs: 100 });
-    peer.stream.push(answerTo(1));
+    peer.stream.push(responseTo(1));
     await clock.advance(100);
     caller.abort();
-    expect(sent()).toEqual([["answered gone late", "cancel 2"]]);
+    expect(sent()).toEqual([["responded gone late", "cancel 2"]]);
   });
 
   test("report a cancellation even under backpressure", async () => {
@@ -169,7 +169,7 @@ describe("a stream", () => {
 
   test("fails only the waiting calls when it cannot be opened", async () => {
     const { peer, outcomes, call, send, sent } = open();
-    const error = new Error("nobody is there");
+    const error = new Error("the peer is unreachable");
     peer.dial = vi.fn(peer.dial).mockRejectedValueOnce(error);
     call("a");
     await send("b");
@@ -177,23 +177,23 @@ describe("a stream", () => {
     expect([outcomes, sent()]).toEqual([{ a: error, b: error }, [["c"]]]);
   });
 
-  test.each<[string, (scene: Scene) => unknown]>([
+  test.each<[string, (fixture: Fixture) => unknown]>([
     ["its client closes it", ({ client }) => client.close()],
     ["there is a newer connection", ({ peer }) => Object.assign(peer, { connection: {} })],
     ["it was silent until a deadline passed", ({ clock }) => clock.advance(100)],
   ])("takes no new calls but still delivers responses when %s", async (_, happen) => {
-    const scene = open();
-    const { peer, clock, outcomes, send, sent } = scene;
+    const fixture = open();
+    const { peer, clock, outcomes, send, sent } = fixture;
     await send("a");
     await clock.advance(1);
     await send("b", { deadlineMs: 100 });
     const first = peer.stream;
-    await happen(scene);
+    await happen(fixture);
     await send("c");
     expect([sent(), first.writableEnded]).toEqual([[["a", "b"], ["c"]], true]);
-    first.push(answerTo(1));
+    first.push(responseTo(1));
     await clock.settle();
-    expect(outcomes).toMatchObject({ a: "answer 1" });
+    expect(outcomes).toMatchObject({ a: "response 1" });
   });
 
   test("survives a timeout if data arrived at the moment the call was sent", async () => {
@@ -207,8 +207,8 @@ describe("a stream", () => {
   test("is reset when it is silent and its last call has ended", async () => {
     const { peer, clock, send } = open();
     const caller = new AbortController();
-    await send("answered");
-    peer.stream.push(answerTo(1));
+    await send("responded");
+    peer.stream.push(responseTo(1));
     await send("a", { signal: caller.signal });
     await clock.advance(1);
     await send("b", { deadlineMs: 100 });
@@ -244,10 +244,10 @@ describe("a stream", () => {
     peer.stream.emit("response", { ":status": 200 });
     expect(peer.signsOfLife).toBe(1);
     // The first ID belongs to no call.
-    const answers = answerTo(7, 1);
-    for (const piece of [answers.subarray(0, 6), answers.subarray(6)]) peer.stream.push(piece);
+    const responses = responseTo(7, 1);
+    for (const piece of [responses.subarray(0, 6), responses.subarray(6)]) peer.stream.push(piece);
     await clock.settle();
-    expect([peer.signsOfLife, outcomes]).toEqual([3, { a: "answer 1" }]);
+    expect([peer.signsOfLife, outcomes]).toEqual([3, { a: "response 1" }]);
   });
 
   test.each<[string, (stream: HeldStream) => void, object]>([
@@ -280,14 +280,14 @@ describe("a stream", () => {
     const { peer, clock, outcomes, call, send } = open();
     await send("before");
     call("first");
-    await send("beside it");
+    await send("concurrent");
     await send("behind");
     peer.stream.push(endOf('{"error":{"code":"resource_exhausted"}}'));
     await clock.settle();
     expect(outcomes).toMatchObject({
       before: { failure: "killed" },
       first: { code: Code.ResourceExhausted },
-      "beside it": { failure: "closing" },
+      concurrent: { failure: "closing" },
       behind: { failure: "closing" },
     });
   });
@@ -296,61 +296,64 @@ describe("a stream", () => {
 describe("a peer that rejects the exchange", () => {
   const pathsOf = ({ streams }: HeldPeer) => streams.map(({ headers }) => headers[":path"]);
 
-  async function refuse({ peer, clock }: Scene): Promise<void> {
+  async function refuse({ peer, clock }: Fixture): Promise<void> {
     peer.stream.emit("response", { ":status": 404 });
     await clock.settle();
   }
 
   test("gets the sent and queued calls as separate requests, concurrently and in order", async () => {
-    const scene = open();
-    await scene.send("a");
-    scene.peer.stream.isRead = false;
-    await scene.send("b", LARGE);
-    await scene.send("c");
-    await refuse(scene);
-    expect(pathsOf(scene.peer)).toEqual([EXCHANGE_PATH, "a", "b", "c"]);
+    const fixture = open();
+    await fixture.send("a");
+    fixture.peer.stream.isRead = false;
+    await fixture.send("b", LARGE);
+    await fixture.send("c");
+    await refuse(fixture);
+    expect(pathsOf(fixture.peer)).toEqual([EXCHANGE_PATH, "a", "b", "c"]);
   });
 
   test("gets a reset, not an end of stream, for a cancelled call", async () => {
-    const scene = open();
+    const fixture = open();
     const caller = new AbortController();
-    await scene.send("a", { signal: caller.signal });
-    await refuse(scene);
+    await fixture.send("a", { signal: caller.signal });
+    await refuse(fixture);
     caller.abort();
-    expect(scene.peer.stream).toMatchObject({ headers: { ":path": "a" }, rstCode: constants.NGHTTP2_CANCEL });
+    expect(fixture.peer.stream).toMatchObject({
+      headers: { ":path": "a" },
+      rstCode: constants.NGHTTP2_CANCEL,
+    });
   });
 
   test("gets calls in order however many were cancelled before", async () => {
-    const scene = open();
+    const fixture = open();
     const [gone, paths] = [new AbortController(), [..."abcdefgh"]];
-    for (let nth = 0; nth < 12; nth += 1) scene.call("gone", { signal: gone.signal });
+    for (let nth = 0; nth < 12; nth += 1) fixture.call("gone", { signal: gone.signal });
     gone.abort();
-    for (const path of paths) scene.call(path);
-    await scene.clock.settle();
-    await refuse(scene);
-    expect(pathsOf(scene.peer)).toEqual([EXCHANGE_PATH, ...paths]);
+    for (const path of paths) fixture.call(path);
+    await fixture.clock.settle();
+    await refuse(fixture);
+    expect(pathsOf(fixture.peer)).toEqual([EXCHANGE_PATH, ...paths]);
   });
 
   test("gets the next ordered call after a failure, and no cancelled call", async () => {
-    const scene = open({ inOrder: true });
+    const fixture = open({ inOrder: true });
     const caller = new AbortController();
-    scene.call("a");
-    scene.call("gone", { signal: caller.signal });
-    await scene.send("b");
-    await refuse(scene);
+    fixture.call("a");
+    fixture.call("gone", { signal: caller.signal });
+    await fixture.send("b");
+    await refuse(fixture);
     caller.abort();
-    scene.peer.stream.close(2);
-    await scene.clock.settle();
-    expect(pathsOf(scene.peer)).toEqual([EXCHANGE_PATH, "a", "b"]);
+    fixture.peer.stream.close(2);
+    await fixture.clock.settle();
+    expect(pathsOf(fixture.peer)).toEqual([EXCHANGE_PATH, "a", "b"]);
   });
 
   test("is tried again on a new connection", async () => {
-    const scene = open();
-    await scene.send("a");
-    scene.peer.connection = {};
-    await refuse(scene);
-    await scene.send("b");
-    expect(pathsOf(scene.peer)).toEqual([EXCHANGE_PATH, "a", EXCHANGE_PATH]);
+    const fixture = open();
+    await fixture.send("a");
+    fixture.peer.connection = {};
+    await refuse(fixture);
+    await fixture.send("b");
+    expect(pathsOf(fixture.peer)).toEqual([EXCHANGE_PATH, "a", EXCHANGE_PATH]);
   });
 
   test("does not affect a newer stream", async () => {

@@ -29,7 +29,7 @@ const call = fc.record({
   timeoutMs: id,
   deferrable: fc.boolean(),
 });
-const answer = fc.record({ id, failed: fc.boolean(), body: bytes });
+const response = fc.record({ id, failed: fc.boolean(), body: bytes });
 
 /** Returns the single message in a frame. */
 function unframed(frame: Uint8Array): Uint8Array {
@@ -75,18 +75,18 @@ describe("the exchange codec", () => {
     fc.assert(
       fc.property(
         fc.array(
-          answer.filter(({ failed }) => !failed),
+          response.filter(({ failed }) => !failed),
           { maxLength: 5 },
         ),
-        (answers) => {
-          const encoded = unframed(encodeResponse(answers));
+        (responses) => {
+          const encoded = unframed(encodeResponse(responses));
           const message = fromBinary(ExchangeResponseSchema, encoded);
-          const same = answers.map(({ body, ...rest }) => ({
+          const same = responses.map(({ body, ...rest }) => ({
             id: rest.id,
             outcome: { case: "message" as const, value: body },
           }));
           expect(message).toEqual(create(ExchangeResponseSchema, { answers: same }));
-          expect([...readResponse(toBinary(ExchangeResponseSchema, message))]).toEqual(answers);
+          expect([...readResponse(toBinary(ExchangeResponseSchema, message))]).toEqual(responses);
         },
       ),
       propertyRuns(300),
@@ -94,13 +94,13 @@ describe("the exchange codec", () => {
   });
 
   it("encodes error responses, including empty ones", () => {
-    const answers = [Uint8Array.of(8, 5), new Uint8Array()].map((body, id) => ({ id, failed: true, body }));
-    const encoded = unframed(encodeResponse(answers));
+    const responses = [Uint8Array.of(8, 5), new Uint8Array()].map((body, id) => ({ id, failed: true, body }));
+    const encoded = unframed(encodeResponse(responses));
     expect(fromBinary(ExchangeResponseSchema, encoded).answers).toMatchObject([
       { id: 0, outcome: { case: "error", value: { code: 5 } } },
       { id: 1, outcome: { case: "error" } },
     ]);
-    expect([...readResponse(encoded)]).toEqual(answers);
+    expect([...readResponse(encoded)]).toEqual(responses);
   });
 
   it("allocates enough for maximal numbers and three-byte characters", () => {

@@ -28,12 +28,12 @@ const CONNECT = { ":status": 200, "content-type": "application/connect+proto" };
 
 const turn = () => new Promise<void>((resolve) => setImmediate(resolve));
 
-interface Scene {
+interface Fixture {
   readonly dialer: ConnectDialer;
   /** The stream of the first calls. The peer has stopped reading it. */
   readonly stream: ServerHttp2Stream;
   /** Responds to the call that has started. */
-  readonly answer: () => void;
+  readonly respond: () => void;
   /** Expires the deadline of the call that is being written. */
   readonly passDeadline: () => void;
 }
@@ -42,7 +42,7 @@ interface Scene {
 const lastFrame = (json: string): Buffer => framed(Buffer.from(json), endStreamFlag);
 
 /** Calls `onCall` for each call that arrives completely. */
-function readCalls(stream: ServerHttp2Stream, onCall: (answer: () => void) => void): void {
+function readCalls(stream: ServerHttp2Stream, onCall: (respond: () => void) => void): void {
   const reader = new FrameReader(Number.POSITIVE_INFINITY);
   stream.on("data", (piece: Buffer) => {
     for (const { body } of reader.push(piece)) {
@@ -57,11 +57,11 @@ function refuseExchange(stream: ServerHttp2Stream): void {
   stream.respond({ ":status": 404 }, { endStream: true });
 }
 
-function answerSingly(stream: ServerHttp2Stream, bytes: number): void {
-  const answer = framed(Buffer.alloc(bytes));
+function respondSingly(stream: ServerHttp2Stream, bytes: number): void {
+  const respond = framed(Buffer.alloc(bytes));
   stream.respond({ ":status": 200, "content-type": "application/grpc+proto" }, { waitForTrailers: true });
   stream.once("wantTrailers", () => stream.sendTrailers({ "grpc-status": "0" }));
-  stream.resume().once("end", () => stream.end(answer));
+  stream.resume().once("end", () => stream.end(respond));
 }
 
 /**
@@ -70,7 +70,7 @@ function answerSingly(stream: ServerHttp2Stream, bytes: number): void {
  */
 async function peer(
   serveFirst: (stream: ServerHttp2Stream) => void,
-  serveSingle = (stream: ServerHttp2Stream) => answerSingly(stream, 0),
+  serveSingle = (stream: ServerHttp2Stream) => respondSingly(stream, 0),
 ): Promise<string> {
   const server = createServer();
   const sessions = new Set<ServerHttp2Session>();
@@ -82,7 +82,7 @@ async function peer(
     else serveSingle(stream);
     serve = (next) => {
       next.respond(CONNECT);
-      readCalls(next, (answer) => answer());
+      readCalls(next, (respond) => respond());
     };
   });
   server.listen(0, "127.0.0.1");
@@ -95,13 +95,13 @@ async function peer(
 }
 
 /** `refused` means that the write was not applied and a retry would fail too. */
-type Outcome = "answered" | "refused" | "notApplied" | "unknown";
+type Outcome = "responded" | "refused" | "notApplied" | "unknown";
 
 async function write(dialer: ConnectDialer, address: string, bytes: number, timeoutMs = 0): Promise<Outcome> {
   const request = { key: "k", value: new Uint8Array(bytes) };
   try {
     await callUnary(dialer.dial(address), KvService.method.set, request, { timeoutMs });
-    return "answered";
+    return "responded";
   } catch (error) {
     const failure = failureOf(error, address, true, (failed) => dialer.neverSent(failed));
     if (!failure.notApplied) return "unknown";
@@ -111,7 +111,7 @@ async function write(dialer: ConnectDialer, address: string, bytes: number, time
 
 interface Ending {
   readonly how: string;
-  readonly end: (scene: Scene) => void;
+  readonly end: (fixture: Fixture) => void;
   readonly begun: Outcome;
   readonly beingWritten: Outcome;
   /** By default, the call succeeds on another stream. */
@@ -131,20 +131,20 @@ const ENDINGS: readonly Ending[] = [
     begun: "unknown",
     beingWritten: "unknown",
     // The outcome depends on what the kernel reports, because the client briefly stops dialling after a reset.
-    waiting: expect.stringMatching(/answered|notApplied/),
+    waiting: expect.stringMatching(/responded|notApplied/),
   },
   {
-    how: "the peer ends it in good order",
-    end: ({ stream, answer }) => {
+    how: "the peer ends it gracefully",
+    end: ({ stream, respond }) => {
       stream.respond(CONNECT);
-      answer();
+      respond();
       stream.end(lastFrame("{}"));
     },
-    begun: "answered",
+    begun: "responded",
     beingWritten: "notApplied",
   },
   {
-    how: "the peer finds a message too large, and does not wait for what has begun",
+    how: "the peer rejects an oversized message without waiting for started calls",
     end: ({ stream }) => {
       stream.respond(CONNECT);
       stream.end(lastFrame(TOO_LARGE));
@@ -153,7 +153,7 @@ const ENDINGS: readonly Ending[] = [
     beingWritten: "refused",
   },
   {
-    how: "the answers end in the middle",
+    how: "the responses are truncated",
     end: ({ stream }) => {
       stream.respond(CONNECT);
       stream.end();
@@ -162,7 +162,7 @@ const ENDINGS: readonly Ending[] = [
     beingWritten: "unknown",
   },
   {
-    how: "the answers cannot be read",
+    how: "the responses cannot be decoded",
     end: ({ stream }) => {
       stream.respond(CONNECT);
       stream.write(Buffer.alloc(FRAME_PREFIX_BYTES, 0xff));
@@ -171,7 +171,7 @@ const ENDINGS: readonly Ending[] = [
     beingWritten: "unknown",
   },
   {
-    how: "the error in an answer cannot be read",
+    how: "the error in a response cannot be decoded",
     end: ({ stream }) => {
       stream.respond(CONNECT);
       stream.write(encodeResponse([{ id: 1, failed: true, body: Uint8Array.of(0xff) }]));
@@ -189,25 +189,25 @@ const ENDINGS: readonly Ending[] = [
     beingWritten: "unknown",
   },
   {
-    how: "nothing is heard until a deadline passes",
-    end: ({ passDeadline, answer, stream }) => {
+    how: "nothing is received until a deadline passes",
+    end: ({ passDeadline, respond, stream }) => {
       passDeadline();
       stream.respond(CONNECT);
-      answer();
+      respond();
     },
-    begun: "answered",
+    begun: "responded",
     beingWritten: "unknown",
   },
   {
     how: "this side closes it",
-    end: ({ dialer, stream, answer }) => {
+    end: ({ dialer, stream, respond }) => {
       void dialer.close();
       stream.respond(CONNECT);
-      answer();
+      respond();
       stream.resume();
     },
-    begun: "answered",
-    beingWritten: "answered",
+    begun: "responded",
+    beingWritten: "responded",
     waiting: "notApplied",
   },
 ];
@@ -230,30 +230,30 @@ test.each(ENDINGS)("every call gets the correct outcome when $how", async ({ end
   const { clock, passDeadline } = heldDeadline();
   const dialer = new ConnectDialer({ clock, limits: { closeGraceMs: 60_000 } });
   onTestFinished(() => dialer.close());
-  let begin = (_: Pick<Scene, "stream" | "answer">): void => undefined;
-  const begun = new Promise<Pick<Scene, "stream" | "answer">>((resolve) => {
+  let begin = (_: Pick<Fixture, "stream" | "respond">): void => undefined;
+  const begun = new Promise<Pick<Fixture, "stream" | "respond">>((resolve) => {
     begin = resolve;
   });
   let calls = 0;
   const address = await peer((first) =>
-    readCalls(first, (answerCall) => {
+    readCalls(first, (respondToCall) => {
       calls += 1;
-      if (calls > 1) answerCall();
-      else begin({ stream: first.pause(), answer: answerCall });
+      if (calls > 1) respondToCall();
+      else begin({ stream: first.pause(), respond: respondToCall });
     }),
   );
   const first = write(dialer, address, SOME_BYTES);
-  const { stream, answer } = await begun;
+  const { stream, respond } = await begun;
   const second = write(dialer, address, MANY_BYTES, DEADLINE_MS);
   await turn();
   const third = write(dialer, address, SOME_BYTES);
   await turn();
-  end({ dialer, stream, answer, passDeadline });
+  end({ dialer, stream, respond, passDeadline });
   const [whenBegun, whenBeingWritten, whenWaiting] = await Promise.all([first, second, third]);
   expect({ begun: whenBegun, beingWritten: whenBeingWritten, waiting: whenWaiting }).toEqual({
     begun: expected.begun,
     beingWritten: expected.beingWritten,
-    waiting: expected.waiting ?? "answered",
+    waiting: expected.waiting ?? "responded",
   });
 });
 
@@ -305,9 +305,9 @@ test("a timed-out write to a peer without exchanges has an unknown outcome", asy
   onTestFinished(() => dialer.close());
   const calls = new EventEmitter();
   const address = await peer(refuseExchange, (stream) => {
-    if (!calls.emit("call")) answerSingly(stream, 0);
+    if (!calls.emit("call")) respondSingly(stream, 0);
   });
-  expect(await write(dialer, address, 1)).toBe("answered");
+  expect(await write(dialer, address, 1)).toBe("responded");
   const call = write(dialer, address, 1, DEADLINE_MS);
   await once(calls, "call");
   passDeadline();
@@ -354,7 +354,7 @@ test.each<[string, number, readonly Outcome[]]>([
 test("a write with an oversized response has an unknown outcome", async () => {
   const dialer = new ConnectDialer({ limits: { maxMessageBytes: 1_000, maxEnvelopeBytes: 1_000 } });
   onTestFinished(() => dialer.close());
-  const address = await peer(refuseExchange, (stream) => answerSingly(stream, 100_000));
+  const address = await peer(refuseExchange, (stream) => respondSingly(stream, 100_000));
   expect(await write(dialer, address, 1)).toBe("unknown");
 });
 

@@ -30,15 +30,15 @@ function callOf(id: number, key: string): Buffer {
   return Buffer.concat(encodeRequest([{ id, path, headers: {}, body, timeoutMs: 0 }], []));
 }
 
-/** Sets up a node that responds to `slow` only after `answerSlow`. */
+/** Sets up a node that responds to `slow` only after `finishSlowCall`. */
 function open() {
   const shutdown = new AbortController();
   const begun: string[] = [];
-  let answerSlow = (): void => undefined;
+  let finishSlowCall = (): void => undefined;
   const slow = new Promise<void>((resolve) => {
-    answerSlow = resolve;
+    finishSlowCall = resolve;
   });
-  const answered: number[] = [];
+  const responded: number[] = [];
   const ends: (Code | undefined)[] = [];
   const reader = new FrameReader(1_000_000);
   const connection: StreamConnection = {
@@ -47,7 +47,7 @@ function open() {
     sendData: (_, data) => {
       for (const { flags, body } of reader.push(Buffer.from(data))) {
         if (flags === endStreamFlag) ends.push(endStreamFromJson(body).error?.code);
-        else answered.push(...[...readResponse(body)].map(({ id }) => id));
+        else responded.push(...[...readResponse(body)].map(({ id }) => id));
       }
     },
     enqueue: (stream) => {
@@ -83,46 +83,53 @@ function open() {
     );
     return stream;
   };
-  return { begun, answered, ends, openStream, answerSlow: () => answerSlow(), close: () => shutdown.abort() };
+  return {
+    begun,
+    responded,
+    ends,
+    openStream,
+    finishSlowCall: () => finishSlowCall(),
+    close: () => shutdown.abort(),
+  };
 }
 
-const NONSENSE: readonly (readonly [what: string, bytes: Buffer, code: Code])[] = [
-  ["no message at all", Buffer.from([0, 0, 0, 0, 2, 0xff, 0xff]), Code.InvalidArgument],
+const INVALID_INPUTS: readonly (readonly [label: string, bytes: Buffer, code: Code])[] = [
+  ["an undecodable message", Buffer.from([0, 0, 0, 0, 2, 0xff, 0xff]), Code.InvalidArgument],
   ["a message with flags", Buffer.from([1, 0, 0, 0, 0]), Code.InvalidArgument],
-  ["the id of a call that is under way", callOf(1, "again"), Code.InvalidArgument],
+  ["the id of a call in flight", callOf(1, "again"), Code.InvalidArgument],
   ["a message that is too large", Buffer.from([0, 0xff, 0, 0, 0]), Code.ResourceExhausted],
 ];
 
-test.each(NONSENSE)("no call starts after %s", async (_, bytes, code) => {
-  const { begun, answered, ends, openStream, answerSlow } = open();
+test.each(INVALID_INPUTS)("no call starts after %s", async (_, bytes, code) => {
+  const { begun, responded, ends, openStream, finishSlowCall } = open();
   const stream = openStream();
   stream.take(callOf(1, "slow"));
-  stream.take(Buffer.concat([bytes, callOf(2, "with it")]));
+  stream.take(Buffer.concat([bytes, callOf(2, "in the same read")]));
   await turns();
   for (const id of [3, 4]) stream.take(callOf(id, "later"));
   await turns();
   expect([begun, ends]).toEqual([["slow"], []]);
-  answerSlow();
+  finishSlowCall();
   await turns();
-  expect([begun, answered, ends]).toEqual([["slow"], [1], [code]]);
+  expect([begun, responded, ends]).toEqual([["slow"], [1], [code]]);
   stream.requestEnded();
   expect(vi.getTimerCount()).toBe(0);
 });
 
 test("after a malformed message, calls in flight get at most one second", async () => {
-  const { answered, ends, openStream, answerSlow } = open();
+  const { responded, ends, openStream, finishSlowCall } = open();
   const stream = openStream();
   stream.take(Buffer.concat([callOf(1, "slow"), Buffer.from([1, 0, 0, 0, 0])]));
   vi.advanceTimersByTime(999);
   expect(ends).toEqual([]);
   vi.advanceTimersByTime(1);
-  answerSlow();
+  finishSlowCall();
   await turns();
-  expect([answered, ends]).toEqual([[], [Code.InvalidArgument]]);
+  expect([responded, ends]).toEqual([[], [Code.InvalidArgument]]);
 });
 
 test("no call starts during shutdown, however long calls in flight take", async () => {
-  const { begun, answered, ends, openStream, answerSlow, close } = open();
+  const { begun, responded, ends, openStream, finishSlowCall, close } = open();
   const stream = openStream();
   stream.take(callOf(1, "slow"));
   close();
@@ -132,9 +139,9 @@ test("no call starts during shutdown, however long calls in flight take", async 
     await turns();
   }
   expect([begun, ends]).toEqual([["slow"], []]);
-  answerSlow();
+  finishSlowCall();
   await turns();
-  expect([begun, answered, ends]).toEqual([["slow"], [1], [undefined]]);
+  expect([begun, responded, ends]).toEqual([["slow"], [1], [undefined]]);
   // This stream opens during shutdown.
   openStream().take(callOf(1, "late"));
   await turns();
@@ -142,7 +149,7 @@ test("no call starts during shutdown, however long calls in flight take", async 
 });
 
 test("on shutdown, a slow client's stream ends once it has read its responses", async () => {
-  const { answered, ends, openStream, close } = open();
+  const { responded, ends, openStream, close } = open();
   const stream = openStream();
   stream.sendWindow = 0;
   stream.take(callOf(1, "quick"));
@@ -153,5 +160,5 @@ test("on shutdown, a slow client's stream ends once it has read its responses", 
   stream.sendWindow = 1_000;
   while (stream.sendFrame(16_384));
   await turns();
-  expect([answered, ends]).toEqual([[1], [undefined]]);
+  expect([responded, ends]).toEqual([[1], [undefined]]);
 });

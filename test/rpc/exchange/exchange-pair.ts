@@ -50,14 +50,14 @@ export async function get(
   key: string,
   call: Partial<UnaryCall> = {},
 ): Promise<string> {
-  const answer = await exchange.call({
+  const response = await exchange.call({
     path: GET,
     headers: {},
     body: body(key),
     deadlineMs: 20_000,
     ...call,
   });
-  return Buffer.from(fromBinary(GetResponseSchema, answer).value).toString();
+  return Buffer.from(fromBinary(GetResponseSchema, response).value).toString();
 }
 
 /** Returns the error of a call that must fail. */

@@ -52,16 +52,16 @@ describe("a client that does not read its responses", () => {
     for (let turns = 0; turns < 20; turns += 1) await get(exchange, "small");
     expect(begun).toBeLessThan(1_500);
     const reader = new FrameReader(1_000_000);
-    let answers = 0;
+    let responses = 0;
     stream.on("data", (piece: Buffer) => {
       for (const { flags, body: message } of reader.push(piece)) {
-        if (flags === 0) answers += [...readResponse(message)].length;
+        if (flags === 0) responses += [...readResponse(message)].length;
       }
-      if (answers === 2_000) stream.end();
+      if (responses === 2_000) stream.end();
     });
     stream.resume();
     await once(stream, "close");
-    expect(answers).toBe(2_000);
+    expect(responses).toBe(2_000);
   });
 
   it("is flow-controlled when it keeps sending", async () => {
@@ -122,7 +122,7 @@ describe("a message with very many parts", () => {
 
 describe("a client that sends malformed data", () => {
   /** Sends `bytes` on a new stream. Resolves with the response IDs and the error that ends the stream. */
-  async function answersTo(session: Http2Session, bytes: Uint8Array) {
+  async function responsesTo(session: Http2Session, bytes: Uint8Array) {
     const stream = await openStream(session);
     const reader = new FrameReader(1_000_000);
     const frames: Frame[] = [];
@@ -131,8 +131,8 @@ describe("a client that sends malformed data", () => {
     await once(stream, "end");
     stream.end();
     const { error } = endStreamFromJson(frames.at(-1)?.body ?? new Uint8Array());
-    const answers = frames.slice(0, -1).flatMap(({ body: message }) => [...readResponse(message)]);
-    return { answered: answers.map(({ id }) => id), error };
+    const responses = frames.slice(0, -1).flatMap(({ body: message }) => [...readResponse(message)]);
+    return { responded: responses.map(({ id }) => id), error };
   }
 
   it.each([
@@ -147,8 +147,8 @@ describe("a client that sends malformed data", () => {
   ])("gets earlier responses, then an error, without affecting others: %s", async (_, bytes, code) => {
     const { exchange, session } = await pair((key) => key);
     const before = encodeRequest([callOf(7, "before")], []);
-    const { answered, error } = await answersTo(session, Buffer.concat([...before, bytes]));
-    expect(answered).toContain(7);
+    const { responded, error } = await responsesTo(session, Buffer.concat([...before, bytes]));
+    expect(responded).toContain(7);
     expect(error).toMatchObject({ code });
     expect(await get(exchange, "a")).toBe("a");
   });

@@ -22,12 +22,12 @@ test.each([
   [1, 1],
 ])("a timeout of %s becomes a deadline of %s", async (timeoutMs, deadlineMs) => {
   const call = vi.fn<ExchangeClient["call"]>().mockResolvedValue(new Uint8Array());
-  const answer = await callByExchange({ call }, get, { ...REQUEST, timeoutMs });
+  const response = await callByExchange({ call }, get, { ...REQUEST, timeoutMs });
   const { headers, signal } = REQUEST;
   expect(call.mock.calls).toEqual([
     [{ path: "/raftnode.v1.KvService/Get", headers, body: Uint8Array.of(0x0a, 1, 0x6b), deadlineMs, signal }],
   ]);
-  expect(answer).toMatchObject({ stream: false, message: { $typeName: get.output.typeName } });
+  expect(response).toMatchObject({ stream: false, message: { $typeName: get.output.typeName } });
 });
 
 test.each([

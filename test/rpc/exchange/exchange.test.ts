@@ -69,17 +69,17 @@ describe("a shared stream", () => {
   it("each call is authorized by its own headers", async () => {
     const guard: CallGuard = ({ authorization, connection }) => {
       if (authorization === "Bearer good" && connection.remoteAddress === "127.0.0.1") return undefined;
-      throw new ConnectError("who are you?", Code.Unauthenticated);
+      throw new ConnectError("unknown caller", Code.Unauthenticated);
     };
     const { exchange } = await pair((_, context) => context.requestHeader.get("x-more") ?? "none", guard);
     const headers = { authorization: "Bearer good" };
-    const answers = await Promise.all([
+    const responses = await Promise.all([
       get(exchange, "a", { headers }),
       failureOf(get(exchange, "b")),
       get(exchange, "c", { headers: { ...headers, "X-More": "ü" } }),
       failureOf(get(exchange, "d", { headers: { authorization: "Bearer bad" } })),
     ]);
-    expect(answers).toMatchObject([
+    expect(responses).toMatchObject([
       "none",
       { code: Code.Unauthenticated },
       "ü",
@@ -107,14 +107,14 @@ describe("a shared stream", () => {
   });
 
   it("deadlines apply on both the client and the server", async () => {
-    const [ended, givenUp] = [gate(), gate()];
+    const [ended, cancelled] = [gate(), gate()];
     let begun = 0;
     const { exchange } = await pair(async (_, context) => {
       begun += 1;
       await once(context.signal, "abort");
       ended.open();
       // The server's timer may fire first, and its response must not overtake the client's timeout.
-      await givenUp.opened;
+      await cancelled.opened;
       return "late";
     });
     // On a busy machine, the first calls may time out before they are sent.
@@ -123,7 +123,7 @@ describe("a shared stream", () => {
       expect(classifyFailure(error)).toBe("deadline");
     }
     await ended.opened;
-    givenUp.open();
+    cancelled.open();
   });
 
   it("a deadline that is too large to encode is omitted", async () => {
@@ -241,12 +241,12 @@ test("a call leaves no listener and no timer behind, however it ends", async () 
   // A signal that outlives the calls.
   const caller = new AbortController();
   const { signal } = caller;
-  const ways: Readonly<Record<string, Partial<UnaryCall>>> = {
+  const protocols: Readonly<Record<string, Partial<UnaryCall>>> = {
     fine: {},
     fails: {},
     slow: { deadlineMs: 20 },
   };
-  for (const [key, call] of Object.entries(ways)) {
+  for (const [key, call] of Object.entries(protocols)) {
     await get(exchange, key, { signal, ...call }).catch(() => undefined);
     expect([key, timers, getEventListeners(signal, "abort").length]).toEqual([key, 0, 0]);
   }

@@ -25,23 +25,23 @@ import { DEFAULT_TRANSPORT_LIMITS } from "../../../src/transport/limits.js";
 import { systemClock } from "../../transport/support/doubles.js";
 import { HeldPeer } from "../support/held-peer.js";
 
-type Answer = (stream: ServerHttp2Stream, body: Buffer) => void;
+type Responder = (stream: ServerHttp2Stream, body: Buffer) => void;
 
 const GRPC = "application/grpc+proto";
 const CONNECT = "application/proto";
 
 /** Echoes the request. */
-const byGrpc: Answer = (stream, body) => {
+const byGrpc: Responder = (stream, body) => {
   stream.respond({ ":status": 200, "content-type": GRPC }, { waitForTrailers: true });
   stream.once("wantTrailers", () => stream.sendTrailers({ "grpc-status": "0" }));
   stream.end(body);
 };
-const byConnect: Answer = (stream, body) => {
+const byConnect: Responder = (stream, body) => {
   stream.respond({ ":status": 200, "content-type": CONNECT });
   stream.end(body);
 };
 const status =
-  (code: number, headers = {}): Answer =>
+  (code: number, headers = {}): Responder =>
   (stream) => {
     stream.respond({ ":status": code, ...headers });
     stream.end();
@@ -53,7 +53,7 @@ interface Peer {
   readonly asked: string[];
   /** The timeout header of each call. */
   readonly timeouts: unknown[];
-  readonly answers: { exchange: Answer; grpc: Answer; connect: Answer };
+  readonly responders: { exchange: Responder; grpc: Responder; connect: Responder };
   call(text: string, deadlineMs?: number, signal?: AbortSignal): Promise<string>;
   /** Called when a stream has been opened, before any data is sent on it. */
   onOpened: (stream: ClientHttp2Stream) => void;
@@ -62,10 +62,10 @@ interface Peer {
   disconnect(): Promise<void>;
 }
 
-async function peer(answers: Partial<Peer["answers"]>, inOrder = false): Promise<Peer> {
+async function peer(responders: Partial<Peer["responders"]>, inOrder = false): Promise<Peer> {
   const asked: string[] = [];
   const timeouts: unknown[] = [];
-  const served = { exchange: status(404), grpc: status(415), connect: status(415), ...answers };
+  const served = { exchange: status(404), grpc: status(415), connect: status(415), ...responders };
   const server = createServer();
   const connections = new Set<{ destroy(): void }>();
   server.on("session", (session) => {
@@ -120,7 +120,7 @@ async function peer(answers: Partial<Peer["answers"]>, inOrder = false): Promise
     client,
     asked,
     timeouts,
-    answers: served,
+    responders: served,
     onOpened: () => undefined,
     call: async (text, deadlineMs = 20_000, signal) => {
       const body = toBinary(StringValueSchema, create(StringValueSchema, { value: text }));
@@ -153,13 +153,13 @@ test.each([
   ["an HTML page", status(200, { "content-type": "text/html" })],
   ["200 with grpc-status 12", status(200, { "content-type": "application/grpc", "grpc-status": "12" })],
 ])("falls back to single calls after one exchange is rejected with %s", async (_, exchange) => {
-  for (const answers of [{ grpc: byGrpc }, { connect: byConnect }]) {
-    const { call, asked } = await peer({ exchange, ...answers });
+  for (const responders of [{ grpc: byGrpc }, { connect: byConnect }]) {
+    const { call, asked } = await peer({ exchange, ...responders });
     expect(await Promise.all([call("a"), call("b")])).toEqual(["a", "b"]);
     const before = asked.length;
     expect(await call("c")).toBe("c");
-    expect(asked.slice(before)).toEqual(["grpc" in answers ? GRPC : CONNECT]);
-    expect(asked.filter((what) => what === "exchange")).toHaveLength(1);
+    expect(asked.slice(before)).toEqual(["grpc" in responders ? GRPC : CONNECT]);
+    expect(asked.filter((kind) => kind === "exchange")).toHaveLength(1);
   }
 });
 
@@ -179,7 +179,7 @@ test("eventually tries an exchange again, in case a peer behind a proxy was upgr
   wait(6 * 60_000);
   await call("b");
   await call("c");
-  expect(asked.filter((what) => what === "exchange")).toHaveLength(1);
+  expect(asked.filter((kind) => kind === "exchange")).toHaveLength(1);
 });
 
 test.each([
@@ -194,7 +194,7 @@ test.each([
   // The retry interval grows.
   wait(6_000);
   expect(await call("d")).toBe("d");
-  expect(asked.filter((what) => what === "exchange")).toHaveLength(2);
+  expect(asked.filter((kind) => kind === "exchange")).toHaveLength(2);
 });
 
 test("reports a peer that supports neither protocol", async () => {
@@ -204,9 +204,9 @@ test("reports a peer that supports neither protocol", async () => {
 
 test("errors keep their code and message", async () => {
   const refusal = { "content-type": "application/grpc", "grpc-status": "9", "grpc-message": "not%20me" };
-  const { call, answers } = await peer({ grpc: status(200, refusal) });
+  const { call, responders } = await peer({ grpc: status(200, refusal) });
   expect(await failure(call("a"))).toMatchObject({ code: Code.FailedPrecondition, rawMessage: "not me" });
-  answers.grpc = status(503);
+  responders.grpc = status(503);
   expect(await failure(call("c"))).toMatchObject({ code: Code.Unavailable });
   const { call: callConnect } = await peer({
     connect: (stream) => {
@@ -223,12 +223,12 @@ test("errors keep their code and message", async () => {
 test.each([
   ["gRPC", { grpc: byGrpc }, GRPC],
   ["Connect", { connect: byConnect }, CONNECT],
-])("a truncated %s response fails the call", async (_, answers, type) => {
+])("a truncated %s response fails the call", async (_, responders, type) => {
   const whole = framed(Buffer.from("\n\x01x"));
   for (const sent of [whole, whole.subarray(0, -1), whole.subarray(5), whole.subarray(0, 0)]) {
-    const { call, answers: served } = await peer(answers);
+    const { call, responders: served } = await peer(responders);
     await call("a");
-    const breakOff: Answer = (stream) => {
+    const breakOff: Responder = (stream) => {
       stream.respond({ ":status": 200, "content-type": type });
       stream.write(sent, () => stream.session?.destroy());
     };
@@ -238,11 +238,11 @@ test.each([
 });
 
 test("an oversized response is not read to the end", async () => {
-  const { call, answers } = await peer({ grpc: byGrpc });
+  const { call, responders } = await peer({ grpc: byGrpc });
   // This response has exactly the maximum size.
   expect(await call("a".repeat(997))).toHaveLength(997);
   const streams: ServerHttp2Stream[] = [];
-  answers.grpc = (stream) => {
+  responders.grpc = (stream) => {
     streams.push(stream);
     stream.respond({ ":status": 200, "content-type": GRPC });
     stream.write(Buffer.concat([Buffer.from([0, 0, 0, 8, 0]), Buffer.alloc(2_048)]));
@@ -253,13 +253,13 @@ test("an oversized response is not read to the end", async () => {
 
 test("ordered calls are sent one at a time", async () => {
   const seen: string[] = [];
-  let underWay = 0;
-  const grpc: Answer = (stream, body) => {
-    underWay += 1;
-    expect(underWay).toBe(1);
+  let inFlight = 0;
+  const grpc: Responder = (stream, body) => {
+    inFlight += 1;
+    expect(inFlight).toBe(1);
     seen.push(body.subarray(7).toString());
     setImmediate(() => {
-      underWay -= 1;
+      inFlight -= 1;
       byGrpc(stream, body);
     });
   };
@@ -274,13 +274,13 @@ test.each([
   ["Connect", "connect", byConnect, 415],
 ] as const)(
   "a %s call that is cancelled before it is sent never runs",
-  async (_, protocol, answer, refusal) => {
+  async (_, protocol, respond, refusal) => {
     // The call opens streams for the exchange, the unsupported protocol and the supported one.
     for (const opened of [1, 2, 3]) {
       const done: string[] = [];
-      const record: Answer = (stream, body) => {
+      const record: Responder = (stream, body) => {
         done.push(body.toString().slice(-1));
-        answer(stream, body);
+        respond(stream, body);
       };
       const self = await peer({ exchange: status(refusal), [protocol]: record });
       const controller = new AbortController();
@@ -302,8 +302,8 @@ test.each([
   // The gRPC header allows eight digits.
   ["gRPC", { grpc: byGrpc }, "19000m", "99999999m"],
   ["Connect", { connect: byConnect }, "19000", "2000000000"],
-])("a %s call sends its timeout to the peer", async (_, answers, timeout, longest) => {
-  const { call, timeouts } = await peer(answers);
+])("a %s call sends its timeout to the peer", async (_, responders, timeout, longest) => {
+  const { call, timeouts } = await peer(responders);
   await call("a");
   await call("b", 19_000);
   expect(timeouts.at(-1)).toBe(timeout);
@@ -329,9 +329,9 @@ test.each([
 test("a cancelled or timed-out call closes its stream at the peer", async () => {
   const streams: ServerHttp2Stream[] = [];
   const calls = new EventEmitter();
-  const { call, answers } = await peer({ grpc: byGrpc });
+  const { call, responders } = await peer({ grpc: byGrpc });
   await call("a");
-  answers.grpc = (stream) => {
+  responders.grpc = (stream) => {
     streams.push(stream);
     calls.emit("begun");
   };
@@ -367,16 +367,16 @@ describe("a rejected exchange", () => {
   });
 
   test("is retried with exponential backoff, which resets on a new connection", () => {
-    const scene = open();
-    const pauses = Array.from({ length: 8 }, () => pauseAfter(scene, 503));
+    const fixture = open();
+    const pauses = Array.from({ length: 8 }, () => pauseAfter(fixture, 503));
     expect(pauses).toEqual([5, 10, 20, 40, 80, 160, 300, 300]);
-    scene.peer.connection = {};
-    expect([503, 404, 503].map((status) => pauseAfter(scene, status))).toEqual([5, 300, 300]);
+    fixture.peer.connection = {};
+    expect([503, 404, 503].map((status) => pauseAfter(fixture, status))).toEqual([5, 300, 300]);
   });
 
   test("is retried at once if its connection has closed", () => {
-    const scene = open();
-    scene.peer.connection = undefined;
-    expect(pauseAfter(scene, 404)).toBe(0);
+    const fixture = open();
+    fixture.peer.connection = undefined;
+    expect(pauseAfter(fixture, 404)).toBe(0);
   });
 });

@@ -12,7 +12,7 @@ import { budgetOf } from "../support/memory.js";
 import { bytesAt, type ClientStream, CountingClient, must } from "./counting-client.js";
 import { frame, Type } from "./raw-client.js";
 
-const { NGHTTP2_REFUSED_STREAM: REFUSED, NGHTTP2_INTERNAL_ERROR: GIVEN_UP } = constants;
+const { NGHTTP2_REFUSED_STREAM: REFUSED, NGHTTP2_INTERNAL_ERROR: CANCELLED } = constants;
 const MAX_STREAMS = 3;
 const STREAM_WINDOW = 50_000;
 const WINDOW = 70_000;
@@ -39,9 +39,9 @@ interface Served {
   closes: number;
   ended: number;
   written: number;
-  waitsForRoom: boolean;
+  waitsForCapacity: boolean;
   hasHeaders: boolean;
-  hasAnswered: boolean;
+  hasResponded: boolean;
   hasTrailers: boolean;
 }
 
@@ -83,10 +83,10 @@ class Conversation {
 
   #serve(stream: ServerStream): void {
     const request = this.client.streams.get(stream.id);
-    if (request === undefined) throw new Error("nobody has sent this request");
+    if (request === undefined) throw new Error("the client did not send this request");
     for (const [name, value] of request.fields)
-      must(stream.headers[name] === value, `the header ${name} is what was sent`);
-    must(Object.keys(stream.headers).length === 3 + request.fields.length, "no other headers come");
+      must(stream.headers[name] === value, `the header ${name} arrives unchanged`);
+    must(Object.keys(stream.headers).length === 3 + request.fields.length, "no other headers arrive");
     const served: Served = {
       stream,
       request,
@@ -98,16 +98,16 @@ class Conversation {
       closes: 0,
       ended: 0,
       written: 0,
-      waitsForRoom: false,
+      waitsForCapacity: false,
       hasHeaders: false,
-      hasAnswered: false,
+      hasResponded: false,
       hasTrailers: false,
     };
     this.served.set(stream.id, served);
     stream.receive({
       data: (piece) => {
-        must(piece.equals(bytesAt(served.taken, piece.length)), "the request is what was sent");
-        must(!served.isPaused, "nothing comes to who has paused");
+        must(piece.equals(bytesAt(served.taken, piece.length)), "the request body arrives unchanged");
+        must(!served.isPaused, "a paused stream receives no data");
         served.taken += piece.length;
         if (!served.pausesItself) return;
         served.isPaused = true;
@@ -116,13 +116,13 @@ class Conversation {
       end: () => {
         must(
           !served.isPaused && request.hasSentAll && served.taken === request.sentBytes,
-          "the end comes after all data",
+          "the end follows all data",
         );
         served.ends += 1;
       },
       drain: () => {
-        must(served.waitsForRoom, "only who waits is told of room");
-        served.waitsForRoom = false;
+        must(served.waitsForCapacity, "only a blocked writer is notified of capacity");
+        served.waitsForCapacity = false;
       },
       close: () => {
         served.closes += 1;
@@ -140,61 +140,64 @@ class Conversation {
   data(request: ClientStream, { size, flag }: Step): void {
     const bytes = this.client.data(request, size, flag, size);
     const served = this.served.get(request.id);
-    if (served === undefined || isOver(request) || served.hasAnswered) return;
+    if (served === undefined || isOver(request) || served.hasResponded) return;
     served.arrived += bytes;
   }
 
   resume(served: Served): void {
     served.isPaused = false;
     served.stream.resume();
-    if (served.hasAnswered) served.arrived = served.taken;
+    if (served.hasResponded) served.arrived = served.taken;
   }
 
   write(served: Served, { size, flag }: Step, isLast: boolean): void {
     const { stream, request } = served;
-    if (served.hasAnswered) return;
+    if (served.hasResponded) return;
     if (!served.hasHeaders) stream.respond(encodeHeaders(200, request.fields));
     served.hasHeaders = true;
     const data = bytesAt(served.written, 3 * size);
     served.written += data.length;
     if (isLast) {
-      served.hasAnswered = true;
+      served.hasResponded = true;
       served.hasTrailers = flag;
       stream.end(data, flag ? encodeTrailers(request.fields) : undefined);
-    } else served.waitsForRoom = !stream.write(data);
+    } else served.waitsForCapacity = !stream.write(data);
   }
 
   /** Waits until all that can be sent has been sent, then checks the invariants. */
   async settle(): Promise<void> {
     await new Promise((resolve) => setImmediate(resolve));
-    must(this.failures === 0, "the connection goes on");
+    must(this.failures === 0, "the connection stays open");
     if (!this.isRead) return;
     const { client, open } = this;
     const ids = [...this.served.values()]
       .filter(({ stream }) => !stream.hasEnded)
       .map(({ stream }) => stream.id);
-    must(ids.join() === open.map(({ stream }) => stream.id).join(), "what is not over is open");
-    for (const { resetCode, hasAnswer } of client.streams.values())
-      must(resetCode !== 0 || hasAnswer, "only who has an answer is told to stop");
+    must(
+      ids.join() === open.map(({ stream }) => stream.id).join(),
+      "exactly the unfinished streams are open",
+    );
+    for (const { resetCode, hasResponse } of client.streams.values())
+      must(resetCode !== 0 || hasResponse, "NO_ERROR resets only a stream that has a response");
     for (const served of this.served.values()) {
-      const { taken, arrived, isPaused, hasAnswered, request } = served;
-      must(taken === arrived || isPaused || hasAnswered || isOver(request), "what came is handed out");
-      must(served.closes === (isOver(request) ? 1 : 0), "the end of a stream is told once");
+      const { taken, arrived, isPaused, hasResponded, request } = served;
+      must(taken === arrived || isPaused || hasResponded || isOver(request), "received data is delivered");
+      must(served.closes === (isOver(request) ? 1 : 0), "the close of a stream is reported once");
     }
     for (const { request, stream, ...served } of open) {
-      const unsent = served.written - request.answeredBytes;
-      const room = Math.min(client.answerRoom, request.answerRoom);
-      must(unsent === 0 || room <= 0, "an answer waits only for room");
-      must(stream.memory.bytes > unsent, "what waits is counted");
-      must(unsent > 0 || !served.waitsForRoom, "who waits for room is told of it");
-      must(unsent > 0 || !served.hasAnswered || request.hasAnswer, "an answer has an end");
-      const isTold = request.hasSentAll && !served.isPaused;
-      must(served.ends === 1 || !isTold || served.hasAnswered, "the end of a request is told");
+      const unsent = served.written - request.respondedBytes;
+      const window = Math.min(client.responseWindow, request.responseWindow);
+      must(unsent === 0 || window <= 0, "a response waits only for flow control");
+      must(stream.memory.bytes > unsent, "buffered bytes are counted");
+      must(unsent > 0 || !served.waitsForCapacity, "a blocked writer is notified of capacity");
+      must(unsent > 0 || !served.hasResponded || request.hasResponse, "a finished response ends its stream");
+      const isNotified = request.hasSentAll && !served.isPaused;
+      must(served.ends === 1 || !isNotified || served.hasResponded, "the end of a request is reported");
       if (!request.hasSentAll)
-        mustBeWhole(STREAM_WINDOW, request.room + served.arrived - served.taken, "a stream's window");
+        mustBeRestored(STREAM_WINDOW, request.window + served.arrived - served.taken, "a stream's window");
     }
     const held = open.reduce((bytes, { arrived, taken }) => bytes + arrived - taken, 0);
-    mustBeWhole(WINDOW, client.room + held, "the connection's window");
+    mustBeRestored(WINDOW, client.window + held, "the connection's window");
   }
 
   /** Completes all open requests and responses. */
@@ -210,26 +213,29 @@ class Conversation {
       this.write(served, { which: 0, size: 10, flag: true }, true);
     }
     await this.settle();
-    must(this.open.length === 0, "what is done is over");
+    must(this.open.length === 0, "no finished stream stays open");
     for (const { request, written, hasTrailers } of this.served.values()) {
       if (request.isCancelled || request.resetCode !== undefined) continue;
-      const [headers = [], trailers = []] = request.answeredFields;
-      must(request.answeredBytes === written, "the answer is whole");
+      const [headers = [], trailers = []] = request.responseFields;
+      must(request.respondedBytes === written, "the response is complete");
       const isLong = headers.at(-1)?.[0] === "x-long";
       const expected = [[":status", "200"], ...request.fields, ...(isLong ? LONG : [])];
-      must(String(headers) === String(expected), "it has its headers");
-      must(String(trailers) === String(hasTrailers ? request.fields : []), "and its trailers");
+      must(String(headers) === String(expected), "the response has its headers");
+      must(String(trailers) === String(hasTrailers ? request.fields : []), "the response has its trailers");
     }
   }
 }
 
-function isOver({ isCancelled, resetCode, hasSentAll, hasAnswer }: ClientStream): boolean {
-  return isCancelled || resetCode !== undefined || (hasSentAll && hasAnswer);
+function isOver({ isCancelled, resetCode, hasSentAll, hasResponse }: ClientStream): boolean {
+  return isCancelled || resetCode !== undefined || (hasSentAll && hasResponse);
 }
 
 /** The window is replenished at the latest when half of it has been used. */
-function mustBeWhole(bytes: number, counted: number, what: string): void {
-  must(counted <= bytes && (bytes - counted) * 2 < bytes, `${what} is whole: ${counted} of ${bytes}`);
+function mustBeRestored(bytes: number, counted: number, label: string): void {
+  must(
+    counted <= bytes && (bytes - counted) * 2 < bytes,
+    `${label} is fully restored: ${counted} of ${bytes}`,
+  );
 }
 
 const fieldsOf = ({ which, size }: Step): [string, string][] =>
@@ -272,7 +278,7 @@ const ACTS = {
     const isRefused = isBad || conversation.open.length >= MAX_STREAMS;
     const fields = isBad ? badFieldsOf(step) : fieldsOf(step);
     const { id } = conversation.client.open(fields, step.flag && step.size % 2 === 0, step.size);
-    must(conversation.served.has(id) !== isRefused, "a request is served if it may be");
+    must(conversation.served.has(id) !== isRefused, "a request is served unless it is refused");
   },
   data: ofSender((conversation, request, step) => conversation.data(request, step)),
   finish: ofSender(({ client }, request, step) =>
@@ -283,14 +289,14 @@ const ACTS = {
     const { client, isRead } = conversation;
     const { request } = served;
     const fill = { ...step, size: 16_384, flag: false };
-    const isHeld = served.isPaused && !served.hasAnswered && !request.hasSentAll;
-    while (isHeld && Math.min(request.room, client.room) > 0) conversation.data(request, fill);
-    const bytes = Math.min(16_384, request.room + 1);
-    if (!isRead || client.room < bytes || (!request.hasSentAll && request.room >= bytes)) return;
-    client.room -= bytes;
+    const isHeld = served.isPaused && !served.hasResponded && !request.hasSentAll;
+    while (isHeld && Math.min(request.window, client.window) > 0) conversation.data(request, fill);
+    const bytes = Math.min(16_384, request.window + 1);
+    if (!isRead || client.window < bytes || (!request.hasSentAll && request.window >= bytes)) return;
+    client.window -= bytes;
     client.send(frame(Type.data, 0, request.id, Buffer.alloc(bytes)));
-    must(served.closes === 1, "the stream is given up");
-    served.hasAnswered = true;
+    must(served.closes === 1, "the stream is cancelled");
+    served.hasResponded = true;
   }),
   cancel: ofServer(({ client }, { request }) => client.cancel(request)),
   widen: ofServer(({ client }, { request }, { size, flag }) =>
@@ -314,19 +320,19 @@ const ACTS = {
   endWithoutBody: ofServer((_, served, { flag }) => {
     if (served.hasHeaders) return;
     served.hasHeaders = true;
-    served.hasAnswered = true;
+    served.hasResponded = true;
     served.stream.respond(encodeHeaders(200, [...served.request.fields, ...(flag ? LONG : [])]), true);
   }),
-  giveUp: ofServer((_, served) => {
-    served.hasAnswered = true;
-    served.stream.reset(GIVEN_UP);
+  abort: ofServer((_, served) => {
+    served.hasResponded = true;
+    served.stream.reset(CANCELLED);
   }),
   wait: ({ open }) => {
-    const answered = open.filter(({ request }) => request.hasAnswer);
+    const responded = open.filter(({ request }) => request.hasResponse);
     vi.advanceTimersByTime(DISCARD_MS);
     must(
-      answered.every(({ closes }) => closes === 1),
-      "who has an answer is told to stop sending",
+      responded.every(({ closes }) => closes === 1),
+      "a client with a complete response is asked to stop sending",
     );
   },
 } satisfies Record<string, Act>;
@@ -341,32 +347,32 @@ const ENDS: Record<string, (conversation: Conversation) => Promise<void>> = {
     const { client } = conversation;
     await conversation.finish();
     // The bytes that remain until the next WINDOW_UPDATE.
-    const size = Math.ceil(WINDOW / 2) - (WINDOW - client.room);
+    const size = Math.ceil(WINDOW / 2) - (WINDOW - client.window);
     const request = client.open([["x-a", "last"]], false);
     while (request.sentBytes < size)
       conversation.data(request, { which: 0, size: size - request.sentBytes, flag: false });
     await conversation.settle();
-    must(client.room === WINDOW, `the connection's window is whole again: ${client.room}`);
+    must(client.window === WINDOW, `the connection's window is fully restored: ${client.window}`);
     await conversation.finish();
   },
-  "a node that closes": async (conversation) => {
+  "a graceful shutdown": async (conversation) => {
     const { client, connection } = conversation;
     const isIdle = conversation.open.length === 0;
     connection.close();
     // The client has not seen the GOAWAY yet.
     const late = client.open([], true);
     await conversation.finish();
-    must(client.goaway?.lastId === Math.max(0, late.id - 2), "the last request that was served is named");
+    must(client.goaway?.lastId === Math.max(0, late.id - 2), "GOAWAY names the last served request");
     must(isIdle || late.resetCode === REFUSED, "no more requests are served");
     must(
       client.goaway?.code === 0 && client.socket.writableEnded,
       "the connection ends with its last stream",
     );
   },
-  "a connection that is cut": async ({ client }) => {
+  "a lost connection": async ({ client }) => {
     client.socket.destroy();
   },
-  "a client that breaks a rule": async (conversation) => {
+  "a protocol violation": async (conversation) => {
     conversation.client.send(frame(Type.data, 0, 0));
     must(conversation.failures === 1, "the connection fails");
   },
@@ -389,7 +395,7 @@ test.each(Object.entries(ENDS))(
         const { client, connection, served } = conversation;
         await conversation.settle();
         client.begin();
-        expect([client.maxStreams, client.streamWindow, client.room]).toEqual([
+        expect([client.maxStreams, client.streamWindow, client.window]).toEqual([
           MAX_STREAMS,
           STREAM_WINDOW,
           WINDOW,
@@ -405,9 +411,9 @@ test.each(Object.entries(ENDS))(
         must(connection.memory.bytes < 16_384, "only the last read is still charged");
         must(
           [...served.values()].every(({ closes, ended }) => closes === 1 && ended === 1),
-          "each has heard of its end",
+          "every stream was notified of its close",
         );
-        must(vi.getTimerCount() === 0, "nothing waits for a time");
+        must(vi.getTimerCount() === 0, "no timer is left");
         client.socket.destroy();
       }),
       propertyRuns(40),

@@ -30,12 +30,12 @@ export function bytesAt(at: number, length: number): Buffer {
   return PATTERN.subarray(at % PERIOD, (at % PERIOD) + length);
 }
 
-export function must(holds: boolean, what: string): void {
-  if (!holds) throw new Error(`not so: ${what}`);
+export function must(holds: boolean, invariant: string): void {
+  if (!holds) throw new Error(`invariant violated: ${invariant}`);
 }
 
 /** The server's end of an in-memory connection. */
-export class NearSocket extends Socket {
+export class InMemorySocket extends Socket {
   #isRead = true;
   #wasRead = (): void => {};
 
@@ -76,26 +76,26 @@ export interface ClientStream {
   hasSentAll: boolean;
   isCancelled: boolean;
   /** The send window for the request. */
-  room: number;
+  window: number;
   /** The window granted for the response. */
-  answerRoom: number;
+  responseWindow: number;
   /** The response headers, followed by the trailers. */
-  readonly answeredFields: (readonly Field[])[];
-  answeredBytes: number;
-  hasAnswer: boolean;
+  readonly responseFields: (readonly Field[])[];
+  respondedBytes: number;
+  hasResponse: boolean;
   resetCode: number | undefined;
 }
 
 export class CountingClient {
-  readonly socket = new NearSocket((bytes) => this.#take(bytes));
+  readonly socket = new InMemorySocket((bytes) => this.#take(bytes));
   readonly streams = new Map<number, ClientStream>();
   maxStreams = 0;
   streamWindow = 0;
   /** The connection's send window for requests. */
-  room = DEFAULT_WINDOW;
+  window = DEFAULT_WINDOW;
   /** The connection's window for responses. */
-  answerRoom = DEFAULT_WINDOW;
-  initialAnswerRoom = DEFAULT_WINDOW;
+  responseWindow = DEFAULT_WINDOW;
+  initialResponseWindow = DEFAULT_WINDOW;
   /** Streams after `lastId` were not processed and may be retried elsewhere. */
   goaway: { readonly lastId: number; readonly code: number } | undefined;
   readonly #frames = new FrameSplitter();
@@ -125,11 +125,11 @@ export class CountingClient {
       hasSentAll: isAll,
       isCancelled: false,
       resetCode: undefined,
-      room: this.streamWindow,
-      answerRoom: this.initialAnswerRoom,
-      answeredFields: [],
-      answeredBytes: 0,
-      hasAnswer: false,
+      window: this.streamWindow,
+      responseWindow: this.initialResponseWindow,
+      responseFields: [],
+      respondedBytes: 0,
+      hasResponse: false,
     };
     this.#nextId += 2;
     this.streams.set(stream.id, stream);
@@ -140,15 +140,15 @@ export class CountingClient {
   /** Sends as many of the wanted bytes as the windows allow, and returns that number. */
   data(stream: ClientStream, wanted: number, isPadded = false, cut = 0): number {
     const padding = isPadded ? 11 : 0;
-    const bytes = Math.min(wanted, MAX_FRAME - padding, stream.room - padding, this.room - padding);
+    const bytes = Math.min(wanted, MAX_FRAME - padding, stream.window - padding, this.window - padding);
     if (bytes < 0) return 0;
     const body = bytesAt(stream.sentBytes, bytes);
     const payload = isPadded
       ? Buffer.concat([Buffer.from([padding - 1]), body, Buffer.alloc(padding - 1)])
       : body;
     stream.sentBytes += bytes;
-    stream.room -= payload.length;
-    this.room -= payload.length;
+    stream.window -= payload.length;
+    this.window -= payload.length;
     this.send(frame(Type.data, isPadded ? PADDED : 0, stream.id, payload), cut);
     return bytes;
   }
@@ -165,13 +165,13 @@ export class CountingClient {
   }
 
   widen(stream: ClientStream | undefined, bytes: number): void {
-    (stream ?? this).answerRoom += bytes;
+    (stream ?? this).responseWindow += bytes;
     this.send(frame(Type.windowUpdate, 0, stream?.id ?? 0, uint32(bytes)));
   }
 
   resize(bytes: number): void {
-    for (const stream of this.streams.values()) stream.answerRoom += bytes - this.initialAnswerRoom;
-    this.initialAnswerRoom = bytes;
+    for (const stream of this.streams.values()) stream.responseWindow += bytes - this.initialResponseWindow;
+    this.initialResponseWindow = bytes;
     this.send(frame(Type.settings, 0, 0, [0, 4, ...uint32(bytes)]));
   }
 
@@ -211,15 +211,15 @@ export class CountingClient {
 
   #read({ type, flags, streamId, payload }: Frame): void {
     const stream = this.streams.get(streamId);
-    must(payload.length <= MAX_FRAME, "a frame is as large as it may be");
-    must(this.#block.length === 0 || type === Type.continuation, "nothing comes between header blocks");
+    must(payload.length <= MAX_FRAME, "no frame exceeds the size limit");
+    must(this.#block.length === 0 || type === Type.continuation, "no frame interrupts a header block");
     must((streamId === 0) === (stream === undefined), `stream ${streamId} was opened`);
     if (type === Type.settings && (flags & 1) === 0) {
       for (let at = 0; at < payload.length; at += 6) {
         if (payload[at + 1] === 3) this.maxStreams = payload.readUInt32BE(at + 2);
         if (payload[at + 1] === 4) this.streamWindow = payload.readUInt32BE(at + 2);
       }
-    } else if (type === Type.windowUpdate) (stream ?? this).room += payload.readUInt32BE();
+    } else if (type === Type.windowUpdate) (stream ?? this).window += payload.readUInt32BE();
     else if (type === Type.goaway)
       this.goaway = { lastId: payload.readUInt32BE(), code: payload.readUInt32BE(4) };
     else if (stream === undefined) return;
@@ -230,27 +230,27 @@ export class CountingClient {
   }
 
   #readAnswer(stream: ClientStream, type: number, flags: number, payload: Buffer): void {
-    must(!stream.hasAnswer && stream.resetCode === undefined, "nothing follows the end of an answer");
+    must(!stream.hasResponse && stream.resetCode === undefined, "no frame follows the end of a response");
     if (type === Type.data) {
-      const { answeredBytes, answeredFields } = stream;
-      must(answeredFields.length === 1, "headers come before data");
-      must(payload.equals(bytesAt(answeredBytes, payload.length)), "the answer is what was written");
+      const { respondedBytes, responseFields } = stream;
+      must(responseFields.length === 1, "headers come before data");
+      must(payload.equals(bytesAt(respondedBytes, payload.length)), "the response body arrives unchanged");
       must(
-        payload.length <= Math.max(0, Math.min(this.answerRoom, stream.answerRoom)),
-        "there is room for data",
+        payload.length <= Math.max(0, Math.min(this.responseWindow, stream.responseWindow)),
+        "data fits the flow-control window",
       );
-      stream.answeredBytes += payload.length;
-      stream.answerRoom -= payload.length;
-      this.answerRoom -= payload.length;
+      stream.respondedBytes += payload.length;
+      stream.responseWindow -= payload.length;
+      this.responseWindow -= payload.length;
     } else {
       this.#block.push(payload);
       if (type === Type.headers) this.#endsStream = (flags & END_STREAM) !== 0;
       if ((flags & END_HEADERS) === 0) return;
-      stream.answeredFields.push(this.#decoder.decode(Buffer.concat(this.#block.splice(0))) ?? []);
-      stream.hasAnswer = this.#endsStream;
+      stream.responseFields.push(this.#decoder.decode(Buffer.concat(this.#block.splice(0))) ?? []);
+      stream.hasResponse = this.#endsStream;
       return;
     }
-    stream.hasAnswer = (flags & END_STREAM) !== 0;
+    stream.hasResponse = (flags & END_STREAM) !== 0;
   }
 }
 

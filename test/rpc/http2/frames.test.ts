@@ -8,7 +8,7 @@ import { HeaderDecoder } from "../../../src/rpc/http2/header-decoder.js";
 import { kept } from "../../support/garbage.js";
 import { propertyRuns } from "../../support/property.js";
 import { connectionMemory } from "../support/memory.js";
-import { bytesAt, NearSocket } from "./counting-client.js";
+import { bytesAt, InMemorySocket } from "./counting-client.js";
 import {
   END_HEADERS,
   END_STREAM,
@@ -95,7 +95,7 @@ describe("frame input", () => {
       input.push(bytes);
       return new WeakRef(bytes.buffer);
     };
-    expect(await kept(new Map([["what was read", push()]]))).toEqual([]);
+    expect(await kept(new Map([["the bytes read", push()]]))).toEqual([]);
     // This keeps the input and the decoder reachable until after the check.
     input.push(frame(headers, END_HEADERS, 3, REQUEST).subarray(1));
   });
@@ -123,7 +123,7 @@ describe("frame input", () => {
 describe("frame output", () => {
   function open() {
     const writes: Buffer[] = [];
-    const socket = new NearSocket((bytes) => writes.push(Buffer.from(bytes)));
+    const socket = new InMemorySocket((bytes) => writes.push(Buffer.from(bytes)));
     const drained = vi.fn();
     return { writes, socket, drained, output: new FrameOutput(socket, connectionMemory().own, drained) };
   }

@@ -253,9 +253,9 @@ test("static table indexes match Node's in both directions", async () => {
     names.filter((name) => !others.includes(name)).map((name) => [name, `of ${name}`]),
   );
   expect(Object.keys(sent).length).toBeGreaterThan(40);
-  let heard: object = {};
+  let received: object = {};
   const server = await serverOf((stream) => {
-    heard = { ...stream.headers };
+    received = { ...stream.headers };
     const fields = Object.entries(stream.headers).flatMap(([name, value]) =>
       name in sent && typeof value === "string" ? [[name, value] as const] : [],
     );
@@ -263,9 +263,9 @@ test("static table indexes match Node's in both directions", async () => {
     stream.end();
   });
   const session = connect(`http://127.0.0.1:${server.port}`);
-  const [answered] = await once(session.request(sent).resume(), "response");
-  expect(heard).toMatchObject(sent);
-  expect(answered).toMatchObject(sent);
+  const [responded] = await once(session.request(sent).resume(), "response");
+  expect(received).toMatchObject(sent);
+  expect(responded).toMatchObject(sent);
   session.destroy();
   await server.close();
 });

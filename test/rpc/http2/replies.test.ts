@@ -1,7 +1,16 @@
 // Tests the frames that a connection sends in reply to its client, and how it closes.
 
 import { describe, expect, test } from "vitest";
-import { body, get, newConnection, OK, post, readyConnection, room, settings } from "./near-connection.js";
+import {
+  body,
+  get,
+  newConnection,
+  OK,
+  post,
+  readyConnection,
+  settings,
+  windowUpdate,
+} from "./in-memory-connection.js";
 import { ACK, END_HEADERS, END_STREAM, frame, PREFACE, SETTINGS, Type, uint32 } from "./raw-client.js";
 
 const MAX_WINDOW = 0x7fff_ffff;
@@ -9,22 +18,22 @@ const WINDOW = 65_535;
 const PING = frame(Type.ping, 0, 0, Buffer.from("12345678"));
 const cancel = (id: number) => frame(Type.rstStream, 0, id, uint32(8));
 const FORBIDDEN = frame(Type.pushPromise, END_HEADERS, 1, uint32(2));
-const COMPLAINT = "a client must not send PUSH_PROMISE";
+const ERROR_TEXT = "a client must not send PUSH_PROMISE";
 
 test.each([
   [WINDOW + 1, ["WINDOW_UPDATE 0: 1"]],
   [WINDOW, []],
   [1_000, []],
 ])("a connection with a window of %i bytes announces its limits first", async (sessionWindowBytes, more) => {
-  const { hears } = newConnection({ maxConcurrentStreams: 7, streamWindowBytes: 900, sessionWindowBytes });
-  expect(await hears()).toEqual(["SETTINGS 3=7 4=900 6=65536", ...more]);
+  const { receive } = newConnection({ maxConcurrentStreams: 7, streamWindowBytes: 900, sessionWindowBytes });
+  expect(await receive()).toEqual(["SETTINGS 3=7 4=900 6=65536", ...more]);
 });
 
 test("a connection becomes ready once, on the client's first SETTINGS", async () => {
-  const { hears, events } = newConnection();
-  await hears(PREFACE);
+  const { receive, events } = newConnection();
+  await receive(PREFACE);
   expect(events).toEqual([]);
-  await hears(SETTINGS, SETTINGS);
+  await receive(SETTINGS, SETTINGS);
   expect(events).toEqual(["ready"]);
 });
 
@@ -38,10 +47,10 @@ test.each([
     [settings([2, 1], [4, MAX_WINDOW], [5, 2 ** 24 - 1], [6, 2 ** 32 - 1])],
     ["SETTINGS, ACK"],
   ],
-  ["the largest windows", [room(0, MAX_WINDOW - WINDOW), room(1, MAX_WINDOW - WINDOW)], []],
-  ["a WINDOW_UPDATE with the reserved bit", [room(0, 2 ** 31 + 1), room(1, 2 ** 31 + 1)], []],
+  ["the largest windows", [windowUpdate(0, MAX_WINDOW - WINDOW), windowUpdate(1, MAX_WINDOW - WINDOW)], []],
+  ["a WINDOW_UPDATE with the reserved bit", [windowUpdate(0, 2 ** 31 + 1), windowUpdate(1, 2 ** 31 + 1)], []],
   ["GOAWAY", [frame(Type.goaway, 0, 0, Buffer.alloc(8))], []],
-  ["late frames for a closed stream", [get(3), cancel(3), room(3, 1), cancel(3)], []],
+  ["late frames for a closed stream", [get(3), cancel(3), windowUpdate(3, 1), cancel(3)], []],
   [
     "the body of a malformed request",
     [frame(Type.headers, END_HEADERS, 3), body(3, 1)],
@@ -51,22 +60,22 @@ test.each([
   ["HEADERS after the end of another request", [get(3), get(3)], ["RST_STREAM 3: STREAM_CLOSED"]],
   [
     "a setting that overflows another stream's window",
-    [get(3), room(3, MAX_WINDOW - WINDOW), settings([4, WINDOW + 1])],
+    [get(3), windowUpdate(3, MAX_WINDOW - WINDOW), settings([4, WINDOW + 1])],
     ["RST_STREAM 3: FLOW_CONTROL_ERROR", "SETTINGS, ACK"],
   ],
 ])("an open request is unaffected by %s", async (_, sent, replies) => {
-  const { hears, stream, events } = await readyConnection();
-  expect(await hears(post(1), ...sent)).toEqual(replies);
+  const { receive, stream, events } = await readyConnection();
+  expect(await receive(post(1), ...sent)).toEqual(replies);
   expect({ hasEnded: stream(1).hasEnded, events }).toEqual({ hasEnded: false, events: [] });
 });
 
 test("the first header block disables the table, and long blocks use CONTINUATION", async () => {
-  const { hears, stream } = await readyConnection();
-  await hears(get(1), get(3), get(5));
+  const { receive, stream } = await readyConnection();
+  await receive(get(1), get(3), get(5));
   stream(1).respond(OK);
   stream(3).respond(Buffer.alloc(16_384), true);
   stream(5).respond(Buffer.alloc(2 * 16_384 + 1), true);
-  expect(await hears()).toEqual([
+  expect(await receive()).toEqual([
     "HEADERS 1: 2 bytes, END_HEADERS",
     "HEADERS 3: 16384 bytes, END_STREAM, END_HEADERS",
     "HEADERS 5: 16384 bytes, END_STREAM",
@@ -81,96 +90,96 @@ describe("the reset rate limit", () => {
     ["cancelled calls", (id) => [post(id), cancel(id)]],
     ["cancellations of a finished call", () => [cancel(1)]],
     ["malformed requests", (id) => [frame(Type.headers, END_HEADERS | END_STREAM, id)]],
-    ["stream errors", (id) => [post(id), room(id, 0)]],
+    ["stream errors", (id) => [post(id), windowUpdate(id, 0)]],
     ["requests beyond the concurrency limit", (id) => (id === 3 ? [get(3), get(5)] : [get(id + 2)])],
   ])("closes the connection once it is exceeded by %s", async (_, framesOf) => {
     // The initial SETTINGS and the first call also count.
-    const { hears, events } = await readyConnection({ streamResetBurst: 5, maxConcurrentStreams: 1 });
-    await hears(post(1), cancel(1), ...[3, 5, 7].flatMap(framesOf));
+    const { receive, events } = await readyConnection({ streamResetBurst: 5, maxConcurrentStreams: 1 });
+    await receive(post(1), cancel(1), ...[3, 5, 7].flatMap(framesOf));
     expect(events).toEqual([]);
-    expect(await hears(...framesOf(9))).toEqual([expect.stringMatching(/^GOAWAY .* ENHANCE_YOUR_CALM/)]);
+    expect(await receive(...framesOf(9))).toEqual([expect.stringMatching(/^GOAWAY .* ENHANCE_YOUR_CALM/)]);
   });
 
   test("does not count streams that the client cancels after a response", async () => {
-    const { hears, stream, events } = await readyConnection({ streamResetBurst: 2 });
+    const { receive, stream, events } = await readyConnection({ streamResetBurst: 2 });
     for (const id of [1, 3, 5, 7]) {
-      await hears(post(id));
+      await receive(post(id));
       stream(id).write(Buffer.from("a"));
-      await hears(cancel(id));
+      await receive(cancel(id));
     }
     expect(events).toEqual([]);
   });
 
   test("does not count the server's own resets, or PINGs whose replies are read", async () => {
-    const { hears, stream, events } = await readyConnection({ streamResetBurst: 1 });
-    await hears(get(1), get(3));
+    const { receive, stream, events } = await readyConnection({ streamResetBurst: 1 });
+    await receive(get(1), get(3));
     for (const id of [1, 3]) stream(id).reset(0);
-    await hears(Buffer.alloc(1_100 * PING.length, PING));
+    await receive(Buffer.alloc(1_100 * PING.length, PING));
     expect(events).toEqual([]);
   });
 });
 
 describe("a closing connection", () => {
   test("sends one GOAWAY and ends after the last response", async () => {
-    const { hears, connection, socket, stream } = await readyConnection();
-    await hears(get(1), get(3));
+    const { receive, connection, socket, stream } = await readyConnection();
+    await receive(get(1), get(3));
     connection.close();
     connection.close();
     stream(1).end();
-    expect(await hears(post(5), body(5, 1))).toEqual([
+    expect(await receive(post(5), body(5, 1))).toEqual([
       "GOAWAY after 3: NO_ERROR",
       "DATA 1: 0 bytes, END_STREAM",
       "RST_STREAM 5: REFUSED_STREAM",
     ]);
     expect(socket.writableEnded).toBe(false);
     stream(3).end(Buffer.alloc(7));
-    expect(await hears()).toEqual(["DATA 3: 7 bytes, END_STREAM"]);
+    expect(await receive()).toEqual(["DATA 3: 7 bytes, END_STREAM"]);
     expect(socket.writableEnded).toBe(true);
   });
 
   // A new connection has had no chance to send a request.
   test("counts as idle only after its handshake and with no request in flight", async () => {
-    const { hears, connection, socket, stream } = newConnection();
+    const { receive, connection, socket, stream } = newConnection();
     for (const frames of [[], [PREFACE], [SETTINGS, get(1)]]) {
-      await hears(...frames);
+      await receive(...frames);
       expect([connection.closeIfIdle(), socket.writableEnded]).toEqual([false, false]);
     }
     stream(1).respond(OK, true);
     expect([connection.closeIfIdle(), socket.writableEnded]).toEqual([true, true]);
-    expect(await hears()).toContain("GOAWAY after 1: NO_ERROR");
+    expect(await receive()).toContain("GOAWAY after 1: NO_ERROR");
   });
 
   test("does not wait for its client when it is closed as idle", async () => {
-    const { hears, connection, socket } = await readyConnection();
+    const { receive, connection, socket } = await readyConnection();
     connection.closeIfIdle();
-    expect(await hears()).toEqual(["GOAWAY after 0: NO_ERROR"]);
+    expect(await receive()).toEqual(["GOAWAY after 0: NO_ERROR"]);
     expect(socket.destroyed).toBe(true);
   });
 });
 
 describe("a failed connection", () => {
   test("reports the error to both sides, ends its streams and ignores further input", async () => {
-    const { hears, connection, socket, served, stream, events } = await readyConnection();
-    await hears(post(1));
+    const { receive, connection, socket, served, stream, events } = await readyConnection();
+    await receive(post(1));
     socket.emit("data", Buffer.concat([get(3), FORBIDDEN, get(5)]));
     expect([stream(1).hasEnded, stream(3).hasEnded]).toEqual([true, true]);
     connection.close();
-    expect(await hears(get(7))).toEqual([`GOAWAY after 3: PROTOCOL_ERROR ${COMPLAINT}`]);
+    expect(await receive(get(7))).toEqual([`GOAWAY after 3: PROTOCOL_ERROR ${ERROR_TEXT}`]);
     expect([...served.keys()]).toEqual([1, 3]);
-    expect(events).toEqual([`ConnectionError: ${COMPLAINT}`]);
+    expect(events).toEqual([`ConnectionError: ${ERROR_TEXT}`]);
     expect({ stream: stream(1).hasEnded, socket: socket.destroyed }).toEqual({ stream: true, socket: true });
   });
 
   test("hides the message of an unexpected error from the client", async () => {
-    const { hears, stream, events } = await readyConnection();
-    await hears(post(1));
+    const { receive, stream, events } = await readyConnection();
+    await receive(post(1));
     stream(1).receive({
       data: () => {
         throw new Error("secret");
       },
       end: () => undefined,
     });
-    expect(await hears(body(1, 1))).toEqual(["GOAWAY after 1: INTERNAL_ERROR"]);
+    expect(await receive(body(1, 1))).toEqual(["GOAWAY after 1: INTERNAL_ERROR"]);
     expect(events).toEqual(["Error: secret"]);
   });
 
@@ -178,11 +187,11 @@ describe("a failed connection", () => {
     ["lingers for the GOAWAY", 10, false],
     ["is destroyed", 100_000, true],
   ])("%s when %i bytes are queued for a slow client", async (_, bytes, isCut) => {
-    const { hears, socket, stream } = await readyConnection();
-    await hears(get(1), room(0, bytes), room(1, bytes));
+    const { receive, socket, stream } = await readyConnection();
+    await receive(get(1), windowUpdate(0, bytes), windowUpdate(1, bytes));
     socket.isRead = false;
     stream(1).write(Buffer.alloc(bytes));
-    await hears(FORBIDDEN);
+    await receive(FORBIDDEN);
     expect(socket.destroyed).toBe(isCut);
   });
 });

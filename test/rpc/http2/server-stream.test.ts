@@ -3,29 +3,29 @@
 import { afterEach, beforeEach, expect, test, vi } from "vitest";
 import { encodeTrailers } from "../../../src/rpc/http2/header-encoder.js";
 import type { ServerStream } from "../../../src/rpc/http2/server-stream.js";
-import { nearStream } from "../support/streams.js";
-import { OK } from "./near-connection.js";
+import { inMemoryStream } from "../support/streams.js";
+import { OK } from "./in-memory-connection.js";
 
 beforeEach(() => void vi.useFakeTimers({ toFake: ["setTimeout", "clearTimeout"] }));
 afterEach(() => void vi.useRealTimers());
 
-function open(room?: number) {
-  const near = nearStream({}, room);
+function open(capacity?: number) {
+  const inMemory = inMemoryStream({}, capacity);
   const events: string[] = [];
-  near.stream.receive({
+  inMemory.stream.receive({
     data: (piece) => events.push(`data ${piece}`),
     end: () => events.push("end"),
     drain: () => events.push("drain"),
     close: () => events.push("close"),
   });
-  return { ...near, events };
+  return { ...inMemory, events };
 }
 
 const ENDINGS: Readonly<Record<string, (stream: ServerStream) => void>> = {
-  "an answer without a body": (stream) => stream.respond(OK, true),
-  "an answer that waits for room": (stream) => stream.end(Buffer.from("all")),
+  "a response without a body": (stream) => stream.respond(OK, true),
+  "a response that waits for flow control": (stream) => stream.end(Buffer.from("all")),
   "a reset": (stream) => stream.reset(2),
-  "its client has left": (stream) => stream.close(),
+  "its client has disconnected": (stream) => stream.close(),
 };
 
 test.each(Object.entries(ENDINGS))("further writes are ignored once the stream is finished: %s", (_, end) => {
@@ -38,22 +38,22 @@ test.each(Object.entries(ENDINGS))("further writes are ignored once the stream i
   expect(stream.write(Buffer.from("more"))).toBe(true);
   stream.end(Buffer.from("more"), encodeTrailers([["x-more", "1"]]));
   for (const { widen } of [plain, pushed]) widen(100);
-  expect(pushed.heard).toEqual(plain.heard);
+  expect(pushed.received).toEqual(plain.received);
 });
 
 test.each(Object.entries(ENDINGS))("request data is discarded once the stream is finished: %s", (_, end) => {
-  const { stream, heard, events } = open(0);
+  const { stream, received, events } = open(0);
   stream.pause();
   end(stream);
   stream.take(Buffer.from("late"));
-  expect(heard.releasedBytes).toBe(4);
+  expect(received.releasedBytes).toBe(4);
   stream.resume();
   stream.requestEnded();
   expect(events.filter((event) => event !== "close")).toEqual([]);
 });
 
 test("a reset drops buffered data in both directions and reports the close once", () => {
-  const { stream, heard, events, widen } = open(0);
+  const { stream, received, events, widen } = open(0);
   stream.onEnd(() => events.push("listener"));
   stream.pause();
   stream.take(Buffer.from("held"));
@@ -63,7 +63,7 @@ test("a reset drops buffered data in both directions and reports the close once"
   stream.close();
   stream.resume();
   widen(100);
-  expect(heard).toEqual({ headers: [], body: "", ends: [{ reset: 2 }], releasedBytes: 4 });
+  expect(received).toEqual({ headers: [], body: "", ends: [{ reset: 2 }], releasedBytes: 4 });
   expect([stream.hasMore, events]).toEqual([false, ["close", "listener"]]);
 });
 
@@ -79,7 +79,7 @@ test("the end of a request is reported once, however often the stream is resumed
 });
 
 test("pausing at the last chunk delays the end until the stream is resumed", () => {
-  const { stream } = nearStream();
+  const { stream } = inMemoryStream();
   const end = vi.fn();
   stream.receive({ data: () => stream.pause(), end });
   stream.pause();
@@ -110,22 +110,22 @@ test("drain fires once, when all buffered data has been sent", () => {
 });
 
 test("drain fires again after a write from the drain callback is buffered", () => {
-  const { stream, heard, widen } = nearStream({}, 0);
+  const { stream, received, widen } = inMemoryStream({}, 0);
   const texts = ["b", "c"];
   const drain = () => stream.write(Buffer.from(texts.shift() ?? ""));
   stream.receive({ data: () => undefined, end: () => undefined, drain });
   stream.write(Buffer.from("a"));
   for (const _ of "abc") widen(1);
-  expect(heard.body).toBe("abc");
+  expect(received.body).toBe("abc");
 });
 
 test("an unfinished request is reset with NO_ERROR two seconds after the response", () => {
-  const { stream, heard, widen } = open(0);
+  const { stream, received, widen } = open(0);
   stream.end(Buffer.from("all"));
   vi.advanceTimersByTime(10_000);
   widen(3);
   vi.advanceTimersByTime(1_999);
-  expect(heard.ends).toEqual(["with data"]);
+  expect(received.ends).toEqual(["with data"]);
   vi.advanceTimersByTime(1);
-  expect(heard.ends).toEqual(["with data", { reset: 0 }]);
+  expect(received.ends).toEqual(["with data", { reset: 0 }]);
 });

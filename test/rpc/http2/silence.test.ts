@@ -2,7 +2,7 @@
 // client is never disconnected for how it handles them.
 
 import { expect, test } from "vitest";
-import { readyConnection } from "./near-connection.js";
+import { readyConnection } from "./in-memory-connection.js";
 import { ACK, frame, Type } from "./raw-client.js";
 
 const ROUNDS = 5;
@@ -10,11 +10,11 @@ const PAYLOAD = Buffer.alloc(8);
 const PING = `PING ${PAYLOAD}`;
 
 async function open() {
-  const { socket, events, hears } = await readyConnection({ streamResetBurst: 1 });
+  const { socket, events, receive } = await readyConnection({ streamResetBurst: 1 });
   /** Simulates an idle timeout and returns the resulting frames. */
   const timeOut = (): Promise<string[]> => {
     socket.emit("timeout");
-    return hears();
+    return receive();
   };
   return { socket, events, timeOut };
 }

@@ -3,7 +3,7 @@
 
 import { afterEach, expect, onTestFinished, test, vi } from "vitest";
 import { ServerStream } from "../../../src/rpc/http2/server-stream.js";
-import { body, get, OK, post, readyConnection, room, settings } from "./near-connection.js";
+import { body, get, OK, post, readyConnection, settings, windowUpdate } from "./in-memory-connection.js";
 import {
   ACK,
   END_STREAM,
@@ -44,7 +44,7 @@ test("a large response waits for its window and does not block a small one", asy
   client.send(PREFACE, SETTINGS, get(1));
   await read(WINDOW);
   expect(large?.hasMore).toBe(true);
-  client.send(get(3), room(1, 200_000), room(0, 200_000));
+  client.send(get(3), windowUpdate(1, 200_000), windowUpdate(0, 200_000));
   const rest = await read(200_000 - WINDOW + 100);
   expect(rest.findIndex(([id]) => id === 3)).toBeLessThan(2);
   expect(large?.hasEnded).toBe(true);
@@ -61,7 +61,7 @@ test("a stream with an empty window blocks no other and resumes on an update", a
     [1, 10_000],
     [3, 10_000],
   ]);
-  client.send(room(3, 20_000));
+  client.send(windowUpdate(3, 20_000));
   expect((await read(20_000)).every(([id]) => id === 3)).toBe(true);
   // The setting also applies to open streams, and is acknowledged before it is used.
   client.send(frame(Type.settings, 0, 0, [0, 4, ...uint32(30_000)]));
@@ -70,9 +70,9 @@ test("a stream with an empty window blocks no other and resumes on an update", a
 });
 
 test("a fully sent response can end even if its window has become negative", async () => {
-  let answer: ServerStream | undefined;
+  let response: ServerStream | undefined;
   client = await rawClient((stream) => {
-    answer = stream;
+    response = stream;
     stream.respond(OK);
     stream.write(Buffer.alloc(WINDOW));
   });
@@ -81,31 +81,31 @@ test("a fully sent response can end even if its window has become negative", asy
   // INITIAL_WINDOW_SIZE
   client.send(frame(Type.settings, 0, 0, [0, 4, ...uint32(1)]));
   expect((await client.next(Type.settings))?.flags).toBe(ACK);
-  answer?.end();
-  expect(answer?.hasEnded).toBe(true);
+  response?.end();
+  expect(response?.hasEnded).toBe(true);
   expect((await client.next(Type.data))?.flags).toBe(END_STREAM);
 });
 
 test("a blocked writer is notified when the window reopens", async () => {
-  const told: string[] = [];
+  const notifications: string[] = [];
   client = await rawClient((stream) => {
     stream.receive({
       data: () => undefined,
       end: () => undefined,
       drain: () => {
-        told.push("room");
+        notifications.push("writable");
         stream.end(Buffer.from("z"));
       },
     });
     stream.respond(OK);
-    told.push(String(stream.write(Buffer.alloc(WINDOW))), String(stream.write(Buffer.alloc(1))));
+    notifications.push(String(stream.write(Buffer.alloc(WINDOW))), String(stream.write(Buffer.alloc(1))));
   });
   client.send(PREFACE, SETTINGS, get(1));
   await read(WINDOW);
-  expect(told).toEqual(["true", "false"]);
-  client.send(room(1, 10), room(0, 10));
+  expect(notifications).toEqual(["true", "false"]);
+  client.send(windowUpdate(1, 10), windowUpdate(0, 10));
   expect((await read(2)).length).toBe(2);
-  expect(told).toEqual(["true", "false", "room"]);
+  expect(notifications).toEqual(["true", "false", "writable"]);
 });
 
 test("a paused request stops and resumes without losing data", async () => {
@@ -137,25 +137,25 @@ test("a paused request stops and resumes without losing data", async () => {
 });
 
 test("a request may fill its window, which is replenished when half is consumed", async () => {
-  const { hears, stream } = await readyConnection({ streamWindowBytes: 1_000 });
-  await hears(post(1));
-  expect(await hears(body(1, 499))).toEqual([]);
-  expect(await hears(body(1, 1))).toEqual(["WINDOW_UPDATE 1: 500"]);
+  const { receive, stream } = await readyConnection({ streamWindowBytes: 1_000 });
+  await receive(post(1));
+  expect(await receive(body(1, 499))).toEqual([]);
+  expect(await receive(body(1, 1))).toEqual(["WINDOW_UPDATE 1: 500"]);
   stream(1).pause();
-  expect(await hears(body(1, 1_000))).toEqual([]);
-  expect(await hears(body(1, 1))).toEqual(["RST_STREAM 1: FLOW_CONTROL_ERROR"]);
+  expect(await receive(body(1, 1_000))).toEqual([]);
+  expect(await receive(body(1, 1))).toEqual(["RST_STREAM 1: FLOW_CONTROL_ERROR"]);
 });
 
 test.each([
   ["is complete", () => [frame(Type.data, END_STREAM, 1)]],
   ["was cancelled", () => [frame(Type.rstStream, 0, 1, uint32(8))]],
 ])("a request that %s gets no more window updates", async (_, ending) => {
-  const { hears, stream } = await readyConnection({ streamWindowBytes: 1_000 });
-  await hears(post(1));
+  const { receive, stream } = await readyConnection({ streamWindowBytes: 1_000 });
+  await receive(post(1));
   stream(1).pause();
-  expect(await hears(body(1, 1_000), ...ending())).toEqual([]);
+  expect(await receive(body(1, 1_000), ...ending())).toEqual([]);
   stream(1).resume();
-  expect(await hears()).toEqual([]);
+  expect(await receive()).toEqual([]);
 });
 
 test.each([
@@ -163,34 +163,34 @@ test.each([
   // No setting can shrink the connection window below its initial size.
   [1_000, WINDOW],
 ])("a session window of %i bytes lets all requests together buffer %i", async (sessionWindowBytes, most) => {
-  const { hears, served } = await readyConnection({ sessionWindowBytes });
+  const { receive, served } = await readyConnection({ sessionWindowBytes });
   const ids = [1, 3, 5, 7, 9];
-  await hears(...ids.map(post));
+  await receive(...ids.map(post));
   for (const stream of served.values()) stream.pause();
-  expect(await hears(...ids.map((id) => body(id, most / ids.length)))).toEqual([]);
-  expect(await hears(body(1, 1))).toEqual([
+  expect(await receive(...ids.map((id) => body(id, most / ids.length)))).toEqual([]);
+  expect(await receive(body(1, 1))).toEqual([
     "GOAWAY after 9: FLOW_CONTROL_ERROR DATA exceeds the flow-control window of the connection",
   ]);
 });
 
 test("the latest INITIAL_WINDOW_SIZE applies and survives other settings", async () => {
-  const { hears, stream } = await readyConnection();
-  await hears(settings([4, 5], [4, 10], [3, 20]), get(1), settings([3, 30]), settings(), get(3));
+  const { receive, stream } = await readyConnection();
+  await receive(settings([4, 5], [4, 10], [3, 20]), get(1), settings([3, 30]), settings(), get(3));
   for (const id of [1, 3]) stream(id).write(Buffer.alloc(100));
-  expect(await hears()).toEqual(["DATA 1: 10 bytes", "DATA 3: 10 bytes"]);
-  expect(await hears(settings([4, 25]))).toEqual(["SETTINGS, ACK", "DATA 1: 15 bytes", "DATA 3: 15 bytes"]);
+  expect(await receive()).toEqual(["DATA 1: 10 bytes", "DATA 3: 10 bytes"]);
+  expect(await receive(settings([4, 25]))).toEqual(["SETTINGS, ACK", "DATA 1: 15 bytes", "DATA 3: 15 bytes"]);
   // The window is now -20 bytes.
-  expect(await hears(settings([4, 5]), room(1, 20))).toEqual(["SETTINGS, ACK"]);
-  expect(await hears(room(1, 1))).toEqual(["DATA 1: 1 bytes"]);
+  expect(await receive(settings([4, 5]), windowUpdate(1, 20))).toEqual(["SETTINGS, ACK"]);
+  expect(await receive(windowUpdate(1, 1))).toEqual(["DATA 1: 1 bytes"]);
 });
 
 test("responses that wait for the connection window take turns frame by frame", async () => {
-  const { hears, stream } = await readyConnection();
-  await hears(get(1), get(3), get(5));
+  const { receive, stream } = await readyConnection();
+  await receive(get(1), get(3), get(5));
   stream(1).write(Buffer.alloc(WINDOW));
   for (const id of [3, 5]) stream(id).end(Buffer.alloc(20_000));
-  await hears();
-  expect(await hears(room(0, 40_000))).toEqual([
+  await receive();
+  expect(await receive(windowUpdate(0, 40_000))).toEqual([
     "DATA 3: 16384 bytes",
     "DATA 5: 16384 bytes",
     "DATA 3: 3616 bytes, END_STREAM",
@@ -199,37 +199,37 @@ test("responses that wait for the connection window take turns frame by frame", 
 });
 
 test("an unread response stays charged to its stream despite an open window", async () => {
-  const { hears, socket, stream } = await readyConnection();
-  await hears(get(1), room(0, 1_000_000), room(1, 1_000_000));
+  const { receive, socket, stream } = await readyConnection();
+  await receive(get(1), windowUpdate(0, 1_000_000), windowUpdate(1, 1_000_000));
   socket.isRead = false;
   stream(1).end(Buffer.alloc(1_000_000));
-  await hears();
+  await receive();
   expect(stream(1).memory.bytes).toBeGreaterThan(800_000);
   socket.isRead = true;
   await expect.poll(() => stream(1).hasEnded, { interval: 1 }).toBe(true);
 });
 
 test("padding counts against the windows and is released even while paused", async () => {
-  const { hears, stream } = await readyConnection({ streamWindowBytes: 400 });
-  await hears(post(1));
+  const { receive, stream } = await readyConnection({ streamWindowBytes: 400 });
+  await receive(post(1));
   stream(1).pause();
   const padding = frame(Type.data, PADDED, 1, Buffer.alloc(200, 199));
-  expect(await hears(padding)).toEqual(["WINDOW_UPDATE 1: 200"]);
-  expect(await hears(body(1, 201), padding)).toEqual(["RST_STREAM 1: FLOW_CONTROL_ERROR"]);
+  expect(await receive(padding)).toEqual(["WINDOW_UPDATE 1: 200"]);
+  expect(await receive(body(1, 201), padding)).toEqual(["RST_STREAM 1: FLOW_CONTROL_ERROR"]);
 });
 
 test("a response with no more data ends while others wait for the connection window", async () => {
-  const { hears, stream } = await readyConnection();
-  await hears(get(1), get(3), room(1, 1));
+  const { receive, stream } = await readyConnection();
+  await receive(get(1), get(3), windowUpdate(1, 1));
   stream(1).write(Buffer.alloc(WINDOW + 1));
-  await hears();
+  await receive();
   stream(3).end(undefined, OK);
-  expect(await hears()).toEqual(["HEADERS 3: 2 bytes, END_STREAM, END_HEADERS"]);
+  expect(await receive()).toEqual(["HEADERS 3: 2 bytes, END_STREAM, END_HEADERS"]);
 });
 
 test("a write from the drain callback does not overtake other streams", async () => {
-  const { hears, stream } = await readyConnection();
-  await hears(settings([4, 0]), get(1), get(3));
+  const { receive, stream } = await readyConnection();
+  await receive(settings([4, 0]), get(1), get(3));
   stream(1).receive({
     data: () => undefined,
     end: () => undefined,
@@ -237,7 +237,7 @@ test("a write from the drain callback does not overtake other streams", async ()
   });
   stream(1).write(Buffer.alloc(1));
   stream(3).write(Buffer.alloc(2));
-  expect(await hears(settings([4, 100]))).toEqual([
+  expect(await receive(settings([4, 100]))).toEqual([
     "SETTINGS, ACK",
     "DATA 1: 1 bytes",
     "DATA 3: 2 bytes",
@@ -247,12 +247,12 @@ test("a write from the drain callback does not overtake other streams", async ()
 
 test("responses that wait for the connection window are not rescanned on each update", async () => {
   const STREAMS = 500;
-  const { hears, served } = await readyConnection({ maxConcurrentStreams: STREAMS });
-  await hears(...Array.from({ length: STREAMS }, (_, nth) => get(2 * nth + 1)));
+  const { receive, served } = await readyConnection({ maxConcurrentStreams: STREAMS });
+  await receive(...Array.from({ length: STREAMS }, (_, nth) => get(2 * nth + 1)));
   const attempts = vi.spyOn(ServerStream.prototype, "sendFrame");
   onTestFinished(() => attempts.mockRestore());
   for (const stream of served.values()) stream.end(Buffer.alloc(1_000));
-  await hears(...Array.from({ length: STREAMS }, () => room(0, 1_000)));
+  await receive(...Array.from({ length: STREAMS }, () => windowUpdate(0, 1_000)));
   expect([...served.values()].filter(({ hasEnded }) => !hasEnded)).toEqual([]);
   expect(attempts.mock.calls.length).toBeLessThan(3 * STREAMS);
 });

@@ -7,7 +7,7 @@ import { expect, onTestFinished, test } from "vitest";
 import { createAuthority } from "../../transport/support/certificates.js";
 import { rawServer } from "../../transport/support/sockets.js";
 import { type ListenerProtocol, listenForPages, type PageListener } from "../support/listeners.js";
-import { type OpenCall, openOnHttp1, openOnHttp2 } from "../support/ways.js";
+import { type OpenCall, openOnHttp1, openOnHttp2 } from "../support/protocols.js";
 
 const authority = createAuthority("test authority");
 
@@ -28,22 +28,22 @@ async function start({ http, isSecure }: Kind): Promise<PageListener> {
 }
 
 async function ask(http: "1.1" | "2", isSecure: boolean, port: number, path: string): Promise<OpenCall> {
-  const way = { path, type: "text/plain" };
+  const route = { path, type: "text/plain" };
   const tls = isSecure ? authority.issue("client") : undefined;
-  if (http === "1.1") return openOnHttp1(port, way, {}, tls);
+  if (http === "1.1") return openOnHttp1(port, route, {}, tls);
   const session = connectHttp2(`http${isSecure ? "s" : ""}://127.0.0.1:${port}`, tls);
   session.on("error", () => undefined);
   onTestFinished(() => session.destroy());
   await once(session, "remoteSettings");
-  return openOnHttp2(session, way);
+  return openOnHttp2(session, route);
 }
 
 async function requireServes({ http, isSecure }: Kind, { address }: PageListener): Promise<void> {
   for (const protocol of ["1.1", "2"] as const) {
     if (!http.includes(protocol)) continue;
-    const { request, answer } = await ask(protocol, isSecure, address.port, "/");
+    const { request, response } = await ask(protocol, isSecure, address.port, "/");
     request.end();
-    expect((await answer).status).toBe(404);
+    expect((await response).status).toBe(404);
   }
 }
 
@@ -62,7 +62,7 @@ test.each(KINDS)("a listener survives connection resets: %j", async (kind) => {
     ends.push(end);
   });
   onTestFinished(() => relay.close());
-  for (const said of [
+  for (const bytes of [
     "",
     "P",
     "PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n",
@@ -71,7 +71,7 @@ test.each(KINDS)("a listener survives connection resets: %j", async (kind) => {
   ]) {
     const socket = connect(relay.port, "127.0.0.1").on("error", () => undefined);
     onTestFinished(() => void socket.destroy());
-    socket.write(Buffer.from(said, "latin1"));
+    socket.write(Buffer.from(bytes, "latin1"));
   }
   const protocols = (["1.1", "2"] as const).filter((protocol) => kind.http.includes(protocol));
   const requests = await Promise.all(

@@ -10,11 +10,11 @@ import { freePorts } from "../../support/ports.js";
 import { append, heartbeat, RecordingLogger, snapshotMessage } from "../../transport/support/doubles.js";
 import { introduce, startTestNode, type TestNode } from "../../transport/support/pair.js";
 
-const PATIENCE_MS = Number.POSITIVE_INFINITY;
+const TIMEOUT_MS = Number.POSITIVE_INFINITY;
 
 /** Counts the resources of this kind that keep the process alive. */
-const held = (what: "Timeout" | "TCPSocketWrap") =>
-  process.getActiveResourcesInfo().filter((kind) => kind === what).length;
+const held = (kind: "Timeout" | "TCPSocketWrap") =>
+  process.getActiveResourcesInfo().filter((active) => active === kind).length;
 
 /** Requests a page and keeps the connection open. */
 function ask(protocol: string, port: number): Readable {
@@ -45,8 +45,8 @@ test.each(LISTENERS)(
       port: 0,
       routes: () => undefined,
       logger: new RecordingLogger(),
-      shutdownGraceMs: PATIENCE_MS,
-      limits: { idleConnectionMs: PATIENCE_MS },
+      shutdownGraceMs: TIMEOUT_MS,
+      limits: { idleConnectionMs: TIMEOUT_MS },
       fallback: (_: unknown, response: Writable) => void page.emit("asked", response),
     };
     const http1 = isShared ? http1OnSharedPort(options) : undefined;
@@ -54,19 +54,19 @@ test.each(LISTENERS)(
       ? listenHttp1(options)
       : listenHttp2({ ...options, http1 }));
     const asked = once(page, "asked");
-    let heard = "";
+    let received = "";
     ask(protocol, listener.address.port).on("data", (piece: Buffer) => {
-      heard += piece.toString();
+      received += piece.toString();
     });
-    const hears = (text: string) => expect.poll(() => heard, { interval: 1 }).toContain(text);
+    const waitForText = (text: string) => expect.poll(() => received, { interval: 1 }).toContain(text);
     const [response]: Writable[] = await asked;
     if (when === "within") {
       response?.write("the beginning");
-      await hears("the beginning");
+      await waitForText("the beginning");
     }
     const end = async (): Promise<void> => {
       response?.end("the end");
-      await hears("the end");
+      await waitForText("the end");
     };
     if (when === "after") await end();
     const closed = listener.close();
@@ -79,14 +79,14 @@ test.each(LISTENERS)(
 );
 
 const HISTORIES: Readonly<Record<string, (one: TestNode, two: TestNode) => Promise<void>>> = {
-  "has said nothing": async () => undefined,
-  "has had all its answers": async (one, two) => {
+  "has sent nothing": async () => undefined,
+  "has received all its responses": async (one, two) => {
     one.transport.send([append(1n, 2n, 1n), heartbeat(1n, 2n)]);
     two.transport.send([heartbeat(2n, 1n)]);
     await two.inbox.until(({ stepped }) => stepped.length === 2);
     await one.inbox.until(({ stepped }) => stepped.length === 1);
   },
-  "has answered somebody who is no member": async (one, two) => {
+  "has responded to a non-member": async (one, two) => {
     one.transport.setMembers(new Map());
     two.transport.send([heartbeat(2n, 1n)]);
     await one.inbox.until(({ stepped }) => stepped.length === 1);
@@ -105,7 +105,7 @@ const HISTORIES: Readonly<Record<string, (one: TestNode, two: TestNode) => Promi
       one.transport.send([snapshotMessage(1n, 2n, "s-1", 1_000)]);
     });
   },
-  "has found nobody": async (one) => {
+  "has failed to connect": async (one) => {
     const [port = 0] = await freePorts(1);
     one.transport.setMembers(new Map([[2n, `127.0.0.1:${port}`]]));
     one.transport.send([append(1n, 2n, 1n)]);
@@ -114,12 +114,12 @@ const HISTORIES: Readonly<Record<string, (one: TestNode, two: TestNode) => Promi
 };
 
 test.each(
-  Object.entries(HISTORIES).flatMap(([what, happens]) =>
-    ["first", "last"].map((when) => [what, when, happens] as const),
+  Object.entries(HISTORIES).flatMap(([kind, happens]) =>
+    ["first", "last"].map((when) => [kind, when, happens] as const),
   ),
 )("a node that %s closes promptly with its connections (%s of two)", async (_, when, happens) => {
   const socketsBefore = held("TCPSocketWrap");
-  const patient = { limits: { closeGraceMs: PATIENCE_MS }, shutdownGraceMs: PATIENCE_MS };
+  const patient = { limits: { closeGraceMs: TIMEOUT_MS }, shutdownGraceMs: TIMEOUT_MS };
   const one = await startTestNode({ id: 1n, ...patient });
   const two = await startTestNode({ id: 2n, ...patient });
   introduce(one, two);

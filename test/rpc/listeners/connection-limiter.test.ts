@@ -30,12 +30,12 @@ async function start(
   return listener;
 }
 
-async function open({ address }: Listener, said = ""): Promise<Socket> {
+async function open({ address }: Listener, text = ""): Promise<Socket> {
   const socket = connect(address.port, "127.0.0.1");
   socket.on("error", () => undefined);
   onTestFinished(async () => void socket.destroy());
   await once(socket, "connect");
-  socket.resume().write(Buffer.from(said, "latin1"));
+  socket.resume().write(Buffer.from(text, "latin1"));
   return socket;
 }
 
@@ -165,16 +165,16 @@ test("clients with the same port on different hosts are tracked separately", asy
 
 describe("a connection with an incomplete handshake", () => {
   it.each([
-    { http: "2", isSecure: false, said: "" },
-    { http: "2", isSecure: false, said: "PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n" },
-    { http: "2", isSecure: true, said: "" },
+    { http: "2", isSecure: false, text: "" },
+    { http: "2", isSecure: false, text: "PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n" },
+    { http: "2", isSecure: true, text: "" },
     // The start of a ClientHello that is never completed.
-    { http: "2", isSecure: true, said: "\x16\x03\x01\x10\x00\x01" },
-    { http: "1.1", isSecure: false, said: "GET /livez HTTP/1.1\r\nHost: x\r\nx: y" },
-    { http: "1.1", isSecure: true, said: "\x16\x03\x01\x10\x00\x01" },
-    { http: "1.1 beside 2", isSecure: false, said: "GET /livez HTTP/1.1\r\nHost: x\r\nx: y" },
-  ] as const)("times out: HTTP/$http, TLS $isSecure, $said", async ({ said, ...kind }) => {
-    const socket = await open(await start(kind, { handshakeTimeoutMs: 30 }), said);
+    { http: "2", isSecure: true, text: "\x16\x03\x01\x10\x00\x01" },
+    { http: "1.1", isSecure: false, text: "GET /livez HTTP/1.1\r\nHost: x\r\nx: y" },
+    { http: "1.1", isSecure: true, text: "\x16\x03\x01\x10\x00\x01" },
+    { http: "1.1 beside 2", isSecure: false, text: "GET /livez HTTP/1.1\r\nHost: x\r\nx: y" },
+  ] as const)("times out: HTTP/$http, TLS $isSecure, $said", async ({ text, ...kind }) => {
+    const socket = await open(await start(kind, { handshakeTimeoutMs: 30 }), text);
     await closed(socket);
   });
 
@@ -218,8 +218,8 @@ describe("an established connection", () => {
     onTestFinished(async () => void socket.destroy());
     const ask = async (): Promise<string> => {
       socket.write("GET / HTTP/1.1\r\nHost: x\r\n\r\n");
-      const answer = await Promise.race([once(socket, "data"), closed(socket)]);
-      return String(answer).slice(0, 12);
+      const response = await Promise.race([once(socket, "data"), closed(socket)]);
+      return String(response).slice(0, 12);
     };
     await inSimulatedTime(async () => {
       expect(await ask()).toBe("HTTP/1.1 404");
@@ -236,8 +236,8 @@ describe("an established connection", () => {
       await ping(session);
     }
     for (let more = 0; more < 3; more += 1) await closed(await open(listener));
-    const [firstAnswers, secondAnswers] = await Promise.all(sessions.map(ping));
-    expect({ firstAnswers, secondAnswers }).toEqual({ firstAnswers: true, secondAnswers: true });
+    const [firstResponses, secondResponses] = await Promise.all(sessions.map(ping));
+    expect({ firstResponses, secondResponses }).toEqual({ firstResponses: true, secondResponses: true });
     expect(listener.logger.lines.filter(({ level }) => level === "warn")).toHaveLength(1);
   });
 
@@ -280,8 +280,8 @@ describe("an established connection", () => {
     const firstClosed = once(first, "close");
     await closed(await open(listener));
     await firstClosed;
-    const answers = { busy: await ping(busy), second: await ping(second) };
-    expect(answers).toEqual({ busy: true, second: true });
+    const responses = { busy: await ping(busy), second: await ping(second) };
+    expect(responses).toEqual({ busy: true, second: true });
     // The slot is freed shortly after the client sees the close.
     await expect.poll(() => openSession(listener).then(ping, () => false)).toBe(true);
   });

@@ -23,10 +23,10 @@ test.each([
   ["an origin on a subdomain", { origin: `http://www.${HOST}` }, true],
   ["a null origin", { origin: "null" }, true],
   ["an empty origin", { origin: "" }, true],
-])("classifies a request from %s", (_, said, isStrange) => {
+])("classifies a request from %s", (_, given, isCrossSite) => {
   const refused = (shown = {}) =>
-    METHODS.filter((method) => isCrossSiteWrite({ method, headers: { host: HOST, ...said, ...shown } }));
-  expect(refused()).toEqual(isStrange ? METHODS.filter((method) => !READS.includes(method)) : []);
+    METHODS.filter((method) => isCrossSiteWrite({ method, headers: { host: HOST, ...given, ...shown } }));
+  expect(refused()).toEqual(isCrossSite ? METHODS.filter((method) => !READS.includes(method)) : []);
   // Another site cannot know a token.
   expect([refused({ authorization: "Bearer x" }), refused({ token: "x" })]).toEqual([[], []]);
 });

@@ -13,7 +13,7 @@ import { kept } from "../../support/garbage.js";
 import { createAuthority } from "../../transport/support/certificates.js";
 import { listenForPages } from "../support/listeners.js";
 import { onLoopback } from "../support/loopback.js";
-import { openOnHttp1, openOnHttp2 } from "../support/ways.js";
+import { openOnHttp1, openOnHttp2 } from "../support/protocols.js";
 
 const OPTIONS = {
   ...onLoopback(),
@@ -73,8 +73,8 @@ describe("a closing listener", () => {
       const session =
         http === "2" ? connectHttp2(`http://127.0.0.1:${port}`).on("error", () => undefined) : undefined;
       if (session !== undefined) await once(session, "remoteSettings");
-      const way = { path: "/unanswered", type: "text/plain" };
-      const call = session === undefined ? openOnHttp1(port, way) : openOnHttp2(session, way);
+      const route = { path: "/unanswered", type: "text/plain" };
+      const call = session === undefined ? openOnHttp1(port, route) : openOnHttp2(session, route);
       await call.arrival();
       await Promise.all([listener.close(), call.closed]);
     },
@@ -109,9 +109,9 @@ test("a listener does not retain closed connections", async () => {
   onTestFinished(() => listener.close());
   const { port } = listener.address;
   const clients: Readonly<Record<string, () => Promise<unknown>>> = {
-    "one of HTTP/1.1": () =>
+    "an HTTP/1.1 listener": () =>
       once(connect(port, "127.0.0.1").end("GET / HTTP/1.1\r\nHost: x\r\n\r\n").resume(), "close"),
-    "one of HTTP/2": async () => {
+    "an HTTP/2 listener": async () => {
       const session = connectHttp2(`http://127.0.0.1:${port}`);
       await once(session.request().resume(), "close");
       session.close();
@@ -156,9 +156,9 @@ describe("TLS options", () => {
       routes: (router) => router.rpc(KvService.method.get, () => ({})),
     });
     onTestFinished(() => listener.close());
-    const way = { path: "/raftnode.v1.KvService/Get", type: "application/proto" };
-    const { request, answer } = openOnHttp1(listener.address.port, way, {}, { ca: identity.ca });
+    const route = { path: "/raftnode.v1.KvService/Get", type: "application/proto" };
+    const { request, response } = openOnHttp1(listener.address.port, route, {}, { ca: identity.ca });
     request.end();
-    expect((await answer).status).toBe(status);
+    expect((await response).status).toBe(status);
   });
 });

@@ -18,7 +18,7 @@ import { listenHttp1, listenHttp2 } from "../../../src/transport/listeners.js";
 import { kept } from "../../support/garbage.js";
 import { RecordingLogger } from "../../transport/support/doubles.js";
 import { onLoopback } from "../support/loopback.js";
-import { type OpenCall, openOnHttp1, openOnHttp2 } from "../support/ways.js";
+import { type OpenCall, openOnHttp1, openOnHttp2 } from "../support/protocols.js";
 
 let holdGets: Promise<void> | undefined;
 const arrivals = new EventEmitter();
@@ -65,12 +65,12 @@ async function rawExchange(port: number, text: string): Promise<string> {
   const socket = connect(port, "127.0.0.1");
   socket.on("error", () => {});
   socket.write(text);
-  let answer = "";
+  let response = "";
   socket.on("data", (chunk) => {
-    answer += chunk.toString("latin1");
+    response += chunk.toString("latin1");
   });
   await once(socket, "close");
-  return answer;
+  return response;
 }
 
 async function get(listener: Listener, httpVersion: "1.1" | "2", key = "a"): Promise<string> {
@@ -78,8 +78,8 @@ async function get(listener: Listener, httpVersion: "1.1" | "2", key = "a"): Pro
     baseUrl: `http://127.0.0.1:${listener.address.port}`,
     httpVersion,
   });
-  const answer = await createClient(KvService, transport).get({ key });
-  return new TextDecoder().decode(answer.value);
+  const response = await createClient(KvService, transport).get({ key });
+  return new TextDecoder().decode(response.value);
 }
 
 interface WithHeaders {
@@ -125,8 +125,8 @@ describe.each([
     onTestFinished(async () => session?.destroy());
     const request = session?.request({ ":path": "/page" }) ?? httpRequest(`${url}/page`).end();
     request.on("error", () => {});
-    const answered = when === "within" ? once(request, "response") : undefined;
-    await Promise.all([asked, answered]);
+    const responded = when === "within" ? once(request, "response") : undefined;
+    await Promise.all([asked, responded]);
     request.destroy();
     expect(await left).toEqual([false]);
   });
@@ -138,7 +138,7 @@ describe.each([
     });
     const call = openPage();
     call.request.end();
-    const { status, body } = await call.answer;
+    const { status, body } = await call.response;
     expect([status, Buffer.concat(await body.toArray()).toString()]).toEqual([200, "a page"]);
   });
 
@@ -151,18 +151,18 @@ describe.each([
       page.once("seen", () => response.destroy());
     });
     const call = openPage();
-    const heard: string[] = [];
-    const answered = call.answer.then(({ body }) => {
-      body.once("end", () => heard.push("the end"));
+    const received: string[] = [];
+    const responded = call.response.then(({ body }) => {
+      body.once("end", () => received.push("the end"));
       body.once("data", (piece: Buffer) => {
-        heard.push(piece.toString());
+        received.push(piece.toString());
         page.emit("seen");
       });
     });
-    answered.catch(() => undefined);
+    responded.catch(() => undefined);
     call.request.end();
     await call.closed;
-    expect(heard).toEqual(when === "before" ? [] : ["the beginning"]);
+    expect(received).toEqual(when === "before" ? [] : ["the beginning"]);
   });
 
   it("streams whole requests and responses", async () => {
@@ -171,15 +171,15 @@ describe.each([
       request.pipe(response);
     });
     const echo = async (sent: Buffer): Promise<void> => {
-      const { request, answer } = openPage();
-      const cookies = once(request, "response").then(([said]) => (said.headers ?? said)["set-cookie"]);
+      const { request, response } = openPage();
+      const cookies = once(request, "response").then(([head]) => (head.headers ?? head)["set-cookie"]);
       request.end(sent);
-      const { body } = await answer;
+      const { body } = await response;
       expect(await cookies).toEqual(["a=1", "b=2"]);
       expect(sent.equals(Buffer.concat(await body.toArray()))).toBe(true);
     };
     // The large body exceeds the buffers of both sides, and the requests run concurrently.
-    const large = Buffer.alloc(1_000_000, "what is on a page, ");
+    const large = Buffer.alloc(1_000_000, "the content of a page, ");
     await Promise.all([echo(large), echo(Buffer.from("small")), echo(Buffer.alloc(0))]);
     await echo(large.subarray(1));
   });
@@ -189,13 +189,13 @@ describe("the HTTP/1.1 listener", () => {
   it.each([
     { title: "an HTTP/1.0 request without Host", text: `POST ${PATH} HTTP/1.0\r\n${REST}` },
     { title: "an empty Host", text: `POST ${PATH} HTTP/1.1\r\nHost: \r\n${REST}` },
-    { title: "a Host that is no host", text: `POST ${PATH} HTTP/1.1\r\nHost: a b:c:d\r\n${REST}` },
+    { title: "an invalid Host", text: `POST ${PATH} HTTP/1.1\r\nHost: a b:c:d\r\n${REST}` },
     {
-      title: "a Host with a port that is no port",
+      title: "a Host with an invalid port",
       text: `POST ${PATH} HTTP/1.1\r\nHost: a:99999\r\n${REST}`,
     },
-    { title: "a path that is no path", text: `POST ${PATH}?%zz HTTP/1.1\r\nHost: [::\r\n${REST}` },
-    { title: "no HTTP at all", text: "hello\r\n\r\n" },
+    { title: "an invalid path", text: `POST ${PATH}?%zz HTTP/1.1\r\nHost: [::\r\n${REST}` },
+    { title: "bytes that are not HTTP", text: "hello\r\n\r\n" },
   ])("responds to $title with 400 and keeps serving", async ({ text }) => {
     const listener = await http1();
     expect(await rawExchange(listener.address.port, text)).toMatch(/^HTTP\/1\.1 400 /);
@@ -269,10 +269,10 @@ describe("the HTTP/2 listener", () => {
     onTestFinished(() => listener.close());
     const session = connectHttp2(`http://127.0.0.1:${listener.address.port}`, { maxSessionMemory: 100 });
     onTestFinished(async () => session.destroy());
-    const { request, answer } = openOnHttp2(session, { path: "/page", type: "text/plain" });
+    const { request, response } = openOnHttp2(session, { path: "/page", type: "text/plain" });
     let taken = 0;
     for (let sent = 0; sent < PIECES; sent += 1) request.write(piece, () => (taken += 1));
-    await answer;
+    await response;
     const settled = async (count: () => number): Promise<number> => {
       for (let before = -1; before < count(); ) {
         before = count();
@@ -363,7 +363,7 @@ describe("an unavailable address", () => {
           logger: new RecordingLogger(),
           shutdownGraceMs: 50,
         };
-        left.set("what was to listen", new WeakRef(options));
+        left.set("the listener's options", new WeakRef(options));
         return version === "HTTP/2" ? listenHttp2(options) : listenHttp1(options);
       };
       const error = await listen().catch((thrown: unknown) => thrown);
@@ -389,7 +389,7 @@ describe("a listen error from the system", () => {
     ["ENOTFOUND", "addressNotAvailable", "a.name is not an address of this machine"],
     ["EADDRNOTAVAIL", "addressNotAvailable", "a.name is not an address of this machine"],
     ["EMFILE", "failed", "could not listen on a.name:80: Error: listen EMFILE"],
-  ])("%s is reported as %s, with its cause", async (systemCode, code, words) => {
+  ])("%s is reported as %s, with its cause", async (systemCode, code, text) => {
     const cause = Object.assign(new Error(`listen ${systemCode}`), { code: systemCode });
     const server = createServer();
     vi.spyOn(server, "listen").mockImplementation(() => {
@@ -397,7 +397,7 @@ describe("a listen error from the system", () => {
       return server;
     });
     const listening = listenOn(server, { host: "a.name", port: 80 });
-    await expect(listening).rejects.toMatchObject({ code, message: expect.stringContaining(words), cause });
+    await expect(listening).rejects.toMatchObject({ code, message: expect.stringContaining(text), cause });
   });
 });
 

@@ -15,31 +15,31 @@ test.each([
   [["PR"], undefined],
 ])("%j is detected as %s without losing bytes", async (pieces, protocol) => {
   const server = createServer();
-  const heard: (readonly [string, string])[] = [];
-  const listen = (name: string) => (socket: Socket) => heard.push([name, String(socket.read())]);
+  const received: (readonly [string, string])[] = [];
+  const listen = (name: string) => (socket: Socket) => received.push([name, String(socket.read())]);
   server.on("connection", listen("HTTP/2"));
   divideByProtocol(server, listen("HTTP/1.1"));
   const socket = new PassThrough();
-  let looks = 0;
+  let checks = 0;
   socket.on("readable", () => {
-    looks += 1;
+    checks += 1;
   });
   server.emit("connection", socket);
   for (const piece of pieces) {
     socket.write(piece);
     for (let turn = 0; turn < 5; turn += 1) await new Promise((resolve) => setImmediate(resolve));
   }
-  expect(heard).toEqual(protocol === undefined ? [] : [[protocol, pieces.join("")]]);
-  expect(looks).toBeLessThanOrEqual(pieces.length + 1);
+  expect(received).toEqual(protocol === undefined ? [] : [[protocol, pieces.join("")]]);
+  expect(checks).toBeLessThanOrEqual(pieces.length + 1);
 });
 
-test.each(["", "PR"])("a client that disconnects after %j is passed to neither server", async (said) => {
+test.each(["", "PR"])("a client that disconnects after %j is passed to neither server", async (text) => {
   const server = createServer();
   const speak = vi.fn();
   divideByProtocol(server.on("connection", speak), speak);
   const socket = new PassThrough();
   server.emit("connection", socket);
-  socket.write(said);
+  socket.write(text);
   await new Promise((resolve) => setImmediate(resolve));
   await once(socket.end(), "end");
   expect(speak).not.toHaveBeenCalled();

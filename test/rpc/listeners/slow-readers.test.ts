@@ -11,10 +11,10 @@ import { GetRequestSchema, KvService } from "../../../src/gen/service_pb.js";
 import { EXCHANGE_PATH, encodeRequest } from "../../../src/rpc/exchange/exchange-codec.js";
 import { http1OnSharedPort, listenHttp1, listenHttp2 } from "../../../src/transport/listeners.js";
 import { onLoopback } from "../support/loopback.js";
-import { GATEWAY, openOnHttp1, openOnHttp2, WAYS } from "../support/ways.js";
+import { GATEWAY, openOnHttp1, openOnHttp2, PROTOCOLS } from "../support/protocols.js";
 
 const PATH = "/raftnode.v1.KvService/Get";
-const ANSWER_BYTES = 1_000_000;
+const RESPONSE_BYTES = 1_000_000;
 
 const options = () => ({
   ...onLoopback(),
@@ -22,11 +22,11 @@ const options = () => ({
     router.service(
       KvService,
       {
-        get: ({ key }) => ({ value: Buffer.alloc(key === "small" ? 1_000 : ANSWER_BYTES) }),
+        get: ({ key }) => ({ value: Buffer.alloc(key === "small" ? 1_000 : RESPONSE_BYTES) }),
       },
-      { writeMaxBytes: 2 * ANSWER_BYTES },
+      { writeMaxBytes: 2 * RESPONSE_BYTES },
     ),
-  limits: { maxCallMemoryBytes: 4 * ANSWER_BYTES, maxMessageBytes: 1_000, maxEnvelopeBytes: 1_000 },
+  limits: { maxCallMemoryBytes: 4 * RESPONSE_BYTES, maxMessageBytes: 1_000, maxEnvelopeBytes: 1_000 },
 });
 
 describe("unread responses", () => {
@@ -71,12 +71,12 @@ describe("unread responses", () => {
   );
 
   it.each([false, true])("are dropped on HTTP/1.1 too (shared port: %s)", async (isShared) => {
-    const answers = new EventEmitter();
-    const gone = once(answers, "close");
+    const responses = new EventEmitter();
+    const gone = once(responses, "close");
     const own = {
       ...options(),
       fallback: (_: unknown, response: Writable) => {
-        response.once("close", () => answers.emit("close"));
+        response.once("close", () => responses.emit("close"));
         // This exceeds the socket buffers.
         response.end(Buffer.alloc(30_000_000));
       },
@@ -92,10 +92,10 @@ describe("unread responses", () => {
   });
 });
 
-const STREAMS = WAYS.filter(([, { isStream }]) => isStream);
+const STREAMS = PROTOCOLS.filter(([, { isStream }]) => isStream);
 
 describe("long response streams", () => {
-  it.each(STREAMS)("wait for a slow reader: %s", async (_, way) => {
+  it.each(STREAMS)("wait for a slow reader: %s", async (_, protocol) => {
     const MANY = 400;
     const value = Buffer.alloc(100_000);
     let made = 0;
@@ -119,9 +119,10 @@ describe("long response streams", () => {
     onTestFinished(() => listener.close());
     const session = connectHttp2(`http://127.0.0.1:${listener.address.port}`);
     onTestFinished(async () => session.destroy());
-    const call = way.http === "2" ? openOnHttp2(session, way) : openOnHttp1(listener.address.port, way);
-    call.request.end(way.body(0));
-    await call.answer;
+    const call =
+      protocol.http === "2" ? openOnHttp2(session, protocol) : openOnHttp1(listener.address.port, protocol);
+    call.request.end(protocol.body(0));
+    await call.response;
     for (let before = -1; before < made; ) {
       before = made;
       for (let pings = 0; pings < 20; pings += 1) await new Promise((resolve) => session.ping(resolve));

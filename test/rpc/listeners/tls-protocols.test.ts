@@ -24,7 +24,7 @@ function open(port: number, options: ConnectionOptions): TLSSocket {
 }
 
 /** Offers these protocols, sends a request at once, and returns the protocol of the response. */
-async function heard(port: number, ALPNProtocols: string[] | undefined): Promise<string> {
+async function responseFor(port: number, ALPNProtocols: string[] | undefined): Promise<string> {
   const socket = open(port, ALPNProtocols === undefined ? {} : { ALPNProtocols });
   socket.write("GET / HTTP/1.1\r\nHost: x\r\n\r\n");
   const first = await new Promise<Buffer | undefined>((resolve) => {
@@ -44,8 +44,8 @@ test.each([
 ])(
   "a client that offers %j gets %s, or %s from an HTTP/2-only listener",
   async (offered, onBoth, onHttp2) => {
-    expect(await heard(await listen(true), offered)).toBe(onBoth);
-    expect(await heard(await listen(false), offered)).toBe(onHttp2);
+    expect(await responseFor(await listen(true), offered)).toBe(onBoth);
+    expect(await responseFor(await listen(false), offered)).toBe(onHttp2);
   },
 );
 

@@ -24,7 +24,7 @@ const LIMITS: Http2SessionLimits = {
   sessionWindowBytes: 1 << 22,
   closeGraceMs: 200,
 };
-const IMPATIENT = { connectTimeoutMs: 100, pingIntervalMs: 60, pingTimeoutMs: 60 };
+const SHORT_TIMEOUTS = { connectTimeoutMs: 100, pingIntervalMs: 60, pingTimeoutMs: 60 };
 
 const cleanups: (() => Promise<void>)[] = [];
 const uncaught: unknown[] = [];
@@ -46,14 +46,16 @@ afterEach(async () => {
   expect(uncaught).toEqual([]);
 });
 
-interface AnsweringServer {
+interface RespondingServer {
   readonly port: number;
   readonly sessions: Set<ServerHttp2Session>;
   readonly server: Http2Server;
 }
 
-/** Responds to every call with an empty 200, unless `answers` is false. */
-async function answeringServer(options: { answers: boolean } = { answers: true }): Promise<AnsweringServer> {
+/** Responds to every call with an empty 200, unless `responds` is false. */
+async function respondingServer(
+  options: { responds: boolean } = { responds: true },
+): Promise<RespondingServer> {
   const sessions = new Set<ServerHttp2Session>();
   const server = createServer();
   server.on("session", (session) => {
@@ -64,7 +66,7 @@ async function answeringServer(options: { answers: boolean } = { answers: true }
   server.on("stream", (stream) => {
     stream.on("error", () => {});
     stream.resume();
-    if (!options.answers) return;
+    if (!options.responds) return;
     stream.respond({ ":status": 200 }, { endStream: true });
   });
   await new Promise<void>((resolve) => server.listen(0, "127.0.0.1", resolve));
@@ -91,15 +93,15 @@ async function call(session: Http2Session, deadlineMs = 1_000): Promise<void> {
   const stream = await session.request("POST", "/any", {});
   await new Promise<void>((resolve, reject) => {
     const timer = setTimeout(() => reject(new TransportError("deadline", "no response")), deadlineMs);
-    let answered = false;
+    let responded = false;
     stream.on("error", reject);
     stream.on("response", () => {
-      answered = true;
+      responded = true;
       session.notifyResponseByteRead(stream);
     });
     stream.on("close", () => {
       clearTimeout(timer);
-      if (answered) resolve();
+      if (responded) resolve();
       else reject(new TransportError(classifyReset(stream.rstCode), "the stream ended"));
     });
     stream.resume();
@@ -121,13 +123,13 @@ function sleep(ms: number): Promise<void> {
 }
 
 /** On a busy machine, the short timeouts of `IMPATIENT` can also fail a call to a healthy peer. */
-async function callUntilAnswered(session: Http2Session): Promise<void> {
+async function callUntilResponse(session: Http2Session): Promise<void> {
   while ((await failureOf(call(session))) !== "none") await sleep(10);
 }
 
 describe("a session", () => {
   it("dials on the first call and is shared by later calls", async () => {
-    const server = await answeringServer();
+    const server = await respondingServer();
     const session = sessionTo(server.port);
     expect(session.state).toBe("idle");
     await Promise.all([call(session), call(session), call(session)]);
@@ -136,7 +138,7 @@ describe("a session", () => {
   });
 
   it("does not mistake its own blocked event loop for a connect timeout", async () => {
-    const server = await answeringServer();
+    const server = await respondingServer();
     const session = sessionTo(server.port, { connectTimeoutMs: 1_000 });
     const called = call(session);
     Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, 1_100);
@@ -183,9 +185,9 @@ describe("a session", () => {
   });
 
   it("resets its backoff after the peer responds", async () => {
-    const server = await answeringServer();
+    const server = await respondingServer();
     let isOpen = false;
-    const door = await rawServer((socket) => {
+    const proxy = await rawServer((socket) => {
       if (!isOpen) {
         socket.destroy();
         return;
@@ -193,10 +195,10 @@ describe("a session", () => {
       const inner = connect(server.port, "127.0.0.1").on("error", () => {});
       socket.pipe(inner).pipe(socket);
     });
-    cleanups.push(() => door.close());
+    cleanups.push(() => proxy.close());
     let nowMs = 0;
     const session = new Http2Session({
-      authority: `http://127.0.0.1:${door.port}`,
+      authority: `http://127.0.0.1:${proxy.port}`,
       clock: { ...systemClock, nowMs: () => nowMs },
       random: () => 0,
       limits: LIMITS,
@@ -211,11 +213,11 @@ describe("a session", () => {
     isOpen = false;
     for (const each of server.sessions) each.close();
     await expect.poll(() => session.state, { interval: 1 }).toBe("idle");
-    const dials = door.accepted();
+    const dials = proxy.accepted();
     await failureOf(call(session));
     nowMs += 20;
     await failureOf(call(session));
-    expect(door.accepted()).toBe(dials + 2);
+    expect(proxy.accepted()).toBe(dials + 2);
   });
 
   it("reports a peer that is not an HTTP/2 server", async () => {
@@ -228,7 +230,7 @@ describe("a session", () => {
 
   it("keeps pinging after a PING was acknowledged", async () => {
     const clock = new ManualClock();
-    const server = await answeringServer();
+    const server = await respondingServer();
     const wire = await wireTo(server.port);
     cleanups.push(() => wire.close());
     const session = new Http2Session({
@@ -239,7 +241,7 @@ describe("a session", () => {
     });
     await call(session, 60_000);
     const [first] = server.sessions;
-    if (first === undefined) throw new Error("nobody has connected");
+    if (first === undefined) throw new Error("no client has connected");
     const asked = once(first, "ping");
     await clock.advance(LIMITS.pingIntervalMs);
     await asked;
@@ -255,14 +257,14 @@ describe("a session", () => {
     ["another", "backingOff"],
   ])("after data on %s connection while PINGs fail, is %s", async (whose, state) => {
     const clock = new ManualClock();
-    const options = { answers: true };
-    const [server, other] = [await answeringServer(options), await answeringServer(options)];
+    const options = { responds: true };
+    const [server, other] = [await respondingServer(options), await respondingServer(options)];
     const wire = await wireTo(server.port);
     cleanups.push(() => wire.close());
     const authority = `http://127.0.0.1:${wire.port}`;
     const session = new Http2Session({ authority, clock, random: () => 0, limits: LIMITS });
     await call(session, 60_000);
-    options.answers = false;
+    options.responds = false;
     const stream = await (whose === "another" ? sessionTo(other.port) : session).request("POST", "/any", {});
     stream.on("error", () => {}).resume();
     wire.freeze();
@@ -286,7 +288,7 @@ describe("a session", () => {
       },
       soon: (run) => later.push(run),
     };
-    const server = await answeringServer();
+    const server = await respondingServer();
     const authority = `http://127.0.0.1:${server.port}`;
     const session = new Http2Session({ authority, clock, random: () => 0, limits: LIMITS });
     cleanups.push(() => session.close());
@@ -300,22 +302,22 @@ describe("a session", () => {
   });
 
   it("backs off from a peer that closes connections before responding", async () => {
-    const fleeting = await rawServer((socket) => socket.end(SETTINGS));
-    cleanups.push(() => fleeting.close());
-    const session = sessionTo(fleeting.port, { backoffMinMs: 60_000, backoffMaxMs: 60_000 });
+    const shortLived = await rawServer((socket) => socket.end(SETTINGS));
+    cleanups.push(() => shortLived.close());
+    const session = sessionTo(shortLived.port, { backoffMinMs: 60_000, backoffMaxMs: 60_000 });
     expect(await failureOf(call(session))).not.toBe("none");
     await expect.poll(() => session.state, { interval: 1 }).toBe("backingOff");
     await failureOf(call(session));
-    expect(fleeting.accepted()).toBe(1);
+    expect(shortLived.accepted()).toBe(1);
   });
 
   it("survives immediate retries while PINGs go unanswered", async () => {
     // The scenario in which connect-node's own session manager throws uncaught.
-    const server = await answeringServer();
+    const server = await respondingServer();
     const wire = await wireTo(server.port);
     cleanups.push(() => wire.close());
-    const session = sessionTo(wire.port, { ...IMPATIENT, backoffMinMs: 1, backoffMaxMs: 1 });
-    await callUntilAnswered(session);
+    const session = sessionTo(wire.port, { ...SHORT_TIMEOUTS, backoffMinMs: 1, backoffMaxMs: 1 });
+    await callUntilResponse(session);
     wire.freeze();
     const failures: string[] = [];
     for (let attempt = 0; attempt < 30; attempt += 1) {
@@ -326,7 +328,7 @@ describe("a session", () => {
   });
 
   it("redials after GOAWAY and lets open calls finish on the old connection", async () => {
-    const server = await answeringServer({ answers: false });
+    const server = await respondingServer({ responds: false });
     const session = sessionTo(server.port);
     const arrived = once(server.server, "stream");
     const open = call(session);
@@ -344,7 +346,7 @@ describe("a session", () => {
   });
 
   it("fails calls that race with a GOAWAY as closing, so one retry suffices", async () => {
-    const server = await answeringServer();
+    const server = await respondingServer();
     const session = sessionTo(server.port, { backoffMinMs: 0.01, backoffMaxMs: 0.01 });
     await call(session);
     const failures = new Set<string>();
@@ -359,7 +361,7 @@ describe("a session", () => {
   });
 
   it("fails open calls at once when it is reset, and dials without waiting", async () => {
-    const server = await answeringServer({ answers: false });
+    const server = await respondingServer({ responds: false });
     const session = sessionTo(server.port);
     const pending = failureOf(call(session, 5_000));
     while (session.state !== "ready") await sleep(1);
@@ -369,7 +371,7 @@ describe("a session", () => {
   });
 
   it("destroys its streams one turn after a reset, to avoid a hang in Node.js", async () => {
-    const server = await answeringServer({ answers: false });
+    const server = await respondingServer({ responds: false });
     const session = sessionTo(server.port);
     const stream = await session.request("POST", "/any", {});
     const ended = new Promise((resolve) => stream.once("error", resolve));
@@ -380,7 +382,7 @@ describe("a session", () => {
   });
 
   it("terminates unfinished calls on close and rejects later ones", async () => {
-    const server = await answeringServer({ answers: false });
+    const server = await respondingServer({ responds: false });
     const session = sessionTo(server.port, { closeGraceMs: 30 });
     const pending = failureOf(call(session, 5_000));
     while (session.state !== "ready") await sleep(1);
@@ -390,7 +392,7 @@ describe("a session", () => {
   });
 
   it("also closes its draining connections on close", async () => {
-    const server = await answeringServer({ answers: false });
+    const server = await respondingServer({ responds: false });
     const session = sessionTo(server.port, { closeGraceMs: 30 });
     const arrived = once(server.server, "stream");
     const pending = failureOf(call(session, 60_000));
@@ -402,20 +404,20 @@ describe("a session", () => {
   });
 
   it("announces the configured receive windows", async () => {
-    const said: Frame[] = [];
+    const received: Frame[] = [];
     const peer = await rawServer((socket) => {
       const frames = new FrameSplitter();
       let preface = PREFACE.length;
       socket.on("data", (piece: Buffer) => {
         frames.push(piece.subarray(preface));
         preface = Math.max(0, preface - piece.length);
-        for (let next = frames.take(); next !== undefined; next = frames.take()) said.push(next);
+        for (let next = frames.take(); next !== undefined; next = frames.take()) received.push(next);
       });
       socket.write(SETTINGS);
     });
     cleanups.push(() => peer.close());
     await sessionTo(peer.port).maxStreams();
-    const payloadOf = (type: number) => said.find((frame) => frame.type === type)?.payload;
+    const payloadOf = (type: number) => received.find((frame) => frame.type === type)?.payload;
     // The update adds to the connection's initial window of 65,535 bytes.
     await expect
       .poll(() => payloadOf(Type.windowUpdate)?.readUInt32BE(), { interval: 1 })
@@ -427,7 +429,7 @@ describe("a session", () => {
   it.each([
     ["reset", "killed", "idle"],
     ["close", "stopped", "closed"],
-  ] as const)("fails calls that wait for the connection on %s", async (way, failure, state) => {
+  ] as const)("fails calls that wait for the connection on %s", async (event, failure, state) => {
     const silent = await rawServer();
     cleanups.push(() => silent.close());
     const clock = new ManualClock();
@@ -436,30 +438,30 @@ describe("a session", () => {
     cleanups.push(() => session.close());
     const calls = [failureOf(call(session)), failureOf(session.maxStreams())];
     await expect.poll(silent.accepted).toBe(1);
-    if (way === "reset") session.reset(new TransportError("killed", "the peer restarted"));
+    if (event === "reset") session.reset(new TransportError("killed", "the peer restarted"));
     else await session.close();
     expect(await Promise.all(calls)).toEqual([failure, failure]);
     expect([session.state, clock.timerCount]).toEqual([state, 0]);
     const next = failureOf(call(session));
-    await (way === "reset" ? expect.poll(silent.accepted).toBe(2) : next);
-    expect(session.state).toBe(way === "reset" ? "connecting" : "closed");
+    await (event === "reset" ? expect.poll(silent.accepted).toBe(2) : next);
+    expect(session.state).toBe(event === "reset" ? "connecting" : "closed");
   });
 
-  it.each(["reset", "endBackoff"] as const)("dials at once after %s ends its backoff", async (way) => {
+  it.each(["reset", "endBackoff"] as const)("dials at once after %s ends its backoff", async (event) => {
     const refusing = await rawServer((socket) => socket.destroy());
     cleanups.push(() => refusing.close());
     const session = sessionTo(refusing.port, { backoffMinMs: 60_000, backoffMaxMs: 60_000 });
     for (const dials of [1, 2]) {
       expect(await failureOf(call(session))).toBe("refused");
       expect([session.state, refusing.accepted()]).toEqual(["backingOff", dials]);
-      if (way === "reset") session.reset(new TransportError("killed", "the peer restarted"));
+      if (event === "reset") session.reset(new TransportError("killed", "the peer restarted"));
       else session.endBackoff();
       expect(session.state).toBe("idle");
     }
   });
 
   it("reports each lost connection once and keeps no timer while disconnected", async () => {
-    const server = await answeringServer();
+    const server = await respondingServer();
     const clock = new ManualClock();
     let losses = 0;
     const session = new Http2Session({

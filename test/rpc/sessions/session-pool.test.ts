@@ -12,7 +12,7 @@ import { listenHttp2 } from "../../../src/transport/listeners.js";
 import { freePorts } from "../../support/ports.js";
 import { propertyRuns } from "../../support/property.js";
 import { RecordingLogger, systemClock } from "../../transport/support/doubles.js";
-import { scriptedServer, sessionInStillTime } from "../support/scripted-server.js";
+import { scriptedServer, sessionWithManualClock } from "../support/scripted-server.js";
 
 test("failed requests do not use up the session's stream slots", async () => {
   const [port = 0] = await freePorts(1);
@@ -51,7 +51,7 @@ test("failed requests do not use up the session's stream slots", async () => {
 test("a stream uses the first session with a free slot", async () => {
   const [port = 0] = await freePorts(1);
   // The pool leaves one slot in ten for other users of the session.
-  const room = 9;
+  const capacity = 9;
   const limits = transportLimits({ maxConcurrentStreams: 10, closeGraceMs: 1 });
   const listener = await listenHttp2({
     host: "127.0.0.1",
@@ -92,7 +92,7 @@ test("a stream uses the first session with a free slot", async () => {
     try {
       for (const { opens, ends } of steps) {
         for (let nth = 0; nth < opens; nth += 1) {
-          const free = [...open, []].findIndex(({ length }) => length < room);
+          const free = [...open, []].findIndex(({ length }) => length < capacity);
           expect(await request()).toBe(free);
         }
         for (const nth of ends) {
@@ -106,8 +106,8 @@ test("a stream uses the first session with a free slot", async () => {
         }
       }
       // Even with concurrent requests, none waits on a full session.
-      await Promise.all(Array.from({ length: 16 * room - open.flat().length }, request));
-      expect(open.map(({ length }) => length)).toEqual(Array.from({ length: 16 }, () => room));
+      await Promise.all(Array.from({ length: 16 * capacity - open.flat().length }, request));
+      expect(open.map(({ length }) => length)).toEqual(Array.from({ length: 16 }, () => capacity));
       await expect(request()).rejects.toMatchObject({ failure: "refused" });
     } finally {
       await pool.close();
@@ -121,12 +121,12 @@ test("a pool forwards requests and response notifications to each session", asyn
   // This leaves the pool one stream per session.
   const server = await scriptedServer(2);
   const sessions = [
-    sessionInStillTime(server.port).session,
-    sessionInStillTime(server.port).session,
+    sessionWithManualClock(server.port).session,
+    sessionWithManualClock(server.port).session,
   ] as const;
   const pool = new SessionPool(sessions[0], () => sessions[1]);
   for (const session of sessions) {
-    const heard = vi.spyOn(session, "notifyResponseByteRead");
+    const received = vi.spyOn(session, "notifyResponseByteRead");
     const { here, headers } = await server.streamOf(
       pool.request("PUT", "/a", { token: "t" }, { endStream: true }),
     );
@@ -134,6 +134,6 @@ test("a pool forwards requests and response notifications to each session", asyn
     const stream = { isCurrent: session.isCurrent(here), isEnded: here.writableEnded };
     expect(stream).toEqual({ isCurrent: true, isEnded: true });
     pool.notifyResponseByteRead(here);
-    expect(heard).toHaveBeenCalledOnce();
+    expect(received).toHaveBeenCalledOnce();
   }
 });

@@ -13,7 +13,7 @@ import {
   SESSION_LIMITS as LIMITS,
   type OpenStream,
   scriptedServer,
-  sessionInStillTime,
+  sessionWithManualClock,
 } from "../support/scripted-server.js";
 
 const RESTARTED = new TransportError("killed", "the peer restarted");
@@ -35,7 +35,7 @@ async function open() {
   const onDisconnect = () => {
     losses += 1;
   };
-  const { clock, session } = sessionInStillTime(wire.port, { onDisconnect });
+  const { clock, session } = sessionWithManualClock(wire.port, { onDisconnect });
   const request = () => server.streamOf(session.request("POST", "/any", {}));
   return { server, wire, clock, session, request, stream: await request(), losses: () => losses };
 }
@@ -45,7 +45,9 @@ describe("a connecting session", () => {
     const server = await rawServer(onConnection);
     onTestFinished(() => server.close());
     const losses: string[] = [];
-    const { clock, session } = sessionInStillTime(server.port, { onDisconnect: () => losses.push("lost") });
+    const { clock, session } = sessionWithManualClock(server.port, {
+      onDisconnect: () => losses.push("lost"),
+    });
     return { clock, session, losses, failure: failureOf(session) };
   }
 
@@ -73,17 +75,17 @@ describe("a connecting session", () => {
 
   it("keeps the socket's error as the cause", async () => {
     const [port = 0] = await freePorts(1);
-    expect(await failureOf(sessionInStillTime(port).session)).toMatchObject({
+    expect(await failureOf(sessionWithManualClock(port).session)).toMatchObject({
       cause: { code: "ECONNREFUSED" },
     });
   });
 
-  it.each(["time", "reset", "close"])("closes its socket when ended by: %s", async (way) => {
+  it.each(["time", "reset", "close"])("closes its socket when ended by: %s", async (event) => {
     const sockets: Socket[] = [];
     const { clock, session } = await dialling((socket) => sockets.push(socket.resume()));
     await expectSoon(clock, () => sockets).toHaveLength(1);
-    if (way === "time") await clock.advance(LIMITS.connectTimeoutMs);
-    else if (way === "reset") session.reset(RESTARTED);
+    if (event === "time") await clock.advance(LIMITS.connectTimeoutMs);
+    else if (event === "reset") session.reset(RESTARTED);
     else await session.close();
     await expectSoon(clock, () => sockets[0]?.destroyed).toBe(true);
   });
@@ -125,12 +127,12 @@ describe("a ready session", () => {
   it("increases its backoff from a freezing peer until a call gets a response", async () => {
     const { wire, clock, session, request, stream } = await open();
     let { here } = stream;
-    for (const [hasAnswered, waitMs] of [
+    for (const [hasResponded, waitMs] of [
       [false, 50],
       [false, 100],
       [true, 50],
     ] as const) {
-      if (hasAnswered) session.notifyResponseByteRead(here);
+      if (hasResponded) session.notifyResponseByteRead(here);
       wire.loseFarEnds();
       await clock.advance(LIMITS.pingIntervalMs + LIMITS.pingTimeoutMs + waitMs - 1);
       expect(await failureOf(session)).toMatchObject({ failure: "frozen" });
@@ -139,9 +141,9 @@ describe("a ready session", () => {
     }
   });
 
-  it.each(["cut", "close"] as const)("does not report a lost connection as refused: %s", async (way) => {
+  it.each(["cut", "close"] as const)("does not report a lost connection as refused: %s", async (event) => {
     const { wire, clock, session } = await open();
-    await wire[way]();
+    await wire[event]();
     await expectSoon(clock, () => session.state).toBe("backingOff");
     // The kernel decides which of the two it is.
     expect(await failureOf(session)).toMatchObject({ failure: expect.stringMatching(/^(reset|killed)$/) });
@@ -156,11 +158,11 @@ describe("a ready session", () => {
     expect(await failureOf(session)).toMatchObject({ failure: "killed", cause: { cause } });
   });
 
-  it.each(["GOAWAY", "reset"])("ignores its previous connection after %s", async (way) => {
+  it.each(["GOAWAY", "reset"])("ignores its previous connection after %s", async (event) => {
     const { server, clock, session, request, stream, losses } = await open();
     expect(session.isCurrent(stream.here)).toBe(true);
     const closed = new Promise((resolve) => stream.here.session?.once("close", resolve));
-    if (way === "reset") session.reset(RESTARTED);
+    if (event === "reset") session.reset(RESTARTED);
     else server.sessions[0]?.goaway();
     await expectSoon(clock, () => session.state).toBe("idle");
     const next = await request();
@@ -168,7 +170,7 @@ describe("a ready session", () => {
     expect(isCurrent).toEqual({ left: false, next: true });
     server.sessions[0]?.destroy();
     await closed;
-    expect([session.isCurrent(next.here), losses()]).toEqual([true, way === "reset" ? 0 : 1]);
+    expect([session.isCurrent(next.here), losses()]).toEqual([true, event === "reset" ? 0 : 1]);
   });
 
   it("redials when its connection is closing, before any event reports it", async () => {
@@ -195,7 +197,7 @@ describe("a closing session", () => {
       const closed = once(first.here.session ?? first.here, "close");
       await end(first);
       await closed;
-      expect(await stateOf(closing)).toBe("under way");
+      expect(await stateOf(closing)).toBe("pending");
       await end(last);
       await closing;
       expect([session.state, clock.timerCount]).toEqual(["closed", 0]);
@@ -211,7 +213,7 @@ it("a shared session resets for all its users and drains on close", async () => 
   expect(await once(stream.here, "error")).toEqual([RESTARTED]);
   const next = await request();
   const closing = shared.close();
-  expect(await stateOf(closing)).toBe("under way");
+  expect(await stateOf(closing)).toBe("pending");
   await end(next);
   await closing;
 });

@@ -33,12 +33,12 @@ test.each(["before", "while", "after"])(
   async (when) => {
     const clock = new ManualClock();
     const caller = new AbortController();
-    const gone = new Error("the caller has gone");
+    const gone = new Error("the caller disconnected");
     if (when === "before") caller.abort(gone);
     const watch = new StallWatch(clock, 400, caller.signal);
     const waiting = when === "after" ? undefined : reasonOf(watch.guard(never));
     caller.abort(gone);
-    expect(await (waiting ?? reasonOf(watch.guard(never)))).toBe("the caller has gone");
+    expect(await (waiting ?? reasonOf(watch.guard(never)))).toBe("the caller disconnected");
     watch.stop();
     expect(clock.timerCount).toBe(0);
   },
@@ -53,7 +53,7 @@ test("the first abort reason wins, and a stopped watch never aborts", async () =
   ];
   ended.stop();
   watch.abort(new TransportError("stopped", "the group is closing"));
-  caller.abort(new Error("the caller has gone"));
+  caller.abort(new Error("the caller disconnected"));
   await clock.advance(1_000);
   expect(await reasonOf(watch.guard(never))).toBe("the group is closing");
   expect(ended.signal.aborted).toBe(false);
@@ -61,15 +61,19 @@ test("the first abort reason wins, and a stopped watch never aborts", async () =
 });
 
 test("a failure after the abort is not an unhandled rejection", async () => {
-  const unheard: unknown[] = [];
-  const note = (error: unknown): void => void unheard.push(error);
+  const unhandled: unknown[] = [];
+  const note = (error: unknown): void => void unhandled.push(error);
   process.on("unhandledRejection", note);
   onTestFinished(() => void process.off("unhandledRejection", note));
-  const watch = new StallWatch(new ManualClock(), 400, AbortSignal.abort(new Error("the caller has gone")));
+  const watch = new StallWatch(
+    new ManualClock(),
+    400,
+    AbortSignal.abort(new Error("the caller disconnected")),
+  );
   const work = Promise.reject(new Error("failed"));
-  expect(await reasonOf(watch.guard(work))).toBe("the caller has gone");
+  expect(await reasonOf(watch.guard(work))).toBe("the caller disconnected");
   await new Promise((resolve) => setImmediate(resolve));
-  expect(unheard).toEqual([]);
+  expect(unhandled).toEqual([]);
   watch.stop();
 });
 

@@ -27,7 +27,7 @@ export class HeldStream extends Duplex {
   }
 
   /** Delivers a complete response. */
-  answer(
+  respond(
     headers: Readonly<Record<string, string | number>>,
     body: Uint8Array | string = "",
     trailers: IncomingHttpHeaders = {},

@@ -46,6 +46,6 @@ export async function listenForPages(
     : listenHttp2({ ...options, tls, http1 }));
   const server = listening.mock.contexts.at(-1);
   listening.mockRestore();
-  if (!(server instanceof Server)) throw new Error("somebody listens");
+  if (!(server instanceof Server)) throw new Error("the listener is not a TCP server");
   return { ...listener, logger, server };
 }

@@ -31,7 +31,7 @@ export interface OpenStream {
 }
 
 /** Creates a session with a manual clock, which is closed when the test ends. */
-export function sessionInStillTime(port: number, options: Partial<Http2SessionOptions> = {}) {
+export function sessionWithManualClock(port: number, options: Partial<Http2SessionOptions> = {}) {
   const clock = new ManualClock();
   const session = new Http2Session({
     authority: `http://127.0.0.1:${port}`,

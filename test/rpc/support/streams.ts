@@ -7,7 +7,7 @@ import type { RequestHeaders } from "../../../src/rpc/http2/request-headers.js";
 import { ServerStream } from "../../../src/rpc/http2/server-stream.js";
 import { connectionMemory } from "./memory.js";
 
-export interface Heard {
+export interface Received {
   /** The headers, followed by the trailers. */
   readonly headers: Record<string, string>[];
   /** The body, decoded as Latin-1. */
@@ -18,20 +18,20 @@ export interface Heard {
   releasedBytes: number;
 }
 
-/** @param room the initial send window for the response, which `widen` increases */
-export function nearStream(
+/** @param capacity the initial send window for the response, which `widen` increases */
+export function inMemoryStream(
   headers: RequestHeaders = {},
-  room = Number.POSITIVE_INFINITY,
+  capacity = Number.POSITIVE_INFINITY,
   memory = connectionMemory(),
 ) {
-  const heard: Heard = { headers: [], body: "", ends: [], releasedBytes: 0 };
+  const received: Received = { headers: [], body: "", ends: [], releasedBytes: 0 };
   const decoder = new HeaderDecoder(100_000);
   let end = (): void => undefined;
-  const ended = new Promise<Heard>((resolve) => {
-    end = () => resolve(heard);
+  const ended = new Promise<Received>((resolve) => {
+    end = () => resolve(received);
   });
-  const endWith = (how: Heard["ends"][number]): void => {
-    heard.ends.push(how);
+  const endWith = (how: Received["ends"][number]): void => {
+    received.ends.push(how);
     end();
   };
   const send = (): void => {
@@ -40,17 +40,17 @@ export function nearStream(
   const stream = new ServerStream(
     {
       sendHeaders: (_, block, isLast) => {
-        heard.headers.push(Object.fromEntries(decoder.decode(block) ?? []));
+        received.headers.push(Object.fromEntries(decoder.decode(block) ?? []));
         if (isLast) endWith("with headers");
       },
       sendData: (_, data, isLast) => {
         stream.sendWindow -= data.length;
-        heard.body += Buffer.from(data).toString("latin1");
+        received.body += Buffer.from(data).toString("latin1");
         if (isLast) endWith("with data");
       },
       sendReset: (_, reset) => endWith({ reset }),
       release: (_, bytes) => {
-        heard.releasedBytes += bytes;
+        received.releasedBytes += bytes;
       },
       memory,
       keepUntilSent: () => undefined,
@@ -60,15 +60,15 @@ export function nearStream(
     1,
     { ":method": "POST", ":scheme": "http", ":authority": "node", ":path": "/", ...headers },
     new ReceiveWindow(1_000_000),
-    room,
+    capacity,
   );
   onTestFinished(() => stream.close());
   return {
     stream,
-    heard,
+    received,
     ended,
     /** Sends the rest of the request and ends it. */
-    finish: (body: Uint8Array | string = ""): Promise<Heard> => {
+    finish: (body: Uint8Array | string = ""): Promise<Received> => {
       if (body.length > 0) stream.take(Buffer.from(body));
       stream.requestEnded();
       return ended;

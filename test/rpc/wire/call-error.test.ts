@@ -17,7 +17,7 @@ const errorOf = (code: Code, ...reasons: readonly string[]) =>
 
 test("an error keeps its code, message and details however often it is forwarded", () => {
   let error = errorOf(Code.Aborted, "first", "second");
-  for (const _ of ["as it was made", "as it has arrived"]) {
+  for (const _ of ["as created", "as received"]) {
     error = connectErrorOf(callErrorOf(error));
     expect(error).toMatchObject({ code: Code.Aborted, rawMessage: "no" });
     expect(error.findDetails(ErrorDetailSchema).map(({ reason }) => reason)).toEqual(["first", "second"]);

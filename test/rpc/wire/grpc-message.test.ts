@@ -20,7 +20,7 @@ import { listenHttp2 } from "../../../src/transport/listeners.js";
 import { onLoopback } from "../support/loopback.js";
 
 const PLAIN = 'key "a/b" is empty: give 1 to 1,024 bytes & more (#2; ~50 + 1 = $51)?';
-const WORDS = [PLAIN, "100% of %3A and %", "Schlüssel 🚀 – größer", "one line\nand another\r\n\tindented"];
+const TEXTS = [PLAIN, "100% of %3A and %", "Schlüssel 🚀 – größer", "one line\nand another\r\n\tindented"];
 
 let server: Http2Listener;
 let address = "";
@@ -51,31 +51,31 @@ const TRANSPORTS: readonly (readonly [string, (baseUrl: string) => Transport])[]
   ["gRPC-web", (baseUrl) => createGrpcWebTransport({ baseUrl, httpVersion: "2" })],
 ];
 
-describe.each(WORDS)("the error message %j", (words) => {
+describe.each(TEXTS)("the error message %j", (text) => {
   test.each(TRANSPORTS)("reaches connect-node intact over %s", async (_protocol, open) => {
     const client = createClient(KvService, open(`http://${address}`));
-    const range = { range: { case: "key", value: words } } as const;
+    const range = { range: { case: "key", value: text } } as const;
     const failures = [
-      () => client.get({ key: words }),
+      () => client.get({ key: text }),
       async () => {
         for await (const _ of client.watch({ range }));
       },
     ];
     for (const fail of failures) {
       const error = ConnectError.from(await fail().catch((thrown: unknown) => thrown));
-      expect(error).toMatchObject({ code: Code.InvalidArgument, rawMessage: words });
+      expect(error).toMatchObject({ code: Code.InvalidArgument, rawMessage: text });
     }
   });
 
   test("reaches grpc-js intact", async () => {
     const client = new Client(address, credentials.createInsecure());
-    const request = Buffer.from(toBinary(GetRequestSchema, create(GetRequestSchema, { key: words })));
+    const request = Buffer.from(toBinary(GetRequestSchema, create(GetRequestSchema, { key: text })));
     const same = (bytes: Buffer): Buffer => bytes;
     const error = await new Promise<ServiceError | null>((resolve) => {
       client.makeUnaryRequest("/raftnode.v1.KvService/Get", same, same, request, resolve);
     });
     client.close();
-    expect(error?.details).toBe(words);
+    expect(error?.details).toBe(text);
   });
 });
 
@@ -85,7 +85,7 @@ const watchRequest = (key: string) =>
 
 const CALLS: readonly (readonly [string, Record<string, string>, typeof getRequest])[] = [
   ["gRPC", { ":path": "Get", "content-type": "application/grpc+proto" }, getRequest],
-  ["a stream of gRPC", { ":path": "Watch", "content-type": "application/grpc+proto" }, watchRequest],
+  ["a gRPC stream", { ":path": "Watch", "content-type": "application/grpc+proto" }, watchRequest],
   [
     "compressed gRPC",
     { ":path": "Get", "content-type": "application/grpc+proto", "grpc-encoding": "gzip" },

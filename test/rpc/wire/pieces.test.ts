@@ -45,7 +45,7 @@ test.each([0, 3])("a parser with %i leftover bytes does not retain the read buff
     return new WeakRef(memory.buffer);
   };
   const all = new Map([
-    ["frames of HTTP/2", feed((bytes) => frames.push(bytes), Buffer.concat([PREFACE, SETTINGS]))],
+    ["HTTP/2 frames", feed((bytes) => frames.push(bytes), Buffer.concat([PREFACE, SETTINGS]))],
     ["messages", feed((bytes) => void [...messages.push(bytes)], Buffer.from([0, 0, 0, 0, 1, 7]))],
     ["headers", feed((bytes) => void headers.read(bytes), REQUEST)],
   ]);

@@ -57,7 +57,7 @@ test("matches a plain list for any sequence of memberships and learned addresses
         maxLength: 4,
       }),
     }),
-    fc.record({ id, says: address }),
+    fc.record({ id, advertises: address }),
   );
   const property = fc.property(fc.array(step, { maxLength: 40, size: "max" }), (steps) => {
     const book = new AddressBook(2);
@@ -67,9 +67,9 @@ test("matches a plain list for any sequence of memberships and learned addresses
     let learned: typeof named = [];
     const isNamed = (id: bigint, at?: string) =>
       groups.some((members) => members.has(id) && (at === undefined || members.get(id) === at));
-    for (const todo of steps) {
-      if ("says" in todo) {
-        const { id, says: at } = todo;
+    for (const action of steps) {
+      if ("advertises" in action) {
+        const { id, advertises: at } = action;
         const same = (each: { readonly id: bigint; readonly at: string }) => each.id === id && each.at === at;
         let forgotten: bigint | undefined;
         if (isNamed(id, at)) named = [...named.filter((each) => !same(each)), { id, at }];
@@ -79,12 +79,12 @@ test("matches a plain list for any sequence of memberships and learned addresses
         }
         expect(book.learn(id, at)).toBe(forgotten);
       } else {
-        const [before = none, after] = [groups[todo.group], new Map(todo.names)];
+        const [before = none, after] = [groups[action.group], new Map(action.names)];
         for (const [id, at] of after) {
           if (!isNamed(id, at)) named.push({ id, at });
           if (before.get(id) !== at) learned = learned.filter((each) => each.id !== id);
         }
-        groups[todo.group] = after;
+        groups[action.group] = after;
         named = named.filter(({ id, at }) => isNamed(id, at));
         book.replace(before, after);
       }

@@ -33,7 +33,7 @@ async function refusal(work: Promise<unknown>): Promise<ConnectError> {
   } catch (error) {
     return ConnectError.from(error);
   }
-  throw new Error("it was taken in");
+  throw new Error("the call was accepted");
 }
 
 function post(message: Uint8Array[], headers: Record<string, string> = HEADERS): Promise<unknown> {
@@ -64,43 +64,43 @@ describe("SendRaftMessage", () => {
       title: "no headers at all",
       headers: {},
       code: Code.InvalidArgument,
-      says: /raft-cluster-id is missing/,
+      problem: /raft-cluster-id is missing/,
     },
     {
       title: "no sender",
       headers: { "raft-cluster-id": "test-cluster" },
       code: Code.InvalidArgument,
-      says: /raft-from.*missing/,
+      problem: /raft-from.*missing/,
     },
     ...["0", "-1", "1.5", "one", "18446744073709551616", "01"].map((id) => ({
       title: `the sender ${id}`,
       headers: { ...HEADERS, "raft-from": id },
       code: Code.InvalidArgument,
-      says: /node id in decimal/,
+      problem: /node id in decimal/,
     })),
     {
       title: "another cluster",
       headers: { ...HEADERS, "raft-cluster-id": "other" },
       code: Code.PermissionDenied,
-      says: /belongs to cluster "test-cluster"/,
+      problem: /belongs to cluster "test-cluster"/,
     },
     {
       title: "this node's own id",
       headers: { ...HEADERS, "raft-from": "2" },
       code: Code.InvalidArgument,
-      says: /two nodes run with one id/,
+      problem: /two nodes run with one id/,
     },
     {
-      title: "a node that is no member",
+      title: "a non-member",
       headers: { ...HEADERS, "raft-from": "66" },
       code: Code.PermissionDenied,
-      says: /not a member.*AddLearner/,
+      problem: /not a member.*AddLearner/,
     },
-  ])("rejects $title", async ({ headers, code, says }) => {
+  ])("rejects $title", async ({ headers, code, problem }) => {
     node.inbox.admitted = (from) => from === 1n;
     const error = await refusal(post(GOOD, headers as Record<string, string>));
     expect(error.code).toBe(code);
-    expect(error.rawMessage).toMatch(says);
+    expect(error.rawMessage).toMatch(problem);
     expect(node.inbox.stepped).toEqual([]);
     await post(GOOD);
     expect(node.inbox.stepped).toHaveLength(1);
@@ -131,12 +131,12 @@ describe("SendRaftMessage", () => {
 
   it("rejects a message whose sender is not the caller", async () => {
     const message = encodeMessages([heartbeat(3n, 2n)]);
-    const says = "is from node 3, but node 1 sent it";
-    expect((await refusal(post(message))).rawMessage).toContain(says);
+    const problem = "is from node 3, but node 1 sent it";
+    expect((await refusal(post(message))).rawMessage).toContain(problem);
     // In an envelope with several groups, each is rejected separately.
     const groups = [{ groupId: 0n, message }];
     const { rejected } = await client.sendRaftMessage({ message: GOOD, groups }, { headers: HEADERS });
-    expect(rejected.map(({ error }) => error?.message)).toEqual([expect.stringContaining(says)]);
+    expect(rejected.map(({ error }) => error?.message)).toEqual([expect.stringContaining(problem)]);
     expect(node.inbox.stepped).toHaveLength(1);
   });
 
@@ -176,12 +176,12 @@ describe("SendRaftMessage", () => {
 });
 
 it.each([
-  { allowed: ["a", "b"], presented: ["c", "b"], isLetIn: true },
-  { allowed: ["a", "b"], presented: ["c", "ab", "a.b"], isLetIn: false },
-  { allowed: [], presented: ["a"], isLetIn: false },
+  { allowed: ["a", "b"], presented: ["c", "b"], isAdmitted: true },
+  { allowed: ["a", "b"], presented: ["c", "ab", "a.b"], isAdmitted: false },
+  { allowed: [], presented: ["a"], isAdmitted: false },
 ])(
   "a certificate needs one exact match among its names: $presented of $allowed",
-  ({ allowed, presented, isLetIn }) => {
+  ({ allowed, presented, isAdmitted }) => {
     const connection = {
       remoteAddress: "127.0.0.1",
       isEncrypted: true,
@@ -192,7 +192,7 @@ it.each([
       const check = expect(() =>
         checkConnection(connection, { allowedPeerNames: allowed, requireTlsOffLoopback }),
       );
-      (isLetIn ? check.not : check).toThrow("must contain one of the allowed names");
+      (isAdmitted ? check.not : check).toThrow("must contain one of the allowed names");
     }
   },
 );

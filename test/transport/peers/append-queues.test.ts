@@ -26,19 +26,19 @@ const step = fc.oneof(
       times: fc.integer({ min: 1, max: 4 }),
     }),
   },
-  { weight: 3, arbitrary: fc.record({ does: fc.constant("answer" as const), nth: fc.nat(5) }) },
+  { weight: 3, arbitrary: fc.record({ does: fc.constant("respond" as const), nth: fc.nat(5) }) },
   { weight: 2, arbitrary: fc.record({ does: fc.constant("wait" as const), ms: fc.constantFrom(0, 1, 5) }) },
   fc.record({ does: fc.constant("remove" as const), group: anyGroup }),
 );
 
-interface UnderWay {
+interface InFlight {
   readonly stream: "small" | "bulk";
   readonly batches: readonly {
     readonly group: SendingGroup;
     readonly indexes: readonly number[];
     readonly bytes: number;
   }[];
-  readonly answer: () => void;
+  readonly respond: () => void;
 }
 
 it("a group's appends arrive in order or are reported as dropped", async () => {
@@ -49,8 +49,8 @@ it("a group's appends arrive in order or are reported as dropped", async () => {
       const clock = new ManualClock();
       /** The appends that were accepted but not yet sent, per group. */
       const waiting = new Map(groups.map((group) => [group, [] as { index: number; bytes: number }[]]));
-      const underWay: UnderWay[] = [];
-      const deliver = (stream: UnderWay["stream"]) => (envelope: Envelope) => {
+      const inFlight: InFlight[] = [];
+      const deliver = (stream: InFlight["stream"]) => (envelope: Envelope) => {
         const batches = envelope.batches.map(({ group, messages, bytes }) => {
           const indexes = messages.map(({ index }) => Number(index));
           expect(
@@ -59,14 +59,14 @@ it("a group's appends arrive in order or are reported as dropped", async () => {
               ?.splice(0, indexes.length)
               .map(({ index }) => index),
           ).toEqual(indexes);
-          const elsewhere = underWay.filter((each) => each.stream !== stream).flatMap((each) => each.batches);
+          const elsewhere = inFlight.filter((each) => each.stream !== stream).flatMap((each) => each.batches);
           expect(
             elsewhere.some((batch) => batch.group === group),
-            "it would overtake",
+            "the message would overtake queued appends",
           ).toBe(false);
           return { group, indexes, bytes };
         });
-        return new Promise<void>((answer) => underWay.push({ stream, batches, answer }));
+        return new Promise<void>((respond) => inFlight.push({ stream, batches, respond }));
       };
       const queues = new AppendQueues({
         clock,
@@ -88,37 +88,37 @@ it("a group's appends arrive in order or are reported as dropped", async () => {
         const all = [...waiting.values()].flat();
         expect(queues.queuedMessages).toBe(all.length);
         expect(queues.queuedBytes).toBe(all.reduce((sum, { bytes }) => sum + bytes, 0));
-        const batches = underWay.flatMap((each) => each.batches);
+        const batches = inFlight.flatMap((each) => each.batches);
         expect(queues.inFlight).toBe(batches.flatMap(({ indexes }) => indexes).length);
-        const small = underWay.filter(({ stream }) => stream === "small").flatMap((each) => each.batches);
+        const small = inFlight.filter(({ stream }) => stream === "small").flatMap((each) => each.batches);
         if (!isShared) expect(small).toHaveLength(batches.length);
         for (const group of isShared ? groups : []) {
           const own = small.filter((batch) => batch.group === group);
           expect(own.reduce((sum, { bytes }) => sum + bytes, 0)).toBeLessThanOrEqual(MAX_ENVELOPE_BYTES);
         }
       };
-      const answer = async (nth: number): Promise<void> => {
-        underWay.splice(nth % Math.max(1, underWay.length), 1)[0]?.answer();
+      const respond = async (nth: number): Promise<void> => {
+        inFlight.splice(nth % Math.max(1, inFlight.length), 1)[0]?.respond();
         await clock.settle();
       };
       let index = 0;
-      for (const todo of steps) {
-        if (todo.does === "push") {
-          for (let time = 0; time < todo.times; time += 1) {
+      for (const action of steps) {
+        if (action.does === "push") {
+          for (let time = 0; time < action.times; time += 1) {
             index += 1;
-            waiting.get(todo.group)?.push({ index, bytes: todo.bytes });
-            const isTaken = queues.push(todo.group, append(1n, 2n, BigInt(index), 0, 0), todo.bytes);
-            if (!isTaken) waiting.get(todo.group)?.pop();
+            waiting.get(action.group)?.push({ index, bytes: action.bytes });
+            const isTaken = queues.push(action.group, append(1n, 2n, BigInt(index), 0, 0), action.bytes);
+            if (!isTaken) waiting.get(action.group)?.pop();
           }
           queues.flush();
-        } else if (todo.does === "remove") {
-          expect(queues.remove(todo.group, () => true)).toBe(waiting.get(todo.group)?.splice(0).length);
-        } else if (todo.does === "answer") await answer(todo.nth);
-        else await clock.advance(todo.ms);
+        } else if (action.does === "remove") {
+          expect(queues.remove(action.group, () => true)).toBe(waiting.get(action.group)?.splice(0).length);
+        } else if (action.does === "respond") await respond(action.nth);
+        else await clock.advance(action.ms);
         check();
       }
       const isIdle = queues.idle();
-      while (underWay.length > 0) await answer(0);
+      while (inFlight.length > 0) await respond(0);
       expect(queues.queuedMessages).toBe(0);
       await isIdle;
       check();
@@ -137,12 +137,12 @@ describe("a busy group", () => {
   /** Each stream allows one envelope in flight, and 500 queued bytes per group. */
   function setUp() {
     const clock = new ManualClock();
-    const told: string[] = [];
-    const answers = new Map<UnderWay["stream"], () => void>();
-    const deliver = (stream: UnderWay["stream"]) => (envelope: Envelope) => {
+    const notifications: string[] = [];
+    const responses = new Map<InFlight["stream"], () => void>();
+    const deliver = (stream: InFlight["stream"]) => (envelope: Envelope) => {
       const indexes = envelope.batches.flatMap(({ messages }) => messages.map(({ index }) => index));
-      told.push(`${stream}: ${indexes.join(" ")}`);
-      return new Promise<void>((resolve) => answers.set(stream, resolve));
+      notifications.push(`${stream}: ${indexes.join(" ")}`);
+      return new Promise<void>((resolve) => responses.set(stream, resolve));
     };
     const queues = new AppendQueues({
       clock,
@@ -155,7 +155,7 @@ describe("a busy group", () => {
       deliverSmall: deliver("small"),
       deliverBulk: deliver("bulk"),
       isShared: () => true,
-      onDropped: ({ id }, messages) => told.push(`${messages} of group ${id} dropped`),
+      onDropped: ({ id }, messages) => notifications.push(`${messages} of group ${id} dropped`),
     });
     let index = 0n;
     /** Pushes appends of these sizes, numbered from 1. Returns the sizes of the accepted ones. */
@@ -164,22 +164,22 @@ describe("a busy group", () => {
       queues.flush();
       return taken;
     };
-    const answer = async (stream: UnderWay["stream"]): Promise<void> => {
-      answers.get(stream)?.();
+    const respond = async (stream: InFlight["stream"]): Promise<void> => {
+      responses.get(stream)?.();
       await clock.settle();
     };
-    return { queues, told, push, answer };
+    return { queues, notifications, push, respond };
   }
 
   it("moves to the bulk stream beyond one envelope, and back once acknowledged", async () => {
-    const { told, push, answer } = setUp();
+    const { notifications, push, respond } = setUp();
     push(busy, 60, 40);
-    await answer("small");
+    await respond("small");
     push(busy, 60, 41);
     push(busy, 1);
-    for (const _ of [1, 2]) await answer("bulk");
+    for (const _ of [1, 2]) await respond("bulk");
     push(busy, 1);
-    expect(told).toEqual(["small: 1 2", "bulk: 3", "bulk: 4 5", "small: 6"]);
+    expect(notifications).toEqual(["small: 1 2", "bulk: 3", "bulk: 4 5", "small: 6"]);
   });
 
   it("keeps its capacity while switching streams, and may queue one oversized message", () => {
@@ -194,47 +194,47 @@ describe("a busy group", () => {
   });
 
   it("frees the capacity of appends removed while switching, and keeps the rest", async () => {
-    const { queues, told, push, answer } = setUp();
+    const { queues, notifications, push, respond } = setUp();
     push(busy, 10);
     push(busy, 400, 70, 30);
     expect(queues.remove(busy, ({ index }) => index !== 3n)).toBe(2);
     expect([queues.queuedMessages, queues.queuedBytes]).toEqual([1, 70]);
-    await answer("small");
-    expect(told).toEqual(["small: 1", "bulk: 3"]);
+    await respond("small");
+    expect(notifications).toEqual(["small: 1", "bulk: 3"]);
   });
 
   it.each([
-    { sizes: [200, 200, 10], told: ["2 of group 1 dropped"], queuedBytes: 700 },
-    { sizes: [300, 10], told: ["2 of group 1 dropped"], queuedBytes: 500 },
-    { sizes: [200, 10], told: [], queuedBytes: 710 },
+    { sizes: [200, 200, 10], notifications: ["2 of group 1 dropped"], queuedBytes: 700 },
+    { sizes: [300, 10], notifications: ["2 of group 1 dropped"], queuedBytes: 500 },
+    { sizes: [200, 10], notifications: [], queuedBytes: 710 },
   ])("loses all appends from the first that does not fit: $sizes", async ({ sizes, ...expected }) => {
-    const { queues, told, push, answer } = setUp();
+    const { queues, notifications, push, respond } = setUp();
     push(other, 200, 500);
     push(busy, 10);
     push(busy, ...sizes);
-    await answer("small");
-    expect({ told: told.slice(2), queuedBytes: queues.queuedBytes }).toEqual(expected);
+    await respond("small");
+    expect({ notifications: notifications.slice(2), queuedBytes: queues.queuedBytes }).toEqual(expected);
   });
 
   it("is idle only when both streams are", async () => {
-    const { queues, push, answer } = setUp();
+    const { queues, push, respond } = setUp();
     push(busy, 10);
     push(busy, 200);
     const idle = queues.idle();
-    await answer("small");
-    expect(await stateOf(idle)).toBe("under way");
-    await answer("bulk");
+    await respond("small");
+    expect(await stateOf(idle)).toBe("pending");
+    await respond("bulk");
     expect(await stateOf(idle)).toBe("ended");
   });
 
   it("is cleared with all other groups, in every queue", async () => {
-    const { queues, told, push, answer } = setUp();
+    const { queues, notifications, push, respond } = setUp();
     push(other, 200, 200);
     push(busy, 10);
     push(busy, 200);
     push(groupOf(3n), 10);
     queues.clear();
-    for (const stream of ["small", "bulk"] as const) await answer(stream);
-    expect([told, queues.queuedMessages]).toEqual([["bulk: 1", "small: 3"], 0]);
+    for (const stream of ["small", "bulk"] as const) await respond(stream);
+    expect([notifications, queues.queuedMessages]).toEqual([["bulk: 1", "small: 3"], 0]);
   });
 });

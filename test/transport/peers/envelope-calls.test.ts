@@ -25,13 +25,13 @@ import { encodeMessages } from "../../../src/transport/wire/envelope.js";
 import { messageBytesBound } from "../../../src/transport/wire/message-encoder.js";
 import { append, heartbeat, RecordingLogger } from "../support/doubles.js";
 
-type Answer = Uint8Array | Error;
+type Reply = Uint8Array | Error;
 
 /** Returns the given responses in order. */
-class AnsweringExchange extends ExchangeClient {
+class ScriptedExchange extends ExchangeClient {
   readonly calls: UnaryCall[] = [];
 
-  constructor(private readonly answers: readonly Answer[]) {
+  constructor(private readonly responses: readonly Reply[]) {
     const source = {
       request: () => Promise.reject(new Error("nothing is sent here")),
       notifyResponseByteRead: () => undefined,
@@ -42,21 +42,21 @@ class AnsweringExchange extends ExchangeClient {
   }
 
   override async call(call: UnaryCall): Promise<Uint8Array> {
-    const answer = this.answers[this.calls.length];
+    const response = this.responses[this.calls.length];
     this.calls.push(call);
-    if (answer instanceof Uint8Array) return answer;
-    throw answer ?? new Error("nobody has asked for one more call");
+    if (response instanceof Uint8Array) return response;
+    throw response ?? new Error("unexpected call");
   }
 }
 
 /** Creates calls to node 2 over an exchange with these responses. */
-function open(...answers: readonly Answer[]) {
+function open(...responses: readonly Reply[]) {
   const clock = new ManualClock();
   const contact: string[] = [];
-  const told = { unreachable: [] as GroupId[], removed: [] as GroupId[] };
+  const notifications = { unreachable: [] as GroupId[], removed: [] as GroupId[] };
   const log = { peer: 2n, address: "two:1", logger: new RecordingLogger(), clock, logIntervalMs: 1_000 };
   const failures = new FailureLog(log);
-  const exchange = new AnsweringExchange(answers);
+  const exchange = new ScriptedExchange(responses);
   const calls = new EnvelopeCalls({
     to: 2n,
     limits: DEFAULT_TRANSPORT_LIMITS,
@@ -65,14 +65,14 @@ function open(...answers: readonly Answer[]) {
     headers: () => ({ attempt: String(exchange.calls.length + 1) }),
     contact: {
       sent: () => contact.push("sent"),
-      responded: () => contact.push("answered"),
+      responded: () => contact.push("responded"),
       failed: (failure) => contact.push(failure),
     },
   });
   const groupOf = (id: GroupId) => ({
     id,
-    reportUnreachable: (peer: bigint) => void (peer === 2n && told.unreachable.push(id)),
-    reportRemoved: () => void told.removed.push(id),
+    reportUnreachable: (peer: bigint) => void (peer === 2n && notifications.unreachable.push(id)),
+    reportRemoved: () => void notifications.removed.push(id),
   });
   const deliver = async (...parts: readonly (readonly [GroupId, ...Message[]])[]): Promise<GroupId[]> => {
     const batches = parts.map(([id, ...messages]) => ({
@@ -83,7 +83,7 @@ function open(...answers: readonly Answer[]) {
     const bytes = batches.reduce((sum, batch) => sum + batch.bytes, 0);
     return (await calls.deliver(exchange, { batches, bytes, deferrable: false })).map(({ id }) => id);
   };
-  return { logger: log.logger, calls, exchange, contact, told, failures, deliver, groupOf };
+  return { logger: log.logger, calls, exchange, contact, notifications, failures, deliver, groupOf };
 }
 
 const TAKEN = new Uint8Array();
@@ -99,7 +99,7 @@ const CLOSING = new TransportError("closing", "it is shutting down");
 
 interface Outcome {
   readonly peer: string;
-  readonly answers: readonly Answer[];
+  readonly responses: readonly Reply[];
   /** Groups whose messages were lost. The same groups are notified, unless `unreachable` is set. */
   readonly lost: readonly GroupId[];
   readonly unreachable?: readonly GroupId[];
@@ -110,38 +110,48 @@ interface Outcome {
 }
 
 const OUTCOMES: readonly Outcome[] = [
-  { peer: "takes all", answers: [TAKEN], lost: [] },
+  { peer: "accepts all messages", responses: [TAKEN], lost: [] },
   {
-    peer: "has no room for one group",
-    answers: [rejecting(groupRejection(7n, FULL))],
+    peer: "has no capacity for one group",
+    responses: [rejecting(groupRejection(7n, FULL))],
     lost: [7n],
     failure: "busy",
   },
   // The group may be opened there shortly, so this is not a failure of the peer.
-  { peer: "has one group not open", answers: [rejecting(groupRejection(7n, unknownGroup(7n)))], lost: [7n] },
+  {
+    peer: "has not opened one group",
+    responses: [rejecting(groupRejection(7n, unknownGroup(7n)))],
+    lost: [7n],
+  },
   {
     peer: "has removed this node from one group",
-    answers: [rejecting(groupRejection(7n, removedSender(1n, "c")))],
+    responses: [rejecting(groupRejection(7n, removedSender(1n, "c")))],
     lost: [7n],
     removed: [7n],
     failure: "rejected",
   },
   {
-    peer: "has no room for group 0, and no group 7",
-    answers: [rejecting(groupRejection(0n, FULL), groupRejection(7n, unknownGroup(7n)))],
+    peer: "has no capacity for group 0, and lacks group 7",
+    responses: [rejecting(groupRejection(0n, FULL), groupRejection(7n, unknownGroup(7n)))],
     lost: [0n, 7n],
     failure: "busy",
   },
   {
-    peer: "has yet to hear that this node is a member",
-    answers: [rejecting(groupRejection(7n, NO_MEMBER))],
+    peer: "does not know yet that this node is a member",
+    responses: [rejecting(groupRejection(7n, NO_MEMBER))],
     lost: [7n],
     failure: "rejected",
   },
-  { peer: "lets nobody in", answers: [NO_MEMBER], lost: [0n, 7n], failure: "rejected", contact: "rejected" },
   {
-    peer: "is no member itself",
-    answers: [
+    peer: "rejects every sender",
+    responses: [NO_MEMBER],
+    lost: [0n, 7n],
+    failure: "rejected",
+    contact: "rejected",
+  },
+  {
+    peer: "is not a member itself",
+    responses: [
       new ConnectError("no", Code.FailedPrecondition, undefined, [
         { desc: ErrorDetailSchema, value: { reason: "notMember" } },
       ]),
@@ -152,36 +162,40 @@ const OUTCOMES: readonly Outcome[] = [
   },
   {
     peer: "cannot be reached",
-    answers: [new TransportError("refused", "nobody listens")],
+    responses: [new TransportError("refused", "connection refused")],
     lost: [0n, 7n],
     failure: "refused",
     contact: "refused",
   },
   {
     peer: "takes too long",
-    answers: [new TransportError("deadline", "no response")],
+    responses: [new TransportError("deadline", "no response")],
     lost: [0n, 7n],
     failure: "deadline",
     contact: "deadline",
   },
   {
     peer: "resets the stream",
-    answers: [new TransportError("reset", "it was reset")],
+    responses: [new TransportError("reset", "it was reset")],
     lost: [0n, 7n],
     failure: "reset",
     contact: "reset",
   },
-  { peer: "closes a connection, and takes all by the next one", answers: [CLOSING, TAKEN], lost: [] },
+  {
+    peer: "closes a connection, and accepts all messages on the next",
+    responses: [CLOSING, TAKEN],
+    lost: [],
+  },
   {
     peer: "closes",
-    answers: [CLOSING, CLOSING],
+    responses: [CLOSING, CLOSING],
     lost: [0n, 7n],
     failure: "closing",
     contact: "closing",
   },
   {
-    peer: "may have taken something",
-    answers: [new TransportError("killed", "the connection ended")],
+    peer: "disconnects before it responds",
+    responses: [new TransportError("killed", "the connection ended")],
     lost: [0n, 7n],
     failure: "killed",
     contact: "killed",
@@ -189,15 +203,15 @@ const OUTCOMES: readonly Outcome[] = [
   {
     // Earlier versions know only group 0.
     peer: "has removed this node",
-    answers: [removedSender(1n, "c")],
+    responses: [removedSender(1n, "c")],
     lost: [0n, 7n],
     removed: [0n],
     failure: "rejected",
     contact: "rejected",
   },
   {
-    peer: "is of no interest any more",
-    answers: [new TransportError("stopped", "this node is closing")],
+    peer: "is dropped because this node closes",
+    responses: [new TransportError("stopped", "this node is closing")],
     lost: [0n, 7n],
     unreachable: [],
     failure: "stopped",
@@ -205,14 +219,17 @@ const OUTCOMES: readonly Outcome[] = [
   },
 ];
 
-test.each(OUTCOMES)("an envelope to a peer that $peer", async ({ answers, lost, ...expected }) => {
-  const { calls, exchange, contact, told, failures, deliver } = open(...answers);
+test.each(OUTCOMES)("an envelope to a peer that $peer", async ({ responses, lost, ...expected }) => {
+  const { calls, exchange, contact, notifications, failures, deliver } = open(...responses);
   const result = await deliver([0n, heartbeat(1n, 2n), append(1n, 2n, 1n)], [7n, heartbeat(1n, 2n)]);
   expect(result).toEqual(lost);
-  expect(told).toEqual({ unreachable: expected.unreachable ?? lost, removed: expected.removed ?? [] });
-  expect(exchange.calls).toHaveLength(answers.length);
+  expect(notifications).toEqual({
+    unreachable: expected.unreachable ?? lost,
+    removed: expected.removed ?? [],
+  });
+  expect(exchange.calls).toHaveLength(responses.length);
   expect(failures.counts()).toEqual(expected.failure === undefined ? {} : { [expected.failure]: 1 });
-  expect(contact).toEqual(["sent", expected.contact ?? "answered"]);
+  expect(contact).toEqual(["sent", expected.contact ?? "responded"]);
   // Group 0 has two messages and group 7 has one. Each includes a heartbeat.
   const lostMessages = lost.reduce((sum, id) => sum + (id === 0n ? 2 : 1), 0);
   expect([calls.metrics.view().messages, calls.lostHeartbeats]).toEqual([3 - lostMessages, lost.length]);
@@ -230,17 +247,17 @@ test("a liveness probe is an empty envelope and does not count as traffic", asyn
   expect(exchange.calls.map(({ body, deferrable }) => [body.length, deferrable])).toEqual(
     Array.from({ length: 4 }, () => [0, false]),
   );
-  expect(contact).toEqual(["answered", "answered", "busy"]);
+  expect(contact).toEqual(["responded", "responded", "busy"]);
 });
 
 test("sendAlone reports the outcome to its caller", async () => {
-  const { calls, exchange, groupOf, told } = open(CLOSING, TAKEN, FULL);
+  const { calls, exchange, groupOf, notifications } = open(CLOSING, TAKEN, FULL);
   await calls.sendAlone(exchange, groupOf(0n), heartbeat(1n, 2n));
   await expect(calls.sendAlone(exchange, groupOf(0n), heartbeat(1n, 2n))).rejects.toBe(FULL);
-  expect(told).toEqual({ unreachable: [], removed: [] });
+  expect(notifications).toEqual({ unreachable: [], removed: [] });
   expect(
     exchange.calls.filter(({ deferrable }) => deferrable),
-    "its answer is waited for",
+    "a call whose response is awaited is not deferrable",
   ).toEqual([]);
 });
 
@@ -289,10 +306,10 @@ test("every heartbeat of a lost envelope is counted", async () => {
 });
 
 test.each([
-  ["again when it was answered", TAKEN, true],
-  ["no more when it has failed: it may still be on its way", FULL, false],
-])("a large envelope's buffer is used %s", async (_, answer, isSame) => {
-  const { exchange, deliver } = open(answer, TAKEN);
+  ["again after a response", TAKEN, true],
+  ["no more after a failure, because it may still be in flight", FULL, false],
+])("a large envelope's buffer is used %s", async (_, response, isSame) => {
+  const { exchange, deliver } = open(response, TAKEN);
   for (const index of [1n, 2n]) await deliver([0n, append(1n, 2n, index, 100_000)]);
   const [first, second] = exchange.calls.map(({ body }) => body.buffer);
   expect(first === second).toBe(isSame);

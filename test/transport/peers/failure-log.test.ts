@@ -24,22 +24,22 @@ test("every failure is counted, and either logged or included in a suppressed co
     const counts: Partial<Record<FailureClass, number>> = {};
     const logged = new Map<FailureClass, { atMs: number; more: number }>();
     let isLoggedLost = false;
-    for (const todo of steps) {
-      if (typeof todo === "number") clock.jump(todo);
-      else if (todo === "recovers") {
+    for (const action of steps) {
+      if (typeof action === "number") clock.jump(action);
+      else if (action === "recovers") {
         log.recovered();
         if (isLoggedLost) expected.push("a peer is reachable again");
         isLoggedLost = false;
       } else {
-        log.record(new TransportError(todo, `it is ${todo}`));
-        counts[todo] = (counts[todo] ?? 0) + 1;
-        expect(log.lastError).toBe(`it is ${todo}`);
-        if (todo === "stopped") continue;
-        const last = logged.get(todo);
+        log.record(new TransportError(action, `it is ${action}`));
+        counts[action] = (counts[action] ?? 0) + 1;
+        expect(log.lastError).toBe(`it is ${action}`);
+        if (action === "stopped") continue;
+        const last = logged.get(action);
         if (last !== undefined && clock.nowMs() - last.atMs < 1_000) last.more += 1;
         else {
-          expected.push(`${todo}, and ${last?.more ?? 0} more`);
-          logged.set(todo, { atMs: clock.nowMs(), more: 0 });
+          expected.push(`${action}, and ${last?.more ?? 0} more`);
+          logged.set(action, { atMs: clock.nowMs(), more: 0 });
           isLoggedLost = true;
         }
       }

@@ -46,14 +46,14 @@ describe("group queues", () => {
   it("start the next envelope with the message that did not fit", () => {
     const queues = new GroupQueues({ maxQueuedBytes: 1e9, maxQueuedMessages: 1e9 });
     const others = Array.from({ length: 20 }, (_, nth) => groupOf(BigInt(nth) + 10n));
-    const say = (): void => {
+    const send = (): void => {
       for (const other of others) fill(queues, other, KiB, 1);
     };
-    say();
+    send();
     fill(queues, busy, 300 * KiB, 2);
-    say();
+    send();
     expect(Object.keys(take(queues))).not.toContain("1");
-    say();
+    send();
     expect(take(queues)).toEqual({ "1": [0] });
     expect(Object.keys(take(queues))).toHaveLength(20);
     expect(take(queues)).toEqual({ "1": [1] });
@@ -202,28 +202,28 @@ describe("group queues under random operations", () => {
         expect(bytes).toBe(sum(expected.flatMap(([, queued]) => queued)));
         return batches.length;
       };
-      for (const [nth, todo] of steps.entries()) {
-        switch (todo.does) {
+      for (const [nth, action] of steps.entries()) {
+        switch (action.does) {
           case "push": {
-            const queued = { message: messages[nth] ?? append(1n, 2n, 0n), bytes: todo.bytes };
-            expect(queues.push(todo.group, queued.message, queued.bytes)).toBe(
-              plain.push(todo.group, queued),
+            const queued = { message: messages[nth] ?? append(1n, 2n, 0n), bytes: action.bytes };
+            expect(queues.push(action.group, queued.message, queued.bytes)).toBe(
+              plain.push(action.group, queued),
             );
             break;
           }
           case "remove": {
-            const matches = ({ index }: Message) => todo.odd || index % 2n === 0n;
-            const limit = todo.limit === 0 ? undefined : todo.limit;
-            const removed = plain.remove(todo.group, matches, limit ?? Number.POSITIVE_INFINITY);
-            expect(queues.remove(todo.group, matches, limit)).toBe(removed);
+            const matches = ({ index }: Message) => action.odd || index % 2n === 0n;
+            const limit = action.limit === 0 ? undefined : action.limit;
+            const removed = plain.remove(action.group, matches, limit ?? Number.POSITIVE_INFINITY);
+            expect(queues.remove(action.group, matches, limit)).toBe(removed);
             break;
           }
           case "takeAll":
-            expect(queues.takeAll(todo.group)).toEqual(plain.of(todo.group));
-            plain.remove(todo.group, () => true, Number.POSITIVE_INFINITY);
+            expect(queues.takeAll(action.group)).toEqual(plain.of(action.group));
+            plain.remove(action.group, () => true, Number.POSITIVE_INFINITY);
             break;
           case "take":
-            takeBoth(todo.maxMessages, todo.maxBytes);
+            takeBoth(action.maxMessages, action.maxBytes);
         }
         const held = groups.map((group) => [queues.bytesOf(group), queues.count(group, () => true)]);
         const expected = groups.map((group) => [sum(plain.of(group)), plain.of(group).length]);

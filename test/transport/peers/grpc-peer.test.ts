@@ -13,7 +13,7 @@ import { createAuthority, type Identity } from "../support/certificates.js";
 import { append, heartbeat, RecordingLogger, snapshotMessage, systemClock } from "../support/doubles.js";
 import { startTestNode } from "../support/pair.js";
 
-interface Heard {
+interface Received {
   readonly metadata: Metadata;
   readonly message: readonly Uint8Array[];
 }
@@ -21,9 +21,9 @@ interface Heard {
 const authority = createAuthority("peers");
 
 async function grpcPeer({ cert, key, ca }: Identity) {
-  const heard: Heard[] = [];
+  const received: Received[] = [];
   /** Requests with appends that are in flight. */
-  let underWay = 0;
+  let inFlight = 0;
   let mostAtOnce = 0;
   const server = new Server();
   server.addService(
@@ -41,17 +41,17 @@ async function grpcPeer({ cert, key, ca }: Identity) {
     {
       sendRaftMessage: (
         { metadata, request }: { metadata: Metadata; request: { message: Uint8Array[] } },
-        answer: (error: null, response: object) => void,
+        respond: (error: null, response: object) => void,
       ) => {
-        heard.push({ metadata, message: request.message });
+        received.push({ metadata, message: request.message });
         const appends = request.message.some((bytes) => fromBinary(MessageSchema, bytes).entries.length > 0)
           ? 1
           : 0;
-        underWay += appends;
-        mostAtOnce = Math.max(mostAtOnce, underWay);
+        inFlight += appends;
+        mostAtOnce = Math.max(mostAtOnce, inFlight);
         setImmediate(() => {
-          underWay -= appends;
-          answer(null, {});
+          inFlight -= appends;
+          respond(null, {});
         });
       },
     },
@@ -64,8 +64,8 @@ async function grpcPeer({ cert, key, ca }: Identity) {
     );
   });
   const messages = () =>
-    heard.flatMap(({ message }) => message.map((bytes) => fromBinary(MessageSchema, bytes)));
-  return { port, heard, messages, mostAtOnce: () => mostAtOnce, stop: () => server.forceShutdown() };
+    received.flatMap(({ message }) => message.map((bytes) => fromBinary(MessageSchema, bytes)));
+  return { port, received, messages, mostAtOnce: () => mostAtOnce, stop: () => server.forceShutdown() };
 }
 
 test("a gRPC peer gets headers, token and ordered appends, and can become a node", async () => {
@@ -97,7 +97,7 @@ test("a gRPC peer gets headers, token and ordered appends, and can become a node
   expect(appended().map(({ index }) => index)).toEqual(indexes);
   // Each request has its own stream, so concurrent ones could overtake each other.
   expect(peer.mostAtOnce()).toBe(1);
-  expect(peer.heard[0]?.metadata.getMap()).toMatchObject({
+  expect(peer.received[0]?.metadata.getMap()).toMatchObject({
     "raft-cluster-id": "test-cluster",
     "raft-from": "1",
     authorization: "Bearer of-a-peer",

@@ -28,14 +28,14 @@ test("an idle peer is probed four times per election timeout", async () => {
   const { transport } = one.group(7n, new Map([[2n, two.address]]));
   const calls = () => two.transport.metrics().received[0]?.sendRaftMessage.calls ?? 0;
   const until = async (count: number): Promise<void> => {
-    const isAnswered = () => one.transport.metrics().peers[0]?.sendRaftMessage.inFlight === 0;
-    while (calls() < count || !isAnswered()) await clock.settle();
+    const hasReply = () => one.transport.metrics().peers[0]?.sendRaftMessage.inFlight === 0;
+    while (calls() < count || !hasReply()) await clock.settle();
   };
   one.transport.liveness.watch(() => undefined);
   await until(1);
-  for (let told = 1; told <= 4; told += 1) {
+  for (let notifications = 1; notifications <= 4; notifications += 1) {
     transport.send([heartbeat(1n, 2n)]);
-    await until(1 + told);
+    await until(1 + notifications);
     await clock.advance(250);
   }
   // No probe was sent meanwhile.
@@ -67,14 +67,14 @@ test("a closed group gets no reports about its last messages", async () => {
   const one = await start(1n, { limits: { closeGraceMs: 60_000 } });
   const two = await start(2n);
   const [from, to] = [one.group(7n, new Map([[2n, two.address]])), two.group(7n)];
-  const told: string[] = [];
-  Object.assign(from.inbox, { reportRemoved: () => told.push("it was removed") });
-  let goOn = (): void => undefined;
+  const notifications: string[] = [];
+  Object.assign(from.inbox, { reportRemoved: () => notifications.push("it was removed") });
+  let resume = (): void => undefined;
   const arrived = new Promise<void>((resolve) => {
     to.snapshots.beforeWrite = () => {
       resolve();
       return new Promise<void>((written) => {
-        goOn = written;
+        resume = written;
       });
     };
   });
@@ -86,10 +86,10 @@ test("a closed group gets no reports about its last messages", async () => {
   // Node 3 has no address, and node 2 has removed this node.
   from.transport.send([heartbeat(1n, 3n), heartbeat(1n, 2n)]);
   await from.transport.close();
-  goOn();
+  resume();
   for (let turns = 0; turns < 10; turns += 1) await new Promise((resolve) => setImmediate(resolve));
   expect(two.transport.metrics().received[0]?.sendRaftMessage.refusals).toEqual({ PermissionDenied: 1 });
-  expect([told, from.inbox.unreachable, from.inbox.snapshotReports]).toEqual([[], [], []]);
+  expect([notifications, from.inbox.unreachable, from.inbox.snapshotReports]).toEqual([[], [], []]);
 });
 
 test("without exchanges, a group's appends are sent one at a time, whatever their size", async () => {
@@ -97,7 +97,7 @@ test("without exchanges, a group's appends are sent one at a time, whatever thei
   const sessions: ServerHttp2Session[] = [];
   server.on("session", (session) => sessions.push(session.on("error", () => undefined)));
   const arrived: number[] = [];
-  let underWay = 0;
+  let inFlight = 0;
   let mostAtOnce = 0;
   const take = async (stream: ServerHttp2Stream, path: string | undefined) => {
     if (path === EXCHANGE_PATH) {
@@ -108,11 +108,11 @@ test("without exchanges, a group's appends are sent one at a time, whatever thei
     const indexes = groups
       .filter(({ groupId }) => groupId === 7n)
       .flatMap(({ message }) => message.map((bytes) => Number(fromBinary(MessageSchema, bytes).index)));
-    if (indexes.length > 0) underWay += 1;
-    mostAtOnce = Math.max(mostAtOnce, underWay);
+    if (indexes.length > 0) inFlight += 1;
+    mostAtOnce = Math.max(mostAtOnce, inFlight);
     arrived.push(...indexes);
     for (let turns = 0; turns < 5; turns += 1) await new Promise((resolve) => setImmediate(resolve));
-    if (indexes.length > 0) underWay -= 1;
+    if (indexes.length > 0) inFlight -= 1;
     stream.respond({ ":status": 200, "content-type": "application/proto" }, { endStream: true });
   };
   server.on("stream", (stream, { ":path": path }) => {

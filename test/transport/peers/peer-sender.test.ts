@@ -16,8 +16,8 @@ import { groupRejection } from "../../../src/transport/peers/group-rejections.js
 import { PeerSender } from "../../../src/transport/peers/peer-sender.js";
 import { messageBytesBound } from "../../../src/transport/wire/message-encoder.js";
 import { append, RecordingLogger } from "../support/doubles.js";
-import { PATIENT } from "../support/pair.js";
-import { startPatientPeer } from "../support/patient-peer.js";
+import { startManualPeer } from "../support/manual-peer.js";
+import { LONG_TIMEOUTS } from "../support/pair.js";
 import { expectSoon, stateOf } from "../support/waiting.js";
 
 /** Returns a message that is identified by its index. */
@@ -36,12 +36,12 @@ const LARGE_BYTES = messageBytesBound(large(1));
 /** By default, each stream allows one envelope in flight. */
 async function open(changes: Partial<TransportLimits> = {}) {
   const limits = transportLimits({
-    ...PATIENT,
+    ...LONG_TIMEOUTS,
     maxEnvelopesInFlight: 1,
     maxEnvelopeBytes: 2_000,
     ...changes,
   });
-  const [peer, clock] = [await startPatientPeer(), new ManualClock()];
+  const [peer, clock] = [await startManualPeer(), new ManualClock()];
   const session = new Http2Session({ authority: `http://${peer.address}`, clock, random: () => 0, limits });
   onTestFinished(() => {
     session.reset(new TransportError("stopped", "the test has ended"));
@@ -91,7 +91,7 @@ test("a heartbeat evicts only the oldest heartbeat", async () => {
   first(vote(2), beat(3), vote(4), beat(5), beat(6));
   expect(sender.metrics()).toMatchObject({ queued: 4, droppedMessages: 1, lostHeartbeats: 1 });
   await arrived("1");
-  peer.answer("1");
+  peer.respond("1");
   await arrived("2 4 5 6");
   expect(unreachable).toEqual([]);
 });
@@ -112,7 +112,7 @@ test("a response may reject an envelope's maximum of groups and accept the rest"
   const others = Array.from({ length: DEFAULT_TRANSPORT_LIMITS.maxEnvelopeMessages }, (_, nth) =>
     BigInt(nth + 2),
   );
-  peer.answer("1", ...others.map((id) => groupRejection(id, unknownGroup(id))));
+  peer.respond("1", ...others.map((id) => groupRejection(id, unknownGroup(id))));
   await expectSoon(clock, () => sender.metrics().inFlight).toBe(0);
   expect([sender.metrics().sendRaftMessage.messages, unreachable]).toEqual([1, []]);
 });
@@ -161,7 +161,7 @@ test.each([
     first(small(4));
     second(large(5), large(6));
     await arrived(envelope);
-    peer.answer(envelope, groupRejection(group, unknownGroup(group)));
+    peer.respond(envelope, groupRejection(group, unknownGroup(group)));
     await expectSoon(clock, () => unreachable).toEqual([`node 2 for group ${group}`]);
     expect(sender.metrics().droppedMessages).toBe(droppedMessages);
   },
@@ -176,7 +176,7 @@ test("appends that overflow the bulk stream are dropped, and their group is noti
   second(large(3));
   first(large(4));
   await arrived("1");
-  peer.answer("1");
+  peer.respond("1");
   await expectSoon(clock, () => unreachable).toEqual(["node 2 for group 1"]);
   expect(sender.metrics()).toMatchObject({ queued: 1, droppedMessages: 1 });
 });
@@ -189,10 +189,10 @@ test.each([
   first(small(1), vote(2));
   const idle = sender.idle();
   await arrived("1", "2");
-  peer.answer(early);
+  peer.respond(early);
   await expectSoon(clock, () => sender.metrics().inFlight).toBe(1);
-  expect(await stateOf(idle)).toBe("under way");
-  peer.answer(late);
+  expect(await stateOf(idle)).toBe("pending");
+  peer.respond(late);
   await idle;
 });
 
@@ -206,7 +206,7 @@ test("close() clears all queues and ends the streams after their last responses"
   expect(sender.metrics()).toMatchObject({ inFlight: 3, queued: 3, queuedBytes: 3 * SMALL_BYTES });
   sender.close();
   expect(sender.metrics()).toMatchObject({ inFlight: 3, queued: 0, queuedBytes: 0 });
-  for (const envelope of peer.arrived) peer.answer(envelope);
+  for (const envelope of peer.arrived) peer.respond(envelope);
   // The clock is stopped, so this cannot end through the grace period.
   await session.close();
   expect(sender.metrics()).toMatchObject({ inFlight: 0, sendRaftMessage: { messages: 3 } });

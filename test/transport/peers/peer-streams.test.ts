@@ -84,7 +84,7 @@ test("each kind has its own exchange with the node's headers, control messages f
 test("without exchanges, appends are sequential and control messages concurrent", async () => {
   const opened = open();
   await sendOfEachKind(opened);
-  for (const exchange of opened.streams.splice(0)) exchange.answer({ ":status": 404 });
+  for (const exchange of opened.streams.splice(0)) exchange.respond({ ":status": 404 });
   await opened.clock.settle();
   expect(opened.streams.map(({ sent }) => describeEnvelope(sent)).sort()).toEqual(["11", "12", "21", "31"]);
 });

@@ -14,7 +14,7 @@ const GROUP: SendingGroup = { id: 0n, reportUnreachable: () => {}, reportRemoved
 interface Sent {
   readonly indexes: readonly number[];
   readonly deferrable: boolean;
-  readonly answer: () => void;
+  readonly respond: () => void;
 }
 
 function queueOf(options: Partial<SendQueueOptions> = {}): {
@@ -35,7 +35,7 @@ function queueOf(options: Partial<SendQueueOptions> = {}): {
     deliver: ({ batches, deferrable }) =>
       new Promise((resolve) => {
         const messages = batches.flatMap((batch) => batch.messages);
-        sent.push({ indexes: messages.map(({ index }) => Number(index)), deferrable, answer: resolve });
+        sent.push({ indexes: messages.map(({ index }) => Number(index)), deferrable, respond: resolve });
       }),
     ...options,
   });
@@ -46,7 +46,7 @@ function queueOf(options: Partial<SendQueueOptions> = {}): {
 async function busyQueueOf(): Promise<ReturnType<typeof queueOf>> {
   const busy = queueOf();
   push(busy.queue, 0);
-  busy.sent.shift()?.answer();
+  busy.sent.shift()?.respond();
   await busy.clock.settle();
   return busy;
 }
@@ -70,7 +70,7 @@ describe("a send queue", () => {
     push(queue, 4);
     await clock.settle();
     expect(indexesOf(sent)).toEqual([[1, 2]]);
-    sent[0]?.answer();
+    sent[0]?.respond();
     await clock.settle();
     expect(indexesOf(sent)).toEqual([
       [1, 2],
@@ -99,7 +99,7 @@ describe("a send queue", () => {
     }
     expect(sent.map(({ deferrable }) => deferrable)).toEqual([...new Array(8).fill(true), false]);
     expect(queue.queuedMessages).toBe(1);
-    sent[8]?.answer();
+    sent[8]?.respond();
     await clock.settle();
     expect(indexesOf(sent)).toEqual([1, 2, 3, 4, 5, 6, 7, 8, 9, 10].map((index) => [index]));
   });
@@ -120,7 +120,7 @@ describe("a send queue", () => {
       await clock.advance(afterMs);
       queue.push(GROUP, heartbeat(1n, 2n), 10);
       queue.flush();
-      if (sent.length === 1) sent[0]?.answer();
+      if (sent.length === 1) sent[0]?.respond();
     }
     expect(sent.map(({ deferrable }) => deferrable)).toEqual([false, true, true, false]);
   });
@@ -131,7 +131,7 @@ describe("a send queue", () => {
     await clock.advance(5);
     push(queue, 2);
     queue.remove(GROUP, () => true);
-    sent[0]?.answer();
+    sent[0]?.respond();
     await queue.idle();
     push(queue, 3);
     expect(indexesOf(sent)).toEqual([[1], [3]]);
@@ -183,7 +183,7 @@ describe("a send queue", () => {
     for (const _ of [1, 2, 3]) pushFull(queue);
     push(queue, 1);
     await clock.advance(2);
-    sent[0]?.answer();
+    sent[0]?.respond();
     await clock.settle();
     expect(indexesOf(sent).slice(3)).toEqual([[1]]);
   });
@@ -208,34 +208,34 @@ describe("a send queue", () => {
   });
 
   it("calls onResponded and resolves idle() only after the last response", async () => {
-    const answered: SendingGroup[] = [];
-    const { queue, clock, sent } = queueOf({ onResponded: (group) => answered.push(group) });
+    const responded: SendingGroup[] = [];
+    const { queue, clock, sent } = queueOf({ onResponded: (group) => responded.push(group) });
     push(queue, 1);
     push(queue, 2);
     const idle = [queue.idle(), queue.idle()];
-    const told = async () => [
-      answered.length,
+    const notifications = async () => [
+      responded.length,
       await stateOf(Promise.race(idle)),
       await stateOf(Promise.all(idle)),
     ];
-    sent[1]?.answer();
+    sent[1]?.respond();
     await clock.settle();
-    expect(await told()).toEqual([0, "under way", "under way"]);
-    sent[0]?.answer();
+    expect(await notifications()).toEqual([0, "pending", "pending"]);
+    sent[0]?.respond();
     await clock.settle();
-    expect(await told()).toEqual([1, "ended", "ended"]);
+    expect(await notifications()).toEqual([1, "ended", "ended"]);
   });
 
   it("is not idle while messages are queued, and drops them on clear()", async () => {
     const { queue, clock, sent } = await busyQueueOf();
     queue.push(GROUP, append(1n, 2n, 1n), 10);
     const idle = queue.idle();
-    expect(await stateOf(idle)).toBe("under way");
+    expect(await stateOf(idle)).toBe("pending");
     queue.flush();
     push(queue, 2);
     queue.clear();
     await clock.advance(5);
-    sent[0]?.answer();
+    sent[0]?.respond();
     await idle;
     expect(indexesOf(sent)).toEqual([[1]]);
   });
@@ -254,10 +254,10 @@ describe("a send queue", () => {
       await clock.advance(5);
     }
     expect(indexesOf(sent)).toEqual([[1], [2], [3]]);
-    sent[1]?.answer();
+    sent[1]?.respond();
     await clock.settle();
     expect(indexesOf(sent)).toEqual([[1], [2], [3], [4, 5, 6]]);
-    for (const { answer } of sent) answer();
+    for (const { respond } of sent) respond();
     await queue.idle();
     expect(queue.inFlight).toBe(0);
     expect(clock.timerCount).toBe(0);
@@ -276,7 +276,7 @@ describe("a send queue under random operations", () => {
         bytes: fc.integer({ min: 1, max: 150 }),
       }),
     },
-    { weight: 2, arbitrary: fc.record({ does: fc.constant("answer" as const), nth: fc.nat(5) }) },
+    { weight: 2, arbitrary: fc.record({ does: fc.constant("respond" as const), nth: fc.nat(5) }) },
     {
       weight: 2,
       arbitrary: fc.record({ does: fc.constant("wait" as const), ms: fc.constantFrom(0, 1, 2, 10) }),
@@ -284,21 +284,21 @@ describe("a send queue under random operations", () => {
     fc.record({ does: fc.constant("remove" as const), group: anyGroup }),
   );
 
-  interface UnderWay {
+  interface InFlight {
     readonly messages: readonly { readonly group: SendingGroup; readonly index: number }[];
-    readonly answer: () => void;
+    readonly respond: () => void;
   }
 
   it("sends each message once, in order and without needless delay", async () => {
     const property = fc.asyncProperty(fc.array(step, { maxLength: 40, size: "max" }), async (steps) => {
       const bytesOf = new Map<number, number>();
       const waiting = new Map(groups.map((group) => [group, [] as number[]]));
-      const underWay: UnderWay[] = [];
-      const answered: SendingGroup[] = [];
+      const inFlight: InFlight[] = [];
+      const responded: SendingGroup[] = [];
       const sumOf = (indexes: readonly number[]) =>
         indexes.reduce((sum, index) => sum + (bytesOf.get(index) ?? 0), 0);
       const { queue, clock } = queueOf({
-        onResponded: (group) => answered.push(group),
+        onResponded: (group) => responded.push(group),
         deliver: ({ batches, bytes }) => {
           const messages = batches.flatMap(({ group, messages: own }) =>
             own.map(({ index }) => ({ group, index: Number(index) })),
@@ -306,12 +306,12 @@ describe("a send queue under random operations", () => {
           for (const { group, index } of messages) expect(waiting.get(group)?.shift()).toBe(index);
           expect(sumOf(messages.map(({ index }) => index))).toBe(bytes);
           if (messages.length > 1) expect(bytes).toBeLessThanOrEqual(100);
-          return new Promise((answer) => underWay.push({ messages, answer }));
+          return new Promise((respond) => inFlight.push({ messages, respond }));
         },
       });
       const check = (): void => {
-        const sent = underWay.flatMap(({ messages }) => messages);
-        expect(underWay.length).toBeLessThanOrEqual(3);
+        const sent = inFlight.flatMap(({ messages }) => messages);
+        expect(inFlight.length).toBeLessThanOrEqual(3);
         expect(queue.inFlight).toBe(sent.length);
         expect(queue.queuedMessages).toBe([...waiting.values()].flat().length);
         expect(queue.queuedBytes).toBe(sumOf([...waiting.values()].flat()));
@@ -320,35 +320,35 @@ describe("a send queue under random operations", () => {
           expect(queue.bytesOf(group)).toBe(sumOf([...indexes, ...own]));
         }
       };
-      const answer = async (nth: number): Promise<void> => {
-        const [envelope] = underWay.splice(nth % Math.max(1, underWay.length), 1);
-        answered.length = 0;
-        envelope?.answer();
+      const respond = async (nth: number): Promise<void> => {
+        const [envelope] = inFlight.splice(nth % Math.max(1, inFlight.length), 1);
+        responded.length = 0;
+        envelope?.respond();
         await clock.settle();
-        const left = underWay.flatMap(({ messages }) => messages.map(({ group }) => group));
+        const left = inFlight.flatMap(({ messages }) => messages.map(({ group }) => group));
         // Messages sent because of that response await their own.
         for (const group of new Set(envelope?.messages.map((message) => message.group)))
-          if (!left.includes(group)) expect(answered).toContain(group);
+          if (!left.includes(group)) expect(responded).toContain(group);
       };
-      for (const [index, todo] of steps.entries()) {
-        if (todo.does === "push") {
-          bytesOf.set(index, todo.bytes);
-          waiting.get(todo.group)?.push(index);
-          if (!queue.push(todo.group, append(1n, 2n, BigInt(index), 0, 0), todo.bytes))
-            waiting.get(todo.group)?.pop();
+      for (const [index, action] of steps.entries()) {
+        if (action.does === "push") {
+          bytesOf.set(index, action.bytes);
+          waiting.get(action.group)?.push(index);
+          if (!queue.push(action.group, append(1n, 2n, BigInt(index), 0, 0), action.bytes))
+            waiting.get(action.group)?.pop();
           queue.flush();
-        } else if (todo.does === "remove") {
-          expect(queue.remove(todo.group, () => true)).toBe(waiting.get(todo.group)?.splice(0).length);
-        } else if (todo.does === "answer") {
-          await answer(todo.nth);
+        } else if (action.does === "remove") {
+          expect(queue.remove(action.group, () => true)).toBe(waiting.get(action.group)?.splice(0).length);
+        } else if (action.does === "respond") {
+          await respond(action.nth);
         } else {
-          await clock.advance(todo.ms);
-          if (todo.ms >= 2 && queue.queuedMessages > 0) expect(underWay).toHaveLength(3);
+          await clock.advance(action.ms);
+          if (action.ms >= 2 && queue.queuedMessages > 0) expect(inFlight).toHaveLength(3);
         }
         check();
       }
       const isIdle = queue.idle();
-      while (underWay.length > 0) await answer(0);
+      while (inFlight.length > 0) await respond(0);
       expect(queue.queuedMessages).toBe(0);
       await isIdle;
       check();

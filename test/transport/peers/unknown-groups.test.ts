@@ -33,7 +33,7 @@ test("concurrent opens are deduplicated per group and limited in number", async 
     fc.array(step, { minLength: 100, maxLength: 300, size: "max" }),
     async (steps) => {
       const opening = new Map<bigint, () => void>();
-      const told: unknown[] = [];
+      const notifications: unknown[] = [];
       const expected: unknown[] = [];
       let asked = 0;
       const groups = new UnknownGroups((id) => {
@@ -50,11 +50,11 @@ test("concurrent opens are deduplicated per group and limited in number", async 
         }
         const isAsked = !opening.has(id) && opening.size < MAX_OPENING;
         const before = asked;
-        const answer = groups.reject(id, [message(MessageType.MsgRequestVote)], 2n);
-        told.push([answer.code, isUnknownGroup(answer), asked - before]);
+        const response = groups.reject(id, [message(MessageType.MsgRequestVote)], 2n);
+        notifications.push([response.code, isUnknownGroup(response), asked - before]);
         expected.push([Code.NotFound, true, isAsked ? 1 : 0]);
       }
-      expect(told).toEqual(expected);
+      expect(notifications).toEqual(expected);
     },
   );
   await fc.assert(property, { ...propertyRuns(4), endOnFailure: true });

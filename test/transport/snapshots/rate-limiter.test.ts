@@ -65,9 +65,9 @@ describe("a rate of 1,000 bytes per second", () => {
     await limiter.take(10_000, never);
     const controller = new AbortController();
     const waiting = limiter.take(100, controller.signal);
-    controller.abort(new Error("given up"));
-    await expect(waiting).rejects.toThrow("given up");
-    await expect(limiter.take(100, controller.signal)).rejects.toThrow("given up");
+    controller.abort(new Error("cancelled"));
+    await expect(waiting).rejects.toThrow("cancelled");
+    await expect(limiter.take(100, controller.signal)).rejects.toThrow("cancelled");
     expect(clock.timerCount).toBe(0);
   });
 

@@ -15,7 +15,7 @@ import { FailureLog } from "../../../src/transport/peers/failure-log.js";
 import { SnapshotSender, type SnapshotTarget } from "../../../src/transport/snapshots/snapshot-sender.js";
 import { RpcMetrics } from "../../../src/transport/transport-metrics.js";
 import { RecordingLogger, snapshotMessage } from "../support/doubles.js";
-import { serve } from "../support/patient-peer.js";
+import { serve } from "../support/manual-peer.js";
 import { expectSoon, gate, stateOf } from "../support/waiting.js";
 
 type Install = ServiceImpl<typeof PlacementCenterService>["installSnapshot"];
@@ -116,39 +116,43 @@ describe("an outgoing snapshot", () => {
   noDescriptor.snapshot?.data.fill(0xff);
 
   it.each([
-    { way: "is taken", install: holding(0), sent: { messages: 1, bytes: BYTES } },
-    { way: "is taken from where it broke off", install: holding(400), sent: { messages: 1, bytes: 600 } },
+    { scenario: "is accepted", install: holding(0), sent: { messages: 1, bytes: BYTES } },
     {
-      way: "goes inside its message",
-      install: failing(Code.Unimplemented),
-      sent: { messages: 1, bytes: BYTES },
-      wholes: 1,
+      scenario: "is resumed after an interruption",
+      install: holding(400),
+      sent: { messages: 1, bytes: 600 },
     },
     {
-      way: "has a file with more behind it",
+      scenario: "is sent inline",
+      install: failing(Code.Unimplemented),
+      sent: { messages: 1, bytes: BYTES },
+      inlineSends: 1,
+    },
+    {
+      scenario: "has a file with trailing bytes",
       message: snapshotTo(2n, 400),
       sent: { messages: 1, bytes: 400 },
     },
-    { way: "has no body", message: snapshotTo(2n, 0), sent: { messages: 1, bytes: 0 } },
+    { scenario: "has no body", message: snapshotTo(2n, 0), sent: { messages: 1, bytes: 0 } },
     {
-      way: "has no body, and is refused",
+      scenario: "has no body, and is refused",
       install: failing(Code.NotFound),
       message: snapshotTo(2n, 0),
       failure: "rejected",
     },
-    { way: "is refused", install: failing(Code.PermissionDenied), failure: "rejected" },
-    { way: "finds its peer closing", install: failing(Code.Unavailable), failure: "closing" },
-    { way: "has no file any more", message: snapshotTo(2n, BYTES, "gone"), failure: "reset" },
-    { way: "describes no file", message: noDescriptor, failure: "reset" },
-    { way: "is larger than a snapshot may be", message: snapshotTo(2n, BYTES + 1), failure: "reset" },
+    { scenario: "is refused", install: failing(Code.PermissionDenied), failure: "rejected" },
+    { scenario: "finds its peer closing", install: failing(Code.Unavailable), failure: "closing" },
+    { scenario: "has lost its file", message: snapshotTo(2n, BYTES, "gone"), failure: "reset" },
+    { scenario: "describes no file", message: noDescriptor, failure: "reset" },
+    { scenario: "exceeds the size limit", message: snapshotTo(2n, BYTES + 1), failure: "reset" },
     {
-      way: "would go inside its message, but its file is too short",
+      scenario: "would be sent inline, but its file is too short",
       install: failing(Code.Unimplemented),
       message: snapshotTo(2n, BYTES, "short"),
       failure: "rejected",
     },
   ])(
-    "is reported once, counted and cleaned up when it $way",
+    "is reported once, counted and cleaned up when it $scenario",
     async ({ install = holding(0), message = snapshotTo(2n), failure, ...expected }) => {
       const { clock, sender, failures, metrics, files, whole, send, reported } = await open(install, {
         maxSnapshotBytes: BYTES,
@@ -158,7 +162,7 @@ describe("an outgoing snapshot", () => {
       const counts = failure === undefined ? {} : { [failure]: 1 };
       const { messages, bytes, failures: ofCalls } = metrics.view();
       expect({ messages, bytes }).toEqual(expected.sent ?? { messages: 0, bytes: 0 });
-      expect([failures.counts(), ofCalls, whole.length]).toEqual([counts, counts, expected.wholes ?? 0]);
+      expect([failures.counts(), ofCalls, whole.length]).toEqual([counts, counts, expected.inlineSends ?? 0]);
       expect([files.open, sender.isSending(2n)]).toEqual([0, false]);
       // The session closes after one idle second.
       await clock.advance(1_000);
@@ -168,7 +172,7 @@ describe("an outgoing snapshot", () => {
 
   it("is logged with its resume offset, and delivered even if its file fails to close", async () => {
     const { logger, files, send, reported } = await open(holding(400));
-    files.close = () => Promise.reject(new Error("the disk said no"));
+    files.close = () => Promise.reject(new Error("the disk failed"));
     send(snapshotTo(2n));
     await reported("7 to 2: delivered");
     const fields = { peer: "2", group: "7", snapshot: "s-1", sizeBytes: BYTES, resumedAt: 400, tookMs: 0 };
@@ -183,8 +187,8 @@ describe("an outgoing snapshot", () => {
     expect(whole).toEqual([
       { ...message, snapshot: { ...message.snapshot, data: new Uint8Array(BYTES).fill(7) } },
     ]);
-    expect(message, "Raft's own is as it was").toEqual(snapshotTo(2n));
-    send(message, { sendWhole: () => Promise.reject(new TransportError("busy", "no room")) });
+    expect(message, "Raft's message is unchanged").toEqual(snapshotTo(2n));
+    send(message, { sendWhole: () => Promise.reject(new TransportError("busy", "no capacity")) });
     await reported("7 to 2: delivered", "7 to 2: failed");
     expect(failures.counts()).toEqual({ busy: 1 });
   });
@@ -241,7 +245,7 @@ describe("running and queued snapshots", () => {
   it("cancelling a peer fails its snapshots and opens no more files for them", async () => {
     const { sender, failures, files, opening, reports, reported } = await waiting();
     sender.cancel(2n, RESTARTED);
-    expect(reports, "its caller may be in the midst of a step").toEqual([]);
+    expect(reports, "nothing is reported synchronously, during the caller's step").toEqual([]);
     await reported("8 to 2: failed");
     expect([2n, 3n, 4n].filter((id) => sender.isSending(id))).toEqual([2n, 3n]);
     opening.open();
@@ -262,17 +266,17 @@ describe("running and queued snapshots", () => {
     ["group", BYTES],
     ["process", BYTES],
     ["process", LARGE_BYTES],
-  ])("closing the %s waits until a file of %i bytes is opened and closed", async (what, sizeBytes) => {
+  ])("closing the %s waits until a file of %i bytes is opened and closed", async (closed, sizeBytes) => {
     const { sender, files, groups, opening } = await waiting(sizeBytes);
     const closing = gate();
     files.close = () => closing.opened;
-    const end = what === "group" ? sender.closeGroup(groups[0]) : sender.close();
+    const end = closed === "group" ? sender.closeGroup(groups[0]) : sender.close();
     for (const step of [opening, closing]) {
-      expect(await stateOf(end)).toBe("under way");
+      expect(await stateOf(end)).toBe("pending");
       step.open();
     }
     await end;
-    if (what === "process") expect([files.opened, files.open]).toEqual([1, 0]);
+    if (closed === "process") expect([files.opened, files.open]).toEqual([1, 0]);
     await sender.close();
   });
 });

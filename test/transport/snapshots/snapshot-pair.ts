@@ -51,13 +51,13 @@ export function chunk(offset: number, data: Uint8Array): InstallSnapshotRequest 
   });
 }
 
-export async function codeOf(work: Promise<unknown>): Promise<Code | "taken in"> {
+export async function codeOf(work: Promise<unknown>): Promise<Code | "accepted"> {
   try {
     await work;
   } catch (error) {
     return ConnectError.from(error).code;
   }
-  return "taken in";
+  return "accepted";
 }
 
 export async function* stream(

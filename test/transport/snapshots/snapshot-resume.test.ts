@@ -17,7 +17,7 @@ import { introduce, startTestNode } from "../support/pair.js";
 
 const MiB = 1024 * 1024;
 const STALL_MS = 100;
-const BODY = Buffer.alloc(3 * MiB, "what a state machine holds, ");
+const BODY = Buffer.alloc(3 * MiB, "the state of a state machine, ");
 
 interface Interruption {
   readonly arrived: number;
@@ -36,7 +36,7 @@ const interruptions: Readonly<Record<string, Interruption>> = {
     restarts: true,
     readBytes: 2 * MiB,
   },
-  "a chunk that was written in part": {
+  "a partly written chunk": {
     arrived: MiB,
     end: async (receiver, partFile) => {
       await receiver.suspend();

@@ -66,10 +66,10 @@ test("the stall timer restarts after the peer responds to the probe", async () =
   const two = await start({ id: 2n });
   introduce(one, two);
   const receive = two.snapshots.receive.bind(two.snapshots);
-  let looks = 0;
+  let checks = 0;
   two.snapshots.receive = async (descriptor) => {
-    looks += 1;
-    if (looks === 1) await clock.advance(0.8 * STALL_MS);
+    checks += 1;
+    if (checks === 1) await clock.advance(0.8 * STALL_MS);
     return receive(descriptor);
   };
   one.snapshots.openRead = async () => ({
@@ -96,7 +96,7 @@ test("a snapshot whose file is shorter than announced is not delivered", async (
 });
 
 test.each([
-  { peer: "takes both in", delivered: true },
+  { peer: "accepts both", delivered: true },
   { peer: "refuses both", delivered: false },
   { peer: "has no known address", delivered: false },
 ])(
@@ -104,7 +104,7 @@ test.each([
   async ({ peer, delivered }) => {
     const [one, two] = [await start({ id: 1n }), await start({ id: 2n })];
     if (peer !== "has no known address") introduce(one, two);
-    if (peer === "refuses both") two.inbox.refusal = new Error("no room");
+    if (peer === "refuses both") two.inbox.refusal = new Error("no capacity");
     one.snapshots.bodies.set("s-1", new Uint8Array(BYTES));
     one.transport.send([heartbeat(1n, 2n), snapshotMessage(1n, 2n, "s-1", BYTES)]);
     // The leader sends the peer nothing else until the snapshot's outcome is reported.
@@ -186,10 +186,10 @@ test.each(SMALL_AND_LARGE)("a restarted peer gets its turn like the others: %i b
       from.inbox.until(({ snapshotReports }) => snapshotReports.length === count);
     return { send, reported };
   });
-  one.transport.observeIncarnation(2n, "first life");
+  one.transport.observeIncarnation(2n, "first incarnation");
   for (const { send } of groups) send();
   await expect.poll(() => order, { interval: 1 }).toEqual([2n]);
-  one.transport.observeIncarnation(2n, "second life");
+  one.transport.observeIncarnation(2n, "second incarnation");
   const [first, second, ...others] = groups;
   await Promise.all([first?.reported(1), second?.reported(1)]);
   first?.send();

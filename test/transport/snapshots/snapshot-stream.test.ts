@@ -45,7 +45,7 @@ describe("a snapshot", () => {
     const sent = body(3 * MiB);
     one.snapshots.bodies.set("s-1", sent);
     two.snapshots.beforeWrite = (offset) => {
-      if (offset >= MiB) throw new Error("the disk said no");
+      if (offset >= MiB) throw new Error("the disk failed");
     };
     one.transport.send([snapshotMessage(1n, 2n, "s-1", sent.length)]);
     await one.inbox.until((inbox) => inbox.snapshotReports.length === 1);
@@ -226,13 +226,13 @@ describe("a snapshot transfer", () => {
     const two = await startTestNode({ id: 2n });
     onTestFinished(() => two.close());
     const open = new Set<Socket>();
-    const way = await rawServer((socket) => {
+    const proxy = await rawServer((socket) => {
       open.add(socket);
       socket.once("close", () => open.delete(socket));
       const inner = connect(two.listener.address.port, "127.0.0.1").on("error", () => {});
       socket.pipe(inner).pipe(socket);
     });
-    onTestFinished(() => way.close());
+    onTestFinished(() => proxy.close());
     // The clock is stopped and timers fire at once. Only their requested delays are checked.
     const waits: number[] = [];
     const clock: Clock = {
@@ -246,7 +246,7 @@ describe("a snapshot transfer", () => {
     const limits = { maxSnapshotBytesPerSecond: 16 * 1024, snapshotChunkBytes: 4 * 1024 };
     const one = await startTestNode({ id: 1n, limits, sending: { clock } });
     onTestFinished(() => one.close());
-    one.transport.setMembers(new Map([[2n, `127.0.0.1:${way.port}`]]));
+    one.transport.setMembers(new Map([[2n, `127.0.0.1:${proxy.port}`]]));
     one.snapshots.bodies.set("s-1", body(12 * 1024));
     one.transport.send([snapshotMessage(1n, 2n, "s-1", 12 * 1024)]);
     await one.inbox.until(({ snapshotReports }) => snapshotReports.length > 0);

@@ -24,7 +24,7 @@ describe("InstallSnapshot validation", () => {
       code: Code.InvalidArgument,
     },
     {
-      title: "a snapshot of another sender",
+      title: "a snapshot from another sender",
       parts: [header(snapshotMessage(3n, 2n, "s-1", 100)), chunk(0, body(100))],
       code: Code.InvalidArgument,
     },

@@ -13,13 +13,13 @@ import { sessionTo } from "../../rpc/support/loopback.js";
 
 /** More than fits in the window of a peer that does not read. */
 const LARGE = new Uint8Array(1_000_000);
-const GIVEN_UP = new Error("given up");
+const CANCELLED = new Error("cancelled");
 const NOTHING = { sources: 0, streams: 0, listeners: 0 };
 
 interface Uploads {
   /** Sends each as a separate message, in two parts. */
   send(messages: Iterable<Uint8Array>): Promise<Uint8Array>;
-  giveUp(): void;
+  cancel(): void;
   /** Called when a stream is open but nothing has been sent on it. */
   onOpened: () => void;
   /** Called when the peer has the headers. The peer reads only if this callback does. */
@@ -62,7 +62,7 @@ async function open(): Promise<Uploads> {
   const options = { path: "/a.Service/Upload", headers: {}, maxResponseBytes: 1_000, signal };
   const uploads: Uploads = {
     send: (messages) => upload(source, options, parts(messages)),
-    giveUp: () => controller.abort(GIVEN_UP),
+    cancel: () => controller.abort(CANCELLED),
     onOpened: () => undefined,
     onStream: () => undefined,
     left: () => ({
@@ -75,7 +75,7 @@ async function open(): Promise<Uploads> {
 }
 
 /** Responds with a message frame and an end frame. Each is omitted if it is undefined. */
-function answer(stream: ServerHttp2Stream, message: string | undefined, end: string | undefined): void {
+function respond(stream: ServerHttp2Stream, message: string | undefined, end: string | undefined): void {
   stream.respond({ ":status": 200, "content-type": "application/connect+proto" });
   for (const [text, flags] of [[message, 0] as const, [end, endStreamFlag] as const]) {
     if (text !== undefined) stream.write(framed(Buffer.from(text), flags));
@@ -84,22 +84,22 @@ function answer(stream: ServerHttp2Stream, message: string | undefined, end: str
 }
 
 const MOMENTS: Readonly<Record<string, (uploads: Uploads) => void>> = {
-  "before it begins": ({ giveUp }) => giveUp(),
+  "before it begins": ({ cancel }) => cancel(),
   "while its stream is being opened": (uploads) => {
-    uploads.onOpened = uploads.giveUp;
+    uploads.onOpened = uploads.cancel;
   },
-  "while a message is on its way": (uploads) => {
-    uploads.onStream = uploads.giveUp;
+  "while a message is in flight": (uploads) => {
+    uploads.onStream = uploads.cancel;
   },
-  "while its answer is waited for": (uploads) => {
-    uploads.onStream = (stream) => void stream.resume().once("end", uploads.giveUp);
+  "while its response is awaited": (uploads) => {
+    uploads.onStream = (stream) => void stream.resume().once("end", uploads.cancel);
   },
 };
 
 test.each(Object.entries(MOMENTS))("an upload can be cancelled %s", async (_, prepare) => {
   const uploads = await open();
   prepare(uploads);
-  await expect(uploads.send([LARGE])).rejects.toBe(GIVEN_UP);
+  await expect(uploads.send([LARGE])).rejects.toBe(CANCELLED);
   await expect.poll(uploads.left, { interval: 1 }).toEqual(NOTHING);
 });
 
@@ -108,16 +108,16 @@ test("an upload fails when its message source throws", async () => {
   uploads.onStream = (stream) => void stream.resume();
   function* broken() {
     yield LARGE;
-    throw new Error("the disk said no");
+    throw new Error("the disk failed");
   }
-  await expect(uploads.send(broken())).rejects.toThrow("the disk said no");
+  await expect(uploads.send(broken())).rejects.toThrow("the disk failed");
   await expect.poll(uploads.left, { interval: 1 }).toEqual(NOTHING);
 });
 
 test("a peer's rejection ends the upload immediately", async () => {
   const uploads = await open();
   uploads.onStream = (stream) =>
-    answer(stream, "", '{"error":{"code":"resource_exhausted","message":"full"}}');
+    respond(stream, "", '{"error":{"code":"resource_exhausted","message":"full"}}');
   let read = 0;
   function* endless() {
     for (; ; read += 1) yield LARGE;
@@ -139,7 +139,7 @@ test("each message is sent before its buffer is reused", async () => {
     stream.on("data", (piece: Buffer) => {
       for (const { body } of reader.push(piece)) arrived.push([...new Set(body)]);
     });
-    stream.once("end", () => answer(stream, "done", "{}"));
+    stream.once("end", () => respond(stream, "done", "{}"));
   };
   const memory = new Uint8Array(100_000);
   function* messages() {
@@ -155,12 +155,8 @@ test.each([
   ["HTTP 405", { ":status": 405 }, Code.Unimplemented],
   ["HTTP 415", { ":status": 415 }, Code.Unimplemented],
   ["HTTP 501", { ":status": 501 }, Code.Unimplemented],
-  [
-    "in gRPC's words, with a codec",
-    { ":status": 200, "content-type": "application/grpc+proto" },
-    Code.Unimplemented,
-  ],
-  ["in gRPC's words", { ":status": 200, "content-type": "application/grpc" }, Code.Unimplemented],
+  ["as gRPC with a codec", { ":status": 200, "content-type": "application/grpc+proto" }, Code.Unimplemented],
+  ["as gRPC", { ":status": 200, "content-type": "application/grpc" }, Code.Unimplemented],
   // This may be a proxy whose backend returns shortly.
   ["HTTP 503", { ":status": 503 }, Code.Unknown],
   ["HTTP 403", { ":status": 403 }, Code.Unknown],
@@ -179,7 +175,7 @@ test.each([
   ["more than is expected", "x".repeat(1_000), "{}", { failure: "tooLarge" }],
 ])("rejects a response with %s", async (_, message, end, error) => {
   const uploads = await open();
-  uploads.onStream = (stream) => answer(stream, message, end);
+  uploads.onStream = (stream) => respond(stream, message, end);
   await expect(uploads.send([])).rejects.toMatchObject(error);
 });
 
@@ -194,13 +190,13 @@ test("an error response keeps its code and message", async () => {
 
 test("an upload uses the standard Connect headers", async () => {
   const uploads = await open();
-  let said: IncomingHttpHeaders = {};
+  let requestHeaders: IncomingHttpHeaders = {};
   uploads.onStream = (stream, headers) => {
-    said = headers;
-    answer(stream, "done", "{}");
+    requestHeaders = headers;
+    respond(stream, "done", "{}");
   };
   await uploads.send([]);
-  expect(said).toMatchObject({
+  expect(requestHeaders).toMatchObject({
     ":method": "POST",
     ":path": "/a.Service/Upload",
     "content-type": "application/connect+proto",
@@ -214,7 +210,7 @@ test("an upload cancelled in advance opens no stream", async () => {
   uploads.onOpened = () => {
     opened += 1;
   };
-  uploads.giveUp();
-  await expect(uploads.send([])).rejects.toBe(GIVEN_UP);
+  uploads.cancel();
+  await expect(uploads.send([])).rejects.toBe(CANCELLED);
   expect(opened).toBe(0);
 });

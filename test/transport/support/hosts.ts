@@ -14,7 +14,7 @@ import type { TransportLimits } from "../../../src/transport/limits.js";
 import { listenHttp2 } from "../../../src/transport/listeners.js";
 import { ReceivedMetrics } from "../../../src/transport/transport-metrics.js";
 import { RecordingLogger, systemClock } from "./doubles.js";
-import { PATIENT } from "./pair.js";
+import { LONG_TIMEOUTS } from "./pair.js";
 
 export interface TestGroup {
   readonly inbox: RecordingInbox;
@@ -41,7 +41,7 @@ export interface TestHostOptions {
 
 export async function startTestHost(id: NodeId, options: TestHostOptions = {}): Promise<TestHost> {
   const { incarnation = `i-${id}`, port = 0 } = options;
-  const limits = { ...PATIENT, ...options.limits };
+  const limits = { ...LONG_TIMEOUTS, ...options.limits };
   const logger = new RecordingLogger();
   const received = new ReceivedMetrics();
   const common = { id, clusterId: "test-cluster", incarnation, logger, clock: systemClock, limits, received };

@@ -18,7 +18,7 @@ import type { Identity } from "./certificates.js";
 import { RecordingLogger, systemClock } from "./doubles.js";
 
 /** Nothing is retried here, so a message delayed by a busy machine must not time out. Tests of timeouts set their own limits. */
-export const PATIENT: Partial<TransportLimits> = {
+export const LONG_TIMEOUTS: Partial<TransportLimits> = {
   connectTimeoutMs: 120_000,
   envelopeDeadlineMs: 120_000,
   pingTimeoutMs: 120_000,
@@ -57,7 +57,7 @@ export interface TestNodeOptions {
 export async function startTestNode(options: TestNodeOptions): Promise<TestNode> {
   const { identity } = options;
   const { id, clusterId = "test-cluster", incarnation = `i-${id}` } = options;
-  const limits = { ...PATIENT, ...options.limits };
+  const limits = { ...LONG_TIMEOUTS, ...options.limits };
   const inbox = new RecordingInbox(id);
   const snapshots = new MemorySnapshots();
   const logger = new RecordingLogger();

@@ -18,9 +18,9 @@ export function gate(): Gate {
 }
 
 /** Returns whether the promise has settled once all pending microtasks have run. */
-export function stateOf(work: Promise<unknown>): Promise<"ended" | "under way"> {
+export function stateOf(work: Promise<unknown>): Promise<"ended" | "pending"> {
   const ended = () => "ended" as const;
-  const later = new Promise<"under way">((resolve) => setImmediate(resolve, "under way"));
+  const later = new Promise<"pending">((resolve) => setImmediate(resolve, "pending"));
   return Promise.race([work.then(ended, ended), later]);
 }
 

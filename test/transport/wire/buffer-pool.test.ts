@@ -14,7 +14,7 @@ test("never hands out a buffer that is still in use", () => {
     for (const { bytes, releases } of steps) {
       const memory = pool.take(bytes);
       expect(memory.length).toBeGreaterThanOrEqual(bytes);
-      expect(taken.includes(memory), "somebody still has this memory").toBe(false);
+      expect(taken.includes(memory), "memory in use is not handed out").toBe(false);
       taken.push(memory);
       if (releases === undefined) continue;
       for (const released of taken.splice(releases % taken.length, 1)) pool.release(released);
@@ -31,8 +31,8 @@ test("keeps a buffer only for the next large envelope, which may be slightly lar
   const pool = new BufferPool();
   const [large, small] = [pool.take(100_000), pool.take(10)];
   for (const memory of [large, small]) pool.release(memory);
-  expect(pool.take(128 * 1024) === large, "a small one does not take its place").toBe(true);
+  expect(pool.take(128 * 1024) === large, "a small buffer does not replace it").toBe(true);
   pool.release(large);
   expect(pool.take(10)).toHaveLength(10);
-  expect(pool.take(100_000) === large, "it is given up when envelopes have become small").toBe(false);
+  expect(pool.take(100_000) === large, "the buffer is released once envelopes are small").toBe(false);
 });

@@ -155,7 +155,7 @@ interface Refusal {
   readonly title: string;
   readonly code: EnvelopeErrorCode;
   readonly bytes: Uint8Array;
-  readonly says: RegExp;
+  readonly problem: RegExp;
   readonly expect?: Partial<MessageExpectation>;
 }
 
@@ -182,19 +182,19 @@ const REFUSALS: readonly Refusal[] = [
     title: "a truncated message",
     code: "malformed",
     bytes: encoded({}).subarray(0, 3),
-    says: /not a valid eraftpb\.Message/,
+    problem: /not a valid eraftpb\.Message/,
   },
   {
     title: "text",
     code: "malformed",
     bytes: Buffer.from("hello, raft"),
-    says: /not a valid eraftpb\.Message/,
+    problem: /not a valid eraftpb\.Message/,
   },
   {
     title: "nothing at all, which decodes to MsgHup",
     code: "localType",
     bytes: new Uint8Array(0),
-    says: /empty message/,
+    problem: /empty message/,
   },
   ...[
     MessageType.MsgHup,
@@ -206,38 +206,38 @@ const REFUSALS: readonly Refusal[] = [
     title: `the local ${MessageType[msgType]}`,
     code: "localType" as const,
     bytes: encoded({ msgType }),
-    says: /is never sent/,
+    problem: /is never sent/,
   })),
   {
     title: "an unknown message type",
     code: "unknownEnum",
     bytes: encoded({ msgType: 19 as MessageType }),
-    says: /message type 19/,
+    problem: /message type 19/,
   },
   {
     title: "an unknown entry type",
     code: "unknownEnum",
     bytes: appendOf(entryAt(6n, 3n, 7 as EntryType)),
-    says: /entry type 7 at index 6/,
+    problem: /entry type 7 at index 6/,
   },
   {
     title: "another recipient",
     code: "wrongRecipient",
     bytes: encoded({ to: 9n }),
-    says: /addressed to node 9/,
+    problem: /addressed to node 9/,
   },
-  { title: "no sender", code: "wrongSender", bytes: encoded({ from: 0n }), says: /has no sender/ },
+  { title: "no sender", code: "wrongSender", bytes: encoded({ from: 0n }), problem: /has no sender/ },
   {
     title: "this node as the sender",
     code: "wrongSender",
     bytes: encoded({ from: 2n }),
-    says: /two nodes run with one id/,
+    problem: /two nodes run with one id/,
   },
   {
     title: "another sender than the envelope's",
     code: "wrongSender",
     bytes: encoded({ from: 3n }),
-    says: /node 1 sent it/,
+    problem: /node 1 sent it/,
     expect: { sender: 1n },
   },
   ...[
@@ -257,80 +257,80 @@ const REFUSALS: readonly Refusal[] = [
     title: `${MessageType[msgType]} without a term`,
     code: "termMissing" as const,
     bytes: encoded({ msgType, term: 0n }),
-    says: /carries no term/,
+    problem: /carries no term/,
   })),
   {
     title: "a forwarded proposal with a term",
     code: "malformed",
     bytes: encoded({ msgType: MessageType.MsgPropose, entries: [entryAt(0n, 0n)] }),
-    says: /must have none/,
+    problem: /must have none/,
   },
   {
-    title: "a proposal of nothing",
+    title: "an empty proposal",
     code: "malformed",
     bytes: encoded({ msgType: MessageType.MsgPropose, term: 0n }),
-    says: /has no entries/,
+    problem: /has no entries/,
   },
   {
     title: "a read without its context",
     code: "malformed",
     bytes: encoded({ msgType: MessageType.MsgReadIndex, term: 0n }),
-    says: /0 entries where one is expected/,
+    problem: /0 entries where one is expected/,
   },
   {
     title: "entries with a gap",
     code: "malformed",
     bytes: appendOf(entryAt(6n, 3n), entryAt(8n, 3n)),
-    says: /7 is expected/,
+    problem: /7 is expected/,
   },
   {
     title: "entries out of order",
     code: "malformed",
     bytes: appendOf(entryAt(7n, 3n), entryAt(6n, 3n)),
-    says: /6 is expected/,
+    problem: /6 is expected/,
   },
   {
     title: "an entry of index 0",
     code: "malformed",
     bytes: appendOf(entryAt(0n, 3n)),
-    says: /6 is expected/,
+    problem: /6 is expected/,
   },
-  { title: "an entry of term 0", code: "malformed", bytes: appendOf(entryAt(6n, 0n)), says: /of term 0/ },
+  { title: "an entry of term 0", code: "malformed", bytes: appendOf(entryAt(6n, 0n)), problem: /of term 0/ },
   {
     title: "an entry of a later term than the message",
     code: "malformed",
     bytes: appendOf(entryAt(6n, 4n)),
-    says: /of term 4/,
+    problem: /of term 4/,
   },
   {
-    title: "entries of falling terms",
+    title: "entries with decreasing terms",
     code: "malformed",
     bytes: appendOf(entryAt(6n, 3n), entryAt(7n, 2n)),
-    says: /of term 2 after one of term 3/,
+    problem: /of term 2 after one of term 3/,
   },
   {
     title: "an entry of an earlier term than the one before it in the log",
     code: "malformed",
     bytes: appendOf(entryAt(6n, 1n)),
-    says: /of term 1 after one of term 2/,
+    problem: /of term 1 after one of term 2/,
   },
   {
     title: "entries on a heartbeat",
     code: "malformed",
     bytes: encoded({ entries: [entryAt(6n, 3n)] }),
-    says: /must not carry entries/,
+    problem: /must not carry entries/,
   },
   {
     title: "a snapshot without metadata",
     code: "malformed",
     bytes: encoded({ msgType: MessageType.MsgSnapshot, snapshot: create(SnapshotSchema, {}) }),
-    says: /no metadata/,
+    problem: /no metadata/,
   },
   {
     title: "a snapshot message without a snapshot",
     code: "malformed",
     bytes: encoded({ msgType: MessageType.MsgSnapshot }),
-    says: /no metadata/,
+    problem: /no metadata/,
   },
   {
     title: "a snapshot without a membership",
@@ -341,7 +341,7 @@ const REFUSALS: readonly Refusal[] = [
         metadata: create(SnapshotMetadataSchema, { index: 5n, term: 2n }),
       }),
     }),
-    says: /without a membership/,
+    problem: /without a membership/,
   },
   {
     title: "a snapshot of index 0",
@@ -350,7 +350,7 @@ const REFUSALS: readonly Refusal[] = [
       msgType: MessageType.MsgSnapshot,
       snapshot: create(SnapshotSchema, { metadata: metadataOf(0n, 2n) }),
     }),
-    says: /covers index 0/,
+    problem: /covers index 0/,
   },
   {
     title: "a snapshot of a later term than the message",
@@ -359,7 +359,7 @@ const REFUSALS: readonly Refusal[] = [
       msgType: MessageType.MsgSnapshot,
       snapshot: create(SnapshotSchema, { metadata: metadataOf(5n, 4n) }),
     }),
-    says: /of term 4/,
+    problem: /of term 4/,
   },
   {
     title: "a snapshot of term 0",
@@ -368,13 +368,13 @@ const REFUSALS: readonly Refusal[] = [
       msgType: MessageType.MsgSnapshot,
       snapshot: create(SnapshotSchema, { metadata: metadataOf(5n, 0n) }),
     }),
-    says: /of term 0/,
+    problem: /of term 0/,
   },
   {
     title: "an entry of term 0 at the beginning of a log",
     code: "malformed",
     bytes: encoded({ msgType: MessageType.MsgAppend, entries: [entryAt(1n, 0n)] }),
-    says: /entry 1 of term 0/,
+    problem: /entry 1 of term 0/,
   },
   {
     title: "a proposal whose second entry is of an unknown type",
@@ -384,19 +384,19 @@ const REFUSALS: readonly Refusal[] = [
       term: 0n,
       entries: [entryAt(0n, 0n), entryAt(0n, 0n, 7 as EntryType)],
     }),
-    says: /entry type 7/,
+    problem: /entry type 7/,
   },
   {
     title: "a message beyond the limit",
     code: "tooLarge",
     bytes: encoded({ context: new Uint8Array(1000) }),
-    says: /maxMessageBytes/,
+    problem: /maxMessageBytes/,
     expect: { maxMessageBytes: 500 },
   },
 ];
 
 describe("decoding", () => {
-  it.each(REFUSALS)("rejects $title as $code", ({ bytes: given, code, says, expect: expected }) => {
+  it.each(REFUSALS)("rejects $title as $code", ({ bytes: given, code, problem, expect: expected }) => {
     let thrown: unknown;
     try {
       decodeMessage(given, { self: 2n, ...expected });
@@ -405,7 +405,7 @@ describe("decoding", () => {
     }
     expect(thrown).toBeInstanceOf(EnvelopeError);
     expect(thrown).toMatchObject({ code });
-    expect(String(thrown)).toMatch(says);
+    expect(String(thrown)).toMatch(problem);
   });
 
   it("accepts messages that are exactly at the limits", () => {

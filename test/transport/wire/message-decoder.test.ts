@@ -88,7 +88,7 @@ it.each([
   ["an append of a large entry", append(1n, 2n, 5n, 100_000, 2)],
   ["a heartbeat", heartbeat(1n, 2n)],
   [
-    "an answer",
+    "a response",
     create(MessageSchema, { msgType: MessageType.MsgAppendResponse, reject: true, rejectHint: 9n }),
   ],
 ])("decodes %s without falling back or referencing the input", (_, any) => {
@@ -132,14 +132,14 @@ it("decodes every field that nodes write without falling back", () => {
 it.each([
   ["a field twice", "08031002 1003"],
   ["fields out of order", "1002 0803"],
-  ["a truth other than 1", "0803 5002"],
-  ["a falsehood that is written out", "0803 5000"],
+  ["a boolean other than 0 or 1", "0803 5002"],
+  ["an explicit false", "0803 5000"],
   ["a type beyond 31 bits", "08 8080808008"],
   ["an entry of a type beyond 31 bits", "0803 3a06 08 8080808008"],
-  ["an entry with a field that is no more in use", "0803 3a02 2801"],
+  ["an entry with an obsolete field", "0803 3a02 2801"],
   ["an entry with an unknown field that looks like known ones", "0803 3a04 0a02 1807"],
-  ["an entry whose data go beyond it", "0803 3a03 220307 4001"],
-  ["an entry that goes beyond the message", "0803 3a05 1001"],
+  ["an entry whose data overruns it", "0803 3a03 220307 4001"],
+  ["an entry that overruns the message", "0803 3a05 1001"],
   ["a snapshot", "0807 4a00"],
 ])("decodes %s like protobuf-es, or falls back to it", (_, hex) => {
   expectSameReading(Buffer.from(hex.replaceAll(" ", ""), "hex"));

@@ -9,8 +9,8 @@ import { StorageFault } from "../../../src/storage/storage-fault.js";
 import { toPeerError } from "../../../src/transport/peers/peer-errors.js";
 import { EnvelopeError } from "../../../src/transport/wire/envelope.js";
 
-const fault = { file: "a.snap", problem: "the disk is full", remedy: "make room" };
-const FAULTS_OF_SENDERS = [
+const fault = { file: "a.snap", problem: "the disk is full", remedy: "free some space" };
+const SENDER_FAULTS = [
   "malformed",
   "unknownEnum",
   "termMissing",
@@ -20,7 +20,7 @@ const FAULTS_OF_SENDERS = [
 ] as const;
 
 test.each<readonly [string, Error, Code, string]>([
-  ...FAULTS_OF_SENDERS.map(
+  ...SENDER_FAULTS.map(
     (code) =>
       [
         `an envelope that is refused as ${code}`,
@@ -37,36 +37,36 @@ test.each<readonly [string, Error, Code, string]>([
   ],
   [
     "too many snapshots at once",
-    new TransportError("busy", "two are coming in"),
+    new TransportError("busy", "two are in flight"),
     Code.ResourceExhausted,
     "busy",
   ],
   [
-    "a snapshot that gave way to a newer attempt",
-    new TransportError("stopped", "begun anew"),
+    "a snapshot superseded by a newer attempt",
+    new TransportError("stopped", "superseded"),
     Code.Aborted,
     "stopped",
   ],
-  ["a snapshot that stands still", new TransportError("frozen", "nothing moved"), Code.Aborted, "frozen"],
+  ["a stalled snapshot", new TransportError("frozen", "no progress"), Code.Aborted, "frozen"],
   ["a full inbox", new RaftNodeError("inboxFull", "full"), Code.ResourceExhausted, BUSY_REASON],
   ["a node that stops", new RaftNodeError("nodeStopped", "stopping"), Code.Unavailable, "nodeStopped"],
-  ["whatever else the runtime says", new RaftNodeError("tooLarge", "17 MiB"), Code.Internal, "tooLarge"],
-  ["no room for a snapshot", new StorageFault("noSpace", fault), Code.ResourceExhausted, "noSpace"],
+  ["any other runtime error", new RaftNodeError("tooLarge", "17 MiB"), Code.Internal, "tooLarge"],
+  ["no disk space for a snapshot", new StorageFault("noSpace", fault), Code.ResourceExhausted, "noSpace"],
 ])("maps the error for %s", (_, error, code, reason) => {
-  const answer = toPeerError(error);
-  if (!(answer instanceof ConnectError)) throw new Error("it is passed on as it is");
-  expect([answer.code, answer.findDetails(ErrorDetailSchema)[0]?.reason]).toEqual([code, reason]);
-  expect(answer.rawMessage).toContain(error.message);
+  const response = toPeerError(error);
+  if (!(response instanceof ConnectError)) throw new Error("the error was not mapped");
+  expect([response.code, response.findDetails(ErrorDetailSchema)[0]?.reason]).toEqual([code, reason]);
+  expect(response.rawMessage).toContain(error.message);
 });
 
 test("passes unexpected errors through unchanged", () => {
   const ofOthers = ["noSpace", "inboxFull"].map((code) => Object.assign(new Error("?"), { code }));
-  const answer = new ConnectError("no member", Code.PermissionDenied);
+  const response = new ConnectError("no member", Code.PermissionDenied);
   for (const error of [
     new Error("?"),
     new StorageFault("checksum", fault),
     ...ofOthers,
-    answer,
+    response,
     "?",
     undefined,
   ])

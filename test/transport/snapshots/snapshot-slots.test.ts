@@ -22,7 +22,7 @@ import { gate, stateOf } from "../support/waiting.js";
 
 const SIZES = { small: 1024 * 1024, large: 1024 * 1024 + 1 };
 const BODY = new Uint8Array(SIZES.large);
-const PLACES = 2;
+const SLOTS = 2;
 const STALL_MS = 15_000;
 
 const step = fc.oneof(
@@ -64,7 +64,7 @@ function setUp() {
     logger: new RecordingLogger(),
     groups: { find: (id) => groups.get(id) },
     unknownGroups: new UnknownGroups(undefined),
-    limits: transportLimits({ maxSnapshotReceives: PLACES, maxSnapshotSends: 1, snapshotStallMs: STALL_MS }),
+    limits: transportLimits({ maxSnapshotReceives: SLOTS, maxSnapshotSends: 1, snapshotStallMs: STALL_MS }),
   });
   const counted = new ReceivedRpc();
   /** @param first What is sent immediately. With "silence", not even the header is sent. */
@@ -112,27 +112,27 @@ it("small and large snapshots have separate slots, freed however a transfer ends
     const { clock, snapshots, counted, begin, left } = setUp();
     let present: Sending[] = [];
     let delivered = 0;
-    for (const todo of steps) {
-      if (todo.does === "begin") {
+    for (const action of steps) {
+      if (action.does === "begin") {
         const before = present.find(
-          ({ group, name, size }) => group === todo.group && name === todo.name && size === todo.size,
+          ({ group, name, size }) => group === action.group && name === action.name && size === action.size,
         );
-        const next = begin(todo.group, todo.name, todo.size);
+        const next = begin(action.group, action.name, action.size);
         await clock.settle();
         if (before !== undefined) expect(await before.outcome).toBe(Code.Aborted);
         present = present.filter((each) => each !== before);
-        if (present.filter(({ size }) => size === todo.size).length < PLACES) present.push(next);
+        if (present.filter(({ size }) => size === action.size).length < SLOTS) present.push(next);
         else expect(await next.outcome).toBe(Code.ResourceExhausted);
       } else {
-        const [one] = present.splice(todo.nth % Math.max(1, present.length), 1);
+        const [one] = present.splice(action.nth % Math.max(1, present.length), 1);
         if (one === undefined) continue;
-        if (todo.does === "end") {
+        if (action.does === "end") {
           send(one);
           one.parts.close();
           delivered += 1;
-        } else if (todo.does === "break") one.parts.error(new ConnectError("cut", Code.Unavailable));
+        } else if (action.does === "break") one.parts.error(new ConnectError("cut", Code.Unavailable));
         else one.cancel();
-        expect((await one.outcome) === undefined).toBe(todo.does === "end");
+        expect((await one.outcome) === undefined).toBe(action.does === "end");
         // Otherwise the body would not be sent again.
         snapshots.bodies.clear();
       }
@@ -185,16 +185,16 @@ function holdFiles(snapshots: MemorySnapshots) {
   return files;
 }
 
-it.each(["is whole", "breaks off", "is only asked for"])(
+it.each(["is complete", "is interrupted", "is only probed"])(
   "a snapshot that %s keeps its slot until its file is closed",
-  async (way) => {
+  async (ending) => {
     const { clock, snapshots, begin, left } = setUp();
     const files = holdFiles(snapshots);
-    const sending = begin(1n, "a", "small", way === "is only asked for" ? "probe" : "header");
-    if (way === "is whole") send(sending);
+    const sending = begin(1n, "a", "small", ending === "is only probed" ? "probe" : "header");
+    if (ending === "is complete") send(sending);
     sending.parts.close();
     await clock.settle();
-    expect([await stateOf(sending.outcome), left()]).toEqual(["under way", { tasks: 1, inFlight: 1 }]);
+    expect([await stateOf(sending.outcome), left()]).toEqual(["pending", { tasks: 1, inFlight: 1 }]);
     files.closing.open();
     await sending.outcome;
     expect([files.open, left()]).toEqual([0, { tasks: 0, inFlight: 0 }]);
@@ -231,9 +231,9 @@ it("an aborted transfer ends for its group once its file is closed", async () =>
   const files = holdFiles(snapshots);
   const sending = begin(1n, "a", "small");
   await clock.settle();
-  const [task = expect.unreachable("the group knows of it")] = groups.get(1n)?.tasks ?? [];
+  const [task = expect.unreachable("the group has no task for the transfer")] = groups.get(1n)?.tasks ?? [];
   task.abort(new TransportError("stopped", "the group is closing"));
-  expect(await stateOf(task.ended)).toBe("under way");
+  expect(await stateOf(task.ended)).toBe("pending");
   files.closing.open();
   await task.ended;
   expect(await sending.outcome).toBe(Code.Aborted);

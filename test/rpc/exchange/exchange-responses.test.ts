@@ -16,7 +16,7 @@ import {
 import type { RequestHeaders } from "../../../src/rpc/http2/request-headers.js";
 import { FrameReader, writeFramePrefix } from "../../../src/rpc/wire/message-frames.js";
 import { lazyContextOf } from "../../../src/services/leader/lazy-call-context.js";
-import { nearNode, settle } from "../calls/near-node.js";
+import { inMemoryNode, settle } from "../calls/in-memory-node.js";
 
 const MAX_BYTES = 100_000;
 const TYPE = "application/connect+proto";
@@ -29,11 +29,11 @@ function callOf(id: number, key: string, more: Partial<OutgoingCall> = {}): Outg
   return { id, path: "/raftnode.v1.KvService/Get", headers: {}, body, timeoutMs: 0, ...more };
 }
 
-/** Opens an exchange to a node whose handler acts on the requested key. `room` is the send window for responses. */
-function open(headers: RequestHeaders = {}, room?: number) {
+/** Opens an exchange to a node whose handler acts on the requested key. `capacity` is the send window for responses. */
+function open(headers: RequestHeaders = {}, capacity?: number) {
   const begun: HandlerContext[] = [];
   const shutdown = new AbortController();
-  const node = nearNode({
+  const node = inMemoryNode({
     maxBytes: MAX_BYTES,
     shutdownSignal: shutdown.signal,
     routes: (router) =>
@@ -44,8 +44,8 @@ function open(headers: RequestHeaders = {}, room?: number) {
         return { value: Buffer.alloc(key === "large" ? MAX_SHARED_BYTES / 3 : 0) };
       }),
   });
-  const call = node.open({ path: EXCHANGE_PATH, type: TYPE }, headers, room);
-  const frames = () => [...new FrameReader(MAX_BYTES).push(Buffer.from(call.heard.body, "latin1"))];
+  const call = node.open({ path: EXCHANGE_PATH, type: TYPE }, headers, capacity);
+  const frames = () => [...new FrameReader(MAX_BYTES).push(Buffer.from(call.received.body, "latin1"))];
   return {
     ...call,
     begun,
@@ -66,7 +66,7 @@ function open(headers: RequestHeaders = {}, room?: number) {
 }
 
 test("response headers are sent before the first call, also with identity encoding", () => {
-  expect(open({ "connect-content-encoding": "identity" }).heard.headers).toEqual([
+  expect(open({ "connect-content-encoding": "identity" }).received.headers).toEqual([
     { ":status": "200", "content-type": TYPE },
   ]);
 });
@@ -85,26 +85,26 @@ test("a call's deadline and headers override the stream's and are not shared", a
 });
 
 test("a call uses its stream's group unless it names another", async () => {
-  const { send, heard, begun } = open({ "raft-group": "7" });
+  const { send, received, begun } = open({ "raft-group": "7" });
   const own = (headers: Record<string, string>) => ({ headers });
   await send([callOf(1, ""), callOf(2, "", own({ "x-a": "1" })), callOf(3, "", own({ "raft-group": "0" }))]);
-  expect(heard.body.match(/group 7 is not open/g)).toHaveLength(2);
+  expect(received.body.match(/group 7 is not open/g)).toHaveLength(2);
   expect(begun.map(({ protocolName }) => protocolName)).toEqual(["connect"]);
 });
 
 test("end listeners fire once, and only for their own call", async () => {
   const { begun, stream } = open();
   stream.take(Buffer.concat(encodeRequest([callOf(1, "waits"), callOf(2, "waits")], [])));
-  const told: string[] = [];
+  const notifications: string[] = [];
   for (const [nth, context] of begun.entries()) {
     const ending = lazyContextOf(context)?.ending;
-    ending?.onEnd(() => told.push(`call ${nth + 1}`));
-    ending?.onEnd(() => told.push("who has stopped listening"))();
+    ending?.onEnd(() => notifications.push(`call ${nth + 1}`));
+    ending?.onEnd(() => notifications.push("unsubscribed"))();
   }
   stream.take(Buffer.concat(encodeRequest([], [2, 2, 7])));
-  expect(told).toEqual(["call 2"]);
+  expect(notifications).toEqual(["call 2"]);
   stream.close();
-  expect(told).toEqual(["call 2", "call 1"]);
+  expect(notifications).toEqual(["call 2", "call 1"]);
   expect(begun.map(({ signal: { aborted } }) => ({ aborted }))).toEqual([
     { aborted: true },
     { aborted: true },
@@ -144,7 +144,7 @@ test("a deferrable response waits at most 25 ms, and an error is sent at once", 
 });
 
 test.each([
-  ["has sent all", [[1], { end: undefined }]],
+  ["has ended its request", [[1], { end: undefined }]],
   ["leaves", []],
 ])("a deferred response leaves no timer behind when its client %s", async (does, expected) => {
   const { stream, send, messages } = open();
@@ -188,15 +188,15 @@ test("a slow client's calls queued behind a malformed message are not started", 
 });
 
 test("only one message is buffered from a client that does not read", async () => {
-  const { heard, begun, send, widen, messages } = open({}, 0);
+  const { received, begun, send, widen, messages } = open({}, 0);
   await send([callOf(1, ""), callOf(2, "waits", { timeoutMs: 100 })]);
   await send([callOf(3, "")]);
-  const { releasedBytes } = heard;
+  const { releasedBytes } = received;
   await send([callOf(4, "")]);
   // Another response does not reopen the receive window either.
   vi.advanceTimersByTime(100);
   await settle();
-  expect([begun.length, heard.releasedBytes]).toEqual([2, releasedBytes]);
+  expect([begun.length, received.releasedBytes]).toEqual([2, releasedBytes]);
   widen(1_000);
   await settle();
   expect(messages().flat()).toEqual([1, 2, 3, 4]);
@@ -206,11 +206,11 @@ test.each([
   [0, []],
   [1, [{ end: Code.ResourceExhausted }]],
 ])("limits a message to the maximum call size plus one batch: %i bytes over", (more, expected) => {
-  const scene = open();
+  const fixture = open();
   const beginning = Buffer.alloc(6);
   writeFramePrefix(beginning, MAX_BYTES + MAX_SHARED_BYTES + more);
-  for (const piece of [beginning.subarray(0, 2), beginning.subarray(2)]) scene.stream.take(piece);
-  expect(scene.messages()).toEqual(expected);
+  for (const piece of [beginning.subarray(0, 2), beginning.subarray(2)]) fixture.stream.take(piece);
+  expect(fixture.messages()).toEqual(expected);
 });
 
 test("no timer remains when a client disconnects after a malformed message", () => {

@@ -11,10 +11,10 @@ import {
   type OpenCall,
   openOnHttp1,
   openOnHttp2,
+  PROTOCOLS,
+  type Protocol,
   timeoutHeaders,
-  WAYS,
-  type Way,
-} from "../support/ways.js";
+} from "../support/protocols.js";
 
 /** Exceeds the maximum delay of a timer. */
 const MONTH_MS = 30 * 24 * 3_600_000;
@@ -51,38 +51,39 @@ async function waitingNode() {
     session.destroy();
     await listener.close();
   });
-  const call = (way: Way, timeoutMs = 0): OpenCall => {
-    const headers = timeoutHeaders(way, timeoutMs);
-    const opened = way.http === "2" ? openOnHttp2(session, way, headers) : openOnHttp1(port, way, headers);
+  const call = (protocol: Protocol, timeoutMs = 0): OpenCall => {
+    const headers = timeoutHeaders(protocol, timeoutMs);
+    const opened =
+      protocol.http === "2" ? openOnHttp2(session, protocol, headers) : openOnHttp1(port, protocol, headers);
     // Some calls end without a response.
-    opened.answer.catch(() => undefined);
-    opened.request.end(way.body(timeoutMs));
+    opened.response.catch(() => undefined);
+    opened.request.end(protocol.body(timeoutMs));
     return opened;
   };
   return { signals, call, close: () => listener.close() };
 }
 
 /** Returns the text of the response's body and trailers. */
-async function wordsOf({ request, answer, closed }: OpenCall): Promise<string> {
-  const said: string[] = [];
-  request.on("trailers", (trailers) => said.push(JSON.stringify(trailers)));
-  const { body } = await answer;
-  body.on("data", (piece: Buffer) => said.push(piece.toString()));
+async function textOf({ request, response, closed }: OpenCall): Promise<string> {
+  const parts: string[] = [];
+  request.on("trailers", (trailers) => parts.push(JSON.stringify(trailers)));
+  const { body } = await response;
+  body.on("data", (piece: Buffer) => parts.push(piece.toString()));
   await closed;
-  return said.join("\n");
+  return parts.join("\n");
 }
 
-test.each(WAYS)("a call ends on timeout, client disconnect and shutdown: %s", async (_, way) => {
+test.each(PROTOCOLS)("a call ends on timeout, client disconnect and shutdown: %s", async (_, protocol) => {
   const { signals, call, close } = await waitingNode();
-  const long = call(way, MONTH_MS);
+  const long = call(protocol, MONTH_MS);
   await expect.poll(() => signals.length, { interval: 1 }).toBe(1);
-  expect(await wordsOf(call(way, 20))).toContain("the operation timed out");
+  expect(await textOf(call(protocol, 20))).toContain("the operation timed out");
   await expect.poll(() => signals.slice(1).every(({ aborted }) => aborted), { interval: 1 }).toBe(true);
   expect(signals[0]?.aborted).toBe(false);
   long.leave();
   await expect.poll(() => signals[0]?.aborted, { interval: 1 }).toBe(true);
   const begun = signals.length;
-  const last = wordsOf(call(way));
+  const last = textOf(call(protocol));
   await expect.poll(() => signals.length, { interval: 1 }).toBe(begun + 1);
   const closed = close();
   expect(await last).toContain("this node is shutting down");

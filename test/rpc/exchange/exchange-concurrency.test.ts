@@ -13,7 +13,7 @@ import { RecordingLogger } from "../../transport/support/doubles.js";
 import { connectionMemory } from "../support/memory.js";
 
 const { get, set } = KvService.method;
-const PLACES = 1_024;
+const SLOTS = 1_024;
 /** The maximum number of writes that a node queues for its disk. */
 const MAX_WRITES = 16_384;
 const NOTHING = Buffer.alloc(0);
@@ -24,8 +24,8 @@ afterEach(() => void vi.useRealTimers());
 /** Creates a node whose reads finish at once and whose writes wait for the disk. */
 function open() {
   const begun = { reads: 0, writes: 0 };
-  const answered = new Set<number>();
-  let goOn = (): void => undefined;
+  const responded = new Set<number>();
+  let resume = (): void => undefined;
   let disk = Promise.resolve();
   const client = { reads: true };
   const exchange = new Exchange({
@@ -51,7 +51,7 @@ function open() {
     connection: connectionOf({}, () => undefined),
     send: (response) => {
       for (const { body } of new FrameReader(10_000_000).push(Buffer.from(response)))
-        for (const { id } of readResponse(body)) answered.add(id);
+        for (const { id } of readResponse(body)) responded.add(id);
       return client.reads;
     },
     onCapacity: () => undefined,
@@ -79,7 +79,7 @@ function open() {
   return {
     exchange,
     begun,
-    answered,
+    responded,
     client,
     ask,
     cancel: (id: number) =>
@@ -87,11 +87,11 @@ function open() {
     /** Stalls new writes. The returned function releases those that start before the next call of `hangDisk`. */
     hangDisk: (): (() => void) => {
       disk = new Promise((resolve) => {
-        goOn = resolve;
+        resume = resolve;
       });
-      return goOn;
+      return resume;
     },
-    freeDisk: () => goOn(),
+    freeDisk: () => resume(),
     /** Advances the clock and lets the effects settle. */
     pass: async (ms: number) => {
       vi.advanceTimersByTime(ms);
@@ -100,97 +100,97 @@ function open() {
   };
 }
 
-test.each([PLACES, PLACES + 1, MAX_WRITES])(
+test.each([SLOTS, SLOTS + 1, MAX_WRITES])(
   "a read behind %i stalled writes does not wait for the disk",
   async (writes) => {
-    const { answered, ask, hangDisk, freeDisk, pass } = open();
+    const { responded, ask, hangDisk, freeDisk, pass } = open();
     hangDisk();
     ask(set, writes);
     const read = ask(get, 1);
     await pass(0);
-    expect(answered.size).toBe(0);
+    expect(responded.size).toBe(0);
     for (let passedMs = 0; passedMs < 1_000; passedMs += 100) await pass(100);
-    expect([...answered]).toEqual([read]);
+    expect([...responded]).toEqual([read]);
     freeDisk();
     await pass(0);
-    expect(answered.size).toBe(writes + 1);
+    expect(responded.size).toBe(writes + 1);
   },
 );
 
 test("the concurrency limit doubles for every 100 ms that calls are stalled", async () => {
-  const { answered, begun, ask, hangDisk, freeDisk, pass } = open();
+  const { responded, begun, ask, hangDisk, freeDisk, pass } = open();
   for (const round of [1, 2]) {
     const before = begun.writes;
     hangDisk();
-    const last = ask(set, 5 * PLACES);
-    const underWay: number[] = [];
+    const last = ask(set, 5 * SLOTS);
+    const inFlight: number[] = [];
     for (const ms of [0, 99, 1, 99, 1, 100]) {
       await pass(ms);
-      underWay.push((begun.writes - before) / PLACES);
+      inFlight.push((begun.writes - before) / SLOTS);
     }
-    expect([round, underWay]).toEqual([round, [1, 1, 2, 2, 4, 5]]);
+    expect([round, inFlight]).toEqual([round, [1, 1, 2, 2, 4, 5]]);
     freeDisk();
     await pass(0);
-    expect(answered.size).toBe(last);
+    expect(responded.size).toBe(last);
   }
   await pass(100);
   expect(vi.getTimerCount()).toBe(0);
 });
 
 test("the concurrency limit stays fixed while calls keep finishing", async () => {
-  const { answered, begun, ask, hangDisk, freeDisk, pass } = open();
+  const { responded, begun, ask, hangDisk, freeDisk, pass } = open();
   hangDisk();
-  const last = ask(set, 10 * PLACES);
+  const last = ask(set, 10 * SLOTS);
   for (let round = 1; round <= 10; round += 1) {
     await pass(60);
-    expect(begun.writes - answered.size).toBe(PLACES);
+    expect(begun.writes - responded.size).toBe(SLOTS);
     freeDisk();
     hangDisk();
     await pass(0);
   }
-  expect(answered.size).toBe(last);
+  expect(responded.size).toBe(last);
 });
 
 test.each([
   // Each finished call frees its slot and removes one of the added slots.
-  [100, 2 * PLACES - 100],
-  [PLACES, PLACES],
-])("when %i stalled calls finish while others wait, %i are in flight", async (ending, underWay) => {
-  const { answered, begun, ask, hangDisk, pass } = open();
+  [100, 2 * SLOTS - 100],
+  [SLOTS, SLOTS],
+])("when %i stalled calls finish while others wait, %i are in flight", async (ending, inFlight) => {
+  const { responded, begun, ask, hangDisk, pass } = open();
   const freeFirst = hangDisk();
   ask(set, ending);
   hangDisk();
-  ask(set, 4 * PLACES);
+  ask(set, 4 * SLOTS);
   await pass(100);
   freeFirst();
   await pass(0);
-  expect(begun.writes - answered.size).toBe(underWay);
+  expect(begun.writes - responded.size).toBe(inFlight);
 });
 
 test("the limit stays raised while calls are stalled, so later reads do not wait", async () => {
-  const { answered, ask, hangDisk, pass } = open();
+  const { responded, ask, hangDisk, pass } = open();
   hangDisk();
-  ask(set, PLACES);
+  ask(set, SLOTS);
   ask(get, 1);
   await pass(100);
   for (const round of [1, 2, 3]) {
     ask(get, 600);
     await pass(0);
-    expect(answered.size).toBe(1 + round * 600);
+    expect(responded.size).toBe(1 + round * 600);
   }
 });
 
 test("the limit returns to normal when few calls are in flight", async () => {
   const { begun, ask, hangDisk, freeDisk, pass } = open();
   hangDisk();
-  ask(set, PLACES + 1);
+  ask(set, SLOTS + 1);
   await pass(100);
   freeDisk();
   await pass(0);
   hangDisk();
-  ask(set, 2 * PLACES);
+  ask(set, 2 * SLOTS);
   await pass(0);
-  expect(begun.writes).toBe(2 * PLACES + 1);
+  expect(begun.writes).toBe(2 * SLOTS + 1);
 });
 
 test("the limit never exceeds twice the node's write queue", async () => {
@@ -203,24 +203,24 @@ test("the limit never exceeds twice the node's write queue", async () => {
 });
 
 test("the limit grows only while requests use little memory", async () => {
-  const { answered, begun, ask, hangDisk, freeDisk, pass } = open();
+  const { responded, begun, ask, hangDisk, freeDisk, pass } = open();
   hangDisk();
-  ask(set, PLACES);
+  ask(set, SLOTS);
   const value = Buffer.alloc(900_000);
   // One message per call, as they arrive from the socket.
   for (let count = 0; count < 200; count += 1) ask(set, 1, false, value);
   const last = ask(get, 1);
   for (let times = 0; times < 10; times += 1) await pass(100);
-  expect(begun).toEqual({ reads: 0, writes: PLACES + Math.ceil((128 * 1024 ** 2) / 900_000) });
+  expect(begun).toEqual({ reads: 0, writes: SLOTS + Math.ceil((128 * 1024 ** 2) / 900_000) });
   freeDisk();
   await pass(0);
-  expect(answered.size).toBe(last);
+  expect(responded.size).toBe(last);
 });
 
-test.each(["answered", "cancelled"])(
+test.each(["responded", "cancelled"])(
   "%s requests no longer count against the memory limit",
   async (ending) => {
-    const { answered, ask, cancel, hangDisk, freeDisk, pass } = open();
+    const { responded, ask, cancel, hangDisk, freeDisk, pass } = open();
     const value = Buffer.alloc(900_000);
     hangDisk();
     for (let count = 0; count < 200; count += 1) {
@@ -229,12 +229,12 @@ test.each(["answered", "cancelled"])(
     }
     freeDisk();
     await pass(0);
-    expect(answered.size).toBe(ending === "cancelled" ? 0 : 200);
+    expect(responded.size).toBe(ending === "cancelled" ? 0 : 200);
     hangDisk();
-    ask(set, PLACES);
+    ask(set, SLOTS);
     const read = ask(get, 1);
     await pass(100);
-    expect(answered, "the read behind the stuck writes").toContain(read);
+    expect(responded, "the read behind the stuck writes").toContain(read);
   },
 );
 
@@ -255,18 +255,18 @@ test("no calls start while the client does not read its responses", async () => 
 test("queued calls do not start after the client disconnects", async () => {
   const { begun, exchange, ask, hangDisk, freeDisk, pass } = open();
   hangDisk();
-  ask(set, 2 * PLACES);
+  ask(set, 2 * SLOTS);
   await pass(0);
   exchange.abandon();
   expect(vi.getTimerCount()).toBe(0);
   freeDisk();
   await pass(1_000);
-  expect([begun.writes, vi.getTimerCount()]).toEqual([PLACES, 0]);
+  expect([begun.writes, vi.getTimerCount()]).toEqual([SLOTS, 0]);
 });
 
 test("deferred responses do not count against the concurrency limit", async () => {
-  const { answered, ask, pass } = open();
-  ask(get, 3 * PLACES, true);
+  const { responded, ask, pass } = open();
+  ask(get, 3 * SLOTS, true);
   await pass(0);
-  expect(answered.size).toBeGreaterThanOrEqual(2 * PLACES);
+  expect(responded.size).toBeGreaterThanOrEqual(2 * SLOTS);
 });

@@ -17,7 +17,7 @@ import { DEFAULT_TRANSPORT_LIMITS } from "../../../src/transport/limits.js";
 import { listenHttp2 } from "../../../src/transport/listeners.js";
 import { systemClock } from "../../transport/support/doubles.js";
 import { onLoopback } from "../support/loopback.js";
-import { GATEWAY, openOnHttp2 } from "../support/ways.js";
+import { GATEWAY, openOnHttp2 } from "../support/protocols.js";
 
 const CODES = Object.values(Code).filter((code) => typeof code === "number");
 const DETAIL = { reason: "notLeader", leaderId: 3n, outcome: ErrorDetail_Outcome.NOT_APPLIED };
@@ -43,8 +43,8 @@ let close: () => Promise<void>;
 
 beforeAll(async () => {
   const serve = async (key: string): Promise<never> => {
-    const [way, code] = key.split(" ");
-    if (way === "forwarded") await forward(`own ${code}`);
+    const [protocol, code] = key.split(" ");
+    if (protocol === "forwarded") await forward(`own ${code}`);
     throw refusal(Number(code));
   };
   const listener = await listenHttp2({
@@ -103,25 +103,29 @@ const TRANSPORTS: readonly (readonly [string, () => Transport])[] = [
 test.each([
   ["from the node itself", "own", CODES],
   ["forwarded from another node", "forwarded", [Code.FailedPrecondition]],
-])("an error %s keeps its code, message and details", async (_, way, codes) => {
+])("an error %s keeps its code, message and details", async (_, protocol, codes) => {
   const calls = TRANSPORTS.flatMap(([name, open]) => {
     const client = createClient(KvService, open());
     const watch = (value: string) => client.watch({ range: { range: { case: "key", value } } });
     return [
-      ...codes.map((code) => ({ name, code, call: client.get({ key: `${way} ${code}` }) })),
+      ...codes.map((code) => ({ name, code, call: client.get({ key: `${protocol} ${code}` }) })),
       // Streams end in the same way for every code, so one code is enough.
-      { name: `${name}, a stream`, code: Code.NotFound, call: lastOf(watch(`${way} ${Code.NotFound}`)) },
+      { name: `${name}, a stream`, code: Code.NotFound, call: lastOf(watch(`${protocol} ${Code.NotFound}`)) },
     ];
   });
-  const shared = codes.map((code) => ({ name: "a shared stream", code, call: forward(`${way} ${code}`) }));
-  const answers = await Promise.all(
+  const shared = codes.map((code) => ({
+    name: "a shared stream",
+    code,
+    call: forward(`${protocol} ${code}`),
+  }));
+  const responses = await Promise.all(
     [...calls, ...shared].map(async ({ name, code, call }) => ({ name, code, error: await errorOf(call) })),
   );
-  const expected = answers.map(({ name, code }) => {
+  const expected = responses.map(({ name, code }) => {
     const { rawMessage: message } = refusal(code);
     return { name, code, error: { code, message, details: SENT } };
   });
-  expect(answers).toEqual(expected);
+  expect(responses).toEqual(expected);
 });
 
 /** The mapping that grpc-gateway uses. */
@@ -150,8 +154,8 @@ test("the JSON gateway reports every error code, in unary calls and in streams",
   const ask = async (path: string, body: object) => {
     const call = openOnHttp2(session, { path, type: "application/json" });
     call.request.end(JSON.stringify(body));
-    const answer = await call.answer;
-    return { status: answer.status, text: Buffer.concat(await answer.body.toArray()).toString() };
+    const response = await call.response;
+    return { status: response.status, text: Buffer.concat(await response.body.toArray()).toString() };
   };
   for (const code of CODES) {
     const { status, text } = await ask("/json/get", { key: `own ${code}` });

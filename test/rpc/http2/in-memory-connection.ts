@@ -5,7 +5,7 @@ import { onTestFinished } from "vitest";
 import { ServerConnection, type ServerConnectionLimits } from "../../../src/rpc/http2/server-connection.js";
 import type { ServerStream } from "../../../src/rpc/http2/server-stream.js";
 import { budgetOf } from "../support/memory.js";
-import { NearSocket } from "./counting-client.js";
+import { InMemorySocket } from "./counting-client.js";
 import {
   ACK,
   END_HEADERS,
@@ -26,7 +26,7 @@ export const OK = Buffer.from([0x88]);
 export const get = (id: number) => frame(Type.headers, END_HEADERS | END_STREAM, id, REQUEST);
 export const post = (id: number) => frame(Type.headers, END_HEADERS, id, REQUEST);
 export const body = (id: number, bytes: number) => frame(Type.data, 0, id, Buffer.alloc(bytes));
-export const room = (id: number, bytes: number) => frame(Type.windowUpdate, 0, id, uint32(bytes));
+export const windowUpdate = (id: number, bytes: number) => frame(Type.windowUpdate, 0, id, uint32(bytes));
 export const settings = (...all: readonly (readonly [id: number, value: number])[]) =>
   frame(
     Type.settings,
@@ -42,7 +42,7 @@ function nameOf(code: number): string {
   return [...CODES, ...MORE_CODES].find((name) => constants[`NGHTTP2_${name}`] === code) ?? `code ${code}`;
 }
 
-function inWords({ type, flags, streamId, payload }: Frame): string {
+function describeFrame({ type, flags, streamId, payload }: Frame): string {
   const flag = (bit: number, name: string) => ((flags & bit) === 0 ? "" : `, ${name}`);
   const part = `${streamId}: ${payload.length} bytes${flag(END_STREAM, "END_STREAM")}${flag(END_HEADERS, "END_HEADERS")}`;
   switch (type) {
@@ -73,7 +73,7 @@ function inWords({ type, flags, streamId, payload }: Frame): string {
 /** Creates a connection whose client has sent nothing yet. */
 export function newConnection(limits: Partial<ServerConnectionLimits> = {}) {
   const frames = new FrameSplitter();
-  const socket = new NearSocket((bytes) => frames.push(bytes));
+  const socket = new InMemorySocket((bytes) => frames.push(bytes));
   onTestFinished(() => void socket.destroy());
   const served = new Map<number, ServerStream>();
   const events: string[] = [];
@@ -96,20 +96,21 @@ export function newConnection(limits: Partial<ServerConnectionLimits> = {}) {
       return stream;
     },
     /** Sends the frames and resolves with those that the client has received since the last call. */
-    hears: async (...sent: readonly Buffer[]): Promise<string[]> => {
+    receive: async (...sent: readonly Buffer[]): Promise<string[]> => {
       for (const bytes of sent) socket.emit("data", bytes);
       await new Promise((resolve) => setImmediate(resolve));
-      const heard: string[] = [];
-      for (let next = frames.take(); next !== undefined; next = frames.take()) heard.push(inWords(next));
-      return heard;
+      const received: string[] = [];
+      for (let next = frames.take(); next !== undefined; next = frames.take())
+        received.push(describeFrame(next));
+      return received;
     },
   };
 }
 
 /** Creates a connection on which both sides have sent their settings. */
 export async function readyConnection(limits: Partial<ServerConnectionLimits> = {}) {
-  const near = newConnection(limits);
-  await near.hears(PREFACE, SETTINGS);
-  near.events.length = 0;
-  return near;
+  const inMemory = newConnection(limits);
+  await inMemory.receive(PREFACE, SETTINGS);
+  inMemory.events.length = 0;
+  return inMemory;
 }

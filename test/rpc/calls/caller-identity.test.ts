@@ -9,7 +9,7 @@ import type { Http2Listener } from "../../../src/rpc/listeners/http2-server.js";
 import { http1OnSharedPort, listenHttp2 } from "../../../src/transport/listeners.js";
 import { createAuthority } from "../../transport/support/certificates.js";
 import { onLoopback } from "../support/loopback.js";
-import { GATEWAY, openOnHttp1, openOnHttp2, WAYS, type Way } from "../support/ways.js";
+import { GATEWAY, openOnHttp1, openOnHttp2, PROTOCOLS, type Protocol } from "../support/protocols.js";
 
 const authority = createAuthority("test authority");
 const client = authority.issue("client");
@@ -47,16 +47,18 @@ const SHOWN: readonly (readonly [headers: Readonly<Record<string, string>>, auth
   [{ authorization: "Basic a" }, "Basic a"],
 ];
 
-async function learned(way: Way, isSecure: boolean, headers: Readonly<Record<string, string>>) {
+async function learned(protocol: Protocol, isSecure: boolean, headers: Readonly<Record<string, string>>) {
   seen.length = 0;
   const { port } = (isSecure ? secure : open).address;
   const tls = isSecure ? client : undefined;
   const session =
-    way.http === "2" ? connect(`http${isSecure ? "s" : ""}://127.0.0.1:${port}`, tls) : undefined;
+    protocol.http === "2" ? connect(`http${isSecure ? "s" : ""}://127.0.0.1:${port}`, tls) : undefined;
   const call =
-    session === undefined ? openOnHttp1(port, way, headers, tls) : openOnHttp2(session, way, headers);
-  call.request.end(way.body(0));
-  const { status, body } = await call.answer;
+    session === undefined
+      ? openOnHttp1(port, protocol, headers, tls)
+      : openOnHttp2(session, protocol, headers);
+  call.request.end(protocol.body(0));
+  const { status, body } = await call.response;
   body.resume();
   await call.closed;
   session?.destroy();
@@ -65,26 +67,29 @@ async function learned(way: Way, isSecure: boolean, headers: Readonly<Record<str
   return { port, calls: seen.map(({ method, ...call }) => ({ ...call, method: method.name })) };
 }
 
-test.each(WAYS)("the guard gets the caller's token, certificate, address and host: %s", async (_, way) => {
-  const method = way.isStream ? "Watch" : "Get";
-  const remoteAddress = "127.0.0.1";
-  for (const [headers, authorization] of SHOWN) {
-    // HTTP/2 puts the host in `:authority`, which says nothing about web pages.
-    const host = way.http === "2" ? { host: "a.name" } : {};
-    const { port, calls } = await learned(way, false, { ...headers, ...host });
-    const connection = { remoteAddress, isEncrypted: false, isCertified: false, certificateNames: [] };
-    for (const call of calls) {
-      expect(call).toEqual({
-        method,
-        connection: expect.objectContaining(connection),
-        authorization,
-        host: host.host ?? `127.0.0.1:${port}`,
-      });
+test.each(PROTOCOLS)(
+  "the guard gets the caller's token, certificate, address and host: %s",
+  async (_, protocol) => {
+    const method = protocol.isStream ? "Watch" : "Get";
+    const remoteAddress = "127.0.0.1";
+    for (const [headers, authorization] of SHOWN) {
+      // HTTP/2 puts the host in `:authority`, which says nothing about web pages.
+      const host = protocol.http === "2" ? { host: "a.name" } : {};
+      const { port, calls } = await learned(protocol, false, { ...headers, ...host });
+      const connection = { remoteAddress, isEncrypted: false, isCertified: false, certificateNames: [] };
+      for (const call of calls) {
+        expect(call).toEqual({
+          method,
+          connection: expect.objectContaining(connection),
+          authorization,
+          host: host.host ?? `127.0.0.1:${port}`,
+        });
+      }
     }
-  }
-  const names = ["client", "client", "localhost"];
-  const connection = { remoteAddress, isEncrypted: true, isCertified: true, certificateNames: names };
-  const { calls } = await learned(way, true, { authorization: "Bearer a", "raft-user": "u" });
-  for (const call of calls)
-    expect(call).toMatchObject({ method, connection, authorization: "Bearer a", forwardedUser: "u" });
-});
+    const names = ["client", "client", "localhost"];
+    const connection = { remoteAddress, isEncrypted: true, isCertified: true, certificateNames: names };
+    const { calls } = await learned(protocol, true, { authorization: "Bearer a", "raft-user": "u" });
+    for (const call of calls)
+      expect(call).toMatchObject({ method, connection, authorization: "Bearer a", forwardedUser: "u" });
+  },
+);

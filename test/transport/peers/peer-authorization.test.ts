@@ -45,7 +45,7 @@ const FROM_ONE = {
 /** Tools, which are not nodes, may also request a membership change. */
 const CALLERS = {
   "a member": { headers: FROM_ONE, refusal: undefined, isOfCluster: true },
-  "a member that says nothing more of itself": {
+  "a member without optional headers": {
     headers: { "raft-cluster-id": "test-cluster", "raft-from": "1" },
     refusal: undefined,
     isOfCluster: true,
@@ -55,7 +55,7 @@ const CALLERS = {
     refusal: Code.PermissionDenied,
     isOfCluster: false,
   },
-  "a node of no cluster": {
+  "a node without a cluster id": {
     headers: { "raft-from": "1" },
     refusal: Code.InvalidArgument,
     isOfCluster: false,
@@ -65,7 +65,7 @@ const CALLERS = {
     refusal: Code.InvalidArgument,
     isOfCluster: true,
   },
-  "a node with this one's id": {
+  "a node with the receiver's id": {
     headers: { ...FROM_ONE, "raft-from": "2" },
     refusal: Code.InvalidArgument,
     isOfCluster: true,
@@ -75,28 +75,28 @@ type Caller = (typeof CALLERS)[keyof typeof CALLERS];
 
 /** The state that may change between two calls of one caller. */
 const state = { isMember: true, problem: "" };
-const heard: string[] = [];
+const received: string[] = [];
 const learned: string[] = [];
-const TAKERS = {
+const HANDLERS = {
   takeCommand: async () => {
-    heard.push("a command");
+    received.push("a command");
     return create(WriteResponseSchema);
   },
   proposeConfChange: async () => {
-    heard.push("a change");
+    received.push("a change");
     return new Uint8Array();
   },
 };
 
 let node: TestNode;
-let ways: Ways;
+let channels: Channels;
 
-interface Ways {
+interface Channels {
   readonly session: Http2Session;
   readonly alone: Transport;
 }
 
-function waysTo({ address }: TestNode): Ways {
+function channelsTo({ address }: TestNode): Channels {
   const baseUrl = `http://${address}`;
   const limits = { ...DEFAULT_TRANSPORT_LIMITS, closeGraceMs: 50 };
   return {
@@ -109,25 +109,25 @@ beforeAll(async () => {
   node = await startTestNode({
     id: 2n,
     receiving: {
-      ...TAKERS,
+      ...HANDLERS,
       verifyPeer: () => (state.problem === "" ? undefined : state.problem),
       learnAddress: (id, address) => learned.push(`${id} at ${address}`),
       observeIncarnation: (id, incarnation) => learned.push(`${id} is ${incarnation}`),
     },
   });
   node.inbox.admitted = () => state.isMember;
-  ways = waysTo(node);
+  channels = channelsTo(node);
 });
 
 afterAll(async () => {
-  await ways.session.close();
+  await channels.session.close();
   await node.close();
 });
 
 /** Returns two clients: one with a stream per call, and one that shares a stream opened with the caller's headers. */
 function clientsOf(
   headers: Headers,
-  { session, alone }: Ways = ways,
+  { session, alone }: Channels = channels,
 ): Readonly<Record<"alone" | "shared", Client<Service>>> {
   const exchange = new ExchangeClient({
     source: session,
@@ -173,42 +173,42 @@ const STATES = [EXCHANGED, EXCHANGED, REMOVED, REMOVED, ACCEPTED, ACCEPTED, REMO
 
 const CASES = Object.entries(RPCS).flatMap(([rpc, call]) =>
   Object.entries(CALLERS).flatMap(([name, caller]) =>
-    (["alone", "shared"] as const).map((way) => [rpc, name, way, call, caller] as const),
+    (["alone", "shared"] as const).map((channel) => [rpc, name, channel, call, caller] as const),
   ),
 );
 
-it.each(CASES)("%s authorizes every call of %s (stream: %s)", async (rpc, _, way, call, caller) => {
-  const client = clientsOf(caller.headers)[way];
+it.each(CASES)("%s authorizes every call of %s (stream: %s)", async (rpc, _, channel, call, caller) => {
+  const client = clientsOf(caller.headers)[channel];
   for (const next of caller.refusal === undefined ? STATES : [ACCEPTED, ACCEPTED]) {
     Object.assign(state, next);
-    for (const list of [heard, learned, node.inbox.stepped]) list.length = 0;
+    for (const list of [received, learned, node.inbox.stepped]) list.length = 0;
     const expected = expectedOf(rpc, caller);
     const before = rejectedRequests();
     expect(await refusalOf(call(client, caller.headers))).toBe(expected);
-    expect(heard.length + node.inbox.stepped.length).toBe(expected === undefined ? 1 : 0);
+    expect(received.length + node.inbox.stepped.length).toBe(expected === undefined ? 1 : 0);
     // A snapshot names its group only after its sender has been admitted.
-    const isLetIn = expected === undefined || (rpc === "installSnapshot" && next === REMOVED);
-    const isHeard = isLetIn && rpc !== "sendRaftConfChange" && "raft-address" in caller.headers;
-    expect(learned).toEqual(isHeard ? ["1 is i", "1 at one:1"] : []);
-    expect(rejectedRequests() - before).toBe(isLetIn || rpc === "sendRaftConfChange" ? 0 : 1);
+    const isAdmitted = expected === undefined || (rpc === "installSnapshot" && next === REMOVED);
+    const isRecorded = isAdmitted && rpc !== "sendRaftConfChange" && "raft-address" in caller.headers;
+    expect(learned).toEqual(isRecorded ? ["1 is i", "1 at one:1"] : []);
+    expect(rejectedRequests() - before).toBe(isAdmitted || rpc === "sendRaftConfChange" ? 0 : 1);
   }
 });
 
 it.each(Object.entries(RPCS))(
   "%s is served only over connections that are allowed for peers",
   async (_, call) => {
-    heard.length = 0;
-    const strict = await startTestNode({ id: 2n, allowedPeerNames: ["node-1"], receiving: TAKERS });
+    received.length = 0;
+    const strict = await startTestNode({ id: 2n, allowedPeerNames: ["node-1"], receiving: HANDLERS });
     onTestFinished(() => strict.close());
-    const toStrict = waysTo(strict);
+    const toStrict = channelsTo(strict);
     onTestFinished(() => toStrict.session.close());
-    for (const [way, client] of Object.entries(clientsOf(FROM_ONE, toStrict))) {
+    for (const [channel, client] of Object.entries(clientsOf(FROM_ONE, toStrict))) {
       for (const attempt of ["first", "second"]) {
-        expect(await refusalOf(call(client, FROM_ONE)), `the ${attempt} call, ${way}`).toBe(
+        expect(await refusalOf(call(client, FROM_ONE)), `the ${attempt} call, ${channel}`).toBe(
           Code.PermissionDenied,
         );
       }
     }
-    expect(heard.length + strict.inbox.stepped.length).toBe(0);
+    expect(received.length + strict.inbox.stepped.length).toBe(0);
   },
 );

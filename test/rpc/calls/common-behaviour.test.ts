@@ -9,21 +9,21 @@ import { KvService } from "../../../src/gen/service_pb.js";
 import type { Admission } from "../../../src/rpc/calls/call-guard.js";
 import { connectionKey } from "../../../src/rpc/calls/connection.js";
 import { EXCHANGE_PATH } from "../../../src/rpc/exchange/exchange-codec.js";
-import { timeoutHeaders, WAYS } from "../support/ways.js";
-import { CALLER, type NearNodeOptions, nearNode, settle, wordsOf } from "./near-node.js";
+import { PROTOCOLS, timeoutHeaders } from "../support/protocols.js";
+import { CALLER, type InMemoryNodeOptions, inMemoryNode, settle, textOf } from "./in-memory-node.js";
 
 const DAY_MS = 24 * 3_600_000;
-const UNARY = WAYS.filter(([, { isStream }]) => !isStream);
+const UNARY = PROTOCOLS.filter(([, { isStream }]) => !isStream);
 
 /** Creates a node that responds to each call once `work` has finished. */
-function nodeThat(work: (context: HandlerContext) => unknown, options: NearNodeOptions = {}) {
+function nodeThat(work: (context: HandlerContext) => unknown, options: InMemoryNodeOptions = {}) {
   const begun: HandlerContext[] = [];
   const serve = async (context: HandlerContext) => {
     begun.push(context);
     await work(context);
     return {};
   };
-  const node = nearNode({
+  const node = inMemoryNode({
     routes: (router) =>
       router.service(KvService, {
         get: (_, context) => serve(context),
@@ -36,18 +36,20 @@ function nodeThat(work: (context: HandlerContext) => unknown, options: NearNodeO
   return { ...node, begun };
 }
 
-const answers = (): void => undefined;
+const responses = (): void => undefined;
 const waits = async ({ signal }: HandlerContext): Promise<void> => {
   await setTimeout(DAY_MS, undefined, { signal });
 };
 const refuse = (): never => {
-  throw new ConnectError("no entry", Code.PermissionDenied);
+  throw new ConnectError("access denied", Code.PermissionDenied);
 };
 
-describe.each(WAYS)("a call by %s", (_, way) => {
+describe.each(PROTOCOLS)("a call by %s", (_, protocol) => {
   test("the handler gets the caller's headers and connection, and no default deadline", async () => {
-    const { open, begun, logger } = nodeThat(answers);
-    const { headers } = await open(way, { "x-own": "mine", "set-cookie": ["a", "b"] }).finish(way.body(0));
+    const { open, begun, logger } = nodeThat(responses);
+    const { headers } = await open(protocol, { "x-own": "mine", "set-cookie": ["a", "b"] }).finish(
+      protocol.body(0),
+    );
     expect([headers[0]?.[":status"], logger.lines]).toEqual(["200", []]);
     const given = begun.map(({ requestHeader, values, timeoutMs, requestMethod }) => ({
       headers: [requestHeader.get("x-own"), requestHeader.get("set-cookie")],
@@ -62,34 +64,34 @@ describe.each(WAYS)("a call by %s", (_, way) => {
 
   test("the handler gets a deadline that is 24 days away", async () => {
     const timeoutMs = 24 * DAY_MS;
-    const { open, begun } = nodeThat(answers);
-    await open(way, timeoutHeaders(way, timeoutMs)).finish(way.body(timeoutMs));
+    const { open, begun } = nodeThat(responses);
+    await open(protocol, timeoutHeaders(protocol, timeoutMs)).finish(protocol.body(timeoutMs));
     expect(begun.map((context) => Math.round((context.timeoutMs() ?? 0) / DAY_MS))).toEqual([24]);
   });
 
   test.each<[string, () => Admission | undefined, boolean]>([
     ["accepts it", () => undefined, true],
     ["rejects it", refuse, false],
-    ["rejects its message", () => ({ authorizeRequest: refuse, onWithdrawn: () => answers }), false],
+    ["rejects its message", () => ({ authorizeRequest: refuse, onWithdrawn: () => responses }), false],
   ])("a call waits for an asynchronous guard that %s", async (_, decide, isServed) => {
     const decision = new AbortController();
     const decided = once(decision.signal, "abort");
-    const { open, begun, held } = nodeThat(answers, { guard: () => decided.then(decide) });
-    const ended = open(way).finish(way.body(0));
+    const { open, begun, held } = nodeThat(responses, { guard: () => decided.then(decide) });
+    const ended = open(protocol).finish(protocol.body(0));
     await settle();
     expect(begun.length).toBe(0);
     decision.abort();
-    const isRefused = /no entry/.test(wordsOf(await ended));
+    const isRefused = /access denied/.test(textOf(await ended));
     expect({ begun: begun.length, isRefused }).toEqual({ begun: isServed ? 1 : 0, isRefused: !isServed });
     await expect.poll(held).toBe(0);
   });
 
   test("the message of an unexpected error is logged and hidden from the caller", async () => {
     const { open, logger } = nodeThat(() => Promise.reject(new Error("secret")));
-    const words = wordsOf(await open(way).finish(way.body(0)));
-    expect(words).toContain("internal error");
-    expect(words).not.toContain("secret");
-    const fields = { path: `/raftnode.v1.KvService/${way.isStream ? "Watch" : "Get"}`, error: "secret" };
+    const text = textOf(await open(protocol).finish(protocol.body(0)));
+    expect(text).toContain("internal error");
+    expect(text).not.toContain("secret");
+    const fields = { path: `/raftnode.v1.KvService/${protocol.isStream ? "Watch" : "Get"}`, error: "secret" };
     expect(logger.lines).toEqual([{ level: "warn", fields, message: "a handler failed unexpectedly" }]);
   });
 
@@ -97,9 +99,9 @@ describe.each(WAYS)("a call by %s", (_, way) => {
     "a client that disconnects %s its request is complete leaks nothing",
     async (when) => {
       const { open, begun, logger, held } = nodeThat(waits);
-      const { stream, finish } = open(way);
-      if (when === "before") stream.take(way.body(0).subarray(0, 1));
-      else void finish(way.body(0));
+      const { stream, finish } = open(protocol);
+      if (when === "before") stream.take(protocol.body(0).subarray(0, 1));
+      else void finish(protocol.body(0));
       await settle();
       stream.close();
       await settle();
@@ -109,10 +111,10 @@ describe.each(WAYS)("a call by %s", (_, way) => {
   );
 });
 
-test.each(WAYS.filter(([, { isStream }]) => isStream))(
+test.each(PROTOCOLS.filter(([, { isStream }]) => isStream))(
   "a client that disconnects during %s is not logged",
-  async (_, way) => {
-    const { open, logger } = nearNode({
+  async (_, protocol) => {
+    const { open, logger } = inMemoryNode({
       routes: (router) =>
         router.rpc(KvService.method.watch, async function* (_, { signal }) {
           yield {};
@@ -120,24 +122,25 @@ test.each(WAYS.filter(([, { isStream }]) => isStream))(
           yield {};
         }),
     });
-    const { stream, finish, heard } = open(way);
-    void finish(way.body(0));
+    const { stream, finish, received } = open(protocol);
+    void finish(protocol.body(0));
     await settle();
-    expect(heard.body).not.toBe("");
+    expect(received.body).not.toBe("");
     stream.close();
     await settle();
     expect(logger.lines).toEqual([]);
   },
 );
 
-describe.each(UNARY)("a unary request by %s", (_, way) => {
+describe.each(UNARY)("a unary request by %s", (_, protocol) => {
   /** The start of a long message, including the frame prefix if the protocol has one. */
-  const BEGINNING = way.type === "application/json" ? Buffer.from('{"key') : Buffer.from([0, 0, 1, 0, 0]);
+  const BEGINNING =
+    protocol.type === "application/json" ? Buffer.from('{"key') : Buffer.from([0, 0, 1, 0, 0]);
   const MORE = Buffer.alloc(1_000, "y");
 
   test("all received bytes count against the memory budget", async () => {
-    const { open, held } = nodeThat(answers);
-    const { stream } = open(way);
+    const { open, held } = nodeThat(responses);
+    const { stream } = open(protocol);
     stream.take(BEGINNING);
     await settle();
     const before = held();
@@ -148,25 +151,25 @@ describe.each(UNARY)("a unary request by %s", (_, way) => {
 
   test("an oversized request is rejected before it is complete", async () => {
     const { open, begun } = nodeThat(waits, { maxBytes: 500 });
-    const { stream, ended } = open(way);
-    stream.take(way.path === EXCHANGE_PATH ? Buffer.from([0, 1, 0, 0, 0]) : BEGINNING);
+    const { stream, ended } = open(protocol);
+    stream.take(protocol.path === EXCHANGE_PATH ? Buffer.from([0, 1, 0, 0, 0]) : BEGINNING);
     stream.take(MORE);
-    expect(wordsOf(await ended)).toMatch(/resource_exhausted|(grpc-status|code)\W+8/);
+    expect(textOf(await ended)).toMatch(/resource_exhausted|(grpc-status|code)\W+8/);
     expect(begun).toEqual([]);
   });
 });
 
-test.each(WAYS.filter(([, { path }]) => path.includes("KvService")))(
+test.each(PROTOCOLS.filter(([, { path }]) => path.includes("KvService")))(
   "an unwritable response by %s resets the stream and is logged",
-  async (_, way) => {
+  async (_, protocol) => {
     // The web's `Headers` class accepts values that are invalid in each HTTP version.
-    const value = way.http === "2" ? "1" : "\x7f";
+    const value = protocol.http === "2" ? "1" : "\x7f";
     const { open, logger } = nodeThat(({ responseHeader }) => responseHeader.set("keep-alive", value));
-    const { finish, heard } = open(way);
-    void finish(way.body(0));
+    const { finish, received } = open(protocol);
+    void finish(protocol.body(0));
     await settle();
-    expect(heard.ends).toEqual([{ reset: constants.NGHTTP2_INTERNAL_ERROR }]);
-    const fields = { path: way.path, error: expect.stringContaining("keep-alive") };
+    expect(received.ends).toEqual([{ reset: constants.NGHTTP2_INTERNAL_ERROR }]);
+    const fields = { path: protocol.path, error: expect.stringContaining("keep-alive") };
     expect(logger.lines).toEqual([{ level: "warn", fields, message: "a response could not be written" }]);
   },
 );

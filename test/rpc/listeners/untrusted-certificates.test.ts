@@ -15,11 +15,11 @@ import type { Listener } from "../../../src/rpc/listeners/listener.js";
 import { listenHttp1, listenHttp2 } from "../../../src/transport/listeners.js";
 import { createAuthority, type Identity } from "../../transport/support/certificates.js";
 import { onLoopback } from "../support/loopback.js";
-import { GATEWAY } from "../support/ways.js";
+import { GATEWAY } from "../support/protocols.js";
 
 const authority = createAuthority("test authority");
 /** An impostor authority with the same name. */
-const pretender = createAuthority("test authority");
+const impostor = createAuthority("test authority");
 const node = { ...authority.issue("node-1"), requestCert: true, rejectUnauthorized: true };
 
 let http2: Http2Listener;
@@ -59,7 +59,7 @@ async function overHttp2(shown: Shown): Promise<boolean> {
   const found = await createClient(KvService, transport)
     .get({ key: "k" })
     .then(
-      (answer) => answer.found,
+      (response) => response.found,
       () => false,
     );
   expect(caller !== undefined).toBe(found);
@@ -116,21 +116,27 @@ function ticketFrom({ address }: Listener, shown: Shown): Promise<Buffer> {
   });
 }
 
-const WRONG: readonly { readonly who: string; readonly shown: Partial<Identity> }[] = [
-  { who: "no certificate", shown: {} },
-  { who: "one of another authority with the same name", shown: pretender.issue("node-1") },
-  { who: "one that has ended", shown: authority.issue("node-1", { until: "210101" }) },
-  { who: "one that has not begun", shown: authority.issue("node-1", { from: "480101" }) },
-  { who: "one for servers only", shown: authority.issue("node-1", { isForServersOnly: true }) },
+const WRONG: readonly { readonly certificate: string; readonly shown: Partial<Identity> }[] = [
+  { certificate: "no certificate", shown: {} },
+  { certificate: "a certificate from another CA with the same name", shown: impostor.issue("node-1") },
+  { certificate: "an expired certificate", shown: authority.issue("node-1", { until: "210101" }) },
+  {
+    certificate: "a certificate that is not yet valid",
+    shown: authority.issue("node-1", { from: "480101" }),
+  },
+  {
+    certificate: "a certificate for servers only",
+    shown: authority.issue("node-1", { isForServersOnly: true }),
+  },
 ];
 
 describe("mutual TLS", () => {
-  it.each(WRONG)("rejects calls from a client with $who", async ({ shown }) => {
+  it.each(WRONG)("rejects calls from a client with $certificate", async ({ shown }) => {
     expect(await overHttp2(shown)).toBe(false);
     expect(await overHttp1(shown)).toBe(403);
   });
 
-  it.each(WRONG)("still rejects a resumed session that began with $who", async ({ shown }) => {
+  it.each(WRONG)("still rejects a resumed session that began with $certificate", async ({ shown }) => {
     const session = await ticketFrom(http1, shown);
     expect(await overHttp1({ session })).toBe(403);
     expect(await overHttp2({ session })).toBe(false);
@@ -153,7 +159,7 @@ describe("mutual TLS", () => {
     const session = await ticketFrom(http2, shown);
     expect(await overHttp2({ ...shown, session })).toBe(true);
     const fromHttp1 = await ticketFrom(http1, shown);
-    for (const listener of [http1, http2]) listener.reloadTls({ ...node, ca: pretender.certificate });
+    for (const listener of [http1, http2]) listener.reloadTls({ ...node, ca: impostor.certificate });
     expect(await overHttp2({ ...shown, session })).toBe(false);
     for (const ticket of [undefined, fromHttp1])
       expect(await overHttp1({ ...shown, ...(ticket && { session: ticket }) })).toBe(403);

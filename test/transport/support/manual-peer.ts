@@ -16,24 +16,24 @@ export async function serve(routes: (router: ConnectRouter) => void): Promise<st
   return `127.0.0.1:${listener.address.port}`;
 }
 
-export interface PatientPeer {
+export interface ManualPeer {
   readonly address: string;
   /** The received envelopes, each as the indexes of its messages: "1 2". */
   readonly arrived: readonly string[];
   /** Acknowledges the envelope, except for the rejected groups. */
-  answer(envelope: string, ...rejected: GroupRejection[]): void;
+  respond(envelope: string, ...rejected: GroupRejection[]): void;
 }
 
-export async function startPatientPeer(): Promise<PatientPeer> {
+export async function startManualPeer(): Promise<ManualPeer> {
   const arrived: string[] = [];
-  const answers = new Map<string, (answer: { rejected: GroupRejection[] }) => void>();
+  const responses = new Map<string, (response: { rejected: GroupRejection[] }) => void>();
   const address = await serve((router) =>
     router.rpc(PlacementCenterService.method.sendRaftMessage, ({ message: own, groups }) => {
       const messages = [...own, ...groups.flatMap(({ message }) => message)];
       const envelope = messages.map((bytes) => fromBinary(MessageSchema, bytes).index).join(" ");
       arrived.push(envelope);
-      return new Promise((resolve) => answers.set(envelope, resolve));
+      return new Promise((resolve) => responses.set(envelope, resolve));
     }),
   );
-  return { address, arrived, answer: (envelope, ...rejected) => answers.get(envelope)?.({ rejected }) };
+  return { address, arrived, respond: (envelope, ...rejected) => responses.get(envelope)?.({ rejected }) };
 }

@@ -19,11 +19,11 @@ const message = toBinary(GetRequestSchema, create(GetRequestSchema, { key: "a" }
 const frame = framed(message);
 
 const refuse = (): never => {
-  throw new ConnectError("no entry", Code.PermissionDenied);
+  throw new ConnectError("access denied", Code.PermissionDenied);
 };
 const GUARDS: Readonly<Record<string, CallGuard>> = {
-  "lets nobody in": refuse,
-  "does not like the message": () => ({ authorizeRequest: refuse, onWithdrawn: () => () => undefined }),
+  "rejects every caller": refuse,
+  "rejects the message": () => ({ authorizeRequest: refuse, onWithdrawn: () => () => undefined }),
 };
 
 async function setUp(guard: CallGuard) {
@@ -63,13 +63,13 @@ async function call(authority: string, headers: Record<string, string>, body?: U
   const session = connect(authority);
   onTestFinished(() => session.destroy());
   const stream = session.request({ ":method": "POST", ...headers });
-  const said: unknown[] = [];
-  stream.on("response", (answered) => said.push(answered));
-  stream.on("trailers", (trailers) => said.push(trailers));
-  stream.on("data", (piece: Buffer) => said.push(piece.toString()));
+  const outcomes: unknown[] = [];
+  stream.on("response", (responded) => outcomes.push(responded));
+  stream.on("trailers", (trailers) => outcomes.push(trailers));
+  stream.on("data", (piece: Buffer) => outcomes.push(piece.toString()));
   stream.end(body);
   await once(stream, "close");
-  return decodeURIComponent(JSON.stringify(said));
+  return decodeURIComponent(JSON.stringify(outcomes));
 }
 
 test.each([
@@ -81,10 +81,10 @@ test.each([
   ["HTTP GET of a route with interceptors", { ":method": "GET", ":path": `${LEADER}${QUERY}` }, undefined],
   ["a route with interceptors", { ":path": LEADER, "content-type": "application/json" }, Buffer.from("{}")],
 ])("a call rejected by the guard reaches no handler or interceptor: %s", async (_, headers, body) => {
-  for (const [what, guard] of Object.entries(GUARDS)) {
+  for (const [label, guard] of Object.entries(GUARDS)) {
     const { begun, authority } = await setUp(guard);
-    expect(await call(authority, headers, body), what).toContain("no entry");
-    expect(begun, what).toEqual([]);
+    expect(await call(authority, headers, body), label).toContain("access denied");
+    expect(begun, label).toEqual([]);
   }
 });
 
@@ -93,8 +93,11 @@ test.each(Object.entries(GUARDS))(
   async (_, guard) => {
     const { begun, authority } = await setUp(guard);
     const exchange = exchangeOn(sessionTo(authority));
-    const answer = exchange.call({ path: GET, headers: {}, body: message, deadlineMs: 20_000 });
-    await expect(answer).rejects.toMatchObject({ code: Code.PermissionDenied, rawMessage: "no entry" });
+    const response = exchange.call({ path: GET, headers: {}, body: message, deadlineMs: 20_000 });
+    await expect(response).rejects.toMatchObject({
+      code: Code.PermissionDenied,
+      rawMessage: "access denied",
+    });
     expect(begun).toEqual([]);
   },
 );

@@ -1,4 +1,4 @@
-// Sends the request of a `nearStream` to a real HTTP/1.1 server over an in-memory socket, so that one test covers both HTTP versions.
+// Sends the request of a `inMemoryStream` to a real HTTP/1.1 server over an in-memory socket, so that one test covers both HTTP versions.
 
 import {
   type ClientRequest,
@@ -15,12 +15,12 @@ import { encodeHeaders } from "../../../src/rpc/http2/header-encoder.js";
 import { isPlainField, type RequestHeaders } from "../../../src/rpc/http2/request-headers.js";
 import type { ServerStream, StreamReceiver } from "../../../src/rpc/http2/server-stream.js";
 
-export function nearHttp1(handler: RequestListener): (stream: ServerStream, socket: Socket) => void {
+export function inMemoryHttp1(handler: RequestListener): (stream: ServerStream, socket: Socket) => void {
   const server = createServer(handler);
   return (stream, socket) => {
-    const near = new BridgeSocket(socket);
-    const request = new BridgedRequest(stream, near);
-    server.emit("connection", new BridgeSocket(socket, near));
+    const inMemory = new BridgeSocket(socket);
+    const request = new BridgedRequest(stream, inMemory);
+    server.emit("connection", new BridgeSocket(socket, inMemory));
     stream.receive(request);
   };
 }

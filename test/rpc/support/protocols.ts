@@ -12,7 +12,7 @@ import { EXCHANGE_PATH, encodeRequest } from "../../../src/rpc/exchange/exchange
 import { framed } from "../../../src/rpc/wire/message-frames.js";
 import type { Identity } from "../../transport/support/certificates.js";
 
-export interface Way {
+export interface Protocol {
   readonly http: "1.1" | "2";
   readonly path: string;
   readonly type: string;
@@ -41,20 +41,20 @@ const plain = (path: string, type: string, body: Buffer) => ({
   body: () => body,
 });
 
-const ANYWHERE: Readonly<Record<string, Omit<Way, "http">>> = {
+const ANYWHERE: Readonly<Record<string, Omit<Protocol, "http">>> = {
   Connect: plain(GET, "application/proto", NOTHING),
   "Connect in JSON": plain(GET, "application/json", JSON_BODY),
   "gRPC-Web": plain(GET, "application/grpc-web+proto", framed(NOTHING)),
-  "a stream of Connect": plain(WATCH, "application/connect+json", framed(JSON_BODY)),
-  "a stream of gRPC-Web": plain(WATCH, "application/grpc-web+proto", framed(NOTHING)),
+  "a Connect stream": plain(WATCH, "application/connect+json", framed(JSON_BODY)),
+  "a gRPC-Web stream": plain(WATCH, "application/grpc-web+proto", framed(NOTHING)),
   "the JSON gateway": plain("/json/get", "application/json", JSON_BODY),
-  "a stream of the JSON gateway": plain("/json/watch", "application/json", JSON_BODY),
+  "a JSON gateway stream": plain("/json/watch", "application/json", JSON_BODY),
 };
 
 const ON_HTTP2_ALONE: typeof ANYWHERE = {
   gRPC: plain(GET, "application/grpc", framed(NOTHING)),
   "gRPC in JSON": plain(GET, "application/grpc+json", framed(JSON_BODY)),
-  "a stream of gRPC": plain(WATCH, "application/grpc+proto", framed(NOTHING)),
+  "a gRPC stream": plain(WATCH, "application/grpc+proto", framed(NOTHING)),
   "an exchange": {
     path: EXCHANGE_PATH,
     type: "application/connect+proto",
@@ -64,15 +64,17 @@ const ON_HTTP2_ALONE: typeof ANYWHERE = {
   },
 };
 
-export const WAYS: readonly (readonly [name: string, way: Way])[] = [
+export const PROTOCOLS: readonly (readonly [name: string, protocol: Protocol])[] = [
   ...Object.entries({ ...ANYWHERE, ...ON_HTTP2_ALONE }).map(
-    ([name, way]) => [`${name} on HTTP/2`, { ...way, http: "2" }] as const,
+    ([name, protocol]) => [`${name} on HTTP/2`, { ...protocol, http: "2" }] as const,
   ),
-  ...Object.entries(ANYWHERE).map(([name, way]) => [`${name} on HTTP/1.1`, { ...way, http: "1.1" }] as const),
+  ...Object.entries(ANYWHERE).map(
+    ([name, protocol]) => [`${name} on HTTP/1.1`, { ...protocol, http: "1.1" }] as const,
+  ),
 ];
 
 /** Returns the timeout header, unless the body carries the timeout. A `timeoutMs` of 0 means no timeout. */
-export function timeoutHeaders({ path, type }: Way, timeoutMs: number): Record<string, string> {
+export function timeoutHeaders({ path, type }: Protocol, timeoutMs: number): Record<string, string> {
   if (timeoutMs === 0 || path === EXCHANGE_PATH) return {};
   if (!type.includes("grpc") && !path.startsWith("/json/")) return { "connect-timeout-ms": `${timeoutMs}` };
   return { "grpc-timeout": timeoutMs < 1_000 ? `${timeoutMs}m` : `${timeoutMs / 1_000}S` };
@@ -84,7 +86,7 @@ export interface OpenCall {
   /** Resolves when the listener has received what was sent so far. */
   readonly arrival: () => Promise<unknown>;
   /** Resolves with the response headers, leaving the body unread. Never settles if the call ends first. */
-  readonly answer: Promise<{ readonly status: number; readonly body: Readable }>;
+  readonly response: Promise<{ readonly status: number; readonly body: Readable }>;
   /** Resolves when the call closes for any reason. */
   readonly closed: Promise<void>;
   /** Cancels the call. */
@@ -98,7 +100,7 @@ const closing = (call: ClientRequest | Writable): Promise<void> =>
 
 export function openOnHttp2(
   session: ClientHttp2Session,
-  { path, type }: Pick<Way, "path" | "type">,
+  { path, type }: Pick<Protocol, "path" | "type">,
   headers: Headers = {},
 ): OpenCall {
   const stream = session.request({
@@ -112,7 +114,7 @@ export function openOnHttp2(
   return {
     request: stream,
     arrival: () => new Promise((resolve) => session.ping(resolve)),
-    answer: new Promise((resolve) =>
+    response: new Promise((resolve) =>
       stream.once("response", ({ ":status": status = 0 }) => resolve({ status, body: stream })),
     ),
     closed: closing(stream),
@@ -123,7 +125,7 @@ export function openOnHttp2(
 /** Opens a call on a new connection. `tls` is the client's identity. */
 export function openOnHttp1(
   port: number,
-  { path, type }: Pick<Way, "path" | "type">,
+  { path, type }: Pick<Protocol, "path" | "type">,
   headers: Headers = {},
   tls?: Partial<Identity>,
 ): OpenCall {
@@ -142,7 +144,7 @@ export function openOnHttp1(
   return {
     request,
     arrival: () => begun,
-    answer: new Promise((resolve) =>
+    response: new Promise((resolve) =>
       request.once("response", (response) => {
         response.on("error", () => undefined);
         resolve({ status: response.statusCode ?? 0, body: response });

@@ -8,10 +8,10 @@ import { buildRouting, type RoutingOptions } from "../../../src/rpc/calls/routin
 import type { RequestHeaders } from "../../../src/rpc/http2/request-headers.js";
 import { selectByGroup } from "../../../src/transport/group-routing.js";
 import { RecordingLogger } from "../../transport/support/doubles.js";
+import { inMemoryHttp1 } from "../support/in-memory-http1.js";
 import { budgetOf, connectionMemory } from "../support/memory.js";
-import { nearHttp1 } from "../support/near-http1.js";
-import { type Heard, nearStream } from "../support/streams.js";
-import { GATEWAY, type Way } from "../support/ways.js";
+import { GATEWAY, type Protocol } from "../support/protocols.js";
+import { inMemoryStream, type Received } from "../support/streams.js";
 
 export const CALLER = { remoteAddress: "192.0.2.7", remotePort: 4_711 };
 
@@ -21,13 +21,13 @@ export async function settle(): Promise<void> {
 }
 
 /** Returns the whole response as text: headers, body and trailers. */
-export function wordsOf({ headers, body }: Heard): string {
+export function textOf({ headers, body }: Received): string {
   return `${JSON.stringify(headers)} ${body}`;
 }
 
-export type NearNodeOptions = Partial<RoutingOptions & Pick<Pipeline, "gateway" | "fallback">>;
+export type InMemoryNodeOptions = Partial<RoutingOptions & Pick<Pipeline, "gateway" | "fallback">>;
 
-export function nearNode(options: NearNodeOptions = {}) {
+export function inMemoryNode(options: InMemoryNodeOptions = {}) {
   const logger = new RecordingLogger();
   const { routes = () => undefined } = options;
   const routing = buildRouting({
@@ -40,7 +40,7 @@ export function nearNode(options: NearNodeOptions = {}) {
   });
   const budget = budgetOf(24_000_000);
   const pipeline = { gateway: GATEWAY, ...options, routing, logger };
-  const onHttp1 = nearHttp1(http1Adapter(pipeline, budget));
+  const onHttp1 = inMemoryHttp1(http1Adapter(pipeline, budget));
   const socket = Object.defineProperties(new Socket(), {
     remoteAddress: { value: CALLER.remoteAddress },
     remotePort: { value: CALLER.remotePort },
@@ -49,16 +49,16 @@ export function nearNode(options: NearNodeOptions = {}) {
     logger,
     /** The bytes that are charged to the memory budget. */
     held: (): number => budget.usedBytes,
-    /** @param room the send window for the response */
+    /** @param capacity the send window for the response */
     open: (
-      { http = "2", path, type }: Pick<Way, "path" | "type"> & Partial<Way>,
+      { http = "2", path, type }: Pick<Protocol, "path" | "type"> & Partial<Protocol>,
       headers: RequestHeaders = {},
-      room?: number,
+      capacity?: number,
     ) => {
       const memory = connectionMemory(http === "2" ? budget : undefined);
-      const call = nearStream(
+      const call = inMemoryStream(
         { ":path": path, "content-type": type, te: "trailers", ...headers },
-        room,
+        capacity,
         memory,
       );
       if (http === "2") serveHttp2(call.stream, socket, pipeline);

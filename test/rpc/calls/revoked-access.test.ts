@@ -7,20 +7,25 @@ import { expect, test } from "vitest";
 import { CallService, KvService, PlacementCenterService } from "../../../src/gen/service_pb.js";
 import type { Admission } from "../../../src/rpc/calls/call-guard.js";
 import { FrameReader } from "../../../src/rpc/wire/message-frames.js";
-import { nearNode } from "./near-node.js";
+import { inMemoryNode } from "./in-memory-node.js";
 
 /** The steps of a call, in order. */
 const STEPS = [
-  ...["its headers came", "a part of its message came", "its message was whole", "its request ended"],
-  ...["it had an answer", "it had another answer", "it was over"],
+  ...[
+    "its headers arrived",
+    "a part of its message arrived",
+    "its message was complete",
+    "its request ended",
+  ],
+  ...["its first response", "its second response", "it ended"],
 ];
-const [FIRST_ANSWER, LAST] = [4, STEPS.length];
+const [FIRST_RESPONSE, LAST] = [4, STEPS.length];
 
 const KINDS = {
-  unary: { method: KvService.method.get, answers: 1 },
-  server_streaming: { method: KvService.method.watch, answers: 2 },
-  client_streaming: { method: PlacementCenterService.method.installSnapshot, answers: 1 },
-  bidi_streaming: { method: CallService.method.exchange, answers: 2 },
+  unary: { method: KvService.method.get, responses: 1 },
+  server_streaming: { method: KvService.method.watch, responses: 2 },
+  client_streaming: { method: PlacementCenterService.method.installSnapshot, responses: 1 },
+  bidi_streaming: { method: CallService.method.exchange, responses: 2 },
 };
 type Kind = keyof typeof KINDS;
 
@@ -35,30 +40,30 @@ function open(kind: Kind) {
     return { take, taken };
   });
   const listeners = new Set<Parameters<Admission["onWithdrawn"]>[0]>();
-  const seen = { hasBegun: false, answers: 0, code: "", listeners };
+  const seen = { hasBegun: false, responses: 0, code: "", listeners };
   let refusal: ConnectError | undefined;
   let hasLeft = false;
 
-  async function* answers() {
+  async function* responses() {
     seen.hasBegun = true;
-    for (const step of steps.slice(FIRST_ANSWER, -1)) {
+    for (const step of steps.slice(FIRST_RESPONSE, -1)) {
       await step.taken;
       yield {};
     }
   }
   async function first() {
-    await answers().next();
+    await responses().next();
     return {};
   }
   const routes = (router: ConnectRouter) => {
-    router.service(KvService, { get: first, watch: answers });
+    router.service(KvService, { get: first, watch: responses });
     router.rpc(PlacementCenterService.method.installSnapshot, async (messages) => {
       for await (const _ of messages);
       return first();
     });
     router.rpc(CallService.method.exchange, async function* (messages) {
       for await (const _ of messages);
-      yield* answers();
+      yield* responses();
     });
   };
   const guard = (): Admission => {
@@ -74,7 +79,7 @@ function open(kind: Kind) {
     await steps[0]?.taken;
     // The exchange is handled specially only in the binary encoding.
     const type = kind === "unary" ? "application/proto" : "application/connect+json";
-    const { stream, heard, ended } = nearNode({ routes, guard }).open({
+    const { stream, received, ended } = inMemoryNode({ routes, guard }).open({
       path: createMethodUrl("/", method),
       type,
     });
@@ -87,9 +92,9 @@ function open(kind: Kind) {
     if (hasLeft) return stream.close();
     stream.requestEnded();
     await ended;
-    seen.code = /"code":"(\w+)"/.exec(heard.body)?.[1] ?? "";
-    if (kind === "unary") seen.answers = seen.code === "" ? 1 : 0;
-    else seen.answers = [...new FrameReader(1_000).push(Buffer.from(heard.body, "latin1"))].length - 1;
+    seen.code = /"code":"(\w+)"/.exec(received.body)?.[1] ?? "";
+    if (kind === "unary") seen.responses = seen.code === "" ? 1 : 0;
+    else seen.responses = [...new FrameReader(1_000).push(Buffer.from(received.body, "latin1"))].length - 1;
   };
   const ended = call();
   return {
@@ -125,14 +130,14 @@ test.each(MOMENTS)("handles a %s call whose access is revoked before %s", async 
     await take(at);
   }
   await ended;
-  const { answers } = KINDS[kind];
-  const isServed = moment >= FIRST_ANSWER;
-  const before = Math.min(answers, moment - FIRST_ANSWER);
-  const expected = !isServed ? 0 : answers === 1 ? 1 : before;
+  const { responses } = KINDS[kind];
+  const isServed = moment >= FIRST_RESPONSE;
+  const before = Math.min(responses, moment - FIRST_RESPONSE);
+  const expected = !isServed ? 0 : responses === 1 ? 1 : before;
   expect(seen).toMatchObject({
     hasBegun: isServed,
-    answers: expected,
-    code: expected === answers ? "" : "unauthenticated",
+    responses: expected,
+    code: expected === responses ? "" : "unauthenticated",
   });
   expect(seen.listeners.size).toBe(0);
 });
@@ -144,7 +149,7 @@ test.each(Object.keys(KINDS))(
     leave();
     for (let at = 0; at < LAST; at += 1) await take(at);
     await ended;
-    expect(seen).toMatchObject({ hasBegun: false, answers: 0 });
+    expect(seen).toMatchObject({ hasBegun: false, responses: 0 });
     expect(seen.listeners.size).toBe(0);
   },
 );

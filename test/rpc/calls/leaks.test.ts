@@ -22,8 +22,8 @@ import { append, heartbeat, RecordingLogger } from "../../transport/support/doub
 import { startTestHost, type TestHost } from "../../transport/support/hosts.js";
 import { onLoopback } from "../support/loopback.js";
 import { connectionMemory } from "../support/memory.js";
-import { GATEWAY } from "../support/ways.js";
-import { nearNode } from "./near-node.js";
+import { GATEWAY } from "../support/protocols.js";
+import { inMemoryNode } from "./in-memory-node.js";
 
 const GET = "/raftnode.v1.KvService/Get";
 const HEADERS = { ":method": "POST", ":path": EXCHANGE_PATH, ":scheme": "http", ":authority": "h" };
@@ -44,7 +44,7 @@ const connection: StreamConnection = {
 
 test("a finished exchange is garbage-collected however it ended", async () => {
   const shutdown = new AbortController();
-  const answers: (() => void)[] = [];
+  const responders: (() => void)[] = [];
   const routing = buildRouting({
     routes: (router) =>
       router.service(KvService, {
@@ -52,7 +52,7 @@ test("a finished exchange is garbage-collected however it ended", async () => {
           if (key !== "slow") return {};
           // Reading the signal links it to the node's shutdown signal.
           await new Promise<void>((resolve) => {
-            answers.push(resolve);
+            responders.push(resolve);
             if (signal.aborted) resolve();
           });
           return {};
@@ -67,14 +67,14 @@ test("a finished exchange is garbage-collected however it ended", async () => {
     return Buffer.concat(encodeRequest([{ id: 1, path: GET, headers: {}, body, timeoutMs: 60_000 }], []));
   };
   const isReset = (stream: ServerStream): void => stream.close();
-  const ways: Readonly<Record<string, (stream: ServerStream) => void>> = {
-    "its client has sent all": (stream) => stream.requestEnded(),
-    "its client has sent all, and has its answer": (stream) => {
+  const protocols: Readonly<Record<string, (stream: ServerStream) => void>> = {
+    "its request has ended": (stream) => stream.requestEnded(),
+    "its request and response have ended": (stream) => {
       stream.take(callOf("fast"));
       stream.requestEnded();
     },
     "it was reset": isReset,
-    "it was reset with a call under way": (stream) => {
+    "it was reset with a call in flight": (stream) => {
       stream.take(callOf("slow"));
       stream.close();
     },
@@ -82,7 +82,7 @@ test("a finished exchange is garbage-collected however it ended", async () => {
       stream.take(callOf("slow").subarray(0, 8));
       stream.close();
     },
-    "its client sent nonsense": (stream) => {
+    "its client sent malformed data": (stream) => {
       stream.take(Buffer.from([0, 0, 0, 0, 2, 0xff, 0xff]));
       stream.requestEnded();
     },
@@ -94,9 +94,9 @@ test("a finished exchange is garbage-collected however it ended", async () => {
     end(stream);
     return new WeakRef(stream);
   };
-  const streams = new Map(Object.entries(ways).map(([name, end]) => [name, open(end)]));
+  const streams = new Map(Object.entries(protocols).map(([name, end]) => [name, open(end)]));
   for (let turns = 0; turns < 5; turns += 1) await new Promise((resolve) => setImmediate(resolve));
-  for (const answer of answers.splice(0)) answer();
+  for (const respond of responders.splice(0)) respond();
   expect(await kept(streams)).toEqual([]);
   shutdown.abort();
 });
@@ -133,7 +133,7 @@ test("signals, watches and routing retain no finished calls, listeners or groups
     logger: new RecordingLogger(),
     shutdownSignal: outer.signal,
   });
-  const ways: Readonly<Record<string, () => object>> = {
+  const protocols: Readonly<Record<string, () => object>> = {
     "a stall watch": () => {
       const watch = new StallWatch(clock, 100, outer.signal);
       watch.stop();
@@ -154,7 +154,7 @@ test("signals, watches and routing retain no finished calls, listeners or groups
       context.finish();
       return context;
     },
-    "who watched whether others live": () => {
+    "a liveness watcher": () => {
       const listener = (): object => listener;
       liveness.watch(listener)();
       return listener;
@@ -167,7 +167,7 @@ test("signals, watches and routing retain no finished calls, listeners or groups
       return routes;
     },
   };
-  const all = new Map(Object.entries(ways).map(([name, make]) => [name, new WeakRef(make())]));
+  const all = new Map(Object.entries(protocols).map(([name, make]) => [name, new WeakRef(make())]));
   expect(await kept(all)).toEqual([]);
   // These uses keep the long-lived objects reachable until after the check.
   expect(liveness.isAlive(2n)).toBe(true);
@@ -198,13 +198,13 @@ test("a JSON stream leaks no listeners under backpressure", async () => {
   onTestFinished(() => listener.close());
   const headers = { "content-type": "application/json" };
   const url = `http://127.0.0.1:${listener.address.port}/json/watch`;
-  const answer = await fetch(url, { method: "POST", headers, body: "{}" });
-  expect((await answer.text()).match(/\n/g)).toHaveLength(PIECES);
+  const respond = await fetch(url, { method: "POST", headers, body: "{}" });
+  expect((await respond.text()).match(/\n/g)).toHaveLength(PIECES);
   expect(warnings).toEqual([]);
 });
 
 test("an incomplete request does not retain the read buffer", async () => {
-  const { open } = nearNode({
+  const { open } = inMemoryNode({
     routes: (router) => router.rpc(KvService.method.get, ({ key }) => ({ value: Buffer.from(key) })),
   });
   const { stream, finish } = open({ path: GET, type: "application/proto" });
