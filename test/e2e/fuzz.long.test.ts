@@ -11,12 +11,12 @@ test("nodes survive malformed input, and unauthorized callers change nothing", a
     seconds: 1,
     main: MAIN,
     dir: temporaryFolder(),
-    tell: () => undefined,
+    log: () => undefined,
   });
   expect(problem, suspects.join("\n")).toBe(undefined);
   expect(Object.values(inputs).every((count) => count > 0)).toBe(true);
   // Guards against all input being rejected before it reaches a service.
-  expect(accepted["calls of clients"]).toBeGreaterThan(0);
-  expect(accepted["members gone mad"]).toBeGreaterThan(0);
-  expect([accepted["calls of strangers"], accepted["peers that are none"]]).toEqual([0, 0]);
+  expect(accepted["client calls"]).toBeGreaterThan(0);
+  expect(accepted["calls of faulty members"]).toBeGreaterThan(0);
+  expect([accepted["unauthenticated calls"], accepted["calls of invalid peers"]]).toEqual([0, 0]);
 });

@@ -83,7 +83,7 @@ interface Call {
 }
 
 export const unauthenticatedFuzzer: Fuzzer = {
-  name: "calls of strangers",
+  name: "unauthenticated calls",
   source: "unauthorized",
   sendInput: (random, target) => {
     const authorization = anyAuthorization(random, target);
@@ -95,7 +95,7 @@ export const unauthenticatedFuzzer: Fuzzer = {
 };
 
 export const clientFuzzer: Fuzzer = {
-  name: "calls of clients",
+  name: "client calls",
   source: "client",
   sendInput: (random, target) =>
     send(
@@ -108,7 +108,7 @@ export const clientFuzzer: Fuzzer = {
 
 /** Has the peer token, but a foreign cluster id or an invalid node id. */
 export const wrongPeerFuzzer: Fuzzer = {
-  name: "peers that are none",
+  name: "calls of invalid peers",
   source: "unauthorized",
   sendInput: (random, target) => {
     const isForeign = random.chance(0.5);
@@ -131,7 +131,7 @@ export const wrongPeerFuzzer: Fuzzer = {
 };
 
 export const peerFuzzer: Fuzzer = {
-  name: "members gone mad",
+  name: "calls of faulty members",
   source: "peer",
   sendInput: (random, target) => {
     // An unknown peer may have joined while this node was away.

@@ -17,7 +17,7 @@ export async function main(args: readonly string[], commandMain: string): Promis
   }
   const dir = mkdtempSync(join(tmpdir(), "raft-node-fuzz-"));
   console.error(`seed ${options.seed}`);
-  const report = await fuzz({ ...options, main: commandMain, dir, tell: (line) => console.error(line) });
+  const report = await fuzz({ ...options, main: commandMain, dir, log: (line) => console.error(line) });
   const { suspects, ...summary } = report;
   console.log(options.json ? JSON.stringify(summary) : summary);
   if (report.problem === undefined) {

@@ -26,7 +26,7 @@ export interface FuzzOptions {
   /** The path of the built command. */
   readonly main: string;
   readonly dir: string;
-  readonly tell: (line: string) => void;
+  readonly log: (line: string) => void;
 }
 
 export interface FuzzReport {
@@ -67,7 +67,7 @@ const ROUND: readonly Inputs[] = [
 const AT_ONCE = 16;
 const ROUNDS_UNTIL_RESTART = 5;
 
-export async function fuzz({ seed, seconds, main, dir, tell }: FuzzOptions): Promise<FuzzReport> {
+export async function fuzz({ seed, seconds, main, dir, log }: FuzzOptions): Promise<FuzzReport> {
   const random = new Random(seed);
   const start = (name: Inputs["at"], more: Pick<TargetOptions, "pretendedPeers" | "authority">) =>
     Target.start({ name, main, dir: join(dir, name), ...more });
@@ -119,7 +119,7 @@ export async function fuzz({ seed, seconds, main, dir, tell }: FuzzOptions): Pro
           await target.check();
         }
       }
-      tell(
+      log(
         `round ${round}: ${[...inputs.values()].reduce((sum, count) => sum + count, 0)} inputs, all nodes are healthy, ${peakMib.toFixed(0)} MiB at most`,
       );
     }
