@@ -11,39 +11,44 @@ const STATUS = ":status";
 
 /** Encodes the headers of a response. @throws TypeError for a field that HTTP/2 cannot carry */
 export function encodeHeaders(status: number, fields: HeaderFields): Buffer {
-  const known = STATIC_TABLE.findIndex(([name, value]) => name === STATUS && value === String(status));
-  const first = known === -1 ? literal(STATUS, String(status)) : [Buffer.from([0x80 | known])];
-  return Buffer.concat([...first, encodeTrailers(fields)]);
+  const digits = String(status);
+  const known = STATIC_TABLE.findIndex(([name, value]) => name === STATUS && value === digits);
+  const first = known === -1 ? literal(STATUS, digits) : String.fromCharCode(0x80 | known);
+  return Buffer.from(first + literals(fields), "latin1");
 }
 
 /** Encodes the trailers of a response. @throws TypeError for a field that HTTP/2 cannot carry */
 export function encodeTrailers(fields: HeaderFields): Buffer {
-  const pieces: Buffer[] = [];
+  return Buffer.from(literals(fields), "latin1");
+}
+
+// These functions return bytes as Latin-1 strings, which are much cheaper to join than small buffers.
+
+function literals(fields: HeaderFields): string {
+  let block = "";
   for (const [name, value] of fields) {
     const lowerCase = name.toLowerCase();
     if (!isPlainField(lowerCase, value))
       throw new TypeError(`HTTP/2 cannot carry the header ${name}: ${value}`);
-    pieces.push(...literal(lowerCase, value));
+    block += literal(lowerCase, value);
   }
-  return Buffer.concat(pieces);
+  return block;
 }
 
-function literal(name: string, value: string): Buffer[] {
+function literal(name: string, value: string): string {
   const known = STATIC_NAMES.get(name);
-  const start = known === undefined ? [number(0, 4), ...text(name)] : [number(known, 4)];
-  return [...start, ...text(value)];
+  return (known === undefined ? integer(0, 4) + text(name) : integer(known, 4)) + text(value);
 }
 
-function text(value: string): Buffer[] {
-  const bytes = Buffer.from(value, "latin1");
-  return [number(bytes.length, 7), bytes];
+function text(value: string): string {
+  return integer(value.length, 7) + value;
 }
 
-function number(value: number, prefixBits: number): Buffer {
+function integer(value: number, prefixBits: number): string {
   const limit = 2 ** prefixBits - 1;
-  if (value < limit) return Buffer.from([value]);
+  if (value < limit) return String.fromCharCode(value);
   const bytes = [limit];
   let rest = value - limit;
   for (; rest >= 0x80; rest = Math.floor(rest / 0x80)) bytes.push((rest % 0x80) | 0x80);
-  return Buffer.from([...bytes, rest]);
+  return String.fromCharCode(...bytes, rest);
 }
