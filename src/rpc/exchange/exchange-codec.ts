@@ -159,10 +159,10 @@ export function* readRequest(bytes: Uint8Array): Generator<IncomingCall | Cancel
   let unknownFields = 0;
   while (reader.pos < reader.len) {
     const tag = reader.uint32();
-    if (tag === bytesField(1)) yield readCall(reader.bytes());
+    if (tag === bytesField(1)) yield readCall(reader, endOfField(reader));
     else if (tag === varintField(2)) yield { kind: "cancelled", id: reader.uint32() };
     else if (tag === bytesField(2)) {
-      const end = reader.uint32() + reader.pos;
+      const end = endOfField(reader);
       while (reader.pos < end) yield { kind: "cancelled", id: reader.uint32() };
     } else {
       skip(reader, tag);
@@ -177,7 +177,7 @@ export function readFirstCall(beginning: Uint8Array): IncomingCall {
   const reader = new BinaryReader(beginning);
   if (reader.uint32() !== bytesField(1)) throw new Error("the request does not begin with a call");
   reader.uint32();
-  return readCall(beginning.subarray(reader.pos), true);
+  return readCall(reader, reader.len, true);
 }
 
 /** Yields the responses of an ExchangeResponse. @throws when it reaches malformed bytes */
@@ -185,30 +185,30 @@ export function* readResponse(bytes: Uint8Array): Generator<CallResult> {
   const reader = new BinaryReader(bytes);
   while (reader.pos < reader.len) {
     const tag = reader.uint32();
-    if (tag === bytesField(1)) yield readResult(reader.bytes());
+    if (tag === bytesField(1)) yield readResult(reader, endOfField(reader));
     else skip(reader, tag);
   }
 }
 
-function readCall(bytes: Uint8Array, stopsAtBody = false): IncomingCall {
-  const reader = new BinaryReader(bytes);
+function readCall(reader: BinaryReader, end: number, stopsAtBody = false): IncomingCall {
+  const start = reader.pos;
   let id = 0;
   let path = "";
   let body: Uint8Array = NOTHING;
   let timeoutMs = 0;
   let deferrable = false;
   let headers: Record<string, string> | undefined;
-  while (reader.pos < reader.len) {
-    requireSmallHead(reader, body);
+  while (hasField(reader, end)) {
+    requireSmallHead(reader, start + body.length);
     const tag = reader.uint32();
     if (stopsAtBody && tag === bytesField(3)) break;
     if (tag === varintField(1)) id = reader.uint32();
-    else if (tag === bytesField(2)) path = textOf(headField(reader, body));
+    else if (tag === bytesField(2)) path = pathOf(headField(reader, start + body.length));
     else if (tag === bytesField(3)) body = reader.bytes();
     else if (tag === varintField(4)) timeoutMs = reader.uint32();
     else if (tag === bytesField(5)) {
       headers ??= {};
-      const [name, value] = readHeader(headField(reader, body));
+      const [name, value] = readHeader(headField(reader, start + body.length));
       headers[name.toLowerCase()] = value;
     } else if (tag === varintField(6)) deferrable = reader.bool();
     else skip(reader, tag);
@@ -217,15 +217,28 @@ function readCall(bytes: Uint8Array, stopsAtBody = false): IncomingCall {
 }
 
 /** Reads the path or a header of a call. */
-function headField(reader: BinaryReader, body: Uint8Array): Uint8Array {
+function headField(reader: BinaryReader, origin: number): Uint8Array {
   const field = reader.bytes();
-  requireSmallHead(reader, body);
+  requireSmallHead(reader, origin);
   return field;
 }
 
-function requireSmallHead(reader: BinaryReader, body: Uint8Array): void {
-  if (reader.pos - body.length <= MAX_CALL_HEAD_BYTES) return;
+/** @param origin the start of the call, plus the length of its body if that has been read */
+function requireSmallHead(reader: BinaryReader, origin: number): void {
+  if (reader.pos - origin <= MAX_CALL_HEAD_BYTES) return;
   throw new Error(`the path and headers of a call exceed ${MAX_CALL_HEAD_BYTES} bytes`);
+}
+
+let lastPath = { bytes: NOTHING, text: "" };
+
+/** Consecutive calls mostly have the same path. Reusing its string saves decoding it, and hashing it to find the route. */
+function pathOf(bytes: Uint8Array): string {
+  const known = lastPath.bytes;
+  let same = 0;
+  while (same < known.length && known[same] === bytes[same]) same += 1;
+  if (same !== known.length || same !== bytes.length)
+    lastPath = { bytes: new Uint8Array(bytes), text: textOf(bytes) };
+  return lastPath.text;
 }
 
 function readHeader(bytes: Uint8Array): [name: string, value: string] {
@@ -240,12 +253,11 @@ function readHeader(bytes: Uint8Array): [name: string, value: string] {
   return header;
 }
 
-function readResult(bytes: Uint8Array): CallResult {
-  const reader = new BinaryReader(bytes);
+function readResult(reader: BinaryReader, end: number): CallResult {
   let id = 0;
   let failed = false;
   let body: Uint8Array = NOTHING;
-  while (reader.pos < reader.len) {
+  while (hasField(reader, end)) {
     const tag = reader.uint32();
     if (tag === varintField(1)) id = reader.uint32();
     else if (tag === bytesField(2) || tag === bytesField(3)) {
@@ -254,6 +266,16 @@ function readResult(bytes: Uint8Array): CallResult {
     } else skip(reader, tag);
   }
   return { id, failed, body };
+}
+
+/** Reads the length of a nested message. It is read in place, because a reader of its own would cost more than its fields. */
+function endOfField(reader: BinaryReader): number {
+  return reader.uint32() + reader.pos;
+}
+
+function hasField(reader: BinaryReader, end: number): boolean {
+  if (reader.pos > end || end > reader.len) throw new RangeError("a field extends beyond its message");
+  return reader.pos < end;
 }
 
 // Tags are compared as plain numbers, because `BinaryReader.tag` allocates a pair for each.

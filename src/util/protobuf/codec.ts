@@ -10,7 +10,7 @@ import {
   toBinary,
 } from "@bufbuild/protobuf";
 import { codecSource, isCompilable } from "./codec-source.js";
-import { delimitedBytes, SIZES, UNSUPPORTED, unsupported, WireReader, WireWriter } from "./wire.js";
+import { delimitedBytes, NO_BYTES, SIZES, UNSUPPORTED, unsupported, WireReader, WireWriter } from "./wire.js";
 
 interface Codec<D extends DescMessage = DescMessage> {
   read(reader: WireReader, end: number, depth: number): MessageShape<D>;
@@ -42,7 +42,10 @@ export function encodeMessage<D extends DescMessage>(schema: D, message: Message
   try {
     if (codec.size !== unsupported) {
       const lengths: number[] = [];
-      const output = Buffer.allocUnsafe(codec.size(message, lengths));
+      const size = codec.size(message, lengths);
+      // An empty buffer does not come from the pool, and costs more than a small one.
+      if (size === 0) return NO_BYTES;
+      const output = Buffer.allocUnsafe(size);
       codec.write(message, new WireWriter(output, lengths));
       // Do not return a Buffer, whose `slice` is a view instead of a copy.
       return new Uint8Array(output.buffer, output.byteOffset, output.length);

@@ -3,7 +3,7 @@
 /** Not a failure: the caller passes the input to protobuf-es, which supports everything and reports real errors. */
 export const UNSUPPORTED = new Error("the compiled codec does not support this input");
 
-const NO_BYTES = new Uint8Array(0);
+export const NO_BYTES = new Uint8Array(0);
 const MAX_SAFE = BigInt(Number.MAX_SAFE_INTEGER);
 
 export function unsupported(): never {
