@@ -22,7 +22,8 @@ import type { Benchmark, Options, Report } from "./report.js";
 
 const DEPTHS = [1, 64, 1_024];
 const MESSAGE_BYTES = 300;
-const WARM_UP_MS = 1_000;
+/** V8 optimizes a function after a number of calls, so a fixed time would leave the server of a slow client unoptimized. */
+const WARM_UP_CALLS = 10_000;
 const SERVERS = ["lean", "connect-node"] as const;
 const CLIENTS = ["exchange", "connect-node", "connect-node-grpc"] as const;
 
@@ -72,12 +73,16 @@ async function measure(
       return response;
     };
     const caller = callerOf(client, port);
-    await pump(caller, 64, WARM_UP_MS);
+    const coldUs = await serverCpuUs();
+    await pump(caller, 64, (calls) => calls < WARM_UP_CALLS);
+    const warmUp = { server, client, calls: WARM_UP_CALLS };
+    report("server-cpu-ms-to-warm-up", ((await serverCpuUs()) - coldUs) / 1_000, "ms", warmUp);
     for (const inFlight of DEPTHS) {
       const serverBefore = await serverCpuUs();
       const before = process.cpuUsage();
       const startedMs = performance.now();
-      const calls = await pump(caller, inFlight, (options["call-seconds"] ?? 1) * 1_000);
+      const endsAtMs = startedMs + (options["call-seconds"] ?? 1) * 1_000;
+      const calls = await pump(caller, inFlight, () => performance.now() < endsAtMs);
       const seconds = (performance.now() - startedMs) / 1_000;
       const used = process.cpuUsage(before);
       const params = { server, client, inFlight, bytes: MESSAGE_BYTES };
@@ -92,11 +97,14 @@ async function measure(
 }
 
 /** @returns the number of completed calls */
-async function pump(caller: Caller, inFlight: number, ms: number): Promise<number> {
-  const endsAtMs = performance.now() + ms;
+async function pump(
+  caller: Caller,
+  inFlight: number,
+  continues: (calls: number) => boolean,
+): Promise<number> {
   let calls = 0;
   const worker = async (): Promise<void> => {
-    while (performance.now() < endsAtMs) {
+    while (continues(calls)) {
       await caller.call();
       calls += 1;
     }
