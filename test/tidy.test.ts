@@ -22,7 +22,7 @@ const LAYERS: Readonly<Record<string, readonly string[]>> = {
   services: ["node", "core", "gen", "util", "machine"],
   machine: ["storage", "node", "core", "gen", "util"],
   embed: ["machine", "storage", "transport", "rpc", "services", "node", "core", "gen", "util"],
-  admin: ["diagnosis", "embed", "storage", "services", "node", "core", "gen", "util"],
+  admin: ["embed", "storage", "services", "node", "core", "gen", "util"],
   backup: ["placement", "admin", "embed", "services", "node", "core", "util"],
   placement: [
     "admin",
@@ -37,11 +37,9 @@ const LAYERS: Readonly<Record<string, readonly string[]>> = {
     "gen",
     "util",
   ],
-  diagnosis: ["core", "gen", "util"],
   cli: [
     "backup",
     "admin",
-    "diagnosis",
     "placement",
     "embed",
     "machine",
@@ -55,7 +53,7 @@ const LAYERS: Readonly<Record<string, readonly string[]>> = {
     "util",
   ],
   testing: ["placement", "machine", "storage", "node", "core", "gen", "util"],
-  console: ["admin", "diagnosis", "gen", "util"],
+  console: ["admin", "gen", "util"],
   playground: ["console", "core", "gen", "util"],
   client: [
     "placement",

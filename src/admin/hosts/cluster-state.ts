@@ -1,9 +1,6 @@
 // Condenses a survey into what planning needs: the processes that belong to the cluster, and each group as its leader sees it.
 
 import type { GroupId, NodeId } from "../../core/types.js";
-import type { HostSurvey } from "../../diagnosis/check-placement.js";
-import { groupBy } from "../../diagnosis/group-by.js";
-import { isRunning } from "../../diagnosis/group-view.js";
 import { firstEntry } from "../../embed/host/directory/directory.js";
 import {
   type DirectoryEntry,
@@ -12,6 +9,9 @@ import {
   type Member,
   type OperationRecord,
 } from "../../gen/service_pb.js";
+import type { HostSurvey } from "../diagnosis/check-placement.js";
+import { groupBy } from "../diagnosis/group-by.js";
+import { isRunning } from "../diagnosis/group-view.js";
 
 export interface ClusterProcess {
   readonly entry: DirectoryEntry;

@@ -6,12 +6,12 @@ import { setTimeout as sleep } from "node:timers/promises";
 import { create } from "@bufbuild/protobuf";
 import { ConnectError } from "@connectrpc/connect";
 import type { GroupId, NodeId } from "../../core/types.js";
-import { groupBy } from "../../diagnosis/group-by.js";
 import { requireDialable, shown } from "../../embed/node-options.js";
 import { ConnectDialer } from "../../embed/peer-dialer.js";
 import { type ClientTls, clientTls } from "../../embed/tls.js";
 import { OperationRecordSchema, ProcessState } from "../../gen/service_pb.js";
 import { bearer } from "../../services/access/access-tokens.js";
+import { groupBy } from "../diagnosis/group-by.js";
 import { type ClusterState, groupsKeptBy } from "./cluster-state.js";
 import { runTask } from "./group-task.js";
 import {

@@ -2,10 +2,10 @@
 // come first, so any operation leaves the groups with the members that were intended.
 
 import type { GroupId, NodeId } from "../../core/types.js";
-import { groupBy } from "../../diagnosis/group-by.js";
-import { isRunning, someOf } from "../../diagnosis/group-view.js";
 import { GroupState, type Member, ProcessState } from "../../gen/service_pb.js";
 import { isSameAddress } from "../../util/same-address.js";
+import { groupBy } from "../diagnosis/group-by.js";
+import { isRunning, someOf } from "../diagnosis/group-view.js";
 import { type ClusterGroup, type ClusterState, leftoversOf } from "./cluster-state.js";
 import {
   commandOf,

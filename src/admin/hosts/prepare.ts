@@ -2,12 +2,12 @@
 
 import { createClient } from "@connectrpc/connect";
 import type { NodeId } from "../../core/types.js";
-import { type HostSurvey, isInProgress } from "../../diagnosis/check-placement.js";
 import { firstEntry } from "../../embed/host/directory/directory.js";
 import { type IdOption, readGroupId, readId, requireDialable, shown } from "../../embed/node-options.js";
 import { type DirectoryEntry, ProcessState, RaftHostService } from "../../gen/service_pb.js";
 import type { PeerDialer } from "../../services/leader/forwarding.js";
 import { isSameAddress } from "../../util/same-address.js";
+import { type HostSurvey, isInProgress } from "../diagnosis/check-placement.js";
 import { type ClusterProcess, type ClusterState, clusterStateOf } from "./cluster-state.js";
 import {
   commandOf,

@@ -3,8 +3,6 @@
 import { create } from "@bufbuild/protobuf";
 import { type Client, ConnectError, createClient } from "@connectrpc/connect";
 import type { GroupId } from "../../core/types.js";
-import type { HostSurvey } from "../../diagnosis/check-placement.js";
-import { groupBy } from "../../diagnosis/group-by.js";
 import {
   type GroupReport,
   type ProcessesResponse,
@@ -14,6 +12,8 @@ import {
 } from "../../gen/service_pb.js";
 import type { PeerDialer } from "../../services/leader/forwarding.js";
 import { isSameAddress } from "../../util/same-address.js";
+import type { HostSurvey } from "../diagnosis/check-placement.js";
+import { groupBy } from "../diagnosis/group-by.js";
 import { HostOperationError } from "./operation.js";
 
 interface HostResponse {

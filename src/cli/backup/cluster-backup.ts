@@ -1,6 +1,9 @@
 // The `snapshot` commands for a backup of all groups of a cluster.
 
 import type { ClusterBackupPlan } from "../../admin/backup/cluster/save-groups.js";
+import { countOf } from "../../admin/diagnosis/finding.js";
+import { groupBy } from "../../admin/diagnosis/group-by.js";
+import { someOf } from "../../admin/diagnosis/group-view.js";
 import {
   type ClusterBackup,
   type ClusterBackupOptions,
@@ -11,9 +14,6 @@ import {
   saveClusterBackup,
   verifyClusterBackup,
 } from "../../backup/cluster-backup.js";
-import { countOf } from "../../diagnosis/finding.js";
-import { groupBy } from "../../diagnosis/group-by.js";
-import { someOf } from "../../diagnosis/group-view.js";
 import type { ClientOptions } from "../arguments.js";
 import { readAgain, readClientTls, readToken } from "../client-files.js";
 import { CommandError, ExitStatus } from "../exit-status.js";

@@ -1,7 +1,7 @@
 // `placement-center doctor`: explains the problems of a cluster or a data folder, and how to fix them.
 
 import { Command, Option } from "commander";
-import { type Finding, problem } from "../../diagnosis/finding.js";
+import { type Finding, problem } from "../../admin/diagnosis/finding.js";
 import { systemClock } from "../../node/loop/system-clock.js";
 import { authorizationHeader } from "../../placement/client/credentials.js";
 import {
@@ -116,10 +116,10 @@ async function checkNodes(options: ClientOptions): Promise<Finding[]> {
     queryNodes(options, { group, everyAddress: true }),
   ]);
   if (host === undefined) {
-    const { checkCluster } = await import("../../diagnosis/check-cluster.js");
+    const { checkCluster } = await import("../../admin/diagnosis/check-cluster.js");
     return checkCluster(nodes);
   }
-  const { checkGroups } = await import("../../diagnosis/check-groups.js");
-  const { checkPlacement } = await import("../../diagnosis/check-placement.js");
+  const { checkGroups } = await import("../../admin/diagnosis/check-groups.js");
+  const { checkPlacement } = await import("../../admin/diagnosis/check-placement.js");
   return [...checkGroups(host), ...checkPlacement(host)];
 }

@@ -1,9 +1,9 @@
 // `placement-center member`: lists and changes the members of the cluster.
 
 import { Command, Option } from "commander";
+import type { HostSurvey } from "../../admin/diagnosis/check-placement.js";
 import { DEFAULT_PARALLEL, DEFAULT_WAIT_MS, MAX_PARALLEL } from "../../admin/hosts/executor.js";
 import type { HostOperation } from "../../admin/hosts/operation.js";
-import type { HostSurvey } from "../../diagnosis/check-placement.js";
 import { MAX_REPLICAS } from "../../embed/host/groups/place-group.js";
 import { ProcessState } from "../../gen/service_pb.js";
 import type { ClusterMember, ClusterMembers, PlacementClient } from "../../placement/client/client.js";

@@ -3,7 +3,7 @@
 import { constants } from "node:fs";
 import { access, open, readdir, stat, statfs } from "node:fs/promises";
 import { join, resolve } from "node:path";
-import { countOf, type Finding, ok, problem, warning } from "../../diagnosis/finding.js";
+import { countOf, type Finding, ok, problem, warning } from "../../admin/diagnosis/finding.js";
 import { groupFolder, groupsWithFolder, logFolder } from "../../embed/host/host-folder.js";
 import type { KvStoreState } from "../../gen/records_pb.js";
 import { checkStoreFile } from "../../placement/kv/disk/kv-store-check.js";

@@ -1,6 +1,6 @@
 // Checks a node's `/metrics`: free space, and how long disk writes and the event loop take.
 
-import { type Finding, ok, problem, warning } from "../../diagnosis/finding.js";
+import { type Finding, ok, problem, warning } from "../../admin/diagnosis/finding.js";
 import { systemClock } from "../../node/loop/system-clock.js";
 import { describeError } from "../../rpc/transport-errors.js";
 import { delay } from "../../util/delay.js";

@@ -1,6 +1,6 @@
 // Repeats the checks for `doctor --wait-ms` until they pass or the time is up.
 
-import { type Finding, problem } from "../../diagnosis/finding.js";
+import { type Finding, problem } from "../../admin/diagnosis/finding.js";
 import type { Clock } from "../../node/ports.js";
 import { delay } from "../../util/delay.js";
 import { CommandError, ExitStatus } from "../exit-status.js";

@@ -1,6 +1,6 @@
 // Builds the error for a command that no node has served, because the nodes deny access or are down.
 
-import type { NodeFailure } from "../../diagnosis/node-result.js";
+import type { NodeFailure } from "../../admin/diagnosis/node-result.js";
 import type { ClientOptions } from "../arguments.js";
 import { REFUSALS } from "../client-session.js";
 import { CommandError, ExitStatus } from "../exit-status.js";

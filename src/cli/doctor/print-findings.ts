@@ -1,6 +1,6 @@
 // Prints the findings of `doctor`.
 
-import { countOf, type Severity } from "../../diagnosis/finding.js";
+import { countOf, type Severity } from "../../admin/diagnosis/finding.js";
 import { paintFor } from "../colours.js";
 import { type Output, toJsonLine } from "../output.js";
 import type { Examined } from "./examine.js";

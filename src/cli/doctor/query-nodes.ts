@@ -1,8 +1,8 @@
 // Queries the metrics of all nodes of a cluster: those in --endpoints, and the other members that they know.
 
 import { createClient } from "@connectrpc/connect";
+import { hasResponded, type NodeResult } from "../../admin/diagnosis/node-result.js";
 import type { GroupId } from "../../core/types.js";
-import { hasResponded, type NodeResult } from "../../diagnosis/node-result.js";
 import { groupDialer } from "../../embed/group/group-dialer.js";
 import { RaftMetricsService } from "../../gen/service_pb.js";
 import { failureOf } from "../../placement/client/error.js";

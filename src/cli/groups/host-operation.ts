@@ -2,6 +2,9 @@
 
 import { createClient } from "@connectrpc/connect";
 import { Option } from "commander";
+import { countOf } from "../../admin/diagnosis/finding.js";
+import { groupBy } from "../../admin/diagnosis/group-by.js";
+import { groupsNamed } from "../../admin/diagnosis/group-view.js";
 import { type HostOperationResult, runHostOperation } from "../../admin/hosts/executor.js";
 import {
   type GroupProblem,
@@ -11,9 +14,6 @@ import {
 } from "../../admin/hosts/operation.js";
 import { problemOf } from "../../admin/hosts/survey.js";
 import type { GroupId, NodeId } from "../../core/types.js";
-import { countOf } from "../../diagnosis/finding.js";
-import { groupBy } from "../../diagnosis/group-by.js";
-import { groupsNamed } from "../../diagnosis/group-view.js";
 import { RaftHostService } from "../../gen/service_pb.js";
 import type { ClientOptions } from "../arguments.js";
 import { readClientTls, readToken } from "../client-files.js";

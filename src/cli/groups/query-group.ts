@@ -1,7 +1,7 @@
 // Queries the state of each member of one group, or the reason why it is unavailable.
 
+import { hasResponded } from "../../admin/diagnosis/node-result.js";
 import type { GroupId } from "../../core/types.js";
-import { hasResponded } from "../../diagnosis/node-result.js";
 import { GroupState } from "../../gen/service_pb.js";
 import type { ClientOptions } from "../arguments.js";
 import type { NodeResponse } from "../doctor/node-table.js";

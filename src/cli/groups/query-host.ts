@@ -1,9 +1,9 @@
 // Queries multi-group processes with the command's options.
 
+import type { HostSurvey } from "../../admin/diagnosis/check-placement.js";
 import { HostOperationError } from "../../admin/hosts/operation.js";
 import { type GroupSelection, surveyHosts } from "../../admin/hosts/survey.js";
 import type { GroupId } from "../../core/types.js";
-import type { HostSurvey } from "../../diagnosis/check-placement.js";
 import type { ClientOptions } from "../arguments.js";
 import { withDialer } from "../client-session.js";
 import { CommandError, ExitStatus } from "../exit-status.js";

@@ -1,13 +1,13 @@
 // Transfers the leadership of many groups, and prints the plan, the progress and the result.
 
 import { ConnectError, createClient } from "@connectrpc/connect";
+import { countOf } from "../../admin/diagnosis/finding.js";
+import { groupBy } from "../../admin/diagnosis/group-by.js";
+import { groupsNamed, isRunning } from "../../admin/diagnosis/group-view.js";
 import { type ClusterGroup, type ClusterState, clusterStateOf } from "../../admin/hosts/cluster-state.js";
 import { DEFAULT_PARALLEL } from "../../admin/hosts/executor.js";
 import type { GroupProblem } from "../../admin/hosts/operation.js";
 import type { GroupId, NodeId } from "../../core/types.js";
-import { countOf } from "../../diagnosis/finding.js";
-import { groupBy } from "../../diagnosis/group-by.js";
-import { groupsNamed, isRunning } from "../../diagnosis/group-view.js";
 import { groupDialer } from "../../embed/group/group-dialer.js";
 import { RaftAdminService } from "../../gen/service_pb.js";
 import { forEachConcurrently } from "../../util/for-each-concurrently.js";

@@ -1,6 +1,6 @@
 // Formats a Raft log as text and as JSON.
 
-import { countOf } from "../../diagnosis/finding.js";
+import { countOf } from "../../admin/diagnosis/finding.js";
 import type { HardState } from "../../gen/eraftpb_pb.js";
 import type { MembershipRecord } from "../../gen/records_pb.js";
 import type { LogInspector } from "../../storage/tools/inspect-log.js";

@@ -1,9 +1,9 @@
 // Formats the plan of `recover`, and the steps that follow it, as text and as JSON.
 
+import { countOf } from "../../admin/diagnosis/finding.js";
+import { groupBy } from "../../admin/diagnosis/group-by.js";
+import { someOf } from "../../admin/diagnosis/group-view.js";
 import type { RecoveryPlan } from "../../admin/recovery/recover-node.js";
-import { countOf } from "../../diagnosis/finding.js";
-import { groupBy } from "../../diagnosis/group-by.js";
-import { someOf } from "../../diagnosis/group-view.js";
 import { type Membership, toRecord } from "../../node/membership/membership.js";
 import { membersOf } from "../../storage/tools/member-roles.js";
 

@@ -1,6 +1,6 @@
 // The Cluster page: health checks, the list of nodes, and the load.
 
-import { checkCluster } from "../../diagnosis/check-cluster.js";
+import { checkCluster } from "../../admin/diagnosis/check-cluster.js";
 import { AsOf } from "../parts/as-of.js";
 import { Findings } from "./findings.js";
 import { LoadGraphs } from "./load-graphs.js";

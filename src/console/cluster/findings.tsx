@@ -1,6 +1,6 @@
 // Shows the findings of `placement-center doctor`, problems first, each with its advice.
 
-import type { Finding, Severity } from "../../diagnosis/finding.js";
+import type { Finding, Severity } from "../../admin/diagnosis/finding.js";
 import { sentence } from "../calls.js";
 
 const TITLES: Readonly<Record<Severity, string>> = { problem: "Problem", warning: "Warning", ok: "OK" };

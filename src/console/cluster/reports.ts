@@ -1,6 +1,6 @@
 // The metrics of all nodes of a group.
 
-import { hasResponded, type NodeResult } from "../../diagnosis/node-result.js";
+import { hasResponded, type NodeResult } from "../../admin/diagnosis/node-result.js";
 import { type ClusterResponse, type Member, type MetricsResponse, Role } from "../../gen/service_pb.js";
 import { metrics } from "../calls.js";
 import { type Polled, usePolled } from "../parts/use-polled.js";

@@ -1,6 +1,6 @@
 // The progress of an operation on whole nodes, wherever it was started. Nothing is shown once it is complete.
 
-import { isComplete, isInProgress } from "../../diagnosis/check-placement.js";
+import { isComplete, isInProgress } from "../../admin/diagnosis/check-placement.js";
 import type { ProcessesResponse } from "../../gen/service_pb.js";
 import { count } from "../parts/format.js";
 

@@ -1,7 +1,7 @@
 // The unhealthy groups, a page at a time.
 
 import { useState } from "preact/hooks";
-import { groupBy } from "../../diagnosis/group-by.js";
+import { groupBy } from "../../admin/diagnosis/group-by.js";
 import type { GroupReport } from "../../gen/service_pb.js";
 import { host } from "../calls.js";
 import { AsOf } from "../parts/as-of.js";

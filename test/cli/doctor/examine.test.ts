@@ -1,9 +1,9 @@
 // `doctor` repeats its checks until nothing is left to wait for or it times out.
 
 import { describe, expect, test } from "vitest";
+import { ok, passing, problem, warning } from "../../../src/admin/diagnosis/finding.js";
 import { examine } from "../../../src/cli/doctor/examine.js";
 import { CommandError, ExitStatus } from "../../../src/cli/exit-status.js";
-import { ok, passing, problem, warning } from "../../../src/diagnosis/finding.js";
 import { ManualClock } from "../../../src/testing/manual-clock.js";
 import { freePorts } from "../../support/ports.js";
 import { runInProcess } from "../recorded-output.js";

@@ -2,8 +2,8 @@
 
 import { create } from "@bufbuild/protobuf";
 import { describe, expect, test } from "vitest";
+import { checkGroups, type HostFacts } from "../../../src/admin/diagnosis/check-groups.js";
 import { hostJson, hostTable } from "../../../src/cli/groups/show-host.js";
-import { checkGroups, type HostFacts } from "../../../src/diagnosis/check-groups.js";
 import {
   type GroupReport,
   GroupReportSchema,

@@ -3,11 +3,11 @@
 
 import { resolve } from "node:path";
 import { type GroupId, type NodeId, sortedIds } from "../../../core/types.js";
-import { someOf } from "../../../diagnosis/group-view.js";
 import { type GroupReport, GroupState } from "../../../gen/service_pb.js";
 import { bootstrapIdOf, hasInitialState, splitStateId } from "../../../node/membership/bootstrap-id.js";
 import { forEachConcurrently } from "../../../util/for-each-concurrently.js";
 import { messageOf } from "../../../util/thrown.js";
+import { someOf } from "../../diagnosis/group-view.js";
 import { asUnwritable, BackupError } from "../backup-error.js";
 import { withLockOn } from "../exclusive-write.js";
 import { BackupDraft, requireTarget } from "./backup-draft.js";

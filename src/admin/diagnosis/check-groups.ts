@@ -1,9 +1,9 @@
 // Diagnoses the groups of multi-group processes from their reports, and gives advice for each problem. A problem that many groups
 // share is reported once.
 
-import { maxOf } from "../core/types.js";
-import { type GroupReport, GroupState, type ProcessReport } from "../gen/service_pb.js";
-import { isSameAddress } from "../util/same-address.js";
+import { maxOf } from "../../core/types.js";
+import { type GroupReport, GroupState, type ProcessReport } from "../../gen/service_pb.js";
+import { isSameAddress } from "../../util/same-address.js";
 import {
   checkClocks,
   checkVersions,

@@ -3,8 +3,8 @@
 import { create } from "@bufbuild/protobuf";
 import fc from "fast-check";
 import { expect, test } from "vitest";
-import { checkCluster } from "../../src/diagnosis/check-cluster.js";
-import type { NodeResult } from "../../src/diagnosis/node-result.js";
+import { checkCluster } from "../../src/admin/diagnosis/check-cluster.js";
+import type { NodeResult } from "../../src/admin/diagnosis/node-result.js";
 import { MetricsResponseSchema, Role } from "../../src/gen/service_pb.js";
 import { propertyRuns } from "../support/property.js";
 

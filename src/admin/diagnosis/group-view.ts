@@ -1,6 +1,6 @@
 // Combines the reports of a group's replicas into one view, and names groups in findings.
 
-import { type GroupReport, GroupState, type Member } from "../gen/service_pb.js";
+import { type GroupReport, GroupState, type Member } from "../../gen/service_pb.js";
 
 /** A group as seen by those of its members that respond. */
 export interface GroupView {

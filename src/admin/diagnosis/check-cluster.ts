@@ -1,7 +1,7 @@
 // Diagnoses a cluster from the metrics of its nodes, and gives advice for each problem.
 
-import { maxOf } from "../core/types.js";
-import type { Member } from "../gen/service_pb.js";
+import { maxOf } from "../../core/types.js";
+import type { Member } from "../../gen/service_pb.js";
 import {
   checkAddresses,
   checkBootstrap,

@@ -6,8 +6,8 @@ import {
   type ProcessDirectory,
   type ProcessReport,
   ProcessState,
-} from "../gen/service_pb.js";
-import { isRunningAt } from "../util/operation-lease.js";
+} from "../../gen/service_pb.js";
+import { isRunningAt } from "../../util/operation-lease.js";
 import type { HostFacts } from "./check-groups.js";
 import { countOf, type Finding, passing, problem, warning } from "./finding.js";
 import { groupBy } from "./group-by.js";

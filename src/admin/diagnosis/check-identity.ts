@@ -1,6 +1,6 @@
 // Checks that all nodes belong to one cluster, and that each member is a single process at its registered address.
 
-import type { Member } from "../gen/service_pb.js";
+import type { Member } from "../../gen/service_pb.js";
 import { type Finding, problem } from "./finding.js";
 import { groupBy } from "./group-by.js";
 import { hasResponded, leadersAmong, type NodeResponse, type NodeResult } from "./node-result.js";

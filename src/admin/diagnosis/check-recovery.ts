@@ -1,8 +1,8 @@
 // Diagnoses groups that have failed replicas or lack voters, and says how to get them back. The right remedy depends on whether
 // the group still has a majority.
 
-import { sortedIds } from "../core/types.js";
-import { type GroupReport, GroupState, type ProcessReport } from "../gen/service_pb.js";
+import { sortedIds } from "../../core/types.js";
+import { type GroupReport, GroupState, type ProcessReport } from "../../gen/service_pb.js";
 import { type Finding, ok, problem, warning } from "./finding.js";
 import { groupBy } from "./group-by.js";
 import { causeOf, type GroupView, named } from "./group-view.js";
