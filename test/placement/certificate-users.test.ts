@@ -106,6 +106,8 @@ test.each([
     yield { requestUnion: { case: "createRequest", value: { key: Buffer.from("shop") } } };
     await new Promise((resolve) => onTestFinished(() => resolve(undefined)));
   }
+  // A follower that has not applied the last write would deliver it to the watch.
+  await follower.node.readIndex();
   const watch = createClient(Watch, as("shop", follower)).watch(requests())[Symbol.asyncIterator]();
   expect((await watch.next()).value).toMatchObject({ created: true, canceled: false });
   const ended = expect(watch.next()).rejects.toThrow(DENIED);
