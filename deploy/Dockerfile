@@ -1,21 +1,21 @@
-# A node of the placement center, or its command. From the root of the repository:
+# The image runs a node of the placement center, or any of its commands. Build it in the root of the repository:
 #   docker build --file deploy/Dockerfile --tag placement-center:0.1.0 .
 
 FROM node:26-trixie-slim AS build
 WORKDIR /build
-# Before the sources, so that a change of these does not fetch every package again.
+# The packages are installed before the sources are copied, so that a change of the sources reuses this layer.
 COPY package.json package-lock.json .npmrc ./
 RUN npm ci
 COPY tsconfig.json tsconfig.build.json tsconfig.pages.json ./
 COPY scripts scripts
 COPY types types
-# The playground plays them.
+# The playground includes the scenarios.
 COPY test/scenarios test/scenarios
 COPY src src
 RUN npm run build && npm prune --omit=dev
 
 FROM node:26-trixie-slim
-# A number, so that Kubernetes can tell that it is not root; the volumes belong to it.
+# The user has a numeric id, so that Kubernetes can verify that it is not root. It owns the volumes.
 RUN groupadd --gid 10001 placement-center \
  && useradd --uid 10001 --gid 10001 --no-create-home --shell /usr/sbin/nologin placement-center \
  && install --directory --owner=10001 --group=10001 --mode=0700 /var/lib/placement-center
@@ -25,10 +25,10 @@ COPY --from=build /build/node_modules node_modules
 COPY --from=build /build/dist dist
 COPY deploy/docker/healthcheck.mjs ./
 COPY LICENSE ./
-# The compiler writes files that cannot be executed; the link needs one that can.
+# The compiler does not make its output executable.
 RUN chmod 0755 dist/cli/main.js && ln -s /opt/placement-center/dist/cli/main.js /usr/local/bin/placement-center
 
-# Writes to the disk share these threads. The larger young generation saves a busy node an eighth of its CPU.
+# Disk writes share the thread pool. The larger young generation saves a busy node an eighth of its CPU.
 ENV NODE_ENV=production \
     UV_THREADPOOL_SIZE=8 \
     NODE_OPTIONS=--max-semi-space-size=32 \
@@ -42,6 +42,6 @@ EXPOSE 7001 8001
 # With TLS, set HEALTHCHECK_URL to https://127.0.0.1:8001/readyz.
 HEALTHCHECK --interval=10s --timeout=5s --start-period=60s --retries=3 \
   CMD ["node", "/opt/placement-center/healthcheck.mjs"]
-# In the form of a list: the node itself gets SIGTERM, and hands leadership over before it ends.
+# The exec form lets the node receive SIGTERM, so that it can transfer leadership before it exits.
 ENTRYPOINT ["placement-center"]
 CMD ["start"]

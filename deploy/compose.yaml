@@ -1,8 +1,8 @@
-# Three nodes on one machine, to try things out. From the root of the repository:
+# Runs three nodes on one machine, for evaluation. Start them in the root of the repository:
 #   docker compose --file deploy/compose.yaml up --build --detach --wait
 #   docker compose --file deploy/compose.yaml exec node-1 placement-center status
-# The network is internal: nothing outside of it reaches the nodes, which is why they may trust it
-# (PLACEMENT_INSECURE_PEERS). README.md says what to change for TLS and for clients elsewhere.
+# The network is internal, so the nodes can trust it (PLACEMENT_INSECURE_PEERS). README.md describes the changes for TLS and
+# for external clients.
 
 name: placement-center
 
@@ -16,7 +16,7 @@ x-node: &node
   cap_drop: [ALL]
   security_opt: ["no-new-privileges:true"]
   stop_grace_period: 45s
-  # Docker would keep every line for ever, on the disk that the nodes need.
+  # By default, Docker keeps all logs, which can fill the disk that the nodes use.
   logging:
     driver: json-file
     options: { max-size: "20m", max-file: "5" }

@@ -1,5 +1,5 @@
-// Ends with status 0 when the node in this container is ready, with 1 and the reason when it is not.
-// The image has no curl; HEALTHCHECK_URL names another address, https:// when the node has certificates.
+// Exits with status 0 if the node in this container is ready. Otherwise it prints the reason and exits with 1. The image has no
+// curl. HEALTHCHECK_URL sets another address, which must begin with https:// if the node has certificates.
 
 import { request as requestHttp } from "node:http";
 import { request as requestHttps } from "node:https";

@@ -1,4 +1,4 @@
-# Three nodes with TLS, one file of settings for each: README.md says what to prepare and what to edit.
+# Runs three nodes with TLS and one configuration file each. README.md describes what to prepare and to edit.
 #   kubectl create namespace placement
 #   kubectl --namespace placement apply --filename deploy/kubernetes/statefulset.yaml
 
@@ -53,7 +53,7 @@ data:
     tls-optional-client-certs = true
     tokens = "/etc/placement-center/tokens/tokens.toml"
 ---
-# Gives every pod a name of its own. Nodes must find each other before any of them can be ready.
+# Gives every pod a DNS name. Nodes must find each other before any of them can be ready.
 apiVersion: v1
 kind: Service
 metadata:
@@ -74,7 +74,7 @@ spec:
       port: 8001
       targetPort: http
 ---
-# One voter of three may be away; with five nodes, this may be 2.
+# A cluster of three tolerates one unavailable voter. With five nodes, this may be 2.
 apiVersion: policy/v1
 kind: PodDisruptionBudget
 metadata:
@@ -96,14 +96,14 @@ metadata:
 spec:
   serviceName: placement-center-peers
   replicas: 3
-  # No node is ready before a majority runs: one after the other would wait for ever.
+  # No node is ready until a majority runs, so an ordered start would never finish.
   podManagementPolicy: Parallel
   updateStrategy:
     type: RollingUpdate
-    # For an upgrade, 1 at first: README.md, Kubernetes.
+    # Set the partition to 1 before an upgrade. See README.md, Kubernetes.
     rollingUpdate:
       partition: 0
-  # A volume is a node's identity: it is never removed by itself.
+  # A volume holds a node's identity, so it is never deleted automatically.
   persistentVolumeClaimRetentionPolicy:
     whenDeleted: Retain
     whenScaled: Retain
@@ -117,7 +117,7 @@ spec:
     spec:
       automountServiceAccountToken: false
       enableServiceLinks: false
-      # A node needs up to 32 seconds to hand leadership over and to close its files.
+      # A node needs up to 32 seconds to transfer leadership and close its files.
       terminationGracePeriodSeconds: 45
       securityContext:
         runAsNonRoot: true
@@ -152,14 +152,14 @@ spec:
                   fieldPath: metadata.name
             - name: UV_THREADPOOL_SIZE
               value: "8"
-            # The image sets these; the file is to have the last word.
+            # Clears the image's defaults, so that the configuration file applies.
             - name: PLACEMENT_DATA
               value: ""
             - name: PLACEMENT_LISTEN
               value: ""
             - name: PLACEMENT_HTTP
               value: ""
-            # For commands that are run in the pod.
+            # Commands that run in the pod use these variables.
             - name: PLACEMENT_ENDPOINTS
               value: "placement-center-0.placement-center-peers.placement.svc:7001,placement-center-1.placement-center-peers.placement.svc:7001,placement-center-2.placement-center-peers.placement.svc:7001"
             - name: PLACEMENT_TLS_CA
@@ -169,7 +169,7 @@ spec:
               containerPort: 7001
             - name: http
               containerPort: 8001
-          # Loading a large store takes a while: up to ten minutes before the node counts as dead.
+          # A large store is slow to load, so a node has ten minutes to start.
           startupProbe:
             httpGet:
               path: /livez

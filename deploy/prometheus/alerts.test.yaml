@@ -1,11 +1,11 @@
-# What the rules say about a cluster that is well, and about some that are not:
+# Tests the rules against a healthy cluster and several unhealthy ones:
 #   promtool test rules deploy/prometheus/alerts.test.yaml
 
 rule_files: [alerts.yaml]
 evaluation_interval: 1m
 
 tests:
-  - name: nothing, while all is well
+  - name: no alert fires for a healthy cluster
     interval: 1m
     input_series:
       - { series: 'up{job="placement-center",instance="a"}', values: "1x60" }
@@ -14,7 +14,7 @@ tests:
       - { series: 'raftnode_server_has_leader{job="placement-center",instance="a"}', values: "1x60" }
       - { series: 'raftnode_server_running{job="placement-center",instance="a"}', values: "1x60" }
       - { series: 'raftnode_server_out_of_space{job="placement-center",instance="a"}', values: "0x60" }
-      # Two elections, and every second a write that takes less than 2 ms.
+      # There are two elections, and one write per second that takes less than 2 ms.
       - series: 'raftnode_server_leader_changes_seen_total{job="placement-center",instance="a"}'
         values: "1x29 3x30"
       - series: 'raftnode_disk_wal_fsync_duration_seconds_bucket{job="placement-center",instance="a",le="0.002"}'
@@ -24,7 +24,7 @@ tests:
     promql_expr_test:
       - { expr: 'ALERTS{alertstate="firing"}', eval_time: 1h, exp_samples: [] }
 
-  - name: one node of three is gone, and another is cut off
+  - name: one node of three is down, and another is partitioned
     interval: 1m
     input_series:
       - { series: 'up{job="placement-center",instance="a"}', values: "1x5" }
@@ -94,14 +94,14 @@ tests:
           - { labels: '{alertname="PlacementCenterOutOfSpace",instance="c"}', value: 1 }
           - { labels: '{alertname="PlacementCenterImpaired",instance="c"}', value: 1 }
 
-  - name: a node has trouble of every other kind
+  - name: a node has every other kind of problem
     interval: 1m
     input_series:
       - series: 'raftnode_server_leader_changes_seen_total{job="placement-center",instance="a"}'
         values: "0+1x30"
       - series: 'raftnode_tls_certificate_expiry_timestamp_seconds{job="placement-center",instance="a",file="certificate"}'
         values: "864000x30"
-      # Every write of the log takes a second, and every timer comes half a second late.
+      # Every write of the log takes a second, and every timer fires half a second late.
       - series: 'raftnode_disk_wal_fsync_duration_seconds_bucket{job="placement-center",instance="a",le="0.5"}'
         values: "0x30"
       - series: 'raftnode_disk_wal_fsync_duration_seconds_bucket{job="placement-center",instance="a",le="1"}'
@@ -116,7 +116,7 @@ tests:
         values: "0+60x30"
       - { series: 'process_open_fds{job="placement-center",instance="a"}', values: "1000x30" }
       - { series: 'process_max_fds{job="placement-center",instance="a"}', values: "1024x30" }
-      # It knows of 10,000 entries, has applied 1,000, and another node has 20,000.
+      # The node has committed 10,000 entries and applied 1,000. Another node has committed 20,000.
       - series: 'raftnode_server_proposals_committed_total{job="placement-center",instance="a"}'
         values: "10000x30"
       - series: 'raftnode_server_proposals_applied_total{job="placement-center",instance="a"}'

@@ -1,5 +1,5 @@
-# Alerts on what the nodes count (docs/metrics.md). The job that scrapes them is to be called placement-center.
-# Where limits stem from the node: 5,000 entries is where /readyz says no.
+# Alerts on the metrics of the nodes (docs/metrics.md). The scrape job must be named placement-center.
+# The limit of 5,000 entries is the lag at which /readyz fails.
 
 groups:
   - name: placement-center
@@ -11,7 +11,7 @@ groups:
           severity: critical
         annotations:
           summary: "No node is scraped"
-          description: "Prometheus has no job placement-center, or finds no node for it: none of the other alerts can fire."
+          description: "Prometheus has no job named placement-center, or the job has no targets, so no other alert can fire."
 
       - alert: PlacementCenterNodeDown
         expr: up{job="placement-center"} == 0
@@ -20,7 +20,7 @@ groups:
           severity: warning
         annotations:
           summary: "{{ $labels.instance }} is not scraped"
-          description: "The process or its machine is down, or the network to it. If the machine is lost for good: docs/operations.md, Replace a node."
+          description: "The process, its machine or the network is down. If the machine is permanently lost, see docs/operations.md, Replace a node."
 
       - alert: PlacementCenterQuorumAtRisk
         expr: sum by (job) (up{job="placement-center"}) <= floor(count by (job) (up{job="placement-center"}) / 2) + 1 and count by (job) (up{job="placement-center"}) > sum by (job) (up{job="placement-center"})
@@ -29,7 +29,7 @@ groups:
           severity: critical
         annotations:
           summary: "One more failure stops all writes"
-          description: "{{ $value }} nodes are left. Bring the others back before anything else is restarted."
+          description: "{{ $value }} nodes are left. Recover the others before you restart any node."
 
       - alert: PlacementCenterNoLeader
         expr: max by (job) (raftnode_server_has_leader{job="placement-center"}) == 0
@@ -37,8 +37,8 @@ groups:
         labels:
           severity: critical
         annotations:
-          summary: "No node knows a leader: nothing can be written"
-          description: "A majority of the voters does not run or does not hear each other. If it is lost for good: docs/operations.md, Lost quorum."
+          summary: "The cluster has no leader and accepts no writes"
+          description: "A majority of the voters is down or disconnected. If it is permanently lost, see docs/operations.md, Lost quorum."
 
       - alert: PlacementCenterNodeWithoutLeader
         expr: raftnode_server_has_leader{job="placement-center"} == 0
@@ -46,8 +46,8 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: "{{ $labels.instance }} knows no leader"
-          description: "It is cut off from the others, or was removed from the cluster."
+          summary: "{{ $labels.instance }} has no leader"
+          description: "The node is partitioned from the others, or was removed from the cluster."
 
       - alert: PlacementCenterLeaderChanges
         expr: increase(raftnode_server_leader_changes_seen_total{job="placement-center"}[1h]) > 4
@@ -55,7 +55,7 @@ groups:
           severity: warning
         annotations:
           summary: "{{ $labels.instance }} saw {{ $value | humanize }} leader changes within an hour"
-          description: "Look at the disk, the event loop and the network between the nodes: placement-center doctor --metrics says which."
+          description: "Run placement-center doctor --metrics to check the disk, the event loop and the network between the nodes."
 
       - alert: PlacementCenterNodeFailed
         expr: raftnode_server_running{job="placement-center"} == 0
@@ -63,8 +63,8 @@ groups:
         labels:
           severity: critical
         annotations:
-          summary: "{{ $labels.instance }} has failed or does not finish stopping"
-          description: "Its log says why, in the line `the node has failed for good`."
+          summary: "{{ $labels.instance }} has failed or is stuck while stopping"
+          description: "The log line `the node has failed permanently` gives the cause."
 
       - alert: PlacementCenterCertificateExpires
         expr: raftnode_tls_certificate_expiry_timestamp_seconds{job="placement-center"} - time() < 14 * 86400
@@ -72,7 +72,7 @@ groups:
           severity: warning
         annotations:
           summary: "{{ $labels.instance }}: the TLS file {{ $labels.file }} expires in {{ $value | humanizeDuration }}"
-          description: "Replace the file: the node loads the new one without a restart. Once it has expired, no connection can be made."
+          description: "Replace the file. The node loads it without a restart. After it has expired, new connections fail."
 
       - alert: PlacementCenterSlowDisk
         expr: histogram_quantile(0.99, sum by (job, instance, le) (rate(raftnode_disk_wal_fsync_duration_seconds_bucket{job="placement-center"}[5m]))) > 0.01
@@ -90,7 +90,7 @@ groups:
           severity: critical
         annotations:
           summary: "{{ $labels.instance }}: the 99th percentile of writes to the log is {{ $value | humanizeDuration }}"
-          description: "Elections begin after a second with the default tick: leadership is not stable with such a disk."
+          description: "The default election timeout is one second, so leadership is unstable with this disk."
 
       - alert: PlacementCenterSlowEventLoop
         expr: histogram_quantile(0.99, sum by (job, instance, le) (rate(raftnode_process_event_loop_delay_seconds_bucket{job="placement-center"}[5m]))) > 0.1
@@ -108,7 +108,7 @@ groups:
           severity: critical
         annotations:
           summary: "{{ $labels.instance }} has {{ $value | humanizePercentage }} of its file descriptors in use"
-          description: "Without one left it drops every new connection: raise the limit (LimitNOFILE)."
+          description: "The node drops new connections when it runs out of file descriptors. Raise the limit (LimitNOFILE)."
 
       - alert: PlacementCenterApplyLag
         expr: raftnode_server_proposals_committed_total{job="placement-center"} - raftnode_server_proposals_applied_total{job="placement-center"} > 5000
@@ -117,7 +117,7 @@ groups:
           severity: warning
         annotations:
           summary: "{{ $labels.instance }} has yet to apply {{ $value | humanize }} entries"
-          description: "It is not ready, and answers reads late or with old values."
+          description: "The node is not ready. Its reads are slow or return stale values."
 
       - alert: PlacementCenterReplicationLag
         expr: max by (job) (raftnode_server_proposals_committed_total{job="placement-center"}) - on (job) group_right () raftnode_server_proposals_committed_total{job="placement-center"} > 5000
@@ -126,7 +126,7 @@ groups:
           severity: warning
         annotations:
           summary: "{{ $labels.instance }} is {{ $value | humanize }} entries behind the others"
-          description: "Its disk, its CPU or the network to it is slower than what is written."
+          description: "The disk, the CPU or the network of this node cannot keep up with the writes."
 
       - alert: PlacementCenterImpaired
         expr: raftnode_server_impaired{job="placement-center"} == 1 or raftnode_groups_impaired{job="placement-center"} > 0
@@ -135,7 +135,7 @@ groups:
           severity: warning
         annotations:
           summary: "{{ $labels.instance }} runs but cannot serve"
-          description: "Its state machine or disk hangs, or its state is lost: docs/operations.md, A node that cannot serve."
+          description: "Its state machine or disk hangs, or its state is lost. See docs/operations.md, A node that cannot serve."
 
       - alert: PlacementCenterOutOfSpace
         expr: raftnode_server_out_of_space{job="placement-center"} == 1 and on (job, instance) (raftnode_server_is_leader{job="placement-center"} == 1 or raftnode_groups_led{job="placement-center"} > 0)
@@ -144,7 +144,7 @@ groups:
           severity: critical
         annotations:
           summary: "{{ $labels.instance }} leads and refuses writes: its log or its disk is full"
-          description: "Less than min-free-bytes is free on its disk, or its log holds more than log-quota-bytes, and no other node with free space has taken over: docs/operations.md, Full disk."
+          description: "Less than min-free-bytes is free on its disk, or its log holds more than log-quota-bytes, and no other node with free space has taken over. See docs/operations.md, Full disk."
 
       - alert: PlacementCenterSpaceLow
         expr: raftnode_server_out_of_space{job="placement-center"} == 1 or raftnode_disk_free_size_bytes{job="placement-center"} < 4 * raftnode_disk_min_free_size_bytes{job="placement-center"}
@@ -153,7 +153,7 @@ groups:
           severity: warning
         annotations:
           summary: "{{ $labels.instance }} is running out of disk space"
-          description: "Free disk space before it refuses writes, or, if it does not lead, before it cannot follow any more: docs/operations.md, Full disk."
+          description: "Free disk space. A full leader refuses writes, and a full follower stops replicating. See docs/operations.md, Full disk."
 
       - alert: PlacementCenterLogNearQuota
         expr: raftnode_disk_log_in_use_size_bytes{job="placement-center"} > 0.8 * raftnode_disk_log_quota_size_bytes{job="placement-center"}
@@ -170,7 +170,7 @@ groups:
           severity: warning
         annotations:
           summary: "Snapshots of {{ $labels.instance }} do not reach node {{ $labels.To }}"
-          description: "That node cannot catch up: look at its disk, its log and the network between the two."
+          description: "That node cannot catch up. Check its disk, its log and the network between the two."
 
       - alert: PlacementCenterSnapshotsNotMade
         expr: increase(raftnode_snap_failures_total{job="placement-center"}[30m]) > 3
@@ -178,7 +178,7 @@ groups:
           severity: warning
         annotations:
           summary: "{{ $labels.instance }} cannot create snapshots"
-          description: "A node that needs one cannot catch up, and backups fail. Its log says why: mostly the disk is full."
+          description: "A node that needs one cannot catch up, and backups fail. The log gives the cause, which is usually a full disk."
 
       - alert: PlacementCenterTokensUnreadable
         expr: raftnode_access_reload_failing{job="placement-center"} == 1
@@ -186,5 +186,5 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: "{{ $labels.instance }} cannot use its changed file of tokens"
-          description: "What it held before stays in force: tokens that were added or withdrawn since do not count there. The node's log says what is wrong."
+          summary: "{{ $labels.instance }} cannot reload its token file"
+          description: "The node keeps using the previous tokens, and ignores additions and revocations. Its log gives the cause."

@@ -1,7 +1,7 @@
-// A program as people write it for etcd, with its Go client and the concurrency package. Everything in it is begun, goes on while
-// the leader is killed, and must come out as etcd has it: keys, a watch, a session, a mutex, an election, transactions in memory.
+// Uses etcd's Go client and its concurrency package as applications do: keys, a watch, a session, a mutex, an election and STM.
+// Each scenario must survive the death of the leader with the same result as on etcd.
 //
-// Says "begun", and waits for a line on its standard input, while which somebody kills the leader.
+// The program prints "started", and then waits for a line on its standard input, which means that the leader was killed.
 package main
 
 import (
@@ -22,10 +22,10 @@ import (
 
 const limit = 60 * time.Second
 
-// A part begins something, calls killed, and goes on with it.
-type part func(ctx context.Context, client *clientv3.Client, killed func()) error
+// A scenario starts its work, calls killed to wait for the failover, and then continues.
+type scenario func(ctx context.Context, client *clientv3.Client, killed func()) error
 
-var parts = map[string]part{
+var scenarios = map[string]scenario{
 	"keys and watch": keysAndWatch,
 	"session":        session,
 	"mutex":          mutex,
@@ -37,15 +37,15 @@ func main() {
 	endpoints := strings.Split(os.Args[1], ",")
 	ctx, cancel := context.WithTimeout(context.Background(), limit)
 	defer cancel()
-	var begun, ended sync.WaitGroup
+	var started, ended sync.WaitGroup
 	dead := make(chan struct{})
-	failures := make(chan error, len(parts))
-	for name, run := range parts {
-		begun.Add(1)
+	failures := make(chan error, len(scenarios))
+	for name, run := range scenarios {
+		started.Add(1)
 		ended.Add(1)
 		go func() {
 			defer ended.Done()
-			arrive := sync.OnceFunc(begun.Done)
+			arrive := sync.OnceFunc(started.Done)
 			defer arrive()
 			client, err := clientv3.New(clientv3.Config{Endpoints: endpoints, Logger: zap.NewNop()})
 			if err == nil {
@@ -53,7 +53,7 @@ func main() {
 				err = run(ctx, client, func() {
 					arrive()
 					<-dead
-					// The client repeats reads until there is a leader again, and leaves writes to its users.
+					// The client retries reads until there is a new leader. It does not retry writes.
 					client.Get(ctx, "anything")
 				})
 			}
@@ -61,11 +61,11 @@ func main() {
 				failures <- fmt.Errorf("%s: %w", name, err)
 				return
 			}
-			fmt.Println(name, "went on")
+			fmt.Println(name, "passed")
 		}()
 	}
-	begun.Wait()
-	fmt.Println("begun")
+	started.Wait()
+	fmt.Println("started")
 	bufio.NewReader(os.Stdin).ReadString('\n')
 	close(dead)
 	ended.Wait()
@@ -76,7 +76,7 @@ func main() {
 	}
 }
 
-// Every write that was acknowledged is seen once, in order, by a watch that was open all the time.
+// A watch that stays open sees every acknowledged write once, in order.
 func keysAndWatch(ctx context.Context, client *clientv3.Client, killed func()) error {
 	const writes = 200
 	changes := client.Watch(clientv3.WithRequireLeader(ctx), "w/", clientv3.WithPrefix(), clientv3.WithPrevKV())
@@ -86,7 +86,7 @@ func keysAndWatch(ctx context.Context, client *clientv3.Client, killed func()) e
 				killed()
 			}
 			for ctx.Err() == nil {
-				// The client does not repeat a write by itself when it does not know what became of it.
+				// The client does not retry a write whose outcome is unknown.
 				if _, err := client.Put(ctx, "w/n", strconv.Itoa(n)); err == nil {
 					break
 				}
@@ -112,7 +112,7 @@ func keysAndWatch(ctx context.Context, client *clientv3.Client, killed func()) e
 	return ctx.Err()
 }
 
-// A lease that the client keeps alive does not end, and what is under it stays.
+// A lease that the client keeps alive does not expire, and keeps its keys.
 func session(ctx context.Context, client *clientv3.Client, killed func()) error {
 	const seconds = 5
 	own, err := concurrency.NewSession(client, concurrency.WithTTL(seconds))
@@ -129,13 +129,13 @@ func session(ctx context.Context, client *clientv3.Client, killed func()) error 
 	case <-time.After(2 * seconds * time.Second):
 	}
 	if found, err := client.Get(ctx, "session"); err != nil || len(found.Kvs) != 1 {
-		return fmt.Errorf("its key is gone: %v", err)
+		return fmt.Errorf("the key of an open session was deleted: %v", err)
 	}
 	if err := own.Close(); err != nil {
 		return err
 	}
 	if found, err := client.Get(ctx, "session"); err != nil || len(found.Kvs) != 0 {
-		return fmt.Errorf("its key stayed: %v", err)
+		return fmt.Errorf("the key of a closed session still exists: %v", err)
 	}
 	return nil
 }
@@ -158,18 +158,18 @@ func mutex(ctx context.Context, client *clientv3.Client, killed func()) error {
 		return err
 	}
 	if err := wanted.TryLock(ctx); !errors.Is(err, concurrency.ErrLocked) {
-		return fmt.Errorf("it is locked, and TryLock says %v", err)
+		return fmt.Errorf("TryLock on a locked mutex returned %v", err)
 	}
 	got := make(chan error)
 	go func() { got <- wanted.Lock(ctx) }()
 	killed()
 	owner, err := client.Txn(ctx).If(held.IsOwner()).Commit()
 	if err != nil || !owner.Succeeded {
-		return fmt.Errorf("its owner lost it: %v", err)
+		return fmt.Errorf("the owner lost the mutex: %v", err)
 	}
 	select {
 	case err := <-got:
-		return fmt.Errorf("two have it: %v", err)
+		return fmt.Errorf("two sessions hold the mutex: %v", err)
 	default:
 	}
 	if err := held.Unlock(ctx); err != nil {
@@ -208,10 +208,10 @@ func election(ctx context.Context, client *clientv3.Client, killed func()) error
 			return follower.Resign(ctx)
 		}
 	}
-	return errors.New("nobody saw the second leader")
+	return errors.New("the observer did not see the second leader")
 }
 
-// Money moves between accounts, and none of it comes or goes.
+// Transfers between accounts preserve their total.
 func stm(ctx context.Context, client *clientv3.Client, killed func()) error {
 	const accounts, each, workers, transfers = 5, 100, 4, 50
 	name := func(at int) string { return fmt.Sprintf("account/%d", at%accounts) }
@@ -256,7 +256,7 @@ func stm(ctx context.Context, client *clientv3.Client, killed func()) error {
 		sum += has
 	}
 	if sum != accounts*each {
-		return fmt.Errorf("%d became %d", accounts*each, sum)
+		return fmt.Errorf("the total changed from %d to %d", accounts*each, sum)
 	}
 	return nil
 }

@@ -1,4 +1,4 @@
-// `npm run test:go`: a program with etcd's Go client on three nodes of ours, of which the leader is killed.
+// `npm run test:go` runs a program with etcd's Go client against three nodes, and kills their leader.
 
 import { spawn, spawnSync } from "node:child_process";
 import { join } from "node:path";
@@ -7,15 +7,13 @@ import { leaderOf, projectRoot, withServers } from "../../bench/placement/nodes.
 
 const FOLDER = join("test", "go-client");
 
-/** The exit status: 0 when everything went on, 1 when something did not, 2 when it cannot be tried. */
+/** Returns the exit status: 0 if every scenario passed, 1 if one failed, and 2 if the program cannot be built. */
 export async function main(): Promise<number> {
   const cwd = join(projectRoot(), FOLDER);
   const { status, error } = spawnSync("go", ["build", "-o", "/dev/null", "."], { cwd, stdio: "inherit" });
   if (status !== 0) {
     const why = error === undefined ? "the program cannot be built" : "go cannot be started";
-    console.error(
-      `${why}: it needs Go (its version stands in ${FOLDER}/go.mod), and downloads etcd's modules`,
-    );
+    console.error(`${why}: it needs Go (its version is in ${FOLDER}/go.mod), and downloads etcd's modules`);
     return 2;
   }
   return withServers(3, {}, async (servers) => {
@@ -25,9 +23,9 @@ export async function main(): Promise<number> {
     const ended = new Promise<number | null>((resolve) => program.once("close", resolve));
     for await (const line of createInterface(program.stdout)) {
       console.log(line);
-      if (line !== "begun") continue;
+      if (line !== "started") continue;
       leader.kill("SIGKILL");
-      console.log(`node ${leader.id}, which led, is killed`);
+      console.log(`killed the leader, node ${leader.id}`);
       program.stdin.end("\n");
     }
     return (await ended) === 0 ? 0 : 1;

@@ -1,16 +1,16 @@
-/* Stands between a process and its disk (LD_PRELOAD). It writes a journal of everything that changes files below one
- * folder, so that a test can compute what a power cut at any moment would have left; and it can make one of these
+/* Intercepts the disk operations of a process (LD_PRELOAD). It writes a journal of all changes to the files below one
+ * folder, so that a test can compute what a power cut at any moment would have left. It can also make one of these
  * operations fail, or all flushes slow.
  *
- * SHIM_DIR       only files below this folder are looked at
- * SHIM_JOURNAL   where the journal goes; none without
+ * SHIM_DIR       only files below this folder are affected
+ * SHIM_JOURNAL   the path of the journal; by default, none is written
  * SHIM_FAIL      flush:N, write:N or meta:N: the N-th one from now on fails (EIO, ENOSPC, EIO)
  * SHIM_SLOW_MS   every flush takes this long
- * SHIM_HOLD      no flush ends while this file exists
- * SHIM_ARM       failing and slowness begin when this file exists
+ * SHIM_HOLD      flushes block while this file exists
+ * SHIM_ARM       failures and delays begin when this file exists
  *
  * Journal, little-endian: u32 kind, u32 file, u64 offset, u32 length, bytes. The offset of a flush is the number of
- * records before it began: what was written while it ran may not be covered by it. */
+ * records before it began, because it may not cover concurrent writes. */
 #define _GNU_SOURCE
 #include <dlfcn.h>
 #include <errno.h>
@@ -101,7 +101,7 @@ static int armed(void) {
   return !arm || access(arm, F_OK) == 0;
 }
 
-/* The n-th operation of this kind since the arming file appeared fails. */
+/* Fails the n-th operation of this kind after the arming file has appeared. */
 static int fails(const char *kind) {
   static int left = -1;
   const char *plan = getenv("SHIM_FAIL");
@@ -167,7 +167,7 @@ int close(int fd) {
   return real_close(fd);
 }
 
-/* libuv closes files past close(). */
+/* libuv closes files with a raw system call instead of close(). */
 long syscall(long number, ...) {
   static long (*real)(long, ...);
   start();
@@ -185,7 +185,7 @@ static ssize_t write_at(int fd, const struct iovec *pieces, int count, off_t off
   start();
   int ours = tracked(fd);
   if (ours) {
-    /* lmdb writes its meta pages through a descriptor of their own, which flushes by itself. */
+    /* lmdb writes its meta pages through a separate, synchronous descriptor. */
     if (fds[fd].synced ? fails("meta") : fails("write")) {
       errno = fds[fd].synced ? EIO : ENOSPC;
       return -1;

@@ -68,7 +68,7 @@ export enum HealthCheckResponse_ServingStatus {
   NOT_SERVING = 2,
 
   /**
-   * Used only by Watch: there is no such service here.
+   * The server has no such service. Only Watch uses this status.
    *
    * @generated from enum value: SERVICE_UNKNOWN = 3;
    */
@@ -99,7 +99,7 @@ export const HealthListRequestSchema: GenMessage<HealthListRequest> = /*@__PURE_
  */
 export type HealthListResponse = Message<"grpc.health.v1.HealthListResponse"> & {
   /**
-   * By the name of the service; "" stands for all of them.
+   * Maps each service name to its status. The empty name stands for the whole server.
    *
    * @generated from field: map<string, grpc.health.v1.HealthCheckResponse> statuses = 1;
    */
@@ -126,7 +126,7 @@ export const Health: GenService<{
     output: typeof HealthCheckResponseSchema;
   },
   /**
-   * What Check answers for every service here.
+   * Returns the status of every service.
    *
    * @generated from rpc grpc.health.v1.Health.List
    */
