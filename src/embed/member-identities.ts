@@ -170,13 +170,13 @@ export class MemberIdentities {
   /** Returns whether any record has changed. */
   #learn(from: NodeId, { asOf, stores }: IdentityClaims): boolean {
     let isNew = false;
-    for (const [id, told] of stores) {
+    for (const [id, claimed] of stores) {
       if (id === this.#options.self || !this.#members.has(id)) continue;
       const known = this.#known.get(id);
-      const isSame = known?.id === told.id;
+      const isSame = known?.id === claimed.id;
       const isBelieved = known === undefined ? id === from || asOf >= this.#asOf : asOf > this.#asOf;
-      if (isSame ? told.term <= known.term : !isBelieved) continue;
-      this.#known.set(id, isSame ? { id: told.id, term: maxOf(known.term, told.term) } : told);
+      if (isSame ? claimed.term <= known.term : !isBelieved) continue;
+      this.#known.set(id, isSame ? { id: claimed.id, term: maxOf(known.term, claimed.term) } : claimed);
       isNew = true;
     }
     return isNew;

@@ -33,7 +33,7 @@ export interface FailoverParts {
 export class Failover {
   /** The successor that the leader of `term` named when it last put this node to sleep. */
   #named: { readonly successor: NodeId; readonly term: Term } | undefined;
-  #heardMs = 0;
+  #lastContactMs = 0;
   #isLeaderSilent = false;
 
   constructor(private readonly parts: FailoverParts) {}
@@ -43,9 +43,9 @@ export class Failover {
   }
 
   /** Must be called after the core has stepped a message. */
-  heard(message: Message): void {
+  received(message: Message): void {
     if (!isFromLeader(this.parts.node, message)) return;
-    this.#heardMs = this.parts.clock.nowMs();
+    this.#lastContactMs = this.parts.clock.nowMs();
     this.#isLeaderSilent = false;
   }
 
@@ -70,7 +70,7 @@ export class Failover {
     else if (this.#isLeaderSilent && this.#namedSuccessor !== undefined) waitMs = electionTimeoutMs;
     else return;
     // The evidence can be wrong. The lease that this node helped to grant began before the leader's last message (decision 0010).
-    if (clock.nowMs() - this.#heardMs >= waitMs) this.#report();
+    if (clock.nowMs() - this.#lastContactMs >= waitMs) this.#report();
   }
 
   get #namedSuccessor(): NodeId | undefined {

@@ -157,8 +157,13 @@ export class RaftNode implements AsyncDisposable {
   }
 
   /** On a leader, returns whether the member has the disk space to take over writes, according to its last report. */
+  hasFreeSpace(id: NodeId): boolean {
+    return this.#runtime.peers.hasFreeSpace(id);
+  }
+
+  /** @deprecated Use `hasFreeSpace`. */
   hasRoom(id: NodeId): boolean {
-    return this.#runtime.peers.hasRoom(id);
+    return this.hasFreeSpace(id);
   }
 
   /** Whether the group is asleep. A sleeping group sends nothing until there is activity; see `RaftNodeOptions.liveness`. */

@@ -210,14 +210,14 @@ class SharedTransport implements HostTransport, GroupServices {
   }
 
   observeConnection(id: NodeId, connection: InboundConnection): void {
-    if (!this.#closed && this.#addresses.addressOf(id) !== undefined) this.#crashes.heard(id, connection);
+    if (!this.#closed && this.#addresses.addressOf(id) !== undefined) this.#crashes.received(id, connection);
   }
 
   observeIncarnation(id: NodeId, incarnation: string): void {
     if (this.#closed || this.#addresses.addressOf(id) === undefined) return;
     const known = this.#incarnations.get(id);
     if (known !== undefined && known !== incarnation) this.liveness.restarted(id);
-    this.liveness.heard(id);
+    this.liveness.received(id);
     if (known === incarnation) return;
     this.#incarnations.set(id, incarnation);
     const peer = this.#peers.get(id);

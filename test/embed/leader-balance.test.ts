@@ -103,7 +103,7 @@ class LedGroup implements BalancedGroup {
     return { commit: 5n, firstIndex: 3n, transferringTo, progress };
   }
 
-  hasRoom(): boolean {
+  hasFreeSpace(): boolean {
     return this.obstacle !== "full";
   }
 

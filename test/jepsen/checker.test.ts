@@ -30,7 +30,7 @@ function sound(): Record {
   record.watches.push(watch("first", HISTORY), watch("second", HISTORY));
   HISTORY.forEach(([key, value], at) => {
     const begun = record.point();
-    record.call(key, { operation: { kind: "write", value }, begun, ended: record.point(), who: "client" });
+    record.call(key, { operation: { kind: "write", value }, begun, ended: record.point(), client: "client" });
     record.acknowledged.push({ key, value, revision: BigInt(at + 1) });
   });
   return record;
@@ -48,7 +48,7 @@ test("detects a stale read", () => {
   const record = sound();
   const begun = record.point();
   const operation = { kind: "read", saw: "one" } as const;
-  record.call("register/a", { operation, begun, ended: record.point(), who: "late" });
+  record.call("register/a", { operation, begun, ended: record.point(), client: "late" });
   expect(problemsOf(record)).toContain("the calls on register/a are not linearizable");
 });
 

@@ -52,7 +52,7 @@ export async function workOnRegisters(
     const begun = record.point();
     const response = await client.read(key, random.chance(0.4));
     const operation: Operation = { kind: "read", saw: response.value };
-    record.call(key, { operation, begun, ended: record.point(), who: name });
+    record.call(key, { operation, begun, ended: record.point(), client: name });
     known.set(key, response);
     record.count(`${client.kind} read`);
   };
@@ -68,7 +68,12 @@ export async function workOnRegisters(
         : { kind: "compareAndSet", expected: before.value, value, succeeded };
     try {
       const written = await client.write(key, value, before?.modRevision);
-      record.call(key, { operation: operation(!written.refused), begun, ended: record.point(), who: name });
+      record.call(key, {
+        operation: operation(!written.refused),
+        begun,
+        ended: record.point(),
+        client: name,
+      });
       record.count(`${client.kind} ${written.refused ? "refused" : "write"}`);
       if (written.refused) known.delete(key);
       else known.set(key, { value, modRevision: written.modRevision });
@@ -78,7 +83,7 @@ export async function workOnRegisters(
     } catch (error) {
       known.delete(key);
       if (conclusionFrom(error) === "unknown") {
-        record.call(key, { operation: operation(undefined), begun, ended: undefined, who: name });
+        record.call(key, { operation: operation(undefined), begun, ended: undefined, client: name });
       }
       throw error;
     }

@@ -58,12 +58,12 @@ export class History {
   }
 
   begin(key: string, call: HistoryCall): void {
-    this.#open.set(call.who, { key, call });
+    this.#open.set(call.client, { key, call });
   }
 
   /** Ends the client's open write, which is either recorded separately or certain not to have been applied. */
-  end(who: string): void {
-    this.#open.delete(who);
+  end(client: string): void {
+    this.#open.delete(client);
   }
 
   /** Records the writes that are still in flight as calls with an unknown outcome. */
@@ -246,7 +246,7 @@ export class Client {
     const data = register.encode({ value, writeId, ifModRevision: expected?.modRevision });
     const begun = this.history.point();
     const operation = operationOf(value, expected, undefined);
-    this.history.begin(register.name, { operation, begun, ended: undefined, who: this.name });
+    this.history.begin(register.name, { operation, begun, ended: undefined, client: this.name });
     let mayBeApplied = false;
     for (let attempt = 0; attempt < ATTEMPTS; attempt += 1) {
       const host = this.#choose();
@@ -343,7 +343,7 @@ export class Client {
 
   #remember(key: string, operation: Operation, begun: number, hasEnded: boolean): void {
     const ended = hasEnded ? this.history.point() : undefined;
-    this.history.add(key, { operation, begun, ended, who: this.name });
+    this.history.add(key, { operation, begun, ended, client: this.name });
 
     this.history.count(hasEnded ? operation.kind : "unknown");
   }

@@ -207,7 +207,7 @@ export class Group {
     for (const register of registersOf(world.swarm)) {
       const { value } = register.read((key) => machine.get(key));
       const [begun, ended] = [history.point(), history.point()];
-      history.add(register.name, { operation: { kind: "write", value }, begun, ended, who: "backup" });
+      history.add(register.name, { operation: { kind: "write", value }, begun, ended, client: "backup" });
     }
   }
 

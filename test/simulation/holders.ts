@@ -34,15 +34,15 @@ export class LockClaims {
   #untilMs = 0;
 
   /** @returns the other holder, if there is one */
-  enter(who: string, nowMs: number, untilMs: number): string | undefined {
-    if (this.#holder !== undefined && this.#holder !== who && nowMs < this.#untilMs) return this.#holder;
-    this.#holder = who;
+  enter(holder: string, nowMs: number, untilMs: number): string | undefined {
+    if (this.#holder !== undefined && this.#holder !== holder && nowMs < this.#untilMs) return this.#holder;
+    this.#holder = holder;
     this.#untilMs = untilMs;
     return undefined;
   }
 
-  leave(who: string): void {
-    if (this.#holder === who) this.#holder = undefined;
+  leave(holder: string): void {
+    if (this.#holder === holder) this.#holder = undefined;
   }
 }
 

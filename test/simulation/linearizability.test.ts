@@ -6,7 +6,7 @@ import { Random } from "../../src/testing/time/random.js";
 import { checkRegister, type HistoryCall, type Operation } from "./linearizability.js";
 
 function call(begun: number, ended: number | undefined, operation: Operation): HistoryCall {
-  return { begun, ended, operation, who: "client" };
+  return { begun, ended, operation, client: "client" };
 }
 
 const write = (value: string | undefined): Operation => ({ kind: "write", value });

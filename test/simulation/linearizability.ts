@@ -23,7 +23,7 @@ export interface HistoryCall {
   readonly begun: number;
   /** Undefined if the call may take effect at any time after `begun`, or never. */
   readonly ended: number | undefined;
-  readonly who: string;
+  readonly client: string;
 }
 
 export type Verdict =
@@ -277,8 +277,8 @@ function after(operation: Operation, value: string | undefined): string | undefi
   }
 }
 
-export function describeCall({ operation, begun, ended, who }: HistoryCall): string {
-  const when = `[${begun}, ${ended ?? "?"}] ${who}`;
+export function describeCall({ operation, begun, ended, client }: HistoryCall): string {
+  const when = `[${begun}, ${ended ?? "?"}] ${client}`;
   switch (operation.kind) {
     case "read":
       return `${when} read ${operation.saw}`;

@@ -226,7 +226,7 @@ export const MUTANTS: readonly Mutant[] = [
     why: "raft-rs, etcd-io/etcd#20418: a late response confirms a later read",
     find: "this.#counter += 1;",
     replace: "this.#counter = 1;",
-    theme: "late answers",
+    theme: "late responses",
   },
   {
     name: "leader lease never expires",

@@ -183,7 +183,7 @@ const DIRECTED_THEMES = {
     raft: { skipBcastCommit: true },
   },
   // Read responses that arrive after the reader has timed out and retried.
-  "late answers": {
+  "late responses": {
     faults: ["lateResponses"],
     needs: {
       voters: 3,

@@ -26,7 +26,7 @@ function fixture(): Fixture {
   });
   const connect = (id: NodeId): (() => void) => {
     const listeners: (() => void)[] = [];
-    detector.heard(id, { onClose: (listener) => listeners.push(listener) });
+    detector.received(id, { onClose: (listener) => listeners.push(listener) });
     return () => listeners.pop()?.();
   };
   return { clock, detector, probed, reported, connect };
@@ -51,7 +51,7 @@ test("refusals do not count where inbound connections cannot be observed", () =>
   const { detector } = fixture();
   detector.refused(2n);
   expect(detector.isDown(2n)).toBe(false);
-  detector.heard(2n, {});
+  detector.received(2n, {});
   detector.refused(2n);
   expect(detector.isDown(2n)).toBe(false);
 });

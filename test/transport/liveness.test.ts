@@ -27,7 +27,7 @@ function setUp() {
     },
   });
   clock.every(250, () => {
-    if (peer.sends) liveness.heard(2n);
+    if (peer.sends) liveness.received(2n);
   });
   const watch = () =>
     liveness.watch((id, isAlive) => notifications.push(`${id} ${isAlive ? "alive" : "lost"}`));
@@ -72,7 +72,7 @@ describe("a peer process", () => {
     watch();
     await clock.advance(1_010);
     const { asked } = peer;
-    liveness.heard(2n);
+    liveness.received(2n);
     liveness.failed(2n, "refused");
     liveness.disconnected(2n);
     expect(peer.asked).toBe(asked);
@@ -162,7 +162,7 @@ describe("a peer process", () => {
     liveness.failed(2n, "deadline");
     const { asked } = peer;
     peer.responds = true;
-    liveness.heard(2n);
+    liveness.received(2n);
     expect(peer.asked).toBe(asked + 1);
     await clock.advance(10);
     expect(notifications).toEqual(["2 alive", "2 lost", "2 alive"]);
@@ -194,10 +194,10 @@ describe("a peer process", () => {
     watch();
     await clock.advance(1_010);
     peer.sends = false;
-    liveness.heard(2n);
+    liveness.received(2n);
     await clock.advance(1_000);
     // This is due together with the fifth tick, which runs first.
-    clock.after(250, () => liveness.heard(2n));
+    clock.after(250, () => liveness.received(2n));
     await clock.stall(250);
     await clock.advance(10);
     expect(notifications).toEqual(["2 alive"]);
@@ -464,7 +464,7 @@ describe("random events with two peers", () => {
   const often = <T>(weight: number, arbitrary: fc.Arbitrary<T>) => ({ weight, arbitrary });
   const step = fc.oneof(
     often(5, fc.record({ does: fc.constant("tick" as const) })),
-    often(4, fc.record({ does: fc.constant("heard" as const), id })),
+    often(4, fc.record({ does: fc.constant("received" as const), id })),
     often(4, fc.record({ does: fc.constant("responded" as const), id })),
     often(3, fc.record({ does: fc.constant("failed" as const), id, failure: fc.constantFrom(...failures) })),
     often(
@@ -477,7 +477,7 @@ describe("random events with two peers", () => {
     often(1, fc.record({ does: fc.constant("members" as const), ids: fc.subarray([2n, 3n]) })),
     often(1, fc.record({ does: fc.constant("watch" as const) })),
   );
-  type Observation = "tick" | "heard" | "responded" | "refused";
+  type Observation = "tick" | "received" | "responded" | "refused";
 
   /** Returns whether both directions worked within the last four ticks, with no refused connection since the last response. */
   function expectedAlive(history: readonly Observation[] = []): boolean {
@@ -486,7 +486,7 @@ describe("random events with two peers", () => {
       return at >= 0 && history.slice(at).filter((each) => each === "tick").length <= 4;
     };
     const isRefused = history.lastIndexOf("refused") > history.lastIndexOf("responded");
-    return isRecent("heard") && isRecent("responded") && !isRefused;
+    return isRecent("received") && isRecent("responded") && !isRefused;
   }
 
   it("peers are alive while both directions work, and are probed when idle", async () => {
@@ -538,7 +538,7 @@ describe("random events with two peers", () => {
           if (sign === "responded" || action.does === "failed") inFlight.delete(id);
           if (sign === "disconnected" && expectedAlive(history)) inFlight.delete(id);
           if (sign === "sent" && history !== undefined) sent.add(id);
-          if (sign === "heard" || sign === "responded" || sign === "refused") history?.push(sign);
+          if (sign === "received" || sign === "responded" || sign === "refused") history?.push(sign);
           if (action.does === "failed") liveness.failed(id, action.failure);
           else liveness[action.does](id);
         }

@@ -64,11 +64,11 @@ export class LocalCluster {
     return Promise.all(this.#nodes.map((running) => this.#viewOf(running)));
   }
 
-  /** Calls `tell` for every node that ends unexpectedly. */
-  onUnexpectedExit(tell: (node: ClusterNode, how: string, logFile: string) => void): void {
+  /** Calls `notify` for every node that ends unexpectedly. */
+  onUnexpectedExit(notify: (node: ClusterNode, how: string, logFile: string) => void): void {
     for (const { node, process } of this.#nodes) {
       void process.exited.then((report) => {
-        if (process.diedUnexpectedly) tell(node, describeExit(report), process.logFile);
+        if (process.diedUnexpectedly) notify(node, describeExit(report), process.logFile);
       });
     }
   }

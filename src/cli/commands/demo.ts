@@ -36,9 +36,9 @@ export function demoCommand(output: Output): Command {
       const signals = listenForStop();
       const over = AbortSignal.any([signals.first, AbortSignal.timeout(TIME_LIMIT_MS)]);
       // With --json, stdout contains only the summary.
-      const tell = (text: string) => (options.json ? output.note(text) : output.line(text));
+      const report = (text: string) => (options.json ? output.note(text) : output.line(text));
       try {
-        const summary = await runDemo(records, tell, over);
+        const summary = await runDemo(records, report, over);
         output.line(
           options.json
             ? toJsonLine(summary)

@@ -66,7 +66,7 @@ export function lockCommand(output: Output, end: (status: number) => void): Comm
           const isLate = !signals.first.aborted;
           if (isLate && waitMs !== 0) await requireHolder(client, name);
           end(isLate ? ExitStatus.refused : signals.exitStatus);
-          output.note(`${name}: not locked: ${isLate ? "another client holds it" : "given up"}`);
+          output.note(`${name}: not locked: ${isLate ? "another client holds it" : "cancelled"}`);
           return;
         }
         const { key, revision } = lock;

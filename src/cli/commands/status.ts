@@ -82,13 +82,13 @@ async function watch(
   const unread = new AbortController();
   const signal = AbortSignal.any([stop.first, unread.signal]);
   const width = Math.max(...responses.map(({ endpoint }) => endpoint.length));
-  const tell = (response: NodeResponse): void => {
+  const notify = (response: NodeResponse): void => {
     output.line(options.json === true ? nodeJson(response) : nodeLine(response, width));
     output.drained?.().catch((error: unknown) => unread.abort(error));
   };
   try {
     await withClient(options, (client) =>
-      Promise.all(responses.map(({ endpoint }) => watchNode(client, endpoint, options, signal, tell))),
+      Promise.all(responses.map(({ endpoint }) => watchNode(client, endpoint, options, signal, notify))),
     );
     unread.signal.throwIfAborted();
   } finally {
@@ -101,7 +101,7 @@ async function watchNode(
   endpoint: string,
   { intervalMs }: StatusOptions,
   signal: AbortSignal,
-  tell: (response: NodeResponse) => void,
+  notify: (response: NodeResponse) => void,
 ): Promise<void> {
   let isSilent = false;
   while (!signal.aborted) {
@@ -109,7 +109,7 @@ async function watchNode(
     try {
       for await (const metrics of client.watchMetrics(endpoint, { intervalMs, signal })) {
         isSilent = false;
-        tell({ endpoint, metrics });
+        notify({ endpoint, metrics });
       }
     } catch (error) {
       const known = toCommandError(error);
@@ -117,7 +117,7 @@ async function watchNode(
     }
     if (signal.aborted) return;
     // Report an outage once. The next line appears when the node responds again.
-    if (!isSilent) tell({ endpoint, problem });
+    if (!isSilent) notify({ endpoint, problem });
     isSilent = true;
     await delay(systemClock, RETRY_MS, signal);
   }

@@ -30,21 +30,21 @@ const RETRY_PAUSE_MS = 25;
 
 /**
  * Runs the demo.
- * @param tell receives progress messages
+ * @param report receives progress messages
  * @param signal aborts the demo, which counts as a failure
  * @throws CommandError if a step fails, after all processes have exited and all files are removed
  */
 export async function runDemo(
   records: readonly DemoRecord[],
-  tell: (line: string) => void,
+  report: (line: string) => void,
   signal: AbortSignal,
 ): Promise<DemoSummary> {
   const cluster = await DemoCluster.prepare(ADDED_NODE, INITIAL_NODES);
   const client = clientOf(cluster, cluster.ids);
   try {
-    return await new Demo(cluster, client, records, tell, signal).run();
+    return await new Demo(cluster, client, records, report, signal).run();
   } catch (error) {
-    if (!signal.aborted) for (const line of cluster.lastLogLines()) tell(line);
+    if (!signal.aborted) for (const line of cluster.lastLogLines()) report(line);
     throw error;
   } finally {
     await client.close();
@@ -63,7 +63,7 @@ class Demo {
   readonly #cluster: DemoCluster;
   readonly #client: PlacementClient;
   readonly #records: readonly DemoRecord[];
-  readonly #tell: (line: string) => void;
+  readonly #report: (line: string) => void;
   readonly #signal: AbortSignal;
   readonly #acknowledged = new Set<DemoRecord>();
   readonly #startedAtMs = performance.now();
@@ -72,13 +72,13 @@ class Demo {
     cluster: DemoCluster,
     client: PlacementClient,
     records: readonly DemoRecord[],
-    tell: (line: string) => void,
+    report: (line: string) => void,
     signal: AbortSignal,
   ) {
     this.#cluster = cluster;
     this.#client = client;
     this.#records = records;
-    this.#tell = tell;
+    this.#report = report;
     this.#signal = signal;
   }
 
@@ -287,7 +287,7 @@ class Demo {
 
   #log(what: string): void {
     const seconds = ((performance.now() - this.#startedAtMs) / 1000).toFixed(1).padStart(5);
-    this.#tell(`${seconds} s  ${what}`);
+    this.#report(`${seconds} s  ${what}`);
   }
 }
 

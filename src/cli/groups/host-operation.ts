@@ -176,11 +176,11 @@ function nodesOf(ids: readonly NodeId[]): string {
 
 function removalAdvice({ removed, keptGroups }: HostOperationResult): string {
   const subject = removed.length === 1 ? nodesOf(removed) : `each of ${nodesOf(removed)}`;
-  const who = removed.length === 1 ? "it" : "at least one";
+  const holder = removed.length === 1 ? "it" : "at least one";
   if (keptGroups === undefined)
-    return `${subject} is removed from all known groups, but keep its folder: ${who} did not respond, and may hold the only copy of other groups`;
+    return `${subject} is removed from all known groups, but keep its folder: ${holder} did not respond, and may hold the only copy of other groups`;
   if (keptGroups.length === 0) return `${subject} is removed from all groups: stop it, and delete its folder`;
-  return `${subject} is removed, but keep its folder: ${who} still holds data of ${groupsNamed(keptGroups)}, which may be the only copy`;
+  return `${subject} is removed, but keep its folder: ${holder} still holds data of ${groupsNamed(keptGroups)}, which may be the only copy`;
 }
 
 function named(groups: readonly { readonly group: GroupId }[]): string {

@@ -66,7 +66,7 @@ export class HostIdentities {
   allOpen(): void {
     const before = this.#knownBefore;
     this.#knownBefore = [];
-    if (this.#count(before, -1)) this.#tell();
+    if (this.#count(before, -1)) this.#publishMembers();
   }
 
   /** Records the current members of a group. */
@@ -75,7 +75,7 @@ export class HostIdentities {
     this.#groups.set(id, { membership, durableTerm });
     const joined = this.#count(memberIds(membership), 1);
     const left = before !== undefined && this.#count(memberIds(before.membership), -1);
-    if (joined || left || id === 0n) this.#tell();
+    if (joined || left || id === 0n) this.#publishMembers();
   }
 
   /** Forgets a group that was closed. Its members stay known until the next membership update. */
@@ -99,7 +99,7 @@ export class HostIdentities {
     await Promise.all([this.epoch.idle(), this.#identities.close()]);
   }
 
-  #tell(): void {
+  #publishMembers(): void {
     const confState = create(ConfStateSchema, { voters: [...this.#groupsOf.keys()] });
     const index = this.#groups.get(0n)?.membership.index ?? 0n;
     this.#identities.adopt(membershipOf(confState, index, new Map()));

@@ -41,10 +41,10 @@ export class ApplyHandler implements ApplyObserver {
     requests.reads.membershipChanged();
     requests.confChanges.membershipChanged();
     metrics.count("membershipChanges");
-    const told = { index: membership.index, voters: membership.voters.map(String) };
+    const fields = { index: membership.index, voters: membership.voters.map(String) };
     if (removed)
-      logger.warn(told, "this node was removed from its group: stop it, unless it has other groups");
-    else logger.info(told, "the membership has changed");
+      logger.warn(fields, "this node was removed from its group: stop it, unless it has other groups");
+    else logger.info(fields, "the membership has changed");
     events.emit("membership", { membership, removed });
     const { role, term } = this.context;
     if (role !== roleBefore) events.emit("role", { role, term });

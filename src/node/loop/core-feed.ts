@@ -20,7 +20,7 @@ export interface CoreFeedParts {
   readonly node: RawNode;
   readonly inbox: Inbox;
   readonly gate: MessageGate;
-  readonly failover: Pick<Failover, "check" | "heard">;
+  readonly failover: Pick<Failover, "check" | "received">;
   readonly loop: Pick<ReadyLoop, "received">;
   readonly ticker: Ticker;
   readonly requests: Requests;
@@ -59,8 +59,8 @@ export class CoreFeed {
       const accepted = gate.accepts(message) && node.step(message).accepted;
       if (!accepted) this.context.metrics.count("messagesDropped");
       if (message.snapshot !== undefined) releaseUnlessAccepted(message, node.snap(), snapshots);
-      failover.heard(message);
-      sleep?.heard(message);
+      failover.received(message);
+      sleep?.received(message);
     }
     if (inbox.size > 0) this.context.wake();
   }

@@ -110,7 +110,7 @@ export class Peers {
   }
 
   /** False if the peer has reported to this leader that its log is out of space. */
-  hasRoom(id: NodeId): boolean {
+  hasFreeSpace(id: NodeId): boolean {
     return this.#outOfSpace?.has(id) !== true;
   }
 

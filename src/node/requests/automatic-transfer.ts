@@ -23,7 +23,7 @@ export interface AutomaticTransferContext extends Pick<NodeContext, "clock" | "i
   readonly isAsleep: boolean;
   readonly ledForMs: number;
   readonly options: { readonly id: NodeId };
-  readonly peers: Pick<Peers, "hasRoom" | "isActive" | "membership">;
+  readonly peers: Pick<Peers, "hasFreeSpace" | "isActive" | "membership">;
   readonly settings: Pick<NodeSettings, "electionTimeoutMs">;
   coreStatus(): Status;
 }
@@ -47,7 +47,7 @@ export class AutomaticTransfer {
     if (reason === "logWriteHangs" && !hasQuorumWithout(options.id, peers)) return;
     const { progress = [], firstIndex } = this.context.coreStatus();
     const eligible = progress.filter(
-      (peer) => canTakeOver(peer, firstIndex) && peers.isActive(peer.id) && peers.hasRoom(peer.id),
+      (peer) => canTakeOver(peer, firstIndex) && peers.isActive(peer.id) && peers.hasFreeSpace(peer.id),
     );
     const to = mostUpToDate({ progress: eligible, firstIndex }, options.id, peers);
     if (to === undefined) return;

@@ -41,13 +41,13 @@ export function tooManyWaiting(count: number, what: string): RaftNodeError {
 }
 
 export function noSpace(space: "full" | "exhausted"): RaftNodeError {
-  const who =
+  const affected =
     space === "full"
       ? "new commands are refused"
       : "even deletes are refused, because the reserve is used up";
   return new RaftNodeError(
     "noSpace",
-    `the leader is running out of space for its log: ${who}; free disk space or raise the quota of the log`,
+    `the leader is running out of space for its log: ${affected}; free disk space or raise the quota of the log`,
   );
 }
 

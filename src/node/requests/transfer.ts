@@ -112,12 +112,12 @@ export function canTakeOver(
 export function mostUpToDate(
   { progress = [], firstIndex }: Pick<Status, "progress" | "firstIndex">,
   leader: NodeId,
-  peers: Pick<Peers, "isActive" | "hasRoom">,
+  peers: Pick<Peers, "isActive" | "hasFreeSpace">,
 ): NodeId | undefined {
   const better = (a: ProgressStatus, b: ProgressStatus) => {
     if (peers.isActive(a.id) !== peers.isActive(b.id)) return peers.isActive(a.id);
     if (canTakeOver(a, firstIndex) !== canTakeOver(b, firstIndex)) return canTakeOver(a, firstIndex);
-    if (peers.hasRoom(a.id) !== peers.hasRoom(b.id)) return peers.hasRoom(a.id);
+    if (peers.hasFreeSpace(a.id) !== peers.hasFreeSpace(b.id)) return peers.hasFreeSpace(a.id);
     return a.matched > b.matched;
   };
   let best: ProgressStatus | undefined;
@@ -131,7 +131,7 @@ export function mostUpToDate(
 export interface TransferContext extends Pick<NodeContext, "isLeader" | "leaderId"> {
   readonly events: Pick<EventHub, "emit">;
   readonly options: { readonly id: NodeId };
-  readonly peers: Pick<Peers, "hasRoom" | "isActive" | "membership">;
+  readonly peers: Pick<Peers, "hasFreeSpace" | "isActive" | "membership">;
   readonly requests: { readonly transfers: Transfers };
   coreStatus(): Status;
 }

@@ -74,7 +74,7 @@ export class Sleep {
   }
 
   /** Must be called after the core has stepped a peer's message. */
-  heard(message: Message): void {
+  received(message: Message): void {
     const { raft } = this.parts.node;
     const isOfTerm = message.term === raft.term;
     if (isOfTerm && message.msgType === MessageType.MsgHeartbeatResponse && this.#handleResponse(message))

@@ -176,12 +176,12 @@ export class EtcdQueue {
   /** Streams the holder, now and whenever it or its value changes. Nothing is sent while there is no holder. */
   holders(name: Uint8Array, context: HandlerContext): AsyncIterable<LeaderResponse> {
     const follow = async function* (this: EtcdQueue, signal: AbortSignal) {
-      let told = 0n;
+      let sentRevision = 0n;
       while (!signal.aborted) {
         const { kv, header } = await this.holder(name, context);
-        if (kv !== undefined && kv.modRevision !== told) {
+        if (kv !== undefined && kv.modRevision !== sentRevision) {
           yield create(LeaderResponseSchema, { kv, ...(header && { header }) });
-          told = kv.modRevision;
+          sentRevision = kv.modRevision;
         }
         const { key, rangeEnd } = this.#below(name, RangeRequest_SortOrder.NONE);
         await this.#changed(etcdSpan(key, rangeEnd), (header?.revision ?? 0n) + 1n, signal, () => true);

@@ -261,7 +261,6 @@ export class AccessControl {
   /** @param caller set at the start of a call, but not when an open stream is ended */
   #toClientError(refusal: ServiceError | RaftNodeError, { method }: Resource, caller?: Caller): ConnectError {
     const isRead = method?.idempotency === MethodOptions_IdempotencyLevel.NO_SIDE_EFFECTS;
-
     const error = toConnectError(refusal, isRead ? "read" : "write", NO_LEADER);
     const { translateError } = this.#options;
     if (method === undefined || translateError === undefined) return error;

@@ -165,13 +165,13 @@ export class LeaderCalls {
    * before this call; with `forwarding: "refuse"`, only the leader serves such reads. A node that is not a member serves no
    * reads, because it receives no updates.
    */
-  read<T>(context: HandlerContext, level: ReadLevel, answer: () => T | Promise<T>): Promise<T> {
+  read<T>(context: HandlerContext, level: ReadLevel, readState: () => T | Promise<T>): Promise<T> {
     this.#lastUsedMs = this.#clock.nowMs();
     const requireSameRules = this.#rules?.hold();
     return this.#serve("read", context, (budget) => {
       const respond = (): T | Promise<T> => {
         requireSameRules?.();
-        return answer();
+        return readState();
       };
       return this.#confirmRead(budget, level)?.then(respond) ?? respond();
     });

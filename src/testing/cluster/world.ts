@@ -38,9 +38,9 @@ export class World {
     return START_TIME_MS + Math.floor(this.time.nowMs);
   }
 
-  note(who: string, what: string): void {
+  note(source: string, event: string): void {
     this.trace.at(this.time.nowMs);
-    this.trace.add(who, what);
+    this.trace.add(source, event);
   }
 
   /** Advances the time until `work` has settled, and returns its result. */

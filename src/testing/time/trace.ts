@@ -14,8 +14,8 @@ export class Trace {
     this.#nowMs = nowMs;
   }
 
-  add(who: string, what: string): void {
-    const line = `${this.#nowMs.toFixed(3).padStart(10)}  ${who.padEnd(9)} ${what}`;
+  add(source: string, event: string): void {
+    const line = `${this.#nowMs.toFixed(3).padStart(10)}  ${source.padEnd(9)} ${event}`;
     this.#hash.update(line);
     this.#lines += 1;
     this.#kept.push(line);

@@ -66,7 +66,7 @@ export class CrashDetector {
   }
 
   /** Records that a request from the peer has arrived on this connection. */
-  heard(id: NodeId, connection: InboundConnection): void {
+  received(id: NodeId, connection: InboundConnection): void {
     this.#seesInbound = true;
     const peer = this.#stateOf(id);
     peer.refusedMs = undefined;

@@ -80,7 +80,7 @@ export class ProcessLiveness implements PeerLiveness {
   }
 
   /** Records that a request from the peer has arrived. */
-  heard(id: NodeId): void {
+  received(id: NodeId): void {
     const peer = this.#peers.get(id);
     if (peer === undefined) return;
     peer.ticksSinceRequest = 0;

@@ -149,7 +149,7 @@ test.each([[[]], [["--wait-ms", "60000"]]])(
     expect(await lock(...options)).toEqual({
       status: 128 + 1,
       lines: [],
-      notes: `${WAITING}\njobs: not locked: given up`,
+      notes: `${WAITING}\njobs: not locked: cancelled`,
     });
     expect(steps).toEqual(["released"]);
     expect(performance.now()).toBeLessThan(1_000);

@@ -284,8 +284,8 @@ describe("a group's lifecycle", () => {
     });
     const { host } = await start(one);
     const group = await host.createGroup({ id: 7, members: [one, two] });
-    const noRoom = "rejected a new group from a peer: the disk is full";
-    await expect.poll(() => warnings).toContain(noRoom);
+    const diskFull = "rejected a new group from a peer: the disk is full";
+    await expect.poll(() => warnings).toContain(diskFull);
     expect(full.host.groups()).toEqual([]);
     freeBytes = 2 ** 40;
     expect((await group.write("there is")).result.toString()).toBe("there is");

@@ -162,20 +162,20 @@ test("reports from a node before it joins or rejoins are ignored", () => {
       peers.spaceReported(id, false);
     }
   };
-  const known = (id: bigint) => ({ id, isActive: peers.isActive(id), hasRoom: peers.hasRoom(id) });
+  const known = (id: bigint) => ({ id, isActive: peers.isActive(id), hasFreeSpace: peers.hasFreeSpace(id) });
   hear();
-  expect(known(3n)).toEqual({ id: 3n, isActive: true, hasRoom: false });
+  expect(known(3n)).toEqual({ id: 3n, isActive: true, hasFreeSpace: false });
   peers.adopt(named([1n, 2n], 2n));
   hear();
   peers.adopt(named([1n, 2n, 3n, 9n], 3n));
   expect([known(3n), known(9n)]).toEqual([
-    { id: 3n, isActive: false, hasRoom: true },
-    { id: 9n, isActive: false, hasRoom: true },
+    { id: 3n, isActive: false, hasFreeSpace: true },
+    { id: 9n, isActive: false, hasFreeSpace: true },
   ]);
   hear();
   expect([known(3n), known(9n)]).toEqual([
-    { id: 3n, isActive: true, hasRoom: false },
-    { id: 9n, isActive: true, hasRoom: false },
+    { id: 3n, isActive: true, hasFreeSpace: false },
+    { id: 9n, isActive: true, hasFreeSpace: false },
   ]);
   peers.close();
 });

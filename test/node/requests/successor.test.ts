@@ -28,7 +28,7 @@ function chosen(...candidates: readonly Candidate[]): bigint | undefined {
   const others = candidates.map((candidate, nth) => progressOf({ ...candidate, id: BigInt(nth + 2) }));
   return mostUpToDate({ progress: [self, ...others, learner], firstIndex: 5n }, 1n, {
     isActive: (id) => at(id)?.isSilent !== true,
-    hasRoom: (id) => at(id)?.isFull !== true,
+    hasFreeSpace: (id) => at(id)?.isFull !== true,
   });
 }
 

@@ -202,7 +202,7 @@ test("a node that has handed over is not a transfer target until it leads again"
     await group.clock.advance(2 * TICK_MS);
   }
   expect(group.leader()).toBe(far);
-  const eligible = () => [near.id, leader.id].filter((id) => far.node.hasRoom(id));
+  const eligible = () => [near.id, leader.id].filter((id) => far.node.hasFreeSpace(id));
   expect(eligible(), "eligible targets").toEqual([]);
   for (const [from, to] of [
     [far, leader],

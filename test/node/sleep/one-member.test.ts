@@ -70,8 +70,8 @@ class Member {
 
   hear(message: Message): void {
     this.core.node.step(message);
-    this.failover.heard(message);
-    this.sleep.heard(message);
+    this.failover.received(message);
+    this.sleep.received(message);
     this.core.settle();
   }
 

@@ -112,7 +112,7 @@ test("signals, watches and routing retain no finished calls, listeners or groups
   });
   const stopWatching = liveness.watch(() => undefined);
   await clock.advance(1);
-  liveness.heard(2n);
+  liveness.received(2n);
   const groups = new Map<bigint, Routes>();
   /** The listeners on a caller that stays connected. */
   const ofCaller = new Set<() => void>();

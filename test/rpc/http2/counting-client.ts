@@ -226,10 +226,10 @@ export class CountingClient {
     else if (type === Type.rstStream) {
       must(stream.resetCode === undefined, "a stream is reset once");
       stream.resetCode = payload.readUInt32BE();
-    } else this.#readAnswer(stream, type, flags, payload);
+    } else this.#readResponse(stream, type, flags, payload);
   }
 
-  #readAnswer(stream: ClientStream, type: number, flags: number, payload: Buffer): void {
+  #readResponse(stream: ClientStream, type: number, flags: number, payload: Buffer): void {
     must(!stream.hasResponse && stream.resetCode === undefined, "no frame follows the end of a response");
     if (type === Type.data) {
       const { respondedBytes, responseFields } = stream;

@@ -133,7 +133,7 @@ class Part {
         ? { kind: "write", value }
         : { kind: "compareAndSet", expected: expected.value, value, succeeded };
     const begun = history.point();
-    history.begin(key, { operation: operation(), begun, ended: undefined, who: this.name });
+    history.begin(key, { operation: operation(), begun, ended: undefined, client: this.name });
     const response = await this.#call(
       value === undefined ? "delete" : "set",
       value === undefined
@@ -215,7 +215,7 @@ class Part {
   #remember(key: string, operation: Operation, begun: number, hasEnded: boolean): void {
     const { history } = this.shared;
     const ended = hasEnded ? history.point() : undefined;
-    history.add(key, { operation, begun, ended, who: this.name });
+    history.add(key, { operation, begun, ended, client: this.name });
     history.count(hasEnded ? operation.kind : "unknown");
   }
 

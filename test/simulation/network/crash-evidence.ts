@@ -54,12 +54,12 @@ export class CrashEvidence {
   }
 
   /** Must be called within the process of `to`, before its node gets the messages. */
-  heard(from: NodeId, to: NodeId): void {
+  received(from: NodeId, to: NodeId): void {
     const observer = this.#observers.get(to);
     if (observer === undefined) return;
     const connection = observer.inbound.get(from) ?? new Connection();
     observer.inbound.set(from, connection);
-    observer.detector.heard(from, connection);
+    observer.detector.received(from, connection);
   }
 
   #close(from: NodeId, to: NodeId): void {

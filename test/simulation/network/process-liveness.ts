@@ -74,6 +74,6 @@ export class MachineLiveness implements PeerLiveness {
     if (run < known) return;
     this.#runs.set(from, run);
     if (run > known) this.#liveness.restarted(from);
-    this.#liveness.heard(from);
+    this.#liveness.received(from);
   }
 }

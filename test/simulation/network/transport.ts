@@ -199,7 +199,7 @@ export class Wiring {
       return new TransportError("refused", "connection refused");
     }
     if (!listensTo(to, from, identityHeader)) return new TransportError("rejected", "not admitted");
-    this.#crashes.heard(from, to.inbox.id);
+    this.#crashes.received(from, to.inbox.id);
     const { message: encoded } = fromBinary(SendRaftMessageRequestSchema, body);
     const messages = encoded.map((bytes) => decodeMessage(bytes, { self: to.inbox.id, sender: from }));
     for (const message of messages) this.network.note(from, to.inbox.id, describeMessage(message));
@@ -229,7 +229,7 @@ export class Wiring {
         if (to === undefined) return unreachable();
         this.network.scheduler.soon(to.process, () => {
           if (this.#stations.get(toId) !== to || !listensTo(to, fromId, identityHeader)) return;
-          this.#crashes.heard(fromId, toId);
+          this.#crashes.received(fromId, toId);
           const arrived = decodeMessage(copy, { self: toId, sender: fromId });
           this.network.note(fromId, toId, describeMessage(arrived));
           try {

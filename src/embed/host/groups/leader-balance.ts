@@ -18,7 +18,7 @@ export interface BalancedNode {
   status(): Pick<NodeStatus, "commit" | "firstIndex" | "transferringTo"> & {
     readonly progress: readonly Pick<ProgressStatus, "id" | "state" | "matched" | "committedIndex">[];
   };
-  hasRoom(id: NodeId): boolean;
+  hasFreeSpace(id: NodeId): boolean;
   transferLeadership(to: NodeId, options: CallOptions): Promise<NodeId>;
 }
 
@@ -183,7 +183,7 @@ function isReady(node: BalancedNode, to: NodeId): boolean {
   const isCaughtUp = target !== undefined && canTakeOver(target, firstIndex) && target.matched >= commit;
   return (
     isCaughtUp &&
-    node.hasRoom(to) &&
+    node.hasFreeSpace(to) &&
     transferringTo === undefined &&
     node.membership.votersOutgoing.length === 0
   );

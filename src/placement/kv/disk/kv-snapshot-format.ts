@@ -328,7 +328,7 @@ function readMetadata(kind: MetadataKind, payload: Buffer): MetadataRecord {
 }
 
 function checkCounts(
-  who: string,
+  source: string,
   announced: Pick<KvStoreState, "recordCount" | "sessionCount" | "leaseCount">,
   found: Readonly<Record<MetadataKind | "record", bigint>>,
 ): void {
@@ -336,7 +336,7 @@ function checkCounts(
   const there = [found.record, found.session, found.lease];
   if (expected.every((count, at) => count === there[at])) return;
   const [a, b] = [expected, there].map(([r, s, l]) => `${r} records, ${s} sessions and ${l} leases`);
-  throw new KvSnapshotInvalid(`${who} announces ${a}; the snapshot holds ${b}`);
+  throw new KvSnapshotInvalid(`${source} announces ${a}; the snapshot holds ${b}`);
 }
 
 function recordFrame({ key, encoded }: PinnedRow): Buffer {
