@@ -158,6 +158,22 @@ describe("the exchange codec", () => {
     expect([...readResponse(response.finish())]).toEqual([{ id: 7, failed: false, body: new Uint8Array() }]);
   });
 
+  it("distinguishes consecutive paths that share a prefix", () => {
+    const paths = ["/a/Get", "/a/Get", "/a/GetAll", "/a/Get", "/a/Gem"];
+    const request = create(ExchangeRequestSchema, { calls: paths.map((path) => ({ path })) });
+    expect([...readRequest(toBinary(ExchangeRequestSchema, request))]).toMatchObject(
+      paths.map((path) => ({ path })),
+    );
+  });
+
+  it.each([
+    ["a part that is longer than the message", [0x0a, 3, 0x08, 1]],
+    ["a field that is longer than its part", [0x0a, 2, 0x1a, 2, 0x0a, 0]],
+  ])("rejects %s", (_, message) => {
+    for (const read of [readRequest, readResponse])
+      expect(() => read(Uint8Array.from(message)).next()).toThrow("extends beyond its message");
+  });
+
   it("limits the parts per message, however small their bodies are", () => {
     const parts = Array.from({ length: 1_100 }, () => ({ body: new Uint8Array() }));
     expect([...inMessages(parts)].map(({ length }) => length)).toEqual([512, 512, 76]);
