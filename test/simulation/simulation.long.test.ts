@@ -3,8 +3,8 @@
 import { test } from "vitest";
 import { builtSimulator, expectInvariantsHold, SEED_TIMEOUT_MS } from "./built-simulator.js";
 
-/** The first twenty seeds, plus those that once found a bug. */
-const SEEDS = [...Array.from({ length: 20 }, (_, at) => at + 1), 150, 342, 506, 102_266];
+/** The first five seeds, plus those that once found a bug. `npm run simulate` searches further. */
+const SEEDS = [1, 2, 3, 4, 5, 150, 342, 506, 102_266];
 
 const simulator = builtSimulator();
 
