@@ -54,8 +54,8 @@ const RESET_CODES: Readonly<Record<HeaderProblem, number>> = {
 };
 /** A connection that is silent for this long is probed, because its client may have vanished. */
 const IDLE_MS = 60_000;
-/** The size to which the table of streams grows before it overflows into a Map. Clients use only odd ids. */
-const STREAM_SLOTS = 1_024;
+/** The size to which the table of streams grows before it overflows into a Map. It is odd, so that odd ids use every slot. */
+const STREAM_SLOTS = 1_025;
 const PING = Buffer.alloc(8);
 const SETTING_BYTES = 6;
 const GOAWAY_BYTES = 8;
