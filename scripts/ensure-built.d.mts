@@ -1,5 +1,3 @@
 // Types of ensure-built.mjs, for test/global-setup.ts.
 
-export function ensureBuilt(options?: {
-  tolerateTypeErrors?: boolean;
-}): Promise<{ built: boolean; message: string }>;
+export function ensureBuilt(): Promise<{ built: boolean; message: string }>;

@@ -21,12 +21,11 @@ const LOCK_POLL_MS = 100;
 const LOCK_WAIT_MS = 120_000;
 
 /**
- * @param {{ tolerateTypeErrors?: boolean }} [options] `tolerateTypeErrors` uses the compiler's output despite type errors, and
- *   reports them. This lets tests run in the middle of a change.
+ * Types are not checked, which halves the time and lets tests run in the middle of a change. `npm run check` checks them.
  * @returns {Promise<{ built: boolean, message: string }>} whether a build ran, and a one-line summary
  * @throws Error with the compiler's output if the build fails
  */
-export async function ensureBuilt({ tolerateTypeErrors = false } = {}) {
+export async function ensureBuilt() {
   if (!existsSync(compiler)) {
     throw new Error("The dependencies are not installed: run `npm ci` first.");
   }
@@ -35,22 +34,20 @@ export async function ensureBuilt({ tolerateTypeErrors = false } = {}) {
   try {
     // The process that held the lock may have just built the same sources.
     if (isFresh()) return { built: false, message: "dist/ is up to date" };
-    return await build(tolerateTypeErrors);
+    return await build();
   } finally {
     release();
   }
 }
 
-async function build(tolerateTypeErrors) {
+async function build() {
   const startedAt = performance.now();
   const fingerprint = sourceFingerprint();
-  const result = spawnSync(process.execPath, [compiler, "-p", "tsconfig.build.json"], {
+  const result = spawnSync(process.execPath, [compiler, "-p", "tsconfig.build.json", "--noCheck"], {
     cwd: root,
     encoding: "utf8",
   });
-  const words = `${result.stdout ?? ""}${result.stderr ?? ""}`.trim();
-  const failed = result.status !== 0;
-  if (failed && !tolerateTypeErrors) throw new Error(`The build failed:\n${words}`);
+  if (result.status !== 0) throw new Error(`The build failed:\n${result.stdout ?? ""}${result.stderr ?? ""}`);
   removeOutputsWithoutSource();
   mkdirSync(distDir, { recursive: true });
   await writeCommonJs(root);
@@ -58,8 +55,7 @@ async function build(tolerateTypeErrors) {
   await bundleCommand(root);
   writeFileSync(stampFile, fingerprint);
   const seconds = ((performance.now() - startedAt) / 1000).toFixed(1);
-  const remark = failed ? `, in spite of type errors:\n${words}` : "";
-  return { built: true, message: `built dist/ in ${seconds} s${remark}` };
+  return { built: true, message: `built dist/ in ${seconds} s` };
 }
 
 function isFresh() {

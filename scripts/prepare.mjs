@@ -18,7 +18,7 @@ if (!has("tsconfig.build.json") || !has("src")) {
   );
 } else {
   try {
-    const { message } = await ensureBuilt({ tolerateTypeErrors: true });
+    const { message } = await ensureBuilt();
     console.error(message);
   } catch (error) {
     console.error(error.message);

@@ -3,6 +3,6 @@
 import { ensureBuilt } from "../scripts/ensure-built.mjs";
 
 export default async function setup(): Promise<void> {
-  const { built, message } = await ensureBuilt({ tolerateTypeErrors: true });
+  const { built, message } = await ensureBuilt();
   if (built) console.log(message);
 }
