@@ -4,6 +4,7 @@ import { once } from "node:events";
 import { createRouterTransport } from "@connectrpc/connect";
 import { expect, test } from "vitest";
 import { ExitStatus } from "../../../src/cli/exit-status.js";
+import { runProgram } from "../../../src/cli/program.js";
 import { KvService, WatchEvent_Kind } from "../../../src/gen/service_pb.js";
 import { RaftNodeError } from "../../../src/node/errors.js";
 import { ServiceError, toConnectError } from "../../../src/services/connect-errors.js";
@@ -54,6 +55,17 @@ test("the exit status shows a signal that arrives before --count changes", async
 test("a signal ends the watch without a warning while no node responds", async () => {
   callInMemory(() => void process.emit("SIGHUP", "SIGHUP"));
   expect(await watch("--count", "1")).toEqual({ status: 128 + 1, lines: [], notes: "" });
+});
+
+test("the warning that no node is reachable suggests other endpoints", async () => {
+  callInMemory(() => undefined);
+  const notes: string[] = [];
+  const note = (text: string): void => {
+    notes.push(text);
+    process.emit("SIGHUP", "SIGHUP");
+  };
+  await inTime(runProgram(["watch", "-e", "h:1"], { line: () => {}, bytes: () => {}, note }));
+  expect(notes[0]).toMatch(/^warning: .*start a node there, or name others/);
 });
 
 test.each([

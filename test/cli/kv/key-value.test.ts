@@ -155,6 +155,6 @@ test("watch warns that no node is reachable and keeps waiting", async () => {
     },
   );
   await restarted;
-  expect(notes[0]).toMatch(/^warning: .*start a node there, or name others/);
+  expect(notes[0]).toMatch(/^warning: .*still trying$/);
   expect({ status, lines }).toEqual({ status: 0, lines: [expect.stringMatching(/\tset\tk\tv$/)] });
 });
