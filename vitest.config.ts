@@ -1,6 +1,7 @@
-// Six test projects, which run in sequence: fast unit tests; components with real disks, sockets and processes, and long random
-// runs; clusters in one process; end-to-end tests with separate processes; browser tests; and long fault-injection tests. Tests
-// wait for disks, sockets and timers, so there are more workers than a small machine has cores.
+// Five test projects, which run in sequence: fast unit tests; integration tests with real disks and sockets, and long random runs;
+// end-to-end tests with separate processes; browser tests; and long fault-injection tests. Tests wait for disks, sockets and
+// timers, so there are more workers than a small machine has cores. Each worker loads and compiles the sources again, so more
+// workers than these make the run slower.
 
 import { fileURLToPath } from "node:url";
 import { defineConfig } from "vitest/config";
@@ -9,13 +10,11 @@ import { BaseSequencer, type TestSpecification } from "vitest/node";
 const LONG = "test/**/*.long.test.ts";
 const PROCESSES = "test/e2e/**/*.test.ts";
 const BROWSER = "test/browser/**/*.test.ts";
-const CLUSTERS = [
+const INTEGRATION = [
   "test/embed/running/*.test.ts",
   "test/services/**/*.test.ts",
   "test/placement/*.test.ts",
   "test/placement/etcd/**/*.test.ts",
-];
-const PARTS = [
   "test/{admin,cli}/**/*.test.ts",
   "test/placement/{kv,users}/**/*.test.ts",
   "test/simulation/**/*.test.ts",
@@ -49,7 +48,7 @@ interface Project {
 
 /** Vitest starts with the files that were slowest last time, but has no timings in a new checkout. */
 const LONGEST =
-  /\/(operations|package|jepsen|cluster\.e2e|etcd-auth|watch|leases|group-logs|simulation|pairs)\.[^/]*test\.ts$/;
+  /\/(operations|package|resize|jepsen|cluster\.e2e|etcd-auth|watch|leases|group-logs|simulation|pairs)\.[^/]*test\.ts$/;
 
 class LongestFirst extends BaseSequencer {
   override async sort(files: TestSpecification[]): Promise<TestSpecification[]> {
@@ -86,12 +85,20 @@ export default defineConfig({
           ...IN_PROCESS,
           name: "unit",
           include: ["test/**/*.test.ts"],
-          exclude: [LONG, PROCESSES, BROWSER, ...CLUSTERS, ...PARTS],
-          maxWorkers: 3,
+          exclude: [LONG, PROCESSES, BROWSER, ...INTEGRATION],
+          maxWorkers: 2,
         },
       ],
-      [{ ...BUILT, ...IN_PROCESS, name: "parts", include: PARTS, exclude: [LONG], maxWorkers: 6 }],
-      [{ ...BUILT, ...IN_PROCESS, name: "cluster", include: CLUSTERS, exclude: [LONG], maxWorkers: 8 }],
+      [
+        {
+          ...BUILT,
+          ...IN_PROCESS,
+          name: "integration",
+          include: INTEGRATION,
+          exclude: [LONG],
+          maxWorkers: 5,
+        },
+      ],
       [{ ...BUILT, name: "e2e", include: [PROCESSES], exclude: [LONG], maxWorkers: 4 }],
       [{ ...BUILT, name: "browser", include: [BROWSER], exclude: [], maxWorkers: 4 }],
       [{ ...BUILT, name: "long", include: [LONG], exclude: [], maxWorkers: 3 }],

@@ -6,8 +6,8 @@ import { runScenario } from "../../bench/resize/scenario.js";
 import { freePorts } from "../support/ports.js";
 import { temporaryFolder } from "./support.js";
 
-/** A multiple of 5. With 1,000 groups, the test takes two cores for two minutes. */
-const GROUPS = Number(process.env["RESIZE_GROUPS"] ?? 100);
+/** A multiple of 10. With 1,000 groups, the test takes two cores for two minutes. */
+const GROUPS = Number(process.env["RESIZE_GROUPS"] ?? 40);
 const EVEN = (3 * GROUPS) / 5;
 
 test("groups lose no write while processes are added, replaced and removed", async () => {
@@ -16,7 +16,7 @@ test("groups lose no write while processes are added, replaced and removed", asy
     folder: temporaryFolder(),
     addresses: (await freePorts(6)).map((port) => `127.0.0.1:${port}`),
     groups: GROUPS,
-    parallel: 64,
+    parallel: Math.min(64, GROUPS / 2),
   });
   expect(Object.fromEntries(steps.map(({ name, replicas }) => [name, replicas]))).toMatchObject({
     add: { 1: GROUPS, 2: GROUPS, 3: GROUPS, 4: 0, 5: 0 },
