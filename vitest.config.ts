@@ -4,7 +4,7 @@
 // workers than these make the run slower.
 
 import { fileURLToPath } from "node:url";
-import { defineConfig } from "vitest/config";
+import { defineConfig, type Plugin } from "vitest/config";
 import { BaseSequencer, type TestSpecification } from "vitest/node";
 
 const LONG = "test/**/*.long.test.ts";
@@ -25,8 +25,8 @@ const INTEGRATION = [
   "test/{deploy,embed/{host-options,hosted-groups},foreign-member,testing}.test.ts",
 ];
 
-/** Tests that start real processes run them from dist/. */
-const BUILT = { globalSetup: "test/global-setup.ts" };
+/** All but the unit tests run the build in dist/. */
+const BUILT = { globalSetup: "test/global-setup.ts", server: { deps: { external: [/\/dist\//] } } };
 /** Every core is busy with tests, so garbage is collected less often and without extra threads. Sizes are in MiB. */
 const CHEAP_GC = [
   "--min-semi-space-size=32",
@@ -39,11 +39,27 @@ const IN_PROCESS = { isolate: false, execArgv: CHEAP_GC };
 /** The timeouts only catch hangs, so that a busy machine does not fail a test. */
 const PATIENCE_MS = { testTimeout: 240_000, hookTimeout: 240_000, expect: { poll: { timeout: 60_000 } } };
 
+/** The sources that dist/ has as modules of their own. The command and the pages are bundled. */
+const COMPILED_SOURCE = /^src\/(?!cli\/|console\/|playground\/)(.*)\.ts$/;
+
+/** Resolves sources to their files in dist/. Node.js loads those itself, and runs them faster than Vitest's transformed modules. */
+const compiledSources: Plugin = {
+  name: "compiled-sources",
+  enforce: "pre",
+  async resolveId(specifier, importer) {
+    const resolved = await this.resolve(specifier, importer);
+    const { root } = this.environment.config;
+    const [, path] = COMPILED_SOURCE.exec(resolved?.id.replace(`${root}/`, "") ?? "") ?? [];
+    return path === undefined ? resolved : `${root}/dist/${path}.js`;
+  },
+};
+
 interface Project {
   readonly name: string;
   readonly include: string[];
   readonly exclude: string[];
   readonly maxWorkers: number;
+  readonly globalSetup?: string;
 }
 
 /** Vitest starts with the files that were slowest last time, but has no timings in a new checkout. */
@@ -58,10 +74,12 @@ class LongestFirst extends BaseSequencer {
   }
 }
 
-function inThisOrder(...steps: readonly (readonly Project[])[]) {
-  return steps.flatMap((projects, groupOrder) =>
-    projects.map((test) => ({ extends: true as const, test: { ...test, sequence: { groupOrder } } })),
-  );
+function inThisOrder(...projects: readonly Project[]) {
+  return projects.map((test, groupOrder) => ({
+    extends: true as const,
+    plugins: test.globalSetup === undefined ? [] : [compiledSources],
+    test: { ...test, sequence: { groupOrder } },
+  }));
 }
 
 export default defineConfig({
@@ -77,31 +95,27 @@ export default defineConfig({
     ...PATIENCE_MS,
     pool: "forks",
     sequence: { sequencer: LongestFirst },
-    // All projects load the same sources, so each file is compiled once instead of once per project and run.
+    // Projects share modules, so each file is compiled once instead of once per project and run.
     experimental: { fsModuleCache: true },
     projects: inThisOrder(
-      [
-        {
-          ...IN_PROCESS,
-          name: "unit",
-          include: ["test/**/*.test.ts"],
-          exclude: [LONG, PROCESSES, BROWSER, ...INTEGRATION],
-          maxWorkers: 2,
-        },
-      ],
-      [
-        {
-          ...BUILT,
-          ...IN_PROCESS,
-          name: "integration",
-          include: INTEGRATION,
-          exclude: [LONG],
-          maxWorkers: 5,
-        },
-      ],
-      [{ ...BUILT, name: "e2e", include: [PROCESSES], exclude: [LONG], maxWorkers: 4 }],
-      [{ ...BUILT, name: "browser", include: [BROWSER], exclude: [], maxWorkers: 4 }],
-      [{ ...BUILT, name: "long", include: [LONG], exclude: [], maxWorkers: 3 }],
+      {
+        ...IN_PROCESS,
+        name: "unit",
+        include: ["test/**/*.test.ts"],
+        exclude: [LONG, PROCESSES, BROWSER, ...INTEGRATION],
+        maxWorkers: 2,
+      },
+      {
+        ...BUILT,
+        ...IN_PROCESS,
+        name: "integration",
+        include: INTEGRATION,
+        exclude: [LONG],
+        maxWorkers: 5,
+      },
+      { ...BUILT, name: "e2e", include: [PROCESSES], exclude: [LONG], maxWorkers: 4 },
+      { ...BUILT, name: "browser", include: [BROWSER], exclude: [], maxWorkers: 4 },
+      { ...BUILT, name: "long", include: [LONG], exclude: [], maxWorkers: 3 },
     ),
   },
 });

@@ -1,4 +1,4 @@
-// Runs once before all tests. Tests that start real processes run dist/, so it must be up to date with src/.
+// Brings dist/ up to date before the tests that run it.
 
 import { ensureBuilt } from "../scripts/ensure-built.mjs";
 

@@ -20,12 +20,8 @@ export const PARTS = [
     sources: "src/node",
     notMutated: ["src/node/loop/system-clock.ts"],
     tests: ["test/node"],
-    // The first needs Vitest's timers. The others cover all code, so they would slow down every survivor.
-    notRun: [
-      "test/node/loop/system-clock.test.ts",
-      "test/node/pairs/pairs.test.ts",
-      "test/node/storm.test.ts",
-    ],
+    // The first needs Vitest's timers. The second covers all code, so it would slow down every survivor.
+    notRun: ["test/node/loop/system-clock.test.ts", "test/node/storm.test.ts"],
     minScore: 0.87,
   },
   {
