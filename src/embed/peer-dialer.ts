@@ -124,19 +124,20 @@ export class ConnectDialer implements PeerDialer {
   #open(address: string): Dialled {
     const { tls, clock = systemClock } = this.#options;
     const baseUrl = `${tls === undefined ? "http" : "https"}://${address}`;
-    const createSession = () =>
+    const createSession = (carriesUploads = false) =>
       new Http2Session({
         authority: baseUrl,
         clock,
         random: this.#options.random ?? Math.random,
         limits: this.#limits,
         tls,
+        carriesUploads,
       });
     const session = createSession();
     const streams = new SessionPool(session, createSession);
     const maxBytes = maxRequestBytes(this.#limits);
     const rpcs = new Map<string, RpcMetrics>();
-    const uploads = createSession();
+    const uploads = createSession(true);
     const exchangeOn = (shared: Http2Session) =>
       new ExchangeClient({ source: sourceOf(shared), clock, maxResponseBytes: maxBytes });
     const exchange = new ExchangeBySize(exchangeOn(session), exchangeOn(uploads));

@@ -6,6 +6,7 @@ export interface RpcLimits {
   readonly connectTimeoutMs: number;
   /** A session that has received nothing for this long sends a PING. */
   readonly pingIntervalMs: number;
+  /** A session that then receives nothing for this long is closed. Sessions for large requests and snapshots allow for the data in flight. */
   readonly pingTimeoutMs: number;
   /** After a failed connection attempt, calls fail at once for about this long. The time doubles up to `backoffMaxMs`, with jitter. */
   readonly backoffMinMs: number;

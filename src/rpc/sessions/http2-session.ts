@@ -23,6 +23,7 @@ import type { Cancel, Clock } from "../../node/ports.js";
 import { backoffMs } from "../../util/backoff.js";
 import type { RpcLimits } from "../limits.js";
 import { classifyFailure, describeError, EarlierFailure, TransportError } from "../transport-errors.js";
+import { KeepAlive, type KeepAliveOptions } from "./keep-alive.js";
 
 export type Http2SessionLimits = Pick<
   RpcLimits,
@@ -36,10 +37,9 @@ export type Http2SessionLimits = Pick<
   | "closeGraceMs"
 >;
 
-export interface Http2SessionOptions {
+export interface Http2SessionOptions extends KeepAliveOptions {
   /** `http://host:port` or `https://host:port`. */
   readonly authority: string;
-  readonly clock: Clock;
   /** In [0, 1). */
   readonly random: () => number;
   readonly limits: Http2SessionLimits;
@@ -68,8 +68,7 @@ interface Connecting {
 interface Ready {
   readonly kind: "ready";
   readonly session: ClientHttp2Session;
-  readonly stopPings: Cancel;
-  heardAtMs: number;
+  readonly keepAlive: KeepAlive;
   hasResponded: boolean;
 }
 
@@ -157,7 +156,7 @@ export class Http2Session {
   notifyResponseByteRead(stream: ClientHttp2Stream): void {
     const state = this.#state;
     if (state.kind !== "ready" || stream.session !== state.session) return;
-    state.heardAtMs = this.#options.clock.nowMs();
+    state.keepAlive.dataReceived();
     state.hasResponded = true;
     this.#failuresInARow = 0;
   }
@@ -225,7 +224,7 @@ export class Http2Session {
     const previous = this.#state;
     this.#state = next;
     if (previous.kind === "connecting") previous.cancelTimeout();
-    if (previous.kind === "ready") previous.stopPings();
+    if (previous.kind === "ready") previous.keepAlive.stop();
   }
 
   #dial(): Connecting {
@@ -272,12 +271,11 @@ export class Http2Session {
   #established(session: ClientHttp2Session): void {
     const state = this.#state;
     if (state.kind !== "connecting" || state.session !== session) return;
-    this.#enter(
-      readyState(session, this.#options.clock, this.#options.limits, (ready) => {
-        const silence = `${this.authority} did not respond to a PING within ${this.#options.limits.pingTimeoutMs} ms`;
-        this.#lost(ready.session, new TransportError("frozen", silence));
-      }),
-    );
+    const keepAlive = new KeepAlive(session, this.#options, (timeoutMs) => {
+      const silence = `${this.authority} did not respond to a PING within ${timeoutMs} ms`;
+      this.#lost(session, new TransportError("frozen", silence));
+    });
+    this.#enter({ kind: "ready", session, keepAlive, hasResponded: false });
     state.settle();
   }
 
@@ -358,48 +356,4 @@ function connectingState(
     if (ticks >= CONNECT_TIMEOUT_TICKS) onTimeout();
   });
   return { kind: "connecting", session, outcome, settle, cancelTimeout };
-}
-
-function readyState(
-  session: ClientHttp2Session,
-  clock: Clock,
-  limits: Http2SessionLimits,
-  onSilence: (ready: Ready) => void,
-): Ready {
-  let cancelPingTimeout: Cancel | undefined;
-  const stopWaiting = (): void => {
-    cancelPingTimeout?.();
-    cancelPingTimeout = undefined;
-  };
-  const cancelInterval = clock.every(limits.pingIntervalMs, () => {
-    if (cancelPingTimeout !== undefined) return;
-    if (session.destroyed) {
-      onSilence(ready);
-      return;
-    }
-    if (clock.nowMs() - ready.heardAtMs < limits.pingIntervalMs) return;
-    let responded = false;
-    cancelPingTimeout = clock.after(limits.pingTimeoutMs, () => {
-      // After a stall of our own, the response may be waiting in the socket, and must be read first.
-      clock.soon(() => {
-        if (!responded) onSilence(ready);
-      });
-    });
-    session.ping((error) => {
-      responded = true;
-      stopWaiting();
-      if (error === null) ready.heardAtMs = clock.nowMs();
-    });
-  });
-  const ready: Ready = {
-    kind: "ready",
-    session,
-    stopPings: () => {
-      cancelInterval();
-      stopWaiting();
-    },
-    heardAtMs: clock.nowMs(),
-    hasResponded: false,
-  };
-  return ready;
 }

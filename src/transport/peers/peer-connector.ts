@@ -3,7 +3,7 @@
 import type { SecureClientSessionOptions } from "node:http2";
 import type { NodeId } from "../../core/types.js";
 import type { Clock, Logger } from "../../node/ports.js";
-import { Http2Session } from "../../rpc/sessions/http2-session.js";
+import { Http2Session, type Http2SessionOptions } from "../../rpc/sessions/http2-session.js";
 import { SharedSession } from "../../rpc/sessions/shared-session.js";
 import { type FailureClass, TransportError } from "../../rpc/transport-errors.js";
 import { isAddress } from "../headers.js";
@@ -64,19 +64,24 @@ export class PeerConnector {
       known.record(new TransportError("refused", `${JSON.stringify(address)} is not host:port`));
       return undefined;
     }
-    const session = this.#openSession(address, () => liveness.disconnected(id));
+    const session = this.#openSession(address, { onDisconnect: () => liveness.disconnected(id) });
     const contact = {
       sent: () => liveness.sent(id),
       responded: () => liveness.responded(id),
       failed: (failure: FailureClass) => liveness.failed(id, failure),
     };
     const sender = new PeerSender({ to: id, session, headers, limits, clock, failures, contact });
-    const snapshotSession = new SharedSession(clock, () => this.#openSession(address));
+    const snapshotSession = new SharedSession(clock, () =>
+      this.#openSession(address, { carriesUploads: true }),
+    );
     const installSnapshot = new RpcMetrics(clock);
     return { id, address, session, snapshotSession, sender, failures, installSnapshot };
   }
 
-  #openSession(address: string, onDisconnect?: () => void): Http2Session {
+  #openSession(
+    address: string,
+    options: Pick<Http2SessionOptions, "onDisconnect" | "carriesUploads">,
+  ): Http2Session {
     const { tls, clock, random = Math.random } = this.options;
     return new Http2Session({
       authority: `${tls === undefined ? "http" : "https"}://${address}`,
@@ -84,7 +89,7 @@ export class PeerConnector {
       random,
       limits: this.limits,
       tls,
-      onDisconnect,
+      ...options,
     });
   }
 }

@@ -56,7 +56,8 @@ test("large concurrent reads and writes do not block each other", async () => {
     logger: SILENT,
     shutdownGraceMs: 100,
   });
-  const dialer = new ConnectDialer();
+  // Both ends share this process, so a stall of the machine must not count as a frozen peer.
+  const dialer = new ConnectDialer({ limits: { pingTimeoutMs: 20_000 } });
   onTestFinished(async () => {
     await dialer.close();
     await listener.close();

@@ -275,6 +275,44 @@ describe("a session", () => {
     expect(session.state).toBe(state);
   });
 
+  /** Connects a session on manual time, and then blocks its connection. */
+  async function blockedSession(carriesUploads: boolean) {
+    const clock = new ManualClock();
+    const wire = await wireTo((await respondingServer({ responds: false })).port);
+    cleanups.push(() => wire.close());
+    const authority = `http://127.0.0.1:${wire.port}`;
+    const session = new Http2Session({ authority, clock, random: () => 0, limits: LIMITS, carriesUploads });
+    const stream = await session.request("POST", "/any", {});
+    stream.on("error", () => {});
+    wire.freeze();
+    return { clock, session, stream };
+  }
+
+  it("stays connected while response data arrives ahead of a PING's acknowledgement", async () => {
+    const { clock, session, stream } = await blockedSession(false);
+    await clock.advance(LIMITS.pingIntervalMs + LIMITS.pingTimeoutMs / 2);
+    session.notifyResponseByteRead(stream);
+    await clock.advance(LIMITS.pingTimeoutMs);
+    expect(session.state).toBe("ready");
+    await clock.advance(LIMITS.pingTimeoutMs);
+    expect(session.state).toBe("backingOff");
+  });
+
+  it.each([
+    [true, "ready"],
+    [false, "backingOff"],
+  ])(
+    "allows for request data ahead of a PING only if it carries uploads (%s)",
+    async (carriesUploads, state) => {
+      const { clock, session, stream } = await blockedSession(carriesUploads);
+      await new Promise((resolve) => stream.write(new Uint8Array(60_000), resolve));
+      await clock.advance(LIMITS.pingIntervalMs + LIMITS.pingTimeoutMs + 100);
+      expect(session.state).toBe(state);
+      await clock.advance(1_000);
+      expect(session.state).toBe("backingOff");
+    },
+  );
+
   it("reads pending input before it declares a PING timeout", async () => {
     const time = new ManualClock();
     const later: (() => void)[] = [];

@@ -1,0 +1,82 @@
+// Detects a frozen or vanished peer: sends a PING on a silent session, and reports if nothing arrives in time. A PING and its
+// acknowledgement queue behind other data, so a slow link must not be mistaken for a dead one.
+
+import type { ClientHttp2Session } from "node:http2";
+import type { Cancel, Clock } from "../../node/ports.js";
+import type { RpcLimits } from "../limits.js";
+
+export interface KeepAliveOptions {
+  readonly clock: Clock;
+  readonly limits: Pick<RpcLimits, "pingIntervalMs" | "pingTimeoutMs" | "streamWindowBytes">;
+  /** Extends the PING timeout by the time that a slow link needs for the data sent before the PING. Default false. */
+  readonly carriesUploads?: boolean | undefined;
+}
+
+/** The slowest link that uploads allow for: 1 Mbit/s. */
+const SLOW_LINK_BYTES_PER_MS = 125;
+
+export class KeepAlive {
+  readonly #cancelInterval: Cancel;
+  /** Set while a PING is in flight. */
+  #cancelTimeout: Cancel | undefined;
+  #receivedAtMs: number;
+  /** The bytes that were written before the last acknowledged PING, and have therefore arrived. */
+  #deliveredBytes = 0;
+
+  constructor(
+    private readonly session: ClientHttp2Session,
+    private readonly options: KeepAliveOptions,
+    private readonly onSilence: (timeoutMs: number) => void,
+  ) {
+    this.#receivedAtMs = options.clock.nowMs();
+    this.#cancelInterval = options.clock.every(options.limits.pingIntervalMs, () => this.#pingIfSilent());
+  }
+
+  dataReceived(): void {
+    this.#receivedAtMs = this.options.clock.nowMs();
+  }
+
+  stop(): void {
+    this.#cancelInterval();
+    this.#stopWaiting();
+  }
+
+  #pingIfSilent(): void {
+    const { clock, limits, carriesUploads } = this.options;
+    if (this.#cancelTimeout !== undefined) return;
+    if (this.session.destroyed) {
+      this.onSilence(limits.pingTimeoutMs);
+      return;
+    }
+    if (clock.nowMs() - this.#receivedAtMs < limits.pingIntervalMs) return;
+    const writtenBytes = carriesUploads === true ? this.session.socket.bytesWritten : 0;
+    // Flow control limits how much of an upload can be in flight.
+    const aheadBytes = Math.min(writtenBytes - this.#deliveredBytes, limits.streamWindowBytes);
+    this.#wait(limits.pingTimeoutMs + Math.floor(aheadBytes / SLOW_LINK_BYTES_PER_MS));
+    this.session.ping((error) => {
+      this.#stopWaiting();
+      if (error !== null) return;
+      this.#deliveredBytes = writtenBytes;
+      this.dataReceived();
+    });
+  }
+
+  #wait(timeoutMs: number): void {
+    const { clock } = this.options;
+    const receivedAtMs = this.#receivedAtMs;
+    const cancel = clock.after(timeoutMs, () => {
+      // After a stall of this process, the acknowledgement may be waiting in the socket, and must be read first.
+      clock.soon(() => {
+        if (this.#cancelTimeout !== cancel) return;
+        if (this.#receivedAtMs === receivedAtMs) this.onSilence(timeoutMs);
+        else this.#wait(timeoutMs);
+      });
+    });
+    this.#cancelTimeout = cancel;
+  }
+
+  #stopWaiting(): void {
+    this.#cancelTimeout?.();
+    this.#cancelTimeout = undefined;
+  }
+}
