@@ -101,7 +101,7 @@ async function failover(report: Report, note: (text: string) => void, options: O
       const { ledAtMs, appliedAtMs } = await Promise.any(waiting.map(async (wait) => taken(await wait)));
       tookMs.elected[kill] = ledAtMs - startedMs;
       tookMs.applied[kill] = appliedAtMs - startedMs;
-      await Promise.all(survivors.map((one) => one.call("giveUp", {})));
+      await Promise.all(survivors.map((one) => one.call("stopWaiting", {})));
       await Promise.all([exited, ...waiting]);
       const again = await cluster.start(leader.id);
       await cluster.caughtUp(again, await cluster.leader());
@@ -117,8 +117,8 @@ async function failover(report: Report, note: (text: string) => void, options: O
   report("failover-p99-in-election-timeouts", quantile(applied, 0.99) / ELECTION_TIMEOUT_MS, "x", params);
 }
 
-function taken(outcome: TakenOver | "gaveUp"): TakenOver {
-  if (outcome === "gaveUp") throw new Error("no node took over before the deadline");
+function taken(outcome: TakenOver | "cancelled"): TakenOver {
+  if (outcome === "cancelled") throw new Error("no node took over before the deadline");
   return outcome;
 }
 

@@ -1,4 +1,4 @@
-// What programs need that only talk to a placement center, as `raft-node/client`: loads neither the storage nor a node.
+// `raft-node/client`: the exports for programs that only call a placement center. It loads neither the storage nor a node.
 
 export type { NodeId } from "./core/types.js";
 export { type ClientTls, TlsConfigInvalid } from "./embed/tls.js";

@@ -46,8 +46,8 @@ export type Calls = {
   /** The highest memory use since the last call. */
   peakMemory: { args: object; response: Memory };
   /** Resolves when this node has become leader and applied a proposal of its own. */
-  proposeWhenLeading: { args: object; response: TakenOver | "gaveUp" };
-  giveUp: { args: object; response: true };
+  proposeWhenLeading: { args: object; response: TakenOver | "cancelled" };
+  stopWaiting: { args: object; response: true };
   addLearner: { args: { readonly id: number; readonly address: string }; response: true };
 };
 

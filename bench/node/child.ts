@@ -65,9 +65,9 @@ function handlersOf({ node, metrics, writer }: Workload, memory: PeakMemory): Ha
         }
         await new Promise((resolve) => setTimeout(resolve, 1));
       }
-      return "gaveUp";
+      return "cancelled";
     },
-    giveUp: async () => {
+    stopWaiting: async () => {
       waiting = false;
       return true;
     },

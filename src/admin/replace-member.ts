@@ -117,7 +117,7 @@ export async function promoteWhenReady(
   { newId, waitMs }: Pick<Replacement, "newId" | "waitMs">,
   observer: Pick<ReplaceObserver, "waiting">,
 ): Promise<GroupMembers> {
-  const begunMs = performance.now();
+  const startedMs = performance.now();
   for (;;) {
     try {
       return await admin.promote(newId);
@@ -125,7 +125,7 @@ export async function promoteWhenReady(
       const refusal = admin.refusalOf(error);
       if (refusal === undefined) throw error;
       observer.waiting(refusal);
-      const waitedMs = performance.now() - begunMs;
+      const waitedMs = performance.now() - startedMs;
       if (waitedMs >= waitMs) {
         throw new ReplaceError(
           "learnerLags",

@@ -36,9 +36,9 @@ export async function replaceMember(
   replacement: Replacement,
   observer: ReplaceObserver,
 ): Promise<ClusterMembers> {
-  let isBegun = false;
+  let hasStarted = false;
   const done = (step: string) => {
-    isBegun = true;
+    hasStarted = true;
     observer.done(step);
   };
   const waiting = (what: string) => observer.waiting(what);
@@ -51,7 +51,7 @@ export async function replaceMember(
         ? new CommandError(ExitStatus.usage, message)
         : new CommandError(ExitStatus.failed, message, reason);
     }
-    throw isBegun ? partlyDone(error, "completed steps are kept: repeat this command to continue") : error;
+    throw hasStarted ? partlyDone(error, "completed steps are kept: repeat this command to continue") : error;
   }
 }
 

@@ -1131,7 +1131,7 @@ export const KvLeaseSchema: GenMessage<KvLease> = /*@__PURE__*/
   messageDesc(file_records, 24);
 
 /**
- * What the store records about a member of the cluster.
+ * The store's record of a cluster member.
  *
  * @generated from message raftnode.records.v1.KvMember
  */

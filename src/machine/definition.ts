@@ -77,9 +77,9 @@ export interface ChangeHistoryLimits {
 
 /** The types of one command. */
 export interface CommandTypes {
-  /** What the caller passes. */
+  /** The input that the caller passes. */
   readonly input: unknown;
-  /** What the handler receives. */
+  /** The validated input that the handler receives. */
   readonly parsedInput: unknown;
   readonly result: unknown;
   readonly rejection: unknown;

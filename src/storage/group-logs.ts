@@ -95,7 +95,7 @@ export class GroupLogs {
   }
 
   /** Whether the log of a group has a snapshot or entries on disk, damaged or not. */
-  hasBegun(groupId: GroupId): boolean {
+  hasStarted(groupId: GroupId): boolean {
     const known = this.#groups.get(groupId);
     return known !== undefined && (known.loaded instanceof StorageFault || known.writer.extent.last > 0n);
   }
@@ -187,14 +187,14 @@ export class GroupLogs {
   async #open(known: KnownGroup, loaded: LoadedLog, options: GroupLogOptions): Promise<GroupLog> {
     const { writer } = known;
     const isNew = writer.extent === NO_LOG.extent;
-    let begun = loaded;
+    let started = loaded;
     if (isNew || (options.bootstrap !== undefined && isUntouched(known))) {
       if (writer.groupId !== 0n) await this.#file.prepareForGroups();
-      begun = options.bootstrap === undefined ? loaded : bootstrapped(options.bootstrap);
-      await writer.enqueue(startOf(begun));
-      known.loaded = begun;
+      started = options.bootstrap === undefined ? loaded : bootstrapped(options.bootstrap);
+      await writer.enqueue(startOf(started));
+      known.loaded = started;
     }
-    return new GroupLog(this.#file, writer, begun, options, (left) => {
+    return new GroupLog(this.#file, writer, started, options, (left) => {
       known.loaded = left;
       known.open = undefined;
     });

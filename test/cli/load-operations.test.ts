@@ -135,12 +135,12 @@ describe("runLoad", () => {
   test("keeps inFlight operations running, and counts responses per kind and in total", async () => {
     const { client } = standInForStore();
     await vi.advanceTimersByTimeAsync(1_000);
-    let begun = 0;
+    let started = 0;
     const responded: number[] = [];
     const { result } = await start(client, {
       inFlight: 3,
       durationMs: 12,
-      next: () => (begun++ % 3 === 0 ? "get" : "set"),
+      next: () => (started++ % 3 === 0 ? "get" : "set"),
       onResponse: (count) => responded.push(count),
     });
     const counts = [...result.kinds].map(([kind, { latencies }]) => `${latencies.count} ${kind}`);

@@ -66,10 +66,10 @@ test("a failed setup transaction waits for those in flight and starts no more", 
     () => {},
   );
   expect(await soon(written.catch(String)), "it settled before its other transactions").toBeUndefined();
-  const begun = txn.mock.calls.length;
+  const started = txn.mock.calls.length;
   for (const end of pending.splice(0)) end();
   expect(await soon(written.catch(String))).toBe("Error: disk full");
-  expect(txn).toHaveBeenCalledTimes(begun);
+  expect(txn).toHaveBeenCalledTimes(started);
 });
 
 test("bench exits with 1 and reports the count and reason of failures", async () => {

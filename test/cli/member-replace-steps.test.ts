@@ -197,13 +197,16 @@ describe.each(CASES)("replacing $what", ({ group: newGroup, address, steps, leas
 
   test.each<Cut>(["request", "response"])("a rerun completes it after any %s is lost", async (at) => {
     const nothingChanged = { exitStatus: ExitStatus.unavailable };
-    const isBegun = { exitStatus: ExitStatus.failed, message: expect.stringMatching(/repeat this command/) };
+    const hasStarted = {
+      exitStatus: ExitStatus.failed,
+      message: expect.stringMatching(/repeat this command/),
+    };
     const isInDoubt = { exitStatus: ExitStatus.outcomeUnknown };
     for (const step of steps.keys()) {
       const group = newGroup();
       group.cut = { step, at };
       const error = toCommandError(await replace(group, address).catch((thrown) => thrown));
-      expect(error).toMatchObject(at === "response" ? isInDoubt : step === 0 ? nothingChanged : isBegun);
+      expect(error).toMatchObject(at === "response" ? isInDoubt : step === 0 ? nothingChanged : hasStarted);
       group.cut = undefined;
       await replace(group, address);
       expect(group.members, steps[step]).toEqual(wanted);

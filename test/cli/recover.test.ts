@@ -305,13 +305,13 @@ test("the prompt names the group and the new cluster id, and says if nothing is 
   const logs = await openGroups(join(folder, "log"));
   for (const groupId of [0n, 7n]) await openGroup(logs, groupId);
   await logs.close();
-  const told = async (...options: readonly string[]) => {
+  const outputOf = async (...options: readonly string[]) => {
     keyboardWith("no\n");
     const { notes } = await runInProcess("recover", folder, "--members", "1=a:1,2=b:1,3=c:1", ...options);
     return notes.split("\n");
   };
-  expect((await told("--group", "7"))[0]).toMatch(/^group 7 of node 1 of cluster test-cluster, /);
-  expect(await told("--group", "0", "--new-cluster-id", "reborn")).toEqual([
+  expect((await outputOf("--group", "7"))[0]).toMatch(/^group 7 of node 1 of cluster test-cluster, /);
+  expect(await outputOf("--group", "0", "--new-cluster-id", "reborn")).toEqual([
     expect.stringMatching(/^node 1 of cluster test-cluster, /),
     expect.stringMatching(/^current members: 1 at node-1:4001 /),
     "new members:     1 at a:1 (voter), 2 at b:1 (voter), 3 at c:1 (voter), as cluster reborn",

@@ -34,7 +34,7 @@ const request = fc.record({
   kind: fc.constant("request" as const),
   from: fc.constantFrom(2n, 3n, 4n),
   asOf: fc.integer({ min: 0, max: 4 }),
-  /** What the sender knows about nodes 2 to 4. */
+  /** The sender's claims about nodes 2 to 4. */
   claims: fc.array(fc.option(claim, { nil: undefined }), { minLength: 3, maxLength: 3 }),
   /** The term in which the sender has seen this node. */
   ownTerm: fc.option(fc.integer({ min: 1, max: 3 }), { nil: undefined }),

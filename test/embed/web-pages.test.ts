@@ -1,4 +1,4 @@
-// What browsers, probes and operators get over HTTP: files that are read once and resent only when changed, and pages with
+// Tests the HTTP responses to browsers and probes: files that are read once and resent only when changed, and pages with
 // restricted access. The tests start their own local server.
 
 import { createServer } from "node:http";

@@ -29,8 +29,13 @@ function sound(): Record {
   const record = new Record();
   record.watches.push(watch("first", HISTORY), watch("second", HISTORY));
   HISTORY.forEach(([key, value], at) => {
-    const begun = record.point();
-    record.call(key, { operation: { kind: "write", value }, begun, ended: record.point(), client: "client" });
+    const started = record.point();
+    record.call(key, {
+      operation: { kind: "write", value },
+      started,
+      ended: record.point(),
+      client: "client",
+    });
     record.acknowledged.push({ key, value, revision: BigInt(at + 1) });
   });
   return record;
@@ -46,9 +51,9 @@ test("accepts the record of a correct store", () => {
 
 test("detects a stale read", () => {
   const record = sound();
-  const begun = record.point();
+  const started = record.point();
   const operation = { kind: "read", saw: "one" } as const;
-  record.call("register/a", { operation, begun, ended: record.point(), client: "late" });
+  record.call("register/a", { operation, started, ended: record.point(), client: "late" });
   expect(problemsOf(record)).toContain("the calls on register/a are not linearizable");
 });
 

@@ -49,10 +49,10 @@ export async function workOnRegisters(
   let writes = 0;
 
   const read = async (key: string): Promise<void> => {
-    const begun = record.point();
+    const started = record.point();
     const response = await client.read(key, random.chance(0.4));
     const operation: Operation = { kind: "read", saw: response.value };
-    record.call(key, { operation, begun, ended: record.point(), client: name });
+    record.call(key, { operation, started, ended: record.point(), client: name });
     known.set(key, response);
     record.count(`${client.kind} read`);
   };
@@ -61,7 +61,7 @@ export async function workOnRegisters(
     writes += 1;
     const value = random.chance(0.15) ? undefined : `${name}-${writes}`;
     const before = random.chance(0.4) ? known.get(key) : undefined;
-    const begun = record.point();
+    const started = record.point();
     const operation = (succeeded: boolean | undefined): Operation =>
       before === undefined
         ? { kind: "write", value }
@@ -70,7 +70,7 @@ export async function workOnRegisters(
       const written = await client.write(key, value, before?.modRevision);
       record.call(key, {
         operation: operation(!written.refused),
-        begun,
+        started,
         ended: record.point(),
         client: name,
       });
@@ -83,7 +83,7 @@ export async function workOnRegisters(
     } catch (error) {
       known.delete(key);
       if (conclusionFrom(error) === "unknown") {
-        record.call(key, { operation: operation(undefined), begun, ended: undefined, client: name });
+        record.call(key, { operation: operation(undefined), started, ended: undefined, client: name });
       }
       throw error;
     }

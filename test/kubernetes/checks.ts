@@ -1,4 +1,4 @@
-// What Kubernetes needs from its store, checked through its API. The checks run in order on one cluster.
+// Checks Kubernetes' requirements of its store, through its API. The checks run in order on one cluster.
 
 import assert from "node:assert/strict";
 import { leaderOf, type Server } from "../../bench/placement/nodes.js";

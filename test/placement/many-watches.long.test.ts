@@ -45,7 +45,7 @@ function watchesOf(endpoint: string, count: number) {
   const watches = Array.from({ length: count }, (_, at) =>
     client.watch({ key: `k${at}` }, { signal: stop.signal }),
   );
-  return { client, watches, stop, begun: Promise.all(watches.map((watch) => watch.next())) };
+  return { client, watches, stop, started: Promise.all(watches.map((watch) => watch.next())) };
 }
 
 test("a third-party client holds thousands of watches on one connection and can still call", async () => {
@@ -69,8 +69,8 @@ test("watches beyond a connection's stream limit open another one, and calls con
   const note = (warning: Error) => warnings.push(warning);
   process.on("warning", note);
   onTestFinished(() => void process.off("warning", note));
-  const { client, watches, stop, begun } = watchesOf(address, 35);
-  expect(await begun).toHaveLength(35);
+  const { client, watches, stop, started } = watchesOf(address, 35);
+  expect(await started).toHaveLength(35);
   expect(await client.get("k")).toBeDefined();
   const ends = Promise.all(watches.map((watch) => watch.next()));
   stop.abort();
@@ -88,11 +88,11 @@ test("watches that start together reach a node a few at a time", async () => {
     waiting += 1;
     return opened;
   });
-  const { client, begun } = watchesOf(address, 200);
+  const { client, started } = watchesOf(address, 200);
   await expect.poll(() => waiting).toBe(64);
   // Everything sent before this call has arrived once it returns.
   await client.get("k");
   expect(waiting).toBe(64);
   open();
-  expect(await begun).toHaveLength(200);
+  expect(await started).toHaveLength(200);
 });

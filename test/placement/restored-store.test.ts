@@ -19,8 +19,8 @@ async function backUp(cluster: TestCluster, client: PlacementClient) {
     await cluster.stopNode(1n);
     rmSync(cluster.dataDir(1n), { recursive: true });
     const members = new Map([[1n, cluster.address(1n)]]);
-    const begun = { dataDir: cluster.dataDir(1n), id: 1n, clusterId: "test", members };
-    await restoreBackup(file, { ...begun, reuseClusterId: true });
+    const started = { dataDir: cluster.dataDir(1n), id: 1n, clusterId: "test", members };
+    await restoreBackup(file, { ...started, reuseClusterId: true });
     await cluster.startNode(1n);
   };
 }

@@ -61,8 +61,8 @@ test("a refused command does not branch off a story with manually driven nodes",
 
 test("delivers only the selected message, even if its sender has a similar one", () => {
   const playground = new Playground();
-  const begun = "cluster 1 2 3\ncampaign 1\nstabilize\npropose 1 a\nprocess-ready 1\npropose 1 b";
-  playground.open(readStory(begun, "s"), undefined);
+  const started = "cluster 1 2 3\ncampaign 1\nstabilize\npropose 1 a\nprocess-ready 1\npropose 1 b";
+  playground.open(readStory(started, "s"), undefined);
   const flight = playground.view.flights.find(({ message }) => message.to === 2n);
   if (flight !== undefined) playground.do(playground.commandFor("deliver", flight));
   expect(playground.view.nodes[1]?.entries.map(({ text }) => text)).toEqual(["", "a"]);

@@ -143,14 +143,14 @@ test("a write that waits for a leader ends at once on shutdown", async () => {
 
 test("a stream whose client has already cancelled does not start", async () => {
   const { calls } = setUp();
-  const begun: AbortSignal[] = [];
+  const started: AbortSignal[] = [];
   const gone = contextOf({ requestSignal: AbortSignal.abort(new ConnectError("gone", Code.Canceled)) });
   const stream = calls.stream(gone, async function* (signal) {
-    begun.push(signal);
+    started.push(signal);
     yield 1;
   });
   const error = await stream.next().catch((thrown: unknown) => thrown);
-  expect([errorDetail(error)?.reason, begun]).toEqual(["aborted", []]);
+  expect([errorDetail(error)?.reason, started]).toEqual(["aborted", []]);
 });
 
 test("a reflection stream does not retain its requests", async () => {

@@ -132,10 +132,10 @@ test("a stalled download releases its snapshot after five minutes, a slow one do
   await clock.advance(299_000);
   expect((await slow.next()).value?.part.case).toBe("chunk");
   const hanging = [slow, begin(), begin(), begin()];
-  const begun = hanging.slice(1).map((each) => each.next());
+  const started = hanging.slice(1).map((each) => each.next());
   // This download starts concurrently with those that fill the slots.
   await expect(begin().next()).rejects.toMatchObject({ code: "inboxFull" });
-  await Promise.all(begun);
+  await Promise.all(started);
   await clock.advance(300_000);
   await expect.poll(() => readdirSync(join(dataDir, "snapshots"))).toHaveLength(1);
   const another = async () => {

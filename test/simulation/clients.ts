@@ -194,12 +194,12 @@ export class Client {
   }
 
   async #readInPages(register: Register): Promise<boolean> {
-    const begun = this.history.point();
+    const started = this.history.point();
     const held = await readInPages(this.world, this.random, register);
     this.history.count(held === undefined ? "pages lost" : "pages");
     if (held === undefined) return false;
     this.#note(register.name, held, held.revision);
-    this.#remember(register.name, { kind: "read", saw: held.value }, begun, true);
+    this.#remember(register.name, { kind: "read", saw: held.value }, started, true);
     return true;
   }
 
@@ -216,7 +216,7 @@ export class Client {
   }
 
   async #readFrom(host: Host, register: Register, lease: boolean, deadlineMs: number): Promise<boolean> {
-    const begun = this.history.point();
+    const started = this.history.point();
     const floor = this.history.acknowledgedRevision;
     const timeoutMs = deadlineMs === SHORT_TIMEOUT_MS ? SHORT_TIMEOUT_MS : TIMEOUT_MS;
     const response = await this.#call(host, timeoutMs, async ({ node, machine, run }) => {
@@ -231,7 +231,7 @@ export class Client {
     }
     const { held, revision } = response.value;
     this.#note(register.name, held, revision);
-    this.#remember(register.name, { kind: "read", saw: held.value }, begun, true);
+    this.#remember(register.name, { kind: "read", saw: held.value }, started, true);
     return true;
   }
 
@@ -244,9 +244,9 @@ export class Client {
     const inSession = swarm.sessions && this.random.chance(0.7);
     const writeId = inSession ? this.#writeId(sequence) : undefined;
     const data = register.encode({ value, writeId, ifModRevision: expected?.modRevision });
-    const begun = this.history.point();
+    const started = this.history.point();
     const operation = operationOf(value, expected, undefined);
-    this.history.begin(register.name, { operation, begun, ended: undefined, client: this.name });
+    this.history.begin(register.name, { operation, started, ended: undefined, client: this.name });
     let mayBeApplied = false;
     for (let attempt = 0; attempt < ATTEMPTS; attempt += 1) {
       const host = this.#choose();
@@ -262,7 +262,7 @@ export class Client {
           register,
           value,
           expected,
-          begun,
+          started,
           response.value.result,
           mayBeApplied && !inSession,
         );
@@ -279,7 +279,7 @@ export class Client {
       await scheduler.sleep(this.random.between(5, 150));
     }
     this.history.end(this.name);
-    if (mayBeApplied) this.#remember(register.name, operation, begun, false);
+    if (mayBeApplied) this.#remember(register.name, operation, started, false);
     return false;
   }
 
@@ -287,7 +287,7 @@ export class Client {
     register: Register,
     value: string | undefined,
     expected: Held | undefined,
-    begun: number,
+    started: number,
     encoded: Uint8Array,
     ambiguous: boolean,
   ): boolean {
@@ -297,7 +297,7 @@ export class Client {
     const { name } = register;
     if (ambiguous || result.sessionProblem !== SessionProblem.NONE) {
       this.history.count("session problem");
-      this.#remember(name, operationOf(value, expected, undefined), begun, false);
+      this.#remember(name, operationOf(value, expected, undefined), started, false);
       return false;
     }
     const { refused, modRevision, found } = register.outcomeOf(result);
@@ -305,8 +305,8 @@ export class Client {
     if (!refused && value !== undefined) {
       this.world.observe({ type: "issued", what: `revision ${modRevision}` });
     }
-    if (found !== undefined) this.#remember(name, { kind: "read", saw: found.value }, begun, true);
-    else this.#remember(name, operationOf(value, expected, !refused), begun, true);
+    if (found !== undefined) this.#remember(name, { kind: "read", saw: found.value }, started, true);
+    else this.#remember(name, operationOf(value, expected, !refused), started, true);
     if (refused) this.#known.delete(name);
     else this.#note(name, { value, modRevision: value === undefined ? 0n : modRevision }, result.revision);
     return true;
@@ -341,9 +341,9 @@ export class Client {
     if (revision > this.#knownRevision) this.#knownRevision = revision;
   }
 
-  #remember(key: string, operation: Operation, begun: number, hasEnded: boolean): void {
+  #remember(key: string, operation: Operation, started: number, hasEnded: boolean): void {
     const ended = hasEnded ? this.history.point() : undefined;
-    this.history.add(key, { operation, begun, ended, client: this.name });
+    this.history.add(key, { operation, started, ended, client: this.name });
 
     this.history.count(hasEnded ? operation.kind : "unknown");
   }

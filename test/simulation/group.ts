@@ -206,8 +206,8 @@ export class Group {
     history.acknowledge(machine.revision, world.scheduler.nowMs);
     for (const register of registersOf(world.swarm)) {
       const { value } = register.read((key) => machine.get(key));
-      const [begun, ended] = [history.point(), history.point()];
-      history.add(register.name, { operation: { kind: "write", value }, begun, ended, client: "backup" });
+      const [started, ended] = [history.point(), history.point()];
+      history.add(register.name, { operation: { kind: "write", value }, started, ended, client: "backup" });
     }
   }
 

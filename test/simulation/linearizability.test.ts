@@ -5,8 +5,8 @@ import { describe, expect, test } from "vitest";
 import { Random } from "../../src/testing/time/random.js";
 import { checkRegister, type HistoryCall, type Operation } from "./linearizability.js";
 
-function call(begun: number, ended: number | undefined, operation: Operation): HistoryCall {
-  return { begun, ended, operation, client: "client" };
+function call(started: number, ended: number | undefined, operation: Operation): HistoryCall {
+  return { started, ended, operation, client: "client" };
 }
 
 const write = (value: string | undefined): Operation => ({ kind: "write", value });
@@ -94,8 +94,8 @@ function realHistory(seed: number): HistoryCall[] {
   let freeFrom = Array.from({ length: 4 }, () => 0);
   for (let at = 10; at < 400; at += 10) {
     const client = random.int(0, freeFrom.length);
-    const begun = Math.max(freeFrom[client] ?? 0, at - random.int(0, 40)) + client / 10 + 0.01;
-    if (begun > at) continue;
+    const started = Math.max(freeFrom[client] ?? 0, at - random.int(0, 40)) + client / 10 + 0.01;
+    if (started > at) continue;
     const ended = at + random.int(1, 40) + client / 10 + 0.05;
     freeFrom = freeFrom.map((free, other) => (other === client ? ended : free));
     const draw = random.float();
@@ -112,7 +112,7 @@ function realHistory(seed: number): HistoryCall[] {
       operation = swap(expected, `v${at}`, isUnknown ? undefined : succeeded);
       if (succeeded) value = `v${at}`;
     }
-    calls.push(call(begun, isUnknown ? undefined : ended, operation));
+    calls.push(call(started, isUnknown ? undefined : ended, operation));
   }
   return calls;
 }
@@ -122,7 +122,7 @@ function bruteForce(calls: readonly HistoryCall[], value: string | undefined = u
   if (calls.every(({ ended }) => ended === undefined)) return true;
   const earliestEnd = Math.min(...calls.map(({ ended }) => ended ?? Number.POSITIVE_INFINITY));
   return calls.some((first) => {
-    if (first.begun > earliestEnd) return false;
+    if (first.started > earliestEnd) return false;
     const next = applied(first.operation, value);
     return (
       next !== undefined &&
@@ -152,7 +152,7 @@ function applied(operation: Operation, value: string | undefined): { value: stri
 function anyHistory(random: Random): HistoryCall[] {
   const values = [undefined, "a", "b", "c", "d"];
   return Array.from({ length: random.int(2, 8) }, (_, at) => {
-    const begun = random.int(0, 12) + at / 100;
+    const started = random.int(0, 12) + at / 100;
     const isUnknown = random.chance(0.3);
     const draw = random.float();
     const own = random.chance(0.2) ? values[random.int(0, values.length)] : values[at % values.length];
@@ -160,8 +160,8 @@ function anyHistory(random: Random): HistoryCall[] {
     let operation: Operation = read(saw);
     if (draw < 0.4) operation = write(own);
     else if (draw < 0.7) operation = swap(saw, own, isUnknown ? undefined : random.chance(0.5));
-    const ended = isUnknown ? undefined : begun + random.int(1, 8) + 0.5;
-    return call(begun, ended, operation);
+    const ended = isUnknown ? undefined : started + random.int(1, 8) + 0.5;
+    return call(started, ended, operation);
   });
 }
 

@@ -20,8 +20,8 @@ export type Operation =
 export interface HistoryCall {
   readonly operation: Operation;
   /** The start time. All times in a history are distinct. */
-  readonly begun: number;
-  /** Undefined if the call may take effect at any time after `begun`, or never. */
+  readonly started: number;
+  /** Undefined if the call may take effect at any time after `started`, or never. */
   readonly ended: number | undefined;
   readonly client: string;
 }
@@ -76,11 +76,11 @@ function withDeadlines(calls: readonly RelevantCall[]): readonly RelevantCall[] 
       firstSeen.set(saw, Math.min(ended, firstSeen.get(saw) ?? ended));
   }
   return calls.map((call) => {
-    const { operation, begun, ended } = call;
+    const { operation, started, ended } = call;
     if (ended !== undefined || operation.kind === "read" || operation.value === undefined) return call;
     const deadline = firstSeen.get(operation.value);
     // If two calls wrote the same value, it is unknown which one was observed.
-    if (deadline === undefined || deadline < begun || writers.get(operation.value) !== 1) return call;
+    if (deadline === undefined || deadline < started || writers.get(operation.value) !== 1) return call;
     const succeeded: Operation = operation.kind === "write" ? operation : { ...operation, succeeded: true };
     return { ...call, operation: succeeded, ended: deadline };
   });
@@ -124,7 +124,7 @@ class Search {
     calls: readonly RelevantCall[],
     private readonly maxSteps: number,
   ) {
-    this.#calls = [...calls].sort((a, b) => a.begun - b.begun);
+    this.#calls = [...calls].sort((a, b) => a.started - b.started);
     this.#timeline = new Timeline(this.#calls);
     const random = new Random(this.#calls.length);
     this.#codes = this.#calls.map(() => [random.int(0, 2 ** 32) | 0, random.int(0, 2 ** 32) | 0] as const);
@@ -277,8 +277,8 @@ function after(operation: Operation, value: string | undefined): string | undefi
   }
 }
 
-export function describeCall({ operation, begun, ended, client }: HistoryCall): string {
-  const when = `[${begun}, ${ended ?? "?"}] ${client}`;
+export function describeCall({ operation, started, ended, client }: HistoryCall): string {
+  const when = `[${started}, ${ended ?? "?"}] ${client}`;
   switch (operation.kind) {
     case "read":
       return `${when} read ${operation.saw}`;

@@ -155,11 +155,11 @@ class Simulation {
 
   /** Writing a folder also waits for the real event loop, so the scheduler may be idle meanwhile. */
   async #prepare(beginning: Promise<unknown>): Promise<void> {
-    let hasBegun = false;
+    let hasStarted = false;
     void beginning.then(() => {
-      hasBegun = true;
+      hasStarted = true;
     });
-    while (!hasBegun && this.#violation === undefined) await this.#runUntil(this.#scheduler.nowMs + 1);
+    while (!hasStarted && this.#violation === undefined) await this.#runUntil(this.#scheduler.nowMs + 1);
   }
 
   outcome(tailLines: number): Outcome {

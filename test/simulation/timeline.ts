@@ -15,8 +15,8 @@ export class Timeline {
     this.#previous = Int32Array.from({ length: head + 1 }, (_, node) => node);
     this.#next = Int32Array.from(this.#previous);
     const nodes = calls
-      .flatMap(({ begun, ended }, at) => [
-        { node: at, time: begun },
+      .flatMap(({ started, ended }, at) => [
+        { node: at, time: started },
         ...(ended === undefined ? [] : [{ node: at + calls.length, time: ended }]),
       ])
       .sort((a, b) => a.time - b.time);

@@ -367,8 +367,8 @@ describe("a file claim", () => {
         process.title = title;
       });
       process.title = "a) 7 (b";
-      const begun = process.cpuUsage();
-      while (process.cpuUsage(begun).user < 50_000);
+      const started = process.cpuUsage();
+      while (process.cpuUsage(started).user < 50_000);
       await expect(FolderLock.acquire(dir, "file")).rejects.toMatchObject({ code: "locked" });
       await lock.release();
     },

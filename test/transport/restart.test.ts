@@ -69,16 +69,16 @@ describe("a peer that restarts", () => {
     one.transport.setMembers(new Map([[2n, `127.0.0.1:${wire.port}`]]));
     one.transport.observeIncarnation(2n, "first incarnation");
     for (const name of ["s-1", "s-2"]) one.snapshots.bodies.set(name, new Uint8Array(600_000));
-    let hasBegun = false;
+    let hasStarted = false;
     let release = (): void => {};
     two.snapshots.beforeWrite = () => {
-      hasBegun = true;
+      hasStarted = true;
       return new Promise<void>((resolve) => {
         release = resolve;
       });
     };
     one.transport.send([snapshotMessage(1n, 2n, "s-1", 600_000)]);
-    await expect.poll(() => hasBegun, { interval: 1 }).toBe(true);
+    await expect.poll(() => hasStarted, { interval: 1 }).toBe(true);
     two.snapshots.beforeWrite = () => {};
     wire.loseFarEnds();
     one.transport.observeIncarnation(2n, "second incarnation");

@@ -262,7 +262,7 @@ class Run {
     signal.throwIfAborted();
   }
 
-  /** A move is recorded before it begins. Otherwise its learner could not be told from one that the operator has added. */
+  /** A move is recorded before it begins. Otherwise its learner would look like one that the operator has added. */
   #record(tasks: readonly GroupTask[]): Promise<void> {
     for (const { group, moves } of tasks) this.#open.set(group, moves);
     return this.#publish(false);

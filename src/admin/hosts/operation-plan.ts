@@ -97,9 +97,9 @@ function layoutOf(
   const isLearner = new Map(members.map(({ id, learner }) => [id, learner]));
   const resumed: ReplicaMove[] = [];
   for (const { from, to, learner } of recorded) {
-    const hasBegun = to !== 0n && (isLearner.has(to) || from === 0n);
+    const hasStarted = to !== 0n && (isLearner.has(to) || from === 0n);
     const isDone = isLearner.has(to) && !isLearner.has(from) && (learner || isLearner.get(to) === false);
-    if (!hasBegun || isDone) continue;
+    if (!hasStarted || isDone) continue;
     const isLeaving = state.processes.get(to)?.entry.state !== ProcessState.ACTIVE;
     if (isLearner.has(from) && !canReceive(state, to)) {
       resumed.push({ group: group.id, from: to, to: 0n, learner: isLearner.get(to) === true });

@@ -36,7 +36,7 @@ export type HostOperation<Id = IdOption> =
   /** Rebuilds the damaged replicas of a process. With `group`, it rebuilds only that one, even if it was deleted. */
   | { readonly type: "rebuild"; readonly id: Id; readonly group?: Id | undefined };
 
-/** What an operation does to one group. */
+/** The change that an operation makes to one group. */
 export interface GroupChange {
   readonly group: GroupId;
   /** Describes the change in the imperative. Groups with the same change have the same text. */

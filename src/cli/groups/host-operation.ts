@@ -90,7 +90,7 @@ async function run(
   const stop = listenForStop();
   // A second signal ends the process at once.
   stop.first.addEventListener("abort", () => stop.release());
-  let hasBegun = false;
+  let hasStarted = false;
   try {
     return await runHostOperation(operation, {
       ...access,
@@ -101,7 +101,7 @@ async function run(
       waitMs,
       signal: stop.first,
       onPlan: (plan) => {
-        hasBegun = true;
+        hasStarted = true;
         progress.clear();
         for (const line of json ? planAsJson(plan) : planAsText(plan)) output.line(line);
       },
@@ -112,7 +112,7 @@ async function run(
       throw new CommandError(ExitStatus.failed, "interrupted: repeat this command to continue", "aborted");
     if (!(error instanceof HostOperationError)) throw error;
     throw new CommandError(
-      hasBegun ? ExitStatus.failed : EXIT_STATUS[error.reason],
+      hasStarted ? ExitStatus.failed : EXIT_STATUS[error.reason],
       error.message,
       error.reason,
     );

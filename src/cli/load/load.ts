@@ -44,15 +44,15 @@ export async function runLoad(options: LoadOptions): Promise<LoadResult> {
   const kinds = new Map<OperationKind, { latencies: RecordableHistogram; failures: Map<string, number> }>();
   const startedMs = performance.now();
   const endsAtMs = startedMs + options.durationMs;
-  let begun = 0;
+  let started = 0;
   let completed = 0;
   const goesOn = (): boolean =>
     performance.now() < endsAtMs &&
     options.signal?.aborted !== true &&
-    begun < (options.maxOperations ?? Number.POSITIVE_INFINITY);
+    started < (options.maxOperations ?? Number.POSITIVE_INFINITY);
   const worker = async (): Promise<void> => {
     while (goesOn()) {
-      begun += 1;
+      started += 1;
       const kind = options.next();
       let result = kinds.get(kind);
       if (result === undefined) {

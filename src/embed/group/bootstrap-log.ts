@@ -17,7 +17,7 @@ export function emptyBootstrap({ members, state }: GroupBootstrap): MembershipRe
   return members.length === 0 || state !== undefined ? undefined : bootstrapRecord(members);
 }
 
-/** Does nothing if the replica has begun already, or has returned to this process and must get its state from the leader. */
+/** Does nothing if the replica has started already, or has returned to this process and must get its state from the leader. */
 export async function bootstrapIfNew(
   id: GroupId,
   log: DurableLog,

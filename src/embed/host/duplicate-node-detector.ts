@@ -44,13 +44,13 @@ export class DuplicateNodeDetector {
     const { clock, isMember } = this.options;
     if (observed === undefined || observed.previous !== incarnation) {
       const previous = observed?.newest;
-      const begun = {
+      const started = {
         sinceMs: clock.nowMs(),
         wasNewestLast: true,
         loggedMs: Number.NEGATIVE_INFINITY,
         duplicateMs: Number.NEGATIVE_INFINITY,
       };
-      if (isMember(id)) this.#seen.set(id, { newest: incarnation, previous, ...begun });
+      if (isMember(id)) this.#seen.set(id, { newest: incarnation, previous, ...started });
       return true;
     }
     if (observed.wasNewestLast) this.#reportDuplicate(id, observed, clock.nowMs());

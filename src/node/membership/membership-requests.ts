@@ -37,11 +37,11 @@ export async function changeMembership(
   options: MembershipOptions | undefined,
 ): Promise<Membership> {
   checkChange(context, change, options);
-  const begunMs = context.clock.nowMs();
+  const startedMs = context.clock.nowMs();
   await knowEarlierChanges(context, options);
   if (options?.handOver === true) {
     const voters = votersAfter(change, checkChange(context, change, options));
-    await transferBeforeRemoval(context, voters, remaining(context, options, begunMs));
+    await transferBeforeRemoval(context, voters, remaining(context, options, startedMs));
   }
   // Check again after the last wait. A member may have gone silent meanwhile, which is also why transfers fail.
   const membership = checkChange(context, change, options);
@@ -49,7 +49,7 @@ export async function changeMembership(
   // 16 random bytes make the request unique.
   const requestId = Uint8Array.from({ length: 16 }, () => settings.randomInt(0, 256));
   const encoded = encodeMembershipChange(change, membership, requestId);
-  return requests.confChanges.submit(encoded, true, remaining(context, options, begunMs));
+  return requests.confChanges.submit(encoded, true, remaining(context, options, startedMs));
 }
 
 /** Applies the steps that `missing` returns. If there are none, returns the current membership. */
@@ -58,13 +58,13 @@ export async function changeWhatIsMissing(
   missing: (membership: Membership) => MembershipChange,
   options: MembershipOptions | undefined,
 ): Promise<Membership> {
-  const begunMs = context.requireLeading().clock.nowMs();
+  const startedMs = context.requireLeading().clock.nowMs();
   await knowEarlierChanges(context, options);
   const { membership } = context.requireLeading().peers;
   const steps = missing(membership);
   return steps.length === 0
     ? membership
-    : changeMembership(context, steps, remaining(context, options, begunMs));
+    : changeMembership(context, steps, remaining(context, options, startedMs));
 }
 
 /** A new leader cannot know whether another change is pending until it has applied an entry of its own term. */
@@ -124,18 +124,18 @@ async function transferBeforeRemoval(
 }
 
 /**
- * Returns `options` with the deadline reduced by the time since `begunMs`.
+ * Returns `options` with the deadline reduced by the time since `startedMs`.
  * @throws RaftNodeError `deadlineExceeded` if no time is left
  */
 function remaining(
   { clock, settings }: MembershipRequestContext,
   options: MembershipOptions = {},
-  begunMs: number,
+  startedMs: number,
 ): OptionsWithDeadline {
   const { deadlineMs = settings.limits.defaultDeadlineMs } = options;
   // Pass an invalid deadline through, so that it is rejected with a specific error.
   if (!(deadlineMs > 0)) return { ...options, deadlineMs };
-  const remainingMs = deadlineMs - (clock.nowMs() - begunMs);
+  const remainingMs = deadlineMs - (clock.nowMs() - startedMs);
   if (remainingMs > 0) return { ...options, deadlineMs: remainingMs };
   throw new RaftNodeError("deadlineExceeded", "the deadline passed; the change was not proposed", {
     mayBeApplied: false,

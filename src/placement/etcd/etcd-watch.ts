@@ -249,7 +249,7 @@ class WatchStream {
     let next = watch.from;
     while (!signal.aborted) {
       try {
-        // The first mark only reports that the watch has begun.
+        // The first mark only reports that the watch has started.
         let marks = -1;
         for await (const { revision, events } of watchChanges({ ...options, fromRevision: next })) {
           next = revision + 1n;

@@ -1,4 +1,4 @@
-// What the store records about the cluster's members beyond Raft's membership: their names and client addresses, and which
+// Stores the member data that is not part of Raft's membership: the members' names and client addresses, and which
 // learners become voters by themselves. The records are replicated, so they remain available while a member is down.
 
 import { create } from "@bufbuild/protobuf";

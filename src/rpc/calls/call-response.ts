@@ -10,7 +10,7 @@ import type { Frame } from "../wire/message-frames.js";
 
 export class CallResponse {
   #compression: { readonly algorithm: Compression; readonly minBytes: number } | undefined;
-  #hasBegun = false;
+  #hasStarted = false;
   #hasEnded = false;
   #wakeWriter: (() => void) | undefined;
 
@@ -63,7 +63,7 @@ export class CallResponse {
     if (this.#hasEnded) return;
     this.close();
     try {
-      if (outcome !== undefined && !this.#hasBegun) protocol.respond(stream, this.#metadata, outcome);
+      if (outcome !== undefined && !this.#hasStarted) protocol.respond(stream, this.#metadata, outcome);
       else protocol.streaming?.end(stream, this.#metadata, outcome instanceof Error ? outcome : undefined);
     } catch (error) {
       this.#abort(error);
@@ -78,8 +78,8 @@ export class CallResponse {
 
   /** The headers wait for the first message, because a handler may set them until then. */
   #begin(): void {
-    if (this.#hasBegun || this.#hasEnded) return;
-    this.#hasBegun = true;
+    if (this.#hasStarted || this.#hasEnded) return;
+    this.#hasStarted = true;
     try {
       this.protocol.streaming?.begin(this.stream, this.#metadata);
     } catch (error) {

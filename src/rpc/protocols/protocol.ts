@@ -1,4 +1,4 @@
-// What differs between gRPC, gRPC-Web, Connect and the JSON gateway. Everything else about a call is in the pipeline.
+// Defines the differences between gRPC, gRPC-Web, Connect and the JSON gateway. Everything else about a call is in the pipeline.
 
 import { Code, ConnectError } from "@connectrpc/connect";
 import type { HttpStream } from "../adapters/http-stream.js";

@@ -6,7 +6,7 @@ import type { Cancel, Clock } from "../../node/ports.js";
 const MAX_TIMER_DELAY = 0.25;
 
 export class WriteWatchdog {
-  #begunMs: number | undefined;
+  #startedMs: number | undefined;
   #cancel: Cancel | undefined;
 
   /** `onStalled` is called when a write has been in flight for `limitMs`. */
@@ -18,17 +18,17 @@ export class WriteWatchdog {
 
   /** Starts watching a write. Only one write may be in flight at a time. */
   begin(): void {
-    this.#begunMs = this.clock.nowMs();
+    this.#startedMs = this.clock.nowMs();
     if (this.#cancel === undefined) this.#checkAfter(this.limitMs);
   }
 
   end(): void {
-    this.#begunMs = undefined;
+    this.#startedMs = undefined;
   }
 
   /** Stops watching, even if a write is in flight. */
   stop(): void {
-    this.#begunMs = undefined;
+    this.#startedMs = undefined;
     this.#cancel?.();
     this.#cancel = undefined;
   }
@@ -37,11 +37,11 @@ export class WriteWatchdog {
     const dueMs = this.clock.nowMs() + delayMs;
     this.#cancel = this.clock.after(delayMs, () => {
       this.#cancel = undefined;
-      if (this.#begunMs === undefined) return;
+      if (this.#startedMs === undefined) return;
       const nowMs = this.clock.nowMs();
       // The write may have finished during the pause, with its callback still queued, so restart its timeout.
-      if (nowMs - dueMs > this.limitMs * MAX_TIMER_DELAY) this.#begunMs = nowMs;
-      const remainingMs = this.#begunMs + this.limitMs - nowMs;
+      if (nowMs - dueMs > this.limitMs * MAX_TIMER_DELAY) this.#startedMs = nowMs;
+      const remainingMs = this.#startedMs + this.limitMs - nowMs;
       // Timers may fire slightly early according to the clock.
       if (remainingMs >= 1) this.#checkAfter(remainingMs);
       else this.onStalled();

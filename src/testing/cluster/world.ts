@@ -1,4 +1,4 @@
-// What the nodes of a test cluster share: simulated time, a network and a source of randomness.
+// The environment that the nodes of a test cluster share: simulated time, a network and a source of randomness.
 
 import type { NodeId } from "../../core/types.js";
 import type { RaftNode } from "../../node/raft-node.js";

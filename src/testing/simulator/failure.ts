@@ -20,7 +20,7 @@ export type FailureKind =
   | "workload"
   | "cluster";
 
-/** What one check has found. */
+/** A violation that a check has found. */
 export class Finding extends Error {
   constructor(
     readonly kind: FailureKind,

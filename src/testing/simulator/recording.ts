@@ -17,7 +17,7 @@ export interface Witness {
   readonly reads: ReadonlySet<string>;
 }
 
-/** What the nodes did at one log index. */
+/** The nodes' actions at one log index. */
 export interface Step {
   readonly index: LogIndex;
   /** The wall-clock time at which the first node reached the index. */

@@ -7,7 +7,7 @@ import { driverOf, type NodeOf } from "../cluster/start.js";
 import type { TestNode } from "../cluster/test-node.js";
 import { Simulation, type SimulationSettings } from "./simulation.js";
 
-/** What `invariant` and `compare` receive: the state of a typed machine, or the `StateMachine` that a factory created. */
+/** The argument of `invariant` and `compare`: the state of a typed machine, or the `StateMachine` that a factory created. */
 export type SubjectOf<M> = M extends Machine
   ? M["types"]["state"]
   : M extends MachineFactory<infer Created>

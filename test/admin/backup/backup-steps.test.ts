@@ -100,11 +100,11 @@ const quiet = () => {};
 
 /** Runs `other` before each file operation of `call`, once `call` has signalled its start, and returns the outcomes. */
 async function outcomesDuring(
-  call: (begun: () => void) => Promise<unknown>,
+  call: (started: () => void) => Promise<unknown>,
   other: () => Promise<unknown>,
 ): Promise<ReadonlySet<unknown>> {
   const outcomes = new Set<unknown>();
-  let hasBegun = false;
+  let hasStarted = false;
   let isTrying = false;
   const attempt = async (): Promise<void> => {
     isTrying = true;
@@ -116,12 +116,12 @@ async function outcomesDuring(
     );
     isTrying = false;
   };
-  const begun = () => {
-    hasBegun = true;
+  const started = () => {
+    hasStarted = true;
   };
   await beforeFileOperations(
-    () => call(begun),
-    () => (hasBegun && !isTrying ? attempt() : undefined),
+    () => call(started),
+    () => (hasStarted && !isTrying ? attempt() : undefined),
   );
   return outcomes;
 }

@@ -68,8 +68,9 @@ test("snapshot status prints the description, and only verify reads the whole fi
   const { sizeBytes, checksum } = backup.info;
   await backup.close();
   const hex = checksum.toString(16).padStart(8, "0");
-  const told = async (...args: readonly string[]) => (await runInProcess("snapshot", ...args, file)).lines;
-  expect(await told("status")).toEqual([
+  const outputOf = async (...args: readonly string[]) =>
+    (await runInProcess("snapshot", ...args, file)).lines;
+  expect(await outputOf("status")).toEqual([
     "cluster   old",
     "as of     entry 10 of term 3, revision 5",
     "holds     5 keys, the last writes of 0 clients",
@@ -77,7 +78,7 @@ test("snapshot status prints the description, and only verify reads the whole fi
     "members   1 at a:1 (voter), 2 at b:1 (learner)",
   ]);
   const contents = { file, revision: "5", keys: "5", sessions: "0" };
-  expect(JSON.parse((await told("status", "--json")).join())).toEqual({
+  expect(JSON.parse((await outputOf("status", "--json")).join())).toEqual({
     ...contents,
     clusterId: "old",
     index: "10",
@@ -86,7 +87,7 @@ test("snapshot status prints the description, and only verify reads the whole fi
     checksum: hex,
     members: members.map((member) => ({ ...member, id: `${member.id}` })),
   });
-  expect(JSON.parse((await told("verify", "--json")).join())).toEqual({ ...contents, sound: true });
+  expect(JSON.parse((await outputOf("verify", "--json")).join())).toEqual({ ...contents, sound: true });
 
   const { file: damaged } = await newBackup({ index: INDEX + 1n });
   expect((await runInProcess("snapshot", "status", damaged)).status).toBe(0);
@@ -375,7 +376,7 @@ test("snapshot restore honours --members and --reuse-cluster-id", async () => {
 
 test("--restored-before starts above the revisions of earlier restores", async () => {
   const { folder, file } = await newBackup();
-  const begun = [];
+  const started = [];
   for (const before of ["0", "1", "2"]) {
     const data = join(folder, before);
     const node = ["--id", "1", "--data", data, "--members", "1=a:1", "--cluster-id", "new"];
@@ -385,10 +386,10 @@ test("--restored-before starts above the revisions of earlier restores", async (
     expect(status).toBe(0);
     expect(lines.join("\n")).toContain(`--restored-before ${Number(before) + 1}`);
     const store = await KvStateMachine.open({ dir: join(data, "kv") });
-    begun.push(store.revision);
+    started.push(store.revision);
     await store.close();
   }
-  const [first = 0n] = begun;
+  const [first = 0n] = started;
   expect(first).toBeGreaterThan(1_000_000n);
-  expect(begun).toEqual([first, 2n * first - BigInt(KEYS), 3n * first - 2n * BigInt(KEYS)]);
+  expect(started).toEqual([first, 2n * first - BigInt(KEYS), 3n * first - 2n * BigInt(KEYS)]);
 });

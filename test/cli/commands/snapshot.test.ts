@@ -1,4 +1,4 @@
-// What `placement-center snapshot` reports about backups, and that it leaves no open file or progress line. All numbers differ,
+// Tests the output of `placement-center snapshot`, and that it leaves no open file or progress line. All numbers differ,
 // so that a mix-up shows.
 
 import { readFileSync } from "node:fs";

@@ -50,11 +50,11 @@ describe.each(Object.keys(COMPLETION_COMMANDS))("completions in %s", (shell) => 
       "-c",
       `${scripts.get(shell)}\n${COMPLETION_COMMANDS[shell]?.(words)}`,
     ]);
-    const begun = words.at(-1) ?? "";
+    const started = words.at(-1) ?? "";
     // With few or no prefix matches, fish also offers fuzzy matches.
     return String(stdout)
       .split("\n")
-      .filter((line) => line !== "" && line.startsWith(begun));
+      .filter((line) => line !== "" && line.startsWith(started));
   }
 
   test.skipIf(!isInstalled(shell)).each<[string[], string[]]>([

@@ -1,4 +1,4 @@
-// What `doctor` reports for inconsistent data folders, with which a node would not start or would soon fail.
+// Tests the report of `doctor` for inconsistent data folders, with which a node would not start or would soon fail.
 
 import {
   constants,

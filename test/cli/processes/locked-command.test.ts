@@ -1,4 +1,4 @@
-// What happens to a command under a lock when the lock is lost or a stop is requested. These tests run real shell commands.
+// Tests how a command under a lock ends when the lock is lost or a stop is requested. These tests run real shell commands.
 
 import { existsSync, readFileSync, writeFileSync } from "node:fs";
 import { join } from "node:path";

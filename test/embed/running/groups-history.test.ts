@@ -96,7 +96,7 @@ class History {
       // The group would still accept the state until it has a leader.
       await host.group(id)?.read(() => {});
       const split = host.createGroup({ ...begin, state: Buffer.from(SPLIT_OFF) });
-      await expect(split).rejects.toThrow("has already begun without an initial state");
+      await expect(split).rejects.toThrow("has already started without an initial state");
     } else if (kind === "split")
       await this.#open(host, { ...begin, state: Buffer.from(SPLIT_OFF) }, SPLIT_OFF);
     else if (kind === "remove") {

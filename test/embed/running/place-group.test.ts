@@ -86,8 +86,8 @@ test("a group that began with a state gets no empty replicas on members that lag
   const { host } = byId(hosts, 1n);
   const { node } = await host.createGroup({ id: 2, members: peers, state: Buffer.from("split off") });
   expect((await host.createGroup({ id: 2, ...PATIENT })).members).toEqual(peers);
-  const begun = hosts.flatMap((each) => each.host.group(2)?.node.membership.bootstrapId ?? []);
-  expect(new Set(begun)).toEqual(new Set([node.membership.bootstrapId]));
+  const started = hosts.flatMap((each) => each.host.group(2)?.node.membership.bootstrapId ?? []);
+  expect(new Set(started)).toEqual(new Set([node.membership.bootstrapId]));
 });
 
 test("invalid placements are refused", async () => {

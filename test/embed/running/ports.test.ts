@@ -1,4 +1,4 @@
-// What each port of a real process serves. Every port authenticates callers, routes to groups and serves the operator pages. One
+// Tests the services on each port of a process. Every port authenticates callers, routes to groups and serves the operator pages. One
 // also serves peers, and another serves browsers.
 
 import { once } from "node:events";

@@ -108,8 +108,8 @@ test("a process reports the same facts about itself with or without a group", as
     await metrics.metrics({}),
     await metrics.metrics({}, { headers: { [GROUP_HEADER]: "7" } }),
   ];
-  for (const told of [own, ofGroup]) {
-    expect(told).toMatchObject({
+  for (const reported of [own, ofGroup]) {
+    expect(reported).toMatchObject({
       id: 1n,
       clusterId: "broker",
       version,
@@ -201,12 +201,12 @@ test("rejects invalid options for a process or a group", async () => {
 test("balances leaders unless balanceLeaders is false", async () => {
   const [at] = await addressesFor(1);
   if (at === undefined) throw new Error("one was made");
-  const begun = vi.spyOn(LeaderBalance.prototype, "start");
-  onTestFinished(() => begun.mockRestore());
+  const started = vi.spyOn(LeaderBalance.prototype, "start");
+  onTestFinished(() => started.mockRestore());
   for (const balanceLeaders of [undefined, true, false]) {
-    begun.mockClear();
+    started.mockClear();
     const { host } = await start(at, { listen: "127.0.0.1:0", balanceLeaders });
-    expect(begun).toHaveBeenCalledTimes(balanceLeaders === false ? 0 : 1);
+    expect(started).toHaveBeenCalledTimes(balanceLeaders === false ? 0 : 1);
     await host.close();
   }
 });

@@ -70,7 +70,7 @@ test("a split into an empty-started group fails the parent instead of losing sta
   const { voter } = await parentWithLearners(0);
   await (await voter.host.createGroup({ id: 2, members: [voter.at] })).write("unrelated");
   await expect(voter.host.group(1)?.write("split")).rejects.toThrow(
-    "has already begun without an initial state",
+    "has already started without an initial state",
   );
   expect(voter.host.groups().map(({ state }) => state)).toEqual(["failed", "running"]);
   const { lines } = await runInProcess("doctor", "--endpoints", voter.at.address);

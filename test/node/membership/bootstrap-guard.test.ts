@@ -150,7 +150,7 @@ describe("a replica that has acknowledged nothing", () => {
 });
 
 describe("a replica with data of its own", () => {
-  test("stops and keeps its initial state if a majority has begun without one", async () => {
+  test("stops and keeps its initial state if a majority has started without one", async () => {
     const group = await majority({});
     const terms = termsOf(group);
     const { node } = await start(group, 3n, { state: "split" });

@@ -73,10 +73,10 @@ test.each(Object.entries(SLOW_NODES))("a write ends at its deadline on a node th
     [1_500, undefined],
   ] as const) {
     const { client } = start(routes(), { deadlineMs: usualMs });
-    const begunMs = performance.now();
+    const startedMs = performance.now();
     const written = client.set("k", "v", { deadlineMs });
     await expect(inTime(written)).rejects.toMatchObject({ outcome: "unknown" });
-    const tookMs = performance.now() - begunMs - (deadlineMs ?? usualMs);
+    const tookMs = performance.now() - startedMs - (deadlineMs ?? usualMs);
     // The tolerance is the resolution of the simulated time.
     expect(Math.abs(tookMs), `${deadlineMs} ms`).toBeLessThanOrEqual(60);
   }
@@ -99,11 +99,11 @@ test("a write with an expired session ends at its deadline while refetching the 
       txn: silence,
     }),
   );
-  const begunMs = performance.now();
+  const startedMs = performance.now();
   await expect(inTime(client.set("k", "v", { deadlineMs: 800 }))).rejects.toMatchObject({
     outcome: "notApplied",
   });
-  expect(performance.now() - begunMs).toBeLessThan(900);
+  expect(performance.now() - startedMs).toBeLessThan(900);
 });
 
 test.each([-1, Number.NaN])("the constructor rejects a deadline of %s ms", (deadlineMs) => {
@@ -120,8 +120,8 @@ test("tries each unreachable node once per round, and backs off between rounds",
     dialled.slice(3 * at, 3 * at + 3),
   );
   for (const round of rounds) expect(new Set(round.map(({ endpoint }) => endpoint)).size).toBe(3);
-  const begunMs = rounds.map(([first]) => first?.atMs ?? Number.NaN);
-  const waits = begunMs.slice(1).map((ms, at) => ms - (begunMs[at] ?? Number.NaN));
+  const startedMs = rounds.map(([first]) => first?.atMs ?? Number.NaN);
+  const waits = startedMs.slice(1).map((ms, at) => ms - (startedMs[at] ?? Number.NaN));
   expect(waits[0]).toBeLessThan(100);
   expect(Math.min(...waits.slice(6))).toBeGreaterThan(300);
   expect(Math.max(...waits)).toBeLessThan(600);

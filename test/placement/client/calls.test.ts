@@ -309,11 +309,11 @@ test("a write without retryUnknown is not retried shortly before its deadline", 
     sentMs.push(performance.now());
     throw toConnectError(new ServiceError("shuttingDown", "later"), "write", NO_LEADER);
   });
-  const begunMs = performance.now();
+  const startedMs = performance.now();
   const writing = client.set("k", "v", { deadlineMs: 2_000, retryUnknown: false });
   await expect(inTime(writing)).rejects.toMatchObject({ reason: "shuttingDown", outcome: "notApplied" });
   expect(sentMs.length).toBeGreaterThan(3);
-  expect(Math.max(...sentMs) - begunMs).toBeLessThanOrEqual(1_750);
+  expect(Math.max(...sentMs) - startedMs).toBeLessThanOrEqual(1_750);
 });
 
 const { LINEARIZABLE, LEADER_LEASE, SERIALIZABLE } = ReadConsistency;

@@ -276,9 +276,9 @@ describe.each(Object.entries(CALLS))("%s", (_, { method, kind, send, request, fu
       [{ deadlineMs: 300 }, "deadlineExceeded", 300],
       [{}, "deadlineExceeded", 2_000],
     ] as const) {
-      const begunMs = nowMs();
+      const startedMs = nowMs();
       expect(await endOf(send(client, options))).toMatchObject({ reason, outcome, endpoint: at });
-      expect(nowMs() - begunMs).toBe(limitMs);
+      expect(nowMs() - startedMs).toBe(limitMs);
     }
   });
 

@@ -65,8 +65,8 @@ export function scriptedClient(script: Script, options: Partial<PlacementClientO
     vi.useFakeTimers(SIMULATED_TIMERS);
     onTestFinished(() => void vi.useRealTimers());
   }
-  const begunMs = performance.now();
-  const nowMs = () => performance.now() - begunMs;
+  const startedMs = performance.now();
+  const nowMs = () => performance.now() - startedMs;
   const sent: SentCall[] = [];
   const dial = (endpoint: string) =>
     transportTo((call) => {

@@ -228,11 +228,11 @@ test("an interrupted watch delivers every change once and in order", async () =>
     const notified: Change[] = [];
     let known: bigint | undefined;
     /** The actual and expected start revision of each stream. */
-    const begun: (readonly [bigint, bigint])[] = [];
+    const started: (readonly [bigint, bigint])[] = [];
     async function* watch({ fromRevision }: WatchRequest, { signal }: { readonly signal: AbortSignal }) {
-      begun.push([fromRevision, known === undefined ? (first ?? 0n) : known + 1n]);
+      started.push([fromRevision, known === undefined ? (first ?? 0n) : known + 1n]);
       // A write happens between any two streams.
-      const now = BigInt(Math.min(begun.length, revisions.length));
+      const now = BigInt(Math.min(started.length, revisions.length));
       const [after, end] = left.shift() ?? [Number.POSITIVE_INFINITY, "ends"];
       let sent = 0;
       for (const response of responsesFrom(fromRevision || now + 1n, changes, head, sizes)) {
@@ -274,7 +274,7 @@ test("an interrupted watch delivers every change once and in order", async () =>
     else expect(cuts.filter(([, end]) => end === "compacted").length).toBeGreaterThanOrEqual(endpoints);
     const later = changes.filter(({ revision }) => since !== undefined && revision > since);
     expect(notified).toEqual(later.slice(0, outcome === "all" ? undefined : notified.length));
-    expect(begun.map(([at]) => at)).toEqual(begun.map(([, expected]) => expected));
+    expect(started.map(([at]) => at)).toEqual(started.map(([, expected]) => expected));
     expect({ open: network.open, timers: vi.getTimerCount() }).toEqual({ open: 0, timers: 0 });
   };
   try {

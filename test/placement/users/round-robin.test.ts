@@ -25,7 +25,7 @@ test("each caller runs a few tasks, queues the next in order, and has the rest r
     const limit = new CallerLimit(MOST, MAX_WAITING, tooMuch);
     /** The accepted, unfinished tasks in arrival order. */
     const open: { readonly id: number; readonly caller: string }[] = [];
-    const begun = new Map<number, (fails: boolean) => void>();
+    const started = new Map<number, (fails: boolean) => void>();
     const outcomes = new Map<number, string>();
     const expected = new Map<number, string>();
     for (const [id, step] of script.entries()) {
@@ -33,7 +33,7 @@ test("each caller runs a few tasks, queues the next in order, and has the rest r
         const { caller } = step;
         const work = () =>
           new Promise<string>((resolve, reject) => {
-            begun.set(id, (fails) => (fails ? reject(new Error("failed")) : resolve("done")));
+            started.set(id, (fails) => (fails ? reject(new Error("failed")) : resolve("done")));
           });
         limit.run(caller, work).then(
           (outcome) => outcomes.set(id, outcome),
@@ -43,9 +43,9 @@ test("each caller runs a few tasks, queues the next in order, and has the rest r
         if (own.length < MOST + MAX_WAITING) open.push({ id, caller });
         else expected.set(id, "queue is full");
       } else {
-        const [ended, end] = [...begun][step.ending % begun.size] ?? [];
+        const [ended, end] = [...started][step.ending % started.size] ?? [];
         if (ended === undefined) continue;
-        begun.delete(ended);
+        started.delete(ended);
         open.splice(
           open.findIndex((each) => each.id === ended),
           1,
@@ -57,7 +57,7 @@ test("each caller runs a few tasks, queues the next in order, and has the rest r
       const first = ["ann", "bob"].flatMap((name) =>
         open.filter(({ caller }) => caller === name).slice(0, MOST),
       );
-      expect([...begun.keys()].sort()).toEqual(first.map((each) => each.id).sort());
+      expect([...started.keys()].sort()).toEqual(first.map((each) => each.id).sort());
       expect(outcomes).toEqual(expected);
     }
   };
@@ -66,11 +66,11 @@ test("each caller runs a few tasks, queues the next in order, and has the rest r
 
 test("callers take turns, and a full queue evicts from the caller with the most tasks", async () => {
   const turns = new RoundRobin(4, tooMuch);
-  const begun: string[] = [];
+  const started: string[] = [];
   const refused: string[] = [];
   const take = (name: string) => {
     const work = async () => {
-      begun.push(name);
+      started.push(name);
       await settle();
       // A failed task does not block the others.
       if (name.endsWith("1")) throw new Error("failed");
@@ -80,10 +80,10 @@ test("callers take turns, and a full queue evicts from the caller with the most 
     });
   };
   for (let time = 0; time < 2; time += 1) {
-    begun.length = 0;
+    started.length = 0;
     refused.length = 0;
     await Promise.all(["a1", "a2", "a3", "a4", "b1", "c1", "d1", "b2"].map(take));
-    expect([begun, refused]).toEqual([
+    expect([started, refused]).toEqual([
       ["a1", "a2", "b1", "c1"],
       ["a4", "a3", "d1", "b2"],
     ]);

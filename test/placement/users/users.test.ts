@@ -112,45 +112,53 @@ describe("auth changes", () => {
 
   test("changes match the reference model and end the affected users' logins", () => {
     fc.assert(
-      fc.property(fc.boolean(), fc.array(authChange, { maxLength: 60, size: "max" }), (isBegun, changes) => {
-        const begin = isBegun ? ENABLED : [];
-        const auth = new KvAuth();
-        const model = new PlainUsers();
-        const users = storeUsers({ auth, leases: { get: () => undefined }, now: () => 0 });
-        const tokens = new Map<string, string>();
-        let signer = new LoginKey(0);
-        for (const command of [...begin, ...changes].map((change) => create(AuthCommandSchema, { change }))) {
-          const { change } = command;
-          const before = auth.encoded;
-          const { revision } = users;
-          const ended = model.endedBy(change);
-          const isDone = model.apply(change);
-          expect([change, auth.apply(command) === undefined]).toEqual([change, isDone]);
-          expect(viewOf(auth.state)).toEqual(model.view());
-          // The revision must change, so that permissions cached under it are invalidated.
-          const isAsBefore = users.revision === revision && auth.state.enabled;
-          if (isDone && change.case !== "addLoginKey") expect(isAsBefore).toBe(false);
-          expect(users.revision === undefined).toBe(!auth.state.enabled);
-          if (!isDone) expect(auth.encoded).toBe(before);
-          for (const [name, token] of tokens) {
-            const isOver = isDone && ended.includes(name);
-            if (users.find(token)?.name !== (isOver ? undefined : name)) {
-              expect.fail(`${change.case}: the login of ${name} ${isOver ? "is still valid" : "has ended"}`);
+      fc.property(
+        fc.boolean(),
+        fc.array(authChange, { maxLength: 60, size: "max" }),
+        (hasStarted, changes) => {
+          const begin = hasStarted ? ENABLED : [];
+          const auth = new KvAuth();
+          const model = new PlainUsers();
+          const users = storeUsers({ auth, leases: { get: () => undefined }, now: () => 0 });
+          const tokens = new Map<string, string>();
+          let signer = new LoginKey(0);
+          for (const command of [...begin, ...changes].map((change) =>
+            create(AuthCommandSchema, { change }),
+          )) {
+            const { change } = command;
+            const before = auth.encoded;
+            const { revision } = users;
+            const ended = model.endedBy(change);
+            const isDone = model.apply(change);
+            expect([change, auth.apply(command) === undefined]).toEqual([change, isDone]);
+            expect(viewOf(auth.state)).toEqual(model.view());
+            // The revision must change, so that permissions cached under it are invalidated.
+            const isAsBefore = users.revision === revision && auth.state.enabled;
+            if (isDone && change.case !== "addLoginKey") expect(isAsBefore).toBe(false);
+            expect(users.revision === undefined).toBe(!auth.state.enabled);
+            if (!isDone) expect(auth.encoded).toBe(before);
+            for (const [name, token] of tokens) {
+              const isOver = isDone && ended.includes(name);
+              if (users.find(token)?.name !== (isOver ? undefined : name)) {
+                expect.fail(
+                  `${change.case}: the login of ${name} ${isOver ? "is still valid" : "has ended"}`,
+                );
+              }
+              if (isOver) tokens.delete(name);
             }
-            if (isOver) tokens.delete(name);
+            if (!signer.serves(auth.state, 0)) {
+              signer = new LoginKey(0);
+              apply(auth, { case: "addLoginKey", value: signer.record });
+            }
+            for (const user of auth.state.users) {
+              if (!tokens.has(user.name)) tokens.set(user.name, signer.sign(user, 0));
+            }
           }
-          if (!signer.serves(auth.state, 0)) {
-            signer = new LoginKey(0);
-            apply(auth, { case: "addLoginKey", value: signer.record });
-          }
-          for (const user of auth.state.users) {
-            if (!tokens.has(user.name)) tokens.set(user.name, signer.sign(user, 0));
-          }
-        }
-        const loaded = new KvAuth();
-        loaded.load(auth.encoded);
-        expect(viewOf(loaded.state)).toEqual(model.view());
-      }),
+          const loaded = new KvAuth();
+          loaded.load(auth.encoded);
+          expect(viewOf(loaded.state)).toEqual(model.view());
+        },
+      ),
       propertyRuns(40),
     );
   });

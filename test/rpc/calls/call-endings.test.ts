@@ -82,9 +82,9 @@ test.each(PROTOCOLS)("a call ends on timeout, client disconnect and shutdown: %s
   expect(signals[0]?.aborted).toBe(false);
   long.leave();
   await expect.poll(() => signals[0]?.aborted, { interval: 1 }).toBe(true);
-  const begun = signals.length;
+  const started = signals.length;
   const last = textOf(call(protocol));
-  await expect.poll(() => signals.length, { interval: 1 }).toBe(begun + 1);
+  await expect.poll(() => signals.length, { interval: 1 }).toBe(started + 1);
   const closed = close();
   expect(await last).toContain("this node is shutting down");
   await closed;

@@ -17,9 +17,9 @@ const UNARY = PROTOCOLS.filter(([, { isStream }]) => !isStream);
 
 /** Creates a node that responds to each call once `work` has finished. */
 function nodeThat(work: (context: HandlerContext) => unknown, options: InMemoryNodeOptions = {}) {
-  const begun: HandlerContext[] = [];
+  const started: HandlerContext[] = [];
   const serve = async (context: HandlerContext) => {
-    begun.push(context);
+    started.push(context);
     await work(context);
     return {};
   };
@@ -33,7 +33,7 @@ function nodeThat(work: (context: HandlerContext) => unknown, options: InMemoryN
       }),
     ...options,
   });
-  return { ...node, begun };
+  return { ...node, started };
 }
 
 const responses = (): void => undefined;
@@ -46,12 +46,12 @@ const refuse = (): never => {
 
 describe.each(PROTOCOLS)("a call by %s", (_, protocol) => {
   test("the handler gets the caller's headers and connection, and no default deadline", async () => {
-    const { open, begun, logger } = nodeThat(responses);
+    const { open, started, logger } = nodeThat(responses);
     const { headers } = await open(protocol, { "x-own": "mine", "set-cookie": ["a", "b"] }).finish(
       protocol.body(0),
     );
     expect([headers[0]?.[":status"], logger.lines]).toEqual(["200", []]);
-    const given = begun.map(({ requestHeader, values, timeoutMs, requestMethod }) => ({
+    const given = started.map(({ requestHeader, values, timeoutMs, requestMethod }) => ({
       headers: [requestHeader.get("x-own"), requestHeader.get("set-cookie")],
       from: values.get(connectionKey).remoteAddress,
       timeoutMs: timeoutMs(),
@@ -64,9 +64,9 @@ describe.each(PROTOCOLS)("a call by %s", (_, protocol) => {
 
   test("the handler gets a deadline that is 24 days away", async () => {
     const timeoutMs = 24 * DAY_MS;
-    const { open, begun } = nodeThat(responses);
+    const { open, started } = nodeThat(responses);
     await open(protocol, timeoutHeaders(protocol, timeoutMs)).finish(protocol.body(timeoutMs));
-    expect(begun.map((context) => Math.round((context.timeoutMs() ?? 0) / DAY_MS))).toEqual([24]);
+    expect(started.map((context) => Math.round((context.timeoutMs() ?? 0) / DAY_MS))).toEqual([24]);
   });
 
   test.each<[string, () => Admission | undefined, boolean]>([
@@ -76,13 +76,16 @@ describe.each(PROTOCOLS)("a call by %s", (_, protocol) => {
   ])("a call waits for an asynchronous guard that %s", async (_, decide, isServed) => {
     const decision = new AbortController();
     const decided = once(decision.signal, "abort");
-    const { open, begun, held } = nodeThat(responses, { guard: () => decided.then(decide) });
+    const { open, started, held } = nodeThat(responses, { guard: () => decided.then(decide) });
     const ended = open(protocol).finish(protocol.body(0));
     await settle();
-    expect(begun.length).toBe(0);
+    expect(started.length).toBe(0);
     decision.abort();
     const isRefused = /access denied/.test(textOf(await ended));
-    expect({ begun: begun.length, isRefused }).toEqual({ begun: isServed ? 1 : 0, isRefused: !isServed });
+    expect({ started: started.length, isRefused }).toEqual({
+      started: isServed ? 1 : 0,
+      isRefused: !isServed,
+    });
     await expect.poll(held).toBe(0);
   });
 
@@ -98,14 +101,14 @@ describe.each(PROTOCOLS)("a call by %s", (_, protocol) => {
   test.each(["before", "after"])(
     "a client that disconnects %s its request is complete leaks nothing",
     async (when) => {
-      const { open, begun, logger, held } = nodeThat(waits);
+      const { open, started, logger, held } = nodeThat(waits);
       const { stream, finish } = open(protocol);
       if (when === "before") stream.take(protocol.body(0).subarray(0, 1));
       else void finish(protocol.body(0));
       await settle();
       stream.close();
       await settle();
-      expect(begun.map(({ signal }) => signal.aborted)).toEqual(when === "before" ? [] : [true]);
+      expect(started.map(({ signal }) => signal.aborted)).toEqual(when === "before" ? [] : [true]);
       expect({ held: held(), log: logger.lines }).toEqual({ held: 0, log: [] });
     },
   );
@@ -150,12 +153,12 @@ describe.each(UNARY)("a unary request by %s", (_, protocol) => {
   });
 
   test("an oversized request is rejected before it is complete", async () => {
-    const { open, begun } = nodeThat(waits, { maxBytes: 500 });
+    const { open, started } = nodeThat(waits, { maxBytes: 500 });
     const { stream, ended } = open(protocol);
     stream.take(protocol.path === EXCHANGE_PATH ? Buffer.from([0, 1, 0, 0, 0]) : BEGINNING);
     stream.take(MORE);
     expect(textOf(await ended)).toMatch(/resource_exhausted|(grpc-status|code)\W+8/);
-    expect(begun).toEqual([]);
+    expect(started).toEqual([]);
   });
 });
 

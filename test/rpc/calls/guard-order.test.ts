@@ -27,15 +27,15 @@ const GUARDS: Readonly<Record<string, CallGuard>> = {
 };
 
 async function setUp(guard: CallGuard) {
-  const begun: string[] = [];
+  const started: string[] = [];
   const routes = (router: ConnectRouter): void => {
     router.service(KvService, {
       get: () => {
-        begun.push("handler");
+        started.push("handler");
         return {};
       },
     });
-    const note = () => begun.push("interceptor");
+    const note = () => started.push("interceptor");
     router.service(
       RaftMetricsService,
       { leader: () => ({}) },
@@ -55,7 +55,7 @@ async function setUp(guard: CallGuard) {
     guard,
   });
   onTestFinished(() => listener.close());
-  return { begun, authority: `http://127.0.0.1:${listener.address.port}` };
+  return { started, authority: `http://127.0.0.1:${listener.address.port}` };
 }
 
 /** Returns the whole response: headers, body and trailers. */
@@ -82,22 +82,22 @@ test.each([
   ["a route with interceptors", { ":path": LEADER, "content-type": "application/json" }, Buffer.from("{}")],
 ])("a call rejected by the guard reaches no handler or interceptor: %s", async (_, headers, body) => {
   for (const [label, guard] of Object.entries(GUARDS)) {
-    const { begun, authority } = await setUp(guard);
+    const { started, authority } = await setUp(guard);
     expect(await call(authority, headers, body), label).toContain("access denied");
-    expect(begun, label).toEqual([]);
+    expect(started, label).toEqual([]);
   }
 });
 
 test.each(Object.entries(GUARDS))(
   "a call on a shared stream reaches no handler when the guard %s",
   async (_, guard) => {
-    const { begun, authority } = await setUp(guard);
+    const { started, authority } = await setUp(guard);
     const exchange = exchangeOn(sessionTo(authority));
     const response = exchange.call({ path: GET, headers: {}, body: message, deadlineMs: 20_000 });
     await expect(response).rejects.toMatchObject({
       code: Code.PermissionDenied,
       rawMessage: "access denied",
     });
-    expect(begun).toEqual([]);
+    expect(started).toEqual([]);
   },
 );

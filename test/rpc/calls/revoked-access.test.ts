@@ -40,12 +40,12 @@ function open(kind: Kind) {
     return { take, taken };
   });
   const listeners = new Set<Parameters<Admission["onWithdrawn"]>[0]>();
-  const seen = { hasBegun: false, responses: 0, code: "", listeners };
+  const seen = { hasStarted: false, responses: 0, code: "", listeners };
   let refusal: ConnectError | undefined;
   let hasLeft = false;
 
   async function* responses() {
-    seen.hasBegun = true;
+    seen.hasStarted = true;
     for (const step of steps.slice(FIRST_RESPONSE, -1)) {
       await step.taken;
       yield {};
@@ -135,7 +135,7 @@ test.each(MOMENTS)("handles a %s call whose access is revoked before %s", async 
   const before = Math.min(responses, moment - FIRST_RESPONSE);
   const expected = !isServed ? 0 : responses === 1 ? 1 : before;
   expect(seen).toMatchObject({
-    hasBegun: isServed,
+    hasStarted: isServed,
     responses: expected,
     code: expected === responses ? "" : "unauthenticated",
   });
@@ -149,7 +149,7 @@ test.each(Object.keys(KINDS))(
     leave();
     for (let at = 0; at < LAST; at += 1) await take(at);
     await ended;
-    expect(seen).toMatchObject({ hasBegun: false, responses: 0 });
+    expect(seen).toMatchObject({ hasStarted: false, responses: 0 });
     expect(seen.listeners.size).toBe(0);
   },
 );

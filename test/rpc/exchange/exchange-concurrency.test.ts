@@ -23,7 +23,7 @@ afterEach(() => void vi.useRealTimers());
 
 /** Creates a node whose reads finish at once and whose writes wait for the disk. */
 function open() {
-  const begun = { reads: 0, writes: 0 };
+  const started = { reads: 0, writes: 0 };
   const responded = new Set<number>();
   let resume = (): void => undefined;
   let disk = Promise.resolve();
@@ -34,11 +34,11 @@ function open() {
       routes: (router) =>
         router.service(KvService, {
           get: () => {
-            begun.reads += 1;
+            started.reads += 1;
             return {};
           },
           set: async () => {
-            begun.writes += 1;
+            started.writes += 1;
             await disk;
             return {};
           },
@@ -78,7 +78,7 @@ function open() {
   };
   return {
     exchange,
-    begun,
+    started,
     responded,
     client,
     ask,
@@ -118,15 +118,15 @@ test.each([SLOTS, SLOTS + 1, MAX_WRITES])(
 );
 
 test("the concurrency limit doubles for every 100 ms that calls are stalled", async () => {
-  const { responded, begun, ask, hangDisk, freeDisk, pass } = open();
+  const { responded, started, ask, hangDisk, freeDisk, pass } = open();
   for (const round of [1, 2]) {
-    const before = begun.writes;
+    const before = started.writes;
     hangDisk();
     const last = ask(set, 5 * SLOTS);
     const inFlight: number[] = [];
     for (const ms of [0, 99, 1, 99, 1, 100]) {
       await pass(ms);
-      inFlight.push((begun.writes - before) / SLOTS);
+      inFlight.push((started.writes - before) / SLOTS);
     }
     expect([round, inFlight]).toEqual([round, [1, 1, 2, 2, 4, 5]]);
     freeDisk();
@@ -138,12 +138,12 @@ test("the concurrency limit doubles for every 100 ms that calls are stalled", as
 });
 
 test("the concurrency limit stays fixed while calls keep finishing", async () => {
-  const { responded, begun, ask, hangDisk, freeDisk, pass } = open();
+  const { responded, started, ask, hangDisk, freeDisk, pass } = open();
   hangDisk();
   const last = ask(set, 10 * SLOTS);
   for (let round = 1; round <= 10; round += 1) {
     await pass(60);
-    expect(begun.writes - responded.size).toBe(SLOTS);
+    expect(started.writes - responded.size).toBe(SLOTS);
     freeDisk();
     hangDisk();
     await pass(0);
@@ -156,7 +156,7 @@ test.each([
   [100, 2 * SLOTS - 100],
   [SLOTS, SLOTS],
 ])("when %i stalled calls finish while others wait, %i are in flight", async (ending, inFlight) => {
-  const { responded, begun, ask, hangDisk, pass } = open();
+  const { responded, started, ask, hangDisk, pass } = open();
   const freeFirst = hangDisk();
   ask(set, ending);
   hangDisk();
@@ -164,7 +164,7 @@ test.each([
   await pass(100);
   freeFirst();
   await pass(0);
-  expect(begun.writes - responded.size).toBe(inFlight);
+  expect(started.writes - responded.size).toBe(inFlight);
 });
 
 test("the limit stays raised while calls are stalled, so later reads do not wait", async () => {
@@ -181,7 +181,7 @@ test("the limit stays raised while calls are stalled, so later reads do not wait
 });
 
 test("the limit returns to normal when few calls are in flight", async () => {
-  const { begun, ask, hangDisk, freeDisk, pass } = open();
+  const { started, ask, hangDisk, freeDisk, pass } = open();
   hangDisk();
   ask(set, SLOTS + 1);
   await pass(100);
@@ -190,20 +190,20 @@ test("the limit returns to normal when few calls are in flight", async () => {
   hangDisk();
   ask(set, 2 * SLOTS);
   await pass(0);
-  expect(begun.writes).toBe(2 * SLOTS + 1);
+  expect(started.writes).toBe(2 * SLOTS + 1);
 });
 
 test("the limit never exceeds twice the node's write queue", async () => {
-  const { exchange, begun, ask, hangDisk, pass } = open();
+  const { exchange, started, ask, hangDisk, pass } = open();
   hangDisk();
   ask(set, 2 * MAX_WRITES + 1);
   for (let times = 0; times < 8; times += 1) await pass(100);
-  expect(begun.writes).toBe(2 * MAX_WRITES);
+  expect(started.writes).toBe(2 * MAX_WRITES);
   exchange.abandon();
 });
 
 test("the limit grows only while requests use little memory", async () => {
-  const { responded, begun, ask, hangDisk, freeDisk, pass } = open();
+  const { responded, started, ask, hangDisk, freeDisk, pass } = open();
   hangDisk();
   ask(set, SLOTS);
   const value = Buffer.alloc(900_000);
@@ -211,7 +211,7 @@ test("the limit grows only while requests use little memory", async () => {
   for (let count = 0; count < 200; count += 1) ask(set, 1, false, value);
   const last = ask(get, 1);
   for (let times = 0; times < 10; times += 1) await pass(100);
-  expect(begun).toEqual({ reads: 0, writes: SLOTS + Math.ceil((128 * 1024 ** 2) / 900_000) });
+  expect(started).toEqual({ reads: 0, writes: SLOTS + Math.ceil((128 * 1024 ** 2) / 900_000) });
   freeDisk();
   await pass(0);
   expect(responded.size).toBe(last);
@@ -239,21 +239,21 @@ test.each(["responded", "cancelled"])(
 );
 
 test("no calls start while the client does not read its responses", async () => {
-  const { begun, client, exchange, ask, pass } = open();
+  const { started, client, exchange, ask, pass } = open();
   client.reads = false;
   ask(get, 1);
   await pass(0);
   ask(set, 10);
   for (let times = 0; times < 10; times += 1) await pass(1_000);
-  expect([begun, vi.getTimerCount()]).toEqual([{ reads: 1, writes: 0 }, 0]);
+  expect([started, vi.getTimerCount()]).toEqual([{ reads: 1, writes: 0 }, 0]);
   client.reads = true;
   exchange.resume();
   await pass(0);
-  expect(begun.writes).toBe(10);
+  expect(started.writes).toBe(10);
 });
 
 test("queued calls do not start after the client disconnects", async () => {
-  const { begun, exchange, ask, hangDisk, freeDisk, pass } = open();
+  const { started, exchange, ask, hangDisk, freeDisk, pass } = open();
   hangDisk();
   ask(set, 2 * SLOTS);
   await pass(0);
@@ -261,7 +261,7 @@ test("queued calls do not start after the client disconnects", async () => {
   expect(vi.getTimerCount()).toBe(0);
   freeDisk();
   await pass(1_000);
-  expect([begun.writes, vi.getTimerCount()]).toEqual([SLOTS, 0]);
+  expect([started.writes, vi.getTimerCount()]).toEqual([SLOTS, 0]);
 });
 
 test("deferred responses do not count against the concurrency limit", async () => {

@@ -112,7 +112,7 @@ async function write(dialer: ConnectDialer, address: string, bytes: number, time
 interface Ending {
   readonly how: string;
   readonly end: (fixture: Fixture) => void;
-  readonly begun: Outcome;
+  readonly started: Outcome;
   readonly beingWritten: Outcome;
   /** By default, the call succeeds on another stream. */
   readonly waiting?: Outcome;
@@ -122,13 +122,13 @@ const ENDINGS: readonly Ending[] = [
   {
     how: "the peer resets it",
     end: ({ stream }) => stream.close(11),
-    begun: "unknown",
+    started: "unknown",
     beingWritten: "unknown",
   },
   {
     how: "the connection dies",
     end: ({ stream }) => stream.session?.destroy(),
-    begun: "unknown",
+    started: "unknown",
     beingWritten: "unknown",
     // The outcome depends on what the kernel reports, because the client briefly stops dialling after a reset.
     waiting: expect.stringMatching(/responded|notApplied/),
@@ -140,7 +140,7 @@ const ENDINGS: readonly Ending[] = [
       respond();
       stream.end(lastFrame("{}"));
     },
-    begun: "responded",
+    started: "responded",
     beingWritten: "notApplied",
   },
   {
@@ -149,7 +149,7 @@ const ENDINGS: readonly Ending[] = [
       stream.respond(CONNECT);
       stream.end(lastFrame(TOO_LARGE));
     },
-    begun: "unknown",
+    started: "unknown",
     beingWritten: "refused",
   },
   {
@@ -158,7 +158,7 @@ const ENDINGS: readonly Ending[] = [
       stream.respond(CONNECT);
       stream.end();
     },
-    begun: "unknown",
+    started: "unknown",
     beingWritten: "unknown",
   },
   {
@@ -167,7 +167,7 @@ const ENDINGS: readonly Ending[] = [
       stream.respond(CONNECT);
       stream.write(Buffer.alloc(FRAME_PREFIX_BYTES, 0xff));
     },
-    begun: "unknown",
+    started: "unknown",
     beingWritten: "unknown",
   },
   {
@@ -176,7 +176,7 @@ const ENDINGS: readonly Ending[] = [
       stream.respond(CONNECT);
       stream.write(encodeResponse([{ id: 1, failed: true, body: Uint8Array.of(0xff) }]));
     },
-    begun: "unknown",
+    started: "unknown",
     beingWritten: "unknown",
   },
   {
@@ -185,7 +185,7 @@ const ENDINGS: readonly Ending[] = [
       stream.respond({ ":status": 503 });
       stream.end();
     },
-    begun: "unknown",
+    started: "unknown",
     beingWritten: "unknown",
   },
   {
@@ -195,7 +195,7 @@ const ENDINGS: readonly Ending[] = [
       stream.respond(CONNECT);
       respond();
     },
-    begun: "responded",
+    started: "responded",
     beingWritten: "unknown",
   },
   {
@@ -206,7 +206,7 @@ const ENDINGS: readonly Ending[] = [
       respond();
       stream.resume();
     },
-    begun: "responded",
+    started: "responded",
     beingWritten: "responded",
     waiting: "notApplied",
   },
@@ -231,7 +231,7 @@ test.each(ENDINGS)("every call gets the correct outcome when $how", async ({ end
   const dialer = new ConnectDialer({ clock, limits: { closeGraceMs: 60_000 } });
   onTestFinished(() => dialer.close());
   let begin = (_: Pick<Fixture, "stream" | "respond">): void => undefined;
-  const begun = new Promise<Pick<Fixture, "stream" | "respond">>((resolve) => {
+  const started = new Promise<Pick<Fixture, "stream" | "respond">>((resolve) => {
     begin = resolve;
   });
   let calls = 0;
@@ -243,15 +243,15 @@ test.each(ENDINGS)("every call gets the correct outcome when $how", async ({ end
     }),
   );
   const first = write(dialer, address, SOME_BYTES);
-  const { stream, respond } = await begun;
+  const { stream, respond } = await started;
   const second = write(dialer, address, MANY_BYTES, DEADLINE_MS);
   await turn();
   const third = write(dialer, address, SOME_BYTES);
   await turn();
   end({ dialer, stream, respond, passDeadline });
-  const [whenBegun, whenBeingWritten, whenWaiting] = await Promise.all([first, second, third]);
-  expect({ begun: whenBegun, beingWritten: whenBeingWritten, waiting: whenWaiting }).toEqual({
-    begun: expected.begun,
+  const [whenStarted, whenBeingWritten, whenWaiting] = await Promise.all([first, second, third]);
+  expect({ started: whenStarted, beingWritten: whenBeingWritten, waiting: whenWaiting }).toEqual({
+    started: expected.started,
     beingWritten: expected.beingWritten,
     waiting: expected.waiting ?? "responded",
   });
@@ -319,12 +319,12 @@ test("a silent stream is closed when its last call times out", async () => {
   const dialer = new ConnectDialer({ clock });
   onTestFinished(() => dialer.close());
   let begin = (_: ServerHttp2Stream): void => undefined;
-  const begun = new Promise<ServerHttp2Stream>((resolve) => {
+  const started = new Promise<ServerHttp2Stream>((resolve) => {
     begin = resolve;
   });
   const address = await peer((stream) => readCalls(stream, () => begin(stream)));
   const call = write(dialer, address, 1, DEADLINE_MS);
-  const stream = await begun;
+  const stream = await started;
   passDeadline();
   expect(await call).toBe("unknown");
   await expect.poll(() => stream.closed, { interval: 1 }).toBe(true);
@@ -360,7 +360,7 @@ test("a write with an oversized response has an unknown outcome", async () => {
 
 test("queued calls move to a new stream as soon as their stream is closed", async () => {
   const opened = new EventEmitter();
-  const hasBegun = once(opened, "stream");
+  const hasStarted = once(opened, "stream");
   const address = await peer((stream) => void opened.emit("stream", stream.pause()));
   const exchange = exchangeOn(sessionTo(`http://${address}`));
   const call = (bytes: number) =>
@@ -371,7 +371,7 @@ test("queued calls move to a new stream as soon as their stream is closed", asyn
       deadlineMs: undefined,
     });
   call(MANY_BYTES).catch(() => undefined);
-  await hasBegun;
+  await hasStarted;
   const waiting = call(1);
   await turn();
   exchange.close();

@@ -33,7 +33,7 @@ function callOf(id: number, key: string): Buffer {
 /** Sets up a node that responds to `slow` only after `finishSlowCall`. */
 function open() {
   const shutdown = new AbortController();
-  const begun: string[] = [];
+  const started: string[] = [];
   let finishSlowCall = (): void => undefined;
   const slow = new Promise<void>((resolve) => {
     finishSlowCall = resolve;
@@ -65,7 +65,7 @@ function open() {
       routes: (router) =>
         router.service(KvService, {
           get: async ({ key }) => {
-            begun.push(key);
+            started.push(key);
             if (key === "slow") await slow;
             return {};
           },
@@ -84,7 +84,7 @@ function open() {
     return stream;
   };
   return {
-    begun,
+    started,
     responded,
     ends,
     openStream,
@@ -101,17 +101,17 @@ const INVALID_INPUTS: readonly (readonly [label: string, bytes: Buffer, code: Co
 ];
 
 test.each(INVALID_INPUTS)("no call starts after %s", async (_, bytes, code) => {
-  const { begun, responded, ends, openStream, finishSlowCall } = open();
+  const { started, responded, ends, openStream, finishSlowCall } = open();
   const stream = openStream();
   stream.take(callOf(1, "slow"));
   stream.take(Buffer.concat([bytes, callOf(2, "in the same read")]));
   await turns();
   for (const id of [3, 4]) stream.take(callOf(id, "later"));
   await turns();
-  expect([begun, ends]).toEqual([["slow"], []]);
+  expect([started, ends]).toEqual([["slow"], []]);
   finishSlowCall();
   await turns();
-  expect([begun, responded, ends]).toEqual([["slow"], [1], [code]]);
+  expect([started, responded, ends]).toEqual([["slow"], [1], [code]]);
   stream.requestEnded();
   expect(vi.getTimerCount()).toBe(0);
 });
@@ -129,7 +129,7 @@ test("after a malformed message, calls in flight get at most one second", async 
 });
 
 test("no call starts during shutdown, however long calls in flight take", async () => {
-  const { begun, responded, ends, openStream, finishSlowCall, close } = open();
+  const { started, responded, ends, openStream, finishSlowCall, close } = open();
   const stream = openStream();
   stream.take(callOf(1, "slow"));
   close();
@@ -138,14 +138,14 @@ test("no call starts during shutdown, however long calls in flight take", async 
     vi.advanceTimersByTime(10_000);
     await turns();
   }
-  expect([begun, ends]).toEqual([["slow"], []]);
+  expect([started, ends]).toEqual([["slow"], []]);
   finishSlowCall();
   await turns();
-  expect([begun, responded, ends]).toEqual([["slow"], [1], [undefined]]);
+  expect([started, responded, ends]).toEqual([["slow"], [1], [undefined]]);
   // This stream opens during shutdown.
   openStream().take(callOf(1, "late"));
   await turns();
-  expect([begun, ends]).toEqual([["slow"], [undefined, undefined]]);
+  expect([started, ends]).toEqual([["slow"], [undefined, undefined]]);
 });
 
 test("on shutdown, a slow client's stream ends once it has read its responses", async () => {

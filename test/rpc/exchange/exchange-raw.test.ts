@@ -32,9 +32,9 @@ function callOf(id: number, key: string): OutgoingCall {
 
 describe("a client that does not read its responses", () => {
   it("has no more calls started until it reads", async () => {
-    let begun = 0;
+    let started = 0;
     const { exchange, session } = await pair((key) => {
-      begun += 1;
+      started += 1;
       return key === "large" ? "x".repeat(50_000) : key;
     });
     const stream = await openStream(session);
@@ -47,10 +47,10 @@ describe("a client that does not read its responses", () => {
         ),
       ),
     );
-    while (begun < 1_024) await get(exchange, "small");
+    while (started < 1_024) await get(exchange, "small");
     // Without backpressure, the remaining calls would start within a turn or two.
     for (let turns = 0; turns < 20; turns += 1) await get(exchange, "small");
-    expect(begun).toBeLessThan(1_500);
+    expect(started).toBeLessThan(1_500);
     const reader = new FrameReader(1_000_000);
     let responses = 0;
     stream.on("data", (piece: Buffer) => {

@@ -31,14 +31,14 @@ function callOf(id: number, key: string, more: Partial<OutgoingCall> = {}): Outg
 
 /** Opens an exchange to a node whose handler acts on the requested key. `capacity` is the send window for responses. */
 function open(headers: RequestHeaders = {}, capacity?: number) {
-  const begun: HandlerContext[] = [];
+  const started: HandlerContext[] = [];
   const shutdown = new AbortController();
   const node = inMemoryNode({
     maxBytes: MAX_BYTES,
     shutdownSignal: shutdown.signal,
     routes: (router) =>
       router.rpc(KvService.method.get, async ({ key }, context) => {
-        begun.push(context);
+        started.push(context);
         if (key === "fails") throw new ConnectError("no", Code.NotFound);
         if (key === "waits") await once(context.signal, "abort");
         return { value: Buffer.alloc(key === "large" ? MAX_SHARED_BYTES / 3 : 0) };
@@ -48,7 +48,7 @@ function open(headers: RequestHeaders = {}, capacity?: number) {
   const frames = () => [...new FrameReader(MAX_BYTES).push(Buffer.from(call.received.body, "latin1"))];
   return {
     ...call,
-    begun,
+    started,
     shutdown,
     held: node.held,
     send: (calls: readonly OutgoingCall[], cancelled: readonly number[] = []): Promise<void> => {
@@ -72,9 +72,9 @@ test("response headers are sent before the first call, also with identity encodi
 });
 
 test("a call's deadline and headers override the stream's and are not shared", async () => {
-  const { begun, send } = open({ "x-a": "shared", "x-b": "shared" });
+  const { started, send } = open({ "x-a": "shared", "x-b": "shared" });
   await send([callOf(1, "", { headers: { "x-b": "own", "x-c": "own" }, timeoutMs: 500 }), callOf(2, "")]);
-  const given = begun.map((context) => [
+  const given = started.map((context) => [
     ...["x-a", "x-b", "x-c"].map((name) => context.requestHeader.get(name)),
     { hasOwn: lazyContextOf(context)?.hasRequestHeader("x-c"), timeoutMs: context.timeoutMs() },
   ]);
@@ -85,18 +85,18 @@ test("a call's deadline and headers override the stream's and are not shared", a
 });
 
 test("a call uses its stream's group unless it names another", async () => {
-  const { send, received, begun } = open({ "raft-group": "7" });
+  const { send, received, started } = open({ "raft-group": "7" });
   const own = (headers: Record<string, string>) => ({ headers });
   await send([callOf(1, ""), callOf(2, "", own({ "x-a": "1" })), callOf(3, "", own({ "raft-group": "0" }))]);
   expect(received.body.match(/group 7 is not open/g)).toHaveLength(2);
-  expect(begun.map(({ protocolName }) => protocolName)).toEqual(["connect"]);
+  expect(started.map(({ protocolName }) => protocolName)).toEqual(["connect"]);
 });
 
 test("end listeners fire once, and only for their own call", async () => {
-  const { begun, stream } = open();
+  const { started, stream } = open();
   stream.take(Buffer.concat(encodeRequest([callOf(1, "waits"), callOf(2, "waits")], [])));
   const notifications: string[] = [];
-  for (const [nth, context] of begun.entries()) {
+  for (const [nth, context] of started.entries()) {
     const ending = lazyContextOf(context)?.ending;
     ending?.onEnd(() => notifications.push(`call ${nth + 1}`));
     ending?.onEnd(() => notifications.push("unsubscribed"))();
@@ -105,7 +105,7 @@ test("end listeners fire once, and only for their own call", async () => {
   expect(notifications).toEqual(["call 2"]);
   stream.close();
   expect(notifications).toEqual(["call 2", "call 1"]);
-  expect(begun.map(({ signal: { aborted } }) => ({ aborted }))).toEqual([
+  expect(started.map(({ signal: { aborted } }) => ({ aborted }))).toEqual([
     { aborted: true },
     { aborted: true },
   ]);
@@ -178,17 +178,17 @@ test("on shutdown, responses queued for a slow client are sent before the stream
 });
 
 test("a slow client's calls queued behind a malformed message are not started", async () => {
-  const { stream, begun, send, widen, messages } = open({}, 0);
+  const { stream, started, send, widen, messages } = open({}, 0);
   await send([callOf(1, "")]);
   const messageOf = (id: number) => encodeRequest([callOf(id, "")], []);
   stream.take(Buffer.concat([...messageOf(2), Buffer.from([0, 0, 0, 0, 2, 0xff, 0xff]), ...messageOf(3)]));
   widen(1_000);
   await settle();
-  expect([begun.length, messages()]).toEqual([2, [[1], [2], { end: Code.InvalidArgument }]]);
+  expect([started.length, messages()]).toEqual([2, [[1], [2], { end: Code.InvalidArgument }]]);
 });
 
 test("only one message is buffered from a client that does not read", async () => {
-  const { received, begun, send, widen, messages } = open({}, 0);
+  const { received, started, send, widen, messages } = open({}, 0);
   await send([callOf(1, ""), callOf(2, "waits", { timeoutMs: 100 })]);
   await send([callOf(3, "")]);
   const { releasedBytes } = received;
@@ -196,7 +196,7 @@ test("only one message is buffered from a client that does not read", async () =
   // Another response does not reopen the receive window either.
   vi.advanceTimersByTime(100);
   await settle();
-  expect([begun.length, received.releasedBytes]).toEqual([2, releasedBytes]);
+  expect([started.length, received.releasedBytes]).toEqual([2, releasedBytes]);
   widen(1_000);
   await settle();
   expect(messages().flat()).toEqual([1, 2, 3, 4]);

@@ -108,9 +108,9 @@ describe("a shared stream", () => {
 
   it("deadlines apply on both the client and the server", async () => {
     const [ended, cancelled] = [gate(), gate()];
-    let begun = 0;
+    let started = 0;
     const { exchange } = await pair(async (_, context) => {
-      begun += 1;
+      started += 1;
       await once(context.signal, "abort");
       ended.open();
       // The server's timer may fire first, and its response must not overtake the client's timeout.
@@ -118,7 +118,7 @@ describe("a shared stream", () => {
       return "late";
     });
     // On a busy machine, the first calls may time out before they are sent.
-    while (begun === 0) {
+    while (started === 0) {
       const error = await failureOf(get(exchange, "a", { deadlineMs: 20 }));
       expect(classifyFailure(error)).toBe("deadline");
     }

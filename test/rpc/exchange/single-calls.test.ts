@@ -336,9 +336,9 @@ test("a cancelled or timed-out call closes its stream at the peer", async () => 
     calls.emit("begun");
   };
   const controller = new AbortController();
-  const begun = once(calls, "begun");
+  const started = once(calls, "begun");
   const given = failure(call("b", 20_000, controller.signal));
-  await begun;
+  await started;
   controller.abort(new Error("enough"));
   expect(await given).toMatchObject({ message: "enough" });
   expect(classifyFailure(await failure(call("c", 20)))).toBe("deadline");

@@ -100,11 +100,11 @@ describe("frame input", () => {
     input.push(frame(headers, END_HEADERS, 3, REQUEST).subarray(1));
   });
 
-  const begun = frame(headers, 0, 1);
+  const started = frame(headers, 0, 1);
   test.each([
-    ["in the middle of a header block", [begun, frame(continuation, END_HEADERS, 3)]],
-    ["in the middle of a header block", [begun, frame(data, 0, 1)]],
-    ["in the middle of a header block", [begun, frame(0xee, 0, 1)]],
+    ["in the middle of a header block", [started, frame(continuation, END_HEADERS, 3)]],
+    ["in the middle of a header block", [started, frame(data, 0, 1)]],
+    ["in the middle of a header block", [started, frame(0xee, 0, 1)]],
     ["the padding is longer than the frame", [frame(data, PADDED, 1, [2, 0])]],
     ["the padding is longer than the frame", [frame(headers, PADDED, 1)]],
     ["too short for its priority fields", [frame(headers, PRIORITY, 1, uint32(0))]],

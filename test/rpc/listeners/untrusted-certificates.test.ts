@@ -98,7 +98,7 @@ function statusOf(path: string, shown: Shown): Promise<number | undefined> {
   });
 }
 
-/** What a listener gives its client to come back with. */
+/** Returns the TLS session ticket that the listener issues. */
 function ticketFrom({ address }: Listener, shown: Shown): Promise<Buffer> {
   return new Promise((resolve, reject) => {
     const socket = connectTls({

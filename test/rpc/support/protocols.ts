@@ -140,10 +140,10 @@ export function openOnHttp1(
   };
   const request = tls === undefined ? sendRequest(options) : sendSecurely({ ...options, ...tls });
   request.on("error", () => undefined);
-  const begun = once(request, "continue");
+  const started = once(request, "continue");
   return {
     request,
-    arrival: () => begun,
+    arrival: () => started,
     response: new Promise((resolve) =>
       request.once("response", (response) => {
         response.on("error", () => undefined);

@@ -112,14 +112,14 @@ class Part {
 
   async #read(key: string): Promise<void> {
     const { history } = this.shared;
-    const begun = history.point();
+    const started = history.point();
     const consistency = this.random.chance(0.5) ? "leaderLease" : "linearizable";
     const response = await this.#call("get", this.client.get(key, { consistency, ...this.#deadline() }));
     if (response.kind !== "ok") return;
     const entry = response.value;
     const value = entry && Buffer.from(entry.value).toString();
     this.#known.set(key, { value, modRevision: entry?.modRevision ?? 0n });
-    this.#remember(key, { kind: "read", saw: value }, begun, true);
+    this.#remember(key, { kind: "read", saw: value }, started, true);
   }
 
   async #write(key: string): Promise<void> {
@@ -132,8 +132,8 @@ class Part {
       expected === undefined
         ? { kind: "write", value }
         : { kind: "compareAndSet", expected: expected.value, value, succeeded };
-    const begun = history.point();
-    history.begin(key, { operation: operation(), begun, ended: undefined, client: this.name });
+    const started = history.point();
+    history.begin(key, { operation: operation(), started, ended: undefined, client: this.name });
     const response = await this.#call(
       value === undefined ? "delete" : "set",
       value === undefined
@@ -147,11 +147,11 @@ class Part {
       if (refused) this.#known.delete(key);
       else this.#known.set(key, { value, modRevision });
       if (!refused && value !== undefined) this.#issued(`revision ${modRevision}`);
-      this.#remember(key, operation(!refused), begun, true);
+      this.#remember(key, operation(!refused), started, true);
     } else if (response.outcome === "applied") {
-      this.#remember(key, operation(), begun, expected === undefined);
+      this.#remember(key, operation(), started, expected === undefined);
     } else if (response.outcome === "unknown") {
-      this.#remember(key, operation(), begun, false);
+      this.#remember(key, operation(), started, false);
     }
   }
 
@@ -212,10 +212,10 @@ class Part {
     this.world.observe({ type: "issued", what });
   }
 
-  #remember(key: string, operation: Operation, begun: number, hasEnded: boolean): void {
+  #remember(key: string, operation: Operation, started: number, hasEnded: boolean): void {
     const { history } = this.shared;
     const ended = hasEnded ? history.point() : undefined;
-    history.add(key, { operation, begun, ended, client: this.name });
+    history.add(key, { operation, started, ended, client: this.name });
     history.count(hasEnded ? operation.kind : "unknown");
   }
 

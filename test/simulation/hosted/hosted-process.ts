@@ -16,7 +16,7 @@ import type { Replica } from "./replica.js";
 
 type Logs = Pick<
   GroupLogs,
-  "groupIds" | "space" | "hasBegun" | "isRemoved" | "tombstoneOf" | "removeGroup" | "readmitGroup"
+  "groupIds" | "space" | "hasStarted" | "isRemoved" | "tombstoneOf" | "removeGroup" | "readmitGroup"
 >;
 
 interface Running {
@@ -83,7 +83,7 @@ export class HostedProcess implements Tenant {
         return replicas.filter((replica) => replica.exists).map(({ groupId }) => groupId);
       },
       space: "ok",
-      hasBegun: (id) => this.replicaOf(id).hasBegun,
+      hasStarted: (id) => this.replicaOf(id).hasStarted,
       isRemoved: (id) => this.replicaOf(id).tombstone !== undefined,
       tombstoneOf: (id) => this.replicaOf(id).tombstone,
       removeGroup: (id) => this.replicaOf(id).writeTombstone(),

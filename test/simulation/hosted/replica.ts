@@ -57,7 +57,7 @@ export class Replica {
     return this.tombstone === undefined && this.host.hasLog;
   }
 
-  get hasBegun(): boolean {
+  get hasStarted(): boolean {
     return this.exists && lastIndexOf(this.host.disk) > 0n;
   }
 
@@ -132,7 +132,7 @@ export class Replica {
       const child = this.hosted.replicaOf(id);
       const { up } = this.host;
       if (
-        child.hasBegun ||
+        child.hasStarted ||
         child.tombstone !== undefined ||
         up === undefined ||
         !isMember(up.node.membership, up.run.id)

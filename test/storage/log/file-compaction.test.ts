@@ -466,7 +466,7 @@ describe("a batch concurrent with the free-space check", () => {
     held?: Promise<void>,
   ): Promise<{ readonly written: Promise<void> }> => {
     const { write } = LogEnvironment.prototype;
-    const begun = new Promise<void>((resolve) => {
+    const started = new Promise<void>((resolve) => {
       vi.spyOn(LogEnvironment.prototype, "write").mockImplementationOnce(async function (
         this: LogEnvironment,
         ...args
@@ -477,7 +477,7 @@ describe("a batch concurrent with the free-space check", () => {
       });
     });
     const written = log.append(writeOf(entriesOf(300, 600, 2), 10, 2));
-    await begun;
+    await started;
     return { written };
   };
   const filled = async (dir: string, onCheck: () => Promise<unknown>): Promise<LmdbStorage> => {

@@ -282,11 +282,11 @@ test.each([
   const log = await openGroup(logs, 0n);
   const steps = new Steps("write", 0, "hangs");
   onTestFinished(() => steps.end());
-  const begunMs = clock.nowMs();
+  const startedMs = clock.nowMs();
   const written = log.append(writeOf(entriesOf(2, 5, 1))).catch((error: unknown) => error);
   await steps.isHit;
   for (let timer = 0; timer < 100 && fatal.length === 0; timer += 1) clock.pass();
-  expect(clock.nowMs() - begunMs).toBe(ms);
+  expect(clock.nowMs() - startedMs).toBe(ms);
   expect(await written).toMatchObject({
     code: "writeStalled",
     message: expect.stringContaining(`within ${ms} ms`),

@@ -80,7 +80,7 @@ test("a copy that waits for a batch aborts when lmdb rejects the batch", async (
   const log = await openLog(dir, { bootstrap: MEMBERS, compactFileBytes: Number.POSITIVE_INFINITY });
   await log.append(writeOf(entriesOf(2, 600, 1), 10));
   let [begin, refuse, copy] = [(): void => {}, (): void => {}, (): void => {}];
-  const hasBegun = new Promise<void>((resolve) => {
+  const hasStarted = new Promise<void>((resolve) => {
     begin = resolve;
   });
   const isRefused = new Promise<never>((_, reject) => {
@@ -107,7 +107,7 @@ test("a copy that waits for a batch aborts when lmdb rejects the batch", async (
   onTestFinished(() => void vi.restoreAllMocks());
   const written = log.append(writeOf(entriesOf(300, 600, 2), 10, 2));
   const failed = expect(written).rejects.toMatchObject({ code: "writeFailed" });
-  await hasBegun;
+  await hasStarted;
   const compacted = log.compactFile();
   // Everything is copied except the entries that the batch replaces.
   await isCopied;

@@ -188,7 +188,7 @@ test("create() waits until older snapshots are removed, even by another caller",
   const reader = await files.openRead(oldest.descriptor.snapshotId);
   await make(files, 20n);
   let [begin, go] = [(): void => {}, (): void => {}];
-  const hasBegun = new Promise<void>((resolve) => {
+  const hasStarted = new Promise<void>((resolve) => {
     begin = resolve;
   });
   const resumed = new Promise<void>((resolve) => {
@@ -198,7 +198,7 @@ test("create() waits until older snapshots are removed, even by another caller",
   await beforeFileOperations(
     async () => {
       const closed = reader.close();
-      await hasBegun;
+      await hasStarted;
       const left = make(files, 30n).then(({ descriptor }) => [descriptor.snapshotId, readdirSync(dir)]);
       // From here on, create() only cleans up.
       await expect.poll(() => files.latest()?.metadata?.index, { interval: 1 }).toBe(30n);

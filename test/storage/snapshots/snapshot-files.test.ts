@@ -145,9 +145,9 @@ describe("a disk that fills up", () => {
     expect(readdirSync(dir)).toEqual([]);
     await receiver.suspend();
     disk.free += 1;
-    const begun = later(await files.receive(descriptor));
-    await begun.write(0, body.subarray(0, 100_000));
-    await begun.suspend();
+    const started = later(await files.receive(descriptor));
+    await started.write(0, body.subarray(0, 100_000));
+    await started.suspend();
     // Bytes already received need no more space.
     disk.free = KEEP + 50_000;
     const resumed = later(await files.receive(descriptor));

@@ -120,14 +120,14 @@ describe("a snapshot", () => {
     const [one, two] = await pair();
     one.snapshots.bodies.set("s-1", body(4 * MiB));
     const { opened: held, open: release } = gate();
-    const begun = new Promise<void>((resolve) => {
+    const started = new Promise<void>((resolve) => {
       two.snapshots.beforeWrite = () => {
         resolve();
         return held;
       };
     });
     one.transport.send([snapshotMessage(1n, 2n, "s-1", 4 * MiB)]);
-    await begun;
+    await started;
     await one.transport.close();
     release();
     expect(two.inbox.stepped).toEqual([]);

@@ -81,7 +81,7 @@ export class HostedGroups<M extends StateMachine> {
     if (begin.state === undefined || bootstrapId === undefined || hasInitialState(bootstrapId)) return open;
     throw new RaftNodeError(
       "invalidArgument",
-      `group ${id} has already begun without an initial state, so the given state would be lost: use an id that is not in use`,
+      `group ${id} has already started without an initial state, so the given state would be lost: use an id that is not in use`,
     );
   }
 

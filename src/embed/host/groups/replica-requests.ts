@@ -35,7 +35,7 @@ export class ReplicaRequests {
     const deleted = logs.isRemoved(group);
     return create(ProbeGroupResponseSchema, {
       entries: directory.entries,
-      exists: deleted || logs.hasBegun(group) || replica?.state === "opening",
+      exists: deleted || logs.hasStarted(group) || replica?.state === "opening",
       deleted,
       membership: membership?.voters.length ? membershipMessage(membership) : undefined,
       hasInitialState: hasInitialState(membership?.bootstrapId ?? NO_BOOTSTRAP_ID),
@@ -60,7 +60,7 @@ export class ReplicaRequests {
   async delete({ group, membershipIndex }: DeleteReplicaRequest): Promise<void> {
     const replica = this.groups.find(group);
     // A group that is on disk is not listed until startup has reached it.
-    if (replica === undefined && !this.host.logs.hasBegun(group)) return;
+    if (replica === undefined && !this.host.logs.hasStarted(group)) return;
     if (replica === undefined || replica.state === "opening")
       throw refused(`group ${group} is still opening here: try again`);
     if (replica.error instanceof BootstrapMismatch)

@@ -63,7 +63,7 @@ async function createChild<M extends StateMachine>(
     await groups.open(id, { members, state, stateId: splitStateId(parent) });
   } catch (error) {
     // Once the new group's state is on disk, its failure does not fail the parent.
-    const isOwnFailure = groups.find(id)?.state === "failed" && logs.hasBegun(id);
+    const isOwnFailure = groups.find(id)?.state === "failed" && logs.hasStarted(id);
     if (!isOwnFailure && !logs.isRemoved(id)) throw new SplitFailed(id, error);
     groupLoggers
       .of(id)

@@ -71,8 +71,8 @@ const lastReads = new WeakMap<KvHistory, SharedRead>();
 export async function* watchChanges(options: WatchOptions): AsyncGenerator<WatchResponse> {
   const { history, clock, signal, progressIntervalMs } = options;
   options.requireServing();
-  const begunAt = history.head;
-  let next = options.fromRevision === 0n ? begunAt + 1n : options.fromRevision;
+  const startRevision = history.head;
+  let next = options.fromRevision === 0n ? startRevision + 1n : options.fromRevision;
   history.requireNotCompacted(next);
   let delivered = next - 1n;
   yield create(WatchResponseSchema, { revision: delivered });
@@ -90,7 +90,7 @@ export async function* watchChanges(options: WatchOptions): AsyncGenerator<Watch
       }
       if (history.ended) throw new RaftNodeError("nodeStopped", "this node is stopping: watch another one");
       options.requireServing();
-      requireKeepingUp(history, next, begunAt);
+      requireKeepingUp(history, next, startRevision);
       const part =
         unfinished === undefined ? collectShared(options, next) : collect(options, next, unfinished);
       next = part.next;
@@ -143,8 +143,13 @@ export function detectIsolation(node: { readonly leaderId: NodeId | undefined })
 }
 
 /** A watch that began far back may catch up. One that has fallen that far behind ends while another node can still resume it. */
-function requireKeepingUp(history: KvHistory, next: bigint, begunAt: bigint): void {
-  if (next > begunAt && next > history.floor && history.isNearlyCompacted(next) && next <= history.head) {
+function requireKeepingUp(history: KvHistory, next: bigint, startRevision: bigint): void {
+  if (
+    next > startRevision &&
+    next > history.floor &&
+    history.isNearlyCompacted(next) &&
+    next <= history.head
+  ) {
     throw new ServiceError(
       "watcherTooSlow",
       `this watch consumes events too slowly: it has received everything up to revision ${next - 1n}, and the newest ` +
@@ -187,9 +192,9 @@ function collect(
   let next = from;
   let bytes = 0;
   for (; next <= last && events.length < RESPONSE_EVENTS && bytes < maxBytes; next += 1n) {
-    const begun = next === from ? unfinished : undefined;
-    const part = history.read(next, span, begun?.position);
-    const found = begun?.found ?? new RevisionEvents(next, previousValues ? maxPreviousBytes : undefined);
+    const started = next === from ? unfinished : undefined;
+    const part = history.read(next, span, started?.position);
+    const found = started?.found ?? new RevisionEvents(next, previousValues ? maxPreviousBytes : undefined);
     for (const change of part.events) found.add(change);
     if (part.next !== undefined) return { next, events, bytes, unfinished: { found, position: part.next } };
     for (const event of found.events) events.push(event);

@@ -1,4 +1,4 @@
-// What a leader may and may not conclude from one response. Node 1 leads, and the test plays its peers. These cases kill mutants
+// Tests a leader's handling of single append responses. Node 1 leads, and the test plays its peers. These cases kill mutants
 // that no scenario caught.
 
 import { describe, expect, test } from "vitest";

@@ -221,11 +221,11 @@ test("a deletion over several transactions is atomic, even after a crash", async
 test("a snapshot is point-in-time and does not block commands on the disk", async () => {
   const { machine: other } = await openMachine();
   const { machine } = await openMachine();
-  const begun = sets(1, 50, 100);
-  for (const store of [machine, other]) await applyAll(store, begun.slice(0, 20));
+  const started = sets(1, 50, 100);
+  for (const store of [machine, other]) await applyAll(store, started.slice(0, 20));
   const disk = slowDisk();
   const flushing = machine.flush();
-  for (const store of [machine, other]) await applyAll(store, begun.slice(20));
+  for (const store of [machine, other]) await applyAll(store, started.slice(20));
   const snapshots = [await machine.snapshot(), await machine.snapshot()];
   expect([machine.durableIndex, ...snapshots.map(({ appliedIndex }) => appliedIndex)]).toEqual([
     0n,

@@ -230,13 +230,16 @@ describe("bodyForNewStore", () => {
     { commandFormat: 4, revision: SKIPPED, restoredRevisions: [SKIPPED], restored: true },
   ])(
     "converts as versions with command format $commandFormat do, for any chunk size",
-    async ({ restored, ...begun }) => {
+    async ({ restored, ...started }) => {
       const counts = { ...COUNTS, leaseCount: 2n };
-      const first = header({ ...counts, commandFormat: begun.commandFormat, revision: 7n });
+      const first = header({ ...counts, commandFormat: started.commandFormat, revision: 7n });
       const frames = [first, metadata("lease", 0), ...CONTENT, trailer(counts)];
       for (const chunkBytes of [1, 10, first.length, 1_000]) {
         const [head, ...rest] = await partsOf(bodyForNewStore(bodyOf(frames, chunkBytes)));
-        expect(head).toEqual({ kind: "header", state: create(KvStoreStateSchema, { ...counts, ...begun }) });
+        expect(head).toEqual({
+          kind: "header",
+          state: create(KvStoreStateSchema, { ...counts, ...started }),
+        });
         const stored = rest.flatMap((part) => (part.kind === "row" ? [part.row] : []));
         for (const { encoded } of stored.slice(0, 2)) {
           expect(fromBinary(KvLeaseSchema, encoded.subarray(4))).toMatchObject({ ttlMs: 1_000n, restored });

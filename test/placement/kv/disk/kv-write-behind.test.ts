@@ -57,7 +57,7 @@ async function start(limits: KvWriteLimits = {}) {
     failures,
     set: (key: string, bytes = 1) => apply(encodeSet(key, Buffer.alloc(bytes))),
     /** The keys of each write started so far. */
-    begun: () => writing.mock.calls.map(([rows]) => rows.map(({ key }) => key).join("")),
+    started: () => writing.mock.calls.map(([rows]) => rows.map(({ key }) => key).join("")),
     endWrite: async (error?: Error) => {
       const write = inFlight.shift() ?? expect.fail("no write is in flight");
       if (error === undefined) write.resolve();
@@ -81,39 +81,39 @@ test.each([
   [{}, 2_000],
   [{ flushDelayMs: 7 }, 7],
 ])("with %o, flushes %i ms after the first change despite later ones", async (limits, delayMs) => {
-  const { set, begun, endWrite } = await start(limits);
+  const { set, started, endWrite } = await start(limits);
   for (const before of [[], ["ab"]]) {
     await set("a");
     await vi.advanceTimersByTimeAsync(delayMs - 1);
     await set("b");
-    expect(begun()).toEqual(before);
+    expect(started()).toEqual(before);
     await vi.advanceTimersByTimeAsync(1);
-    expect(begun()).toEqual([...before, "ab"]);
+    expect(started()).toEqual([...before, "ab"]);
     await endWrite();
     expect(vi.getTimerCount()).toBe(0);
   }
 });
 
 test("without a delay a change is written as soon as the disk is free", async () => {
-  const { set, begun, endWrite } = await start({ flushDelayMs: 0 });
+  const { set, started, endWrite } = await start({ flushDelayMs: 0 });
   for (const key of "abc") await set(key);
-  expect(begun()).toEqual(["a"]);
+  expect(started()).toEqual(["a"]);
   await endWrite();
-  expect(begun()).toEqual(["a", "bc"]);
+  expect(started()).toEqual(["a", "bc"]);
 });
 
 test("flushes 8 MiB as soon as the disk is free, and the remainder after the delay", async () => {
-  const { set, begun, endWrite } = await start();
+  const { set, started, endWrite } = await start();
   await set("a", 8 * MIB - 1_000);
-  expect(begun()).toEqual([]);
+  expect(started()).toEqual([]);
   for (const key of "bc") await set(key, 1_000);
   await set("d", 8 * MIB);
   await set("e");
   await endWrite();
   await endWrite();
-  expect(begun()).toEqual(["ab", "cd"]);
+  expect(started()).toEqual(["ab", "cd"]);
   await vi.advanceTimersByTimeAsync(2_000);
-  expect(begun()).toEqual(["ab", "cd", "e"]);
+  expect(started()).toEqual(["ab", "cd", "e"]);
 });
 
 test("waitForCapacity resolves as soon as enough writes have completed", async () => {
@@ -138,7 +138,7 @@ test("a flush waits only for changes applied before it", async () => {
 });
 
 test("betweenWrites tasks run exclusively and in order", async () => {
-  const { writes, set, begun, endWrite } = await start({ flushDelayMs: 0 });
+  const { writes, set, started, endWrite } = await start({ flushDelayMs: 0 });
   await set("a");
   const running: (() => void)[] = [];
   const work = () => writes.betweenWrites(() => new Promise<void>((resolve) => running.push(resolve)));
@@ -147,26 +147,26 @@ test("betweenWrites tasks run exclusively and in order", async () => {
   expect(running).toHaveLength(0);
   await endWrite();
   for (const progress of works) {
-    expect([running.length, progress(), begun()]).toEqual([1, "waits", ["a"]]);
+    expect([running.length, progress(), started()]).toEqual([1, "waits", ["a"]]);
     running.shift()?.();
     await nextTurn();
     expect(progress()).toBe("done");
   }
-  expect(begun()).toEqual(["a", "b"]);
+  expect(started()).toEqual(["a", "b"]);
 });
 
 test("a failing betweenWrites task rejects only its caller and causes no write", async () => {
-  const { writes, failures, begun } = await start();
+  const { writes, failures, started } = await start();
   await expect(writes.betweenWrites(() => Promise.reject(new Error("write failed")))).rejects.toThrow(
     "write failed",
   );
   expect(await writes.betweenWrites(async () => "result")).toBe("result");
   await nextTurn();
-  expect({ failures, begun: begun() }).toEqual({ failures: [], begun: [] });
+  expect({ failures, started: started() }).toEqual({ failures: [], started: [] });
 });
 
 test("a failed write stops further writes and rejects all waiters", async () => {
-  const { writes, set, begun, endWrite } = await start({ flushDelayMs: 0, maxUnflushedBytes: 1 });
+  const { writes, set, started, endWrite } = await start({ flushDelayMs: 0, maxUnflushedBytes: 1 });
   const snapshots = [];
   for (const key of "abc") {
     await set(key);
@@ -179,7 +179,7 @@ test("a failed write stops further writes and rejects all waiters", async () => 
   await expect(writes.flush()).rejects.toThrow("the disk is broken");
   // LMDB ends its read transaction with a timer.
   await vi.advanceTimersByTimeAsync(1);
-  expect([writes.durableIndex, begun(), vi.getTimerCount()]).toEqual([0n, ["a"], 0]);
+  expect([writes.durableIndex, started(), vi.getTimerCount()]).toEqual([0n, ["a"], 0]);
 });
 
 test("a snapshot released before it is written pins nothing and causes no failure", async () => {
