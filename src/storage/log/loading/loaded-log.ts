@@ -102,11 +102,10 @@ export class EntryChain {
   append(record: Buffer, isIntact: boolean): void {
     const before: Term = this.terms.last ?? this.#boundary.term;
     const term = isIntact ? entryRecordTerm(record) : before;
-    const name = this.#nameOf(this.#next);
-    if (!isIntact) this.#recordFault(damagedRecord(this.file, name));
+    if (!isIntact) this.#recordFault(damagedRecord(this.file, this.#nameOf(this.#next)));
     else if (term < before) {
       const problem = `its term ${term} is lower than the term ${before} before it`;
-      this.#recordFault(inconsistentRecord(this.file, name, problem));
+      this.#recordFault(inconsistentRecord(this.file, this.#nameOf(this.#next), problem));
     }
     this.terms.append(this.#next, term);
     this.#next += 1n;

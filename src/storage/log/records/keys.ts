@@ -78,11 +78,10 @@ export function transientEntryKey(index: LogIndex): Buffer {
 }
 
 /** Returns the index in an entry's key, or undefined if the bytes are not such a key. */
-export function entryKeyIndex(key: Uint8Array): LogIndex | undefined {
+export function entryKeyIndex(key: Buffer): LogIndex | undefined {
   if (key.length !== ENTRY_KEY_BYTES) return undefined;
-  const bytes = Buffer.from(key.buffer, key.byteOffset, key.byteLength);
-  if (bytes.compare(ENTRY_PREFIX, 0, ENTRY_PREFIX.length, 0, ENTRY_PREFIX.length) !== 0) return undefined;
-  return bytes.readBigUInt64BE(ENTRY_PREFIX.length);
+  for (let at = 0; at < ENTRY_PREFIX.length; at += 1) if (key[at] !== ENTRY_PREFIX[at]) return undefined;
+  return key.readBigUInt64BE(ENTRY_PREFIX.length);
 }
 
 /** Returns the human-readable form of an entry's key. */
