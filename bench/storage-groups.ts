@@ -84,18 +84,24 @@ export async function spreadWrites(report: Report, dir: string, turns: number): 
 }
 
 function memoryBytes(): number {
+  // The memory of buffers is released in the background, and counted as free only after the next collection.
+  globalThis.gc?.();
   globalThis.gc?.();
   const { heapUsed, external } = process.memoryUsage();
   return heapUsed + external;
 }
 
+async function writeShortLogs(dir: string): Promise<void> {
+  const { logs, groups } = await open(dir, QUIET_GROUPS);
+  for (let nth = 0; nth < 5; nth += 1) {
+    for (let at = 0; at < QUIET_GROUPS; at += IN_FLIGHT) await round(groups.slice(at, at + IN_FLIGHT));
+  }
+  await logs.close();
+}
+
 /** Measures the time and memory needed to reopen groups with short logs. */
 export async function quietGroups(report: Report, dir: string): Promise<void> {
-  const before = await open(dir, QUIET_GROUPS);
-  for (let nth = 0; nth < 5; nth += 1) {
-    for (let at = 0; at < QUIET_GROUPS; at += IN_FLIGHT) await round(before.groups.slice(at, at + IN_FLIGHT));
-  }
-  await before.logs.close();
+  await writeShortLogs(dir);
   const bytes = memoryBytes();
   const startedAt = performance.now();
   const { logs } = await open(dir, QUIET_GROUPS);
