@@ -1,7 +1,7 @@
 // Five test projects, which run in sequence: fast unit tests; integration tests with real disks and sockets, and long random runs;
 // end-to-end tests with separate processes; browser tests; and long fault-injection tests. Tests wait for disks, sockets and
-// timers, so there are more workers than a small machine has cores. Each worker loads and compiles the sources again, so more
-// workers than these make the run slower.
+// timers, so there are more workers than a small machine has cores. Few projects keep the total small, because each worker loads
+// and compiles the sources again.
 
 import { fileURLToPath } from "node:url";
 import { defineConfig, type Plugin } from "vitest/config";
@@ -26,7 +26,7 @@ const INTEGRATION = [
 ];
 
 /** All but the unit tests run the build in dist/. */
-const BUILT = { globalSetup: "test/global-setup.ts", server: { deps: { external: [/\/dist\//] } } };
+const BUILT = { globalSetup: "test/global-setup.ts", server: { deps: { external: [/\/dist\/.*\.js$/] } } };
 /** Every core is busy with tests, so garbage is collected less often and without extra threads. Sizes are in MiB. */
 const CHEAP_GC = [
   "--min-semi-space-size=32",
