@@ -1,5 +1,6 @@
 // A dialler reaches services wherever they are mounted, including on a plain connect-node server, which has no exchanges.
 
+import { EventEmitter, once } from "node:events";
 import { createServer } from "node:http2";
 import { type AddressInfo, connect, createServer as createProxy, type Socket } from "node:net";
 import { createClient, type HandlerContext, type Transport } from "@connectrpc/connect";
@@ -9,9 +10,11 @@ import { ConnectDialer } from "../../../src/embed/peer-dialer.js";
 import { KvService } from "../../../src/gen/service_pb.js";
 import { SILENT } from "../../../src/node/options.js";
 import { callUnary } from "../../../src/services/unary.js";
+import { ManualClock } from "../../../src/testing.js";
 import { transportLimits } from "../../../src/transport/limits.js";
 import { listenHttp2 } from "../../../src/transport/listeners.js";
 import { freePorts } from "../../support/ports.js";
+import { wireTo } from "../../transport/support/sockets.js";
 
 test("falls back to separate calls if the server has no exchange", async () => {
   const paths: string[] = [];
@@ -72,6 +75,36 @@ test("large concurrent reads and writes do not block each other", async () => {
     times.map(() => 1_000_000),
   );
   expect((await Promise.all(writes)).map(({ revision }) => revision)).toEqual(times.map(() => 1_000_000n));
+});
+
+test("a large write survives a link that delays the acknowledgement of a PING", async () => {
+  const arrived = new EventEmitter();
+  const set = () => {
+    wire.freeze();
+    arrived.emit("set");
+    return { revision: 7n };
+  };
+  const listener = await listenHttp2({
+    host: "127.0.0.1",
+    port: 0,
+    logger: SILENT,
+    shutdownGraceMs: 100,
+    routes: (router) => router.service(KvService, { set }),
+  });
+  const wire = await wireTo(listener.address.port);
+  const clock = new ManualClock();
+  const dialer = new ConnectDialer({ clock });
+  onTestFinished(async () => {
+    await wire.close();
+    await Promise.all([dialer.close(), clock.advance(10_000), listener.close()]);
+  });
+  const request = { key: "k", value: Buffer.alloc(1_000_000) };
+  const transport = dialer.dial(`127.0.0.1:${wire.port}`);
+  const write = callUnary(transport, KvService.method.set, request, { timeoutMs: 60_000 }).catch(String);
+  await Promise.all([once(arrived, "set"), clock.advance(0)]);
+  await clock.advance(5_000);
+  wire.thaw();
+  expect(await write).toMatchObject({ revision: 7n });
 });
 
 test("dialAnew bypasses the reconnect backoff", async () => {
