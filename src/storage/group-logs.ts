@@ -187,14 +187,14 @@ export class GroupLogs {
   async #open(known: KnownGroup, loaded: LoadedLog, options: GroupLogOptions): Promise<GroupLog> {
     const { writer } = known;
     const isNew = writer.extent === NO_LOG.extent;
-    let started = loaded;
+    let initial = loaded;
     if (isNew || (options.bootstrap !== undefined && isUntouched(known))) {
       if (writer.groupId !== 0n) await this.#file.prepareForGroups();
-      started = options.bootstrap === undefined ? loaded : bootstrapped(options.bootstrap);
-      await writer.enqueue(startOf(started));
-      known.loaded = started;
+      initial = options.bootstrap === undefined ? loaded : bootstrapped(options.bootstrap);
+      await writer.enqueue(startOf(initial));
+      known.loaded = initial;
     }
-    return new GroupLog(this.#file, writer, started, options, (left) => {
+    return new GroupLog(this.#file, writer, initial, options, (left) => {
       known.loaded = left;
       known.open = undefined;
     });

@@ -74,11 +74,11 @@ export function snapshotStoreContract(make: () => Promise<SnapshotStoreUnderTest
     async ({ store }) => {
       const older = await makeIn(store, 7, BODY);
       const reader = await store.openRead(descriptorOf(older).snapshotId);
-      const started = await reader.read(0, 10);
+      const head = await reader.read(0, 10);
       const newer = await makeIn(store, 8, BODY.subarray(1));
       assert.deepEqual(store.latest(), newer);
       const rest = await reader.read(10, BODY.length);
-      assert.deepEqual(Buffer.concat([started, rest]), Buffer.from(BODY));
+      assert.deepEqual(Buffer.concat([head, rest]), Buffer.from(BODY));
       await reader.close();
       await assert.rejects(store.openRead(descriptorOf(older).snapshotId));
       assert.deepEqual(await readAll(store, newer), Buffer.from(BODY.subarray(1)));

@@ -192,9 +192,9 @@ function collect(
   let next = from;
   let bytes = 0;
   for (; next <= last && events.length < RESPONSE_EVENTS && bytes < maxBytes; next += 1n) {
-    const started = next === from ? unfinished : undefined;
-    const part = history.read(next, span, started?.position);
-    const found = started?.found ?? new RevisionEvents(next, previousValues ? maxPreviousBytes : undefined);
+    const resumed = next === from ? unfinished : undefined;
+    const part = history.read(next, span, resumed?.position);
+    const found = resumed?.found ?? new RevisionEvents(next, previousValues ? maxPreviousBytes : undefined);
     for (const change of part.events) found.add(change);
     if (part.next !== undefined) return { next, events, bytes, unfinished: { found, position: part.next } };
     for (const event of found.events) events.push(event);
