@@ -102,6 +102,11 @@ export class RaftNode implements AsyncDisposable {
     return this.#runtime.options.clusterId;
   }
 
+  /** The shortest time without a leader after which a follower campaigns. */
+  get electionTimeoutMs(): number {
+    return this.#runtime.settings.electionTimeoutMs;
+  }
+
   get isLeader(): boolean {
     return this.#runtime.isLeader;
   }

@@ -253,7 +253,7 @@ export const SETTINGS = {
   leaseReads: setting({
     key: "lease-reads",
     description:
-      "let the leader serve reads that allow it from its lease, without a round trip to the followers; must be the same on every node",
+      "let the leader serve `leaderLease` reads and those of etcd's API from its lease, without a round trip to the followers; must be the same on every node",
     defaultText: "false",
     parse: parseSwitch,
   }),

@@ -18,8 +18,8 @@ import { type EtcdParts, etcdHeader } from "./etcd-parts.js";
 import type { EtcdStore } from "./etcd-store.js";
 
 /** The etcd version whose API is served. Clients check it to learn which features they may use. */
-export const ETCD_API_VERSION = "3.5.21";
-export const ETCD_STORAGE_VERSION = "3.5.0";
+export const ETCD_API_VERSION = "3.7.1";
+export const ETCD_STORAGE_VERSION = "3.7.0";
 
 export function etcdMaintenance(
   parts: EtcdParts,

@@ -80,8 +80,7 @@ export class EtcdStore {
       // Authentication may have been enabled meanwhile, or this node may only now have applied that.
       reauthorize(context, request);
     }
-    const consistency = request.serializable ? ReadConsistency.SERIALIZABLE : ReadConsistency.LINEARIZABLE;
-    return calls.read(context, { consistency }, () => {
+    return calls.read(context, readLevel(request.serializable), () => {
       if (isPlainGet(request)) return this.#get(request.key);
       return this.#read(context, (view) =>
         isEncodedOnly ? this.#encodedRange(view, request) : this.#rangeResponse(view, request),
@@ -160,8 +159,7 @@ export class EtcdStore {
     const isSerializable =
       operations.length > 0 &&
       operations.every(({ case: kind, value }) => kind === "requestRange" && value.serializable);
-    const consistency = isSerializable ? ReadConsistency.SERIALIZABLE : ReadConsistency.LINEARIZABLE;
-    return this.parts.calls.read(context, { consistency }, () =>
+    return this.parts.calls.read(context, readLevel(isSerializable), () =>
       this.#read(context, (view) => this.#txnResponse(view, request)),
     );
   }
@@ -280,6 +278,11 @@ export class EtcdStore {
     const { machine, clock } = this.parts;
     return runInTurns(machine.read(work), clock, context);
   }
+}
+
+/** etcd's requests cannot ask for the leader's lease, so the node's `leaseReads` decides. Without it, there is no lease. */
+function readLevel(isSerializable: boolean): { readonly consistency: ReadConsistency } {
+  return { consistency: isSerializable ? ReadConsistency.SERIALIZABLE : ReadConsistency.LEADER_LEASE };
 }
 
 function requestTooLarge(): ConnectError {

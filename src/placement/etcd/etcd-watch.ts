@@ -32,8 +32,7 @@ const ISOLATION_CHECK_MS = 10_000;
 /** etcd has the same delay. Some clients start listening only after the response to the creation, and miss events that arrive with it. */
 const CATCH_UP_DELAY_MS = 100;
 const MAX_WATCHES_PER_STREAM = 10_000;
-/** A stream that requires a leader ends after about three election timeouts without one, as in etcd. */
-const LEADER_CHECK_MS = 1_000;
+/** A stream that requires a leader ends after this many election timeouts without one, as in etcd. */
 const MAX_LEADERLESS_CHECKS = 3;
 /** Clients treat a missing `prev_kv` as an error, so the limit is generous. */
 const MAX_PREVIOUS_BYTES = 64 * 1024 * 1024;
@@ -136,7 +135,7 @@ class WatchStream {
 
   #checkForLeader(): Cancel {
     let leaderless = 0;
-    return this.parts.clock.every(LEADER_CHECK_MS, () => {
+    return this.parts.clock.every(this.parts.node.electionTimeoutMs, () => {
       leaderless = this.#isLeaderless ? leaderless + 1 : 0;
       if (leaderless === MAX_LEADERLESS_CHECKS) this.#fail(noLeader());
     });
@@ -295,7 +294,8 @@ class WatchStream {
       requireServing: () => calls.requireMember(),
       interruption: () => {
         // With frequent marks, an ordinary election would look like isolation.
-        if (clock.nowMs() - checkedMs < ISOLATION_CHECK_MS / 2) return undefined;
+        const intervalMs = Math.max(ISOLATION_CHECK_MS / 2, MAX_LEADERLESS_CHECKS * node.electionTimeoutMs);
+        if (clock.nowMs() - checkedMs < intervalMs) return undefined;
         checkedMs = clock.nowMs();
         // etcd's clients give up on "no leader", but move to another node after other errors.
         return isolation() && new ServiceError("shuttingDown", "watch another node");

@@ -168,8 +168,8 @@ test("the etcd address serves JSON and gRPC over TLS, with either HTTP version",
 test("/version and /health need no authentication", async () => {
   const { http } = await start();
   expect(await (await fetch(`http://${http}/version`)).json()).toEqual({
-    etcdserver: "3.5.21",
-    etcdcluster: "3.5.0",
+    etcdserver: "3.7.1",
+    etcdcluster: "3.7.0",
   });
   await expect
     .poll(async () => (await fetch(`http://${http}/health`)).json())

@@ -43,8 +43,8 @@ test("status reports the node's own state", async () => {
     isLearner: true,
     dbSize: BigInt(parts.machine.fileBytes),
     dbSizeInUse: BigInt(parts.machine.fileBytes),
-    version: "3.5.21",
-    storageVersion: "3.5.0",
+    version: "3.7.1",
+    storageVersion: "3.7.0",
   });
   Object.assign(status, { leaderId: undefined, promotable: true });
   expect(await createClient(Maintenance, transport).status({})).toMatchObject({

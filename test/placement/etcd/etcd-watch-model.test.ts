@@ -452,8 +452,9 @@ test("watch requests still buffered when the client leaves start no watch", asyn
 describe("a node without a leader", () => {
   const noLeader = { rawMessage: "etcdserver: no leader", code: Code.Unavailable };
 
-  async function start() {
+  async function start(electionTimeoutMs = 1_000) {
     const node = await startMemoryNode(onTestFinished);
+    vi.spyOn(node.parts.node, "electionTimeoutMs", "get").mockReturnValue(electionTimeoutMs);
     const leaderId = vi.spyOn(node.parts.node, "leaderId", "get");
     onTestFinished(() => leaderId.mockRestore());
     return { node, leaderId };
@@ -480,20 +481,20 @@ describe("a node without a leader", () => {
     expect(await node.left()).toEqual(NOTHING);
   });
 
-  test("fails hasleader streams soon, but not during repeated short elections", async () => {
-    const { node, leaderId } = await start();
+  test.each([300, 1_500])("fails hasleader streams after three election timeouts of %i ms", async (ms) => {
+    const { node, leaderId } = await start(ms);
     const headers = { hasleader: "true" };
     const stream = await watching(node, headers);
     for (let elections = 0; elections < 3; elections += 1) {
       leaderId.mockReturnValue(undefined);
-      await node.clock.advance(2_000);
+      await node.clock.advance(2 * ms);
       leaderId.mockReturnValue(1n);
-      await node.clock.advance(1_000);
+      await node.clock.advance(ms);
       expect(await stream.settled()).toEqual([]);
     }
     leaderId.mockReturnValue(undefined);
     const ended = expect(stream.next()).rejects.toMatchObject(noLeader);
-    await node.clock.advance(3_000);
+    await node.clock.advance(3 * ms);
     await ended;
     await expect(new Stream(node, headers).next()).rejects.toMatchObject(noLeader);
     expect(await node.left()).toEqual(NOTHING);
