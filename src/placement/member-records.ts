@@ -6,7 +6,8 @@ import type { RaftGroup } from "../embed/embedded-node.js";
 import type { KvMember, KvMemberProfile } from "../gen/records_pb.js";
 import { isMember, isVoter } from "../node/membership/membership.js";
 import type { Clock } from "../node/ports.js";
-import { encodeMemberChange, MEMBER_RECORDS } from "./kv/commands/kv-command.js";
+import { encodeMemberChange } from "./kv/commands/kv-command.js";
+import { formatWith, hasFeature } from "./kv/commands/kv-formats.js";
 import type { KvStateMachine } from "./kv/kv-state-machine.js";
 
 export type MemberProfile = Pick<KvMemberProfile, "name" | "clientAddress">;
@@ -59,8 +60,8 @@ async function publish({
   const implied = isVoter(membership, id) ? { name: defaultMemberName(id), clientAddress: "" } : undefined;
   const known = stateMachine.members.get(id)?.profile ?? implied;
   if (known?.name === own.name && known.clientAddress === own.clientAddress) return;
-  if (node.isLeader) await formats.require(MEMBER_RECORDS);
-  if (stateMachine.commandFormats.allowed < MEMBER_RECORDS) return;
+  if (node.isLeader) await formats.require(formatWith("memberRecords"));
+  if (!hasFeature(stateMachine.commandFormats.allowed, "memberRecords")) return;
   await write(encodeMemberChange({ id, change: { case: "publish", value: own } }), { alwaysForward: true });
 }
 

@@ -4,7 +4,7 @@
 import { type RestoredMember, withRestoredLog } from "../../src/admin/backup/restore-backup.js";
 import type { KvStoreState } from "../../src/gen/records_pb.js";
 import type { SnapshotInfo } from "../../src/gen/service_pb.js";
-import { NEWEST_COMMAND_FORMAT } from "../../src/placement/kv/commands/kv-command.js";
+import { NEWEST_COMMAND_FORMAT } from "../../src/placement/kv/commands/kv-formats.js";
 import { readSnapshot } from "../../src/placement/kv/disk/kv-snapshot-format.js";
 import { KvStateMachine } from "../../src/placement/kv/kv-state-machine.js";
 import { storeFormat } from "../../src/placement/store-backup.js";

@@ -11,12 +11,8 @@ import {
 } from "../../src/node/membership/membership.js";
 import type { MembershipChange } from "../../src/node/membership/membership-change.js";
 import type { RaftNode } from "../../src/node/raft-node.js";
-import {
-  COMPACTIONS,
-  encodeAllowFormat,
-  encodeCompact,
-  NEWEST_COMMAND_FORMAT,
-} from "../../src/placement/kv/commands/kv-command.js";
+import { encodeAllowFormat, encodeCompact } from "../../src/placement/kv/commands/kv-command.js";
+import { hasFeature, NEWEST_COMMAND_FORMAT } from "../../src/placement/kv/commands/kv-formats.js";
 import type { Random } from "../../src/testing/time/random.js";
 import type { Scheduler } from "../../src/testing/time/scheduler.js";
 import type { Trace } from "../../src/testing/time/trace.js";
@@ -127,7 +123,11 @@ export class Operator {
       this.#run(host, "take a snapshot", (node) => node.takeSnapshot({ deadlineMs: 1_000 }));
     else this.#run(host, "compact the log", (node) => node.compact({ deadlineMs: 1_000 }));
     const { machine, node } = host.up ?? {};
-    if (node?.isLeader !== true || machine === undefined || machine.commandFormats.allowed < COMPACTIONS)
+    if (
+      node?.isLeader !== true ||
+      machine === undefined ||
+      !hasFeature(machine.commandFormats.allowed, "compactions")
+    )
       return;
     const command = encodeCompact((machine.history.floor + machine.revision) / 2n);
     this.#run(host, "compact the history", (leader) => leader.propose(command));

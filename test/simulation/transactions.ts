@@ -11,7 +11,8 @@ import {
   TxnRequestSchema,
 } from "../../src/gen/etcd/rpc_pb.js";
 import { type KvResult, KvResultSchema } from "../../src/gen/records_pb.js";
-import { ETCD_TRANSACTIONS, encodeEtcdTxn } from "../../src/placement/kv/commands/kv-command.js";
+import { encodeEtcdTxn } from "../../src/placement/kv/commands/kv-command.js";
+import { formatWith } from "../../src/placement/kv/commands/kv-formats.js";
 import type { Random } from "../../src/testing/time/random.js";
 import { readTxn } from "../placement/kv/read-at-once.js";
 import type { Up } from "./host.js";
@@ -74,7 +75,7 @@ export async function transact(
   deadlineMs: number,
 ): Promise<KvResult> {
   const isReadOnly = [...txn.success, ...txn.failure].every(({ request }) => request.case === "requestRange");
-  if (!isReadOnly) return writer.propose(encodeEtcdTxn(txn), { deadlineMs }, ETCD_TRANSACTIONS);
+  if (!isReadOnly) return writer.propose(encodeEtcdTxn(txn), { deadlineMs }, formatWith("etcdTransactions"));
   await node.readIndex({ deadlineMs });
   const etcdTxn = readTxn(machine, txn);
   return create(KvResultSchema, { revision: machine.revision, etcdTxn });

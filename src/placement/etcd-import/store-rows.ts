@@ -4,7 +4,7 @@
 import { create, toBinary } from "@bufbuild/protobuf";
 import type { KeyValue } from "../../gen/etcd/kv_pb.js";
 import { KvAuthSchema, KvLeaseSchema, type KvRecord, KvStoreStateSchema } from "../../gen/records_pb.js";
-import { MULTI_VERSION } from "../kv/commands/kv-command.js";
+import { formatWith } from "../kv/commands/kv-formats.js";
 import { metadataKey } from "../kv/disk/kv-metadata.js";
 import { encodeRecord, encodeRecordWith, RecordArena } from "../kv/disk/kv-record-codec.js";
 import type { KvPin, PinnedRow } from "../kv/disk/kv-store.js";
@@ -47,7 +47,7 @@ export class EtcdRows implements KvPin {
       recordCount: BigInt(keys),
       leaseCount: BigInt(details.leases),
       // A fixed format gives the same state in every version. The first leader raises it.
-      commandFormat: MULTI_VERSION,
+      commandFormat: formatWith("multiVersion"),
       storeId: digest.readBigUInt64BE() | 1n,
       ...(hasUsers && { auth: toBinary(KvAuthSchema, auth) }),
     });

@@ -10,7 +10,8 @@ import { connectionKey } from "../../rpc/calls/connection.js";
 import type { AuthorizedCall } from "../../services/leader/current-rules.js";
 import { FORWARDED_HEADER } from "../../services/leader/forwarding.js";
 import { callUnary } from "../../services/unary.js";
-import { AUTH_CHANGES, encodeAuthChange } from "../kv/commands/kv-command.js";
+import { encodeAuthChange } from "../kv/commands/kv-command.js";
+import { formatWith } from "../kv/commands/kv-formats.js";
 import { AUTH_PROBLEMS, ROOT } from "../users/auth.js";
 import { CallerLimit } from "../users/caller-limit.js";
 import { authRevisionOf } from "../users/command-caller.js";
@@ -44,7 +45,7 @@ export function etcdAuth(parts: EtcdParts): ServiceImpl<typeof Auth> {
 
   const header = () => etcdHeader(parts, machine.revision);
   const propose = (change: Change, call: AuthorizedCall) =>
-    writer.propose(encodeAuthChange(change), { ...call, essential: true }, AUTH_CHANGES);
+    writer.propose(encodeAuthChange(change), { ...call, essential: true }, formatWith("authChanges"));
 
   const changes =
     <I extends DescMessage>(

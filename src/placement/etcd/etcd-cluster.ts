@@ -19,7 +19,8 @@ import { errorDetail } from "../../services/connect-errors.js";
 import { membershipMessage } from "../../services/membership/membership-message.js";
 import { isSameAddress } from "../../util/same-address.js";
 import { messageOf } from "../../util/thrown.js";
-import { encodeMemberChange, MEMBER_RECORDS } from "../kv/commands/kv-command.js";
+import { encodeMemberChange } from "../kv/commands/kv-command.js";
+import { hasFeature } from "../kv/commands/kv-formats.js";
 import { defaultMemberName } from "../member-records.js";
 import { etcdError, withEtcdErrors } from "./etcd-errors.js";
 import { type EtcdParts, etcdHeader } from "./etcd-parts.js";
@@ -32,7 +33,7 @@ interface MemberList {
 export function etcdCluster(parts: EtcdParts): ServiceImpl<typeof Cluster> {
   const { calls, node, machine, scheme, membershipCalls: changes, clientsAddresses, write } = parts;
   const urls = (address: string): string[] => (address === "" ? [] : [`${scheme}://${address}`]);
-  const hasRecords = (): boolean => machine.commandFormats.allowed >= MEMBER_RECORDS;
+  const hasRecords = (): boolean => hasFeature(machine.commandFormats.allowed, "memberRecords");
 
   const list = async (membership = membershipMessage(node.membership)): Promise<MemberList> => {
     const members = membership.members.map(async ({ id, address, learner }) => {

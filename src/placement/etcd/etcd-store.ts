@@ -32,15 +32,10 @@ import type { ProposeOptions } from "../../node/requests/proposals.js";
 import { withEncoder } from "../../rpc/protocols/shared-encoding.js";
 import { ServiceError } from "../../services/connect-errors.js";
 import { callUnary } from "../../services/unary.js";
-import {
-  ETCD_TRANSACTIONS,
-  encodeDelete,
-  encodeEtcdTxn,
-  encodeSet,
-  MULTI_VERSION,
-} from "../kv/commands/kv-command.js";
+import { encodeDelete, encodeEtcdTxn, encodeSet } from "../kv/commands/kv-command.js";
 import { etcdNestingProblem, etcdRangeProblem, etcdTxnProblem } from "../kv/commands/kv-etcd-check.js";
 import { etcdKeyValue, isPlainGet } from "../kv/commands/kv-etcd-range.js";
+import { formatWith, hasFeature } from "../kv/commands/kv-formats.js";
 import { entriesOfTxn, forwardInSlices, preEncoded } from "../kv/commands/sliced-protobuf.js";
 import { keyText } from "../kv/kv-key.js";
 import { keyLengthProblem } from "../kv/kv-limits.js";
@@ -139,7 +134,7 @@ export class EtcdStore {
         const { etcdTxn, revision } = await writer.propose(
           command,
           { essential, ...call },
-          ETCD_TRANSACTIONS,
+          formatWith("etcdTransactions"),
         );
         if (etcdTxn === undefined) throw new Error("the store returned no result for a transaction");
         if (earlier !== undefined) withEarlierRanges(request, etcdTxn, earlier.responses);
@@ -183,7 +178,7 @@ export class EtcdStore {
   put(request: PutRequest, context: HandlerContext): Promise<PutResponse> {
     const { calls, machine, writer, maxValueBytes } = this.parts;
     const isText = isUtf8(request.key);
-    const isSetKey = isText || machine.commandFormats.allowed >= MULTI_VERSION;
+    const isSetKey = isText || hasFeature(machine.commandFormats.allowed, "binaryKeys");
     if (!isSetKey || !isPlainPut(request, maxValueBytes)) return this.#putByTxn(request, context);
     const put = (call: ProposeOptions): Promise<PutResponse> => {
       const leaseId = BigInt.asUintN(64, request.lease);
@@ -255,7 +250,7 @@ export class EtcdStore {
     await node.readIndex(call);
     if (machine.revision > 0n) return;
     // Until every member has reported its version, the only way to use up a revision is to write and delete a key.
-    const commands = (await writer.supports(MULTI_VERSION))
+    const commands = (await writer.supports(formatWith("multiVersion")))
       ? [encodeEtcdTxn(create(TxnRequestSchema))]
       : [encodeSet(NO_KEY, new Uint8Array(0)), encodeDelete(NO_KEY)];
     await Promise.all(commands.map((command) => writer.propose(command, call)));

@@ -3,8 +3,9 @@
 
 import { isUtf8 } from "node:buffer";
 import type { KeyRange } from "../../gen/service_pb.js";
+import { LIMITS } from "./commands/kv-formats.js";
 import { keyBytes } from "./kv-key.js";
-import { type CommandLimits, keyProblem, LIMITS } from "./kv-limits.js";
+import { type CommandLimits, keyProblem } from "./kv-limits.js";
 
 export interface KeySpan {
   /** The inclusive start. */

@@ -17,10 +17,12 @@ export function commandLimitBytes(maxValueBytes: number): number {
   return Math.max(MIN_COMMAND_LIMIT_BYTES, maxValueBytes + COMMAND_OVERHEAD_BYTES);
 }
 
-/** The limits that depend on the format of commands. */
+/** The limits that depend on the format of commands (see `commands/kv-formats.ts`). */
 export interface CommandLimits {
   readonly maxKeyBytes: number;
   readonly maxLeasedValueBytes: number;
+  readonly maxTtlMs: number;
+  readonly maxLeases: number;
   /** Whether every deletion of a range is bounded, and not only one that has a limit or returns its entries. */
   readonly boundsDeletions: boolean;
   /** The result limit of a writing etcd transaction. The result is encoded on every node, and must fit into a forwarded response. */
@@ -31,28 +33,12 @@ export interface CommandLimits {
   readonly countsKeys: boolean;
 }
 
-export const LIMITS: CommandLimits = {
-  maxKeyBytes: MAX_KEY_BYTES,
-  maxLeasedValueBytes: Number.POSITIVE_INFINITY,
-  boundsDeletions: false,
-  maxEtcdResultBytes: 12 * 1024 * 1024,
-  measuresWholeResult: true,
-  countsKeys: false,
-};
+type KeyLimit = Pick<CommandLimits, "maxKeyBytes">;
 
-export const LIMITS_OF_FORMAT_5: CommandLimits = { ...LIMITS, countsKeys: true };
-
-export const LIMITS_BEFORE_FORMAT_5: CommandLimits = {
-  maxKeyBytes: 1_024,
-  maxLeasedValueBytes: 16 * 1024,
-  boundsDeletions: true,
-  maxEtcdResultBytes: 4 * 1024 * 1024,
-  measuresWholeResult: false,
-  countsKeys: true,
-};
+const NEWEST_KEY_LIMIT: KeyLimit = { maxKeyBytes: MAX_KEY_BYTES };
 
 /** Returns an error message, or undefined if the key is valid. */
-export function keyProblem(key: string, limits = LIMITS): string | undefined {
+export function keyProblem(key: string, limits = NEWEST_KEY_LIMIT): string | undefined {
   const { maxKeyBytes } = limits;
   if (key === "") return `key is empty: give 1 to ${maxKeyBytes.toLocaleString("en")} bytes of UTF-8`;
   // A string never has more UTF-16 units than UTF-8 bytes, so one that is already too long need not be measured.
@@ -60,7 +46,7 @@ export function keyProblem(key: string, limits = LIMITS): string | undefined {
 }
 
 /** Returns an error message, or undefined if a key may have this many bytes. */
-export function keyLengthProblem(bytes: number, { maxKeyBytes } = LIMITS): string | undefined {
+export function keyLengthProblem(bytes: number, { maxKeyBytes } = NEWEST_KEY_LIMIT): string | undefined {
   if (bytes <= maxKeyBytes) return undefined;
   return `key has more than ${maxKeyBytes.toLocaleString("en")} bytes of UTF-8 (at least ${bytes.toLocaleString("en")}): use a shorter one`;
 }

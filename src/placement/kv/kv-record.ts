@@ -2,7 +2,7 @@
 
 import type { KvRecord } from "../../gen/records_pb.js";
 import type { KeyValue } from "../../gen/service_pb.js";
-import type { KeyRecord } from "./tables/kv-reader.js";
+import type { KeyRecord } from "./tables/key-record.js";
 
 export function keyValues(entries: readonly KeyRecord[]): KeyValue[] {
   return entries.map(({ key, record }) => keyValue(key, record));

@@ -22,13 +22,8 @@ import type { CommandFormatMonitor } from "../../services/command-formats.js";
 import { reasonOf, ServiceError } from "../../services/connect-errors.js";
 import type { LeaderCalls } from "../../services/leader/leader-calls.js";
 import { callUnary } from "../../services/unary.js";
-import {
-  encodeDelete,
-  encodeDeleteRange,
-  encodeSet,
-  encodeTxn,
-  RANGE_DELETIONS,
-} from "./commands/kv-command.js";
+import { encodeDelete, encodeDeleteRange, encodeSet, encodeTxn } from "./commands/kv-command.js";
+import { formatWith } from "./commands/kv-formats.js";
 import { txnProblem } from "./commands/kv-service-txn.js";
 import { entriesOfOwnTxn, forwardInSlices, preEncoded } from "./commands/sliced-protobuf.js";
 import { detectIsolation, watchChanges } from "./history/kv-watch.js";
@@ -132,7 +127,7 @@ export function kvRoutes(options: KvRoutesOptions): (router: ConnectRouter) => v
           repeatable: request.writeId !== undefined,
           here: async (call) => {
             const command = encodeDeleteRange(request);
-            const result = await propose(command, { essential: true, ...call }, RANGE_DELETIONS);
+            const result = await propose(command, { essential: true, ...call }, formatWith("rangeDeletions"));
             const { deleted, revision, refused, entries, more } = result;
             const response = {
               ...create(DeleteRangeResponseSchema, { deleted, revision, refused, more }),
@@ -162,7 +157,7 @@ export function kvRoutes(options: KvRoutesOptions): (router: ConnectRouter) => v
                 : undefined;
             if (problem !== undefined) throw new RaftNodeError("tooLarge", problem);
             const options = { essential: storesNothing(request), ...call };
-            const format = deletesRanges(request) ? RANGE_DELETIONS : undefined;
+            const format = deletesRanges(request) ? formatWith("rangeDeletions") : undefined;
             const { txn } = await propose(encodeTxn(request), options, format).catch((error: unknown) => {
               throw txnError(request, error);
             });

@@ -27,7 +27,8 @@ import type { HistogramView } from "../../util/histogram.js";
 import { toError } from "../../util/thrown.js";
 import { readEtcdTxn } from "../etcd/etcd-reads.js";
 import type { KvAuth } from "../users/auth.js";
-import { encodeAllowFormat, NEWEST_COMMAND_FORMAT } from "./commands/kv-command.js";
+import { encodeAllowFormat } from "./commands/kv-command.js";
+import { NEWEST_COMMAND_FORMAT } from "./commands/kv-formats.js";
 import { KvFileCompaction } from "./disk/kv-file-compaction.js";
 import type { KvStore } from "./disk/kv-store.js";
 import { KvStoreBuilder } from "./disk/kv-store-builder.js";
@@ -41,7 +42,8 @@ import type { KvSessions } from "./kv-sessions.js";
 import { type KvPage, type KvRangeQuery, type KvReadView, KvState } from "./kv-state.js";
 import { finish, runInSlices, type Work } from "./kv-work.js";
 import type { LeaseReader } from "./leases/kv-leases.js";
-import { type KeyRecord, KvReader } from "./tables/kv-reader.js";
+import type { KeyRecord } from "./tables/key-record.js";
+import { KvReader } from "./tables/kv-reader.js";
 
 /** The options of `KvStateMachine.open`. */
 export interface KvStateMachineOptions extends KvWriteLimits {

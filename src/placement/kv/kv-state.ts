@@ -9,14 +9,10 @@ import { systemClock } from "../../node/loop/system-clock.js";
 import type { Command } from "../../node/ports.js";
 import { StorageFault } from "../../storage/storage-fault.js";
 import { KvAuth } from "../users/auth.js";
-import {
-  applyEncodedCommand,
-  commandFormatProblem,
-  type KvView,
-  limitsOf,
-  MULTI_VERSION,
-} from "./commands/kv-command.js";
+import { applyEncodedCommand } from "./commands/kv-apply.js";
 import type { ComparedStore } from "./commands/kv-comparison.js";
+import { commandFormatProblem, hasFeature, limitsOf } from "./commands/kv-formats.js";
+import type { KvView } from "./commands/kv-view.js";
 import { persistentTables } from "./disk/kv-file-format.js";
 import { readMetadata } from "./disk/kv-metadata.js";
 import type { StoreFileSummary } from "./disk/kv-store-check.js";
@@ -156,7 +152,7 @@ export class KvState {
       this.appliedIndex = command.index - 1n;
       const applying = applyEncodedCommand(view, this.sessions, command);
       // A file of an earlier format must never hold a part of a revision.
-      results.push(this.commandFormat >= MULTI_VERSION ? yield* applying : finish(applying));
+      results.push(hasFeature(this.commandFormat, "multiVersion") ? yield* applying : finish(applying));
       this.#complete(view, command.index);
     }
     return results;

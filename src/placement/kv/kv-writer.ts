@@ -27,13 +27,9 @@ import {
   throwIfDenied,
   withCaller,
 } from "../users/command-caller.js";
-import {
-  COMPACTIONS,
-  decodeResult,
-  encodeCompact,
-  exceedsEarlierLimits,
-  MULTI_VERSION,
-} from "./commands/kv-command.js";
+import { decodeResult, encodeCompact } from "./commands/kv-command.js";
+import { exceedsEarlierLimits } from "./commands/kv-command-check.js";
+import { formatWith, hasFeature } from "./commands/kv-formats.js";
 import { decodeInSlices, SLICE_BYTES } from "./commands/sliced-protobuf.js";
 import { runInTurns } from "./kv-work.js";
 import { Lessor, type LessorNode, type LessorOptions, leaseNotFound } from "./leases/kv-lessor.js";
@@ -88,7 +84,10 @@ export class KvWriter {
    */
   propose(command: Uint8Array, call: ProposeOptions & AuthorizedCall, format = 1): Promise<KvResult> {
     const { allowed } = this.#options.machine.commandFormats;
-    const needed = allowed < MULTI_VERSION && exceedsEarlierLimits(command) ? MULTI_VERSION : format;
+    const needed =
+      !hasFeature(allowed, "multiVersion") && exceedsEarlierLimits(command)
+        ? formatWith("multiVersion")
+        : format;
     if (needed <= allowed) return this.#propose(command, call);
     return this.#requireFormat(needed).then(() => this.#propose(command, call));
   }
@@ -107,7 +106,7 @@ export class KvWriter {
    * @throws the errors of `propose`
    */
   compact(revision: bigint, call: ProposeOptions = {}): Promise<KvResult> {
-    return this.propose(encodeCompact(revision), { ...call, essential: true }, COMPACTIONS);
+    return this.propose(encodeCompact(revision), { ...call, essential: true }, formatWith("compactions"));
   }
 
   #propose(command: Uint8Array, call: ProposeOptions & AuthorizedCall): Promise<KvResult> {
@@ -115,7 +114,7 @@ export class KvWriter {
     if (
       call.authorized !== undefined &&
       access?.isInUse() === true &&
-      machine.commandFormats.allowed >= MULTI_VERSION
+      hasFeature(machine.commandFormats.allowed, "checkedCallers")
     ) {
       return this.#proposeAsCaller(command, call, call.authorized, access);
     }

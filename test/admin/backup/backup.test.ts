@@ -24,7 +24,7 @@ import { describeBackup, restoreBackup, verifyBackup } from "../../../src/backup
 import { KvSnapshotHeaderSchema } from "../../../src/gen/records_pb.js";
 import { MembershipSchema, RaftAdminService } from "../../../src/gen/service_pb.js";
 import { PlacementClient } from "../../../src/placement/client/client.js";
-import { NEWEST_COMMAND_FORMAT } from "../../../src/placement/kv/commands/kv-command.js";
+import { NEWEST_COMMAND_FORMAT } from "../../../src/placement/kv/commands/kv-formats.js";
 import { KvStateMachine } from "../../../src/placement/kv/kv-state-machine.js";
 import { startPlacementCenter } from "../../../src/placement/server.js";
 import { formatAddress } from "../../../src/services/address.js";

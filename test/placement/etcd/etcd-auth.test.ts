@@ -16,7 +16,7 @@ import { RaftAdminService, RaftMetricsService } from "../../../src/gen/service_p
 import { RaftNodeError } from "../../../src/node/errors.js";
 import { PlacementClient } from "../../../src/placement/client/client.js";
 import { etcdAuth } from "../../../src/placement/etcd/etcd-auth.js";
-import { NEWEST_COMMAND_FORMAT } from "../../../src/placement/kv/commands/kv-command.js";
+import { NEWEST_COMMAND_FORMAT } from "../../../src/placement/kv/commands/kv-formats.js";
 import { MAX_LOGIN_KEYS } from "../../../src/placement/kv/kv-limits.js";
 import { KvWriter } from "../../../src/placement/kv/kv-writer.js";
 import { Logins } from "../../../src/placement/users/logins.js";

@@ -9,7 +9,7 @@ import { MembershipResponseSchema } from "../../../src/gen/service_pb.js";
 import { RaftNodeError } from "../../../src/node/errors.js";
 import type { PlacementConfig } from "../../../src/placement/config.js";
 import { etcdRoutes } from "../../../src/placement/etcd/etcd-routes.js";
-import { MEMBER_RECORDS } from "../../../src/placement/kv/commands/kv-command.js";
+import { formatWith } from "../../../src/placement/kv/commands/kv-formats.js";
 import { toConnectError } from "../../../src/services/connect-errors.js";
 import { freePorts, TestCluster } from "../cluster.js";
 import { startMemoryNode } from "../memory-node.js";
@@ -103,7 +103,7 @@ test("invalid membership changes are rejected with a specific error", async () =
 test("a voter added before it starts is promoted once caught up, and forgotten on removal", async () => {
   const { nodes, cluster, url } = await start();
   const { store } = nodes.node(1n);
-  await expect.poll(() => store.commandFormats.allowed).toBeGreaterThanOrEqual(MEMBER_RECORDS);
+  await expect.poll(() => store.commandFormats.allowed).toBeGreaterThanOrEqual(formatWith("memberRecords"));
   const { member } = await cluster.memberAdd({ peerURLs: [url(2n)] });
   expect(member).toMatchObject({ name: "", peerURLs: [url(2n)], clientURLs: [], isLearner: true });
   const ID = member?.ID ?? 0n;

@@ -6,7 +6,8 @@ import { Lock } from "../../../src/gen/etcd/lock_pb.js";
 import { KV, Lease } from "../../../src/gen/etcd/rpc_pb.js";
 import { KvService } from "../../../src/gen/service_pb.js";
 import { RaftNodeError } from "../../../src/node/errors.js";
-import { encodeAllowFormat, NEWEST_COMMAND_FORMAT } from "../../../src/placement/kv/commands/kv-command.js";
+import { encodeAllowFormat } from "../../../src/placement/kv/commands/kv-command.js";
+import { NEWEST_COMMAND_FORMAT } from "../../../src/placement/kv/commands/kv-formats.js";
 import { startMemoryNode, turnsUntil } from "../memory-node.js";
 
 const bytes = (text: string) => Uint8Array.from(Buffer.from(text));

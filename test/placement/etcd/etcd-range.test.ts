@@ -22,7 +22,8 @@ import {
 } from "../../../src/gen/etcd/rpc_pb.js";
 import { KvRecordSchema } from "../../../src/gen/records_pb.js";
 import { encodeEtcdRange, readEtcdRange } from "../../../src/placement/etcd/etcd-reads.js";
-import { encodeAllowFormat, NEWEST_COMMAND_FORMAT } from "../../../src/placement/kv/commands/kv-command.js";
+import { encodeAllowFormat } from "../../../src/placement/kv/commands/kv-command.js";
+import { NEWEST_COMMAND_FORMAT } from "../../../src/placement/kv/commands/kv-formats.js";
 import { finish } from "../../../src/placement/kv/kv-work.js";
 import { KvReader } from "../../../src/placement/kv/tables/kv-reader.js";
 import { crc32 } from "../../../src/storage/checksum.js";

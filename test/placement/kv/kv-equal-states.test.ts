@@ -17,8 +17,8 @@ import {
   encodeMemberChange,
   encodeSet,
   encodeTxn,
-  NEWEST_COMMAND_FORMAT,
 } from "../../../src/placement/kv/commands/kv-command.js";
+import { NEWEST_COMMAND_FORMAT } from "../../../src/placement/kv/commands/kv-formats.js";
 import { bodyForNewStore, readSnapshot } from "../../../src/placement/kv/disk/kv-snapshot-format.js";
 import { MAX_SESSION_IDLE_ENTRIES } from "../../../src/placement/kv/kv-limits.js";
 import { KvSessions } from "../../../src/placement/kv/kv-sessions.js";

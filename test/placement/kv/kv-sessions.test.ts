@@ -17,9 +17,8 @@ import {
   encodeDelete,
   encodeSet,
   encodeTxn,
-  LINKED_SESSIONS,
-  NEWEST_COMMAND_FORMAT,
 } from "../../../src/placement/kv/commands/kv-command.js";
+import { formatWith, NEWEST_COMMAND_FORMAT } from "../../../src/placement/kv/commands/kv-formats.js";
 import { MAX_SESSION_IDLE_ENTRIES } from "../../../src/placement/kv/kv-limits.js";
 import { KvSessions, writeIdProblem } from "../../../src/placement/kv/kv-sessions.js";
 import { KvStateMachine } from "../../../src/placement/kv/kv-state-machine.js";
@@ -155,7 +154,7 @@ describe("duplicate writes", () => {
 
   test("under the older format, a duplicate from a recreated session is applied again", async () => {
     const { machine } = await openMachine();
-    await applyNext(machine, encodeAllowFormat(LINKED_SESSIONS - 1));
+    await applyNext(machine, encodeAllowFormat(formatWith("linkedSessions") - 1));
     const write = set("k", "mine", writeId(1, 1n));
     await applyNext(machine, write, set("k", "yours"));
     await machine.apply([], machine.appliedIndex + BigInt(MAX_SESSION_IDLE_ENTRIES));

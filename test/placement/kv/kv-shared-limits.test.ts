@@ -1,5 +1,5 @@
 // Limits that each member enforces when it applies a command. All versions must agree on them, or their states would diverge, so
-// the numbers are written out here instead of imported. Changing a limit requires a new command format (see kv-command.ts).
+// the numbers are written out here instead of imported. Changing a limit requires a new command format (see kv-formats.ts).
 
 import { create } from "@bufbuild/protobuf";
 import { expect, test } from "vitest";

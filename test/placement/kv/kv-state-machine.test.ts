@@ -12,8 +12,8 @@ import {
   decodeResult,
   encodeCompact,
   encodeDeleteRange,
-  NEWEST_COMMAND_FORMAT,
 } from "../../../src/placement/kv/commands/kv-command.js";
+import { NEWEST_COMMAND_FORMAT } from "../../../src/placement/kv/commands/kv-formats.js";
 import { bodyForNewStore } from "../../../src/placement/kv/disk/kv-snapshot-format.js";
 import { KvStore } from "../../../src/placement/kv/disk/kv-store.js";
 import { KvStoreBuilder } from "../../../src/placement/kv/disk/kv-store-builder.js";

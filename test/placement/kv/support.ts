@@ -12,8 +12,8 @@ import {
   encodeAuthChange,
   encodeDelete,
   encodeSet,
-  NEWEST_COMMAND_FORMAT,
 } from "../../../src/placement/kv/commands/kv-command.js";
+import { NEWEST_COMMAND_FORMAT } from "../../../src/placement/kv/commands/kv-formats.js";
 import { RecordArena } from "../../../src/placement/kv/disk/kv-record-codec.js";
 import type { KvEvent, KvHistory, KvHistoryLimits } from "../../../src/placement/kv/history/kv-history.js";
 import { keySpan } from "../../../src/placement/kv/kv-key-range.js";

@@ -14,8 +14,8 @@ import {
   encodeRevokeLease,
   encodeSet,
   encodeTxn,
-  NEWEST_COMMAND_FORMAT,
 } from "../../../src/placement/kv/commands/kv-command.js";
+import { NEWEST_COMMAND_FORMAT } from "../../../src/placement/kv/commands/kv-formats.js";
 import { withCaller } from "../../../src/placement/users/command-caller.js";
 import { authCommand, memoryStore } from "../kv/support.js";
 

@@ -5,7 +5,8 @@ import { create, fromBinary, toBinary, toJsonString } from "@bufbuild/protobuf";
 import type { LogIndex } from "../../../src/core/types.js";
 import { KvCommandSchema, KvResultSchema, SessionProblem } from "../../../src/gen/records_pb.js";
 import { RangeRequestSchema } from "../../../src/gen/service_pb.js";
-import { decodeResult, LINKED_SESSIONS } from "../../../src/placement/kv/commands/kv-command.js";
+import { decodeResult } from "../../../src/placement/kv/commands/kv-command.js";
+import { hasFeature } from "../../../src/placement/kv/commands/kv-formats.js";
 import { SKIPPED_REVISIONS } from "../../../src/placement/kv/commands/kv-restores.js";
 import type { KvStateMachine } from "../../../src/placement/kv/kv-state-machine.js";
 import { PlainStore } from "../../placement/kv/plain-store.js";
@@ -34,7 +35,7 @@ export const modelResults: Invariant = () => {
     const { revision } = plain;
     const next = encode(plain.apply(command, index, term));
     // Sessions created in older formats cannot tell that their client was evicted before, so a write may take effect twice.
-    const isFinal = plain.revision > revision && plain.commandFormat >= LINKED_SESSIONS;
+    const isFinal = plain.revision > revision && hasFeature(plain.commandFormat, "linkedSessions");
     firstResults.set(id, { result: next, isFinal });
     return next;
   };

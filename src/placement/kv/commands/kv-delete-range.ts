@@ -9,8 +9,8 @@ import {
   MAX_DELETED_KEYS,
 } from "../kv-limits.js";
 import type { Work } from "../kv-work.js";
-import type { KeyRecord } from "../tables/kv-reader.js";
-import type { KvView } from "./kv-command.js";
+import type { KeyRecord } from "../tables/key-record.js";
+import type { KvView } from "./kv-view.js";
 
 /** The size of an entry in a message, in addition to its key and value. */
 export const ENTRY_BYTES = 64;

@@ -16,11 +16,11 @@ import type { KeySpan } from "../kv-key-range.js";
 import {
   type CommandLimits,
   keyLengthProblem,
-  LIMITS,
   leasedValueProblem,
   MAX_TXN_OPERATIONS,
 } from "../kv-limits.js";
 import { etcdSpan } from "./kv-etcd-range.js";
+import { LIMITS } from "./kv-formats.js";
 
 const KEY_NOT_PROVIDED = "etcdserver: key is not provided";
 export const KEY_NOT_FOUND = "etcdserver: key not found";

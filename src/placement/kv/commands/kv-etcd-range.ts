@@ -12,7 +12,7 @@ import { keyBytes, keyText } from "../kv-key.js";
 import { intervalSpan, type KeySpan, singleSpan } from "../kv-key-range.js";
 import { mapInSlices, type Work } from "../kv-work.js";
 import type { RangeQuery, RangeResult } from "../ranges/kv-range.js";
-import type { KeyRecord } from "../tables/kv-reader.js";
+import type { KeyRecord } from "../tables/key-record.js";
 
 /** The estimated size of an encoded KeyValue, in addition to its key and value. */
 export const ETCD_ENTRY_BYTES = 40;

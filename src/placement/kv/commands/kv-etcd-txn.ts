@@ -10,10 +10,8 @@ import {
   type TxnResponse,
 } from "../../../gen/etcd/rpc_pb.js";
 import { keyText } from "../kv-key.js";
-import { LIMITS } from "../kv-limits.js";
 import type { Work } from "../kv-work.js";
 import type { LeaseProblem } from "../leases/kv-leases.js";
-import type { KvView } from "./kv-command.js";
 import type { Comparison, Relation } from "./kv-comparison.js";
 import { tooManyKeys } from "./kv-delete-range.js";
 import { COMPARED, KEY_NOT_FOUND } from "./kv-etcd-check.js";
@@ -25,6 +23,7 @@ import {
   etcdRangeResponse,
   etcdSpan,
 } from "./kv-etcd-range.js";
+import { LIMITS } from "./kv-formats.js";
 import {
   applyTransaction,
   type Operation,
@@ -32,6 +31,7 @@ import {
   type Transaction,
   type TransactionResult,
 } from "./kv-transaction.js";
+import type { KvView } from "./kv-view.js";
 
 const RELATIONS: Readonly<Record<Compare_CompareResult, Relation>> = {
   [Compare_CompareResult.EQUAL]: "equal",

@@ -16,7 +16,6 @@ import { keyRangeProblem, keySpan, singleSpan } from "../kv-key-range.js";
 import {
   type CommandLimits,
   keyProblem,
-  LIMITS,
   leasedValueProblem,
   MAX_TXN_COMPARES,
   MAX_TXN_OPERATIONS,
@@ -26,10 +25,11 @@ import {
 import { keyValue, keyValues } from "../kv-record.js";
 import type { Work } from "../kv-work.js";
 import type { LeaseProblem } from "../leases/kv-leases.js";
-import type { KvView } from "./kv-command.js";
 import type { Comparison, Relation } from "./kv-comparison.js";
 import { tooManyKeys } from "./kv-delete-range.js";
+import { LIMITS } from "./kv-formats.js";
 import { applyTransaction, type Operation, type OperationResult } from "./kv-transaction.js";
+import type { KvView } from "./kv-view.js";
 
 const RELATIONS: Readonly<Record<Compare_Relation, Relation>> = {
   [Compare_Relation.EQUAL]: "equal",

@@ -8,8 +8,8 @@ import { keyLength } from "../kv-key.js";
 import type { Work } from "../kv-work.js";
 import type { LeaseProblem } from "../leases/kv-leases.js";
 import { type RangeQuery, type RangeResult, readRange } from "../ranges/kv-range.js";
-import type { KeyRecord, KvReader } from "../tables/kv-reader.js";
-import type { KvView } from "./kv-command.js";
+import type { KeyRecord } from "../tables/key-record.js";
+import type { KvReader } from "../tables/kv-reader.js";
 import { allHold, type ComparedStore, type Comparison } from "./kv-comparison.js";
 import {
   type Deleted,
@@ -20,6 +20,7 @@ import {
   returnedBytes,
   visitDeletion,
 } from "./kv-delete-range.js";
+import type { KvView } from "./kv-view.js";
 
 export interface Transaction {
   readonly compare: readonly Comparison[];

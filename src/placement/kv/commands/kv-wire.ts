@@ -7,7 +7,7 @@ import { NO_BYTES } from "../../../core/messages.js";
 import { KvPastPageSchema, type KvRecord, KvRecordSchema } from "../../../gen/records_pb.js";
 import { PlainReader } from "../../../transport/wire/plain-reader.js";
 import { binaryKey, keyLength, keyText } from "../kv-key.js";
-import type { KeyRecord } from "../tables/kv-reader.js";
+import type { KeyRecord } from "../tables/key-record.js";
 
 // Field number and wire type.
 const RECORD_VALUE = (1 << 3) | 2;

@@ -3,7 +3,7 @@
 
 import type { KvStoreState } from "../../../gen/records_pb.js";
 import { REBUILD_REMEDY, StorageFault, type StorageFaultCode } from "../../../storage/storage-fault.js";
-import { LINKED_SESSIONS, MULTI_VERSION, RANGE_DELETIONS } from "../commands/kv-command.js";
+import { hasFeature } from "../commands/kv-formats.js";
 import type { PersistentTables } from "../tables/kv-versions.js";
 import { TABLE_NAMES, type TableName } from "../tables/rows.js";
 
@@ -17,10 +17,10 @@ const WITH_INDEXES = 4;
 export const FILE_FORMAT = WITH_INDEXES;
 
 export function fileFormatOf({ commandFormat, auth }: KvStoreState): number {
-  if (commandFormat >= MULTI_VERSION) return WITH_INDEXES;
-  if (commandFormat >= LINKED_SESSIONS) return WITH_LINKED_SESSIONS;
+  if (hasFeature(commandFormat, "multiVersion")) return WITH_INDEXES;
+  if (hasFeature(commandFormat, "linkedSessions")) return WITH_LINKED_SESSIONS;
   if (auth.length > 0) return WITH_USERS;
-  return commandFormat >= RANGE_DELETIONS ? WITH_CHANGE_LOG : 0;
+  return hasFeature(commandFormat, "changeLog") ? WITH_CHANGE_LOG : 0;
 }
 
 export function tablesOfFormat(fileFormat: number): readonly TableName[] {
@@ -29,7 +29,10 @@ export function tablesOfFormat(fileFormat: number): readonly TableName[] {
 }
 
 export function persistentTables(commandFormat: number): PersistentTables {
-  return { changeLog: commandFormat >= RANGE_DELETIONS, indexes: commandFormat >= MULTI_VERSION };
+  return {
+    changeLog: hasFeature(commandFormat, "changeLog"),
+    indexes: hasFeature(commandFormat, "multiVersion"),
+  };
 }
 
 export function damaged(path: string, code: StorageFaultCode, problem: string): StorageFault {

@@ -19,12 +19,7 @@ import {
 import type { SnapshotSink } from "../../../node/ports.js";
 import { crc32 } from "../../../storage/checksum.js";
 import { withoutLogins } from "../../users/auth.js";
-import {
-  AUTH_CHANGES,
-  commandFormatProblem,
-  LINKED_SESSIONS,
-  MULTI_VERSION,
-} from "../commands/kv-command.js";
+import { commandFormatProblem, hasFeature } from "../commands/kv-formats.js";
 import { SKIPPED_REVISIONS } from "../commands/kv-restores.js";
 import {
   type Change,
@@ -85,7 +80,7 @@ export async function writeSnapshot(pin: KvPin, historyFloor: bigint, sink: Snap
   const { state } = pin;
   const header = create(KvSnapshotHeaderSchema, { formatVersion: formatOf(state), state });
   await sink(frame(HEADER, toBinary(KvSnapshotHeaderSchema, header)));
-  if (state.commandFormat >= MULTI_VERSION) await writeHistory(pin, historyFloor, sink);
+  if (hasFeature(state.commandFormat, "multiVersion")) await writeHistory(pin, historyFloor, sink);
   const counts = { session: 0n, lease: 0n, record: 0n };
   for (const page of pagesOf(pin, "about")) {
     const frames = page.flatMap(({ key, encoded }) => {
@@ -253,7 +248,7 @@ export async function* bodyForNewStore(
       const payload = head.subarray(FRAME_HEAD_BYTES, end);
       if (kind === HEADER) {
         const header = fromBinary(KvSnapshotHeaderSchema, payload);
-        endsLeases = (header.state?.commandFormat ?? 0) >= LINKED_SESSIONS;
+        endsLeases = hasFeature(header.state?.commandFormat ?? 0, "linkedSessions");
         if (header.state !== undefined) stateForNewStore(header.state, restoredBefore);
         yield frame(HEADER, toBinary(KvSnapshotHeaderSchema, header));
       } else if (kind === LEASE && endsLeases) {
@@ -274,7 +269,7 @@ function stateForNewStore(state: KvStoreState, restoredBefore: number): void {
   state.members = [];
   for (let time = 0; time <= restoredBefore; time += 1) {
     state.revision += SKIPPED_REVISIONS;
-    if (state.commandFormat >= LINKED_SESSIONS) state.restoredRevisions.push(state.revision);
+    if (hasFeature(state.commandFormat, "linkedSessions")) state.restoredRevisions.push(state.revision);
   }
 }
 
@@ -289,9 +284,9 @@ function restoredLease(payload: Buffer, arena: RecordArena): Buffer {
 }
 
 function formatOf({ commandFormat, auth }: KvStoreState): number {
-  if (commandFormat >= MULTI_VERSION) return FORMAT_VERSION;
-  if (commandFormat >= LINKED_SESSIONS) return FORMAT_VERSION_WITHOUT_HISTORY;
-  const mayHaveUsers = commandFormat >= AUTH_CHANGES || auth.length > 0;
+  if (hasFeature(commandFormat, "multiVersion")) return FORMAT_VERSION;
+  if (hasFeature(commandFormat, "linkedSessions")) return FORMAT_VERSION_WITHOUT_HISTORY;
+  const mayHaveUsers = hasFeature(commandFormat, "authChanges") || auth.length > 0;
   return mayHaveUsers ? FORMAT_VERSION_WITH_USERS : FORMAT_VERSION_WITHOUT_USERS;
 }
 

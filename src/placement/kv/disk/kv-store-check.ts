@@ -4,7 +4,7 @@ import { create, fromBinary } from "@bufbuild/protobuf";
 import { type KvStoreState, KvStoreStateSchema } from "../../../gen/records_pb.js";
 import { verifyLmdbFile } from "../../../storage/lmdb/lmdb-verify.js";
 import { StorageFault } from "../../../storage/storage-fault.js";
-import { commandFormatProblem } from "../commands/kv-command.js";
+import { commandFormatProblem } from "../commands/kv-formats.js";
 import { leaseIdOf, readRecord } from "../commands/kv-wire.js";
 import { LeaseKeys } from "../leases/lease-keys.js";
 import { PAGE_CODEC, POSITION_BYTES } from "../tables/change-pages.js";

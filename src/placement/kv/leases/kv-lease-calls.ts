@@ -27,10 +27,11 @@ import type { LeaderCalls } from "../../../services/leader/leader-calls.js";
 import { callUnary } from "../../../services/unary.js";
 import { durationMs, longMs, shortMs } from "../../../util/long-duration.js";
 import { encodeGrantLease, encodeRevokeLease } from "../commands/kv-command.js";
+import { formatForTtl } from "../commands/kv-formats.js";
 import { forwardInSlices, preEncoded } from "../commands/sliced-protobuf.js";
 import { mapInSlices, runInTurns } from "../kv-work.js";
 import type { KvWriter } from "../kv-writer.js";
-import { formatForTtl, ttlProblem } from "./kv-lease-limits.js";
+import { ttlProblem } from "./kv-lease-limits.js";
 import type { LeaseView } from "./kv-lessor.js";
 
 export interface LeaseCallsOptions {

@@ -8,14 +8,13 @@ import {
   KvResultSchema,
   type RevokeLeaseCommand,
 } from "../../../gen/records_pb.js";
-import type { KvView } from "../commands/kv-command.js";
+import { hasFeature } from "../commands/kv-formats.js";
 import { SKIPPED_REVISIONS } from "../commands/kv-restores.js";
+import type { KvView } from "../commands/kv-view.js";
 import type { Work } from "../kv-work.js";
-import { CHECKPOINTED_LEASES, leaseLimits } from "./kv-lease-limits.js";
 
 export function grantLease(view: KvView, command: GrantLeaseCommand, index: bigint): KvResult {
-  const { leases, revision, commandFormat } = view;
-  const limits = leaseLimits(commandFormat);
+  const { leases, revision, commandFormat, limits } = view;
   if (leases.get(command.leaseId) !== undefined) {
     return create(KvResultSchema, { revision, refused: true, leaseId: command.leaseId });
   }
@@ -25,7 +24,7 @@ export function grantLease(view: KvView, command: GrantLeaseCommand, index: bigi
     return create(KvResultSchema, { revision, overLimit });
   }
   const leaseId = command.leaseId === 0n ? idFromIndex(view, index) : command.leaseId;
-  leases.grant(leaseId, Number(command.ttlMs), commandFormat >= CHECKPOINTED_LEASES ? index : 0n);
+  leases.grant(leaseId, Number(command.ttlMs), hasFeature(commandFormat, "leaseCheckpoints") ? index : 0n);
   return create(KvResultSchema, { revision, leaseId });
 }
 

@@ -11,8 +11,8 @@ import type { CallOptions } from "../../../node/requests/calls.js";
 import type { ProposeOptions } from "../../../node/requests/proposals.js";
 import { ServiceError } from "../../../services/connect-errors.js";
 import { type LedNode, requireLeader } from "../../../services/leader/leader-only.js";
+import { hasFeature } from "../commands/kv-formats.js";
 import { mapInSlices, runInTurns } from "../kv-work.js";
-import { CHECKPOINTED_LEASES } from "./kv-lease-limits.js";
 import type { KvLease, LeaseChange, LeaseReader } from "./kv-leases.js";
 import { LeaseClock } from "./lease-clock.js";
 import { LeaseTerm } from "./lease-term.js";
@@ -164,7 +164,7 @@ export class Lessor {
         lease.checkpointMs === undefined
           ? undefined
           : (this.#checkpointDeadlines.get(lease) ?? this.#loadedMs + lease.checkpointMs),
-      mayCheckpoint: () => machine.commandFormats.allowed >= CHECKPOINTED_LEASES,
+      mayCheckpoint: () => hasFeature(machine.commandFormats.allowed, "leaseCheckpoints"),
       propose: async (data, options) => {
         if (this.#current?.term !== term) throw leadershipChanged();
         return node.propose(data, options);

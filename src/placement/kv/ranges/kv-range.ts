@@ -6,7 +6,8 @@ import type { KvRecord } from "../../../gen/records_pb.js";
 import { RecordArena } from "../disk/kv-record-codec.js";
 import type { KeySpan } from "../kv-key-range.js";
 import { mapInSlices, type Work } from "../kv-work.js";
-import type { KeyRecord, KvReader } from "../tables/kv-reader.js";
+import type { KeyRecord } from "../tables/key-record.js";
+import type { KvReader } from "../tables/kv-reader.js";
 import { sortInSlices } from "./sliced-sort.js";
 
 export interface RangeQuery {

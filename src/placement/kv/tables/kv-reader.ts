@@ -5,15 +5,10 @@ import { binaryKey, keyOfBinary } from "../kv-key.js";
 import type { KeySpan } from "../kv-key-range.js";
 import type { Work } from "../kv-work.js";
 import { isBefore, type LogPosition, positionAfter } from "./change-pages.js";
+import type { KeyRecord } from "./key-record.js";
 import type { KvVersions } from "./kv-versions.js";
 import { type Bounds, binaryString, boundsAfter } from "./rows.js";
 import { groupOf, isLong, keyOf, storedBounds } from "./stored-keys.js";
-
-export interface KeyRecord {
-  readonly key: string;
-  /** The record is shared and must not be modified. */
-  readonly record: KvRecord;
-}
 
 export interface ScanOptions {
   readonly reverse?: boolean | undefined;

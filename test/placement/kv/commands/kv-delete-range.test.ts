@@ -20,9 +20,8 @@ import {
   encodeGrantLease,
   encodeSet,
   encodeTxn,
-  MULTI_VERSION,
-  UNCOUNTED_KEYS,
 } from "../../../../src/placement/kv/commands/kv-command.js";
+import { formatWith } from "../../../../src/placement/kv/commands/kv-formats.js";
 import { MAX_DELETED_KEYS } from "../../../../src/placement/kv/kv-limits.js";
 import { KvStateMachine } from "../../../../src/placement/kv/kv-state-machine.js";
 import { eventsAt } from "../read-at-once.js";
@@ -199,8 +198,8 @@ test.each([
       const response = etcdTxn?.responses[0]?.response;
       return response?.case === "responseDeleteRange" ? response.value.prevKvs.length : entries.length;
     };
-    expect([returnedIn(MULTI_VERSION), records.size]).toEqual([0, keys]);
-    expect([returnedIn(UNCOUNTED_KEYS), records.size]).toEqual(fits ? [keys, 0] : [0, keys]);
+    expect([returnedIn(formatWith("multiVersion")), records.size]).toEqual([0, keys]);
+    expect([returnedIn(6), records.size]).toEqual(fits ? [keys, 0] : [0, keys]);
   },
 );
 

@@ -12,7 +12,7 @@ import { KvRecordSchema } from "../../../../src/gen/records_pb.js";
 import { Compare_Relation, TxnRequestSchema } from "../../../../src/gen/service_pb.js";
 import { operationMessage, type TxnStep } from "../../../../src/placement/client/kv.js";
 import { decodeResult, encodeEtcdTxn, encodeTxn } from "../../../../src/placement/kv/commands/kv-command.js";
-import { LIMITS_BEFORE_FORMAT_5 } from "../../../../src/placement/kv/kv-limits.js";
+import { limitsOf } from "../../../../src/placement/kv/commands/kv-formats.js";
 import { memoryStore } from "../support.js";
 
 type Operation = MessageInitShape<typeof RequestOpSchema>;
@@ -145,7 +145,7 @@ test.each<[string, TxnStep]>([
 });
 
 const EXISTS = { case: "exists", value: true } as const;
-const LEASED = { key: "k", leaseId: 1n, value: Buffer.alloc(LIMITS_BEFORE_FORMAT_5.maxLeasedValueBytes + 1) };
+const LEASED = { key: "k", leaseId: 1n, value: Buffer.alloc(limitsOf(4).maxLeasedValueBytes + 1) };
 
 test.each<[string, MessageInitShape<typeof TxnRequestSchema>]>([
   ["compare[0]: key is empty", { compare: [{ target: EXISTS }] }],

@@ -1,6 +1,6 @@
 // Replays commands recorded by earlier versions, and compares the results and the final store. Members are upgraded one by one,
 // so every version must produce the same outcome, even where it could do better. To change a command's behaviour, add a command
-// format (see kv-command.ts) and leave the old ones unchanged. Then `RECORD_COMMANDS=format-N` records the new one.
+// format (see kv-formats.ts) and leave the old ones unchanged. Then `RECORD_COMMANDS=format-N` records the new one.
 
 import { createHash } from "node:crypto";
 import { readdirSync, readFileSync, writeFileSync } from "node:fs";
@@ -10,10 +10,8 @@ import { fromBinary, toBinary, toJson } from "@bufbuild/protobuf";
 import fc from "fast-check";
 import { expect, test } from "vitest";
 import { KvCommandSchema, KvRecordSchema } from "../../../../src/gen/records_pb.js";
-import {
-  encodeAllowFormat,
-  NEWEST_COMMAND_FORMAT,
-} from "../../../../src/placement/kv/commands/kv-command.js";
+import { encodeAllowFormat } from "../../../../src/placement/kv/commands/kv-command.js";
+import { NEWEST_COMMAND_FORMAT } from "../../../../src/placement/kv/commands/kv-formats.js";
 import { encodeRandom, randomCommand } from "../random-commands.js";
 import { memoryStore } from "../support.js";
 

@@ -3,10 +3,8 @@ import { createClient } from "@connectrpc/connect";
 import { expect, onTestFinished, test } from "vitest";
 import { KV, Lease, TxnResponseSchema } from "../../../../src/gen/etcd/rpc_pb.js";
 import { KvResultSchema } from "../../../../src/gen/records_pb.js";
-import {
-  encodeAllowFormat,
-  NEWEST_COMMAND_FORMAT,
-} from "../../../../src/placement/kv/commands/kv-command.js";
+import { encodeAllowFormat } from "../../../../src/placement/kv/commands/kv-command.js";
+import { NEWEST_COMMAND_FORMAT } from "../../../../src/placement/kv/commands/kv-formats.js";
 import { decodeInSlices, encodeInSlices } from "../../../../src/placement/kv/commands/sliced-protobuf.js";
 import { finish } from "../../../../src/placement/kv/kv-work.js";
 import { followerOf } from "../../etcd/follower.js";

@@ -8,8 +8,8 @@ import {
   encodeDelete,
   encodeDeleteRange,
   encodeSet,
-  MULTI_VERSION,
 } from "../../../../dist/placement/kv/commands/kv-command.js";
+import { formatWith } from "../../../../dist/placement/kv/commands/kv-formats.js";
 import { KvStateMachine } from "../../../../dist/placement/kv/kv-state-machine.js";
 
 const [dir = "", mode, ...bodies] = process.argv.slice(2);
@@ -32,7 +32,7 @@ if (mode === "apply") {
 
 /** Returns the command for an index. The test models the same sequence. */
 function commandAt(index) {
-  if (index === 1n) return encodeAllowFormat(MULTI_VERSION);
+  if (index === 1n) return encodeAllowFormat(formatWith("multiVersion"));
   // This deletion takes several transactions.
   if (index % 150n === 0n) return encodeDeleteRange({ range: { range: { case: "prefix", value: "key-" } } });
   if (index % 101n === 0n) return encodeCompact(index / 2n);

@@ -14,8 +14,8 @@ import {
   encodeGrantLease,
   encodeRevokeLease,
   encodeSet,
-  NEWEST_COMMAND_FORMAT,
 } from "../../../../src/placement/kv/commands/kv-command.js";
+import { NEWEST_COMMAND_FORMAT } from "../../../../src/placement/kv/commands/kv-formats.js";
 import { KvStore } from "../../../../src/placement/kv/disk/kv-store.js";
 import { KvStateMachine } from "../../../../src/placement/kv/kv-state-machine.js";
 import { beforeFileOperations } from "../../../support/failing-files.js";

@@ -10,7 +10,7 @@ import {
   KvSnapshotTrailerSchema,
   KvStoreStateSchema,
 } from "../../../../src/gen/records_pb.js";
-import { NEWEST_COMMAND_FORMAT } from "../../../../src/placement/kv/commands/kv-command.js";
+import { NEWEST_COMMAND_FORMAT } from "../../../../src/placement/kv/commands/kv-formats.js";
 import {
   bodyForNewStore,
   KvSnapshotInvalid,

@@ -9,11 +9,8 @@ import { describe, expect, onTestFinished, test } from "vitest";
 import { AuthUserAddRequestSchema } from "../../../../src/gen/etcd/rpc_pb.js";
 import { type KvRecord, KvStoreStateSchema } from "../../../../src/gen/records_pb.js";
 import type { Command } from "../../../../src/node/ports.js";
-import {
-  encodeAllowFormat,
-  encodeAuthChange,
-  NEWEST_COMMAND_FORMAT,
-} from "../../../../src/placement/kv/commands/kv-command.js";
+import { encodeAllowFormat, encodeAuthChange } from "../../../../src/placement/kv/commands/kv-command.js";
+import { NEWEST_COMMAND_FORMAT } from "../../../../src/placement/kv/commands/kv-formats.js";
 import { KvFileCompaction } from "../../../../src/placement/kv/disk/kv-file-compaction.js";
 import { writeSnapshot } from "../../../../src/placement/kv/disk/kv-snapshot-format.js";
 import { KvStore } from "../../../../src/placement/kv/disk/kv-store.js";

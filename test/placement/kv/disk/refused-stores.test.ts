@@ -12,8 +12,8 @@ import {
   encodeAllowFormat,
   encodeGrantLease,
   encodeSet,
-  NEWEST_COMMAND_FORMAT,
 } from "../../../../src/placement/kv/commands/kv-command.js";
+import { NEWEST_COMMAND_FORMAT } from "../../../../src/placement/kv/commands/kv-formats.js";
 import {
   decodeRecord,
   encodeRecord,

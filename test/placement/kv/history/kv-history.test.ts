@@ -13,8 +13,8 @@ import {
   encodeDelete,
   encodeEtcdTxn,
   encodeSet,
-  MULTI_VERSION,
 } from "../../../../src/placement/kv/commands/kv-command.js";
+import { formatWith } from "../../../../src/placement/kv/commands/kv-formats.js";
 import { KvHistory } from "../../../../src/placement/kv/history/kv-history.js";
 import { keyBytes } from "../../../../src/placement/kv/kv-key.js";
 import { intervalSpan } from "../../../../src/placement/kv/kv-key-range.js";
@@ -230,7 +230,7 @@ test("ranges, counts and events match a plain model at every retained revision",
     const model = new Model();
     let machine = await KvStateMachine.open(options);
     try {
-      await apply(machine, encodeAllowFormat(MULTI_VERSION));
+      await apply(machine, encodeAllowFormat(formatWith("multiVersion")));
       for (const taken of steps) {
         if (typeof taken !== "string") await apply(machine, model.take(taken));
         else if (taken === "flush" || taken === "compactFile") await machine[taken]();
@@ -253,7 +253,7 @@ test("ranges, counts and events match a plain model at every retained revision",
 test("compacted values are in neither a snapshot nor a rewritten file", async () => {
   const dir = temporaryFolder(onTestFinished);
   await withMachine({ dir }, async (machine) => {
-    await apply(machine, encodeAllowFormat(MULTI_VERSION));
+    await apply(machine, encodeAllowFormat(formatWith("multiVersion")));
     for (const value of ["secret".repeat(100_000), "secret", "public"])
       await apply(machine, encodeSet("a", Buffer.from(value)));
     await machine.flush();
@@ -286,7 +286,7 @@ test("the oldest revisions are removed when the history exceeds its size", async
   await withMachine(
     { dir: temporaryFolder(onTestFinished), history: { maxBytes: 35_000 } },
     async (machine) => {
-      await apply(machine, encodeAllowFormat(MULTI_VERSION));
+      await apply(machine, encodeAllowFormat(formatWith("multiVersion")));
       for (let count = 0; count < 10; count += 1) await apply(machine, encodeSet("a", Buffer.alloc(10_000)));
       await expect.poll(() => machine.history.floor).toBe(7n);
       expect(entriesAt(machine, 7n)).toHaveLength(1);

@@ -18,9 +18,8 @@ import {
   encodeRevokeLease,
   encodeSet,
   encodeTxn,
-  MULTI_VERSION,
-  UNCOUNTED_KEYS,
 } from "../../../../src/placement/kv/commands/kv-command.js";
+import { formatWith } from "../../../../src/placement/kv/commands/kv-formats.js";
 import { intervalSpan } from "../../../../src/placement/kv/kv-key-range.js";
 import { MAX_KEYS_PER_LEASE, MAX_LEASED_KEYS } from "../../../../src/placement/kv/kv-limits.js";
 import { KvStateMachine } from "../../../../src/placement/kv/kv-state-machine.js";
@@ -170,7 +169,7 @@ test("a store in an earlier command format holds 10,000 leases", () => {
 
 test("command format 5 allows more and longer leases, up to a limit", () => {
   const { state, run } = storeWithLeases([]);
-  run(encodeAllowFormat(MULTI_VERSION));
+  run(encodeAllowFormat(formatWith("multiVersion")));
   expect(run(encodeGrantLease(0n, MAX_LEASE_TTL_MS + 1)).rejected).toMatch(/give 1,000 to 9,000,000,000,000/);
   for (let id = 2n; id <= MAX_LEASES; id += 1n) state.leases.grant(id, TTL_MS);
   expect(run(encodeGrantLease(1n, MAX_LEASE_TTL_MS))).toMatchObject({ leaseId: 1n, overLimit: "" });
@@ -179,7 +178,7 @@ test("command format 5 allows more and longer leases, up to a limit", () => {
 
 test("a checkpoint survives a restart, and applies only in its term and to the grant that it names", async () => {
   const { machine, dir } = await openMachine();
-  await applyNext(machine, encodeAllowFormat(MULTI_VERSION), encodeGrantLease(1n, TTL_MS));
+  await applyNext(machine, encodeAllowFormat(formatWith("multiVersion")), encodeGrantLease(1n, TTL_MS));
   const checkpoint = (term: bigint, grantedIndex: bigint, remainingMs: bigint): Uint8Array =>
     encodeCheckpointLeases(term, [{ leaseId: 1n, grantedIndex, remainingMs }]);
   await applyNext(
@@ -196,7 +195,13 @@ test("a checkpoint survives a restart, and applies only in its term and to the g
 test("an expiry does not revoke a later lease with the same id", async () => {
   const { machine } = await openMachine();
   const grant = encodeGrantLease(1n, TTL_MS);
-  await applyNext(machine, encodeAllowFormat(MULTI_VERSION), grant, encodeRevokeLease(1n), grant);
+  await applyNext(
+    machine,
+    encodeAllowFormat(formatWith("multiVersion")),
+    grant,
+    encodeRevokeLease(1n),
+    grant,
+  );
   const results = await applyNext(machine, encodeExpireLease(1n, TERM, 2n), encodeExpireLease(1n, TERM, 4n));
   expect(results.map(({ existed }) => existed)).toEqual([false, true]);
 });
@@ -236,9 +241,9 @@ test.each(Object.entries({ txnOf, etcdTxnOf }))(
 
 test("from format 6 on, one lease holds more than 10,000 keys", () => {
   const { state, run } = storeWithLeases([MAX_KEYS_PER_LEASE]);
-  run(encodeAllowFormat(MULTI_VERSION));
+  run(encodeAllowFormat(formatWith("multiVersion")));
   expect(run(set("a", 1n)).overLimit).toMatch(/^lease 1 has 10,000 keys/);
-  run(encodeAllowFormat(UNCOUNTED_KEYS));
+  run(encodeAllowFormat(6));
   expect([run(set("a", 1n)).overLimit, state.leases.get(1n)?.keys.size]).toEqual([
     "",
     MAX_KEYS_PER_LEASE + 1,
@@ -276,8 +281,8 @@ test("the keys of a lease behave as a set in byte order", () => {
 });
 
 test.each([
-  { format: MULTI_VERSION, order: "UTF-16 units", last: ["\u{1f600}", "\uffee"] },
-  { format: UNCOUNTED_KEYS, order: "bytes", last: ["\uffee", "\u{1f600}"] },
+  { format: formatWith("multiVersion"), order: "UTF-16 units", last: ["\u{1f600}", "\uffee"] },
+  { format: 6, order: "bytes", last: ["\uffee", "\u{1f600}"] },
 ])("format $format deletes the keys of a lease in the order of their $order", ({ format, last }) => {
   const { state, run } = storeWithLeases([0]);
   run(encodeAllowFormat(format));

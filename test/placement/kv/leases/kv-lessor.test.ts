@@ -11,9 +11,8 @@ import {
   encodeGrantLease,
   encodeRevokeLease,
   encodeSet,
-  LINKED_SESSIONS,
-  NEWEST_COMMAND_FORMAT,
 } from "../../../../src/placement/kv/commands/kv-command.js";
+import { formatWith, NEWEST_COMMAND_FORMAT } from "../../../../src/placement/kv/commands/kv-formats.js";
 import { Lessor, type LessorNode } from "../../../../src/placement/kv/leases/kv-lessor.js";
 import { LeaseKeys } from "../../../../src/placement/kv/leases/lease-keys.js";
 import { ServiceError } from "../../../../src/services/connect-errors.js";
@@ -161,7 +160,7 @@ test("a deposed leader cannot list or find leases", async () => {
 });
 
 test("an expiry is proposed once, even while the disk is nearly full", async () => {
-  const world = new World(LINKED_SESSIONS);
+  const world = new World(formatWith("linkedSessions"));
   const propose = vi.spyOn(world.first, "propose");
   await world.clock.advance(TTL_MS);
   world.first.roundMs = 1_000;
@@ -265,7 +264,7 @@ describe("lease lifetime", () => {
   });
 
   test("each new leader resets the TTL while a member cannot apply checkpoints", async () => {
-    const world = new World(LINKED_SESSIONS);
+    const world = new World(formatWith("linkedSessions"));
     await world.clock.advance(TTL_MS - 100);
     world.elect(1);
     await world.clock.advance(TTL_MS - 100);

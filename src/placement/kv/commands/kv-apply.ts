@@ -1,0 +1,127 @@
+// Applies a log entry to the store: decodes and validates the command, checks its caller and its session, and runs its handler.
+// Pure.
+
+import { create } from "@bufbuild/protobuf";
+import { assertNever } from "../../../core/errors.js";
+import type { TxnRequest as EtcdTxnRequest } from "../../../gen/etcd/rpc_pb.js";
+import {
+  Denial,
+  type KvCommand,
+  type KvResult,
+  KvResultSchema,
+  SessionProblem,
+} from "../../../gen/records_pb.js";
+import type { Command } from "../../../node/ports.js";
+import { commandDenial } from "../../users/command-caller.js";
+import type { KvSessions } from "../kv-sessions.js";
+import type { Work } from "../kv-work.js";
+import { checkpointLeases, grantLease, revokeLease } from "../leases/kv-lease-commands.js";
+import { decodeCommand } from "./kv-command.js";
+import { commandProblem } from "./kv-command-check.js";
+import { applyEtcdTxn } from "./kv-etcd-txn.js";
+import { hasFeature } from "./kv-formats.js";
+import { applyDelete, applyDeleteRange, applySet } from "./kv-key-commands.js";
+import { encodeAnyResult, encodeResult, newResult } from "./kv-result.js";
+import { applyTxn } from "./kv-service-txn.js";
+import type { KvView } from "./kv-view.js";
+
+/**
+ * Applies one encoded KvCommand and returns the encoded KvResult. It is deterministic and accepts any input: malformed commands
+ * and invalid keys are returned as `rejected` and change nothing.
+ * @throws only errors from `view`
+ */
+export function* applyEncodedCommand(
+  view: KvView,
+  sessions: KvSessions,
+  { index, term, data }: Command,
+): Work<Uint8Array> {
+  sessions.expire(index);
+  const command = decodeCommand(data);
+  if (typeof command === "string") return encodeResult(rejection(view, command));
+  const problem = commandProblem(command, view.commandFormat);
+  if (problem !== undefined) return encodeResult(rejection(view, problem));
+  const { writeId } = command;
+  const admission = writeId && sessions.admit(writeId);
+  // A denial is not recorded in the session, and does not replace the result of an earlier attempt.
+  const denial =
+    admission === undefined || admission.kind === "new" ? commandDenial(view, command) : Denial.NONE;
+  if (denial !== Denial.NONE)
+    return encodeResult(create(KvResultSchema, { revision: view.revision, denial }));
+  if (writeId === undefined || admission === undefined)
+    return yield* encodeAnyResult(yield* apply(view, command, index, term));
+  switch (admission.kind) {
+    case "known":
+      return admission.result;
+    case "expired":
+      return encodeResult(
+        create(KvResultSchema, { revision: view.revision, sessionProblem: SessionProblem.EXPIRED }),
+      );
+    case "new": {
+      const result = yield* encodeAnyResult(yield* apply(view, command, index, term));
+      const keepsForgottenRevision = hasFeature(view.commandFormat, "linkedSessions");
+      sessions.record(writeId, index, view.revision, result, { keepsForgottenRevision });
+      return result;
+    }
+    default:
+      return assertNever(admission);
+  }
+}
+
+function* apply(view: KvView, { command, storeId }: KvCommand, index: bigint, term: bigint): Work<KvResult> {
+  switch (command.case) {
+    case "set":
+      return applySet(view, command.value);
+    case "delete":
+      return applyDelete(view, command.value);
+    case "txn":
+      return create(KvResultSchema, { ...(yield* applyTxn(view, command.value)), revision: view.revision });
+    case "etcdTxn":
+      return yield* etcdTxn(view, command.value);
+    case "grantLease":
+      return grantLease(view, command.value, index);
+    case "revokeLease":
+      return yield* revokeLease(view, command.value, term);
+    case "checkpointLeases":
+      return checkpointLeases(view, command.value, term);
+    case "deleteRange":
+      return yield* applyDeleteRange(view, command.value);
+    case "allowFormat":
+      view.commandFormat = Math.max(view.commandFormat, command.value);
+      if (view.storeId === 0n && hasFeature(command.value, "multiVersion")) view.storeId = storeId;
+      return create(KvResultSchema, { revision: view.revision });
+    case "compact":
+      return compact(view, command.value);
+    case "auth":
+      return create(KvResultSchema, {
+        revision: view.revision,
+        rejected: view.auth.apply(command.value) ?? "",
+      });
+    case "member":
+      return create(KvResultSchema, {
+        revision: view.revision,
+        rejected: view.members.apply(command.value) ?? "",
+      });
+    case undefined:
+      return create(KvResultSchema, { revision: view.revision });
+    default:
+      return assertNever(command);
+  }
+}
+
+function* etcdTxn(view: KvView, txn: EtcdTxnRequest): Work<KvResult> {
+  const isEmpty = txn.success.length === 0 && txn.failure.length === 0;
+  // This brings a new store to revision 1, where etcd starts.
+  if (isEmpty && view.revision === 0n && hasFeature(view.commandFormat, "multiVersion")) view.revision = 1n;
+  const outcome = yield* applyEtcdTxn(view, txn);
+  return Object.assign(newResult(view.revision, false), outcome);
+}
+
+function compact(view: KvView, to: bigint): KvResult {
+  const refused = to <= view.compactedRevision || to > view.revision;
+  if (!refused) view.compactedRevision = to;
+  return create(KvResultSchema, { revision: view.revision, refused });
+}
+
+function rejection(view: KvView, rejected: string): KvResult {
+  return create(KvResultSchema, { revision: view.revision, rejected });
+}
