@@ -1,7 +1,7 @@
-// Five test projects, which run in sequence: fast unit tests; integration tests with real disks and sockets, and long random runs;
-// end-to-end tests with separate processes; browser tests; and long fault-injection tests. Tests wait for disks, sockets and
-// timers, so there are more workers than a small machine has cores. Few projects keep the total small, because each worker loads
-// and compiles the sources again.
+// Six test projects, which run in sequence. `npm test` runs the first two: unit tests, and components on real disks and sockets.
+// `npm run check` adds whole clusters, separate processes, a browser and long searches. Tests wait for disks, sockets and timers, so
+// there are more workers than a small machine has cores. Few projects keep the total small, because each worker loads and compiles
+// the sources again.
 
 import { fileURLToPath } from "node:url";
 import { defineConfig, type Plugin } from "vitest/config";
@@ -10,19 +10,30 @@ import { BaseSequencer, type TestSpecification } from "vitest/node";
 const LONG = "test/**/*.long.test.ts";
 const PROCESSES = "test/e2e/**/*.test.ts";
 const BROWSER = "test/browser/**/*.test.ts";
-const INTEGRATION = [
+/** These files start real nodes for each test, or repeat a task on real files hundreds of times. */
+const CLUSTER = [
   "test/embed/running/*.test.ts",
-  "test/services/**/*.test.ts",
+  "test/embed/host-options.test.ts",
   "test/placement/*.test.ts",
   "test/placement/etcd/**/*.test.ts",
-  "test/{admin,cli}/**/*.test.ts",
+  "test/placement/kv/commands/kv-txn-limits.test.ts",
+  "test/placement/kv/disk/kv-{batches,disk-fault,file-compaction,snapshot}.test.ts",
+  "test/placement/users/{logins,passwords}.test.ts",
+  "test/services/*.test.ts",
+  "test/services/{leader,membership,monitoring}/*.test.ts",
+  "test/admin/backup/*.test.ts",
+  "test/cli/{member-replace,recover-process,requests,token}.test.ts",
+  "test/rpc/exchange/exchange-{concurrency,raw}.test.ts",
+  "test/storage/{awaited-operations,failed-operations,refused-folders}.test.ts",
+  "test/storage/{lmdb/lmdb-durability,tools/inspect-log}.test.ts",
+  "test/storage/log/{file-compaction,group-logs,log-file,long-read}.test.ts",
+];
+const INTEGRATION = [
+  "test/{admin,cli,rpc,services,simulation,storage,transport}/**/*.test.ts",
   "test/placement/{kv,users}/**/*.test.ts",
-  "test/simulation/**/*.test.ts",
-  "test/storage/**/*.test.ts",
-  "test/{rpc,transport}/**/*.test.ts",
   "test/{core,node}/{aliasing,pairs}/*.test.ts",
   "test/{core/raft,node}/storm.test.ts",
-  "test/{deploy,embed/{host-options,hosted-groups},foreign-member,testing}.test.ts",
+  "test/{deploy,embed/hosted-groups,foreign-member,testing}.test.ts",
 ];
 
 /** All but the unit tests run the build in dist/. */
@@ -102,7 +113,7 @@ export default defineConfig({
         ...IN_PROCESS,
         name: "unit",
         include: ["test/**/*.test.ts"],
-        exclude: [LONG, PROCESSES, BROWSER, ...INTEGRATION],
+        exclude: [LONG, PROCESSES, BROWSER, ...INTEGRATION, ...CLUSTER],
         maxWorkers: 2,
       },
       {
@@ -110,9 +121,10 @@ export default defineConfig({
         ...IN_PROCESS,
         name: "integration",
         include: INTEGRATION,
-        exclude: [LONG],
-        maxWorkers: 5,
+        exclude: [LONG, ...CLUSTER],
+        maxWorkers: 4,
       },
+      { ...BUILT, ...IN_PROCESS, name: "cluster", include: CLUSTER, exclude: [LONG], maxWorkers: 5 },
       { ...BUILT, name: "e2e", include: [PROCESSES], exclude: [LONG], maxWorkers: 4 },
       { ...BUILT, name: "browser", include: [BROWSER], exclude: [], maxWorkers: 4 },
       { ...BUILT, name: "long", include: [LONG], exclude: [], maxWorkers: 3 },

@@ -22,6 +22,7 @@ const GENERATED = { ".": "src/gen", "examples/placement-center": "gen" };
 /** Maps the steps that run tests to their npm scripts. */
 const TEST_SCRIPTS = {
   tests: "test",
+  "tests of clusters": "test:cluster",
   "end-to-end tests": "test:e2e",
   "tests in a browser": "test:browser",
   "long tests": "test:long",

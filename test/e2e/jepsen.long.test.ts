@@ -7,7 +7,7 @@ import { runOnce } from "../jepsen/run.js";
 import { canFindOwners } from "../jepsen/socket-owner.js";
 import { MAIN, temporaryFolder } from "./support.js";
 
-const SECONDS = Number(process.env["JEPSEN_SECONDS"] ?? "30");
+const SECONDS = Number(process.env["JEPSEN_SECONDS"] ?? "60");
 const SEED = Number(process.env["JEPSEN_SEED"] ?? "1");
 const RECOVERY_MS = 240_000;
 

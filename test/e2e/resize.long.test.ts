@@ -7,7 +7,7 @@ import { freePorts } from "../support/ports.js";
 import { temporaryFolder } from "./support.js";
 
 /** A multiple of 10. With 1,000 groups, the test takes two cores for two minutes. */
-const GROUPS = Number(process.env["RESIZE_GROUPS"] ?? 40);
+const GROUPS = Number(process.env["RESIZE_GROUPS"] ?? 100);
 const EVEN = (3 * GROUPS) / 5;
 
 test("groups lose no write while processes are added, replaced and removed", async () => {

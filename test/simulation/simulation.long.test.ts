@@ -6,8 +6,8 @@ import { Session } from "../../src/playground/session/session.js";
 import { readStory } from "../../src/playground/story/lines.js";
 import { builtSimulator, expectInvariantsHold, SEED_TIMEOUT_MS } from "./built-simulator.js";
 
-/** The large seeds once found a bug. `npm run simulate` searches further. */
-const SEEDS = [1, 3, 4, 150, 342, 506, 102_266];
+/** Seeds 4 to 20 continue those of `npm test`, and the large ones once found a bug. `npm run simulate` searches further. */
+const SEEDS = [...Array.from({ length: 17 }, (_, at) => at + 4), 150, 342, 506, 102_266];
 
 const simulator = builtSimulator();
 

@@ -12,7 +12,7 @@ import { build } from "esbuild";
 import { beforeAll, expect, test } from "vitest";
 import { temporaryFolder } from "./support.js";
 
-const KILLS = Number(process.env["CRASH_KILLS"] ?? 100);
+const KILLS = Number(process.env["CRASH_KILLS"] ?? 200);
 const SHOWS_PROGRESS = process.env["CRASH_PROGRESS"] === "1";
 const SEED = Number(process.env["CRASH_SEED"] ?? Math.floor(Math.random() * 2 ** 31));
 const MS_PER_KILL = 2_000;

@@ -26,7 +26,7 @@ import { contents, numbered, openGroups, temporaryFolder } from "./support.js";
 const LOG_WRITER = fileURLToPath(new URL("crash-writer.mjs", import.meta.url));
 const COMPACTION_WRITER = fileURLToPath(new URL("compaction-writer.mjs", import.meta.url));
 const SNAPSHOT_WRITER = fileURLToPath(new URL("snapshot-writer.mjs", import.meta.url));
-const CUTS = Number(process.env["POWER_CUTS"] ?? 60);
+const CUTS = Number(process.env["POWER_CUTS"] ?? 120);
 const SEED = Number(process.env["POWER_CUT_SEED"] ?? Math.floor(Math.random() * 2 ** 31));
 const OPERATIONS = 150;
 const SURVIVALS: readonly Survival[] = ["nothing", "everything", "chance"];

@@ -1,0 +1,14 @@
+// Runs a few seeds of the simulator. The long tests run more.
+
+import { test } from "vitest";
+import { builtSimulator, expectInvariantsHold, SEED_TIMEOUT_MS } from "./built-simulator.js";
+
+const simulator = builtSimulator();
+
+test.each([1, 2, 3])(
+  "seed %i violates no safety property, and recovers once its faults are healed",
+  async (seed) => {
+    await expectInvariantsHold(simulator(), seed);
+  },
+  SEED_TIMEOUT_MS,
+);
