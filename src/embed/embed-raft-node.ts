@@ -33,6 +33,7 @@ export function embedRaftNode<M extends Machine>(
  * @throws AccessConfigInvalid if tokens are invalid, or required but missing
  * @throws ListenError if an address cannot be bound
  * @throws NodeRemoved if this node was removed from the group
+ * @throws DataLossDetected if an earlier run has found that the folder lacks data
  * @throws StorageFault if the folder is damaged, in use, or belongs to another node or cluster
  * @throws any error that `stateMachine` throws
  */

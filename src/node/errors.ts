@@ -63,7 +63,7 @@ export class DataLossDetected extends Error {
   constructor(
     readonly id: NodeId,
     /** How the loss was detected, as a clause without a full stop. */
-    problem: string,
+    readonly problem: string,
   ) {
     super(
       `node ${id} has lost data that its group relies on: ${problem}. Its data folder was emptied, or replaced by an ` +

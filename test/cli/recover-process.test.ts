@@ -1,8 +1,11 @@
 // `placement-center recover` on the folders of multi-group processes, which are then restarted.
 
-import { writeFileSync } from "node:fs";
+import { once } from "node:events";
+import { cpSync, writeFileSync } from "node:fs";
+import { createServer } from "node:net";
 import { join } from "node:path";
-import { expect, test } from "vitest";
+import { expect, onTestFinished, test } from "vitest";
+import { DataLossDetected } from "../../src/node/errors.js";
 import {
   byId,
   createEverywhere,
@@ -63,6 +66,11 @@ test("a sole survivor recovers all its groups under a new cluster id", async () 
   expect(planned.lines[1]).toMatch(/^groups 0, 7, 8: 1 at .*, 3 at .* → 1 at [^,]*$/);
   const done = await recover(survivor, "--confirm", "broker", "--new-cluster-id", "reborn");
   expect([done.status, done.lines[1]]).toEqual([0, planned.lines[1]]);
+  // Scripts for earlier versions recover each group in turn.
+  expect(await recover(survivor, "--confirm", "broker", "--group", "7")).toMatchObject({
+    status: 0,
+    lines: ["node 1 needs no change"],
+  });
 
   const restarted = await restart(survivor, "reborn");
   expect(await Promise.all([0, 7, 8].map((id) => afterWrite(restarted, id)))).toEqual([
@@ -70,6 +78,57 @@ test("a sole survivor recovers all its groups under a new cluster id", async () 
     "1: 7+",
     "1: 8+",
   ]);
+});
+
+test("a recovery is refused while a group that it would change has a majority", async () => {
+  const hosts = await startHosts(3);
+  await Promise.all([0, 7].map((id) => createOn(hosts, id, [1n, 2n, 3n])));
+  const [first, second, third] = [byId(hosts, 1n), byId(hosts, 2n), byId(hosts, 3n)];
+  const outcome = async (...options: readonly string[]): Promise<string> => {
+    const { status, notes } = await recover(first, "--confirm", "broker", ...options);
+    return `${status}: ${notes}`;
+  };
+  await stopAll([first]);
+  expect(await outcome()).toMatch(/^1: .*node 2, 3 responds, so group 0, 7 still has a majority/);
+  expect(await outcome("--dry-run", "--force")).toBe("0: ");
+  await stopAll([third]);
+  expect(await outcome("--group", "7"), "this node is a part of it").toMatch(
+    /^1: .*node 2 responds, so group 7 /,
+  );
+  await second.host.removeGroup(7);
+  expect(await outcome("--group", "7")).toBe("0: ");
+
+  await stopAll([second]);
+  const unreadable = createServer((socket) => socket.destroy());
+  onTestFinished(() => void unreadable.close());
+  await once(unreadable.listen(Number(second.at.address.split(":")[1]), "127.0.0.1"), "listening");
+  expect(await outcome("--group", "0"), "a node may need TLS").toMatch(/^1: .*node 2 responds/);
+});
+
+test("a process with an old copy of its folder stops all groups, and starts again only as the sole survivor", async () => {
+  const hosts = await startHosts(2);
+  const [first, second] = [byId(hosts, 1n), byId(hosts, 2n)];
+  await Promise.all([createOn(hosts, 7, [1n]), createOn(hosts, 8, [2n])]);
+  await first.host.group(7)?.node.addLearner(2n, second.at.address);
+  await expect.poll(() => second.host.group(7)?.stateMachine.text).toBe("7");
+  await stopAll([second]);
+  const copy = { ...second, dataDir: temporaryFolder() };
+  cpSync(second.dataDir, copy.dataDir, { recursive: true });
+  const current = await restart(second);
+  await first.host.group(7)?.write("+");
+  const leader = first.host.group(7)?.node;
+  await expect.poll(() => leader?.status().progress.at(-1)?.matched).toBe(leader?.commit);
+  await stopAll([current]);
+
+  const outdated = await restart(copy);
+  expect(await outdated.host.fatal).toBeInstanceOf(DataLossDetected);
+  await expect.poll(() => outdated.host.groups().map(({ state }) => state)).toEqual(["failed", "failed"]);
+  await stopAll([outdated, first]);
+  await expect(restart(copy)).rejects.toBeInstanceOf(DataLossDetected);
+  expect((await recover(copy, "--report")).notes).toMatch(/old copy/);
+  expect((await recover(copy, "--confirm", "broker", "--group", "8")).notes).toMatch(/old copy/);
+  expect((await recover(copy, "--confirm", "broker", "--lost", "1")).status).toBe(0);
+  expect(await afterWrite(await restart(copy), 7)).toBe("2: 7+");
 });
 
 test("survivors recover only the groups that lost their majority, and can grow again", async () => {

@@ -24,9 +24,11 @@ import {
 import { beforeFileOperations } from "../support/failing-files.js";
 import { runInProcess } from "./recorded-output.js";
 import { recordStream } from "./streams.js";
-import { replace, systemError } from "./surroundings.js";
+import { replace, resolveNoNames, systemError } from "./surroundings.js";
 
 const CLUSTER = "test-cluster";
+
+resolveNoNames();
 
 /** Returns the folder of node 1 of three, with entries up to 9, commit index 6 and term 3. */
 async function stoppedNode(): Promise<string> {
@@ -144,6 +146,9 @@ test("a rejected recovery changes nothing and leaves the folder usable", async (
     /^2: .*not the id of this cluster.*nothing was changed/,
   );
   expect(await refused(folder, ...confirmed, "--members", "2=b:1")).toMatch(/^1: .*lack node 1 itself/);
+  expect(await refused(folder, ...confirmed, "--members", "1=a:1,2=b:1,4=d:1")).toMatch(
+    /^1: .*could elect a leader that lacks acknowledged writes.*--survivors/,
+  );
   expect(await refused(join(folder, "none"), ...confirmed)).toMatch(/^1: .*there is no log here/);
   for (const log of [join(folder, "log"), `${relative(process.cwd(), folder)}/log/`]) {
     expect(await refused(log, ...confirmed)).toMatch(/^1: .*is the folder of a log.*name the data folder/);
@@ -350,11 +355,6 @@ test.each([
     "with another survivor under a new cluster id",
     ["--members", "1=a:1,3=c:1", "--new-cluster-id", "reborn"],
     /same options on node 3, then set cluster-id to reborn, then start all of them/,
-  ],
-  [
-    "with the same number of members but a different one",
-    ["--members", "1=a:1,2=b:1,4=d:1"],
-    /then add new nodes/,
   ],
   [
     "with all members at new addresses",

@@ -1,5 +1,6 @@
 // Replaces parts of a command's environment until the test ends: the process, Node's built-in modules and time.
 
+import dns from "node:dns";
 import { syncBuiltinESMExports } from "node:module";
 import timers from "node:timers/promises";
 import { afterEach, beforeEach, onTestFinished, vi } from "vitest";
@@ -17,6 +18,15 @@ export function replace<Owner extends object>(owner: Owner, name: keyof Owner, v
     else Object.defineProperty(owner, name, real);
     syncBuiltinESMExports();
   });
+}
+
+/** Makes every host name unknown in the tests of the calling file, without asking a name server. */
+export function resolveNoNames(): void {
+  beforeEach(() =>
+    replace(dns, "lookup", (_name: string, _options: unknown, done: (error: Error) => void) =>
+      setImmediate(done, systemError("ENOTFOUND")),
+    ),
+  );
 }
 
 /** Fakes timers, including those of `node:timers/promises`, which vitest does not fake. */

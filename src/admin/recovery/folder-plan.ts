@@ -3,12 +3,15 @@
 import { create, equals } from "@bufbuild/protobuf";
 import { newConfState } from "../../core/messages.js";
 import { type GroupId, type LogIndex, type NodeId, sortedIds } from "../../core/types.js";
+import { ConfStateSchema } from "../../gen/eraftpb_pb.js";
 import { type MembershipRecord, MembershipRecordSchema, type SurvivorReport } from "../../gen/records_pb.js";
 import {
   addressList,
   addressMap,
   fromRecord,
+  isJoint,
   isMember,
+  type Membership,
   memberIds,
 } from "../../node/membership/membership.js";
 import type { MembershipRewrite, RewriteTarget } from "../../storage/tools/membership-rewrite.js";
@@ -70,14 +73,14 @@ async function planGroup(folder: MembershipRewrite, request: RecoveryRequest): P
   }
   const voters = sortedIds(members.keys());
   const isAlone = voters.length === 1;
-  if (!isAlone && membershipEntries.length > 0) {
-    throw new RecoveryError(
-      "inconsistent",
-      `the log still holds membership changes (entries ${membershipEntries.join(", ")}), which survivors with different logs would apply differently: recover one node alone and let the others rejoin under new ids`,
-    );
-  }
+  const confState = newConfState({ voters: [...voters] });
+  const isDone =
+    equals(ConfStateSchema, confState, membership.confState ?? newConfState()) &&
+    voters.every((id) => members.get(id) === before.addresses.get(id)) &&
+    membershipEntries.every((index) => index <= membership.index);
+  if (!isAlone && !isDone) requireSafeVoters(before, voters, membershipEntries);
   const after = create(MembershipRecordSchema, {
-    confState: newConfState({ voters: [...voters] }),
+    confState,
     // A sole survivor must not apply any membership change that is still in its log.
     index: isAlone ? extent.last : membership.index,
     addresses: addressList(members),
@@ -85,13 +88,40 @@ async function planGroup(folder: MembershipRewrite, request: RecoveryRequest): P
   });
   return {
     clusterId: request.newClusterId ?? clusterId,
-    memberships: new Map([[group, after]]),
+    memberships: new Map([[group, isDone ? membership : after]]),
     tombstones: [],
     single: { group, membershipEntries },
     lost: memberIds(before).filter((id) => !members.has(id)),
     survivors: voters,
     unrecoverable: [],
   };
+}
+
+/** Without reports, no survivor knows which log is the newest, or which membership changes the others have applied. */
+function requireSafeVoters(
+  before: Membership,
+  voters: readonly NodeId[],
+  membershipEntries: readonly LogIndex[],
+): void {
+  const refuse = (problem: string): never => {
+    throw new RecoveryError(
+      "inconsistent",
+      `${problem}: create a report of each survivor (recover FOLDER --report), and recover with --survivors and --lost, without --group; or recover one node alone and let the others rejoin under new ids`,
+    );
+  };
+  if (membershipEntries.length > 0) {
+    refuse(
+      `the log still holds membership changes (entries ${membershipEntries.join(", ")}), which survivors with different logs would apply differently`,
+    );
+  }
+  const majorityOf = (ids: readonly NodeId[]): number => Math.floor(ids.length / 2) + 1;
+  const lost = before.voters.filter((id) => !voters.includes(id));
+  // At least this many of the new voters have an acknowledged write, if any has it. Every majority must include one of them.
+  const holders = isJoint(before) ? 1 : Math.max(1, majorityOf(before.voters) - lost.length);
+  if (holders + majorityOf(voters) <= voters.length)
+    refuse(
+      `a majority of the nodes ${voters.join(", ")} could elect a leader that lacks acknowledged writes`,
+    );
 }
 
 function planProcess(folder: MembershipRewrite, request: RecoveryRequest): FolderPlan {

@@ -91,7 +91,10 @@ function replicasByGroup(reports: readonly SurvivorReport[]): ReadonlyMap<GroupI
   return groups;
 }
 
-function hasMajority({ voters, votersOutgoing }: Membership, canVote: (id: NodeId) => boolean): boolean {
+export function hasMajority(
+  { voters, votersOutgoing }: Membership,
+  canVote: (id: NodeId) => boolean,
+): boolean {
   return [voters, votersOutgoing].every(
     (ids) => ids.length === 0 || ids.filter(canVote).length > ids.length / 2,
   );

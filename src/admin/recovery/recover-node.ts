@@ -4,7 +4,8 @@ import { rm } from "node:fs/promises";
 import { dirname, resolve } from "node:path";
 import { toJsonString } from "@bufbuild/protobuf";
 import { withJson } from "../../core/json-view.js";
-import type { GroupId, LogIndex, NodeId, Term } from "../../core/types.js";
+import { type GroupId, type LogIndex, type NodeId, sortedIds, type Term } from "../../core/types.js";
+import { forgetDataLoss, readDataLoss } from "../../embed/host/data-loss.js";
 import { directoryFile } from "../../embed/host/host-folder.js";
 import {
   type IdOption,
@@ -22,9 +23,11 @@ import { StorageFault } from "../../storage/storage-fault.js";
 import { findLogFile } from "../../storage/tools/inspect-log.js";
 import { MembershipRewrite } from "../../storage/tools/membership-rewrite.js";
 import { messageOf } from "../../util/thrown.js";
+import { someOf } from "../diagnosis/group-view.js";
 import { auditFileFor } from "./audit-file.js";
 import { type FolderPlan, planFolder, type RecoveryRequest } from "./folder-plan.js";
 import { RecoveryError, usage } from "./recovery-error.js";
+import { groupsWithMajority } from "./running-voters.js";
 import { reportOf } from "./survivor-report.js";
 
 /** Options of `recoverNode`. Give every survivor the same ones. */
@@ -33,7 +36,7 @@ export interface RecoverOptions {
   readonly lost?: readonly IdOption[] | undefined;
   /** The result of `reportSurvivor` for every survivor, including this node. Required unless this node is the only one. */
   readonly survivors?: readonly string[] | undefined;
-  /** Recovers only this group, without checking whether it still has a majority. */
+  /** Recovers only this group. */
   readonly group?: IdOption | undefined;
   /** New addresses for all groups of a process. With a single group, these nodes become its voters. */
   readonly members?: MembersOption | undefined;
@@ -41,6 +44,8 @@ export interface RecoverOptions {
   readonly address?: string | undefined;
   /** A new cluster id for all groups of the process, which keeps the lost nodes out. */
   readonly newClusterId?: string | undefined;
+  /** Does not contact the other voters. A group that still has a majority is then forked. */
+  readonly force?: boolean | undefined;
   /** Returns the plan, and changes nothing. */
   readonly dryRun?: boolean | undefined;
   /**
@@ -84,15 +89,18 @@ export interface RecoveryPlan {
 
 /**
  * Describes the replicas in the data folder of a stopped node, as JSON for the option `survivors` of `recoverNode`.
- * @throws StorageFault
+ * @throws RecoveryError, StorageFault
  */
 export function reportSurvivor(dataDir: string): Promise<string> {
-  return withFolder(dataDir, async (folder) => toJsonString(SurvivorReportSchema, reportOf(folder)));
+  return withFolder(dataDir, async (folder) => {
+    if (readDataLoss(dataDir) !== undefined) throw outdatedFolder(folder);
+    return toJsonString(SurvivorReportSchema, reportOf(folder));
+  });
 }
 
 /**
  * Lets the groups of a stopped node continue without the nodes that are permanently lost. Groups that still have a majority keep
- * their members. The change is atomic, and the call is safe to repeat. Writes that only the lost nodes had are lost.
+ * their members, and the call is refused if they would not. The change is atomic, and the call is safe to repeat. Writes that only the lost nodes had are lost.
  * @returns the plan, and the path of the audit file if anything was changed
  * @throws RecoveryError, StorageFault
  */
@@ -103,19 +111,50 @@ export async function recoverNode(
   const request = readRequest(options);
   return withFolder(dataDir, async (folder) => {
     const target = await planFolder(folder, request);
-    const plan = describePlan(folder, target);
+    const isOutdated = readDataLoss(dataDir) !== undefined;
+    if (isOutdated && !leavesOnlyVoter(folder, target)) throw outdatedFolder(folder);
+    const plan = describePlan(folder, target, isOutdated);
+    if (options.force !== true) await requireNoMajority(plan);
     if (options.dryRun === true || plan.isComplete) return withJson({ ...plan, auditFile: undefined });
     const audit = auditFileFor(dataDir, folder, target, (await options.confirm?.(plan)) ?? "program");
     await audit.write("begun");
     // The directory would still list the lost processes and the old addresses.
     if (target.single === undefined) await rm(directoryFile(dataDir), { force: true });
     await folder.apply(target);
+    if (isOutdated) await forgetDataLoss(dataDir);
     await audit.write("done").catch((error: unknown) => {
       const problem = `node ${plan.nodeId} is recovered, but its audit file could not be completed: ${messageOf(error)}`;
       throw new RecoveryError("auditUnwritable", problem);
     });
     return withJson({ ...plan, auditFile: audit.path });
   });
+}
+
+async function requireNoMajority({ nodeId, clusterId, changes }: RecoveryPlan): Promise<void> {
+  const alive = await groupsWithMajority(nodeId, clusterId, changes);
+  if (alive.size === 0) return;
+  const nodes = sortedIds(new Set([...alive.values()].flat())).join(", ");
+  throw new RecoveryError(
+    "majorityResponds",
+    `node ${nodes} responds, so group ${someOf([...alive.keys()])} still has a majority, and a recovery would fork it: nothing was changed. ` +
+      "Start this node again. If other groups have lost their majority, stop all survivors and recover from their reports (docs/recovery.md)",
+  );
+}
+
+/** Only then does no other node rely on what an old copy of a folder has forgotten. */
+function leavesOnlyVoter({ identity, loaded }: MembershipRewrite, { memberships }: FolderPlan): boolean {
+  return [...loaded.groups].every(([group, log]) => {
+    if (log instanceof StorageFault) return true;
+    const { voters, votersOutgoing } = fromRecord(memberships.get(group) ?? log.membership);
+    return [...voters, ...votersOutgoing].every((id) => id === identity.nodeId);
+  });
+}
+
+function outdatedFolder({ identity: { nodeId } }: MembershipRewrite): RecoveryError {
+  return new RecoveryError(
+    "inconsistent",
+    `the folder of node ${nodeId} is an old copy, so it cannot vote beside other nodes: name node ${nodeId} as lost (--lost) when you recover the others. Only if none survives, recover all its groups alone`,
+  );
 }
 
 function readRequest({
@@ -141,7 +180,7 @@ function readRequest({
   };
 }
 
-function describePlan(folder: MembershipRewrite, target: FolderPlan): RecoveryPlan {
+function describePlan(folder: MembershipRewrite, target: FolderPlan, isOutdated: boolean): RecoveryPlan {
   const { nodeId, clusterId } = folder.identity;
   const { lost, survivors, unrecoverable } = target;
   const changes = [...target.memberships].map(([group, after]): GroupRecovery => {
@@ -166,7 +205,8 @@ function describePlan(folder: MembershipRewrite, target: FolderPlan): RecoveryPl
     survivors,
     changes,
     unrecoverable,
-    isComplete: changes.length + target.tombstones.length === 0 && target.clusterId === clusterId,
+    isComplete:
+      changes.length + target.tombstones.length === 0 && target.clusterId === clusterId && !isOutdated,
   };
 }
 

@@ -6,9 +6,15 @@
  * - `usage`: the options are invalid, or do not account for every node.
  * - `neverMember`: the folder holds no group that knows its members.
  * - `inconsistent`: the members cannot be changed safely as requested, or a report is outdated.
+ * - `majorityResponds`: a group that would get new voters still has a majority.
  * - `auditUnwritable`: the node is recovered, but its audit file is incomplete.
  */
-export type RecoveryErrorReason = "usage" | "neverMember" | "inconsistent" | "auditUnwritable";
+export type RecoveryErrorReason =
+  | "usage"
+  | "neverMember"
+  | "inconsistent"
+  | "majorityResponds"
+  | "auditUnwritable";
 
 /** Thrown when a node cannot be recovered. Nothing has changed, unless the reason is `auditUnwritable`. */
 export class RecoveryError extends Error {

@@ -26,6 +26,7 @@ interface RecoverOptions {
   readonly survivors?: readonly string[];
   readonly report?: boolean;
   readonly dryRun?: boolean;
+  readonly force?: boolean;
   readonly confirm?: string;
   readonly address?: string;
   readonly members?: ReadonlyMap<bigint, string>;
@@ -38,12 +39,13 @@ export function recoverCommand(output: Output): Command {
     .summary("after a lost quorum: let a stopped node continue without the lost ones")
     .description(
       "Rewrite the membership of a stopped node: to itself alone, or to the nodes of --members.\n" +
-        "Use it only if a majority is permanently lost. Writes that only the lost nodes had are lost, and those nodes must never be started again. Choose the node whose log has the highest last term, then the highest last index (`placement-center log stats`).\n" +
+        "Use it only if a majority is permanently lost. Writes that only the lost nodes had are lost, and those nodes must never be started again. The command contacts the other voters, and refuses while a group that it would change has a majority. Choose the node whose log has the highest last term, then the highest last index (`placement-center log stats`).\n" +
         "If processes have many groups and several survive, stop them, create a --report of each, and run this on each with the same --lost and --survivors. Groups that still have a majority keep their members.\n" +
         "If all nodes have new addresses, run it on each with the same --members; nothing is lost. An audit file stays in the folder.",
     )
     .argument("<folder>", "the data folder of the node")
     .option("--dry-run", "print the plan, and change nothing")
+    .option("--force", "do not contact the other voters; this forks a group that still has a majority")
     .option(
       "--confirm <cluster-id>",
       "the id of the cluster, as confirmation; without it, the command prompts",
@@ -65,17 +67,12 @@ export function recoverCommand(output: Output): Command {
       ]),
     )
     .option("--survivors <file...>", "the reports of all survivors, including this node")
-    .addOption(
-      groupOption("recover only this group, even if it still has a majority (default: all)").conflicts([
-        "lost",
-        "survivors",
-      ]),
-    )
+    .addOption(groupOption("recover only this group (default: all)").conflicts(["lost", "survivors"]))
     .option("--address <host:port>", "the new address of this node (default: as before)", parseHostPort)
     .addOption(
       new Option(
         "--members <id=host:port,...>",
-        "all nodes at new addresses, or several survivors of one group: the same list for each",
+        "all nodes at new addresses, or two survivors of one group: the same list for each",
       )
         .argParser(parseMembers)
         .conflicts("address"),

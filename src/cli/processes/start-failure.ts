@@ -18,6 +18,7 @@ export function describeStartFailure(error: unknown): unknown {
   if (error instanceof ListenError || error instanceof StorageFault) {
     return new CommandError(ExitStatus.failed, error.message, error.code);
   }
+  if (error instanceof DataLossDetected) return describeFatalFailure(error);
   if (error instanceof NodeRemoved) {
     return new CommandError(ExitStatus.failed, error.message, "nodeRemoved");
   }

@@ -1,5 +1,6 @@
 // The second step of opening a group: starts its node and sets up forwarding to the leader.
 
+import { DataLossDetected } from "../../node/errors.js";
 import { fromRecord } from "../../node/membership/membership.js";
 import type { PeerInbox, StateMachine } from "../../node/ports.js";
 import { RaftNode } from "../../node/raft-node.js";
@@ -63,6 +64,8 @@ export async function startNode<M extends StateMachine>(
   });
   // From here on the node closes its storage.
   release();
+  // If one group finds that the folder is an old copy, the others may have forgotten votes and entries too.
+  void node.fatal.then((error) => error instanceof DataLossDetected && host.fail(error));
   host.groupTotals.add(node);
   cleanup.add(async () => host.groupTotals.close(node));
   // Leadership has already been transferred if that was possible, so do not wait again.

@@ -2,6 +2,7 @@
 // other processes.
 
 import { randomBytes } from "node:crypto";
+import { DataLossDetected } from "../../node/errors.js";
 import { systemClock } from "../../node/loop/system-clock.js";
 import { SILENT } from "../../node/options.js";
 import type { Clock, Logger } from "../../node/ports.js";
@@ -25,6 +26,7 @@ import { packageVersion } from "../package-files.js";
 import { ConnectDialer } from "../peer-dialer.js";
 import { requireLoopback } from "../tls.js";
 import { addressesOf } from "./addresses.js";
+import { readDataLoss, recordDataLoss } from "./data-loss.js";
 import { GroupTotals } from "./groups/group-totals.js";
 import { logFolder, requireOwnFolder } from "./host-folder.js";
 import { type HostNetwork, openNetwork } from "./host-network.js";
@@ -196,9 +198,14 @@ async function openFolder({
   // Lock the folder before cleaning anything up, because another process may be using it.
   const lock = await FolderLock.acquire(dataDir);
   cleanup.add(() => lock.release());
+  const loss = readDataLoss(dataDir);
+  if (loss !== undefined) throw new DataLossDetected(id, loss);
   let fail: (error: Error) => void = () => {};
   const fatal = new Promise<Error>((resolve) => {
-    fail = resolve;
+    fail = (error) => {
+      if (error instanceof DataLossDetected) recordDataLoss(dataDir, error, logger);
+      resolve(error);
+    };
   });
   const logs = await GroupLogs.open({
     ...log,

@@ -19,6 +19,7 @@ import { GROUPS_DATABASE } from "../../../src/storage/log/records/group-keys.js"
 import { SnapshotFiles } from "../../../src/storage/snapshots/snapshot-files.js";
 import { LogInspector } from "../../../src/storage/tools/inspect-log.js";
 import { MembershipRewrite } from "../../../src/storage/tools/membership-rewrite.js";
+import { resolveNoNames } from "../../cli/surroundings.js";
 import { openFiles } from "../../support/open-files.js";
 import { damaged } from "../stored-records.js";
 import {
@@ -32,6 +33,8 @@ import {
   temporaryFolder,
   writeOf,
 } from "../support.js";
+
+resolveNoNames();
 
 const ALONE = new Map([[1n, "new-1:4001"]]);
 const SURVIVORS = new Map([
@@ -156,8 +159,8 @@ describe("several survivors", () => {
 
   test("the result does not depend on the order of the members", async () => {
     const dir = await stoppedLog();
-    const members = new Map([10n, 1n, 2n].map((id) => [id, `new-${id}:4001`]));
-    const voters = [1n, 2n, 10n];
+    const members = new Map([10n, 3n, 1n, 2n].map((id) => [id, `new-${id}:4001`]));
+    const voters = [1n, 2n, 3n, 10n];
     await rewriteTo(dir, { members });
     expect((await openLog(dir)).membership).toMatchObject({
       confState: newConfState({ voters }),

@@ -1,0 +1,120 @@
+// Contacts the other voters before a recovery. A group that continues with them would be forked by it.
+
+import { once } from "node:events";
+import { connect } from "node:net";
+import { Code, ConnectError, createClient, type Transport } from "@connectrpc/connect";
+import type { GroupId, NodeId } from "../../core/types.js";
+import { ConnectDialer } from "../../embed/peer-dialer.js";
+import { GroupState, RaftHostService, RaftMetricsService } from "../../gen/service_pb.js";
+import type { Membership } from "../../node/membership/membership.js";
+import { splitAddress } from "../../services/address.js";
+import { hasMajority } from "./plan-recovery.js";
+
+interface Change {
+  readonly group: GroupId;
+  readonly before: Membership;
+  readonly after: Membership;
+}
+
+interface RunningReplica {
+  readonly voters: readonly NodeId[];
+  readonly leaderId: NodeId;
+  readonly bootstrapId: bigint;
+}
+
+/** `unknown` means that the address accepts connections, but the query failed: the node may be slow, or need credentials. */
+type Replicas = ReadonlyMap<GroupId, RunningReplica> | "unknown";
+
+const DEADLINE_MS = 5_000;
+const NONE: Replicas = new Map();
+
+/** Returns the groups that would get new voters although they have a majority, each with its other voters that respond. */
+export async function groupsWithMajority(
+  self: NodeId,
+  clusterId: string,
+  changes: readonly Change[],
+): Promise<ReadonlyMap<GroupId, readonly NodeId[]>> {
+  const dialer = new ConnectDialer({ maxSessions: Number.POSITIVE_INFINITY });
+  const queries = new Map<string, Promise<Replicas>>();
+  const query = (id: NodeId, address = ""): Promise<Replicas> => {
+    const started = queries.get(`${id} ${address}`) ?? replicasAt(dialer, address, id, clusterId);
+    queries.set(`${id} ${address}`, started);
+    return started;
+  };
+  const check = async ({ group, before, after }: Change): Promise<[GroupId, NodeId[]][]> => {
+    const others = [...new Set([...before.voters, ...before.votersOutgoing])].filter((id) => id !== self);
+    const found = await Promise.all(others.map((id) => query(id, before.addresses.get(id))));
+    const replicas = found.map((each) =>
+      each === "unknown" ? each : oldReplica(each.get(group), before, after),
+    );
+    const responding = others.filter((_, at) => replicas[at] !== undefined);
+    // A leader shows a majority even among voters that this folder does not know yet.
+    const hasLeader = replicas.some(
+      (each) => typeof each === "object" && ![0n, self].includes(each.leaderId),
+    );
+    const isAlive = hasLeader || hasMajority(before, (id) => id === self || responding.includes(id));
+    return isAlive && responding.length > 0 ? [[group, responding]] : [];
+  };
+  const affected = changes.filter(({ before, after }) => before.voters.join() !== after.voters.join());
+  return new Map((await Promise.all(affected.map(check)).finally(() => dialer.close())).flat());
+}
+
+/** Ignores a replica that has been recovered already, or that began differently and so belongs to another group. */
+function oldReplica(
+  replica: RunningReplica | undefined,
+  { bootstrapId = 0n }: Membership,
+  after: Membership,
+): RunningReplica | undefined {
+  if (replica === undefined || replica.voters.join() === after.voters.join()) return undefined;
+  return bootstrapId === 0n || [0n, bootstrapId].includes(replica.bootstrapId) ? replica : undefined;
+}
+
+async function replicasAt(
+  dialer: ConnectDialer,
+  address: string,
+  id: NodeId,
+  clusterId: string,
+): Promise<Replicas> {
+  if (!(await acceptsConnections(address))) return NONE;
+  const transport = dialer.dial(address);
+  try {
+    const metrics = await createClient(RaftMetricsService, transport).metrics({}, { timeoutMs: DEADLINE_MS });
+    if (metrics.id !== id || metrics.clusterId !== clusterId) return NONE;
+    const voters = metrics.membership?.members.flatMap((member) => (member.learner ? [] : member.id)) ?? [];
+    return (await hostedReplicas(transport)) ?? new Map([[0n, { ...metrics, voters }]]);
+  } catch {
+    return "unknown";
+  }
+}
+
+/** Returns undefined for a node that can only have group 0. */
+async function hostedReplicas(transport: Transport): Promise<Replicas | undefined> {
+  const client = createClient(RaftHostService, transport);
+  const replicas = new Map<GroupId, RunningReplica>();
+  let fromId = 0n;
+  try {
+    do {
+      const { groups, nextId } = await client.groups({ fromId }, { timeoutMs: DEADLINE_MS });
+      for (const report of groups) if (report.state !== GroupState.FAILED) replicas.set(report.id, report);
+      fromId = nextId;
+    } while (fromId !== 0n);
+    return replicas;
+  } catch (error) {
+    if (ConnectError.from(error).code === Code.Unimplemented) return undefined;
+    throw error;
+  }
+}
+
+async function acceptsConnections(address: string): Promise<boolean> {
+  const target = splitAddress(address);
+  if ("problem" in target) return false;
+  const socket = connect(target);
+  try {
+    await once(socket, "connect", { signal: AbortSignal.timeout(DEADLINE_MS) });
+    return true;
+  } catch {
+    return false;
+  } finally {
+    socket.destroy();
+  }
+}
