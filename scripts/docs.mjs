@@ -1,5 +1,5 @@
 // Checks the docs against the program: links resolve, npm scripts exist, and every user-facing name is documented. `npm run
-// check` calls it. With --write, it regenerates the table of settings.
+// check` calls it. With --write, it regenerates the tables of settings and remedies.
 
 import { existsSync, readdirSync, readFileSync, writeFileSync } from "node:fs";
 import { dirname, join, relative, sep } from "node:path";
@@ -7,8 +7,8 @@ import { fileURLToPath, pathToFileURL } from "node:url";
 import { ensureBuilt } from "./ensure-built.mjs";
 
 const root = dirname(dirname(fileURLToPath(import.meta.url)));
-/** The markers around the table of settings, which can be on any page. */
-const [TABLE_BEGINS, TABLE_ENDS] = ["<!-- settings: npm run fix -->\n", "\n<!-- end of settings -->"];
+/** The generated tables, by the name in their markers. Each can be on any page. */
+const TABLES = { settings: settingsTable, remedies: remediesTable };
 
 function read(path) {
   return readFileSync(join(root, path), "utf8");
@@ -57,12 +57,24 @@ async function settingsTable() {
   return ["| setting | default | meaning |", "| --- | --- | --- |", ...rows].join("\n");
 }
 
-/** @returns {string | undefined} the page with the current table of settings, or undefined if it has no such table */
-function withTable(text, table) {
-  const start = text.indexOf(TABLE_BEGINS);
-  const end = text.indexOf(TABLE_ENDS, start);
+async function remediesTable() {
+  const { adviceOf, REMEDIES, remedy } = await load("util/remedies/remedy.js");
+  const rows = Object.entries(REMEDIES).map(([name, { when, see }]) => {
+    const advice = adviceOf(remedy(name))
+      .replace(/ \(docs\/[^)]*\)/g, "")
+      .replaceAll("placement-center ", "");
+    return `| ${see === undefined ? when : `[${when}](${see})`} | ${advice} | \`${name}\` |`;
+  });
+  return ["| when | what to do | name |", "| --- | --- | --- |", ...rows].join("\n");
+}
+
+/** @returns {string | undefined} the page with the current table, or undefined if it has no such table */
+function withTable(text, name, table) {
+  const begins = `<!-- ${name}: npm run fix -->\n`;
+  const start = text.indexOf(begins);
+  const end = text.indexOf(`\n<!-- end of ${name} -->`, start);
   if (start < 0 || end < 0) return undefined;
-  return text.slice(0, start + TABLE_BEGINS.length) + table + text.slice(end);
+  return text.slice(0, start + begins.length) + table + text.slice(end);
 }
 
 function brokenLinks(path, text) {
@@ -83,7 +95,6 @@ function missingScripts(path, text) {
 /** @returns {Promise<boolean>} whether all checks passed; problems are printed */
 export async function checkDocs({ write = false } = {}) {
   await ensureBuilt();
-  const table = await settingsTable();
   const pages = new Map(pagePaths().map((path) => [path, read(path)]));
   const problems = [...pages].flatMap(([path, text]) => [
     ...brokenLinks(path, text),
@@ -93,14 +104,17 @@ export async function checkDocs({ write = false } = {}) {
   const all = [...pages].flatMap(([path, text]) => (path.startsWith("docs/") ? [text] : [])).join("\n");
   for (const name of await namesToExplain())
     if (!all.includes(`\`${name}\``)) problems.push(`no page under docs/ explains \`${name}\``);
-  const tables = [...pages].flatMap(([path, text]) => {
-    const wanted = withTable(text, table);
-    return wanted === undefined ? [] : [{ path, text, wanted }];
-  });
-  if (tables.length === 0) problems.push(`no page has the table of settings: ${TABLE_BEGINS.trim()}`);
-  for (const { path, wanted } of tables.filter((page) => page.text !== page.wanted)) {
-    if (write) writeFileSync(join(root, path), wanted);
-    else problems.push(`${path} has an outdated table of settings: run npm run fix`);
+  for (const [name, generate] of Object.entries(TABLES)) {
+    const table = await generate();
+    const tables = [...pages].flatMap(([path, text]) => {
+      const wanted = withTable(text, name, table);
+      return wanted === undefined ? [] : [{ path, text, wanted }];
+    });
+    if (tables.length === 0) problems.push(`no page has the table of ${name}`);
+    for (const { path, wanted } of tables.filter((page) => page.text !== page.wanted)) {
+      if (write) writeFileSync(join(root, path), wanted);
+      else problems.push(`${path} has an outdated table of ${name}: run npm run fix`);
+    }
   }
   for (const problem of problems) console.error(problem);
   return problems.length === 0;

@@ -6,6 +6,7 @@ import { authorizationHeader } from "../placement/client/credentials.js";
 import { PlacementError } from "../placement/client/error.js";
 import { PlacementConfigInvalid } from "../placement/config.js";
 import { isTlsMismatch } from "../rpc/transport-errors.js";
+import { adviceOf, type Remedy, remedy } from "../util/remedies/remedy.js";
 import type { ClientOptions } from "./arguments.js";
 import { certificateProblem, readAgain, readClientTls, readToken } from "./client-files.js";
 import { CommandError, ExitStatus } from "./exit-status.js";
@@ -72,18 +73,23 @@ function openClient(options: ClientOptions): PlacementClient {
   }
 }
 
-const ADVICE: ReadonlyMap<string, string> = new Map([
-  ["unreachable", "start a node there, or name others with --endpoints or PLACEMENT_ENDPOINTS"],
-  ["noLeader", "run `placement-center doctor` to see which nodes are missing"],
+const REMEDIES: ReadonlyMap<string, Remedy> = new Map([
+  ["unreachable", remedy("nameEndpoints")],
+  ["noLeader", remedy("diagnose")],
 ]);
 
 /** @param known replaces the advice for `unreachable`; an empty string suppresses it */
 function withAdvice(error: unknown, known: string | undefined): unknown {
   if (!(error instanceof CommandError)) return error;
-  const usual = ADVICE.get(error.reason);
-  const advice = error.reason === "unreachable" ? (known ?? usual) : usual;
-  if (advice === undefined || advice === "") return error;
-  return new CommandError(error.exitStatus, `${error.message}; ${advice}`, error.reason);
+  const { exitStatus, message, reason } = error;
+  if (reason === "unreachable" && known !== undefined)
+    return known === ""
+      ? error
+      : new CommandError(exitStatus, `${message}; ${known}`, reason, remedy("renewCertificate"));
+  const usual = REMEDIES.get(reason);
+  return usual === undefined
+    ? error
+    : new CommandError(exitStatus, `${message}; ${adviceOf(usual)}`, reason, usual);
 }
 
 /** Reasons that mean that the cluster is reachable but denies access. */

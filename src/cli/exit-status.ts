@@ -1,5 +1,7 @@
 // Defines the exit statuses and the error that carries one. Scripts rely on these numbers.
 
+import type { Remedy } from "../util/remedies/remedy.js";
+
 export const ExitStatus = {
   ok: 0,
   failed: 1,
@@ -35,6 +37,8 @@ export class CommandError extends Error {
     message: string,
     /** A stable identifier for scripts, shown with `--json`. */
     readonly reason: string = reasonOf(exitStatus),
+    /** What to do, as data for `--json`. The message says the same in words. */
+    readonly remedy?: Remedy | undefined,
   ) {
     super(message);
   }

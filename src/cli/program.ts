@@ -2,6 +2,7 @@
 
 import { Command, CommanderError } from "commander";
 import { packageVersion } from "../embed/package-files.js";
+import type { Remedy } from "../util/remedies/remedy.js";
 import { benchCommand } from "./commands/bench.js";
 import { clusterCommand } from "./commands/cluster.js";
 import { compactCommand } from "./commands/compact.js";
@@ -131,24 +132,21 @@ function explain(error: unknown, asJson: boolean, output: Output): ExitStatus {
     if (error.exitCode === 0) return ExitStatus.ok;
     const said = error.message.replace(/^error: /, "");
     // Without a command, Commander has already printed the help.
-    if (error.code !== "commander.help") printError(said, "usage", asJson, output);
+    if (error.code !== "commander.help") printError({ reason: "usage", message: said }, asJson, output);
     return ExitStatus.usage;
   }
   if (error instanceof CommandError) {
-    printError(error.message, error.reason, asJson, output);
+    const { reason, message, remedy } = error;
+    printError({ reason, message, remedy }, asJson, output);
     return error.exitStatus;
   }
   if (isFileError(error)) {
-    printError(error.message, error.code ?? "failed", asJson, output);
+    printError({ reason: error.code ?? "failed", message: error.message }, asJson, output);
     return ExitStatus.failed;
   }
   // The error is unexpected, so print its stack trace.
-  printError(
-    error instanceof Error ? (error.stack ?? error.message) : String(error),
-    "unexpected",
-    asJson,
-    output,
-  );
+  const message = error instanceof Error ? (error.stack ?? error.message) : String(error);
+  printError({ reason: "unexpected", message }, asJson, output);
   return ExitStatus.failed;
 }
 
@@ -157,8 +155,12 @@ function isFileError(error: unknown): error is NodeJS.ErrnoException {
   return error instanceof Error && "syscall" in error && "path" in error;
 }
 
-function printError(message: string, reason: string, asJson: boolean, output: Output): void {
-  output.note(asJson ? toJsonLine({ error: { reason, message } }) : `error: ${message}`);
+function printError(
+  error: { readonly reason: string; readonly message: string; readonly remedy?: Remedy | undefined },
+  asJson: boolean,
+  output: Output,
+): void {
+  output.note(asJson ? toJsonLine({ error }) : `error: ${error.message}`);
 }
 
 function forEachCommand(command: Command, visit: (command: Command) => void): void {

@@ -1,6 +1,7 @@
 // The errors of RaftNode. The code tells the caller whether a failed proposal may still be applied.
 
 import type { DropReason, LogIndex, NodeId } from "../core/types.js";
+import { adviceOf, remedy } from "../util/remedies/remedy.js";
 
 /**
  * The reason why a call of a `RaftNode` failed.
@@ -67,9 +68,8 @@ export class DataLossDetected extends Error {
   ) {
     super(
       `node ${id} has lost data that its group relies on: ${problem}. Its data folder was emptied, or replaced by an ` +
-        "older copy; if the node continued, the group could lose acknowledged writes. If the right folder still " +
-        "exists, start the node with that. Otherwise never start it with this one again: replace it with a new node, " +
-        "with an id that was never used and an empty data folder",
+        "older copy; if the node continued, the group could lose acknowledged writes. " +
+        `What to do: ${adviceOf(remedy("outdatedFolder", id))}`,
     );
   }
 }

@@ -7,7 +7,7 @@ import { closeSync, openSync } from "node:fs";
 import { readdir, readFile, rm, writeFile } from "node:fs/promises";
 import { createConnection, createServer, type Server } from "node:net";
 import { basename, dirname, join } from "node:path";
-import { StorageFault } from "./storage-fault.js";
+import { OWN_FOLDER_REMEDY, StorageFault } from "./storage-fault.js";
 
 const PREFIX = "lock-";
 /** Suffix of a claim that is a regular file instead of a socket. */
@@ -202,6 +202,6 @@ function locked(dir: string, claimName: string): StorageFault {
   return new StorageFault("locked", {
     file: join(dir, claimName),
     problem: `the folder is in use by ${owner}`,
-    remedy: "stop that process first, or give this node a folder of its own",
+    remedy: `if that process is this node, stop it first; otherwise ${OWN_FOLDER_REMEDY}`,
   });
 }

@@ -2,7 +2,7 @@
 
 import { existsSync } from "node:fs";
 import { join } from "node:path";
-import { StorageFault } from "./storage-fault.js";
+import { OWN_FOLDER_REMEDY, StorageFault } from "./storage-fault.js";
 
 /** Paths by which each product's folder is recognised. Embedded databases are left out: a state machine may use one. */
 const MARKERS: Readonly<Record<string, readonly string[]>> = {
@@ -21,7 +21,7 @@ export function findForeignData(folder: string): StorageFault | undefined {
     return new StorageFault("foreignData", {
       file: folder,
       problem: `the folder holds data of ${product} (${marker}), which this node cannot read`,
-      remedy: `give the node an empty folder of its own${product === "etcd" ? ", or see docs/migrating-from-etcd.md" : ""}`,
+      remedy: `${OWN_FOLDER_REMEDY}${product === "etcd" ? "; to import the data, see docs/migrating-from-etcd.md" : ""}`,
     });
   }
   return undefined;

@@ -1,5 +1,7 @@
 // Errors about a node's files, with messages that an operator can act on.
 
+import { adviceOf, remedy, withRemedy } from "../util/remedies/remedy.js";
+
 /**
  * All storage fault codes. docs/storage.md gives the remedy for each.
  *
@@ -63,9 +65,13 @@ export interface StorageFaultDetail {
   readonly cause?: unknown;
 }
 
+const DAMAGED_FOLDER = remedy("damagedFolder");
+
 /** The advice for damaged data that a healthy group can replace. */
-export const REBUILD_REMEDY =
-  "move the folder away and let the node rejoin as a new member, or restore the folder from a copy made while the node was stopped";
+export const REBUILD_REMEDY = adviceOf(DAMAGED_FOLDER);
+
+/** The advice for a folder that belongs to someone else. */
+export const OWN_FOLDER_REMEDY = adviceOf(remedy("ownFolder"));
 
 /** An error in a node's files or disk. The node must not continue to use them. */
 export class StorageFault extends Error {
@@ -87,6 +93,10 @@ export class StorageFault extends Error {
     this.file = detail.file;
     this.key = detail.key;
     this.problem = detail.problem;
+    withRemedy(
+      this,
+      detail.remedy === REBUILD_REMEDY ? DAMAGED_FOLDER : remedy("storageFault", detail.remedy),
+    );
   }
 }
 

@@ -58,7 +58,7 @@ test("recover turns the surviving node into a cluster that keeps its data and ca
   const locked = await run(["recover", first.data, "--confirm", "lost"]);
   expect(locked).toMatchObject({
     status: 1,
-    stderr: expect.stringMatching(/in use by process .*stop that process/),
+    stderr: expect.stringMatching(/in use by process .*stop it first/),
   });
   survivor.signal("SIGTERM");
   await survivor.finished;

@@ -127,6 +127,6 @@ test("a file without this node's own entry fails the start, with advice", async 
   const dir = temporaryFolder();
   writeFileSync(join(dir, "stores"), "1;2=0011223344556677.1");
   await expect(Member.start(1n, members(1n, 1n), dir)).rejects.toThrow(
-    /stores: it has no entry for node 1; .*rejoin/,
+    /stores: it has no entry for node 1; .*member replace/,
   );
 });

@@ -2,6 +2,7 @@
 
 import { maxOf } from "../../core/types.js";
 import type { Member } from "../../gen/service_pb.js";
+import { remedy } from "../../util/remedies/remedy.js";
 import {
   checkAddresses,
   checkBootstrap,
@@ -26,7 +27,7 @@ export function checkCluster(results: readonly NodeResult[]): Finding[] {
   const [first] = responses;
   if (first === undefined) {
     return results.map(({ endpoint, ...rest }) =>
-      problem("reachable", endpoint, "why" in rest ? rest.why : "no response", START_ADVICE),
+      problem("reachable", endpoint, "why" in rest ? rest.why : "no response", remedy("nameEndpoints")),
     );
   }
   const mixed = checkClusterIds(allResponses);
@@ -51,17 +52,6 @@ export function checkCluster(results: readonly NodeResult[]): Finding[] {
     ...checkClocks(responses),
   ];
 }
-
-const START_ADVICE =
-  "check that the node is running, and read the end of its log; if it cannot be restarted, replace it (docs/operations.md)";
-
-export const LAG_ADVICE =
-  "check again: if the gap grows, its disk or its network is too slow for the write load";
-
-export const IMPAIRMENT_ADVICE =
-  "check again: a lost state is fetched from the leader; if something still hangs, check the node's log and disk, then restart it";
-
-export const SNAPSHOT_ADVICE = "wait for it to finish before you stop other nodes";
 
 function firstOfEachNode(responses: readonly NodeResponse[]): NodeResponse[] {
   const byId = new Map<bigint, NodeResponse>();
@@ -95,13 +85,13 @@ function checkReachability(
       const why = silent.find(({ endpoint }) => endpoint === address);
       const says =
         why !== undefined && "why" in why ? `no response: ${why.why}` : `no response at ${address}`;
-      return problem("reachable", `node ${id}`, says, START_ADVICE);
+      return problem("reachable", `node ${id}`, says, remedy("startNode", id));
     });
   const addresses = new Set(members.map(({ address }) => address));
   const others = silent
     .filter(({ endpoint }) => !addresses.has(endpoint))
     .map(({ endpoint }) =>
-      warning("reachable", endpoint, "no response, and no member has this address", "correct --endpoints"),
+      warning("reachable", endpoint, "no response, and no member has this address", remedy("nameEndpoints")),
     );
   const all =
     missing.length === 0 ? [ok("reachable", CLUSTER, allRespond(members.length, "member"))] : missing;
@@ -117,7 +107,9 @@ function checkMembership(responses: readonly NodeResponse[], members: readonly M
         "members",
         nodeName(response),
         `it runs at ${response.endpoint} but is not a member`,
-        "if it was removed, stop it; if it is new, add it: placement-center member add",
+        response.metrics.membership?.members.length
+          ? remedy("removed", response.metrics.id)
+          : remedy("join", response.metrics.id, response.endpoint),
       ),
     );
 }
@@ -125,20 +117,21 @@ function checkMembership(responses: readonly NodeResponse[], members: readonly M
 function checkQuorum(responses: readonly NodeResponse[], members: readonly Member[]): Finding[] {
   const voters = members.filter(({ learner }) => !learner);
   const responded = new Set(responses.map(({ metrics }) => metrics.id));
-  const up = voters.filter(({ id }) => responded.has(id)).length;
+  const silent = voters.map(({ id }) => id).filter((id) => !responded.has(id));
+  const up = voters.length - silent.length;
   const needed = Math.floor(voters.length / 2) + 1;
   if (voters.length === 0) {
-    const advice = "add it on a node of the cluster: placement-center member add ID HOST:PORT";
-    return [problem("quorum", CLUSTER, "these nodes belong to no cluster yet", advice)];
+    return [problem("quorum", CLUSTER, "these nodes belong to no cluster yet", remedy("join"))];
   }
   const says =
     voters.length === 1
       ? `the only voter ${up === 1 ? "responds" : "does not respond"}`
       : `${up} of ${voters.length} voters respond, ${needed} are needed`;
   if (up < needed) {
-    const advice =
-      "start the other voters; if they are permanently lost, see docs/operations.md, Lost quorum. Nothing can be written until then";
-    return [problem("quorum", CLUSTER, says, advice)];
+    const ids = members.map(({ id }) => id);
+    const lost = ids.filter((id) => !responded.has(id));
+    const survivors = ids.filter((id) => responded.has(id));
+    return [problem("quorum", CLUSTER, says, remedy("lostQuorum", lost, survivors))];
   }
   const findings: Finding[] = [];
   const spare = up - needed;
@@ -149,21 +142,17 @@ function checkQuorum(responses: readonly NodeResponse[], members: readonly Membe
           "quorum",
           CLUSTER,
           `${voters.length === 1 ? "there is only one voter" : says}: the next failure stops all writes`,
-          up < voters.length
-            ? "restart the other voters, or replace them"
-            : "add members: three voters survive one failure",
+          silent.length > 0 ? remedy("startVoters", silent) : remedy("addVoter"),
         ),
   );
   if (voters.length > 1 && voters.length % 2 === 0) {
     const survives = voters.length - needed;
     const says = `${voters.length} voters survive as many failures as ${voters.length - 1} would: ${survives}`;
-    findings.push(warning("members", CLUSTER, says, "add or remove one voter"));
+    findings.push(warning("members", CLUSTER, says, remedy("addVoter")));
   }
   if (voters.length > MANY_VOTERS) {
     const says = `every write waits for ${needed} of ${voters.length} voters`;
-    findings.push(
-      warning("members", CLUSTER, says, "five or seven voters are enough; make the others learners"),
-    );
+    findings.push(warning("members", CLUSTER, says, remedy("fewerVoters")));
   }
   return findings;
 }
@@ -174,14 +163,7 @@ function checkLeader(responses: readonly NodeResponse[], voters: ReadonlySet<big
   const [leader] = leaders;
   if (leaders.length > 1) {
     const says = `${leaders.map(nodeName).join(" and ")} both lead term ${newest}`;
-    return [
-      problem(
-        "leader",
-        CLUSTER,
-        says,
-        "stop all nodes immediately and keep their folders: this must never happen",
-      ),
-    ];
+    return [problem("leader", CLUSTER, says, remedy("twoLeaders"))];
   }
   if (leader !== undefined) {
     const apart = responses.filter(({ metrics }) => metrics.leaderId !== leader.metrics.id);
@@ -194,7 +176,7 @@ function checkLeader(responses: readonly NodeResponse[], voters: ReadonlySet<big
           response.metrics.leaderId === 0n
             ? "it knows no leader"
             : `it considers node ${response.metrics.leaderId} the leader of term ${response.metrics.term}`,
-          "check again in a moment; if this persists, the leader cannot reach it: check the network between them",
+          remedy("checkNetwork"),
         ),
       ),
     ];
@@ -202,24 +184,10 @@ function checkLeader(responses: readonly NodeResponse[], voters: ReadonlySet<big
   const known = responses.find(({ metrics }) => metrics.leaderId !== 0n);
   if (known !== undefined) {
     const says = `node ${known.metrics.leaderId} is reported as the leader, but could not be reached from here`;
-    return [
-      passing(
-        "leader",
-        CLUSTER,
-        says,
-        "name its address in --endpoints, or run this where it can be reached",
-      ),
-    ];
+    return [passing("leader", CLUSTER, says, remedy("reachLeader"))];
   }
   const says = `there is no leader; the highest term is ${newest}`;
-  return [
-    problem(
-      "leader",
-      CLUSTER,
-      says,
-      "an election is in progress, or a majority does not respond: see quorum, and check again",
-    ),
-  ];
+  return [problem("leader", CLUSTER, says, remedy("awaitElection"))];
 }
 
 function checkImpairments(responses: readonly NodeResponse[]): Finding[] {
@@ -230,7 +198,7 @@ function checkImpairments(responses: readonly NodeResponse[]): Finding[] {
         "serving",
         nodeName(response),
         `it cannot serve: ${response.metrics.impairment}`,
-        IMPAIRMENT_ADVICE,
+        remedy("impaired"),
       ),
     );
 }
@@ -250,55 +218,52 @@ function checkProgress(
     const name = `${learner ? "learner" : "node"} ${id}`;
     if (lag > MAX_LAG_ENTRIES) {
       const says = `it has applied ${applied} of ${commit} entries`;
-      findings.push((voters.has(id) ? passing : warning)("lag", name, says, LAG_ADVICE));
+      findings.push((voters.has(id) ? passing : warning)("lag", name, says, remedy("lagging")));
     } else if (learner) {
       findings.push(
         warning(
           "lag",
           name,
           `it has caught up (${lag} entries behind) and is still a learner`,
-          `promote it: placement-center member promote ${id}`,
+          remedy("promote", id),
         ),
       );
     }
     if (pendingProposals > MAX_PENDING_PROPOSALS) {
       const says = `${pendingProposals} writes are waiting for a response`;
-      findings.push(
-        warning("load", name, says, "the disks of a majority cannot keep up with the write load"),
-      );
+      findings.push(warning("load", name, says, remedy("fasterDisk")));
     }
   }
   for (const peer of leader?.peers ?? []) {
     if (!peer.recentActive) {
-      const advice = "check that it is running, and that the leader can reach its address";
-      findings.push(problem("peer", `node ${peer.id}`, "the leader has not heard from it recently", advice));
+      findings.push(
+        problem(
+          "peer",
+          `node ${peer.id}`,
+          "the leader has not heard from it recently",
+          remedy("checkNetwork"),
+        ),
+      );
     } else if (peer.state === "Snapshot") {
       const says = `it is catching up from a snapshot at index ${peer.pendingSnapshot}`;
       const warn = voters.has(peer.id) ? passing : warning;
-      findings.push(warn("peer", `node ${peer.id}`, says, SNAPSHOT_ADVICE));
+      findings.push(warn("peer", `node ${peer.id}`, says, remedy("awaitOperation")));
     }
   }
   if (findings.length === 0)
     findings.push(ok("lag", CLUSTER, `every node has applied all committed entries, up to ${commit}`));
   const changing = responses.filter(({ metrics }) => metrics.membership?.joint === true);
   if (changing.length > 0) {
-    const advice =
-      "it should complete automatically; if not, check for unreachable voters in the old or the new membership";
     // A removed node may never learn that the change has finished.
     const warn = changing.some(({ metrics }) => voters.has(metrics.id)) ? passing : warning;
-    findings.push(warn("members", CLUSTER, "a membership change is in progress", advice));
+    findings.push(warn("members", CLUSTER, "a membership change is in progress", remedy("awaitMembership")));
   }
   return findings;
 }
 
 /** A full leader blocks all writes. Any other full node is a problem only once it becomes the leader. */
 function checkSpace(responses: readonly NodeResponse[], voters: ReadonlySet<bigint>): Finding[] {
-  const advice =
-    "free space on its disk, or raise log-quota-bytes (docs/operations.md, Full disk); deletes are still accepted";
-  const hasOther = responses.some(({ metrics }) => !metrics.outOfSpace && voters.has(metrics.id));
-  const handOver = hasOther
-    ? "transfer leadership to a node with free space (placement-center leader transfer), then "
-    : "";
+  const other = responses.find(({ metrics }) => !metrics.outOfSpace && voters.has(metrics.id));
   const leaders = leadersAmong(responses);
   return responses
     .filter(({ metrics }) => metrics.outOfSpace)
@@ -308,13 +273,13 @@ function checkSpace(responses: readonly NodeResponse[], voters: ReadonlySet<bigi
             "space",
             nodeName(response),
             "it leads and refuses every write: its log or its disk is full",
-            `${handOver}${advice}`,
+            other === undefined ? remedy("freeSpace") : remedy("leaveFullLeader", other.metrics.id),
           )
         : warning(
             "space",
             nodeName(response),
             "as the leader it would refuse every write: its log or its disk is full",
-            advice,
+            remedy("freeSpace"),
           ),
     );
 }
@@ -334,14 +299,7 @@ export function checkVersions(responses: readonly NodeResponse[]): Finding[] {
       return `${nodeName(response)} runs ${version}${isBehind ? ", which cannot read everything that the newest version can" : ""}`;
     })
     .join("; ");
-  return [
-    warning(
-      "version",
-      CLUSTER,
-      each,
-      "finish the upgrade: one node at a time (docs/operations.md, Rolling restart)",
-    ),
-  ];
+  return [warning("version", CLUSTER, each, remedy("finishUpgrade"))];
 }
 
 export function checkClocks(responses: readonly NodeResponse[]): Finding[] {
@@ -352,12 +310,5 @@ export function checkClocks(responses: readonly NodeResponse[]): Finding[] {
   if (skewMs <= MAX_SKEW_MS)
     return [ok("clock", CLUSTER, "the nodes' clocks agree, to within about a second")];
   const says = `the clock of ${nodeName(fastest)} is about ${Math.round(skewMs / 1_000)} s ahead of that of ${nodeName(slowest)}`;
-  return [
-    warning(
-      "clock",
-      CLUSTER,
-      says,
-      "synchronize both with the same time server: elections do not depend on clocks, but certificates and logs do",
-    ),
-  ];
+  return [warning("clock", CLUSTER, says, remedy("synchronizeClocks"))];
 }

@@ -3,16 +3,10 @@
 
 import { maxOf } from "../../core/types.js";
 import { type GroupReport, GroupState, type ProcessReport } from "../../gen/service_pb.js";
+import { remedy } from "../../util/remedies/remedy.js";
 import { isSameAddress } from "../../util/same-address.js";
-import {
-  checkClocks,
-  checkVersions,
-  IMPAIRMENT_ADVICE,
-  LAG_ADVICE,
-  MAX_LAG_ENTRIES,
-  SNAPSHOT_ADVICE,
-} from "./check-cluster.js";
-import { BOOTSTRAP_ADVICE, bootstrapMismatch, checkClusterIds, checkDuplicates } from "./check-identity.js";
+import { checkClocks, checkVersions, MAX_LAG_ENTRIES } from "./check-cluster.js";
+import { bootstrapMismatch, checkClusterIds, checkDuplicates } from "./check-identity.js";
 import { checkFailures, checkQuorums } from "./check-recovery.js";
 import { allRespond, countOf, type Finding, ok, passing, problem, warning } from "./finding.js";
 import { groupBy } from "./group-by.js";
@@ -75,7 +69,7 @@ function checkBootstraps(views: readonly GroupView[]): Finding[] {
     return says === undefined ? [] : { id, says };
   });
   return [...groupBy(mismatched, ({ says }) => says)].map(([says, groups]) =>
-    problem("identity", named(groups), says, BOOTSTRAP_ADVICE),
+    problem("identity", named(groups), says, remedy("bootstrappedDifferently")),
   );
 }
 
@@ -88,24 +82,19 @@ function checkProcesses(processes: readonly ProcessReport[], views: readonly Gro
         "reachable",
         address,
         "no response, and no group has a member there",
-        "correct --endpoints",
+        remedy("nameEndpoints"),
       );
     }
     if (advertisedAddress !== "") {
       const says = `it calls from ${advertisedAddress}, but its groups name ${address}, where it does not respond`;
-      return problem(
-        "address",
-        `node ${id}`,
-        says,
-        `placement-center member update ${id} ${advertisedAddress}`,
-      );
+      return problem("address", `node ${id}`, says, remedy("updateAddress", id, advertisedAddress));
     }
     const members = views.filter(({ voters }) => voters.includes(id)).length;
     return problem(
       "reachable",
       `node ${id}`,
       `no response: ${why}; ${countOf(members, "group")} lack${members === 1 ? "s" : ""} a voter`,
-      `check that it runs, and what its log says; if it has moved: placement-center member update ${id} HOST:PORT; if it is lost: placement-center member replace ${id} --with NEW-ID=HOST:PORT, or placement-center member remove ${id}`,
+      remedy("startNode", id),
     );
   });
 }
@@ -121,7 +110,7 @@ function checkAddresses(processes: readonly ProcessReport[], views: readonly Gro
     const isAlias = outdated.length === naming.length && ofPeers === "";
     if (metrics === undefined || outdated.length === 0 || isAlias) return [];
     const says = `node ${id} runs at ${address}, but the membership names ${outdated[0]?.address}`;
-    return problem("address", named(outdated), says, `placement-center member update ${id} ${address}`);
+    return problem("address", named(outdated), says, remedy("updateAddress", id, address));
   });
 }
 
@@ -131,7 +120,7 @@ function checkImpairments(groups: readonly GroupReport[]): Finding[] {
     impaired,
     ({ processId, impairment }) => `node ${processId} cannot serve: ${impairment}`,
   );
-  return [...same].map(([says, reports]) => problem("serving", named(reports), says, IMPAIRMENT_ADVICE));
+  return [...same].map(([says, reports]) => problem("serving", named(reports), says, remedy("impaired")));
 }
 
 /** Finds processes that are members of a group but have no replica of it. */
@@ -146,8 +135,13 @@ function checkMembers(processes: readonly ProcessReport[], views: readonly Group
       );
       if (lacking.length === 0) return [];
       const says = `node ${id} is a member, and does not have ${lacking.length === 1 ? "it" : "them"}`;
-      const advice = `if this persists, rebuild the replica: placement-center member rebuild ${id} --group ${lacking[0]?.id}`;
-      return problem("members", named(lacking), says, advice);
+      const group = lacking[0]?.id;
+      return problem(
+        "members",
+        named(lacking),
+        says,
+        group === 0n ? remedy("replaceNode", id) : remedy("rebuildMissing", id, group),
+      );
     });
 }
 
@@ -162,7 +156,7 @@ function checkOpening(views: readonly GroupView[]): Finding[] {
   );
   return [...groupBy(opening, ({ processId }) => processId)].map(([id, groups]) => {
     const says = `node ${id} has not opened ${groups.length === 1 ? "it" : "them"} yet`;
-    return passing("opening", named(groups), says, "wait for it to finish before you stop other nodes");
+    return passing("opening", named(groups), says, remedy("awaitOperation"));
   });
 }
 
@@ -172,8 +166,7 @@ function checkLeaders(views: readonly GroupView[]): Finding[] {
   const leaderless = able.filter(({ leaderId }) => leaderId === 0n);
   const findings: Finding[] = [];
   if (leaderless.length > 0) {
-    const advice = "an election takes a moment: check again; if this persists, read the logs of the nodes";
-    findings.push(problem("leader", named(leaderless), "there is no leader", advice));
+    findings.push(problem("leader", named(leaderless), "there is no leader", remedy("awaitElection")));
   }
   const apart = able
     .filter(({ leaderId }) => leaderId !== 0n)
@@ -186,9 +179,7 @@ function checkLeaders(views: readonly GroupView[]): Finding[] {
     );
   for (const [says, groups] of groupBy(apart, (each) => each.says)) {
     const warn = groups.some(({ isVoter }) => isVoter) ? passing : warning;
-    const advice =
-      "check again in a moment; if this persists, the leaders cannot reach it: check the network between them";
-    findings.push(warn("leader", named(groups), says, advice));
+    findings.push(warn("leader", named(groups), says, remedy("checkNetwork")));
   }
   const which = able.length === views.length ? "every group" : "every group with a majority";
   return findings.length === 0 ? [ok("leader", ALL, `${which} has a leader`)] : findings;
@@ -213,7 +204,7 @@ function checkLag(views: readonly GroupView[]): Finding[] {
     const applied = groups.reduce((sum, group) => sum + group.applied, 0n);
     const commit = groups.reduce((sum, group) => sum + group.commit, 0n);
     const says = `node ${id} has applied ${applied} of ${commit} entries`;
-    return passing("lag", named(groups), says, LAG_ADVICE);
+    return passing("lag", named(groups), says, remedy("lagging"));
   });
 }
 
@@ -224,7 +215,7 @@ function checkSnapshots(views: readonly GroupView[]): Finding[] {
     return receivers.map((receiver) => ({ id, receiver }));
   });
   return [...groupBy(receiving, ({ receiver }) => receiver)].map(([id, groups]) =>
-    passing("peer", named(groups), `node ${id} is catching up from a snapshot`, SNAPSHOT_ADVICE),
+    passing("peer", named(groups), `node ${id} is catching up from a snapshot`, remedy("awaitOperation")),
   );
 }
 
@@ -235,10 +226,8 @@ function checkSpread(processes: readonly ProcessReport[], views: readonly GroupV
     const leads = led.filter(({ leaderId }) => leaderId === id).length;
     const share = led.reduce((sum, { up }) => sum + (up.includes(id) ? 1 / up.length : 0), 0);
     if (leads <= share * UNEVEN_SHARE + UNEVEN_GROUPS) return [];
-    const advice =
-      "balance them: placement-center leader balance; nodes do this automatically some time after they start, unless it is disabled";
     const says = `it leads ${leads} of ${led.length} groups, its share is ${Math.round(share)}`;
-    return warning("balance", `node ${id}`, says, advice);
+    return warning("balance", `node ${id}`, says, remedy("balanceLeaders"));
   });
   return uneven.length === 0 ? [ok("balance", ALL, "the leaders are spread evenly")] : uneven;
 }
@@ -249,8 +238,6 @@ function checkSpace(processes: readonly ProcessReport[]): Finding[] {
     .filter(({ metrics }) => metrics?.outOfSpace === true)
     .map(({ id, groups }) => {
       const says = `its log is full: it refuses every write to the ${countOf(groups?.led ?? 0, "group")} that it leads`;
-      const advice =
-        "free space on its disk, or raise the quota of its log (docs/operations.md, Full disk); deletes are still accepted, and their leadership is transferred to processes with free space";
-      return problem("space", `node ${id}`, says, advice);
+      return problem("space", `node ${id}`, says, remedy("freeSpace"));
     });
 }

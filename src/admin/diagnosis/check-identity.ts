@@ -1,12 +1,10 @@
 // Checks that all nodes belong to one cluster, and that each member is a single process at its registered address.
 
 import type { Member } from "../../gen/service_pb.js";
+import { remedy } from "../../util/remedies/remedy.js";
 import { type Finding, problem } from "./finding.js";
 import { groupBy } from "./group-by.js";
 import { hasResponded, leadersAmong, type NodeResponse, type NodeResult } from "./node-result.js";
-
-const DUPLICATE_ADVICE =
-  "stop the one that is not at the member's address, and never start that copy of the data folder again";
 
 /** Returns a problem if the nodes belong to several clusters. Other checks are meaningless then, because node ids are per cluster. */
 export function checkClusterIds(responses: readonly NodeResponse[]): Finding | undefined {
@@ -19,7 +17,7 @@ export function checkClusterIds(responses: readonly NodeResponse[]): Finding | u
     "identity",
     "cluster",
     `the endpoints belong to different clusters: ${each}`,
-    "list the nodes of one cluster only; a node that was started with a wrong --cluster-id needs the right one and an empty folder",
+    remedy("oneCluster"),
   );
 }
 
@@ -40,7 +38,7 @@ export function checkDuplicates(results: readonly NodeResult[]): Finding[] {
     const where = [endpoint, other.endpoint].sort().join(" and ");
     found.set(metrics.id, `two processes run as this node: ${where}`);
   }
-  return [...found].map(([id, says]) => problem("identity", `node ${id}`, says, DUPLICATE_ADVICE));
+  return [...found].map(([id, says]) => problem("identity", `node ${id}`, says, remedy("duplicateNode", id)));
 }
 
 /** Finds members that were restored from different backups, or with different numbers of earlier restores. */
@@ -54,8 +52,7 @@ export function checkOrigins(responses: readonly NodeResponse[]): Finding[] {
       "identity",
       "cluster",
       `the members were restored differently, and have different data: ${each.join(" | ")}`,
-      "restore all of them again, from the same file and with the same --restored-before; or, to keep the writes " +
-        "made since, replace the members that differ (docs/operations.md)",
+      remedy("restoredDifferently"),
     ),
   ];
 }
@@ -67,10 +64,6 @@ export interface ReplicaBootstrap {
   readonly bootstrapId: bigint;
   readonly mismatchedPeers: readonly bigint[];
 }
-
-export const BOOTSTRAP_ADVICE =
-  "a member that has acknowledged nothing adopts its group's state automatically: check again; otherwise stop all " +
-  "writes, and replace the members of the wrong side (docs/groups.md, Members that began differently)";
 
 /** Describes which replicas of a group were bootstrapped differently. Returns undefined if they all agree. */
 export function bootstrapMismatch(replicas: readonly ReplicaBootstrap[]): string | undefined {
@@ -90,7 +83,7 @@ export function bootstrapMismatch(replicas: readonly ReplicaBootstrap[]): string
 
 export function checkBootstrap(responses: readonly NodeResponse[]): Finding[] {
   const says = bootstrapMismatch(responses.map(({ metrics }) => metrics));
-  return says === undefined ? [] : [problem("identity", "cluster", says, BOOTSTRAP_ADVICE)];
+  return says === undefined ? [] : [problem("identity", "cluster", says, remedy("bootstrappedDifferently"))];
 }
 
 /**
@@ -110,14 +103,21 @@ export function checkAddresses(results: readonly NodeResult[], members: readonly
   const voters = members.filter(({ learner }) => !learner).length;
   const away = moved.filter(({ learner }) => !learner).length;
   const isMajorityLost = leader === undefined && voters - away < Math.floor(voters / 2) + 1;
+  const current = members.map(
+    ({ id, address }) => `${id}=${moved.find((member) => member.id === id)?.found.endpoint ?? address}`,
+  );
   return moved.map(({ id, address, found }) =>
     problem(
       "address",
       `node ${id}`,
       `it runs at ${found.endpoint}, but the membership names ${address}, where nothing responds`,
       isMajorityLost
-        ? "start the nodes at their old addresses; or stop all of them, and write the new ones into each folder: placement-center recover FOLDER --members ID=HOST:PORT,... (docs/operations.md, All nodes at new addresses)"
-        : `placement-center member update ${id} ${found.endpoint}`,
+        ? remedy(
+            "allMoved",
+            members.map((member) => member.id),
+            current.join(),
+          )
+        : remedy("updateAddress", id, found.endpoint),
     ),
   );
 }

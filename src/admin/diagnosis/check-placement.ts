@@ -8,6 +8,7 @@ import {
   ProcessState,
 } from "../../gen/service_pb.js";
 import { isRunningAt } from "../../util/operation-lease.js";
+import { remedy } from "../../util/remedies/remedy.js";
 import type { HostFacts } from "./check-groups.js";
 import { countOf, type Finding, passing, problem, warning } from "./finding.js";
 import { groupBy } from "./group-by.js";
@@ -47,13 +48,13 @@ function checkOperation({ directory, processes }: HostSurvey): Finding[] {
           "operation",
           "cluster",
           `\`${command}\` is in progress, and has changed ${progress}`,
-          "wait for it before you stop a node",
+          remedy("awaitOperation"),
         )
       : warning(
           "operation",
           "cluster",
           `\`${command}\` stopped after ${progress}`,
-          `resume it: placement-center ${command}`,
+          remedy("resumeOperation", command.split(" ")),
         ),
   ];
 }
@@ -69,7 +70,7 @@ function checkDraining({ directory, groups, processes }: HostSurvey): Finding[] 
       "operation",
       `node ${id}`,
       `it is ${left === 0 ? "drained" : `draining, and still has replicas of ${countOf(left, "group")}`}`,
-      `remove it: placement-center member remove ${id}; or use it again: placement-center member add ${id} ${address}`,
+      remedy("endDrain", id, address),
     );
   });
 }
@@ -88,12 +89,7 @@ function checkLearners({ groups, directory, processes }: HostSurvey, led: readon
       .map((learner) => ({ id, learner })),
   );
   return [...groupBy(waiting, ({ learner }) => learner)].map(([id, some]) =>
-    problem(
-      "members",
-      named(some),
-      `node ${id} was added, but has received no data`,
-      `if it stays so, check the logs of the leader and of node ${id}, and that they can reach each other`,
-    ),
+    problem("members", named(some), `node ${id} was added, but has received no data`, remedy("checkNetwork")),
   );
 }
 
@@ -118,7 +114,9 @@ function checkZones({ processes, directory }: HostSurvey, led: readonly GroupRep
       "zones",
       named(some),
       `several voters are in zone ${some[0]?.zone}, and would fail together`,
-      `${some[0]?.canImprove === true ? "separate them" : "add a node in another zone, then"}: placement-center member rebalance`,
+      some[0]?.canImprove === true
+        ? remedy("separateZones")
+        : remedy("addNodeForReplicas", " in another zone"),
     ),
   );
 }

@@ -1,5 +1,7 @@
 // The results of diagnostic checks, one sentence each.
 
+import { adviceOf, type Remedy } from "../../util/remedies/remedy.js";
+
 /**
  * How serious a finding is.
  * - `ok`: healthy.
@@ -18,6 +20,8 @@ export interface Finding {
   readonly says: string;
   /** The recommended action, as a clause without a full stop. Always set unless the severity is `ok`. */
   readonly advice?: string;
+  /** The same action as data. */
+  readonly remedy?: Remedy;
   /** Marks a transient warning, during which a voter may be unavailable. `doctor --wait-ms` waits until it clears. */
   readonly passes?: true;
 }
@@ -26,17 +30,17 @@ export function ok(check: string, subject: string, says: string): Finding {
   return { severity: "ok", check, subject, says };
 }
 
-export function warning(check: string, subject: string, says: string, advice: string): Finding {
-  return { severity: "warning", check, subject, says, advice };
+export function warning(check: string, subject: string, says: string, remedy: Remedy): Finding {
+  return { severity: "warning", check, subject, says, advice: adviceOf(remedy), remedy };
 }
 
 /** Creates a transient warning; see `Finding.passes`. */
-export function passing(check: string, subject: string, says: string, advice: string): Finding {
-  return { ...warning(check, subject, says, advice), passes: true };
+export function passing(check: string, subject: string, says: string, remedy: Remedy): Finding {
+  return { ...warning(check, subject, says, remedy), passes: true };
 }
 
-export function problem(check: string, subject: string, says: string, advice: string): Finding {
-  return { severity: "problem", check, subject, says, advice };
+export function problem(check: string, subject: string, says: string, remedy: Remedy): Finding {
+  return { severity: "problem", check, subject, says, advice: adviceOf(remedy), remedy };
 }
 
 /** Says that every one of `count` nodes or members responds. */

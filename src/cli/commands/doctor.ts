@@ -4,6 +4,7 @@ import { Command, Option } from "commander";
 import { type Finding, problem } from "../../admin/diagnosis/finding.js";
 import { systemClock } from "../../node/loop/system-clock.js";
 import { authorizationHeader } from "../../placement/client/credentials.js";
+import { remedy } from "../../util/remedies/remedy.js";
 import {
   addClientOptions,
   type ClientOptions,
@@ -96,14 +97,7 @@ async function runChecks(
   const own =
     certificate === undefined
       ? []
-      : [
-          problem(
-            "certificate",
-            "this client",
-            certificate,
-            "nodes that require a certificate will reject it",
-          ),
-        ];
+      : [problem("certificate", "this client", certificate, remedy("renewCertificate"))];
   return [...(await checkNodes(options)), ...(await counted).flat(), ...own];
 }
 

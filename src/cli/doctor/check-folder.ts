@@ -14,12 +14,9 @@ import { StorageFault } from "../../storage/storage-fault.js";
 import { LOG_FILE } from "../../storage/storage-files.js";
 import { LogInspector } from "../../storage/tools/inspect-log.js";
 import { verifyLog } from "../../storage/tools/verify-log.js";
+import { adviceOf, remedy, remedyOf } from "../../util/remedies/remedy.js";
 import { messageOf } from "../../util/thrown.js";
 
-const FETCH_STATE =
-  "start the node: it fetches the state from its leader; if it is the only voter, restore a backup";
-const REBUILD =
-  "move the folder away and let the node rejoin under a new id (docs/operations.md, Replace a node)";
 const MIB = 1024 * 1024;
 /** Less free space than this is a problem, because snapshots and compaction both need space. */
 const LOW_SPACE_BYTES = 256 * MIB;
@@ -93,7 +90,7 @@ async function checkStateAlone(folder: string, check: () => Promise<Finding[]>):
 async function folderProblem(folder: string): Promise<Finding | undefined> {
   try {
     if (!(await stat(folder)).isDirectory()) {
-      return problem("folder", folder, "it is not a folder", "give the folder of the node's --data");
+      return problem("folder", folder, "it is not a folder", remedy("nameFolder"));
     }
     await access(folder, constants.R_OK | constants.X_OK);
     if (!(await readdir(folder)).includes("log")) {
@@ -103,12 +100,11 @@ async function folderProblem(folder: string): Promise<Finding | undefined> {
         "folder",
         folder,
         "it contains no node data: there is no log in it",
-        "give the folder of the node's --data; a node that never ran has none yet",
+        remedy("nameFolder"),
       );
     }
   } catch (error) {
-    const advice = "give the folder of the node's --data, and run this as the user that runs the node";
-    return problem("folder", folder, `it cannot be read: ${messageOf(error)}`, advice);
+    return problem("folder", folder, `it cannot be read: ${messageOf(error)}`, remedy("nameFolder"));
   }
   return undefined;
 }
@@ -118,8 +114,7 @@ async function checkDisk(folder: string): Promise<Finding> {
   const free = bavail * bsize;
   const share = blocks === 0 ? 1 : bavail / blocks;
   const says = `${Math.floor(free / MIB)} MiB are free, ${Math.floor(share * 100)} % of the disk`;
-  const advice =
-    "free some space or move the folder to a larger disk: a failed write stops the node permanently (docs/operations.md, Full disk)";
+  const advice = remedy("freeSpace");
   if (free < LOW_SPACE_BYTES) return problem("disk", folder, says, advice);
   return share < LOW_SPACE_SHARE ? warning("disk", folder, says, advice) : ok("disk", folder, says);
 }
@@ -161,11 +156,13 @@ async function checkLog(folder: string, progress: (entries: number) => void): Pr
       found.push(ok("identity", folder, says));
     }
     for (const { place, problem: what } of report.problems.slice(0, SHOWN_PROBLEMS)) {
-      found.push(problem("checksums", folder, `log, ${place}: ${what}`, REBUILD));
+      found.push(
+        problem("checksums", folder, `log, ${place}: ${what}`, remedy("damagedFolder", identity?.nodeId)),
+      );
     }
     if (report.problemCount > SHOWN_PROBLEMS) {
       const says = `log: ${countOf(report.problemCount, "problem")} in all`;
-      found.push(problem("checksums", folder, says, `placement-center log verify ${folder} lists them`));
+      found.push(problem("checksums", folder, says, remedy("listDamage", folder)));
     }
     const voters = membership?.confState?.voters ?? [];
     const hasOthersOnly = report.otherGroups > 0 && voters.length === 0;
@@ -184,7 +181,7 @@ async function checkLog(folder: string, progress: (entries: number) => void): Pr
       found.push(ok("members", folder, says));
     } else if (membership !== undefined && voters.length === 0) {
       const says = "it belongs to no cluster yet: it waits to be added";
-      found.push(warning("members", folder, says, "placement-center member add ID HOST:PORT on the cluster"));
+      found.push(warning("members", folder, says, remedy("join", identity?.nodeId)));
     } else if (identity !== undefined && membership !== undefined) {
       found.push(ok("members", folder, `voters ${voters.join(", ")}, as of index ${membership.index}`));
     }
@@ -278,11 +275,11 @@ async function checkState(
   if (log === undefined) return found;
   if (appliedIndex < log.boundary && newestSnapshot < log.boundary && log.boundary > 1n) {
     const gap = `the state ends at ${appliedIndex}, but the log begins after ${log.boundary} and no snapshot covers the gap`;
-    found.push(problem("state", folder, gap, FETCH_STATE));
+    found.push(problem("state", folder, gap, remedy("fetchState")));
   }
   if (appliedIndex > log.last && newestSnapshot < appliedIndex) {
     const ahead = `the state contains ${appliedIndex}, but the log ends at ${log.last}: the files of two nodes are mixed, or the log has lost its end`;
-    found.push(problem("state", folder, ahead, REBUILD));
+    found.push(problem("state", folder, ahead, remedy("damagedFolder")));
   }
   return found;
 }
@@ -300,8 +297,8 @@ async function checkMissingState(
     return ok("state", folder, "there is none yet: it will be built from the log");
   }
   const lost = `it is missing and cannot be rebuilt: the log begins after ${log.boundary}, and no snapshot covers the earlier entries`;
-  if (await exists(join(folder, "kv"))) return problem("state", folder, lost, FETCH_STATE);
-  return warning("state", folder, lost, `if no other program keeps it elsewhere, ${FETCH_STATE}`);
+  if (await exists(join(folder, "kv"))) return problem("state", folder, lost, remedy("fetchState"));
+  return warning("state", folder, `${lost}, unless another program keeps it elsewhere`, remedy("fetchState"));
 }
 
 /** Reports manual rewrites of the membership, which can explain later oddities. */
@@ -314,10 +311,10 @@ async function findAudits(folder: string): Promise<Finding[]> {
 function faultFinding(check: string, folder: string, error: unknown, file?: string): Finding {
   if (!(error instanceof StorageFault)) {
     const says = file === undefined ? messageOf(error) : `${file}: ${messageOf(error)}`;
-    return problem(check, folder, says, "make it readable for this user, then check again");
+    return problem(check, folder, says, remedy("nameFolder"));
   }
-  const [says = error.message, ...advice] = error.message.split("; ");
-  return problem(check, folder, says, advice.join("; "));
+  const fix = remedyOf(error) ?? remedy("storageFault");
+  return problem(check, folder, error.message.replace(`; ${adviceOf(fix)}`, ""), fix);
 }
 
 async function exists(path: string): Promise<boolean> {

@@ -4,6 +4,7 @@ import { type Finding, ok, problem, warning } from "../../admin/diagnosis/findin
 import { systemClock } from "../../node/loop/system-clock.js";
 import { describeError } from "../../rpc/transport-errors.js";
 import { delay } from "../../util/delay.js";
+import { remedy } from "../../util/remedies/remedy.js";
 import { getPage, type PageOptions } from "./get-page.js";
 
 const TIMEOUT_MS = 2_000;
@@ -15,8 +16,6 @@ const SLOW_FSYNC_SECONDS = 0.01;
 /** Elections are decided in tenths of seconds. */
 const SLOW_LOOP_SECONDS = 0.1;
 const PERCENTILE = 0.99;
-const HINT = "give the address of the node's --http, and check that it can be reached from here";
-const TOKEN_HINT = "use a token that has the role metrics or admin (--token-file)";
 
 /** Scrapes and checks the metrics of one node. Never throws. */
 export async function checkMetrics(
@@ -34,10 +33,11 @@ export async function checkMetrics(
         ? findingsInMetrics(address, later.text, text)
         : findingsInMetrics(address, text);
     }
-    if (status === 401 || status === 403) return [problem("metrics", address, text.trim(), TOKEN_HINT)];
-    return [problem("metrics", address, `it responds with status ${status}`, HINT)];
+    if (status === 401 || status === 403)
+      return [problem("metrics", address, text.trim(), remedy("metricsToken"))];
+    return [problem("metrics", address, `it responds with status ${status}`, remedy("reachMetrics"))];
   } catch (error) {
-    return [problem("metrics", address, describeError(error), HINT)];
+    return [problem("metrics", address, describeError(error), remedy("reachMetrics"))];
   }
 }
 
@@ -51,19 +51,18 @@ export function findingsInMetrics(address: string, text: string, earlier = ""): 
   const before = parseMetrics(earlier);
   const findings: Finding[] = [];
   if (values.get("raftnode_server_out_of_space") === 1) {
-    const advice = "free space on its disk (docs/operations.md, Full disk)";
     findings.push(
-      problem("space", address, "it refuses writes, because its disk or its log quota is full", advice),
+      problem(
+        "space",
+        address,
+        "it refuses writes, because its disk or its log quota is full",
+        remedy("freeSpace"),
+      ),
     );
   }
   if (values.get("raftnode_server_running") === 0) {
     findings.push(
-      problem(
-        "node",
-        address,
-        "it has failed and will not recover automatically",
-        "look for the cause at the end of its log, then restart it",
-      ),
+      problem("node", address, "it has failed and will not recover automatically", remedy("restartFailed")),
     );
   }
   const slow = [
@@ -72,17 +71,17 @@ export function findingsInMetrics(address: string, text: string, earlier = ""): 
       what: "writes to the log",
       name: "raftnode_disk_wal_fsync_duration_seconds",
       limit: SLOW_FSYNC_SECONDS,
-      advice: "give its data folder a faster disk, or a disk of its own: every write waits for it",
+      fix: remedy("fasterDisk"),
     },
     {
       check: "event loop",
       what: "delays of its event loop",
       name: "raftnode_process_event_loop_delay_seconds",
       limit: SLOW_LOOP_SECONDS,
-      advice: "give it more CPU time: late heartbeats look like a lost leader, and cause elections",
+      fix: remedy("moreCpu"),
     },
   ];
-  for (const { check, what, name, limit, advice } of slow) {
+  for (const { check, what, name, limit, fix } of slow) {
     const now = earlier === "" ? undefined : percentileOf(values, name, before);
     const seconds = now ?? percentileOf(values, name);
     if (seconds === undefined) continue;
@@ -91,7 +90,7 @@ export function findingsInMetrics(address: string, text: string, earlier = ""): 
         ? "above the largest histogram bucket"
         : `at most ${seconds * 1_000} ms`;
     const says = `the 99th percentile of ${what} is ${bound}${now === undefined ? ", since its start" : ""}`;
-    findings.push(seconds > limit ? warning(check, address, says, advice) : ok(check, address, says));
+    findings.push(seconds > limit ? warning(check, address, says, fix) : ok(check, address, says));
   }
   return findings;
 }

@@ -3,6 +3,7 @@
 import { type Finding, problem } from "../../admin/diagnosis/finding.js";
 import type { Clock } from "../../node/ports.js";
 import { delay } from "../../util/delay.js";
+import { remedy } from "../../util/remedies/remedy.js";
 import { CommandError, ExitStatus } from "../exit-status.js";
 
 export interface Examined {
@@ -30,7 +31,7 @@ export async function examine(
       // A node may disappear between two calls, for example during a restart.
       const isUnavailable = error instanceof CommandError && error.exitStatus === ExitStatus.unavailable;
       if (!isUnavailable || clock.nowMs() >= untilMs) throw error;
-      return [problem("reachable", "cluster", error.message, "check again")];
+      return [problem("reachable", "cluster", error.message, remedy("nameEndpoints"))];
     });
     // Wait for problems, which an operator may be fixing, and for transient findings. Ignore other warnings.
     const left = findings.filter(

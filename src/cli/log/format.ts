@@ -7,6 +7,7 @@ import type { LogInspector } from "../../storage/tools/inspect-log.js";
 import type { LogItem } from "../../storage/tools/log-items.js";
 import { membersOf } from "../../storage/tools/member-roles.js";
 import type { LogReport } from "../../storage/tools/verify-log.js";
+import { adviceOf, remedy } from "../../util/remedies/remedy.js";
 import { toJsonLine } from "../output.js";
 import { entryTypeName, summarizePayload } from "./payload.js";
 
@@ -137,12 +138,7 @@ export function reportToText(inspector: LogInspector, report: LogReport, kind: "
   const problems = report.problems.map(({ place, problem }) => `  ${place}: ${problem}`);
   const left = report.problemCount - report.problems.length;
   const more = left > 0 ? [`  and ${left} more`] : [];
-  const advice =
-    report.problemCount === 0
-      ? []
-      : [
-          "what to do: move the data folder away and let the node rejoin under a new id (docs/operations.md, Replace a node); keep the folder until the cluster is healthy again",
-        ];
+  const advice = report.problemCount === 0 ? [] : [`what to do: ${adviceOf(remedy("damagedFolder"))}`];
   if (kind === "verify") return [verdict, ...problems, ...more, ...advice];
   const stats = needsGroup(inspector) ? [] : statsLines(report);
   return [...formatHeader(inspector), ...stats, verdict, ...problems, ...more];

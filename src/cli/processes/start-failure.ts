@@ -7,6 +7,7 @@ import { PlacementConfigInvalid } from "../../placement/config.js";
 import { ListenError } from "../../rpc/listeners/listen.js";
 import { AccessConfigInvalid } from "../../services/access/access-tokens.js";
 import { StorageFault } from "../../storage/storage-fault.js";
+import { remedy, remedyOf } from "../../util/remedies/remedy.js";
 import { CommandError, ExitStatus } from "../exit-status.js";
 
 export function describeStartFailure(error: unknown): unknown {
@@ -16,11 +17,11 @@ export function describeStartFailure(error: unknown): unknown {
     return new CommandError(error.cause === undefined ? ExitStatus.usage : ExitStatus.failed, error.message);
   }
   if (error instanceof ListenError || error instanceof StorageFault) {
-    return new CommandError(ExitStatus.failed, error.message, error.code);
+    return new CommandError(ExitStatus.failed, error.message, error.code, remedyOf(error));
   }
   if (error instanceof DataLossDetected) return describeFatalFailure(error);
   if (error instanceof NodeRemoved) {
-    return new CommandError(ExitStatus.failed, error.message, "nodeRemoved");
+    return new CommandError(ExitStatus.failed, error.message, "nodeRemoved", remedy("removed", error.id));
   }
   if (isFileError(error)) {
     return new CommandError(
@@ -35,13 +36,9 @@ export function describeStartFailure(error: unknown): unknown {
 /** Describes the fatal error of a node that was running. */
 export function describeFatalFailure(failure: Error): CommandError {
   const message = `the node has failed permanently: ${failure.message}`;
-  if (!(failure instanceof DataLossDetected)) return new CommandError(ExitStatus.failed, message, "fatal");
-  const command = `placement-center member replace ${failure.id} --with NEW-ID=HOST:PORT`;
-  return new CommandError(
-    ExitStatus.failed,
-    `${message}. Start the new node with --join, and then: ${command}`,
-    "memoryLost",
-  );
+  return failure instanceof DataLossDetected
+    ? new CommandError(ExitStatus.failed, message, "memoryLost", remedy("outdatedFolder", failure.id))
+    : new CommandError(ExitStatus.failed, message, "fatal", remedyOf(failure));
 }
 
 const FILE_ERRORS = new Set(["EACCES", "EPERM", "ENOTDIR", "EEXIST", "EROFS", "ENOSPC", "EMFILE"]);

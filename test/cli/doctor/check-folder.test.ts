@@ -113,7 +113,7 @@ const FOLDERS: Readonly<
       removeSnapshots(data);
     },
     [
-      `warning state: it is missing and cannot be rebuilt: the log begins after ${INDEX}, and no snapshot covers the earlier entries`,
+      `warning state: it is missing and cannot be rebuilt: the log begins after ${INDEX}, and no snapshot covers the earlier entries, unless another program keeps it elsewhere`,
     ],
   ],
   "of another program that keeps its state in its own folder": [

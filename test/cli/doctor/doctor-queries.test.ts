@@ -245,11 +245,12 @@ test("compares counters between two scrapes, and reports why a page was refused"
 });
 
 test("prints warnings and problems last, each with advice, then the verdict", () => {
+  const advising = (advice: string) => ({ name: "any", options: [{ advice, steps: [] }] });
   const findings = [
-    problem("quorum", "cluster", "1 of 3", "start the others"),
-    warning("lag", "node 2", "it lags", "wait"),
+    problem("quorum", "cluster", "1 of 3", advising("start the others")),
+    warning("lag", "node 2", "it lags", advising("wait")),
     ok("leader", "cluster", "node 1 leads"),
-    warning("clock", "cluster", "one is ahead", "set it"),
+    warning("clock", "cluster", "one is ahead", advising("set it")),
   ];
   const printed = (left: typeof findings, asJson = false) => {
     const lines: string[] = [];

@@ -269,8 +269,10 @@ describe("advice", () => {
   const moved = (id: bigint, facts: Facts = {}) => [at(`new:${id}`, response(id, facts)), silent(id)];
 
   test("suggests member update for a moved node, or recover if a majority has moved", () => {
-    const update = (id: number) => `placement-center member update ${id} new:${id}`;
-    const recover = expect.stringMatching(/old addresses; or stop all of them.* recover FOLDER --members/);
+    const update = (id: number) => expect.stringContaining(`placement-center member update ${id} new:${id}`);
+    const recover = expect.stringMatching(
+      /old addresses; or stop nodes 1, 2, 3.* recover FOLDER --members 1=.*,2=new:2,3=new:3/,
+    );
     expect(adviceOf("address", [response(1n), ...moved(2n), ...moved(3n)])).toEqual([update(2), update(3)]);
     const [one, two, three] = [1n, 2n, 3n].map((id) => response(id, leaderless));
     if (one === undefined || two === undefined || three === undefined)
@@ -305,10 +307,10 @@ describe("advice", () => {
 
   test("suggests restarting voters that are down, or else adding members", () => {
     expect(adviceOf("quorum", [response(1n), response(2n), silent(3n)])).toEqual([
-      "restart the other voters, or replace them",
+      expect.stringMatching(/^start node 3 /),
     ]);
     expect(adviceOf("quorum", [response(1n, { membership: { members: members([1n]) } })])).toEqual([
-      "add members: three voters survive one failure",
+      expect.stringMatching(/member add NEW-ID.*member promote NEW-ID/),
     ]);
   });
 });

@@ -5,15 +5,16 @@ import { ok, passing, problem, warning } from "../../../src/admin/diagnosis/find
 import { examine } from "../../../src/cli/doctor/examine.js";
 import { CommandError, ExitStatus } from "../../../src/cli/exit-status.js";
 import { ManualClock } from "../../../src/testing/manual-clock.js";
+import { remedy } from "../../../src/util/remedies/remedy.js";
 import { freePorts } from "../../support/ports.js";
 import { runInProcess } from "../recorded-output.js";
 
 describe("--wait-ms", () => {
   const found = {
     fine: ok("quorum", "cluster", "3 of 3 voters respond"),
-    lasting: warning("version", "cluster", "node 3 is older", "upgrade it"),
-    passing: passing("peer", "node 3", "it gets a snapshot", "wait"),
-    problem: problem("reachable", "node 3", "no response", "start it"),
+    lasting: warning("version", "cluster", "node 3 is older", remedy("finishUpgrade")),
+    passing: passing("peer", "node 3", "it gets a snapshot", remedy("awaitOperation")),
+    problem: problem("reachable", "node 3", "no response", remedy("startNode", 3n)),
   };
   type Kind = keyof typeof found;
 

@@ -322,9 +322,7 @@ test("doctor suggests restarting voters that are down, or else adding replicas",
   const adviceOf = (given: Facts) =>
     checkGroups(facts(given)).flatMap(({ check, advice = "" }) => (check === "quorum" ? [advice] : []));
   const member = () => ({ leaderId: 1n });
-  expect(adviceOf({ groups: 1, silent: [3n], member })).toEqual([
-    "restart the other voters, or replace them",
-  ]);
+  expect(adviceOf({ groups: 1, silent: [3n], member })).toEqual([expect.stringMatching(/^start node 3 /)]);
   const alone = () => ({ leaderId: 1n, voters: [1n, 2n] });
   expect(adviceOf({ groups: 1, member: alone })).toEqual([expect.stringContaining("rebalance --replicas 3")]);
 });
@@ -336,14 +334,19 @@ test.each<[string, Facts, string, RegExp]>([
     "a lost quorum",
     { silent: [2n, 3n] },
     "quorum",
-    /start node 2, 3\..*recover FOLDER --dry-run --lost 2,3$/,
+    /start nodes 2, 3;.*give up the writes.*recover FOLDER --lost 2,3 /,
   ],
-  ["a damaged replica", { member: (_, node) => (node === 3n ? damaged : {}) }, "failed", /member rebuild 3$/],
+  [
+    "a damaged replica",
+    { member: (_, node) => (node === 3n ? damaged : {}) },
+    "failed",
+    /member rebuild 3`$/,
+  ],
   [
     "a damaged replica in a group without a majority",
     { silent: [2n], member: (_, node) => (node === 3n ? damaged : {}) },
     "failed",
-    /start the others, or recover the group/,
+    /start them.*recover the group, which may lose writes/,
   ],
   ["a group with only damaged replicas", { member: () => damaged }, "failed", /only a backup has the data/],
   [

@@ -88,7 +88,7 @@ test("rebuilds a replica with a damaged log and a deleted one in place", async (
   const doctor = async () => (await run("doctor")).says;
   await expect
     .poll(doctor)
-    .toMatch(/group 2: failed on node 3[\s\S]*member rebuild 3\n[\s\S]*member rebuild 3 --group 1/);
+    .toMatch(/group 2: failed on node 3[\s\S]*member rebuild 3`\n[\s\S]*member rebuild 3 --group 1/);
 
   await repeat("member", "rebuild", "3");
   await repeat("member", "rebuild", "3", "--group", "1");
@@ -152,7 +152,7 @@ test("doctor reports an interrupted operation, and a rerun completes it", async 
   interruption.abort(new Error("interrupted"));
   await interrupted;
   const { says } = await run("doctor");
-  expect(says).toMatch(/stopped after 0 of 3 groups[^→]+→ resume it: placement-center member drain 3/);
+  expect(says).toMatch(/stopped after 0 of 3 groups[^→]+→ resume it: `placement-center member drain 3/);
   expect(says).toContain("node 4 was added, but has received no data");
 
   open();

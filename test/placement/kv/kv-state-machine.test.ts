@@ -463,9 +463,7 @@ describe("damaged files", () => {
     const dir = temporaryFolder(onTestFinished);
     writeFileSync(join(dir, "state.mdb"), content);
     await expect(KvStateMachine.open({ dir })).rejects.toThrow(message);
-    await expect(KvStateMachine.open({ dir })).rejects.toThrow(
-      /move the folder away and let the node rejoin/,
-    );
+    await expect(KvStateMachine.open({ dir })).rejects.toThrow(/move the folder away.*member replace/);
   });
 
   test("a truncated file is rejected before LMDB reads past its end", async () => {

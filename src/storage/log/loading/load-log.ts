@@ -8,7 +8,13 @@ import { HardStateSchema } from "../../../gen/eraftpb_pb.js";
 import { MembershipRecordSchema, type Tombstone, TombstoneSchema } from "../../../gen/records_pb.js";
 import { LmdbFile } from "../../lmdb/lmdb-file.js";
 import { verifyOpenFile } from "../../lmdb/lmdb-verify.js";
-import { damagedRecord, inconsistentRecord, quotedKey, StorageFault } from "../../storage-fault.js";
+import {
+  damagedRecord,
+  inconsistentRecord,
+  OWN_FOLDER_REMEDY,
+  quotedKey,
+  StorageFault,
+} from "../../storage-fault.js";
 import { GROUPS_DATABASE, type GroupEntryKey, groupKeyName, readGroupKey } from "../records/group-keys.js";
 import {
   ENTRIES_DATABASE,
@@ -247,7 +253,7 @@ function requireIdentity(file: string, found: LogIdentity, expected: LogIdentity
       file,
       key: RECORD_KEYS.identity,
       problem: `the folder belongs to cluster "${found.clusterId}", this node to cluster "${expected.clusterId}"`,
-      remedy: "point the node at its own folder, or at an empty one",
+      remedy: OWN_FOLDER_REMEDY,
     });
   }
   if (found.nodeId !== expected.nodeId) {
@@ -255,7 +261,7 @@ function requireIdentity(file: string, found: LogIdentity, expected: LogIdentity
       file,
       key: RECORD_KEYS.identity,
       problem: `the folder belongs to node ${found.nodeId}, this is node ${expected.nodeId}`,
-      remedy: "point the node at its own folder, or at an empty one",
+      remedy: OWN_FOLDER_REMEDY,
     });
   }
 }

@@ -28,7 +28,7 @@ import { openFiles } from "../../../support/open-files.js";
 import { allowCommand, authCommand, temporaryFolder } from "../support.js";
 
 const FILE = "state.mdb";
-const REBUILD = /; move the folder away/;
+const REBUILD = /; otherwise move the folder away/;
 
 /** Two keys at revision 2, a lease and a client's session. */
 async function filled(): Promise<string> {

@@ -1,0 +1,147 @@
+// The remedies for data that is damaged, lost or in the wrong place.
+
+import { replacing } from "./members.js";
+import { CHECK_AGAIN, type Id, option, type RemedyEntry, run, runOn, start, stop } from "./steps.js";
+
+export const DATA_REMEDIES = {
+  damagedFolder: {
+    when: "a node's files are damaged",
+    see: "operations.md#replace-a-node",
+    options: (id: Id = "ID") => [
+      option`if the node still runs other groups, run ${run("member", "rebuild", id)}`,
+      replacing("otherwise move the folder away, and never start the node from an older copy: ", id),
+    ],
+  },
+  outdatedFolder: {
+    when: "a node `has lost data that its group relies on`",
+    see: "operations.md#replace-a-node",
+    options: (id: Id = "ID") => [
+      option`if the right folder still exists, start the node with that`,
+      replacing("otherwise never start it with this one again: ", id),
+    ],
+  },
+  ownFolder: {
+    when: "a node was given a folder that is not its own",
+    options: () => [
+      option`give the node the folder that it last ran with`,
+      option`only a node with an id that was never used may start with an empty folder`,
+    ],
+  },
+  rebuildReplicas: {
+    when: "replicas are damaged, and their groups have a majority",
+    see: "groups.md#failures",
+    options: (id: Id = "ID") => [
+      option`rebuild them from the other members with ${run("member", "rebuild", id)}`,
+    ],
+  },
+  rebuildMissing: {
+    when: "a member has no replica of its group",
+    options: (id: Id = "ID", group: Id = "GROUP") => [
+      option`${CHECK_AGAIN}`,
+      option`if this persists, run ${run("member", "rebuild", id, "--group", group)}`,
+    ],
+  },
+  replaceNode: {
+    when: "the replica of group 0 is damaged or missing",
+    see: "operations.md#replace-a-node",
+    options: (id: Id = "ID") => [replacing("", id)],
+  },
+  restartFailed: {
+    when: "a node or a replica has failed, and its data is intact",
+    options: (ids: readonly Id[] = ["ID"]) => [
+      option`fix the cause, which the node's log names, then ${stop(ids)} and ${start(ids, "start again")}, one node at a time`,
+    ],
+  },
+  repeatSplit: {
+    when: "a split has failed",
+    see: "groups.md#split-a-group",
+    options: () => [
+      option`fix the cause and restart the node, which repeats the split`,
+      option`if the new group's id is in use, the program must choose another one for this command on every member. Delete neither group: the part that moves may exist only in this one`,
+    ],
+  },
+  fetchState: {
+    when: "a node's state is missing, and its log is intact",
+    see: "operations.md#a-node-that-cannot-serve",
+    options: () => [
+      option`start the node: it fetches the state from its leader`,
+      option`if it is the only voter, restore a backup, which loses the writes made since`,
+    ],
+  },
+  lostQuorum: {
+    when: "a majority of a group's voters does not respond",
+    see: "recovery.md",
+    options: (silent: readonly Id[] = ["LOST"], survivors: readonly Id[] = ["SURVIVORS"]) => [
+      option`nothing can be written until more voters run: ${start(silent)}`,
+      option`only if that is permanently impossible, give up the writes that no survivor has (docs/recovery.md): ${stop(survivors)}, collect the output of ${runOn(survivors, "recover", "FOLDER", "--report")} from each, run ${runOn(survivors, "recover", "FOLDER", "--lost", silent.join(), "--new-cluster-id", "NEW-CLUSTER-ID", "--survivors", "REPORTS")} on each, and ${start(survivors, "start them with the new cluster id")}`,
+    ],
+  },
+  failedMajority: {
+    when: "a majority of a group's replicas has failed",
+    see: "recovery.md",
+    options: () => [
+      option`nothing can be written or rebuilt until a majority of the voters runs: start them, and fix the replicas that have failed`,
+      option`only if that is impossible, recover the group, which may lose writes (docs/recovery.md)`,
+    ],
+  },
+  restoreBackup: {
+    when: "no intact replica of a group responds",
+    see: "backups.md",
+    options: () => [
+      option`no intact replica responds: start any other node that has one`,
+      option`otherwise only a backup has the data, without the writes made since (docs/backups.md)`,
+    ],
+  },
+  allMoved: {
+    when: "a majority of the nodes has new addresses",
+    see: "operations.md#all-nodes-at-new-addresses",
+    options: (ids: readonly Id[] = ["IDS"], members = "ID=HOST:PORT,...") => [
+      option`start the nodes at their old addresses`,
+      option`or ${stop(ids)}, run ${runOn(ids, "recover", "FOLDER", "--members", members)} on each, and ${start(ids, "start them")}`,
+    ],
+  },
+  duplicateNode: {
+    when: "two processes run as one node",
+    options: (id: Id = "ID") => [
+      replacing(
+        "stop both and keep their folders, since each may lack writes that the other has acknowledged: ",
+        id,
+      ),
+    ],
+  },
+  restoredDifferently: {
+    when: "members were restored from different backups",
+    see: "operations.md#back-up-and-restore",
+    options: () => [
+      option`to keep the writes made since, replace the members that differ (docs/operations.md)`,
+      option`or give up those writes, and restore all members again, from the same file and with the same --restored-before`,
+    ],
+  },
+  bootstrappedDifferently: {
+    when: "members began with different members or states",
+    see: "groups.md#members-that-began-differently",
+    options: () => [
+      option`a member that has acknowledged nothing adopts its group's state automatically: ${CHECK_AGAIN}`,
+      option`otherwise stop all writes, and replace the members of the side whose writes you give up (docs/groups.md, Members that began differently)`,
+    ],
+  },
+  twoLeaders: {
+    when: "two nodes lead the same term",
+    options: () => [option`stop all nodes immediately and keep their folders: this must never happen`],
+  },
+  listDamage: {
+    when: "a log has many damaged records",
+    options: (folder = "FOLDER") => [option`${run("log", "verify", folder)} lists them`],
+  },
+  nameFolder: {
+    when: "a folder holds no node's data, or cannot be read",
+    options: () => [
+      option`give the folder of the node's --data, and run this as the user that runs the node; a node that never ran has none yet`,
+    ],
+  },
+  storageFault: {
+    when: "another storage fault occurs",
+    see: "storage.md#faults",
+    options: (advice = "do what the message says") => [option`${advice}`],
+  },
+} satisfies Record<string, RemedyEntry>;

@@ -1,0 +1,134 @@
+// The remedies for missing nodes, wrong memberships and unfinished operations.
+
+import {
+  CHECK_AGAIN,
+  type Id,
+  NEW_NODE,
+  option,
+  RETRY,
+  type RemedyEntry,
+  type RemedyOption,
+  run,
+  start,
+  stop,
+  WAIT,
+} from "./steps.js";
+
+/** Replaces a node that must not, or cannot, run again. */
+export function replacing(condition: string, id: Id): RemedyOption {
+  return option`${condition}${NEW_NODE}, then run ${run("member", "replace", id, "--with", "NEW-ID=HOST:PORT")}`;
+}
+
+export const MEMBER_REMEDIES = {
+  startNode: {
+    when: "a node does not respond",
+    see: "operations.md#replace-a-node",
+    options: (id: Id = "ID") => [
+      option`read the end of its log, and ${start([id])}`,
+      replacing("if it is permanently lost, ", id),
+    ],
+  },
+  startVoters: {
+    when: "voters are down, and the next failure stops a group",
+    options: (ids: readonly Id[] = ["ID"]) => [
+      option`${start(ids)} before you stop any other`,
+      option`if that is impossible, follow the advice for each of them`,
+    ],
+  },
+  repairVoters: {
+    when: "replicas do not run or lag, and the next failure stops their group",
+    options: () => [option`follow the advice for these replicas, and ${CHECK_AGAIN} before you stop a node`],
+  },
+  addVoter: {
+    when: "a single group has too few voters, or an even number",
+    see: "operations.md#add-a-node",
+    options: () => [
+      option`three or five voters are best: ${NEW_NODE}, then run ${run("member", "add", "NEW-ID", "HOST:PORT")} and ${run("member", "promote", "NEW-ID")}`,
+    ],
+  },
+  addReplicas: {
+    when: "some of many groups have fewer than three voters",
+    see: "groups.md#add-drain-and-remove-processes",
+    options: () => [
+      option`three voters survive one failure: run ${run("member", "rebalance", "--replicas", "3")}`,
+    ],
+  },
+  addNodeForReplicas: {
+    when: "there are too few nodes for three voters, or too few zones",
+    see: "groups.md#add-drain-and-remove-processes",
+    options: (where = "") => [
+      option`${NEW_NODE}${where}, then run ${run("member", "add", "NEW-ID", "HOST:PORT")} and ${run("member", "rebalance", "--replicas", "3")}`,
+    ],
+  },
+  fewerVoters: {
+    when: "a group has more than seven voters",
+    options: () => [option`five or seven voters are enough: make the others learners`],
+  },
+  promote: {
+    when: "a learner has caught up",
+    options: (id: Id = "ID") => [option`if it is meant to vote, run ${run("member", "promote", id)}`],
+  },
+  join: {
+    when: "a node waits to be added",
+    see: "operations.md#add-a-node",
+    options: (id: Id = "ID", address = "HOST:PORT") => [
+      option`add it, with the endpoints of the cluster: ${run("member", "add", id, address)}`,
+    ],
+  },
+  removed: {
+    when: "a node was removed from a group",
+    see: "operations.md#remove-a-node",
+    options: (id: Id = "ID") => [
+      option`if it has other groups, keep it running`,
+      option`otherwise ${stop([id], "stop it")}: its machine can only return as a new node, with an id that was never used and an empty data folder`,
+    ],
+  },
+  updateAddress: {
+    when: "a node runs at another address than its groups name",
+    see: "operations.md#move-a-node",
+    options: (id: Id = "ID", address = "HOST:PORT") => [option`run ${run("member", "update", id, address)}`],
+  },
+  deleteLeftovers: {
+    when: "a node still has the data of a removed replica",
+    options: () => [option`delete it with ${run("member", "rebalance")}`],
+  },
+  separateZones: {
+    when: "voters share a zone",
+    see: "groups.md#processes-and-zones",
+    options: () => [option`separate them with ${run("member", "rebalance")}`],
+  },
+  balanceLeaders: {
+    when: "one node leads too many groups",
+    see: "groups.md#leaders",
+    options: () => [
+      option`run ${run("leader", "balance")}; nodes do this automatically some time after they start, unless it is disabled`,
+    ],
+  },
+  awaitOperation: {
+    when: "an operation, a snapshot transfer or a start is in progress",
+    options: () => [option`${WAIT} for it to finish before you stop a node`],
+  },
+  awaitMembership: {
+    when: "a membership change is in progress",
+    options: () => [
+      option`it should complete automatically: ${CHECK_AGAIN}`,
+      option`if it does not, start the voters of the old and the new membership`,
+    ],
+  },
+  resumeOperation: {
+    when: "an operation has stopped",
+    see: "groups.md#add-drain-and-remove-processes",
+    options: (args: readonly string[] = ["COMMAND"]) => [option`resume it: ${run(...args)}`],
+  },
+  endDrain: {
+    when: "a node is drained",
+    options: (id: Id = "ID", address = "HOST:PORT") => [
+      option`remove it with ${run("member", "remove", id)}`,
+      option`or use it again with ${run("member", "add", id, address)}`,
+    ],
+  },
+  diagnose: {
+    when: "a command finds no leader, or the cluster's state does not allow a change",
+    options: () => [option`run ${run("doctor")}, follow its advice, and ${RETRY}`],
+  },
+} satisfies Record<string, RemedyEntry>;

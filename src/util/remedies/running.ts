@@ -1,0 +1,107 @@
+// The remedies for nodes that run but are slow, full or hard to reach.
+
+import { CHECK_AGAIN, option, type RemedyEntry, run } from "./steps.js";
+
+export const RUNNING_REMEDIES = {
+  nameEndpoints: {
+    when: "nothing responds at an endpoint",
+    options: () => [option`start a node there, or name others with --endpoints or PLACEMENT_ENDPOINTS`],
+  },
+  oneCluster: {
+    when: "the endpoints belong to different clusters",
+    options: () => [
+      option`list the nodes of one cluster only`,
+      option`a node that was started with a wrong --cluster-id can only join as a new node, with a new id and an empty folder`,
+    ],
+  },
+  reachLeader: {
+    when: "the leader cannot be reached from here",
+    options: () => [
+      option`${CHECK_AGAIN}`,
+      option`if this persists, name its address in --endpoints, or run this where it can be reached`,
+    ],
+  },
+  awaitElection: {
+    when: "a group has no leader",
+    options: () => [
+      option`an election takes a moment: ${CHECK_AGAIN}`,
+      option`if this persists, make sure that a majority runs, and read the logs of the nodes`,
+    ],
+  },
+  checkNetwork: {
+    when: "a node and its leader do not hear from each other",
+    options: () => [
+      option`${CHECK_AGAIN} in a moment`,
+      option`if this persists, check that the node is running, and the network between it and the leader`,
+    ],
+  },
+  lagging: {
+    when: "a node lags",
+    options: () => [
+      option`${CHECK_AGAIN}: if the gap grows, its disk or its network is too slow for the write load`,
+    ],
+  },
+  impaired: {
+    when: "a node cannot serve",
+    see: "operations.md#a-node-that-cannot-serve",
+    options: () => [
+      option`${CHECK_AGAIN}: a lost state is fetched from the leader`,
+      option`if something still hangs, check the node's log and disk, then restart it`,
+    ],
+  },
+  freeSpace: {
+    when: "a disk or a log is full, and writes are refused with `noSpace`",
+    see: "operations.md#full-disk",
+    options: () => [
+      option`free space on its disk, but delete nothing in the data folder, or raise log-quota-bytes (docs/operations.md, Full disk); deletes are still accepted`,
+    ],
+  },
+  leaveFullLeader: {
+    when: "only the leader is full",
+    see: "operations.md#full-disk",
+    options: (id: bigint | string = "ID") => [
+      option`transfer leadership to a node with free space with ${run("leader", "transfer", id)}, then free space on this one's disk (docs/operations.md, Full disk)`,
+    ],
+  },
+  fasterDisk: {
+    when: "writes wait for a disk",
+    see: "metrics.md#what-to-watch",
+    options: () => [
+      option`give the data folder a faster disk, or a disk of its own: every write waits for it`,
+    ],
+  },
+  moreCpu: {
+    when: "an event loop is delayed",
+    see: "metrics.md#what-to-watch",
+    options: () => [
+      option`give it more CPU time: late heartbeats look like a lost leader, and cause elections`,
+    ],
+  },
+  finishUpgrade: {
+    when: "nodes run different versions",
+    see: "operations.md#rolling-restart",
+    options: () => [option`finish the upgrade: one node at a time (docs/operations.md, Rolling restart)`],
+  },
+  synchronizeClocks: {
+    when: "clocks differ",
+    options: () => [
+      option`synchronize both with the same time server: elections do not depend on clocks, but certificates and logs do`,
+    ],
+  },
+  renewCertificate: {
+    when: "a certificate is not valid",
+    see: "security.md#renew-certificates",
+    options: () => [option`replace it: nodes that require a certificate will reject it`],
+  },
+  reachMetrics: {
+    when: "`doctor --metrics` gets no metrics",
+    options: () => [
+      option`give the address of the node's --http, and check that it can be reached from here`,
+    ],
+  },
+  metricsToken: {
+    when: "`doctor --metrics` is refused",
+    see: "security.md#when-a-call-is-refused",
+    options: () => [option`use a token that has the role metrics or admin (--token-file)`],
+  },
+} satisfies Record<string, RemedyEntry>;
