@@ -8,6 +8,7 @@ import { parseRetention, readAutoCompaction } from "../../src/cli/config/auto-co
 import { gatherSettings, settingValue, withoutSettings } from "../../src/cli/config/configuration.js";
 import { environmentName, SETTINGS } from "../../src/cli/config/settings.js";
 import { closestWord } from "../../src/cli/config/suggestion.js";
+import { MAX_HISTORY_BYTES, MAX_HISTORY_REVISIONS } from "../../src/placement/config.js";
 import { temporaryFolder } from "../placement/kv/support.js";
 import { type Ran, runInProcess } from "./recorded-output.js";
 import { replace, systemError } from "./surroundings.js";
@@ -162,6 +163,20 @@ describe("--check-config", () => {
       const again = await check(configFile(lines.join("\n")));
       expect(settings(again.lines)).toEqual(settings(lines));
     }
+  });
+
+  test("shows no limit on the history if a retention replaces the default limits", async () => {
+    const limitsOf = async (...flags: readonly string[]): Promise<number[]> => {
+      const { lines } = await check(configFile(COMPLETE), "--json", ...flags);
+      const settings = JSON.parse(lines.join(""));
+      return [settings["history-revisions"].value, settings["history-bytes"].value].map(Number);
+    };
+    const [revisions, bytes] = await limitsOf();
+    expect(revisions).toBeLessThan(MAX_HISTORY_REVISIONS);
+    expect(bytes).toBeLessThan(MAX_HISTORY_BYTES);
+    const retention = "--auto-compaction-retention=24h";
+    expect(await limitsOf(retention)).toEqual([MAX_HISTORY_REVISIONS, MAX_HISTORY_BYTES]);
+    expect(await limitsOf(retention, "--history-revisions=5")).toEqual([5, MAX_HISTORY_BYTES]);
   });
 
   test("preserves paths with quotes and backslashes", async () => {

@@ -17,7 +17,7 @@ import {
 } from "../config/configuration.js";
 import { explainEtcdFlags, explainEtcdVariables } from "../config/etcd-settings.js";
 import { SETTING_KEYS, SETTING_NAMES, SETTINGS, type Setting } from "../config/settings.js";
-import { configToJson, configToToml } from "../config/show-config.js";
+import { configToJson, configToToml, DEFAULT_ORIGIN } from "../config/show-config.js";
 import { CommandError, ExitStatus } from "../exit-status.js";
 import type { Output } from "../output.js";
 import { describeStartFailure } from "../processes/start-failure.js";
@@ -53,7 +53,8 @@ export function startCommand(output: Output): Command {
     warnOfClientFiles(given, output);
     const logLevel = requiredSetting(given, SETTINGS.logLevel);
     if (checkConfig === true) {
-      for (const line of json === true ? [configToJson(given)] : configToToml(given)) output.line(line);
+      const shown = withDerivedDefaults(given, placement);
+      for (const line of json === true ? [configToJson(shown)] : configToToml(shown)) output.line(line);
       await checkStart(placement, output);
       return;
     }
@@ -71,6 +72,16 @@ export function startCommand(output: Output): Command {
 export function rejectEtcdFlags(args: readonly string[]): void {
   const lines = explainEtcdFlags(args, SETTING_KEYS);
   if (lines.length > 0) throw usage(lines.join("\n"));
+}
+
+/** Adds the defaults that depend on other settings, as the node computes them. */
+function withDerivedDefaults(given: ConfiguredSettings, config: PlacementConfig): ConfiguredSettings {
+  const { historyRevisions, historyBytes } = checkPlacementConfig(config).limits;
+  return new Map([
+    [SETTINGS.historyRevisions.key, { text: String(historyRevisions), origin: DEFAULT_ORIGIN }],
+    [SETTINGS.historyBytes.key, { text: String(historyBytes), origin: DEFAULT_ORIGIN }],
+    ...given,
+  ]);
 }
 
 /**

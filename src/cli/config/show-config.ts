@@ -5,7 +5,7 @@ import type { ConfiguredSettings } from "./configuration.js";
 import { SETTING_NAMES, SETTINGS } from "./settings.js";
 
 const MAX_TOML_INTEGER = 2n ** 63n - 1n;
-const DEFAULT_ORIGIN = "default";
+export const DEFAULT_ORIGIN = "default";
 
 /** Formats the settings as TOML, each followed by its origin. Settings without a value are commented out. */
 export function configToToml(given: ConfiguredSettings): string[] {
