@@ -1,4 +1,4 @@
-// Checks the docs against the program: links resolve, npm scripts exist, and every user-facing name is documented. `npm run
+// Checks the docs against the program: links and anchors resolve, npm scripts exist, and every user-facing name is documented. `npm run
 // check` calls it. With --write, it regenerates the tables of settings and remedies.
 
 import { existsSync, readdirSync, readFileSync, writeFileSync } from "node:fs";
@@ -77,11 +77,25 @@ function withTable(text, name, table) {
   return text.slice(0, start + begins.length) + table + text.slice(end);
 }
 
+/** Returns the anchors that GitHub gives the headings of a page. */
+function anchorsOf(text) {
+  const headings = text.replace(/^```[\s\S]*?^```/gm, "").matchAll(/^#+ (.+)$/gm);
+  return [...headings].map(([, heading]) =>
+    heading
+      .toLowerCase()
+      .replace(/[^\p{L}\p{N} _-]/gu, "")
+      .replaceAll(" ", "-"),
+  );
+}
+
 function brokenLinks(path, text) {
-  return [...text.matchAll(/\]\(([^):#\s]+)(?:#[^)]*)?\)/g)]
-    .map(([, link]) => link)
-    .filter((link) => !existsSync(join(root, dirname(path), link)))
-    .map((link) => `${path} links to ${link}, which does not exist`);
+  return [...text.matchAll(/\]\(([^):#\s]*)(?:#([^)]*))?\)/g)].flatMap(([, file, anchor]) => {
+    const target = file === "" ? path : join(dirname(path), file);
+    if (!existsSync(join(root, target))) return `${path} links to ${file}, which does not exist`;
+    if (anchor === undefined || !target.endsWith(".md") || anchorsOf(read(target)).includes(anchor))
+      return [];
+    return `${path} links to ${file}#${anchor}, but that page has no such heading`;
+  });
 }
 
 function missingScripts(path, text) {
