@@ -39,9 +39,10 @@ export async function withGroupSource<T>(
     const survey = await surveyHosts(shared, endpoints, "all", deadlineMs).catch((error: unknown) => {
       throw new BackupError("unreachable", messageOf(error));
     });
-    const responding = survey?.processes.filter(({ metrics }) => metrics !== undefined) ?? [];
+    const responding =
+      "failures" in survey ? [] : survey.processes.filter(({ metrics }) => metrics !== undefined);
     const [clusterId, ...others] = new Set(responding.map(({ metrics }) => metrics?.clusterId));
-    if (survey === undefined || clusterId === undefined)
+    if ("failures" in survey || clusterId === undefined)
       throw new BackupError("unreachable", `no process with many groups responds at ${endpoints.join(", ")}`);
     if (others.length > 0)
       throw new BackupError("usage", "the endpoints belong to different clusters: name only one");

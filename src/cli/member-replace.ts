@@ -55,7 +55,7 @@ export async function replaceMember(
   }
 }
 
-function memberAdmin(client: MembershipClient, endpoints: readonly string[]): MemberAdmin {
+export function memberAdmin(client: MembershipClient, endpoints: readonly string[]): MemberAdmin {
   return {
     leader: async () => {
       const { id, membership } = await metricsOfLeader(client, endpoints);

@@ -138,9 +138,9 @@ const CALLS: Readonly<Record<string, readonly object[]>> = {
     { AddLearner: { nodeId: "4", address: "h:4", force: true } },
   ],
   "member promote 4": [{ Processes: {} }, { PromoteLearner: { nodeId: "4" } }],
-  "member promote 4 --force": [{ PromoteLearner: { nodeId: "4", force: true } }],
+  "member promote 4 --force": [{ Processes: {} }, { PromoteLearner: { nodeId: "4", force: true } }],
   "member remove 4": [{ Processes: {} }, { RemoveNode: { nodeId: "4" } }],
-  "member remove 4 --force": [{ RemoveNode: { nodeId: "4", force: true } }],
+  "member remove 4 --force": [{ Processes: {} }, { RemoveNode: { nodeId: "4", force: true } }],
   "member update 4 h:5": [{ Processes: {} }, { UpdateAddress: { nodeId: "4", address: "h:5" } }],
   "member update 4 h:5 --force": [
     { Processes: {} },
@@ -195,6 +195,9 @@ const CALLS: Readonly<Record<string, readonly object[]>> = {
 const ELSEWHERE: readonly string[] = [
   ...["lock", "bench", "doctor", "leader balance", "snapshot save", "token login"],
   ...["status --watch", "status --interval-ms"],
+  ...["member list", "member add", "member promote", "member set", "member init", "leader transfer"].map(
+    (path) => `${path} --all-groups`,
+  ),
   ...["member update --dry-run", "member update --parallel", "member rebuild"],
   ...["member replace --dry-run", "member replace --parallel"],
   ...["member set --dry-run", "member set --parallel", "member set --wait-ms", "member set --shrink"],

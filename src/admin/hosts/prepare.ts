@@ -134,11 +134,12 @@ export async function prepare(
 async function surveyPatiently({ dialer, endpoints, deadlineMs }: Connection): Promise<HostSurvey> {
   for (let attempt = 1; ; attempt += 1) {
     const survey = await surveyHosts(dialer, endpoints, "all", deadlineMs);
-    if (survey === undefined)
-      throw new HostOperationError(
-        "unreachable",
-        `${endpoints.join(", ")}: no node with many groups responds`,
-      );
+    if ("failures" in survey) {
+      if (attempt < SURVEY_ATTEMPTS && survey.failures.some(({ reason }) => reason === "deadlineExceeded"))
+        continue;
+      const causes = survey.failures.map(({ why }) => why).join("; ");
+      throw new HostOperationError("unreachable", `no node with many groups responds: ${causes}`);
+    }
     const isComplete = survey.processes.every(({ id, metrics }) => id === 0n || metrics !== undefined);
     if (isComplete || attempt === SURVEY_ATTEMPTS) return survey;
   }

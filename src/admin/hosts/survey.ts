@@ -10,10 +10,12 @@ import {
   ProcessReportSchema,
   RaftHostService,
 } from "../../gen/service_pb.js";
+import { failureOf } from "../../placement/client/error.js";
 import type { PeerDialer } from "../../services/leader/forwarding.js";
 import { isSameAddress } from "../../util/same-address.js";
 import type { HostSurvey } from "../diagnosis/check-placement.js";
 import { groupBy } from "../diagnosis/group-by.js";
+import type { NodeFailure } from "../diagnosis/node-result.js";
 import { HostOperationError } from "./operation.js";
 
 interface HostResponse {
@@ -31,8 +33,13 @@ interface Listing {
 /** Selects the groups to report. */
 export type GroupSelection = "all" | "unhealthy" | { readonly id: GroupId };
 
+/** The result of a survey to which no endpoint responded. The reason is `unimplemented` for a single-group node. */
+export interface NoHost {
+  readonly failures: readonly NodeFailure[];
+}
+
 /**
- * Returns the processes and their groups. Returns undefined if the endpoints have only group 0, or do not respond.
+ * Returns the processes and their groups.
  * @throws HostOperationError `unreachable` if a process stops responding during the query
  */
 export async function surveyHosts(
@@ -40,13 +47,18 @@ export async function surveyHosts(
   endpoints: readonly string[],
   selection: GroupSelection,
   timeoutMs: number,
-): Promise<HostSurvey | undefined> {
+): Promise<HostSurvey | NoHost> {
+  const failures: NodeFailure[] = [];
   const silent: ProcessReport[] = [];
   const ask = async (endpoint: string): Promise<HostResponse[]> => {
     const client = createClient(RaftHostService, dialer.dial(endpoint));
     try {
       return [{ endpoint, client, response: await client.processes({}, { timeoutMs }) }];
     } catch (error) {
+      const { message: why, reason } = failureOf(error, endpoint, false, (failed) =>
+        dialer.neverSent(failed),
+      );
+      failures.push({ endpoint, why, reason });
       silent.push(create(ProcessReportSchema, { address: endpoint, problem: problemOf(error, endpoint) }));
       return [];
     }
@@ -54,8 +66,7 @@ export async function surveyHosts(
   const responses = (await Promise.all([...new Set(endpoints)].map(ask))).flat();
   // Prefer the endpoint that reached the most processes. A process without groups knows no peers.
   const [best] = responses.toSorted((a, b) => respondingCount(b) - respondingCount(a));
-  if (best === undefined) return undefined;
-  if (typeof selection === "string" && !(await hasSeveralGroups(best, timeoutMs))) return undefined;
+  if (best === undefined) return { failures };
   const others = responses.filter((other) => other !== best && clusterOf(other) === clusterOf(best));
   const list = (host: HostResponse) => groupsOf(host, selection, timeoutMs);
   const { groups, silent: late, discovered } = await groupsOfAll([best, ...others], list, ask);
@@ -76,14 +87,9 @@ function respondingCount({ response }: HostResponse): number {
   return response.processes.filter(({ metrics }) => metrics !== undefined).length;
 }
 
-async function hasSeveralGroups({ client, endpoint, response }: HostResponse, timeoutMs: number) {
-  if (!response.processes.some(hasGroups)) return true;
-  const request = { fromId: 1n, limit: 1, allProcesses: true };
-  return (await orFail(endpoint, client.groups(request, { timeoutMs }))).groups.length > 0;
-}
-
-function hasGroups({ groups }: ProcessReport): boolean {
-  return groups !== undefined && groups.running + groups.opening + groups.failed + groups.removed > 0;
+/** Counts the replicas of a process, in any state. */
+export function replicaCount({ groups }: ProcessReport): number {
+  return groups === undefined ? 0 : groups.running + groups.opening + groups.failed + groups.removed;
 }
 
 /**
@@ -103,7 +109,7 @@ async function groupsOfAll(
   const silent = new Set<bigint>();
   for (const host of hosts) {
     const unlisted = host.response.processes.filter(({ id }) => !listed.has(id));
-    if (host !== hosts[0] && !unlisted.some(hasGroups)) continue;
+    if (host !== hosts[0] && unlisted.every((report) => replicaCount(report) === 0)) continue;
     const listing = await list(host);
     const reports = listing.groups.filter(({ processId }) => !listed.has(processId));
     pages.push(reports);

@@ -17,9 +17,9 @@ import {
 import type { ClientOptions } from "../arguments.js";
 import { readAgain, readClientTls, readToken } from "../client-files.js";
 import { CommandError, ExitStatus } from "../exit-status.js";
+import { scopeOf } from "../groups/scope.js";
 import { type Output, toJsonLine } from "../output.js";
 import { runBackupTask } from "./backup-task.js";
-import { hasManyGroups } from "./has-many-groups.js";
 
 interface Format {
   readonly json?: boolean;
@@ -42,19 +42,14 @@ export async function saveCluster(
 ): Promise<void> {
   const { from: endpoint, overwrite, parallel, except, deadlineMs, json = false } = options;
   const endpoints = endpoint === undefined ? options.endpoints : [endpoint];
-  const hasMany = options.group === undefined && (await hasManyGroups({ ...options, endpoints }, signal));
-  if (hasMany !== true) {
+  const scope = await scopeOf({ ...options, endpoints }, "all", signal);
+  if (scope.kind !== "all") {
     if (options.dryRun === true || except !== undefined) {
       const problem =
         "--dry-run and --except apply to all groups of a cluster: omit them, or check --group and --endpoints";
       throw new CommandError(ExitStatus.usage, problem);
     }
-    await saveOne();
-    if (hasMany === undefined)
-      output.note(
-        "no node responded to the query for groups, so only group 0 was saved: if the cluster has other groups, repeat the command",
-      );
-    return;
+    return saveOne();
   }
   const cluster = {
     endpoints,

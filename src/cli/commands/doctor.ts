@@ -104,14 +104,16 @@ async function runChecks(
 async function checkNodes(options: ClientOptions): Promise<Finding[]> {
   const { queryNodes } = await import("../doctor/query-nodes.js");
   const { queryHost, queryOneGroup } = await import("../groups/query-host.js");
+  const { findScope } = await import("../groups/scope.js");
   const { group } = options;
-  const [host, nodes] = await Promise.all([
-    group === undefined ? queryHost(options, "all") : queryOneGroup(options, group),
-    queryNodes(options, { group, everyAddress: true }),
-  ]);
+  const scope = await findScope(options);
+  const ofGroup = group === undefined ? undefined : await queryOneGroup(options, group);
+  const host = scope.kind === "all" ? await queryHost(options, "all") : ofGroup;
   if (host === undefined) {
     const { checkCluster } = await import("../../admin/diagnosis/check-cluster.js");
-    return checkCluster(nodes);
+    return checkCluster(
+      scope.kind === "unknown" ? scope.failures : await queryNodes(options, { group, everyAddress: true }),
+    );
   }
   const { checkGroups } = await import("../../admin/diagnosis/check-groups.js");
   const { checkPlacement } = await import("../../admin/diagnosis/check-placement.js");

@@ -12,6 +12,7 @@ import { withClient } from "../client-session.js";
 import { CommandError, ExitStatus } from "../exit-status.js";
 import { type BalancedNode, balanceLeaders } from "../groups/balance-leaders.js";
 import { dryRunOption, refuseDryRun } from "../groups/host-operation.js";
+import { allGroupsOption, announce, scopeOf, within } from "../groups/scope.js";
 import { type TransferOptions, transferLeaders } from "../groups/transfer-leaders.js";
 import { formatTable, type Output, toJsonLine } from "../output.js";
 
@@ -20,7 +21,7 @@ export function leaderCommand(output: Output, end: (status: ExitStatus) => void)
   const transfer = command
     .command("transfer")
     .description(
-      "Transfer leadership to another voter, and wait until it leads. With many groups and no --group, this applies to every group in which the new leader votes. If there is a group 0, it applies to that group alone, unless --from is given.",
+      "Transfer leadership to another voter, and wait until it leads. With many groups and no --group, this applies to every group in which the new leader votes. If there is a group 0, it applies to that group alone, unless --all-groups or --from is given.",
     )
     .argument("[id]", "the new leader (default: the current leader chooses)", parseNodeId)
     .addOption(groupOption("the group to transfer, on nodes with several groups"))
@@ -29,16 +30,16 @@ export function leaderCommand(output: Output, end: (status: ExitStatus) => void)
         .argParser(parseNodeId)
         .conflicts("group"),
     )
+    .addOption(allGroupsOption())
     .addOption(dryRunOption())
     .action(async (id: bigint | undefined, options: TransferOptions) => {
-      if (await transferLeaders(id, options, output)) return;
-      refuseDryRun(options);
-      if (options.from !== undefined)
-        throw new CommandError(
-          ExitStatus.usage,
-          "--from is for nodes with many groups, and no such node responds",
-        );
-      const leaderId = await withClient(options, (client) => client.transfer(id));
+      const scope = await scopeOf(options, options.from === undefined ? "group0" : "all");
+      if (scope.kind !== "all") refuseDryRun(options);
+      if (scope.kind !== "all" && options.from !== undefined)
+        throw new CommandError(ExitStatus.usage, "--from is for nodes with many groups, and these have one");
+      announce(scope, options, output);
+      if (scope.kind === "all") return transferLeaders(id, options, output);
+      const leaderId = await withClient(within(scope, options), (client) => client.transfer(id));
       output.line(options.json ? toJsonLine({ leaderId }) : `node ${leaderId} leads`);
     });
   const balance = command
@@ -48,7 +49,7 @@ export function leaderCommand(output: Output, end: (status: ExitStatus) => void)
         "after a node joins or leaves.",
     )
     .action(async (options: ClientOptions) => {
-      const nodes = await balanceLeaders(options);
+      const nodes = await balanceLeaders(options, output);
       for (const line of options.json ? nodes.map(toJsonLine) : toTable(nodes)) output.line(line);
       if (nodes.some(({ problem }) => problem !== "")) end(ExitStatus.failed);
     });

@@ -1,15 +1,11 @@
 // `placement-center member`: lists and changes the members of the cluster.
 
 import { Command, Option } from "commander";
-import type { HostSurvey } from "../../admin/diagnosis/check-placement.js";
 import { DEFAULT_PARALLEL, DEFAULT_WAIT_MS, MAX_PARALLEL } from "../../admin/hosts/executor.js";
-import type { HostOperation } from "../../admin/hosts/operation.js";
 import { MAX_REPLICAS } from "../../embed/host/groups/place-group.js";
-import { ProcessState } from "../../gen/service_pb.js";
-import type { ClusterMember, ClusterMembers, PlacementClient } from "../../placement/client/client.js";
+import type { ClusterMember } from "../../placement/client/client.js";
 import {
   addClientOptions,
-  type ClientOptions,
   groupOption,
   parseCount,
   parseHostPort,
@@ -18,18 +14,13 @@ import {
   parseNodeId,
 } from "../arguments.js";
 import { withClient } from "../client-session.js";
-import { CommandError, ExitStatus } from "../exit-status.js";
-import {
-  deleteRemoved,
-  dryRunOption,
-  type OperationOptions,
-  operate,
-  refuseDryRun,
-} from "../groups/host-operation.js";
-import { queryHost, queryOneGroup } from "../groups/query-host.js";
+import { changeMembers, changeProcesses, printMembers, scopeOfNewcomer } from "../groups/change-members.js";
+import { dryRunOption, type OperationOptions } from "../groups/host-operation.js";
+import { queryOneGroup } from "../groups/query-host.js";
+import { allGroupsOption, announce, type ScopeOptions, scopeOf, within } from "../groups/scope.js";
 import { processList } from "../groups/show-host.js";
 import { replaceMember } from "../member-replace.js";
-import { formatTable, type Output, toJsonLine } from "../output.js";
+import type { Output } from "../output.js";
 import { progressOn } from "../progress.js";
 
 interface ForceOptions extends OperationOptions {
@@ -51,26 +42,17 @@ interface SetOptions extends ShrinkOptions {
 
 const MAX_WAIT_MS = 86_400_000;
 
-/** Runs a call that reads or changes the membership, and prints the result. */
-type Show = (
-  options: ClientOptions,
-  ask: (client: PlacementClient) => Promise<ClusterMembers>,
-) => Promise<ClusterMembers>;
-
 export function memberCommand(output: Output): Command {
-  const show: Show = async (options, ask) => {
-    const membership = await withClient(options, ask);
-    for (const line of options.json ? [toJson(membership)] : toTable(membership)) output.line(line);
-    return membership;
-  };
   const command = new Command("member").summary(
     "list, add, promote, drain, remove, replace and rebalance members",
   );
-  addCommandsForOne(command, show, output);
-  addRemove(command, show, output);
-  addUpdate(command, show, output);
-  addCommandsForAll(command, show, output);
-  addReplace(command, show, output);
+  addList(command, output);
+  addAdd(command, output);
+  addPromote(command, output);
+  addRemove(command, output);
+  addUpdate(command, output);
+  addCommandsForAll(command, output);
+  addReplace(command, output);
   addRebuild(command, output);
   for (const child of command.commands) {
     addClientOptions(
@@ -81,45 +63,60 @@ export function memberCommand(output: Output): Command {
   return command;
 }
 
-function addCommandsForOne(command: Command, show: Show, output: Output): void {
+function addList(command: Command, output: Output): void {
   command
     .command("list")
     .description("Show the members known to the first node that responds.")
-    .action(async (options: ClientOptions) => {
-      const host = await hostsOf(options);
-      if (host === undefined || hasGroup0(host)) await show(options, (client) => client.members());
-      else for (const line of processList(host, options.json === true)) output.line(line);
+    .addOption(allGroupsOption())
+    .action(async (options: ScopeOptions) => {
+      const scope = await scopeOf(options, "group0IfSeen");
+      announce(scope, options, output);
+      if (scope.kind !== "all")
+        printMembers(await withClient(within(scope, options), (client) => client.members()), options, output);
+      else for (const line of processList(scope.host, options.json === true)) output.line(line);
     });
+}
+
+function addAdd(command: Command, output: Output): void {
   command
     .command("add")
     .description(
-      "Add a node that receives the log but does not vote yet. Start it with --join first. With many groups and no --group, it only becomes known: `member rebalance` then gives it replicas.",
+      "Add a node that receives the log but does not vote yet. Start it with --join first. With many groups and no --group, it becomes known, and a learner of group 0 if there is one: `member rebalance` then gives it replicas.",
     )
     .argument("<id>", "an id that was never used in this cluster", parseNodeId)
     .argument("<host:port>", "the address at which other nodes reach it (its --advertise)", parseHostPort)
     .option("--force", "add it even if no node responds at that address")
+    .addOption(allGroupsOption())
     .addOption(dryRunOption())
     .action(async (id: bigint, address: string, options: ForceOptions) => {
       const { force = false } = options;
-      const host = await hostsOf(options);
-      if (host !== undefined && (!hasGroup0(host) || isDraining(host, id)))
-        return operate({ type: "add", id, address }, options, output);
-      refuseDryRun(options);
-      await show(options, (client) => client.addLearner(id, address, { force }));
-    });
-  addOperationOptions(command.command("promote"))
-    .description("Promote a learner that has caught up to voter, in all its groups unless --group names one.")
-    .argument("<id>", "the id of the learner", parseNodeId)
-    .option("--force", "promote it even if it lags")
-    .action(async (id: bigint, options: ForceOptions) => {
-      const { force = false } = options;
-      if (!force && (await hasNoGroup0(options))) return operate({ type: "promote", id }, options, output);
-      refuseDryRun(options);
-      await show(options, (client) => client.promote(id, { force }));
+      const scope = await scopeOf(options, "group0IfSeen");
+      await changeMembers(scopeOfNewcomer(scope, id), options, output, {
+        operation: { type: "add", id, address },
+        inGroup: (client) => client.addLearner(id, address, { force }),
+      });
     });
 }
 
-function addRemove(command: Command, show: Show, output: Output): void {
+function addPromote(command: Command, output: Output): void {
+  addOperationOptions(command.command("promote"))
+    .description(
+      "Promote a learner that has caught up to voter. With many groups, this applies to group 0 if there is one, and otherwise to all.",
+    )
+    .argument("<id>", "the id of the learner", parseNodeId)
+    .option("--force", "promote it even if it lags")
+    .addOption(allGroupsOption())
+    .action(async (id: bigint, options: ForceOptions) => {
+      const { force = false } = options;
+      await changeMembers(await scopeOf(options, "group0"), options, output, {
+        operation: { type: "promote", id },
+        needsOneGroup: force,
+        inGroup: (client) => client.promote(id, { force }),
+      });
+    });
+}
+
+function addRemove(command: Command, output: Output): void {
   addOperationOptions(command.command("remove"))
     .description(
       "Remove a node, running or lost. It can never rejoin a single group with the same id. With many groups and no --group, its replicas move to the other nodes first.",
@@ -127,17 +124,21 @@ function addRemove(command: Command, show: Show, output: Output): void {
     .addOption(waitOption())
     .addOption(shrinkOption())
     .argument("<id>", "the id of the node", parseNodeId)
-    .option("--force", "remove it even if the remaining reachable voters are not a majority")
+    .option(
+      "--force",
+      "remove it from one group (default 0), even if the remaining reachable voters are not a majority",
+    )
     .action(async (id: bigint, options: ShrinkOptions) => {
-      const { force = false, shrink, group = 0n } = options;
-      if (!force && (await operateOnHosts({ type: "remove", id, shrink }, options, output))) return;
-      refuseDryRun(options);
-      const { index } = await show(options, (client) => client.remove(id, { force }));
-      if (group !== 0n) output.note(await deleteRemoved(options, group, id, index));
+      const { force = false, shrink } = options;
+      await changeMembers(await scopeOf(options, force ? "group0" : "process"), options, output, {
+        operation: { type: "remove", id, shrink },
+        needsOneGroup: force,
+        inGroup: (client) => client.remove(id, { force }),
+      });
     });
 }
 
-function addUpdate(command: Command, show: Show, output: Output): void {
+function addUpdate(command: Command, output: Output): void {
   addOperationOptions(command.command("update"))
     .description(
       "Change the address of a member, in all its groups unless --group names one. Move the node first with its data, and start it there.",
@@ -147,20 +148,23 @@ function addUpdate(command: Command, show: Show, output: Output): void {
     .option("--force", "change it even if no node responds at that address")
     .action(async (id: bigint, address: string, options: ForceOptions) => {
       const { force = false } = options;
-      if (await operateOnHosts({ type: "update", id, address, force }, options, output)) return;
-      await show(options, (client) => client.updateAddress(id, address, { force }));
+      await changeMembers(await scopeOf(options, "process"), options, output, {
+        operation: { type: "update", id, address, force },
+        inGroup: (client) => client.updateAddress(id, address, { force }),
+      });
     });
 }
 
-function addCommandsForAll(command: Command, show: Show, output: Output): void {
+function addCommandsForAll(command: Command, output: Output): void {
   addOperationOptions(command.command("set"))
     .description(
       "Set the membership to exactly these members in one step, by joint consensus if more than one voter changes. " +
         "Start new nodes with --join first. Members that are not listed are removed permanently. " +
-        "With many groups and no --group, their replicas move to the listed nodes first.",
+        "Where it applies to all of many groups, their replicas move to the listed nodes first.",
     )
     .addOption(waitOption())
     .addOption(shrinkOption())
+    .addOption(allGroupsOption())
     .argument("<id=host:port...>", "the voters; an id without an address keeps the current one")
     .option(
       "--learners <id=host:port,...>",
@@ -172,35 +176,33 @@ function addCommandsForAll(command: Command, show: Show, output: Output): void {
     .action(async (words: readonly string[], options: SetOptions) => {
       const voters = words.flatMap((word) => parseMemberWords(word));
       const { force = false, learners = [], shrink } = options;
-      if (await hasNoGroup0(options)) {
-        if (force || learners.length > 0)
-          throw new CommandError(ExitStatus.usage, "--learners and --force apply to one group: add --group");
-        const listed = voters.map(([id, address]) => ({ id, address: address || undefined }));
-        return operate({ type: "set", members: listed, shrink }, options, output);
-      }
-      refuseDryRun(options);
+      const listed = voters.map(([id, address]) => ({ id, address: address || undefined }));
       const members = [...toMembers(voters, false), ...toMembers(learners, true)];
-      await show(options, (client) => client.changeMembership(members, { force }));
+      await changeMembers(await scopeOf(options, "group0"), options, output, {
+        operation: { type: "set", members: listed, shrink },
+        needsOneGroup: force || learners.length > 0,
+        inGroup: (client) => client.changeMembership(members, { force }),
+      });
     });
   addOperationOptions(command.command("init"))
     .description(
-      "Form a cluster of empty nodes that were all started with --join. This is an alternative to starting them with --members. With many groups and no --group, the nodes become known to each other, and the groups that wait for members on all of them start.",
+      "Form a cluster of empty nodes that were all started with --join. This is an alternative to starting them with --members. Where it applies to all of many groups, the nodes become known to each other, and the groups that wait for members on all of them start.",
     )
+    .addOption(allGroupsOption())
     .argument("<id=host:port...>", "the voters: each node's --id and --advertise")
     .action(async (words: readonly string[], options: OperationOptions) => {
       const voters = words.map((word) => parseMember(word));
-      const [first] = voters;
-      if (first === undefined) throw new CommandError(ExitStatus.usage, "name at least one node");
-      const [, endpoint] = first;
       const members = toMembers(voters, false);
-      const listed = { ...options, endpoints: members.map(({ address }) => address) };
-      if (await hasNoGroup0(listed)) return operate({ type: "init", members }, listed, output);
-      refuseDryRun(options);
-      await show({ ...options, endpoints: [endpoint] }, (client) => client.initialize(endpoint, members));
+      const endpoints = members.map(({ address }) => address);
+      const listed = { ...options, endpoints };
+      await changeMembers(await scopeOf(listed, "group0"), listed, output, {
+        operation: { type: "init", members },
+        inGroup: (client) => client.initialize(endpoints[0] ?? "", members),
+      });
     });
 }
 
-function addReplace(command: Command, show: Show, output: Output): void {
+function addReplace(command: Command, output: Output): void {
   addOperationOptions(command.command("replace"))
     .description(
       "Replace a member by a new node: adds the new one as a learner, promotes it, then removes the old one, in all its groups unless --group names one. If this is interrupted, repeat it. Start the new node with --join first.",
@@ -214,23 +216,19 @@ function addReplace(command: Command, show: Show, output: Output): void {
     .addOption(waitOption())
     .action(async (oldId: bigint, options: ReplaceOptions) => {
       const progress = progressOn();
-      const [newId, address] = options.with;
-      if (await operateOnHosts({ type: "replace", id: oldId, newId, address }, options, output)) return;
       const { endpoints, waitMs, group } = options;
+      const [newId, address] = options.with;
+      const replacement = { oldId, newId, address, waitMs, isOneOfManyGroups: group !== undefined };
       const done = (step: string): void => {
         progress.clear();
         output.note(step);
       };
       const waiting = (what: string): void => progress.show(`waiting: ${what}`);
-      const { index } = await show(options, (client) =>
-        replaceMember(
-          client,
-          endpoints,
-          { oldId, newId, address, waitMs, isOneOfManyGroups: group !== undefined },
-          { done, waiting },
-        ),
-      ).finally(() => progress.clear());
-      if (group !== undefined && group !== 0n) output.note(await deleteRemoved(options, group, oldId, index));
+      await changeMembers(await scopeOf(options, "process"), options, output, {
+        operation: { type: "replace", id: oldId, newId, address },
+        inGroup: (client) =>
+          replaceMember(client, endpoints, replacement, { done, waiting }).finally(() => progress.clear()),
+      });
     });
 }
 
@@ -244,7 +242,7 @@ function addRebuild(command: Command, output: Output): void {
     .action(async (id: bigint, options: OperationOptions) => {
       const { group } = options;
       if (group !== undefined) await queryOneGroup(options, group);
-      await operate({ type: "rebuild", id, group }, options, output);
+      await changeProcesses({ type: "rebuild", id, group }, options, output);
     });
 }
 
@@ -254,7 +252,9 @@ function addPlacement(command: Command, output: Output): void {
       "Move all replicas off a node with many groups, and delete its data. It stays known, and receives no replicas until `member add` names it again.",
     )
     .argument("<id>", "the node to empty", parseNodeId)
-    .action((id: bigint, options: OperationOptions) => operate({ type: "drain", id }, options, output));
+    .action((id: bigint, options: OperationOptions) =>
+      changeProcesses({ type: "drain", id }, options, output),
+    );
   const rebalance = addOperationOptions(command.command("rebalance"))
     .description(
       "Even out the replicas of many groups over the nodes, separate voters that share a zone, and delete the data of removed replicas.",
@@ -263,42 +263,9 @@ function addPlacement(command: Command, output: Output): void {
       parseCount(text, 1, MAX_REPLICAS),
     )
     .action((options: OperationOptions & { readonly replicas?: number }) =>
-      operate({ type: "rebalance", replicas: options.replicas }, options, output),
+      changeProcesses({ type: "rebalance", replicas: options.replicas }, options, output),
     );
   for (const child of [drain, rebalance]) addClientOptions(child.addOption(waitOption()));
-}
-
-/** Returns the processes, and group 0 if they have it. Returns undefined if they have a single group, or --group selects one. */
-async function hostsOf(options: ClientOptions): Promise<HostSurvey | undefined> {
-  if (options.group !== undefined || (await queryHost(options, "unhealthy")) === undefined) return undefined;
-  return queryHost(options, { id: 0n });
-}
-
-/** The commands that add and list members apply to group 0 where there is one. */
-function hasGroup0({ groups }: HostSurvey): boolean {
-  return groups.length > 0;
-}
-
-/** Whether the nodes have many groups but no group 0, and --group selects none. */
-async function hasNoGroup0(options: ClientOptions): Promise<boolean> {
-  const host = await hostsOf(options);
-  return host !== undefined && !hasGroup0(host);
-}
-
-function isDraining({ directory }: HostSurvey, id: bigint): boolean {
-  return directory?.entries.find((entry) => entry.id === id)?.state === ProcessState.DRAINING;
-}
-
-/** Returns false, without changing anything, if the nodes have a single group or --group selects one. */
-async function operateOnHosts(
-  operation: HostOperation<bigint>,
-  options: OperationOptions,
-  output: Output,
-): Promise<boolean> {
-  const isHost = (await hostsOf(options)) !== undefined;
-  if (isHost) await operate(operation, options, output);
-  else refuseDryRun(options);
-  return isHost;
 }
 
 function addOperationOptions(command: Command): Command {
@@ -328,19 +295,4 @@ function parseMemberWords(text: string): (readonly [bigint, string])[] {
 
 function toMembers(list: readonly (readonly [bigint, string])[], learner: boolean): ClusterMember[] {
   return list.map(([id, address]) => ({ id, address, learner }));
-}
-
-function toTable(membership: ClusterMembers): string[] {
-  const rows = membership.members.map((member) => [
-    String(member.id),
-    member.address,
-    member.learner ? "learner" : "voter",
-  ]);
-  const table = formatTable(["id", "address", "role"], rows, new Set(["id"]));
-  return membership.joint ? [...table, "", "A membership change is in progress."] : table;
-}
-
-function toJson(membership: ClusterMembers): string {
-  const members = membership.members.map(({ id, address, learner }) => ({ id, address, learner }));
-  return toJsonLine({ members, index: membership.index, joint: membership.joint });
 }

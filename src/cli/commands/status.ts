@@ -13,6 +13,7 @@ import { queryNodes } from "../doctor/query-nodes.js";
 import { CommandError, ExitStatus } from "../exit-status.js";
 import { queryGroup } from "../groups/query-group.js";
 import { queryHost } from "../groups/query-host.js";
+import { announce, findScope } from "../groups/scope.js";
 import { hostJson, hostTable } from "../groups/show-host.js";
 import type { Output } from "../output.js";
 import { listenForStop } from "../processes/stop-signals.js";
@@ -44,21 +45,22 @@ export function statusCommand(output: Output): Command {
       ),
   ).action(async (options: StatusOptions) => {
     const { group, watch: isWatch, json } = options;
-    const members = group === undefined ? undefined : await queryGroup(options, group);
-    const [host, results] = await Promise.all([
-      group === undefined ? queryHost(options, "unhealthy") : undefined,
-      members ?? queryNodes(options, { group }),
-    ]);
-    if (host !== undefined) {
+    const scope = await findScope(options);
+    if (scope.kind === "all") {
       if (isWatch === true) {
         throw new CommandError(
           ExitStatus.usage,
           "these nodes have many groups: select one to watch with --group ID",
         );
       }
+      const host = await queryHost(options, "unhealthy");
+      announce(scope, options, output);
       for (const line of json ? hostJson(host) : hostTable(host)) output.line(line);
       return;
     }
+    const members = group === undefined ? undefined : await queryGroup(options, group);
+    const results =
+      scope.kind === "unknown" ? scope.failures : (members ?? (await queryNodes(options, { group })));
     const responses = results.map(
       (asked): NodeResponse => ("why" in asked ? { endpoint: asked.endpoint, problem: asked.why } : asked),
     );
@@ -67,6 +69,7 @@ export function statusCommand(output: Output): Command {
       if (json === true) for (const response of responses) output.line(nodeJson(response));
       throw noResponse(failures, options);
     }
+    if (scope.kind === "group") announce(scope, options, output);
     if (isWatch === true) return watch(responses, options, output);
     for (const line of json ? responses.map(nodeJson) : nodeTable(responses)) output.line(line);
   });

@@ -6,9 +6,9 @@ import { RaftHostService } from "../../gen/service_pb.js";
 import type { ClientOptions } from "../arguments.js";
 import { withDialer } from "../client-session.js";
 import { noResponse } from "../doctor/no-response.js";
-import { queryNodes } from "../doctor/query-nodes.js";
 import { CommandError, ExitStatus } from "../exit-status.js";
-import { queryHost } from "./query-host.js";
+import type { Output } from "../output.js";
+import { announce, findScope } from "./scope.js";
 
 export interface BalancedNode {
   readonly endpoint: string;
@@ -22,18 +22,18 @@ export interface BalancedNode {
 }
 
 /** @throws CommandError if the nodes have a single group, or none responds */
-export async function balanceLeaders(options: ClientOptions): Promise<readonly BalancedNode[]> {
-  const host = await queryHost(options, "unhealthy");
-  if (host === undefined) {
-    const nodes = await queryNodes(options);
-    const failures = nodes.flatMap((asked) => ("why" in asked ? asked : []));
-    if (failures.length === nodes.length) throw noResponse(failures, options);
+export async function balanceLeaders(
+  options: ClientOptions,
+  output: Output,
+): Promise<readonly BalancedNode[]> {
+  const scope = await findScope(options);
+  if (scope.kind === "unknown") throw noResponse(scope.failures, options);
+  if (scope.kind !== "all") {
     const advice = "`placement-center leader transfer` chooses the leader of a single group";
-    throw new CommandError(
-      ExitStatus.failed,
-      `${options.endpoints.join(", ")}: no node with many groups responds; ${advice}`,
-    );
+    throw new CommandError(ExitStatus.failed, `these nodes have a single group; ${advice}`);
   }
+  announce(scope, options, output);
+  const { host } = scope;
   return withDialer(options, (dialer) =>
     Promise.all(
       host.processes.map(async ({ id, address: endpoint, metrics, problem }) => {

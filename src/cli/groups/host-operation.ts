@@ -23,8 +23,9 @@ import { formatTable, type Output, toJsonLine } from "../output.js";
 import { listenForStop } from "../processes/stop-signals.js";
 import { progressOn } from "../progress.js";
 import { queryHost } from "./query-host.js";
+import type { ScopeOptions } from "./scope.js";
 
-export interface OperationOptions extends ClientOptions {
+export interface OperationOptions extends ScopeOptions {
   readonly dryRun?: boolean;
   readonly parallel?: number;
   readonly waitMs?: number;
@@ -43,7 +44,7 @@ export function refuseDryRun({ dryRun }: OperationOptions): void {
   if (dryRun !== true) return;
   throw new CommandError(
     ExitStatus.usage,
-    "--dry-run is for all groups of nodes that have many, and no such node responds; nothing was changed",
+    "--dry-run is for commands that apply to all of many groups, and this one applies to a single group; nothing was changed",
   );
 }
 
@@ -51,11 +52,15 @@ export function dryRunOption(): Option {
   return new Option("--dry-run", "with many groups: print the plan, and change nothing");
 }
 
-/** @throws CommandError unless every group was changed */
+/**
+ * @param moreFields returns further fields for the last line of JSON, once the operation has succeeded
+ * @throws CommandError unless every group was changed
+ */
 export async function operate(
   operation: HostOperation<bigint>,
   options: OperationOptions,
   output: Output,
+  moreFields?: () => Promise<object>,
 ): Promise<void> {
   const { json = false, dryRun = false } = options;
   const result = await run(operation, options, output);
@@ -66,7 +71,8 @@ export async function operate(
     `${countOf(changed, "group")} changed`,
     ...(isDone && !dryRun ? nextStep(operation, result) : []),
   ];
-  output.line(json ? toJsonLine({ changed, remaining }) : summary.join("; "));
+  const more = json && isDone ? await moreFields?.() : undefined;
+  output.line(json ? toJsonLine({ ...more, changed, remaining }) : summary.join("; "));
   if (isDone) return;
   throw new CommandError(
     ExitStatus.failed,

@@ -10,7 +10,7 @@ import { queryOneGroup } from "./query-host.js";
 import { stateName } from "./show-host.js";
 
 /**
- * Returns one result per member, or undefined if the nodes have only group 0.
+ * Returns one result per member, or undefined if no multi-group process responds.
  * @throws CommandError if no node has the group
  */
 export async function queryGroup(options: ClientOptions, id: GroupId): Promise<NodeResponse[] | undefined> {

@@ -2,41 +2,66 @@
 
 import type { HostSurvey } from "../../admin/diagnosis/check-placement.js";
 import { HostOperationError } from "../../admin/hosts/operation.js";
-import { type GroupSelection, surveyHosts } from "../../admin/hosts/survey.js";
+import { type GroupSelection, type NoHost, surveyHosts } from "../../admin/hosts/survey.js";
 import type { GroupId } from "../../core/types.js";
 import type { ClientOptions } from "../arguments.js";
 import { withDialer } from "../client-session.js";
+import { noResponse } from "../doctor/no-response.js";
 import { CommandError, ExitStatus } from "../exit-status.js";
 
 /** The queried process waits less than two seconds for its peers. */
 const QUERY_DEADLINE_MS = 3_000;
+/** The deadline after a timeout, as on overloaded or distant machines. */
+const SECOND_DEADLINE_MS = 10_000;
 
 /**
- * Returns the processes and their groups. Returns undefined if the endpoints have only group 0, or do not respond.
+ * Surveys the processes. If all endpoints time out, it tries once more on new connections.
  * @throws CommandError if a process becomes unreachable during the query
  */
-export async function queryHost(
+export async function survey(
   options: ClientOptions,
   selection: GroupSelection,
-): Promise<HostSurvey | undefined> {
-  const timeoutMs = Math.min(options.deadlineMs, QUERY_DEADLINE_MS);
-  try {
-    return await withDialer(options, (dialer) =>
-      surveyHosts(dialer, options.endpoints, selection, timeoutMs),
+): Promise<HostSurvey | NoHost> {
+  const attempt = (timeoutMs: number): Promise<HostSurvey | NoHost> =>
+    withDialer(options, (dialer) => surveyHosts(dialer, options.endpoints, selection, timeoutMs)).catch(
+      (error: unknown) => {
+        if (!(error instanceof HostOperationError)) throw error;
+        throw new CommandError(ExitStatus.unavailable, error.message, error.reason);
+      },
     );
-  } catch (error) {
-    if (!(error instanceof HostOperationError)) throw error;
-    throw new CommandError(ExitStatus.unavailable, error.message, error.reason);
-  }
+  const first = await attempt(Math.min(options.deadlineMs, QUERY_DEADLINE_MS));
+  const leftMs = Math.min(options.deadlineMs - QUERY_DEADLINE_MS, SECOND_DEADLINE_MS);
+  const isLate =
+    "failures" in first &&
+    !isSingleGroupNode(first) &&
+    first.failures.some(({ reason }) => reason === "deadlineExceeded");
+  return isLate && leftMs > 0 ? attempt(leftMs) : first;
+}
+
+/** Whether an endpoint has responded that it is no multi-group process. */
+export function isSingleGroupNode({ failures }: NoHost): boolean {
+  return failures.some(({ reason }) => reason === "unimplemented");
 }
 
 /**
- * Runs `queryHost` for one group, which must exist.
+ * Returns the processes and their groups.
+ * @throws CommandError if no multi-group process responds
+ */
+export async function queryHost(options: ClientOptions, selection: GroupSelection): Promise<HostSurvey> {
+  const host = await survey(options, selection);
+  if ("failures" in host) throw noResponse(host.failures, options);
+  return host;
+}
+
+/**
+ * Returns the processes and the replicas of one group. Returns undefined if no multi-group process responds, so that the caller
+ * can ask the group itself.
  * @throws CommandError if no node has the group
  */
 export async function queryOneGroup(options: ClientOptions, id: GroupId): Promise<HostSurvey | undefined> {
-  const host = await queryHost(options, { id });
-  if (host === undefined || host.groups.length > 0) return host;
+  const host = await survey(options, { id });
+  if ("failures" in host) return undefined;
+  if (host.groups.length > 0) return host;
   const nodes = host.processes.flatMap(({ metrics, id: nodeId }) => (metrics === undefined ? [] : nodeId));
   const silent = host.processes.flatMap(({ metrics, address }) => (metrics === undefined ? address : []));
   const unknown = silent.length === 0 ? "" : `; no response from ${silent.join(", ")}`;

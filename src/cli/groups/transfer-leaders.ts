@@ -33,21 +33,15 @@ const MAX_CONSECUTIVE_FAILURES = 16;
 
 /**
  * Makes `to` the leader of every group in which it votes. Without `to`, each leader chooses its successor.
- * @returns false, without changing anything, if the command applies to one group: the only one, that of --group, or group 0
  * @throws CommandError unless every such group was transferred
  */
 export async function transferLeaders(
   to: NodeId | undefined,
   options: TransferOptions,
   output: Output,
-): Promise<boolean> {
+): Promise<void> {
   const { from, dryRun = false, json = false } = options;
-  const host = options.group === undefined ? await queryHost(options, "all") : undefined;
-  if (host === undefined) return false;
-  if (from === undefined && host.groups.some(({ id }) => id === 0n)) {
-    if (!json) output.note("this applies to group 0 alone: select other groups with --group or --from");
-    return false;
-  }
+  const host = await queryHost(options, "all");
   const state = clusterStateOf(host);
   for (const id of [from, to]) if (id !== undefined) requireUp(state, id);
   if (to !== undefined && !host.groups.some(({ voters }) => voters.includes(to)))
@@ -70,7 +64,7 @@ export async function transferLeaders(
       ? toJsonLine({ leaderId: to ?? leaders.get(0n), changed, remaining })
       : `${countOf(changed, "group")} transferred to ${target}${undone}`,
   );
-  if (problems.length === 0) return true;
+  if (problems.length === 0) return;
   throw new CommandError(
     ExitStatus.failed,
     `${countOf(remaining, "group")} not transferred: \`placement-center doctor\` shows the cause`,

@@ -42,6 +42,7 @@ test("leader balance prints a row per node, followed by any error", async () => 
     status: ExitStatus.failed,
     notes: "",
     lines: [
+      "scope: all groups",
       "endpoint  id  transferred  not ready",
       "h:1        7           21          3",
       "h:2        8            0          0  it did not respond",
@@ -77,7 +78,7 @@ test("doctor omits healthy findings from its timeout message", async () => {
   expect(severities).not.toContain("ok");
 });
 
-test("doctor examines all groups, or a named group on each of its members", async () => {
+test("doctor examines all groups, or only the named one", async () => {
   const processes = [{ id: 1n, address: "h:1", metrics: { id: 1n }, groups: { running: 2 } }];
   const host = createRouterTransport(({ service }) =>
     service(RaftHostService, {
@@ -90,8 +91,7 @@ test("doctor examines all groups, or a named group on each of its members", asyn
   expect(asked.findLast(({ method }) => method === "Groups")?.request).toEqual({ allProcesses: true });
   const from = asked.length;
   await run("doctor --group 7");
-  const polls = asked.slice(from).filter(({ method }) => method === "Metrics");
-  expect(new Set(polls.map(({ group }) => group))).toEqual(new Set(["7"]));
+  expect(asked.slice(from).at(-1)?.request).toEqual({ fromId: "7", limit: 1, allProcesses: true });
 });
 
 test("doctor on a folder shows progress and rejects --group, even 0", async () => {

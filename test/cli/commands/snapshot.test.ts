@@ -93,9 +93,9 @@ test("each step from save to restore reports the backup's contents and its progr
 });
 
 test.each([
-  ["plans all groups if a second query finds some", true, /^save 2 groups/],
-  ["warns if it saves only group 0", false, /only group 0 was saved/],
-])("after its query for groups has timed out, save %s", async (_, recovers, expected) => {
+  ["plans all groups if a second query finds some", true, ExitStatus.ok, /save 2 groups/],
+  ["saves nothing if the second times out too", false, ExitStatus.unavailable, /^error: h:1: timed out/],
+])("after its query for groups has timed out, save %s", async (_, recovers, exitStatus, expected) => {
   const data = await twoKeys();
   const { folder, file } = await newBackup({}, data);
   const backup = await BackupFile.open(file);
@@ -111,7 +111,10 @@ test.each([
     createRouterTransport(({ service }) => {
       service(RaftHostService, {
         processes: () =>
-          respond({ id: 1n, processes: [{ id: 1n, address: "h:1", metrics: { clusterId: "c" } }] }),
+          respond({
+            id: 1n,
+            processes: [{ id: 1n, address: "h:1", metrics: { clusterId: "c" }, groups: { running: 2 } }],
+          }),
         groups: () => respond({ groups }),
       });
       service(RaftAdminService, {
@@ -124,7 +127,7 @@ test.each([
   );
   const save = ["save", join(folder, "saved"), "--from", "h:1", ...(recovers ? ["--dry-run"] : [])];
   const { status, lines, notes } = await runInProcess("snapshot", ...save);
-  expect([status, `${lines.join()}${notes}`]).toEqual([ExitStatus.ok, expect.stringMatching(expected)]);
+  expect([status, `${lines.join()}${notes}`]).toEqual([exitStatus, expect.stringMatching(expected)]);
 });
 
 test("status prints all eight checksum digits and marks an unknown cluster", async () => {

@@ -70,7 +70,7 @@ function nodeWithGroups() {
 
 test("requests the unhealthy groups of multi-group nodes, and prints text or JSON", async () => {
   const asked = nodeWithGroups();
-  expect((await status("-e h:1")).lines[0]).toMatch(/^endpoint /);
+  expect((await status("-e h:1")).lines.join("\n")).toMatch(/^scope: all groups\nendpoint /);
   const { lines } = await status("-e h:1 --json");
   expect(JSON.parse(lines[0] ?? "")).toMatchObject({ endpoint: "h:1", id: "1" });
   expect(asked.findLast(({ method }) => method === "Groups")?.request).toMatchObject({ unhealthy: true });

@@ -74,11 +74,9 @@ test("reads all pages and requests no group twice", async () => {
 });
 
 test("a process that did not list its groups is not shown as having none", async () => {
-  // The probe must find a group, or this would count as a single-group node.
   hosts({
     "h:1": {
-      groups: ({ limit }) =>
-        limit === 1 ? { groups: [{ id: 1n }] } : { groups: [], silentProcesses: [2n], nextId: 0n },
+      groups: () => ({ groups: [], silentProcesses: [2n], nextId: 0n }),
     },
   });
   const { said } = await jsonOf("status", "-e", "h:1");
@@ -193,15 +191,7 @@ describe("queryHost", () => {
     ]);
     // Only processes that can add information are queried.
     expect(questionsOf(asked)).toEqual([
-      ...[
-        "h:7 Processes",
-        "h:7 Groups",
-        "h:7 Groups",
-        "h:5 Processes",
-        "h:5 Groups",
-        "h:3 Processes",
-        "h:3 Groups",
-      ],
+      ...["h:7 Processes", "h:7 Groups", "h:5 Processes", "h:5 Groups", "h:3 Processes", "h:3 Groups"],
     ]);
   });
 
@@ -289,17 +279,6 @@ describe("queryHost", () => {
     expect((await queryHost(optionsFor("h:1"), { id: 2n }))?.groups).toMatchObject([{ id: 2n }]);
     expect(asked.map(({ request }) => request)).toEqual([{}, { fromId: "2", limit: 1, allProcesses: true }]);
   });
-
-  test.each(["running", "opening", "failed", "removed"])(
-    "returns undefined if the only group is group 0 (%s)",
-    async (state) => {
-      const processes = [{ ...processOf(1n), groups: { [state]: 1 } }];
-      const groups: Host["groups"] = ({ fromId }) => ({ groups: fromId === 0n ? [{ id: 0n }] : [] });
-      const asked = hosts({ "h:1": { processes: () => ({ id: 1n, processes }), groups } });
-      expect(await queryHost(optionsFor("h:1"), "all")).toBeUndefined();
-      expect(asked.at(-1)?.request).toEqual({ fromId: "1", limit: 1, allProcesses: true });
-    },
-  );
 
   test("treats a process with no groups yet as a multi-group host", async () => {
     const processes = [{ ...processOf(1n), groups: {} }];
@@ -449,10 +428,6 @@ test("leader balance calls every process and reports those that failed", async (
   });
   const waits = asked.flatMap(({ method, timeoutMs }) => (method === "BalanceLeaders" ? [timeoutMs] : []));
   expect(waits).toEqual([600_000, 600_000, 600_000]);
-  const lastList = asked.findLast(({ method }) => method === "Groups");
-  expect(lastList?.request, "only unhealthy groups are listed, since there may be thousands").toMatchObject({
-    unhealthy: true,
-  });
 
   vi.restoreAllMocks();
   const refusing: Host = {

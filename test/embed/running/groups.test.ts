@@ -136,6 +136,7 @@ describe("operating many groups", () => {
     const run = (...args: readonly string[]) =>
       runInProcess(...args, "--endpoints", hosts.map(({ at }) => at.address).join(","));
     expect((await run("leader", "transfer", `${other}`, "--group", "1")).lines).toEqual([
+      "scope: group 1",
       `node ${other} leads`,
     ]);
     const members = async (group: string) => {
@@ -146,7 +147,7 @@ describe("operating many groups", () => {
     expect(await members("2")).toEqual(["1"]);
     expect((await run("member", "list", "--group", "3")).notes).toContain("group 3 is not open here");
     expect((await run("member", "promote", "2", "--force")).notes).toContain(
-      "there is no group 0 on this node: select a group",
+      "apply to one group: add --group",
     );
     const { status, lines } = await run("leader", "balance", "--json");
     expect([status, lines.map((line) => JSON.parse(line).id)]).toEqual([0, ["1", "2"]]);

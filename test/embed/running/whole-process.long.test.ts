@@ -49,7 +49,9 @@ test("replaces a lost process in all its groups, resuming a partial replacement"
   expect((await run("doctor")).says).toContain("placement-center member replace 3 --with");
   await expect
     .poll(async () => (await run(...replace, "--dry-run")).says)
-    .toMatch(/^groups 1, 2, 3: replace voter 3 with node 4\n[\s\S]* 3 +3 +0\n +4 +0 +3\n0 groups changed\n$/);
+    .toMatch(
+      /^scope: all groups\ngroups 1, 2, 3: replace voter 3 with node 4\n[\s\S]* 3 +3 +0\n +4 +0 +3\n0 groups changed\n$/,
+    );
   expect(fresh.host.groups()).toEqual([]);
 
   await repeat("member", "add", "4", spare, "--group", "1");
@@ -181,7 +183,7 @@ test("member set moves the replicas of all unlisted processes to the listed ones
     .poll(() => first.host.groups().map(({ voters }) => voters.join()))
     .toEqual(GROUPS.map(() => "1,4"));
   expect(third.host.groups()).toEqual([]);
-  expect(await run(...set)).toMatchObject({ status: 0, says: expect.stringMatching(/^0 groups changed/) });
+  expect(await run(...set)).toMatchObject({ status: 0, says: expect.stringMatching(/^0 groups changed/m) });
 });
 
 test("member init introduces empty processes, and starts the groups that wait on all of them", async () => {
@@ -190,7 +192,7 @@ test("member init introduces empty processes, and starts the groups that wait on
   await Promise.all(hosts.map((each) => each.host.createGroup({ id: 1 })));
   await host.createGroup({ id: 2 });
   const init = ["member", "init", ...hosts.map(({ at }) => `${at.id}=${at.address}`)];
-  expect((await runInProcess(...init)).lines[0]).toBe("group 1: start with the voters 1, 2, 3");
+  expect((await runInProcess(...init)).lines[1]).toBe("group 1: start with the voters 1, 2, 3");
   await expect.poll(() => host.groups().map(({ voters }) => voters.join())).toEqual(["1,2,3", ""]);
   await host.group(1)?.write("started");
   expect((await host.createGroup({ id: 3, replicas: 3 })).members).toHaveLength(3);
@@ -226,7 +228,9 @@ test("leader transfer moves only group 0 where it exists, unless --from is given
     await away();
     return [(await run("leader", "transfer", "3")).says, led()];
   };
-  await expect.poll(awayAndBack).toEqual([expect.stringMatching(/^node 3 leads\n.*group 0 alone/), [0]]);
+  await expect
+    .poll(awayAndBack)
+    .toEqual([expect.stringMatching(/^scope: group 0 alone.*\nnode 3 leads/), [0]]);
   await expect.poll(() => away().then(led)).toEqual([]);
 });
 

@@ -1,0 +1,111 @@
+// Runs a `member` command in its scope, and prints the result.
+
+import type { HostOperation } from "../../admin/hosts/operation.js";
+import type { NodeId } from "../../core/types.js";
+import { GroupState, ProcessState } from "../../gen/service_pb.js";
+import type { ClusterMembers, PlacementClient } from "../../placement/client/client.js";
+import type { ClientOptions } from "../arguments.js";
+import { withClient } from "../client-session.js";
+import { CommandError, ExitStatus } from "../exit-status.js";
+import { memberAdmin } from "../member-replace.js";
+import { formatTable, type Output, toJsonLine } from "../output.js";
+import { deleteRemoved, type OperationOptions, operate, refuseDryRun } from "./host-operation.js";
+import { announce, type Scope, scopeOf, within } from "./scope.js";
+
+export interface MemberChange {
+  /** The change to all groups. */
+  readonly operation: HostOperation<bigint>;
+  /** Makes the change in one group. */
+  inGroup(client: PlacementClient): Promise<ClusterMembers>;
+  /** True if a flag was given that has no meaning for all groups. */
+  readonly needsOneGroup?: boolean;
+}
+
+/** @throws CommandError unless the change is complete */
+export async function changeMembers(
+  scope: Scope,
+  options: OperationOptions,
+  output: Output,
+  { operation, inGroup, needsOneGroup }: MemberChange,
+): Promise<void> {
+  if (scope.kind !== "all") refuseDryRun(options);
+  else if (needsOneGroup === true)
+    throw new CommandError(ExitStatus.usage, "--force and --learners apply to one group: add --group");
+  announce(scope, options, output);
+  if (scope.kind === "all")
+    return operate(operation, options, output, () => membersOfGroup0(scope, operation, options));
+  const membership = await withClient(within(scope, options), inGroup);
+  printMembers(membership, options, output);
+  if (
+    scope.kind === "group" &&
+    scope.id !== 0n &&
+    (operation.type === "remove" || operation.type === "replace")
+  )
+    output.note(await deleteRemoved(options, scope.id, operation.id, membership.index));
+}
+
+/** Runs an operation that only multi-group processes have. @throws CommandError unless it is complete */
+export async function changeProcesses(
+  operation: HostOperation<bigint>,
+  options: OperationOptions,
+  output: Output,
+): Promise<void> {
+  const scope = await scopeOf({ ...options, allGroups: true });
+  if (scope.kind === "only") {
+    const advice = "`member replace` and `member remove` change a single group";
+    throw new CommandError(
+      ExitStatus.unavailable,
+      `this command is for nodes with many groups: ${advice}`,
+      "unreachable",
+    );
+  }
+  announce(scope, options, output);
+  await operate(operation, options, output);
+}
+
+/** Returns the scope of `member add`. A process that returns to the cluster cannot return to group 0, so it only becomes active. */
+export function scopeOfNewcomer(scope: Scope, id: NodeId): Scope {
+  if (scope.kind !== "group" || scope.host === undefined) return scope;
+  const { host } = scope;
+  const { state = ProcessState.ACTIVE } = host.directory?.entries.find((entry) => entry.id === id) ?? {};
+  const hasLeft = host.groups.some(
+    (report) => report.processId === id && report.state === GroupState.REMOVED,
+  );
+  return state !== ProcessState.ACTIVE || hasLeft ? { kind: "all", host } : scope;
+}
+
+/** Returns the fields that the command prints for a single group, if there is a group 0. */
+async function membersOfGroup0(
+  scope: Extract<Scope, { kind: "all" }>,
+  operation: HostOperation<bigint>,
+  options: ClientOptions,
+): Promise<object> {
+  const hasGroup0 = scope.host.groups.some(({ state }) => state === GroupState.RUNNING);
+  if (!hasGroup0 || !["remove", "replace", "update"].includes(operation.type)) return {};
+  const known = scope.host.processes.flatMap(({ address, metrics }) =>
+    metrics === undefined ? [] : address,
+  );
+  const endpoints = [...options.endpoints, ...known, ...("address" in operation ? [operation.address] : [])];
+  return withClient(options, async (client) =>
+    toJson((await memberAdmin(client, [...new Set(endpoints)]).leader()).membership),
+  );
+}
+
+export function printMembers(membership: ClusterMembers, { json }: ClientOptions, output: Output): void {
+  for (const line of json === true ? [toJsonLine(toJson(membership))] : toTable(membership))
+    output.line(line);
+}
+
+function toTable({ members, joint }: ClusterMembers): string[] {
+  const rows = members.map(({ id, address, learner }) => [
+    String(id),
+    address,
+    learner ? "learner" : "voter",
+  ]);
+  const table = formatTable(["id", "address", "role"], rows, new Set(["id"]));
+  return joint ? [...table, "", "A membership change is in progress."] : table;
+}
+
+function toJson({ members, index, joint }: ClusterMembers): object {
+  return { members: members.map(({ id, address, learner }) => ({ id, address, learner })), index, joint };
+}

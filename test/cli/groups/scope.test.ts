@@ -1,0 +1,103 @@
+// Which groups a command applies to, on nodes that respond, respond late, or do not respond.
+
+import { Code, ConnectError, createRouterTransport, type Transport } from "@connectrpc/connect";
+import { afterEach, beforeEach, expect, test, vi } from "vitest";
+import {
+  GroupState,
+  RaftAdminService,
+  RaftHostService,
+  RaftMetricsService,
+} from "../../../src/gen/service_pb.js";
+import { NO_LEADER, ServiceError, toConnectError } from "../../../src/services/connect-errors.js";
+import { inTime } from "../../support/simulated-time.js";
+import { callInMemory } from "../called-nodes.js";
+import { runInProcess } from "../recorded-output.js";
+import { simulateTime } from "../surroundings.js";
+
+beforeEach(simulateTime);
+afterEach(() => {
+  vi.restoreAllMocks();
+});
+
+interface Cluster {
+  readonly groups: readonly bigint[];
+  readonly silent?: readonly bigint[];
+  /** The code with which the first queries for the processes fail, and how many do. */
+  readonly failure?: readonly [Code, number];
+}
+
+const DENIED = toConnectError(new ServiceError("permissionDenied", "access denied"), "read", NO_LEADER);
+const MEMBERS = { membership: { members: [{ id: 1n, address: "h:1" }] } };
+
+/** Serves three processes. Those that respond have all groups, and the calls to a group succeed. */
+function nodeOf({ groups, silent = [], failure: [code, times] = [Code.Unknown, 0] }: Cluster): Transport {
+  const ids = [1n, 2n, 3n];
+  const up = ids.filter((id) => !silent.includes(id));
+  const processes = ids.map((id) => ({
+    id,
+    address: `h:${id}`,
+    ...(up.includes(id) && { metrics: { id }, groups: { running: groups.length } }),
+  }));
+  const reports = groups.flatMap((id) =>
+    up.map((processId) => ({ id, processId, state: GroupState.RUNNING })),
+  );
+  let queries = 0;
+  return createRouterTransport(({ service }) => {
+    service(RaftHostService, {
+      processes: () => {
+        queries += 1;
+        if (queries <= times)
+          throw code === Code.PermissionDenied ? DENIED : new ConnectError("it failed", code);
+        return { id: 1n, processes };
+      },
+      groups: () => ({ groups: reports }),
+    });
+    service(RaftMetricsService, { members: () => MEMBERS, metrics: () => ({ id: 1n }) });
+    service(RaftAdminService, { removeNode: () => MEMBERS, changeMembership: () => MEMBERS });
+  });
+}
+
+async function run(line: string, cluster: Cluster) {
+  const node = nodeOf(cluster);
+  const asked = callInMemory(() => node);
+  const ran = await inTime(runInProcess(...line.split(" "), "-e", "h:1"));
+  return { ...ran, methods: new Set(asked.map(({ method }) => method)) };
+}
+
+const [ALL, GROUP_0, ONLY] = [/^scope: all groups$/, /^scope: group 0 alone/, /^id +address/];
+
+test.each<[string, string, Cluster, RegExp]>([
+  ["member remove 3", "many groups", { groups: [0n, 1n] }, ALL],
+  ["member remove 3", "group 0 alone", { groups: [0n] }, ONLY],
+  ["member remove 3", "group 0, and a silent node", { groups: [0n], silent: [3n] }, ALL],
+  ["member remove 3", "one timeout", { groups: [0n, 1n], failure: [Code.DeadlineExceeded, 1] }, ALL],
+  ["member remove 3", "a node that starts late", { groups: [0n, 1n], failure: [Code.Unavailable, 5] }, ALL],
+  ["member remove 3", "a single-group node", { groups: [], failure: [Code.Unimplemented, 1] }, ONLY],
+  ["member remove 3 --force", "a group 0", { groups: [0n, 1n] }, GROUP_0],
+  ["member remove 3 --group 0", "many groups", { groups: [0n, 1n] }, /^scope: group 0$/],
+  ["member set 1", "a group 0", { groups: [0n, 1n] }, GROUP_0],
+  ["member set 1", "no group 0", { groups: [1n], silent: [3n] }, ALL],
+  ["member set 1 --all-groups", "a group 0", { groups: [0n, 1n] }, ALL],
+  ["member list", "two silent nodes", { groups: [1n], silent: [2n, 3n] }, ALL],
+  ["member list", "a client's token", { groups: [0n, 1n], failure: [Code.PermissionDenied, 1] }, ONLY],
+  ["status", "group 0, and a silent node", { groups: [0n], silent: [3n] }, /^endpoint/],
+  ["status", "group 0, and two silent nodes", { groups: [0n], silent: [2n, 3n] }, ALL],
+])("the first line of `%s` states its scope, given %s", async (line, _, cluster, scope) => {
+  expect((await run(line, cluster)).lines[0]).toMatch(scope);
+});
+
+test.each([
+  ...["member list", "member add 4 h:4", "member promote 4 --force", "member remove 3", "member set 1"],
+  ...["member update 3 h:4", "member replace 3 --with 4=h:4", "member drain 3", "leader transfer"],
+  ...["leader balance", "snapshot save backup", "status"],
+])("`%s` calls no group and exits with 4 if the query for the groups times out", async (line) => {
+  const { status, methods } = await run(line, { groups: [0n, 1n], failure: [Code.DeadlineExceeded, 100] });
+  expect([status, methods]).toEqual([4, new Set(["Processes"])]);
+});
+
+test("a command for group 0 does not turn to all groups while nodes that may have it are silent", async () => {
+  expect(await run("member set 1", { groups: [1n], silent: [2n, 3n] })).toMatchObject({
+    status: 4,
+    notes: expect.stringContaining("nodes 2, 3 do not respond, and may have a group 0"),
+  });
+});
