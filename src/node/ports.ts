@@ -231,10 +231,14 @@ export interface StateMachine {
    * new leader. A command should take a millisecond or less, and never more than a tick. Move longer work to a worker thread that
    * `apply` awaits. If commands are slow, the node passes smaller batches so that other work can run in between, and rejects
    * proposals that would be applied after their deadline (`inboxFull`).
+   *
+   * @param maxResultBytes A state machine whose results can be large may return early once they add up to this size. It returns
+   *   the results so far, with its `appliedIndex` at the last of those commands, and gets the other commands in the next call.
    */
   apply(
     commands: readonly Command[],
     appliedIndex: LogIndex,
+    maxResultBytes?: number,
   ): readonly Uint8Array[] | Promise<readonly Uint8Array[]>;
 
   /**

@@ -50,6 +50,8 @@ const MAX_MS_WITHOUT_YIELD = 10;
 const RECENT_CALLS = 8;
 /** The batch size until the state machine's speed has been measured. */
 const FIRST_BATCH_ENTRIES = 16;
+/** The results of one call are in memory together, also on nodes where nobody waits for them. */
+const MAX_RESULT_BYTES = 8 * 1024 * 1024;
 
 type Task =
   | { readonly kind: "entries"; readonly entries: Entry[] }
@@ -182,9 +184,8 @@ export class Applier {
       await this.#yieldToEventLoop();
       const batch = leadingCommands(entries, at, this.#batchEntries);
       const next = entries[at];
-      if (batch.length > 0) await this.#applyCommands(batch);
-      else if (next !== undefined) await this.#applyConfChange(next);
-      at += Math.max(batch.length, 1);
+      if (batch.length === 0 && next !== undefined) await this.#applyConfChange(next);
+      at += batch.length === 0 ? 1 : await this.#applyCommands(batch);
     }
   }
 
@@ -196,21 +197,25 @@ export class Applier {
     this.#yieldedAtMs = clock.nowMs();
   }
 
-  async #applyCommands(batch: readonly Entry[]): Promise<void> {
+  /** Returns the number of entries that were applied, because the state machine may return early. */
+  async #applyCommands(batch: readonly Entry[]): Promise<number> {
     const { observer } = this.parts;
-    const upTo = lastOf(batch).index;
     // After a restart, the core may deliver entries that the state already contains.
     const contained = this.parts.stateMachine.appliedIndex;
     const commands = batch.filter((entry) => entry.data.length > 0 && entry.index > contained);
-    const results = await this.#callStateMachine(commands, upTo);
-    if (this.#halted) return;
+    const results = await this.#callStateMachine(commands, lastOf(batch).index);
+    if (this.#halted) return 0;
+    const reached = this.parts.stateMachine.appliedIndex;
+    const applied =
+      results.length === commands.length ? batch : batch.filter(({ index }) => index <= reached);
     let commandIndex = 0;
-    for (const entry of batch) {
+    for (const entry of applied) {
       const isCommand = entry === commands[commandIndex];
       observer.entryApplied(entry, isCommand ? results[commandIndex] : undefined);
       if (isCommand) commandIndex += 1;
     }
-    this.#advanceTo(upTo, batch.length);
+    this.#advanceTo(lastOf(applied).index, applied.length);
+    return applied.length;
   }
 
   async #callStateMachine(commands: readonly Command[], upTo: LogIndex): Promise<readonly Uint8Array[]> {
@@ -220,7 +225,7 @@ export class Applier {
     const isFull = commands.length >= this.#batchEntries;
     const measurement = applyMonitor.begin();
     this.#operation = { hangsAs: "applyHangs", progressMs: measurement.startedMs, isBulk: false };
-    const applying = stateMachine.apply(commands, upTo);
+    const applying = stateMachine.apply(commands, upTo, MAX_RESULT_BYTES);
     if (commands.length > 0)
       this.#limitBatch(commands.length, this.context.clock.nowMs() - measurement.startedMs);
     const results = await applying;
@@ -233,8 +238,9 @@ export class Applier {
     // A small batch mostly measures the overhead of a call, so it only gives an upper bound for the time per command.
     if (isFull || durationMs < this.#commandMs * commands.length)
       this.#recordCommandMs(commands.length, durationMs);
+    const expectedIndex = results.length === commands.length ? upTo : commands[results.length - 1]?.index;
     invariant(
-      results.length === commands.length && stateMachine.appliedIndex === upTo,
+      stateMachine.appliedIndex === expectedIndex,
       () =>
         `the state machine returned ${results.length} results for ${commands.length} commands and is at index ` +
         `${stateMachine.appliedIndex} instead of ${upTo}`,

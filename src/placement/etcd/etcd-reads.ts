@@ -22,7 +22,8 @@ import {
   etcdRangeResponse,
 } from "../kv/commands/kv-etcd-range.js";
 import { etcdTransaction, etcdTxnResponse } from "../kv/commands/kv-etcd-txn.js";
-import { readTransaction, type TransactionResult } from "../kv/commands/kv-transaction.js";
+import type { TransactionResult } from "../kv/commands/kv-operations.js";
+import { readTransaction } from "../kv/commands/kv-transaction.js";
 import { encodeRangeEntries } from "../kv/commands/kv-wire.js";
 import { concatInSlices, encodeInSlices } from "../kv/commands/sliced-protobuf.js";
 import { prefixSpan } from "../kv/kv-key-range.js";

@@ -29,6 +29,10 @@ export interface CommandLimits {
   readonly maxEtcdResultBytes: number;
   /** Whether that counts previous values and the overhead of entries too. */
   readonly measuresWholeResult: boolean;
+  /** The number of comparisons and operations in an etcd transaction, with all nested ones. Two levels never reach it. */
+  readonly maxTxnParts: number;
+  /** The `ReadBudget` of a transaction. */
+  readonly maxReadBytes: number;
   /** Whether MAX_KEYS_PER_LEASE, MAX_DELETED_KEYS and MAX_DELETED_BYTES apply. */
   readonly countsKeys: boolean;
 }
@@ -68,6 +72,8 @@ export const MAX_TXN_OPERATIONS = 128;
 /** The maximum entries of one range in a transaction, and the maximum size of the whole result. */
 export const MAX_TXN_RANGE_ENTRIES = 1_000;
 export const MAX_TXN_RESULT_BYTES = 4 * 1024 * 1024;
+/** Only ranges are cut at that size. The leader checks the other reads, but they may grow before the transaction is applied. */
+export const MAX_CUT_RESULT_BYTES = 24 * 1024 * 1024;
 
 /** Limits on the bounded deletions of one command (see CommandLimits). Part of the replicated state machine. */
 export const MAX_DELETED_KEYS = 10_000;

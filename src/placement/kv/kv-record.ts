@@ -1,8 +1,24 @@
-// Converts the store's records to the messages of its services.
+// Builds the store's records, and converts them to the messages of its services.
 
 import type { KvRecord } from "../../gen/records_pb.js";
 import type { KeyValue } from "../../gen/service_pb.js";
 import type { KeyRecord } from "./tables/key-record.js";
+
+export function recordAfterPut(
+  previous: KvRecord | undefined,
+  value: Uint8Array,
+  leaseId: bigint,
+  modRevision: bigint,
+): KvRecord {
+  return {
+    $typeName: "raftnode.records.v1.KvRecord",
+    value,
+    createRevision: previous?.createRevision ?? modRevision,
+    modRevision,
+    version: (previous?.version ?? 0n) + 1n,
+    leaseId,
+  };
+}
 
 export function keyValues(entries: readonly KeyRecord[]): KeyValue[] {
   return entries.map(({ key, record }) => keyValue(key, record));

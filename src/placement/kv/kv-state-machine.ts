@@ -265,9 +265,12 @@ export class KvStateMachine implements StateMachine {
   apply(
     commands: readonly Command[],
     appliedIndex: LogIndex,
+    maxResultBytes?: number,
   ): readonly Uint8Array[] | Promise<readonly Uint8Array[]> {
-    if (this.#writes.hasCapacity) return this.#applyInSlices(commands, appliedIndex);
-    return this.#writes.waitForCapacity().then(() => this.#applyInSlices(commands, appliedIndex));
+    if (this.#writes.hasCapacity) return this.#applyInSlices(commands, appliedIndex, maxResultBytes);
+    return this.#writes
+      .waitForCapacity()
+      .then(() => this.#applyInSlices(commands, appliedIndex, maxResultBytes));
   }
 
   /** Resolves when everything applied before the call is on disk. */
@@ -352,6 +355,7 @@ export class KvStateMachine implements StateMachine {
   #applyInSlices(
     commands: readonly Command[],
     appliedIndex: LogIndex,
+    maxResultBytes?: number,
   ): readonly Uint8Array[] | Promise<readonly Uint8Array[]> {
     this.#throwIfFailed();
     const first = commands[0]?.index ?? appliedIndex;
@@ -360,7 +364,7 @@ export class KvStateMachine implements StateMachine {
         `asked to apply ${first} to ${appliedIndex}, but the state already contains ${this.appliedIndex}`,
       );
     }
-    return runInSlices(this.#apply(commands, appliedIndex), {
+    return runInSlices(this.#apply(commands, appliedIndex, maxResultBytes), {
       clock: systemClock,
       mustPause: () => this.#writes.isBatchFull,
       pause: () => {
@@ -372,11 +376,15 @@ export class KvStateMachine implements StateMachine {
   }
 
   /** Any error ends the store, so that the effects of a command that failed halfway never count as applied on disk. */
-  *#apply(commands: readonly Command[], appliedIndex: LogIndex): Work<readonly Uint8Array[]> {
+  *#apply(
+    commands: readonly Command[],
+    appliedIndex: LogIndex,
+    maxResultBytes?: number,
+  ): Work<readonly Uint8Array[]> {
     try {
-      const results = yield* this.#state.apply(commands);
-      this.#state.appliedIndex = appliedIndex;
-      this.#appliedIndex = appliedIndex;
+      const results = yield* this.#state.apply(commands, maxResultBytes);
+      if (results.length === commands.length) this.#state.appliedIndex = appliedIndex;
+      this.#appliedIndex = this.#state.appliedIndex;
       this.#state.history.wake();
       this.#cleanHistory();
       this.#writes.schedule();

@@ -19,7 +19,7 @@ import type { StoreFileSummary } from "./disk/kv-store-check.js";
 import { KvHistory, type KvHistoryLimits } from "./history/kv-history.js";
 import type { KeySpan } from "./kv-key-range.js";
 import { KvMembers } from "./kv-members.js";
-import { keyValues } from "./kv-record.js";
+import { keyValues, recordAfterPut } from "./kv-record.js";
 import { KvSessions } from "./kv-sessions.js";
 import { finish, type Work } from "./kv-work.js";
 import { KvLeases } from "./leases/kv-leases.js";
@@ -143,17 +143,24 @@ export class KvState {
 
   /**
    * The caller notifies the watches by `history.wake`, at every pause and at the end.
+   * @param maxResultBytes see `StateMachine.apply`
    * @throws StorageFault if the members use commands that this version does not know
    */
-  *apply(commands: readonly Command[]): Work<readonly Uint8Array[]> {
+  *apply(
+    commands: readonly Command[],
+    maxResultBytes = Number.POSITIVE_INFINITY,
+  ): Work<readonly Uint8Array[]> {
     const view = this.#view();
     const results: Uint8Array[] = [];
+    let resultBytes = 0;
     for (const command of commands) {
       this.appliedIndex = command.index - 1n;
       const applying = applyEncodedCommand(view, this.sessions, command);
       // A file of an earlier format must never hold a part of a revision.
       results.push(hasFeature(this.commandFormat, "multiVersion") ? yield* applying : finish(applying));
       this.#complete(view, command.index);
+      resultBytes += results.at(-1)?.length ?? 0;
+      if (resultBytes >= maxResultBytes) break;
     }
     return results;
   }
@@ -191,18 +198,8 @@ export class KvState {
       auth: this.auth,
       members: this.members,
       reader: new KvReader(this.versions),
-      put: (key, value, leaseId, previous) => {
-        const modRevision = this.revision + 1n;
-        const record: KvRecord = {
-          $typeName: "raftnode.records.v1.KvRecord",
-          value,
-          createRevision: previous?.createRevision ?? modRevision,
-          modRevision,
-          version: (previous?.version ?? 0n) + 1n,
-          leaseId,
-        };
-        this.#write(view, key, record, previous);
-      },
+      put: (key, value, leaseId, previous) =>
+        this.#write(view, key, recordAfterPut(previous, value, leaseId, this.revision + 1n), previous),
       remove: (key, previous) => this.#write(view, key, undefined, previous),
     };
     return view;

@@ -10,7 +10,7 @@ export function heldMachine(machine: StateMachine, time: VirtualTime): StateMach
     return result;
   };
   return intercept(machine, {
-    apply: (commands, appliedIndex) => hold("apply", machine.apply(commands, appliedIndex)),
+    apply: (...args) => hold("apply", machine.apply(...args)),
     snapshot: async () => {
       const snapshot = await hold("snapshot", machine.snapshot());
       return intercept(snapshot, { write: (sink) => hold("snapshot", snapshot.write(sink)) });

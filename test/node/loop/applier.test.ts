@@ -94,6 +94,22 @@ const WORK: Readonly<Record<string, Work>> = {
     ],
     entriesApplied: 3,
   },
+  "commands of a state machine that returns early": {
+    submit: ({ applier, machine }) => {
+      const { apply } = machine;
+      machine.apply = (commands) => apply(commands.slice(0, 1), commands[0]?.index ?? 0n);
+      applier.apply([command(2n), command(3n)]);
+    },
+    steps: [
+      "apply up to 2",
+      "result 2: c2@2",
+      ...reached(2),
+      "apply up to 3",
+      "result 3: c3@3",
+      ...reached(3),
+    ],
+    entriesApplied: 2,
+  },
   "a membership change before a command": {
     submit: ({ applier }) => applier.apply([confChange(2n), command(3n)]),
     steps: [

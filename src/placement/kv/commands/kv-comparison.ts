@@ -4,6 +4,7 @@ import type { KvRecord } from "../../../gen/records_pb.js";
 import type { KeySpan } from "../kv-key-range.js";
 import type { Work } from "../kv-work.js";
 import type { KvReader } from "../tables/kv-reader.js";
+import type { ReadBudget } from "./kv-read-budget.js";
 import { compareModRevision } from "./kv-restores.js";
 
 export type Relation = "equal" | "notEqual" | "less" | "greater";
@@ -29,14 +30,18 @@ export interface ComparedStore {
 /** A transaction has few comparisons, so only those that read this much are worth a pause. */
 const LARGE_VALUE_BYTES = 16 * 1024;
 
+/** @throws ReadBudgetExceeded */
 export function* allHold(
   { reader, restoredRevisions }: ComparedStore,
   comparisons: readonly Comparison[],
+  budget?: ReadBudget,
 ): Work<boolean> {
   for (const comparison of comparisons) {
+    budget?.begin(comparison.span);
     const { key } = comparison.span;
     if (key !== undefined) {
       const record = reader.get(key);
+      if (record !== undefined) budget?.charge({ key, record });
       if (!holds(comparison, record, restoredRevisions)) return false;
       if (record !== undefined && record.value.length > LARGE_VALUE_BYTES) yield;
       continue;
@@ -44,7 +49,10 @@ export function* allHold(
     let isEmpty = true;
     for (const chunk of reader.scan(comparison.span)) {
       isEmpty &&= chunk.length === 0;
-      if (!chunk.every(({ record }) => holds(comparison, record, restoredRevisions))) return false;
+      for (const entry of chunk) {
+        budget?.charge(entry);
+        if (!holds(comparison, entry.record, restoredRevisions)) return false;
+      }
       yield;
     }
     if (isEmpty && !holds(comparison, undefined, restoredRevisions)) return false;

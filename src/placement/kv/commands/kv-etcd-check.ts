@@ -11,14 +11,14 @@ import {
   type RequestOp,
   type TxnRequest,
 } from "../../../gen/etcd/rpc_pb.js";
-import { keyText } from "../kv-key.js";
-import type { KeySpan } from "../kv-key-range.js";
 import {
   type CommandLimits,
   keyLengthProblem,
   leasedValueProblem,
   MAX_TXN_OPERATIONS,
 } from "../kv-limits.js";
+import { binaryString } from "../tables/rows.js";
+import { KeyIntervals } from "./key-intervals.js";
 import { etcdSpan } from "./kv-etcd-range.js";
 import { LIMITS } from "./kv-formats.js";
 
@@ -67,9 +67,16 @@ function nestingOf({ success, failure }: TxnRequest): number {
 
 /** Returns an error message, or undefined if the transaction is valid. */
 export function etcdTxnProblem(txn: TxnRequest, limits = LIMITS): string | undefined {
+  if (partsOf(txn) > limits.maxTxnParts) return TOO_MANY_OPERATIONS;
   const problem = shapeProblem(txn, MAX_TXN_OPERATIONS, limits);
   if (problem !== undefined) return problem;
   return hasDuplicateKey(txn.success) || hasDuplicateKey(txn.failure) ? DUPLICATE_KEY : undefined;
+}
+
+function partsOf({ compare, success, failure }: TxnRequest): number {
+  const add = (parts: number, { request }: RequestOp): number =>
+    parts + 1 + (request.case === "requestTxn" ? partsOf(request.value) : 0);
+  return failure.reduce(add, success.reduce(add, compare.length));
 }
 
 function hasDuplicateKey(operations: readonly RequestOp[]): boolean {
@@ -129,17 +136,17 @@ function operationProblem(
 /** The keys that a list of operations may write, whichever nested branches are taken. */
 interface Writes {
   readonly puts: ReadonlySet<string>;
-  readonly deletes: readonly KeySpan[];
+  readonly deletes: KeyIntervals;
 }
 
 /** Returns undefined if a key could be written twice. Only one branch of a transaction runs, so both may write the same key. */
 function writesOf(operations: readonly RequestOp[]): Writes | undefined {
   const puts = new Set<string>();
-  const deletes: KeySpan[] = [];
-  const isWritten = (key: string) => puts.has(key) || deletes.some((span) => span.includes(key));
+  const deletes = new KeyIntervals();
+  const isWritten = (key: string): boolean => puts.has(key) || deletes.has(key);
   for (const { request } of operations) {
     if (request.case !== "requestDeleteRange") continue;
-    deletes.push(etcdSpan(request.value.key, request.value.rangeEnd));
+    deletes.add(etcdSpan(request.value.key, request.value.rangeEnd));
   }
   for (const { request } of operations) {
     if (request.case !== "requestTxn") continue;
@@ -149,11 +156,12 @@ function writesOf(operations: readonly RequestOp[]): Writes | undefined {
     const nested = new Set([...success.puts, ...failure.puts]);
     if ([...nested].some(isWritten)) return undefined;
     for (const key of nested) puts.add(key);
-    deletes.push(...success.deletes, ...failure.deletes);
+    deletes.addAll(success.deletes);
+    deletes.addAll(failure.deletes);
   }
   for (const { request } of operations) {
     if (request.case !== "requestPut") continue;
-    const key = keyText(request.value.key);
+    const key = binaryString(request.value.key);
     if (isWritten(key)) return undefined;
     puts.add(key);
   }

@@ -24,13 +24,9 @@ import {
   etcdSpan,
 } from "./kv-etcd-range.js";
 import { LIMITS } from "./kv-formats.js";
-import {
-  applyTransaction,
-  type Operation,
-  type OperationResult,
-  type Transaction,
-  type TransactionResult,
-} from "./kv-transaction.js";
+import type { Operation, OperationResult, Transaction, TransactionResult } from "./kv-operations.js";
+import { tooManyReads } from "./kv-read-budget.js";
+import { applyTransaction } from "./kv-transaction.js";
 import type { KvView } from "./kv-view.js";
 
 const RELATIONS: Readonly<Record<Compare_CompareResult, Relation>> = {
@@ -56,6 +52,7 @@ export function* applyEtcdTxn(
   if (!("problem" in outcome)) return outcome;
   if (outcome.problem === "keyNotFound") return { rejected: KEY_NOT_FOUND };
   if (outcome.problem === "tooManyDeletions") return { rejected: tooManyKeys(view.limits) };
+  if (outcome.problem === "tooManyReads") return { rejected: tooManyReads(view.limits.maxReadBytes) };
   return {
     rejected: `the answer would have more than ${maxBytes.toLocaleString("en")} bytes: ask for less at once`,
   };
@@ -130,12 +127,11 @@ function* responseOf(result: OperationResult): Work<ResponseOp["response"]> {
     case "range":
       return { case: "responseRange", value: yield* etcdRangeResponse(result.range) };
     case "put": {
-      const { put, previous } = result;
+      const { key, previous } = result;
       const $typeName = "etcdserverpb.PutResponse";
-      const isReturned = put.returnsPrevious && previous !== undefined;
       return {
         case: "responsePut",
-        value: isReturned ? { $typeName, prevKv: etcdKeyValue(put.key, previous) } : { $typeName },
+        value: previous === undefined ? { $typeName } : { $typeName, prevKv: etcdKeyValue(key, previous) },
       };
     }
     case "deleteRange": {

@@ -16,6 +16,8 @@ const FIRST_LIMITS: CommandLimits = {
   countsKeys: true,
   maxEtcdResultBytes: 4 * MIB,
   measuresWholeResult: false,
+  maxTxnParts: Number.POSITIVE_INFINITY,
+  maxReadBytes: Number.POSITIVE_INFINITY,
 };
 
 /** The features that each format adds, and the limits that it changes. A row must not change once it is released. */
@@ -39,7 +41,8 @@ const FORMATS = [
     },
   },
   { format: 6, features: ["memberRecords"], limits: { countsKeys: false } },
-  { format: 7, features: [], limits: {} },
+  // `dryRuns`: a transaction is measured with its own writes in effect.
+  { format: 7, features: ["dryRuns"], limits: { maxTxnParts: 25_000, maxReadBytes: 256 * MIB } },
 ] as const satisfies readonly Format[];
 
 interface Format {

@@ -28,7 +28,9 @@ import type { LeaseProblem } from "../leases/kv-leases.js";
 import type { Comparison, Relation } from "./kv-comparison.js";
 import { tooManyKeys } from "./kv-delete-range.js";
 import { LIMITS } from "./kv-formats.js";
-import { applyTransaction, type Operation, type OperationResult } from "./kv-transaction.js";
+import type { Operation, OperationResult } from "./kv-operations.js";
+import { tooManyReads } from "./kv-read-budget.js";
+import { applyTransaction } from "./kv-transaction.js";
 import type { KvView } from "./kv-view.js";
 
 const RELATIONS: Readonly<Record<Compare_Relation, Relation>> = {
@@ -61,8 +63,13 @@ export function* applyTxn(view: KvView, txn: TxnRequest): Work<{ readonly txn: T
     maxBytes: MAX_TXN_RESULT_BYTES,
     beyond: "cut",
   });
-  // The other problems need options that only etcd's API has.
-  if ("problem" in outcome) return { overLimit: tooManyKeys(view.limits) };
+  if ("problem" in outcome) {
+    if (outcome.problem === "tooManyReads") return { overLimit: tooManyReads(view.limits.maxReadBytes) };
+    if (outcome.problem === "resultTooLarge")
+      return { overLimit: "the response would be too large: read less in one transaction" };
+    // `keyNotFound` needs options that only etcd's API has.
+    return { overLimit: tooManyKeys(view.limits) };
+  }
   if (!("results" in outcome)) return outcome;
   const results = outcome.results.map(resultOf);
   return {
@@ -111,7 +118,7 @@ function resultOf(result: OperationResult): TxnResult {
   switch (result.kind) {
     case "put":
       return create(TxnResultSchema, {
-        result: { case: "set", value: { existed: result.previous !== undefined } },
+        result: { case: "set", value: { existed: result.existed } },
       });
     case "delete":
       return create(TxnResultSchema, { result: { case: "delete", value: { deleted: result.existed } } });

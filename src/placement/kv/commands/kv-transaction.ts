@@ -1,85 +1,31 @@
-// The transaction engine. Both APIs translate their requests into the form that is defined here. The engine first decides
-// which branches are taken and whether all of them can be executed, and then executes them at one revision. Pure.
+// The transaction engine of both APIs. It first decides which branches are taken and whether all of them can be executed, and
+// then executes them at one revision. Pure.
 
 import { InvariantViolation } from "../../../core/errors.js";
-import { NO_BYTES } from "../../../core/messages.js";
-import type { KvRecord } from "../../../gen/records_pb.js";
-import { keyLength } from "../kv-key.js";
 import type { Work } from "../kv-work.js";
-import type { LeaseProblem } from "../leases/kv-leases.js";
-import { type RangeQuery, type RangeResult, readRange } from "../ranges/kv-range.js";
-import type { KeyRecord } from "../tables/key-record.js";
+import { readRange } from "../ranges/kv-range.js";
 import type { KvReader } from "../tables/kv-reader.js";
-import { allHold, type ComparedStore, type Comparison } from "./kv-comparison.js";
+import { allHold, type ComparedStore } from "./kv-comparison.js";
+import { type Deletion, deleteRange } from "./kv-delete-range.js";
+import { refusalOfDryRun } from "./kv-dry-run.js";
+import { hasFeature } from "./kv-formats.js";
 import {
-  type Deleted,
-  type Deletion,
-  DeletionBudget,
-  deleteRange,
-  isBounded,
-  returnedBytes,
-  visitDeletion,
-} from "./kv-delete-range.js";
+  type OperationResult,
+  type Put,
+  type Range,
+  type Refusal,
+  type ResultLimit,
+  type Step,
+  type Transaction,
+  type TransactionResult,
+  writtenBy,
+} from "./kv-operations.js";
+import { ReadBudget, ReadBudgetExceeded } from "./kv-read-budget.js";
+import { refusalOfEstimate } from "./kv-size-estimate.js";
 import type { KvView } from "./kv-view.js";
 
-export interface Transaction {
-  readonly compare: readonly Comparison[];
-  readonly success: readonly Operation[];
-  readonly failure: readonly Operation[];
-}
-
-export type Operation = Step | { readonly kind: "txn"; readonly txn: Transaction };
-
-type Step =
-  | { readonly kind: "get"; readonly key: string }
-  | Range
-  | Put
-  | { readonly kind: "delete"; readonly key: string }
-  | { readonly kind: "deleteRange"; readonly deletion: Deletion };
-
-interface Range {
-  readonly kind: "range";
-  readonly query: RangeQuery;
-  /** If absent, reads the current state. Only read-only transactions read earlier revisions, because nodes keep different ones. */
-  readonly revision?: bigint | undefined;
-}
-
-interface Put {
-  readonly kind: "put";
-  readonly key: string;
-  /** Undefined keeps the value of the key, which must exist. */
-  readonly value: Uint8Array | undefined;
-  /** Undefined keeps the lease of the key, which must exist. */
-  readonly leaseId: bigint | undefined;
-  readonly returnsPrevious: boolean;
-}
-
-export interface TransactionResult {
-  readonly succeeded: boolean;
-  readonly results: readonly OperationResult[];
-}
-
-export type OperationResult =
-  | { readonly kind: "get"; readonly key: string; readonly record: KvRecord | undefined }
-  | { readonly kind: "range"; readonly query: RangeQuery; readonly range: RangeResult }
-  | { readonly kind: "put"; readonly put: Put; readonly previous: KvRecord | undefined }
-  | { readonly kind: "delete"; readonly existed: boolean }
-  | { readonly kind: "deleteRange"; readonly deleted: Deleted }
-  | { readonly kind: "txn"; readonly txn: TransactionResult };
-
-/** Why a transaction changed nothing. */
-export type Refusal =
-  | LeaseProblem
-  | { readonly problem: "keyNotFound" | "tooManyDeletions" | "resultTooLarge" };
-
-export interface ResultLimit {
-  /** The size limit of a transaction's whole result. */
-  readonly maxBytes: number;
-  /** Whether exceeding the limit truncates ranges or rejects the transaction. */
-  readonly beyond: "cut" | "refuse";
-  /** Whether the previous records of puts and deletions count towards a refusal. */
-  readonly countsPrevious?: boolean | undefined;
-}
+/** Most transactions have one write, which is not worth a pause. After more, the store may have to flush what they replaced. */
+const STEPS_WITHOUT_PAUSE = 2;
 
 /** A transaction after its comparisons. */
 interface Branch {
@@ -92,10 +38,8 @@ export function* applyTransaction(
   txn: Transaction,
   limit: ResultLimit,
 ): Work<TransactionResult | Refusal> {
-  const branch = yield* branchOf(view, txn);
-  const steps = flatten(branch);
-  const refusal = refusalOfPuts(view, steps) ?? (yield* refusalOfSizes(view, steps, limit));
-  if (refusal !== undefined) return refusal;
+  const branch = yield* checkedBranch(view, txn, limit);
+  if (!("steps" in branch)) return branch;
   const maxBytes = limit.beyond === "cut" ? limit.maxBytes : Number.POSITIVE_INFINITY;
   return yield* new Execution(() => view.reader, maxBytes, view).run(branch);
 }
@@ -115,13 +59,37 @@ export function* readTransaction(
   return yield* new Execution(readerOf, maxBytes, undefined).run(yield* branchOf(store, txn));
 }
 
+/** Only reads, so a refusal changes nothing. */
+function* checkedBranch(view: KvView, txn: Transaction, limit: ResultLimit): Work<Branch | Refusal> {
+  const budget = new ReadBudget(view.limits.maxReadBytes);
+  try {
+    const branch = yield* branchOf(view, txn, budget);
+    const steps = flatten(branch);
+    const refusal =
+      (yield* refusalOfPuts(view, steps)) ??
+      (hasFeature(view.commandFormat, "dryRuns")
+        ? yield* refusalOfDryRun(view, steps, limit, budget)
+        : yield* refusalOfEstimate(view, steps, limit));
+    return refusal ?? branch;
+  } catch (error) {
+    if (error instanceof ReadBudgetExceeded) return { problem: "tooManyReads" };
+    throw error;
+  }
+}
+
 /** All comparisons, including nested ones, see the state before the transaction. */
-function* branchOf(store: ComparedStore, { compare, success, failure }: Transaction): Work<Branch> {
-  const succeeded = yield* allHold(store, compare);
+function* branchOf(
+  store: ComparedStore,
+  { compare, success, failure }: Transaction,
+  budget?: ReadBudget,
+): Work<Branch> {
+  const succeeded = yield* allHold(store, compare, budget);
   const steps: Branch["steps"][number][] = [];
   for (const operation of succeeded ? success : failure) {
     steps.push(
-      operation.kind === "txn" ? { kind: "txn", branch: yield* branchOf(store, operation.txn) } : operation,
+      operation.kind === "txn"
+        ? { kind: "txn", branch: yield* branchOf(store, operation.txn, budget) }
+        : operation,
     );
   }
   return { succeeded, steps };
@@ -135,55 +103,26 @@ function flatten({ steps }: Branch, flat: Step[] = []): Step[] {
   return flat;
 }
 
-function refusalOfPuts({ reader, leases, limits }: KvView, steps: readonly Step[]): Refusal | undefined {
+function* refusalOfPuts(
+  { reader, leases, limits }: KvView,
+  steps: readonly Step[],
+): Work<Refusal | undefined> {
   const leased: { readonly key: string; readonly leaseId: bigint }[] = [];
   for (const step of steps) {
     if (step.kind !== "put") continue;
     const { key, value, leaseId } = step;
-    if ((value === undefined || leaseId === undefined) && reader.get(key) === undefined)
-      return { problem: "keyNotFound" };
+    if (value === undefined || leaseId === undefined) {
+      if (reader.get(key) === undefined) return { problem: "keyNotFound" };
+      yield;
+    }
     if (leaseId !== undefined && leaseId !== 0n) leased.push({ key, leaseId });
   }
   return leased.length === 0 ? undefined : leases.problemOf(leased, limits);
 }
 
-/** Measures the state before the transaction. The transaction's own puts are bounded by the size of its request. */
-function* refusalOfSizes(
-  view: KvView,
-  steps: readonly Step[],
-  limit: ResultLimit,
-): Work<Refusal | undefined> {
-  const budget = new DeletionBudget(view.limits);
-  let bytes = 0;
-  const countPrevious = (record: KvRecord | undefined): void => {
-    if (limit.countsPrevious === true) bytes += record?.value.length ?? 0;
-  };
-  const countDeleted = (entry: KeyRecord): void => {
-    if (view.limits.countsKeys) countPrevious(entry.record);
-    else bytes += returnedBytes(entry);
-  };
-  for (const step of steps) {
-    if (step.kind === "deleteRange" && isBounded(view, step.deletion)) {
-      const more = yield* visitDeletion(view, step.deletion, countDeleted, budget);
-      if (more) return { problem: "tooManyDeletions" };
-    }
-    if (limit.beyond === "cut") continue;
-    if (step.kind === "put" && step.returnsPrevious) countPrevious(view.reader.get(step.key));
-    if (step.kind === "range") {
-      const { entries } = yield* readRange(view.reader, {
-        ...step.query,
-        counts: false,
-        maxBytes: limit.maxBytes + 1,
-      });
-      for (const { key, record } of entries)
-        bytes += (step.query.entryBytes ?? 0) + keyLength(key) + record.value.length;
-    }
-    if (bytes > limit.maxBytes) return { problem: "resultTooLarge" };
-  }
-  return undefined;
-}
-
 class Execution {
+  #steps = 0;
+
   constructor(
     private readonly readerOf: (revision?: bigint) => KvReader,
     private bytesLeft: number,
@@ -193,6 +132,8 @@ class Execution {
   *run({ succeeded, steps }: Branch): Work<TransactionResult> {
     const results: OperationResult[] = [];
     for (const step of steps) {
+      this.#steps += 1;
+      if (this.#steps > STEPS_WITHOUT_PAUSE) yield;
       if (step.kind === "txn") results.push({ kind: "txn", txn: yield* this.run(step.branch) });
       else if (step.kind === "range") results.push(yield* this.#range(step));
       else if (step.kind === "deleteRange") results.push(yield* this.#deleteRange(step.deletion));
@@ -220,9 +161,10 @@ class Execution {
   #put(put: Put): OperationResult {
     const view = this.#writable();
     const previous = view.reader.get(put.key);
-    const { value = previous?.value ?? NO_BYTES, leaseId = previous?.leaseId ?? 0n } = put;
+    const { value, leaseId } = writtenBy(put, previous);
     view.put(put.key, value, leaseId, previous);
-    return { kind: "put", put, previous };
+    const existed = previous !== undefined;
+    return { kind: "put", key: put.key, existed, previous: put.returnsPrevious ? previous : undefined };
   }
 
   #single(kind: "get" | "delete", key: string): OperationResult {

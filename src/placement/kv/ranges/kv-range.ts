@@ -44,20 +44,27 @@ export interface RangeResult {
 /** Entries that are collected beyond twice the limit before they are sorted and cut again. */
 const UNSORTED_ENTRIES = 4_096;
 
+type Scanner = Pick<KvReader, "scan">;
+
 export function* readRange(reader: KvReader, query: RangeQuery): Work<RangeResult> {
-  const page = new Page(query);
-  if (query.limit > 0)
-    yield* query.sortBy === undefined
-      ? fillByKey(reader, query, page)
-      : fillSorted(reader, query, query.sortBy, page);
-  const { entries, more, bytes } = page;
+  const { entries, more, bytes } = yield* readEntries(reader, query);
   if (query.counts !== true) return { entries, more, bytes, count: 0 };
   const isComplete = query.limit > 0 && !more && query.filter === undefined;
   return { entries, more, bytes, count: isComplete ? entries.length : yield* reader.count(query.span) };
 }
 
+/** Like `readRange`, without the count. */
+export function* readEntries(reader: Scanner, query: RangeQuery): Work<Omit<RangeResult, "count">> {
+  const page = new Page(query);
+  if (query.limit > 0)
+    yield* query.sortBy === undefined
+      ? fillByKey(reader, query, page)
+      : fillSorted(reader, query, query.sortBy, page);
+  return page;
+}
+
 function* fillByKey(
-  reader: KvReader,
+  reader: Scanner,
   { span, limit, keysOnly, filter, descending }: RangeQuery,
   page: Page,
 ): Work<void> {
@@ -70,7 +77,7 @@ function* fillByKey(
 }
 
 function* fillSorted(
-  reader: KvReader,
+  reader: Scanner,
   query: RangeQuery,
   sortBy: NonNullable<RangeQuery["sortBy"]>,
   page: Page,
@@ -93,7 +100,7 @@ function* fillSorted(
 
 /** Returns the first entries that sort after `after`: all of them, or more than the query's limits allow. */
 function* firstSorted(
-  reader: KvReader,
+  reader: Scanner,
   query: RangeQuery,
   compare: (a: KeyRecord, b: KeyRecord) => number,
   after: KeyRecord | undefined,

@@ -54,17 +54,38 @@ export class KvReader {
       if (record !== undefined) yield [{ key: binaryKey(span.key), record }];
       return;
     }
-    const longKeys = new LongKeys(span, reverse);
+    // Long keys with the same beginning are not stored in order. They are held back without their values until all are known.
+    let held: string[] = [];
+    let group = "";
     let limit = Math.min(expected, CHUNK_ROWS);
     for (let rest: Bounds | undefined = storedBounds(span, reverse); rest !== undefined; ) {
       const chunk = this.#versions.scan(rest, limit, this.#revision);
-      const found: KeyRecord[] = [];
-      for (const { key, value: record } of chunk.rows)
-        if (record !== undefined) longKeys.order(key, record, found);
+      let found: KeyRecord[] = [];
+      for (const { key, value: record } of chunk.rows) {
+        if (record === undefined) continue;
+        if (held.length > 0 && !(isLong(key) && groupOf(key) === group)) {
+          yield found;
+          yield* this.#inOrder(held, reverse);
+          [found, held] = [[], []];
+        }
+        if (record.longKey === undefined) found.push({ key, record });
+        else if (span.includes(keyOf(key, record))) {
+          group = groupOf(key);
+          held.push(binaryString(record.longKey));
+        }
+      }
       rest = boundsAfter(rest, chunk);
-      if (rest === undefined) longKeys.flush(found);
       yield found;
       limit = Math.min(2 * limit, CHUNK_ROWS);
+    }
+    yield* this.#inOrder(held, reverse);
+  }
+
+  *#inOrder(binaryKeys: string[], reverse: boolean): Generator<readonly KeyRecord[]> {
+    binaryKeys.sort();
+    for (const key of reverse ? binaryKeys.reverse() : binaryKeys) {
+      const record = this.get(keyOfBinary(key));
+      if (record !== undefined) yield [{ key, record }];
     }
   }
 
@@ -99,33 +120,5 @@ export class KvReader {
       yield;
     }
     return count;
-  }
-}
-
-/** Holds back long keys with the same beginning until all of them are known, and sorts them. */
-class LongKeys {
-  #group = "";
-  #held: KeyRecord[] = [];
-
-  constructor(
-    private readonly span: KeySpan,
-    private readonly reverse: boolean,
-  ) {}
-
-  /** Appends the entries whose order is now certain to `found`. */
-  order(stored: string, record: KvRecord, found: KeyRecord[]): void {
-    const group = isLong(stored) ? groupOf(stored) : "";
-    if (group !== this.#group) this.flush(found);
-    this.#group = group;
-    if (record.longKey === undefined) found.push({ key: stored, record });
-    else if (this.span.includes(keyOf(stored, record)))
-      this.#held.push({ key: binaryString(record.longKey), record });
-  }
-
-  flush(found: KeyRecord[]): void {
-    const direction = this.reverse ? -1 : 1;
-    for (const entry of this.#held.sort((a, b) => (a.key < b.key ? -direction : direction)))
-      found.push(entry);
-    this.#held = [];
   }
 }

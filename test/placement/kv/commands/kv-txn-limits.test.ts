@@ -4,15 +4,23 @@
 import { create, type MessageInitShape } from "@bufbuild/protobuf";
 import { expect, test } from "vitest";
 import {
+  Compare_CompareResult,
   TxnRequestSchema as EtcdTxnRequestSchema,
   type PutRequestSchema,
+  RangeRequest_SortOrder,
+  RangeRequest_SortTarget,
   type RequestOpSchema,
 } from "../../../../src/gen/etcd/rpc_pb.js";
 import { KvRecordSchema } from "../../../../src/gen/records_pb.js";
 import { Compare_Relation, TxnRequestSchema } from "../../../../src/gen/service_pb.js";
 import { operationMessage, type TxnStep } from "../../../../src/placement/client/kv.js";
-import { decodeResult, encodeEtcdTxn, encodeTxn } from "../../../../src/placement/kv/commands/kv-command.js";
-import { limitsOf } from "../../../../src/placement/kv/commands/kv-formats.js";
+import {
+  decodeResult,
+  encodeAllowFormat,
+  encodeEtcdTxn,
+  encodeTxn,
+} from "../../../../src/placement/kv/commands/kv-command.js";
+import { limitsOf, NEWEST_COMMAND_FORMAT } from "../../../../src/placement/kv/commands/kv-formats.js";
 import { memoryStore } from "../support.js";
 
 type Operation = MessageInitShape<typeof RequestOpSchema>;
@@ -287,4 +295,144 @@ test("nested transactions share the operation limit with their parent", () => {
       isDone ? "" : "etcdserver: too many operations in txn request",
     ]);
   }
+});
+
+const large = (name: string, valueBytes = MIB): Operation =>
+  putOf({ key: bytes(name), value: Buffer.alloc(valueBytes) });
+const times = (count: number, operation: Operation): Operation[] => Array(count).fill(operation);
+const ALL = { rangeEnd: bytes("z") };
+const BY_VERSION = { ...ALL, sortTarget: RangeRequest_SortTarget.VERSION };
+const TOO_LARGE = "the answer would have more than 12,582,912 bytes";
+const TOO_MANY_READS = "the transaction reads more than 268,435,456 bytes";
+
+/** Holds the empty key `a`, and `b0` to `b9` with 1 MiB each. */
+function newestStore(): ReturnType<typeof storeOf> {
+  const store = storeOf(["b"], 10, MIB);
+  store.run(encodeAllowFormat(NEWEST_COMMAND_FORMAT));
+  store.run(encodeEtcdTxn(etcdTxn(put("a"))));
+  return store;
+}
+
+test.each<[string, (count: number) => Operation[], number, string]>([
+  ["reads its own put", (count) => [large("new"), ...times(count, get("new"))], 11, TOO_LARGE],
+  [
+    "reads a value that its put keeps",
+    (count) => [putOf({ key: bytes("b0"), ignoreValue: true }), ...times(count, get("b0"))],
+    11,
+    TOO_LARGE,
+  ],
+  [
+    "reads the key that its deletion moves to the front",
+    (count) => [remove("a", ""), ...times(count, get("a", { ...ALL, limit: 1n }))],
+    11,
+    TOO_LARGE,
+  ],
+  [
+    "reads its own put from the end",
+    (count) => [
+      large("y"),
+      put("x"),
+      ...times(count, get("x", { ...ALL, limit: 1n, sortOrder: RangeRequest_SortOrder.DESCEND })),
+    ],
+    11,
+    TOO_LARGE,
+  ],
+  [
+    "sorts its own put to the front",
+    (count) => [
+      large("a"),
+      ...times(count, get("a", { ...BY_VERSION, limit: 1n, sortOrder: RangeRequest_SortOrder.DESCEND })),
+    ],
+    11,
+    TOO_LARGE,
+  ],
+  [
+    "returns its own put from a deletion",
+    (count) => [within(large("c")), ...times(count - 1, get("b0")), within(remove("c", "", true))],
+    11,
+    TOO_LARGE,
+  ],
+  [
+    "reads only keys",
+    (count) => [put("c"), ...times(count, get("b", { rangeEnd: bytes("c"), keysOnly: true }))],
+    26,
+    TOO_MANY_READS,
+  ],
+  [
+    "filters everything out",
+    (count) => [put("c"), ...times(count, get("b", { ...ALL, minModRevision: 9n }))],
+    26,
+    TOO_MANY_READS,
+  ],
+  [
+    "sorts by value",
+    (count) => [
+      put("c"),
+      ...times(count, get("b", { ...ALL, keysOnly: true, sortTarget: RangeRequest_SortTarget.VALUE })),
+    ],
+    25,
+    TOO_MANY_READS,
+  ],
+  [
+    "compares ranges",
+    (count) => [
+      put("c"),
+      ...times(count, {
+        request: {
+          case: "requestTxn",
+          value: { compare: [{ key: bytes("b"), ...ALL, result: Compare_CompareResult.GREATER }] },
+        },
+      }),
+    ],
+    26,
+    TOO_MANY_READS,
+  ],
+  [
+    "counts among long keys",
+    (count) => [put("c"), ...times(count, get("k".repeat(2_000), { ...ALL, countOnly: true }))],
+    32,
+    TOO_MANY_READS,
+  ],
+])(
+  "a transaction that %s is applied up to its limit, and changes nothing beyond it",
+  (_, operations, most, problem) => {
+    const { state, run } = newestStore();
+    expect(run(encodeEtcdTxn(etcdTxn(...operations(most + 1)))).rejected).toContain(problem);
+    expect(state.revision).toBe(1n);
+    expect(run(encodeEtcdTxn(etcdTxn(...operations(most)))).rejected).toBe("");
+    expect(state.revision).toBe(2n);
+  },
+);
+
+test("values that a transaction has replaced or deleted do not count towards its result", () => {
+  const reads = times(20, get("b", { rangeEnd: bytes("b2") }));
+  const { etcdTxn: response } = newestStore().run(
+    encodeEtcdTxn(etcdTxn(put("b0"), remove("b1", ""), ...reads)),
+  );
+  expect(response?.responses.at(-1)?.response.value).toMatchObject({ count: 1n });
+});
+
+test.each<[string, TxnStep, string]>([
+  ["gets", { kind: "get", key: "b0" }, "the response would be too large"],
+  ["ranges of keys", { kind: "range", keys: { prefix: "b" }, keysOnly: true }, TOO_MANY_READS],
+  ["ranges that are cut", { kind: "range", keys: { prefix: "b" } }, ""],
+])("a native transaction is measured when it is applied: 127 %s", (_, step, problem) => {
+  const { state, run } = newestStore();
+  const { overLimit } = run(
+    encodeTxn(ownTxn({ kind: "set", key: "c", value: "" }, ...Array(127).fill(step))),
+  );
+  expect([overLimit.slice(0, problem.length || undefined), state.revision]).toEqual([
+    problem,
+    problem === "" ? 2n : 1n,
+  ]);
+});
+
+test("three levels of transactions cannot multiply the number of operations", () => {
+  const nested = (count: number): Uint8Array =>
+    encodeEtcdTxn(etcdTxn(...times(count, within(...times(40, within(...times(40, get("none"))))))));
+  const { run } = newestStore();
+  expect([run(nested(15)).rejected, run(nested(16)).rejected]).toEqual([
+    "",
+    "etcdserver: too many operations in txn request",
+  ]);
 });
