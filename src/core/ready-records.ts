@@ -21,8 +21,10 @@ export class ReadyRecords {
   /** Oldest first. */
   readonly #records: ReadyRecord[] = [];
 
+  /** A Ready without contents is not kept, so that heartbeats and reads use no memory while a write hangs. */
   push(record: ReadyRecord): void {
-    this.#records.push(record);
+    if ((record.lastEntry ?? record.snapshotIndex ?? record.selfVote) !== undefined)
+      this.#records.push(record);
   }
 
   find(number: number): ReadyRecord | undefined {

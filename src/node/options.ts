@@ -38,14 +38,18 @@ export interface NodeLimits {
   readonly proposalBatchBytes: number;
   /** Maximum number of entries per call of the state machine. */
   readonly maxApplyBatchEntries: number;
-  /** Maximum number of Readys being written to disk at once. The limit doubles during a leadership transfer. */
+  /** Maximum number of Readys that wait for the disk. Further entries stay queued, and votes may take as many Readys again. */
   readonly maxReadysInFlight: number;
   /** A learner that lacks more entries than this is not promoted without `force`. */
   readonly maxPromoteLagEntries: number;
   /** The deadline of calls that do not specify one. */
   readonly defaultDeadlineMs: number;
-  /** An operation that takes at least this long is counted once, and logged both while it runs and when it ends. */
+  /**
+   * A write to the log that takes at least this long is counted once, and logged both while it runs and when it ends. A leader
+   * then transfers leadership if a majority was much faster.
+   */
   readonly slowAppendMs: number;
+  /** A call of `apply` that takes at least this long is counted and logged in the same way. */
   readonly slowApplyMs: number;
   /**
    * A call of the state machine or a write to the log that takes this long impairs the node: see `NodeStatus.impairment`. Writing or

@@ -434,6 +434,7 @@ export class RaftNode implements AsyncDisposable {
       pendingReads: runtime.requests.reads.count,
       inboxMessages: runtime.inbox.size,
       readysInFlight: runtime.readysInFlight,
+      slowWriteMs: runtime.slowWriteMs,
       space: runtime.space,
     });
   }

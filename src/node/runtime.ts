@@ -9,6 +9,7 @@ import { toError } from "../util/thrown.js";
 import { RaftNodeError } from "./errors.js";
 import { EventHub } from "./events.js";
 import { Failover } from "./failover.js";
+import { DiskLag } from "./health/disk-lag.js";
 import { Health } from "./health/health.js";
 import type { Impairment } from "./health/impairment.js";
 import { Leadership } from "./leadership.js";
@@ -111,7 +112,7 @@ export class Runtime implements NodeContext {
     });
     this.requests = this.#makeRequests();
     const automaticTransfer = new AutomaticTransfer(this, this.requests.transfers);
-    this.#delays = new Delays(this, automaticTransfer);
+    this.#delays = new Delays(this);
     this.#applier = this.#makeApplier();
     this.snapshotting = this.#makeSnapshotting();
     this.#health = new Health(this, {
@@ -122,6 +123,7 @@ export class Runtime implements NodeContext {
         () => this.#delays.logWrite,
         () => this.snapshotting.operation,
       ],
+      diskLag: new DiskLag(clock, this.settings, this.#node.raft.log),
       isStateLost: () => this.isStateLost,
       hangTimeoutMs: limits.hangTimeoutMs,
     });
@@ -192,6 +194,10 @@ export class Runtime implements NodeContext {
   /** The state was lost before this start, and no snapshot has replaced it yet. */
   get isStateLost(): boolean {
     return this.#startedWithoutState && this.applied === 0n;
+  }
+
+  get slowWriteMs(): number | undefined {
+    return this.#delays.appends.slowDurationMs;
   }
 
   get readysInFlight(): number {
@@ -468,7 +474,6 @@ export class Runtime implements NodeContext {
       maxInFlight: this.settings.limits.maxReadysInFlight,
       tickIntervalMs: this.settings.tickIntervalMs,
       appendMonitor: this.#delays.appends,
-      isTransferringLeadership: () => this.requests.transfers.inProgress,
       isEligibleAsLeader: () => this.#health.isFitToLead && !this.isLeaving,
       isAwaited: () => this.options.isAwaited?.() ?? true,
       mark: (messages) => {
@@ -539,6 +544,7 @@ export class Runtime implements NodeContext {
       this.#loop.beginTurn();
       if (this.#loop.hasCapacity) this.#feed.feed();
       this.#loop.endTurn();
+      this.#health.checkDisk();
     } catch (error) {
       this.fail(error);
     }

@@ -59,6 +59,8 @@ export interface NodeStatus {
   readonly inboxMessages: number;
   /** The number of Readys that are being written and are not durable yet. */
   readonly readysInFlight: number;
+  /** The duration of the current or latest write to the log, if it has reached `limits.slowAppendMs` and is less than a minute old. */
+  readonly slowWriteMs?: number | undefined;
   /** The state of the disk space for the log. */
   readonly space: SpaceState;
 }

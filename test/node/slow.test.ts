@@ -53,11 +53,8 @@ test.each([
 ])(
   "a leader whose disk hangs while writing %s transfers leadership",
   async (_, maxReadysInFlight, readys) => {
-    // Without the transfer, the others would wait longer for an election.
-    const raft = { minElectionTick: 15 };
-    const group = await Group.led([1n, 2n, 3n], { limits: { maxReadysInFlight }, raft });
+    const group = await Group.led([1n, 2n, 3n], { limits: { maxReadysInFlight } });
     const { id, node, log, machine } = await group.elect();
-    await group.clock.advance(60_000);
     const release = holdDisk({ log });
     const texts: string[] = [];
     const responses: Promise<unknown>[] = [];
@@ -67,7 +64,7 @@ test.each([
       responses.push(node.propose(bytesOf(text), { deadlineMs: 60_000 }));
       await group.clock.advance(1);
     }
-    await group.clock.advance(ELECTION_MS + TICK_MS);
+    await group.clock.advance(ELECTION_MS - TICK_MS);
     const next = group.leader();
     if (next === undefined || next.id === id) throw new Error("no other node became leader");
     expect(node.leaderId).toBe(next.id);
@@ -89,7 +86,6 @@ test.each([
   const group = await Group.led(ids);
   const { id, node, log } = await group.elect();
   const others = ids.filter((other) => other !== id);
-  await group.clock.advance(60_000);
   if (given.leaving > 0) {
     // An election needs both halves of a joint configuration.
     const removal = others

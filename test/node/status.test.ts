@@ -70,7 +70,7 @@ test("a leader under load reports the progress of each stage", async () => {
       ...indexes,
       pendingProposals: 5,
       pendingReads: 4,
-      readysInFlight: 3,
+      readysInFlight: 2,
       space: "full",
       transferringTo: follower.id,
       membership: follower.node.membership,

@@ -1,6 +1,5 @@
 // Runs one seed: groups are created and run under faults, and must converge and serve requests once the faults end.
 
-import { DEFAULT_LIMITS } from "../../src/node/options.js";
 import { encodeSet } from "../../src/placement/kv/commands/kv-command.js";
 import { Random } from "../../src/testing/time/random.js";
 import { Scheduler } from "../../src/testing/time/scheduler.js";
@@ -291,13 +290,11 @@ class Simulation {
     if (!failsLeadersDisk) return;
     const before = group?.leader;
     if (this.#violation !== undefined || before === undefined || sleeps || priorities) return;
-    // With a lower limit on writes in flight, the leader stalls and cannot transfer leadership, so the others hold an election.
-    if (before.limits.maxReadysInFlight < DEFAULT_LIMITS.maxReadysInFlight) return;
     const term = before.up?.node.term;
-    await this.#runUntil(this.#scheduler.nowMs + LONG_LED_MS);
+    const hangs = this.#random.chance(0.5);
+    if (!hangs) await this.#runUntil(this.#scheduler.nowMs + LONG_LED_MS);
     const { up, disk, id } = before;
     if (group?.survivesOne !== true || up?.node.isLeader !== true || up.node.term !== term) return;
-    const hangs = this.#random.chance(0.5);
     Object.assign(disk.health, hangs ? { hanging: true } : { freeBytes: LOW_SPACE_BYTES });
     // Only a write reveals that a disk hangs.
     this.#scheduler.soon(up.process, () => {

@@ -3,6 +3,7 @@
 import type { RawNode } from "../../core/raw-node.js";
 import type { NodeContext } from "../node-context.js";
 import type { AutomaticTransfer } from "../requests/automatic-transfer.js";
+import type { DiskLag } from "./disk-lag.js";
 import { type Impairment, type ImpairmentKind, impairmentOf, type Operation } from "./impairment.js";
 
 /** A bulk operation may pause for this many hang timeouts. */
@@ -18,6 +19,7 @@ export interface HealthParts {
   readonly automaticTransfer: Pick<AutomaticTransfer, "consider">;
   /** Each returns the operation that a part of the node has in flight, if any. */
   readonly operations: readonly (() => Operation | undefined)[];
+  readonly diskLag: DiskLag;
   readonly isStateLost: () => boolean;
   readonly hangTimeoutMs: number;
 }
@@ -43,7 +45,8 @@ export class Health {
 
   /** Whether this node could serve writes as the leader. */
   get isFitToLead(): boolean {
-    return this.context.space === "ok" && !this.#isSlow && this.#impairment === undefined;
+    const isSlow = this.#isSlow || this.parts.diskLag.isLagging;
+    return this.context.space === "ok" && !isSlow && this.#impairment === undefined;
   }
 
   /** Must be called at the start of every turn, and therefore at least once per tick. */
@@ -52,6 +55,13 @@ export class Health {
     this.#update(this.#findHang() ?? (this.parts.isStateLost() ? "stateLost" : undefined));
     node.deferElections(!this.isFitToLead);
     if (this.#impairment !== undefined) automaticTransfer.consider(this.#impairment.kind);
+  }
+
+  /** Must be called at the end of every turn, when the turn's entries have been handed to the disk. */
+  checkDisk(): void {
+    const { diskLag, automaticTransfer } = this.parts;
+    diskLag.check();
+    if (diskLag.isBehind) automaticTransfer.consider("diskLags");
   }
 
   #findHang(): ImpairmentKind | undefined {

@@ -21,7 +21,7 @@ export interface CoreFeedParts {
   readonly inbox: Inbox;
   readonly gate: MessageGate;
   readonly failover: Pick<Failover, "check" | "received">;
-  readonly loop: Pick<ReadyLoop, "received">;
+  readonly loop: Pick<ReadyLoop, "acceptsEntries" | "received">;
   readonly ticker: Ticker;
   readonly requests: Requests;
   readonly snapshots: SnapshotStore;
@@ -39,21 +39,22 @@ export class CoreFeed {
   ) {}
 
   feed(): void {
-    const { node, requests, sleep, failover } = this.parts;
+    const { node, requests, sleep, failover, loop } = this.parts;
     sleep?.beginTurn();
     this.#feedMessages();
     this.#feedReports();
     // A message of the leader that is still queued would end the early election.
     if (this.parts.inbox.size === 0) failover.check();
     this.#feedTicks();
-    requests.flush(node);
+    requests.flush(node, loop.acceptsEntries);
   }
 
   #feedMessages(): void {
     const { node, inbox, gate, loop, ticker, sleep, snapshots, failover } = this.parts;
+    const { acceptsEntries } = loop;
     if (this.#beforeTicks === 0 && ticker.isDue) this.#beforeTicks = inbox.size;
-    const messages = inbox.takeMessages(MAX_TURN_BYTES);
-    this.#beforeTicks = Math.max(0, this.#beforeTicks - messages.length);
+    const messages = acceptsEntries ? inbox.takeMessages(MAX_TURN_BYTES) : inbox.takeAllButAppends();
+    this.#beforeTicks = acceptsEntries ? Math.max(0, this.#beforeTicks - messages.length) : 0;
     for (const message of messages) {
       loop.received(message);
       const accepted = gate.accepts(message) && node.step(message).accepted;
@@ -62,7 +63,7 @@ export class CoreFeed {
       failover.received(message);
       sleep?.received(message);
     }
-    if (inbox.size > 0) this.context.wake();
+    if (acceptsEntries && inbox.size > 0) this.context.wake();
   }
 
   #feedReports(): void {

@@ -3,23 +3,19 @@
 import type { EventHub } from "../events.js";
 import type { Operation } from "../health/impairment.js";
 import type { NodeContext } from "../node-context.js";
-import type { AutomaticTransfer } from "../requests/automatic-transfer.js";
 import type { NodeSettings } from "../settings.js";
 import { SlownessMonitor } from "./slowness-monitor.js";
 
 export interface DelaysContext extends Pick<NodeContext, "clock" | "logger" | "metrics"> {
   readonly events: Pick<EventHub, "emit">;
-  readonly settings: Pick<NodeSettings, "electionTimeoutMs" | "limits">;
+  readonly settings: Pick<NodeSettings, "limits">;
 }
 
 export class Delays {
   readonly appends: SlownessMonitor;
   readonly applies: SlownessMonitor;
 
-  constructor(
-    private readonly context: DelaysContext,
-    private readonly automaticTransfer: AutomaticTransfer,
-  ) {
+  constructor(private readonly context: DelaysContext) {
     const { slowAppendMs, slowApplyMs } = context.settings.limits;
     this.appends = this.#monitor("slowAppends", slowAppendMs, "slow disk: a write to the log");
     this.applies = this.#monitor("slowApplies", slowApplyMs, "slow state machine: a call of apply");
@@ -33,11 +29,8 @@ export class Delays {
 
   /** Must be called at least once per tick. */
   check(): void {
-    const appendingForMs = this.appends.check();
+    this.appends.check();
     this.applies.check();
-    // A crashed leader would be replaced after the same time.
-    if (appendingForMs >= this.context.settings.electionTimeoutMs)
-      this.automaticTransfer.consider("logWriteHangs");
   }
 
   stalled(stalledMs: number, skippedTicks: number): void {

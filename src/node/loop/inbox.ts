@@ -2,7 +2,7 @@
 // rejected, and the sender retries the ones that matter.
 
 import type { NodeId } from "../../core/types.js";
-import type { Message } from "../../gen/eraftpb_pb.js";
+import { type Message, MessageType } from "../../gen/eraftpb_pb.js";
 import { RaftNodeError } from "../errors.js";
 
 /** The approximate memory overhead of an entry and of a message, excluding the payload. */
@@ -74,12 +74,24 @@ export class Inbox {
     return taken;
   }
 
+  /** Removes and returns the messages that add nothing to the log. They overtake the others, which Raft allows. */
+  takeAllButAppends(): readonly Message[] {
+    const taken = this.#messages.filter((message) => !addsToLog(message));
+    if (taken.length > 0) this.#messages = this.#messages.filter(addsToLog);
+    for (const message of taken) this.#bytes -= weightOf(message);
+    return taken;
+  }
+
   takeReports(): readonly DeliveryReport[] {
     if (this.#reports === undefined) return [];
     const taken = [...this.#reports.values()];
     this.#reports = undefined;
     return taken;
   }
+}
+
+function addsToLog({ msgType }: Message): boolean {
+  return msgType === MessageType.MsgAppend || msgType === MessageType.MsgSnapshot;
 }
 
 function weightOf(message: Message): number {

@@ -22,11 +22,9 @@ export interface ReadyLoopParts {
   readonly installBody: (snapshot: Snapshot) => Promise<void>;
   readonly applier: Applier;
   readonly reads: Reads;
-  /** Maximum number of Readys being written to disk. At the limit, the node waits until one is durable. */
+  /** Maximum number of Readys that wait for the disk. At the limit, the node accepts no entries until one is durable. */
   readonly maxInFlight: number;
   readonly tickIntervalMs: number;
-  /** Whether a leadership transfer is in progress. */
-  readonly isTransferringLeadership: () => boolean;
   /** Whether leaders may transfer leadership to this node. */
   readonly isEligibleAsLeader: () => boolean;
   readonly appendMonitor: SlownessMonitor;
@@ -73,14 +71,17 @@ export class ReadyLoop {
     return this.#inFlight.length;
   }
 
-  /** Whether the loop has capacity for more work. */
+  /** Whether the disk has capacity for more entries. */
+  get acceptsEntries(): boolean {
+    return this.#inFlight.length < this.parts.maxInFlight;
+  }
+
+  /**
+   * Whether the loop has capacity for other work. A node that waits for its disk keeps sending and answering heartbeats, or slow
+   * disks would cause elections. Only votes and new terms use up the reserve.
+   */
   get hasCapacity(): boolean {
-    const { maxInFlight, isTransferringLeadership } = this.parts;
-    const isFull = this.#inFlight.length >= maxInFlight;
-    // A node whose disk hangs can still transfer leadership and learn of the next leader. Its core accepts no commands meanwhile.
-    return (
-      this.#installed && (!isFull || (isTransferringLeadership() && this.#inFlight.length < 2 * maxInFlight))
-    );
+    return this.#installed && this.#inFlight.length < 2 * this.parts.maxInFlight;
   }
 
   halt(): void {
@@ -132,7 +133,8 @@ export class ReadyLoop {
     const ready = node.ready();
     const { number, persistedMessages, hardState } = ready;
     const flight: InFlight = { number, persistedMessages, term: hardState?.term, durable: false };
-    this.#inFlight.push(flight);
+    const needsDisk = ready.mustSync || persistedMessages.length > 0;
+    if (needsDisk) this.#inFlight.push(flight);
 
     // 1. Send the messages that do not depend on durability, before the write starts.
     if (node.raft.role.kind === "leader") this.#sendAsLeader(ready.messages);
@@ -141,8 +143,8 @@ export class ReadyLoop {
     const durable = this.#write(ready);
     node.advanceAppendAsync(ready);
     // 3. Send votes and acknowledgements once this Ready and all earlier ones are durable.
-    if (durable === undefined) this.#persisted(flight);
-    else durable.then(() => this.#persistedLater(flight), this.#fail);
+    if (durable !== undefined) durable.then(() => this.#persistedLater(flight), this.#fail);
+    else if (needsDisk) this.#persisted(flight);
     // 4. Apply committed entries concurrently with the write. The applier calls advanceApplyTo.
     if (ready.snapshot !== undefined) applier.restore(ready.snapshot, durable ?? Promise.resolve());
     applier.apply(ready.committedEntries);
@@ -170,7 +172,7 @@ export class ReadyLoop {
 
   #persistedLater(flight: InFlight): void {
     if (this.#halted) return;
-    const wasFull = !this.hasCapacity;
+    const wasFull = !this.acceptsEntries || !this.hasCapacity;
     try {
       this.#persisted(flight);
     } catch (error) {

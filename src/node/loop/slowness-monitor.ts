@@ -19,9 +19,14 @@ export interface Measurement {
   isCounted: boolean;
 }
 
+/** How long a slow operation is still reported if no other has followed it. */
+const REMEMBER_MS = 60_000;
+
 export class SlownessMonitor {
   /** In start order. */
   readonly #running = new Set<Measurement>();
+  /** The operation that ended last, if it was slow. */
+  #lastSlow: { readonly endedMs: number; readonly durationMs: number } | undefined;
 
   constructor(private readonly options: SlownessMonitorOptions) {}
 
@@ -36,32 +41,40 @@ export class SlownessMonitor {
     return this.#running.size === 0 ? undefined : this.#running.values().next().value;
   }
 
+  /** The duration of the operation that is running or ended last, if it is slow. */
+  get slowDurationMs(): number | undefined {
+    const { clock, slowMs } = this.options;
+    const nowMs = clock.nowMs();
+    const last = this.#lastSlow;
+    const lastMs = last !== undefined && nowMs - last.endedMs < REMEMBER_MS ? last.durationMs : 0;
+    const durationMs = Math.max(lastMs, nowMs - (this.oldest?.startedMs ?? nowMs));
+    return durationMs >= slowMs ? Math.round(durationMs) : undefined;
+  }
+
   /** Returns the duration in milliseconds. */
   end(measurement: Measurement): number {
     const { clock, slowMs, report } = this.options;
     this.#running.delete(measurement);
     const durationMs = clock.nowMs() - measurement.startedMs;
+    this.#lastSlow = undefined;
     if (durationMs >= slowMs) {
+      this.#lastSlow = { endedMs: clock.nowMs(), durationMs };
       this.#countOnce(measurement);
       report(durationMs, "has ended");
     }
     return durationMs;
   }
 
-  /**
-   * Must be called periodically. Reports only the oldest operation, because the others are waiting for it. Returns how long it
-   * has been running in milliseconds, or 0 if there is none.
-   */
-  check(): number {
+  /** Must be called periodically. Reports only the oldest operation, because the others are waiting for it. */
+  check(): void {
     const { clock, slowMs, report } = this.options;
     const { oldest } = this;
-    if (oldest === undefined) return 0;
+    if (oldest === undefined) return;
     const durationMs = clock.nowMs() - oldest.startedMs;
     if (durationMs >= slowMs && !oldest.isCounted) {
       this.#countOnce(oldest);
       report(durationMs, "is still running");
     }
-    return durationMs;
   }
 
   #countOnce(measurement: Measurement): void {

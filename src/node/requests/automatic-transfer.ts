@@ -1,5 +1,5 @@
-// Transfers leadership automatically when the leader cannot serve writes: it rejects them when it is out of disk space, and never
-// responds when its disk or state machine hangs.
+// Transfers leadership automatically when the leader cannot serve writes: it rejects them when it is out of disk space, and responds
+// late or never when its disk is slow or its state machine hangs.
 
 import type { Status } from "../../core/status.js";
 import type { NodeId } from "../../core/types.js";
@@ -9,21 +9,18 @@ import type { NodeContext } from "../node-context.js";
 import type { NodeSettings } from "../settings.js";
 import { canTakeOver, mostUpToDate, type Transfers } from "./transfer.js";
 
-/**
- * Low space or a slow disk triggers a transfer only after this time as leader, so that leadership does not flap when several
- * nodes are affected.
- */
+/** Low space triggers a transfer only after this time as leader, so that leadership does not flap when several nodes are affected. */
 const MIN_LEADERSHIP_MS = 60_000;
 /** The pause after a transfer that failed. */
 const RETRY_MS = 10_000;
 
-export type TransferReason = ImpairmentKind | "outOfSpace";
+export type TransferReason = ImpairmentKind | "outOfSpace" | "diskLags";
 
 export interface AutomaticTransferContext extends Pick<NodeContext, "clock" | "isLeader" | "logger"> {
   readonly isAsleep: boolean;
   readonly ledForMs: number;
   readonly options: { readonly id: NodeId };
-  readonly peers: Pick<Peers, "hasFreeSpace" | "isActive" | "membership">;
+  readonly peers: Pick<Peers, "hasFreeSpace" | "isActive">;
   readonly settings: Pick<NodeSettings, "electionTimeoutMs">;
   coreStatus(): Status;
 }
@@ -42,9 +39,9 @@ export class AutomaticTransfer {
     const nowMs = clock.nowMs();
     // There are no writes while the group sleeps.
     if (!isLeader || nowMs < this.#notBeforeMs || isAsleep || this.transfers.inProgress) return;
-    if ((reason === "outOfSpace" || reason === "logWriteHangs") && ledForMs < MIN_LEADERSHIP_MS) return;
-    // This node's own vote would also be blocked by the disk.
-    if (reason === "logWriteHangs" && !hasQuorumWithout(options.id, peers)) return;
+    if (reason === "outOfSpace" && ledForMs < MIN_LEADERSHIP_MS) return;
+    // This node's vote would wait for the disk too. Only `diskLags` shows that the others can do without it.
+    if (reason === "logWriteHangs") return;
     const { progress = [], firstIndex } = this.context.coreStatus();
     const eligible = progress.filter(
       (peer) => canTakeOver(peer, firstIndex) && peers.isActive(peer.id) && peers.hasFreeSpace(peer.id),
@@ -52,8 +49,7 @@ export class AutomaticTransfer {
     const to = mostUpToDate({ progress: eligible, firstIndex }, options.id, peers);
     if (to === undefined) return;
     this.#notBeforeMs = nowMs + RETRY_MS;
-    const why =
-      reason === "outOfSpace" ? "this node has no disk space for writes" : impairmentOf(reason).message;
+    const why = describe(reason);
     logger.warn({ to: to.toString() }, `transferring leadership: ${why}`);
     this.transfers.submit(to, { deadlineMs: settings.electionTimeoutMs }).catch((error: unknown) => {
       logger.warn({ error }, `leadership was not transferred, although ${why}`);
@@ -61,11 +57,8 @@ export class AutomaticTransfer {
   }
 }
 
-/** Whether the active voters are a majority without this node. */
-function hasQuorumWithout(self: NodeId, peers: Pick<Peers, "isActive" | "membership">): boolean {
-  const { voters, votersOutgoing } = peers.membership;
-  return [voters, votersOutgoing].every((half) => {
-    const eligible = half.filter((id) => id !== self && peers.isActive(id));
-    return half.length === 0 || eligible.length * 2 > half.length;
-  });
+function describe(reason: TransferReason): string {
+  if (reason === "outOfSpace") return "this node has no disk space for writes";
+  if (reason === "diskLags") return "the disk of this node is much slower than those of a majority";
+  return impairmentOf(reason).message;
 }

@@ -53,10 +53,16 @@ export class Requests {
     this.leaderWaits = new LeaderWaits(context);
   }
 
-  /** Passes the queued requests to the core. Called in every turn. */
-  flush(node: RawNode): void {
-    this.proposals.flush(node);
-    this.confChanges.flush(node);
+  /**
+   * Passes the queued requests to the core. Called in every turn.
+   * @param acceptsEntries whether the disk has capacity. If not, proposals stay queued, unless the core rejects them anyway
+   */
+  flush(node: RawNode, acceptsEntries: boolean): void {
+    const { role } = node.raft;
+    if (acceptsEntries || role.kind !== "leader" || role.transferTarget !== undefined) {
+      this.proposals.flush(node);
+      this.confChanges.flush(node);
+    }
     this.reads.flush(node);
     this.transfers.flush(node);
     if (this.transfers.inProgress) this.reads.forfeitLease();

@@ -227,11 +227,9 @@ test("a node whose disk hangs rejects excess messages, and catches up later", as
   await group.stop();
 });
 
-test("a leader whose disk hangs takes at most twice maxReadysInFlight in a transfer", async () => {
+test("new terms take at most twice maxReadysInFlight while the disk hangs", async () => {
   const { group, leader, follower } = await settledGroup({ limits: { maxReadysInFlight: 2 } });
-  group.network.filter = ({ msgType }) => msgType !== MessageType.MsgTimeoutNow;
   const release = holdDisk(leader);
-  leader.node.transferLeadership(follower.id).catch(() => {});
   const inbox = group.network.inboxOf(leader.id);
   for (let term = leader.node.term + 1n; term < 12n; term += 1n) {
     inbox.step([newMessage(MessageType.MsgAppendResponse, leader.id, { from: follower.id, term })]);

@@ -68,7 +68,7 @@ test("a transfer that stalls is abandoned with a warning after an election timeo
 });
 
 test.each([
-  { blocker: "disk, for less than an election timeout", hold: holdDisk, forMs: ELECTION_MS - TICK_MS },
+  { blocker: "disk, for less than slowAppendMs", hold: holdDisk, forMs: 4 * TICK_MS },
   { blocker: "state machine", hold: holdMachine, forMs: 2 * ELECTION_MS },
 ])("a leader keeps leading when blocked by its $blocker", async ({ hold, forMs }) => {
   const { group, leader } = await settledGroup();
