@@ -218,3 +218,36 @@ test("on a slow disk 60 appends share one flush, and none is acknowledged before
   const acked = Array.from({ length: 60 }, () => "acked");
   expect(during).toEqual(["flush", "syncedWrite", "acked", "flush", "syncedWrite", ...acked]);
 });
+
+const NODE = `
+  const { startPlacementCenter, PlacementClient } = await import(new URL("../index.js", process.argv[1]));
+  const { GroupLogs } = await import(new URL("group-logs.js", process.argv[1]));
+  const dataDir = process.argv[2] + "/node";
+  for (const value of ["new", "restarted"]) {
+    const members = [{ id: 1n, address: "127.0.0.1:1" }];
+    const center = await startPlacementCenter({ id: 1n, clusterId: "test", dataDir, listen: "127.0.0.1:0", members });
+    const client = new PlacementClient({ endpoints: ["127.0.0.1:" + center.address.port], deadlineMs: 30_000 });
+    for (let n = 0; n < 20; n += 1) await client.set("key", value.repeat(100_000));
+    await center.node.compact({ file: true, deadlineMs: 30_000 });
+    await client.close();
+    await center.close();
+  }
+  const logs = await GroupLogs.open({ dir: process.argv[2] + "/groups", clusterId: "test", nodeId: 1n });
+  await logs.openGroup(1n, { snapshots: { latest: () => undefined } });
+  await logs.close();
+`;
+
+test("no flush blocks the event loop when files and tables are created, compacted or closed", async ({
+  skip,
+}) => {
+  const folder = await temporaryFolder();
+  const library = buildShim(folder);
+  if (library === undefined) return skip(NO_SHIM);
+  const dir = `${folder}/data`;
+  const run = spawnSync(process.execPath, ["--input-type=module", "-e", NODE, STORAGE_MODULE, dir], {
+    env: shimEnvironment(library, dir, { SHIM_NO_MAIN_FLUSH: "1" }),
+    encoding: "utf8",
+    timeout: 120_000,
+  });
+  expect({ status: run.status, stderr: run.stderr }).toEqual({ status: 0, stderr: "" });
+});

@@ -7,6 +7,7 @@
  * SHIM_FAIL      flush:N, write:N or meta:N: the N-th one from now on fails (EIO, ENOSPC, EIO)
  * SHIM_SLOW_MS   every flush takes this long
  * SHIM_HOLD      flushes block while this file exists
+ * SHIM_NO_MAIN_FLUSH  reports on stderr every flush that blocks the main thread
  * SHIM_ARM       failures and delays begin when this file exists
  *
  * Journal, little-endian: u32 kind, u32 file, u64 offset, u32 length, bytes. The offset of a flush is the number of
@@ -234,6 +235,7 @@ ssize_t pwrite64(int fd, const void *data, size_t length, off_t offset) { return
 
 static int flush(int fd, int (*real)(int)) {
   if (!tracked(fd)) return real(fd);
+  if (getenv("SHIM_NO_MAIN_FLUSH") && syscall(SYS_gettid) == getpid()) fputs("a flush on the main thread\n", stderr);
   slow_down();
   if (fails("flush")) {
     errno = EIO;

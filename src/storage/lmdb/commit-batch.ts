@@ -18,13 +18,29 @@ const clock: Pick<Clock, "nowMs" | "after"> = {
   },
 };
 
+export interface BatchWriter {
+  batch(change: () => void): Promise<boolean>;
+  resetReadTxn(): void;
+}
+
+/**
+ * Runs changes inside a transaction of lmdb's writer thread. A database must be created this way, because `openDB` alone flushes
+ * on the event loop.
+ */
+export function inTransaction(root: Pick<RootDatabase, "transaction" | "resetReadTxn">): BatchWriter {
+  return {
+    batch: (change) => root.transaction(change).then(() => true),
+    resetReadTxn: () => root.resetReadTxn(),
+  };
+}
+
 /**
  * Resolves when the writes of `change` are on disk and visible to reads.
  * @throws StorageFault `writeFailed` or `writeStalled`. The file must not be written again: LMDB would report later writes as
  *   successful, or never respond.
  */
 export async function commitBatch(
-  root: Pick<RootDatabase, "batch" | "resetReadTxn">,
+  root: BatchWriter,
   file: string,
   change: () => void,
   stallMs: number = STALL_MS,

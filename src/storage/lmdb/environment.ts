@@ -63,26 +63,28 @@ export class LogEnvironment {
   ) {}
 
   /**
-   * Opens the file, which must have been verified or must not exist: lmdb crashes the process on a damaged file.
+   * Opens the file, which must have been verified: lmdb crashes the process on a damaged file.
    * @param shared the positions of the other groups' entries, if the file may contain any
    */
   static open(file: string, shared?: SharedLog): LogEnvironment {
-    const root = open<Buffer, Buffer>({
-      ...environmentOptions(file),
-      mapSize: INITIAL_MAP_BYTES,
-      pageSize: PAGE_BYTES,
-    });
+    const root = openRoot(file);
     const entries = root.openDB<Buffer, Buffer>({ ...BINARY, name: ENTRIES_DATABASE });
     const environment = new LogEnvironment(file, root, entries);
-    if (shared !== undefined) environment.#openGroups(shared);
+    if (shared !== undefined)
+      environment.groups = new GroupStore(root.openDB({ ...BINARY, name: GROUPS_DATABASE }), shared);
     return environment;
   }
 
-  #openGroups(shared: SharedLog): void {
-    this.groups = new GroupStore(
-      this.root.openDB<Buffer, Buffer>({ ...BINARY, name: GROUPS_DATABASE }),
-      shared,
-    );
+  /** Creates a file that must not exist. */
+  static async create(file: string): Promise<LogEnvironment> {
+    const root = openRoot(file);
+    try {
+      return new LogEnvironment(file, root, await createDatabase(root, ENTRIES_DATABASE));
+    } catch (error) {
+      // After a failed write, LMDB may never finish closing.
+      root.close().catch(() => {});
+      throw error;
+    }
   }
 
   /** Upgrades the file to hold groups other than group 0. No writes may run concurrently. */
@@ -94,7 +96,7 @@ export class LogEnvironment {
       this.root.put(recordKeyBytes(RECORD_KEYS.format), format);
       this.entries.put(transientEntryKey(GROUPS_MARK), Buffer.alloc(0));
     });
-    this.#openGroups(shared);
+    this.groups = new GroupStore(await createDatabase(this.root, GROUPS_DATABASE), shared);
   }
 
   /** The store of all groups except group 0. Undefined until the file is prepared for them. */
@@ -195,16 +197,7 @@ export class LogEnvironment {
   }
 
   async #commit(change: () => void): Promise<void> {
-    const done = this.root.batch(change);
-    try {
-      if (!(await done)) throw new Error("lmdb did not accept the batch");
-    } catch (error) {
-      // The cause is the rejection of `commitError`, which would end the process if it were not handled.
-      if (error instanceof Error && "commitError" in error) {
-        Promise.resolve(error.commitError).catch(() => {});
-      }
-      throw error;
-    }
+    if (!(await committed(this.root.batch(change)))) throw new Error("lmdb did not accept the batch");
   }
 
   /**
@@ -304,6 +297,31 @@ export class LogEnvironment {
     this.stats();
     this.#isClosed = true;
     return this.root.close();
+  }
+}
+
+function openRoot(file: string): RootDatabase<Buffer, Buffer> {
+  return open({ ...environmentOptions(file), mapSize: INITIAL_MAP_BYTES, pageSize: PAGE_BYTES });
+}
+
+/** Outside a transaction of lmdb's writer thread, `openDB` would flush on the event loop. */
+async function createDatabase(
+  root: RootDatabase<Buffer, Buffer>,
+  name: string,
+): Promise<Database<Buffer, Buffer>> {
+  const database = await committed(root.transaction(() => root.openDB<Buffer, Buffer>({ ...BINARY, name })));
+  // A read transaction from before the commit does not know the database.
+  root.resetReadTxn();
+  return database;
+}
+
+async function committed<T>(done: Promise<T>): Promise<T> {
+  try {
+    return await done;
+  } catch (error) {
+    // The cause is the rejection of `commitError`, which would end the process if it were not handled.
+    if (error instanceof Error && "commitError" in error) Promise.resolve(error.commitError).catch(() => {});
+    throw error;
   }
 }
 

@@ -3,7 +3,7 @@
 import { create, fromBinary, toBinary } from "@bufbuild/protobuf";
 import { type Database, open, type RangeOptions, type RootDatabase } from "lmdb";
 import { type KvStoreState, KvStoreStateSchema } from "../../../gen/records_pb.js";
-import { commitBatch } from "../../../storage/lmdb/commit-batch.js";
+import { type BatchWriter, commitBatch, inTransaction } from "../../../storage/lmdb/commit-batch.js";
 import { environmentOptions } from "../../../storage/lmdb/environment-options.js";
 import { type FileUsage, fileUsage } from "../../../storage/lmdb/file-usage.js";
 import { LmdbFile } from "../../../storage/lmdb/lmdb-file.js";
@@ -88,14 +88,13 @@ export class KvStore implements TableFile {
       mapSize: INITIAL_MAP_BYTES,
       pageSize: PAGE_BYTES,
     });
-    for (const table of tablesOfFormat(summary.state.fileFormat)) this.#table(table);
     this.#file = LmdbFile.open(path);
   }
 
   /** A new file. @throws the error of the file system if there is no space for one, because LMDB would end the process */
   static async create(path: string): Promise<KvStore> {
     await requireSpaceFor(path);
-    return new KvStore(path, WATCHDOG_MS, new StoreFileCheck(path).finish());
+    return new KvStore(path, WATCHDOG_MS, new StoreFileCheck(path).finish()).#begin();
   }
 
   /**
@@ -104,7 +103,17 @@ export class KvStore implements TableFile {
    * @throws StorageFault
    */
   static async open(path: string, watchdogMs = WATCHDOG_MS): Promise<KvStore> {
-    return new KvStore(path, watchdogMs, await checkStoreFile(path));
+    return new KvStore(path, watchdogMs, await checkStoreFile(path)).#begin();
+  }
+
+  async #begin(): Promise<this> {
+    try {
+      await this.#openTables(tablesOfFormat(this.summary.state.fileFormat));
+      return this;
+    } catch (error) {
+      await this.close();
+      throw error;
+    }
   }
 
   /** Returns a blank state for a new file. @throws StorageFault */
@@ -164,17 +173,21 @@ export class KvStore implements TableFile {
       ...rows,
       { table: "about", key: STATE_KEY, encoded: encodeRecord(STATE_KEY, body, new RecordArena()) } as const,
     ];
-    // Creating a table is a transaction of its own.
-    for (const table of tablesOfFormat(fileFormat)) this.#table(table);
-    for (const { table } of rows) this.#table(table);
+    const missing = new Set(tablesOfFormat(fileFormat).filter((table) => !this.#tables.has(table)));
+    for (const { table } of rows) if (!this.#tables.has(table)) missing.add(table);
+    if (missing.size > 0) await this.#openTables([...missing]);
     const change = (): void => {
       for (const { table, key, encoded } of all) {
-        if (encoded === undefined) void this.#table(table).remove(key);
-        else void this.#table(table).put(key, encoded);
+        if (encoded === undefined) void this.#tables.get(table)?.remove(key);
+        else void this.#tables.get(table)?.put(key, encoded);
       }
     };
+    await this.#commit(this.#root, change);
+  }
+
+  async #commit(root: BatchWriter, change: () => void): Promise<void> {
     try {
-      await commitBatch(this.#root, this.path, change, this.#watchdogMs);
+      await commitBatch(root, this.path, change, this.#watchdogMs);
     } catch (error) {
       this.#hasFailed = true;
       throw error;
@@ -235,14 +248,15 @@ export class KvStore implements TableFile {
     else await closing;
   }
 
-  #table(name: TableName): Database<Uint8Array, RowKey> {
-    const known = this.#tables.get(name);
-    if (known !== undefined) return known;
+  /** Creates the tables that do not exist. They cannot be read before that is committed. */
+  async #openTables(names: readonly TableName[]): Promise<void> {
     const encoder = { encode: (row: Uint8Array) => row, decode: (row: Uint8Array) => this.#copyOf(row) };
     const options = { ...TABLE_OPTIONS, encoder };
-    const table = this.#root.openDB<Uint8Array, RowKey>(name, options);
-    this.#tables.set(name, table);
-    return table;
+    const opened = new Map<TableName, Database<Uint8Array, RowKey>>();
+    await this.#commit(inTransaction(this.#root), () => {
+      for (const name of names) opened.set(name, this.#root.openDB<Uint8Array, RowKey>(name, { ...options }));
+    });
+    for (const [name, table] of opened) this.#tables.set(name, table);
   }
 
   /** lmdb reuses this memory, and sets `length` to the size of the row. By itself it would allocate a buffer for each copy. */

@@ -95,7 +95,7 @@ export class LogRewrite {
     return copyAndSwap({
       file: environment.file,
       prefix: NEW_LOG_PREFIX,
-      create: (path) => requireSpaceFor(path).then(() => LogEnvironment.open(path)),
+      create: (path) => requireSpaceFor(path).then(() => LogEnvironment.create(path)),
       fill: (copy, swap) => this.#fill(copy, swap),
       closeReplaced: () => environment.close(),
     });

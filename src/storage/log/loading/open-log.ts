@@ -72,7 +72,7 @@ async function removeUnfinished(dir: string): Promise<void> {
 async function createLog(dir: string, identity: LogIdentity): Promise<void> {
   const file = join(dir, NEW_LOG_FILE);
   await requireSpaceFor(file);
-  const environment = LogEnvironment.open(file);
+  const environment = await LogEnvironment.create(file);
   try {
     await environment.putRecords(initialRecords(identity));
   } finally {
