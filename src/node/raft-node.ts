@@ -131,6 +131,11 @@ export class RaftNode implements AsyncDisposable {
     return this.#runtime.impairment;
   }
 
+  /** See `NodeStatus.slowWriteMs`. */
+  get slowWriteMs(): number | undefined {
+    return this.#runtime.slowWriteMs;
+  }
+
   /** True if the state was lost before this start and no snapshot from the leader has replaced it yet. It must not be read then. */
   get isStateLost(): boolean {
     return this.#runtime.isStateLost;

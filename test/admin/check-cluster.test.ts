@@ -204,6 +204,14 @@ test("reports exactly the expected findings for any cluster", () => {
   );
 });
 
+test("a node whose latest write was slow gets a warning", () => {
+  const membership = { members: [{ id: 1n, address: "h:1" }] };
+  const metrics = create(MetricsResponseSchema, { id: 1n, membership, slowWriteMs: 2_000 });
+  expect(checkCluster([{ endpoint: "h:1", metrics, clockAheadMs: 0 }])).toContainEqual(
+    expect.objectContaining({ severity: "warning", check: "disk", says: expect.stringContaining("2000 ms") }),
+  );
+});
+
 test("a node that cannot serve is reported as a problem", () => {
   const membership = { members: [{ id: 1n, address: "h:1" }] };
   const metrics = create(MetricsResponseSchema, { id: 1n, membership, impairment: "apply hangs" });

@@ -48,6 +48,7 @@ export function checkCluster(results: readonly NodeResult[]): Finding[] {
     ...checkImpairments(responses),
     ...checkProgress(responses, members, voters),
     ...checkSpace(responses, voters),
+    ...checkDisks(responses),
     ...checkVersions(responses),
     ...checkClocks(responses),
   ];
@@ -282,6 +283,15 @@ function checkSpace(responses: readonly NodeResponse[], voters: ReadonlySet<bigi
             remedy("freeSpace"),
           ),
     );
+}
+
+export function checkDisks(responses: readonly NodeResponse[]): Finding[] {
+  return responses
+    .filter(({ metrics }) => metrics.slowWriteMs > 0)
+    .map((response) => {
+      const says = `its disk is slow: the latest write to the log has taken ${response.metrics.slowWriteMs} ms`;
+      return warning("disk", nodeName(response), says, remedy("fasterDisk"));
+    });
 }
 
 export function checkVersions(responses: readonly NodeResponse[]): Finding[] {

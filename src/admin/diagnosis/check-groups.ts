@@ -5,7 +5,7 @@ import { maxOf } from "../../core/types.js";
 import { type GroupReport, GroupState, type ProcessReport } from "../../gen/service_pb.js";
 import { remedy } from "../../util/remedies/remedy.js";
 import { isSameAddress } from "../../util/same-address.js";
-import { checkClocks, checkVersions, MAX_LAG_ENTRIES } from "./check-cluster.js";
+import { checkClocks, checkDisks, checkVersions, MAX_LAG_ENTRIES } from "./check-cluster.js";
 import { bootstrapMismatch, checkClusterIds, checkDuplicates } from "./check-identity.js";
 import { checkFailures, checkQuorums } from "./check-recovery.js";
 import { allRespond, countOf, type Finding, ok, passing, problem, warning } from "./finding.js";
@@ -52,6 +52,7 @@ export function checkGroups({ processes, groups }: HostFacts): Finding[] {
     ...checkSnapshots(views),
     ...checkSpread(processes, views),
     ...checkSpace(processes),
+    ...checkDisks(responses),
     ...checkVersions(responses),
     ...checkClocks(responses),
   ];

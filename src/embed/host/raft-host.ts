@@ -123,6 +123,8 @@ export interface GroupView {
   readonly isLeader: boolean;
   /** Why the replica in this process cannot serve although it runs. Undefined if it can. */
   readonly impairment?: Impairment | undefined;
+  /** See `NodeStatus.slowWriteMs`. */
+  readonly slowWriteMs?: number | undefined;
   /** The leader, if this process knows one. */
   readonly leaderId: NodeId | undefined;
   /** The local term. 0 if the group could not be opened or is waiting to be added. */

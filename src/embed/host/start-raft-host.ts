@@ -251,6 +251,7 @@ function viewOf<M extends StateMachine>({ id, state, error, open }: HostedGroup<
     state: isRemoved ? "removed" : state,
     error,
     impairment: node?.impairment,
+    slowWriteMs: node?.slowWriteMs,
     isLeader: node?.isLeader === true,
     leaderId: node?.leaderId,
     term: node?.term ?? 0n,

@@ -161,6 +161,7 @@ function metrics(status: NodeStatus, options: MetricsRoutesOptions): MetricsResp
     stateOrigin: stateOrigin?.() ?? 0n,
     bootstrapId: status.membership.bootstrapId ?? 0n,
     mismatchedPeers: [...status.mismatchedPeers],
+    slowWriteMs: status.slowWriteMs ?? 0,
     outOfSpace: status.space !== "ok",
     impairment: status.impairment?.message ?? "",
     incarnation,

@@ -24,9 +24,8 @@ const REFUSALS: Readonly<Record<string, () => Promise<boolean>>> = {
 
 /** Makes lmdb reject batches while `isRefusing` returns true, for files opened from now on. */
 function refuseBatches(refuse: () => Promise<boolean>, isRefusing: () => boolean): void {
-  const { open } = LogEnvironment;
-  vi.spyOn(LogEnvironment, "open").mockImplementation((...args) => {
-    const environment = open(...args);
+  const { create, open } = LogEnvironment;
+  const watch = (environment: LogEnvironment): LogEnvironment => {
     const root: object = Reflect.get(environment, "root");
     const batch: object = Reflect.get(root, "batch");
     const watched = new Proxy(batch, {
@@ -35,7 +34,9 @@ function refuseBatches(refuse: () => Promise<boolean>, isRefusing: () => boolean
     });
     Reflect.set(root, "batch", watched);
     return environment;
-  });
+  };
+  vi.spyOn(LogEnvironment, "open").mockImplementation((...args) => watch(open(...args)));
+  vi.spyOn(LogEnvironment, "create").mockImplementation((file) => create(file).then(watch));
   onTestFinished(() => void vi.restoreAllMocks());
 }
 

@@ -42,11 +42,12 @@ export function ownReport(
   groups: readonly GroupView[],
   directory: Directory,
 ): ProcessReport {
+  const slowWriteMs = groups.reduce((slowest, group) => Math.max(slowest, group.slowWriteMs ?? 0), 0);
   return create(ProcessReportSchema, {
     id: host.options.id,
     address: directory.ownAddress,
     zone: directory.zone,
-    metrics: processMetrics(host),
+    metrics: { ...processMetrics(host), slowWriteMs },
     groups: countGroups(groups),
   });
 }
