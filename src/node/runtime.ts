@@ -544,7 +544,8 @@ export class Runtime implements NodeContext {
       this.#loop.beginTurn();
       if (this.#loop.hasCapacity) this.#feed.feed();
       this.#loop.endTurn();
-      this.#health.checkDisk();
+      const isBehind = this.#health.checkDisk();
+      if (isBehind && !this.isLeader) this.requests.proposals.giveUpAfter(this.#node.raft.log.persisted);
     } catch (error) {
       this.fail(error);
     }

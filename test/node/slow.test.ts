@@ -61,7 +61,7 @@ test.each([
     while (node.status().readysInFlight < readys) {
       const text = `c${texts.length}`;
       texts.push(text);
-      responses.push(node.propose(bytesOf(text), { deadlineMs: 60_000 }));
+      responses.push(codeOf(node.propose(bytesOf(text), { deadlineMs: 60_000 })));
       await group.clock.advance(1);
     }
     await group.clock.advance(ELECTION_MS - TICK_MS);
@@ -69,8 +69,9 @@ test.each([
     if (next === undefined || next.id === id) throw new Error("no other node became leader");
     expect(node.leaderId).toBe(next.id);
     expect(await group.propose(next.id, "more")).toMatch(/^more@/);
+    // The callers do not wait for the disk.
+    expect(new Set(await Promise.all(responses))).toEqual(new Set(["outcomeUnknown"]));
     release();
-    await group.settled(Promise.all(responses));
     await group.clock.advance(ELECTION_MS);
     expect(machine.commands).toEqual([...texts, "more"]);
     await group.stop();

@@ -147,7 +147,7 @@ test("lmdb never creates a file on a full disk, which would crash the process", 
   const full = Object.assign(new Error("ENOSPC: injected failure"), { code: "ENOSPC" });
   const onFullDisk = <T>(call: () => Promise<T>): Promise<T> =>
     beforeFileOperations(call, (name) => (name === "writeFile" ? Promise.reject(full) : undefined));
-  const begin = vi.spyOn(LogEnvironment, "open");
+  const begin = vi.spyOn(LogEnvironment, "create");
   onTestFinished(() => begin.mockRestore());
   const dir = await temporaryFolder();
   await expect(onFullDisk(() => openGroups(dir, OPTIONS))).rejects.toBe(full);

@@ -57,11 +57,12 @@ export class Health {
     if (this.#impairment !== undefined) automaticTransfer.consider(this.#impairment.kind);
   }
 
-  /** Must be called at the end of every turn, when the turn's entries have been handed to the disk. */
-  checkDisk(): void {
+  /** Must be called at the end of every turn. Returns whether a write is in flight that a majority completed much sooner. */
+  checkDisk(): boolean {
     const { diskLag, automaticTransfer } = this.parts;
     diskLag.check();
     if (diskLag.isBehind) automaticTransfer.consider("diskLags");
+    return diskLag.isBehind;
   }
 
   #findHang(): ImpairmentKind | undefined {

@@ -105,10 +105,15 @@ export class EntryCalls<C extends EntryCall> {
   /** Rejects the calls up to `index`, which a snapshot has skipped. It is unknown whether the snapshot contains their entries. */
   skippedBySnapshot(index: LogIndex): void {
     const problem = `this node skipped the entry: it received a snapshot up to index ${index}`;
+    this.giveUp((at) => at <= index, `${problem}; ${this.content} may or may not be in it`);
+  }
+
+  /** Rejects the calls for some indexes with an unknown outcome. */
+  giveUp(isAffected: (index: LogIndex) => boolean, message: string): void {
     const displaced = [...(this.#displaced?.values() ?? NONE)].flat();
     for (const { call, entryId } of [...this.#appended.values(), ...displaced]) {
-      if (entryId === undefined || entryId.index > index) continue;
-      call.reject(new RaftNodeError("outcomeUnknown", `${problem}; ${this.content} may or may not be in it`));
+      if (entryId !== undefined && isAffected(entryId.index))
+        call.reject(new RaftNodeError("outcomeUnknown", message));
     }
   }
 

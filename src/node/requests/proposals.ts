@@ -135,6 +135,14 @@ export class Proposals {
     this.#entries.skippedBySnapshot(index);
   }
 
+  /** Rejects the proposals that wait for this node's slow disk, so that their callers can continue with the new leader. */
+  giveUpAfter(persisted: LogIndex): void {
+    if (this.count === 0) return;
+    const problem =
+      "this node gave up leadership because its disk is slow; the command may or may not be applied";
+    this.#entries.giveUp((index) => index > persisted, problem);
+  }
+
   /**
    * Rejects a proposal that would certainly be applied after its deadline. Its caller then knows the outcome, and it delays no
    * other call.
