@@ -1,6 +1,7 @@
 // Lists the groups of a running cluster and downloads their backups, over one connection to each process.
 
 import { BackupError } from "../admin/backup/backup-error.js";
+import { probeGroup } from "../admin/backup/cluster/probe-group.js";
 import { type GroupListing, type GroupSource, openingGroups } from "../admin/backup/cluster/save-groups.js";
 import { surveyHosts } from "../admin/hosts/survey.js";
 import { type SaveBackupOptions, saveBackup } from "../backup.js";
@@ -35,6 +36,8 @@ export async function withGroupSource<T>(
   };
   const addresses = new Map<NodeId, string>();
 
+  let recipientCluster = "";
+
   const listNow = async (): Promise<GroupListing> => {
     const survey = await surveyHosts(shared, endpoints, "all", deadlineMs).catch((error: unknown) => {
       throw new BackupError("unreachable", messageOf(error));
@@ -47,6 +50,7 @@ export async function withGroupSource<T>(
     if (others.length > 0)
       throw new BackupError("usage", "the endpoints belong to different clusters: name only one");
     for (const { id, address } of responding) addresses.set(id, address);
+    recipientCluster = clusterId;
     if (endpoint === undefined) {
       const unreachable = survey.processes.flatMap(({ id, metrics }) =>
         metrics === undefined && id !== 0n ? id : [],
@@ -86,7 +90,18 @@ export async function withGroupSource<T>(
     }
   };
 
-  return work({ list, save }).finally(() => connections.close());
+  const wasDeleted: GroupSource["wasDeleted"] = async (group, processes) => {
+    const probes = processes.map(async (processId) => {
+      const address = addresses.get(processId);
+      if (address === undefined) return undefined;
+      const recipient = { clusterId: recipientCluster, processId };
+      return probeGroup(shared, address, { recipient, group }, deadlineMs);
+    });
+    const found = (await Promise.all(probes)).filter((probe) => probe?.exists);
+    return found.length > 0 && found.every((probe) => probe?.deleted);
+  };
+
+  return work({ list, save, wasDeleted }).finally(() => connections.close());
 }
 
 /** A group that has just been created, or has just lost its leader, needs a moment to elect one. */

@@ -64,6 +64,7 @@ test("a sole survivor recovers all its groups under a new cluster id", async () 
 
   const planned = await recover(survivor, "--dry-run");
   expect(planned.lines[1]).toMatch(/^groups 0, 7, 8: 1 at .*, 3 at .* → 1 at [^,]*$/);
+  expect(planned.lines[2]).toBe("node 2, 3: nothing listens at its address");
   const done = await recover(survivor, "--confirm", "broker", "--new-cluster-id", "reborn");
   expect([done.status, done.lines[1]]).toEqual([0, planned.lines[1]]);
   // Scripts for earlier versions recover each group in turn.

@@ -1,6 +1,7 @@
 // Defines the error that saving, verifying and restoring a backup throw.
 
 import type { StorageFaultCode } from "../../storage/storage-fault.js";
+import { adviceOf, type Remedy, withRemedy } from "../../util/remedies/remedy.js";
 
 /**
  * The reason for a {@link BackupError}.
@@ -44,6 +45,10 @@ export class BackupError extends Error {
   ) {
     super(message);
   }
+}
+
+export function refusal(reason: BackupErrorReason, problem: string, fix: Remedy): BackupError {
+  return withRemedy(new BackupError(reason, `${problem}: ${adviceOf(fix)}`), fix);
 }
 
 export function damagedBackup(path: string, problem: string): BackupError {

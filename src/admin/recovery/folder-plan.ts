@@ -15,8 +15,9 @@ import {
   memberIds,
 } from "../../node/membership/membership.js";
 import type { MembershipRewrite, RewriteTarget } from "../../storage/tools/membership-rewrite.js";
+import { remedy } from "../../util/remedies/remedy.js";
 import { namedNodes, planRecovery, recordOf } from "./plan-recovery.js";
-import { RecoveryError, usage } from "./recovery-error.js";
+import { RecoveryError, refusal, usage } from "./recovery-error.js";
 import { parseReports, reportOf, requireAllNodes } from "./survivor-report.js";
 
 type Addresses = ReadonlyMap<NodeId, string>;
@@ -103,10 +104,16 @@ function requireSafeVoters(
   voters: readonly NodeId[],
   membershipEntries: readonly LogIndex[],
 ): void {
+  const lost = before.voters.filter((id) => !voters.includes(id));
   const refuse = (problem: string): never => {
-    throw new RecoveryError(
+    throw refusal(
       "inconsistent",
-      `${problem}: create a report of each survivor (recover FOLDER --report), and recover with --survivors and --lost, without --group; or recover one node alone and let the others rejoin under new ids`,
+      problem,
+      remedy(
+        "recoverFromReports",
+        memberIds(before).filter((id) => !voters.includes(id)),
+        voters,
+      ),
     );
   };
   if (membershipEntries.length > 0) {
@@ -115,7 +122,6 @@ function requireSafeVoters(
     );
   }
   const majorityOf = (ids: readonly NodeId[]): number => Math.floor(ids.length / 2) + 1;
-  const lost = before.voters.filter((id) => !voters.includes(id));
   // At least this many of the new voters have an acknowledged write, if any has it. Every majority must include one of them.
   const holders = isJoint(before) ? 1 : Math.max(1, majorityOf(before.voters) - lost.length);
   if (holders + majorityOf(voters) <= voters.length)

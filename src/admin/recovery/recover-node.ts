@@ -22,12 +22,13 @@ import { FolderLock } from "../../storage/folder-lock.js";
 import { StorageFault } from "../../storage/storage-fault.js";
 import { findLogFile } from "../../storage/tools/inspect-log.js";
 import { MembershipRewrite } from "../../storage/tools/membership-rewrite.js";
+import { remedy } from "../../util/remedies/remedy.js";
 import { messageOf } from "../../util/thrown.js";
 import { someOf } from "../diagnosis/group-view.js";
 import { auditFileFor } from "./audit-file.js";
 import { type FolderPlan, planFolder, type RecoveryRequest } from "./folder-plan.js";
-import { RecoveryError, usage } from "./recovery-error.js";
-import { groupsWithMajority } from "./running-voters.js";
+import { RecoveryError, refusal, usage } from "./recovery-error.js";
+import { contactVoters } from "./running-voters.js";
 import { reportOf } from "./survivor-report.js";
 
 /** Options of `recoverNode`. Give every survivor the same ones. */
@@ -83,9 +84,16 @@ export interface RecoveryPlan {
   readonly changes: readonly GroupRecovery[];
   /** Groups of which only damaged replicas survive. They must be restored from a backup. */
   readonly unrecoverable: readonly GroupId[];
+  /**
+   * The other voters of the groups that get new voters. `refused` means that nothing listens at the address. A `silent` node may
+   * still run behind a broken network.
+   */
+  readonly contacted: readonly { readonly id: NodeId; readonly result: "responded" | "refused" | "silent" }[];
   /** True if there is nothing to change, for example because an earlier call has completed. */
   readonly isComplete: boolean;
 }
+
+type PlannedChanges = Omit<RecoveryPlan, "contacted">;
 
 /**
  * Describes the replicas in the data folder of a stopped node, as JSON for the option `survivors` of `recoverNode`.
@@ -113,8 +121,8 @@ export async function recoverNode(
     const target = await planFolder(folder, request);
     const isOutdated = readDataLoss(dataDir) !== undefined;
     if (isOutdated && !leavesOnlyVoter(folder, target)) throw outdatedFolder(folder);
-    const plan = describePlan(folder, target, isOutdated);
-    if (options.force !== true) await requireNoMajority(plan);
+    const planned = describePlan(folder, target, isOutdated);
+    const plan = { ...planned, contacted: options.force === true ? [] : await requireNoMajority(planned) };
     if (options.dryRun === true || plan.isComplete) return withJson({ ...plan, auditFile: undefined });
     const audit = auditFileFor(dataDir, folder, target, (await options.confirm?.(plan)) ?? "program");
     await audit.write("begun");
@@ -130,14 +138,18 @@ export async function recoverNode(
   });
 }
 
-async function requireNoMajority({ nodeId, clusterId, changes }: RecoveryPlan): Promise<void> {
-  const alive = await groupsWithMajority(nodeId, clusterId, changes);
-  if (alive.size === 0) return;
+async function requireNoMajority({
+  nodeId,
+  clusterId,
+  changes,
+}: PlannedChanges): Promise<RecoveryPlan["contacted"]> {
+  const { contacted, alive } = await contactVoters(nodeId, clusterId, changes);
+  if (alive.size === 0) return contacted;
   const nodes = sortedIds(new Set([...alive.values()].flat())).join(", ");
-  throw new RecoveryError(
+  throw refusal(
     "majorityResponds",
-    `node ${nodes} responds, so group ${someOf([...alive.keys()])} still has a majority, and a recovery would fork it: nothing was changed. ` +
-      "Start this node again. If other groups have lost their majority, stop all survivors and recover from their reports (docs/recovery.md)",
+    `node ${nodes} responds, so group ${someOf([...alive.keys()])} still has a majority, and a recovery would fork it; nothing was changed`,
+    remedy("majorityResponds", nodeId),
   );
 }
 
@@ -151,10 +163,8 @@ function leavesOnlyVoter({ identity, loaded }: MembershipRewrite, { memberships 
 }
 
 function outdatedFolder({ identity: { nodeId } }: MembershipRewrite): RecoveryError {
-  return new RecoveryError(
-    "inconsistent",
-    `the folder of node ${nodeId} is an old copy, so it cannot vote beside other nodes: name node ${nodeId} as lost (--lost) when you recover the others. Only if none survives, recover all its groups alone`,
-  );
+  const problem = `the folder of node ${nodeId} is an old copy, so it cannot vote beside other nodes`;
+  return refusal("inconsistent", problem, remedy("outdatedSurvivor", nodeId));
 }
 
 function readRequest({
@@ -180,7 +190,7 @@ function readRequest({
   };
 }
 
-function describePlan(folder: MembershipRewrite, target: FolderPlan, isOutdated: boolean): RecoveryPlan {
+function describePlan(folder: MembershipRewrite, target: FolderPlan, isOutdated: boolean): PlannedChanges {
   const { nodeId, clusterId } = folder.identity;
   const { lost, survivors, unrecoverable } = target;
   const changes = [...target.memberships].map(([group, after]): GroupRecovery => {

@@ -1,5 +1,7 @@
 // Defines the error that the recovery of a node throws.
 
+import { adviceOf, type Remedy, withRemedy } from "../../util/remedies/remedy.js";
+
 /**
  * The reason for a {@link RecoveryError}.
  *
@@ -26,6 +28,10 @@ export class RecoveryError extends Error {
   ) {
     super(message);
   }
+}
+
+export function refusal(reason: RecoveryErrorReason, problem: string, fix: Remedy): RecoveryError {
+  return withRemedy(new RecoveryError(reason, `${problem}: ${adviceOf(fix)}`), fix);
 }
 
 export function usage(message: string): RecoveryError {

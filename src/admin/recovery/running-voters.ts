@@ -22,29 +22,41 @@ interface RunningReplica {
   readonly bootstrapId: bigint;
 }
 
-/** `unknown` means that the address accepts connections, but the query failed: the node may be slow, or need credentials. */
-type Replicas = ReadonlyMap<GroupId, RunningReplica> | "unknown";
+type Replicas = ReadonlyMap<GroupId, RunningReplica>;
+
+interface Contact {
+  readonly id: NodeId;
+  readonly result: "responded" | "refused" | "silent";
+  /** `unknown` means that the address accepts connections, but the query failed: the node may be slow, or need credentials. */
+  readonly replicas: Replicas | "unknown";
+}
+
+interface Contacts {
+  readonly contacted: readonly Omit<Contact, "replicas">[];
+  /** The groups that still have a majority, each with its other voters that respond. */
+  readonly alive: ReadonlyMap<GroupId, readonly NodeId[]>;
+}
 
 const DEADLINE_MS = 5_000;
 const NONE: Replicas = new Map();
 
-/** Returns the groups that would get new voters although they have a majority, each with its other voters that respond. */
-export async function groupsWithMajority(
+/** Queries the other voters of the groups that would get new voters. */
+export async function contactVoters(
   self: NodeId,
   clusterId: string,
   changes: readonly Change[],
-): Promise<ReadonlyMap<GroupId, readonly NodeId[]>> {
+): Promise<Contacts> {
   const dialer = new ConnectDialer({ maxSessions: Number.POSITIVE_INFINITY });
-  const queries = new Map<string, Promise<Replicas>>();
-  const query = (id: NodeId, address = ""): Promise<Replicas> => {
-    const started = queries.get(`${id} ${address}`) ?? replicasAt(dialer, address, id, clusterId);
+  const queries = new Map<string, Promise<Contact>>();
+  const query = (id: NodeId, address = ""): Promise<Contact> => {
+    const started = queries.get(`${id} ${address}`) ?? contact(dialer, address, id, clusterId);
     queries.set(`${id} ${address}`, started);
     return started;
   };
   const check = async ({ group, before, after }: Change): Promise<[GroupId, NodeId[]][]> => {
     const others = [...new Set([...before.voters, ...before.votersOutgoing])].filter((id) => id !== self);
     const found = await Promise.all(others.map((id) => query(id, before.addresses.get(id))));
-    const replicas = found.map((each) =>
+    const replicas = found.map(({ replicas: each }) =>
       each === "unknown" ? each : oldReplica(each.get(group), before, after),
     );
     const responding = others.filter((_, at) => replicas[at] !== undefined);
@@ -56,7 +68,11 @@ export async function groupsWithMajority(
     return isAlive && responding.length > 0 ? [[group, responding]] : [];
   };
   const affected = changes.filter(({ before, after }) => before.voters.join() !== after.voters.join());
-  return new Map((await Promise.all(affected.map(check)).finally(() => dialer.close())).flat());
+  const alive = new Map((await Promise.all(affected.map(check)).finally(() => dialer.close())).flat());
+  return {
+    alive,
+    contacted: (await Promise.all(queries.values())).map(({ id, result }) => ({ id, result })),
+  };
 }
 
 /** Ignores a replica that has been recovered already, or that began differently and so belongs to another group. */
@@ -69,14 +85,21 @@ function oldReplica(
   return bootstrapId === 0n || [0n, bootstrapId].includes(replica.bootstrapId) ? replica : undefined;
 }
 
-async function replicasAt(
+async function contact(
   dialer: ConnectDialer,
   address: string,
   id: NodeId,
   clusterId: string,
-): Promise<Replicas> {
-  if (!(await acceptsConnections(address))) return NONE;
-  const transport = dialer.dial(address);
+): Promise<Contact> {
+  const result = await connectTo(address);
+  return {
+    id,
+    result,
+    replicas: result === "responded" ? await replicasAt(dialer.dial(address), id, clusterId) : NONE,
+  };
+}
+
+async function replicasAt(transport: Transport, id: NodeId, clusterId: string): Promise<Contact["replicas"]> {
   try {
     const metrics = await createClient(RaftMetricsService, transport).metrics({}, { timeoutMs: DEADLINE_MS });
     if (metrics.id !== id || metrics.clusterId !== clusterId) return NONE;
@@ -105,15 +128,15 @@ async function hostedReplicas(transport: Transport): Promise<Replicas | undefine
   }
 }
 
-async function acceptsConnections(address: string): Promise<boolean> {
+async function connectTo(address: string): Promise<Contact["result"]> {
   const target = splitAddress(address);
-  if ("problem" in target) return false;
+  if ("problem" in target) return "silent";
   const socket = connect(target);
   try {
     await once(socket, "connect", { signal: AbortSignal.timeout(DEADLINE_MS) });
-    return true;
-  } catch {
-    return false;
+    return "responded";
+  } catch (error) {
+    return error instanceof Error && "code" in error && error.code === "ECONNREFUSED" ? "refused" : "silent";
   } finally {
     socket.destroy();
   }

@@ -2,6 +2,7 @@
 
 import { BackupError, type BackupErrorReason } from "../../admin/backup/backup-error.js";
 import { StorageFault } from "../../storage/storage-fault.js";
+import { remedyOf } from "../../util/remedies/remedy.js";
 import { CommandError, ExitStatus } from "../exit-status.js";
 import { type Progress, progressOn } from "../progress.js";
 
@@ -17,9 +18,15 @@ export async function runBackupTask<T>(work: (progress: Progress) => Promise<T>)
   try {
     return await work(progress);
   } catch (error) {
-    if (error instanceof StorageFault) throw new CommandError(ExitStatus.failed, error.message, error.code);
+    if (error instanceof StorageFault)
+      throw new CommandError(ExitStatus.failed, error.message, error.code, remedyOf(error));
     if (!(error instanceof BackupError)) throw error;
-    throw new CommandError(EXIT_STATUSES[error.reason] ?? ExitStatus.failed, error.message, error.reason);
+    throw new CommandError(
+      EXIT_STATUSES[error.reason] ?? ExitStatus.failed,
+      error.message,
+      error.reason,
+      remedyOf(error),
+    );
   } finally {
     progress.clear();
   }

@@ -7,6 +7,7 @@ import { Command, Option } from "commander";
 import type { RecoveryPlan } from "../../admin/recovery/recover-node.js";
 import { RecoveryError } from "../../admin/recovery/recovery-error.js";
 import { StorageFault } from "../../storage/storage-fault.js";
+import { remedyOf } from "../../util/remedies/remedy.js";
 import { messageOf } from "../../util/thrown.js";
 import {
   groupOption,
@@ -154,8 +155,9 @@ async function confirm(
 }
 
 function explain(error: unknown): never {
-  if (error instanceof StorageFault) throw new CommandError(ExitStatus.failed, error.message, error.code);
+  if (error instanceof StorageFault)
+    throw new CommandError(ExitStatus.failed, error.message, error.code, remedyOf(error));
   if (!(error instanceof RecoveryError)) throw error;
   const status = error.reason === "usage" ? ExitStatus.usage : ExitStatus.failed;
-  throw new CommandError(status, error.message, error.reason);
+  throw new CommandError(status, error.message, error.reason, remedyOf(error));
 }

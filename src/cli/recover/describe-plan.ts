@@ -21,6 +21,7 @@ export function planLines(plan: RecoveryPlan): readonly string[] {
       `${group === 0n ? "" : `group ${group} of `}${node}, log up to ${only.lastIndex}, commit ${only.commit}, term ${only.term}`,
       `current members: ${list(only.before)}`,
       `new members:     ${list(only.after)}${renamed}`,
+      ...contactLines(plan),
       warning,
     ];
   }
@@ -28,8 +29,21 @@ export function planLines(plan: RecoveryPlan): readonly string[] {
   return [
     `${node}${renamed}: new members or addresses for ${countOf(changes.length, "group")}; the others stay as they are`,
     ...[...same].map(([change, groups]) => `${named(groups.map((each) => each.group))}: ${change}`),
+    ...contactLines(plan),
     warning,
   ];
+}
+
+const CONTACT_RESULTS = {
+  responded: "something responds at its address. Stop it if it is a survivor",
+  refused: "nothing listens at its address",
+  silent: "no response. It may still run behind a broken network: make sure that it does not",
+} as const;
+
+function contactLines({ contacted }: RecoveryPlan): readonly string[] {
+  return [...groupBy(contacted, ({ result }) => result)].map(
+    ([result, same]) => `node ${same.map(({ id }) => id).join(", ")}: ${CONTACT_RESULTS[result]}`,
+  );
 }
 
 export function unrecoverableLines({ unrecoverable }: RecoveryPlan): readonly string[] {

@@ -1,5 +1,6 @@
 // The second step of opening a group: starts its node and sets up forwarding to the leader.
 
+import type { LogIndex } from "../../core/types.js";
 import { DataLossDetected } from "../../node/errors.js";
 import { fromRecord } from "../../node/membership/membership.js";
 import type { PeerInbox, StateMachine } from "../../node/ports.js";
@@ -15,6 +16,8 @@ import { StateCalls } from "./state-calls.js";
 
 export interface StartedNode<M extends StateMachine> {
   readonly node: RaftNode;
+  /** The entries up to this index may have been applied by an earlier run. */
+  readonly lastIndexAtStart: LogIndex;
   /** The node's interface to the network. */
   readonly inbox: PeerInbox;
   /** Dials this group in other processes. */
@@ -34,6 +37,7 @@ export async function startNode<M extends StateMachine>(
   const isPreferredLeader = preferredLeader(id, membership.voters, () => true) === nodeId;
   network.identities.adopt(id, membership, () => log.storage.initialState().hardState.term);
   cleanup.add(async () => network.identities.forget(id));
+  const lastIndexAtStart = log.storage.lastIndex();
   let inbox: PeerInbox | undefined;
   let calls: LeaderCalls | undefined;
   const node: RaftNode = await RaftNode.start({
@@ -91,5 +95,12 @@ export async function startNode<M extends StateMachine>(
     rulesRevision,
     identityHeaders,
   });
-  return { node, inbox, dialer, calls, stateCalls: new StateCalls({ node, calls, stateMachine }) };
+  return {
+    node,
+    lastIndexAtStart,
+    inbox,
+    dialer,
+    calls,
+    stateCalls: new StateCalls({ node, calls, stateMachine }),
+  };
 }

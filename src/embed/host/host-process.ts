@@ -34,6 +34,7 @@ import type { CheckedHostOptions, ListeningOptions } from "./host-options.js";
 import { DiskProbe } from "./monitoring/disk-probe.js";
 import { EventLoopDelay } from "./monitoring/event-loop-delay.js";
 import { OpenFiles } from "./monitoring/open-files.js";
+import { type RefusedSplits, refusedSplitsIn } from "./refused-splits.js";
 import { withSharedIntervals } from "./shared-intervals.js";
 
 export interface HostProcess {
@@ -59,6 +60,7 @@ export interface HostProcess {
   readonly logs: GroupLogs;
   /** The disk space for the snapshots of all groups. */
   readonly snapshotSpace: SnapshotSpace;
+  readonly refusedSplits: RefusedSplits;
   /** The memory that the calls of all listeners share. */
   readonly callMemory: MemoryBudget;
   readonly network: HostNetwork;
@@ -135,6 +137,7 @@ export async function prepareProcess<T>(
       groupLoggers: new GroupLoggers(logger, common.clock),
       callMemory: createMemoryBudget({ limits: options.transportLimits, logger }),
       groupTotals: new GroupTotals(),
+      refusedSplits: refusedSplitsIn(options.dataDir, logger),
       tracing: loadTracing(),
       version: packageVersion(),
     });

@@ -1,7 +1,7 @@
 // The remedies for data that is damaged, lost or in the wrong place.
 
 import { replacing } from "./members.js";
-import { CHECK_AGAIN, type Id, option, type RemedyEntry, run, runOn, start, stop } from "./steps.js";
+import { CHECK_AGAIN, type Id, option, RETRY, type RemedyEntry, run, runOn, start, stop } from "./steps.js";
 
 export const DATA_REMEDIES = {
   damagedFolder: {
@@ -76,6 +76,29 @@ export const DATA_REMEDIES = {
       option`only if that is permanently impossible, give up the writes that no survivor has (docs/recovery.md): ${stop(survivors)}, collect the output of ${runOn(survivors, "recover", "FOLDER", "--report")} from each, run ${runOn(survivors, "recover", "FOLDER", "--lost", silent.join(), "--new-cluster-id", "NEW-CLUSTER-ID", "--survivors", "REPORTS")} on each, and ${start(survivors, "start them with the new cluster id")}`,
     ],
   },
+  majorityResponds: {
+    when: "`recover` finds that a group still has a majority",
+    see: "recovery.md",
+    options: (id: Id = "ID") => [
+      option`${start([id], `start node ${id} again`)}, and follow the advice of ${run("doctor")}`,
+    ],
+  },
+  recoverFromReports: {
+    when: "`recover --members` cannot keep several survivors safely",
+    see: "recovery.md#several-survivors",
+    options: (lost: readonly Id[] = ["LOST"], survivors: readonly Id[] = ["SURVIVORS"]) => [
+      option`collect the output of ${runOn(survivors, "recover", "FOLDER", "--report")} from each survivor, and add ${lost.length === 0 ? "" : `--lost ${lost.join()} and `}--survivors with these reports to this command, without --group`,
+      option`or recover one node alone, the one with the newest log, and let the others rejoin under new ids`,
+    ],
+  },
+  outdatedSurvivor: {
+    when: "`recover` is given a folder that is an old copy",
+    see: "recovery.md",
+    options: (id: Id = "ID") => [
+      option`name node ${id} as lost (--lost) when you recover the others`,
+      option`only if none survives, recover all its groups alone, which gives up the writes made since the copy`,
+    ],
+  },
   failedMajority: {
     when: "a majority of a group's replicas has failed",
     see: "recovery.md",
@@ -90,6 +113,24 @@ export const DATA_REMEDIES = {
     options: () => [
       option`no intact replica responds: start any other node that has one`,
       option`otherwise only a backup has the data, without the writes made since (docs/backups.md)`,
+    ],
+  },
+  backupLacksGroups: {
+    when: "a new backup would lack groups of the one that it replaces",
+    see: "backups.md#many-groups",
+    options: (silent: readonly Id[] = ["ID"]) =>
+      [
+        silent.length === 0 ? [] : option`${start(silent)}, and ${RETRY}`,
+        option`to keep both backups, save under another name`,
+        option`to give those groups up, leave them out (except; --except)`,
+      ].flat(),
+  },
+  groupsNotSaved: {
+    when: "some groups cannot be saved",
+    see: "backups.md#many-groups",
+    options: () => [
+      option`follow the advice of ${run("doctor")}, then ${RETRY} to resume`,
+      option`or leave them out (except; --except)`,
     ],
   },
   allMoved: {

@@ -10,6 +10,7 @@ import { type GroupSource, saveGroups } from "../../../src/admin/backup/cluster/
 import {
   planClusterBackup,
   restoreClusterBackup,
+  type SaveClusterBackupOptions,
   saveClusterBackup,
 } from "../../../src/backup/cluster-backup.js";
 import { withGroupSource } from "../../../src/backup/group-source.js";
@@ -122,8 +123,33 @@ test("an interrupted backup resumes, and saves a group again if it has split sin
   expect((await planClusterBackup(access, backup)).saved).toEqual([1n]);
 
   await only.host.group(1)?.write("split");
+  // The new group's members no longer show which group is its parent.
+  const [, other] = await addressesFor(2);
+  const learner = await start(other ?? only.at);
+  await only.host.group(2)?.write("y");
+  await only.host.group(2)?.node.addLearner(learner.at.id, learner.at.address);
   await saveClusterBackup(access, backup);
-  expect(await restoredWords(backup)).toEqual([["a"], ["z"], ["b"]]);
+  expect(await restoredWords(backup)).toEqual([["a"], ["z", "y"], ["b"]]);
+});
+
+test("a backup is not replaced by one that lacks a group, unless that was deleted or is left out", async () => {
+  const processes = await startCluster(2);
+  const [first, second] = processes;
+  if (first === undefined || second === undefined) throw new Error("there are two");
+  await Promise.all([create([first], 1, ["a"]), create([first], 2, ["b"]), create([second], 3, ["c"])]);
+  const access = { endpoints: processes.map(({ at }) => at.address), deadlineMs: 20_000 };
+  const backup = join(temporaryFolder(), "backup");
+  const save = async (options: SaveClusterBackupOptions = {}): Promise<bigint[]> => [
+    ...(await saveClusterBackup(access, backup, { ...options, overwrite: true })).groups.keys(),
+  ];
+  expect(await save()).toEqual([1n, 2n, 3n]);
+  await first.host.removeGroup(2);
+  expect(await save()).toEqual([1n, 3n]);
+  await expect(save({ endpoint: first.at.address })).rejects.toThrow("the only copy of group 3,");
+  await second.host.close();
+  await expect(save()).rejects.toThrow("the only copy of group 3,");
+  expect(readdirSync(backup)).toContain("group-3.backup");
+  expect(await save({ except: [3] })).toEqual([1n]);
 });
 
 test.each(["before", "after"])(
@@ -131,13 +157,13 @@ test.each(["before", "after"])(
   async (when) => {
     const { only, access, backup } = await smallCluster();
     const saved: bigint[] = [];
-    await withGroupSource(access, {}, ({ list, save }) => {
+    await withGroupSource(access, {}, ({ list, save, wasDeleted }) => {
       const splitting: GroupSource["save"] = async (group, ...rest) => {
         if (saved.push(group) === (when === "before" ? 1 : 2)) await only.host.group(1)?.write("split");
         return save(group, ...rest);
       };
       const quiet = { signal: undefined, onPlan: () => {}, onProgress: () => {} };
-      const source = { list, save: splitting };
+      const source = { list, wasDeleted, save: splitting };
       return saveGroups({
         ...quiet,
         folder: backup,
@@ -156,11 +182,12 @@ test("a group without quorum fails the backup unless excluded or read from a nam
   const { only, access, backup } = await smallCluster();
   const [, absent] = await addressesFor(2);
   await only.host.createGroup({ id: 9, members: [only.at, absent ?? only.at] });
-  const failing = withGroupSource(access, {}, ({ list, save }) =>
+  const failing = withGroupSource(access, {}, ({ list, save, wasDeleted }) =>
     withGroupSource({ ...access, deadlineMs: 50 }, {}, async (impatient) => {
       await impatient.list().catch(() => {});
       const source: GroupSource = {
         list,
+        wasDeleted,
         save: (group, ...rest) => (group === 9n ? impatient.save : save)(group, ...rest),
       };
       const quiet = { signal: undefined, onPlan: () => {}, onProgress: () => {} };
@@ -213,7 +240,7 @@ test.each(["is still opening", "was unreachable at first"])(
     const { access, backup } = await smallCluster();
     const isOpening = problem === "is still opening";
     let listings = 0;
-    const saving = withGroupSource(access, {}, ({ list, save }) => {
+    const saving = withGroupSource(access, {}, ({ list, save, wasDeleted }) => {
       const late: GroupSource["list"] = async () => {
         const listing = await list();
         listings += 1;
@@ -225,7 +252,7 @@ test.each(["is still opening", "was unreachable at first"])(
         };
       };
       const quiet = { signal: undefined, onPlan: () => {}, onProgress: () => {} };
-      const source = { list: late, save };
+      const source = { list: late, save, wasDeleted };
       return saveGroups({
         ...quiet,
         folder: backup,

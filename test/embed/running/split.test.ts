@@ -79,6 +79,19 @@ test("a split into an empty-started group fails the parent instead of losing sta
   );
 });
 
+test.each(["exists", "was removed"])(
+  "a split into a group that began with another state and %s fails the parent, also after a restart",
+  async (condition) => {
+    const { voter } = await parentWithLearners(0);
+    await voter.host.createGroup({ id: 2, members: [voter.at], state: Buffer.from('["unrelated"]') });
+    if (condition === "was removed") await voter.host.removeGroup(2);
+    await expect(voter.host.group(1)?.write("split")).rejects.toThrow("another group has or had this id");
+    await voter.host.close();
+    const { host } = await start(voter.at, voter.dataDir);
+    await expect.poll(() => host.groups()[0]?.error?.message).toContain("another group has or had this id");
+  },
+);
+
 test("a split outside of a command is rejected", async () => {
   const { voter } = await parentWithLearners(0);
   const split = (parent: number, id: number) => () => voter.host.splitGroup({ parent, id, state: [] });

@@ -92,6 +92,8 @@ export class HostedProcess implements Tenant {
     return Object.create({
       options: { id: this.machine.id, dataDir: this },
       logs,
+      // No id is used twice, so a refusal fails the run.
+      refusedSplits: { has: () => false, add: async () => {} },
       logger,
       groupLoggers: { of: (id: bigint) => this.replicaOf(id).host.logger() },
       clock: { nowMs: () => scheduler.nowMs },

@@ -32,7 +32,7 @@ export interface ReplicaWorld {
 }
 
 export interface OpenReplica {
-  readonly started: { readonly node: RaftNode };
+  readonly started: { readonly node: RaftNode; readonly lastIndexAtStart: bigint };
   close(): Promise<void>;
 }
 
@@ -79,7 +79,7 @@ export class Replica {
       await host.closeNode(up);
       if (process.alive) this.#listen();
     };
-    return { started: { node: up.node }, close };
+    return { started: { node: up.node, lastIndexAtStart: up.node.status().lastIndex }, close };
   }
 
   async writeTombstone(): Promise<void> {

@@ -82,7 +82,7 @@ export class BackupDraft {
       if (!kept.has(name)) await rm(join(this.#folder, name), { recursive: true });
     }
     await writeManifest(this.#folder, { ...this.manifest, completedAt: new Date(), groups });
-    const replaced = `${this.target}.replaced`;
+    const replaced = replacedFolder(this.target);
     if (existsSync(this.target)) {
       await rm(replaced, { recursive: true, force: true });
       await rename(this.target, replaced);
@@ -95,6 +95,19 @@ export class BackupDraft {
   get #folder(): string {
     return BackupDraft.folderOf(this.target);
   }
+}
+
+/** Holds the earlier backup while the new one gets its name. */
+function replacedFolder(target: string): string {
+  return `${target}.replaced`;
+}
+
+/** Returns the file of each group in the backup that a new one at `target` would delete. */
+export async function replacedFiles(target: string): Promise<ReadonlyMap<GroupId, string>> {
+  const folder = existsSync(target) ? target : replacedFolder(target);
+  if (!existsSync(join(folder, MANIFEST_FILE))) return new Map();
+  const { groups } = await readManifest(folder);
+  return new Map([...groups.keys()].map((id) => [id, groupFile(folder, id)]));
 }
 
 /** @throws BackupError if the target exists and may not be replaced. A folder that is not a backup never may. */

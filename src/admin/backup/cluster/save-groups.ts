@@ -4,13 +4,20 @@
 import { resolve } from "node:path";
 import { type GroupId, type NodeId, sortedIds } from "../../../core/types.js";
 import { type GroupReport, GroupState } from "../../../gen/service_pb.js";
-import { bootstrapIdOf, hasInitialState, splitStateId } from "../../../node/membership/bootstrap-id.js";
+import {
+  bootstrapIdOf,
+  hasInitialState,
+  NO_BOOTSTRAP_ID,
+  splitStateId,
+} from "../../../node/membership/bootstrap-id.js";
 import { forEachConcurrently } from "../../../util/for-each-concurrently.js";
+import { remedy } from "../../../util/remedies/remedy.js";
 import { messageOf } from "../../../util/thrown.js";
 import { someOf } from "../../diagnosis/group-view.js";
-import { asUnwritable, BackupError } from "../backup-error.js";
+import { asUnwritable, BackupError, refusal } from "../backup-error.js";
+import { BackupFile } from "../backup-file.js";
 import { withLockOn } from "../exclusive-write.js";
-import { BackupDraft, requireTarget } from "./backup-draft.js";
+import { BackupDraft, replacedFiles, requireTarget } from "./backup-draft.js";
 
 export interface GroupListing {
   readonly clusterId: string;
@@ -22,6 +29,8 @@ export interface GroupListing {
 
 export interface GroupSource {
   list(): Promise<GroupListing>;
+  /** Whether some of these processes have deleted their replica of the group, and none that responds still has one. */
+  wasDeleted(group: GroupId, processes: readonly NodeId[]): Promise<boolean>;
   /** Saves one group, given the reports of its replicas. There is no file if it fails. */
   save(group: GroupId, replicas: readonly GroupReport[], file: string): Promise<unknown>;
 }
@@ -59,7 +68,9 @@ export async function planSave(request: SaveGroupsRequest): Promise<ClusterBacku
   const target = resolve(request.folder);
   await requireTarget(target, request.overwrite);
   const listing = await request.source.list();
-  return planOf(listing, request, await BackupDraft.find(target, listing.clusterId));
+  const plan = planOf(listing, request, await BackupDraft.find(target, listing.clusterId));
+  await requireNoGroupDropped(target, new Set(plan.groups), listing, request);
+  return plan;
 }
 
 /** @throws BackupError or the source's error. The groups that were saved are kept for the next attempt. */
@@ -73,7 +84,7 @@ export async function saveGroups(request: SaveGroupsRequest): Promise<void> {
       const found = await BackupDraft.find(target, listing.clusterId);
       request.onPlan(planOf(listing, request, found));
       const draft = found ?? (await BackupDraft.create(target, listing.clusterId, startedAt));
-      await fill(draft, listing, request);
+      await requireNoGroupDropped(target, draft.groups, await fill(draft, listing, request), request);
       await draft.complete();
     });
   } catch (error) {
@@ -93,7 +104,41 @@ function planOf(
   return { clusterId, groups, saved: groups.filter((id) => draft?.isSaved(id)), unreachable };
 }
 
-async function fill(draft: BackupDraft, first: GroupListing, request: SaveGroupsRequest): Promise<void> {
+/** The backup that is replaced may be the only copy of a group whose processes are down or lost. */
+async function requireNoGroupDropped(
+  target: string,
+  kept: ReadonlySet<GroupId>,
+  { unreachable }: GroupListing,
+  { source, except }: SaveGroupsRequest,
+): Promise<void> {
+  const dropped: GroupId[] = [];
+  for (const [id, file] of await replacedFiles(target)) {
+    if (kept.has(id) || except.has(id)) continue;
+    // A replica is also deleted when it moves, perhaps to a process that is down now.
+    if (unreachable.length > 0 || !(await source.wasDeleted(id, await membersIn(file)))) dropped.push(id);
+  }
+  if (dropped.length === 0) return;
+  throw refusal(
+    "incomplete",
+    `${target} was kept, because it may be the only copy of group ${someOf(dropped)}, which the new backup would lack`,
+    remedy("backupLacksGroups", unreachable),
+  );
+}
+
+/** Returns none for a file that is missing or damaged. */
+function membersIn(file: string): Promise<readonly NodeId[]> {
+  return BackupFile.open(file).then(
+    (backup) => backup.close().then(() => backup.info.membership?.members.map(({ id }) => id) ?? []),
+    () => [],
+  );
+}
+
+/** Returns the last listing. */
+async function fill(
+  draft: BackupDraft,
+  first: GroupListing,
+  request: SaveGroupsRequest,
+): Promise<GroupListing> {
   let listing = first;
   let failures = new Map<GroupId, string>();
   let hasProgressed = true;
@@ -110,15 +155,14 @@ async function fill(draft: BackupDraft, first: GroupListing, request: SaveGroups
       const isRemoved = !groups.has(id) && !draft.isSaved(id) && listing.unreachable.length === 0;
       if (isRemoved || request.except.has(id)) draft.groups.delete(id);
     }
-    const parents = [...draft.groups].filter(
-      (id) => draft.isSaved(id) && added.some(([, replicas]) => wasSplitFrom(id, replicas)),
-    );
+    const saved = [...draft.groups].filter((id) => draft.isSaved(id));
+    const parents = added.flatMap(([, replicas]) => possibleParents(replicas, saved, groups));
     await draft.extend(
       added.map(([id]) => id),
-      parents,
+      [...new Set(parents)],
     );
     const missing = [...draft.groups].filter((id) => !draft.isSaved(id));
-    if (missing.length === 0) return;
+    if (missing.length === 0) return listing;
     if (round === MAX_ROUNDS || !hasProgressed) throw incomplete(missing, failures);
     failures = await saveEach(draft, missing, groups, request);
     hasProgressed = missing.some((id) => draft.isSaved(id));
@@ -186,16 +230,30 @@ function groupsIn({ replicas }: GroupListing, except: ReadonlySet<GroupId>): Gro
   return groups;
 }
 
-/** The bootstrap id of a group that was split off depends on its parent, and on its initial members. */
-function wasSplitFrom(parent: GroupId, replicas: readonly GroupReport[]): boolean {
-  return replicas.some((replica) => replica.bootstrapId === bootstrapIdOf(replica, splitStateId(parent)));
+/**
+ * Returns the saved groups that a new group may have been split from. Its bootstrap id depends on its parent and on its initial
+ * members, so the parent cannot be recognized once the members have changed. It may then be any group.
+ */
+function possibleParents(
+  replicas: readonly GroupReport[],
+  saved: readonly GroupId[],
+  groups: Groups,
+): readonly GroupId[] {
+  const beganEmpty = ({ bootstrapId }: GroupReport): boolean =>
+    bootstrapId !== NO_BOOTSTRAP_ID && !hasInitialState(bootstrapId);
+  if (saved.length === 0 || replicas.every(beganEmpty)) return [];
+  const parent = [...groups.keys()].find((id) =>
+    replicas.some((replica) => replica.bootstrapId === bootstrapIdOf(replica, splitStateId(id))),
+  );
+  return parent === undefined ? saved : saved.filter((id) => id === parent);
 }
 
 function incomplete(missing: readonly GroupId[], failures: ReadonlyMap<GroupId, string>): BackupError {
   const shown = missing.filter((id) => failures.has(id)).slice(0, SHOWN_FAILURES);
   const causes = shown.map((id) => `group ${id}: ${failures.get(id)}`).join("; ") || "groups keep splitting";
-  return new BackupError(
+  return refusal(
     "incomplete",
-    `${missing.length} of the groups could not be saved (${causes}): fix the cause and repeat the command to resume, or leave them out (except; --except)`,
+    `${missing.length} of the groups could not be saved (${causes})`,
+    remedy("groupsNotSaved"),
   );
 }

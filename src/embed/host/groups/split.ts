@@ -2,12 +2,13 @@
 
 import type { GroupId, NodeId } from "../../../core/types.js";
 import { invalid, RaftNodeError } from "../../../node/errors.js";
-import { splitStateId } from "../../../node/membership/bootstrap-id.js";
+import { bootstrapIdOf, splitStateId } from "../../../node/membership/bootstrap-id.js";
 import type { InitialMember } from "../../../node/membership/initialize.js";
 import type { Membership } from "../../../node/membership/membership.js";
 import type { StateMachine } from "../../../node/ports.js";
 import { messageOf } from "../../../util/thrown.js";
 import type { SnapshotBody } from "../../group/group-startup.js";
+import type { StartedNode } from "../../group/start-node.js";
 import type { HostProcess } from "../host-process.js";
 import type { HostedGroups } from "./hosted-groups.js";
 
@@ -46,19 +47,48 @@ export function splitGroup<M extends StateMachine>(
       "invalidArgument",
       `group ${parent} cannot be split into group ${id}: choose an unused id`,
     );
-  const node = groups.find(parent)?.open?.started.node;
-  if (node === undefined) throw invalid(`group ${parent} is not open in this process`);
-  return node.extendApply(() => createChild(host, groups, split, node.membership));
+  const started = groups.find(parent)?.open?.started;
+  if (started === undefined) throw invalid(`group ${parent} is not open in this process`);
+  return started.node.extendApply(async () => {
+    const members = membersOfChild(started.node.membership);
+    if (!members.some((member) => member.id === host.options.id)) return;
+    const mustMatch = isFirstApplication(started) || host.refusedSplits.has(parent, id);
+    await createChild(host, groups, split, members);
+    if (mustMatch) await requireOwnChild(host, groups, split, members);
+  });
+}
+
+/**
+ * A command that is applied again may meet other members than the first time, and a new group that has since been restored from a
+ * backup. So it cannot recognize the group that it has created.
+ */
+function isFirstApplication({ node, lastIndexAtStart }: StartedNode<StateMachine>): boolean {
+  return node.applied >= lastIndexAtStart && node.applied >= node.membership.index;
+}
+
+/** The new group may be here already, or even be removed, because other members have applied the command earlier. */
+async function requireOwnChild<M extends StateMachine>(
+  { logs, refusedSplits }: HostProcess,
+  groups: HostedGroups<M>,
+  { parent, id }: Split,
+  members: readonly InitialMember[],
+): Promise<void> {
+  const idsOf = (learner: boolean): NodeId[] =>
+    members.flatMap((each) => (each.learner === learner ? each.id : []));
+  const expected = bootstrapIdOf({ voters: idsOf(false), learners: idsOf(true) }, splitStateId(parent));
+  const found = logs.tombstoneOf(id) ?? groups.find(id)?.open?.started.node.membership;
+  if ((found?.bootstrapId ?? expected) === expected) return;
+  await refusedSplits.add(parent, id);
+  throw new SplitFailed(id, "another group has or had this id, so the part that moves would be lost");
 }
 
 async function createChild<M extends StateMachine>(
-  { logs, options, groupLoggers }: HostProcess,
+  { logs, groupLoggers }: HostProcess,
   groups: HostedGroups<M>,
   { parent, id, state }: Split,
-  membership: Membership,
+  members: readonly InitialMember[],
 ): Promise<void> {
-  const members = membersOfChild(membership);
-  if (logs.isRemoved(id) || !members.some((member) => member.id === options.id)) return;
+  if (logs.isRemoved(id)) return;
   try {
     await groups.open(id, { members, state, stateId: splitStateId(parent) });
   } catch (error) {
