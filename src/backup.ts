@@ -4,6 +4,7 @@ import { BackupError } from "./admin/backup/backup-error.js";
 import { restoreFiles } from "./admin/backup/restore-backup.js";
 import { type SnapshotPart, type SnapshotSource, saveFile } from "./admin/backup/save-backup.js";
 import type { OnProgress } from "./admin/backup/state-format.js";
+import { withAllUnpacked, withUnpacked } from "./admin/backup/stored-forms.js";
 import { type BackupSummary, describeFile, verifyFile } from "./admin/backup/verify-backup.js";
 import { withJson } from "./core/json-view.js";
 import type { GroupId, LogIndex, NodeId, Term } from "./core/types.js";
@@ -123,15 +124,20 @@ export async function saveBackup(
  * @throws BackupError
  */
 export async function describeBackup(file: string, options: BackupOptions = {}): Promise<BackupDescription> {
-  if (await isEtcdSnapshot(file)) return verifyBackup(file, options);
-  return descriptionOf(await describeFile(file, storeFormat()));
+  return withUnpacked(file, options.onProgress ?? NO_PROGRESS, async (path) =>
+    (await isEtcdSnapshot(path))
+      ? verifyBackup(path, options)
+      : descriptionOf(await describeFile(path, storeFormat())),
+  );
 }
 
 /** Reads a whole backup and checks its checksums; for the built-in store, also every record. @throws BackupError */
 export async function verifyBackup(file: string, options: BackupOptions = {}): Promise<BackupDescription> {
   const { onProgress = NO_PROGRESS } = options;
-  if (await isEtcdSnapshot(file)) return descriptionOf(await verifyEtcdSnapshot(file, onProgress));
-  return descriptionOf(await verifyFile(file, storeFormat(), onProgress));
+  return withUnpacked(file, onProgress, async (path) => {
+    if (await isEtcdSnapshot(path)) return descriptionOf(await verifyEtcdSnapshot(path, onProgress));
+    return descriptionOf(await verifyFile(path, storeFormat(), onProgress));
+  });
 }
 
 /**
@@ -181,15 +187,17 @@ export async function restoreGroups(
       throw usage(`the voters of group ${id} must be among the members, and include node ${nodeId}`);
   }
   const request = { dataDir, nodeId, clusterId, members, voters, restoredBefore, dryRun, onProgress };
-  for (const [id, file] of byGroup) {
-    if (!(await isEtcdSnapshot(file))) continue;
-    if (id !== 0n || byGroup.size > 1)
-      throw usage(`${file} is a snapshot of etcd: restore it without groups`);
-    return new Map([[id, descriptionOf(await restoreEtcdSnapshot(file, { ...request, outdated }))]]);
-  }
-  const format = storeFormat(restoredBefore);
-  const summaries = await restoreFiles({ ...request, files: byGroup, reuseClusterId, format });
-  return new Map([...summaries].map(([id, summary]) => [id, descriptionOf(summary)]));
+  return withAllUnpacked(byGroup, onProgress, async (paths) => {
+    for (const [id, file] of paths) {
+      if (!(await isEtcdSnapshot(file))) continue;
+      if (id !== 0n || byGroup.size > 1)
+        throw usage(`${file} is a snapshot of etcd: restore it without groups`);
+      return new Map([[id, descriptionOf(await restoreEtcdSnapshot(file, { ...request, outdated }))]]);
+    }
+    const format = storeFormat(restoredBefore);
+    const summaries = await restoreFiles({ ...request, files: paths, reuseClusterId, format });
+    return new Map([...summaries].map(([id, summary]) => [id, descriptionOf(summary)]));
+  });
 }
 
 async function fromReplica(

@@ -82,11 +82,19 @@ async function openForReading(path: string): Promise<FileHandle> {
   }
 }
 
+export async function hasBackupFooter(handle: FileHandle): Promise<boolean> {
+  return (await readFooter(handle, (await handle.stat()).size)) !== undefined;
+}
+
+async function readFooter(handle: FileHandle, size: number): Promise<ReturnType<typeof decodeBackupFooter>> {
+  const end = await readExactly(handle, size - BACKUP_FOOTER_BYTES, BACKUP_FOOTER_BYTES);
+  return end && decodeBackupFooter(end);
+}
+
 /** Returns undefined if the file has no backup footer. */
 async function readBackupTrailer(path: string, handle: FileHandle): Promise<SnapshotInfo | undefined> {
   const { size } = await handle.stat();
-  const end = await readExactly(handle, size - BACKUP_FOOTER_BYTES, BACKUP_FOOTER_BYTES);
-  const footer = end && decodeBackupFooter(end);
+  const footer = await readFooter(handle, size);
   if (footer === undefined) return undefined;
   const { length, checksum } = footer;
   const bodyBytes = size - BACKUP_FOOTER_BYTES - length;

@@ -29,10 +29,11 @@ export interface StateFormat<Contents> {
 export interface BackupProgress {
   /**
    * The current step: data is `received` from a node, `checked`, `copied` into the new folder, or `restored` into the store's
-   * files. A snapshot of etcd is also `indexed` and `converted`.
+   * files. A snapshot of etcd is also `indexed` and `converted`. A pipe or a compressed file is first `unpacked`.
    */
-  readonly step: "received" | "checked" | "indexed" | "converted" | "copied" | "restored";
+  readonly step: "received" | "unpacked" | "checked" | "indexed" | "converted" | "copied" | "restored";
   readonly doneBytes: bigint;
+  /** 0 while data is `unpacked`, when it is not known yet. */
   readonly totalBytes: bigint;
 }
 

@@ -31,6 +31,9 @@ import { listenForStop } from "../processes/stop-signals.js";
 /** Limited because the store keeps a record of each restore. */
 const MAX_RESTORED_BEFORE = 1_000;
 
+const FILE_ARGUMENT =
+  "a backup, a snapshot of etcd, or a file in the snapshots folder of a node; it may be compressed with gzip, and - is standard input";
+
 interface SaveOptions extends ClientOptions {
   readonly from?: string;
   readonly overwrite?: boolean;
@@ -89,6 +92,11 @@ function saveCommand(output: Output): Command {
       text.split(",").map((id) => parseGroupId(id)),
     );
   return addClientOptions(command).action(async (file: string, options: SaveOptions) => {
+    if (file === "-")
+      throw new CommandError(
+        ExitStatus.usage,
+        "a backup is verified before it is complete, so it cannot be saved to standard output: name a file",
+      );
     const stop = listenForStop();
     try {
       const { saveCluster } = await clusterCommands();
@@ -121,7 +129,7 @@ async function saveOne(
 function statusCommand(output: Output): Command {
   return new Command("status")
     .description("Show the description of a backup without checking its body (see verify).")
-    .argument("<file>", "a backup, a snapshot of etcd, or a file in the snapshots folder of a node")
+    .argument("<file>", FILE_ARGUMENT)
     .addOption(jsonOption())
     .action(async (file: string, options: FileOptions) => {
       if (isFolder(file)) return (await clusterCommands()).describeCluster(file, options, output);
@@ -142,7 +150,7 @@ function verifyCommand(output: Output): Command {
       "Read a whole backup and check its checksums; for the store, also the order and number of its records. Exits " +
         "with status 1 if it is damaged.",
     )
-    .argument("<file>", "a backup, a snapshot of etcd, or a file in the snapshots folder of a node")
+    .argument("<file>", FILE_ARGUMENT)
     .addOption(jsonOption())
     .action(async (file: string, options: FileOptions) => {
       if (isFolder(file)) return (await clusterCommands()).verifyCluster(file, options, output);
@@ -160,10 +168,7 @@ function restoreCommand(output: Output): Command {
     .description(
       "Create the data folder of a node of a new cluster from a backup. Run it once for each member, with the same file and --members, then start them all. Writes after the backup are lost.",
     )
-    .argument(
-      "[file]",
-      "a backup, a snapshot of etcd, or a file in the snapshots folder of a node; required without --group",
-    )
+    .argument("[file]", `${FILE_ARGUMENT}; required without --group`)
     .requiredOption("--data <folder>", "the node's data folder, which must be missing or empty")
     .requiredOption("--id <number>", "the node's id", parseNodeId)
     .requiredOption(
@@ -285,7 +290,7 @@ function takeCommand(output: Output, end: (status: ExitStatus) => void): Command
 function withBackups<T>(work: (backups: typeof Backups, onProgress: OnProgress) => Promise<T>): Promise<T> {
   return runBackupTask(async (progress) =>
     work(await import("../../backup.js"), ({ step, doneBytes, totalBytes }) =>
-      progress.show(`${doneBytes} of ${totalBytes} bytes ${step}`),
+      progress.show(`${doneBytes}${step === "unpacked" ? "" : ` of ${totalBytes}`} bytes ${step}`),
     ),
   );
 }

@@ -3,18 +3,11 @@
 
 import { execFileSync } from "node:child_process";
 import { randomBytes } from "node:crypto";
-import {
-  closeSync,
-  existsSync,
-  mkdirSync,
-  openSync,
-  readdirSync,
-  readFileSync,
-  truncateSync,
-  writeFileSync,
-} from "node:fs";
-import { type FileHandle, open } from "node:fs/promises";
+import { existsSync, mkdirSync, readdirSync, readFileSync, truncateSync, writeFileSync } from "node:fs";
+import { type FileHandle, open, writeFile } from "node:fs/promises";
 import { join } from "node:path";
+import { Readable } from "node:stream";
+import { gzipSync } from "node:zlib";
 import { create, type MessageInitShape, toBinary } from "@bufbuild/protobuf";
 import { createRouterTransport } from "@connectrpc/connect";
 import { expect, onTestFinished, test, vi } from "vitest";
@@ -223,23 +216,44 @@ test.each([
   },
 );
 
-test.skipIf(process.platform !== "linux").each(["pipe", "folder"])(
-  "a %s is rejected as unreadable, not as damaged",
-  async (kind) => {
-    const path = join((await newBackup()).folder, kind);
-    if (kind === "folder") mkdirSync(path);
-    else {
-      execFileSync("mkfifo", [path]);
-      // Opening a pipe blocks until it has a writer.
-      const writer = openSync(path, "r+");
-      onTestFinished(() => closeSync(writer));
-    }
-    await expect(verifyBackup(path)).rejects.toMatchObject({
-      reason: "backupUnreadable",
-      message: expect.stringContaining(`${path} is not a regular file`),
-    });
-  },
-);
+test("a folder is rejected as unreadable, not as damaged", async () => {
+  const { folder } = await newBackup();
+  await expect(verifyBackup(folder)).rejects.toMatchObject({
+    reason: "backupUnreadable",
+    message: expect.stringContaining(`${folder} is not a regular file`),
+  });
+});
+
+test("a backup is read from a compressed file, a pipe or standard input", async () => {
+  const { folder, file } = await newBackup();
+  const expected = await verifyBackup(file);
+  const compressed = gzipSync(readFileSync(file));
+  writeFileSync(`${file}.gz`, compressed);
+  expect(await describeBackup(`${file}.gz`)).toEqual(expected);
+  replace(process, "stdin", Readable.from([compressed]));
+  expect(await restoreBackup("-", restoreOptions(join(folder, "data")))).toEqual(expected);
+  replace(process, "stdin", Readable.from([readFileSync(file).subarray(0, -1)]));
+  await expect(verifyBackup("-")).rejects.toThrow(/^standard input: it is not a backup, or it is incomplete/);
+  if (process.platform !== "linux") return;
+  const pipe = join(folder, "pipe");
+  execFileSync("mkfifo", [pipe]);
+  const [read] = await Promise.all([verifyBackup(pipe), writeFile(pipe, readFileSync(file))]);
+  expect(read).toEqual(expected);
+});
+
+test.each<[string, (backup: Buffer) => Buffer | string]>([
+  ["is empty", () => ""],
+  ["cannot be decompressed", (backup) => gzipSync(backup).subarray(0, -9)],
+  ["is compressed twice", (backup) => gzipSync(gzipSync(backup))],
+  ["is compressed with zstd", () => Buffer.from("28b52ffd2400", "hex")],
+  ["is a tar archive", () => gzipSync(`${"backup".padEnd(257, "\0")}ustar`)],
+  ["is base64 text", (backup) => backup.toString("base64")],
+  ["is HTML or XML", () => '<?xml version="1.0"?><Error><Code>AccessDenied</Code></Error>'],
+])("the error says that a file %s", async (cause, store) => {
+  const { file } = await newBackup();
+  writeFileSync(file, store(readFileSync(file)));
+  await expect(verifyBackup(file)).rejects.toThrow(cause);
+});
 
 test("verify and restore reject a backup whose last body byte is damaged", async () => {
   const { folder, file } = await newBackup();

@@ -159,7 +159,7 @@ test("reports a storage fault with its message and code", async () => {
   vi.spyOn(KvStateMachine, "open").mockRejectedValue(fault);
   const restore = ["snapshot", "restore", file, "--data", join(folder, "node"), ...NODE, "--json"];
   const { status, notes } = await runInProcess(...restore);
-  expect([status, JSON.parse(notes)]).toEqual([
+  expect([status, JSON.parse(notes)]).toMatchObject([
     ExitStatus.failed,
     { error: { reason: "noSpace", message: fault.message } },
   ]);

@@ -1,5 +1,6 @@
 // A backup of many groups is a folder with one backup file for each group, and a manifest that lists them.
 
+import { existsSync } from "node:fs";
 import { join } from "node:path";
 import { toJson } from "../../../core/json-view.js";
 import type { GroupId } from "../../../core/types.js";
@@ -36,6 +37,8 @@ export async function readManifest(folder: string): Promise<Manifest> {
     .catch((error: unknown) => {
       throw unreadableBackup(messageOf(error));
     });
+  if (text === undefined && existsSync(join(folder, `${MANIFEST_FILE}.gz`)))
+    throw unreadableBackup(`the files in ${folder} are compressed: unpack them with \`gzip -dr\``);
   if (text === undefined)
     throw unreadableBackup(`${folder} is not a backup of groups: it has no ${MANIFEST_FILE}`);
   const invalid = (): never => {
@@ -67,7 +70,7 @@ function fileIn(folder: string): DurableTextFile {
 
 function parseJson(text: string): unknown {
   try {
-    return JSON.parse(text);
+    return JSON.parse(text.trimStart());
   } catch {
     return undefined;
   }
