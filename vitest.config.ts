@@ -21,7 +21,7 @@ const CLUSTER = [
   "test/placement/users/{logins,passwords}.test.ts",
   "test/services/*.test.ts",
   "test/services/{leader,membership,monitoring}/*.test.ts",
-  "test/admin/backup/*.test.ts",
+  "test/backup/*.test.ts",
   "test/cli/{member-replace,recover-process,requests,token}.test.ts",
   "test/rpc/exchange/exchange-{concurrency,raw}.test.ts",
   "test/storage/{awaited-operations,failed-operations,refused-folders}.test.ts",
@@ -29,7 +29,7 @@ const CLUSTER = [
   "test/storage/log/{file-compaction,group-logs,log-file,long-read}.test.ts",
 ];
 const INTEGRATION = [
-  "test/{admin,cli,rpc,services,simulation,storage,transport}/**/*.test.ts",
+  "test/{admin,backup,cli,rpc,services,simulation,storage,transport}/**/*.test.ts",
   "test/placement/{kv,users}/**/*.test.ts",
   "test/{core,node}/{aliasing,pairs}/*.test.ts",
   "test/{core/raft,node}/storm.test.ts",

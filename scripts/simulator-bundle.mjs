@@ -20,7 +20,7 @@ const SIMULATED = [
   ["src/storage/lmdb/copy-and-swap.ts", "node:fs/promises", "disk/log-files.ts"],
   ["src/storage/log/compaction/log-rewrite.ts", "node:timers/promises", "history-clock.ts"],
   ["src/storage/space-guard.ts", "node:fs/promises", "disk/files.ts"],
-  ["src/admin/backup/", "src/storage/snapshots/snapshot-files.ts", "disk/snapshots.ts"],
+  ["src/backup/", "src/storage/snapshots/snapshot-files.ts", "disk/snapshots.ts"],
   ["src/placement/kv/", "src/placement/kv/disk/kv-store.ts", "disk/kv-store.ts"],
   ["src/placement/client/", "src/node/loop/system-clock.ts", "client/environment.ts"],
   ["src/placement/client/", "node:crypto", "client/environment.ts"],

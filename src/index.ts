@@ -2,9 +2,6 @@
 // around it (`RaftNode`), its storage, transport and services, a call that joins them for one group (`embedRaftNode`) or for
 // thousands (`startRaftHost`), and the placement center, which is built on the first.
 
-export { BackupError, type BackupErrorReason } from "./admin/backup/backup-error.js";
-export type { ClusterBackupPlan } from "./admin/backup/cluster/save-groups.js";
-export type { BackupProgress, OnProgress } from "./admin/backup/state-format.js";
 export {
   type HostOperationOptions,
   type HostOperationResult,
@@ -32,8 +29,13 @@ export {
   reportSurvivor,
 } from "./admin/recovery/recover-node.js";
 export { RecoveryError, type RecoveryErrorReason } from "./admin/recovery/recovery-error.js";
-export * from "./backup/cluster-backup.js";
-export * from "./backup.js";
+export { BackupError, type BackupErrorReason } from "./backup/backup-error.js";
+export * from "./backup/backups.js";
+export * from "./backup/cluster/cluster-backup.js";
+export type { ClusterBackupPlan } from "./backup/cluster/save-groups.js";
+export type { EtcdSnapshotDetails } from "./backup/etcd/etcd-survey.js";
+export type { BackupProgress, OnProgress } from "./backup/state-format.js";
+export type { StoreContents } from "./backup/store-format.js";
 export * from "./client.js";
 export * from "./core/index.js";
 export * from "./deprecated.js";
@@ -172,7 +174,6 @@ export {
   parseAddress,
   parsePeers,
 } from "./placement/config.js";
-export type { EtcdSnapshotDetails } from "./placement/etcd-import/etcd-survey.js";
 export type { AutoCompaction } from "./placement/kv/history/kv-auto-compaction.js";
 export type { KvHistoryLimits } from "./placement/kv/history/kv-history.js";
 export { type KvRoutesOptions, kvRoutes } from "./placement/kv/kv-service.js";
@@ -180,7 +181,6 @@ export { KvStateMachine, type KvStateMachineOptions } from "./placement/kv/kv-st
 export type { IdentifiedStore } from "./placement/kv/kv-store-id.js";
 export type { KvWriter, ProposingNode } from "./placement/kv/kv-writer.js";
 export { type PlacementCenter, startPlacementCenter } from "./placement/server.js";
-export type { StoreContents } from "./placement/store-backup.js";
 export type { NodeHandler } from "./rpc/adapters/pages.js";
 export type { CallGuard } from "./rpc/calls/call-guard.js";
 export type { Routes } from "./rpc/calls/routing.js";

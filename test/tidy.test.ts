@@ -23,7 +23,7 @@ const LAYERS: Readonly<Record<string, readonly string[]>> = {
   machine: ["storage", "node", "core", "gen", "util"],
   embed: ["machine", "storage", "transport", "rpc", "services", "node", "core", "gen", "util"],
   admin: ["embed", "storage", "services", "node", "core", "gen", "util"],
-  backup: ["placement", "admin", "embed", "services", "node", "core", "util"],
+  backup: ["placement", "admin", "embed", "storage", "services", "node", "core", "gen", "util"],
   placement: [
     "admin",
     "embed",
@@ -94,9 +94,9 @@ const PORTS = new Set(["src/node/ports.ts", "src/node/errors.ts"]);
 /** Packages that only some parts may import. Unlisted packages are allowed everywhere above the core. */
 const PACKAGE_HOMES: Readonly<Record<string, readonly string[]>> = {
   "@bufbuild/protobuf": Object.keys(LAYERS),
-  "@connectrpc/connect": ["transport", "rpc", "services", "embed", "admin", "placement", "cli"],
+  "@connectrpc/connect": ["transport", "rpc", "services", "embed", "admin", "placement", "backup", "cli"],
   "@connectrpc/connect-node": ["transport", "rpc", "services", "embed", "placement", "cli"],
-  lmdb: ["storage", "machine", "placement"],
+  lmdb: ["storage", "machine", "placement", "backup"],
   "p-queue": ["transport", "rpc", "placement"],
   commander: ["cli"],
 };

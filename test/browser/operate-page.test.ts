@@ -1,6 +1,6 @@
 import { fromBinary, toBinary } from "@bufbuild/protobuf";
 import { expect, onTestFinished, test } from "vitest";
-import { verifyBackup } from "../../src/backup.js";
+import { verifyBackup } from "../../src/backup/backups.js";
 import { ClusterResponseSchema, Role } from "../../src/gen/service_pb.js";
 import { PlacementClient } from "../../src/placement/client/client.js";
 import { hasBrowser, useBrowser } from "./support/browser.js";

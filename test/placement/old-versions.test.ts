@@ -9,7 +9,7 @@ import { gunzipSync } from "node:zlib";
 import { createClient } from "@connectrpc/connect";
 import { createGrpcTransport } from "@connectrpc/connect-node";
 import { expect, onTestFinished, test } from "vitest";
-import { restoreBackup } from "../../src/backup.js";
+import { restoreBackup } from "../../src/backup/backups.js";
 import { KvService } from "../../src/gen/service_pb.js";
 import { PlacementClient } from "../../src/placement/client/client.js";
 import type { WatchedChange } from "../../src/placement/client/watch.js";

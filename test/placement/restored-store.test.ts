@@ -4,7 +4,7 @@
 import { rmSync } from "node:fs";
 import { join } from "node:path";
 import { expect, onTestFinished, test } from "vitest";
-import { restoreBackup, saveBackup } from "../../src/backup.js";
+import { restoreBackup, saveBackup } from "../../src/backup/backups.js";
 import { PlacementClient } from "../../src/placement/client/client.js";
 import { TestCluster } from "./cluster.js";
 import { temporaryFolder } from "./kv/support.js";

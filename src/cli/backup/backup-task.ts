@@ -1,6 +1,6 @@
 // Runs the work of a backup command with a progress line, and turns its errors into exit statuses.
 
-import { BackupError, type BackupErrorReason } from "../../admin/backup/backup-error.js";
+import { BackupError, type BackupErrorReason } from "../../backup/backup-error.js";
 import { StorageFault } from "../../storage/storage-fault.js";
 import { remedyOf } from "../../util/remedies/remedy.js";
 import { CommandError, ExitStatus } from "../exit-status.js";

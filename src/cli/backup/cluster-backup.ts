@@ -1,6 +1,5 @@
 // The `snapshot` commands for a backup of all groups of a cluster.
 
-import type { ClusterBackupPlan } from "../../admin/backup/cluster/save-groups.js";
 import { countOf } from "../../admin/diagnosis/finding.js";
 import { groupBy } from "../../admin/diagnosis/group-by.js";
 import { someOf } from "../../admin/diagnosis/group-view.js";
@@ -13,7 +12,8 @@ import {
   type SaveClusterBackupOptions,
   saveClusterBackup,
   verifyClusterBackup,
-} from "../../backup/cluster-backup.js";
+} from "../../backup/cluster/cluster-backup.js";
+import type { ClusterBackupPlan } from "../../backup/cluster/save-groups.js";
 import type { ClientOptions } from "../arguments.js";
 import { readAgain, readClientTls, readToken } from "../client-files.js";
 import { CommandError, ExitStatus } from "../exit-status.js";

@@ -2,10 +2,10 @@
 
 import { existsSync, statSync } from "node:fs";
 import { Command, InvalidArgumentError, Option } from "commander";
-import type { OnProgress } from "../../admin/backup/state-format.js";
 import { MAX_PARALLEL } from "../../admin/hosts/executor.js";
-import type * as Backups from "../../backup.js";
-import type { BackupDescription } from "../../backup.js";
+import type * as Backups from "../../backup/backups.js";
+import type { BackupDescription } from "../../backup/backups.js";
+import type { OnProgress } from "../../backup/state-format.js";
 import {
   addClientOptions,
   type ClientOptions,
@@ -21,9 +21,9 @@ import {
 } from "../arguments.js";
 import { runBackupTask } from "../backup/backup-task.js";
 import type * as ClusterCommands from "../backup/cluster-backup.js";
+import { etcdNotes, etcdRestoreAdvice, etcdStatusLines } from "../backup/etcd-snapshot.js";
 import { withClient } from "../client-session.js";
 import { callEachEndpoint } from "../each-endpoint.js";
-import { etcdNotes, etcdRestoreAdvice, etcdStatusLines } from "../etcd-snapshot.js";
 import { CommandError, ExitStatus } from "../exit-status.js";
 import { type Output, toJsonLine } from "../output.js";
 import { listenForStop } from "../processes/stop-signals.js";
@@ -289,7 +289,7 @@ function takeCommand(output: Output, end: (status: ExitStatus) => void): Command
 /** Loads the backup code, which needs LMDB. */
 function withBackups<T>(work: (backups: typeof Backups, onProgress: OnProgress) => Promise<T>): Promise<T> {
   return runBackupTask(async (progress) =>
-    work(await import("../../backup.js"), ({ step, doneBytes, totalBytes }) =>
+    work(await import("../../backup/backups.js"), ({ step, doneBytes, totalBytes }) =>
       progress.show(`${doneBytes}${step === "unpacked" ? "" : ` of ${totalBytes}`} bytes ${step}`),
     ),
   );

@@ -2,7 +2,7 @@
 // returned only after its size and checksum are verified.
 
 import type { CallOptions } from "@connectrpc/connect";
-import { encodeBackupTrailer } from "../../admin/backup/backup-format.js";
+import { encodeBackupTrailer } from "../../admin/backup-format.js";
 import type { SnapshotInfo } from "../../gen/service_pb.js";
 import { crc32ByTable } from "../../util/crc32.js";
 import { admin, kv } from "../calls.js";

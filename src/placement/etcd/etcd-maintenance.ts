@@ -2,7 +2,7 @@
 
 import { create } from "@bufbuild/protobuf";
 import { Code, type ServiceImpl } from "@connectrpc/connect";
-import { encodeBackupTrailerForEtcd } from "../../admin/backup/backup-format.js";
+import { encodeBackupTrailerForEtcd } from "../../admin/backup-format.js";
 import { NO_BYTES } from "../../core/messages.js";
 import {
   AlarmType,

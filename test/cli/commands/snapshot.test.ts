@@ -5,7 +5,7 @@ import { readFileSync } from "node:fs";
 import { join } from "node:path";
 import { Code, ConnectError, createRouterTransport } from "@connectrpc/connect";
 import { afterEach, expect, onTestFinished, test, vi } from "vitest";
-import { BackupFile } from "../../../src/admin/backup/backup-file.js";
+import { BackupFile } from "../../../src/backup/file/backup-file.js";
 import { ExitStatus } from "../../../src/cli/exit-status.js";
 import {
   GroupState,
@@ -16,7 +16,7 @@ import {
 } from "../../../src/gen/service_pb.js";
 import { KvStateMachine } from "../../../src/placement/kv/kv-state-machine.js";
 import { StorageFault } from "../../../src/storage/storage-fault.js";
-import { newBackup } from "../../admin/backup/backup-files.js";
+import { newBackup } from "../../backup/backup-files.js";
 import { applyAll, setCommand, snapshotBytes, temporaryFolder } from "../../placement/kv/support.js";
 import { openFiles } from "../../support/open-files.js";
 import { callInMemory } from "../called-nodes.js";

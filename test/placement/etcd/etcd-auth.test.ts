@@ -7,7 +7,7 @@ import { Code, createClient, createRouterTransport } from "@connectrpc/connect";
 import { createGrpcTransport } from "@connectrpc/connect-node";
 import { Etcd3 } from "etcd3";
 import { expect, onTestFinished, test, vi } from "vitest";
-import { restoreBackup } from "../../../src/backup.js";
+import { restoreBackup } from "../../../src/backup/backups.js";
 import type { AccessOptions } from "../../../src/embed/access.js";
 import { ConnectDialer } from "../../../src/embed/peer-dialer.js";
 import { Permission_Type } from "../../../src/gen/etcd/auth_pb.js";

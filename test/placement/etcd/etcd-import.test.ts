@@ -5,9 +5,14 @@ import { readdirSync, readFileSync, utimesSync, writeFileSync } from "node:fs";
 import { dirname, join } from "node:path";
 import { gunzipSync } from "node:zlib";
 import { describe, expect, onTestFinished, test } from "vitest";
-import { type RestoreOptions, restoreBackup, restoreGroups, verifyBackup } from "../../../src/backup.js";
+import {
+  type RestoreOptions,
+  restoreBackup,
+  restoreGroups,
+  verifyBackup,
+} from "../../../src/backup/backups.js";
 import { startPlacementCenter } from "../../../src/placement/server.js";
-import { newBackup, restoreOptions } from "../../admin/backup/backup-files.js";
+import { newBackup, restoreOptions } from "../../backup/backup-files.js";
 import {
   COMPACTED,
   connect,

@@ -5,7 +5,7 @@ import { join } from "node:path";
 import { Code, createClient } from "@connectrpc/connect";
 import { createGrpcTransport } from "@connectrpc/connect-node";
 import { expect, onTestFinished, test } from "vitest";
-import { verifyBackup } from "../../../src/backup.js";
+import { verifyBackup } from "../../../src/backup/backups.js";
 import { KV, Maintenance } from "../../../src/gen/etcd/rpc_pb.js";
 import { TestCluster } from "../cluster.js";
 import { temporaryFolder } from "../kv/support.js";
