@@ -12,6 +12,7 @@ import { demoCommand } from "./commands/demo.js";
 import { doctorCommand } from "./commands/doctor.js";
 import { existsCommand } from "./commands/exists.js";
 import { getCommand } from "./commands/get.js";
+import { groupCommand } from "./commands/group.js";
 import { leaderCommand } from "./commands/leader.js";
 import { leaseCommand } from "./commands/lease.js";
 import { lockCommand } from "./commands/lock.js";
@@ -89,6 +90,7 @@ export function createProgram(output: Output, end: (status: number) => void): Co
   program.addCommand(statusCommand(output));
   program.addCommand(memberCommand(output));
   program.addCommand(leaderCommand(output, end));
+  program.addCommand(groupCommand(output));
   program.addCommand(logLevelCommand(output));
   program.addCommand(tokenCommand(output));
   program.addCommand(benchCommand(output, end));

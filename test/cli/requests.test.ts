@@ -209,6 +209,7 @@ const ELSEWHERE: readonly string[] = [
   ],
   ...[
     "member drain",
+    "group delete",
     "member rebalance",
     "member add --dry-run",
     "member remove --shrink",

@@ -70,7 +70,14 @@ const CALLS: Readonly<Record<string, (real: Real) => Call>> = {
 /** Commands that run until stopped. This test uses `start`; the others have their own test files. */
 const SERVERS = ["start", "cluster", "demo"];
 /** These need a store with users, or nodes with many groups: see test/cli/token.test.ts and test/embed/running. */
-const ELSEWHERE = ["token login", "leader balance", "member drain", "member rebalance", "member rebuild"];
+const ELSEWHERE = [
+  "token login",
+  "leader balance",
+  "group delete",
+  "member drain",
+  "member rebalance",
+  "member rebuild",
+];
 
 const program = createProgram({ line: () => {}, bytes: () => {}, note: () => {} }, () => {});
 const commands = allCommands(commandTree(program)).filter(({ children }) => children.length === 0);

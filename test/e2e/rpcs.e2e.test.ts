@@ -215,6 +215,7 @@ const SERVED_BY_EMBEDDERS = [
   "RaftHostService.ProbeGroup",
   "RaftHostService.CreateReplica",
   "RaftHostService.DeleteReplica",
+  "RaftHostService.DeleteGroup",
   "RaftClientService.Write",
   "RaftClientService.Read",
   "PlacementCenterService.SendRaftCommand",

@@ -1,6 +1,6 @@
 // Checks that an operation is possible, and returns the cluster's state with the directory entries that the operation sets.
 
-import { createClient } from "@connectrpc/connect";
+import { Code, ConnectError, createClient } from "@connectrpc/connect";
 import type { NodeId } from "../../core/types.js";
 import { firstEntry } from "../../embed/host/directory/directory.js";
 import { type IdOption, readGroupId, readId, requireDialable, shown } from "../../embed/node-options.js";
@@ -135,9 +135,12 @@ async function surveyPatiently({ dialer, endpoints, deadlineMs }: Connection): P
   for (let attempt = 1; ; attempt += 1) {
     const survey = await surveyHosts(dialer, endpoints, "all", deadlineMs);
     if ("failures" in survey) {
-      if (attempt < SURVEY_ATTEMPTS && survey.failures.some(({ reason }) => reason === "deadlineExceeded"))
+      if (
+        attempt < SURVEY_ATTEMPTS &&
+        survey.failures.some(({ error }) => ConnectError.from(error).code === Code.DeadlineExceeded)
+      )
         continue;
-      const causes = survey.failures.map(({ why }) => why).join("; ");
+      const causes = survey.failures.map(({ error, endpoint }) => problemOf(error, endpoint)).join("; ");
       throw new HostOperationError("unreachable", `no node with many groups responds: ${causes}`);
     }
     const isComplete = survey.processes.every(({ id, metrics }) => id === 0n || metrics !== undefined);

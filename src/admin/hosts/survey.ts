@@ -3,6 +3,7 @@
 import { create } from "@bufbuild/protobuf";
 import { type Client, ConnectError, createClient } from "@connectrpc/connect";
 import type { GroupId } from "../../core/types.js";
+import { deletedGroups } from "../../embed/host/directory/entries.js";
 import {
   type GroupReport,
   type ProcessesResponse,
@@ -10,12 +11,10 @@ import {
   ProcessReportSchema,
   RaftHostService,
 } from "../../gen/service_pb.js";
-import { failureOf } from "../../placement/client/error.js";
 import type { PeerDialer } from "../../services/leader/forwarding.js";
 import { isSameAddress } from "../../util/same-address.js";
 import type { HostSurvey } from "../diagnosis/check-placement.js";
 import { groupBy } from "../diagnosis/group-by.js";
-import type { NodeFailure } from "../diagnosis/node-result.js";
 import { HostOperationError } from "./operation.js";
 
 interface HostResponse {
@@ -33,9 +32,14 @@ interface Listing {
 /** Selects the groups to report. */
 export type GroupSelection = "all" | "unhealthy" | { readonly id: GroupId };
 
-/** The result of a survey to which no endpoint responded. The reason is `unimplemented` for a single-group node. */
-export interface NoHost {
-  readonly failures: readonly NodeFailure[];
+interface FailedCall {
+  readonly endpoint: string;
+  readonly error: unknown;
+}
+
+/** The result of a survey in which no multi-group process has responded. */
+export interface NoHost<Failure = FailedCall> {
+  readonly failures: readonly Failure[];
 }
 
 /**
@@ -48,17 +52,14 @@ export async function surveyHosts(
   selection: GroupSelection,
   timeoutMs: number,
 ): Promise<HostSurvey | NoHost> {
-  const failures: NodeFailure[] = [];
+  const failures: FailedCall[] = [];
   const silent: ProcessReport[] = [];
   const ask = async (endpoint: string): Promise<HostResponse[]> => {
     const client = createClient(RaftHostService, dialer.dial(endpoint));
     try {
       return [{ endpoint, client, response: await client.processes({}, { timeoutMs }) }];
     } catch (error) {
-      const { message: why, reason } = failureOf(error, endpoint, false, (failed) =>
-        dialer.neverSent(failed),
-      );
-      failures.push({ endpoint, why, reason });
+      failures.push({ endpoint, error });
       silent.push(create(ProcessReportSchema, { address: endpoint, problem: problemOf(error, endpoint) }));
       return [];
     }
@@ -76,7 +77,14 @@ export async function surveyHosts(
     return clusterId === clusterOf(best) ? reports.map((report) => withoutLate(report, late)) : reports;
   });
   const unreachable = silent.filter(({ address }) => known.every((report) => report.address !== address));
-  return { processes: [...unreachable, ...known], groups, directory: best.response.directory };
+  const { directory } = best.response;
+  // A process that has just returned may still have a replica of a deleted group.
+  const deleted = deletedGroups(directory?.deletions);
+  return {
+    processes: [...unreachable, ...known],
+    groups: groups.filter(({ id }) => !deleted.has(id)),
+    directory,
+  };
 }
 
 function clusterOf({ response: { id, processes } }: HostResponse): string | undefined {

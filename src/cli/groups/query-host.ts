@@ -1,9 +1,11 @@
 // Queries multi-group processes with the command's options.
 
 import type { HostSurvey } from "../../admin/diagnosis/check-placement.js";
+import type { NodeFailure } from "../../admin/diagnosis/node-result.js";
 import { HostOperationError } from "../../admin/hosts/operation.js";
 import { type GroupSelection, type NoHost, surveyHosts } from "../../admin/hosts/survey.js";
 import type { GroupId } from "../../core/types.js";
+import { failureOf } from "../../placement/client/error.js";
 import type { ClientOptions } from "../arguments.js";
 import { withDialer } from "../client-session.js";
 import { noResponse } from "../doctor/no-response.js";
@@ -21,25 +23,39 @@ const SECOND_DEADLINE_MS = 10_000;
 export async function survey(
   options: ClientOptions,
   selection: GroupSelection,
-): Promise<HostSurvey | NoHost> {
-  const attempt = (timeoutMs: number): Promise<HostSurvey | NoHost> =>
-    withDialer(options, (dialer) => surveyHosts(dialer, options.endpoints, selection, timeoutMs)).catch(
-      (error: unknown) => {
-        if (!(error instanceof HostOperationError)) throw error;
-        throw new CommandError(ExitStatus.unavailable, error.message, error.reason);
-      },
-    );
-  const first = await attempt(Math.min(options.deadlineMs, QUERY_DEADLINE_MS));
+): Promise<HostSurvey | NoHost<NodeFailure>> {
+  const first = await surveyOnce(options, selection, Math.min(options.deadlineMs, QUERY_DEADLINE_MS));
   const leftMs = Math.min(options.deadlineMs - QUERY_DEADLINE_MS, SECOND_DEADLINE_MS);
   const isLate =
     "failures" in first &&
     !isSingleGroupNode(first) &&
     first.failures.some(({ reason }) => reason === "deadlineExceeded");
-  return isLate && leftMs > 0 ? attempt(leftMs) : first;
+  return isLate && leftMs > 0 ? surveyOnce(options, selection, leftMs) : first;
+}
+
+function surveyOnce(
+  options: ClientOptions,
+  selection: GroupSelection,
+  timeoutMs: number,
+): Promise<HostSurvey | NoHost<NodeFailure>> {
+  return withDialer(options, async (dialer) => {
+    const host = await surveyHosts(dialer, options.endpoints, selection, timeoutMs).catch(
+      (error: unknown) => {
+        if (!(error instanceof HostOperationError)) throw error;
+        throw new CommandError(ExitStatus.unavailable, error.message, error.reason);
+      },
+    );
+    if (!("failures" in host)) return host;
+    const failures = host.failures.map(({ endpoint, error }): NodeFailure => {
+      const { message, reason } = failureOf(error, endpoint, false, (failed) => dialer.neverSent(failed));
+      return { endpoint, why: message, reason };
+    });
+    return { failures };
+  });
 }
 
 /** Whether an endpoint has responded that it is no multi-group process. */
-export function isSingleGroupNode({ failures }: NoHost): boolean {
+export function isSingleGroupNode({ failures }: NoHost<NodeFailure>): boolean {
   return failures.some(({ reason }) => reason === "unimplemented");
 }
 

@@ -80,7 +80,7 @@ export async function openGroup<M extends StateMachine>(
       clientRoutes,
       routes: (router) => {
         clientRoutes(router);
-        memberRoutes(host, started)(router);
+        memberRoutes(host, id, started)(router);
       },
       close: () => {
         closing ??= cleanup.run(logger);

@@ -5,6 +5,7 @@ import {
   AccessService,
   BalanceLeadersResponseSchema,
   type CreateReplicaRequest,
+  type DeleteGroupRequest,
   type DeleteReplicaRequest,
   GroupsResponseSchema,
   type ProbeGroupRequest,
@@ -23,6 +24,7 @@ import { NO_LEADER, ServiceError, toConnectError } from "../../services/connect-
 import { queryPeer } from "../../services/query-peer.js";
 import type { Directory } from "./directory/directory.js";
 import { type CompactedGroups, compactGroups } from "./groups/compact-groups.js";
+import type { GroupDeletions } from "./groups/group-deletions.js";
 import { mergePages, pageOfGroups, pageSize } from "./groups/group-list.js";
 import type { BalanceResult } from "./groups/leader-balance.js";
 import type { ReplicaRequests } from "./groups/replica-requests.js";
@@ -34,6 +36,7 @@ export interface ManagedHost {
   groups(): readonly GroupView[];
   readonly directory: Directory;
   readonly replicas: ReplicaRequests;
+  readonly deletions: GroupDeletions;
   balanceLeaders(): Promise<BalanceResult>;
 }
 
@@ -47,7 +50,7 @@ async function respondWith<T>(respond: () => T | Promise<T>): Promise<T> {
 
 export function hostServiceRoutes(host: HostProcess, managed: ManagedHost): Routes {
   const { id, clusterId } = host.options;
-  const { directory, replicas } = managed;
+  const { directory, replicas, deletions } = managed;
   /** Another process, even one of another cluster, may have taken over the address that the caller knows. */
   const addressed =
     <Request extends { readonly recipient?: Recipient | undefined }, Response>(
@@ -84,8 +87,13 @@ export function hostServiceRoutes(host: HostProcess, managed: ManagedHost): Rout
         processes.sort((a, b) => (a.id < b.id ? -1 : 1));
         return create(ProcessesResponseSchema, { id, processes, directory: directory.current });
       },
-      updateDirectory: addressed(async (request: UpdateDirectoryRequest) => ({
-        directory: await directory.update(request.directory ?? {}),
+      updateDirectory: addressed(async ({ directory: given }: UpdateDirectoryRequest) => {
+        const merged = await directory.update(given ?? {});
+        if (given?.deletions.length) await deletions.deleteHere();
+        return { directory: merged };
+      }),
+      deleteGroup: addressed(async ({ group }: DeleteGroupRequest) => ({
+        pendingProcesses: await deletions.delete(group),
       })),
       probeGroup: addressed((request: ProbeGroupRequest) => replicas.probe(request)),
       createReplica: addressed((request: CreateReplicaRequest) => replicas.create(request).then(() => ({}))),

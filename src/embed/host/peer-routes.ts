@@ -1,5 +1,6 @@
 // The routes that a process serves to its peers: Raft messages for all groups, and each group's forwarded calls.
 
+import type { GroupId } from "../../core/types.js";
 import { DataLossDetected } from "../../node/errors.js";
 import type { StateMachine } from "../../node/ports.js";
 import type { Routes } from "../../rpc/calls/routing.js";
@@ -17,7 +18,7 @@ export function peerRoutes(host: HostProcess, onUnknownGroup?: OpenUnknownGroup)
   const { clock, logger, network } = host;
   const { received, transport } = network;
   return hostRoutes({
-    ...senderChecks(host),
+    ...senderChecks(host, onUnknownGroup === undefined),
     clock,
     logger,
     received,
@@ -30,10 +31,11 @@ export function peerRoutes(host: HostProcess, onUnknownGroup?: OpenUnknownGroup)
 /** Returns the routes for peer calls that name one group. */
 export function memberRoutes<M extends StateMachine>(
   host: HostProcess,
+  group: GroupId,
   { node, inbox, stateCalls }: StartedNode<M>,
 ): Routes {
   return groupRoutes({
-    ...senderChecks(host),
+    ...senderChecks(host, group === 0n),
     inbox,
     received: host.network.received,
     limits: host.options.transportLimits,
@@ -48,7 +50,11 @@ export function memberRoutes<M extends StateMachine>(
   });
 }
 
-function senderChecks({ options, network, fail, clock }: HostProcess): SenderChecksOptions {
+/** @param isForGroup0 whether the calls concern group 0 alone. A process that has left it may still be a member of other groups. */
+function senderChecks(
+  { options, network, fail, clock }: HostProcess,
+  isForGroup0: boolean,
+): SenderChecksOptions {
   const { id, clusterId, tls, insecurePeers } = options;
   const { identities, transport, duplicates } = network;
   return {
@@ -59,7 +65,8 @@ function senderChecks({ options, network, fail, clock }: HostProcess): SenderChe
     verifyPeer: (from, identityHeader) => {
       const rejection = identities.verifyPeer(from, identityHeader);
       if (rejection?.kind === "dataLoss") fail(new DataLossDetected(id, rejection.problem));
-      return rejection?.kind === "removed" ? removedSender(from, clusterId) : rejection?.problem;
+      if (rejection?.kind !== "removed") return rejection?.problem;
+      return isForGroup0 ? removedSender(from, clusterId) : undefined;
     },
     learnAddress: (from, address) => {
       if (identities.isMember(from)) network.advertised.set(from, { address, atMs: clock.nowMs() });

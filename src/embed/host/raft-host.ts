@@ -183,6 +183,13 @@ export interface RaftHost<M extends StateMachine, Group = RaftGroup<M>> extends 
    */
   removeGroup(id: IdOption): Promise<void>;
   /**
+   * Deletes a group and its data in the whole cluster. One call on any process is enough, and it needs no majority. It is safe to
+   * repeat.
+   * @returns the processes that did not confirm the deletion. They delete their replicas when they can be reached again.
+   * @throws RaftNodeError `invalidArgument` for group 0
+   */
+  deleteGroup(id: IdOption): Promise<{ readonly pending: readonly NodeId[] }>;
+  /**
    * Transfers leadership now to each group's preferred leader, if that is ready. It only affects groups that this process leads,
    * so call it on every process.
    */

@@ -28,6 +28,7 @@ import {
 import { advertisedAddress } from "./addresses.js";
 import { Directory } from "./directory/directory.js";
 import { MAX_ZONE_LENGTH } from "./directory/entries.js";
+import { GroupDeletions } from "./groups/group-deletions.js";
 import { type HostedGroup, HostedGroups } from "./groups/hosted-groups.js";
 import { LeaderBalance } from "./groups/leader-balance.js";
 import { placeGroup } from "./groups/place-group.js";
@@ -75,7 +76,7 @@ export async function startRaftHost<M extends StateMachine>(
       checkGroupOptions(settings);
       return settings;
     };
-    const groups = new HostedGroups(host, settingsOf);
+    const groups: HostedGroups<M> = new HostedGroups(host, settingsOf, (id) => directory.isDeleted(id));
     const views = () => groups.listAll().map(viewOf);
     const directory = await Directory.open(host, {
       zone: options.zone ?? "",
@@ -84,7 +85,8 @@ export async function startRaftHost<M extends StateMachine>(
     });
     const balance = balanceOf(host, groups, directory);
     const replicas = new ReplicaRequests(host, groups, directory);
-    const managed = { groups: views, directory, replicas, balanceLeaders: () => balance.run() };
+    const deletions = new GroupDeletions(host, groups, directory);
+    const managed = { groups: views, directory, replicas, deletions, balanceLeaders: () => balance.run() };
     const listeners = await serveGroups(host, groups, managed, options.console);
     const close = () => groups.close();
     function createGroup(group: CreateGroupOptions): Promise<RaftGroup<M>>;
@@ -114,6 +116,7 @@ export async function startRaftHost<M extends StateMachine>(
       group: (id) => groups.find(readGroupId(id, invalid))?.open?.group,
       groups: views,
       removeGroup: async (id) => groups.remove(readGroupId(id, invalid)),
+      deleteGroup: async (id) => ({ pending: await deletions.delete(readGroupId(id, invalid)) }),
       balanceLeaders: () => balance.run(),
       metrics: () => hostMetrics(host, views()),
       fatal: host.fatal,
@@ -121,6 +124,7 @@ export async function startRaftHost<M extends StateMachine>(
       [Symbol.asyncDispose]: close,
     };
     await groups.openAll();
+    deletions.start();
     if (options.balanceLeaders !== false) balance.start();
     return raftHost;
   });

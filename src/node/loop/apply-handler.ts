@@ -42,8 +42,7 @@ export class ApplyHandler implements ApplyObserver {
     requests.confChanges.membershipChanged();
     metrics.count("membershipChanges");
     const fields = { index: membership.index, voters: membership.voters.map(String) };
-    if (removed)
-      logger.warn(fields, "this node was removed from its group: stop it, unless it has other groups");
+    if (removed) logger.warn(fields, "this node was removed from its group");
     else logger.info(fields, "the membership has changed");
     events.emit("membership", { membership, removed });
     const { role, term } = this.context;
@@ -94,10 +93,7 @@ export class ApplyHandler implements ApplyObserver {
     const { logger, options, peers } = this.context;
     if (peers.reportedRemoved || !isMember(peers.membership, options.id)) return;
     peers.reportedRemoved = true;
-    logger.warn(
-      {},
-      "this node was removed from its group while it was down or unreachable: stop it, unless it has other groups",
-    );
+    logger.warn({}, "this node was removed from its group while it was down or unreachable");
     this.#failCallsIfRemoved();
   }
 

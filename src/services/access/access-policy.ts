@@ -62,6 +62,7 @@ const BY_METHOD: ServiceRoles = {
   [methodName(Cluster.method.memberList)]: ALL_ROLES,
   [methodName(RaftHostService.method.groups)]: ["metrics", "admin", "peer"],
   [methodName(RaftHostService.method.processes)]: ["metrics", "admin", "peer"],
+  [methodName(RaftHostService.method.updateDirectory)]: ["admin", "peer"],
   [methodName(RaftHostService.method.probeGroup)]: ["admin", "peer"],
   [methodName(RaftHostService.method.createReplica)]: ["admin", "peer"],
   // Users may read their own account and roles.

@@ -6,7 +6,6 @@ import type { NodeId } from "../../core/types.js";
 import { ErrorDetailSchema } from "../../gen/service_pb.js";
 import type { PeerInbox } from "../../node/ports.js";
 import { type Connection, connectionKey, isLoopback } from "../../rpc/calls/connection.js";
-import { adviceOf, remedy } from "../../util/remedies/remedy.js";
 import {
   ADDRESS_HEADER,
   CLUSTER_HEADER,
@@ -72,7 +71,8 @@ const REMOVED_REASON = "notMember";
 
 /** The error for a sender that was removed. If it was down at the time, this is the only way for it to find out. */
 export function removedSender(id: NodeId, clusterId: string): ConnectError {
-  const message = `node ${id} was removed from this group of cluster ${JSON.stringify(clusterId)}: ${adviceOf(remedy("removed", id))}`;
+  // This node cannot know whether the sender has other groups, so it gives no advice.
+  const message = `node ${id} was removed from this group of cluster ${JSON.stringify(clusterId)}`;
   const detail = { desc: ErrorDetailSchema, value: { reason: REMOVED_REASON } };
   return new ConnectError(message, Code.PermissionDenied, undefined, [detail]);
 }

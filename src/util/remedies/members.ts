@@ -92,6 +92,17 @@ export const MEMBER_REMEDIES = {
     when: "a node still has the data of a removed replica",
     options: () => [option`delete it with ${run("member", "rebalance")}`],
   },
+  deleteGroup: {
+    when: "a group is no longer needed",
+    see: "groups.md#delete-a-group",
+    options: (group: Id = "GROUP", clusterId = "CLUSTER-ID") => [
+      option`to lose all data of the group on every node, run ${run("group", "delete", group, "--confirm", clusterId)}`,
+    ],
+  },
+  repeat: {
+    when: "a command that is safe to repeat was interrupted",
+    options: () => [option`${RETRY} to continue`],
+  },
   separateZones: {
     when: "voters share a zone",
     see: "groups.md#processes-and-zones",

@@ -436,9 +436,7 @@ test("a removed node rejects calls with notMember until it is added again", asyn
   const { group, leader, follower: gone } = await settledGroup();
   await resultOf(group, leader.node.removeNode(gone.id));
   await group.clock.advance(300);
-  expect(gone.warnings).toContain(
-    "this node was removed from its group: stop it, unless it has other groups",
-  );
+  expect(gone.warnings).toContain("this node was removed from its group");
   for (const call of [gone.node.propose(bytesOf("x")), gone.node.readIndex(), gone.node.requestSnapshot()]) {
     const error = await errorOf(call);
     expect([error.code, error.message]).toEqual([

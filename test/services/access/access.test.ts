@@ -141,6 +141,7 @@ describe("roles", () => {
       [
         "RaftHostService/CreateReplica",
         "RaftHostService/ProbeGroup",
+        "RaftHostService/UpdateDirectory",
         ...all(RaftMetricsService),
         ...all(PlacementCenterService),
         ...OPEN_TO_ALL,

@@ -2,10 +2,11 @@
 // groups, so an idle cluster spends nothing on them. See docs/decisions/0028.
 
 import { create, equals, fromJsonString, toJsonString } from "@bufbuild/protobuf";
-import { type NodeId, sortedIds } from "../../../core/types.js";
+import { type GroupId, type NodeId, sortedIds } from "../../../core/types.js";
 import {
   type DirectoryEntry,
   DirectoryEntrySchema,
+  type GroupDeletion,
   type ProcessDirectory,
   ProcessDirectorySchema,
   ProcessState,
@@ -16,7 +17,7 @@ import { type MemberList, readId, requireDialable } from "../../node-options.js"
 import { advertisedAddress } from "../addresses.js";
 import { directoryFile } from "../host-folder.js";
 import type { HostProcess } from "../host-process.js";
-import { MAX_ZONE_LENGTH, mergeEntries, newerOperation } from "./entries.js";
+import { deletedGroups, MAX_ZONE_LENGTH, mergeDeletions, mergeEntries, newerOperation } from "./entries.js";
 
 export interface DirectoryOptions {
   readonly zone: string;
@@ -26,7 +27,9 @@ export interface DirectoryOptions {
   readonly memberAddress: () => string | undefined;
 }
 
-type DirectoryChange = Partial<Pick<ProcessDirectory, "entries" | "operation">>;
+type DirectoryChange = Partial<Pick<ProcessDirectory, "entries" | "operation">> & {
+  readonly deletions?: readonly GroupDeletion[];
+};
 
 const MAX_ENTRIES = 10_000;
 
@@ -34,6 +37,9 @@ export class Directory {
   #current: ProcessDirectory;
   #saved: ProcessDirectory;
   #saving: Promise<void> = Promise.resolve();
+  #deletions: readonly GroupDeletion[];
+  #deleted: ReadonlySet<GroupId>;
+  #onSaved: (() => void) | undefined;
 
   private constructor(
     private readonly host: HostProcess,
@@ -43,6 +49,8 @@ export class Directory {
   ) {
     this.#current = saved;
     this.#saved = saved;
+    this.#deletions = saved.deletions;
+    this.#deleted = deletedGroups(saved.deletions);
     this.#merge({ entries: [...options.seeds].map(([id, address]) => firstEntry(id, address)) });
     host.cleanup.add(() => this.#saving);
   }
@@ -66,6 +74,21 @@ export class Directory {
 
   get current(): ProcessDirectory {
     return this.#current;
+  }
+
+  /** Stays the same array until a record changes. */
+  get deletions(): readonly GroupDeletion[] {
+    return this.#deletions;
+  }
+
+  /** Whether the group was deleted in the whole cluster. */
+  isDeleted(id: GroupId): boolean {
+    return this.#deleted.has(id);
+  }
+
+  /** Sets the function that is called whenever a change has become durable. */
+  onSaved(listener: () => void): void {
+    this.#onSaved = listener;
   }
 
   get zone(): string {
@@ -112,8 +135,9 @@ export class Directory {
     );
   }
 
-  #merge({ entries: given = [], operation }: DirectoryChange): void {
+  #merge({ entries: given = [], operation, deletions = [] }: DirectoryChange): void {
     for (const entry of given) checkEntry(entry);
+    if (deletions.some(({ group }) => group === 0n)) throw invalid("group 0 cannot be deleted");
     const { zone } = this;
     // A process is the authority on its own zone.
     const entries = mergeEntries([...this.#current.entries, ...given]).map((entry) =>
@@ -123,8 +147,12 @@ export class Directory {
     );
     if (entries.length > MAX_ENTRIES) throw invalid(`a cluster may have at most ${MAX_ENTRIES} processes`);
     const stamped = operation && { ...operation, updatedMs: operation.updatedMs || BigInt(Date.now()) };
+    const before = this.#deletions;
+    this.#deletions = mergeDeletions(before, deletions);
+    if (this.#deletions !== before) this.#deleted = deletedGroups(this.#deletions);
     const merged = create(ProcessDirectorySchema, {
       entries,
+      deletions: [...this.#deletions],
       operation: newerOperation(this.#current.operation, stamped),
     });
     if (!equals(ProcessDirectorySchema, merged, this.#current)) this.#current = merged;
@@ -136,6 +164,7 @@ export class Directory {
       if (next === this.#saved) return;
       await this.file.write(toJsonString(ProcessDirectorySchema, next));
       this.#saved = next;
+      this.#onSaved?.();
     });
     this.#saving = saving.catch(() => {});
     return saving;

@@ -3,9 +3,16 @@
 
 import { createHash } from "node:crypto";
 import { type GroupId, type NodeId, sortedIds } from "../../../core/types.js";
-import { type DirectoryEntry, type OperationRecord, ProcessState } from "../../../gen/service_pb.js";
+import {
+  type DirectoryEntry,
+  type GroupDeletion,
+  type OperationRecord,
+  ProcessState,
+} from "../../../gen/service_pb.js";
 
 export const MAX_ZONE_LENGTH = 64;
+/** Older records are dropped. The processes that had these groups still have their own tombstones. */
+const MAX_DELETIONS = 10_000;
 
 /** Returns the newest entry of each process, ordered by id. */
 export function mergeEntries(entries: readonly DirectoryEntry[]): DirectoryEntry[] {
@@ -20,6 +27,36 @@ export function mergeEntries(entries: readonly DirectoryEntry[]): DirectoryEntry
 function isNewer(one: DirectoryEntry, other: DirectoryEntry): boolean {
   if (one.version !== other.version) return one.version > other.version;
   return `${one.state} ${one.address} ${one.zone}` > `${other.state} ${other.address} ${other.zone}`;
+}
+
+/** Returns the newest record of each group, ordered by group. Returns `known` itself if `others` add nothing. */
+export function mergeDeletions(
+  known: readonly GroupDeletion[],
+  others: readonly GroupDeletion[],
+): readonly GroupDeletion[] {
+  if (others.length === 0) return known;
+  const newest = new Map(known.map((record) => [record.group, record]));
+  for (const record of others) {
+    const old = newest.get(record.group);
+    // Of two records with one version, the one that keeps the data wins.
+    const isNewer =
+      old === undefined ||
+      record.version > old.version ||
+      (record.version === old.version && record.revoked && !old.revoked);
+    if (isNewer) newest.set(record.group, record);
+  }
+  const merged = [...newest.values()]
+    .sort((a, b) => Number(b.version - a.version) || Number(b.group - a.group))
+    .slice(0, MAX_DELETIONS)
+    .sort((a, b) => Number(a.group - b.group));
+  return merged.length === known.length && merged.every((record, at) => record === known[at])
+    ? known
+    : merged;
+}
+
+/** Returns the groups that are deleted in the whole cluster. */
+export function deletedGroups(deletions: readonly GroupDeletion[] = []): ReadonlySet<GroupId> {
+  return new Set(deletions.flatMap(({ group, revoked }) => (revoked ? [] : group)));
 }
 
 export function newerOperation(

@@ -63,7 +63,9 @@ export function mergePages(pages: readonly GroupPage[], most: number): GroupPage
 }
 
 /** Whether the group needs an operator's attention. */
-export function isUnhealthy({ state, leaderId, impairment, mismatchedPeers }: GroupView): boolean {
+export function isUnhealthy({ id, state, leaderId, impairment, mismatchedPeers }: GroupView): boolean {
+  // The data of group 0 cannot be deleted, so it stays on a process that has left the group.
+  if (id === 0n && state === "removed") return false;
   if (impairment !== undefined || mismatchedPeers.length > 0) return true;
   return state === "failed" || state === "removed" || (state === "running" && leaderId === undefined);
 }
@@ -83,7 +85,8 @@ function reportOf(processId: NodeId, group: GroupView): GroupReport {
     commit,
     applied,
     state: STATES[group.state],
-    problem: group.error?.message ?? "",
+    // The error of a removed replica is worded for a node with a single group, which must not start again.
+    problem: group.state === "removed" ? "" : (group.error?.message ?? ""),
     impairment: group.impairment?.message ?? "",
     members: group.isLeader ? membersOf(group) : [],
     damaged: isDamage(group.error),

@@ -59,7 +59,12 @@ export class HostedGroups<M extends StateMachine> {
   #fatal: Error | undefined;
   #closing: Promise<void> | undefined;
 
-  constructor(host: HostProcess, settingsOf: (id: GroupId) => GroupSettings<M>) {
+  /** @param isDeleted whether a group was deleted in the whole cluster, which keeps it from being opened */
+  constructor(
+    host: HostProcess,
+    settingsOf: (id: GroupId) => GroupSettings<M>,
+    readonly isDeleted: (id: GroupId) => boolean = () => false,
+  ) {
     this.#host = host;
     this.#settingsOf = settingsOf;
     host.cleanup.add(() => this.#closeAll());
@@ -97,6 +102,8 @@ export class HostedGroups<M extends StateMachine> {
       if (this.#isClosing || this.#removing.has(id) || this.#places.get(id) !== known)
         return this.#openOnce(id, begin);
     }
+    if (this.isDeleted(id))
+      throw new RaftNodeError("invalidArgument", `group ${id} was deleted: use a new id`);
     const opening = this.#open(id, begin, known);
     const place: Place<M> = { id, state: "opening", error: undefined, open: undefined, opening };
     this.#places.set(id, place);
@@ -133,9 +140,15 @@ export class HostedGroups<M extends StateMachine> {
       for (const id of waiting) {
         if (this.#fatal !== undefined) return;
         try {
-          await this.open(id, { members: [] });
+          await (this.isDeleted(id) ? this.remove(id) : this.open(id, { members: [] }));
         } catch (error) {
-          logger.error({ group: id.toString(), error }, "a group could not be opened; the others continue");
+          if (error instanceof NodeRemoved)
+            logger.info(
+              { group: id.toString() },
+              "this process is no longer a member of a group, and does not open it",
+            );
+          else
+            logger.error({ group: id.toString(), error }, "a group could not be opened; the others continue");
         }
       }
     };
@@ -150,7 +163,7 @@ export class HostedGroups<M extends StateMachine> {
    */
   async join(id: GroupId, invitation?: Invitation): Promise<void> {
     const { logs, groupLoggers } = this.#host;
-    if (this.isOpening || this.#isClosing || this.#removing.has(id)) return;
+    if (this.isOpening || this.#isClosing || this.#removing.has(id) || this.isDeleted(id)) return;
     const place = this.#places.get(id);
     if (place !== undefined && (id === 0n || !isObsolete(place.error))) return;
     const wasHere = place !== undefined || logs.isRemoved(id);

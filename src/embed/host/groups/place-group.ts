@@ -53,6 +53,7 @@ export async function placeGroup<M extends StateMachine>(
   const untilMs = host.clock.nowMs() + deadlineMs;
   for (;;) {
     groups.requireOpen();
+    if (groups.isDeleted(id)) throw invalid(`group ${id} was deleted: use a new id`);
     const members = await findOrCreate(parts, id, replicas);
     if (typeof members !== "string") {
       const isHere = members.some((member) => member.id === host.options.id) && !host.logs.isRemoved(id);
@@ -132,7 +133,8 @@ function summaryOf(entries: readonly DirectoryEntry[]): string {
   return entries.map(({ id, state, zone }) => `${id} ${state} ${zone}`).join("\n");
 }
 
-async function callEach<Response>(
+/** Calls processes concurrently. Never throws. */
+export async function callEach<Response>(
   { dialer, options: { clusterId } }: HostProcess,
   processes: MemberList,
   call: (

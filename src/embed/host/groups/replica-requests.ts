@@ -32,7 +32,7 @@ export class ReplicaRequests {
     const directory = await this.directory.update({ entries });
     const replica = this.groups.find(group);
     const membership = replica?.open?.started.node.membership;
-    const deleted = logs.isRemoved(group);
+    const deleted = logs.isRemoved(group) || this.directory.isDeleted(group);
     return create(ProbeGroupResponseSchema, {
       entries: directory.entries,
       exists: deleted || logs.hasStarted(group) || replica?.state === "opening",

@@ -88,7 +88,7 @@ async function createChild<M extends StateMachine>(
   { parent, id, state }: Split,
   members: readonly InitialMember[],
 ): Promise<void> {
-  if (logs.isRemoved(id)) return;
+  if (logs.isRemoved(id) || groups.isDeleted(id)) return;
   try {
     await groups.open(id, { members, state, stateId: splitStateId(parent) });
   } catch (error) {

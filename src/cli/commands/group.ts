@@ -1,0 +1,113 @@
+// `placement-center group`: operations on one whole group of a cluster with many.
+
+import { Code, ConnectError, createClient } from "@connectrpc/connect";
+import { Command } from "commander";
+import type { HostSurvey } from "../../admin/diagnosis/check-placement.js";
+import { problemOf } from "../../admin/hosts/survey.js";
+import type { GroupId, NodeId } from "../../core/types.js";
+import { deletedGroups } from "../../embed/host/directory/entries.js";
+import { type ProcessReport, RaftHostService } from "../../gen/service_pb.js";
+import { adviceOf, remedy } from "../../util/remedies/remedy.js";
+import { addClientOptions, type ClientOptions, parseGroupId } from "../arguments.js";
+import { withDialer } from "../client-session.js";
+import { CommandError, ExitStatus } from "../exit-status.js";
+import { queryHost } from "../groups/query-host.js";
+import { announce, scopeOf } from "../groups/scope.js";
+import { type Output, toJsonLine } from "../output.js";
+
+interface DeleteOptions extends ClientOptions {
+  readonly confirm?: string;
+}
+
+/** The process that is called waits for the others, in at most a few rounds of five seconds. */
+const MIN_DELETE_MS = 20_000;
+
+export function groupCommand(output: Output): Command {
+  const command = new Command("group").summary("delete one of many groups");
+  addClientOptions(
+    command
+      .command("delete")
+      .description(
+        "Delete a group and its data on all nodes. It needs no majority: nodes that are down delete their replicas when they return.",
+      )
+      .argument("<id>", "the group", parseGroupId)
+      .option(
+        "--confirm <cluster-id>",
+        "the id of the cluster, as confirmation; without it, nothing is deleted",
+      ),
+  ).action((group: GroupId, options: DeleteOptions) => deleteGroup(group, options, output));
+  return command;
+}
+
+async function deleteGroup(group: GroupId, options: DeleteOptions, output: Output): Promise<void> {
+  if (group === 0n || (await scopeOf({ ...options, allGroups: true })).kind === "only")
+    throw new CommandError(
+      ExitStatus.usage,
+      "only groups other than 0, on nodes with many groups, can be deleted",
+    );
+  const host = await queryHost(options, { id: group });
+  const responding = host.processes.filter(({ metrics }) => metrics !== undefined);
+  const holders = responding.filter(({ id }) => host.groups.some(({ processId }) => processId === id));
+  const [process] = [...holders, ...responding];
+  const [clusterId = "", ...others] = new Set(responding.map(({ metrics }) => metrics?.clusterId));
+  if (process === undefined || others.length > 0)
+    throw new CommandError(ExitStatus.usage, "the endpoints belong to several clusters: name those of one");
+  if (!mayExist(group, host)) throw new CommandError(ExitStatus.failed, `there is no group ${group}`);
+  announce({ kind: "group", id: group }, options, output);
+  if (options.confirm !== clusterId) {
+    const fix = remedy("deleteGroup", group, clusterId);
+    const where = holders.length === 0 ? "no node that responds" : nodesOf(holders.map(({ id }) => id));
+    const problem = `nothing was deleted without --confirm and the id of this cluster; the group is on ${where}`;
+    throw new CommandError(ExitStatus.usage, `${problem}: ${adviceOf(fix)}`, "usage", fix);
+  }
+  const pending = await callDelete(process, group, options);
+  const later = `, except on ${nodesOf(pending)}: a node that is down or runs an older version deletes its replica once it is back or upgraded`;
+  output.line(
+    options.json === true
+      ? toJsonLine({ group, pending })
+      : `group ${group} is deleted${pending.length === 0 ? " on all nodes" : later}`,
+  );
+}
+
+/** A deletion may be repeated, and a node that does not respond may have any group. */
+function mayExist(group: GroupId, { groups, processes, directory }: HostSurvey): boolean {
+  const isAnySilent = processes.some(({ id, metrics }) => id !== 0n && metrics === undefined);
+  return groups.length > 0 || isAnySilent || deletedGroups(directory?.deletions).has(group);
+}
+
+async function callDelete(
+  { id: processId, address, metrics }: ProcessReport,
+  group: GroupId,
+  options: ClientOptions,
+): Promise<readonly NodeId[]> {
+  const request = { recipient: { clusterId: metrics?.clusterId ?? "", processId }, group };
+  const call = { timeoutMs: Math.max(options.deadlineMs, MIN_DELETE_MS) };
+  try {
+    const response = await withDialer(options, (dialer) =>
+      createClient(RaftHostService, dialer.dial(address)).deleteGroup(request, call),
+    );
+    return response.pendingProcesses;
+  } catch (error) {
+    const { code } = ConnectError.from(error);
+    const problem = problemOf(error, address);
+    if (code === Code.Unimplemented)
+      throw new CommandError(
+        ExitStatus.failed,
+        `node ${processId} runs an older version: upgrade it first`,
+        "unimplemented",
+      );
+    if (code === Code.PermissionDenied)
+      throw new CommandError(ExitStatus.failed, problem, "permissionDenied");
+    const fix = remedy("repeat");
+    throw new CommandError(
+      ExitStatus.outcomeUnknown,
+      `${problem}; the group may be deleted: ${adviceOf(fix)}`,
+      "outcomeUnknown",
+      fix,
+    );
+  }
+}
+
+function nodesOf(ids: readonly NodeId[]): string {
+  return `${ids.length === 1 ? "node" : "nodes"} ${ids.join(", ")}`;
+}
