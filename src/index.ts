@@ -40,7 +40,7 @@ export * from "./client.js";
 export * from "./core/index.js";
 export * from "./deprecated.js";
 export type { AccessOptions, StoreRules } from "./embed/access.js";
-export type { CertificateExpiry } from "./embed/certificate-expiry.js";
+export type { CertificateExpiry } from "./embed/certificates/expiry.js";
 export { commandOptions } from "./embed/command-options.js";
 export type { EmbedMachineOptions, EmbedOptions, HttpGateway } from "./embed/embed-options.js";
 export { type EmbeddedReplica, embedRaftNode } from "./embed/embed-raft-node.js";

@@ -6,7 +6,7 @@ import type { Message } from "@bufbuild/protobuf";
 import type { HandlerContext } from "@connectrpc/connect";
 import type { Clock, Logger } from "../node/ports.js";
 import { connectionOfRequest, type NodeRequest } from "../rpc/adapters/pages.js";
-import { type CallGuard, type GuardedCall, UNAUTHENTICATED } from "../rpc/calls/call-guard.js";
+import { type CallGuard, credentialsOf, type GuardedCall, UNAUTHENTICATED } from "../rpc/calls/call-guard.js";
 import { type Connection, isLoopback } from "../rpc/calls/connection.js";
 import { AccessControl, type ErrorTranslator, type RequestFilter } from "../services/access/access.js";
 import { needsNoAuthentication, type ServiceRoles } from "../services/access/access-policy.js";
@@ -191,7 +191,10 @@ export class NodeAccess {
 
   /** Authorizes a request for an operator page. Returns the rejection, or undefined if the request is allowed. */
   authorizePage(path: string, request: NodeRequest): ServiceError | undefined {
-    return this.#control.authorizePage(path, this.#caller(connectionOfRequest(request), request.headers));
+    const { headers } = request;
+    const authorization = credentialsOf(headers.authorization, headers["token"]);
+    const caller = this.#caller(connectionOfRequest(request), { authorization, host: headers.host });
+    return this.#control.authorizePage(path, caller);
   }
 
   /** Authorizes the open streams again. Call it when permissions may have changed. */
@@ -246,7 +249,8 @@ export class NodeAccess {
     return this.#caller(call.connection, call);
   }
 
-  #caller(connection: Connection, { authorization, host, forwardedUser }: CallerHeaders): Caller {
+  #caller(connection: Connection, headers: CallerHeaders): Caller {
+    const { authorization, host, forwardedUser, isFromGateway } = headers;
     const { remoteAddress, isCertified, certificateNames, commonName } = connection;
     const tls = this.#tls;
     const names = tls?.peerNames;
@@ -255,7 +259,8 @@ export class NodeAccess {
     const isPeer =
       isCertified && (tls?.peer === undefined || hasPeerCa) && (names === undefined || hasPeerName);
     // A node's own certificate is no user, or every call that it forwards would have that user's permissions.
-    const clientName = hasPeerName || hasPeerCa || authorization !== undefined ? undefined : commonName;
+    const isOfNode = hasPeerName || hasPeerCa || (commonName !== undefined && names?.includes(commonName));
+    const clientName = isOfNode || isFromGateway || authorization !== undefined ? undefined : commonName;
     const certificateUser =
       tls?.certificateUsers !== true ? undefined : isPeer ? decodeUser(forwardedUser) : clientName;
     // Check the Host header too: DNS rebinding and local proxies also produce requests from the loopback address.
@@ -264,7 +269,7 @@ export class NodeAccess {
   }
 }
 
-type CallerHeaders = Partial<Pick<GuardedCall, "authorization" | "host" | "forwardedUser">>;
+type CallerHeaders = Partial<Pick<GuardedCall, "authorization" | "host" | "forwardedUser" | "isFromGateway">>;
 
 function decodeUser(header: string | undefined): string | undefined {
   return header === undefined ? undefined : Buffer.from(header, "base64url").toString();

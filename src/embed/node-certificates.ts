@@ -1,7 +1,9 @@
 // The certificates of a node: one set for everything, or one for peers and one for clients.
 
+import type { X509Certificate } from "node:crypto";
 import type { Logger } from "../node/ports.js";
-import { type CertificateExpiry, pemBlocks } from "./certificate-expiry.js";
+import type { CertificateExpiry } from "./certificates/expiry.js";
+import { parseCertificates } from "./certificates/pem.js";
 import { Certificates, type CertificatesOptions, TlsConfigInvalid, type TlsOptions } from "./tls.js";
 
 const USERS_SETTING = "certificates as users (certificateUsers, --tls-cert-users)";
@@ -66,11 +68,14 @@ export class NodeCertificates {
   }
 }
 
+/** Whether a CA of one set is also a CA of the other, or has issued one: a certificate that comes with its chain then passes both. */
 function shareCa(one: Certificates, other: Certificates): boolean {
-  const [ones, others] = [one, other].map(({ current }) =>
-    pemBlocks(current.ca?.replace(/\r?\n/g, "") ?? ""),
+  const [ones = [], others = []] = [one, other].map(({ current: { ca } }) =>
+    ca === undefined ? [] : parseCertificates(ca),
   );
-  return ones?.some((block) => others?.includes(block)) === true;
+  const hasIssued = (issuer: X509Certificate, issued: X509Certificate): boolean =>
+    issued.checkIssued(issuer) && issued.verify(issuer.publicKey);
+  return ones.some((a) => others.some((b) => a.raw.equals(b.raw) || hasIssued(a, b) || hasIssued(b, a)));
 }
 
 /** Without peer names, a client whose CA also signs the nodes counts as a node, and a node can act in the name of any user. */

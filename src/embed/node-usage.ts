@@ -3,7 +3,7 @@
 import type { MessageInitShape } from "@bufbuild/protobuf";
 import type { LoadIntervalSchema, NodeUsageSchema } from "../gen/service_pb.js";
 import type { LogFileStats } from "../storage/log/log-file.js";
-import type { CertificateExpiry } from "./certificate-expiry.js";
+import type { CertificateExpiry } from "./certificates/expiry.js";
 import type { RecentLoad } from "./group/recent-load.js";
 
 export interface UsageFacts {

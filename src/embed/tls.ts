@@ -1,13 +1,15 @@
 // Loads and validates a node's certificates, and reloads them while it runs. Also enforces that no traffic leaves the machine
 // unencrypted unless that is configured.
 
-import { X509Certificate } from "node:crypto";
+import { createPrivateKey, X509Certificate } from "node:crypto";
 import { isIPv6 } from "node:net";
 import { createSecureContext } from "node:tls";
 import type { Cancel, Clock, Logger } from "../node/ports.js";
 import { formatAddress, type HostAndPort } from "../services/address.js";
 import { messageOf } from "../util/thrown.js";
-import { type CertificateExpiry, ExpiryWarnings, expiryOf } from "./certificate-expiry.js";
+import { type CertificateExpiry, ExpiryWarnings, expiryOf } from "./certificates/expiry.js";
+import { parseCertificates, rootlessAuthorities, withTrustAnchors } from "./certificates/pem.js";
+import { tryHandshake } from "./certificates/trial-handshake.js";
 import { Reloader } from "./files/reloader.js";
 import { readPem } from "./files/text-file.js";
 
@@ -28,7 +30,7 @@ export interface TlsOptions {
   readonly certFile: string;
   readonly keyFile: string;
   /**
-   * The CA certificates that sign peers and clients. Setting it enables mutual TLS, so every caller needs a certificate from one
+   * The CA certificates that sign peers and clients: roots or intermediates. Setting it enables mutual TLS, so every caller needs a certificate from one
    * of them. Without it, this node verifies other nodes against the CAs that Node.js trusts, and its callers need no certificate
    * and are identified only by tokens.
    */
@@ -78,6 +80,11 @@ export interface ClientTls {
   readonly key?: string | undefined;
 }
 
+/** The TLS options of an outgoing connection. */
+export interface ConnectionTls extends Partial<TlsMaterial> {
+  readonly allowPartialTrustChain?: boolean;
+}
+
 export interface CertificatesOptions {
   readonly clock: Clock;
   readonly logger: Logger;
@@ -98,6 +105,7 @@ export class Certificates {
   /** The last problem with the files, kept so that it is logged only once. */
   #refusal: string | undefined;
   #cancelCheck: Cancel = () => {};
+  #cancelTrustUpdate: Cancel = () => {};
   #isClosed = false;
 
   private constructor(files: TlsOptions, options: CertificatesOptions, material: TlsMaterial) {
@@ -107,6 +115,7 @@ export class Certificates {
     this.#expiry = expiryOf(material);
     this.#expiryWatch = new ExpiryWarnings(options.logger, options.dateMs ?? Date.now);
     this.#expiryWatch.check(this.#expiry);
+    this.#scheduleTrustUpdate();
     const intervalMs = files.reloadIntervalMs ?? DEFAULT_RELOAD_INTERVAL_MS;
     this.#reloader = new Reloader(options.clock, intervalMs, () => this.#reload());
   }
@@ -127,6 +136,7 @@ export class Certificates {
       throw new TlsConfigInvalid("the list of peer names is empty: list the peers, or omit it");
     }
     const material = await read(files);
+    await requireHandshake(material, files, options);
     warnOfOwnName(material, files, options.logger);
     return new Certificates(files, options, material);
   }
@@ -138,7 +148,12 @@ export class Certificates {
 
   /** The options of a listener with the current certificates. */
   get serverTls(): ServerTls {
-    return serverTls(this.#current, this.#files.optionalClientCertificates);
+    return serverTls(this.#current, this.#files.optionalClientCertificates, this.#nowMs());
+  }
+
+  /** The options of a connection to another node. */
+  get clientTls(): ConnectionTls {
+    return connectionTls(this.#current);
   }
 
   /** When the current certificates expire. */
@@ -162,7 +177,12 @@ export class Certificates {
     this.#isClosed = true;
     this.#reloader.close();
     this.#cancelCheck();
+    this.#cancelTrustUpdate();
     this.#listeners.clear();
+  }
+
+  #nowMs(): number {
+    return (this.#options.dateMs ?? Date.now)();
   }
 
   async #reload(): Promise<boolean> {
@@ -171,15 +191,18 @@ export class Certificates {
     try {
       const { cert, key, ca } = this.#current;
       const found = await read(this.#files);
-      const nowMs = (this.#options.dateMs ?? Date.now)();
+      const nowMs = this.#nowMs();
       const problem = found.cert === cert ? undefined : dateProblem(found.cert, nowMs);
       // Certificates are often issued before they are valid. Keep the current one until then, but use the new CA file at once.
       const isKept = problem !== undefined && dateProblem(cert, nowMs) === undefined;
       const material = isKept ? { ...found, cert, key } : found;
+      const isNew = material.cert !== cert || material.key !== key || material.ca !== ca;
+      if (isNew) await requireHandshake(material, this.#files, this.#options);
       this.#refuse(isKept ? `${this.#files.certFile} ${problem}` : undefined);
       this.#reloadWhenValid(isKept ? found.cert : undefined, nowMs);
-      if (material.cert === cert && material.key === key && material.ca === ca) return false;
+      if (!isNew) return false;
       this.#current = material;
+      this.#scheduleTrustUpdate();
       this.#expiry = expiryOf(material);
       this.#expiryWatch.reset();
       this.#expiryWatch.check(this.#expiry);
@@ -200,6 +223,21 @@ export class Certificates {
     const waitMs = cert === undefined ? 0 : Date.parse(new X509Certificate(cert).validFrom) - nowMs;
     if (waitMs > 0 && !this.#isClosed)
       this.#cancelCheck = this.#options.clock.after(waitMs, () => void this.reload());
+  }
+
+  /** Updates the listeners when an intermediate CA becomes valid or expires. See `withTrustAnchors`. */
+  #scheduleTrustUpdate(): void {
+    this.#cancelTrustUpdate();
+    const { ca } = this.#current;
+    const nowMs = this.#nowMs();
+    const waitsMs = (ca === undefined ? [] : rootlessAuthorities(ca))
+      .flatMap(({ validFrom, validTo }) => [Date.parse(validFrom) - nowMs, Date.parse(validTo) - nowMs])
+      .filter((waitMs) => waitMs > 0);
+    if (waitsMs.length === 0 || this.#isClosed) return;
+    this.#cancelTrustUpdate = this.#options.clock.after(Math.min(...waitsMs), () => {
+      this.#scheduleTrustUpdate();
+      for (const listener of this.#listeners) listener(this.#current);
+    });
   }
 
   /** @param refusal the problem with the files, or undefined if there is none */
@@ -237,12 +275,35 @@ function requireUsable({ cert, key }: TlsMaterial, where: string): void {
   requireCertificate(cert, where);
   try {
     createSecureContext({ cert, key });
+    // OpenSSL keeps one key for each algorithm, and compares a key only with a certificate of the same algorithm.
+    if (!new X509Certificate(cert).checkPrivateKey(createPrivateKey(key)))
+      throw new Error("the key types differ");
   } catch (error) {
     throw new TlsConfigInvalid(
       `${where} are not a certificate and its private key, as PEM without a passphrase: ${messageOf(error)}`,
       { cause: error },
     );
   }
+}
+
+/** @throws TlsConfigInvalid if no connection is possible with these files */
+async function requireHandshake(
+  material: TlsMaterial,
+  { certFile, keyFile, caFile, peer }: TlsOptions,
+  { logger, dateMs = Date.now }: CertificatesOptions,
+): Promise<void> {
+  const distrust = await tryHandshake(serverTls(material, false, dateMs()), connectionTls(material)).catch(
+    (error: unknown) => {
+      const problem = `a TLS handshake with ${certFile} and ${keyFile} fails: ${messageOf(error)}`;
+      throw new TlsConfigInvalid(problem, { cause: error });
+    },
+  );
+  // This is no error, because the other nodes may have other CA files. A certificate that only clients see may have any issuer.
+  if (distrust === undefined || peer !== undefined) return;
+  logger.warn(
+    { certFile, caFile, reason: distrust },
+    "this node's own CA file does not accept its certificate, so other nodes may not either: check its issuer, chain, dates and key usages",
+  );
 }
 
 /** Returns why the certificate is not valid now, or undefined if it is. */
@@ -256,9 +317,9 @@ function dateProblem(cert: string, nowMs: number): string | undefined {
 
 function requireCertificate(pem: string, where: string): void {
   try {
-    new X509Certificate(pem);
+    parseCertificates(pem);
   } catch (error) {
-    throw new TlsConfigInvalid(`${where}: it has no PEM certificate: ${messageOf(error)}`, { cause: error });
+    throw new TlsConfigInvalid(`${where}: ${messageOf(error)}`, { cause: error });
   }
 }
 
@@ -278,23 +339,42 @@ function warnOfOwnName({ cert }: TlsMaterial, { certFile, peerNames }: TlsOption
 }
 
 /** Returns the options of a TLS listener. With a CA, clients need a certificate from it unless certificates are optional. */
-export function serverTls({ cert, key, ca }: TlsMaterial, optionalClientCertificates = false): ServerTls {
+function serverTls(
+  { cert, key, ca }: TlsMaterial,
+  isOptional: boolean | undefined,
+  nowMs: number,
+): ServerTls {
   return ca === undefined
     ? { cert, key }
-    : { cert, key, ca, requestCert: true, rejectUnauthorized: !optionalClientCertificates };
+    : {
+        cert,
+        key,
+        ca: withTrustAnchors(ca, nowMs),
+        requestCert: true,
+        rejectUnauthorized: isOptional !== true,
+      };
 }
 
 /** Returns the TLS options of a client. @throws TlsConfigInvalid if the certificate and key do not match, or one is missing */
-export function clientTls({ ca, cert, key }: ClientTls): { ca?: string; cert?: string; key?: string } {
+export function clientTls({ ca, cert, key }: ClientTls): ConnectionTls {
   if (ca !== undefined) requireCertificate(ca, "the cluster's CA certificates");
-  if (cert === undefined && key === undefined) return ca === undefined ? {} : { ca };
+  if (cert === undefined && key === undefined) return trustOf(ca);
   if (cert === undefined || key === undefined) {
     throw new TlsConfigInvalid(
       `a client's ${cert === undefined ? "key requires a certificate" : "certificate requires a key"}`,
     );
   }
   requireUsable({ cert, key }, "the client's certificate and key");
-  return { ...(ca === undefined ? {} : { ca }), cert, key };
+  return { ...trustOf(ca), cert, key };
+}
+
+function connectionTls({ cert, key, ca }: TlsMaterial): ConnectionTls {
+  return { ...trustOf(ca), cert, key };
+}
+
+/** An intermediate CA is trusted without its root. */
+function trustOf(ca: string | undefined): ConnectionTls {
+  return ca === undefined ? {} : { ca, allowPartialTrustChain: true };
 }
 
 /**

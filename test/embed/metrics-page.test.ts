@@ -3,7 +3,7 @@
 
 import { createClient, createRouterTransport } from "@connectrpc/connect";
 import { expect, test } from "vitest";
-import type { CertificateExpiry } from "../../src/embed/certificate-expiry.js";
+import type { CertificateExpiry } from "../../src/embed/certificates/expiry.js";
 import { type PrometheusInput, prometheusText } from "../../src/embed/http/prometheus.js";
 import { usageOf } from "../../src/embed/node-usage.js";
 import { RaftMetricsService, Role } from "../../src/gen/service_pb.js";

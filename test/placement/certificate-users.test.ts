@@ -36,7 +36,7 @@ function connect(port: number | undefined, identity: Identity): Transport {
   return createGrpcTransport({ baseUrl, sessionManager });
 }
 
-function as(name: string, node: PlacementCenter): Transport {
+function as(name: string | readonly string[], node: PlacementCenter): Transport {
   return connect(node.etcdAddress?.port, clientCa.issue(name));
 }
 
@@ -84,6 +84,9 @@ test.each([
       noUser: await put(as("nobody", node), "shop"),
       posingAsForwarder: await put(shop, "other", { ...AS_ROOT, "raft-forwarded": "1" }),
       namingAnotherUser: await put(shop, "other", AS_ROOT),
+      lastCommonName: await put(as(["root", "shop"], node), "shop"),
+      firstCommonName: await put(as(["root", "shop"], node), "other"),
+      throughGateway: await put(as("root", node), "other", { "grpcgateway-accept": "*/*" }),
       invalidLogin: await put(shop, "shop", { token: "wrong" }),
       nodeCertificate: await put(connect(node.address.port, nodesCa.issue("node")), "shop"),
     }).toEqual({
@@ -93,6 +96,9 @@ test.each([
       noUser: DENIED,
       posingAsForwarder: DENIED,
       namingAnotherUser: DENIED,
+      lastCommonName: "ok",
+      firstCommonName: DENIED,
+      throughGateway: ANONYMOUS,
       invalidLogin: "etcdserver: invalid auth token",
       nodeCertificate: ANONYMOUS,
     });
@@ -113,6 +119,18 @@ test.each([
   const ended = expect(watch.next()).rejects.toThrow(DENIED);
   await auth.userDelete({ name: "shop" });
   await ended;
+});
+
+test("a node's name among several common names makes a client neither a node nor a user", async () => {
+  const nodes = await start(1, {
+    ...files(clientCa.issue("node")),
+    peerNames: ["node"],
+    certificateUsers: true,
+  });
+  const node = nodes.node(await nodes.leader());
+  await createClient(Auth, as("root", node)).authEnable({});
+  const client = connect(node.address.port, clientCa.issue(["shop", "node"]));
+  expect(await put(client, "other", AS_ROOT)).toBe(ANONYMOUS);
 });
 
 test("without certificateUsers, certificates are not users and root needs a password", async () => {

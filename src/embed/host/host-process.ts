@@ -237,7 +237,7 @@ async function openConnections(
   }: Pick<HostProcess, "certificates" | "access"> & { readonly hasGroup0: boolean },
 ): Promise<Pick<HostProcess, "network" | "dialer">> {
   const { clock, options, cleanup } = common;
-  const tls = certificates && (() => certificates.peers.current);
+  const tls = certificates && (() => certificates.peers.clientTls);
   const network = await openNetwork({ ...common, tls, authorization, hasGroup0 });
   const dialer = new ConnectDialer({ clock, limits: options.transportLimits, tls, authorization });
   cleanup.add(() => dialer.close());

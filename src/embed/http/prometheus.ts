@@ -8,7 +8,7 @@ import type { MemoryBudget } from "../../rpc/memory-budget.js";
 import { PrometheusText } from "../../services/monitoring/prometheus-text.js";
 import type { LogFileStats } from "../../storage/log/log-file.js";
 import type { PeerMetricsView, ReceivedMetricsView } from "../../transport/transport-metrics.js";
-import type { CertificateExpiry } from "../certificate-expiry.js";
+import type { CertificateExpiry } from "../certificates/expiry.js";
 import type { EmbedMetricsView } from "../embedded-node.js";
 import type { OpenFilesView } from "../host/monitoring/open-files.js";
 import type { DialledRpcView } from "../peer-dialer.js";

@@ -11,6 +11,7 @@ import {
   type Admission,
   type CallGuard,
   credentialsOf,
+  GATEWAY_HEADER,
   type GuardedCall,
 } from "../../rpc/calls/call-guard.js";
 import { connectionKey } from "../../rpc/calls/connection.js";
@@ -32,6 +33,7 @@ export function guardedCall({
     authorization: credentialsOf(header.get("authorization"), header.get("token")),
     host: header.get("host") ?? undefined,
     forwardedUser: header.get(FORWARDED_USER_HEADER) ?? undefined,
+    isFromGateway: header.has(GATEWAY_HEADER),
   };
 }
 

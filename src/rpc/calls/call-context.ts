@@ -8,7 +8,7 @@ import type { CallEnding, Cancel, LazyCallContext } from "../../node/ports.js";
 import { EndListeners } from "../../util/end-listeners.js";
 import { onAbortOf } from "../../util/shared-signal.js";
 import { MAX_31_BITS } from "../limits.js";
-import { credentialsOf, type GuardedCall } from "./call-guard.js";
+import { credentialsOf, GATEWAY_HEADER, type GuardedCall } from "./call-guard.js";
 import { type Connection, valuesOf } from "./connection.js";
 
 /** Shared by all calls, because an error with its stack trace costs more than the rest of ending a call. */
@@ -110,6 +110,7 @@ export class CallContext implements HandlerContext, LazyCallContext, CallEnding 
       authorization: credentialsOf(headers.authorization, headers["token"]),
       host: headers.host,
       forwardedUser: forwardedUserHeader && headers[forwardedUserHeader]?.toString(),
+      isFromGateway: headers[GATEWAY_HEADER] !== undefined,
     };
   }
 

@@ -13,7 +13,12 @@ export interface GuardedCall {
   readonly host: string | undefined;
   /** The user for whom the caller claims to forward the call. Any caller can claim that, so it counts only for trusted ones. */
   readonly forwardedUser?: string | undefined;
+  /** The call says that a grpc-gateway relays it. The certificate is then the gateway's, not the caller's. */
+  readonly isFromGateway?: boolean | undefined;
 }
+
+/** A header that grpc-gateway adds to the calls that it relays. */
+export const GATEWAY_HEADER = "grpcgateway-accept";
 
 /** The permission of an accepted call. */
 export interface Admission {

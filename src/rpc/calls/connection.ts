@@ -13,7 +13,7 @@ export interface Connection {
   readonly isCertified: boolean;
   /** The names in the client's certificate (common name, DNS names), if it presented one that was verified. */
   readonly certificateNames: readonly string[];
-  /** The common name of that certificate, if it has exactly one. */
+  /** The common name of that certificate. Of several, this is the last one, as in etcd. */
   readonly commonName?: string | undefined;
   /** Calls the listener once, when the connection has closed. Absent if that cannot be observed. */
   readonly onClose?: ((listener: () => void) => void) | undefined;
@@ -98,13 +98,17 @@ function isCertificate(certificate: Partial<PeerCertificate>): certificate is Pe
 }
 
 function commonNameOf(certificate: PeerCertificate): string | undefined {
-  const commonName: unknown = certificate.subject?.CN;
-  return typeof commonName === "string" ? commonName : undefined;
+  return commonNamesOf(certificate).at(-1) || undefined;
 }
 
+function commonNamesOf({ subject }: Partial<PeerCertificate>): string[] {
+  return [subject?.CN ?? []].flat();
+}
+
+/** These names can make the client a node, so an ambiguous common name does not count. */
 function namesOf(certificate: PeerCertificate): string[] {
-  const commonName = commonNameOf(certificate);
-  const names = commonName === undefined ? [] : [commonName];
+  const commonNames = commonNamesOf(certificate);
+  const names = commonNames.length === 1 ? commonNames : [];
   for (const part of (certificate.subjectaltname ?? "").split(", ")) {
     if (part.startsWith("DNS:")) names.push(part.slice("DNS:".length));
   }

@@ -9,7 +9,7 @@ import { connect } from "node:tls";
 import { create } from "@bufbuild/protobuf";
 import { Code, ConnectError, createClient } from "@connectrpc/connect";
 import { describe, expect, onTestFinished, test } from "vitest";
-import { ExpiryWarnings } from "../../../src/embed/certificate-expiry.js";
+import { ExpiryWarnings } from "../../../src/embed/certificates/expiry.js";
 import { clientsAddressAt } from "../../../src/embed/host/addresses.js";
 import { ConnectDialer } from "../../../src/embed/peer-dialer.js";
 import { Certificates, requireLoopback, TlsConfigInvalid, type TlsOptions } from "../../../src/embed/tls.js";
@@ -21,7 +21,7 @@ import {
 import { PlacementClient } from "../../../src/placement/client/client.js";
 import { ManualClock } from "../../../src/testing/manual-clock.js";
 import { freePorts, TestCluster } from "../../placement/cluster.js";
-import { createAuthority, type Identity } from "../../transport/support/certificates.js";
+import { type Authority, createAuthority, type Identity } from "../../transport/support/certificates.js";
 import { RecordingLogger } from "../../transport/support/doubles.js";
 import { embed, temporaryFolder } from "../host.js";
 
@@ -153,6 +153,67 @@ describe("a node with TLS but no client CA", () => {
   });
 });
 
+describe("an intermediate CA without its root", () => {
+  const intermediate = authority.delegate("intermediate");
+  const { certificate: ca } = intermediate;
+  const withChain = (issuer: Authority): Identity => {
+    const { cert, key } = issuer.issue("client");
+    return { cert: cert + issuer.certificate + authority.certificate, key, ca };
+  };
+
+  test("is trusted by nodes and clients, but its root and its siblings are not", async () => {
+    const { files } = identityFiles(temporaryFolder(), intermediate.issue("node"));
+    const nodes = await TestCluster.start(onTestFinished, 2, { overrides: { tls: files } });
+    const { port } = nodes.node(await nodes.leader()).address;
+    expect(await callWith(port, intermediate.issue("client"))).not.toMatch(/^refused/);
+    expect(await callWith(port, withChain(intermediate))).not.toMatch(/^refused/);
+    expect(await callWith(port, withChain(authority))).toMatch(/^refused/);
+    expect(await callWith(port, withChain(authority.delegate("intermediate")))).toMatch(/^refused/);
+  });
+
+  test.each([
+    ["has expired", { until: "210101" }],
+    ["is not valid yet", { from: "480101" }],
+    ["may sign only servers", { isForServersOnly: true }],
+  ])("admits no client if it %s", async (_, terms) => {
+    const limited = authority.delegate("limited", terms);
+    const own = { ...intermediate.issue("node"), ca: ca + limited.certificate };
+    const { address } = await embed({ tls: identityFiles(temporaryFolder(), own).files });
+    expect(await callWith(address.port, { ...limited.issue("client"), ca })).toMatch(/^refused/);
+  });
+
+  test("loses its trust when it expires, without a reload", async () => {
+    const clock = new ManualClock();
+    const { files } = identityFiles(
+      temporaryFolder(),
+      authority.delegate("old", { until: "400101" }).issue("node"),
+    );
+    const offsetMs = Date.UTC(2040, 0, 1) - 1_000 - clock.nowMs();
+    const dateMs = () => offsetMs + clock.nowMs();
+    const logger = new RecordingLogger();
+    const certificates = await Certificates.load(
+      { ...files, reloadIntervalMs: 0 },
+      { clock, logger, dateMs },
+    );
+    onTestFinished(() => certificates.close());
+    let served = certificates.serverTls.ca;
+    certificates.onRenewed(() => {
+      served = certificates.serverTls.ca;
+    });
+    expect(served).not.toBe(certificates.current.ca);
+    await clock.advance(1_000);
+    expect(served).toBe(certificates.current.ca);
+  });
+
+  test("does not separate nodes from clients if the nodes' CA has issued it", async () => {
+    const clients = identityFiles(temporaryFolder(), intermediate.issue("node")).files;
+    const peer = identityFiles(temporaryFolder(), authority.issue("node")).files;
+    await expect(embed({ tls: { ...clients, peer, certificateUsers: true } })).rejects.toThrow(
+      "distinguish nodes",
+    );
+  });
+});
+
 describe("certificate rotation", () => {
   test("new connections use the new certificates without a restart", async () => {
     const { files, write } = identityFiles(temporaryFolder(), authority.issue("node-1"));
@@ -195,20 +256,23 @@ describe("certificate rotation", () => {
     expect(await responsesWith(otherAuthority.certificate)).toEqual(["embedders", "embedders", 200]);
   });
 
-  test("keeps the old certificate until the new key is in place too", async () => {
-    const { files, write } = identityFiles(temporaryFolder(), authority.issue("node-1"));
-    const logger = new RecordingLogger();
-    const embedded = await embed({ tls: files, logger });
-    const renewed = authority.issue("node-1");
-    write({ cert: renewed.cert });
-    expect(await embedded.reloadTls()).toBe(false);
-    expect(await embedded.reloadTls()).toBe(false);
-    expect(logger.lines.filter(({ level }) => level === "error")).toHaveLength(1);
-    expect(await callWith(embedded.address.port, authority.issue("client"))).toBe("embedders");
-    write({ key: renewed.key });
-    expect(await embedded.reloadTls()).toBe(true);
-    expect(await callWith(embedded.address.port, authority.issue("client"))).toBe("embedders");
-  });
+  test.each([{}, { rsaBits: 2048 }])(
+    "keeps the old certificate until the new key is in place too: %o",
+    async (terms) => {
+      const { files, write } = identityFiles(temporaryFolder(), authority.issue("node-1"));
+      const logger = new RecordingLogger();
+      const embedded = await embed({ tls: files, logger });
+      const renewed = authority.issue("node-1", terms);
+      write({ cert: renewed.cert });
+      expect(await embedded.reloadTls()).toBe(false);
+      expect(await embedded.reloadTls()).toBe(false);
+      expect(logger.lines.filter(({ level }) => level === "error")).toHaveLength(1);
+      expect(await callWith(embedded.address.port, authority.issue("client"))).toBe("embedders");
+      write({ key: renewed.key });
+      expect(await embedded.reloadTls()).toBe(true);
+      expect(await callWith(embedded.address.port, authority.issue("client"))).toBe("embedders");
+    },
+  );
 
   test("detects new files at the next periodic check", async () => {
     const { files, write } = identityFiles(temporaryFolder(), authority.issue("node-1"));
@@ -353,6 +417,7 @@ describe("certificate rotation", () => {
 });
 
 describe("invalid TLS configuration", () => {
+  const { certificate: ca } = authority;
   const pair = (change: Partial<TlsOptions> = {}, identity: Partial<Identity> = {}): TlsOptions => ({
     ...identityFiles(temporaryFolder(), { ...authority.issue("node-1"), ...identity }).files,
     ...change,
@@ -364,6 +429,23 @@ describe("invalid TLS configuration", () => {
       "the key of a different certificate",
       () => pair({}, { key: authority.issue("node-1").key }),
       /private key/,
+    ],
+    [
+      "a key of another type",
+      () => pair({}, { key: authority.issue("node-1", { rsaBits: 2048 }).key }),
+      /key types/,
+    ],
+    [
+      "a key that is too short for a handshake",
+      () => pair({}, authority.issue("node-1", { rsaBits: 512 })),
+      /node\.key/,
+    ],
+    ["a truncated CA file", () => pair({}, { ca: ca + ca.slice(0, 200) }), /ca\.crt: certificate 2 of 2/],
+    ["a CA file with an indented certificate", () => pair({}, { ca: `${ca}  ${ca}` }), /certificate 2 of 2/],
+    [
+      "CA files that were joined without a line break",
+      () => pair({}, { ca: ca.trim() + ca }),
+      /certificate 1 of 1/,
     ],
     ["an invalid certificate", () => pair({}, { cert: "hello" }), /no PEM certificate/],
     ["an invalid CA file", () => pair({}, { ca: "hello" }), /ca\.crt: it has no PEM certificate/],
@@ -383,6 +465,16 @@ describe("invalid TLS configuration", () => {
     expect(clientWith({ key, ca })).toThrow("a client's key requires a certificate");
     const other = authority.issue("client");
     expect(clientWith({ cert, key: other.key, ca })).toThrow("are not a certificate and its private key");
+  });
+
+  test.each([
+    { what: "another issuer", identity: { ...otherAuthority.issue("node-1"), ca }, warnings: 1 },
+    { what: "no client usage", identity: authority.issue("node-1", { isForServersOnly: true }), warnings: 1 },
+    { what: "no fault", identity: authority.issue("node-1"), warnings: 0 },
+  ])("warns $warnings times if the node's certificate has $what", async ({ identity, warnings }) => {
+    const logger = new RecordingLogger();
+    await embed({ tls: pair({}, identity), logger });
+    expect(logger.lines.filter(({ message }) => /does not accept its/.test(message))).toHaveLength(warnings);
   });
 
   test("warns at startup and on rotation if the node is not in its own peer names", async () => {

@@ -4,7 +4,10 @@ import { generateKeyPairSync, type KeyObject, randomBytes, sign } from "node:cry
 
 export interface Authority {
   readonly certificate: string;
-  issue(name: string, terms?: Partial<Terms>): Identity;
+  /** @param name several names become several common names */
+  issue(name: string | readonly string[], terms?: Partial<Terms>): Identity;
+  /** Issues an intermediate CA. */
+  delegate(name: string, terms?: Partial<Terms>): Authority;
 }
 
 /** A certificate's validity. By default it is valid from 2020 to 2049, for every purpose. */
@@ -16,6 +19,8 @@ export interface Terms {
   readonly isForServersOnly: boolean;
   /** An additional URI among the subject alternative names. */
   readonly uri: string;
+  /** Gives the certificate an RSA key of this length instead of an EC key. */
+  readonly rsaBits: number;
 }
 
 export interface Identity {
@@ -25,25 +30,40 @@ export interface Identity {
 }
 
 export function createAuthority(name: string): Authority {
+  return authorityOf(name, undefined, {});
+}
+
+function authorityOf(
+  name: string,
+  parent: { readonly name: string; readonly key: KeyObject } | undefined,
+  ownTerms: Partial<Terms>,
+): Authority {
   const keys = generateKeyPairSync("ec", { namedCurve: "prime256v1" });
   const isAuthority = extension("551d13", der(0x30, Buffer.from([0x01, 0x01, 0xff])), true);
-  const certificate = pem(signedCertificate(name, name, keys.publicKey, keys.privateKey, {}, isAuthority));
+  const self = { name, key: keys.privateKey };
+  const issuer = parent ?? self;
+  const certificate = pem(
+    signedCertificate(issuer.name, name, keys.publicKey, issuer.key, ownTerms, isAuthority),
+  );
   return {
     certificate,
+    delegate: (subject, terms = {}) => authorityOf(subject, self, terms),
     issue: (subject, terms = {}) => {
-      const own = generateKeyPairSync("ec", { namedCurve: "prime256v1" });
+      const own =
+        terms.rsaBits === undefined
+          ? generateKeyPairSync("ec", { namedCurve: "prime256v1" })
+          : generateKeyPairSync("rsa", { modulusLength: terms.rsaBits });
       const names = der(
         0x30,
-        der(0x82, Buffer.from(subject)),
+        ...(typeof subject === "string" ? [der(0x82, Buffer.from(subject))] : []),
         der(0x82, Buffer.from("localhost")),
         der(0x87, Buffer.from([127, 0, 0, 1])),
         ...(terms.uri === undefined ? [] : [der(0x86, Buffer.from(terms.uri))]),
       );
-      const extensions = [extension("551d11", names)];
-      if (terms.isForServersOnly === true)
-        extensions.push(extension("551d25", der(0x30, SERVER_AUTHENTICATION)));
       return {
-        cert: pem(signedCertificate(name, subject, own.publicKey, keys.privateKey, terms, ...extensions)),
+        cert: pem(
+          signedCertificate(name, subject, own.publicKey, keys.privateKey, terms, extension("551d11", names)),
+        ),
         key: own.privateKey.export({ type: "pkcs8", format: "pem" }).toString(),
         ca: certificate,
       };
@@ -56,12 +76,13 @@ const ECDSA_WITH_SHA256 = der(0x30, der(0x06, Buffer.from("2a8648ce3d040302", "h
 
 function signedCertificate(
   issuer: string,
-  subject: string,
+  subject: string | readonly string[],
   publicKey: KeyObject,
   issuerKey: KeyObject,
-  { from = "200101", until = "490101" }: Partial<Terms>,
+  { from = "200101", until = "490101", isForServersOnly }: Partial<Terms>,
   ...extensions: readonly Buffer[]
 ): Buffer {
+  const usages = isForServersOnly === true ? [extension("551d25", der(0x30, SERVER_AUTHENTICATION))] : [];
   const serial = randomBytes(16);
   serial[0] = 0x11;
   const toBeSigned = der(
@@ -73,15 +94,18 @@ function signedCertificate(
     der(0x30, der(0x17, Buffer.from(`${from}000000Z`)), der(0x17, Buffer.from(`${until}000000Z`))),
     distinguishedName(subject),
     publicKey.export({ type: "spki", format: "der" }),
-    der(0xa3, der(0x30, ...extensions)),
+    der(0xa3, der(0x30, ...extensions, ...usages)),
   );
   const signature = sign("sha256", toBeSigned, issuerKey);
   return der(0x30, toBeSigned, ECDSA_WITH_SHA256, der(0x03, Buffer.from([0]), signature));
 }
 
-function distinguishedName(name: string): Buffer {
+function distinguishedName(names: string | readonly string[]): Buffer {
   const commonName = der(0x06, Buffer.from("550403", "hex"));
-  return der(0x30, der(0x31, der(0x30, commonName, der(0x0c, Buffer.from(name)))));
+  return der(
+    0x30,
+    ...[names].flat().map((name) => der(0x31, der(0x30, commonName, der(0x0c, Buffer.from(name))))),
+  );
 }
 
 function extension(oid: string, value: Buffer, isCritical = false): Buffer {

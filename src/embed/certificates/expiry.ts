@@ -1,7 +1,7 @@
 // Determines when certificates expire, and logs warnings during the last 14 days.
 
-import { X509Certificate } from "node:crypto";
-import type { Logger } from "../node/ports.js";
+import type { Logger } from "../../node/ports.js";
+import { parseCertificates } from "./pem.js";
 
 /** When a node's certificates expire, in milliseconds since the epoch. */
 export interface CertificateExpiry {
@@ -60,20 +60,6 @@ export class ExpiryWarnings {
   }
 }
 
-/** Splits the text of a PEM file into its certificates. */
-export function pemBlocks(pem: string): readonly string[] {
-  return pem.match(/-----BEGIN CERTIFICATE-----[^-]+-----END CERTIFICATE-----/g) ?? [pem];
-}
-
 function earliestExpiry(pem: string): number {
-  return Math.min(...pemBlocks(pem).map(expiryOfCertificate));
-}
-
-/** Ignores a certificate that cannot be parsed, because certificates were validated earlier. */
-function expiryOfCertificate(pem: string): number {
-  try {
-    return new Date(new X509Certificate(pem).validTo).getTime();
-  } catch {
-    return Number.POSITIVE_INFINITY;
-  }
+  return Math.min(...parseCertificates(pem).map(({ validTo }) => Date.parse(validTo)));
 }
