@@ -191,10 +191,7 @@ describe("an intermediate CA without its root", () => {
     const offsetMs = Date.UTC(2040, 0, 1) - 1_000 - clock.nowMs();
     const dateMs = () => offsetMs + clock.nowMs();
     const logger = new RecordingLogger();
-    const certificates = await Certificates.load(
-      { ...files, reloadIntervalMs: 0 },
-      { clock, logger, dateMs },
-    );
+    const certificates = await Certificates.load(files, { clock, logger, dateMs });
     onTestFinished(() => certificates.close());
     let served = certificates.serverTls.ca;
     certificates.onRenewed(() => {
