@@ -109,6 +109,9 @@ export {
   type WriteResponse,
 } from "./gen/service_pb.js";
 export * from "./machine/index.js";
+export type { ComparisonOptions, Divergence, DivergenceStore } from "./node/comparison/options.js";
+export type { StateAgreement } from "./node/comparison/standing.js";
+export type { StateComparison } from "./node/comparison/verdict.js";
 export {
   BootstrapMismatch,
   DataLossDetected,
@@ -139,6 +142,7 @@ export type {
   Clock,
   Command,
   CommandFormats,
+  ContentRecord,
   DurableLog,
   Logger,
   LogWrite,
@@ -151,6 +155,7 @@ export type {
   SnapshotStore,
   SpaceState,
   SpaceWatch,
+  StateContents,
   StateMachine,
   StateMachineSnapshot,
 } from "./node/ports.js";

@@ -275,6 +275,7 @@ describe("alerts and dashboard", () => {
     ["raftnode_tls_certificate_expiry_timestamp_seconds", new Set(["file"])],
     ["raftnode_groups_led", new Set()],
     ["raftnode_groups_impaired", new Set()],
+    ["raftnode_groups_diverged", new Set()],
   ]);
 
   beforeAll(async () => {

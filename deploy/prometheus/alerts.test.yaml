@@ -84,6 +84,7 @@ tests:
       - { series: 'raftnode_server_out_of_space{job="placement-center",instance="c"}', values: "1x10" }
       - { series: 'raftnode_groups_led{job="placement-center",instance="c"}', values: "7x10" }
       - { series: 'raftnode_groups_impaired{job="placement-center",instance="c"}', values: "2x10" }
+      - { series: 'raftnode_groups_diverged{job="placement-center",instance="c"}', values: "1x10" }
     promql_expr_test:
       - expr: count by (alertname, instance) (ALERTS{alertstate="firing"})
         eval_time: 10m
@@ -93,6 +94,7 @@ tests:
           - { labels: '{alertname="PlacementCenterSpaceLow",instance="c"}', value: 1 }
           - { labels: '{alertname="PlacementCenterOutOfSpace",instance="c"}', value: 1 }
           - { labels: '{alertname="PlacementCenterImpaired",instance="c"}', value: 1 }
+          - { labels: '{alertname="PlacementCenterDiverged",instance="c"}', value: 1 }
 
   - name: a node has every other kind of problem
     interval: 1m

@@ -137,6 +137,14 @@ groups:
           summary: "{{ $labels.instance }} runs but cannot serve"
           description: "Its state machine or disk hangs, or its state is lost. See docs/operations.md, A node that cannot serve."
 
+      - alert: PlacementCenterDiverged
+        expr: raftnode_server_diverged{job="placement-center"} == 1 or raftnode_groups_diverged{job="placement-center"} > 0
+        labels:
+          severity: critical
+        annotations:
+          summary: "The state of {{ $labels.instance }} differs from that of other members"
+          description: "Clients may have read wrong data. Run `placement-center state diff`. See docs/diverged-replicas.md."
+
       - alert: PlacementCenterOutOfSpace
         expr: raftnode_server_out_of_space{job="placement-center"} == 1 and on (job, instance) (raftnode_server_is_leader{job="placement-center"} == 1 or raftnode_groups_led{job="placement-center"} > 0)
         for: 1m

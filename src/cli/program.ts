@@ -24,6 +24,7 @@ import { rangeCommand } from "./commands/range.js";
 import { recoverCommand } from "./commands/recover.js";
 import { snapshotCommand } from "./commands/snapshot.js";
 import { rejectEtcdFlags, startCommand } from "./commands/start.js";
+import { stateCommand } from "./commands/state.js";
 import { statusCommand } from "./commands/status.js";
 import { tokenCommand } from "./commands/token.js";
 import { txnCommand } from "./commands/txn.js";
@@ -98,6 +99,7 @@ export function createProgram(output: Output, end: (status: number) => void): Co
   program.addCommand(snapshotCommand(output, end));
   program.commandsGroup("Repair:");
   program.addCommand(doctorCommand(output, end));
+  program.addCommand(stateCommand(output, end));
   program.addCommand(logCommand(output, end));
   program.addCommand(recoverCommand(output));
   program.commandsGroup("Other:");

@@ -4,6 +4,7 @@
 import { existsSync } from "node:fs";
 import { join } from "node:path";
 import type { GroupId, NodeId } from "../core/types.js";
+import { type ComparisonOptions, completeComparison } from "../node/comparison/options.js";
 import { invalid } from "../node/errors.js";
 import { MAX_MEMBERS } from "../node/membership/initialize.js";
 import { MAX_ID } from "../node/membership/membership-change.js";
@@ -160,6 +161,7 @@ export interface GivenGroupOptions {
   readonly raft?: RaftOptions | undefined;
   readonly nodeLimits?: Partial<NodeLimits> | undefined;
   readonly compaction?: Partial<CompactionOptions> | undefined;
+  readonly comparison?: ComparisonOptions | undefined;
 }
 
 export interface GivenNodeOptions extends Omit<GivenHostOptions, "listen">, GivenGroupOptions {
@@ -243,6 +245,7 @@ export function checkGroupOptions(options: GivenGroupOptions): void {
   completeTickInterval(options.tickIntervalMs);
   completeLimits(options.nodeLimits);
   completeCompaction(options.compaction);
+  completeComparison(options.comparison);
   raftConfig({ id: 1n, raft }, 0n, (least) => least);
 }
 

@@ -203,7 +203,8 @@ export type Message = Message$1<"eraftpb.Message"> & {
    * docs/foreign-members.md).
    * - MsgAppendResponse: 1 = commits may be announced later.
    * - MsgHeartbeat: 2 = sleep.
-   * - MsgHeartbeatResponse: 1 = able to sleep, 3 = asleep, 4 = wake up, 5 and 6 = bootstrap id.
+   * - MsgHeartbeatResponse: 1 = able to sleep, 3 = asleep, 4 = wake up, 5 and 6 = bootstrap id,
+   *   7 = comparison of states.
    *
    * @generated from field: bytes context = 12;
    */

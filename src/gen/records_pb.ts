@@ -20,7 +20,7 @@ import type { Message } from "@bufbuild/protobuf";
  * Describes the file records.proto.
  */
 export const file_records: GenFile = /*@__PURE__*/
-  fileDesc("Cg1yZWNvcmRzLnByb3RvEhNyYWZ0bm9kZS5yZWNvcmRzLnYxIiwKDU1lbWJlckFkZHJlc3MSCgoCaWQYASABKAQSDwoHYWRkcmVzcxgCIAEoCSJeChFNZW1iZXJzaGlwQ29udGV4dBI1CglhZGRyZXNzZXMYASADKAsyIi5yYWZ0bm9kZS5yZWNvcmRzLnYxLk1lbWJlckFkZHJlc3MSEgoKcmVxdWVzdF9pZBgCIAEoDCKAAgoQTWVtYmVyc2hpcFJlY29yZBImCgpjb25mX3N0YXRlGAEgASgLMhIuZXJhZnRwYi5Db25mU3RhdGUSDQoFaW5kZXgYAiABKAQSNQoJYWRkcmVzc2VzGAMgAygLMiIucmFmdG5vZGUucmVjb3Jkcy52MS5NZW1iZXJBZGRyZXNzEhkKDGJvb3RzdHJhcF9pZBgEIAEoBEgAiAEBEhoKDWF3YWl0ZWRfaW5kZXgYBSABKARIAYgBARIWCglyZWNvdmVyZWQYBiABKAhIAogBAUIPCg1fYm9vdHN0cmFwX2lkQhAKDl9hd2FpdGVkX2luZGV4QgwKCl9yZWNvdmVyZWQingEKDlN1cnZpdm9yUmVwb3J0EhIKCmNsdXN0ZXJfaWQYASABKAkSDwoHbm9kZV9pZBgCIAEoBBI3CghyZXBsaWNhcxgDIAMoCzIlLnJhZnRub2RlLnJlY29yZHMudjEuU3Vydml2aW5nUmVwbGljYRIWCg5kYW1hZ2VkX2dyb3VwcxgEIAMoBBIWCg5kZWxldGVkX2dyb3VwcxgFIAMoBCKGAQoQU3Vydml2aW5nUmVwbGljYRIQCghncm91cF9pZBgBIAEoBBISCgpsYXN0X2luZGV4GAIgASgEEhEKCWxhc3RfdGVybRgDIAEoBBI5CgptZW1iZXJzaGlwGAQgASgLMiUucmFmdG5vZGUucmVjb3Jkcy52MS5NZW1iZXJzaGlwUmVjb3JkInoKCVRvbWJzdG9uZRIMCgR0ZXJtGAEgASgEEgwKBHZvdGUYAiABKAQSEgoKbGFzdF9pbmRleBgDIAEoBBIRCglsYXN0X3Rlcm0YBCABKAQSGQoMYm9vdHN0cmFwX2lkGAUgASgESACIAQFCDwoNX2Jvb3RzdHJhcF9pZCKHAQoSU25hcHNob3REZXNjcmlwdG9yEhMKC3NuYXBzaG90X2lkGAEgASgJEhIKCnNpemVfYnl0ZXMYAiABKAQSDQoFY3JjMzIYAyABKA0SOQoKbWVtYmVyc2hpcBgEIAEoCzIlLnJhZnRub2RlLnJlY29yZHMudjEuTWVtYmVyc2hpcFJlY29yZCLaBQoJS3ZDb21tYW5kEi4KA3NldBgBIAEoCzIfLnJhZnRub2RlLnJlY29yZHMudjEuU2V0Q29tbWFuZEgAEjQKBmRlbGV0ZRgCIAEoCzIiLnJhZnRub2RlLnJlY29yZHMudjEuRGVsZXRlQ29tbWFuZEgAEiYKA3R4bhgDIAEoCzIXLnJhZnRub2RlLnYxLlR4blJlcXVlc3RIABI9CgtncmFudF9sZWFzZRgEIAEoCzImLnJhZnRub2RlLnJlY29yZHMudjEuR3JhbnRMZWFzZUNvbW1hbmRIABI/CgxyZXZva2VfbGVhc2UYBSABKAsyJy5yYWZ0bm9kZS5yZWNvcmRzLnYxLlJldm9rZUxlYXNlQ29tbWFuZEgAEj8KDGRlbGV0ZV9yYW5nZRgGIAEoCzInLnJhZnRub2RlLnJlY29yZHMudjEuRGVsZXRlUmFuZ2VDb21tYW5kSAASFgoMYWxsb3dfZm9ybWF0GAcgASgNSAASLAoIZXRjZF90eG4YCCABKAsyGC5ldGNkc2VydmVycGIuVHhuUmVxdWVzdEgAEhEKB2NvbXBhY3QYCSABKARIABIwCgRhdXRoGAogASgLMiAucmFmdG5vZGUucmVjb3Jkcy52MS5BdXRoQ29tbWFuZEgAEkkKEWNoZWNrcG9pbnRfbGVhc2VzGAsgASgLMiwucmFmdG5vZGUucmVjb3Jkcy52MS5DaGVja3BvaW50TGVhc2VzQ29tbWFuZEgAEjQKBm1lbWJlchgMIAEoCzIiLnJhZnRub2RlLnJlY29yZHMudjEuTWVtYmVyQ29tbWFuZEgAEhAKCHN0b3JlX2lkGA0gASgEEi0KBmNhbGxlchgOIAEoCzIdLnJhZnRub2RlLnJlY29yZHMudjEuS3ZDYWxsZXISJgoId3JpdGVfaWQYDyABKAsyFC5yYWZ0bm9kZS52MS5Xcml0ZUlkQgkKB2NvbW1hbmQilAEKClNldENvbW1hbmQSCwoDa2V5GAEgASgJEg0KBXZhbHVlGAIgASgMEhwKD2lmX21vZF9yZXZpc2lvbhgDIAEoBEgAiAEBEhAKCGxlYXNlX2lkGAQgASgEEhcKCmJpbmFyeV9rZXkYBSABKAxIAYgBAUISChBfaWZfbW9kX3JldmlzaW9uQg0KC19iaW5hcnlfa2V5IjUKEUdyYW50TGVhc2VDb21tYW5kEhAKCGxlYXNlX2lkGAEgASgEEg4KBnR0bF9tcxgCIAEoBCJtChJSZXZva2VMZWFzZUNvbW1hbmQSEAoIbGVhc2VfaWQYASABKAQSFwoPZXhwaXJlZF9pbl90ZXJtGAIgASgEEhoKDWdyYW50ZWRfaW5kZXgYAyABKARIAIgBAUIQCg5fZ3JhbnRlZF9pbmRleCJiChdDaGVja3BvaW50TGVhc2VzQ29tbWFuZBIMCgR0ZXJtGAEgASgEEjkKC2NoZWNrcG9pbnRzGAIgAygLMiQucmFmdG5vZGUucmVjb3Jkcy52MS5MZWFzZUNoZWNrcG9pbnQiZgoPTGVhc2VDaGVja3BvaW50EhAKCGxlYXNlX2lkGAEgASgEEhUKDWdyYW50ZWRfaW5kZXgYAiABKAQSGQoMcmVtYWluaW5nX21zGAMgASgESACIAQFCDwoNX3JlbWFpbmluZ19tcyJBCghLdkNhbGxlchIVCg1hdXRoX3JldmlzaW9uGAEgASgEEgwKBHVzZXIYAiABKAkSEAoIcHJlZml4ZXMYAyADKAkikgYKC0F1dGhDb21tYW5kEjEKBmVuYWJsZRgBIAEoCzIfLmV0Y2RzZXJ2ZXJwYi5BdXRoRW5hYmxlUmVxdWVzdEgAEjMKB2Rpc2FibGUYAiABKAsyIC5ldGNkc2VydmVycGIuQXV0aERpc2FibGVSZXF1ZXN0SAASNAoIdXNlcl9hZGQYAyABKAsyIC5ldGNkc2VydmVycGIuQXV0aFVzZXJBZGRSZXF1ZXN0SAASOgoLdXNlcl9kZWxldGUYBCABKAsyIy5ldGNkc2VydmVycGIuQXV0aFVzZXJEZWxldGVSZXF1ZXN0SAASSwoUdXNlcl9jaGFuZ2VfcGFzc3dvcmQYBSABKAsyKy5ldGNkc2VydmVycGIuQXV0aFVzZXJDaGFuZ2VQYXNzd29yZFJlcXVlc3RIABJBCg91c2VyX2dyYW50X3JvbGUYBiABKAsyJi5ldGNkc2VydmVycGIuQXV0aFVzZXJHcmFudFJvbGVSZXF1ZXN0SAASQwoQdXNlcl9yZXZva2Vfcm9sZRgHIAEoCzInLmV0Y2RzZXJ2ZXJwYi5BdXRoVXNlclJldm9rZVJvbGVSZXF1ZXN0SAASNAoIcm9sZV9hZGQYCCABKAsyIC5ldGNkc2VydmVycGIuQXV0aFJvbGVBZGRSZXF1ZXN0SAASOgoLcm9sZV9kZWxldGUYCSABKAsyIy5ldGNkc2VydmVycGIuQXV0aFJvbGVEZWxldGVSZXF1ZXN0SAASTQoVcm9sZV9ncmFudF9wZXJtaXNzaW9uGAogASgLMiwuZXRjZHNlcnZlcnBiLkF1dGhSb2xlR3JhbnRQZXJtaXNzaW9uUmVxdWVzdEgAEk8KFnJvbGVfcmV2b2tlX3Blcm1pc3Npb24YCyABKAsyLS5ldGNkc2VydmVycGIuQXV0aFJvbGVSZXZva2VQZXJtaXNzaW9uUmVxdWVzdEgAEjgKDWFkZF9sb2dpbl9rZXkYDCABKAsyHy5yYWZ0bm9kZS5yZWNvcmRzLnYxLkt2TG9naW5LZXlIAEIICgZjaGFuZ2UigwEKDU1lbWJlckNvbW1hbmQSCgoCaWQYASABKAQSNwoHcHVibGlzaBgCIAEoCzIkLnJhZnRub2RlLnJlY29yZHMudjEuS3ZNZW1iZXJQcm9maWxlSAASEQoHcHJvbW90ZRgDIAEoCEgAEhAKBmZvcmdldBgEIAEoCEgAQggKBmNoYW5nZSJOCg1EZWxldGVDb21tYW5kEgsKA2tleRgBIAEoCRIcCg9pZl9tb2RfcmV2aXNpb24YAiABKARIAIgBAUISChBfaWZfbW9kX3JldmlzaW9uIpsBChJEZWxldGVSYW5nZUNvbW1hbmQSJAoFcmFuZ2UYASABKAsyFS5yYWZ0bm9kZS52MS5LZXlSYW5nZRIfChJpZl91bmNoYW5nZWRfc2luY2UYAiABKARIAIgBARIYChBwcmV2aW91c19lbnRyaWVzGAMgASgIEg0KBWxpbWl0GAQgASgNQhUKE19pZl91bmNoYW5nZWRfc2luY2UirAMKCEt2UmVzdWx0EhAKCHJldmlzaW9uGAEgASgEEg8KB2V4aXN0ZWQYAiABKAgSEAoIcmVqZWN0ZWQYAyABKAkSDwoHcmVmdXNlZBgEIAEoCBIUCgxtb2RfcmV2aXNpb24YBSABKAQSJQoDdHhuGAYgASgLMhgucmFmdG5vZGUudjEuVHhuUmVzcG9uc2USPAoPc2Vzc2lvbl9wcm9ibGVtGAcgASgOMiMucmFmdG5vZGUucmVjb3Jkcy52MS5TZXNzaW9uUHJvYmxlbRIQCghsZWFzZV9pZBgIIAEoBBIYChBtaXNzaW5nX2xlYXNlX2lkGAkgASgEEhIKCm92ZXJfbGltaXQYCiABKAkSDwoHZGVsZXRlZBgLIAEoBBImCgdlbnRyaWVzGAwgAygLMhUucmFmdG5vZGUudjEuS2V5VmFsdWUSDAoEbW9yZRgNIAEoCBIrCghldGNkX3R4bhgOIAEoCzIZLmV0Y2RzZXJ2ZXJwYi5UeG5SZXNwb25zZRIrCgZkZW5pYWwYFCABKA4yGy5yYWZ0bm9kZS5yZWNvcmRzLnYxLkRlbmlhbCK0AQoJS3ZTZXNzaW9uEhEKCWNsaWVudF9pZBgBIAEoDBIWCg5maW5pc2hlZF9iZWxvdxgCIAEoBBISCgpsYXN0X2luZGV4GAMgASgEEhUKDWxhc3RfcmV2aXNpb24YBCABKAQSNQoHcmVzdWx0cxgFIAMoCzIkLnJhZnRub2RlLnJlY29yZHMudjEuS3ZTZXNzaW9uUmVzdWx0EhoKEmZvcmdvdHRlbl9yZXZpc2lvbhgGIAEoBCIzCg9LdlNlc3Npb25SZXN1bHQSEAoIc2VxdWVuY2UYASABKAQSDgoGcmVzdWx0GAIgASgMIo8BCghLdlJlY29yZBINCgV2YWx1ZRgBIAEoDBIXCg9jcmVhdGVfcmV2aXNpb24YAiABKAQSFAoMbW9kX3JldmlzaW9uGAMgASgEEg8KB3ZlcnNpb24YBCABKAQSEAoIbGVhc2VfaWQYBSABKAQSFQoIbG9uZ19rZXkYBiABKAxIAIgBAUILCglfbG9uZ19rZXkiQAoKS3ZQYXN0UGFnZRIyCgdjaGFuZ2VzGAEgAygLMiEucmFmdG5vZGUucmVjb3Jkcy52MS5LdlBhc3RDaGFuZ2UiXgoMS3ZQYXN0Q2hhbmdlEhAKCHJldmlzaW9uGAEgASgEEgsKA2tleRgCIAEoDBIvCghwcmV2aW91cxgDIAEoCzIdLnJhZnRub2RlLnJlY29yZHMudjEuS3ZSZWNvcmQiggEKB0t2TGVhc2USEAoIbGVhc2VfaWQYASABKAQSDgoGdHRsX21zGAIgASgEEhAKCHJlc3RvcmVkGAMgASgIEhUKDWdyYW50ZWRfaW5kZXgYBCABKAQSGgoNY2hlY2twb2ludF9tcxgFIAEoBEgAiAEBQhAKDl9jaGVja3BvaW50X21zIl4KCEt2TWVtYmVyEgoKAmlkGAEgASgEEjUKB3Byb2ZpbGUYAiABKAsyJC5yYWZ0bm9kZS5yZWNvcmRzLnYxLkt2TWVtYmVyUHJvZmlsZRIPCgdwcm9tb3RlGAMgASgIIjcKD0t2TWVtYmVyUHJvZmlsZRIMCgRuYW1lGAEgASgJEhYKDmNsaWVudF9hZGRyZXNzGAIgASgJIrgBCgZLdkF1dGgSDwoHZW5hYmxlZBgBIAEoCBIQCghyZXZpc2lvbhgCIAEoBBIqCgV1c2VycxgDIAMoCzIbLnJhZnRub2RlLnJlY29yZHMudjEuS3ZVc2VyEioKBXJvbGVzGAQgAygLMhsucmFmdG5vZGUucmVjb3Jkcy52MS5LdlJvbGUSMwoKbG9naW5fa2V5cxgFIAMoCzIfLnJhZnRub2RlLnJlY29yZHMudjEuS3ZMb2dpbktleSJLCgZLdlVzZXISDAoEbmFtZRgBIAEoCRIVCg1wYXNzd29yZF9oYXNoGAIgASgJEg0KBXJvbGVzGAMgAygJEg0KBXNpbmNlGAQgASgEIj8KBkt2Um9sZRIMCgRuYW1lGAEgASgJEicKC3Blcm1pc3Npb25zGAIgAygLMhIuYXV0aHBiLlBlcm1pc3Npb24iSgoKS3ZMb2dpbktleRISCgpwdWJsaWNfa2V5GAEgASgMEhQKDGJlZ2luc19hdF9tcxgCIAEoBBISCgplbmRzX2F0X21zGAMgASgEIk4KB0t2TG9naW4SDAoEdXNlchgBIAEoCRINCgVzaW5jZRgCIAEoBBISCgplbmRzX2F0X21zGAMgASgEEhIKCnB1YmxpY19rZXkYBCABKAwiygIKDEt2U3RvcmVTdGF0ZRIVCg1hcHBsaWVkX2luZGV4GAEgASgEEhAKCHJldmlzaW9uGAIgASgEEhQKDHJlY29yZF9jb3VudBgDIAEoBBIVCg1zZXNzaW9uX2NvdW50GAQgASgEEhoKEmZvcmdvdHRlbl9yZXZpc2lvbhgFIAEoBBITCgtsZWFzZV9jb3VudBgGIAEoBBIWCg5jb21tYW5kX2Zvcm1hdBgHIAEoDRITCgtmaWxlX2Zvcm1hdBgIIAEoDRIaChJjb21wYWN0ZWRfcmV2aXNpb24YCSABKAQSDAoEYXV0aBgKIAEoDBIaChJyZXN0b3JlZF9yZXZpc2lvbnMYCyADKAQSEAoIc3RvcmVfaWQYFCABKAQSLgoHbWVtYmVycxgVIAMoCzIdLnJhZnRub2RlLnJlY29yZHMudjEuS3ZNZW1iZXIiXAoQS3ZTbmFwc2hvdEhlYWRlchIWCg5mb3JtYXRfdmVyc2lvbhgBIAEoDRIwCgVzdGF0ZRgCIAEoCzIhLnJhZnRub2RlLnJlY29yZHMudjEuS3ZTdG9yZVN0YXRlIlUKEUt2U25hcHNob3RUcmFpbGVyEhQKDHJlY29yZF9jb3VudBgBIAEoBBIVCg1zZXNzaW9uX2NvdW50GAIgASgEEhMKC2xlYXNlX2NvdW50GAMgASgEKkkKBkRlbmlhbBIPCgtERU5JQUxfTk9ORRAAEhcKE0RFTklBTF9BVVRIX0NIQU5HRUQQARIVChFERU5JQUxfTEVBU0VEX0tFWRACKmgKDlNlc3Npb25Qcm9ibGVtEhgKFFNFU1NJT05fUFJPQkxFTV9OT05FEAASGwoXU0VTU0lPTl9QUk9CTEVNX0VYUElSRUQQARIfChtTRVNTSU9OX1BST0JMRU1fQU5TV0VSX0xPU1QQAkJaChNyYWZ0bm9kZS5yZWNvcmRzLnYxQgxSZWNvcmRzUHJvdG9QAVodcmFmdG5vZGUvcmVjb3Jkcy92MTtyZWNvcmRzdjGqAhNSYWZ0Tm9kZS5SZWNvcmRzLlYxYgZwcm90bzM", [file_eraftpb, file_etcd_auth, file_etcd_rpc, file_service]);
+  fileDesc("Cg1yZWNvcmRzLnByb3RvEhNyYWZ0bm9kZS5yZWNvcmRzLnYxIiwKDU1lbWJlckFkZHJlc3MSCgoCaWQYASABKAQSDwoHYWRkcmVzcxgCIAEoCSJeChFNZW1iZXJzaGlwQ29udGV4dBI1CglhZGRyZXNzZXMYASADKAsyIi5yYWZ0bm9kZS5yZWNvcmRzLnYxLk1lbWJlckFkZHJlc3MSEgoKcmVxdWVzdF9pZBgCIAEoDCKAAgoQTWVtYmVyc2hpcFJlY29yZBImCgpjb25mX3N0YXRlGAEgASgLMhIuZXJhZnRwYi5Db25mU3RhdGUSDQoFaW5kZXgYAiABKAQSNQoJYWRkcmVzc2VzGAMgAygLMiIucmFmdG5vZGUucmVjb3Jkcy52MS5NZW1iZXJBZGRyZXNzEhkKDGJvb3RzdHJhcF9pZBgEIAEoBEgAiAEBEhoKDWF3YWl0ZWRfaW5kZXgYBSABKARIAYgBARIWCglyZWNvdmVyZWQYBiABKAhIAogBAUIPCg1fYm9vdHN0cmFwX2lkQhAKDl9hd2FpdGVkX2luZGV4QgwKCl9yZWNvdmVyZWQingEKDlN1cnZpdm9yUmVwb3J0EhIKCmNsdXN0ZXJfaWQYASABKAkSDwoHbm9kZV9pZBgCIAEoBBI3CghyZXBsaWNhcxgDIAMoCzIlLnJhZnRub2RlLnJlY29yZHMudjEuU3Vydml2aW5nUmVwbGljYRIWCg5kYW1hZ2VkX2dyb3VwcxgEIAMoBBIWCg5kZWxldGVkX2dyb3VwcxgFIAMoBCKGAQoQU3Vydml2aW5nUmVwbGljYRIQCghncm91cF9pZBgBIAEoBBISCgpsYXN0X2luZGV4GAIgASgEEhEKCWxhc3RfdGVybRgDIAEoBBI5CgptZW1iZXJzaGlwGAQgASgLMiUucmFmdG5vZGUucmVjb3Jkcy52MS5NZW1iZXJzaGlwUmVjb3JkInoKCVRvbWJzdG9uZRIMCgR0ZXJtGAEgASgEEgwKBHZvdGUYAiABKAQSEgoKbGFzdF9pbmRleBgDIAEoBBIRCglsYXN0X3Rlcm0YBCABKAQSGQoMYm9vdHN0cmFwX2lkGAUgASgESACIAQFCDwoNX2Jvb3RzdHJhcF9pZCKHAQoSU25hcHNob3REZXNjcmlwdG9yEhMKC3NuYXBzaG90X2lkGAEgASgJEhIKCnNpemVfYnl0ZXMYAiABKAQSDQoFY3JjMzIYAyABKA0SOQoKbWVtYmVyc2hpcBgEIAEoCzIlLnJhZnRub2RlLnJlY29yZHMudjEuTWVtYmVyc2hpcFJlY29yZCK1AgoQQ29tcGFyaXNvblNpZ25hbBI4CgRzdGVwGAEgASgOMioucmFmdG5vZGUucmVjb3Jkcy52MS5Db21wYXJpc29uU2lnbmFsLlN0ZXASDQoFcm91bmQYAiABKAYSDQoFaW5kZXgYAyABKAQSDQoFcXVpY2sYBCABKAgSMAoGZGlnZXN0GAUgASgLMiAucmFmdG5vZGUucmVjb3Jkcy52MS5TdGF0ZURpZ2VzdBIQCghtYWpvcml0eRgGIAMoBBIRCglkaWZmZXJpbmcYByADKAQiYwoEU3RlcBIUChBTVEVQX1VOU1BFQ0lGSUVEEAASEAoMU1RFUF9SRVFVRVNUEAESEQoNU1RFUF9BTk5PVU5DRRACEg8KC1NURVBfUkVQT1JUEAMSDwoLU1RFUF9SRVNVTFQQBCIqCgtTdGF0ZURpZ2VzdBIOCgZmb3JtYXQYASABKAcSCwoDc3VtGAIgASgHItoFCglLdkNvbW1hbmQSLgoDc2V0GAEgASgLMh8ucmFmdG5vZGUucmVjb3Jkcy52MS5TZXRDb21tYW5kSAASNAoGZGVsZXRlGAIgASgLMiIucmFmdG5vZGUucmVjb3Jkcy52MS5EZWxldGVDb21tYW5kSAASJgoDdHhuGAMgASgLMhcucmFmdG5vZGUudjEuVHhuUmVxdWVzdEgAEj0KC2dyYW50X2xlYXNlGAQgASgLMiYucmFmdG5vZGUucmVjb3Jkcy52MS5HcmFudExlYXNlQ29tbWFuZEgAEj8KDHJldm9rZV9sZWFzZRgFIAEoCzInLnJhZnRub2RlLnJlY29yZHMudjEuUmV2b2tlTGVhc2VDb21tYW5kSAASPwoMZGVsZXRlX3JhbmdlGAYgASgLMicucmFmdG5vZGUucmVjb3Jkcy52MS5EZWxldGVSYW5nZUNvbW1hbmRIABIWCgxhbGxvd19mb3JtYXQYByABKA1IABIsCghldGNkX3R4bhgIIAEoCzIYLmV0Y2RzZXJ2ZXJwYi5UeG5SZXF1ZXN0SAASEQoHY29tcGFjdBgJIAEoBEgAEjAKBGF1dGgYCiABKAsyIC5yYWZ0bm9kZS5yZWNvcmRzLnYxLkF1dGhDb21tYW5kSAASSQoRY2hlY2twb2ludF9sZWFzZXMYCyABKAsyLC5yYWZ0bm9kZS5yZWNvcmRzLnYxLkNoZWNrcG9pbnRMZWFzZXNDb21tYW5kSAASNAoGbWVtYmVyGAwgASgLMiIucmFmdG5vZGUucmVjb3Jkcy52MS5NZW1iZXJDb21tYW5kSAASEAoIc3RvcmVfaWQYDSABKAQSLQoGY2FsbGVyGA4gASgLMh0ucmFmdG5vZGUucmVjb3Jkcy52MS5LdkNhbGxlchImCgh3cml0ZV9pZBgPIAEoCzIULnJhZnRub2RlLnYxLldyaXRlSWRCCQoHY29tbWFuZCKUAQoKU2V0Q29tbWFuZBILCgNrZXkYASABKAkSDQoFdmFsdWUYAiABKAwSHAoPaWZfbW9kX3JldmlzaW9uGAMgASgESACIAQESEAoIbGVhc2VfaWQYBCABKAQSFwoKYmluYXJ5X2tleRgFIAEoDEgBiAEBQhIKEF9pZl9tb2RfcmV2aXNpb25CDQoLX2JpbmFyeV9rZXkiNQoRR3JhbnRMZWFzZUNvbW1hbmQSEAoIbGVhc2VfaWQYASABKAQSDgoGdHRsX21zGAIgASgEIm0KElJldm9rZUxlYXNlQ29tbWFuZBIQCghsZWFzZV9pZBgBIAEoBBIXCg9leHBpcmVkX2luX3Rlcm0YAiABKAQSGgoNZ3JhbnRlZF9pbmRleBgDIAEoBEgAiAEBQhAKDl9ncmFudGVkX2luZGV4ImIKF0NoZWNrcG9pbnRMZWFzZXNDb21tYW5kEgwKBHRlcm0YASABKAQSOQoLY2hlY2twb2ludHMYAiADKAsyJC5yYWZ0bm9kZS5yZWNvcmRzLnYxLkxlYXNlQ2hlY2twb2ludCJmCg9MZWFzZUNoZWNrcG9pbnQSEAoIbGVhc2VfaWQYASABKAQSFQoNZ3JhbnRlZF9pbmRleBgCIAEoBBIZCgxyZW1haW5pbmdfbXMYAyABKARIAIgBAUIPCg1fcmVtYWluaW5nX21zIkEKCEt2Q2FsbGVyEhUKDWF1dGhfcmV2aXNpb24YASABKAQSDAoEdXNlchgCIAEoCRIQCghwcmVmaXhlcxgDIAMoCSKSBgoLQXV0aENvbW1hbmQSMQoGZW5hYmxlGAEgASgLMh8uZXRjZHNlcnZlcnBiLkF1dGhFbmFibGVSZXF1ZXN0SAASMwoHZGlzYWJsZRgCIAEoCzIgLmV0Y2RzZXJ2ZXJwYi5BdXRoRGlzYWJsZVJlcXVlc3RIABI0Cgh1c2VyX2FkZBgDIAEoCzIgLmV0Y2RzZXJ2ZXJwYi5BdXRoVXNlckFkZFJlcXVlc3RIABI6Cgt1c2VyX2RlbGV0ZRgEIAEoCzIjLmV0Y2RzZXJ2ZXJwYi5BdXRoVXNlckRlbGV0ZVJlcXVlc3RIABJLChR1c2VyX2NoYW5nZV9wYXNzd29yZBgFIAEoCzIrLmV0Y2RzZXJ2ZXJwYi5BdXRoVXNlckNoYW5nZVBhc3N3b3JkUmVxdWVzdEgAEkEKD3VzZXJfZ3JhbnRfcm9sZRgGIAEoCzImLmV0Y2RzZXJ2ZXJwYi5BdXRoVXNlckdyYW50Um9sZVJlcXVlc3RIABJDChB1c2VyX3Jldm9rZV9yb2xlGAcgASgLMicuZXRjZHNlcnZlcnBiLkF1dGhVc2VyUmV2b2tlUm9sZVJlcXVlc3RIABI0Cghyb2xlX2FkZBgIIAEoCzIgLmV0Y2RzZXJ2ZXJwYi5BdXRoUm9sZUFkZFJlcXVlc3RIABI6Cgtyb2xlX2RlbGV0ZRgJIAEoCzIjLmV0Y2RzZXJ2ZXJwYi5BdXRoUm9sZURlbGV0ZVJlcXVlc3RIABJNChVyb2xlX2dyYW50X3Blcm1pc3Npb24YCiABKAsyLC5ldGNkc2VydmVycGIuQXV0aFJvbGVHcmFudFBlcm1pc3Npb25SZXF1ZXN0SAASTwoWcm9sZV9yZXZva2VfcGVybWlzc2lvbhgLIAEoCzItLmV0Y2RzZXJ2ZXJwYi5BdXRoUm9sZVJldm9rZVBlcm1pc3Npb25SZXF1ZXN0SAASOAoNYWRkX2xvZ2luX2tleRgMIAEoCzIfLnJhZnRub2RlLnJlY29yZHMudjEuS3ZMb2dpbktleUgAQggKBmNoYW5nZSKDAQoNTWVtYmVyQ29tbWFuZBIKCgJpZBgBIAEoBBI3CgdwdWJsaXNoGAIgASgLMiQucmFmdG5vZGUucmVjb3Jkcy52MS5Ldk1lbWJlclByb2ZpbGVIABIRCgdwcm9tb3RlGAMgASgISAASEAoGZm9yZ2V0GAQgASgISABCCAoGY2hhbmdlIk4KDURlbGV0ZUNvbW1hbmQSCwoDa2V5GAEgASgJEhwKD2lmX21vZF9yZXZpc2lvbhgCIAEoBEgAiAEBQhIKEF9pZl9tb2RfcmV2aXNpb24imwEKEkRlbGV0ZVJhbmdlQ29tbWFuZBIkCgVyYW5nZRgBIAEoCzIVLnJhZnRub2RlLnYxLktleVJhbmdlEh8KEmlmX3VuY2hhbmdlZF9zaW5jZRgCIAEoBEgAiAEBEhgKEHByZXZpb3VzX2VudHJpZXMYAyABKAgSDQoFbGltaXQYBCABKA1CFQoTX2lmX3VuY2hhbmdlZF9zaW5jZSKsAwoIS3ZSZXN1bHQSEAoIcmV2aXNpb24YASABKAQSDwoHZXhpc3RlZBgCIAEoCBIQCghyZWplY3RlZBgDIAEoCRIPCgdyZWZ1c2VkGAQgASgIEhQKDG1vZF9yZXZpc2lvbhgFIAEoBBIlCgN0eG4YBiABKAsyGC5yYWZ0bm9kZS52MS5UeG5SZXNwb25zZRI8Cg9zZXNzaW9uX3Byb2JsZW0YByABKA4yIy5yYWZ0bm9kZS5yZWNvcmRzLnYxLlNlc3Npb25Qcm9ibGVtEhAKCGxlYXNlX2lkGAggASgEEhgKEG1pc3NpbmdfbGVhc2VfaWQYCSABKAQSEgoKb3Zlcl9saW1pdBgKIAEoCRIPCgdkZWxldGVkGAsgASgEEiYKB2VudHJpZXMYDCADKAsyFS5yYWZ0bm9kZS52MS5LZXlWYWx1ZRIMCgRtb3JlGA0gASgIEisKCGV0Y2RfdHhuGA4gASgLMhkuZXRjZHNlcnZlcnBiLlR4blJlc3BvbnNlEisKBmRlbmlhbBgUIAEoDjIbLnJhZnRub2RlLnJlY29yZHMudjEuRGVuaWFsIrQBCglLdlNlc3Npb24SEQoJY2xpZW50X2lkGAEgASgMEhYKDmZpbmlzaGVkX2JlbG93GAIgASgEEhIKCmxhc3RfaW5kZXgYAyABKAQSFQoNbGFzdF9yZXZpc2lvbhgEIAEoBBI1CgdyZXN1bHRzGAUgAygLMiQucmFmdG5vZGUucmVjb3Jkcy52MS5LdlNlc3Npb25SZXN1bHQSGgoSZm9yZ290dGVuX3JldmlzaW9uGAYgASgEIjMKD0t2U2Vzc2lvblJlc3VsdBIQCghzZXF1ZW5jZRgBIAEoBBIOCgZyZXN1bHQYAiABKAwijwEKCEt2UmVjb3JkEg0KBXZhbHVlGAEgASgMEhcKD2NyZWF0ZV9yZXZpc2lvbhgCIAEoBBIUCgxtb2RfcmV2aXNpb24YAyABKAQSDwoHdmVyc2lvbhgEIAEoBBIQCghsZWFzZV9pZBgFIAEoBBIVCghsb25nX2tleRgGIAEoDEgAiAEBQgsKCV9sb25nX2tleSJACgpLdlBhc3RQYWdlEjIKB2NoYW5nZXMYASADKAsyIS5yYWZ0bm9kZS5yZWNvcmRzLnYxLkt2UGFzdENoYW5nZSJeCgxLdlBhc3RDaGFuZ2USEAoIcmV2aXNpb24YASABKAQSCwoDa2V5GAIgASgMEi8KCHByZXZpb3VzGAMgASgLMh0ucmFmdG5vZGUucmVjb3Jkcy52MS5LdlJlY29yZCKCAQoHS3ZMZWFzZRIQCghsZWFzZV9pZBgBIAEoBBIOCgZ0dGxfbXMYAiABKAQSEAoIcmVzdG9yZWQYAyABKAgSFQoNZ3JhbnRlZF9pbmRleBgEIAEoBBIaCg1jaGVja3BvaW50X21zGAUgASgESACIAQFCEAoOX2NoZWNrcG9pbnRfbXMiXgoIS3ZNZW1iZXISCgoCaWQYASABKAQSNQoHcHJvZmlsZRgCIAEoCzIkLnJhZnRub2RlLnJlY29yZHMudjEuS3ZNZW1iZXJQcm9maWxlEg8KB3Byb21vdGUYAyABKAgiNwoPS3ZNZW1iZXJQcm9maWxlEgwKBG5hbWUYASABKAkSFgoOY2xpZW50X2FkZHJlc3MYAiABKAkiuAEKBkt2QXV0aBIPCgdlbmFibGVkGAEgASgIEhAKCHJldmlzaW9uGAIgASgEEioKBXVzZXJzGAMgAygLMhsucmFmdG5vZGUucmVjb3Jkcy52MS5LdlVzZXISKgoFcm9sZXMYBCADKAsyGy5yYWZ0bm9kZS5yZWNvcmRzLnYxLkt2Um9sZRIzCgpsb2dpbl9rZXlzGAUgAygLMh8ucmFmdG5vZGUucmVjb3Jkcy52MS5LdkxvZ2luS2V5IksKBkt2VXNlchIMCgRuYW1lGAEgASgJEhUKDXBhc3N3b3JkX2hhc2gYAiABKAkSDQoFcm9sZXMYAyADKAkSDQoFc2luY2UYBCABKAQiPwoGS3ZSb2xlEgwKBG5hbWUYASABKAkSJwoLcGVybWlzc2lvbnMYAiADKAsyEi5hdXRocGIuUGVybWlzc2lvbiJKCgpLdkxvZ2luS2V5EhIKCnB1YmxpY19rZXkYASABKAwSFAoMYmVnaW5zX2F0X21zGAIgASgEEhIKCmVuZHNfYXRfbXMYAyABKAQiTgoHS3ZMb2dpbhIMCgR1c2VyGAEgASgJEg0KBXNpbmNlGAIgASgEEhIKCmVuZHNfYXRfbXMYAyABKAQSEgoKcHVibGljX2tleRgEIAEoDCLKAgoMS3ZTdG9yZVN0YXRlEhUKDWFwcGxpZWRfaW5kZXgYASABKAQSEAoIcmV2aXNpb24YAiABKAQSFAoMcmVjb3JkX2NvdW50GAMgASgEEhUKDXNlc3Npb25fY291bnQYBCABKAQSGgoSZm9yZ290dGVuX3JldmlzaW9uGAUgASgEEhMKC2xlYXNlX2NvdW50GAYgASgEEhYKDmNvbW1hbmRfZm9ybWF0GAcgASgNEhMKC2ZpbGVfZm9ybWF0GAggASgNEhoKEmNvbXBhY3RlZF9yZXZpc2lvbhgJIAEoBBIMCgRhdXRoGAogASgMEhoKEnJlc3RvcmVkX3JldmlzaW9ucxgLIAMoBBIQCghzdG9yZV9pZBgUIAEoBBIuCgdtZW1iZXJzGBUgAygLMh0ucmFmdG5vZGUucmVjb3Jkcy52MS5Ldk1lbWJlciJcChBLdlNuYXBzaG90SGVhZGVyEhYKDmZvcm1hdF92ZXJzaW9uGAEgASgNEjAKBXN0YXRlGAIgASgLMiEucmFmdG5vZGUucmVjb3Jkcy52MS5LdlN0b3JlU3RhdGUiVQoRS3ZTbmFwc2hvdFRyYWlsZXISFAoMcmVjb3JkX2NvdW50GAEgASgEEhUKDXNlc3Npb25fY291bnQYAiABKAQSEwoLbGVhc2VfY291bnQYAyABKAQqSQoGRGVuaWFsEg8KC0RFTklBTF9OT05FEAASFwoTREVOSUFMX0FVVEhfQ0hBTkdFRBABEhUKEURFTklBTF9MRUFTRURfS0VZEAIqaAoOU2Vzc2lvblByb2JsZW0SGAoUU0VTU0lPTl9QUk9CTEVNX05PTkUQABIbChdTRVNTSU9OX1BST0JMRU1fRVhQSVJFRBABEh8KG1NFU1NJT05fUFJPQkxFTV9BTlNXRVJfTE9TVBACQloKE3JhZnRub2RlLnJlY29yZHMudjFCDFJlY29yZHNQcm90b1ABWh1yYWZ0bm9kZS9yZWNvcmRzL3YxO3JlY29yZHN2MaoCE1JhZnROb2RlLlJlY29yZHMuVjFiBnByb3RvMw", [file_eraftpb, file_etcd_auth, file_etcd_rpc, file_service]);
 
 /**
  * The address of a member.
@@ -282,6 +282,129 @@ export const SnapshotDescriptorSchema: GenMessage<SnapshotDescriptor> = /*@__PUR
   messageDesc(file_records, 6);
 
 /**
+ * One step of a comparison of states. It travels in the context of a heartbeat response (docs/foreign-members.md).
+ *
+ * @generated from message raftnode.records.v1.ComparisonSignal
+ */
+export type ComparisonSignal = Message<"raftnode.records.v1.ComparisonSignal"> & {
+  /**
+   * @generated from field: raftnode.records.v1.ComparisonSignal.Step step = 1;
+   */
+  step: ComparisonSignal_Step;
+
+  /**
+   * The leader's term in the high 32 bits, and a counter in the low ones.
+   *
+   * @generated from field: fixed64 round = 2;
+   */
+  round: bigint;
+
+  /**
+   * @generated from field: uint64 index = 3;
+   */
+  index: bigint;
+
+  /**
+   * The round compares only the changes since the previous one. A difference leads to a full round.
+   *
+   * @generated from field: bool quick = 4;
+   */
+  quick: boolean;
+
+  /**
+   * @generated from field: raftnode.records.v1.StateDigest digest = 5;
+   */
+  digest?: StateDigest | undefined;
+
+  /**
+   * See CompareStatesResponse.
+   *
+   * @generated from field: repeated uint64 majority = 6;
+   */
+  majority: bigint[];
+
+  /**
+   * @generated from field: repeated uint64 differing = 7;
+   */
+  differing: bigint[];
+};
+
+/**
+ * Describes the message raftnode.records.v1.ComparisonSignal.
+ * Use `create(ComparisonSignalSchema)` to create a new message.
+ */
+export const ComparisonSignalSchema: GenMessage<ComparisonSignal> = /*@__PURE__*/
+  messageDesc(file_records, 7);
+
+/**
+ * @generated from enum raftnode.records.v1.ComparisonSignal.Step
+ */
+export enum ComparisonSignal_Step {
+  /**
+   * @generated from enum value: STEP_UNSPECIFIED = 0;
+   */
+  UNSPECIFIED = 0,
+
+  /**
+   * To the leader: start a round.
+   *
+   * @generated from enum value: STEP_REQUEST = 1;
+   */
+  REQUEST = 1,
+
+  /**
+   * From the leader: compute a digest when `index` is applied.
+   *
+   * @generated from enum value: STEP_ANNOUNCE = 2;
+   */
+  ANNOUNCE = 2,
+
+  /**
+   * To the leader: the digest, or none if the sender cannot take part in this round.
+   *
+   * @generated from enum value: STEP_REPORT = 3;
+   */
+  REPORT = 3,
+
+  /**
+   * From the leader: which members agree.
+   *
+   * @generated from enum value: STEP_RESULT = 4;
+   */
+  RESULT = 4,
+}
+
+/**
+ * Describes the enum raftnode.records.v1.ComparisonSignal.Step.
+ */
+export const ComparisonSignal_StepSchema: GenEnum<ComparisonSignal_Step> = /*@__PURE__*/
+  enumDesc(file_records, 7, 0);
+
+/**
+ * @generated from message raftnode.records.v1.StateDigest
+ */
+export type StateDigest = Message<"raftnode.records.v1.StateDigest"> & {
+  /**
+   * Only digests of the same format are compared.
+   *
+   * @generated from field: fixed32 format = 1;
+   */
+  format: number;
+
+  /**
+   * @generated from field: fixed32 sum = 2;
+   */
+  sum: number;
+};
+
+/**
+ * Describes the message raftnode.records.v1.StateDigest.
+ * Use `create(StateDigestSchema)` to create a new message.
+ */
+export const StateDigestSchema: GenMessage<StateDigest> = /*@__PURE__*/
+  messageDesc(file_records, 8);
+
+/**
  * One command of the key-value state machine, as stored in the log.
  *
  * @generated from message raftnode.records.v1.KvCommand
@@ -407,7 +530,7 @@ export type KvCommand = Message<"raftnode.records.v1.KvCommand"> & {
  * Use `create(KvCommandSchema)` to create a new message.
  */
 export const KvCommandSchema: GenMessage<KvCommand> = /*@__PURE__*/
-  messageDesc(file_records, 7);
+  messageDesc(file_records, 9);
 
 /**
  * @generated from message raftnode.records.v1.SetCommand
@@ -450,7 +573,7 @@ export type SetCommand = Message<"raftnode.records.v1.SetCommand"> & {
  * Use `create(SetCommandSchema)` to create a new message.
  */
 export const SetCommandSchema: GenMessage<SetCommand> = /*@__PURE__*/
-  messageDesc(file_records, 8);
+  messageDesc(file_records, 10);
 
 /**
  * @generated from message raftnode.records.v1.GrantLeaseCommand
@@ -474,7 +597,7 @@ export type GrantLeaseCommand = Message<"raftnode.records.v1.GrantLeaseCommand">
  * Use `create(GrantLeaseCommandSchema)` to create a new message.
  */
 export const GrantLeaseCommandSchema: GenMessage<GrantLeaseCommand> = /*@__PURE__*/
-  messageDesc(file_records, 9);
+  messageDesc(file_records, 11);
 
 /**
  * @generated from message raftnode.records.v1.RevokeLeaseCommand
@@ -506,7 +629,7 @@ export type RevokeLeaseCommand = Message<"raftnode.records.v1.RevokeLeaseCommand
  * Use `create(RevokeLeaseCommandSchema)` to create a new message.
  */
 export const RevokeLeaseCommandSchema: GenMessage<RevokeLeaseCommand> = /*@__PURE__*/
-  messageDesc(file_records, 10);
+  messageDesc(file_records, 12);
 
 /**
  * Sets or removes upper bounds on the remaining time of leases.
@@ -532,7 +655,7 @@ export type CheckpointLeasesCommand = Message<"raftnode.records.v1.CheckpointLea
  * Use `create(CheckpointLeasesCommandSchema)` to create a new message.
  */
 export const CheckpointLeasesCommandSchema: GenMessage<CheckpointLeasesCommand> = /*@__PURE__*/
-  messageDesc(file_records, 11);
+  messageDesc(file_records, 13);
 
 /**
  * @generated from message raftnode.records.v1.LeaseCheckpoint
@@ -563,7 +686,7 @@ export type LeaseCheckpoint = Message<"raftnode.records.v1.LeaseCheckpoint"> & {
  * Use `create(LeaseCheckpointSchema)` to create a new message.
  */
 export const LeaseCheckpointSchema: GenMessage<LeaseCheckpoint> = /*@__PURE__*/
-  messageDesc(file_records, 12);
+  messageDesc(file_records, 14);
 
 /**
  * The client that requested a command. With neither a user nor prefixes, it may write every key.
@@ -598,7 +721,7 @@ export type KvCaller = Message<"raftnode.records.v1.KvCaller"> & {
  * Use `create(KvCallerSchema)` to create a new message.
  */
 export const KvCallerSchema: GenMessage<KvCaller> = /*@__PURE__*/
-  messageDesc(file_records, 13);
+  messageDesc(file_records, 15);
 
 /**
  * A change to users, roles or permissions, as requested by an etcd client. Passwords are replaced by their hashes.
@@ -691,7 +814,7 @@ export type AuthCommand = Message<"raftnode.records.v1.AuthCommand"> & {
  * Use `create(AuthCommandSchema)` to create a new message.
  */
 export const AuthCommandSchema: GenMessage<AuthCommand> = /*@__PURE__*/
-  messageDesc(file_records, 14);
+  messageDesc(file_records, 16);
 
 /**
  * A change to the record of a member.
@@ -737,7 +860,7 @@ export type MemberCommand = Message<"raftnode.records.v1.MemberCommand"> & {
  * Use `create(MemberCommandSchema)` to create a new message.
  */
 export const MemberCommandSchema: GenMessage<MemberCommand> = /*@__PURE__*/
-  messageDesc(file_records, 15);
+  messageDesc(file_records, 17);
 
 /**
  * @generated from message raftnode.records.v1.DeleteCommand
@@ -761,7 +884,7 @@ export type DeleteCommand = Message<"raftnode.records.v1.DeleteCommand"> & {
  * Use `create(DeleteCommandSchema)` to create a new message.
  */
 export const DeleteCommandSchema: GenMessage<DeleteCommand> = /*@__PURE__*/
-  messageDesc(file_records, 16);
+  messageDesc(file_records, 18);
 
 /**
  * The fields of a DeleteRangeRequest.
@@ -795,7 +918,7 @@ export type DeleteRangeCommand = Message<"raftnode.records.v1.DeleteRangeCommand
  * Use `create(DeleteRangeCommandSchema)` to create a new message.
  */
 export const DeleteRangeCommandSchema: GenMessage<DeleteRangeCommand> = /*@__PURE__*/
-  messageDesc(file_records, 17);
+  messageDesc(file_records, 19);
 
 /**
  * The result of applying a KvCommand.
@@ -910,7 +1033,7 @@ export type KvResult = Message<"raftnode.records.v1.KvResult"> & {
  * Use `create(KvResultSchema)` to create a new message.
  */
 export const KvResultSchema: GenMessage<KvResult> = /*@__PURE__*/
-  messageDesc(file_records, 18);
+  messageDesc(file_records, 20);
 
 /**
  * The session of a client, which makes each of its writes take effect only once.
@@ -961,7 +1084,7 @@ export type KvSession = Message<"raftnode.records.v1.KvSession"> & {
  * Use `create(KvSessionSchema)` to create a new message.
  */
 export const KvSessionSchema: GenMessage<KvSession> = /*@__PURE__*/
-  messageDesc(file_records, 19);
+  messageDesc(file_records, 21);
 
 /**
  * @generated from message raftnode.records.v1.KvSessionResult
@@ -985,7 +1108,7 @@ export type KvSessionResult = Message<"raftnode.records.v1.KvSessionResult"> & {
  * Use `create(KvSessionResultSchema)` to create a new message.
  */
 export const KvSessionResultSchema: GenMessage<KvSessionResult> = /*@__PURE__*/
-  messageDesc(file_records, 20);
+  messageDesc(file_records, 22);
 
 /**
  * The record that the store keeps for a key.
@@ -1033,7 +1156,7 @@ export type KvRecord = Message<"raftnode.records.v1.KvRecord"> & {
  * Use `create(KvRecordSchema)` to create a new message.
  */
 export const KvRecordSchema: GenMessage<KvRecord> = /*@__PURE__*/
-  messageDesc(file_records, 21);
+  messageDesc(file_records, 23);
 
 /**
  * A page of the store's history: changes in order, as stored in its file and its snapshots.
@@ -1052,7 +1175,7 @@ export type KvPastPage = Message<"raftnode.records.v1.KvPastPage"> & {
  * Use `create(KvPastPageSchema)` to create a new message.
  */
 export const KvPastPageSchema: GenMessage<KvPastPage> = /*@__PURE__*/
-  messageDesc(file_records, 22);
+  messageDesc(file_records, 24);
 
 /**
  * @generated from message raftnode.records.v1.KvPastChange
@@ -1084,7 +1207,7 @@ export type KvPastChange = Message<"raftnode.records.v1.KvPastChange"> & {
  * Use `create(KvPastChangeSchema)` to create a new message.
  */
 export const KvPastChangeSchema: GenMessage<KvPastChange> = /*@__PURE__*/
-  messageDesc(file_records, 23);
+  messageDesc(file_records, 25);
 
 /**
  * @generated from message raftnode.records.v1.KvLease
@@ -1128,7 +1251,7 @@ export type KvLease = Message<"raftnode.records.v1.KvLease"> & {
  * Use `create(KvLeaseSchema)` to create a new message.
  */
 export const KvLeaseSchema: GenMessage<KvLease> = /*@__PURE__*/
-  messageDesc(file_records, 24);
+  messageDesc(file_records, 26);
 
 /**
  * The store's record of a cluster member.
@@ -1161,7 +1284,7 @@ export type KvMember = Message<"raftnode.records.v1.KvMember"> & {
  * Use `create(KvMemberSchema)` to create a new message.
  */
 export const KvMemberSchema: GenMessage<KvMember> = /*@__PURE__*/
-  messageDesc(file_records, 25);
+  messageDesc(file_records, 27);
 
 /**
  * How a member presents itself in member lists.
@@ -1187,7 +1310,7 @@ export type KvMemberProfile = Message<"raftnode.records.v1.KvMemberProfile"> & {
  * Use `create(KvMemberProfileSchema)` to create a new message.
  */
 export const KvMemberProfileSchema: GenMessage<KvMemberProfile> = /*@__PURE__*/
-  messageDesc(file_records, 26);
+  messageDesc(file_records, 28);
 
 /**
  * Access control of the store: users, roles and their permissions.
@@ -1230,7 +1353,7 @@ export type KvAuth = Message<"raftnode.records.v1.KvAuth"> & {
  * Use `create(KvAuthSchema)` to create a new message.
  */
 export const KvAuthSchema: GenMessage<KvAuth> = /*@__PURE__*/
-  messageDesc(file_records, 27);
+  messageDesc(file_records, 29);
 
 /**
  * @generated from message raftnode.records.v1.KvUser
@@ -1266,7 +1389,7 @@ export type KvUser = Message<"raftnode.records.v1.KvUser"> & {
  * Use `create(KvUserSchema)` to create a new message.
  */
 export const KvUserSchema: GenMessage<KvUser> = /*@__PURE__*/
-  messageDesc(file_records, 28);
+  messageDesc(file_records, 30);
 
 /**
  * @generated from message raftnode.records.v1.KvRole
@@ -1290,7 +1413,7 @@ export type KvRole = Message<"raftnode.records.v1.KvRole"> & {
  * Use `create(KvRoleSchema)` to create a new message.
  */
 export const KvRoleSchema: GenMessage<KvRole> = /*@__PURE__*/
-  messageDesc(file_records, 29);
+  messageDesc(file_records, 31);
 
 /**
  * The public half of the key pair that a leader signs logins with. The private half exists only in the leader's memory.
@@ -1323,7 +1446,7 @@ export type KvLoginKey = Message<"raftnode.records.v1.KvLoginKey"> & {
  * Use `create(KvLoginKeySchema)` to create a new message.
  */
 export const KvLoginKeySchema: GenMessage<KvLoginKey> = /*@__PURE__*/
-  messageDesc(file_records, 30);
+  messageDesc(file_records, 32);
 
 /**
  * The signed content of the token that a user presents after logging in.
@@ -1361,7 +1484,7 @@ export type KvLogin = Message<"raftnode.records.v1.KvLogin"> & {
  * Use `create(KvLoginSchema)` to create a new message.
  */
 export const KvLoginSchema: GenMessage<KvLogin> = /*@__PURE__*/
-  messageDesc(file_records, 31);
+  messageDesc(file_records, 33);
 
 /**
  * The metadata of the store. It is written in the same transaction as the records that it describes.
@@ -1461,7 +1584,7 @@ export type KvStoreState = Message<"raftnode.records.v1.KvStoreState"> & {
  * Use `create(KvStoreStateSchema)` to create a new message.
  */
 export const KvStoreStateSchema: GenMessage<KvStoreState> = /*@__PURE__*/
-  messageDesc(file_records, 32);
+  messageDesc(file_records, 34);
 
 /**
  * The first frame of a snapshot body.
@@ -1488,7 +1611,7 @@ export type KvSnapshotHeader = Message<"raftnode.records.v1.KvSnapshotHeader"> &
  * Use `create(KvSnapshotHeaderSchema)` to create a new message.
  */
 export const KvSnapshotHeaderSchema: GenMessage<KvSnapshotHeader> = /*@__PURE__*/
-  messageDesc(file_records, 33);
+  messageDesc(file_records, 35);
 
 /**
  * The last frame of a snapshot body. A body without it is incomplete.
@@ -1517,7 +1640,7 @@ export type KvSnapshotTrailer = Message<"raftnode.records.v1.KvSnapshotTrailer">
  * Use `create(KvSnapshotTrailerSchema)` to create a new message.
  */
 export const KvSnapshotTrailerSchema: GenMessage<KvSnapshotTrailer> = /*@__PURE__*/
-  messageDesc(file_records, 34);
+  messageDesc(file_records, 36);
 
 /**
  * @generated from enum raftnode.records.v1.Denial

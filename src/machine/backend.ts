@@ -1,6 +1,7 @@
 // The interface between a typed state machine and the place where its state lives: memory or an ordered store.
 
 import type { LogIndex } from "../core/types.js";
+import type { StateContents } from "../node/ports.js";
 import type { Ledger } from "./ledger/ledger.js";
 import type { StateRecord } from "./records.js";
 
@@ -28,6 +29,10 @@ export interface StateBackend<State> {
 
   /** Pins the ledger and the state as they are now. */
   pin(): Promise<PinnedRecords>;
+  /** See `StateMachine.contents`. @param version the version of the program */
+  contents(version: number): StateContents | Promise<StateContents | undefined>;
+  /** See `StateMachine.changeChecksum`. */
+  readonly changeChecksum?: number;
   restore(appliedIndex: LogIndex, batches: AsyncIterable<readonly StateRecord[]>): Promise<void>;
   compactFile?(): Promise<void>;
   close(): Promise<void>;

@@ -2,7 +2,14 @@
 
 import type { LogIndex } from "../core/types.js";
 import { SILENT } from "../node/options.js";
-import type { Command, CommandFormats, Logger, StateMachine, StateMachineSnapshot } from "../node/ports.js";
+import type {
+  Command,
+  CommandFormats,
+  Logger,
+  StateContents,
+  StateMachine,
+  StateMachineSnapshot,
+} from "../node/ports.js";
 import { safeLogger } from "../node/safe-logger.js";
 import { messageOf } from "../util/thrown.js";
 import type { StateBackend } from "./backend.js";
@@ -132,6 +139,14 @@ export class TypedStateMachine<Types extends MachineTypes = MachineTypes> implem
     this.#requireVersion(this.#backend.ledger.version);
     this.history.reset(appliedIndex);
     this.history.notify();
+  }
+
+  contents(): StateContents | Promise<StateContents | undefined> {
+    return this.#backend.contents(this.machine.version);
+  }
+
+  get changeChecksum(): number | undefined {
+    return this.#backend.changeChecksum;
   }
 
   async compactFile(): Promise<void> {

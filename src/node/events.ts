@@ -3,6 +3,7 @@
 
 import { withJson } from "../core/json-view.js";
 import type { LogIndex, NodeId, Term } from "../core/types.js";
+import type { Divergence } from "./comparison/options.js";
 import { BufferedEvents, type EventStream, type EventStreamOptions } from "./event-stream.js";
 import type { Membership } from "./membership/membership.js";
 import type { Cancel, Logger, SpaceState } from "./ports.js";
@@ -27,6 +28,8 @@ export interface NodeEvents {
   readonly stall: { readonly stalledMs: number; readonly skippedTicks: number };
   /** The node started or stopped rejecting new commands for lack of space. */
   readonly space: { readonly state: SpaceState };
+  /** The state of this replica was found to differ from that of a majority. */
+  readonly divergence: Divergence;
   /** The node has failed. It acknowledges nothing after this event. */
   readonly fatal: { readonly error: Error };
 }

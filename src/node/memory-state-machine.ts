@@ -2,7 +2,7 @@
 
 import type { LogIndex } from "../core/types.js";
 import { messageOf } from "../util/thrown.js";
-import type { Command, CommandFormats, StateMachine, StateMachineSnapshot } from "./ports.js";
+import type { Command, CommandFormats, ContentRecord, StateMachine, StateMachineSnapshot } from "./ports.js";
 
 /**
  * A state that every node holds in memory. Its methods must be synchronous and deterministic: they may not depend on a clock, random
@@ -20,6 +20,11 @@ export interface MemoryState {
   restore(snapshot: Buffer): void;
   /** Serves `RaftClientService.Read` without changing the state. */
   query?(query: Buffer): Uint8Array | string | undefined;
+  /**
+   * Lists the state as `[key, value]` pairs in any order, so that the members can compare it. No command is applied until the last
+   * pair has been read. If this method is absent, states are not compared.
+   */
+  contents?(): Iterable<ContentRecord>;
   /** Set it to false if no caller waits on this node for the effects of `apply`. Followers may then apply commands later. */
   readonly isWatched?: boolean | undefined;
   /** The formats of the commands, for rolling upgrades. `allowed` is part of the state, so snapshots must include it. */
@@ -36,6 +41,7 @@ export class MemoryStateMachine<S extends MemoryState = MemoryState> implements 
   readonly inMemory = true;
   readonly durableIndex = 0n;
   readonly query?: NonNullable<StateMachine["query"]>;
+  readonly contents?: NonNullable<StateMachine["contents"]>;
   readonly commandFormats: CommandFormats | undefined;
   #appliedIndex: LogIndex = 0n;
 
@@ -55,6 +61,7 @@ export class MemoryStateMachine<S extends MemoryState = MemoryState> implements 
     if (state.query !== undefined) {
       this.query = (query) => ownBytes(state.query?.(Buffer.from(query)), "query");
     }
+    if (state.contents !== undefined) this.contents = () => ({ records: state.contents?.() ?? [] });
   }
 
   get appliedIndex(): LogIndex {

@@ -42,6 +42,10 @@ const COUNTERS = {
   snapshotFailures: 0,
   snapshotsInstalled: 0,
   compactions: 0,
+  /** Comparisons of states whose result this replica has received. */
+  comparisons: 0,
+  /** How often its state was found to differ from that of a majority. */
+  divergences: 0,
 };
 
 /** The name of a counter in `NodeMetricsView`. */

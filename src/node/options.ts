@@ -4,6 +4,7 @@ import { type Config, type ConfigInput, DEFAULT_CONFIG, validateConfig } from ".
 import { defined } from "../core/defined.js";
 import { ConfigInvalid } from "../core/errors.js";
 import type { NodeId } from "../core/types.js";
+import type { ComparisonOptions, DivergenceStore } from "./comparison/options.js";
 import { invalid, RaftNodeError } from "./errors.js";
 import type {
   Clock,
@@ -154,6 +155,10 @@ export interface RaftNodeOptions {
   readonly traceProposal?: TraceProposal | undefined;
   readonly limits?: Partial<NodeLimits> | undefined;
   readonly compaction?: Partial<CompactionOptions> | undefined;
+  /** How the members compare their states, if the state machine has `contents`. */
+  readonly comparison?: ComparisonOptions | undefined;
+  /** Default: after a restart, a diverged replica serves until it has been compared again. */
+  readonly divergenceStore?: DivergenceStore | undefined;
 }
 
 export const DEFAULT_TICK_INTERVAL_MS = 100;

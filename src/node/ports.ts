@@ -263,6 +263,18 @@ export interface StateMachine {
   restore(appliedIndex: LogIndex, body: AsyncIterable<Uint8Array>): Promise<void>;
 
   /**
+   * Lists the state, so that the members can compare digests of it. Returns undefined if that is not possible right now. If this
+   * method is absent, the replica takes no part in comparisons.
+   */
+  contents?(): StateContents | undefined | Promise<StateContents | undefined>;
+
+  /**
+   * The sum of 32-bit hashes of the changes that commands have made, from any starting point. Members compare its growth between
+   * scans of a large state, and scan at once if it differs. If absent, a divergence is found by the next regular scan.
+   */
+  readonly changeChecksum?: number | undefined;
+
+  /**
    * Deletes the state and frees its disk space. Called only at startup, when the log begins beyond the state and a snapshot is
    * about to be restored. If this method is absent, the disk needs space for both the old and the new state.
    */
@@ -324,6 +336,24 @@ export interface CommandFormats {
   readonly allowed: number;
   /** Returns the command that raises `allowed`. The leader proposes it when all members can read that format. */
   allow(format: number): Uint8Array;
+}
+
+/** One part of a state, such as a key with its value. */
+export type ContentRecord = readonly [key: string | Uint8Array, value: string | Uint8Array];
+
+/** A state as records. Equal states must give the same records, in any order, so leave out whatever is local to a node. */
+export interface StateContents {
+  /** They are read in slices, between which other work runs. */
+  readonly records: Iterable<ContentRecord> | Promise<Iterable<ContentRecord>>;
+  /** Names the way in which the state is listed. Members with different formats are not compared. Default: empty. */
+  readonly format?: string | undefined;
+  /** Makes a record readable for operators. Default: UTF-8 is shown as text, and other bytes in hexadecimal. */
+  describe?(record: ContentRecord): ContentRecord;
+  /**
+   * If this method is present, the records are a pinned view, and commands are applied while they are read. Otherwise commands
+   * wait until the last record has been read.
+   */
+  release?(): void;
 }
 
 /** A pinned, point-in-time view of a state machine's state. */

@@ -5,6 +5,11 @@ import { withJson } from "../core/json-view.js";
 import type { LogIndex, NodeId, Term } from "../core/types.js";
 import { type ConfChangeV2, ConfChangeV2Schema, ConfStateSchema } from "../gen/eraftpb_pb.js";
 import { isSameAddress } from "../util/same-address.js";
+import type { Comparison } from "./comparison/comparison.js";
+import type { Inspector } from "./comparison/inspection.js";
+import { type RebuildOptions, type RebuildResult, rebuildState } from "./comparison/rebuild.js";
+import type { StateAgreement } from "./comparison/standing.js";
+import type { StateComparison } from "./comparison/verdict.js";
 import { invalid, NodeRemoved, RaftNodeError } from "./errors.js";
 import type { EventStream, EventStreamOptions } from "./event-stream.js";
 import type { NodeEvents } from "./events.js";
@@ -36,7 +41,7 @@ import {
 } from "./requests/maintenance.js";
 import type { ProposeOptions, ProposeResult } from "./requests/proposals.js";
 import type { ReadIndexOptions } from "./requests/reads.js";
-import { proposalDropped, stateLost } from "./requests/request-errors.js";
+import { proposalDropped, quarantined, stateLost } from "./requests/request-errors.js";
 import { transferLeadership } from "./requests/transfer.js";
 import { Runtime } from "./runtime.js";
 import { safeLogger } from "./safe-logger.js";
@@ -141,6 +146,16 @@ export class RaftNode implements AsyncDisposable {
     return this.#runtime.isStateLost;
   }
 
+  /** True if the state differs from that of a majority, and must not be read. See `ComparisonOptions.mode`. */
+  get isQuarantined(): boolean {
+    return this.#runtime.isQuarantined;
+  }
+
+  /** What the comparisons of states have shown about this replica. Undefined if it takes no part in them. */
+  get agreement(): StateAgreement | undefined {
+    return this.#runtime.comparison?.standing.view();
+  }
+
   /** The leader known to this node, which may be out of date. */
   get leaderId(): NodeId | undefined {
     return this.#runtime.leaderId;
@@ -212,6 +227,7 @@ export class RaftNode implements AsyncDisposable {
     try {
       this.#runtime.requireRunning();
       if (this.#runtime.isStateLost && this.isLeader) throw stateLost("noLeader");
+      if (this.isQuarantined && this.isLeader) throw quarantined("noLeader");
       return this.#runtime.requests.proposals.submit(data, options);
     } catch (error) {
       return Promise.reject(error);
@@ -227,6 +243,7 @@ export class RaftNode implements AsyncDisposable {
    */
   async readIndex(options?: ReadIndexOptions): Promise<LogIndex> {
     this.#runtime.requireRunning();
+    if (this.isQuarantined) throw quarantined("readDropped");
     return this.#runtime.requests.reads.submit(options);
   }
 
@@ -393,7 +410,39 @@ export class RaftNode implements AsyncDisposable {
    */
   async openSnapshot(options: OpenSnapshotOptions = {}): Promise<OpenSnapshot> {
     this.#runtime.requireRunning();
+    if (this.isQuarantined) throw quarantined("readDropped");
     return openSnapshot(this.#runtime, options);
+  }
+
+  /**
+   * Makes the members compare digests of their states now, as they also do by themselves. Works on any member, and needs a leader.
+   * @throws RaftNodeError `invalidArgument` if this replica takes no part in comparisons; `deadlineExceeded`, `aborted`.
+   */
+  async compareStates(options?: CallOptions): Promise<StateComparison> {
+    this.#runtime.requireRunning();
+    return this.#comparison.compare(options);
+  }
+
+  /** Reports what each following comparison finds in this replica's state, for `placement-center state diff`. */
+  inspectState(inspector: Inspector): Cancel {
+    return this.#comparison.inspect(inspector);
+  }
+
+  /**
+   * Replaces this replica's state with a snapshot from the leader, unless it agrees with a majority.
+   * @throws RaftNodeError `invalidArgument` if no majority agrees with the leader; the errors of `compareStates`.
+   */
+  async rebuildState(options: RebuildOptions = {}): Promise<RebuildResult> {
+    this.#runtime.requireRunning();
+    return rebuildState(this.#runtime, this.#comparison, options);
+  }
+
+  get #comparison(): Comparison {
+    const { comparison } = this.#runtime;
+    if (comparison !== undefined) return comparison;
+    throw invalid(
+      "this node does not compare states: that is turned off, or its state machine lacks `contents`",
+    );
   }
 
   /**
@@ -417,6 +466,7 @@ export class RaftNode implements AsyncDisposable {
       clusterId,
       state: runtime.state,
       impairment: runtime.impairment,
+      agreement: this.agreement,
       role: runtime.role,
       term: core.hardState.term,
       vote: core.hardState.vote === 0n ? undefined : core.hardState.vote,

@@ -1,11 +1,15 @@
 // Wires a node's parts together and runs its turns. Outside input is only queued, and wakes the node. In its next turn the node
 // passes all of it to the core, and the Ready loop processes the output.
 
+import { StorageError } from "../core/errors.js";
 import type { Storage } from "../core/log/storage.js";
 import { RawNode } from "../core/raw-node.js";
 import type { Status } from "../core/status.js";
 import type { LogIndex, NodeId, StepOutcome, Term } from "../core/types.js";
 import { toError } from "../util/thrown.js";
+import { Comparison } from "./comparison/comparison.js";
+import { completeComparison } from "./comparison/options.js";
+import { Standing } from "./comparison/standing.js";
 import { RaftNodeError } from "./errors.js";
 import { EventHub } from "./events.js";
 import { Failover } from "./failover.js";
@@ -54,6 +58,8 @@ export class Runtime implements NodeContext {
   readonly inbox: Inbox;
   readonly requests: Requests;
   readonly snapshotting: Snapshotting;
+  /** Undefined if this replica does not compare its state with the other members. */
+  readonly comparison: Comparison | undefined;
   readonly fatal: Promise<Error>;
   state: NodeState = "running";
   /** True if this node is about to stop. Until it leads again, it asks leaders to choose other transfer targets. */
@@ -115,6 +121,7 @@ export class Runtime implements NodeContext {
     this.#delays = new Delays(this);
     this.#applier = this.#makeApplier();
     this.snapshotting = this.#makeSnapshotting();
+    this.comparison = this.#makeComparison();
     this.#health = new Health(this, {
       node: this.#node,
       automaticTransfer,
@@ -124,7 +131,10 @@ export class Runtime implements NodeContext {
         () => this.snapshotting.operation,
       ],
       diskLag: new DiskLag(clock, this.settings, this.#node.raft.log),
-      isStateLost: () => this.isStateLost,
+      stateProblem: () => {
+        if (this.isStateLost) return "stateLost";
+        return this.isQuarantined ? "diverged" : undefined;
+      },
       hangTimeoutMs: limits.hangTimeoutMs,
     });
     this.#ticker = this.#makeTicker();
@@ -198,6 +208,10 @@ export class Runtime implements NodeContext {
 
   get slowWriteMs(): number | undefined {
     return this.#delays.appends.slowDurationMs;
+  }
+
+  get isQuarantined(): boolean {
+    return this.comparison?.standing.isQuarantined === true;
   }
 
   get readysInFlight(): number {
@@ -346,6 +360,7 @@ export class Runtime implements NodeContext {
     if (!this.#ended) this.#sleep?.resign();
     this.#ended = true;
     this.#sleep?.halt();
+    this.comparison?.halt();
     this.#ticker.stop();
     this.#spaceMonitor.stop();
     this.#loop.halt();
@@ -366,7 +381,10 @@ export class Runtime implements NodeContext {
       term: (index) => storage.term(index),
       firstIndex: () => storage.firstIndex(),
       lastIndex: () => storage.lastIndex(),
-      snapshot: (requestIndex, to) => this.snapshotting.provide(requestIndex, to),
+      snapshot: (requestIndex, to) => {
+        if (this.isQuarantined) throw new StorageError("snapshotTemporarilyUnavailable");
+        return this.snapshotting.provide(requestIndex, to);
+      },
     };
   }
 
@@ -462,6 +480,25 @@ export class Runtime implements NodeContext {
     });
   }
 
+  #makeComparison(): Comparison | undefined {
+    const { id, stateMachine, snapshots, liveness, divergenceStore: store } = this.options;
+    const { mode, intervalMs } = completeComparison(this.options.comparison);
+    if (mode === "off" || stateMachine.contents === undefined) return undefined;
+    const renewSnapshot = async (): Promise<unknown> => snapshots.latest() && this.snapshotting.take();
+    return new Comparison(this, {
+      id,
+      node: this.#node,
+      stateMachine,
+      applier: this.#applier,
+      peers: this.peers,
+      standing: new Standing(this, { id, quarantines: mode === "quarantine", store, renewSnapshot }),
+      send: (messages) => this.bootstrapGuard.send(messages),
+      intervalMs,
+      electionTimeoutMs: this.settings.electionTimeoutMs,
+      maySleep: liveness !== undefined,
+    });
+  }
+
   #makeLoop(): ReadyLoop {
     const { log, snapshots } = this.options;
     return new ReadyLoop(this, {
@@ -517,6 +554,7 @@ export class Runtime implements NodeContext {
       ticker: this.#ticker,
       peers: this.peers,
       isRemoved: () => this.isRemoved,
+      isBusy: () => this.comparison?.isBusy === true,
       send: (messages) => this.bootstrapGuard.send(messages),
     });
   }
@@ -532,6 +570,7 @@ export class Runtime implements NodeContext {
       requests: this.requests,
       snapshots: this.options.snapshots,
       sleep: this.#sleep,
+      comparison: this.comparison,
     });
   }
 

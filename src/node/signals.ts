@@ -1,8 +1,12 @@
 // The signals that the runtimes of a group exchange in fields that Raft leaves unused. The core knows nothing of them. They are part of
 // the wire format: proto/eraftpb.proto and docs/foreign-members.md list them, and older versions must keep understanding them.
 
+import { create, fromBinary, type MessageInitShape, toBinary } from "@bufbuild/protobuf";
+import { newMessage } from "../core/messages.js";
 import type { LogIndex, NodeId } from "../core/types.js";
 import { type Message, MessageType } from "../gen/eraftpb_pb.js";
+import { type ComparisonSignal, ComparisonSignalSchema } from "../gen/records_pb.js";
+import { BOOTSTRAP_TERM } from "./membership/membership.js";
 
 // `priority` and `commit` of a follower's responses.
 
@@ -48,6 +52,7 @@ const READ_TOKEN_BYTES = 8;
 const ROUND_BYTES = 4;
 const SLEEP_REQUEST = 2;
 const ASLEEP = 3;
+const COMPARISON = 7;
 
 /** In a heartbeat response: the sender is idle and able to sleep. */
 export const READY = Uint8Array.of(1);
@@ -92,6 +97,25 @@ export function encodeAsleep(round: number): Uint8Array {
 export function readAsleep({ context }: Message): number | undefined {
   if (context.length !== 1 + ROUND_BYTES || context[0] !== ASLEEP) return undefined;
   return new DataView(context.buffer, context.byteOffset, context.length).getUint32(1);
+}
+
+export type ComparisonSignalFields = MessageInitShape<typeof ComparisonSignalSchema>;
+
+/** To older versions and other implementations, this is a heartbeat response of a term that never has a leader. */
+export function comparisonMessage(from: NodeId, to: NodeId, fields: ComparisonSignalFields): Message {
+  const signal = toBinary(ComparisonSignalSchema, create(ComparisonSignalSchema, fields));
+  const context = Uint8Array.of(COMPARISON, ...signal);
+  return newMessage(MessageType.MsgHeartbeatResponse, to, { from, term: BOOTSTRAP_TERM, context });
+}
+
+export function readComparisonSignal({ msgType, term, context }: Message): ComparisonSignal | undefined {
+  if (msgType !== MessageType.MsgHeartbeatResponse || term !== BOOTSTRAP_TERM || context[0] !== COMPARISON)
+    return undefined;
+  try {
+    return fromBinary(ComparisonSignalSchema, context.subarray(1));
+  } catch {
+    return undefined;
+  }
 }
 
 export function says({ context }: Message, mark: typeof READY): boolean {

@@ -2,6 +2,7 @@
 
 import type { ProgressStatus } from "../core/status.js";
 import type { LogIndex, NodeId, StateRole, Term } from "../core/types.js";
+import type { StateAgreement } from "./comparison/standing.js";
 import type { Impairment } from "./health/impairment.js";
 import type { Membership } from "./membership/membership.js";
 import type { SpaceState } from "./ports.js";
@@ -26,6 +27,8 @@ export interface NodeStatus {
   readonly state: NodeState;
   /** Why this node cannot serve although it runs. Undefined if it can. */
   readonly impairment?: Impairment | undefined;
+  /** Undefined if this replica does not compare its state with the other members. */
+  readonly agreement?: StateAgreement | undefined;
   readonly role: NodeRole;
   readonly term: Term;
   /** The node that this one voted for in this term, if any. */

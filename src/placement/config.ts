@@ -17,6 +17,7 @@ import {
   requireDistinct,
 } from "../embed/node-options.js";
 import type { TlsOptions } from "../embed/tls.js";
+import type { ComparisonOptions } from "../node/comparison/options.js";
 import type { Logger } from "../node/ports.js";
 import type { CompactionOptions } from "../node/snapshots/snapshotting.js";
 import { formatAddress, type HostAndPort } from "../services/address.js";
@@ -94,6 +95,8 @@ export interface PlacementConfig {
   readonly leaseReads?: boolean | undefined;
   /** Whether a leader whose process has ended is replaced without waiting for the election timeout. Default true. */
   readonly fastFailover?: boolean | undefined;
+  /** How the members compare their states, and what a node does that differs from the majority. */
+  readonly comparison?: ComparisonOptions | undefined;
   /** How a node that is not the leader handles writes and linearizable reads. Default `forward`. */
   readonly forwarding?: Forwarding | undefined;
   readonly limits?: Partial<PlacementLimits> | undefined;

@@ -30,10 +30,11 @@ import {
   type SnapshottedNode,
   snapshotInfo,
 } from "./snapshot-download.js";
+import { type ComparedNode, stateRepairCalls } from "./state-comparison.js";
 import { callUnary } from "./unary.js";
 
 /** The part of a RaftNode that this service uses. */
-export interface AdministeredNode extends SnapshottedNode, ChangedNode {
+export interface AdministeredNode extends SnapshottedNode, ChangedNode, ComparedNode {
   transferLeadership(to?: NodeId, options?: CallOptions): Promise<NodeId>;
   initialize(members: readonly InitialMember[], options?: CallOptions): Promise<Membership>;
   compact(options?: CompactLogOptions): Promise<CompactedLog>;
@@ -70,6 +71,7 @@ export function adminRoutes(options: AdminRoutesOptions): (router: ConnectRouter
           return membershipResponse(await node.initialize(members, options));
         }),
       ...membershipCalls(options),
+      ...stateRepairCalls(node, calls),
       transferLeader: (request, context) =>
         calls.write(context, {
           needsNoState: true,

@@ -114,6 +114,19 @@ const CALLS: Readonly<Record<string, (real: Real) => Promise<void>>> = {
   "RaftMetricsService.Cluster": async ({ metrics }) => {
     expect(await metrics.cluster({})).toMatchObject({ id: 1n, nodes: [{ id: 1n, problem: "" }] });
   },
+  "RaftMetricsService.CompareStates": async ({ metrics }) => {
+    expect(await metrics.compareStates({})).toMatchObject({ majority: [1n], differing: [] });
+  },
+  "RaftAdminService.InspectState": async ({ admin, metrics }) => {
+    for await (const { index, recordCount } of admin.inspectState({})) {
+      if (index === 0n) await metrics.compareStates({});
+      else return expect(recordCount).toBeGreaterThan(0n);
+    }
+    expect.unreachable();
+  },
+  "RaftAdminService.RebuildState": async ({ admin }) => {
+    expect(await admin.rebuildState({})).toMatchObject({ rebuilt: false });
+  },
   "AccessService.WhoAmI": async ({ transport }) => {
     expect((await createClient(AccessService, transport).whoAmI({})).roles).toContain("admin");
   },

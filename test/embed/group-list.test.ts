@@ -135,7 +135,14 @@ test("a page has at most 1,000 groups, regardless of the limit", () => {
 
 test("countGroups counts each group by state and by every other property", () => {
   const property = fc.property(views, (groups) => {
-    const counts: Record<string, number> = { ...STATES, led: 0, withoutLeader: 0, asleep: 0, impaired: 0 };
+    const counts: Record<string, number> = {
+      ...STATES,
+      led: 0,
+      withoutLeader: 0,
+      asleep: 0,
+      impaired: 0,
+      diverged: 0,
+    };
     const count = (name: string) => {
       counts[name] = (counts[name] ?? 0) + 1;
     };

@@ -173,6 +173,7 @@ const FOUND: {
   raft: [{ electionTick: 20 }, ({ node }) => ({ electionTick: node?.raft?.electionTick })],
   leaseReads: [true, ({ node }) => node?.leaseReads],
   fastFailover: [false, ({ node }) => node?.fastFailover],
+  comparison: [{ mode: "report" }, ({ node }) => node?.comparison],
   nodeLimits: [{ maxProposalBytes: 7 }, ({ node }) => node?.limits],
   compaction: [{ keepEntries: 9 }, ({ node }) => node?.compaction],
   callBudget: [

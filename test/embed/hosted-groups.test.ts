@@ -568,6 +568,7 @@ test("a host's metrics and status pages count its groups and list unhealthy ones
       ],
       "groups_asleep 4",
       "groups_impaired 0",
+      "groups_diverged 0",
     ].map((line) => `raftnode_${line}`),
   );
   const status = hostStatus(host, views);

@@ -340,6 +340,7 @@ test("every option reaches its component", async () => {
     tickIntervalMs: 77,
     leaseReads: true,
     fastFailover: false,
+    comparison: { mode: "report" },
     forwarding: "refuse",
     autoCompaction: { retentionRevisions: 9 },
     limits: { maxValueBytes: 3_000_000, defaultDeadlineMs: 700, historyRevisions: 14, historyBytes: 15_000 },
@@ -369,6 +370,7 @@ test("every option reaches its component", async () => {
     leaseReads,
     compaction,
     fastFailover: false,
+    comparison: { mode: "report" },
     // Members on earlier versions do not support sleeping.
     liveness: undefined,
     limits: { defaultDeadlineMs: 700, maxProposalBytes: 3_000_000 + 64 * 1_024 },

@@ -104,6 +104,10 @@ const UNREAD: readonly Unread[] = [
     method: RaftAdminService.method.downloadSnapshot,
     requests: framed(RaftAdminService.method.downloadSnapshot.input, {}),
   },
+  {
+    method: RaftAdminService.method.inspectState,
+    requests: framed(RaftAdminService.method.inspectState.input, {}),
+  },
   { method: Maintenance.method.snapshot, requests: framed(Maintenance.method.snapshot.input, {}) },
   {
     method: RaftMetricsService.method.watchMetrics,

@@ -391,7 +391,7 @@ export class Host implements Tenant {
       dir: `${this.dir}/kv`,
       flushDelayMs: 0,
       flushBytes: 1_000,
-      history: { maxRevisions: swarm.keptRevisions },
+      history: { maxRevisions: swarm.keptRevisions + 7 * Number(this.id % 3n) },
     });
     const node = await RaftNode.start({
       id: this.id,
@@ -449,6 +449,7 @@ export class Host implements Tenant {
       stores.adopt(membership);
       observe({ type: "membership", run, membership });
     });
+    node.on("divergence", () => this.world.violated("equal states have equal digests", `node ${this.id}`));
     void node.fatal.then((error) => this.#failed(process, error));
   }
 

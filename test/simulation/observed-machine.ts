@@ -58,6 +58,7 @@ export function observedMachine(
       await apply(commands.slice(results.length), appliedIndex, results);
       return results;
     },
+    contents: () => machine.contents(),
     snapshot: () => machine.snapshot(),
     restore: async (appliedIndex, body) => {
       await machine.restore(appliedIndex, body);

@@ -7,7 +7,7 @@ import { type MembershipRecord, MembershipRecordSchema } from "../../src/gen/rec
 import { RaftNodeError, type RaftNodeErrorCode } from "../../src/node/errors.js";
 import { isMember } from "../../src/node/membership/membership.js";
 import type { RaftNodeOptions } from "../../src/node/options.js";
-import type { Logger } from "../../src/node/ports.js";
+import type { Logger, StateContents } from "../../src/node/ports.js";
 import { RaftNode } from "../../src/node/raft-node.js";
 import { ManualClock } from "../../src/testing/manual-clock.js";
 import { MemoryNetwork } from "../../src/testing/memory-network.js";
@@ -31,8 +31,13 @@ export type TestOptions = Partial<
     | "liveness"
     | "transport"
     | "logger"
+    | "comparison"
+    | "divergenceStore"
   >
->;
+> & {
+  /** Makes the state machine take part in comparisons. */
+  readonly contents?: (machine: NotebookMachine) => StateContents | undefined;
+};
 
 export interface Station {
   readonly id: NodeId;
@@ -195,6 +200,8 @@ export class Group {
     const given = { ...this.options, ...options };
     const observedLog = log.afterCrash(record);
     const observedMachine = machine.afterCrash(record);
+    const { contents } = given;
+    if (contents !== undefined) observedMachine.contents = () => contents(observedMachine);
     const starting = RaftNode.start({
       id,
       clusterId: "test",

@@ -1,7 +1,7 @@
 // A state machine that records its commands as text. Tests can block it, make it throw, and crash it.
 
 import type { LogIndex } from "../../src/core/types.js";
-import type { Command, StateMachine, StateMachineSnapshot } from "../../src/node/ports.js";
+import type { Command, StateContents, StateMachine, StateMachineSnapshot } from "../../src/node/ports.js";
 
 export const bytesOf = (text: string): Uint8Array => new TextEncoder().encode(text);
 export const textOf = (bytes: Uint8Array): string => new TextDecoder().decode(bytes);
@@ -14,6 +14,7 @@ interface MachineState {
 export class NotebookMachine implements StateMachine {
   commands: string[];
   closed = false;
+  contents?: () => StateContents | undefined;
   /** `apply` and `restore` wait for this promise first. */
   gate: Promise<void> | undefined;
   /** A command with this text throws. */

@@ -3,6 +3,7 @@
 import { maxOf } from "../../core/types.js";
 import type { Member } from "../../gen/service_pb.js";
 import { remedy } from "../../util/remedies/remedy.js";
+import { checkAgreement } from "./check-agreement.js";
 import {
   checkAddresses,
   checkBootstrap,
@@ -46,6 +47,9 @@ export function checkCluster(results: readonly NodeResult[]): Finding[] {
     ...checkQuorum(responses, members),
     ...checkLeader(responses, voters),
     ...checkImpairments(responses),
+    ...checkAgreement(
+      responses.map(({ metrics: { id, agreement } }) => ({ node: id, group: undefined, agreement })),
+    ),
     ...checkProgress(responses, members, voters),
     ...checkSpace(responses, voters),
     ...checkDisks(responses),
@@ -193,7 +197,7 @@ function checkLeader(responses: readonly NodeResponse[], voters: ReadonlySet<big
 
 function checkImpairments(responses: readonly NodeResponse[]): Finding[] {
   return responses
-    .filter(({ metrics }) => metrics.impairment !== "")
+    .filter(({ metrics }) => metrics.impairment !== "" && metrics.agreement?.quarantined !== true)
     .map((response) =>
       problem(
         "serving",

@@ -5,6 +5,7 @@ import { maxOf } from "../../core/types.js";
 import { type GroupReport, GroupState, type ProcessReport } from "../../gen/service_pb.js";
 import { remedy } from "../../util/remedies/remedy.js";
 import { isSameAddress } from "../../util/same-address.js";
+import { checkAgreement } from "./check-agreement.js";
 import { checkClocks, checkDisks, checkVersions, MAX_LAG_ENTRIES } from "./check-cluster.js";
 import { bootstrapMismatch, checkClusterIds, checkDuplicates } from "./check-identity.js";
 import { checkFailures, checkQuorums } from "./check-recovery.js";
@@ -44,6 +45,9 @@ export function checkGroups({ processes, groups }: HostFacts): Finding[] {
     ...checkAddresses(processes, views),
     ...checkFailures(views),
     ...checkImpairments(groups),
+    ...checkAgreement(
+      groups.map(({ id, processId, agreement }) => ({ node: processId, group: id, agreement })),
+    ),
     ...checkMembers(processes, views),
     ...checkOpening(views),
     ...checkQuorums(processes, views),
@@ -116,7 +120,9 @@ function checkAddresses(processes: readonly ProcessReport[], views: readonly Gro
 }
 
 function checkImpairments(groups: readonly GroupReport[]): Finding[] {
-  const impaired = groups.filter(({ impairment }) => impairment !== "");
+  const impaired = groups.filter(
+    ({ impairment, agreement }) => impairment !== "" && agreement?.quarantined !== true,
+  );
   const same = groupBy(
     impaired,
     ({ processId, impairment }) => `node ${processId} cannot serve: ${impairment}`,

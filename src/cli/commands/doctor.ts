@@ -109,13 +109,17 @@ async function checkNodes(options: ClientOptions): Promise<Finding[]> {
   const scope = await findScope(options);
   const ofGroup = group === undefined ? undefined : await queryOneGroup(options, group);
   const host = scope.kind === "all" ? await queryHost(options, "all") : ofGroup;
+  const { checkWithComparison, replicasOfHost, replicasOfNodes } = await import(
+    "../doctor/compare-states.js"
+  );
   if (host === undefined) {
     const { checkCluster } = await import("../../admin/diagnosis/check-cluster.js");
-    return checkCluster(
-      scope.kind === "unknown" ? scope.failures : await queryNodes(options, { group, everyAddress: true }),
-    );
+    const nodes =
+      scope.kind === "unknown" ? scope.failures : await queryNodes(options, { group, everyAddress: true });
+    return checkWithComparison(() => checkCluster(nodes), replicasOfNodes(nodes, group), options);
   }
   const { checkGroups } = await import("../../admin/diagnosis/check-groups.js");
   const { checkPlacement } = await import("../../admin/diagnosis/check-placement.js");
-  return [...checkGroups(host), ...checkPlacement(host)];
+  const check = (): Finding[] => [...checkGroups(host), ...checkPlacement(host)];
+  return checkWithComparison(check, replicasOfHost(host, group !== undefined), options);
 }

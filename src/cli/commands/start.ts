@@ -189,6 +189,7 @@ function readPlacementConfig(given: ConfiguredSettings) {
     },
     tickIntervalMs: requiredSetting(given, SETTINGS.tickMs),
     fastFailover: settingValue(given, SETTINGS.fastFailover),
+    comparison: { mode: requiredSetting(given, SETTINGS.stateComparison) },
     leaseReads: settingValue(given, SETTINGS.leaseReads),
     forwarding: requiredSetting(given, SETTINGS.forwarding),
     limits: {

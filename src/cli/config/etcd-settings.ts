@@ -50,7 +50,11 @@ const ADVICE: readonly (readonly [advice: string, flags: string])[] = [
   ],
   [
     "remove it: this is always on",
-    "pre-vote strict-reconfig-check enable-grpc-gateway initial-corrupt-check enable-lease-checkpoint",
+    "pre-vote strict-reconfig-check enable-grpc-gateway enable-lease-checkpoint",
+  ],
+  [
+    "remove it: members compare their data after every start and regularly, unless --state-comparison is off",
+    "initial-corrupt-check corrupt-check-time compact-hash-check-*",
   ],
   [
     "this restriction is not supported, so do not rely on it (see docs/security.md)",
@@ -58,8 +62,8 @@ const ADVICE: readonly (readonly [advice: string, flags: string])[] = [
   ],
   [
     "remove it: there is no such setting",
-    `auth-token auth-token-ttl backend-* bcrypt-cost bootstrap-defrag-threshold-megabytes compact-hash-check-*
-     compaction-batch-limit compaction-sleep-interval corrupt-check-time cors distributed-tracing-* downgrade-check-time
+    `auth-token auth-token-ttl backend-* bcrypt-cost bootstrap-defrag-threshold-megabytes
+     compaction-batch-limit compaction-sleep-interval cors distributed-tracing-* downgrade-check-time
      enable-distributed-tracing enable-pprof enable-v2 enable-v2v3 feature-gates grpc-keepalive-*
      initial-election-tick-advance max-concurrent-streams max-learners max-snapshots max-txn-ops max-wals memory-mlock
      peer-skip-client-san-verification proxy proxy-* raft-read-timeout raft-write-timeout socket-reuse-*

@@ -3,6 +3,11 @@
 
 import { InvalidArgumentError } from "commander";
 import { CONSOLE_MODES, type ConsoleMode } from "../../embed/http/console-files.js";
+import {
+  COMPARISON_MODES,
+  type ComparisonSettings,
+  DEFAULT_COMPARISON,
+} from "../../node/comparison/options.js";
 import { DEFAULT_COMPACTION, DEFAULT_TICK_INTERVAL_MS } from "../../node/options.js";
 import {
   DEFAULT_PLACEMENT_LIMITS,
@@ -264,6 +269,14 @@ export const SETTINGS = {
     defaultText: "true",
     parse: parseSwitch,
   }),
+  stateComparison: setting({
+    key: "state-comparison",
+    valueName: "mode",
+    description:
+      "what a node does when its data differs from that of the majority: quarantine (stop serving), report (keep serving), or off (never compare)",
+    defaultText: DEFAULT_COMPARISON.mode,
+    parse: parseComparisonMode,
+  }),
   forwarding: setting({
     key: "forwarding",
     valueName: "way",
@@ -417,6 +430,12 @@ function parseForwarding(text: string): Forwarding {
   const forwarding = FORWARDING.find((way) => way === text);
   if (forwarding === undefined) throw new InvalidArgumentError("It must be forward or refuse.");
   return forwarding;
+}
+
+function parseComparisonMode(text: string): ComparisonSettings["mode"] {
+  const mode = COMPARISON_MODES.find((known) => known === text);
+  if (mode === undefined) throw new InvalidArgumentError("It must be quarantine, report or off.");
+  return mode;
 }
 
 function parseConsoleMode(text: string): ConsoleMode {

@@ -1,6 +1,7 @@
 // The options of one group in a process.
 
 import type { ConnectRouter } from "@connectrpc/connect";
+import type { ComparisonOptions } from "../../node/comparison/options.js";
 import type { NodeLimits, RaftOptions } from "../../node/options.js";
 import type { StateMachine } from "../../node/ports.js";
 import type { CompactionOptions } from "../../node/snapshots/snapshotting.js";
@@ -32,6 +33,8 @@ export interface GroupOptions<M extends StateMachine> {
   readonly nodeLimits?: Partial<NodeLimits> | undefined;
   /** When the log is compacted, and how much of it is kept for peers that lag slightly. */
   readonly compaction?: Partial<CompactionOptions> | undefined;
+  /** How the members compare their states, and what a replica does that differs from the majority. */
+  readonly comparison?: ComparisonOptions | undefined;
   readonly callBudget?: Partial<CallBudgetLimits> | undefined;
   /** How a node that is not the leader handles writes and linearizable reads. Default `forward`. */
   readonly forwarding?: Forwarding | undefined;

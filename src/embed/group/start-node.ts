@@ -8,6 +8,8 @@ import { RaftNode } from "../../node/raft-node.js";
 import type { PeerDialer } from "../../services/leader/forwarding.js";
 import { LeaderCalls } from "../../services/leader/leader-calls.js";
 import { preferredLeader } from "../host/groups/leader-balance.js";
+import { groupFolder } from "../host/host-folder.js";
+import { openDivergenceFile } from "./divergence-file.js";
 import { groupDialer } from "./group-dialer.js";
 import type { GroupStartup } from "./group-startup.js";
 import type { GroupStorage } from "./open-storage.js";
@@ -38,6 +40,8 @@ export async function startNode<M extends StateMachine>(
   network.identities.adopt(id, membership, () => log.storage.initialState().hardState.term);
   cleanup.add(async () => network.identities.forget(id));
   const lastIndexAtStart = log.storage.lastIndex();
+  const divergenceStore = await openDivergenceFile(groupFolder(host.options.dataDir, id), logger);
+  cleanup.add(() => divergenceStore.idle());
   let inbox: PeerInbox | undefined;
   let calls: LeaderCalls | undefined;
   const node: RaftNode = await RaftNode.start({
@@ -65,6 +69,8 @@ export async function startNode<M extends StateMachine>(
     traceProposal: host.tracing?.proposalsOf(clusterId, nodeId, id),
     limits: options.nodeLimits,
     compaction: options.compaction,
+    comparison: options.comparison,
+    divergenceStore,
   });
   // From here on the node closes its storage.
   release();
@@ -95,6 +101,7 @@ export async function startNode<M extends StateMachine>(
     rulesRevision,
     identityHeaders,
   });
+  node.on("divergence", () => node.isQuarantined && calls?.endStreams());
   return {
     node,
     lastIndexAtStart,

@@ -3,6 +3,7 @@
 import type { GroupId, LogIndex, NodeId, Term } from "../../core/types.js";
 import type { Machine } from "../../machine/machine.js";
 import type { TypedStateMachine } from "../../machine/typed-state-machine.js";
+import type { StateAgreement } from "../../node/comparison/standing.js";
 import type { Impairment } from "../../node/health/impairment.js";
 import type { StateMachine } from "../../node/ports.js";
 import type { RaftGroup, RunningProcess } from "../embedded-node.js";
@@ -125,6 +126,8 @@ export interface GroupView {
   readonly impairment?: Impairment | undefined;
   /** See `NodeStatus.slowWriteMs`. */
   readonly slowWriteMs?: number | undefined;
+  /** What the comparisons of states have shown about the replica in this process. Undefined if it takes no part in them. */
+  readonly agreement?: StateAgreement | undefined;
   /** The leader, if this process knows one. */
   readonly leaderId: NodeId | undefined;
   /** The local term. 0 if the group could not be opened or is waiting to be added. */

@@ -256,6 +256,7 @@ function viewOf<M extends StateMachine>({ id, state, error, open }: HostedGroup<
     error,
     impairment: node?.impairment,
     slowWriteMs: node?.slowWriteMs,
+    agreement: node?.agreement,
     isLeader: node?.isLeader === true,
     leaderId: node?.leaderId,
     term: node?.term ?? 0n,

@@ -1,6 +1,7 @@
 // Renders the metrics of an embedded node for Prometheus. Metrics that etcd also has use etcd's names with a different prefix.
 // docs/metrics.md lists them all.
 
+import { differs } from "../../node/comparison/standing.js";
 import type { NodeMetricsView } from "../../node/metrics.js";
 import type { SpaceState } from "../../node/ports.js";
 import type { NodeStatus } from "../../node/status.js";
@@ -133,8 +134,13 @@ function writeStatus(text: PrometheusText, status: NodeStatus): void {
   flag("is_learner", "1 if this node is a learner.", status.role === "learner");
   flag(
     "impaired",
-    "1 while this node cannot serve: its state machine or disk hangs, or its state is lost.",
+    "1 while this node cannot serve: its state machine or disk hangs, or its state is lost or has diverged.",
     status.impairment !== undefined,
+  );
+  flag(
+    "diverged",
+    "1 while the state of this node differs from that of another member.",
+    differs(status.agreement),
   );
   writeHealth(text, status.state === "running", status.space);
   text.gauge("server_term", "The current term.", status.term);
@@ -193,6 +199,16 @@ function writeDisk(
   );
   if (log.entries !== undefined) text.gauge("disk_log_entries", "Entries in the log.", log.entries);
   text.counter("disk_log_batches_total", "Batches written to the log, one fsync each.", log.batches);
+  text.counter(
+    "server_state_comparisons_total",
+    "Comparisons of states that this node took part in.",
+    counters.comparisons,
+  );
+  text.counter(
+    "server_state_divergences_total",
+    "Times that the state of this node was found to differ from that of the majority.",
+    counters.divergences,
+  );
   text.counter("snap_created_total", "Snapshots created by this node.", counters.snapshotsCreated);
   text.counter(
     "snap_failures_total",

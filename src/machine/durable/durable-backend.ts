@@ -3,10 +3,12 @@
 
 import type { LogIndex } from "../../core/types.js";
 import { systemClock } from "../../node/loop/system-clock.js";
-import type { Cancel } from "../../node/ports.js";
+import type { Cancel, StateContents } from "../../node/ports.js";
+import { hash32 } from "../../util/hash32.js";
 import type { Bounds } from "../../util/sorted-rows.js";
 import { toError } from "../../util/thrown.js";
 import type { PinnedRecords, StateBackend } from "../backend.js";
+import { tableContents } from "../contents.js";
 import { Ledger } from "../ledger/ledger.js";
 import { RecordKind, type StateRecord } from "../records.js";
 import { BufferedRecords } from "./buffered-records.js";
@@ -26,6 +28,7 @@ export class DurableBackend<State> implements StateBackend<State> {
   readonly ledger = new Ledger(true);
   readonly state: State;
   appliedIndex: LogIndex;
+  changeChecksum = 0;
   readonly #records: BufferedRecords;
   /** The previous values of the records that the current command has changed. Undefined between commands. */
   #undo: RecordChange[] | undefined;
@@ -38,6 +41,7 @@ export class DurableBackend<State> implements StateBackend<State> {
   /** The first storage error. The state cannot be trusted after it. */
   #fault: Error | undefined;
   #closing: Promise<void> | undefined;
+  #compactions = 0;
 
   constructor(tables: readonly string[], store: RecordStore) {
     this.#records = new BufferedRecords(store);
@@ -91,11 +95,16 @@ export class DurableBackend<State> implements StateBackend<State> {
     else this.#cancelTimer ??= systemClock.after(FLUSH_DELAY_MS, flush);
   }
 
-  pin(): Promise<PinnedRecords> {
+  pin(start?: string): Promise<PinnedRecords> {
     return this.#enqueue(async () => {
       await this.#writePending();
-      return this.#records.store.pin();
+      return this.#records.store.pin(start);
     });
+  }
+
+  /** During a compaction, a pin would make commands wait until the whole file is copied. */
+  async contents(): Promise<StateContents | undefined> {
+    return this.#compactions > 0 ? undefined : tableContents(await this.pin(RecordKind.table));
   }
 
   restore(appliedIndex: LogIndex, batches: RecordBatches): Promise<void> {
@@ -109,6 +118,7 @@ export class DurableBackend<State> implements StateBackend<State> {
 
   /** Commands continue during the copy, until their changes fill the buffer. */
   compactFile(): Promise<void> {
+    this.#compactions += 1;
     return this.#enqueue(async () => {
       if (this.#closing !== undefined) return;
       await this.#writePending();
@@ -123,6 +133,8 @@ export class DurableBackend<State> implements StateBackend<State> {
       } finally {
         release();
       }
+    }).finally(() => {
+      this.#compactions -= 1;
     });
   }
 
@@ -168,6 +180,7 @@ export class DurableBackend<State> implements StateBackend<State> {
   #set(key: string, value: string | undefined): void {
     if (this.#undo === undefined) throw new TypeError("a table can be changed only inside a command handler");
     this.#undo.push([key, this.#get(key)]);
+    this.changeChecksum = (this.changeChecksum + hash32(value ?? "\0", hash32(key))) | 0;
     this.#records.pending.set(key, value);
   }
 

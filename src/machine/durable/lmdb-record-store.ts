@@ -153,12 +153,12 @@ export class LmdbRecordStore implements RecordStore {
     this.appliedIndex = appliedIndex;
   }
 
-  pin(): PinnedRecords {
+  pin(start = ""): PinnedRecords {
     const file = LmdbFile.open(this.#path);
     // While this transaction is open, LMDB does not overwrite the pages that are in use now.
     const transaction = this.#root.useReadTransaction();
     const pin: PinnedRecords = {
-      records: readPinned(file, () => this.#pins.has(pin)),
+      records: readPinned(file, start, () => this.#pins.has(pin)),
       release: () => {
         if (!this.#pins.delete(pin)) return;
         file.close();
@@ -223,8 +223,8 @@ function missingAbout(path: string): StorageFault {
 }
 
 /** Reads the file directly. Pages that are read through LMDB's memory map would stay in the memory of the process. */
-function* readPinned(file: LmdbFile, isPinned: () => boolean): Generator<StateRecord> {
-  const items = readTree(file, file.meta.mainTree);
+function* readPinned(file: LmdbFile, start: string, isPinned: () => boolean): Generator<StateRecord> {
+  const items = readTree(file, file.meta.mainTree, { from: bytesOf(start) });
   while (isPinned()) {
     const { done, value: item } = items.next();
     if (done === true) return;
@@ -232,7 +232,7 @@ function* readPinned(file: LmdbFile, isPinned: () => boolean): Generator<StateRe
     if (item.kind === "tree")
       throw corrupt(file.file, JSON.stringify(textOf(item.key)), "a record is a database");
     const key = textOf(item.key);
-    if (key !== ABOUT_KEY) yield [key, unseal(file.file, item.key, item.value)];
+    if (key !== ABOUT_KEY && key >= start) yield [key, unseal(file.file, item.key, item.value)];
   }
   throw new Error("the snapshot was released while it was being written");
 }

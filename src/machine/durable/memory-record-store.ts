@@ -34,8 +34,8 @@ export class MemoryRecordStore implements RecordStore {
     this.appliedIndex = appliedIndex;
   }
 
-  pin(): PinnedRecords {
-    return { records: this.scan({ start: "", end: undefined }, Number.POSITIVE_INFINITY), release: () => {} };
+  pin(start = ""): PinnedRecords {
+    return { records: this.scan({ start, end: undefined }, Number.POSITIVE_INFINITY), release: () => {} };
   }
 
   async rebuild(appliedIndex: LogIndex, batches: RecordBatches): Promise<RecordStore> {

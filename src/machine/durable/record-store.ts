@@ -20,7 +20,8 @@ export interface RecordStore {
   scan(bounds: Bounds, limit: number): StateRecord[];
   /** Stores the changes and the index atomically. */
   write(changes: Iterable<RecordChange>, appliedIndex: LogIndex): Promise<void>;
-  pin(): PinnedRecords;
+  /** @param start the lowest key. Default: all records. */
+  pin(start?: string): PinnedRecords;
   /** Returns a store with these records, which atomically takes this one's place on disk. This one stays readable until closed. */
   rebuild(appliedIndex: LogIndex, batches: RecordBatches): Promise<RecordStore>;
   /** Whether a rebuild would return a worthwhile amount of space, and the disk has the capacity for it. */

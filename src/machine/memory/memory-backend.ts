@@ -1,7 +1,9 @@
 // Keeps the state of a typed machine in memory. After a restart, it is rebuilt from a snapshot and the log.
 
 import type { LogIndex } from "../../core/types.js";
+import type { StateContents } from "../../node/ports.js";
 import type { PinnedRecords, StateBackend } from "../backend.js";
+import { valueContents } from "../contents.js";
 import { Ledger } from "../ledger/ledger.js";
 import { copyValue, decodeValue, encodeValue, kindOf } from "../plain-data.js";
 import { isLedgerKey, RecordKind, type StateRecord } from "../records.js";
@@ -30,9 +32,11 @@ export class MemoryBackend<State extends object, Saved> implements StateBackend<
   state: State;
   appliedIndex: LogIndex = 0n;
   readonly #journal = new Journal();
+  readonly #initialFields: readonly string[];
 
   constructor(private readonly options: MemoryStateOptions<State, Saved>) {
     this.state = this.#initial();
+    this.#initialFields = Object.keys(this.state).sort();
   }
 
   begin(): unknown {
@@ -67,6 +71,12 @@ export class MemoryBackend<State extends object, Saved> implements StateBackend<
       yield state;
     }
     return { records: records(), release: () => {} };
+  }
+
+  contents(version: number): StateContents {
+    const { snapshot, restore } = this.options;
+    const saved = snapshot === undefined ? this.state : snapshot(this.state);
+    return valueContents(saved, [version, this.#initialFields, snapshot, restore]);
   }
 
   async restore(appliedIndex: LogIndex, batches: AsyncIterable<readonly StateRecord[]>): Promise<void> {

@@ -3,6 +3,8 @@
 import type { LogIndex } from "../../core/types.js";
 import { RaftNodeError } from "../../node/errors.js";
 import type { Cancel } from "../../node/ports.js";
+import type { RaftNode } from "../../node/raft-node.js";
+import { quarantined } from "../../node/requests/request-errors.js";
 import { onAbortOf } from "../../util/shared-signal.js";
 import type { AppliedCommand } from "../change-history.js";
 import { outcomeText } from "../entry-format.js";
@@ -45,6 +47,7 @@ export class ChangeFeed implements AsyncIterableIterator<Change> {
   /** @param stopped is aborted with an error when the node stops */
   constructor(
     private readonly stateMachine: TypedStateMachine,
+    private readonly node: Partial<Pick<RaftNode, "isQuarantined">>,
     private readonly stopped: AbortSignal,
     { after = stateMachine.appliedIndex, signal }: ChangesOptions,
   ) {
@@ -65,6 +68,7 @@ export class ChangeFeed implements AsyncIterableIterator<Change> {
   async next(): Promise<IteratorResult<Change, undefined>> {
     try {
       while (!this.#isDone && this.#signal?.aborted !== true) {
+        if (this.node.isQuarantined === true) throw quarantined("readDropped");
         this.#stopWatching ??= this.#watch();
         const applied = this.stateMachine.history.next(this.#after);
         if (applied !== undefined) {

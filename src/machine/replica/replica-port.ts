@@ -33,7 +33,8 @@ export interface ReplicaPort {
   readonly node: Pick<
     RaftNode,
     "isLeader" | "term" | "commit" | "failure" | "fatal" | "stopped" | "readIndex" | "on"
-  >;
+  > &
+    Partial<Pick<RaftNode, "isQuarantined">>;
   readonly clock: Clock;
   readonly logger: Logger;
   readonly defaultDeadlineMs: number;

@@ -86,7 +86,7 @@ export function createReplica(stateMachine: TypedStateMachine, port: ReplicaPort
   return {
     commands: Object.fromEntries(commands),
     queries: Object.fromEntries(queries),
-    changes: (options = {}) => new ChangeFeed(stateMachine, stopped, options),
+    changes: (options = {}) => new ChangeFeed(stateMachine, port.node, stopped, options),
     whileLeader: (work) => whileLeader(port, work),
   };
 }

@@ -20,7 +20,8 @@ export interface HealthParts {
   /** Each returns the operation that a part of the node has in flight, if any. */
   readonly operations: readonly (() => Operation | undefined)[];
   readonly diskLag: DiskLag;
-  readonly isStateLost: () => boolean;
+  /** Why the state must not be used, if so. */
+  readonly stateProblem: () => ImpairmentKind | undefined;
   readonly hangTimeoutMs: number;
 }
 
@@ -36,7 +37,8 @@ export class Health {
     private readonly parts: HealthParts,
   ) {
     this.#checkedMs = context.clock.nowMs();
-    if (parts.isStateLost()) this.#impairment = impairmentOf("stateLost");
+    const problem = parts.stateProblem();
+    this.#impairment = problem && impairmentOf(problem);
   }
 
   get impairment(): Impairment | undefined {
@@ -52,7 +54,7 @@ export class Health {
   /** Must be called at the start of every turn, and therefore at least once per tick. */
   check(): void {
     const { node, automaticTransfer } = this.parts;
-    this.#update(this.#findHang() ?? (this.parts.isStateLost() ? "stateLost" : undefined));
+    this.#update(this.#findHang() ?? this.parts.stateProblem());
     node.deferElections(!this.isFitToLead);
     if (this.#impairment !== undefined) automaticTransfer.consider(this.#impairment.kind);
   }

@@ -8,8 +8,15 @@
  * - `restoreHangs`: its `restore` makes no progress.
  * - `logWriteHangs`: a write to the log does not complete.
  * - `stateLost`: the state could not be rebuilt at startup, and the node waits for a snapshot from its leader.
+ * - `diverged`: the state differs from that of a majority of the members.
  */
-export type ImpairmentKind = "applyHangs" | "snapshotHangs" | "restoreHangs" | "logWriteHangs" | "stateLost";
+export type ImpairmentKind =
+  | "applyHangs"
+  | "snapshotHangs"
+  | "restoreHangs"
+  | "logWriteHangs"
+  | "stateLost"
+  | "diverged";
 
 /** Describes why a running node cannot serve. An impaired leader transfers leadership, and an impaired follower lets others lead. */
 export interface Impairment {
@@ -24,6 +31,7 @@ const MESSAGES: Readonly<Record<ImpairmentKind, string>> = {
   restoreHangs: "the state machine hangs while it restores a snapshot",
   logWriteHangs: "a disk write of this node hangs",
   stateLost: "this node has lost its state and waits for a snapshot from the leader",
+  diverged: "the state of this replica differs from that of the majority",
 };
 
 export function impairmentOf(kind: ImpairmentKind): Impairment {

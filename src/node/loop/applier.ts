@@ -58,6 +58,13 @@ type Task =
   | { readonly kind: "snapshot"; readonly snapshot: Snapshot; readonly durable: Promise<void> }
   | { readonly kind: "between"; readonly run: () => Promise<void>; readonly abandon: () => void };
 
+/** A call that is due when the state machine has reached an index. */
+interface Stop {
+  readonly index: LogIndex;
+  /** It must call `progressed` regularly if it takes long. */
+  readonly run: (progressed: () => void) => Promise<void>;
+}
+
 export class Applier {
   readonly #tasks: Task[] = [];
   #busy = false;
@@ -76,6 +83,7 @@ export class Applier {
   #applyProgress: number | undefined;
   /** Tasks that the `apply` call in flight must wait for. */
   #extensions: Promise<void>[] | undefined;
+  #stop: Stop | undefined;
 
   constructor(
     private readonly context: Pick<NodeContext, "clock" | "metrics" | "fail">,
@@ -130,6 +138,15 @@ export class Applier {
   }
 
   /**
+   * Calls `run` between two state machine calls, when the state is exactly at `index`, or as soon as possible if it is already
+   * beyond. It replaces an earlier stop that has not been reached.
+   */
+  stopAt(index: LogIndex, run: Stop["run"]): void {
+    this.#stop = { index, run };
+    this.#take({ kind: "entries", entries: [] });
+  }
+
+  /**
    * Stops starting and acknowledging work, and resolves when the call in flight has ended. A snapshot restore in progress is
    * cancelled.
    */
@@ -151,6 +168,7 @@ export class Applier {
     try {
       for (let task = this.#tasks.shift(); task !== undefined; task = this.#tasks.shift()) {
         await this.#perform(task);
+        if (this.#stop !== undefined) await this.#visitStop();
       }
     } catch (error) {
       this.context.fail(error);
@@ -172,18 +190,36 @@ export class Applier {
     }
   }
 
-  async #runBetween(run: () => Promise<void>): Promise<void> {
-    this.#operation = { hangsAs: "snapshotHangs", progressMs: this.context.clock.nowMs(), isBulk: false };
-    await run();
+  async #runBetween(run: Stop["run"]): Promise<void> {
+    const progressed = (): void => {
+      this.#operation = { hangsAs: "snapshotHangs", progressMs: this.context.clock.nowMs(), isBulk: false };
+    };
+    progressed();
+    await run(progressed);
     this.#operation = undefined;
+  }
+
+  async #visitStop(): Promise<void> {
+    const stop = this.#stop;
+    if (stop === undefined || this.#halted || this.parts.stateMachine.appliedIndex < stop.index) return;
+    this.#stop = undefined;
+    await this.#runBetween(stop.run);
+  }
+
+  /** The number of entries from `next` on that one call may apply. */
+  #batchLimit(next: Entry | undefined): number {
+    const beforeStop =
+      this.#stop === undefined || next === undefined ? 0n : this.#stop.index - next.index + 1n;
+    return beforeStop > 0n ? Math.min(this.#batchEntries, Number(beforeStop)) : this.#batchEntries;
   }
 
   async #applyEntries(entries: readonly Entry[]): Promise<void> {
     let at = 0;
     while (at < entries.length && !this.#halted) {
       await this.#yieldToEventLoop();
-      const batch = leadingCommands(entries, at, this.#batchEntries);
+      if (this.#stop !== undefined) await this.#visitStop();
       const next = entries[at];
+      const batch = leadingCommands(entries, at, this.#batchLimit(next));
       if (batch.length === 0 && next !== undefined) await this.#applyConfChange(next);
       at += batch.length === 0 ? 1 : await this.#applyCommands(batch);
     }

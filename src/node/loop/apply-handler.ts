@@ -2,6 +2,7 @@
 
 import type { LogIndex } from "../../core/types.js";
 import type { Entry, Snapshot } from "../../gen/eraftpb_pb.js";
+import type { Comparison } from "../comparison/comparison.js";
 import type { EventHub } from "../events.js";
 import { isMember, type Membership } from "../membership/membership.js";
 import type { Peers } from "../membership/peers.js";
@@ -15,6 +16,7 @@ import type { NodeRole } from "../status.js";
 import type { ApplyObserver, ConfChangeOutcome } from "./applier.js";
 
 export interface ApplyContext extends Pick<NodeContext, "calls" | "logger" | "metrics" | "term"> {
+  readonly comparison: Pick<Comparison, "restored"> | undefined;
   readonly events: Pick<EventHub, "emit">;
   readonly isRemoved: boolean;
   readonly options: Pick<RaftNodeOptions, "id">;
@@ -72,6 +74,7 @@ export class ApplyHandler implements ApplyObserver {
     metrics.count("snapshotsInstalled");
     logger.info({ index }, "installed a snapshot from the leader");
     requests.skippedBySnapshot(index);
+    this.context.comparison?.restored();
     this.membershipApplied(membership);
     requests.confChanges.settle(membership);
     this.#failCallsIfRemoved();

@@ -2,6 +2,7 @@
 // because a queued heartbeat must count before the time that passed while it waited.
 
 import type { RawNode } from "../../core/raw-node.js";
+import type { Comparison } from "../comparison/comparison.js";
 import type { Failover } from "../failover.js";
 import type { NodeContext } from "../node-context.js";
 import type { SnapshotStore } from "../ports.js";
@@ -27,6 +28,7 @@ export interface CoreFeedParts {
   readonly snapshots: SnapshotStore;
   /** Undefined if the node never sleeps. */
   readonly sleep: Sleep | undefined;
+  readonly comparison: Pick<Comparison, "intercepts" | "ticked"> | undefined;
 }
 
 export class CoreFeed {
@@ -56,6 +58,7 @@ export class CoreFeed {
     const messages = acceptsEntries ? inbox.takeMessages(MAX_TURN_BYTES) : inbox.takeAllButAppends();
     this.#beforeTicks = acceptsEntries ? Math.max(0, this.#beforeTicks - messages.length) : 0;
     for (const message of messages) {
+      if (this.parts.comparison?.intercepts(message) === true) continue;
       loop.received(message);
       const accepted = gate.accepts(message) && node.step(message).accepted;
       if (!accepted) this.context.metrics.count("messagesDropped");
@@ -80,6 +83,7 @@ export class CoreFeed {
     for (let due = ticker.take(); due > 0 && sleep?.isAsleep !== true; due -= 1) {
       this.context.metrics.count("ticks");
       node.tick();
+      this.parts.comparison?.ticked();
       sleep?.ticked();
     }
   }

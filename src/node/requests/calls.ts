@@ -156,9 +156,17 @@ export class Calls {
     else if (call.kind === "read") this.metrics.count("readsFailed");
   }
 
+  /** Rejects the pending calls for which `errorOf` returns an error. */
+  failSome(errorOf: (...call: Parameters<CallErrorOf>) => RaftNodeError | undefined): void {
+    for (const call of this.#open.values()) {
+      const error = errorOf(call.kind, call.isNotApplied);
+      if (error !== undefined) call.reject(error);
+    }
+  }
+
   /** Rejects every pending call. */
   failAll(errorOf: CallErrorOf): void {
-    for (const call of this.#open.values()) call.reject(errorOf(call.kind, call.isNotApplied));
+    this.failSome(errorOf);
     this.#cancelTimer?.();
     this.#cancelTimer = undefined;
     this.#timerAtMs = Number.POSITIVE_INFINITY;

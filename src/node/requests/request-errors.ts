@@ -107,3 +107,16 @@ function dropped(reason: DropReason, message: string): RaftNodeError {
 export function stateLost(code: "noLeader" | "readDropped"): RaftNodeError {
   return new RaftNodeError(code, `${impairmentOf("stateLost").message}: retry later, or use another node`);
 }
+
+/** The error for a replica that has diverged. Nothing was done, and another node may serve the call. */
+export function quarantined(code: "noLeader" | "readDropped"): RaftNodeError {
+  return new RaftNodeError(code, `${impairmentOf("diverged").message}: use another node`);
+}
+
+/** The error for a proposal whose result would come from a diverged state. */
+export function divergedMeanwhile(): RaftNodeError {
+  return new RaftNodeError(
+    "outcomeUnknown",
+    `${impairmentOf("diverged").message}; earlier proposals may or may not be applied; use another node`,
+  );
+}

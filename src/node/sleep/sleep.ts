@@ -28,6 +28,8 @@ export interface SleepParts {
   readonly peers: Pick<Peers, "pause" | "resume">;
   /** Whether this node was removed from the group. */
   readonly isRemoved: () => boolean;
+  /** Whether the node has work besides its log and its calls. */
+  readonly isBusy: () => boolean;
   readonly failover: Pick<Failover, "leaderLost" | "leaderResigned" | "nameSuccessor">;
   readonly randomInt: (min: number, max: number) => number;
   readonly send: (messages: readonly Message[]) => void;
@@ -142,7 +144,8 @@ export class Sleep {
   #isIdle(): boolean {
     const { log } = this.parts.node.raft;
     const lastIndex = log.lastIndex();
-    return log.applied === lastIndex && log.persisted === lastIndex && this.context.calls.isEmpty;
+    const isWaiting = this.context.calls.isEmpty && !this.parts.isBusy();
+    return log.applied === lastIndex && log.persisted === lastIndex && isWaiting;
   }
 
   #maySleep(): boolean {

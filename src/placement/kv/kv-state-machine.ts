@@ -18,6 +18,7 @@ import type {
   CommandFormats,
   Logger,
   SpaceState,
+  StateContents,
   StateMachine,
   StateMachineSnapshot,
 } from "../../node/ports.js";
@@ -280,6 +281,10 @@ export class KvStateMachine implements StateMachine {
 
   async snapshot(): Promise<StateMachineSnapshot> {
     return this.#writes.snapshot();
+  }
+
+  contents(): StateContents {
+    return this.#writes.snapshot().contents();
   }
 
   async restore(appliedIndex: LogIndex, body: AsyncIterable<Uint8Array>): Promise<void> {

@@ -9,7 +9,7 @@ import type { NodeEvents } from "../../node/events.js";
 import type { Cancel, Clock, Logger } from "../../node/ports.js";
 import type { CallOptions } from "../../node/requests/calls.js";
 import type { ReadIndexOptions } from "../../node/requests/reads.js";
-import { stateLost } from "../../node/requests/request-errors.js";
+import { quarantined, stateLost } from "../../node/requests/request-errors.js";
 import type { TracePropagation } from "../../node/tracing.js";
 import { type Backoff, backoffMs } from "../../util/backoff.js";
 import { delay } from "../../util/delay.js";
@@ -52,6 +52,8 @@ export interface RoutedNode {
   readonly isMember?: boolean | undefined;
   /** The local state must not be read. Default false. */
   readonly isStateLost?: boolean | undefined;
+  /** The local state has diverged, and must not be read. Default false. */
+  readonly isQuarantined?: boolean | undefined;
   /** The error that has stopped the node, if any. */
   readonly failure?: Error | undefined;
   /** Wakes a sleeping group, so that it notices whether its leader is gone. */
@@ -222,7 +224,16 @@ export class LeaderCalls {
       remove();
       ending.close();
     }
-    if (ending.hasEnded && !ending.isAbandoned) throw this.#toClientError(ending.error(), "read", context);
+    if (!ending.hasEnded || ending.isAbandoned) return;
+    const reason = ending.error();
+    const isQuarantined =
+      reason instanceof ShuttingDown && !this.#draining && this.#node.isQuarantined === true;
+    throw this.#toClientError(isQuarantined ? quarantined("readDropped") : reason, "read", context);
+  }
+
+  /** Ends the open streams, such as watches, so that their clients continue on another node. */
+  endStreams(): void {
+    for (const ending of this.#streams.values()) ending.end();
   }
 
   /** Runs synchronous code of a handler, and translates its errors like those of other calls. */
@@ -240,7 +251,7 @@ export class LeaderCalls {
    */
   async drain(graceMs: number): Promise<void> {
     this.#draining = true;
-    for (const ending of this.#streams.values()) ending.end();
+    this.endStreams();
     const untilMs = this.#clock.nowMs() + graceMs;
     while (this.#activeCalls > 0 && this.#clock.nowMs() < untilMs) {
       await delay(this.#clock, DRAIN_POLL_MS);
@@ -292,6 +303,8 @@ export class LeaderCalls {
 
   /** Resolves when the local state may be read. Returns undefined if that needs no confirmation. */
   #confirmRead(budget: CallBudget, level: ReadLevel): Promise<unknown> | undefined {
+    // Waiting does not help, so the client should try another node at once.
+    if (this.#node.isQuarantined === true) this.requireMember();
     const isSerializable = level.consistency === ReadConsistency.SERIALIZABLE;
     const lease = level.consistency === ReadConsistency.LEADER_LEASE;
     const maxStalenessMs = isSerializable ? (level.maxStalenessMs ?? 0) : 0;
@@ -361,6 +374,7 @@ export class LeaderCalls {
   requireMember(): void {
     const { id, isMember = true, isStateLost = false } = this.#node;
     if (isMember && isStateLost) throw stateLost("readDropped");
+    if (this.#node.isQuarantined === true) throw quarantined("readDropped");
     if (isMember) return;
     throw new ServiceError(
       "notMember",

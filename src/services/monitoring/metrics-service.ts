@@ -1,5 +1,5 @@
-// RaftMetricsService reports this node's state from memory, without waiting for the disk or a quorum. Only `Cluster` queries
-// other nodes.
+// RaftMetricsService reports this node's state from memory, without waiting for the disk or a quorum. Only `Cluster` and
+// `CompareStates` involve other nodes.
 
 import { create, equals, type MessageInitShape } from "@bufbuild/protobuf";
 import type { ConnectRouter } from "@connectrpc/connect";
@@ -20,11 +20,12 @@ import { ServiceError } from "../connect-errors.js";
 import type { PeerDialer } from "../leader/forwarding.js";
 import type { LeaderCalls } from "../leader/leader-calls.js";
 import { membershipMessage } from "../membership/membership-message.js";
+import { agreementMessage, type ComparedNode, compareStatesCall } from "../state-comparison.js";
 import { StreamLimit } from "../stream-limit.js";
 import { clusterReport } from "./cluster-report.js";
 
 /** The part of a RaftNode that this service uses. */
-export interface ObservedNode {
+export interface ObservedNode extends ComparedNode {
   status(): NodeStatus;
 }
 
@@ -115,6 +116,7 @@ export function metricsRoutes(options: MetricsRoutesOptions): (router: ConnectRo
           const { membership, clusterId } = node.status();
           return { membership: membershipMessage(membership), clusterId };
         }),
+      compareStates: compareStatesCall(node, calls),
       watchMetrics: (request, context) =>
         calls.stream(context, (signal) => limit.run(watch(requireInterval(request.intervalMs), signal))),
     });
@@ -164,6 +166,7 @@ function metrics(status: NodeStatus, options: MetricsRoutesOptions): MetricsResp
     slowWriteMs: status.slowWriteMs ?? 0,
     outOfSpace: status.space !== "ok",
     impairment: status.impairment?.message ?? "",
+    ...(status.agreement && { agreement: agreementMessage(status.agreement) }),
     incarnation,
     duplicateNodes: [...(duplicateNodes?.() ?? [])],
     clientsAddress: clientsAddressAt?.(status.membership.addresses.get(status.id) ?? "") ?? "",

@@ -1,6 +1,6 @@
 // Stops simulated time while a state machine works, because it may use real files, timers or worker threads.
 
-import type { StateMachine } from "../../node/ports.js";
+import type { StateContents, StateMachine } from "../../node/ports.js";
 import type { VirtualTime } from "../time/virtual-time.js";
 import { intercept } from "./intercept.js";
 
@@ -9,12 +9,18 @@ export function heldMachine(machine: StateMachine, time: VirtualTime): StateMach
     if (result instanceof Promise) time.hold(`the state machine's ${method}`, result);
     return result;
   };
+  const heldContents = async (): Promise<StateContents | undefined> => {
+    const contents = await machine.contents?.();
+    hold("contents", contents?.records);
+    return contents;
+  };
   return intercept(machine, {
     apply: (...args) => hold("apply", machine.apply(...args)),
     snapshot: async () => {
       const snapshot = await hold("snapshot", machine.snapshot());
       return intercept(snapshot, { write: (sink) => hold("snapshot", snapshot.write(sink)) });
     },
+    ...(machine.contents && { contents: () => hold("contents", heldContents()) }),
     restore: (appliedIndex, body) => hold("restore", machine.restore(appliedIndex, body)),
     close: () => hold("close", machine.close()),
   });

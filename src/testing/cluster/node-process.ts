@@ -18,7 +18,7 @@ import type { World } from "./world.js";
 /** The options of `RaftNode` that a test can set. */
 export type TestNodeOptions = Pick<
   RaftNodeOptions,
-  "raft" | "limits" | "compaction" | "leaseReads" | "logger"
+  "raft" | "limits" | "compaction" | "comparison" | "leaseReads" | "logger"
 >;
 
 export class NodeProcess {
@@ -53,11 +53,12 @@ export class NodeProcess {
 
   async start(stateMachine: StateMachine): Promise<RaftNode> {
     const { id, world, clock, log, snapshots, random } = this;
-    const { raft: config, limits, compaction, leaseReads, logger } = this.options;
+    const { raft: config, limits, compaction, comparison, leaseReads, logger } = this.options;
     const raft = await RaftNode.start({
       raft: config,
       limits,
       compaction,
+      comparison,
       leaseReads,
       logger,
       id,

@@ -7,6 +7,7 @@ import type { LeaderWork } from "../../machine/replica/while-leader.js";
 import type { TypedStateMachine } from "../../machine/typed-state-machine.js";
 import { DEFAULT_LIMITS, SILENT } from "../../node/options.js";
 import type { RaftNode } from "../../node/raft-node.js";
+import { quarantined } from "../../node/requests/request-errors.js";
 import { messageOf } from "../../util/thrown.js";
 import { proposeAtLeader } from "./forwarding.js";
 import type { NodeProcess } from "./node-process.js";
@@ -78,6 +79,7 @@ function portOf({ world, clock, random, options }: NodeProcess, node: RaftNode):
       if (consistency !== "serializable")
         await node.readIndex({ ...call, lease: consistency === "leaderLease" });
       else if (maxStalenessMs !== undefined) await node.readIndex({ ...call, maxStalenessMs });
+      if (node.isQuarantined) throw quarantined("readDropped");
       return reader();
     },
   };

@@ -97,7 +97,12 @@ export class Simulation<Subject> {
       if (this.#isExpected(error)) return;
       this.#problem ??= new Finding("exception", `a whileLeader task threw: ${messageOf(error)}`, [], error);
     };
-    const cluster = await TestCluster.start(this.#recording.observe(this.driver), this.settings, world);
+    // A quarantine would only hide the divergence that the audit is about to explain.
+    const settings = {
+      ...this.settings,
+      comparison: { mode: "report" },
+    } as const;
+    const cluster = await TestCluster.start(this.#recording.observe(this.driver), settings, world);
     try {
       const faults = new Faults(cluster, world.random.fork("faults"));
       const actors = [

@@ -33,7 +33,7 @@ async function sceneOf(): Promise<Scene> {
   const liveness = new TestLiveness();
   for (let id = 10n; id < 30n; id += 1n) liveness.lose(id);
   const limits = { maxPendingProposals: 1, maxPendingProposalBytes: COMMAND.length, maxPendingReads: 1 };
-  const group = await Group.led(VOTERS, { liveness, limits });
+  const group = await Group.led(VOTERS, { liveness, limits, contents: () => ({ records: [] }) });
   const leader = await group.elect();
   const follower = group.stations.find((station) => station !== leader);
   if (follower === undefined) throw new Error("the group has no leader or too few followers");
@@ -133,6 +133,8 @@ const KINDS: Readonly<Record<CallName, Kind>> = {
     },
   },
   compact: { at: "leader", obstacle: noDisk("leader"), begin: (node, options) => node.compact(options) },
+  compareStates: { at: "leader", obstacle: noNetwork, begin: (node, options) => node.compareStates(options) },
+  rebuildState: { at: "leader", obstacle: noNetwork, begin: (node, options) => node.rebuildState(options) },
   transferLeadership: {
     at: "leader",
     obstacle: noNetwork,

@@ -61,6 +61,7 @@ class Member {
         failover,
         ticker: { start: note("start"), stop: note("stop") },
         peers: { pause: note("pause"), resume: note("resume") },
+        isBusy: () => false,
         isRemoved: () => this.isRemoved,
         randomInt: (min) => min,
         send: (messages) => this.sent.push(...messages),

@@ -10,6 +10,8 @@ import {
   type Member,
   MemberSchema,
 } from "../../../gen/service_pb.js";
+import { differs } from "../../../node/comparison/standing.js";
+import { agreementMessage } from "../../../services/state-comparison.js";
 import { isDamage } from "../../../storage/storage-fault.js";
 import type { GroupView } from "../raft-host.js";
 import { isSplitFailure } from "./split.js";
@@ -63,10 +65,17 @@ export function mergePages(pages: readonly GroupPage[], most: number): GroupPage
 }
 
 /** Whether the group needs an operator's attention. */
-export function isUnhealthy({ id, state, leaderId, impairment, mismatchedPeers }: GroupView): boolean {
+export function isUnhealthy({
+  id,
+  state,
+  leaderId,
+  impairment,
+  agreement,
+  mismatchedPeers,
+}: GroupView): boolean {
   // The data of group 0 cannot be deleted, so it stays on a process that has left the group.
   if (id === 0n && state === "removed") return false;
-  if (impairment !== undefined || mismatchedPeers.length > 0) return true;
+  if (impairment !== undefined || differs(agreement) || mismatchedPeers.length > 0) return true;
   return state === "failed" || state === "removed" || (state === "running" && leaderId === undefined);
 }
 
@@ -88,6 +97,7 @@ function reportOf(processId: NodeId, group: GroupView): GroupReport {
     // The error of a removed replica is worded for a node with a single group, which must not start again.
     problem: group.state === "removed" ? "" : (group.error?.message ?? ""),
     impairment: group.impairment?.message ?? "",
+    ...(group.agreement && { agreement: agreementMessage(group.agreement) }),
     members: group.isLeader ? membersOf(group) : [],
     damaged: isDamage(group.error),
     splitFailed: isSplitFailure(group.error),

@@ -2,6 +2,7 @@
 // a few.
 
 import { withJson } from "../../../core/json-view.js";
+import { differs } from "../../../node/comparison/standing.js";
 import type { NodeMetricsView } from "../../../node/metrics.js";
 import type { PrometheusText } from "../../../services/monitoring/prometheus-text.js";
 import type { GroupLogsStats } from "../../../storage/group-logs.js";
@@ -24,6 +25,8 @@ export interface GroupCounts {
   readonly asleep: number;
   /** Running groups whose replica in this process cannot serve. */
   readonly impaired: number;
+  /** Groups whose state in this process differs from that of another member. */
+  readonly diverged: number;
 }
 
 /** A copy of all metrics of a process with many groups. */
@@ -61,6 +64,7 @@ export function countGroups(groups: readonly GroupView[]): GroupCounts {
     withoutLeader: count(({ state, leaderId }) => state === "running" && leaderId === undefined),
     asleep: count(({ isAsleep }) => isAsleep),
     impaired: count(({ impairment }) => impairment !== undefined),
+    diverged: count(({ agreement }) => differs(agreement)),
   };
 }
 
@@ -81,6 +85,11 @@ export function hostMetricsPage(
     text.gauge("groups_without_leader", "Running groups without a known leader.", withoutLeader);
     text.gauge("groups_asleep", "Idle groups that are asleep.", asleep);
     text.gauge("groups_impaired", "Running groups whose replica in this process cannot serve.", impaired);
+    text.gauge(
+      "groups_diverged",
+      "Groups whose state in this process differs from that of another member.",
+      groups.diverged,
+    );
     access.writeMetrics(text);
     writeEvictions(text, callMemory);
   };

@@ -3,8 +3,9 @@
 
 import { InvariantViolation } from "../../../core/errors.js";
 import type { LogIndex } from "../../../core/types.js";
-import type { SnapshotSink, StateMachineSnapshot } from "../../../node/ports.js";
+import type { SnapshotSink, StateContents, StateMachineSnapshot } from "../../../node/ports.js";
 import { toError } from "../../../util/thrown.js";
+import { CONTENTS_FORMAT, describeStoreRecord, storeRecords } from "./kv-contents.js";
 import { writeSnapshot } from "./kv-snapshot-format.js";
 import type { KvPin } from "./kv-store.js";
 
@@ -52,6 +53,12 @@ export class PendingSnapshot implements StateMachineSnapshot {
 
   async write(sink: SnapshotSink): Promise<void> {
     await writeSnapshot(await this.#pinned, this.historyFloor, sink);
+  }
+
+  /** Lists the pinned state instead of writing it. */
+  contents(): StateContents {
+    const records = this.#pinned.then(storeRecords);
+    return { records, format: CONTENTS_FORMAT, describe: describeStoreRecord, release: () => this.release() };
   }
 
   release(): void {

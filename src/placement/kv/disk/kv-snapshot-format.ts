@@ -104,7 +104,11 @@ export async function writeSnapshot(pin: KvPin, historyFloor: bigint, sink: Snap
   await sink(frame(TRAILER, toBinary(KvSnapshotTrailerSchema, trailer)));
 }
 
-function* pagesOf(pin: KvPin, table: TableName, maxBytes = PAGE_BYTES): Iterable<readonly PinnedRow[]> {
+export function* pagesOf(
+  pin: KvPin,
+  table: TableName,
+  maxBytes = PAGE_BYTES,
+): Iterable<readonly PinnedRow[]> {
   let page = pin.page(table, undefined, maxBytes);
   for (let last = page.at(-1); last !== undefined; last = page.at(-1)) {
     yield page;

@@ -4,7 +4,6 @@
 import { create } from "@bufbuild/protobuf";
 import type { LogIndex } from "../../../core/types.js";
 import { type KvStoreState, KvStoreStateSchema } from "../../../gen/records_pb.js";
-import type { StateMachineSnapshot } from "../../../node/ports.js";
 import { Histogram } from "../../../util/histogram.js";
 import type { KvState } from "../kv-state.js";
 import type { TableBatch } from "../tables/buffered-table.js";
@@ -98,7 +97,7 @@ export class KvWriteBehind {
   }
 
   /** Takes a snapshot of everything applied. Must not be called while a command is being applied. */
-  snapshot(): StateMachineSnapshot {
+  snapshot(): PendingSnapshot {
     const store = this.#parts.store();
     const { appliedIndex, history } = this.#parts.state;
     const snapshot = new PendingSnapshot(appliedIndex, history.floor);

@@ -1,0 +1,44 @@
+// `placement-center state`: shows in which records the members' states differ, and rebuilds a diverged replica.
+
+import { Command, Option } from "commander";
+import {
+  addClientOptions,
+  type ClientOptions,
+  groupOption,
+  LONG_DEADLINE_MS,
+  parseNodeId,
+} from "../arguments.js";
+import type { ExitStatus } from "../exit-status.js";
+import type { Output } from "../output.js";
+
+export function stateCommand(output: Output, end: (status: ExitStatus) => void): Command {
+  const command = new Command("state").summary("compare the members' states, rebuild one that differs");
+  const diff = command
+    .command("diff")
+    .description(
+      "Compare the states of the members at one log index, and show the keys or fields in which they differ. Changes " +
+        "nothing. Exit status 0: all members agree; 1: they differ, or some could not be compared.",
+    )
+    .action(async (options: ClientOptions) => {
+      const { showStateDiff } = await import("../doctor/repair-state.js");
+      end(await showStateDiff(options, output));
+    });
+  const rebuild = command
+    .command("rebuild")
+    .description(
+      "Replace the state of a member that differs from the majority with a snapshot from the leader. The member keeps " +
+        "its id and its vote. Its old state is gone afterwards.",
+    )
+    .argument("<id>", "the member", parseNodeId)
+    .addOption(new Option("--force", "take the leader's state even if no majority agrees with it"))
+    .action(async (id: bigint, options: ClientOptions & { readonly force?: boolean }) => {
+      const { rebuildState } = await import("../doctor/repair-state.js");
+      end(await rebuildState(id, options, output));
+    });
+  for (const each of [diff, rebuild])
+    addClientOptions(
+      each.addOption(groupOption("the group, on nodes with several groups")),
+      LONG_DEADLINE_MS,
+    );
+  return command;
+}

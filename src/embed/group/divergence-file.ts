@@ -1,0 +1,44 @@
+// The file that marks a replica as diverged. It exists only while the replica is.
+
+import { mkdir, rm } from "node:fs/promises";
+import { join } from "node:path";
+import type { Divergence, DivergenceStore } from "../../node/comparison/options.js";
+import type { Logger } from "../../node/ports.js";
+import { DurableTextFile } from "../files/durable-text-file.js";
+
+const FILE_NAME = "diverged";
+
+export interface DivergenceFile extends DivergenceStore {
+  /** Resolves when all saves have ended. */
+  idle(): Promise<void>;
+}
+
+/** @param folder the group's folder, which need not exist */
+export async function openDivergenceFile(folder: string, logger: Logger): Promise<DivergenceFile> {
+  const path = join(folder, FILE_NAME);
+  const file = new DurableTextFile(path, logger);
+  const text = await file.read();
+  let saving: Promise<void> = Promise.resolve();
+  const write = async (divergence: Divergence | undefined): Promise<void> => {
+    if (divergence === undefined) return rm(path, { force: true });
+    await mkdir(folder, { recursive: true });
+    await file.write(`${divergence.agreedIndex} ${divergence.index}\n`);
+  };
+  return {
+    initial: text === undefined ? undefined : parse(text),
+    save: (divergence) => {
+      saving = saving
+        .then(() => write(divergence))
+        .catch((error: unknown) =>
+          logger.error({ file: path, error }, "the record of a divergence could not be saved"),
+        );
+    },
+    idle: () => saving,
+  };
+}
+
+/** A damaged file still marks the replica. The next comparison removes it if the state agrees. */
+function parse(text: string): Divergence {
+  const [, agreedIndex = "0", index = "1"] = /^(\d{1,19}) ([1-9]\d{0,18})\n$/.exec(text) ?? [];
+  return { agreedIndex: BigInt(agreedIndex), index: BigInt(index) };
+}

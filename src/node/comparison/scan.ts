@@ -1,0 +1,98 @@
+// Computes the digest of a state in slices: the sum of the hashes of its records, which does not depend on their order.
+
+import { create } from "@bufbuild/protobuf";
+import { type StateDigest, StateDigestSchema } from "../../gen/records_pb.js";
+import { hash32 } from "../../util/hash32.js";
+import type { Clock, ContentRecord, StateContents } from "../ports.js";
+import type { Inspection } from "./inspection.js";
+
+const SLICE_MS = 2;
+/** The clock is read after this much work. A record counts as its size plus `RECORD_WORK`. */
+const WORK_PER_STEP = 16 * 1024;
+const RECORD_WORK = 256;
+
+/** Lets the scans of a process take turns, so that one turn of its event loop runs one slice, however many groups it has. */
+export class ScanQueue {
+  /** The groups of a process share a clock, and each simulated process has its own. */
+  static readonly #queues = new WeakMap<Clock, ScanQueue>();
+  /** The number of replicas that share the time for scans. */
+  replicas = 0;
+  #last: Promise<void> = Promise.resolve();
+
+  private constructor(private readonly clock: Clock) {}
+
+  static of(clock: Clock): ScanQueue {
+    const queue = ScanQueue.#queues.get(clock) ?? new ScanQueue(clock);
+    ScanQueue.#queues.set(clock, queue);
+    return queue;
+  }
+
+  nextTurn(): Promise<void> {
+    this.#last = this.#last.then(() => new Promise((resolve) => this.clock.soon(resolve)));
+    return this.#last;
+  }
+}
+
+export class Scan {
+  /** The time for which the scan has held the event loop. */
+  busyMs = 0;
+  #sum = 0;
+  #isOver = false;
+
+  constructor(
+    private readonly clock: Clock,
+    private readonly contents: StateContents,
+    private readonly inspections: readonly Inspection[],
+  ) {}
+
+  /** Resolves with undefined if the scan was cancelled. @param progressed is called after each slice */
+  async run(progressed?: () => void): Promise<StateDigest | undefined> {
+    const { clock, contents } = this;
+    try {
+      const records = (await contents.records)[Symbol.iterator]();
+      for (let isDone = false; !isDone; progressed?.()) {
+        await ScanQueue.of(clock).nextTurn();
+        if (this.#isOver) return undefined;
+        const startedMs = clock.nowMs();
+        do isDone = this.#step(records);
+        while (!isDone && clock.nowMs() - startedMs < SLICE_MS);
+        this.busyMs += clock.nowMs() - startedMs;
+      }
+      return stateDigest(contents.format ?? "", this.#sum);
+    } finally {
+      this.end();
+    }
+  }
+
+  /** Releases the state. A scan in progress reads no further record. */
+  end(): void {
+    if (!this.#isOver) this.contents.release?.();
+    this.#isOver = true;
+  }
+
+  /** Returns true at the end of the records. */
+  #step(records: Iterator<ContentRecord>): boolean {
+    for (let work = 0; work < WORK_PER_STEP; ) {
+      const next = records.next();
+      if (next.done === true) return true;
+      const record = next.value;
+      const key = requireData(record[0]);
+      const value = requireData(record[1]);
+      const keyHash = hash32(key);
+      const hash = hash32(value, keyHash);
+      this.#sum = (this.#sum + hash) | 0;
+      for (const inspection of this.inspections) inspection.add(record, keyHash, hash, this.contents);
+      work += RECORD_WORK + key.length + value.length;
+    }
+    return false;
+  }
+}
+
+export function stateDigest(format: string, sum: number): StateDigest {
+  return create(StateDigestSchema, { format: hash32(format) >>> 0, sum: sum >>> 0 });
+}
+
+function requireData(part: string | Uint8Array): string | Uint8Array {
+  if (typeof part === "string" || ArrayBuffer.isView(part)) return part;
+  throw new TypeError(`contents must give [key, value] pairs of strings or bytes, but gave ${typeof part}`);
+}

@@ -1,0 +1,93 @@
+// Decides when a replica asks for a comparison: after a start or a restore, regularly while its state changes, and rarely while it
+// does not. Scans take a fixed share of the time, so a large state is scanned less often, with quick rounds in between.
+
+import type { LogIndex } from "../../core/types.js";
+import type { Clock, StateMachine } from "../ports.js";
+import { ScanQueue } from "./scan.js";
+
+/** The pause after a scan, as a multiple of its cost: regular scans take 1% of the time of a process. */
+const PAUSE_PER_WORK = 100;
+/** A state that no command changes can still be damaged. */
+const UNCHANGED_INTERVAL_MS = 3_600_000;
+/** The longest wait before a request is repeated, and the pause after a scan that failed. */
+const MAX_RETRY_MS = 60_000;
+
+export interface ScheduleParts {
+  readonly clock: Clock;
+  readonly stateMachine: Pick<StateMachine, "appliedIndex" | "changeChecksum">;
+  readonly intervalMs: number;
+  readonly electionTimeoutMs: number;
+  /** Whether the group sleeps after an idle election timeout. It then compares before that, because it has no ticks afterwards. */
+  readonly maySleep: boolean;
+}
+
+export class Schedule {
+  #comparedIndex: LogIndex | undefined;
+  #comparedAtMs = 0;
+  #roundIndex: LogIndex | undefined;
+  #roundAtMs = Number.NEGATIVE_INFINITY;
+  #scanNotBeforeMs = 0;
+  #requestNotBeforeMs = 0;
+  #retryMs = 0;
+  #seenIndex: LogIndex = 0n;
+  #changedAtMs = 0;
+
+  constructor(private readonly parts: ScheduleParts) {}
+
+  /** Returns the kind of round to request now, if any. Must be called on every tick. */
+  takeRequest(): "full" | "quick" | undefined {
+    const nowMs = this.parts.clock.nowMs();
+    const due = this.#due(nowMs);
+    if (due === undefined || nowMs < this.#requestNotBeforeMs) return undefined;
+    // A leader of an older version never responds.
+    this.#retryMs = Math.min(Math.max(2 * this.#retryMs, this.parts.electionTimeoutMs), MAX_RETRY_MS);
+    this.#requestNotBeforeMs = nowMs + this.#retryMs;
+    return due;
+  }
+
+  /** A new leader first serves the calls that have waited for it. */
+  leaderChanged(): void {
+    this.#retryMs = 0;
+    this.#requestNotBeforeMs = this.parts.clock.nowMs() + this.parts.electionTimeoutMs / 2;
+  }
+
+  announced(index: LogIndex): void {
+    this.#retryMs = 0;
+    this.#requestNotBeforeMs = 0;
+    this.#roundIndex = index;
+    this.#roundAtMs = this.parts.clock.nowMs();
+  }
+
+  /** @param busyMs undefined if the scan failed */
+  scanned(busyMs: number | undefined): void {
+    const { clock } = this.parts;
+    const { replicas } = ScanQueue.of(clock);
+    this.#scanNotBeforeMs =
+      clock.nowMs() + (busyMs === undefined ? MAX_RETRY_MS : busyMs * PAUSE_PER_WORK * replicas);
+  }
+
+  compared(index: LogIndex): void {
+    this.#comparedIndex = index;
+    this.#comparedAtMs = this.parts.clock.nowMs();
+  }
+
+  restored(): void {
+    this.#comparedIndex = undefined;
+    this.#roundAtMs = Number.NEGATIVE_INFINITY;
+    this.#scanNotBeforeMs = 0;
+  }
+
+  #due(nowMs: number): "full" | "quick" | undefined {
+    const { stateMachine, intervalMs, electionTimeoutMs, maySleep } = this.parts;
+    const { appliedIndex, changeChecksum } = stateMachine;
+    if (appliedIndex !== this.#seenIndex) this.#changedAtMs = nowMs;
+    this.#seenIndex = appliedIndex;
+    const hasNewEntries = appliedIndex !== this.#roundIndex;
+    const isAboutToSleep = maySleep && hasNewEntries && nowMs - this.#changedAtMs >= electionTimeoutMs / 2;
+    if (nowMs < this.#roundAtMs + intervalMs && !isAboutToSleep) return undefined;
+    const isStale =
+      appliedIndex !== this.#comparedIndex || nowMs >= this.#comparedAtMs + UNCHANGED_INTERVAL_MS;
+    if (isStale && nowMs >= this.#scanNotBeforeMs) return "full";
+    return hasNewEntries && changeChecksum !== undefined ? "quick" : undefined;
+  }
+}

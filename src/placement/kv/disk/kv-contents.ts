@@ -1,0 +1,68 @@
+// Lists the store for the comparison between replicas: the current record of every key, the leases, the users and the counters.
+// The history is left out, because each node trims its own. So are the sessions, whose results hold error messages that may differ
+// between versions.
+
+import { fromBinary } from "@bufbuild/protobuf";
+import { KvAuthSchema, KvLeaseSchema, type KvStoreState } from "../../../gen/records_pb.js";
+import { shortText } from "../../../node/comparison/inspection.js";
+import type { ContentRecord } from "../../../node/ports.js";
+import { readRecord } from "../commands/kv-wire.js";
+import { parseMetadataKey } from "./kv-metadata.js";
+import { bodyOf } from "./kv-record-codec.js";
+import { pagesOf } from "./kv-snapshot-format.js";
+import type { KvPin } from "./kv-store.js";
+
+/** It must change with what this file lists, so that other versions are not compared with this one. */
+export const CONTENTS_FORMAT = "store 1";
+const PAGE_BYTES = 128 * 1024;
+
+/** The store's own records have strings as keys, and those of its clients have bytes. */
+export function* storeRecords(pin: KvPin): Generator<ContentRecord> {
+  yield* stateRecords(pin.state);
+  yield* leaseRecords(pin);
+  for (const page of pagesOf(pin, "records", PAGE_BYTES))
+    for (const { key, encoded } of page) yield [key, encoded];
+}
+
+export function describeStoreRecord([key, encoded]: ContentRecord): ContentRecord {
+  if (typeof key === "string" || typeof encoded === "string") return [key, encoded];
+  const { value, longKey, createRevision, modRevision, version, leaseId } = readRecord(bodyOf(encoded));
+  const lease = leaseId === 0n ? "" : `, lease ${leaseId}`;
+  const about = `created ${createRevision}, modified ${modRevision}, version ${version}${lease}`;
+  return [`key ${shortText(longKey ?? key)}`, `(${about}) ${shortText(value)}`];
+}
+
+/** Messages are listed by their fields, because their encoding may depend on the version of a library. */
+function* stateRecords(state: KvStoreState): Generator<ContentRecord> {
+  yield ["revision", String(state.revision)];
+  yield ["compacted revision", String(state.compactedRevision)];
+  yield ["restored revisions", state.restoredRevisions.join(", ")];
+  yield ["store id", String(state.storeId)];
+  for (const { id, profile, promote } of state.members)
+    yield [`member ${id}`, JSON.stringify([profile?.name, profile?.clientAddress, promote])];
+  const { enabled, revision, users, roles } = fromBinary(KvAuthSchema, state.auth);
+  yield ["authentication", `${enabled ? "enabled" : "disabled"}, revision ${revision}`];
+  for (const user of users)
+    yield [`user ${user.name}`, `since ${user.since}, roles ${JSON.stringify(user.roles)}`];
+  for (const { name, permissions } of roles) {
+    const ranges = permissions.map(({ permType, key, rangeEnd }) => [
+      permType,
+      shortText(key),
+      shortText(rangeEnd),
+    ]);
+    yield [`role ${name}`, JSON.stringify(ranges)];
+  }
+}
+
+function* leaseRecords(pin: KvPin): Generator<ContentRecord> {
+  for (const page of pagesOf(pin, "about", PAGE_BYTES)) {
+    for (const { key, encoded } of page) {
+      const kind = parseMetadataKey(key)?.kind;
+      // The sessions follow the leases.
+      if (kind === "session") return;
+      if (kind !== "lease") continue;
+      const { leaseId, ttlMs, checkpointMs = "none" } = fromBinary(KvLeaseSchema, bodyOf(encoded));
+      yield [`lease ${leaseId}`, `TTL ${ttlMs} ms, checkpoint ${checkpointMs}`];
+    }
+  }
+}

@@ -1,0 +1,32 @@
+// The remedies for replicas whose states differ.
+
+import { type Id, option, type RemedyEntry, run } from "./steps.js";
+
+function inGroup(group: Id | undefined): readonly Id[] {
+  return group === undefined ? [] : ["--group", group];
+}
+
+export const DIVERGENCE_REMEDIES = {
+  diverged: {
+    when: "a replica's state differs from that of the majority",
+    see: "diverged-replicas.md",
+    options: (id: Id = "ID", group: Id | undefined = undefined) => [
+      option`see what differs with ${run("state", "diff", ...inGroup(group))}, make sure that the node runs the same program as the others, then run ${run("state", "rebuild", id, ...inGroup(group))}`,
+    ],
+  },
+  disputed: {
+    when: "states differ, and no majority agrees",
+    see: "diverged-replicas.md#without-a-majority",
+    options: (group: Id | undefined = undefined) => [
+      option`start any member that is down, and see what differs with ${run("state", "diff", ...inGroup(group))}`,
+      option`if no majority results, choose the state to keep, and give up the others (docs/diverged-replicas.md, Without a majority)`,
+    ],
+  },
+  compareLonger: {
+    when: "`doctor` could not compare the states",
+    see: "diverged-replicas.md",
+    options: () => [
+      option`a large state takes longer: give a higher --deadline-ms, or run ${run("state", "diff")}`,
+    ],
+  },
+} satisfies Record<string, RemedyEntry>;

@@ -1,0 +1,131 @@
+// Which differences between two states in memory the comparison sees, and which it must ignore.
+
+import { expect, test } from "vitest";
+import { valueContents } from "../../src/machine/contents.js";
+import { defineDurableMachine, defineMachine, table } from "../../src/machine/index.js";
+import { copyValue } from "../../src/machine/plain-data.js";
+import { openMachine } from "../../src/machine/typed-state-machine.js";
+import { testCluster } from "../../src/testing.js";
+
+async function listed(state: unknown): Promise<string[]> {
+  return [...(await valueContents(state, []).records)].map((record) => record.join(" = ")).sort();
+}
+
+const many = <T>(make: (at: number) => T): T[] => Array.from({ length: 50 }, (_, at) => make(at));
+const pairs = many((at): [string, number] => [`k${at}`, at]);
+const small = { name: "ann" };
+const large = many((at) => at);
+
+test.each<[string, object, object]>([
+  [
+    "the order of fields",
+    { a: { x: 1, y: 2 }, b: Object.fromEntries(pairs) },
+    { b: Object.fromEntries(pairs.toReversed()), a: { y: 2, x: 1 } },
+  ],
+  [
+    "the order in a Map or Set",
+    { m: new Map(pairs), s: new Set([1, 2]) },
+    { m: new Map(pairs.toReversed()), s: new Set([2, 1]) },
+  ],
+  ["fields that are undefined", { a: undefined, b: { c: undefined } }, { b: {} }],
+  ["whether a small object is shared", { a: small, b: small }, { a: small, b: { ...small } }],
+  ["which field names a shared object first", { a: large, b: large }, { b: large, a: large }],
+])("the comparison ignores %s", async (_, a, b) => {
+  expect(await listed(a)).toEqual(await listed(b));
+});
+
+test("different values are listed differently, in a small object and in a large one", async () => {
+  const values = [
+    0,
+    1,
+    1n,
+    "1",
+    "",
+    true,
+    null,
+    "null",
+    [],
+    {},
+    new Map(),
+    new Set(),
+    [1],
+    [[1]],
+    [1, 2],
+    [2, 1],
+    { a: 1 },
+    { b: 1 },
+    new Set([1]),
+    new Map([[1, 1]]),
+    new Map([[large, 1]]),
+    new Map([[large, 2]]),
+    new Set([large]),
+    new Date(1),
+    new Date(2),
+    Uint8Array.of(1),
+    Uint8Array.of(2),
+    large,
+    large.toReversed(),
+  ];
+  for (const wrap of [
+    (value: unknown) => ({ value }),
+    (value: unknown) => ({ list: [...large, { value }] }),
+  ]) {
+    const lists = await Promise.all(values.map(async (value) => (await listed(wrap(value))).join("\n")));
+    expect(new Set(lists).size).toBe(values.length);
+  }
+});
+
+test("a long list with cycles is listed in short records, and like its copy", async () => {
+  interface Link {
+    next?: Link;
+    previous?: Link;
+  }
+  const chain = (length: number): Link => {
+    const head: Link = {};
+    for (let last = head, at = 0; at < length; at += 1) {
+      last.next = { previous: last };
+      last = last.next;
+    }
+    return head;
+  };
+  expect((await listed(chain(10_000))).filter((line) => line.length > 400)).toEqual([]);
+  expect(await listed(copyValue(chain(200)))).toEqual(await listed(chain(200)));
+});
+
+test("programs that may hold a state in different forms are not compared", async () => {
+  const formatOf = async (more: object): Promise<string | undefined> => {
+    const machine = defineMachine({ initial: { count: 0 }, commands: {}, ...more });
+    return (await (await openMachine(machine)).contents())?.format;
+  };
+  const others = [{}, { version: 2 }, { restore: (saved: object) => ({ ...saved, more: 1 }) }];
+  expect(new Set(await Promise.all(others.map(formatOf))).size).toBe(others.length);
+});
+
+test("both kinds of typed machine quarantine a replica whose handler acted differently", async () => {
+  let calls = 0;
+  const amount = (): number => (++calls % 3 === 0 ? 9 : 10);
+  const machines = [
+    defineMachine({
+      initial: { sum: 0 },
+      commands: {
+        add: {
+          apply: (state) => {
+            state.sum += amount();
+          },
+        },
+      },
+    }),
+    defineDurableMachine({
+      tables: { sums: table<string, number>() },
+      commands: { add: { apply: ({ sums }) => sums.put("all", amount()) } },
+    }),
+  ];
+  for (const machine of machines) {
+    await using cluster = await testCluster({ machine });
+    await cluster.node(1).commands.add();
+    await cluster.tick(100);
+    const [diverged, ...others] = cluster.nodes.filter(({ raft }) => raft.isQuarantined);
+    expect(others).toEqual([]);
+    await expect(diverged?.changes({ after: 0n }).next()).rejects.toMatchObject({ code: "readDropped" });
+  }
+});
