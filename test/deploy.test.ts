@@ -273,6 +273,8 @@ describe("alerts and dashboard", () => {
   const exported = new Map<string, ReadonlySet<string>>([
     ["raftnode_network_peer_received_failures_total", new Set(["From"])],
     ["raftnode_tls_certificate_expiry_timestamp_seconds", new Set(["file"])],
+    ["raftnode_groups", new Set(["state"])],
+    ["raftnode_groups_without_leader", new Set()],
     ["raftnode_groups_led", new Set()],
     ["raftnode_groups_impaired", new Set()],
     ["raftnode_groups_diverged", new Set()],

@@ -40,6 +40,21 @@ tests:
           - { labels: '{alertname="PlacementCenterNodeWithoutLeader",instance="b"}', value: 1 }
           - { labels: '{alertname="PlacementCenterQuorumAtRisk"}', value: 1 }
 
+  - name: groups have failed on one node, and have no leader on another, while a third has seen an election
+    interval: 1m
+    input_series:
+      - { series: 'up{job="placement-center",instance="a"}', values: "1x5" }
+      - { series: 'raftnode_groups{job="placement-center",instance="a",state="failed"}', values: "2x5" }
+      - { series: 'raftnode_groups{job="placement-center",instance="b",state="running"}', values: "9x5" }
+      - { series: 'raftnode_groups_without_leader{job="placement-center",instance="b"}', values: "1x5" }
+      - { series: 'raftnode_groups_without_leader{job="placement-center",instance="c"}', values: "0x4 3" }
+    promql_expr_test:
+      - expr: count by (alertname, instance) (ALERTS{alertstate="firing"})
+        eval_time: 5m
+        exp_samples:
+          - { labels: '{alertname="PlacementCenterGroupsFailed",instance="a"}', value: 1 }
+          - { labels: '{alertname="PlacementCenterGroupsWithoutLeader",instance="b"}', value: 1 }
+
   - name: the job has another name
     interval: 1m
     input_series:

@@ -49,6 +49,24 @@ groups:
           summary: "{{ $labels.instance }} has no leader"
           description: "The node is partitioned from the others, or was removed from the cluster."
 
+      - alert: PlacementCenterGroupsWithoutLeader
+        expr: raftnode_groups_without_leader{job="placement-center"} > 0
+        for: 1m
+        labels:
+          severity: critical
+        annotations:
+          summary: "{{ $labels.instance }} knows no leader for {{ $value }} groups"
+          description: "These groups have lost their majority, or this node is partitioned from it. Run placement-center doctor."
+
+      - alert: PlacementCenterGroupsFailed
+        expr: raftnode_groups{job="placement-center",state="failed"} > 0
+        for: 1m
+        labels:
+          severity: critical
+        annotations:
+          summary: "{{ $value }} groups have failed on {{ $labels.instance }}"
+          description: "These replicas do not vote, and do not recover automatically. Run placement-center doctor for the cause and the remedy."
+
       - alert: PlacementCenterLeaderChanges
         expr: increase(raftnode_server_leader_changes_seen_total{job="placement-center"}[1h]) > 4
         labels:

@@ -2985,7 +2985,7 @@ export type GroupReport = Message<"raftnode.v1.GroupReport"> & {
   damaged: boolean;
 
   /**
-   * The members with their addresses. Set only on the leader.
+   * The members with their addresses. Set only on the leader, and on replicas that know no leader.
    *
    * @generated from field: repeated raftnode.v1.Member members = 28;
    */

@@ -252,6 +252,9 @@ test("paginates unhealthy groups and shows the members of a group", async () => 
   };
   page.show(h(GroupsConsole, { rights, onLogIn: vi.fn(), onLeave: vi.fn() }));
   await page.says("member drain 2 is in progress: 400 of 1,000 groups changed.");
+  await page.says(
+    "Group 0: 1 of 2 voters run, 2 are needed.Nothing can be written until more voters run: start node 2",
+  );
   operation.updatedMs -= 60_000n;
   await page.wait(1_000);
   await page.says("member drain 2 has stopped: 400 of 1,000 groups changed. Run it again to resume.");

@@ -101,7 +101,9 @@ test("paging returns every group, or every unhealthy group, exactly once", () =>
             commit: same.commit,
             applied: same.applied,
             members:
-              leaderId === 1n ? [{ id: 1n }, { id: 2n }, { id: 3n, address: "three:1", learner: true }] : [],
+              leaderId === 1n || leaderId === undefined
+                ? [{ id: 1n }, { id: 2n }, { id: 3n, address: "three:1", learner: true }]
+                : [],
             snapshotReceivers: [...same.snapshotReceivers],
           }),
         ),

@@ -10,8 +10,10 @@ import {
   checkClusterIds,
   checkDuplicates,
   checkOrigins,
+  presenceOfMembers,
 } from "./check-identity.js";
 import { allRespond, countOf, type Finding, ok, passing, problem, warning } from "./finding.js";
+import { isMajorityInPlace, type Presence, remedyForMajority } from "./lost-majority.js";
 import { hasResponded, leadersAmong, type NodeResponse, type NodeResult, newestTerm } from "./node-result.js";
 
 /** Maximum clock skew. Raft does not need synchronized clocks, but certificates and comparing logs do. */
@@ -36,15 +38,17 @@ export function checkCluster(results: readonly NodeResult[]): Finding[] {
   const members = newestMembers(responses);
   // Writes depend only on voters, so `doctor --wait-ms` does not wait for other members.
   const voters = new Set(members.filter(({ learner }) => !learner).map(({ id }) => id));
+  const presence = presenceOfMembers(results, members);
+  const hasMajority = isMajorityInPlace([...voters], presence);
   return [
     ok("identity", CLUSTER, `${first.metrics.clusterId}, ${countOf(members.length, "member")}`),
     ...checkDuplicates(results),
     ...checkOrigins(responses),
     ...checkBootstrap(responses),
-    ...checkReachability(results, responses, members),
-    ...checkAddresses(results, members),
+    ...checkReachability(results, responses, members, hasMajority),
+    ...checkAddresses(members, presence, hasMajority || leadersAmong(responses).length > 0),
     ...checkMembership(responses, members),
-    ...checkQuorum(responses, members),
+    ...checkQuorum(members, presence),
     ...checkLeader(responses, voters),
     ...checkImpairments(responses),
     ...checkAgreement(
@@ -81,6 +85,7 @@ function checkReachability(
   results: readonly NodeResult[],
   responses: readonly NodeResponse[],
   members: readonly Member[],
+  hasMajority: boolean,
 ): Finding[] {
   const responded = new Set(responses.map(({ metrics }) => metrics.id));
   const silent = results.filter((each) => !hasResponded(each));
@@ -90,7 +95,7 @@ function checkReachability(
       const why = silent.find(({ endpoint }) => endpoint === address);
       const says =
         why !== undefined && "why" in why ? `no response: ${why.why}` : `no response at ${address}`;
-      return problem("reachable", `node ${id}`, says, remedy("startNode", id));
+      return problem("reachable", `node ${id}`, says, remedy("startNode", id, hasMajority));
     });
   const addresses = new Set(members.map(({ address }) => address));
   const others = silent
@@ -119,10 +124,9 @@ function checkMembership(responses: readonly NodeResponse[], members: readonly M
     );
 }
 
-function checkQuorum(responses: readonly NodeResponse[], members: readonly Member[]): Finding[] {
+function checkQuorum(members: readonly Member[], presence: Presence): Finding[] {
   const voters = members.filter(({ learner }) => !learner);
-  const responded = new Set(responses.map(({ metrics }) => metrics.id));
-  const silent = voters.map(({ id }) => id).filter((id) => !responded.has(id));
+  const silent = voters.map(({ id }) => id).filter((id) => presence.silent.includes(id));
   const up = voters.length - silent.length;
   const needed = Math.floor(voters.length / 2) + 1;
   if (voters.length === 0) {
@@ -132,12 +136,7 @@ function checkQuorum(responses: readonly NodeResponse[], members: readonly Membe
     voters.length === 1
       ? `the only voter ${up === 1 ? "responds" : "does not respond"}`
       : `${up} of ${voters.length} voters respond, ${needed} are needed`;
-  if (up < needed) {
-    const ids = members.map(({ id }) => id);
-    const lost = ids.filter((id) => !responded.has(id));
-    const survivors = ids.filter((id) => responded.has(id));
-    return [problem("quorum", CLUSTER, says, remedy("lostQuorum", lost, survivors))];
-  }
+  if (up < needed) return [problem("quorum", CLUSTER, says, remedyForMajority(presence))];
   const findings: Finding[] = [];
   const spare = up - needed;
   findings.push(

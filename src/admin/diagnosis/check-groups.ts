@@ -2,16 +2,21 @@
 // share is reported once.
 
 import { maxOf } from "../../core/types.js";
-import { type GroupReport, GroupState, type ProcessReport } from "../../gen/service_pb.js";
+import {
+  type GroupReport,
+  GroupState,
+  type ProcessDirectory,
+  type ProcessReport,
+} from "../../gen/service_pb.js";
 import { remedy } from "../../util/remedies/remedy.js";
-import { isSameAddress } from "../../util/same-address.js";
 import { checkAgreement } from "./check-agreement.js";
 import { checkClocks, checkDisks, checkVersions, MAX_LAG_ENTRIES } from "./check-cluster.js";
 import { bootstrapMismatch, checkClusterIds, checkDuplicates } from "./check-identity.js";
+import { checkProcesses } from "./check-processes.js";
 import { checkFailures, checkQuorums } from "./check-recovery.js";
-import { allRespond, countOf, type Finding, ok, passing, problem, warning } from "./finding.js";
+import { countOf, type Finding, ok, passing, problem, warning } from "./finding.js";
 import { groupBy } from "./group-by.js";
-import { type GroupView, isRunning, named, viewOf } from "./group-view.js";
+import { type GroupView, hasMajority, isRunning, named, viewsOf } from "./group-view.js";
 import { hasResponded, type NodeResult } from "./node-result.js";
 
 export interface HostFacts {
@@ -19,6 +24,8 @@ export interface HostFacts {
   readonly processes: readonly ProcessReport[];
   /** One report per group and process. */
   readonly groups: readonly GroupReport[];
+  /** Undefined if the processes run an older version. */
+  readonly directory?: ProcessDirectory | undefined;
 }
 
 const ALL = "cluster";
@@ -26,12 +33,12 @@ const ALL = "cluster";
 const UNEVEN_SHARE = 1.25;
 const UNEVEN_GROUPS = 10;
 
-export function checkGroups({ processes, groups }: HostFacts): Finding[] {
+export function checkGroups({ processes, groups, directory }: HostFacts): Finding[] {
   const results = processes.map(nodeResult);
   const responses = results.filter(hasResponded);
   const mixed = checkClusterIds(responses);
   if (mixed !== undefined) return [mixed];
-  const views = [...groupBy(groups, ({ id }) => id).values()].map(viewOf);
+  const views = viewsOf(groups);
   const clusterId = responses[0]?.metrics.clusterId ?? "";
   return [
     ok(
@@ -42,7 +49,6 @@ export function checkGroups({ processes, groups }: HostFacts): Finding[] {
     ...checkDuplicates(results),
     ...checkBootstraps(views),
     ...checkProcesses(processes, views),
-    ...checkAddresses(processes, views),
     ...checkFailures(views),
     ...checkImpairments(groups),
     ...checkAgreement(
@@ -50,7 +56,7 @@ export function checkGroups({ processes, groups }: HostFacts): Finding[] {
     ),
     ...checkMembers(processes, views),
     ...checkOpening(views),
-    ...checkQuorums(processes, views),
+    ...checkQuorums({ processes, directory }, views),
     ...checkLeaders(views),
     ...checkLag(views),
     ...checkSnapshots(views),
@@ -76,47 +82,6 @@ function checkBootstraps(views: readonly GroupView[]): Finding[] {
   return [...groupBy(mismatched, ({ says }) => says)].map(([says, groups]) =>
     problem("identity", named(groups), says, remedy("bootstrappedDifferently")),
   );
-}
-
-function checkProcesses(processes: readonly ProcessReport[], views: readonly GroupView[]): Finding[] {
-  const silent = processes.filter(({ metrics }) => metrics === undefined);
-  if (silent.length === 0) return [ok("reachable", ALL, allRespond(processes.length, "node"))];
-  return silent.map(({ id, address, problem: why, advertisedAddress }) => {
-    if (id === 0n) {
-      return warning(
-        "reachable",
-        address,
-        "no response, and no group has a member there",
-        remedy("nameEndpoints"),
-      );
-    }
-    if (advertisedAddress !== "") {
-      const says = `it calls from ${advertisedAddress}, but its groups name ${address}, where it does not respond`;
-      return problem("address", `node ${id}`, says, remedy("updateAddress", id, advertisedAddress));
-    }
-    const members = views.filter(({ voters }) => voters.includes(id)).length;
-    return problem(
-      "reachable",
-      `node ${id}`,
-      `no response: ${why}; ${countOf(members, "group")} lack${members === 1 ? "s" : ""} a voter`,
-      remedy("startNode", id),
-    );
-  });
-}
-
-/** Finds groups that still name the old address of a process that has moved. */
-function checkAddresses(processes: readonly ProcessReport[], views: readonly GroupView[]): Finding[] {
-  return processes.flatMap(({ id, address, metrics, problem: ofPeers }) => {
-    const naming = views.flatMap(({ id: group, members }) =>
-      members.filter((member) => member.id === id).map((member) => ({ id: group, address: member.address })),
-    );
-    const outdated = naming.filter((group) => !isSameAddress(group.address, address));
-    // All groups may use a different address for the process than this client does, as long as that address works.
-    const isAlias = outdated.length === naming.length && ofPeers === "";
-    if (metrics === undefined || outdated.length === 0 || isAlias) return [];
-    const says = `node ${id} runs at ${address}, but the membership names ${outdated[0]?.address}`;
-    return problem("address", named(outdated), says, remedy("updateAddress", id, address));
-  });
 }
 
 function checkImpairments(groups: readonly GroupReport[]): Finding[] {
@@ -169,7 +134,7 @@ function checkOpening(views: readonly GroupView[]): Finding[] {
 
 function checkLeaders(views: readonly GroupView[]): Finding[] {
   // A group without a quorum cannot have a leader, and `checkQuorums` has reported it already.
-  const able = views.filter(({ voters, up }) => voters.length > 0 && up.length > voters.length / 2);
+  const able = views.filter((view) => view.voters.length > 0 && hasMajority(view));
   const leaderless = able.filter(({ leaderId }) => leaderId === 0n);
   const findings: Finding[] = [];
   if (leaderless.length > 0) {

@@ -4,6 +4,7 @@ import type { Member } from "../../gen/service_pb.js";
 import { remedy } from "../../util/remedies/remedy.js";
 import { type Finding, problem } from "./finding.js";
 import { groupBy } from "./group-by.js";
+import { type Presence, remedyForMajority } from "./lost-majority.js";
 import { hasResponded, leadersAmong, type NodeResponse, type NodeResult } from "./node-result.js";
 
 /** Returns a problem if the nodes belong to several clusters. Other checks are meaningless then, because node ids are per cluster. */
@@ -38,7 +39,7 @@ export function checkDuplicates(results: readonly NodeResult[]): Finding[] {
     const where = [endpoint, other.endpoint].sort().join(" and ");
     found.set(metrics.id, `two processes run as this node: ${where}`);
   }
-  return [...found].map(([id, says]) => problem("identity", `node ${id}`, says, remedy("duplicateNode", id)));
+  return [...found].map(([id, says]) => problem("identity", `node ${id}`, says, remedy("duplicateNode")));
 }
 
 /** Finds members that were restored from different backups, or with different numbers of earlier restores. */
@@ -87,37 +88,46 @@ export function checkBootstrap(responses: readonly NodeResponse[]): Finding[] {
 }
 
 /**
- * Finds members that run at a different address than the membership names. Reports only those that the cluster cannot reach,
- * because this client may see different addresses than the cluster's own network does.
+ * A member counts as moved only if the cluster cannot reach it, because this client may see different addresses than the
+ * cluster's own network does.
  */
-export function checkAddresses(results: readonly NodeResult[], members: readonly Member[]): Finding[] {
+export function presenceOfMembers(results: readonly NodeResult[], members: readonly Member[]): Presence {
   const responses = results.filter(hasResponded);
   const silent = new Set(results.filter((each) => !hasResponded(each)).map(({ endpoint }) => endpoint));
   const leader = leadersAmong(responses)[0]?.metrics;
-  const moved = members.flatMap(({ id, address, learner }) => {
+  const moved = new Map<bigint, string>();
+  for (const { id, address } of members) {
     const found = responses.find(({ metrics }) => metrics.id === id);
     const isReached =
       leader?.id === id || leader?.peers.find((peer) => peer.id === id)?.recentActive === true;
-    return found === undefined || !silent.has(address) || isReached ? [] : [{ id, address, learner, found }];
-  });
-  const voters = members.filter(({ learner }) => !learner).length;
-  const away = moved.filter(({ learner }) => !learner).length;
-  const isMajorityLost = leader === undefined && voters - away < Math.floor(voters / 2) + 1;
-  const current = members.map(
-    ({ id, address }) => `${id}=${moved.find((member) => member.id === id)?.found.endpoint ?? address}`,
-  );
-  return moved.map(({ id, address, found }) =>
-    problem(
+    // A member's former address may belong to another node by now.
+    const isElsewhere =
+      silent.has(address) || responses.some((other) => other.endpoint === address && other.metrics.id !== id);
+    if (found !== undefined && isElsewhere && !isReached) moved.set(id, found.endpoint);
+  }
+  const ids = members.map(({ id }) => id);
+  const running = ids.filter((id) => responses.some(({ metrics }) => metrics.id === id));
+  return { moved, running, silent: ids.filter((id) => !running.includes(id)) };
+}
+
+/**
+ * Finds members that run at a different address than the membership names.
+ * @param hasMajority whether the membership can be changed
+ */
+export function checkAddresses(
+  members: readonly Member[],
+  presence: Presence,
+  hasMajority: boolean,
+): Finding[] {
+  return members.flatMap(({ id, address }) => {
+    const found = presence.moved.get(id);
+    if (found === undefined) return [];
+    const says = `it runs at ${found}, but the membership names ${address}, where nothing responds`;
+    return problem(
       "address",
       `node ${id}`,
-      `it runs at ${found.endpoint}, but the membership names ${address}, where nothing responds`,
-      isMajorityLost
-        ? remedy(
-            "allMoved",
-            members.map((member) => member.id),
-            current.join(),
-          )
-        : remedy("updateAddress", id, found.endpoint),
-    ),
-  );
+      says,
+      hasMajority ? remedy("updateAddress", id, found) : remedyForMajority(presence),
+    );
+  });
 }

@@ -3,7 +3,6 @@
 import {
   type GroupReport,
   type OperationRecord,
-  type ProcessDirectory,
   type ProcessReport,
   ProcessState,
 } from "../../gen/service_pb.js";
@@ -14,10 +13,7 @@ import { countOf, type Finding, passing, problem, warning } from "./finding.js";
 import { groupBy } from "./group-by.js";
 import { named } from "./group-view.js";
 
-export interface HostSurvey extends HostFacts {
-  /** Undefined if the processes run an older version. */
-  readonly directory?: ProcessDirectory | undefined;
-}
+export type HostSurvey = HostFacts;
 
 export function isInProgress(operation: OperationRecord, processes: readonly ProcessReport[]): boolean {
   return processes.some(({ metrics }) => metrics !== undefined && isRunningAt(operation, metrics.nowMs));
@@ -28,10 +24,13 @@ export function isComplete({ ended, changed, total }: OperationRecord): boolean 
 }
 
 export function checkPlacement(survey: HostSurvey): Finding[] {
-  const led = survey.groups.filter(({ members }) => members.length > 0);
+  const led = survey.groups.filter(
+    ({ members, leaderId, processId }) => members.length > 0 && leaderId === processId,
+  );
   return [
     ...checkOperation(survey),
     ...checkDraining(survey),
+    ...checkOutsiders(survey),
     ...checkLearners(survey, led),
     ...checkZones(survey, led),
   ];
@@ -72,6 +71,24 @@ function checkDraining({ directory, groups, processes }: HostSurvey): Finding[] 
       `it is ${left === 0 ? "drained" : `draining, and still has replicas of ${countOf(left, "group")}`}`,
       remedy("endDrain", id, address),
     );
+  });
+}
+
+/** Finds endpoints that respond, but that the cluster does not count among its processes. */
+function checkOutsiders({ directory, groups, processes }: HostSurvey): Finding[] {
+  if (directory === undefined || directory.entries.length === 0) return [];
+  const members = new Set(groups.flatMap(({ members }) => members.map(({ id }) => id)));
+  return processes.flatMap(({ id, address, metrics, groups: own }) => {
+    if (metrics === undefined || members.has(id) || (own?.running ?? 0) > 0) return [];
+    const entry = directory.entries.find((each) => each.id === id);
+    return entry === undefined
+      ? warning(
+          "members",
+          `node ${id}`,
+          "it runs, but was not added to the cluster, so it gets no replicas",
+          remedy("addProcess", id, address),
+        )
+      : [];
   });
 }
 

@@ -2,11 +2,14 @@
 // the group still has a majority.
 
 import { sortedIds } from "../../core/types.js";
-import { type GroupReport, GroupState, type ProcessReport } from "../../gen/service_pb.js";
+import { type GroupReport, GroupState, ProcessState } from "../../gen/service_pb.js";
 import { adviceOf, type Remedy, remedy } from "../../util/remedies/remedy.js";
+import type { HostFacts } from "./check-groups.js";
+import { presenceOf } from "./check-processes.js";
 import { type Finding, ok, problem, warning } from "./finding.js";
 import { groupBy } from "./group-by.js";
 import { causeOf, type GroupView, named } from "./group-view.js";
+import { remedyForMajority } from "./lost-majority.js";
 
 const ALL = "cluster";
 /** The end of a storage fault's message. A finding knows the whole cluster, and has better advice. */
@@ -26,7 +29,10 @@ export function checkFailures(views: readonly GroupView[]): Finding[] {
     const says = `failed on ${nodes.length === 1 ? "node" : "nodes"} ${nodes.join(", ")}: ${first?.problem.replace(GENERAL_ADVICE, "")}`;
     return first === undefined ? [] : problem("failed", named(same), says, first.remedy);
   });
-  const removed = views.flatMap(({ reports }) => reports.filter(({ state }) => state === GroupState.REMOVED));
+  // The data of group 0 cannot be deleted.
+  const removed = views.flatMap(({ reports }) =>
+    reports.filter(({ id, state }) => state === GroupState.REMOVED && id !== 0n),
+  );
   for (const [id, same] of groupBy(removed, ({ processId }) => processId)) {
     const says = `removed from node ${id}, where the data still is`;
     findings.push(warning("failed", named(same), says, remedy("deleteLeftovers")));
@@ -48,43 +54,59 @@ function remedyFor({ id, processId, damaged, splitFailed }: GroupReport, view: G
   return remedy(id === 0n ? "replaceNode" : "rebuildReplicas", processId);
 }
 
-export function checkQuorums(processes: readonly ProcessReport[], views: readonly GroupView[]): Finding[] {
-  const atRisk = views.filter((group) => group.voters.length > 0 && group.up.length <= majorityOf(group));
+export function checkQuorums(
+  { processes, directory }: Omit<HostFacts, "groups">,
+  views: readonly GroupView[],
+): Finding[] {
+  const atRisk = views.filter(
+    (group) => group.voters.length > 0 && readyVoters(group).length <= majorityOf(group),
+  );
   if (atRisk.length === 0) return [ok("quorum", ALL, "every group survives the failure of a node")];
   const responding = new Set(processes.flatMap(({ id, metrics }) => (metrics === undefined ? [] : id)));
-  const countsOf = (group: GroupView): string =>
-    group.voters.length === 1
-      ? `the only voter ${group.up.length === 1 ? "runs" : "does not run"}`
-      : `${group.up.length} of ${group.voters.length} voters run, ${majorityOf(group)} are needed`;
+  const active = directory?.entries.filter(({ state }) => state === ProcessState.ACTIVE) ?? processes;
   return [...groupBy(atRisk, countsOf)].map(([says, groups]) => {
     if (groups.some((group) => group.up.length < majorityOf(group))) {
       const isAnySilent = groups.some(({ voters }) => voters.some((id) => !responding.has(id)));
-      // `recover` must be told about every node, also about those that these groups do not name.
-      const silent = sortedIds(processes.map(({ id }) => id)).filter(
-        (id) => id !== 0n && !responding.has(id),
-      );
-      const what = isAnySilent
-        ? remedy("lostQuorum", silent, sortedIds(responding))
-        : remedy("failedMajority");
+      const what = isAnySilent ? remedyForMajority(presenceOf(processes, views)) : remedy("failedMajority");
       return problem("quorum", named(groups), says, what);
     }
     const down = sortedIds(
-      new Set(groups.flatMap(({ up, voters }) => voters.filter((id) => !up.includes(id)))),
+      new Set(groups.flatMap((group) => group.voters.filter((id) => !readyVoters(group).includes(id)))),
     );
     return warning(
       "quorum",
       named(groups),
       `${says}: the next failure stops all writes`,
-      remedyForRisk(down, responding),
+      remedyForRisk(down, responding, active.length),
     );
   });
 }
 
-function remedyForRisk(down: readonly bigint[], responding: ReadonlySet<bigint>): Remedy {
+/** Returns the voters that could acknowledge a write now. One that is cut off, or waits for a snapshot, runs but cannot. */
+function readyVoters({ up, leaderId, reports }: GroupView): readonly bigint[] {
+  const receivers = reports.find(({ processId }) => processId === leaderId)?.snapshotReceivers ?? [];
+  const cutOff = reports.filter((report) => leaderId !== 0n && report.leaderId === 0n);
+  return up.filter((id) => !receivers.includes(id) && cutOff.every(({ processId }) => processId !== id));
+}
+
+function countsOf(group: GroupView): string {
+  const { voters, up } = group;
+  if (voters.length === 1) return `the only voter ${up.length === 1 ? "runs" : "does not run"}`;
+  const needed = majorityOf(group);
+  return up.length > needed
+    ? `${readyVoters(group).length} of ${voters.length} voters are ready, ${needed} are needed`
+    : `${up.length} of ${voters.length} voters run, ${needed} are needed`;
+}
+
+function remedyForRisk(
+  down: readonly bigint[],
+  responding: ReadonlySet<bigint>,
+  activeNodes: number,
+): Remedy {
   const silent = down.filter((id) => !responding.has(id));
   if (silent.length > 0) return remedy("startVoters", silent);
   if (down.length > 0) return remedy("repairVoters");
-  return remedy(responding.size < 3 ? "addNodeForReplicas" : "addReplicas");
+  return remedy(activeNodes < 3 ? "addNodeForReplicas" : "addReplicas");
 }
 
 function majorityOf({ voters }: GroupView): number {

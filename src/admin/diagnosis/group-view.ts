@@ -1,6 +1,7 @@
 // Combines the reports of a group's replicas into one view, and names groups in findings.
 
 import { type GroupReport, GroupState, type Member } from "../../gen/service_pb.js";
+import { groupBy } from "./group-by.js";
 
 /** A group as seen by those of its members that respond. */
 export interface GroupView {
@@ -11,17 +12,25 @@ export interface GroupView {
   readonly up: readonly bigint[];
   /** 0 if there is no leader. */
   readonly leaderId: bigint;
-  /** The members according to the leader. Empty if there is no leader or it runs an older version. */
+  /** The members according to the leader, or to a replica if there is none. Empty if that node runs an older version. */
   readonly members: readonly Member[];
 }
 
 const SHOWN_IDS = 3;
 
-export function viewOf(reports: readonly GroupReport[]): GroupView {
+export function viewsOf(reports: readonly GroupReport[]): GroupView[] {
+  return [...groupBy(reports, ({ id }) => id).values()].map(viewOf);
+}
+
+function viewOf(reports: readonly GroupReport[]): GroupView {
   const informed = reports.toSorted(
-    (a, b) => Number(termOfLeader(b) - termOfLeader(a)) || Number(isLeading(b)) - Number(isLeading(a)),
+    (a, b) =>
+      Number(termOfLeader(b) - termOfLeader(a)) ||
+      Number(isLeading(b)) - Number(isLeading(a)) ||
+      Number(b.applied - a.applied),
   );
-  const voters = informed.find((report) => report.voters.length > 0)?.voters ?? [];
+  const best = informed.find((report) => report.voters.length > 0);
+  const voters = best?.voters ?? [];
   const running = new Set(reports.filter(isRunning).map(({ processId }) => processId));
   return {
     id: reports[0]?.id ?? 0n,
@@ -29,7 +38,7 @@ export function viewOf(reports: readonly GroupReport[]): GroupView {
     voters,
     up: voters.filter((id) => running.has(id)),
     leaderId: informed[0]?.leaderId ?? 0n,
-    members: informed[0]?.members ?? [],
+    members: best?.members ?? [],
   };
 }
 
@@ -41,6 +50,11 @@ function termOfLeader({ leaderId, term }: GroupReport): bigint {
 /** Within a term, the leader has the most accurate list of members. */
 function isLeading({ leaderId, processId }: GroupReport): boolean {
   return leaderId === processId;
+}
+
+/** Whether enough voters run to elect a leader. Also true if no voters are known. */
+export function hasMajority({ voters, up }: GroupView): boolean {
+  return voters.length === 0 || up.length > voters.length / 2;
 }
 
 export function isRunning({ state }: GroupReport): boolean {

@@ -1,5 +1,6 @@
 // Shows the findings of `placement-center doctor`, problems first, each with its advice.
 
+import type { ComponentChild } from "preact";
 import type { Finding, Severity } from "../../admin/diagnosis/finding.js";
 import { sentence } from "../calls.js";
 
@@ -37,14 +38,19 @@ export function Findings({ findings }: { readonly findings: readonly Finding[] }
   );
 }
 
-function FindingLine({ finding: { severity, subject, says, advice } }: { readonly finding: Finding }) {
+export function FindingLine({ finding: { severity, subject, says, advice } }: { readonly finding: Finding }) {
   return (
     <li class={`finding ${severity}`}>
       <span class="finding-mark" role="img" aria-label={TITLES[severity]} />
       <div>
         <p>{sentence(subject === "cluster" ? says : `${subject}: ${says}`)}</p>
-        {advice !== undefined && <p class="advice">{sentence(advice)}</p>}
+        {advice !== undefined && <p class="advice">{withCode(sentence(advice))}</p>}
       </div>
     </li>
   );
+}
+
+/** Advice has its commands in backticks. */
+function withCode(text: string): ComponentChild[] {
+  return text.split("`").map((part, at) => (at % 2 === 0 ? part : <code key={part}>{part}</code>));
 }

@@ -6,6 +6,7 @@ import { usePolled } from "../parts/use-polled.js";
 import { useRoute } from "../router.js";
 import type { ConsoleProps } from "../store-console.js";
 import { GroupPage } from "./group-page.js";
+import { GroupRisks } from "./group-risks.js";
 import { GroupSearch, groupIdOf } from "./group-search.js";
 import { NodeCounts } from "./node-counts.js";
 import { OperationProgress } from "./operation-progress.js";
@@ -34,6 +35,7 @@ export function GroupsConsole(session: ConsoleProps) {
           ) : (
             <>
               <OperationProgress response={response} />
+              <GroupRisks nodes={response} />
               <UnhealthyGroups
                 led={response.processes.reduce((sum, { groups }) => sum + (groups?.led ?? 0), 0)}
                 isUnreachable={problem !== undefined}

@@ -71,9 +71,9 @@ export const DATA_REMEDIES = {
   lostQuorum: {
     when: "a majority of a group's voters does not respond",
     see: "recovery.md",
-    options: (silent: readonly Id[] = ["LOST"], survivors: readonly Id[] = ["SURVIVORS"]) => [
+    options: (silent: readonly Id[] = ["LOST"], survivors: readonly Id[] = ["SURVIVORS"], moved = "") => [
       option`nothing can be written until more voters run: ${start(silent)}`,
-      option`only if that is permanently impossible, give up the writes that no survivor has (docs/recovery.md): ${stop(survivors)}, collect the output of ${runOn(survivors, "recover", "FOLDER", "--report")} from each, run ${runOn(survivors, "recover", "FOLDER", "--lost", silent.join(), "--new-cluster-id", "NEW-CLUSTER-ID", "--survivors", "REPORTS")} on each, and ${start(survivors, "start them with the new cluster id")}`,
+      option`only if that is permanently impossible, give up the writes that no survivor has (docs/recovery.md): ${stop(survivors)}, collect the output of ${runOn(survivors, "recover", "FOLDER", "--report")} from each, run ${runOn(survivors, "recover", "FOLDER", "--lost", silent.join(), ...(moved === "" ? [] : ["--members", moved]), "--new-cluster-id", "NEW-CLUSTER-ID", "--survivors", "REPORTS")} on each, and ${start(survivors, "start them with the new cluster id")}`,
     ],
   },
   majorityResponds: {
@@ -138,16 +138,13 @@ export const DATA_REMEDIES = {
     see: "operations.md#all-nodes-at-new-addresses",
     options: (ids: readonly Id[] = ["IDS"], members = "ID=HOST:PORT,...") => [
       option`start the nodes at their old addresses`,
-      option`or ${stop(ids)}, run ${runOn(ids, "recover", "FOLDER", "--members", members)} on each, and ${start(ids, "start them")}`,
+      option`or ${stop(ids)}, collect the output of ${runOn(ids, "recover", "FOLDER", "--report")} from each, run ${runOn(ids, "recover", "FOLDER", "--members", members, "--survivors", "REPORTS")} on each, and ${start(ids, "start them")}`,
     ],
   },
   duplicateNode: {
     when: "two processes run as one node",
-    options: (id: Id = "ID") => [
-      replacing(
-        "stop both and keep their folders, since each may lack writes that the other has acknowledged: ",
-        id,
-      ),
+    options: () => [
+      option`stop the one that is not at the member's address, and never start that copy of the data folder again`,
     ],
   },
   restoredDifferently: {

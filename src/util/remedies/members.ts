@@ -23,9 +23,11 @@ export const MEMBER_REMEDIES = {
   startNode: {
     when: "a node does not respond",
     see: "operations.md#replace-a-node",
-    options: (id: Id = "ID") => [
+    options: (id: Id = "ID", isReplaceable = true) => [
       option`read the end of its log, and ${start([id])}`,
-      replacing("if it is permanently lost, ", id),
+      isReplaceable
+        ? replacing("if it is permanently lost, ", id)
+        : option`it cannot be replaced without a majority: follow the other advice first`,
     ],
   },
   startVoters: {
@@ -43,7 +45,7 @@ export const MEMBER_REMEDIES = {
     when: "a single group has too few voters, or an even number",
     see: "operations.md#add-a-node",
     options: () => [
-      option`three or five voters are best: ${NEW_NODE}, then run ${run("member", "add", "NEW-ID", "HOST:PORT")} and ${run("member", "promote", "NEW-ID")}`,
+      option`three or five voters are best: ${NEW_NODE}, run ${run("member", "add", "NEW-ID", "HOST:PORT")}, ${WAIT} until it has caught up, and run ${run("member", "promote", "NEW-ID")}`,
     ],
   },
   addReplicas: {
@@ -57,7 +59,7 @@ export const MEMBER_REMEDIES = {
     when: "there are too few nodes for three voters, or too few zones",
     see: "groups.md#add-drain-and-remove-processes",
     options: (where = "") => [
-      option`${NEW_NODE}${where}, then run ${run("member", "add", "NEW-ID", "HOST:PORT")} and ${run("member", "rebalance", "--replicas", "3")}`,
+      option`${NEW_NODE}${where}, then run ${run("member", "add", "NEW-ID", "HOST:PORT", "--all-groups")} and ${run("member", "rebalance", "--replicas", "3")}`,
     ],
   },
   fewerVoters: {
@@ -73,6 +75,13 @@ export const MEMBER_REMEDIES = {
     see: "operations.md#add-a-node",
     options: (id: Id = "ID", address = "HOST:PORT") => [
       option`add it, with the endpoints of the cluster: ${run("member", "add", id, address)}`,
+    ],
+  },
+  addProcess: {
+    when: "a node with many groups was not added",
+    see: "groups.md#add-drain-and-remove-processes",
+    options: (id: Id = "ID", address = "HOST:PORT") => [
+      option`if it is meant to get replicas, run ${run("member", "add", id, address, "--all-groups")}`,
     ],
   },
   removed: {

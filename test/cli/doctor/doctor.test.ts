@@ -271,7 +271,7 @@ describe("advice", () => {
   test("suggests member update for a moved node, or recover if a majority has moved", () => {
     const update = (id: number) => expect.stringContaining(`placement-center member update ${id} new:${id}`);
     const recover = expect.stringMatching(
-      /old addresses; or stop nodes 1, 2, 3.* recover FOLDER --members 1=.*,2=new:2,3=new:3/,
+      /old addresses; or stop nodes 1, 2, 3.* recover FOLDER --members 2=new:2,3=new:3/,
     );
     expect(adviceOf("address", [response(1n), ...moved(2n), ...moved(3n)])).toEqual([update(2), update(3)]);
     const [one, two, three] = [1n, 2n, 3n].map((id) => response(id, leaderless));
@@ -281,6 +281,10 @@ describe("advice", () => {
     expect(adviceOf("address", [one, ...moved(2n, leaderless), ...moved(3n, leaderless)])).toEqual([
       recover,
       recover,
+    ]);
+    // A node that is silent cannot help the others to change an address.
+    expect(adviceOf("address", [one, silent(2n), ...moved(3n, leaderless)])).toEqual([
+      expect.stringMatching(/start node 2; only if .* recover FOLDER --lost 2 --members 3=new:3 /),
     ]);
     // A learner is not needed for a quorum.
     const membership = { members: members([1n], [2n]), index: 1n };

@@ -126,7 +126,10 @@ describe("doctor with many groups", () => {
     [
       "reports a node that knows no leader",
       { member: (id, node) => (id < 5n && node === 3n && id !== 2n ? { leaderId: 0n } : {}) },
-      ["passing leader groups 1, 3, 4: node 3 knows no leader"],
+      [
+        "warning quorum groups 1, 3, 4: 2 of 3 voters are ready, 2 are needed: the next failure stops all writes",
+        "passing leader groups 1, 3, 4: node 3 knows no leader",
+      ],
     ],
     [
       "a missing leader is transient if the node votes in any affected group",
@@ -138,6 +141,7 @@ describe("doctor with many groups", () => {
       },
       [
         "warning quorum group 1: 2 of 2 voters run, 2 are needed: the next failure stops all writes",
+        "warning quorum group 2: 2 of 3 voters are ready, 2 are needed: the next failure stops all writes",
         "passing leader groups 1, 2: node 3 knows no leader",
         "warning balance node 2: it leads 30 of 30 groups, its share is 10",
       ],
@@ -196,6 +200,7 @@ describe("doctor with many groups", () => {
         },
       },
       [
+        "warning quorum groups 1, 2, 4: 2 of 3 voters are ready, 2 are needed: the next failure stops all writes",
         "passing leader group 4: node 1 considers node 1 the leader",
         "passing peer groups 1, 2, 4: node 3 is catching up from a snapshot",
       ],
@@ -341,6 +346,18 @@ test.each<[string, Facts, string, RegExp]>([
     { member: (_, node) => (node === 3n ? damaged : {}) },
     "failed",
     /member rebuild 3`$/,
+  ],
+  [
+    "a node that has moved while another is silent",
+    { silent: [2n], member: () => ({ leaderId: 0n, members: [{ id: 3n, address: "old:3" }] }) },
+    "address",
+    /start node 2; only if .* recover FOLDER --lost 2 --members 3=h:3 /,
+  ],
+  [
+    "a silent node that cannot be replaced",
+    { groups: 1, silent: [2n], member: () => ({ voters: [1n, 2n] }) },
+    "reachable",
+    /cannot be replaced without a majority/,
   ],
   [
     "a damaged replica in a group without a majority",

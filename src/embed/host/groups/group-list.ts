@@ -98,7 +98,7 @@ function reportOf(processId: NodeId, group: GroupView): GroupReport {
     problem: group.state === "removed" ? "" : (group.error?.message ?? ""),
     impairment: group.impairment?.message ?? "",
     ...(group.agreement && { agreement: agreementMessage(group.agreement) }),
-    members: group.isLeader ? membersOf(group) : [],
+    members: group.isLeader || group.leaderId === undefined ? membersOf(group) : [],
     damaged: isDamage(group.error),
     splitFailed: isSplitFailure(group.error),
     leaderId: group.leaderId ?? 0n,

@@ -1,0 +1,85 @@
+// Finds multi-group processes that do not respond, or that run at another address than their groups name.
+
+import type { ProcessReport } from "../../gen/service_pb.js";
+import { type Remedy, remedy } from "../../util/remedies/remedy.js";
+import { isSameAddress } from "../../util/same-address.js";
+import { allRespond, countOf, type Finding, ok, problem, warning } from "./finding.js";
+import { type GroupView, hasMajority, named } from "./group-view.js";
+import { isMajorityInPlace, type Presence, remedyForMajority } from "./lost-majority.js";
+
+/** A group, with the address that it has for a process. */
+interface Naming {
+  readonly id: bigint;
+  readonly address: string;
+}
+
+export function presenceOf(processes: readonly ProcessReport[], views: readonly GroupView[]): Presence {
+  const moved = new Map<bigint, string>();
+  for (const process of processes) {
+    if (process.advertisedAddress !== "") moved.set(process.id, process.advertisedAddress);
+    else if (outdatedGroups(process, views).length > 0) moved.set(process.id, process.address);
+  }
+  const known = processes.filter(({ id }) => id !== 0n);
+  const running = known.flatMap(({ id, metrics }) => (metrics !== undefined || moved.has(id) ? id : []));
+  return { moved, running, silent: known.map(({ id }) => id).filter((id) => !running.includes(id)) };
+}
+
+export function checkProcesses(processes: readonly ProcessReport[], views: readonly GroupView[]): Finding[] {
+  const presence = presenceOf(processes, views);
+  const isStuck = views.some(
+    ({ leaderId, voters }) => leaderId === 0n && voters.length > 0 && !isMajorityInPlace(voters, presence),
+  );
+  const update = (id: bigint, address: string): Remedy =>
+    isStuck ? remedyForMajority(presence) : remedy("updateAddress", id, address);
+  const silent = processes
+    .filter(({ metrics }) => metrics === undefined)
+    .map(({ id, address, problem: why, advertisedAddress }) => {
+      if (id === 0n)
+        return warning(
+          "reachable",
+          address,
+          "no response, and no group has a member there",
+          remedy("nameEndpoints"),
+        );
+      if (advertisedAddress !== "") {
+        const says = `it calls from ${advertisedAddress}, but its groups name ${address}, where it does not respond`;
+        return problem("address", `node ${id}`, says, update(id, advertisedAddress));
+      }
+      const members = views.filter(({ voters }) => voters.includes(id)).length;
+      const says = `no response: ${why}; ${countOf(members, "group")} lack${members === 1 ? "s" : ""} a voter`;
+      return problem(
+        "reachable",
+        `node ${id}`,
+        says,
+        remedy("startNode", id, !isStuck && views.every(hasMajority)),
+      );
+    });
+  const moved = processes.flatMap((process) => {
+    const { id, address } = process;
+    const outdated = outdatedGroups(process, views);
+    const says = `node ${id} runs at ${address}, but the membership names ${outdated[0]?.address}`;
+    return outdated.length === 0 ? [] : problem("address", named(outdated), says, update(id, address));
+  });
+  return [
+    ...(silent.length > 0 ? silent : [ok("reachable", "cluster", allRespond(processes.length, "node"))]),
+    ...moved,
+  ];
+}
+
+/** Returns the groups that still name the old address of a process that responds. */
+function outdatedGroups(
+  { id, address, metrics, problem: ofPeers }: ProcessReport,
+  views: readonly GroupView[],
+): Naming[] {
+  if (metrics === undefined) return [];
+  const naming = views.flatMap(({ id: group, members }) =>
+    members.filter((member) => member.id === id).map((member) => ({ id: group, address: member.address })),
+  );
+  const outdated = naming.filter((group) => !isSameAddress(group.address, address));
+  if (outdated.length === 0 || outdated.length < naming.length || ofPeers !== "") return outdated;
+  // All groups may use a different address for the process than this client does, as long as their leaders reach it there.
+  const isReached = views.some(({ reports }) =>
+    reports.some(({ processId, leaderId }) => processId === id && leaderId !== 0n),
+  );
+  return isReached ? [] : outdated;
+}
