@@ -1,6 +1,12 @@
 // The replicated state: the live brokers, and the broker that holds each partition.
 
-import { defineMachine, type HeartbeatTracker, type Replica, trackHeartbeats } from "raft-node";
+import {
+  defineMachine,
+  type HeartbeatTracker,
+  type ReadonlyState,
+  type Replica,
+  trackHeartbeats,
+} from "raft-node";
 import {
   BrokerSessionSchema,
   CreateTopicRequestSchema,
@@ -82,13 +88,13 @@ export function expireSilentBrokers(replica: Replica<typeof machine>, timeoutMs:
   });
 }
 
-export function allPlacements(state: State): Placement[] {
+export function allPlacements(state: ReadonlyState<State>): Readonly<Placement>[] {
   return [...state.topics.values()].flat();
 }
 
 /** Assigns each partition without a live broker to the least loaded broker, and returns the placements that changed. */
 function place(state: State): Placement[] {
-  const placements = allPlacements(state);
+  const placements = [...state.topics.values()].flat();
   const load = new Map<number, number>();
   const loadOf = (id: number): number => load.get(id) ?? 0;
   for (const { brokerId } of placements) load.set(brokerId, loadOf(brokerId) + 1);

@@ -49,7 +49,7 @@ export interface EmbedContext<M extends StateMachine> {
   /** Runs calls on the leader, from any node. */
   readonly calls: LeaderCalls;
   /** Checks which command formats all members can read, if the state machine has `commandFormats`. */
-  readonly formats: Pick<CommandFormatMonitor, "require">;
+  readonly formats: Pick<CommandFormatMonitor, "require" | "survey">;
   /** The membership changes that RaftAdminService offers. */
   readonly membershipCalls: MembershipCalls;
   /**

@@ -2,6 +2,7 @@
 
 import type { LogIndex } from "../core/types.js";
 import type { StateContents } from "../node/ports.js";
+import type { Budget } from "./budget.js";
 import type { Ledger } from "./ledger/ledger.js";
 import type { StateRecord } from "./records.js";
 
@@ -13,19 +14,26 @@ export interface StateBackend<State> {
   readonly state: State;
   readonly appliedIndex: LogIndex;
   readonly durableIndex: LogIndex;
+  /** Whether so many changes wait for the disk that the batch of commands should end. */
+  readonly isFull?: boolean;
 
   /** Begins a command, and returns the first argument of its handler. */
-  begin(): unknown;
+  begin(budget: Budget): unknown;
   /** @throws if the changes cannot be kept; `rollback` is called next */
   commit(): void;
   /** @throws if the storage failed during the command; the node then stops */
   rollback(): void;
+  /** Ends a command, once its outcome has been encoded. */
+  end?(): void;
   /** Returns a promise if the next batch of commands has to wait for the disk. */
   whenWritable(): Promise<void> | undefined;
   /** Ends a batch of commands. */
   advance(appliedIndex: LogIndex): void;
   /** Reports that a batch ended halfway, so the state must not be stored any more. */
   fail?(error: unknown): void;
+
+  /** Absent if the state always begins empty. */
+  readonly initial?: InitialRecorder;
 
   /** Pins the ledger and the state as they are now. */
   pin(): Promise<PinnedRecords>;
@@ -36,6 +44,18 @@ export interface StateBackend<State> {
   restore(appliedIndex: LogIndex, batches: AsyncIterable<readonly StateRecord[]>): Promise<void>;
   compactFile?(): Promise<void>;
   close(): Promise<void>;
+}
+
+/** Makes the initial state a part of the replicated state. */
+export interface InitialRecorder {
+  /** Whether the state would come from this program's `initial` again after a restart. */
+  isUnsaved(): boolean;
+  /** Whether this program's `initial` has fields that the log has not recorded. */
+  hasNewFields(): boolean;
+  /** Returns the payload of a setup entry. */
+  describe(withValues: boolean): string;
+  /** Applies that payload. @param isUpgrade is true if the entry has enabled a format */
+  record(payload: string, isUpgrade: boolean): void;
 }
 
 export interface PinnedRecords {

@@ -5,7 +5,7 @@ import type { ContentRecord, StateContents } from "../node/ports.js";
 import { hash32 } from "../util/hash32.js";
 import type { PinnedRecords } from "./backend.js";
 import { decodeKey } from "./durable/table-keys.js";
-import { kindOf } from "./plain-data.js";
+import { kindOf } from "./object-kinds.js";
 
 /** An object with at most this many values inside is one record. Whether it is shared or copied then makes no difference. */
 const MAX_INLINE_VALUES = 32;

@@ -1,6 +1,6 @@
 // The functions with which users define a typed state machine.
 
-import type { InferredTypes, MachineOptions } from "./definition.js";
+import type { InferredTypes, MachineOptions, ReadonlyState } from "./definition.js";
 import { DurableBackend } from "./durable/durable-backend.js";
 import type { ReadTransaction, TableDefinition, Transaction } from "./durable/table.js";
 import { entriesOf, Machine } from "./machine.js";
@@ -25,14 +25,14 @@ import { MemoryBackend, type MemoryStateOptions } from "./memory/memory-backend.
  */
 export function defineMachine<State extends object, Schemas, Commands, Queries, Saved = State>(
   definition: MemoryStateOptions<State, Saved> &
-    MachineOptions<NoInfer<State>, NoInfer<State>, Schemas, Commands, Queries>,
-): Machine<InferredTypes<State, Commands, Queries>> {
+    MachineOptions<NoInfer<State>, ReadonlyState<NoInfer<State>>, Schemas, Commands, Queries>,
+): Machine<InferredTypes<ReadonlyState<State>, Commands, Queries>> {
   if (definition?.initial === undefined) {
     throw new TypeError(
       "defineMachine needs an initial state, as in { initial: () => ({ count: 0 }), commands }",
     );
   }
-  return new Machine(definition, async () => new MemoryBackend(definition));
+  return new Machine(definition, async () => new MemoryBackend<State, Saved>(definition));
 }
 
 const TABLE_NAME = /^[\w$-]{1,64}$/;

@@ -8,7 +8,7 @@ import type { InputOf, InputSchema, ParsedInputOf } from "./input.js";
 export interface CommandContext {
   /**
    * The time at which the command was submitted, in milliseconds since 1970. Use it instead of `Date.now()`. It does not decrease
-   * from one command to the next, unless a clock is corrected by more than five minutes.
+   * from one command to the next, unless most members' clocks are corrected by more than five minutes.
    */
   readonly now: number;
   /** The command's index in the log. It increases with every command, so it can serve as an ID, an epoch or a fencing token. */
@@ -48,6 +48,47 @@ export interface CommandDefinition<State, Schema> {
    */
   readonly apply: (state: State, input: ParsedInputOf<Schema>, context: CommandContext) => unknown;
 }
+
+type Atom =
+  | string
+  | number
+  | bigint
+  | boolean
+  | null
+  | undefined
+  | Uint8Array
+  | Date
+  | ((...args: never) => unknown);
+
+/** A state in memory, as queries and `replica.read` see it. */
+export type ReadonlyState<T> = T extends Atom
+  ? T
+  : T extends ReadonlyMap<infer Key, infer Value>
+    ? ReadonlyMap<ReadonlyState<Key>, ReadonlyState<Value>>
+    : T extends ReadonlySet<infer Item>
+      ? ReadonlySet<ReadonlyState<Item>>
+      : T extends readonly (infer Item)[]
+        ? Item[] extends T
+          ? readonly ReadonlyState<Item>[]
+          : { readonly [Key in keyof T]: ReadonlyState<T[Key]> }
+        : T extends object
+          ? { readonly [Key in keyof T]: ReadonlyState<T[Key]> }
+          : T;
+
+/** A copy of a value, which its owner may change. */
+export type Copied<T> = T extends Atom
+  ? T
+  : T extends ReadonlyMap<infer Key, infer Value>
+    ? Map<Copied<Key>, Copied<Value>>
+    : T extends ReadonlySet<infer Item>
+      ? Set<Copied<Item>>
+      : T extends readonly (infer Item)[]
+        ? Item[] extends T
+          ? Copied<Item>[]
+          : { -readonly [Key in keyof T]: Copied<T[Key]> }
+        : T extends object
+          ? { -readonly [Key in keyof T]: Copied<T[Key]> }
+          : T;
 
 /** Functions that read the state and do not change it. Each takes at most one further argument. */
 export type QueryDefinitions<State> = Readonly<Record<string, (state: State, input: never) => unknown>>;

@@ -1,10 +1,25 @@
 // The log entries of a typed machine, and the outcomes that callers receive. docs/file-formats.md describes the bytes.
 
+import { FINGERPRINT_BYTES } from "./fingerprint.js";
 import type { Payload } from "./input.js";
 import type { WriteId } from "./ledger/sessions.js";
 
 const COMMAND = 0xc1;
 const ENABLE_VERSION = 0xc2;
+/** Earlier versions ignore this entry. A zero byte follows, which tells it from text in UTF-8. */
+const SETUP_OF_FORMAT_1 = 0xc3;
+const COMMAND_WITH_FINGERPRINT = 0xc4;
+
+/**
+ * The format in which values are stored exactly, commands have a budget, and nothing in the state depends on the runtime. Commands
+ * that precede its setup entry are applied as earlier versions applied them.
+ */
+export const EXACT_FORMAT = 2;
+export const NEWEST_FORMAT = EXACT_FORMAT;
+
+/** A setup entry that enables a format is a command without a session, so that earlier versions stop at it instead of diverging. */
+const SETUP_ID: WriteId = { session: "\0".repeat(16), sequence: 0n, finishedBelow: 0n, knownRevision: 0n };
+const SETUP_NAME = /^\(format (\d+) of a newer raft-node\)$/;
 
 export const SESSION_ID_BYTES = 16;
 export const MAX_NAME_BYTES = 255;
@@ -27,9 +42,21 @@ export interface CommandEntry {
   readonly idempotencyKey: string;
   readonly name: string;
   readonly payload: Buffer;
+  /** The hash of the decoded input, which the calling node adds to a command with an idempotency key. */
+  readonly fingerprint: string | undefined;
 }
 
-export type MachineEntry = CommandEntry | { readonly kind: "enableVersion"; readonly version: number };
+export interface SetupEntry {
+  readonly kind: "setup";
+  readonly format: number;
+  /** What the backend records about the initial state. */
+  readonly payload: Buffer;
+}
+
+export type MachineEntry =
+  | CommandEntry
+  | SetupEntry
+  | { readonly kind: "enableVersion"; readonly version: number };
 
 export function encodeCommand(
   id: WriteId,
@@ -37,13 +64,15 @@ export function encodeCommand(
   idempotencyKey: string,
   name: string,
   payload: Payload,
+  fingerprint?: string,
 ): Uint8Array {
   const keyLength = idempotencyKey === "" ? 0 : Buffer.byteLength(idempotencyKey);
   const nameLength = Buffer.byteLength(name);
-  const payloadAt = HEADER_BYTES + keyLength + nameLength;
+  const nameEnd = HEADER_BYTES + keyLength + nameLength;
+  const payloadAt = nameEnd + (fingerprint === undefined ? 0 : FINGERPRINT_BYTES);
   const bytes = Buffer.allocUnsafe(payloadAt + Buffer.byteLength(payload));
   const view = new DataView(bytes.buffer, bytes.byteOffset, HEADER_BYTES);
-  bytes[0] = COMMAND;
+  bytes[0] = fingerprint === undefined ? COMMAND : COMMAND_WITH_FINGERPRINT;
   bytes.write(id.session, SESSION_AT, "latin1");
   view.setBigUint64(SEQUENCE_AT, id.sequence);
   view.setBigUint64(FINISHED_BELOW_AT, id.finishedBelow);
@@ -52,9 +81,15 @@ export function encodeCommand(
   bytes[KEY_LENGTH_AT] = keyLength;
   bytes[NAME_LENGTH_AT] = nameLength;
   bytes.write(idempotencyKey + name, HEADER_BYTES);
+  if (fingerprint !== undefined) bytes.write(fingerprint, nameEnd, "base64");
   if (typeof payload === "string") bytes.write(payload, payloadAt);
   else bytes.set(payload, payloadAt);
   return bytes;
+}
+
+export function encodeSetup(format: number, payload: string): Uint8Array {
+  if (format === 1) return Buffer.concat([Uint8Array.of(SETUP_OF_FORMAT_1, 0), Buffer.from(payload)]);
+  return encodeCommand(SETUP_ID, 0, "", `(format ${format} of a newer raft-node)`, payload);
 }
 
 export function encodeEnableVersion(version: number): Uint8Array {
@@ -66,23 +101,33 @@ export function decodeEntry(data: Uint8Array): MachineEntry | undefined {
   const view = new DataView(data.buffer, data.byteOffset, data.length);
   if (data[0] === ENABLE_VERSION && data.length === 3)
     return { kind: "enableVersion", version: view.getUint16(1) };
-  if (data[0] !== COMMAND || data.length < HEADER_BYTES) return undefined;
-  const nameAt = HEADER_BYTES + view.getUint8(KEY_LENGTH_AT);
-  const payloadAt = nameAt + view.getUint8(NAME_LENGTH_AT);
-  if (payloadAt > data.length) return undefined;
   const bytes = Buffer.isBuffer(data) ? data : Buffer.from(data.buffer, data.byteOffset, data.length);
+  if (data[0] === SETUP_OF_FORMAT_1 && data[1] === 0)
+    return { kind: "setup", format: 1, payload: bytes.subarray(2) };
+  const hasFingerprint = data[0] === COMMAND_WITH_FINGERPRINT;
+  if ((data[0] !== COMMAND && !hasFingerprint) || data.length < HEADER_BYTES) return undefined;
+  const nameAt = HEADER_BYTES + view.getUint8(KEY_LENGTH_AT);
+  const nameEnd = nameAt + view.getUint8(NAME_LENGTH_AT);
+  const payloadAt = nameEnd + (hasFingerprint ? FINGERPRINT_BYTES : 0);
+  if (payloadAt > data.length) return undefined;
+  const name = bytes.toString("utf8", nameAt, nameEnd);
+  const payload = bytes.subarray(payloadAt);
+  const sequence = view.getBigUint64(SEQUENCE_AT);
+  const format = sequence === 0n ? SETUP_NAME.exec(name)?.[1] : undefined;
+  if (format !== undefined) return { kind: "setup", format: Number(format), payload };
   return {
     kind: "command",
     id: {
       session: bytes.toString("latin1", SESSION_AT, SEQUENCE_AT),
-      sequence: view.getBigUint64(SEQUENCE_AT),
+      sequence,
       finishedBelow: view.getBigUint64(FINISHED_BELOW_AT),
       knownRevision: view.getBigUint64(KNOWN_INDEX_AT),
     },
     timeMs: bytes.readUIntBE(TIME_AT, 6),
     idempotencyKey: nameAt === HEADER_BYTES ? "" : bytes.toString("utf8", HEADER_BYTES, nameAt),
-    name: bytes.toString("utf8", nameAt, payloadAt),
-    payload: bytes.subarray(payloadAt),
+    name,
+    payload,
+    fingerprint: hasFingerprint ? bytes.toString("base64", nameEnd, payloadAt) : undefined,
   };
 }
 

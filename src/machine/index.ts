@@ -8,6 +8,7 @@ export type {
   InferredTypes,
   MachineOptions,
   QueryDefinitions,
+  ReadonlyState,
 } from "./definition.js";
 export {
   type KeyPrefix,
@@ -32,6 +33,6 @@ export {
   trackHeartbeats,
 } from "./replica/heartbeats.js";
 export { type CommandFunction, createReplica, type Replica } from "./replica/replica.js";
-export type { ReplicaPort } from "./replica/replica-port.js";
+export type { MemberReport, ReplicaPort } from "./replica/replica-port.js";
 export type { LeaderContext, LeaderTask, LeaderWork } from "./replica/while-leader.js";
 export { type OpenMachineOptions, openMachine, type TypedStateMachine } from "./typed-state-machine.js";

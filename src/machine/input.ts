@@ -1,17 +1,11 @@
 // Validates and encodes the input of a command. The log stores the validated value, so defaults and transforms run once, and a
 // later change to a schema does not affect entries that are replayed.
 
-import {
-  create,
-  type DescMessage,
-  fromBinary,
-  type MessageInitShape,
-  type MessageShape,
-  toBinary,
-} from "@bufbuild/protobuf";
+import type { DescMessage, MessageInitShape, MessageShape } from "@bufbuild/protobuf";
 import { RaftNodeError } from "../node/errors.js";
 import { messageOf } from "../util/thrown.js";
 import { decodeValue, encodeValue } from "./plain-data.js";
+import { decodeMessageInput, encodeMessageInput } from "./protobuf-input.js";
 
 /** The part of the Standard Schema interface (https://standardschema.dev) that is used here. */
 export interface StandardSchema<Input = unknown, Output = Input> {
@@ -23,7 +17,7 @@ export interface StandardSchema<Input = unknown, Output = Input> {
 }
 
 type Validation<Output> =
-  | { readonly value: Output; readonly issues?: undefined }
+  | { readonly value: Output; readonly issues?: undefined | null }
   | { readonly issues: readonly Issue[] };
 
 interface Issue {
@@ -54,11 +48,12 @@ export type Payload = string | Uint8Array;
 export interface InputCodec {
   /** @throws RaftNodeError `invalidArgument` */
   encode(input: unknown): Payload | Promise<Payload>;
-  decode(payload: Buffer): unknown;
+  /** @param isExact is false for the commands of format 1 */
+  decode(payload: Buffer, isExact?: boolean): unknown;
 }
 
 const MAX_REPORTED_ISSUES = 5;
-/** Deeper input could overflow the stack while it is applied, which would stop every node. */
+/** A handler that recurses over deeper input could overflow the call stack. */
 const MAX_DEPTH = 100;
 
 export function isInputSchema(value: unknown): value is InputSchema {
@@ -88,23 +83,22 @@ function protobufCodec(command: string, schema: DescMessage): InputCodec {
         throw invalidInput(command, `expected an object with the fields of ${schema.typeName}`);
       }
       try {
-        return toBinary(schema, create(schema, input as MessageInitShape<DescMessage>));
+        return encodeMessageInput(schema, input);
       } catch (error) {
         throw invalidInput(command, messageOf(error), error);
       }
     },
-    // Decoded bytes fields are views, and the payload shares its memory with the log.
-    decode: (payload) => fromBinary(schema, new Uint8Array(payload), { readUnknownFields: false }),
+    decode: (payload, isExact = true) => decodeMessageInput(schema, payload, isExact),
   };
 }
 
 function standardCodec(command: string, schema: StandardSchema): InputCodec {
   const encodeValid = (validation: Validation<unknown>): string => {
-    if (validation.issues !== undefined) {
+    if (validation.issues !== undefined && validation.issues !== null) {
       throw invalidInput(command, describeIssues(validation.issues), validation.issues);
     }
     try {
-      return encodeValue(validation.value, MAX_DEPTH);
+      return encodeValue(validation.value, { maxDepth: MAX_DEPTH });
     } catch (error) {
       throw invalidInput(command, messageOf(error), error);
     }

@@ -1,201 +1,237 @@
 // The stored form of inputs, results and states: JSON, with a tagged object `{"$": kind, "v": content}` for each value that JSON
 // would lose or change. An object that occurs twice is stored once, so a state behaves the same after a snapshot is restored.
+// Nothing here recurses, because a state may be deeper than the call stack.
 
-type Fields = Record<string, unknown>;
+import {
+  contentsOf,
+  type Fields,
+  fill,
+  isObject,
+  kindOf,
+  notPlainData,
+  type ObjectKind,
+  requireExact,
+  shellOf,
+} from "./object-kinds.js";
 
-export type ObjectKind = "object" | "array" | "map" | "set" | "bytes" | "date";
-
-const SUPPORTED =
-  "objects, arrays, Map, Set, Uint8Array, Date, strings, numbers, bigints, booleans, null and undefined";
-
-/** @throws TypeError if the object is not plain data */
-export function kindOf(value: object): ObjectKind {
-  const prototype: unknown = Object.getPrototypeOf(value);
-  if (prototype === Object.prototype || prototype === null) return "object";
-  if (Array.isArray(value)) return "array";
-  if (value instanceof Uint8Array) return "bytes";
-  // Names are compared instead of prototypes, because test runners such as Jest load code in another realm.
-  const name = (prototype as object).constructor?.name;
-  if (name === "Map") return "map";
-  if (name === "Set") return "set";
-  if (name === "Date") return "date";
-  if (Object.getPrototypeOf(prototype) === null) return "object";
-  throw notPlainData(
-    "next" in value && Symbol.iterator in value ? "an iterator" : `an instance of ${name || "a class"}`,
-  );
+export interface EncodeOptions {
+  readonly maxDepth?: number;
+  /** The limit for the encoded text, in characters. */
+  readonly maxLength?: number;
+  /** Refuses what the encoding would otherwise simplify, such as a getter or a gap in an array. */
+  readonly isExact?: boolean;
 }
 
-export function notPlainData(description: string): TypeError {
-  return new TypeError(`${description} is not plain data: use only ${SUPPORTED}`);
-}
-
-/** @throws TypeError if the value is not plain data, or has more than `maxDepth` levels */
-export function encodeValue(value: unknown, maxDepth: number = Number.POSITIVE_INFINITY): string {
+/** @throws TypeError if the value is not plain data, or exceeds a limit */
+export function encodeValue(value: unknown, options: EncodeOptions = {}): string {
   if (value === undefined) return "";
-  return JSON.stringify(
-    toJson(value, { positions: typeof value === "object" ? new Map() : NO_OBJECTS, depth: 0, maxDepth }),
-  );
+  return new Encoder(options).encode(value);
 }
 
 /** @throws SyntaxError or TypeError if `encodeValue` did not produce the text */
 export function decodeValue(text: string): unknown {
   if (text === "") return undefined;
   const json: unknown = JSON.parse(text);
-  return text.includes('{"$":') ? fromJson(json, []) : json;
+  return text.includes('{"$":') ? new Decoder().decode(json) : json;
 }
 
-/** Returns a deep copy. @throws TypeError if the value is not plain data */
-export function copyValue<T>(value: T): T {
-  return typeof value === "object" && value !== null ? (decodeValue(encodeValue(value)) as T) : value;
-}
-
-interface Walk {
-  /** The objects that have been visited, each with its position in the order of visits. */
-  readonly positions: Map<object, number>;
-  readonly maxDepth: number;
-  depth: number;
-}
-
-const NO_OBJECTS = new Map<object, number>();
-
-function tagged(kind: string, content?: unknown): Fields {
-  return { $: kind, v: content };
-}
-
-function toJson(value: unknown, walk: Walk): unknown {
-  switch (typeof value) {
-    case "string":
-    case "boolean":
-      return value;
-    case "number":
-      if (Object.is(value, -0)) return tagged("number", "-0");
-      return Number.isFinite(value) ? value : tagged("number", String(value));
-    case "bigint":
-      return tagged("bigint", value.toString());
-    case "undefined":
-      return tagged("undefined");
-    case "object":
-      return value === null ? null : objectToJson(value, walk);
-    default:
-      throw notPlainData(`a ${typeof value}`);
+/**
+ * Returns the deep copy that encoding and decoding would give.
+ * @param unwrap returns the object to read in place of a proxy
+ * @throws TypeError if the value is not plain data
+ */
+export function copyValue<T>(value: T, unwrap: (object: object) => object = (object) => object): T {
+  if (!isObject(value)) return value;
+  const copies = new Map<object, object>();
+  const copyOf = (item: unknown): unknown => {
+    if (typeof item === "function" || typeof item === "symbol") throw notPlainData(`a ${typeof item}`);
+    if (!isObject(item)) return item;
+    const source = unwrap(item);
+    const copy = copies.get(source) ?? shellOf(source, kindOf(source));
+    copies.set(source, copy);
+    return copy;
+  };
+  const root = copyOf(value) as T;
+  // The map grows while it is walked, until it contains the nested objects too.
+  for (const [source, copy] of copies) {
+    const kind = kindOf(source);
+    fill(copy, kind, contentsOf(source, kind).map(copyOf));
   }
+  return root;
 }
 
-function objectToJson(value: object, walk: Walk): unknown {
-  const position = walk.positions.get(value);
-  if (position !== undefined) return tagged("ref", position);
-  walk.positions.set(value, walk.positions.size);
-  walk.depth += 1;
-  if (walk.depth > walk.maxDepth)
-    throw new TypeError(`the value is nested more than ${walk.maxDepth} levels deep`);
-  const json = contentsToJson(value, walk);
-  walk.depth -= 1;
-  return json;
+/** An object whose contents are being written. */
+interface OpenObject {
+  readonly contents: readonly unknown[];
+  /** The text between the contents at an even position and the next ones. */
+  readonly afterKey: string;
+  readonly end: string;
+  at: number;
 }
 
-function contentsToJson(value: object, walk: Walk): unknown {
-  switch (kindOf(value)) {
-    case "object":
-      return fieldsToJson(value as Fields, walk);
-    case "array":
-      return itemsToJson(value as unknown[], walk);
-    case "set":
-      return tagged("set", itemsToJson(value as Set<unknown>, walk));
-    case "map":
-      return tagged("map", pairsToJson(value as Map<unknown, unknown>, walk));
-    case "bytes":
+/** Many short strings take several times the memory of one long one. */
+const PARTS_PER_CHUNK = 4_096;
+
+class Encoder {
+  /** The objects that have been visited, each with its position in the order of visits. */
+  #positions: Map<object, number> | undefined;
+  readonly #open: OpenObject[] = [];
+
+  constructor(private readonly options: EncodeOptions) {}
+
+  encode(value: unknown): string {
+    const { maxLength = Number.POSITIVE_INFINITY } = this.options;
+    let text = "";
+    let parts: string[] = [];
+    let length = 0;
+    for (let part: string | undefined = this.#begin(value); part !== undefined; part = this.#next()) {
+      length += part.length;
+      if (length > maxLength)
+        throw new TypeError(`the value has more than ${maxLength} characters when encoded`);
+      if (parts.push(part) < PARTS_PER_CHUNK) continue;
+      text += parts.join("");
+      parts = [];
+    }
+    return text + parts.join("");
+  }
+
+  #next(): string | undefined {
+    const open = this.#open.at(-1);
+    if (open === undefined) return undefined;
+    const { at, contents } = open;
+    if (at >= contents.length) return this.#open.pop()?.end;
+    open.at += 1;
+    return (at === 0 ? "" : at % 2 === 1 ? open.afterKey : ",") + this.#begin(contents[at]);
+  }
+
+  /** Returns the text of a value, up to its contents. */
+  #begin(value: unknown): string {
+    switch (typeof value) {
+      case "string":
+        return JSON.stringify(value);
+      case "boolean":
+        return String(value);
+      case "number":
+        if (Object.is(value, -0)) return tagged("number", "-0");
+        return Number.isFinite(value) ? String(value) : tagged("number", String(value));
+      case "bigint":
+        return tagged("bigint", value.toString());
+      case "undefined":
+        return '{"$":"undefined"}';
+      case "object":
+        return value === null ? "null" : this.#beginObject(value);
+      default:
+        throw notPlainData(`a ${typeof value}`);
+    }
+  }
+
+  #beginObject(value: object): string {
+    this.#positions ??= new Map();
+    const position = this.#positions.get(value);
+    if (position !== undefined) return `{"$":"ref","v":${position}}`;
+    this.#positions.set(value, this.#positions.size);
+    const { maxDepth = Number.POSITIVE_INFINITY, isExact = false } = this.options;
+    if (this.#open.length >= maxDepth)
+      throw new TypeError(`the value is nested more than ${maxDepth} levels deep`);
+    const kind = kindOf(value);
+    if (isExact) requireExact(value, kind);
+    if (kind === "date") return tagged("date", String((value as Date).getTime()));
+    if (kind === "bytes") {
       return tagged(
         Buffer.isBuffer(value) ? "buffer" : "bytes",
         Buffer.from(value as Uint8Array).toString("base64"),
       );
-    case "date":
-      return tagged("date", String((value as Date).getTime()));
+    }
+    // An array is not copied, because one with gaps can be far longer than the memory.
+    const contents = kind === "array" ? (value as unknown[]) : contentsOf(value, kind);
+    const tag = tagOf(value, kind);
+    const isFields = tag === undefined && kind === "object";
+    const end = tag !== undefined ? "]}" : isFields ? "}" : "]";
+    this.#open.push({ contents, afterKey: isFields ? ":" : ",", end, at: 0 });
+    return tag !== undefined ? `{"$":"${tag}","v":[` : isFields ? "{" : "[";
   }
 }
 
-function fieldsToJson(fields: Fields, walk: Walk): unknown {
-  const isBare = Object.getPrototypeOf(fields) === null;
-  if (isBare || Object.hasOwn(fields, "$") || Object.hasOwn(fields, "__proto__")) {
-    return tagged(isBare ? "bare" : "object", pairsToJson(Object.entries(fields), walk));
+function tagged(kind: string, content: string): string {
+  return `{"$":"${kind}","v":"${content}"}`;
+}
+
+/** Returns undefined if JSON can express the object. */
+function tagOf(value: object, kind: ObjectKind): string | undefined {
+  if (kind !== "object") return kind === "array" ? undefined : kind;
+  if (Object.getPrototypeOf(value) === null) return "bare";
+  return Object.hasOwn(value, "$") || Object.hasOwn(value, "__proto__") ? "object" : undefined;
+}
+
+/** An array or object of the parsed JSON, whose values are being converted in place. */
+interface OpenJson {
+  readonly json: object;
+  readonly keys: Iterator<string | number>;
+  /** The object of which `json` lists the contents. */
+  readonly shell: object | undefined;
+}
+
+/** Visits objects in the same order as the encoder. */
+class Decoder {
+  readonly #visited: object[] = [];
+  readonly #open: OpenJson[] = [];
+
+  decode(json: unknown): unknown {
+    const root = this.#begin(json);
+    for (let open = this.#open.at(-1); open !== undefined; open = this.#open.at(-1)) {
+      const fields = open.json as Fields;
+      const { done, value: key } = open.keys.next();
+      if (done !== true) {
+        fields[key] = this.#begin(fields[key]);
+        continue;
+      }
+      this.#open.pop();
+      if (open.shell !== undefined) fill(open.shell, kindOf(open.shell), open.json as unknown[]);
+    }
+    return root;
   }
-  const json: Fields = {};
-  for (const key of Object.keys(fields)) json[key] = toJson(fields[key], walk);
-  return json;
-}
 
-function itemsToJson(items: Iterable<unknown>, walk: Walk): unknown[] {
-  const json: unknown[] = [];
-  for (const item of items) json.push(toJson(item, walk));
-  return json;
-}
+  /** Returns the value, whose contents are converted later. */
+  #begin(json: unknown): unknown {
+    if (!isObject(json)) return json;
+    if (!Object.hasOwn(json, "$")) return this.#enter(json, undefined);
+    const { $: kind, v: content } = json as Fields;
+    switch (kind) {
+      case "undefined":
+        return undefined;
+      case "number":
+        return Number(content);
+      case "bigint":
+        return BigInt(String(content));
+      case "ref":
+        return this.#visited[Number(content)];
+      case "date":
+        return this.#visit(new Date(Number(content)));
+      case "bytes":
+      case "buffer": {
+        const bytes = new Uint8Array(Buffer.from(String(content), "base64"));
+        return this.#visit(kind === "buffer" ? Buffer.from(bytes.buffer) : bytes);
+      }
+      case "set":
+        return this.#enter(content as unknown[], new Set());
+      case "map":
+        return this.#enter(content as unknown[], new Map());
+      case "bare":
+        return this.#enter(content as unknown[], Object.create(null));
+      case "object":
+        return this.#enter(content as unknown[], {});
+      default:
+        throw new TypeError(`unknown kind of stored value: ${String(kind)}`);
+    }
+  }
 
-/** Keys and values alternate in one list. */
-function pairsToJson(pairs: Iterable<readonly [unknown, unknown]>, walk: Walk): unknown[] {
-  const json: unknown[] = [];
-  for (const [key, value] of pairs) json.push(toJson(key, walk), toJson(value, walk));
-  return json;
-}
+  #enter(json: object, shell: object | undefined): object {
+    this.#open.push({ json, keys: Array.isArray(json) ? json.keys() : Object.keys(json).values(), shell });
+    return this.#visit(shell ?? json);
+  }
 
-/** Visits objects in the same order as `toJson`, and converts arrays and untagged objects in place. */
-function fromJson(json: unknown, visited: object[]): unknown {
-  if (typeof json !== "object" || json === null) return json;
-  const fields = json as Fields;
-  if (Object.hasOwn(fields, "$")) return fromTagged(fields["$"], fields["v"], visited);
-  visited.push(json);
-  if (Array.isArray(json)) for (let at = 0; at < json.length; at += 1) json[at] = fromJson(json[at], visited);
-  else for (const key of Object.keys(fields)) fields[key] = fromJson(fields[key], visited);
-  return json;
-}
-
-function fromTagged(kind: unknown, content: unknown, visited: object[]): unknown {
-  const visit = <T extends object>(value: T): T => {
-    visited.push(value);
+  #visit(value: object): object {
+    this.#visited.push(value);
     return value;
-  };
-  switch (kind) {
-    case "undefined":
-      return undefined;
-    case "number":
-      return Number(content);
-    case "bigint":
-      return BigInt(String(content));
-    case "ref":
-      return visited[Number(content)];
-    case "date":
-      return visit(new Date(Number(content)));
-    case "bytes":
-    case "buffer": {
-      const bytes = new Uint8Array(Buffer.from(String(content), "base64"));
-      return visit(kind === "buffer" ? Buffer.from(bytes.buffer) : bytes);
-    }
-    case "set": {
-      const set = visit(new Set<unknown>());
-      for (const item of content as unknown[]) set.add(fromJson(item, visited));
-      return set;
-    }
-    case "map": {
-      const map = visit(new Map<unknown, unknown>());
-      readPairs(content, visited, (key, value) => map.set(key, value));
-      return map;
-    }
-    case "bare":
-    case "object": {
-      const object: object = visit(kind === "bare" ? Object.create(null) : {});
-      readPairs(content, visited, (key, value) => defineField(object, String(key), value));
-      return object;
-    }
-    default:
-      throw new TypeError(`unknown kind of stored value: ${String(kind)}`);
   }
-}
-
-function readPairs(content: unknown, visited: object[], add: (key: unknown, value: unknown) => void): void {
-  const list = content as unknown[];
-  for (let at = 0; at < list.length; at += 2)
-    add(fromJson(list[at], visited), fromJson(list[at + 1], visited));
-}
-
-/** Unlike an assignment, this treats `__proto__` as an ordinary key. */
-export function defineField(object: object, key: string, value: unknown): void {
-  Object.defineProperty(object, key, { value, writable: true, enumerable: true, configurable: true });
 }

@@ -14,6 +14,8 @@ export const RecordKind = {
   state: "s",
   /** One entry in a table of a durable machine. */
   table: "t",
+  /** Which fields of `initial` the log has recorded. */
+  initialFields: "u",
 } as const;
 
 export function isLedgerKey(key: string): boolean {

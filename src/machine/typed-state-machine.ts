@@ -13,12 +13,21 @@ import type {
 import { safeLogger } from "../node/safe-logger.js";
 import { messageOf } from "../util/thrown.js";
 import type { StateBackend } from "./backend.js";
+import { Budget, MAX_RESULT_LENGTH } from "./budget.js";
 import { ChangeHistory } from "./change-history.js";
 import type { CommandContext, MachineTypes } from "./definition.js";
 import { MemoryRecordStore } from "./durable/memory-record-store.js";
 import type { RecordStore } from "./durable/record-store.js";
-import { decodeEntry, encodeEnableVersion, Outcome } from "./entry-format.js";
+import {
+  decodeEntry,
+  encodeEnableVersion,
+  encodeSetup,
+  NEWEST_FORMAT,
+  Outcome,
+  type SetupEntry,
+} from "./entry-format.js";
 import { Rejection } from "./errors.js";
+import type { Ledger } from "./ledger/ledger.js";
 import type { CompiledCommand, Machine } from "./machine.js";
 import { encodeValue } from "./plain-data.js";
 import { readRecords, writeRecords } from "./records.js";
@@ -54,6 +63,19 @@ async function openStore(dir: string | undefined): Promise<RecordStore> {
 
 const NOT_A_COMMAND = `${Outcome.invalid}the bytes are not a typed command: use replica.commands instead of write`;
 
+/** Larger initial values are not written to the log, and a snapshot preserves them instead. */
+const MAX_SETUP_BYTES = 1024 * 1024;
+const MAX_MESSAGE_LENGTH = 4_096;
+
+/** A handler can throw anything, even its input. */
+function describeThrown(thrown: unknown): string {
+  try {
+    return String(messageOf(thrown));
+  } catch {
+    return "the handler threw a value that is not an Error";
+  }
+}
+
 function reject<Code extends string, Details>(
   code: Code,
   message: string = code,
@@ -67,6 +89,9 @@ export class TypedStateMachine<Types extends MachineTypes = MachineTypes> implem
   readonly reuseRestoreBuffer = true;
   readonly commandFormats: CommandFormats | undefined;
   readonly history: ChangeHistory;
+  /** Resolves if commands are applied to an initial state that neither the log nor a snapshot contains. A snapshot then saves it. */
+  readonly needsSnapshot: Promise<void>;
+  #requestSnapshot: () => void = () => {};
   readonly #backend: StateBackend<Types["state"]>;
   readonly #logger: Logger;
 
@@ -77,7 +102,10 @@ export class TypedStateMachine<Types extends MachineTypes = MachineTypes> implem
   ) {
     this.#backend = backend;
     this.#logger = logger;
-    this.#requireVersion(backend.ledger.version);
+    this.#requireKnown(backend.ledger);
+    this.needsSnapshot = new Promise((resolve) => {
+      this.#requestSnapshot = resolve;
+    });
     this.history = new ChangeHistory(machine.changeHistory, backend.appliedIndex);
     const formats: CommandFormats = {
       newest: machine.version,
@@ -89,7 +117,7 @@ export class TypedStateMachine<Types extends MachineTypes = MachineTypes> implem
     this.commandFormats = machine.version === 1 ? undefined : formats;
   }
 
-  /** The live state on this node, not a copy. Change it only through commands. */
+  /** A read-only view of the live state on this node. */
   get state(): Types["state"] {
     return this.#backend.state;
   }
@@ -97,6 +125,24 @@ export class TypedStateMachine<Types extends MachineTypes = MachineTypes> implem
   /** The index of the last log entry that the state contains. */
   get appliedIndex(): LogIndex {
     return this.#backend.appliedIndex;
+  }
+
+  /** The part of the replicated state that belongs to the library. */
+  get ledger(): Readonly<Pick<Ledger, "format" | "nowMs" | "isBlank">> {
+    return this.#backend.ledger;
+  }
+
+  /** Whether a setup entry of this format would change anything. */
+  needsSetup(format: number): boolean {
+    const { ledger, initial } = this.#backend;
+    if (format > ledger.format) return true;
+    return initial !== undefined && (ledger.isBlank || (ledger.isExact && initial.hasNewFields()));
+  }
+
+  /** Returns the entry that enables a format and records the initial state. `createReplica` proposes it. */
+  setupEntry(format: number, withValues: boolean): Uint8Array {
+    const entry = encodeSetup(format, this.#backend.initial?.describe(withValues) ?? "");
+    return withValues && entry.length > MAX_SETUP_BYTES ? this.setupEntry(format, false) : entry;
   }
 
   get durableIndex(): LogIndex {
@@ -114,12 +160,22 @@ export class TypedStateMachine<Types extends MachineTypes = MachineTypes> implem
   apply(
     commands: readonly Command[],
     appliedIndex: LogIndex,
+    maxResultBytes?: number,
   ): readonly Uint8Array[] | Promise<readonly Uint8Array[]> {
     const writable = this.#backend.whenWritable();
-    if (writable !== undefined) return writable.then(() => this.apply(commands, appliedIndex));
+    if (writable !== undefined)
+      return writable.then(() => this.apply(commands, appliedIndex, maxResultBytes));
     try {
-      const outcomes = commands.map((command) => this.#applyEntry(command));
-      this.#backend.advance(appliedIndex);
+      const outcomes: Uint8Array[] = [];
+      let bytes = 0;
+      for (const command of commands) {
+        const outcome = this.#applyEntry(command);
+        outcomes.push(outcome);
+        bytes += outcome.length;
+        if (maxResultBytes !== undefined && (bytes >= maxResultBytes || this.#backend.isFull === true)) break;
+      }
+      const last = outcomes.length < commands.length ? commands[outcomes.length - 1] : undefined;
+      this.#backend.advance(last?.index ?? appliedIndex);
       this.history.notify();
       return outcomes;
     } catch (error) {
@@ -136,7 +192,7 @@ export class TypedStateMachine<Types extends MachineTypes = MachineTypes> implem
 
   async restore(appliedIndex: LogIndex, body: AsyncIterable<Uint8Array>): Promise<void> {
     await this.#backend.restore(appliedIndex, readRecords(body));
-    this.#requireVersion(this.#backend.ledger.version);
+    this.#requireKnown(this.#backend.ledger);
     this.history.reset(appliedIndex);
     this.history.notify();
   }
@@ -162,10 +218,12 @@ export class TypedStateMachine<Types extends MachineTypes = MachineTypes> implem
     const entry = decodeEntry(data);
     if (entry === undefined) return Buffer.from(NOT_A_COMMAND);
     if (entry.kind === "enableVersion") {
-      this.#requireVersion(entry.version);
+      this.#requireKnown({ version: entry.version, format: ledger.format });
       ledger.version = Math.max(ledger.version, entry.version);
       return Buffer.from(Outcome.applied);
     }
+    if (entry.kind === "setup") return this.#setUp(entry);
+    if (this.#backend.initial?.isUnsaved() === true) this.#requestSnapshot();
     const command = this.machine.commands.get(entry.name);
     // Skipping the entry would leave this node with a different state from the nodes that know the command.
     if (command === undefined) {
@@ -185,41 +243,65 @@ export class TypedStateMachine<Types extends MachineTypes = MachineTypes> implem
     return outcome;
   }
 
+  #setUp({ format, payload }: SetupEntry): Uint8Array {
+    const { ledger, initial } = this.#backend;
+    this.#requireKnown({ version: ledger.version, format });
+    // A node that did not know of the newer format yet has nothing to add.
+    if (format < ledger.format) return Buffer.from(Outcome.applied);
+    const isUpgrade = format > ledger.format;
+    ledger.format = format;
+    initial?.record(payload.toString(), isUpgrade);
+    return Buffer.from(Outcome.applied);
+  }
+
   #execute(command: CompiledCommand, payload: Buffer, index: LogIndex): string {
     const { name } = command;
-    const { nowMs: now, version } = this.#backend.ledger;
+    const { nowMs: now, version, isExact } = this.#backend.ledger;
     const context: CommandContext = { now, index, version, reject };
     try {
-      const input = command.input.decode(payload);
-      const result = command.apply(this.#backend.begin(), input, context);
+      const input = command.input.decode(payload, isExact);
+      const result = command.apply(
+        this.#backend.begin(isExact ? new Budget() : Budget.UNLIMITED),
+        input,
+        context,
+      );
       if (result instanceof Rejection) return this.#abort(name, index, result);
-      const outcome = Outcome.applied + encodeValue(result);
+      const outcome = Outcome.applied + this.#encodeResult(result);
       this.#backend.commit();
       return outcome;
     } catch (error) {
       return this.#abort(name, index, error);
+    } finally {
+      this.#backend.end?.();
     }
   }
 
+  /** Whatever a handler throws fails only its command. Input can provoke any exception, and must not be able to stop the nodes. */
   #abort(name: string, index: LogIndex, reason: unknown): string {
     this.#backend.rollback();
     if (reason instanceof Rejection) {
       try {
-        return Outcome.rejected + encodeValue([reason.code, reason.message, reason.details]);
+        return Outcome.rejected + this.#encodeResult([reason.code, reason.message, reason.details]);
       } catch (error) {
         return this.#abort(name, index, error);
       }
     }
-    // Other nodes may have more stack or memory and apply the command, so this node cannot continue without it.
-    if (reason instanceof RangeError && /call stack|allocation failed/i.test(reason.message)) throw reason;
     this.#logger.error(
       { command: name, index, error: reason },
       "a command handler threw; its changes were rolled back",
     );
-    return Outcome.failed + messageOf(reason);
+    const message = describeThrown(reason);
+    return Outcome.failed + (this.#backend.ledger.isExact ? message.slice(0, MAX_MESSAGE_LENGTH) : message);
   }
 
-  #requireVersion(version: number): void {
+  #encodeResult(result: unknown): string {
+    return encodeValue(result, this.#backend.ledger.isExact ? { maxLength: MAX_RESULT_LENGTH } : {});
+  }
+
+  #requireKnown({ version, format }: Pick<Ledger, "version" | "format">): void {
+    if (format > NEWEST_FORMAT) {
+      throw new Error(`the cluster uses format ${format} of typed machines: upgrade raft-node on this node`);
+    }
     if (version <= this.machine.version) return;
     throw new Error(
       `the cluster uses version ${version} of the machine, but this program has version ${this.machine.version}: upgrade this node`,

@@ -2,6 +2,7 @@
 // unknown command would diverge from the others.
 
 import type { NodeId } from "../core/types.js";
+import type { MetricsResponse } from "../gen/service_pb.js";
 import { RaftNodeError } from "../node/errors.js";
 import type { NodeEvents } from "../node/events.js";
 import { type Membership, memberIds } from "../node/membership/membership.js";
@@ -31,6 +32,12 @@ export interface CommandFormatMonitorOptions {
 
 const CHECK_INTERVAL_MS = 2_000;
 const RESPONSE_TIMEOUT_MS = 1_000;
+
+interface SurveyedMember {
+  readonly id: NodeId;
+  /** Undefined if the member did not respond. */
+  readonly metrics: MetricsResponse | undefined;
+}
 
 /** The newest format that a member can read. */
 interface MemberFormat {
@@ -85,6 +92,20 @@ export class CommandFormatMonitor {
     );
   }
 
+  /** Asks the other members for their metrics, which include the formats that they support. It never rejects. */
+  survey(): Promise<readonly SurveyedMember[]> {
+    const { node, dialer } = this.#options;
+    const { membership } = node;
+    const others = memberIds(membership).filter((id) => id !== node.id);
+    return Promise.all(
+      others.map(async (id) => {
+        const address = membership.addresses.get(id);
+        if (address === undefined) return { id, metrics: undefined };
+        return { id, metrics: await memberMetrics(dialer, id, address, RESPONSE_TIMEOUT_MS) };
+      }),
+    );
+  }
+
   /** Runs one check at a time; concurrent callers share it. */
   #check(): Promise<readonly MemberFormat[]> {
     const { node, formats } = this.#options;
@@ -101,8 +122,11 @@ export class CommandFormatMonitor {
   async #enableNewest(formats: CommandFormats): Promise<readonly MemberFormat[]> {
     const { node, logger } = this.#options;
     const { membership } = node;
-    const others = memberIds(membership).filter((id) => id !== node.id);
-    const found = await Promise.all(others.map((id) => this.#formatOf(id, membership.addresses.get(id))));
+    // Versions that predate formats report 0.
+    const found = (await this.survey()).map(({ id, metrics }) => ({
+      id,
+      format: metrics && Math.max(metrics.commandFormat, 1),
+    }));
     const known = found.map(({ format }) => format ?? 0);
     const format = Math.min(formats.newest, ...known);
     // Members that have joined meanwhile were not asked.
@@ -115,12 +139,5 @@ export class CommandFormatMonitor {
       }
     }
     return found;
-  }
-
-  async #formatOf(id: NodeId, address: string | undefined): Promise<MemberFormat> {
-    if (address === undefined) return { id, format: undefined };
-    const metrics = await memberMetrics(this.#options.dialer, id, address, RESPONSE_TIMEOUT_MS);
-    // Versions that predate formats report 0.
-    return { id, format: metrics && Math.max(metrics.commandFormat, 1) };
   }
 }

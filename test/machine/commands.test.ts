@@ -1,3 +1,5 @@
+import { fromJson } from "@bufbuild/protobuf";
+import { ValueSchema } from "@bufbuild/protobuf/wkt";
 import { describe, expect, test, vi } from "vitest";
 import { z } from "zod";
 import { MemberAddressSchema } from "../../src/gen/records_pb.js";
@@ -125,6 +127,16 @@ describe.each<[string, Counter, () => string | undefined]>([
     });
   });
 
+  test("keeps its time in its snapshot, so `now` does not go back after a restore", async () => {
+    const [leader, follower] = [await start(), await start()];
+    leader.world.timeMs = 60_000;
+    await leader.commands.add(1);
+    await copyState(leader.stateMachine, follower.stateMachine);
+    const change = follower.changes().next();
+    await follower.commands.add(1);
+    expect((await change).value?.now).toBe(60_000);
+  });
+
   test("forgets an idempotency key after 24 hours", async () => {
     const { commands, world } = await start();
     const results = [];
@@ -148,6 +160,7 @@ describe("commands", () => {
       },
       anything: { input: z.unknown(), apply: (state, item) => state.items.push(item) },
       context: { apply: (_, __, { now, index, version }) => ({ now, index, version }) },
+      struct: { input: ValueSchema, apply: () => {} },
       large: { input: z.number(), apply: (_, length) => "x".repeat(length) },
       newer: { since: 2, apply: () => "ran" },
     },
@@ -158,6 +171,18 @@ describe("commands", () => {
     ["user", { name: 1, tags: ["a", 2] }, {}, "tags.1: Invalid input"],
     ["member", { id: -1n }, {}, "invalid input for command member"],
     ["member", undefined, {}, "expected an object with the fields of"],
+    [
+      "struct",
+      fromJson(ValueSchema, JSON.parse(`${"[".repeat(51)}${"]".repeat(51)}`), { recursionLimit: 200 }),
+      {},
+      "nested more than 100 levels",
+    ],
+    [
+      "struct",
+      { kind: { case: "structValue", value: { fields: { ["__proto__"]: {} } } } },
+      {},
+      "cannot have the key __proto__",
+    ],
     ["checked", "taken", {}, "is taken"],
     ["anything", new URL("http://127.0.0.1/"), {}, "an instance of URL is not plain data"],
     ["anything", JSON.parse("[".repeat(101) + "]".repeat(101)), {}, "nested more than 100 levels"],
@@ -196,6 +221,88 @@ describe("commands", () => {
       times.push((await commands.context()).now);
     }
     expect(times).toEqual([900_000, 900_000, 901_000, 5_000]);
+  });
+
+  const [NOW, DAY] = [100 * 3_600_000, 25 * 3_600_000];
+
+  test.each<[string, number, (number | undefined)[]]>([
+    ["its own clock is ahead", NOW + DAY, [NOW, NOW]],
+    ["its own clock is behind", NOW - DAY, [NOW, NOW]],
+    ["another clock is ahead", NOW, [NOW + DAY, NOW]],
+    ["its own clock is ahead and a member is down", NOW + DAY, [NOW, undefined]],
+    ["another clock is behind and a member is down", NOW, [NOW - DAY, undefined]],
+  ])("a node's commands keep the time and the idempotency keys if %s", async (_, own, others) => {
+    const { commands, connect, world } = await standalone(machine);
+    world.timeMs = NOW;
+    const first = await commands.context(undefined, { idempotencyKey: "k" });
+    Object.assign(world, { timeMs: own, clocks: others });
+    // The clock of the first node is set while it runs, and the second one starts with it.
+    for (const node of [{ commands }, connect()]) expect((await node.commands.context()).now).toBe(NOW);
+    expect(await commands.context(undefined, { idempotencyKey: "k" })).toEqual(first);
+  });
+
+  test("a retry with an idempotency key matches whatever its encoding, and other input does not", async () => {
+    const { commands } = await standalone(machine);
+    const [key, shared] = [{ idempotencyKey: "k" }, { n: 1 }];
+    const request = {
+      bytes: Buffer.of(7),
+      pair: [shared, shared],
+      map: new Map([
+        [1, 2],
+        [3, 4],
+      ]),
+    };
+    const same = {
+      map: new Map([
+        [3, 4],
+        [1, 2],
+      ]),
+      pair: [{ n: 1 }, { n: 1 }],
+      bytes: Uint8Array.of(7),
+      more: undefined,
+    };
+    expect([await commands.anything(request, key), await commands.anything(same, key)]).toEqual([1, 1]);
+    for (const other of [
+      { bytes: Buffer.of(8) },
+      { bytes: [7] },
+      { pair: [shared] },
+      {
+        map: new Map([
+          [1, 4],
+          [3, 2],
+        ]),
+      },
+      { more: null },
+    ]) {
+      await expect(commands.anything({ ...request, ...other }, key)).rejects.toThrow(
+        "different command or input",
+      );
+    }
+  });
+
+  test("a newer format is enabled only when every member supports it", async () => {
+    const { connect, stateMachine, world } = await standalone(machine, { format: 1 });
+    const formats = [];
+    for (const members of [
+      { format: 1 },
+      { format: 2, clocks: [1_000, undefined] },
+      { clocks: [1_000, 1_000] },
+    ]) {
+      Object.assign(world, members);
+      await connect().commands.context();
+      formats.push(stateMachine.ledger.format);
+    }
+    expect(formats).toEqual([1, 1, 2]);
+  });
+
+  test("a Standard Schema may report success with `issues: null`", async () => {
+    const input = {
+      "~standard": { version: 1, validate: (value: unknown) => ({ value, issues: null }) },
+    } as const;
+    const { commands } = await standalone(
+      defineMachine({ initial: {}, commands: { echo: { input, apply: (_, value) => value } } }),
+    );
+    expect(await Reflect.apply(commands.echo, undefined, [7])).toBe(7);
   });
 
   test("a command does not change the result of an earlier query", async () => {

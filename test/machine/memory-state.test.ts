@@ -1,102 +1,123 @@
 import fc from "fast-check";
-import { expect, test } from "vitest";
+import { expect, expectTypeOf, test } from "vitest";
 import { z } from "zod";
 import { defineMachine } from "../../src/machine/index.js";
+import { detached } from "../../src/machine/memory/read-only-views.js";
+import { encodeValue } from "../../src/machine/plain-data.js";
 import { propertyRuns } from "../support/property.js";
+import { EDITS, edit, editor, initial } from "./edits.js";
 import { copyState, inChunks, snapshotOf, standalone } from "./support.js";
 
-interface Item {
-  n: number;
-  next?: Item | undefined;
-}
-
-function initial() {
-  const shared: Item = { n: 1 };
-  return {
-    list: [shared, { n: 2 }, { n: 3 }] as Item[],
-    map: new Map<number, Item>([[1, shared]]),
-    set: new Set<Item | number>([shared, 2]),
-    fields: {} as Record<string, Item>,
-    bytes: Uint8Array.of(1, 2),
-    date: new Date(0),
-  };
-}
-
-type State = ReturnType<typeof initial>;
-const at = (state: State, n: number): Item => state.list.at(n % (state.list.length || 1)) ?? { n };
-
-const EDITS: readonly ((state: State, n: number) => unknown)[] = [
-  (state, n) => (at(state, n).n += 1),
-  (state, n) => (at(state, n).next = at(state, n + 1)),
-  (state, n) => delete at(state, n).next,
-  (state, n) => state.list.push({ n, next: at(state, n) }),
-  (state) => state.list.pop(),
-  (state) => state.list.shift(),
-  (state, n) => state.list.unshift(at(state, n), { n }),
-  (state, n) => state.list.splice(n, 1, { n }),
-  (state, n) => state.list.splice(n),
-  (state) => state.list.sort((a, b) => b.n - a.n),
-  (state) => state.list.reverse(),
-  (state, n) => (state.list.length = Math.min(state.list.length, Math.abs(n))),
-  (state, n) => (state.list = state.list.filter((item) => item.n !== n)),
-  (state, n) => state.list.indexOf(at(state, n)),
-  (state, n) => state.map.set(n, at(state, n)).size,
-  (state, n) => state.map.delete(n),
-  (state) => state.map.clear(),
-  (state) => (state.map = new Map([...state.map].reverse())),
-  (state) => [...state.map.values()].map((item) => (item.n += 1)),
-  (state) =>
-    state.map.forEach((item, key) => {
-      item.n += key;
-    }),
-  (state, n) => state.set.add(at(state, n)).has(at(state, n + 1)),
-  (state, n) => state.set.delete(at(state, n)),
-  (state) => (state.set = new Set([...state.set, 5])),
-  (state, n) => (state.fields[n === 0 ? "$" : `k${n}`] = at(state, n)),
-  (state, n) => delete state.fields[`k${n}`],
-  (state) => (state.fields = { ...state.fields }),
-  (state, n) => state.bytes.fill(n),
-  (state, n) => state.date.setTime(n),
-];
-
-const steps = z.array(z.tuple([z.number(), z.number()]));
-const edit = (state: State, list: z.infer<typeof steps>): unknown[] =>
-  list.map(([kind, n]) => EDITS[kind]?.(state, n));
-
-const editor = defineMachine({
-  initial,
-  commands: {
-    keep: { input: steps, apply: edit },
-    undo: {
-      input: steps,
-      apply: (state, list, { reject }) => reject("undone", "", edit(state, list).length),
-    },
-  },
-});
+/** The encoding shows what `toEqual` ignores: the order of keys, and which objects are shared. */
+const textOf = (state: unknown): string => encodeValue(detached(state));
 
 const anySteps = fc.array(fc.tuple(fc.nat(EDITS.length - 1), fc.integer({ min: -3, max: 4 })), {
-  maxLength: 8,
+  maxLength: 12,
 });
 
-test("handlers mutate the state as plain code does, and rejections roll back", async () => {
+test("a program gives the same state on a plain object, through the journal, across rollbacks and across snapshots", async () => {
   await fc.assert(
-    fc.asyncProperty(
-      fc.array(fc.tuple(anySteps, fc.boolean()), { maxLength: 5 }),
-      anySteps,
-      async (history, last) => {
-        const model = initial();
-        const { commands, stateMachine } = await standalone(editor);
-        for (const [list, restores] of history) {
-          expect(await commands.keep(list)).toEqual(edit(model, list));
-          if (restores) await copyState(stateMachine, stateMachine);
+    fc.asyncProperty(fc.array(fc.tuple(anySteps, anySteps), { maxLength: 5 }), async (history) => {
+      const model = initial();
+      const [direct, rolledBack, restored] = [
+        await standalone(editor),
+        await standalone(editor),
+        await standalone(editor),
+      ];
+      for (const [kept, undone] of history) {
+        const results = encodeValue(edit(model, kept));
+        await expect(rolledBack.commands.undo(undone)).rejects.toMatchObject({ code: "undone" });
+        await copyState(restored.stateMachine, restored.stateMachine);
+        for (const { commands, stateMachine } of [direct, rolledBack, restored]) {
+          expect(encodeValue(await commands.keep(kept))).toBe(results);
+          expect(textOf(stateMachine.state)).toBe(encodeValue(model, { isExact: true }));
         }
-        await expect(commands.undo(last)).rejects.toMatchObject({ code: "undone" });
-        // structuredClone refuses proxies, so this also shows that no draft has stayed in the state.
-        expect(structuredClone(stateMachine.state)).toEqual(model);
-      },
-    ),
+      }
+    }),
     propertyRuns(150),
   );
+});
+
+test("no edit changes the state outside a handler", async () => {
+  const { stateMachine } = await standalone(editor);
+  for (const kind of EDITS.keys()) {
+    const model = initial();
+    const [view, results] = [stateMachine.state as typeof model, edit(model, [[kind, 1]])];
+    try {
+      expect(encodeValue(edit(view, [[kind, 1]]))).toBe(encodeValue(results));
+    } catch (error) {
+      expect(String(error)).toContain("only inside a command handler");
+    }
+    expect(textOf(stateMachine.state)).toBe(encodeValue(initial()));
+  }
+});
+
+test("a query cannot sort the state, and neither can a handler that has returned", async () => {
+  let leaked: number[] = [];
+  const machine = defineMachine({
+    initial: { queue: [3, 1] },
+    commands: { leak: { apply: (state) => (leaked = state.queue) } },
+    queries: {
+      smallest: (state) => {
+        expectTypeOf(state).toEqualTypeOf<{ readonly queue: readonly number[] }>();
+        return (state.queue as number[]).sort()[0];
+      },
+      all: (state) => state.queue,
+    },
+  });
+  const { commands, queries } = await standalone(machine);
+  await expect(queries.smallest()).rejects.toThrow("toSorted");
+  await commands.leak();
+  expect(() => leaked.push(2)).toThrow("only inside a command handler");
+  expectTypeOf(await queries.all()).toEqualTypeOf<number[]>();
+  expect(await queries.all()).toEqual([3, 1]);
+});
+
+test("the state shares nothing with a constant, and a handler does not change it through the state", async () => {
+  const DEFAULTS = { tags: ["new"], seen: new Map([[0, Uint8Array.of(0)]]) };
+  const machine = defineMachine({
+    initial: { users: {} as Record<string, typeof DEFAULTS> },
+    commands: {
+      tag: {
+        input: z.string(),
+        apply({ users }, name, { reject }) {
+          users[name] ??= { ...DEFAULTS };
+          users[name].tags.push(name);
+          users[name].seen.get(0)?.fill(7);
+          return name === "x" ? reject("no") : users[name].tags;
+        },
+      },
+    },
+  });
+  const { commands } = await standalone(machine);
+  await expect(commands.tag("x")).rejects.toThrow("no");
+  expect([await commands.tag("a"), await commands.tag("b"), await commands.tag("a")]).toEqual([
+    ["new", "a"],
+    ["new", "b"],
+    ["new", "a", "a"],
+  ]);
+  expect(DEFAULTS).toEqual({ tags: ["new"], seen: new Map([[0, Uint8Array.of(0)]]) });
+});
+
+test("a linked list that is deeper than the call stack survives commands, snapshots and queries", async () => {
+  type Link = { next: Link | undefined };
+  const machine = defineMachine({
+    initial: { head: undefined as Link | undefined },
+    commands: {
+      grow: {
+        apply(state) {
+          for (let count = 0; count < 20_000; count += 1) state.head = { next: state.head };
+        },
+      },
+    },
+    queries: { head: (state) => state.head },
+  });
+  const [leader, follower] = [await standalone(machine), await standalone(machine)];
+  await leader.commands.grow();
+  await follower.stateMachine.restore(1n, inChunks(await snapshotOf(leader.stateMachine), 65_536));
+  let length = 0;
+  for (let link = await follower.queries.head(); link !== undefined; link = link.next) length += 1;
+  expect(length).toBe(20_000);
 });
 
 const holder = defineMachine({
@@ -136,7 +157,7 @@ test("any plain value survives as input, result and snapshot", async () => {
     fc.asyncProperty(value, async (given) => {
       const result = await leader.commands.set(given);
       await copyState(leader.stateMachine, follower.stateMachine);
-      expect([result, follower.stateMachine.state.value]).toEqual([given, given]);
+      expect([result, detached(follower.stateMachine.state).value]).toEqual([given, given]);
     }),
     propertyRuns(200),
   );
@@ -154,6 +175,23 @@ test.each<[string, unknown]>([
   ["an instance of Promise", new Map([[1, Promise.resolve()]])],
   ["an iterator", new Map().values()],
   ["a frozen object", Object.freeze({})],
+  ["an array with gaps", { nested: new Array(2) }],
+  ["an instance of Stack", new (class Stack extends Array {})()],
+  ["an instance of Bits", new (class Bits extends Uint8Array {})()],
+  ["an instance of a class", Object.create(Object.create(null))],
+  [
+    "the getter or setter total",
+    {
+      get total() {
+        return 1;
+      },
+    },
+  ],
+  ["the non-enumerable property hidden", Object.defineProperty({}, "hidden", { value: 1 })],
+  ["a symbol", { [Symbol.iterator]: 1 }],
+  ["the match of a regular expression", /a/.exec("a")],
+  ["properties of its own", Object.assign(new Map(), { name: "a" })],
+  ["properties of its own", Object.assign(Buffer.of(1), { name: "a" })],
 ])("a command that stores %s fails, so that snapshots keep working", async (description, value) => {
   const machine = defineMachine({
     initial: { value: 0 as unknown },
@@ -173,11 +211,71 @@ test.each<[string, unknown]>([
   expect(stateMachine.state).toEqual({ value: 0 });
 });
 
-test("a field that a later version adds has its initial value after a restore", async () => {
-  const older = await standalone(defineMachine({ initial: { a: 1 }, commands: {} }));
-  const newer = await standalone(defineMachine({ initial: { a: 0, b: [2] }, commands: {} }));
-  await copyState(older.stateMachine, newer.stateMachine);
-  expect(newer.stateMachine.state).toEqual({ a: 1, b: [2] });
+test.each<[string, (list: unknown[]) => unknown]>([
+  ["an index beyond its end", (list) => (list[3] = 1)],
+  ["a greater length", (list) => (list.length = 3)],
+  ["delete", (list) => delete list[0]],
+  ["delete and shift", (list) => delete list[1] && list.shift()],
+])("a command that leaves a gap in an array by %s fails", async (_, change) => {
+  const machine = defineMachine({
+    initial: { list: [1, 2] },
+    commands: { change: { apply: ({ list }) => change(list) } },
+  });
+  const { commands, stateMachine } = await standalone(machine);
+  await expect(commands.change()).rejects.toThrow("an array with gaps");
+  expect(detached(stateMachine.state)).toStrictEqual({ list: [1, 2] });
+});
+
+const release = (fields: Record<string, number>) =>
+  defineMachine({
+    initial: fields,
+    commands: {
+      spend: { apply: (state) => (state["credit"] = (state["credit"] ?? 0) - 1) },
+      drop: { input: z.string(), apply: (state, name) => delete state[name] },
+    },
+  });
+
+test.each([1, 2])(
+  "a changed initial state only adds its new fields, after a replay or a restore, in format %i",
+  async (format) => {
+    const older = await standalone(release({ credit: 100, trial: 1 }), { format });
+    await older.commands.spend();
+    await older.commands.drop("trial");
+    const next = release({ credit: 50, trial: 2, added: 3 });
+    const [replayed, restored] = [await standalone(next, { format }), await standalone(next, { format })];
+    await older.replayInto(replayed.stateMachine);
+    await copyState(older.stateMachine, restored.stateMachine);
+    for (const { stateMachine } of [replayed, restored])
+      expect(stateMachine.state).toEqual({ credit: 99, added: 3 });
+  },
+);
+
+test("a new field gets the same value on all replicas, whichever program they run, and stays deleted", async () => {
+  const older = await standalone(release({ credit: 100 }));
+  await older.commands.spend();
+  const [one, other] = [
+    await standalone(release({ added: 1, credit: 0 })),
+    await standalone(release({ added: 2, credit: 0 })),
+  ];
+  for (const { stateMachine } of [one, other]) await copyState(older.stateMachine, stateMachine);
+  await one.commands.spend();
+  for (const { stateMachine } of [older, other]) await one.replayInto(stateMachine, 1);
+  for (const { stateMachine } of [older, one, other])
+    expect(textOf(stateMachine.state)).toBe('{"credit":98,"added":1}');
+  await one.commands.drop("added");
+  await copyState(one.stateMachine, other.stateMachine);
+  await other.commands.spend();
+  expect(other.stateMachine.state).toEqual({ credit: 97 });
+});
+
+test("an initial state that is too large for the log asks for a snapshot", async () => {
+  const { commands, stateMachine } = await standalone(
+    defineMachine({
+      initial: { text: "x".repeat(2 ** 21) },
+      commands: { size: { apply: ({ text }) => text.length } },
+    }),
+  );
+  expect([await commands.size(), await stateMachine.needsSnapshot]).toEqual([2 ** 21, undefined]);
 });
 
 test("snapshot and restore can omit and rebuild derived data", async () => {
@@ -189,7 +287,7 @@ test("snapshot and restore can omit and rebuild derived data", async () => {
   });
   const { stateMachine } = await standalone(machine);
   await copyState(stateMachine, stateMachine);
-  expect(stateMachine.state).toEqual({ names: ["a"], index: new Set(["a"]) });
+  expect(detached(stateMachine.state)).toEqual({ names: ["a"], index: new Set(["a"]) });
 });
 
 test("a truncated, extended or foreign snapshot is refused and the state stays", async () => {

@@ -5,6 +5,7 @@ import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { onTestFinished } from "vitest";
 import type { MachineTypes } from "../../src/machine/definition.js";
+import { decodeEntry, NEWEST_FORMAT } from "../../src/machine/entry-format.js";
 import { createReplica, type Machine, openMachine, type ReplicaPort } from "../../src/machine/index.js";
 import { SILENT } from "../../src/node/options.js";
 import type { Clock, Logger, StateMachine } from "../../src/node/ports.js";
@@ -15,15 +16,17 @@ export function temporaryFolder(): string {
   return dir;
 }
 
-/** Time jumps to each timer as soon as it is set. */
+/** Time jumps to each timer as soon as nothing else is left to do. */
 function jumpingClock(): Clock {
   let nowMs = 0;
   return {
     nowMs: () => nowMs,
     after: (delayMs, run) => {
-      nowMs += delayMs;
-      queueMicrotask(run);
-      return () => {};
+      const timer = setImmediate(() => {
+        nowMs += delayMs;
+        run();
+      });
+      return () => clearImmediate(timer);
     },
     every: () => () => {},
     soon: queueMicrotask,
@@ -36,20 +39,45 @@ export async function applyEntry(stateMachine: StateMachine, data: Uint8Array) {
   return { result, index };
 }
 
+const isSetup = (data: Uint8Array): boolean => decodeEntry(data)?.kind === "setup";
+
 let sessions = 0;
 
 export async function standalone<Types extends MachineTypes>(
   machine: Machine<Types>,
-  { dir, logger = SILENT }: { dir?: string | undefined; logger?: Logger } = {},
+  {
+    dir,
+    logger = SILENT,
+    format = NEWEST_FORMAT,
+  }: { dir?: string | undefined; logger?: Logger; format?: number } = {},
 ) {
   const stateMachine = await openMachine(machine, { dir, logger });
   onTestFinished(() => stateMachine.close());
   const log: Uint8Array[] = [];
+  /** Unlike `log`, it contains the setup entries too. */
+  const entries: Uint8Array[] = [];
   const never = new Promise<never>(() => {});
+  /** Setup entries take no index here, so that tests count only their own commands. */
+  const setUp = async (data: Uint8Array, target: StateMachine = stateMachine) => {
+    if (target === stateMachine) entries.push(data);
+    const index = target.appliedIndex;
+    await target.apply([{ index, term: 1n, data }], index);
+    return { result: new Uint8Array(), index };
+  };
+  /** Applies this node's entries to another state machine. */
+  const replayInto = async (target: StateMachine, from = 0) => {
+    for (const data of entries.slice(from))
+      await (isSetup(data) ? setUp(data, target) : applyEntry(target, data));
+  };
+  if (stateMachine.ledger.isBlank) await setUp(stateMachine.setupEntry(format, true));
   const world = {
     timeMs: 1_000,
+    format,
+    /** The clocks of the other members. By default, there is one that agrees with `timeMs`. */
+    clocks: undefined as readonly (number | undefined)[] | undefined,
     apply: (data: Uint8Array) => {
       log.push(data);
+      entries.push(data);
       return applyEntry(stateMachine, data);
     },
     write: (data: Uint8Array): ReturnType<ReplicaPort["write"]> => world.apply(data),
@@ -79,11 +107,15 @@ export async function standalone<Types extends MachineTypes>(
         bits >>= 8;
         return byte / 256;
       },
-      write: (data) => world.write(data),
+      surveyMembers: async () =>
+        (world.clocks ?? [world.timeMs]).map((wallClockMs) =>
+          wallClockMs === undefined ? undefined : { wallClockMs, format: world.format },
+        ),
+      write: (data) => (isSetup(data) ? setUp(data) : world.write(data)),
       read: async (reader) => reader(),
     });
   };
-  return { ...connect(), connect, stateMachine, world, log };
+  return { ...connect(), connect, stateMachine, world, log, replayInto };
 }
 
 export async function snapshotOf(stateMachine: StateMachine): Promise<Buffer> {

@@ -95,6 +95,12 @@ class StoredCounter implements StateMachine {
 }
 
 describe("non-deterministic apply", () => {
+  test("an invariant that changes the state is blamed, not apply", async () => {
+    const invariant = (machine: StateMachine) => (machine as MemoryStateMachine<List>).state.items.reverse();
+    const { message } = await failureOf(run(list, { invariant }));
+    expect(message).toContain("the invariant must not change the state");
+  });
+
   let shared = 0;
   test.each([
     ["Date.now()", () => Date.now(), "called Date.now()"],
@@ -242,14 +248,13 @@ describe("typed machines", () => {
     expect((await failureOf(simulation)).message).toContain("seed 1: a whileLeader task threw");
   });
 
-  test("an invariant that changes the state is blamed, not apply", async () => {
-    const { message } = await failureOf(
-      withdrawing(
-        () => 1,
-        ({ balances }) => balances.sort(),
-      ),
+  test("an invariant gets a copy of the state, which it may sort", async () => {
+    const sorted: number[][] = [];
+    await withdrawing(
+      () => 1,
+      ({ balances }) => sorted.push(balances.sort()),
     );
-    expect(message).toContain("the invariant must not change the state");
+    expect(sorted.length).toBeGreaterThan(1);
   });
 });
 

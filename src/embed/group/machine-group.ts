@@ -4,7 +4,7 @@ import { randomInt } from "node:crypto";
 import type { ConnectRouter } from "@connectrpc/connect";
 import { Machine } from "../../machine/machine.js";
 import { createReplica, type Replica } from "../../machine/replica/replica.js";
-import type { ReplicaPort } from "../../machine/replica/replica-port.js";
+import type { MemberReport, ReplicaPort } from "../../machine/replica/replica-port.js";
 import { openMachine, type TypedStateMachine } from "../../machine/typed-state-machine.js";
 import { invalid } from "../../node/errors.js";
 import { systemClock } from "../../node/loop/system-clock.js";
@@ -52,6 +52,7 @@ export function resolveMachine<Options extends object>(
     // `routes` is called later with the same object, so it sees the typed API too.
     onOpen: (group) => {
       const replica = Object.assign(group, createReplica(group.stateMachine, portOf(group, callBudget)));
+      void group.stateMachine.needsSnapshot.then(() => saveInitialState(group));
       onOpen?.(replica);
     },
   };
@@ -88,5 +89,30 @@ function portOf(
     random: () => randomInt(RANDOM_STEPS) / RANDOM_STEPS,
     write: group.write,
     read: group.read,
+    surveyMembers: () => surveyMembers(group),
   };
+}
+
+async function surveyMembers({
+  node,
+  formats,
+}: RaftGroup<TypedStateMachine>): Promise<(MemberReport | undefined)[]> {
+  const { index, voters } = node.membership;
+  const members = await formats.survey();
+  const reports = members.map(
+    ({ metrics }) =>
+      metrics && { wallClockMs: Number(metrics.nowMs), format: Math.max(metrics.typedMachineFormat, 1) },
+  );
+  // A node that is joining or lagging does not know all members.
+  const isOutdated =
+    voters.length === 0 || members.some(({ metrics }) => (metrics?.membership?.index ?? 0n) > index);
+  return isOutdated ? [...reports, undefined] : reports;
+}
+
+async function saveInitialState({ node, logger }: RaftGroup<TypedStateMachine>): Promise<void> {
+  try {
+    await node.takeSnapshot();
+  } catch (error) {
+    logger.debug({ error }, "the snapshot that saves the initial state was not awaited");
+  }
 }

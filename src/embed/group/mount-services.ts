@@ -3,6 +3,7 @@
 import type { DescService } from "@bufbuild/protobuf";
 import { type ConnectRouter, createConnectRouter } from "@connectrpc/connect";
 import { Health } from "../../gen/grpc/health/v1/health_pb.js";
+import { NEWEST_FORMAT } from "../../machine/entry-format.js";
 import type { StateMachine } from "../../node/ports.js";
 import { accessRoutes } from "../../services/access/access-service.js";
 import { adminRoutes } from "../../services/admin-service.js";
@@ -48,6 +49,7 @@ export function mountServices<M extends StateMachine>(
       incarnation,
       dialer,
       commandFormat: commandFormats?.newest,
+      typedMachineFormat: NEWEST_FORMAT,
       stateOrigin: () => stateMachine.origin,
       clientsAddressAt: (address) => clientsAddressAt(address, host.options),
       duplicateNodes: () => network.duplicates.members,

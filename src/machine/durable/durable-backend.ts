@@ -8,6 +8,7 @@ import { hash32 } from "../../util/hash32.js";
 import type { Bounds } from "../../util/sorted-rows.js";
 import { toError } from "../../util/thrown.js";
 import type { PinnedRecords, StateBackend } from "../backend.js";
+import { Budget } from "../budget.js";
 import { tableContents } from "../contents.js";
 import { Ledger } from "../ledger/ledger.js";
 import { RecordKind, type StateRecord } from "../records.js";
@@ -32,6 +33,7 @@ export class DurableBackend<State> implements StateBackend<State> {
   readonly #records: BufferedRecords;
   /** The previous values of the records that the current command has changed. Undefined between commands. */
   #undo: RecordChange[] | undefined;
+  #budget = Budget.UNLIMITED;
   /** Flushes, pins and rebuilds run one at a time, in this chain. */
   #tasks: Promise<unknown> = Promise.resolve();
   #queuedFlush: Promise<void> | undefined;
@@ -48,8 +50,9 @@ export class DurableBackend<State> implements StateBackend<State> {
     this.appliedIndex = store.appliedIndex;
     this.ledger.load(this.#records.range(LEDGER_BOUNDS));
     const access: RecordAccess = {
+      budget: () => this.#budget,
       get: (key) => this.#get(key),
-      set: (key, value) => this.#set(key, value),
+      set: (key, value, before) => this.#set(key, value, before),
       range: (bounds) => this.#range(bounds),
     };
     this.state = Object.freeze(
@@ -65,7 +68,12 @@ export class DurableBackend<State> implements StateBackend<State> {
     return this.inMemory ? 0n : this.#records.store.appliedIndex;
   }
 
-  begin(): unknown {
+  get isFull(): boolean {
+    return this.#records.pending.bytes >= MAX_PENDING_BYTES;
+  }
+
+  begin(budget: Budget): unknown {
+    this.#budget = budget;
     this.#undo = [];
     return this.state;
   }
@@ -73,6 +81,7 @@ export class DurableBackend<State> implements StateBackend<State> {
   commit(): void {
     // A handler may have caught the error.
     this.#requireIntact();
+    this.#budget.check();
     this.#undo = undefined;
   }
 
@@ -82,9 +91,13 @@ export class DurableBackend<State> implements StateBackend<State> {
     this.#undo = undefined;
   }
 
+  end(): void {
+    this.#budget = Budget.UNLIMITED;
+  }
+
   whenWritable(): Promise<void> | undefined {
     this.#requireIntact();
-    return this.#records.pending.bytes < MAX_PENDING_BYTES ? undefined : this.#flush();
+    return this.isFull ? this.#flush() : undefined;
   }
 
   advance(appliedIndex: LogIndex): void {
@@ -162,8 +175,7 @@ export class DurableBackend<State> implements StateBackend<State> {
     try {
       return this.#records.get(key);
     } catch (error) {
-      this.fail(error);
-      throw error;
+      throw this.#readFailure(error);
     }
   }
 
@@ -172,15 +184,20 @@ export class DurableBackend<State> implements StateBackend<State> {
     try {
       yield* this.#records.range(bounds);
     } catch (error) {
-      this.fail(error);
-      throw error;
+      throw this.#readFailure(error);
     }
   }
 
-  #set(key: string, value: string | undefined): void {
+  /** A handler's recursion can overflow the call stack during a read, which says nothing about the storage. */
+  #readFailure(error: unknown): unknown {
+    if (!(error instanceof RangeError)) this.fail(error);
+    return error;
+  }
+
+  #set(key: string, value: string | undefined, before: string | undefined): void {
     if (this.#undo === undefined) throw new TypeError("a table can be changed only inside a command handler");
-    this.#undo.push([key, this.#get(key)]);
     this.changeChecksum = (this.changeChecksum + hash32(value ?? "\0", hash32(key))) | 0;
+    this.#undo.push([key, before]);
     this.#records.pending.set(key, value);
   }
 

@@ -1,6 +1,7 @@
 // The typed tables through which handlers and queries use a durable state.
 
 import type { Bounds } from "../../util/sorted-rows.js";
+import { type Budget, Cost } from "../budget.js";
 import { decodeValue, encodeValue } from "../plain-data.js";
 import { RecordKind, type StateRecord } from "../records.js";
 import { decodeKey, encodeKey, encodePrefix, type TableKey } from "./table-keys.js";
@@ -72,13 +73,22 @@ export type ReadTransaction<Tables> = {
 };
 
 export interface RecordAccess {
+  /** The budget of the running command. */
+  budget(): Budget;
   get(key: string): string | undefined;
-  set(key: string, value: string | undefined): void;
+  /** @param before the value that a rollback restores */
+  set(key: string, value: string | undefined, before: string | undefined): void;
   range(bounds: Bounds): Iterable<StateRecord>;
 }
 
 /** No encoded key continues with this byte, so it ends the range of a prefix. */
 const AFTER_PREFIX = "\xff";
+
+/** The cost of one access to a record, in steps. */
+const STEPS_PER_RECORD = 10;
+const CHARACTERS_PER_STEP = 256;
+/** An estimate of the memory of one decoded object. */
+const DECODED_OBJECT_BYTES = 64;
 
 export class RecordTable implements Table<unknown, unknown> {
   readonly #prefix: string;
@@ -90,20 +100,22 @@ export class RecordTable implements Table<unknown, unknown> {
   }
 
   get(key: unknown): unknown {
-    return decodeValue(this.#records.get(this.#recordKey(key)) ?? "");
+    return this.#decode(this.#read(this.#recordKey(key)) ?? "");
   }
 
   has(key: unknown): boolean {
-    return this.#records.get(this.#recordKey(key)) !== undefined;
+    return this.#read(this.#recordKey(key)) !== undefined;
   }
 
   put(key: unknown, value: unknown): void {
-    this.#records.set(this.#recordKey(key), encodeValue(value));
+    const budget = this.#records.budget();
+    const options = { isExact: budget.isLimited, maxLength: budget.remainingBytes };
+    this.#write(this.#recordKey(key), encodeValue(value, options));
   }
 
   delete(key: unknown): boolean {
     const existed = this.has(key);
-    if (existed) this.#records.set(this.#recordKey(key), undefined);
+    if (existed) this.#write(this.#recordKey(key), undefined);
     return existed;
   }
 
@@ -111,11 +123,36 @@ export class RecordTable implements Table<unknown, unknown> {
     let remaining = options.limit ?? Number.POSITIVE_INFINITY;
     if (!(remaining >= 0)) throw new TypeError(`limit must be 0 or more, but is ${remaining}`);
     if (remaining < 1) return;
+    this.#records.budget().work(STEPS_PER_RECORD);
     for (const [key, value] of this.#records.range(this.#boundsOf(options))) {
-      yield [decodeKey(key.slice(this.#prefix.length)), decodeValue(value)];
+      this.#records.budget().work(STEPS_PER_RECORD);
+      this.#records.budget().allocate(key.length);
+      yield [decodeKey(key.slice(this.#prefix.length)), this.#decode(value)];
       remaining -= 1;
       if (remaining < 1) return;
     }
+  }
+
+  #read(recordKey: string): string | undefined {
+    const text = this.#records.get(recordKey);
+    this.#records.budget().work(STEPS_PER_RECORD + Math.floor((text?.length ?? 0) / CHARACTERS_PER_STEP));
+    return text;
+  }
+
+  #write(recordKey: string, text: string | undefined): void {
+    const before = this.#read(recordKey);
+    this.#records
+      .budget()
+      .allocate(Cost.change + recordKey.length + (text?.length ?? 0) + (before?.length ?? 0));
+    this.#records.set(recordKey, text, before);
+  }
+
+  /** Every read returns a new copy, and the handler may keep them all. */
+  #decode(text: string): unknown {
+    const budget = this.#records.budget();
+    if (budget.isLimited)
+      budget.allocate(text.length + DECODED_OBJECT_BYTES * (count(text, "{") + count(text, "[")));
+    return decodeValue(text);
   }
 
   #recordKey(key: unknown): string {
@@ -129,4 +166,10 @@ export class RecordTable implements Table<unknown, unknown> {
     if (end !== undefined && this.#recordKey(end) < high) high = this.#recordKey(end);
     return { start: low, end: high, reverse };
   }
+}
+
+function count(text: string, character: string): number {
+  let found = 0;
+  for (let at = text.indexOf(character); at >= 0; at = text.indexOf(character, at + 1)) found += 1;
+  return found;
 }

@@ -17,7 +17,7 @@ export class WriteBuffer {
   readonly #rows = new Map<string, BufferedRow>();
   readonly #sorted = new SortedRows<BufferedRow>();
   /** Rows are sorted only when a range is read, because many workloads read none. */
-  #unsorted: BufferedRow[] = [];
+  readonly #unsorted: BufferedRow[] = [];
 
   get(key: string): BufferedRow | undefined {
     return this.#rows.get(key);
@@ -38,8 +38,11 @@ export class WriteBuffer {
 
   /** Returns the first rows within the bounds, including deleted ones. */
   first(bounds: Bounds, limit: number): BufferedRow[] {
-    for (const row of this.#unsorted) this.#sorted.insert(row);
-    if (this.#unsorted.length > 0) this.#unsorted = [];
+    // One at a time, because the call stack can overflow here.
+    for (let row = this.#unsorted.at(-1); row !== undefined; row = this.#unsorted.at(-1)) {
+      this.#sorted.insert(row);
+      this.#unsorted.length -= 1;
+    }
     return this.#sorted.first(bounds, limit);
   }
 

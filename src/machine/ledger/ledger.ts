@@ -1,8 +1,8 @@
-// The state that the library replicates next to the user's: sessions, idempotency keys, the time and the enabled version.
+// The state that the library replicates next to the user's: sessions, idempotency keys, the time, and the enabled version and format.
 
-import { createHash } from "node:crypto";
 import type { LogIndex } from "../../core/types.js";
-import { type CommandEntry, Outcome } from "../entry-format.js";
+import { type CommandEntry, EXACT_FORMAT, MAX_VERSION, Outcome } from "../entry-format.js";
+import { fingerprintOfBytes } from "../fingerprint.js";
 import { decodeValue, encodeValue } from "../plain-data.js";
 import { RecordKind, type StateRecord } from "../records.js";
 import { IdempotencyKeys, type KeyedOutcome } from "./idempotency-keys.js";
@@ -18,12 +18,18 @@ const SESSION_LIMITS: SessionLimits = {
 };
 
 /** A larger step back is a corrected clock. Ignoring it would stop time until the wrong value has been reached. */
-const MAX_CLOCK_SKEW_MS = 5 * 60 * 1000;
+export const MAX_CLOCK_SKEW_MS = 5 * 60 * 1000;
+
+/** The messages of exceptions differ between versions of Node.js, so they are not part of the replicated state. */
+const FAILED_EARLIER = `${Outcome.failed}the handler threw during an earlier attempt; the nodes have logged the exception`;
 
 interface Header {
   readonly nowMs: number;
+  /** After format 1, it is the highest possible one, so that earlier versions of the library refuse the state. */
   readonly version: number;
   readonly forgottenIndex: LogIndex;
+  readonly format?: number;
+  readonly machineVersion?: number;
 }
 
 export class Ledger {
@@ -31,6 +37,8 @@ export class Ledger {
   nowMs = 0;
   /** The highest version of the machine that all members are known to run. */
   version = 1;
+  /** The newest format of the library that all members are known to support. */
+  format = 1;
   readonly #sessions = new Sessions<string>(SESSION_LIMITS, (name) =>
     this.#changed?.add(RecordKind.session + name),
   );
@@ -44,6 +52,15 @@ export class Ledger {
     this.#changed = tracksChanges ? new Set() : undefined;
   }
 
+  /** Whether no command has been applied yet. */
+  get isBlank(): boolean {
+    return this.#sessions.count === 0 && this.#sessions.forgottenRevision === 0n;
+  }
+
+  get isExact(): boolean {
+    return this.format >= EXACT_FORMAT;
+  }
+
   /** Returns the outcome of a command, and calls `apply` for it unless the command is a repetition. */
   once(entry: CommandEntry, index: LogIndex, apply: () => string): string {
     this.#sessions.expire(index);
@@ -53,29 +70,26 @@ export class Ledger {
     if (entry.timeMs > this.nowMs || entry.timeMs < this.nowMs - MAX_CLOCK_SKEW_MS) this.nowMs = entry.timeMs;
     this.#keys.expire(this.nowMs);
     const outcome = entry.idempotencyKey === "" ? apply() : this.#oncePerKey(entry, index, apply);
-    this.#sessions.record(entry.id, index, index, outcome);
+    const kept = this.isExact && outcome.startsWith(Outcome.failed) ? FAILED_EARLIER : outcome;
+    this.#sessions.record(entry.id, index, index, kept);
     return outcome;
   }
 
   #oncePerKey(
-    { idempotencyKey: key, name, payload }: CommandEntry,
+    { idempotencyKey: key, name, payload, fingerprint: ofInput }: CommandEntry,
     index: LogIndex,
     apply: () => string,
   ): string {
-    const fingerprint = createHash("sha256")
-      .update(`${name}\0`)
-      .update(payload)
-      .digest()
-      .toString("base64", 0, 12);
+    const fingerprints = [fingerprintOfBytes(name, payload), ...(ofInput === undefined ? [] : [ofInput])];
     const known = this.#keys.get(key);
-    if (known?.fingerprint === fingerprint) return known.outcome;
+    if (known?.fingerprint.split(",").some((hash, at) => hash === fingerprints[at])) return known.outcome;
     if (known !== undefined) {
       return `${Outcome.invalid}idempotencyKey ${JSON.stringify(key)} was already used for a different command or input`;
     }
     const outcome = apply();
     // After a failure, the caller can retry with the same key once the handler is fixed.
     if (!outcome.startsWith(Outcome.failed))
-      this.#keys.add({ key, index, timeMs: this.nowMs, fingerprint, outcome });
+      this.#keys.add({ key, index, timeMs: this.nowMs, fingerprint: fingerprints.join(), outcome });
     return outcome;
   }
 
@@ -110,7 +124,8 @@ export class Ledger {
       else keyed.push(decodeKeyed(keyText(key.slice(1)), text));
     }
     this.nowMs = header.nowMs;
-    this.version = header.version;
+    this.version = header.machineVersion ?? header.version;
+    this.format = header.format ?? 1;
     this.#sessions.load(sessions, header.forgottenIndex);
     this.#keys.load(keyed);
     this.#changed &&= new Set();
@@ -125,8 +140,11 @@ export class Ledger {
       const entry = this.#keys.get(keyText(key.slice(1)));
       return entry && encodeKeyed(entry);
     }
-    const { nowMs, version } = this;
-    return encodeValue({ nowMs, version, forgottenIndex: this.#sessions.forgottenRevision } satisfies Header);
+    const { nowMs, version, format } = this;
+    const header: Header = { nowMs, version, forgottenIndex: this.#sessions.forgottenRevision };
+    return encodeValue(
+      format === 1 ? header : { ...header, version: MAX_VERSION, format, machineVersion: version },
+    );
   }
 }
 

@@ -1,299 +1,210 @@
-// Makes changes to a state in memory reversible. A handler works on drafts: proxies that write through to the real objects and
-// record how to undo each write. The cost depends on what the handler touches, not on the size of the state.
+// Makes the changes of one command to a state in memory reversible, and admits only what a snapshot preserves exactly.
+//
+// The state never contains an object that user code can reach without a proxy. For each object that a handler adds, the state gets
+// an empty shell. The handler keeps working with its own object, whose contents are copied into the shell at the commit.
 
-import { defineField, kindOf, notPlainData } from "../plain-data.js";
+import { type Budget, Cost } from "../budget.js";
+import {
+  contentsOf,
+  type Fields,
+  fill,
+  isLeaf,
+  isObject,
+  kindOf,
+  notPlainData,
+  type ObjectKind,
+  overwriteLeaf,
+  replaceContents,
+  requireExact,
+  shellOf,
+} from "../object-kinds.js";
+import { Borrowed } from "./borrowed.js";
+import { originOf, proxyOf } from "./proxies.js";
+import { readOnlyError, type Scope, type Writer } from "./scope.js";
 
-type Fields = Record<PropertyKey, unknown>;
-type AnyMap = Map<unknown, unknown>;
-type AnySet = Set<unknown>;
-type Visitor = (value: unknown, key: unknown, collection: unknown) => void;
+export class Journal implements Scope, Writer {
+  /** What the handler sees for each object of the state that it has reached or added. */
+  readonly #exposed = new Map<object, object>();
+  /** The object in the state for each one that the handler holds without a proxy: those it added, and copies of bytes and dates. */
+  #stored: Map<object, object> | undefined;
+  #borrowed: Borrowed | undefined;
+  readonly #undo: (() => void)[] = [];
+  readonly #checks: (() => void)[] = [];
+  readonly #postponed: (() => void)[] = [];
+  #isWritable = true;
+  #hasEnded = false;
 
-/** Reading this property of a draft returns the real object. */
-const TARGET = Symbol("target");
+  /** @param afterwards serves the proxies that outlive the handler */
+  constructor(
+    readonly isExact: boolean,
+    private readonly budget: Budget,
+    private readonly afterwards: Scope,
+  ) {}
 
-function targetOf<T>(value: T): T {
-  if (typeof value !== "object" || value === null) return value;
-  return ((value as Fields)[TARGET] as T | undefined) ?? value;
-}
-
-export class Journal {
-  #undo: (() => void)[] = [];
-  /** The draft of each object that the command has reached. An object that the command added is its own draft. */
-  #drafts = new Map<object, object>();
-  #added: object[] = [];
-  readonly #fieldTraps = fieldTraps(this);
-  readonly #mapTraps = collectionTraps(mapMethods(this));
-  readonly #setTraps = collectionTraps(setMethods(this));
-
-  /** Returns what a handler sees in place of a value of the state. */
-  draft<T>(value: T): T {
-    if (typeof value !== "object" || value === null) return value;
-    let draft = this.#drafts.get(value);
-    if (draft === undefined) {
-      draft = this.#newDraft(value);
-      this.#drafts.set(value, draft);
+  expose(stored: unknown): unknown {
+    if (!isObject(stored)) return stored;
+    if (this.#hasEnded) return this.afterwards.expose(stored);
+    let exposed = this.#exposed.get(stored);
+    if (exposed === undefined) {
+      const kind = kindOf(stored);
+      this.budget.allocate(sizeOf(stored, kind));
+      exposed = isLeaf(kind) ? this.#exposeLeaf(stored, kind) : proxyOf(stored, kind, this);
+      this.#exposed.set(stored, exposed);
     }
-    return draft as T;
+    return exposed;
   }
 
-  /** Returns what the state stores in place of a value from a handler. @throws TypeError if it is not plain data */
+  storedFor(exposed: unknown): unknown {
+    return isObject(exposed) ? (originOf(exposed)?.target ?? this.#stored?.get(exposed) ?? exposed) : exposed;
+  }
+
+  work(steps: number): void {
+    if (!this.#hasEnded) this.budget.work(steps);
+  }
+
+  writer(): Writer {
+    if (this.#isWritable) return this;
+    throw readOnlyError();
+  }
+
   adopt(value: unknown): unknown {
-    if (typeof value === "function" || typeof value === "symbol") throw notPlainData(`a ${typeof value}`);
-    if (typeof value !== "object" || value === null) return value;
-    const target = targetOf(value);
-    if (target === value && !this.#drafts.has(value)) {
-      this.#drafts.set(value, value);
-      this.#added.push(value);
+    if (this.isExact && isObject(value) && !this.#isInState(value)) {
+      this.#borrowed ??= new Borrowed((object) => this.#isInState(object), this.budget);
+      this.#borrowed.add(value);
     }
-    return target;
+    return this.#admit(value);
   }
 
-  record(undo: () => void): void {
-    this.#undo.push(undo);
+  record(undo?: () => void, slots = 0): void {
+    this.budget.allocate(Cost.change + slots * Cost.slot);
+    if (undo !== undefined) this.#undo.push(undo);
   }
 
-  /** Keeps the changes. @throws TypeError if an added value is not plain data; the changes can still be rolled back */
+  beforeCommit(check: () => void): void {
+    this.#checks.push(check);
+  }
+
+  onCommit(change: () => void): void {
+    this.#postponed.push(change);
+  }
+
+  /** Keeps the changes. @throws if the state would not be plain data, or the budget is exceeded; a rollback is still possible */
   commit(): void {
-    // The list grows while it is walked, until it contains the nested objects too.
-    for (const object of this.#added) this.#adoptContents(object);
-    this.#reset();
+    this.budget.check();
+    for (const check of this.#checks) check();
+    // The map grows while it is walked, until it contains the nested objects too.
+    for (const [held, stored] of this.#stored ?? []) {
+      if (this.isExact) this.#copy(held, stored);
+      else this.#removeProxies(held);
+    }
+    for (const change of this.#postponed) change();
+    this.#isWritable = false;
   }
 
   rollback(): void {
-    for (const undo of this.#undo.reverse()) undo();
-    this.#reset();
+    for (const undo of this.#undo.splice(0).reverse()) undo();
+    // Format 1 encoded the details of a rejection through new proxies.
+    if (!this.isExact) this.#exposed.clear();
+    this.#isWritable = false;
   }
 
-  #reset(): void {
-    if (this.#undo.length > 0) this.#undo = [];
-    if (this.#added.length > 0) this.#added = [];
-    this.#drafts = new Map();
+  /** Call it when the outcome has been encoded, which may contain the handler's own objects. */
+  end(): void {
+    this.#hasEnded = true;
+    this.#borrowed?.restore();
   }
 
-  #newDraft(value: object): object {
-    switch (kindOf(value)) {
-      case "object":
-      case "array":
-        return new Proxy(value as Fields, this.#fieldTraps);
-      case "map":
-        return new Proxy(value, this.#mapTraps);
-      case "set":
-        return new Proxy(value, this.#setTraps);
-      // Native functions do not accept proxies of bytes and dates, so their contents are saved instead.
-      case "bytes": {
-        const before = new Uint8Array(value as Uint8Array);
-        this.record(() => (value as Uint8Array).set(before));
-        return value;
-      }
-      case "date": {
-        const before = (value as Date).getTime();
-        this.record(() => (value as Date).setTime(before));
-        return value;
-      }
+  #isInState(value: object): boolean {
+    return originOf(value) !== undefined || this.#stored?.has(value) === true;
+  }
+
+  #exposeLeaf(stored: object, kind: ObjectKind): object {
+    const copy = shellOf(stored, kind);
+    if (this.isExact) return this.#pair(copy, stored);
+    this.record(() => overwriteLeaf(stored, copy));
+    return stored;
+  }
+
+  #pair(held: object, stored: object): object {
+    this.#exposed.set(stored, held);
+    this.#stored ??= new Map();
+    this.#stored.set(held, stored);
+    return held;
+  }
+
+  #admit(value: unknown): unknown {
+    if (typeof value === "function" || typeof value === "symbol") throw notPlainData(`a ${typeof value}`);
+    if (!isObject(value)) {
+      this.budget.allocate(primitiveSize(value));
+      return value;
     }
+    const origin = originOf(value);
+    if (origin !== undefined) {
+      if (origin.scope === this || !this.isExact) return origin.target;
+      throw new TypeError("a part of a state that was read outside this command cannot be stored");
+    }
+    const known = this.#stored?.get(value);
+    if (known !== undefined) return known;
+    if (!this.isExact && this.#exposed.has(value)) return value;
+    const stored = this.isExact ? this.#newShell(value) : value;
+    this.#pair(value, stored);
+    return stored;
   }
 
-  /** An added object may contain drafts, as in `state.list = state.list.filter(…)`. They must not stay in the state. */
-  #adoptContents(object: object): void {
-    const kind = kindOf(object);
+  #newShell(value: object): object {
+    const kind = kindOf(value);
+    this.budget.allocate(sizeOf(value, kind));
+    return shellOf(value, kind);
+  }
+
+  #copy(held: object, stored: object): void {
+    const kind = kindOf(stored);
+    if (Array.isArray(held)) this.budget.allocate(held.length * Cost.slot);
+    requireExact(held, kind);
+    if (isLeaf(kind)) {
+      if (sizeOf(held, kind) !== sizeOf(stored, kind)) throw notPlainData("a Uint8Array that was resized");
+      this.onCommit(() => overwriteLeaf(stored, held));
+      return;
+    }
+    requireUnfrozen(held);
+    const contents = contentsOf(held, kind).map((item) => this.#admit(item));
+    if (kind !== "array") this.budget.allocate(contents.length * 2 * Cost.slot);
+    fill(stored, kind, contents);
+  }
+
+  /** In format 1, an added object itself stays in the state. It may contain proxies, as in `state.list = state.list.filter(…)`. */
+  #removeProxies(added: object): void {
+    const kind = kindOf(added);
     if (kind === "object" || kind === "array") {
-      // A snapshot would restore it unfrozen, and that node would then accept writes that the others refuse.
-      if (!Object.isExtensible(object))
-        throw new TypeError("a frozen object cannot be part of the state: store a copy");
-      const fields = object as Fields;
-      for (const key of Array.isArray(object) ? object.keys() : Object.keys(object)) {
+      requireUnfrozen(added);
+      const fields = added as Fields;
+      for (const key of Array.isArray(added) ? added.keys() : Object.keys(added)) {
         const value = fields[key];
-        const adopted = this.adopt(value);
-        if (adopted !== value) fields[key] = adopted;
+        const stored = this.#admit(value);
+        if (stored !== value) fields[key] = stored;
       }
-    } else if (kind === "map") {
-      const map = object as AnyMap;
-      const entries = [...map];
-      map.clear();
-      for (const [key, value] of entries) map.set(this.adopt(key), this.adopt(value));
-    } else if (kind === "set") {
-      const set = object as AnySet;
-      const items = [...set];
-      set.clear();
-      for (const item of items) set.add(this.adopt(item));
+    } else {
+      replaceContents(
+        added,
+        kind,
+        contentsOf(added, kind).map((item) => this.#admit(item)),
+      );
     }
   }
 }
 
-function fieldTraps(journal: Journal): ProxyHandler<Fields> {
-  const arrayMethods = spliceMethods(journal);
-  const save = (target: Fields, key: string): void => {
-    const before = target[key];
-    if (Object.hasOwn(target, key)) journal.record(() => defineField(target, key, before));
-    else journal.record(() => delete target[key]);
-  };
-  const refuse = (operation: string) => (): never => {
-    throw new TypeError(`${operation} is not supported on the state: it must remain plain data`);
-  };
-  return {
-    get(target, key) {
-      if (key === TARGET) return target;
-      const value = target[key];
-      if (typeof value === "function") return arrayMethods.get(value) ?? value;
-      // Without this, a key from a caller could reach Object.prototype.
-      if (key === "__proto__" && !Object.hasOwn(target, key)) return undefined;
-      return journal.draft(value);
-    },
-    set(target, key, value) {
-      if (typeof key === "symbol") throw notPlainData("a symbol");
-      const adopted = journal.adopt(value);
-      if (Array.isArray(target))
-        saveLength(journal, target, key === "length" ? Number(value) : target.length);
-      if (key !== "length" || !Array.isArray(target)) save(target, key);
-      if (key === "__proto__") defineField(target, key, adopted);
-      else target[key] = adopted;
-      return true;
-    },
-    deleteProperty(target, key) {
-      if (typeof key === "string") save(target, key);
-      return delete target[key];
-    },
-    defineProperty: refuse("Object.defineProperty"),
-    setPrototypeOf: refuse("Object.setPrototypeOf"),
-    preventExtensions: refuse("Object.freeze"),
-  };
+function requireUnfrozen(value: object): void {
+  if (!Object.isExtensible(value))
+    throw new TypeError("a frozen object cannot be part of the state: store a copy");
 }
 
-function saveLength(journal: Journal, array: unknown[], newLength: number): void {
-  const { length } = array;
-  const removed = array.slice(newLength);
-  journal.record(() => {
-    array.length = length - removed.length;
-    for (const item of removed) array.push(item);
-  });
+/** Without the contents. */
+function sizeOf(value: object, kind: ObjectKind): number {
+  return Cost.object + (kind === "bytes" ? (value as Uint8Array).length : 0);
 }
 
-/** Replacements for the array methods that would otherwise move every element through the proxy. */
-function spliceMethods(journal: Journal): ReadonlyMap<unknown, unknown> {
-  function splice(this: unknown[], start = 0, ...rest: unknown[]): unknown[] {
-    const array = targetOf(this);
-    const offset = Math.trunc(start) || 0;
-    const from = offset < 0 ? Math.max(array.length + offset, 0) : Math.min(offset, array.length);
-    const count = rest.length === 0 ? array.length : Number(rest[0]);
-    const items = rest.slice(1).map((item) => journal.adopt(item));
-    const removed = array.splice(from, count, ...items);
-    journal.record(() => {
-      const tail = array.splice(from).slice(items.length);
-      for (const item of removed.concat(tail)) array.push(item);
-    });
-    return removed.map((item) => journal.draft(item));
-  }
-  function shift(this: unknown[]): unknown {
-    return splice.call(this, 0, 1)[0];
-  }
-  function unshift(this: unknown[], ...items: unknown[]): number {
-    splice.call(this, 0, 0, ...items);
-    return this.length;
-  }
-  return new Map<unknown, unknown>([
-    [Array.prototype.splice, splice],
-    [Array.prototype.shift, shift],
-    [Array.prototype.unshift, unshift],
-  ]);
-}
-
-function collectionTraps(methods: Fields): ProxyHandler<object> {
-  return {
-    get(target, key, draft: Iterable<unknown>) {
-      if (key === TARGET) return target;
-      if (Object.hasOwn(methods, key)) return methods[key];
-      const value = (target as Fields)[key];
-      // Methods such as `union` need a real Set, and do not change it.
-      const isSetOperation = typeof value === "function" && key !== "constructor" && kindOf(target) === "set";
-      return isSetOperation ? value.bind(new Set(draft)) : value;
-    },
-    set(): never {
-      throw new TypeError("a Map or Set in the state cannot have properties: use its set or add method");
-    },
-  };
-}
-
-/** The methods that drafts of maps and sets have in common. */
-const COLLECTION_METHODS = {
-  has(this: AnySet, key: unknown): boolean {
-    return targetOf(this).has(targetOf(key));
-  },
-  clear(this: AnySet): void {
-    for (const key of targetOf(this).keys()) this.delete(key);
-  },
-  forEach(this: AnySet, visit: Visitor, thisArg?: unknown): void {
-    for (const [key, value] of this.entries()) visit.call(thisArg, value, key, this);
-  },
-};
-
-function* drafts(journal: Journal, values: Iterable<unknown>): Generator<unknown> {
-  for (const value of values) yield journal.draft(value);
-}
-
-function* entryDrafts(journal: Journal, collection: AnyMap | AnySet): Generator<[unknown, unknown]> {
-  for (const [key, value] of targetOf(collection).entries()) yield [journal.draft(key), journal.draft(value)];
-}
-
-function iterationMethods(journal: Journal): Fields {
-  return {
-    keys(this: AnySet): Iterable<unknown> {
-      return drafts(journal, targetOf(this).keys());
-    },
-    values(this: AnySet): Iterable<unknown> {
-      return drafts(journal, targetOf(this).values());
-    },
-    entries(this: AnySet): Iterable<unknown> {
-      return entryDrafts(journal, this);
-    },
-  };
-}
-
-function mapMethods(journal: Journal): Fields {
-  const save = (map: AnyMap, key: unknown): void => {
-    const before = map.get(key);
-    journal.record(before !== undefined || map.has(key) ? () => map.set(key, before) : () => map.delete(key));
-  };
-  const iteration = iterationMethods(journal);
-  return {
-    ...COLLECTION_METHODS,
-    ...iteration,
-    [Symbol.iterator]: iteration["entries"],
-    get(this: AnyMap, key: unknown): unknown {
-      return journal.draft(targetOf(this).get(targetOf(key)));
-    },
-    set(this: AnyMap, key: unknown, value: unknown): AnyMap {
-      const map = targetOf(this);
-      const adoptedKey = journal.adopt(key);
-      save(map, adoptedKey);
-      map.set(adoptedKey, journal.adopt(value));
-      return this;
-    },
-    delete(this: AnyMap, key: unknown): boolean {
-      const map = targetOf(this);
-      save(map, targetOf(key));
-      return map.delete(targetOf(key));
-    },
-  };
-}
-
-function setMethods(journal: Journal): Fields {
-  const iteration = iterationMethods(journal);
-  return {
-    ...COLLECTION_METHODS,
-    ...iteration,
-    [Symbol.iterator]: iteration["values"],
-    add(this: AnySet, value: unknown): AnySet {
-      const set = targetOf(this);
-      const item = journal.adopt(value);
-      if (!set.has(item)) journal.record(() => set.delete(item));
-      set.add(item);
-      return this;
-    },
-    delete(this: AnySet, value: unknown): boolean {
-      const set = targetOf(this);
-      const item = targetOf(value);
-      if (set.has(item)) journal.record(() => set.add(item));
-      return set.delete(item);
-    },
-  };
+/** A string counts each time it is stored, as it does in a snapshot. */
+function primitiveSize(value: unknown): number {
+  if (typeof value === "bigint") return value.toString(16).length;
+  return typeof value === "string" ? value.length : 0;
 }

@@ -2,53 +2,84 @@
 
 import type { LogIndex } from "../../core/types.js";
 import type { StateContents } from "../../node/ports.js";
-import type { PinnedRecords, StateBackend } from "../backend.js";
+import type { InitialRecorder, PinnedRecords, StateBackend } from "../backend.js";
+import type { Budget } from "../budget.js";
 import { valueContents } from "../contents.js";
+import type { ReadonlyState } from "../definition.js";
 import { Ledger } from "../ledger/ledger.js";
-import { copyValue, decodeValue, encodeValue, kindOf } from "../plain-data.js";
+import { copyValue, decodeValue, encodeValue } from "../plain-data.js";
 import { isLedgerKey, RecordKind, type StateRecord } from "../records.js";
+import { InitialFields, type InitialState, NO_SAVED_FIELDS, type SavedFields } from "./initial-fields.js";
 import { Journal } from "./journal.js";
+import { ReadOnlyViews } from "./read-only-views.js";
 
 /** The options of `defineMachine` that describe the state and its snapshots. */
 export interface MemoryStateOptions<State, Saved> {
   /**
    * Returns the state of a new cluster: an object that contains only plain data (objects, arrays, `Map`, `Set`, `Uint8Array`,
-   * `Date` and primitives). A plain value works too, and is copied for each node.
+   * `Date` and primitives). A plain value works too. It is recorded in the log before the first command, so
+   * changing it later only adds top-level fields that are new.
    */
   readonly initial: State | (() => State);
-  /** Selects what a snapshot stores, for example to omit an index that can be rebuilt. Default: the whole state. */
+  /** Selects what a snapshot stores from a copy of the state, for example to omit an index. Default: the whole state. */
   readonly snapshot?: (state: NoInfer<State>) => Saved;
   /**
    * Rebuilds the state from a snapshot, which an older version of the program may have written. Default: the saved fields, with
-   * initial values for the top-level fields that the snapshot lacks.
+   * initial values for the top-level fields that the snapshot lacks and no command has deleted.
    */
   readonly restore?: (saved: NoInfer<Saved>) => NoInfer<State>;
 }
 
-export class MemoryBackend<State extends object, Saved> implements StateBackend<State> {
+export class MemoryBackend<State extends object, Saved> implements StateBackend<ReadonlyState<State>> {
   readonly inMemory = true;
   readonly durableIndex = 0n;
   readonly ledger = new Ledger(false);
-  state: State;
   appliedIndex: LogIndex = 0n;
-  readonly #journal = new Journal();
-  readonly #initialFields: readonly string[];
+  readonly initial: InitialRecorder;
+  #state: State;
+  /** False while the state began with this program's `initial`, rather than with the log or a snapshot. */
+  #isSaved = false;
+  readonly #fields: InitialFields;
+  readonly #views = new ReadOnlyViews();
+  #journal: Journal | undefined;
 
   constructor(private readonly options: MemoryStateOptions<State, Saved>) {
-    this.state = this.#initial();
-    this.#initialFields = Object.keys(this.state).sort();
+    const { initial } = options;
+    this.#state = copyValue(requireObject(typeof initial === "function" ? initial() : initial, "initial"));
+    this.#fields = new InitialFields(copyValue(this.#state));
+    this.initial = {
+      isUnsaved: () => !this.#isSaved,
+      hasNewFields: () => this.#fields.hasUnrecorded,
+      describe: (withValues) => {
+        const { names, values } = this.#fields.describe(this.#state, this.ledger.isBlank);
+        return encodeValue(withValues ? { names, values } : { names });
+      },
+      record: (payload, isUpgrade) => this.#recordInitial(decodeValue(payload) as InitialState, isUpgrade),
+    };
   }
 
-  begin(): unknown {
-    return this.#journal.draft(this.state);
+  get state(): ReadonlyState<State> {
+    this.#views.discardCopies();
+    return this.#views.expose(this.#state) as ReadonlyState<State>;
+  }
+
+  begin(budget: Budget): unknown {
+    this.#journal = new Journal(this.ledger.isExact, budget, this.#views);
+    return this.#journal.expose(this.#state);
   }
 
   commit(): void {
-    this.#journal.commit();
+    this.#journal?.commit();
   }
 
   rollback(): void {
-    this.#journal.rollback();
+    this.#journal?.rollback();
+  }
+
+  end(): void {
+    this.#journal?.end();
+    this.#journal = undefined;
+    this.#views.discardCopies();
   }
 
   whenWritable(): undefined {
@@ -60,32 +91,33 @@ export class MemoryBackend<State extends object, Saved> implements StateBackend<
   }
 
   async pin(): Promise<PinnedRecords> {
-    const { snapshot } = this.options;
-    const saved = snapshot === undefined ? this.state : snapshot(this.state);
-    if (saved === undefined)
-      throw new TypeError("snapshot must return the state to save, but returned undefined");
-    const state: StateRecord = [RecordKind.state, encodeValue(saved)];
+    const state: StateRecord = [RecordKind.state, encodeValue(this.#saved())];
+    const fields: StateRecord = [RecordKind.initialFields, encodeValue(this.#fields.save(this.#state))];
     const ledger = this.ledger.records();
     function* records(): Generator<StateRecord> {
       yield* ledger;
       yield state;
+      yield fields;
     }
     return { records: records(), release: () => {} };
   }
 
   contents(version: number): StateContents {
     const { snapshot, restore } = this.options;
-    const saved = snapshot === undefined ? this.state : snapshot(this.state);
-    return valueContents(saved, [version, this.#initialFields, snapshot, restore]);
+    // Until the first command, each replica has the `initial` of its own program.
+    const saved = this.ledger.isBlank ? {} : this.#saved();
+    return valueContents(saved, [version, this.#fields.names.toSorted(), snapshot, restore]);
   }
 
   async restore(appliedIndex: LogIndex, batches: AsyncIterable<readonly StateRecord[]>): Promise<void> {
     const ledger: StateRecord[] = [];
     let text: string | undefined;
+    let fields = NO_SAVED_FIELDS;
     for await (const batch of batches) {
       for (const record of batch) {
         if (isLedgerKey(record[0])) ledger.push(record);
         else if (record[0] === RecordKind.state) text = record[1];
+        else if (record[0] === RecordKind.initialFields) fields = decodeValue(record[1]) as SavedFields;
       }
     }
     if (text === undefined) {
@@ -93,27 +125,40 @@ export class MemoryBackend<State extends object, Saved> implements StateBackend<
         "the snapshot was written by a durable machine, but this machine keeps its state in memory",
       );
     }
-    this.state = this.#restored(decodeValue(text));
+    const { restore } = this.options;
+    const saved = decodeValue(text);
+    this.#state =
+      restore === undefined
+        ? requireObject(saved as State, "snapshot")
+        : copyValue(requireObject(restore(saved as Saved), "restore"));
+    this.#fields.load(fields, restore === undefined ? this.#state : undefined);
+    this.#isSaved = true;
     this.ledger.load(ledger);
     this.appliedIndex = appliedIndex;
   }
 
   async close(): Promise<void> {}
 
-  #initial(): State {
-    const { initial } = this.options;
-    return copyValue(requireObject(typeof initial === "function" ? initial() : initial, "initial"));
+  #saved(): unknown {
+    const { snapshot } = this.options;
+    const saved = snapshot === undefined ? this.#state : snapshot(copyValue(this.#state));
+    if (saved !== undefined) return saved;
+    throw new TypeError("snapshot must return the state to save, but returned undefined");
   }
 
-  #restored(saved: unknown): State {
-    const { restore } = this.options;
-    if (restore !== undefined) return copyValue(requireObject(restore(saved as Saved), "restore"));
-    const state = requireObject(saved as State, "snapshot");
-    if (kindOf(state) !== "object") return state;
-    for (const [key, value] of Object.entries(this.#initial())) {
-      if (!Object.hasOwn(state, key)) Reflect.set(state, key, value);
+  #recordInitial(initial: InitialState, isUpgrade: boolean): void {
+    if (this.ledger.isBlank && initial.values !== undefined) {
+      this.#state = initial.values as State;
+      this.#fields.load({ ...NO_SAVED_FIELDS, recorded: initial.names }, this.#state);
+      this.#isSaved = true;
+      return;
     }
-    return state;
+    if (isUpgrade) {
+      // Format 1 accepted values that a snapshot changes. The copy changes them on every replica.
+      this.#state = copyValue(this.#state);
+      this.#fields.forgetRecorded();
+    }
+    if (this.ledger.isExact) this.#fields.record(this.#state, initial);
   }
 }
 

@@ -4,12 +4,22 @@ import { maxOf } from "../../core/types.js";
 import { RaftNodeError, type RaftNodeErrorCode } from "../../node/errors.js";
 import { type Backoff, backoffMs } from "../../util/backoff.js";
 import { delay } from "../../util/delay.js";
-import { encodeCommand, MAX_NAME_BYTES, Outcome, outcomeText, SESSION_ID_BYTES } from "../entry-format.js";
+import { onAbortOf } from "../../util/shared-signal.js";
+import {
+  EXACT_FORMAT,
+  encodeCommand,
+  MAX_NAME_BYTES,
+  Outcome,
+  outcomeText,
+  SESSION_ID_BYTES,
+} from "../entry-format.js";
 import { CommandFailed, CommandRejected } from "../errors.js";
+import { fingerprintOfInput } from "../fingerprint.js";
 import type { Payload } from "../input.js";
 import { WriteSequence } from "../ledger/write-sequence.js";
 import type { CompiledCommand } from "../machine.js";
 import { decodeValue } from "../plain-data.js";
+import type { GroupSetup } from "./group-setup.js";
 import type { ReplicaPort, StateCallOptions } from "./replica-port.js";
 
 /** Options of a call to a typed command. */
@@ -23,6 +33,9 @@ export interface CommandOptions extends StateCallOptions {
 }
 
 const BACKOFF: Backoff = { firstMs: 10, longestMs: 250 };
+
+/** A preparation with the same deadline fails first, and has the better explanation. */
+const PREPARATION_GRACE_MS = 20;
 
 /** Failures that a new leader resolves. */
 const RETRIED: ReadonlySet<RaftNodeErrorCode> = new Set([
@@ -52,6 +65,7 @@ export class CommandSender {
   /** @param enabledVersion returns the highest version that all members are known to run */
   constructor(
     private readonly port: ReplicaPort,
+    private readonly setup: GroupSetup,
     private readonly enabledVersion: () => number,
   ) {
     const bytes = Array.from({ length: SESSION_ID_BYTES }, () => Math.floor(port.random() * 256));
@@ -66,19 +80,31 @@ export class CommandSender {
     const encoded = command.input.encode(input);
     const payload: Payload = encoded instanceof Promise ? await encoded : encoded;
     while (command.since > this.enabledVersion()) await this.#waitForVersion(call, command.since);
+    const fingerprint =
+      key === "" ? undefined : fingerprintOfInput(name, command.input.decode(Buffer.from(payload)));
 
     let sequence = this.#sequence.begin();
     let knownRevision = maxOf(this.#knownIndex, port.node.commit);
     try {
       for (;;) {
+        const preparation = this.setup.prepare(this.#remainingMs(call));
+        if (preparation !== undefined && !(await this.#isPrepared(call, preparation))) continue;
         const id = {
           session: this.#session,
           sequence,
           finishedBelow: this.#sequence.finishedBelow,
           knownRevision,
         };
-        const entry = encodeCommand(id, port.wallClockMs(), key, name, payload);
-        const deadlineMs = Math.max(1, call.deadlineAtMs - port.clock.nowMs());
+        const isExact = this.setup.format >= EXACT_FORMAT;
+        const entry = encodeCommand(
+          id,
+          this.setup.nowMs(),
+          key,
+          name,
+          payload,
+          isExact ? fingerprint : undefined,
+        );
+        const deadlineMs = this.#remainingMs(call);
         let outcome: string;
         try {
           const { result, index } = await port.write(entry, { deadlineMs, signal: call.signal });
@@ -110,6 +136,39 @@ export class CommandSender {
     return { name, deadlineAtMs, signal, failures: 0, mayBeApplied: false };
   }
 
+  #remainingMs(call: Call): number {
+    return Math.max(1, call.deadlineAtMs - this.port.clock.nowMs());
+  }
+
+  /** Returns false if the preparation has to be repeated. @throws the error for the caller */
+  async #isPrepared(call: Call, preparation: Promise<void>): Promise<boolean> {
+    const finished = new AbortController();
+    const unlink = call.signal && onAbortOf(call.signal, () => finished.abort());
+    const timeout = delay(
+      this.port.clock,
+      this.#remainingMs(call) + PREPARATION_GRACE_MS,
+      finished.signal,
+    ).then(() => {
+      throw new RaftNodeError(
+        "noLeader",
+        `command ${call.name} was not sent: no majority of the members responded in time`,
+      );
+    });
+    try {
+      requireWanted(call);
+      await Promise.race([preparation, timeout]);
+      return true;
+    } catch (error) {
+      requireWanted(call);
+      await this.#waitToRetry(call, notSent(error));
+      return false;
+    } finally {
+      timeout.catch(() => {});
+      finished.abort();
+      unlink?.();
+    }
+  }
+
   #waitForVersion(call: Call, version: number): Promise<void> {
     const problem =
       `command ${call.name} needs version ${version} of the machine, which is not enabled yet: ` +
@@ -127,11 +186,24 @@ export class CommandSender {
     call.failures += 1;
     call.mayBeApplied ||= error.mayBeApplied;
     await delay(clock, delayMs, call.signal);
-    if (call.signal?.aborted === true) {
-      const detail = { cause: call.signal.reason, mayBeApplied: call.mayBeApplied };
-      throw new RaftNodeError("aborted", `command ${call.name} was cancelled`, detail);
-    }
+    requireWanted(call);
   }
+}
+
+function requireWanted({ name, signal, mayBeApplied }: Call): void {
+  if (signal?.aborted !== true) return;
+  throw new RaftNodeError("aborted", `command ${name} was cancelled`, { cause: signal.reason, mayBeApplied });
+}
+
+/** Whatever became of the preparation, which may have had another call's deadline, the command itself was not proposed. */
+function notSent(error: unknown): unknown {
+  if (!(error instanceof RaftNodeError)) return error;
+  const isUnanswered = ["outcomeUnknown", "deadlineExceeded", "readDropped"].includes(error.code);
+  if (!isUnanswered && !error.mayBeApplied) return error;
+  return new RaftNodeError(isUnanswered ? "noLeader" : error.code, error.message, {
+    cause: error,
+    mayBeApplied: false,
+  });
 }
 
 /** The last attempt may be certain to have failed while an earlier one is not. */

@@ -28,6 +28,14 @@ export interface StateReadOptions extends StateCallOptions {
   readonly maxStalenessMs?: number | undefined;
 }
 
+/** What another member of the group reports about itself. */
+export interface MemberReport {
+  /** The time on its clock, in milliseconds since 1970. */
+  readonly wallClockMs: number;
+  /** The newest format of typed machines that its version of raft-node supports. */
+  readonly format: number;
+}
+
 /** The node and the calls that `createReplica` builds the typed API on. */
 export interface ReplicaPort {
   readonly node: Pick<
@@ -51,6 +59,11 @@ export interface ReplicaPort {
     command: Uint8Array,
     options: StateCallOptions,
   ): Promise<{ readonly result: Uint8Array; readonly index: LogIndex }>;
+  /**
+   * Asks the other members, with undefined for each that does not respond soon. It never rejects. Without it, commands carry this
+   * node's own time, and this node enables no newer format.
+   */
+  surveyMembers?(): Promise<readonly (MemberReport | undefined)[]>;
   /** Calls `reader` once this node's state is as recent as the options require. @throws RaftNodeError */
   read<T>(reader: () => T, options: StateReadOptions): Promise<T>;
 }

@@ -1,13 +1,15 @@
 // The typed API of a machine on one node: commands, queries, the change feed and leader-only work.
 
 import { RaftNodeError } from "../../node/errors.js";
-import type { CommandTypes, MachineTypes } from "../definition.js";
+import type { CommandTypes, Copied, MachineTypes } from "../definition.js";
 import { CommandRejected, type Rejection } from "../errors.js";
 import type { CompiledCommand, Machine } from "../machine.js";
+import { unwrap } from "../memory/read-only-views.js";
 import { copyValue } from "../plain-data.js";
 import type { TypedStateMachine } from "../typed-state-machine.js";
 import { type Change, ChangeFeed, type ChangesOptions } from "./change-feed.js";
 import { type CommandOptions, CommandSender } from "./command-sender.js";
+import { GroupSetup } from "./group-setup.js";
 import type { ReplicaPort, StateReadOptions } from "./replica-port.js";
 import { type LeaderTask, type LeaderWork, whileLeader } from "./while-leader.js";
 
@@ -32,7 +34,7 @@ export interface CommandFunction<Types extends CommandTypes> {
 }
 
 type QueryFunction<Query> = Query extends (state: never, ...input: infer Input) => infer Result
-  ? (...args: Arguments<Input extends [] ? undefined : Input[0], StateReadOptions>) => Promise<Result>
+  ? (...args: Arguments<Input extends [] ? undefined : Input[0], StateReadOptions>) => Promise<Copied<Result>>
   : never;
 
 /** The typed API of a machine on one node. Write its type as `Replica<typeof machine>`. */
@@ -71,7 +73,11 @@ export function createReplica<Types extends MachineTypes>(
 ): Replica<Machine<Types>>;
 export function createReplica(stateMachine: TypedStateMachine, port: ReplicaPort): Replica {
   const { machine, commandFormats } = stateMachine;
-  const sender = new CommandSender(port, () => commandFormats?.allowed ?? 1);
+  const sender = new CommandSender(
+    port,
+    new GroupSetup(stateMachine, port),
+    () => commandFormats?.allowed ?? 1,
+  );
   const stopped = stopSignal(port.node);
   const commandFunction = (command: CompiledCommand): unknown =>
     Object.assign((input: unknown, options?: CommandOptions) => sender.send(command, input, options), {
@@ -81,7 +87,7 @@ export function createReplica(stateMachine: TypedStateMachine, port: ReplicaPort
   const queries = [...machine.queries].map(([name, query]) => [
     name,
     (input: unknown, options: StateReadOptions = {}) =>
-      port.read(() => copyValue(query(stateMachine.state, input)), options),
+      port.read(() => copyValue(query(stateMachine.state, input), unwrap), options),
   ]);
   return {
     commands: Object.fromEntries(commands),

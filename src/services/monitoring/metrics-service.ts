@@ -37,6 +37,8 @@ export interface MetricsRoutesOptions {
   readonly version: string;
   /** See `CommandFormats.newest`. Default 0, which means unknown. */
   readonly commandFormat?: number | undefined;
+  /** The newest format of typed machines that this node supports. Default 0, which means unknown. */
+  readonly typedMachineFormat?: number | undefined;
   /** See `StateMachine.origin`. */
   readonly stateOrigin?: (() => bigint | undefined) | undefined;
   /** An id that this process chose at startup. */
@@ -159,6 +161,7 @@ function metrics(status: NodeStatus, options: MetricsRoutesOptions): MetricsResp
     pendingProposals: BigInt(status.pendingProposals),
     version,
     commandFormat,
+    typedMachineFormat: options.typedMachineFormat ?? 0,
     linearizableDownloads: true,
     stateOrigin: stateOrigin?.() ?? 0n,
     bootstrapId: status.membership.bootstrapId ?? 0n,

@@ -1,6 +1,8 @@
 // A node of a test cluster that runs a typed machine.
 
+import type { Copied } from "../../machine/definition.js";
 import type { Machine } from "../../machine/machine.js";
+import { detached } from "../../machine/memory/read-only-views.js";
 import { createReplica, type Replica } from "../../machine/replica/replica.js";
 import type { ReplicaPort } from "../../machine/replica/replica-port.js";
 import type { LeaderWork } from "../../machine/replica/while-leader.js";
@@ -35,9 +37,9 @@ export class TestReplica<M extends Machine = Machine>
     this.whileLeader = (work) => replica.whileLeader(reportingErrors(work, process));
   }
 
-  /** The live state on this node, which may lag behind the leader's. Do not change it. */
-  get state(): M["types"]["state"] {
-    return this.machine.state;
+  /** The state on this node, which may lag behind the leader's. A state in memory is copied, so that assertions can compare it. */
+  get state(): Copied<M["types"]["state"]> {
+    return detached(this.machine.state);
   }
 }
 
@@ -73,6 +75,8 @@ function portOf({ world, clock, random, options }: NodeProcess, node: RaftNode):
     maxDeadlineMs: MAX_DEADLINE_MS,
     wallClockMs: () => world.now,
     random: () => random.float(),
+    // All nodes share one clock and one version of the library.
+    surveyMembers: async () => [],
     write: (command, call) => proposeAtLeader(world, node, command, call),
     read: async (reader, { consistency, maxStalenessMs, deadlineMs, signal }) => {
       const call = { deadlineMs, signal };

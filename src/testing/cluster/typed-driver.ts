@@ -5,6 +5,7 @@ import { RecordTable } from "../../machine/durable/table.js";
 import { decodeEntry, Outcome } from "../../machine/entry-format.js";
 import { CommandRejected } from "../../machine/errors.js";
 import type { Machine } from "../../machine/machine.js";
+import { detached } from "../../machine/memory/read-only-views.js";
 import { decodeValue } from "../../machine/plain-data.js";
 import { openMachine } from "../../machine/typed-state-machine.js";
 import type { Logger } from "../../node/ports.js";
@@ -18,14 +19,15 @@ export function typedDriver(machine: Machine, logger: Logger | undefined): Machi
       return {
         stateMachine,
         isStateComplete: true,
-        state: () => plainState(stateMachine.state),
-        subject: () => stateMachine.state,
+        state: () => plainState(detached(stateMachine.state)),
+        subject: () => detached(stateMachine.state),
         connect: (process, raft) => new TestReplica(process, raft, stateMachine),
       };
     },
     describeCommand: (data) => {
       const entry = decodeEntry(data);
       if (entry?.kind === "enableVersion") return `(version ${entry.version} is enabled)`;
+      if (entry?.kind === "setup") return "(the initial state is recorded)";
       const command = machine.decodeCommand(data);
       if (command === undefined) return describeBytes(data);
       return `${command.name}(${command.input === undefined ? "" : show(command.input)})`;

@@ -1,5 +1,6 @@
 // The entry point of the simulator for users' state machines.
 
+import type { Copied } from "../../machine/definition.js";
 import type { Machine } from "../../machine/machine.js";
 import { requireInteger } from "../arguments.js";
 import type { MachineFactory } from "../cluster/machine-driver.js";
@@ -9,7 +10,7 @@ import { Simulation, type SimulationSettings } from "./simulation.js";
 
 /** The argument of `invariant` and `compare`: the state of a typed machine, or the `StateMachine` that a factory created. */
 export type SubjectOf<M> = M extends Machine
-  ? M["types"]["state"]
+  ? Copied<M["types"]["state"]>
   : M extends MachineFactory<infer Created>
     ? Created
     : never;

@@ -9,8 +9,11 @@ import {
   type MessageShape,
   toBinary,
 } from "@bufbuild/protobuf";
+import { keepByteOrderMarks } from "./byte-order-mark.js";
 import { codecSource, isCompilable } from "./codec-source.js";
 import { delimitedBytes, NO_BYTES, SIZES, UNSUPPORTED, unsupported, WireReader, WireWriter } from "./wire.js";
+
+keepByteOrderMarks();
 
 interface Codec<D extends DescMessage = DescMessage> {
   read(reader: WireReader, end: number, depth: number): MessageShape<D>;

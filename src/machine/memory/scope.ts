@@ -1,0 +1,33 @@
+// What the proxies of a state in memory need from their owner: the journal of a running command, or the read-only views.
+
+export interface Scope {
+  /** Returns what user code sees in place of a value of the state. */
+  expose(stored: unknown): unknown;
+  /** The inverse of `expose`, for looking up a key. */
+  storedFor(exposed: unknown): unknown;
+  /** Counts steps against the budget of the command. */
+  work(steps: number): void;
+  /** @throws TypeError unless a handler is running */
+  writer(): Writer;
+}
+
+export interface Writer {
+  /** False for the commands of format 1, which must be applied with the faults that earlier versions had. */
+  readonly isExact: boolean;
+  /** Returns what the state stores in place of a value from the handler. @throws TypeError if it is not plain data */
+  adopt(value: unknown): unknown;
+  /**
+   * Announces a change, before it is made: the call stack can overflow at any point.
+   * @param slots the number of array elements that the change adds or that `undo` keeps
+   */
+  record(undo?: () => void, slots?: number): void;
+  /** Registers a check that can refuse the commit by throwing. */
+  beforeCommit(check: () => void): void;
+  onCommit(change: () => void): void;
+}
+
+export function readOnlyError(): TypeError {
+  return new TypeError(
+    "the state can be changed only inside a command handler: work on a copy, as with toSorted() instead of sort()",
+  );
+}

@@ -1,0 +1,54 @@
+// The time that a node writes into its commands. It is the median of the members' clocks, because `now` is the same for all
+// replicas and expires idempotency keys: one wrong clock must not move it.
+
+import { MAX_CLOCK_SKEW_MS } from "../ledger/ledger.js";
+import type { ReplicaPort } from "./replica-port.js";
+
+/** A smaller difference between clocks is ignored, and a larger step of this node's clock needs a new comparison. */
+const TOLERANCE_MS = 1_000;
+
+export class GroupClock {
+  /** The difference between this node's wall clock and its monotonic clock at the last comparison. */
+  #epochMs: number | undefined;
+  #correctionMs = 0;
+
+  constructor(private readonly port: Pick<ReplicaPort, "clock" | "logger" | "wallClockMs">) {}
+
+  /** False before the first comparison, and when this node's clock has been set since the last one. */
+  get isCompared(): boolean {
+    const { port } = this;
+    return Math.abs(port.wallClockMs() - port.clock.nowMs() - (this.#epochMs ?? Number.NaN)) <= TOLERANCE_MS;
+  }
+
+  nowMs(): number {
+    return this.port.wallClockMs() + this.#correctionMs;
+  }
+
+  /**
+   * Call it before the other members are asked for their time, and the returned function with their responses.
+   * @param lastCommandMs the time of the latest command, which decides between two clocks that disagree
+   */
+  beginComparison(lastCommandMs: number): (othersMs: readonly number[]) => void {
+    const { port } = this;
+    const sentMs = port.wallClockMs();
+    const epochMs = sentMs - port.clock.nowMs();
+    return (othersMs) => {
+      const receivedMs = epochMs + port.clock.nowMs();
+      const offsets = othersMs.map((ms) => ms - Math.min(Math.max(ms, sentMs), receivedMs));
+      const sorted = [0, ...offsets].sort((a, b) => a - b);
+      const lower = sorted[(sorted.length - 1) >> 1] ?? 0;
+      // An early time expires nothing, so it is preferred unless it would turn `now` back.
+      const median =
+        receivedMs + lower >= lastCommandMs - MAX_CLOCK_SKEW_MS ? lower : (sorted[sorted.length >> 1] ?? 0);
+      const correctionMs = Math.abs(median) <= TOLERANCE_MS ? 0 : Math.round(median);
+      if (correctionMs !== 0 && this.#correctionMs === 0) {
+        port.logger.warn(
+          { aheadMs: -correctionMs },
+          "this node's clock differs from the other members': commands use their time",
+        );
+      }
+      this.#correctionMs = correctionMs;
+      this.#epochMs = epochMs;
+    };
+  }
+}
