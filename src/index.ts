@@ -194,7 +194,7 @@ export type { Http1Listener, SharedPortHttp1 } from "./rpc/listeners/http1-serve
 export type { Http2Listener } from "./rpc/listeners/http2-server.js";
 export { ListenError } from "./rpc/listeners/listen.js";
 export type { Listener } from "./rpc/listeners/listener.js";
-export type { MemoryBudget } from "./rpc/memory-budget.js";
+export type { MemoryBudget } from "./rpc/memory/memory-budget.js";
 export type { GatewayPaths } from "./rpc/protocols/json-gateway.js";
 export type { FailureClass } from "./rpc/transport-errors.js";
 export type { ErrorTranslator, RequestFilter } from "./services/access/access.js";

@@ -35,11 +35,10 @@ export class SpaceMonitor {
   #checked(state: SpaceState): void {
     const { options, snapshotting } = this.context;
     snapshotting.spaceChecked(state, options.log.space);
-    if (state !== "ok") {
-      this.automaticTransfer.consider("outOfSpace");
-      this.#compactState();
-    }
+    if (state !== "ok") this.automaticTransfer.consider("outOfSpace");
     if (state !== this.#reported) this.#report(state);
+    // The report comes first, because it makes the state machine drop what it can.
+    if (state !== "ok") this.#compactState();
   }
 
   #report(state: SpaceState): void {

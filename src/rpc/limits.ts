@@ -1,5 +1,7 @@
 // The limits and timeouts of connections and calls, with their defaults.
 
+import { memoryShare } from "../util/memory-limit.js";
+
 /** Limits of connections and calls. Sizes are in bytes and times in milliseconds. All other limits are counts. */
 export interface RpcLimits {
   /** The deadline for the TCP, TLS and HTTP/2 handshakes together. A frozen process accepts TCP but sends no settings. */
@@ -16,7 +18,10 @@ export interface RpcLimits {
   readonly sessionWindowBytes: number;
   /** Maximum open streams on one connection. Many clients use one connection, with a stream for each watch. */
   readonly maxConcurrentStreams: number;
-  /** Maximum memory that callers can make the listeners hold: headers, requests and unread responses. See docs/security.md. */
+  /**
+   * Maximum memory that callers can make the listeners hold: headers, requests and unread responses. Default: a quarter of the
+   * container's memory limit, and at most 768 MiB. See docs/security.md.
+   */
   readonly maxCallMemoryBytes: number;
   /** Maximum size of a response message, unless its route has a limit of its own. */
   readonly maxResponseBytes: number;
@@ -48,7 +53,7 @@ export const DEFAULT_RPC_LIMITS: RpcLimits = Object.freeze({
   streamWindowBytes: 4 * MiB,
   sessionWindowBytes: 16 * MiB,
   maxConcurrentStreams: 10_000,
-  maxCallMemoryBytes: 768 * MiB,
+  maxCallMemoryBytes: memoryShare(1 / 4, 768 * MiB),
   maxResponseBytes: 128 * MiB,
   maxConnections: 10_000,
   handshakeTimeoutMs: 10_000,

@@ -4,7 +4,7 @@ import * as http1 from "../rpc/listeners/http1-server.js";
 import * as http2 from "../rpc/listeners/http2-server.js";
 import type { ListenTarget } from "../rpc/listeners/listen.js";
 import * as listener from "../rpc/listeners/listener.js";
-import type { MemoryBudget } from "../rpc/memory-budget.js";
+import type { MemoryBudget } from "../rpc/memory/memory-budget.js";
 import { type RoutesOfGroup, selectByGroup } from "./group-routing.js";
 import { FORWARDED_USER_HEADER } from "./headers.js";
 import { maxRequestBytes, type TransportLimits, transportLimits } from "./limits.js";

@@ -3,7 +3,7 @@
 
 import fc from "fast-check";
 import { expect, test } from "vitest";
-import type { ConnectionMemory, MemoryAccount, Trust } from "../../src/rpc/memory-budget.js";
+import type { ConnectionMemory, MemoryAccount, Trust } from "../../src/rpc/memory/memory-budget.js";
 import { propertyRuns } from "../support/property.js";
 import { budgetOf } from "./support/memory.js";
 

@@ -8,7 +8,7 @@ import { SILENT } from "../../node/options.js";
 import type { Clock, Logger } from "../../node/ports.js";
 import { safeLogger } from "../../node/safe-logger.js";
 import { type ListenTarget, reserveAddress } from "../../rpc/listeners/listen.js";
-import type { MemoryBudget } from "../../rpc/memory-budget.js";
+import type { MemoryBudget } from "../../rpc/memory/memory-budget.js";
 import type { HostAndPort } from "../../services/address.js";
 import { FolderLock } from "../../storage/folder-lock.js";
 import { GroupLogs } from "../../storage/group-logs.js";

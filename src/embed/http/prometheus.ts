@@ -5,7 +5,7 @@ import { differs } from "../../node/comparison/standing.js";
 import type { NodeMetricsView } from "../../node/metrics.js";
 import type { SpaceState } from "../../node/ports.js";
 import type { NodeStatus } from "../../node/status.js";
-import type { MemoryBudget } from "../../rpc/memory-budget.js";
+import type { MemoryBudget } from "../../rpc/memory/memory-budget.js";
 import { PrometheusText } from "../../services/monitoring/prometheus-text.js";
 import type { LogFileStats } from "../../storage/log/log-file.js";
 import type { PeerMetricsView, ReceivedMetricsView } from "../../transport/transport-metrics.js";
@@ -321,8 +321,9 @@ function writeReceived(
   );
 }
 
-/** Writes the number of calls that the memory limit has cancelled. */
-export function writeEvictions(text: PrometheusText, { evictions }: MemoryBudget): void {
+/** Writes the number of calls that the memory limit has cancelled, and of those that wait for memory. */
+export function writeEvictions(text: PrometheusText, { evictions, waitingCalls }: MemoryBudget): void {
+  text.gauge("rpc_waiting_for_memory", "Calls that wait for memory for their responses.", waitingCalls);
   for (const [share, count] of evictions) {
     text.counter("rpc_evictions_total", "Calls that were cancelled to stay within the memory limit.", count, {
       share,

@@ -15,6 +15,7 @@ import {
   KeepLeaseRequestSchema,
   RevokeLeaseRequestSchema,
 } from "../../gen/service_pb.js";
+import { responseMemoryOf } from "../../rpc/memory/reservation.js";
 import { leaseCalls } from "../kv/leases/kv-lease-calls.js";
 import { streamWithEtcdErrors, withEtcdErrors } from "./etcd-errors.js";
 import { type EtcdParts, etcdHeader } from "./etcd-parts.js";
@@ -70,7 +71,7 @@ export function etcdElection(parts: EtcdParts, store: EtcdStore): ServiceImpl<ty
     proclaim: ({ leader, value }, context) => withEtcdErrors(() => proclaim(leader, value, context)),
     leader: ({ name }, context) =>
       withEtcdErrors(async () => {
-        const { kv, header } = await queue.holder(name, context);
+        const { kv, header } = await queue.holder(name, context, responseMemoryOf(context, "read"));
         if (kv === undefined) throw new ConnectError("election: no leader", Code.NotFound);
         return { kv, ...(header && { header }) };
       }),

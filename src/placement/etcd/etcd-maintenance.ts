@@ -20,6 +20,7 @@ import type { EtcdStore } from "./etcd-store.js";
 /** The etcd version whose API is served. Clients check it to learn which features they may use. */
 export const ETCD_API_VERSION = "3.7.1";
 export const ETCD_STORAGE_VERSION = "3.7.0";
+const CATCH_UP_MS = 2_000;
 
 export function etcdMaintenance(
   parts: EtcdParts,
@@ -52,13 +53,13 @@ export function etcdMaintenance(
       withEtcdErrors(async () =>
         calls.local("read", context, () => {
           const { leaderId = 0n, lastIndex, term, applied, promotable, space } = node.status();
-          const size = BigInt(machine.fileBytes);
+          const { fileBytes, usedBytes } = machine;
           return {
             header: etcdHeader(parts, machine.revision),
             version: ETCD_API_VERSION,
             storageVersion: ETCD_STORAGE_VERSION,
-            dbSize: size,
-            dbSizeInUse: size,
+            dbSize: BigInt(fileBytes),
+            dbSizeInUse: BigInt(Math.min(usedBytes, fileBytes)),
             leader: leaderId,
             raftIndex: lastIndex,
             raftTerm: term,
@@ -83,6 +84,8 @@ export function etcdMaintenance(
         calls.own(
           context,
           async (call) => {
+            // A follower may not have applied the compaction that came just before. Without a leader, it uses what it has.
+            await node.readIndex({ signal: call.signal, deadlineMs: CATCH_UP_MS }).catch(() => {});
             await node.compact({ ...call, file: true });
             // Without a header, as in etcd.
             return {};

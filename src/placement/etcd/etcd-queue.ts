@@ -23,6 +23,7 @@ import {
   type TxnResponse,
 } from "../../gen/etcd/rpc_pb.js";
 import { type WatchEvent, WatchEvent_Kind } from "../../gen/service_pb.js";
+import { type ResponseMemory, responseMemoryOf } from "../../rpc/memory/reservation.js";
 import { ServiceError } from "../../services/connect-errors.js";
 import { COMPARED } from "../kv/commands/kv-etcd-check.js";
 import { etcdSpan } from "../kv/commands/kv-etcd-range.js";
@@ -167,24 +168,32 @@ export class EtcdQueue {
   }
 
   /** Returns the holder, which is the oldest key under the name. */
-  async holder(name: Uint8Array, context: HandlerContext): Promise<Found> {
+  async holder(name: Uint8Array, context: HandlerContext, memory: ResponseMemory): Promise<Found> {
     const range = this.#below(name, RangeRequest_SortOrder.ASCEND);
-    const { kvs, header } = await this.store.range(create(RangeRequestSchema, range), context);
+    const { kvs, header } = await this.store.range(create(RangeRequestSchema, range), context, memory);
     return { kv: kvs[0], header };
   }
 
   /** Streams the holder, now and whenever it or its value changes. Nothing is sent while there is no holder. */
   holders(name: Uint8Array, context: HandlerContext): AsyncIterable<LeaderResponse> {
+    const memory = responseMemoryOf(context, "read");
     const follow = async function* (this: EtcdQueue, signal: AbortSignal) {
       let sentRevision = 0n;
       while (!signal.aborted) {
-        const { kv, header } = await this.holder(name, context);
-        if (kv !== undefined && kv.modRevision !== sentRevision) {
-          yield create(LeaderResponseSchema, { kv, ...(header && { header }) });
-          sentRevision = kv.modRevision;
-        }
+        const response = await this.holder(name, context, memory).then((found) =>
+          create(LeaderResponseSchema, found),
+        );
+        const [modRevision, seen] = [
+          response.kv?.modRevision ?? sentRevision,
+          response.header?.revision ?? 0n,
+        ];
+        if (modRevision !== sentRevision) yield response;
+        // The value may be large, and this generator would keep it while it waits.
+        else response.kv = undefined;
+        sentRevision = modRevision;
+        memory.release();
         const { key, rangeEnd } = this.#below(name, RangeRequest_SortOrder.NONE);
-        await this.#changed(etcdSpan(key, rangeEnd), (header?.revision ?? 0n) + 1n, signal, () => true);
+        await this.#changed(etcdSpan(key, rangeEnd), seen + 1n, signal, () => true);
       }
     };
     return this.parts.calls.stream(context, follow.bind(this));

@@ -13,6 +13,7 @@ import {
   type TxnResponse,
 } from "../../gen/etcd/rpc_pb.js";
 import { RaftNodeError } from "../../node/errors.js";
+import { ByteChain } from "../../rpc/wire/byte-chain.js";
 import { crc32 } from "../../storage/checksum.js";
 import { encodeMessage } from "../../util/protobuf/codec.js";
 import {
@@ -22,15 +23,16 @@ import {
   etcdRangeResponse,
 } from "../kv/commands/kv-etcd-range.js";
 import { etcdTransaction, etcdTxnResponse } from "../kv/commands/kv-etcd-txn.js";
-import type { TransactionResult } from "../kv/commands/kv-operations.js";
+import type { Operation, Transaction, TransactionResult } from "../kv/commands/kv-operations.js";
 import { readTransaction } from "../kv/commands/kv-transaction.js";
 import { encodeRangeEntries } from "../kv/commands/kv-wire.js";
-import { concatInSlices, encodeInSlices } from "../kv/commands/sliced-protobuf.js";
+import { encodeInPieces } from "../kv/commands/sliced-protobuf.js";
 import { prefixSpan } from "../kv/kv-key-range.js";
 import { MAX_VALUE_BYTES } from "../kv/kv-limits.js";
 import type { KvReadView } from "../kv/kv-state.js";
 import type { Work } from "../kv/kv-work.js";
 import { type RangeQuery, type RangeResult, readRange } from "../kv/ranges/kv-range.js";
+import type { ReadMeter } from "../kv/ranges/read-memory.js";
 import type { KvReader } from "../kv/tables/kv-reader.js";
 import { futureRevision } from "./etcd-errors.js";
 
@@ -48,8 +50,12 @@ export interface Checksum {
 }
 
 /** @throws RaftNodeError `tooLarge`, or the errors of `readerAt` */
-export function* readEtcdRange(view: KvReadView, request: RangeRequest): Work<RangeResponse> {
-  const query = { ...etcdRangeQuery(request, ETCD_ENTRY_BYTES), maxBytes: MAX_RANGE_BYTES };
+export function* readEtcdRange(
+  view: KvReadView,
+  request: RangeRequest,
+  meter?: ReadMeter,
+): Work<RangeResponse> {
+  const query = { ...etcdRangeQuery(request, ETCD_ENTRY_BYTES), maxBytes: MAX_RANGE_BYTES, meter };
   const range = yield* readRange(readerAt(view, request.revision), query);
   requireUsable(query, range);
   return yield* etcdRangeResponse(range);
@@ -63,10 +69,14 @@ export function* encodeEtcdRange(
   view: KvReadView,
   request: RangeRequest,
   header: ResponseHeader,
-): Work<Uint8Array> {
+  meter?: ReadMeter,
+): Work<ByteChain> {
   const { span, limit, keysOnly, filter, sortBy, descending } = etcdRangeQuery(request, ETCD_ENTRY_BYTES);
   if (limit === 0 || filter !== undefined || sortBy !== undefined)
-    return yield* encodeInSlices(RangeResponseSchema, { ...(yield* readEtcdRange(view, request)), header });
+    return yield* encodeInPieces(RangeResponseSchema, {
+      ...(yield* readEtcdRange(view, request, meter)),
+      header,
+    });
   const reader = readerAt(view, request.revision);
   const pieces = [encodeMessage(RangeResponseSchema, { header })];
   let [entries, bytes, more] = [0, 0, false];
@@ -78,22 +88,32 @@ export function* encodeEtcdRange(
       entries += 1;
       bytes += ETCD_ENTRY_BYTES + key.length + (keysOnly ? 0 : record.value.length);
     }
-    pieces.push(encodeRangeEntries(chunk.slice(0, entries - first), keysOnly));
+    const piece = encodeRangeEntries(chunk.slice(0, entries - first), keysOnly);
+    meter?.add(piece.length);
+    pieces.push(piece);
     if (more) break;
     yield;
   }
   if (more && !Number.isFinite(limit)) throw responseTooLarge();
   const count = BigInt(more ? yield* reader.count(span) : entries);
   pieces.push(encodeMessage(RangeResponseSchema, { more, count }));
-  return yield* concatInSlices(pieces);
+  return new ByteChain(pieces);
 }
 
 /** Executes a read-only transaction. @throws the errors of `readEtcdRange` */
-export function* readEtcdTxn(view: KvReadView, request: TxnRequest): Work<TxnResponse> {
-  const txn = etcdTransaction(request, ETCD_ENTRY_BYTES);
+export function* readEtcdTxn(view: KvReadView, request: TxnRequest, meter?: ReadMeter): Work<TxnResponse> {
+  const txn = metered(etcdTransaction(request, ETCD_ENTRY_BYTES), meter);
   const result = yield* readTransaction(view, (revision) => readerAt(view, revision), txn, MAX_RANGE_BYTES);
   requireAllUsable(result);
   return yield* etcdTxnResponse(result);
+}
+
+function metered(txn: Transaction, meter: ReadMeter | undefined): Transaction {
+  const withMeter = (operation: Operation): Operation => {
+    if (operation.kind === "txn") return { kind: "txn", txn: metered(operation.txn, meter) };
+    return operation.kind === "range" ? { ...operation, query: { ...operation.query, meter } } : operation;
+  };
+  return { ...txn, success: txn.success.map(withMeter), failure: txn.failure.map(withMeter) };
 }
 
 /** The ranges of a writing transaction that name a revision. */

@@ -3,6 +3,7 @@
 import { isUtf8 } from "node:buffer";
 import { create } from "@bufbuild/protobuf";
 import { Code, type ConnectError, type HandlerContext } from "@connectrpc/connect";
+import { NO_BYTES } from "../../core/messages.js";
 import {
   type CompactionRequest,
   type CompactionResponse,
@@ -29,18 +30,28 @@ import {
 import { ReadConsistency } from "../../gen/service_pb.js";
 import { RaftNodeError } from "../../node/errors.js";
 import type { ProposeOptions } from "../../node/requests/proposals.js";
+import { CallContext } from "../../rpc/calls/call-context.js";
+import { type ResponseMemory, UNLIMITED_MEMORY } from "../../rpc/memory/reservation.js";
 import { withEncoder } from "../../rpc/protocols/shared-encoding.js";
 import { ServiceError } from "../../services/connect-errors.js";
 import { callUnary } from "../../services/unary.js";
 import { encodeDelete, encodeEtcdTxn, encodeSet } from "../kv/commands/kv-command.js";
 import { etcdNestingProblem, etcdRangeProblem, etcdTxnProblem } from "../kv/commands/kv-etcd-check.js";
-import { etcdKeyValue, isPlainGet } from "../kv/commands/kv-etcd-range.js";
-import { formatWith, hasFeature } from "../kv/commands/kv-formats.js";
+import {
+  ETCD_ENTRY_BYTES,
+  etcdKeyValue,
+  etcdRangeQuery,
+  etcdSpan,
+  isPlainGet,
+} from "../kv/commands/kv-etcd-range.js";
+import { formatWith, hasFeature, LIMITS } from "../kv/commands/kv-formats.js";
 import { entriesOfTxn, forwardInSlices, preEncoded } from "../kv/commands/sliced-protobuf.js";
 import { keyText } from "../kv/kv-key.js";
 import { keyLengthProblem } from "../kv/kv-limits.js";
 import type { KvReadView } from "../kv/kv-state.js";
 import { runInTurns, type Work } from "../kv/kv-work.js";
+import { type ReadMeter, readWithin } from "../kv/ranges/read-memory.js";
+import { type Returned, withResultMemory } from "../kv/ranges/result-memory.js";
 import { etcdError, futureRevision } from "./etcd-errors.js";
 import { type EtcdParts, etcdHeader } from "./etcd-parts.js";
 import {
@@ -59,7 +70,9 @@ const NO_KEY = "\0";
 
 type Operation = RequestOp["request"];
 
-/** Its methods throw the errors of LeaderCalls. */
+/**
+ * Its methods throw the errors of LeaderCalls. Their `memory` is that of the call, if their result becomes its response.
+ */
 export class EtcdStore {
   constructor(private readonly parts: EtcdParts) {}
 
@@ -67,31 +80,47 @@ export class EtcdStore {
    * Reads from the local state. Unless the request is `serializable`, the leader first confirms that the state is current.
    * @param isEncodedOnly the response goes straight to the binary codec, so its fields may stay empty
    */
-  async range(request: RangeRequest, context: HandlerContext, isEncodedOnly = false): Promise<RangeResponse> {
-    const { calls, machine, reauthorize } = this.parts;
+  async range(
+    request: RangeRequest,
+    context: HandlerContext,
+    memory = UNLIMITED_MEMORY,
+    isEncodedOnly = false,
+  ): Promise<RangeResponse> {
+    const { calls, machine, reauthorize, clock } = this.parts;
     calls.local("read", context, () => refuse(etcdRangeProblem(request)));
     if (machine.revision === 0n) {
       await this.begin(request, context);
       // Authentication may have been enabled meanwhile, or this node may only now have applied that.
       reauthorize(context, request);
     }
-    return calls.read(context, readLevel(request.serializable), () => {
-      if (isPlainGet(request)) return this.#get(request.key);
-      return this.#read(context, (view) =>
-        isEncodedOnly ? this.#encodedRange(view, request) : this.#rangeResponse(view, request),
-      );
-    });
+    return calls.read(context, readLevel(request.serializable), (recheck) =>
+      readWithin(memory, context, (meter) => {
+        recheck();
+        if (isPlainGet(request)) return this.#get(request.key, meter);
+        const work = machine.read((view) =>
+          isEncodedOnly
+            ? this.#encodedRange(view, request, meter)
+            : this.#rangeResponse(view, request, meter, context),
+        );
+        return meter.run(work, clock, context);
+      }),
+    );
   }
 
   /** This is a method, because V8 runs a generator function that is created for each call many times slower. */
-  *#rangeResponse(view: KvReadView, request: RangeRequest): Work<RangeResponse> {
-    const response = yield* readEtcdRange(view, request);
+  *#rangeResponse(
+    view: KvReadView,
+    request: RangeRequest,
+    meter: ReadMeter,
+    context: HandlerContext,
+  ): Work<RangeResponse> {
+    const response = yield* readEtcdRange(view, request, meter);
     response.header = etcdHeader(this.parts, view.revision);
-    return yield* preEncoded(RangeResponseSchema, response, response.kvs.length);
+    return isJson(context) ? response : yield* preEncoded(RangeResponseSchema, response, response.kvs.length);
   }
 
-  *#encodedRange(view: KvReadView, request: RangeRequest): Work<RangeResponse> {
-    const encoded = yield* encodeEtcdRange(view, request, etcdHeader(this.parts, view.revision));
+  *#encodedRange(view: KvReadView, request: RangeRequest, meter: ReadMeter): Work<RangeResponse> {
+    const encoded = yield* encodeEtcdRange(view, request, etcdHeader(this.parts, view.revision), meter);
     return withEncoder(create(RangeResponseSchema), () => encoded);
   }
 
@@ -115,33 +144,47 @@ export class EtcdStore {
   }
 
   /** Runs a transaction on the leader, or locally if it is read-only. */
-  async txn(request: TxnRequest, context: HandlerContext): Promise<TxnResponse> {
-    const { calls, machine, writer, maxValueBytes, maxCommandBytes } = this.parts;
+  async txn(request: TxnRequest, context: HandlerContext, memory = UNLIMITED_MEMORY): Promise<TxnResponse> {
+    const { calls, machine, clock, maxValueBytes } = this.parts;
     const operations = operationsOf(request);
     calls.local("write", context, () => checkTxn(request, operations, maxValueBytes));
-    const isReadOnly = operations.every((operation) => operation.case === "requestRange");
-    if (machine.revision > 0n && isReadOnly) return this.#readTxn(request, operations, context);
+    if (machine.revision > 0n && isReadOnly(request))
+      return this.#readTxn(request, operations, context, memory);
+    const returned = operations.flatMap(returnedBy);
+    const result = { machine, clock, memory, call: context, maxBytes: LIMITS.maxEtcdResultBytes };
     return calls.write(context, {
       withoutSignal: true,
-      here: async (call) => {
-        if (machine.revision === 0n) await this.#skipFirstRevision(call);
-        const earlier = operations.some(namesRevision)
-          ? await this.#readEarlierRanges(request, call, context)
-          : undefined;
-        const essential = !operations.some((operation) => operation.case === "requestPut");
-        const command = encodeEtcdTxn(earlier?.txn ?? request);
-        if (command.length > maxCommandBytes) throw requestTooLarge();
-        const { etcdTxn, revision } = await writer.propose(
-          command,
-          { essential, ...call },
-          formatWith("etcdTransactions"),
-        );
-        if (etcdTxn === undefined) throw new Error("the store returned no result for a transaction");
-        if (earlier !== undefined) withEarlierRanges(request, etcdTxn, earlier.responses);
-        return runInTurns(completed(etcdTxn, etcdHeader(this.parts, revision)), this.parts.clock);
-      },
-      there: (transport, call) => forwardInSlices(transport, KV.method.txn, request, call, this.parts.clock),
+      here: (call) =>
+        withResultMemory(returned, result, () => this.#writeTxn(request, operations, call, context)),
+      there: (transport, call) =>
+        withResultMemory(returned, result, () =>
+          forwardInSlices(transport, KV.method.txn, request, call, clock),
+        ),
     });
+  }
+
+  async #writeTxn(
+    request: TxnRequest,
+    operations: readonly Operation[],
+    call: ProposeOptions,
+    context: HandlerContext,
+  ): Promise<TxnResponse> {
+    const { machine, writer, maxCommandBytes } = this.parts;
+    if (machine.revision === 0n) await this.#skipFirstRevision(call);
+    const earlier = operations.some(namesRevision)
+      ? await this.#readEarlierRanges(request, call, context)
+      : undefined;
+    const essential = !operations.some((operation) => operation.case === "requestPut");
+    const command = encodeEtcdTxn(earlier?.txn ?? request);
+    if (command.length > maxCommandBytes) throw requestTooLarge();
+    const { etcdTxn, revision } = await writer.propose(
+      command,
+      { essential, ...call },
+      formatWith("etcdTransactions"),
+    );
+    if (etcdTxn === undefined) throw new Error("the store returned no result for a transaction");
+    if (earlier !== undefined) withEarlierRanges(request, etcdTxn, earlier.responses);
+    return runInTurns(completed(etcdTxn, etcdHeader(this.parts, revision), context), this.parts.clock);
   }
 
   /** Runs a read-only transaction like a range: from the local state, without the log. */
@@ -149,19 +192,30 @@ export class EtcdStore {
     request: TxnRequest,
     operations: readonly Operation[],
     context: HandlerContext,
+    memory: ResponseMemory,
   ): Promise<TxnResponse> {
+    const { calls, machine, clock } = this.parts;
     // A transaction that only compares needs the current state.
     const isSerializable =
       operations.length > 0 &&
       operations.every(({ case: kind, value }) => kind === "requestRange" && value.serializable);
-    return this.parts.calls.read(context, readLevel(isSerializable), () =>
-      this.#read(context, (view) => this.#txnResponse(view, request)),
+    return calls.read(context, readLevel(isSerializable), (recheck) =>
+      readWithin(memory, context, (meter) => {
+        recheck();
+        const work = machine.read((view) => this.#txnResponse(view, request, meter, context));
+        return meter.run(work, clock, context);
+      }),
     );
   }
 
-  *#txnResponse(view: KvReadView, request: TxnRequest): Work<TxnResponse> {
-    const response = yield* readEtcdTxn(view, request);
-    return yield* completed(response, etcdHeader(this.parts, view.revision));
+  *#txnResponse(
+    view: KvReadView,
+    request: TxnRequest,
+    meter: ReadMeter,
+    context: HandlerContext,
+  ): Work<TxnResponse> {
+    const response = yield* readEtcdTxn(view, request, meter);
+    return yield* completed(response, etcdHeader(this.parts, view.revision), context);
   }
 
   async #readEarlierRanges(
@@ -175,11 +229,11 @@ export class EtcdStore {
   }
 
   /** Runs a put on the leader. Most puts become a Set command, which is much cheaper than a transaction. */
-  put(request: PutRequest, context: HandlerContext): Promise<PutResponse> {
+  put(request: PutRequest, context: HandlerContext, memory = UNLIMITED_MEMORY): Promise<PutResponse> {
     const { calls, machine, writer, maxValueBytes } = this.parts;
     const isText = isUtf8(request.key);
     const isSetKey = isText || hasFeature(machine.commandFormats.allowed, "binaryKeys");
-    if (!isSetKey || !isPlainPut(request, maxValueBytes)) return this.#putByTxn(request, context);
+    if (!isSetKey || !isPlainPut(request, maxValueBytes)) return this.#putByTxn(request, context, memory);
     const put = (call: ProposeOptions): Promise<PutResponse> => {
       const leaseId = BigInt.asUintN(64, request.lease);
       const command = encodeSet(isText ? keyText(request.key) : request.key, request.value, { leaseId });
@@ -196,14 +250,22 @@ export class EtcdStore {
     });
   }
 
-  async #putByTxn(request: PutRequest, context: HandlerContext): Promise<PutResponse> {
-    const response = await this.single({ case: "requestPut", value: request }, context);
+  async #putByTxn(
+    request: PutRequest,
+    context: HandlerContext,
+    memory: ResponseMemory,
+  ): Promise<PutResponse> {
+    const response = await this.single({ case: "requestPut", value: request }, context, memory);
     if (response.case === "responsePut") return response.value;
     throw new Error("the store responded to a put with another operation");
   }
 
-  async deleteRange(request: DeleteRangeRequest, context: HandlerContext): Promise<DeleteRangeResponse> {
-    const response = await this.single({ case: "requestDeleteRange", value: request }, context);
+  async deleteRange(
+    request: DeleteRangeRequest,
+    context: HandlerContext,
+    memory = UNLIMITED_MEMORY,
+  ): Promise<DeleteRangeResponse> {
+    const response = await this.single({ case: "requestDeleteRange", value: request }, context, memory);
     if (response.case !== "responseDeleteRange")
       throw new Error("the store responded to a deletion with another operation");
     const { value } = response;
@@ -211,24 +273,32 @@ export class EtcdStore {
   }
 
   /** Runs one operation as a transaction. */
-  async single(request: RequestOp["request"], context: HandlerContext): Promise<ResponseOp["response"]> {
+  async single(
+    request: RequestOp["request"],
+    context: HandlerContext,
+    memory = UNLIMITED_MEMORY,
+  ): Promise<ResponseOp["response"]> {
     const success = [create(RequestOpSchema, { request })];
-    const { responses } = await this.txn(create(TxnRequestSchema, { success }), context);
+    const { responses } = await this.txn(create(TxnRequestSchema, { success }), context, memory);
     return responses[0]?.response ?? { case: undefined };
   }
 
   /** Proposes a compaction on the leader, so that it applies to every node. */
   async compact(request: CompactionRequest, context: HandlerContext): Promise<CompactionResponse> {
-    const { calls, writer } = this.parts;
-    return calls.write(context, {
+    const { calls, writer, machine } = this.parts;
+    const response = await calls.write(context, {
       here: async (call) => {
         const { refused, revision } = await writer.compact(BigInt.asUintN(64, request.revision), call);
         if (refused && request.revision > revision) throw futureRevision();
         if (refused) throw new ServiceError("compacted", `revision ${request.revision} is already compacted`);
         return create(CompactionResponseSchema, { header: etcdHeader(this.parts, revision) });
       },
-      there: (transport, call) => callUnary(transport, KV.method.compact, request, call),
+      there: (transport, call) =>
+        callUnary(transport, KV.method.compact, { ...request, physical: false }, call),
     });
+    // As in etcd, `physical` concerns the member that was asked.
+    if (request.physical) await calls.read(context, {}, () => machine.eraseCompacted());
+    return response;
   }
 
   /**
@@ -256,10 +326,11 @@ export class EtcdStore {
     await Promise.all(commands.map((command) => writer.propose(command, call)));
   }
 
-  #get(bytes: Uint8Array): RangeResponse {
+  #get(bytes: Uint8Array, meter: ReadMeter): RangeResponse {
     const { machine } = this.parts;
     const key = keyText(bytes);
     const record = machine.get(key);
+    meter.addValue(record?.value);
     return {
       $typeName: "etcdserverpb.RangeResponse",
       header: etcdHeader(this.parts, machine.revision),
@@ -284,8 +355,20 @@ function requestTooLarge(): ConnectError {
   return etcdError("etcdserver: request is too large", Code.InvalidArgument);
 }
 
-function completed(txn: TxnResponse, header: ResponseHeader): Work<TxnResponse> {
-  return preEncoded(TxnResponseSchema, withHeaders(txn, header), entriesOfTxn(txn));
+/** The binary encoding of such a response would only take memory. */
+function isJson(context: HandlerContext): boolean {
+  return context instanceof CallContext && context.isJson;
+}
+
+function completed(txn: TxnResponse, header: ResponseHeader, context: HandlerContext): Work<TxnResponse> {
+  return preEncoded(TxnResponseSchema, withHeaders(txn, header), isJson(context) ? 0 : entriesOfTxn(txn));
+}
+
+function returnedBy({ case: kind, value }: Operation): Returned | readonly [] {
+  if (kind === "requestRange") return value.countOnly ? [] : etcdRangeQuery(value, ETCD_ENTRY_BYTES);
+  if ((kind !== "requestPut" && kind !== "requestDeleteRange") || !value.prevKv) return [];
+  const span = etcdSpan(value.key, kind === "requestPut" ? NO_BYTES : value.rangeEnd);
+  return { span, limit: Number.POSITIVE_INFINITY, keysOnly: false };
 }
 
 /** In etcd's responses, each operation repeats the transaction's header. */
@@ -322,6 +405,12 @@ function operationsOf({ success, failure }: TxnRequest, found: Operation[] = [])
     else found.push(request);
   }
   return found;
+}
+
+export function isReadOnly({ success, failure }: TxnRequest): boolean {
+  const reads = ({ request }: RequestOp): boolean =>
+    request.case === "requestTxn" ? isReadOnly(request.value) : request.case === "requestRange";
+  return success.every(reads) && failure.every(reads);
 }
 
 function namesRevision(operation: Operation): boolean {

@@ -14,9 +14,9 @@ import {
 } from "../../gen/etcd/rpc_pb.js";
 import { type WatchEvent, WatchEvent_Kind } from "../../gen/service_pb.js";
 import { sharedFieldEncoder, withEncoder } from "../../rpc/protocols/shared-encoding.js";
+import { ByteChain, coalesced } from "../../rpc/wire/byte-chain.js";
 import { encodeMessage } from "../../util/protobuf/codec.js";
 import { etcdKeyValue } from "../kv/commands/kv-etcd-range.js";
-import { concatInSlices } from "../kv/commands/sliced-protobuf.js";
 import type { Work } from "../kv/kv-work.js";
 
 /** etcd keeps fragments below its request limit plus this. */
@@ -36,7 +36,7 @@ const translated = new WeakMap<WatchEvent, Event>();
 /** The events of one response, and their encoding as its fields. */
 interface Batch {
   readonly events: Event[];
-  readonly encoded: Uint8Array;
+  readonly encoded: ByteChain;
 }
 
 /** The responses of one watch. */
@@ -76,7 +76,7 @@ export class EventResponses {
       const event = isShared ? sharedEvent(change) : etcdEvent(change);
       const field = isShared ? encodeEvent(event) : encodeMessage(WatchResponseSchema, { events: [event] });
       if (bytes > 0 && bytes + field.length >= this.#fragmentBytes) {
-        responses.push(this.#response(header, { events, encoded: Buffer.concat(fields) }, true));
+        responses.push(this.#response(header, { events, encoded: yield* chainOf(fields) }, true));
         [events, fields, bytes] = [[], [], 0];
       }
       events.push(event);
@@ -84,7 +84,7 @@ export class EventResponses {
       bytes += field.length;
     }
     if (events.length === 0) return responses;
-    const batch = { events, encoded: isShared ? Buffer.concat(fields) : yield* concatInSlices(fields) };
+    const batch = { events, encoded: yield* chainOf(fields) };
     if (events.length === changes.length) completeBatches.set(changes, batch);
     return [...responses, this.#response(header, batch, false)];
   }
@@ -106,10 +106,23 @@ export class EventResponses {
       fragment,
       events,
     };
-    return withEncoder(response, () =>
-      Buffer.concat([encodeHeader(header), this.#encodedId, fragment ? FRAGMENT_FLAG : NO_BYTES, encoded]),
+    return withEncoder(
+      response,
+      () =>
+        new ByteChain([
+          encodeHeader(header),
+          this.#encodedId,
+          fragment ? FRAGMENT_FLAG : NO_BYTES,
+          ...encoded.pieces,
+        ]),
     );
   }
+}
+
+function* chainOf(fields: readonly Uint8Array[]): Work<ByteChain> {
+  const pieces: Uint8Array[] = [];
+  for (const piece of coalesced(fields)) if (pieces.push(piece) > 1) yield;
+  return new ByteChain(pieces);
 }
 
 function sharedEvent(change: WatchEvent): Event {

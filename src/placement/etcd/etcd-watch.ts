@@ -1,7 +1,9 @@
-// etcd's Watch service: a client creates and cancels many watches on one stream.
+// etcd's Watch service: a client creates and cancels many watches on one stream. The stream builds one response at a time, when
+// the client has taken the one before it.
 
 import { create, isMessage, type Message, type MessageInitShape } from "@bufbuild/protobuf";
 import { Code, type ConnectError, type HandlerContext, type ServiceImpl } from "@connectrpc/connect";
+import { maxOf } from "../../core/types.js";
 import {
   type ResponseHeader,
   type Watch,
@@ -11,21 +13,24 @@ import {
   type WatchResponse,
   WatchResponseSchema,
 } from "../../gen/etcd/rpc_pb.js";
-import type { WatchEvent } from "../../gen/service_pb.js";
+import type { WatchResponse as Changes, WatchEvent } from "../../gen/service_pb.js";
 import { RaftNodeError } from "../../node/errors.js";
 import type { Cancel } from "../../node/ports.js";
+import { type ResponseMemory, responseMemoryOf } from "../../rpc/memory/reservation.js";
 import { ServiceError } from "../../services/connect-errors.js";
-import { delay } from "../../util/delay.js";
+import { Wakeup } from "../../util/wakeup.js";
 import { DEFAULT_WATCH_PROGRESS_INTERVAL_MS } from "../config.js";
 import { etcdSpan } from "../kv/commands/kv-etcd-range.js";
-import { detectIsolation, type WatchOptions, watchChanges } from "../kv/history/kv-watch.js";
+import { detectIsolation, withReservation } from "../kv/history/kv-watch.js";
+import { WatchCursor, type WatchCursorOptions } from "../kv/history/watch-cursor.js";
+import { WatchQueue } from "../kv/history/watch-queue.js";
 import type { KeySpan } from "../kv/kv-key-range.js";
-import { runInSlices } from "../kv/kv-work.js";
+import { runInTurns } from "../kv/kv-work.js";
+import { MemoryShortage } from "../kv/ranges/read-memory.js";
 import { streamWithEtcdErrors } from "./etcd-errors.js";
 import { type EtcdParts, etcdHeader } from "./etcd-parts.js";
 import type { EtcdStore } from "./etcd-store.js";
 import { EventResponses } from "./etcd-watch-events.js";
-import { Outbox } from "./outbox.js";
 
 /** A watch ends if two checks in a row find no leader, so that its client moves to another node. */
 const ISOLATION_CHECK_MS = 10_000;
@@ -40,7 +45,7 @@ const MAX_PREVIOUS_BYTES = 64 * 1024 * 1024;
 const NO_WATCH = -1n;
 /** etcd splits the events of a watch that catches up after this many revisions. */
 const BATCH_REVISIONS = 1_000;
-/** etcd does not limit the size of those batches. Here the watches of a stream share a limit, since each holds a batch in memory. */
+/** etcd does not limit the size of those batches. Here the watches of a stream share a limit, so that none delays the others for long. */
 const STREAM_BATCH_BYTES = 16 * 1024 * 1024;
 const MIN_BATCH_BYTES = 1024 * 1024;
 const FIRST_KEY = Buffer.alloc(1);
@@ -72,7 +77,8 @@ export function etcdWatch(parts: EtcdParts, store: EtcdStore): ServiceImpl<typeo
       streamWithEtcdErrors(
         parts.calls.stream(context, (signal) => {
           const needsLeader = context.requestHeader.get("hasleader") === "true";
-          return new WatchStream(parts, signal).respond(withFirstRevision(requests, context), needsLeader);
+          const stream = new WatchStream(parts, responseMemoryOf(context, "read"), signal);
+          return stream.respond(withFirstRevision(requests, context), needsLeader);
         }),
       ),
   };
@@ -83,47 +89,78 @@ type ResponseInit = MessageInitShape<typeof WatchResponseSchema>;
 interface OpenWatch {
   readonly id: bigint;
   readonly request: WatchCreateRequest;
-  readonly span: KeySpan;
+  readonly cursor: WatchCursor;
   readonly responses: EventResponses;
   /** The first revision that the watch delivers. */
   readonly from: bigint;
-  readonly controller: AbortController;
-  /** The watch has delivered every event so far. */
-  isIdle: boolean;
+  /** The number of progress marks since the last response. */
+  marks: number;
 }
 
+const NO_RESPONSES: readonly WatchResponse[] = [];
+
 class WatchStream {
-  /** Each item holds all fragments of a response: clients drop the response of another watch that comes between them. */
-  readonly #outbox = new Outbox<readonly WatchResponse[]>();
   readonly #watches = new Map<bigint, OpenWatch>();
+  readonly #queue: WatchQueue<OpenWatch>;
+  /** The watches that wait for CATCH_UP_DELAY_MS. */
+  readonly #delayed = new Map<OpenWatch, Cancel>();
+  readonly #wakeup = new Wakeup();
+  /** A long progress interval is divided into several marks, because isolation is checked at marks. */
+  readonly #marksPerNotification: number;
+  readonly #markIntervalMs: number;
+  /** The response to the last request. The next request is read when it has been sent. */
+  #reply: { readonly response: WatchResponse; readonly sent: () => void } | undefined;
   #header: ResponseHeader | undefined;
   #nextId = 0n;
   #isProgressDue = false;
-  #isProgressScheduled = false;
   #failure: unknown;
   #hasRequestEnded = false;
   #isOver = false;
 
   constructor(
     private readonly parts: EtcdParts,
+    private readonly memory: ResponseMemory,
     private readonly signal: AbortSignal,
-  ) {}
+  ) {
+    const { machine, clock, watchProgressIntervalMs = DEFAULT_WATCH_PROGRESS_INTERVAL_MS } = parts;
+    this.#queue = new WatchQueue(machine.history.turns, clock, () => this.#wakeup.wake());
+    this.#marksPerNotification = Math.ceil(watchProgressIntervalMs / ISOLATION_CHECK_MS);
+    this.#markIntervalMs = watchProgressIntervalMs / this.#marksPerNotification;
+  }
 
   /** @param needsLeader whether the stream ends while the node has no leader */
   async *respond(requests: AsyncIterable<WatchRequest>, needsLeader: boolean): AsyncGenerator<WatchResponse> {
     if (needsLeader && this.#isLeaderless) throw noLeader();
     const stopChecks = needsLeader ? this.#checkForLeader() : undefined;
-    const end = () => this.#outbox.end();
-    this.signal.addEventListener("abort", end, { once: true });
+    this.signal.addEventListener("abort", this.#end, { once: true });
     void this.#take(requests);
     try {
-      for await (const responses of this.#outbox) yield* responses;
+      // Some clients never end a stream whose watch was refused or has ended, and begin another one.
+      while (
+        this.#reply !== undefined ||
+        !(this.#isOver || (this.#hasRequestEnded && this.#watches.size === 0))
+      ) {
+        const reply = this.#reply;
+        if (reply !== undefined) {
+          yield reply.response;
+          this.#reply = undefined;
+          reply.sent();
+          continue;
+        }
+        const watch = this.#queue.take();
+        const building = watch === undefined ? this.#progress() : this.#serve(watch);
+        const responses = building instanceof Promise ? await building : building;
+        // Fragments follow each other directly: clients drop the response of another watch that comes between them.
+        for (const response of withReservation(responses, this.memory)) yield response;
+        this.memory.release();
+        if (watch === undefined && responses.length === 0) await this.#wakeup.wait();
+      }
       if (this.#failure !== undefined) throw this.#failure;
     } finally {
-      this.#isOver = true;
+      this.#end();
+      this.#reply?.sent();
       stopChecks?.();
-      this.signal.removeEventListener("abort", end);
-      for (const { controller } of this.#watches.values()) controller.abort();
+      this.signal.removeEventListener("abort", this.#end);
     }
   }
 
@@ -152,17 +189,17 @@ class WatchStream {
         if (refusal !== undefined) await this.#refuse(refusal);
         else if (requestUnion.case === "createRequest") await this.#create(requestUnion.value);
         else if (requestUnion.case === "cancelRequest") await this.#cancel(requestUnion.value.watchId);
-        else if (requestUnion.case === "progressRequest") this.#progress();
+        else if (requestUnion.case === "progressRequest") this.#requestProgress();
       }
       this.#hasRequestEnded = true;
-      this.#endIfIdle();
+      this.#wakeup.wake();
     } catch (error) {
       this.#fail(error);
     }
   }
 
   async #create(request: WatchCreateRequest): Promise<void> {
-    const { machine, calls } = this.parts;
+    const { machine, calls, clock } = this.parts;
     const { history } = machine;
     // The client would resume on another node from the stale revision in the response.
     calls.requireMember();
@@ -172,11 +209,16 @@ class WatchStream {
     const id = request.watchId === 0n ? this.#unusedId() : request.watchId;
     const from = request.startRevision > 0n ? request.startRevision : history.head + 1n;
     const responses = new EventResponses(id, request, this.parts.maxValueBytes);
-    const watch = { id, request, span, responses, from, controller: new AbortController(), isIdle: false };
+    const enqueue = (): void => {
+      this.#delayed.delete(watch);
+      this.#queue.add(watch);
+      this.#wakeup.wake();
+    };
+    const cursor = new WatchCursor(this.#cursorOptions(request, span, from), enqueue);
+    const watch: OpenWatch = { id, request, cursor, responses, from, marks: 0 };
     this.#watches.set(id, watch);
-    const delayMs = from <= history.head ? CATCH_UP_DELAY_MS : 0;
+    if (cursor.isReady) this.#delayed.set(watch, clock.after(CATCH_UP_DELAY_MS, enqueue));
     await this.#send(id, { created: true });
-    void this.#follow(watch, delayMs);
   }
 
   #refusalOf({ watchId, startRevision }: WatchCreateRequest, { start, end }: KeySpan): string | undefined {
@@ -193,11 +235,6 @@ class WatchStream {
     return this.#send(NO_WATCH, { created: true, canceled: true, cancelReason });
   }
 
-  /** Some clients never end a stream whose watch was refused or has ended, and begin another one. */
-  #endIfIdle(): void {
-    if (this.#hasRequestEnded && this.#watches.size === 0) this.#outbox.end();
-  }
-
   /** Ids are not reused: a slow client could mistake the end of the earlier watch for that of the new one. */
   #unusedId(): bigint {
     while (this.#watches.has(this.#nextId)) this.#nextId += 1n;
@@ -209,132 +246,133 @@ class WatchStream {
   async #cancel(id: bigint): Promise<void> {
     const watch = this.#watches.get(id);
     if (watch === undefined) return;
-    watch.controller.abort();
-    this.#watches.delete(id);
+    this.#close(watch);
     await this.#send(id, { canceled: true });
-    this.#sendProgress();
   }
 
-  /** The response waits until every watch is idle. */
-  #progress(): void {
+  #close(watch: OpenWatch): void {
+    watch.cursor.close();
+    this.#watches.delete(watch.id);
+    this.#queue.delete(watch);
+    this.#delayed.get(watch)?.();
+    this.#delayed.delete(watch);
+  }
+
+  #requestProgress(): void {
     this.#isProgressDue = true;
-    this.#sendProgress();
+    this.#wakeup.wake();
   }
 
-  #sendProgress(): void {
-    if (!this.#isProgressDue || this.#isProgressScheduled) return;
-    this.#isProgressScheduled = true;
-    // A watch that was woken in this turn of the event loop runs before the next turn.
-    this.parts.clock.soon(() => {
-      this.#isProgressScheduled = false;
-      const watches = [...this.#watches.values()];
-      if (!this.#isProgressDue || watches.some(({ isIdle }) => !isIdle)) return;
-      this.#isProgressDue = false;
-      // Clients resume every watch after this revision, so it must not move one back. As in etcd, the request is then dropped.
-      const { head } = this.parts.machine.history;
-      if (watches.some(({ from }) => from > head + 1n)) return;
-      void this.#send(NO_WATCH, {});
-    });
+  /** Responds to a progress request once every watch has delivered everything. */
+  #progress(): readonly WatchResponse[] {
+    if (!this.#isProgressDue || !this.#queue.isEmpty || this.#delayed.size > 0) return NO_RESPONSES;
+    this.#isProgressDue = false;
+    // Clients resume every watch after this revision, so it must not move one back. As in etcd, the request is then dropped.
+    const { head } = this.parts.machine.history;
+    const isAhead = [...this.#watches.values()].some(({ from }) => from > head + 1n);
+    return isAhead ? NO_RESPONSES : [this.#response(NO_WATCH, {})];
   }
 
-  async #follow(watch: OpenWatch, delayMs: number): Promise<void> {
-    const { machine, clock, watchProgressIntervalMs = DEFAULT_WATCH_PROGRESS_INTERVAL_MS } = this.parts;
-    const { id, request } = watch;
-    const { signal } = watch.controller;
-    if (delayMs > 0) await delay(clock, delayMs, signal);
-    // A long interval is divided into several marks, because isolation is checked at marks.
-    const marksPerNotification = Math.ceil(watchProgressIntervalMs / ISOLATION_CHECK_MS);
-    const options = this.#watchOptions(watch, watchProgressIntervalMs / marksPerNotification);
-    let next = watch.from;
-    while (!signal.aborted) {
-      try {
-        // The first mark only reports that the watch has started.
-        let marks = -1;
-        for await (const { revision, events } of watchChanges({ ...options, fromRevision: next })) {
-          next = revision + 1n;
-          // Nothing may follow the response to a cancellation.
-          if (signal.aborted) return;
-          marks = events.length > 0 ? 0 : marks + 1;
-          if (events.length > 0)
-            await this.#sendEvents(watch, isFullBatch(events) ? machine.history.head : revision, events);
-          // A watch that begins in the future has made no progress yet.
-          if (marks < marksPerNotification || revision > machine.history.head) continue;
-          marks = 0;
-          if (request.progressNotify) await this.#send(id, {}, revision);
-        }
-      } catch (error) {
-        const reason = error instanceof ServiceError ? error.reason : undefined;
-        // etcd keeps a slow watch until its revision is compacted.
-        if (reason === "watcherTooSlow") continue;
-        if (reason !== "compacted") return this.#fail(error);
-        this.#watches.delete(id);
-        const compactRevision = machine.history.floor + 1n;
-        await this.#send(id, { canceled: true, compactRevision, cancelReason: COMPACTED });
-        this.#sendProgress();
-        return this.#endIfIdle();
-      }
+  /** Builds the next response of a watch, or its fragments. */
+  #serve(watch: OpenWatch): readonly WatchResponse[] | Promise<readonly WatchResponse[]> {
+    const { cursor } = watch;
+    if (cursor.isClosed) return NO_RESPONSES;
+    try {
+      const step = cursor.step();
+      // The stream has one reservation, so it stays with this watch until the response is complete.
+      if (step instanceof MemoryShortage)
+        return this.memory.reserve(step.bytes, this.signal).then(() => this.#serveInTurn(watch));
+      if (cursor.unfinished !== undefined) return this.#serveInTurn(watch);
+      if (cursor.isReady) this.#queue.add(watch);
+      if (step === undefined) return NO_RESPONSES;
+      return step.events.length === 0 ? this.#notification(watch, step.revision) : this.#events(watch, step);
+    } catch (error) {
+      if (!(error instanceof ServiceError && error.reason === "compacted")) throw error;
+      this.#close(watch);
+      const compactRevision = maxOf(this.parts.machine.history.floor, cursor.next) + 1n;
+      return [this.#response(watch.id, { canceled: true, compactRevision, cancelReason: COMPACTED })];
     }
   }
 
-  #watchOptions(watch: OpenWatch, progressIntervalMs: number): Omit<WatchOptions, "fromRevision"> {
+  async #serveInTurn(watch: OpenWatch): Promise<readonly WatchResponse[]> {
+    await this.parts.machine.history.turns.next();
+    return this.#serve(watch);
+  }
+
+  #notification(watch: OpenWatch, revision: bigint): readonly WatchResponse[] {
+    watch.marks += 1;
+    // A watch that begins in the future has made no progress yet.
+    if (watch.marks < this.#marksPerNotification || revision > this.parts.machine.history.head)
+      return NO_RESPONSES;
+    watch.marks = 0;
+    return watch.request.progressNotify ? [this.#response(watch.id, {}, revision)] : NO_RESPONSES;
+  }
+
+  #events(watch: OpenWatch, changes: Changes): readonly WatchResponse[] | Promise<readonly WatchResponse[]> {
+    const { clock, node, machine } = this.parts;
+    const { events } = changes;
+    const revision = isFullBatch(events) ? machine.history.head : changes.revision;
+    watch.marks = 0;
+    // Watches that receive the same revision share its header.
+    if (this.#header?.revision !== revision || this.#header.raftTerm !== node.term) {
+      this.#header = etcdHeader(this.parts, revision);
+    }
+    const { responses } = watch;
+    return responses.reuse(this.#header, events) ?? runInTurns(responses.build(this.#header, events), clock);
+  }
+
+  #cursorOptions(request: WatchCreateRequest, span: KeySpan, fromRevision: bigint): WatchCursorOptions {
     const { machine, clock, calls, node } = this.parts;
     const isolation = detectIsolation(node);
     let checkedMs = clock.nowMs();
     return {
       history: machine.history,
-      span: watch.span,
-      previousValues: watch.request.prevKv,
+      span,
+      fromRevision,
+      // etcd keeps a slow watch until its revision is compacted.
+      endsWhenSlow: false,
+      previousValues: request.prevKv,
       maxPreviousBytes: MAX_PREVIOUS_BYTES,
       // Without fragments, a large batch would exceed the 4 MiB that most gRPC clients accept.
       responseBytes: () =>
-        Math.max(MIN_BATCH_BYTES, watch.request.fragment ? STREAM_BATCH_BYTES / this.#watches.size : 0),
-      progressIntervalMs,
+        Math.max(MIN_BATCH_BYTES, request.fragment ? STREAM_BATCH_BYTES / this.#watches.size : 0),
+      memory: this.memory,
+      progressIntervalMs: this.#markIntervalMs,
       clock,
-      signal: watch.controller.signal,
       requireServing: () => calls.requireMember(),
       interruption: () => {
         // With frequent marks, an ordinary election would look like isolation.
-        const intervalMs = Math.max(ISOLATION_CHECK_MS / 2, MAX_LEADERLESS_CHECKS * node.electionTimeoutMs);
-        if (clock.nowMs() - checkedMs < intervalMs) return undefined;
+        if (clock.nowMs() - checkedMs < ISOLATION_CHECK_MS / 2) return undefined;
         checkedMs = clock.nowMs();
         // etcd's clients give up on "no leader", but move to another node after other errors.
         return isolation() && new ServiceError("shuttingDown", "watch another node");
       },
-      idle: (isIdle) => {
-        watch.isIdle = isIdle;
-        if (isIdle) this.#sendProgress();
-      },
     };
   }
 
-  async #sendEvents(
-    { responses, controller }: OpenWatch,
-    revision: bigint,
-    changes: readonly WatchEvent[],
-  ): Promise<void> {
-    const { clock, node } = this.parts;
-    // Watches that receive the same revision share its header.
-    if (this.#header?.revision !== revision || this.#header.raftTerm !== node.term) {
-      this.#header = etcdHeader(this.parts, revision);
-    }
-    const pause = (): Promise<void> => new Promise((resolve) => clock.soon(resolve));
-    const building =
-      responses.reuse(this.#header, changes) ??
-      runInSlices(responses.build(this.#header, changes), { clock, pause });
-    const built = building instanceof Promise ? await building : building;
-    if (built.length > 0 && !controller.signal.aborted) await this.#outbox.push(built);
+  /** Resolves when the response has been sent, or the stream has ended. */
+  #send(id: bigint, init: ResponseInit): Promise<void> {
+    return new Promise((sent) => {
+      this.#reply = { response: this.#response(id, init), sent };
+      this.#wakeup.wake();
+    });
   }
 
-  #send(id: bigint, response: ResponseInit, revision = this.parts.machine.history.head): Promise<void> {
-    const header = etcdHeader(this.parts, revision);
-    return this.#outbox.push([create(WatchResponseSchema, { ...response, watchId: id, header })]);
+  #response(watchId: bigint, init: ResponseInit, revision = this.parts.machine.history.head): WatchResponse {
+    return create(WatchResponseSchema, { ...init, watchId, header: etcdHeader(this.parts, revision) });
   }
 
   /** Ends the stream. The client resumes all of its watches on another node. */
   #fail(error: unknown): void {
     this.#failure ??= error;
-    this.#outbox.end();
+    this.#end();
   }
+
+  readonly #end = (): void => {
+    this.#isOver = true;
+    for (const watch of this.#watches.values()) this.#close(watch);
+    this.#wakeup.wake();
+  };
 }
 
 /**

@@ -9,6 +9,7 @@ import {
   KvService,
   type SetRequest,
   SetResponseSchema,
+  type TxnOperation,
   type TxnRequest,
   TxnResponseSchema,
   type WatchRequest,
@@ -18,18 +19,20 @@ import { RaftNodeError } from "../../node/errors.js";
 import { systemClock } from "../../node/loop/system-clock.js";
 import type { Clock } from "../../node/ports.js";
 import type { ProposeOptions } from "../../node/requests/proposals.js";
+import { responseMemoryOf } from "../../rpc/memory/reservation.js";
 import type { CommandFormatMonitor } from "../../services/command-formats.js";
 import { reasonOf, ServiceError } from "../../services/connect-errors.js";
+import type { LeaderOperation } from "../../services/leader/forwarding.js";
 import type { LeaderCalls } from "../../services/leader/leader-calls.js";
 import { callUnary } from "../../services/unary.js";
 import { encodeDelete, encodeDeleteRange, encodeSet, encodeTxn } from "./commands/kv-command.js";
 import { formatWith } from "./commands/kv-formats.js";
 import { txnProblem } from "./commands/kv-service-txn.js";
 import { entriesOfOwnTxn, forwardInSlices, preEncoded } from "./commands/sliced-protobuf.js";
-import { detectIsolation, watchChanges } from "./history/kv-watch.js";
+import { detectIsolation, watchChanges, withReservation } from "./history/kv-watch.js";
 import { withSharedEncoding } from "./history/watch-events.js";
-import { keyRangeProblem, keySpan } from "./kv-key-range.js";
-import { DEFAULT_MAX_VALUE_BYTES, keyProblem } from "./kv-limits.js";
+import { keyRangeProblem, keySpan, singleSpan } from "./kv-key-range.js";
+import { DEFAULT_MAX_VALUE_BYTES, keyProblem, MAX_TXN_RANGE_ENTRIES } from "./kv-limits.js";
 import type { KvStateMachine } from "./kv-state-machine.js";
 import { type IdentifiedStore, requireSameStore } from "./kv-store-id.js";
 import { runInTurns } from "./kv-work.js";
@@ -38,10 +41,13 @@ import { leaseCalls } from "./leases/kv-lease-calls.js";
 import { checkRange, readRangePage } from "./ranges/kv-range-pages.js";
 import {
   limitTxnResponse,
+  MAX_RESPONSE_BYTES,
   mayReturnValues,
   splitResponse,
   txnResponseProblem,
 } from "./ranges/kv-response-limits.js";
+import { readWithin } from "./ranges/read-memory.js";
+import { type ResultOptions, type Returned, withResultMemory } from "./ranges/result-memory.js";
 
 /** The options of `kvRoutes`. */
 export interface KvRoutesOptions {
@@ -84,6 +90,21 @@ export function kvRoutes(options: KvRoutesOptions): (router: ConnectRouter) => v
   const writer = options.writer ?? new KvWriter({ node, machine, formats, clock });
   const propose = (command: Uint8Array, call: ProposeOptions, format?: number) =>
     writer.propose(command, call, format);
+  /** Like `calls.write`, for a write whose response has entries. */
+  const writeReturning = <T>(
+    context: HandlerContext,
+    returned: readonly Returned[],
+    operation: LeaderOperation<T>,
+  ): Promise<T> => {
+    if (returned.length === 0) return calls.write(context, operation);
+    const memory = responseMemoryOf(context, "write");
+    const result: ResultOptions = { machine, clock, memory, call: context, maxBytes: MAX_RESPONSE_BYTES };
+    return calls.write(context, {
+      ...operation,
+      here: (call) => withResultMemory(returned, result, () => operation.here(call)),
+      there: (transport, call) => withResultMemory(returned, result, () => operation.there(transport, call)),
+    });
+  };
 
   return (router) =>
     router.service(KvService, {
@@ -123,7 +144,9 @@ export function kvRoutes(options: KvRoutesOptions): (router: ConnectRouter) => v
       },
       deleteRange: async (request, context) => {
         calls.local("write", context, () => refuse(keyRangeProblem(request.range)));
-        return calls.write(context, {
+        const { range, previousEntries, limit } = request;
+        const deleted = { span: keySpan(range), limit: limit || Number.POSITIVE_INFINITY, keysOnly: false };
+        return writeReturning(context, previousEntries ? [deleted] : [], {
           repeatable: request.writeId !== undefined,
           here: async (call) => {
             const command = encodeDeleteRange(request);
@@ -141,7 +164,7 @@ export function kvRoutes(options: KvRoutesOptions): (router: ConnectRouter) => v
       },
       txn: async (request, context) => {
         calls.local("write", context, () => checkTxn(request, maxValueBytes));
-        return calls.write(context, {
+        return writeReturning(context, [...request.success, ...request.failure].flatMap(returnedBy), {
           withoutSignal: true,
           repeatable: request.writeId !== undefined,
           here: async (call) => {
@@ -169,13 +192,17 @@ export function kvRoutes(options: KvRoutesOptions): (router: ConnectRouter) => v
       },
       get: async (request, context) => {
         calls.local("read", context, () => checkKey(request.key));
-        return calls.read(context, request, () => {
-          const record = machine.get(request.key);
-          const { revision } = machine;
-          if (record === undefined) return { found: false, revision };
-          const { value, createRevision, modRevision, version, leaseId } = record;
-          return { found: true, value, createRevision, modRevision, version, revision, leaseId };
-        });
+        return calls.read(context, request, (recheck) =>
+          readWithin(responseMemoryOf(context, "read"), context, (meter) => {
+            recheck();
+            const record = machine.get(request.key);
+            meter.addValue(record?.value);
+            const { revision } = machine;
+            if (record === undefined) return { found: false, revision };
+            const { value, createRevision, modRevision, version, leaseId } = record;
+            return { found: true, value, createRevision, modRevision, version, revision, leaseId };
+          }),
+        );
       },
       exists: async (request, context) => {
         const { key, revisionOnly } = request;
@@ -189,8 +216,11 @@ export function kvRoutes(options: KvRoutesOptions): (router: ConnectRouter) => v
         const { revision } = calls.local("read", context, () => checkRange(request));
         // This node may lag behind the one that served the previous page.
         const isBehind = revision !== undefined && revision > machine.revision;
-        return calls.read(context, isBehind ? {} : request, () =>
-          runInTurns(readRangePage(machine, request), clock, context),
+        return calls.read(context, isBehind ? {} : request, (recheck) =>
+          readWithin(responseMemoryOf(context, "read"), context, (meter) => {
+            recheck();
+            return meter.run(readRangePage(machine, request, meter), clock, context);
+          }),
         );
       },
       watch: (request, context) => watches.watch(request, context),
@@ -225,7 +255,9 @@ class Watches {
     try {
       await this.#requireExisting(request.fromRevision, context);
       requireSameStore(machine, request.storeId);
+      const memory = responseMemoryOf(context, "read");
       const changes = watchChanges({
+        memory,
         history: machine.history,
         span: keySpan(request.range),
         fromRevision: request.fromRevision,
@@ -237,8 +269,14 @@ class Watches {
         interruption: detectIsolation(this.options.node),
       });
       for await (const response of changes) {
-        if (response.events.length === 0) yield { ...response, storeId: machine.storeId ?? 0n };
-        else for (const part of splitResponse(response)) yield withSharedEncoding(part);
+        if (response.events.length === 0) {
+          yield { ...response, storeId: machine.storeId ?? 0n };
+          continue;
+        }
+        const parts = [...splitResponse(response)].map(withSharedEncoding);
+        // The watch keeps this message alive while it waits for the next change.
+        response.events = [];
+        for (const part of withReservation(parts, memory)) yield part;
       }
     } finally {
       this.#count -= 1;
@@ -278,6 +316,15 @@ function checkTxn(request: TxnRequest, maxValueBytes: number): void {
   for (const { operation } of [...request.success, ...request.failure]) {
     if (operation.case === "set") checkValue(operation.value.value, maxValueBytes);
   }
+}
+
+function returnedBy({ operation: { case: kind, value } }: TxnOperation): Returned | readonly [] {
+  if (kind === "get") return { span: singleSpan(value.key), limit: 1, keysOnly: false };
+  if (kind === "deleteRange" && value.previousEntries)
+    return { span: keySpan(value.range), limit: Number.POSITIVE_INFINITY, keysOnly: false };
+  if (kind !== "range") return [];
+  const limit = Math.min(value.limit || MAX_TXN_RANGE_ENTRIES, MAX_TXN_RANGE_ENTRIES);
+  return { span: keySpan(value.range), limit, keysOnly: value.keysOnly };
 }
 
 /** A transaction that stores nothing is accepted even when space is short. */

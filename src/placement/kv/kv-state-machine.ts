@@ -24,6 +24,7 @@ import type {
 } from "../../node/ports.js";
 import { ServiceError } from "../../services/connect-errors.js";
 import { isMissing, makeFolderDurable } from "../../storage/storage-files.js";
+import { delay } from "../../util/delay.js";
 import type { HistogramView } from "../../util/histogram.js";
 import { toError } from "../../util/thrown.js";
 import { readEtcdTxn } from "../etcd/etcd-reads.js";
@@ -41,10 +42,14 @@ import type { KeySpan } from "./kv-key-range.js";
 import type { KvMembers } from "./kv-members.js";
 import type { KvSessions } from "./kv-sessions.js";
 import { type KvPage, type KvRangeQuery, type KvReadView, KvState } from "./kv-state.js";
-import { finish, runInSlices, type Work } from "./kv-work.js";
+import { finish, runInSlices, type SliceOptions, type Work } from "./kv-work.js";
 import type { LeaseReader } from "./leases/kv-leases.js";
 import type { KeyRecord } from "./tables/key-record.js";
 import { KvReader } from "./tables/kv-reader.js";
+
+/** How often the history is cleaned while reads or watches hold a part of it. */
+const CLEAN_RETRY_MS = 1_000;
+const CLEANED_POLL_MS = 10;
 
 /** The options of `KvStateMachine.open`. */
 export interface KvStateMachineOptions extends KvWriteLimits {
@@ -72,6 +77,12 @@ export class KvStateMachine implements StateMachine {
   #appliedIndex: LogIndex = 0n;
   #appliedSlices = 0;
   #isCleaning = false;
+  #cleanTimer: NodeJS.Timeout | undefined;
+  readonly #cleaningSlices: SliceOptions = {
+    clock: systemClock,
+    mustPause: () => this.#writes.isBatchFull,
+    pause: () => this.#pause(),
+  };
   /** The file is being closed or replaced, so nothing more may be written to it. */
   #isStopping = false;
   #failure: Error | undefined;
@@ -313,9 +324,24 @@ export class KvStateMachine implements StateMachine {
 
   spaceChanged(state: SpaceState): void {
     this.#state.history.isSpaceShort = state !== "ok";
+    // While writes are refused, nothing is applied that would start the cleaning.
+    this.#cleanHistory();
+  }
+
+  /** Resolves when the file no longer contains the revisions that have been compacted so far. */
+  async eraseCompacted(): Promise<void> {
+    const { history, compactedRevision } = this.#state;
+    for (;;) {
+      this.#throwIfFailed();
+      if (this.#isStopping) return;
+      this.#cleanHistory();
+      if (!this.#isCleaning && !history.isHeldBefore(compactedRevision)) return this.flush();
+      await delay(systemClock, CLEANED_POLL_MS);
+    }
   }
 
   async compactFile(): Promise<void> {
+    await this.eraseCompacted();
     const before = this.fileBytes;
     if (!(await this.#compaction.run())) return;
     const { fileBytes } = this;
@@ -325,6 +351,7 @@ export class KvStateMachine implements StateMachine {
 
   async close(): Promise<void> {
     this.#isStopping = true;
+    clearTimeout(this.#cleanTimer);
     await this.#compaction.stop();
     try {
       if (this.#failure === undefined) await this.flush();
@@ -392,6 +419,7 @@ export class KvStateMachine implements StateMachine {
       this.#appliedIndex = this.#state.appliedIndex;
       this.#state.history.wake();
       this.#cleanHistory();
+      this.#throwIfFailed();
       this.#writes.schedule();
       return results;
     } catch (error) {
@@ -407,27 +435,32 @@ export class KvStateMachine implements StateMachine {
     this.#throwIfFailed();
   }
 
-  /** Cleans one page at once, and the rest in the background. */
+  /** Cleans the first pages at once, and the rest in the background. */
   #cleanHistory(): void {
-    if (this.#isCleaning || !this.#state.history.clean()) return;
+    if (this.#isCleaning || this.#isStopping || this.#failure !== undefined) return;
     this.#isCleaning = true;
-    const options = {
-      clock: systemClock,
-      mustPause: () => this.#writes.isBatchFull,
-      pause: () => this.#pause(),
-    };
-    void runInSlices(this.#cleanRemainingHistory(), options);
+    void runInSlices(this.#cleanPages(), this.#cleaningSlices);
   }
 
-  *#cleanRemainingHistory(): Work<void> {
+  *#cleanPages(): Work<void> {
+    const { history } = this.#state;
     try {
-      while (!this.#isStopping && this.#state.history.clean()) yield;
-      if (!this.#isStopping) this.#writes.schedule();
+      while (!this.#isStopping && history.clean()) yield;
+      if (this.#isStopping) return;
+      this.#writes.schedule();
+      if (history.isHeld) this.#cleanLater();
     } catch (error) {
       if (this.#failure === undefined) this.#fail(error);
     } finally {
       this.#isCleaning = false;
     }
+  }
+
+  #cleanLater(): void {
+    this.#cleanTimer ??= setTimeout(() => {
+      this.#cleanTimer = undefined;
+      this.#cleanHistory();
+    }, CLEAN_RETRY_MS).unref();
   }
 
   #adopt(store: KvStore): void {

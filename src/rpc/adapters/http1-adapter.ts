@@ -14,7 +14,7 @@ import {
   type MemoryAccount,
   type MemoryBudget,
   requestBytes,
-} from "../memory-budget.js";
+} from "../memory/memory-budget.js";
 import type { HeaderList, HttpStream } from "./http-stream.js";
 import { servePage } from "./pages.js";
 
@@ -22,6 +22,8 @@ type Done = () => void;
 
 /** The part of a body that Node has read from the socket while the request is paused. */
 const READ_AHEAD_BYTES = 128 * 1024;
+/** Node reports nothing until a write is complete. Small writes show whether the client of a large response is reading. */
+const WRITE_BYTES = 64 * 1024;
 
 /** Returns the request listener for a server. It never throws. */
 export function http1Adapter(
@@ -55,6 +57,11 @@ class Http1Stream implements HttpStream {
   readonly connection: Connection;
   readonly memory: MemoryAccount;
   readonly ending = new EndListeners();
+  /** The data that has not been passed to Node yet. */
+  readonly #queue: Uint8Array[] = [];
+  #queuedBytes = 0;
+  /** Ends the response once the queue is empty. */
+  #finish: Done | undefined;
   #unsentBytes = 0;
   #hasPaused = false;
 
@@ -84,10 +91,11 @@ class Http1Stream implements HttpStream {
 
   receive(receiver: StreamReceiver): void {
     const { request, response } = this;
-    const isOpen = (): boolean => !this.ending.hasEnded && !response.writableEnded;
+    const isOpen = (): boolean =>
+      !this.ending.hasEnded && !response.writableEnded && this.#finish === undefined;
     request.on("data", (piece: Buffer) => isOpen() && receiver.data(piece));
     request.once("end", () => isOpen() && receiver.end());
-    response.on("drain", () => receiver.drain?.());
+    response.on("drain", () => this.#writeQueued() && receiver.drain?.());
     this.ending.onEnd(() => receiver.close?.());
   }
 
@@ -109,19 +117,22 @@ class Http1Stream implements HttpStream {
   }
 
   write(data: Uint8Array): boolean {
-    return this.ending.hasEnded || this.response.write(data);
+    if (this.ending.hasEnded) return true;
+    this.#queue.push(data);
+    this.#queuedBytes += data.length;
+    return this.#writeQueued();
   }
 
   end(data?: Uint8Array, trailers?: HeaderList): void {
     if (this.ending.hasEnded) return;
-    if (trailers !== undefined) {
-      // Trailers need chunked encoding, which Node uses only if the body is written before the end.
-      this.response.write(data ?? "");
-      this.response.addTrailers([...trailers.fields].map(([name, value]): [string, string] => [name, value]));
-    }
-    this.response.end(trailers === undefined ? data : undefined);
     // Discards the rest of the body: many clients read nothing until they have sent it.
     this.request.resume();
+    if (this.#queue.length === 0 && (data?.length ?? 0) <= WRITE_BYTES) {
+      this.#end(data, trailers);
+      return;
+    }
+    this.#finish = () => this.#end(undefined, trailers);
+    if (data !== undefined) this.write(data);
   }
 
   abort(): void {
@@ -129,15 +140,46 @@ class Http1Stream implements HttpStream {
     this.#close();
   }
 
+  /** Returns whether Node accepts more data. */
+  #writeQueued(): boolean {
+    const { response } = this;
+    for (
+      let first = this.#queue[0];
+      first !== undefined && !response.writableNeedDrain;
+      first = this.#queue[0]
+    ) {
+      const data = first.subarray(0, WRITE_BYTES);
+      if (data.length === first.length) this.#queue.shift();
+      else this.#queue[0] = first.subarray(WRITE_BYTES);
+      this.#queuedBytes -= data.length;
+      this.memory.sentBytes += data.length;
+      response.write(data);
+    }
+    if (this.#queue.length === 0 && !response.writableEnded) this.#finish?.();
+    this.#chargeUnsent();
+    return this.ending.hasEnded || !response.writableNeedDrain;
+  }
+
+  #end(data: Uint8Array | undefined, trailers: HeaderList | undefined): void {
+    if (trailers !== undefined) {
+      // Trailers need chunked encoding, which Node uses only if the body is written before the end.
+      this.response.write(data ?? "");
+      this.response.addTrailers([...trailers.fields].map(([name, value]): [string, string] => [name, value]));
+    }
+    this.response.end(trailers === undefined ? data : undefined);
+  }
+
   readonly #chargeUnsent = (): void => {
-    const { writableLength } = this.response;
-    this.memory.add(writableLength - this.#unsentBytes);
-    this.#unsentBytes = writableLength;
+    const unsentBytes = this.response.writableLength + this.#queuedBytes;
+    this.memory.queue(unsentBytes - this.#unsentBytes);
+    this.#unsentBytes = unsentBytes;
     this.memory.enforce();
   };
 
   #close(): void {
     if (this.ending.hasEnded) return;
+    this.#queue.length = 0;
+    this.#finish = undefined;
     this.memory.close();
     this.ending.end();
   }

@@ -9,7 +9,7 @@ import { ExchangeStream, isExchange } from "../exchange/exchange-server.js";
 import { encodeHeaders, encodeTrailers } from "../http2/header-encoder.js";
 import type { RequestHeaders } from "../http2/request-headers.js";
 import type { ServerStream, StreamReceiver } from "../http2/server-stream.js";
-import type { MemoryAccount } from "../memory-budget.js";
+import type { MemoryAccount } from "../memory/memory-budget.js";
 import type { HeaderList, HttpStream } from "./http-stream.js";
 import { nodeObjectsOf } from "./http2-pages.js";
 import { servePage } from "./pages.js";

@@ -8,6 +8,7 @@ import type { CallEnding, Cancel, LazyCallContext } from "../../node/ports.js";
 import { EndListeners } from "../../util/end-listeners.js";
 import { onAbortOf } from "../../util/shared-signal.js";
 import { MAX_31_BITS } from "../limits.js";
+import type { Reservation } from "../memory/reservation.js";
 import { credentialsOf, GATEWAY_HEADER, type GuardedCall } from "./call-guard.js";
 import { type Connection, valuesOf } from "./connection.js";
 
@@ -27,6 +28,10 @@ export interface CallContextInit {
   readonly shutdownSignal: AbortSignal;
   readonly connection: Connection;
   readonly forwardedUserHeader?: string | undefined;
+  /** Whether the response is encoded as JSON. Default false. */
+  readonly isJson?: boolean | undefined;
+  /** Handlers reach it through `responseMemoryOf`. */
+  readonly reservation?: Reservation | undefined;
 }
 
 export class CallContext implements HandlerContext, LazyCallContext, CallEnding {
@@ -101,6 +106,14 @@ export class CallContext implements HandlerContext, LazyCallContext, CallEnding 
     return this.#signal;
   }
 
+  get isJson(): boolean {
+    return this.#init.isJson === true;
+  }
+
+  get reservation(): Reservation | undefined {
+    return this.#init.reservation;
+  }
+
   /** The call as the guard sees it. */
   get guarded(): GuardedCall {
     const { method, connection, headers, forwardedUserHeader } = this.#init;
@@ -115,11 +128,22 @@ export class CallContext implements HandlerContext, LazyCallContext, CallEnding 
   }
 
   /** connect-es copies a context with the spread operator, which skips getters. */
-  toPlainObject(): HandlerContext {
+  toPlainObject(): HandlerContext & Pick<CallContextInit, "reservation"> {
     const { method, service, protocolName, requestMethod, url, signal, timeoutMs, values } = this;
-    const { requestHeader, responseHeader, responseTrailer } = this;
+    const { requestHeader, responseHeader, responseTrailer, reservation } = this;
     const headers = { requestHeader, responseHeader, responseTrailer };
-    return { method, service, protocolName, requestMethod, url, signal, timeoutMs, values, ...headers };
+    return {
+      method,
+      service,
+      protocolName,
+      requestMethod,
+      url,
+      signal,
+      timeoutMs,
+      values,
+      reservation,
+      ...headers,
+    };
   }
 
   /** Whether the caller no longer waits for a response. */

@@ -4,9 +4,9 @@ import type { ConnectError } from "@connectrpc/connect";
 import { type Compression, compressedFlag } from "@connectrpc/connect/protocol";
 import type { Logger } from "../../node/ports.js";
 import type { HttpStream } from "../adapters/http-stream.js";
-import type { Protocol, ResponseMetadata } from "../protocols/protocol.js";
+import type { Protocol, ResponseFrame, ResponseMetadata } from "../protocols/protocol.js";
 import { describeError } from "../transport-errors.js";
-import type { Frame } from "../wire/message-frames.js";
+import { type Encoded, joined } from "../wire/byte-chain.js";
 
 export class CallResponse {
   #compression: { readonly algorithm: Compression; readonly minBytes: number } | undefined;
@@ -25,23 +25,25 @@ export class CallResponse {
     this.#compression = { algorithm, minBytes };
   }
 
-  frameOf(message: Uint8Array | Promise<Uint8Array>): Frame | Promise<Frame> {
+  frameOf(message: Encoded | Promise<Encoded>): ResponseFrame | Promise<ResponseFrame> {
     if (message instanceof Promise) return message.then((encoded) => this.frameOf(encoded));
     const compression = this.#compression;
     if (compression === undefined || message.length < compression.minBytes)
       return { flags: 0, body: message };
-    return compression.algorithm.compress(message).then((body) => ({ flags: compressedFlag, body }));
+    return compression.algorithm.compress(joined(message)).then((body) => ({ flags: compressedFlag, body }));
   }
 
-  /** Sends a message of a stream. Returns a promise if the handler has to wait before it produces the next one. */
-  write(frame: Frame | Promise<Frame>): Promise<void> | undefined {
-    if (frame instanceof Promise) return frame.then((compressed) => this.write(compressed));
+  /**
+   * Sends a message of a stream. Returns a promise if the handler has to wait before it produces the next one.
+   * @param isReserved the message counts against the memory budget already
+   */
+  write(frame: ResponseFrame, isReserved: boolean): Promise<void> | undefined {
     const { stream } = this;
     this.#begin();
     if (this.#hasEnded || this.protocol.streaming?.write(stream, frame) !== false || this.#hasEnded)
       return undefined;
     // The waiting handler still holds the message that was encoded.
-    const { length } = frame.body;
+    const length = isReserved ? 0 : frame.body.length;
     stream.memory.add(length);
     return new Promise((resolve) => {
       this.#wakeWriter = () => {
@@ -57,7 +59,7 @@ export class CallResponse {
   }
 
   /** Ends the response with its only message, with an error, or after the last message of a stream. */
-  end(outcome: Frame | ConnectError | undefined): void {
+  end(outcome: ResponseFrame | ConnectError | undefined): void {
     const { stream, protocol } = this;
     if (outcome === undefined) this.#begin();
     if (this.#hasEnded) return;

@@ -7,9 +7,10 @@ import {
   invokeUnaryImplementation,
   transformInvokeImplementation,
 } from "@connectrpc/connect/protocol";
-import type { MemoryAccount } from "../memory-budget.js";
+import type { MemoryAccount } from "../memory/memory-budget.js";
 import type { Codec } from "../protocols/codecs.js";
 import { describeError } from "../transport-errors.js";
+import { type Encoded, joined } from "../wire/byte-chain.js";
 import { compacted } from "../wire/pieces.js";
 import { type CallContext, CLIENT_LEFT } from "./call-context.js";
 import type { Admission } from "./call-guard.js";
@@ -117,7 +118,7 @@ export class Call {
       if (pending !== undefined) await this.holding(request.length, pending);
       const output = await this.handle(this.decode(request));
       const encoded = this.context.isAbandoned ? NO_BYTES : this.encode(output, this.settings.maxBytes);
-      const response = encoded instanceof Promise ? await encoded : encoded;
+      const response = joined(encoded instanceof Promise ? await encoded : encoded);
       this.finish(this.context.isAbandoned ? CLIENT_LEFT : undefined);
       return response;
     } catch (thrown) {
@@ -151,17 +152,18 @@ export class Call {
   }
 
   /** @param defaultMaxBytes applies unless the route has a limit of its own @throws ConnectError */
-  encode(output: Output, defaultMaxBytes: number): Uint8Array | Promise<Uint8Array> {
+  encode(output: Output, defaultMaxBytes: number): Encoded | Promise<Encoded> {
     const { spec, options } = this.route;
-    const bytes = this.codec.encode(spec.method.output, output, options);
+    const bytes = this.codec.encode(spec.method.output, output, options, this.context.reservation?.isHeld);
     const maxBytes = options.writeMaxBytes ?? defaultMaxBytes;
     return bytes instanceof Promise
       ? bytes.then((late) => this.#sendable(late, maxBytes))
       : this.#sendable(bytes, maxBytes);
   }
 
-  #sendable(bytes: Uint8Array, maxBytes: number): Uint8Array {
+  #sendable(bytes: Encoded, maxBytes: number): Encoded {
     if (bytes.length > maxBytes) throw tooLarge("writeMaxBytes", maxBytes, bytes.length);
+    this.context.reservation?.encoded(bytes);
     this.#observer?.sent(bytes.length);
     return bytes;
   }

@@ -9,10 +9,11 @@ import type { HttpStream } from "../adapters/http-stream.js";
 import type { RequestHeaders } from "../http2/request-headers.js";
 import type { StreamReceiver } from "../http2/server-stream.js";
 import { MAX_31_BITS } from "../limits.js";
+import { Reservation } from "../memory/reservation.js";
 import { DEFAULT_COMPRESSIONS } from "../protocols/compression.js";
 import { requireConnectVersion } from "../protocols/connect.js";
-import type { Protocol } from "../protocols/protocol.js";
-import type { Frame } from "../wire/message-frames.js";
+import type { Protocol, ResponseFrame } from "../protocols/protocol.js";
+import { emptyMessage } from "../protocols/shared-encoding.js";
 import { Call, type Output } from "./call.js";
 import { CallContext, CLIENT_LEFT } from "./call-context.js";
 import { CallResponse } from "./call-response.js";
@@ -30,6 +31,7 @@ export function takesRequestStream({ spec }: Route): boolean {
 export class HttpCall implements StreamReceiver {
   readonly #call: Call;
   readonly #response: CallResponse;
+  readonly #reservation: Reservation;
   readonly #timeoutError: ConnectError | undefined;
   /** Undefined until the call is admitted, and after it has ended. */
   #body: RequestBody | undefined;
@@ -52,6 +54,7 @@ export class HttpCall implements StreamReceiver {
       route.options;
     const { timeoutMs, error } = protocol.parseTimeout(this.#header(protocol.timeoutHeader), maxTimeoutMs);
     this.#timeoutError = error;
+    this.#reservation = new Reservation(stream.memory);
     const context = new CallContext({
       method: route.spec.method,
       protocolName: protocol.name,
@@ -61,9 +64,15 @@ export class HttpCall implements StreamReceiver {
       deadlineMs: timeoutMs !== undefined && timeoutMs <= MAX_31_BITS ? timeoutMs : undefined,
       shutdownSignal,
       forwardedUserHeader: settings.forwardedUserHeader,
+      isJson: protocol.codec.name === "json",
+      reservation: this.#reservation,
     });
     this.#call = new Call(route, context, protocol.codec, stream.memory, settings);
     this.#response = new CallResponse(stream, protocol, context, settings.logger);
+  }
+
+  get isRepeatable(): boolean {
+    return this.#reservation.isRead;
   }
 
   /** Authenticates the caller. No byte of the body is read before that. */
@@ -176,6 +185,7 @@ export class HttpCall implements StreamReceiver {
       this.#fail(error);
     } finally {
       call.release();
+      this.#reservation.finish();
     }
   }
 
@@ -186,9 +196,9 @@ export class HttpCall implements StreamReceiver {
       for await (const output of call.handleStream(input)) {
         // Errors are caught here, so that the signal aborts before the loop waits for the handler to clean up.
         try {
-          const writing =
-            this.#endedWith === undefined ? this.#response.write(this.#encode(output)) : undefined;
+          const writing = this.#endedWith === undefined ? this.#write(output) : undefined;
           if (writing !== undefined) await writing;
+          this.#reservation.sent();
         } catch (error) {
           this.#fail(error);
         }
@@ -199,6 +209,7 @@ export class HttpCall implements StreamReceiver {
       this.#fail(error);
     } finally {
       call.release();
+      this.#reservation.finish();
     }
   }
 
@@ -223,7 +234,16 @@ export class HttpCall implements StreamReceiver {
     if (this.route.spec.kind === "client_streaming") this.#stopWatchingPermission?.();
   }
 
-  #encode(output: Output): Frame | Promise<Frame> {
+  #write(output: Output): Promise<void> | undefined {
+    const write = (frame: ResponseFrame): Promise<void> | undefined => {
+      if (this.#reservation.isRead) emptyMessage(output);
+      return this.#response.write(frame, this.#reservation.isHeld);
+    };
+    const frame = this.#encode(output);
+    return frame instanceof Promise ? frame.then(write) : write(frame);
+  }
+
+  #encode(output: Output): ResponseFrame | Promise<ResponseFrame> {
     const { maxBytes, maxResponseBytes = maxBytes } = this.settings;
     return this.#response.frameOf(this.#call.encode(output, maxResponseBytes));
   }
@@ -232,7 +252,7 @@ export class HttpCall implements StreamReceiver {
     this.#end(this.#call.errorOf(thrown));
   }
 
-  #end(outcome: Frame | ConnectError | undefined): void {
+  #end(outcome: ResponseFrame | ConnectError | undefined): void {
     if (this.#endedWith !== undefined) return;
     const error = outcome instanceof Error ? outcome : undefined;
     this.#endedWith = error ?? CLIENT_LEFT;

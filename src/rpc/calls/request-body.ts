@@ -2,7 +2,7 @@
 
 import { Code, ConnectError } from "@connectrpc/connect";
 import { type Compression, compressedFlag } from "@connectrpc/connect/protocol";
-import type { MemoryAccount } from "../memory-budget.js";
+import type { MemoryAccount } from "../memory/memory-budget.js";
 import { decompress } from "../protocols/compression.js";
 import type { MessageReader, Protocol } from "../protocols/protocol.js";
 import { type Frame, FrameTooLarge } from "../wire/message-frames.js";

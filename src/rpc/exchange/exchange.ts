@@ -10,7 +10,8 @@ import { Call } from "../calls/call.js";
 import { CallContext, type CallContextInit, webHeaders } from "../calls/call-context.js";
 import type { Connection } from "../calls/connection.js";
 import type { Routing } from "../calls/routing.js";
-import { headerBytes, type MemoryAccount } from "../memory-budget.js";
+import { headerBytes, type MemoryAccount } from "../memory/memory-budget.js";
+import { Reservation } from "../memory/reservation.js";
 import { BINARY } from "../protocols/codecs.js";
 import { describeError } from "../transport-errors.js";
 import { callErrorOf } from "../wire/call-error.js";
@@ -189,9 +190,11 @@ export class Exchange {
     this.#inFlight.set(id, caller);
     this.#bytes += body.length;
     try {
-      void this.#callOf(incoming, caller)
-        .serve(body)
-        .then((result) => this.#respond(id, result, deferrable));
+      const call = this.#callOf(incoming, caller);
+      void call.serve(body).then((result) => {
+        this.#respond(id, result, deferrable);
+        call.context.reservation?.finish();
+      });
     } catch (error) {
       this.#respond(id, ConnectError.from(error));
     }
@@ -217,6 +220,7 @@ export class Exchange {
       deadlineMs: timeoutMs === 0 ? undefined : timeoutMs,
       shutdownSignal: route.options.shutdownSignal ?? routing.shutdownSignal,
       forwardedUserHeader: routing.forwardedUserHeader,
+      reservation: new Reservation(memory),
     });
     const ownHeaderBytes = headers === undefined ? 0 : this.#streamHeaderBytes + headerBytes(headers);
     return new Call(route, context, BINARY, memory, routing, ownHeaderBytes);
@@ -238,7 +242,7 @@ export class Exchange {
       const body = failed ? encodeError(outcome) : outcome;
       this.#results.push({ id, failed, body });
       this.#resultBytes += body.length + PART_BYTES;
-      this.#options.memory.add(body.length + PART_BYTES);
+      this.#options.memory.queue(body.length + PART_BYTES);
       if (!this.#options.memory.enforce()) return;
     }
     if (!deferrable || failed || !this.hasCapacity) this.#flushSoon();
@@ -259,11 +263,15 @@ export class Exchange {
     this.#lowerLimit();
     const results = this.#results;
     this.#results = [];
-    this.#options.memory.add(-this.#resultBytes);
+    const resultBytes = this.#resultBytes;
     this.#resultBytes = 0;
+    // The results stay queued until the stream has their copies, because an empty queue would release their reservations.
+    this.#options.memory.cover(resultBytes);
     for (const shared of inMessages(results)) {
       if (!this.#options.send(encodeResponse(shared))) this.#congested = true;
     }
+    this.#options.memory.queue(-resultBytes);
+    this.#options.memory.cover(-resultBytes);
     this.#proceed();
   }
 

@@ -1,7 +1,7 @@
 // Writes frames to a socket. The frames of one turn of the event loop share a write, which costs more than encoding them.
 
 import type { Socket } from "node:net";
-import type { MemoryAccount } from "../memory-budget.js";
+import type { MemoryAccount } from "../memory/memory-budget.js";
 import { FRAME_HEADER_BYTES } from "./protocol.js";
 
 const FIRST_CHUNK_BYTES = 1_024;

@@ -4,7 +4,7 @@
 import { constants } from "node:http2";
 import type { Socket } from "node:net";
 import { RingMap } from "../../util/ring-map.js";
-import type { ConnectionMemory, MemoryBudget } from "../memory-budget.js";
+import type { ConnectionMemory, MemoryBudget } from "../memory/memory-budget.js";
 import { FrameInput, type FrameReceiver } from "./frame-input.js";
 import { FrameOutput } from "./frame-output.js";
 import {

@@ -3,7 +3,7 @@
 import { constants } from "node:http2";
 import type { CallEnding, Cancel } from "../../node/ports.js";
 import { EndListeners } from "../../util/end-listeners.js";
-import { type ConnectionMemory, type MemoryAccount, requestBytes } from "../memory-budget.js";
+import { type ConnectionMemory, type MemoryAccount, requestBytes } from "../memory/memory-budget.js";
 import { addPiece } from "../wire/pieces.js";
 import type { ReceiveWindow } from "./receive-window.js";
 import type { RequestHeaders } from "./request-headers.js";
@@ -17,6 +17,8 @@ export interface StreamReceiver {
   drain?(): void;
   /** The stream has closed, whether or not the request was complete. */
   close?(): void;
+  /** Whether the request has no effects, so that the client may be told to repeat it. */
+  readonly isRepeatable?: boolean;
 }
 
 /** The part of a connection that a stream uses. */
@@ -188,11 +190,12 @@ export class ServerStream implements CallEnding {
         : first.subarray(this.#sentBytes, this.#sentBytes + capacity);
     this.#hasSentData = true;
     this.#sentBytes += data.length;
+    this.memory.sentBytes += data.length;
     const isComplete = this.#sentBytes === first.length;
     if (isComplete) {
       this.#queue.shift();
       this.#sentBytes = 0;
-      this.memory.add(-queuedBytes(first));
+      this.memory.queue(-queuedBytes(first));
     }
     if (this.#isResponseEnded && !this.hasMore) this.#sendLast(data);
     else this.#connection.sendData(this, data, false);
@@ -220,7 +223,9 @@ export class ServerStream implements CallEnding {
   #evict(): void {
     const response = this.evictionResponse;
     if (response === undefined) {
-      this.reset(constants.NGHTTP2_ENHANCE_YOUR_CALM);
+      // gRPC clients report a refused stream as `Unavailable`, and retry it.
+      const { isRepeatable = false } = this.#receiver;
+      this.reset(isRepeatable ? constants.NGHTTP2_REFUSED_STREAM : constants.NGHTTP2_ENHANCE_YOUR_CALM);
       return;
     }
     this.respond(response, true);
@@ -248,7 +253,7 @@ export class ServerStream implements CallEnding {
     if (data.length === 0) return;
     // A buffer stays charged in full until its last byte is sent.
     this.#queue.push(data);
-    this.memory.add(queuedBytes(data));
+    this.memory.queue(queuedBytes(data));
     if (this.memory.enforce()) this.#connection.enqueue(this);
   }
 

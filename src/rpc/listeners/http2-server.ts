@@ -9,7 +9,7 @@ import { serveHttp2 } from "../adapters/http2-adapter.js";
 import { ServerConnection } from "../http2/server-connection.js";
 import type { ServerStream } from "../http2/server-stream.js";
 import type { RpcLimits } from "../limits.js";
-import type { MemoryBudget } from "../memory-budget.js";
+import type { MemoryBudget } from "../memory/memory-budget.js";
 import { describeError } from "../transport-errors.js";
 import { ConnectionLimiter } from "./connection-limiter.js";
 import type { SharedPortHttp1 } from "./http1-server.js";

@@ -10,7 +10,7 @@ import type { CallGuard } from "../calls/call-guard.js";
 import type { Pipeline } from "../calls/pipeline.js";
 import { buildRouting, type Routes, type SelectRoutes } from "../calls/routing.js";
 import { MAX_31_BITS, type RpcLimits } from "../limits.js";
-import { MemoryBudget } from "../memory-budget.js";
+import { MemoryBudget } from "../memory/memory-budget.js";
 import type { GatewayPaths } from "../protocols/json-gateway.js";
 import type { ListenAddress, ListenTarget } from "./listen.js";
 

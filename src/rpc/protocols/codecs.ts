@@ -15,6 +15,7 @@ import { Code, ConnectError } from "@connectrpc/connect";
 import type { UniversalHandlerOptions } from "@connectrpc/connect/protocol";
 import { decodeMessage, encodeMessage } from "../../util/protobuf/codec.js";
 import { messageOf } from "../../util/thrown.js";
+import type { Encoded } from "../wire/byte-chain.js";
 import { decodedBinaryBytes } from "./decoded-size.js";
 import { decodedJsonBytes, withExactNumbers } from "./json-text.js";
 import { ownEncoding } from "./shared-encoding.js";
@@ -29,12 +30,16 @@ export interface Codec {
   decodedBytes(schema: DescMessage, bytes: Uint8Array, maxBytes: number): number;
   /** @throws ConnectError `InvalidArgument` */
   decode(schema: DescMessage, bytes: Uint8Array, options: CodecOptions): Message;
-  /** Returns a promise if the message is too large for one turn of the event loop. */
+  /**
+   * Returns a promise if the message is too large for one turn of the event loop.
+   * @param isReserved the message counts against the memory budget already
+   */
   encode(
     schema: DescMessage,
     message: MessageInitShape<DescMessage>,
     options: CodecOptions,
-  ): Uint8Array | Promise<Uint8Array>;
+    isReserved?: boolean,
+  ): Encoded | Promise<Encoded>;
 }
 
 export const BINARY: Codec = {
@@ -72,8 +77,8 @@ export function jsonCodec(defaults: Partial<JsonWriteOptions>): Codec {
         throw new ConnectError(messageOf(error).slice(0, MAX_PROBLEM_LENGTH), Code.InvalidArgument);
       }
     },
-    encode: (schema, message, { jsonOptions }) =>
-      encodeJson(reflect(schema, create(schema, message)), { ...jsonOptions, ...defaults }),
+    encode: (schema, message, { jsonOptions }, isReserved) =>
+      encodeJson(reflect(schema, create(schema, message)), { ...jsonOptions, ...defaults }, isReserved),
   };
 }
 

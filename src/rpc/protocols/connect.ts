@@ -15,6 +15,7 @@ import { type Frame, FrameTooLarge, framed } from "../wire/message-frames.js";
 import { Pieces } from "../wire/pieces.js";
 import { BINARY, type Codec, JSON_CODEC } from "./codecs.js";
 import {
+  endWith,
   FramedMessages,
   type MessageReader,
   type Protocol,
@@ -92,7 +93,7 @@ function unaryProtocol(codec: Codec): Protocol {
       for (const [name, value] of metadata.trailersSet ?? []) fields.push([`trailer-${name}`, value]);
       fields.push(["content-length", String(body.length)]);
       stream.respond(new HeaderList(fields, error === undefined ? 200 : codeToHttpStatus(error.code)));
-      stream.end(body);
+      endWith(stream, body);
     },
     streaming: undefined,
   };

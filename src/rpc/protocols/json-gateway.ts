@@ -6,10 +6,11 @@ import { Code, ConnectError } from "@connectrpc/connect";
 import { parseTimeout } from "@connectrpc/connect/protocol-grpc";
 import { HeaderList, type HttpStream } from "../adapters/http-stream.js";
 import type { RequestHeaders } from "../http2/request-headers.js";
+import { ByteChain, type Encoded, piecesOf } from "../wire/byte-chain.js";
 import { type Frame, FrameTooLarge } from "../wire/message-frames.js";
 import { Pieces } from "../wire/pieces.js";
 import { jsonCodec } from "./codecs.js";
-import type { MessageReader, Protocol } from "./protocol.js";
+import { endWith, type MessageReader, type Protocol, writeAll } from "./protocol.js";
 
 /** Maps each path of the JSON gateway to the method that a POST to it calls. */
 export type GatewayPaths = ReadonlyMap<string, DescMethod>;
@@ -56,7 +57,8 @@ export const GATEWAY: Protocol = {
   },
   streaming: {
     begin: (stream) => stream.respond(STREAM_HEADERS),
-    write: (stream, { body }) => stream.write(Buffer.concat([RESULT_START, body, RESULT_END])),
+    write: (stream, { body }) =>
+      writeAll(stream, new ByteChain([RESULT_START, ...piecesOf(body), RESULT_END])),
     end: (stream, _, failure) => {
       if (failure === undefined) return stream.end();
       const { code, rawMessage: message } = failure;
@@ -98,9 +100,9 @@ export function isFormFromWebPage(headers: RequestHeaders): boolean {
   return headers.origin !== undefined && !/^application\/json\s*(;|$)/i.test(headers["content-type"] ?? "");
 }
 
-function send(stream: HttpStream, status: number, body: Uint8Array, more: [string, string][] = []): void {
+function send(stream: HttpStream, status: number, body: Encoded, more: [string, string][] = []): void {
   stream.respond(new HeaderList([...FIELDS, ...more, ["content-length", String(body.length)]], status));
-  stream.end(body);
+  endWith(stream, body);
 }
 
 const OPEN = "{".charCodeAt(0);

@@ -2,6 +2,7 @@
 
 import { Code, ConnectError } from "@connectrpc/connect";
 import type { HttpStream } from "../adapters/http-stream.js";
+import { ByteChain, coalesced, type Encoded, piecesOf } from "../wire/byte-chain.js";
 import {
   FRAME_PREFIX_BYTES,
   type Frame,
@@ -18,6 +19,11 @@ export interface MessageReader {
   push(piece: Buffer): Iterable<Frame>;
   /** Returns the message that the end of the body completes, if any. */
   end(): Frame | undefined;
+}
+
+export interface ResponseFrame {
+  readonly flags: number;
+  readonly body: Encoded;
 }
 
 /** The headers and trailers that a handler has set. */
@@ -37,7 +43,7 @@ export interface Protocol {
   parseTimeout(value: string | null, maxMs: number): { timeoutMs?: number; error?: ConnectError | undefined };
   reader(maxBytes: number, isCompressed: boolean): MessageReader;
   /** Sends a complete response: a single message, or an error. */
-  respond(stream: HttpStream, metadata: ResponseMetadata, outcome: Frame | ConnectError): void;
+  respond(stream: HttpStream, metadata: ResponseMetadata, outcome: ResponseFrame | ConnectError): void;
   /** Undefined for a protocol that has unary calls only. */
   readonly streaming: ResponseStreaming | undefined;
 }
@@ -45,7 +51,7 @@ export interface Protocol {
 export interface ResponseStreaming {
   begin(stream: HttpStream, metadata: ResponseMetadata): void;
   /** Returns false if the caller should wait for `drain`. */
-  write(stream: HttpStream, message: Frame): boolean;
+  write(stream: HttpStream, message: ResponseFrame): boolean;
   end(stream: HttpStream, metadata: ResponseMetadata, error: ConnectError | undefined): void;
 }
 
@@ -53,12 +59,26 @@ export interface ResponseStreaming {
 const MAX_COPIED_BYTES = 64 * 1024;
 
 /** Implements `ResponseStreaming.write` for the protocols with length-prefixed messages. */
-export function writeFrame(stream: HttpStream, { flags, body }: Frame): boolean {
-  if (body.length <= MAX_COPIED_BYTES) return stream.write(framed(body, flags));
+export function writeFrame(stream: HttpStream, { flags, body }: ResponseFrame): boolean {
+  if (body.length <= MAX_COPIED_BYTES && !(body instanceof ByteChain))
+    return stream.write(framed(body, flags));
   const prefix = Buffer.allocUnsafe(FRAME_PREFIX_BYTES);
   writeFramePrefix(prefix, body.length, flags);
-  stream.write(prefix);
-  return stream.write(body);
+  return writeAll(stream, new ByteChain([prefix, ...piecesOf(body)]));
+}
+
+/** Returns false if the caller should wait for `drain`. */
+export function writeAll(stream: HttpStream, { pieces, length }: ByteChain): boolean {
+  if (length <= MAX_COPIED_BYTES) return stream.write(Buffer.concat(pieces, length));
+  let hasCapacity = true;
+  for (const piece of coalesced(pieces)) hasCapacity = stream.write(piece);
+  return hasCapacity;
+}
+
+/** Ends a response with its whole body. */
+export function endWith(stream: HttpStream, body: Encoded): void {
+  if (body instanceof ByteChain) writeAll(stream, body);
+  stream.end(body instanceof ByteChain ? undefined : body);
 }
 
 /** Implements `Protocol.respond` as a stream of at most one message. */

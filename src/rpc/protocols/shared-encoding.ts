@@ -3,22 +3,32 @@
 
 import { type DescField, type DescMessage, type MessageShape, toBinary } from "@bufbuild/protobuf";
 import { BinaryWriter, WireType } from "@bufbuild/protobuf/wire";
+import type { Encoded } from "../wire/byte-chain.js";
 
 const ENCODE = Symbol("encode");
 
 interface SelfEncoding {
-  [ENCODE]?: () => Uint8Array;
+  [ENCODE]?: (() => Encoded) | undefined;
 }
 
 /** Makes the binary codec call `encode` for this message. Other codecs read its fields, so both must agree. */
-export function withEncoder<T extends object>(message: T, encode: () => Uint8Array): T {
+export function withEncoder<T extends object>(message: T, encode: () => Encoded): T {
   const marked: SelfEncoding = message;
   marked[ENCODE] = encode;
   return message;
 }
 
-export function ownEncoding(message: object & SelfEncoding): Uint8Array | undefined {
+export function ownEncoding(message: object & SelfEncoding): Encoded | undefined {
   return message[ENCODE]?.();
+}
+
+/**
+ * Drops everything that an encoded message refers to. Each generator through which a stream's message has passed keeps it alive
+ * until the next one, which may take hours.
+ */
+export function emptyMessage(message: Record<string, unknown> & SelfEncoding): void {
+  for (const name in message) if (typeof message[name] === "object") message[name] = undefined;
+  if (message[ENCODE] !== undefined) message[ENCODE] = undefined;
 }
 
 /** Returns a function that encodes a message as the given field of its parent, once for each object. Do not change them later. */

@@ -9,43 +9,39 @@ import {
   type ReflectMessage,
   reflect,
 } from "@bufbuild/protobuf/reflect";
+import { ByteChain, type Encoded } from "../wire/byte-chain.js";
 
 type Options = Partial<JsonWriteOptions>;
 
 /** The weight of one slice. Every value weighs one, and bytes and text one more for each BYTES_PER_WEIGHT. */
 const SLICE_WEIGHT = 4_096;
 const BYTES_PER_WEIGHT = 32;
-const COPIED_BYTES_PER_TURN = 4 * 1024 * 1024;
-/** The memory budget counts a response only once it is encoded. Further messages are therefore encoded in one turn. */
+/** The memory budget counts a response without a reservation only once it is encoded. Further ones are therefore encoded in one turn. */
 const MAX_IN_PROGRESS = 2;
 
 let inProgress = 0;
 
 /** Returns a promise only for a large message, which must not change until then. Its largest fields come last. */
-export function encodeJson(message: ReflectMessage, options: Options): Uint8Array | Promise<Uint8Array> {
-  if (inProgress >= MAX_IN_PROGRESS || !isLarge(message))
+export function encodeJson(
+  message: ReflectMessage,
+  options: Options,
+  isReserved = false,
+): Encoded | Promise<Encoded> {
+  if ((inProgress >= MAX_IN_PROGRESS && !isReserved) || !isLarge(message))
     return Buffer.from(toJsonString(message.desc, message.message, options));
   inProgress += 1;
-  return join(piecesOfMessage(message, options)).finally(() => {
+  return encodeInTurns(piecesOfMessage(message, options)).finally(() => {
     inProgress -= 1;
   });
 }
 
-async function join(texts: Iterable<string>): Promise<Uint8Array> {
+async function encodeInTurns(texts: Iterable<string>): Promise<Encoded> {
   const pieces: Buffer[] = [];
   for (const text of texts) {
     pieces.push(Buffer.from(text));
     await nextTurn();
   }
-  const joined = Buffer.allocUnsafe(pieces.reduce((sum, { length }) => sum + length, 0));
-  let [end, pausedAt] = [0, 0];
-  for (const piece of pieces) {
-    end += piece.copy(joined, end);
-    if (end - pausedAt < COPIED_BYTES_PER_TURN) continue;
-    pausedAt = end;
-    await nextTurn();
-  }
-  return joined;
+  return new ByteChain(pieces);
 }
 
 function* piecesOfMessage(message: ReflectMessage, options: Options): Generator<string> {
@@ -61,6 +57,7 @@ function* piecesOfMessage(message: ReflectMessage, options: Options): Generator<
     const value = message.get(field);
     if (isReflectList(value)) yield* piecesOfList(message, value, options);
     else if (isReflectMessage(value)) yield* piecesOfMessage(value, options);
+    else if (value instanceof Uint8Array) yield `"${base64Of(value)}"`;
   }
   yield "}";
 }
@@ -88,6 +85,11 @@ function* piecesOfList({ desc }: ReflectMessage, list: ReflectList, options: Opt
   yield "]";
 }
 
+/** protobuf-es appends one character at a time, which takes 40 times the memory of the bytes. */
+function base64Of({ buffer, byteOffset, length }: Uint8Array): string {
+  return Buffer.from(buffer, byteOffset, length).toString("base64");
+}
+
 function nameOf({ name, jsonName }: DescField, { useProtoFieldName }: Options): string {
   return useProtoFieldName === true ? name : jsonName;
 }
@@ -95,7 +97,9 @@ function nameOf({ name, jsonName }: DescField, { useProtoFieldName }: Options): 
 /** Whether the value is heavy and can be split. Well-known types cannot, because they have JSON forms of their own. */
 function isLarge(value: unknown): boolean {
   const canSplit =
-    isReflectList(value) || (isReflectMessage(value) && !value.desc.typeName.startsWith("google.protobuf."));
+    value instanceof Uint8Array ||
+    isReflectList(value) ||
+    (isReflectMessage(value) && !value.desc.typeName.startsWith("google.protobuf."));
   return canSplit && weightOf(value) > SLICE_WEIGHT;
 }
 

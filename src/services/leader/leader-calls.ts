@@ -94,6 +94,7 @@ const BACKOFF: Backoff = { firstMs: 10, longestMs: 250 };
 const DRAIN_POLL_MS = 5;
 /** The node counts as in use for this long after a client's call. */
 const IN_USE_MS = 1_000;
+const NO_CHECK = (): void => {};
 
 /**
  * Runs service calls on the right node: writes on the leader, and linearizable reads locally once the leader has confirmed an
@@ -166,14 +167,19 @@ export class LeaderCalls {
    * Reads the local state once it meets the requested consistency. By default it contains every write that was acknowledged
    * before this call; with `forwarding: "refuse"`, only the leader serves such reads. A node that is not a member serves no
    * reads, because it receives no updates.
+   * @param readState if it waits before it reads, it must call `recheck` then, which throws if permissions have changed
    */
-  read<T>(context: HandlerContext, level: ReadLevel, readState: () => T | Promise<T>): Promise<T> {
+  read<T>(
+    context: HandlerContext,
+    level: ReadLevel,
+    readState: (recheck: () => void) => T | Promise<T>,
+  ): Promise<T> {
     this.#lastUsedMs = this.#clock.nowMs();
-    const requireSameRules = this.#rules?.hold();
+    const requireSameRules = this.#rules?.hold() ?? NO_CHECK;
     return this.#serve("read", context, (budget) => {
       const respond = (): T | Promise<T> => {
-        requireSameRules?.();
-        return readState();
+        requireSameRules();
+        return readState(requireSameRules);
       };
       return this.#confirmRead(budget, level)?.then(respond) ?? respond();
     });

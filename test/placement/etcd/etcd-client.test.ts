@@ -8,8 +8,8 @@ import { expect, onTestFinished, test } from "vitest";
 import { KV, Watch, type WatchRequest, WatchRequestSchema } from "../../../src/gen/etcd/rpc_pb.js";
 import { PlacementCenterService } from "../../../src/gen/service_pb.js";
 import { PlacementClient } from "../../../src/placement/client/client.js";
-import { Outbox } from "../../../src/placement/etcd/outbox.js";
 import { freePorts, TestCluster } from "../cluster.js";
+import { Outbox } from "./outbox.js";
 
 function clientOf(cluster: TestCluster, options: Partial<IOptions> = {}): Etcd3 {
   const client = new Etcd3({ hosts: cluster.endpoints.map((address) => `http://${address}`), ...options });

@@ -42,7 +42,7 @@ test("status reports the node's own state", async () => {
     raftAppliedIndex: 6n,
     isLearner: true,
     dbSize: BigInt(parts.machine.fileBytes),
-    dbSizeInUse: BigInt(parts.machine.fileBytes),
+    dbSizeInUse: BigInt(parts.machine.usedBytes),
     version: "3.7.1",
     storageVersion: "3.7.0",
   });

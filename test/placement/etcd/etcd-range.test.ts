@@ -26,6 +26,7 @@ import { encodeAllowFormat } from "../../../src/placement/kv/commands/kv-command
 import { NEWEST_COMMAND_FORMAT } from "../../../src/placement/kv/commands/kv-formats.js";
 import { finish } from "../../../src/placement/kv/kv-work.js";
 import { KvReader } from "../../../src/placement/kv/tables/kv-reader.js";
+import { joined } from "../../../src/rpc/wire/byte-chain.js";
 import { crc32 } from "../../../src/storage/checksum.js";
 import { startMemoryNode } from "../memory-node.js";
 
@@ -123,7 +124,7 @@ test("a range encoded while it is read has the same bytes as the encoded message
     { revision: header.revision },
   ]) {
     const request = create(RangeRequestSchema, { key: bytes("\0"), rangeEnd: bytes("\0"), ...shape });
-    const encoded = finish(parts.machine.read((view) => encodeEtcdRange(view, request, header)));
+    const encoded = joined(finish(parts.machine.read((view) => encodeEtcdRange(view, request, header))));
     const message = { ...finish(parts.machine.read((view) => readEtcdRange(view, request))), header };
     expect(Buffer.compare(encoded, toBinary(RangeResponseSchema, message)), Object.keys(shape).join()).toBe(
       0,
@@ -149,7 +150,9 @@ test("a range over 64 MiB is truncated with a limit, and rejected without one", 
   );
   const encodedWith = (limit: bigint): Uint8Array => {
     const request = create(RangeRequestSchema, { ...keys, limit });
-    return finish(parts.machine.read((view) => encodeEtcdRange(view, request, create(ResponseHeaderSchema))));
+    return joined(
+      finish(parts.machine.read((view) => encodeEtcdRange(view, request, create(ResponseHeaderSchema)))),
+    );
   };
   expect(() => encodedWith(0n)).toThrow(refusal);
   const request = create(RangeRequestSchema, { ...keys, limit: 100n });

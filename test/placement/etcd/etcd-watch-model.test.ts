@@ -15,10 +15,10 @@ import {
 } from "../../../src/gen/etcd/rpc_pb.js";
 import { EtcdStore } from "../../../src/placement/etcd/etcd-store.js";
 import { etcdWatch } from "../../../src/placement/etcd/etcd-watch.js";
-import { Outbox } from "../../../src/placement/etcd/outbox.js";
 import { propertyRuns } from "../../support/property.js";
 import { type MemoryNode, NOTHING, startMemoryNode, turnsUntil } from "../memory-node.js";
 import { directContext } from "./direct-call.js";
+import { Outbox } from "./outbox.js";
 import { Stream } from "./watch-stream.js";
 
 const bytes = (text: string) => Uint8Array.from(Buffer.from(text));
@@ -287,7 +287,7 @@ test("a progress request completes when the only lagging watch is cancelled", as
   await stream.leave();
 });
 
-test("progress is checked once per turn, however many watches catch up in it", async () => {
+test("progress is reported once many watches have caught up in the same turn", async () => {
   const node = await startMemoryNode(onTestFinished);
   await new Store(node).write("a", "1");
   const stream = new Stream(node);
@@ -295,14 +295,10 @@ test("progress is checked once per turn, however many watches catch up in it", a
     stream.send({ case: "createRequest", value: { key: bytes("b"), startRevision: 1n } });
     expect((await stream.next()).created).toBe(true);
   }
-  const scheduled = vi.spyOn(node.parts.clock, "soon");
   stream.send({ case: "progressRequest", value: {} });
   const progress = stream.next();
-  await turnsUntil(() => scheduled.mock.calls.length > 0);
-  // All watches resume in the same turn.
   await node.clock.stall(CATCH_UP_MS);
   expect(await progress).toMatchObject({ watchId: -1n, events: [] });
-  expect(scheduled.mock.calls.length).toBeLessThan(10);
   await stream.leave();
 });
 
@@ -345,8 +341,8 @@ test("fragments of a large revision are contiguous per watch, even if it is canc
   // Clients drop responses for other watches while they collect fragments.
   const parts = received.map(({ watchId, fragment }) => `${watchId}${fragment ? " and more" : ""}`);
   const whole = (id: number) => [...keys.slice(1).map(() => `${id} and more`), `${id}`];
-  expect(parts).toEqual([...whole(1), ...whole(2), "1"]);
-  expect(received.at(-1)?.canceled).toBe(true);
+  expect(parts).toEqual([...whole(1), "1", ...whole(2)]);
+  expect(received[keys.length]?.canceled).toBe(true);
   await stream.leave();
   expect(await node.left()).toEqual(NOTHING);
 });

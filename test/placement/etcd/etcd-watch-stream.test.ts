@@ -16,11 +16,12 @@ import { WatchEventSchema } from "../../../src/gen/service_pb.js";
 import { EtcdStore } from "../../../src/placement/etcd/etcd-store.js";
 import { etcdWatch, filterWatchRequest } from "../../../src/placement/etcd/etcd-watch.js";
 import { EventResponses } from "../../../src/placement/etcd/etcd-watch-events.js";
-import { Outbox } from "../../../src/placement/etcd/outbox.js";
 import { finish } from "../../../src/placement/kv/kv-work.js";
 import { ownEncoding } from "../../../src/rpc/protocols/shared-encoding.js";
+import { joined } from "../../../src/rpc/wire/byte-chain.js";
 import { type MemoryNode, NOTHING, soon, startMemoryNode, turnsUntil } from "../memory-node.js";
 import { directContext } from "./direct-call.js";
+import { Outbox } from "./outbox.js";
 import { Stream } from "./watch-stream.js";
 
 const bytes = (text: string) => Uint8Array.from(Buffer.from(text));
@@ -251,6 +252,6 @@ test("a revision with too many events to cache is one response, whose encoding h
   );
   expect([response.events.length, others]).toEqual([changes.length, []]);
   expect(
-    Buffer.compare(ownEncoding(response) ?? expect.fail(), toBinary(WatchResponseSchema, response)),
+    Buffer.compare(joined(ownEncoding(response) ?? expect.fail()), toBinary(WatchResponseSchema, response)),
   ).toBe(0);
 });

@@ -12,8 +12,8 @@ import {
   WatchRequestSchema,
   type WatchResponse,
 } from "../../../src/gen/etcd/rpc_pb.js";
-import { Outbox } from "../../../src/placement/etcd/outbox.js";
 import { TestCluster } from "../cluster.js";
+import { Outbox } from "./outbox.js";
 
 const bytes = (text: string) => Uint8Array.from(Buffer.from(text));
 

@@ -8,8 +8,8 @@ import {
   WatchRequestSchema,
   type WatchResponse,
 } from "../../../src/gen/etcd/rpc_pb.js";
-import { Outbox } from "../../../src/placement/etcd/outbox.js";
 import { type MemoryNode, soon, turnsUntil } from "../memory-node.js";
+import { Outbox } from "./outbox.js";
 
 export class Stream {
   readonly #requests = new Outbox<WatchRequest>();

@@ -2,6 +2,7 @@ import { create, toJson } from "@bufbuild/protobuf";
 import { expect, test } from "vitest";
 import { TxnResponseSchema } from "../../../src/gen/etcd/rpc_pb.js";
 import { jsonCodec } from "../../../src/rpc/protocols/codecs.js";
+import { joined } from "../../../src/rpc/wire/byte-chain.js";
 
 const rangeOf = (count: number, valueBytes: number) => {
   const kvs = Array.from({ length: count }, (_, at) => ({
@@ -27,6 +28,8 @@ test.each([{}, { useProtoFieldName: true }, { alwaysEmitImplicit: true }])(
     });
     const encoded = await jsonCodec(options).encode(TxnResponseSchema, response, {});
     expect(hasTurned).toBe(true);
-    expect(JSON.parse(Buffer.from(encoded).toString())).toEqual(toJson(TxnResponseSchema, response, options));
+    expect(JSON.parse(Buffer.from(joined(encoded)).toString())).toEqual(
+      toJson(TxnResponseSchema, response, options),
+    );
   },
 );

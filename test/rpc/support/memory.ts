@@ -1,6 +1,6 @@
 // A memory budget for tests that build parts of a listener themselves.
 
-import { type ConnectionMemory, MemoryBudget } from "../../../src/rpc/memory-budget.js";
+import { type ConnectionMemory, MemoryBudget } from "../../../src/rpc/memory/memory-budget.js";
 import { RecordingLogger } from "../../transport/support/doubles.js";
 
 export function budgetOf(maxBytes = Number.POSITIVE_INFINITY): MemoryBudget {

@@ -20,6 +20,7 @@ import type { KvResult } from "../../../gen/records_pb.js";
 import type { TxnResponse as OwnTxnResponse } from "../../../gen/service_pb.js";
 import type { Clock } from "../../../node/ports.js";
 import { withEncoder } from "../../../rpc/protocols/shared-encoding.js";
+import { ByteChain } from "../../../rpc/wire/byte-chain.js";
 import type { ForwardOptions } from "../../../services/leader/forwarding.js";
 import { callUnary } from "../../../services/unary.js";
 import { encodeMessage } from "../../../util/protobuf/codec.js";
@@ -35,11 +36,8 @@ export function* encodeInSlices<D extends DescMessage>(
   schema: D,
   message: MessageShape<D>,
 ): Work<Uint8Array> {
-  return yield* concatInSlices(yield* piecesOf(reflect(schema, message)));
-}
-
-export function* concatInSlices(pieces: readonly Uint8Array[]): Work<Uint8Array> {
-  const joined = Buffer.allocUnsafe(pieces.reduce((sum, { length }) => sum + length, 0));
+  const { pieces, length } = yield* encodeInPieces(schema, message);
+  const joined = Buffer.allocUnsafe(length);
   let end = 0;
   for (const piece of pieces) {
     joined.set(piece, end);
@@ -49,6 +47,11 @@ export function* concatInSlices(pieces: readonly Uint8Array[]): Work<Uint8Array>
   return joined;
 }
 
+/** Like `encodeInSlices`, for a response, which needs no contiguous copy. */
+export function* encodeInPieces<D extends DescMessage>(schema: D, message: MessageShape<D>): Work<ByteChain> {
+  return new ByteChain(yield* piecesOf(reflect(schema, message)));
+}
+
 /** Encodes a large response in slices, so that the server does not encode it in one step. It must not be changed afterwards. */
 export function* preEncoded<D extends DescMessage>(
   schema: D,
@@ -56,7 +59,7 @@ export function* preEncoded<D extends DescMessage>(
   entries: number,
 ): Work<MessageShape<D>> {
   if (entries < MANY_ENTRIES) return response;
-  const encoded = yield* encodeInSlices(schema, response);
+  const encoded = yield* encodeInPieces(schema, response);
   return withEncoder(response, () => encoded);
 }
 

@@ -35,6 +35,14 @@ export class KvHistoryCleaner {
     return this.#removedUpTo;
   }
 
+  get isHeld(): boolean {
+    return this.#holds.size > 0;
+  }
+
+  isHeldBefore(revision: bigint): boolean {
+    return [...this.#holds.keys()].some((held) => held < revision);
+  }
+
   /** @param head the revision of the file */
   load(head: bigint): void {
     const first = this.#versions.log.pageAfter("")?.changes[0];

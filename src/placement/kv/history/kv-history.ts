@@ -2,7 +2,7 @@
 // newest are also cached here.
 
 import { defined } from "../../../core/defined.js";
-import { maxOf } from "../../../core/types.js";
+import { maxOf, minOf } from "../../../core/types.js";
 import type { KvRecord } from "../../../gen/records_pb.js";
 import { systemClock } from "../../../node/loop/system-clock.js";
 import type { Cancel, Clock } from "../../../node/ports.js";
@@ -51,7 +51,7 @@ const TIGHT_LIMITS: KvHistoryLimits = { maxRevisions: 100_000, maxBytes: 32 * 10
 
 const CACHE_BYTES = 8 * 1024 * 1024;
 /** The estimated memory of an event, apart from its key and values. */
-const BYTES_PER_EVENT = 384;
+export const BYTES_PER_EVENT = 384;
 /** A watch that is busy with its client does not wait for changes, so events are cached for this many revisions after a read. */
 const CACHED_AFTER_READ = 20_000;
 /** Evicted entries are cut off the array when there are this many. */
@@ -60,6 +60,8 @@ const TRIM_AT = 1_024;
 const READ_BYTES = 256 * 1024;
 /** Thousands of watches may need a progress notification, so they get one at most this often. */
 const MIN_PROGRESS_MS = 1_000;
+/** How long the changes that an up-to-date watch was woken for outlast a compaction. */
+const WATCH_HOLD_MS = 30_000;
 
 export class KvHistory {
   /** The watches take turns to read. */
@@ -70,6 +72,8 @@ export class KvHistory {
   readonly #versions: KvVersions;
   readonly #cleaner: KvHistoryCleaner;
   readonly #watchers = new KvWatchers();
+  /** The watches that were woken and have not caught up yet. The first one has waited longest, and for the oldest revision. */
+  readonly #woken = new Map<object, { readonly revision: bigint; readonly untilMs: number }>();
   readonly #clock: Pick<Clock, "nowMs">;
   #head = 0n;
   #floor = 0n;
@@ -139,6 +143,7 @@ export class KvHistory {
 
   /** Call this after the tables were opened or replaced. */
   load(head: bigint, compacted = 0n): void {
+    const formerHead = this.#head;
     this.#cleaner.load(head);
     this.#head = head;
     this.#floor = maxOf(this.#cleaner.removedUpTo, this.#incompleteUpTo(compacted));
@@ -146,7 +151,9 @@ export class KvHistory {
     this.#progressAt = head;
     this.#bytesSinceProgress = 0;
     this.compact(compacted);
-    this.wakeAll();
+    this.#watchers.notifyAll(formerHead + 1n);
+    // What the new tables lack cannot be held.
+    this.#woken.clear();
   }
 
   /** Writes a change of the next revision. Readers see it after `commit`. */
@@ -176,7 +183,6 @@ export class KvHistory {
     if (!isCached) {
       this.#evictAll();
       // Its keys are not in memory, so every watch reads it.
-      this.#watchers.notify();
       this.#watchers.notifyAll(revision);
     } else {
       // An array that has grown keeps capacity for more.
@@ -198,11 +204,45 @@ export class KvHistory {
   clean(): boolean {
     const { maxBytes } = this.#limits;
     // On a full disk, the deletion that frees space may be the last write that is possible.
-    const lastRemovable = this.isSpaceShort ? this.#head : this.#head - 1n;
-    const retention = { floor: this.#floor, compacted: this.#compacted, maxBytes, lastRemovable };
+    const newest = this.isSpaceShort ? this.#head : this.#head - 1n;
+    const delivered = this.#deliveredUpTo();
+    const retention = {
+      floor: minOf(this.#floor, delivered),
+      compacted: minOf(this.#compacted, delivered),
+      maxBytes,
+      lastRemovable: this.#isTight ? newest : minOf(newest, delivered),
+    };
     if (!this.#cleaner.step(retention)) return false;
     this.#raiseFloor();
     return true;
+  }
+
+  /** Whether `clean` may have more to do once the reads and watches in progress have moved on. */
+  get isHeld(): boolean {
+    return this.#woken.size > 0 || this.#cleaner.isHeld;
+  }
+
+  /** Whether reads or watches in progress keep `clean` from erasing what was compacted up to this revision. */
+  isHeldBefore(revision: bigint): boolean {
+    return this.#deliveredUpTo() < revision || this.#cleaner.isHeldBefore(revision);
+  }
+
+  /**
+   * Keeps the changes from `revision` on for a watch that was up to date until then, whatever is compacted. A follower may apply a
+   * change and its compaction at once, and a watch may have to wait for its turn.
+   */
+  holdFor(watch: object, revision: bigint): void {
+    this.#woken.set(watch, { revision, untilMs: this.#clock.nowMs() + WATCH_HOLD_MS });
+  }
+
+  /** Whether the changes that the watch needs next are still held for it. */
+  isHeldFor(watch: { readonly next: bigint }): boolean {
+    const untilMs = this.#woken.get(watch)?.untilMs;
+    return untilMs !== undefined && watch.next > this.#cleaner.removedUpTo && this.#clock.nowMs() < untilMs;
+  }
+
+  releaseFor(watch: object): void {
+    this.#woken.delete(watch);
   }
 
   /**
@@ -216,13 +256,14 @@ export class KvHistory {
 
   /**
    * The events of a revision within a span, from a position on. A large revision takes several calls.
+   * @param isHeld the result of `isHeldFor`
    * @throws ServiceError `compacted`; StorageFault
    */
-  read(revision: bigint, span: Pick<KeySpan, "includes">, position = 0): KvEvents {
-    this.requireNotCompacted(revision);
+  read(revision: bigint, span: Pick<KeySpan, "includes">, position = 0, isHeld = false): KvEvents {
+    if (!isHeld) this.requireNotCompacted(revision);
     this.#revisionsToCache = CACHED_AFTER_READ;
     const found = this.#readCached(revision, span, position) ?? this.#readStored(revision, span, position);
-    if (revision > this.#compacted) return found;
+    if (isHeld || revision > this.#compacted) return found;
     return { ...found, events: found.events.map((event) => withoutPrevious(event, revision)) };
   }
 
@@ -253,7 +294,7 @@ export class KvHistory {
 
   /** Wakes every watch, for an event other than a change. */
   wakeAll(): void {
-    this.#watchers.notifyAll();
+    this.#watchers.notifyAll(this.#head + 1n);
   }
 
   /** Ends the history, because the store is closed or has failed. */
@@ -262,8 +303,23 @@ export class KvHistory {
     this.wakeAll();
   }
 
+  /** Returns the revision up to which no watch holds any change. */
+  #deliveredUpTo(): bigint {
+    if (this.#woken.size === 0) return this.#head;
+    const nowMs = this.#clock.nowMs();
+    for (const [watch, { revision, untilMs }] of this.#woken) {
+      if (nowMs < untilMs) return revision - 1n;
+      this.#woken.delete(watch);
+    }
+    return this.#head;
+  }
+
+  get #isTight(): boolean {
+    return this.isSpaceShort || !this.#versions.hasIndexesOnDisk;
+  }
+
   get #limits(): KvHistoryLimits {
-    if (this.#versions.hasIndexesOnDisk && !this.isSpaceShort) return this.#given;
+    if (!this.#isTight) return this.#given;
     return {
       maxRevisions: Math.min(this.#given.maxRevisions, TIGHT_LIMITS.maxRevisions),
       maxBytes: Math.min(this.#given.maxBytes, TIGHT_LIMITS.maxBytes),

@@ -4,19 +4,19 @@ import type { Cancel } from "../../../node/ports.js";
 import type { KeySpan } from "../kv-key-range.js";
 import { WatchIntervals } from "./watch-intervals.js";
 
-/** @param revision the first revision that concerns the watch since it began to wait; undefined if that is not known */
-export type NotifyWatcher = (revision: bigint | undefined) => void;
+/** @param revision the first revision that concerns the watch since it began to wait, or the next revision if none does */
+export type NotifyWatcher = (revision: bigint) => void;
 
 interface Watcher {
   readonly notify: NotifyWatcher;
-  changedAt: bigint | undefined;
+  isChanged: boolean;
 }
 
 export class KvWatchers {
   readonly #all = new Set<Watcher>();
   readonly #byKey = new Map<string, Set<Watcher>>();
   readonly #byInterval = new WatchIntervals<Watcher>();
-  #changed: Watcher[] = [];
+  #changed: { readonly watcher: Watcher; readonly revision: bigint }[] = [];
 
   get size(): number {
     return this.#all.size;
@@ -24,7 +24,7 @@ export class KvWatchers {
 
   /** The watcher is notified of the first change only. The caller must always cancel it in the end. */
   add(span: KeySpan, notify: NotifyWatcher): Cancel {
-    const watcher: Watcher = { notify, changedAt: undefined };
+    const watcher: Watcher = { notify, isChanged: false };
     const remove =
       span.key === undefined ? this.#byInterval.add(span, watcher) : this.#addKey(span.key, watcher);
     this.#all.add(watcher);
@@ -47,19 +47,19 @@ export class KvWatchers {
     const changed = this.#changed;
     if (changed.length === 0) return;
     this.#changed = [];
-    for (const { notify, changedAt } of changed) notify(changedAt);
+    for (const { watcher, revision } of changed) watcher.notify(revision);
   }
 
-  /** Notifies every watcher, because any key may have changed or the store is closed. */
-  notifyAll(revision?: bigint): void {
-    this.#changed = [];
+  /** Notifies every watcher, because any key may have changed from `revision` on, or the store is closed. */
+  notifyAll(revision: bigint): void {
+    this.notify();
     for (const { notify } of [...this.#all]) notify(revision);
   }
 
   #mark(watcher: Watcher, revision: bigint): void {
-    if (watcher.changedAt !== undefined) return;
-    watcher.changedAt = revision;
-    this.#changed.push(watcher);
+    if (watcher.isChanged) return;
+    watcher.isChanged = true;
+    this.#changed.push({ watcher, revision });
   }
 
   #addKey(key: string, watcher: Watcher): Cancel {

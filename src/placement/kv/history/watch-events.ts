@@ -9,8 +9,9 @@ import {
   WatchResponseSchema,
 } from "../../../gen/service_pb.js";
 import { sharedFieldEncoder, withEncoder } from "../../../rpc/protocols/shared-encoding.js";
+import { ByteChain } from "../../../rpc/wire/byte-chain.js";
 import { keyValue } from "../kv-record.js";
-import { type KvEvent, lacksPrevious } from "./kv-history.js";
+import { BYTES_PER_EVENT, type KvEvent, lacksPrevious } from "./kv-history.js";
 
 const withoutPrevious = new WeakMap<KvEvent, WatchEvent>();
 const withPrevious = new WeakMap<KvEvent, WatchEvent>();
@@ -19,6 +20,7 @@ const encodeEvent = sharedFieldEncoder(WatchResponseSchema.field.events, WatchEv
 /** Collects the events of one revision, which may be read in several turns. */
 export class RevisionEvents {
   events: WatchEvent[] = [];
+  #ownBytes = 0;
   #previousBytes = 0;
 
   /** @param maxPreviousBytes if the previous values exceed it, all of them are omitted; undefined if they are not wanted */
@@ -27,9 +29,15 @@ export class RevisionEvents {
     private readonly maxPreviousBytes: number | undefined,
   ) {}
 
+  /** The approximate size of the events. */
+  get bytes(): number {
+    return this.#ownBytes + (this.#previousBytes > (this.maxPreviousBytes ?? 0) ? 0 : this.#previousBytes);
+  }
+
   add(change: KvEvent): void {
     const { maxPreviousBytes } = this;
     const event = sharedEvent(change, this.revision, maxPreviousBytes !== undefined);
+    this.#ownBytes += BYTES_PER_EVENT + change.key.length + (change.record?.value.length ?? 0);
     const wasOver = this.#previousBytes > (maxPreviousBytes ?? 0);
     this.#previousBytes += event.previous?.value.length ?? 0;
     this.events.push(wasOver ? omitPrevious(event) : event);
@@ -42,7 +50,7 @@ export function withSharedEncoding(response: WatchResponse): WatchResponse {
   const { revision, partial, storeId, events } = response;
   return withEncoder(response, () => {
     const head = toBinary(WatchResponseSchema, create(WatchResponseSchema, { revision, partial, storeId }));
-    return Buffer.concat([head, ...events.map(encodeEvent)]);
+    return new ByteChain([head, ...events.map(encodeEvent)]);
   });
 }
 

@@ -6,7 +6,7 @@
 
 import type { Clock } from "../../../node/ports.js";
 
-const TURN_MS = 5;
+export const TURN_MS = 5;
 /** A response takes less than this, so that watches leave most of the time to writes and other calls. */
 const PAUSE_PER_WATCH_MS = 0.05;
 /** Rounds of fewer than 100 watches follow each other at once. */
@@ -30,14 +30,23 @@ export class WatchTurns {
   /** Call this before each piece of synchronous work. Returns undefined if the work can start now. */
   next(): Promise<void> | undefined {
     const nowMs = this.clock.nowMs();
-    if (!this.#isActive) {
-      this.#isActive = true;
-      this.#directUntilMs = nowMs + TURN_MS;
-      this.clock.soon(() => void this.#runRounds());
-    }
+    this.#activate(nowMs);
     if (nowMs >= this.#directUntilMs) return new Promise((resolve) => this.#waiting.add(resolve));
     this.#directCount += 1;
     return undefined;
+  }
+
+  /** Counts watches that have run within the turn of another one. */
+  count(watches: number): void {
+    this.#activate(this.clock.nowMs());
+    this.#directCount += watches;
+  }
+
+  #activate(nowMs: number): void {
+    if (this.#isActive) return;
+    this.#isActive = true;
+    this.#directUntilMs = nowMs + TURN_MS;
+    this.clock.soon(() => void this.#runRounds());
   }
 
   async #runRounds(): Promise<void> {
@@ -59,7 +68,7 @@ export class WatchTurns {
       const pauseMs = Math.min((this.#directCount + round.length) * PAUSE_PER_WATCH_MS, MAX_PAUSE_MS);
       this.#directCount = 0;
       if (pauseMs >= MIN_PAUSE_MS) await new Promise<void>((resolve) => clock.after(pauseMs, resolve));
-    } while (this.#waiting.size > 0);
+    } while (this.#waiting.size > 0 || this.#directCount > 0);
     this.#isActive = false;
   }
 }

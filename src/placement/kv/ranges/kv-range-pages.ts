@@ -13,6 +13,7 @@ import type { Work } from "../kv-work.js";
 import { decodePageToken, encodePageToken, spanAfter } from "./kv-page-token.js";
 import { type RangeQuery, readRange } from "./kv-range.js";
 import { limitEntries, MAX_RESPONSE_BYTES } from "./kv-response-limits.js";
+import type { ReadMeter } from "./read-memory.js";
 
 /** The start of a page. An undefined `revision` means the current one. */
 export interface PageStart extends IdentifiedStore {
@@ -35,6 +36,7 @@ export function checkRange(request: RangeRequest): PageStart {
 export function readRangePage(
   machine: Pick<KvStateMachine, "read"> & IdentifiedStore,
   request: RangeRequest,
+  meter?: ReadMeter,
 ): Work<RangeResponse> {
   const { revision: requested, after, storeId } = checkRange(request);
   requireSameStore(machine, storeId);
@@ -44,6 +46,7 @@ export function readRangePage(
     limit: request.limit === 0 ? DEFAULT_RANGE_ENTRIES : request.limit,
     maxBytes: MAX_RESPONSE_BYTES,
     keysOnly: request.keysOnly,
+    meter,
   };
   return machine.read(function* (view) {
     const revision = requested ?? view.revision;

@@ -8,6 +8,7 @@ import type { KeySpan } from "../kv-key-range.js";
 import { mapInSlices, type Work } from "../kv-work.js";
 import type { KeyRecord } from "../tables/key-record.js";
 import type { KvReader } from "../tables/kv-reader.js";
+import { messageBytes, type ReadMeter } from "./read-memory.js";
 import { sortInSlices } from "./sliced-sort.js";
 
 export interface RangeQuery {
@@ -30,6 +31,8 @@ export interface RangeQuery {
    */
   readonly sortValueBytes?: number | undefined;
   readonly descending?: boolean | undefined;
+  /** Counts the memory of the entries that the read holds. */
+  readonly meter?: Pick<ReadMeter, "add"> | undefined;
 }
 
 export interface RangeResult {
@@ -65,13 +68,16 @@ export function* readEntries(reader: Scanner, query: RangeQuery): Work<Omit<Rang
 
 function* fillByKey(
   reader: Scanner,
-  { span, limit, keysOnly, filter, descending }: RangeQuery,
+  { span, limit, keysOnly, filter, descending, meter }: RangeQuery,
   page: Page,
 ): Work<void> {
   const detach = keysOnly ? withoutValue : detacher();
   for (const chunk of reader.scan(span, { reverse: descending, expected: limit + 1 })) {
     const wanted = filter === undefined ? chunk : chunk.filter(({ record }) => filter(record)).map(detach);
-    if (!wanted.every((entry) => page.add(entry))) return;
+    const before = page.memoryBytes;
+    const isFull = !wanted.every((entry) => page.add(entry));
+    meter?.add(page.memoryBytes - before);
+    if (isFull) return;
     yield;
   }
 }
@@ -92,8 +98,10 @@ function* fillSorted(
       : query;
   let last: KeyRecord | undefined;
   do {
-    const { entries, more } = yield* firstSorted(reader, pass, compare, last);
+    const { entries, more, memoryBytes } = yield* firstSorted(reader, pass, compare, last);
+    const before = page.memoryBytes;
     yield* mapInSlices(entries, (entry) => page.add(entry));
+    query.meter?.add(page.memoryBytes - before - memoryBytes);
     last = more ? entries.at(-1) : undefined;
   } while (last !== undefined && !page.more);
 }
@@ -104,13 +112,14 @@ function* firstSorted(
   query: RangeQuery,
   compare: (a: KeyRecord, b: KeyRecord) => number,
   after: KeyRecord | undefined,
-): Work<Pick<RangeResult, "entries" | "more">> {
+): Work<Pick<RangeResult, "entries" | "more"> & { readonly memoryBytes: number }> {
   const { span, limit, maxBytes, keysOnly, filter } = query;
   const detach = keysOnly ? withoutValue : detacher();
   const isRemaining = after === undefined ? undefined : sortsAfter(after, compare);
   const alwaysDetaches = keysOnly || filter !== undefined || after !== undefined;
   let found: KeyRecord[] = [];
   let bytes = 0;
+  let memoryBytes = 0;
   /** The first entry that is known not to belong to the result. Those that sort after it need not be kept. */
   let excluded: KeyRecord | undefined;
   for (const chunk of reader.scan(span)) {
@@ -121,6 +130,10 @@ function* firstSorted(
       found.push(alwaysDetaches || excluded !== undefined ? detach(entry) : entry);
       bytes += sizeOf(entry, query);
     }
+    const before = memoryBytes;
+    // These entries are not encoded, so their values are in memory only once.
+    memoryBytes = bytes + messageBytes(0, found.length);
+    query.meter?.add(memoryBytes - before);
     yield;
     if (found.length <= 2 * limit + UNSORTED_ENTRIES && bytes <= 2 * maxBytes) continue;
     found = yield* sortInSlices(found, compare);
@@ -131,7 +144,7 @@ function* firstSorted(
     if (first.more) excluded = found.at(-1);
     bytes = first.bytes;
   }
-  return { entries: yield* sortInSlices(found, compare), more: excluded !== undefined };
+  return { entries: yield* sortInSlices(found, compare), more: excluded !== undefined, memoryBytes };
 }
 
 /** Returns a predicate that must be called in key order, because that is the order of equal records. */
@@ -173,6 +186,10 @@ class Page {
   bytes = 0;
 
   constructor(private readonly query: RangeQuery) {}
+
+  get memoryBytes(): number {
+    return messageBytes(this.bytes, this.entries.length);
+  }
 
   /** Returns false if the page is full. */
   add(entry: KeyRecord): boolean {

@@ -20,6 +20,7 @@ import {
   watchChanges,
 } from "../../../../src/placement/kv/history/kv-watch.js";
 import { keySpan, prefixSpan } from "../../../../src/placement/kv/kv-key-range.js";
+import { UNLIMITED_MEMORY } from "../../../../src/rpc/memory/reservation.js";
 import { ManualClock } from "../../../../src/testing/manual-clock.js";
 import { propertyRuns } from "../../../support/property.js";
 import { appendEvents } from "../support.js";
@@ -51,23 +52,27 @@ async function nextOf(watch: AsyncGenerator<WatchResponse>) {
   return [value?.revision, value?.events.length];
 }
 
+/** How long the history holds changes for a watch that was up to date. */
+const HOLD_MS = 30_000;
 /** Limits under which 100 small changes fill the history. */
 const HUNDRED: readonly Partial<KvHistoryLimits>[] = [{ maxRevisions: 100 }];
 
 test.each(HUNDRED)(
   "a lagging watch is ended while it can still resume, and a new one catches up: %o",
   async (limits) => {
-    const history = new KvHistory(limits);
-    const watch = watchOf(history);
+    const clock = new ManualClock();
+    const history = new KvHistory(limits, clock);
+    const watch = watchOf(history, { clock });
     expect(await nextOf(watch)).toEqual([0n, 0]);
     append(history, "k");
     expect(await nextOf(watch)).toEqual([1n, 1]);
     for (let number = 0; number < 90; number += 1) append(history, "k");
+    await clock.advance(HOLD_MS);
     await expect(watch.next()).rejects.toThrow(
       /it has received everything up to revision 1, and the newest is 91; resume from 2/,
     );
 
-    const late = watchOf(history, { fromRevision: 2n });
+    const late = watchOf(history, { clock, fromRevision: 2n });
     expect(await nextOf(late)).toEqual([1n, 0]);
     expect(await nextOf(late)).toEqual([91n, 90]);
   },
@@ -153,16 +158,40 @@ test("a caught-up watch is never too slow, however small the history", async () 
   }
 });
 
-test("a watch fails if its next revision was compacted", async () => {
-  const history = new KvHistory({ maxRevisions: 10 });
-  const watch = watchOf(history);
+test.each([
+  ["a compaction", {}],
+  ["the limit of the history", { maxRevisions: 2 }],
+])(
+  "an up-to-date watch gets the changes that arrive together with %s, unless it stops reading",
+  async (_, limits) => {
+    const clock = new ManualClock();
+    const history = new KvHistory(limits, clock);
+    const [prompt, stalled] = [0, 1].map(() => watchOf(history, { clock, previousValues: true }));
+    await Promise.all([prompt?.next(), stalled?.next()]);
+    for (let number = 0; number < 5; number += 1) append(history, "k");
+    if (!("maxRevisions" in limits)) history.compact(4n);
+    while (history.clean());
+    const events: readonly WatchEvent[] = (await prompt?.next())?.value?.events ?? [];
+    expect(events.map(({ entry }) => entry?.modRevision)).toEqual([1n, 2n, 3n, 4n, 5n]);
+    await clock.advance(HOLD_MS);
+    await expect(stalled?.next()).rejects.toThrow(
+      "revision 1 was compacted: this node keeps changes from 4 on",
+    );
+    expect(history.isHeld).toBe(false);
+  },
+);
+
+test("a revision that exceeds the largest reservation ends a watch, whose client then reads the keys again", async () => {
+  const history = new KvHistory();
+  const memory = { ...UNLIMITED_MEMORY, maxBytes: 100_000, tryReserve: (bytes: number) => bytes <= 100_000 };
+  for (const [at, valueBytes] of [20_000, 20_000, 200_000].entries()) append(history, `k${at}`, valueBytes);
+  const watch = watchOf(history, { memory });
   await watch.next();
-  for (let number = 0; number < 30; number += 1) append(history, "k");
-  await expect(watch.next()).rejects.toThrow(/revision 1 was compacted: this node keeps changes from 21 on/);
-  const replaced = watchOf(history, { fromRevision: 31n });
-  await replaced.next();
-  for (let number = 0; number < 30; number += 1) append(history, "k");
-  await expect(replaced.next()).rejects.toThrow(/keeps changes from 51 on/);
+  expect([await nextOf(watch), await nextOf(watch)]).toEqual([
+    [1n, 1],
+    [2n, 1],
+  ]);
+  await expect(watch.next()).rejects.toMatchObject({ reason: "compacted" });
 });
 
 test("responses are split between revisions, by count and by size", async () => {
@@ -186,10 +215,7 @@ test("a long scan yields the event loop and continues without going idle", async
   for (let number = 0; number < 9_000; number += 1) appendEvents(history, [other]);
   append(history, "k");
   const turns = vi.spyOn(history.turns, "next");
-  const watch = watchOf(history, {
-    clock,
-    idle: () => expect.fail("the watch went idle before it caught up"),
-  });
+  const watch = watchOf(history, { clock });
   await watch.next();
   expect(await nextOf(watch)).toEqual([9_001n, 1]);
   expect(turns).toHaveBeenCalledTimes(3);
@@ -343,18 +369,17 @@ test("a watch holds one timer and one listener, and none once it has ended", asy
   const clock = new ManualClock();
   const history = new KvHistory({}, clock);
   const controller = new AbortController();
-  const idle: boolean[] = [];
   const { signal } = controller;
-  const watch = watchOf(history, { clock, signal, idle: (isIdle) => idle.push(isIdle) });
+  const watch = watchOf(history, { clock, signal });
   const held = () => [history.listeners, clock.timerCount, getEventListeners(signal, "abort").length];
   await watch.next();
   for (let number = 0; number < 20; number += 1) {
     const next = watch.next();
     await clock.settle();
-    expect([...held(), idle.at(-1)]).toEqual([1, 1, 1, true]);
+    expect(held()).toEqual([1, 1, 1]);
     append(history, "k");
     expect((await next).value?.events).toHaveLength(1);
-    expect([...held(), idle.at(-1)]).toEqual([0, 1, 1, false]);
+    expect(held()).toEqual([1, 1, 1]);
   }
   const last = watch.next();
   await clock.settle();

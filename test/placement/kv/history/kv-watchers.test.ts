@@ -51,8 +51,8 @@ test("notifies exactly the watchers of changed keys, with the first matching rev
           // Leaving twice is harmless.
           gone?.leave();
         } else if (each.do === "notify all") {
-          watchers.notifyAll();
-          expected = waiting.map((one) => `${one.id} since undefined`);
+          watchers.notifyAll(revision);
+          expected = waiting.map((one) => `${one.id} since ${revision}`);
           waiting = [];
         } else {
           const before = revision;

@@ -1,6 +1,6 @@
-// A queue with many writers and one reader, for the responses of all watches on one stream.
+// A queue with many writers and one reader, for the requests of a stream.
 
-import { Wakeup } from "../../util/wakeup.js";
+import { Wakeup } from "../../../src/util/wakeup.js";
 
 interface Waiting<T> {
   readonly item: T;

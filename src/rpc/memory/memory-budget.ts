@@ -1,9 +1,11 @@
 // One limit for the memory that callers can make the server hold: headers, request bodies, decoded messages and queued responses.
 //
 // The budget is divided into three shares, so that unauthenticated callers cannot displace clients, and clients cannot displace peers.
-// When a share is exceeded, the connections that hold the most lose their largest calls.
+// When a share is exceeded, the connections that hold the most lose their largest calls. Responses for which a handler has reserved
+// memory count in `response-pool.ts` instead, where calls wait for their turn.
 
-import type { Logger } from "../node/ports.js";
+import type { Logger } from "../../node/ports.js";
+import { type ResponseOutput, ResponsePools } from "./response-pool.js";
 
 /** The share that a connection uses. It starts in the first one, and moves up when one of its calls is authorized. */
 export type Trust = "unauthenticated" | "client" | "peer";
@@ -25,8 +27,10 @@ export interface MemoryBudgetOptions {
 /** Limits the memory that the calls of several listeners hold together. */
 export class MemoryBudget {
   readonly #shares: Readonly<Record<Trust, Share>>;
+  readonly #pools: ResponsePools;
 
   constructor({ maxBytes, minShareBytes, logger }: MemoryBudgetOptions) {
+    this.#pools = new ResponsePools(maxBytes);
     const share = (trust: Trust): Share =>
       new Share(trust, Math.max(minShareBytes, maxBytes * FRACTIONS[trust]), logger);
     this.#shares = {
@@ -39,8 +43,13 @@ export class MemoryBudget {
   get usedBytes(): number {
     return Object.values(this.#shares).reduce(
       (sum, share) => sum + share.openBytes + share.lingeringBytes,
-      0,
+      this.#pools.ordinary.usedBytes + this.#pools.large.usedBytes,
     );
+  }
+
+  /** The number of calls that wait for memory for their responses. */
+  get waitingCalls(): number {
+    return this.#pools.ordinary.waitingCount + this.#pools.large.waitingCount;
   }
 
   /** The number of calls and connections that each share has evicted. */
@@ -50,7 +59,7 @@ export class MemoryBudget {
 
   /** @param destroy closes the connection when its own buffers have to be freed */
   connect(remoteAddress: string, destroy: () => void): ConnectionMemory {
-    return new ConnectionMemory(this.#shares, remoteAddress, destroy);
+    return new ConnectionMemory(this.#shares, this.#pools, remoteAddress, destroy);
   }
 }
 
@@ -90,19 +99,22 @@ class Share {
   #evictDownTo(targetBytes: number): void {
     const ranked = [...this.connections].sort((a, b) => b.bytes - a.bytes);
     const level = fairLevel(ranked, this.openBytes - targetBytes);
-    this.#log(ranked[0]);
+    this.warn(
+      ranked[0],
+      "calls are cancelled because they hold too much memory: see the limit maxCallMemoryBytes",
+    );
     for (const connection of ranked) {
       if (connection.bytes <= level || this.openBytes <= targetBytes) return;
       connection.evictDownTo(level);
     }
   }
 
-  #log(largest: ConnectionMemory | undefined): void {
+  warn(connection: ConnectionMemory | undefined, message: string): void {
     if (performance.now() - this.#loggedAtMs < LOG_INTERVAL_MS) return;
     this.#loggedAtMs = performance.now();
     this.logger.warn(
-      { share: this.trust, shareBytes: Math.round(this.maxBytes), from: largest?.remoteAddress },
-      "calls are cancelled because they hold too much memory: see the limit maxCallMemoryBytes",
+      { share: this.trust, shareBytes: Math.round(this.maxBytes), from: connection?.remoteAddress },
+      message,
     );
   }
 }
@@ -129,6 +141,7 @@ export class ConnectionMemory {
 
   constructor(
     private readonly shares: Readonly<Record<Trust, Share>>,
+    readonly pools: ResponsePools,
     readonly remoteAddress: string,
     destroy: () => void,
   ) {
@@ -202,9 +215,15 @@ export class ConnectionMemory {
 }
 
 /** The memory of one HTTP request, or of a connection's own buffers. */
-export class MemoryAccount {
+export class MemoryAccount implements ResponseOutput {
   /** The position in the list of its connection. */
   index = 0;
+  /** How much of its responses the stream has passed to the socket. */
+  sentBytes = 0;
+  #unsentBytes = 0;
+  /** The size of the stream's reservations. */
+  #coveredBytes = 0;
+  #whenSent: (() => void)[] | undefined;
   #bufferedBytes = 0;
   #pinnedBytes = 0;
   /** Set when the account is closed: the share that its pinned bytes remain charged to. */
@@ -225,6 +244,31 @@ export class MemoryAccount {
     if (this.#closedIn !== undefined) return;
     this.#bufferedBytes += bytes;
     this.connection.charge(bytes);
+  }
+
+  get unsentBytes(): number {
+    return this.#unsentBytes;
+  }
+
+  /** Like `add`, for responses that wait for the client. They are charged as far as no reservation covers them. */
+  queue(bytes: number): void {
+    const before = this.#uncoveredBytes;
+    this.#unsentBytes += bytes;
+    this.add(this.#uncoveredBytes - before);
+    if (this.#unsentBytes === 0) this.#notifySent();
+  }
+
+  cover(bytes: number): void {
+    const before = this.#uncoveredBytes;
+    this.#coveredBytes += bytes;
+    this.add(this.#uncoveredBytes - before);
+  }
+
+  /** Calls `listener` as soon as nothing is queued, or the account is closed. */
+  whenSent(listener: () => void): void {
+    if (this.#unsentBytes === 0 || this.#closedIn !== undefined) listener();
+    else if (this.#whenSent === undefined) this.#whenSent = [listener];
+    else this.#whenSent.push(listener);
   }
 
   /** Evicts calls if the share is exceeded, possibly this one. Returns whether this one is still open. */
@@ -258,12 +302,32 @@ export class MemoryAccount {
     this.#closedIn = this.connection.share;
     this.connection.forget(this);
     if (this.#pinnedBytes > 0) this.#closedIn.lingeringBytes += this.baseBytes + this.#pinnedBytes;
+    this.#notifySent();
   }
 
   evict(): void {
     if (this.#closedIn !== undefined) return;
     this.close();
     this.cancel();
+  }
+
+  evictStalled(): void {
+    if (this.#closedIn !== undefined) return;
+    const { connection } = this;
+    connection.share.evictions += 1;
+    connection.share.warn(connection, "a call is cancelled because its client does not read the response");
+    this.evict();
+  }
+
+  get #uncoveredBytes(): number {
+    return Math.max(0, this.#unsentBytes - this.#coveredBytes);
+  }
+
+  #notifySent(): void {
+    const listeners = this.#whenSent;
+    if (listeners === undefined) return;
+    this.#whenSent = undefined;
+    for (const listener of listeners) listener();
   }
 }
 
