@@ -8,6 +8,7 @@ import {
   GroupState,
   type Member,
   type OperationRecord,
+  ProcessState,
 } from "../../gen/service_pb.js";
 import type { HostSurvey } from "../diagnosis/check-placement.js";
 import { groupBy } from "../diagnosis/group-by.js";
@@ -73,6 +74,31 @@ function groupOf(id: GroupId, reports: readonly GroupReport[]): ClusterGroup {
   return { id, members: leader.members, reports: [leader, ...reports.filter((report) => report !== leader)] };
 }
 
+export function canReceive({ processes }: ClusterState, id: NodeId): boolean {
+  const process = processes.get(id);
+  return process?.entry.state === ProcessState.ACTIVE && process.isUp && !process.isFull;
+}
+
+/** Returns the processes that do not respond, and are not on their way out of the cluster. */
+export function silentProcesses({ processes }: ClusterState): NodeId[] {
+  return [...processes].flatMap(([id, { entry, isUp }]) =>
+    entry.state === ProcessState.ACTIVE && !isUp ? id : [],
+  );
+}
+
+/** Whether a replica has received nothing yet, not even its members. */
+export function isEmpty(report: GroupReport): boolean {
+  return isRunning(report) && report.voters.length === 0 && report.commit === 0n;
+}
+
+/** Returns the former members, if this is group 0. Its data cannot be deleted, so it cannot return to them. */
+export function leftGroup0({ id, members, reports }: ClusterGroup): NodeId[] {
+  if (id !== 0n) return [];
+  const hasLeft = ({ processId, state }: GroupReport): boolean =>
+    members?.every((member) => member.id !== processId) ?? state === GroupState.REMOVED;
+  return reports.filter((report) => hasLeft(report) && !isEmpty(report)).map(({ processId }) => processId);
+}
+
 /**
  * Returns the processes that still hold the data of a replica that was removed from the group. A replica that began with other
  * members or another state is not included: it may hold the only copy of its data.
@@ -85,7 +111,7 @@ export function leftoversOf(group: ClusterGroup): NodeId[] {
 export function groupsKeptBy({ processes, groups }: ClusterState, id: NodeId): GroupId[] | undefined {
   if (processes.get(id)?.isUp !== true) return undefined;
   return groups
-    .filter(({ reports }) => reports.some(({ processId }) => processId === id))
+    .filter(({ reports }) => reports.some((report) => report.processId === id && !isEmpty(report)))
     .filter((group) => !obsoleteReplicasOf(group).includes(id))
     .map((group) => group.id);
 }

@@ -11,8 +11,9 @@ import { ConnectDialer } from "../../embed/peer-dialer.js";
 import { type ClientTls, clientTls } from "../../embed/tls.js";
 import { OperationRecordSchema, ProcessState } from "../../gen/service_pb.js";
 import { bearer } from "../../services/access/access-tokens.js";
+import { remedy } from "../../util/remedies/remedy.js";
 import { groupBy } from "../diagnosis/group-by.js";
-import { type ClusterState, groupsKeptBy } from "./cluster-state.js";
+import { type ClusterState, groupsKeptBy, silentProcesses } from "./cluster-state.js";
 import { runTask } from "./group-task.js";
 import {
   commandOf,
@@ -22,6 +23,7 @@ import {
   HostOperationError,
   type HostOperationPlan,
   invalid,
+  refused,
 } from "./operation.js";
 import { type GroupTask, planOperation, type TaskPlan } from "./operation-plan.js";
 import type { ReplicaMove } from "./planner.js";
@@ -130,6 +132,26 @@ function removedBy(operation: HostOperation<bigint>, { processes }: ClusterState
   );
 }
 
+/**
+ * A survey shows every group of a process that responds. A process that does not may share groups with others that do not.
+ * @throws HostOperationError `refused` if the operation may have missed such groups
+ */
+function requireChecked(operation: HostOperation<bigint>, state: ClusterState): void {
+  const [unseen] = [...state.processes].flatMap(([id, { entry, isUp }]) =>
+    concerns(operation, id) && !isUp && entry.state !== ProcessState.REMOVED ? id : [],
+  );
+  if (unseen === undefined || operation.type === "rebalance") return;
+  // A node that is removed is given up, with any group that it alone has. One that is drained is not.
+  const other =
+    operation.type === "drain" ? unseen : silentProcesses(state).find((id) => !concerns(operation, id));
+  if (other === undefined) return;
+  const who = other === unseen ? `node ${unseen} does` : `nodes ${unseen} and ${other} do`;
+  throw refused(
+    `all known groups are changed, but there may be more, since ${who} not respond`,
+    remedy("needNode", other),
+  );
+}
+
 class Run {
   readonly #processes: ProcessCalls;
   readonly #stop = new AbortController();
@@ -174,7 +196,10 @@ class Run {
         if (this.#failures.length > 0) break;
         plan = await this.#planAgain();
       }
-      if (this.#changed === this.#total) this.#forgetRemoved();
+      if (this.#changed === this.#total) {
+        requireChecked(operation, this.#processes.state);
+        this.#forgetRemoved();
+      }
     } catch (error) {
       // Keep the record incomplete, so that `doctor` reports the operation.
       this.#total = Math.max(this.#total, this.#changed + 1);
@@ -248,6 +273,8 @@ class Run {
           this.#changed += 1;
           consecutiveFailures = 0;
         } catch (error) {
+          // The next plan no longer has a group that was deleted meanwhile.
+          if (this.#processes.isDeleted(task.group)) continue;
           this.#failures.push({ group: task.group, problem: ConnectError.from(error).rawMessage });
           consecutiveFailures += 1;
         }

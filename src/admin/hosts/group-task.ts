@@ -15,7 +15,7 @@ import type { ProcessCalls } from "./process-calls.js";
 
 export interface TaskContext {
   readonly dialer: PeerDialer;
-  readonly processes: Pick<ProcessCalls, "addressOf" | "requireUp" | "deleteReplica">;
+  readonly processes: Pick<ProcessCalls, "addressOf" | "requireUp" | "deleteReplica" | "isDeleted">;
   readonly deadlineMs: number;
   readonly waitMs: number;
   readonly signal: AbortSignal;
@@ -31,24 +31,25 @@ const FINAL_CODES: ReadonlySet<Code> = new Set([
 ]);
 
 export async function runTask(task: GroupTask, context: TaskContext): Promise<void> {
-  const { processes, signal } = context;
+  const { processes } = context;
   const admin = new GroupAdmin(
     task.group,
     task.replicas.map((id) => processes.addressOf(id)),
     context,
   );
   const deleteData = (id: NodeId): Promise<void> =>
-    retry(admin, signal, async () => {
+    retry(admin, context, async () => {
       const { members, index } = (await admin.leader()).membership;
       if (members.every((member) => member.id !== id)) await processes.deleteReplica(id, task.group, index);
     });
-  const { update, initial } = task;
-  if (initial !== undefined) await retry(admin, signal, () => admin.initialize(initial));
+  const { update, initial, empty = [] } = task;
+  for (const id of empty) await processes.deleteReplica(id, task.group, 0n);
+  if (initial !== undefined) await retry(admin, context, () => admin.initialize(initial));
   if (update !== undefined)
-    await retry(admin, signal, () => admin.updateAddress(update.id, update.address, update.force));
+    await retry(admin, context, () => admin.updateAddress(update.id, update.address, update.force));
   for (const id of task.leftovers) await deleteData(id);
   for (const move of task.moves) {
-    await retry(admin, signal, () => runMove(admin, move, context));
+    await retry(admin, context, () => runMove(admin, move, context));
     if (move.from !== 0n && task.group !== 0n) await deleteData(move.from);
   }
 }
@@ -81,7 +82,11 @@ async function runMove(
 }
 
 /** Repeats a step whose call has failed, for example during an election or while another change is pending. */
-async function retry<T>(admin: GroupAdmin, signal: AbortSignal, step: () => Promise<T>): Promise<T> {
+async function retry<T>(
+  admin: GroupAdmin,
+  { signal, processes }: TaskContext,
+  step: () => Promise<T>,
+): Promise<T> {
   for (let attempt = 1; ; attempt += 1) {
     signal.throwIfAborted();
     try {
@@ -89,6 +94,7 @@ async function retry<T>(admin: GroupAdmin, signal: AbortSignal, step: () => Prom
     } catch (error) {
       if (!(error instanceof ConnectError) || FINAL_CODES.has(error.code) || attempt === MAX_ATTEMPTS)
         throw error;
+      if (processes.isDeleted(admin.group)) throw error;
     }
     admin.forgetLeader();
     await sleep(RETRY_MS);
@@ -108,7 +114,11 @@ class GroupAdmin implements MemberAdmin {
   /** Kept up to date from the responses, until a call fails. */
   #leader: Leader | undefined;
 
-  constructor(group: GroupId, addresses: readonly string[], { dialer, deadlineMs }: TaskContext) {
+  constructor(
+    readonly group: GroupId,
+    addresses: readonly string[],
+    { dialer, deadlineMs }: TaskContext,
+  ) {
     this.#dialer = groupDialer(dialer, group);
     this.#call = { timeoutMs: deadlineMs };
     this.#addresses = addresses;

@@ -5,24 +5,35 @@ import type { GroupId, NodeId } from "../../core/types.js";
 import { GroupState, type Member, ProcessState } from "../../gen/service_pb.js";
 import { isSameAddress } from "../../util/same-address.js";
 import { groupBy } from "../diagnosis/group-by.js";
-import { isRunning, someOf } from "../diagnosis/group-view.js";
-import { type ClusterGroup, type ClusterState, leftoversOf } from "./cluster-state.js";
+import { isRunning } from "../diagnosis/group-view.js";
 import {
-  commandOf,
+  type ClusterGroup,
+  type ClusterState,
+  canReceive,
+  isEmpty,
+  leftGroup0,
+  leftoversOf,
+  silentProcesses,
+} from "./cluster-state.js";
+import {
   concerns,
+  empties,
   type GroupChange,
   type GroupProblem,
   type HostOperation,
+  type HostOperationError,
   type HostOperationPlan,
-  refused,
 } from "./operation.js";
-import { type PlannedProcess, planReplicas, type ReplicaMove } from "./planner.js";
+import { type PlacedMembers, type Placement, placeReplicas } from "./placement-steps.js";
+import type { ReplicaMove } from "./planner.js";
 
 export interface GroupTask extends GroupChange {
   /** The processes that run a replica, the leader first. */
   readonly replicas: readonly NodeId[];
   /** The processes whose data of the group is deleted before the moves. */
   readonly leftovers: readonly NodeId[];
+  /** The processes whose empty replica of the group is deleted. The group needs no leader for that. */
+  readonly empty?: readonly NodeId[];
   /** An address to change before the moves. */
   readonly update: Extract<Operation, { type: "update" }> | undefined;
   /** The voters of a group that waits for its first members. */
@@ -38,14 +49,18 @@ export interface TaskPlan extends HostOperationPlan {
 type Operation = HostOperation<bigint>;
 
 /** A group as it will be once its unfinished moves are done. */
-interface Layout extends ClusterGroup {
+interface Layout extends PlacedMembers {
   readonly members: readonly Member[];
-  readonly voters: readonly NodeId[];
-  readonly learners: readonly NodeId[];
   readonly resumed: readonly ReplicaMove[];
 }
 
 type Step = ReplicaMove | GroupProblem;
+
+interface Steps {
+  readonly moves: readonly Step[];
+  /** Why the operation cannot be completed once these steps are done. */
+  readonly refusal?: HostOperationError | undefined;
+}
 
 /**
  * @param state has the directory entries that the operation sets
@@ -56,8 +71,18 @@ export function planOperation(operation: Operation, state: ClusterState): TaskPl
   const groups = operation.type === "add" ? [] : state.groups;
   const layouts = groups.flatMap((group) => layoutOf(group, recorded.get(group.id) ?? [], state) ?? []);
   const leaderless = groups.filter(({ members }) => members === undefined);
-  const steps = groupBy(stepsOf(operation, layouts, state), ({ group }) => group);
+  const { moves, refusal } = stepsOf(operation, layouts, state);
+  const steps = groupBy(moves, ({ group }) => group);
+  // Empty replicas are all that is left of a group that was deleted while they were added, or that has never started.
+  const isAllSeen = silentProcesses(state).length === 0;
+  const unused = new Set(
+    leaderless.filter(
+      ({ reports }) =>
+        isAllSeen && reports.every((report) => isEmpty(report) || report.state === GroupState.REMOVED),
+    ),
+  );
   const problems = leaderless
+    .filter((group) => !unused.has(group))
     .filter((group) => isAffected(operation, group))
     .map(
       ({ id }): GroupProblem => ({
@@ -71,6 +96,8 @@ export function planOperation(operation: Operation, state: ClusterState): TaskPl
     return taskOf(operation, layout, [...layout.resumed, ...own.filter((step) => "from" in step)]) ?? [];
   });
   if (operation.type === "init") changes.push(...leaderless.flatMap((group) => initOf(operation, group)));
+  for (const group of unused) changes.push(...cleanupOf(operation, group));
+  if (refusal !== undefined && changes.length === 0) throw refusal;
   return {
     changes,
     problems,
@@ -80,11 +107,6 @@ export function planOperation(operation: Operation, state: ClusterState): TaskPl
       ...leaderless.flatMap(({ id }) => recorded.get(id) ?? []),
     ],
   };
-}
-
-function canReceive({ processes }: ClusterState, id: NodeId): boolean {
-  const process = processes.get(id);
-  return process?.entry.state === ProcessState.ACTIVE && process.isUp && !process.isFull;
 }
 
 function layoutOf(
@@ -138,67 +160,62 @@ function initOf(
   return [{ group, action, moves: [], replicas, leftovers: [], update: undefined, initial: members }];
 }
 
-function stepsOf(operation: Operation, layouts: readonly Layout[], state: ClusterState): readonly Step[] {
+function emptyReplicasOf(operation: Operation, { id, members = [], reports }: ClusterGroup): NodeId[] {
+  return reports
+    .filter((report) => id !== 0n && isEmpty(report) && empties(operation, report.processId))
+    .map(({ processId }) => processId)
+    .filter((process) => members.every((member) => member.id !== process));
+}
+
+function cleanupOf(operation: Operation, group: ClusterGroup): GroupTask[] {
+  const empty = emptyReplicasOf(operation, group);
+  if (empty.length === 0) return [];
+  const action = empty.map(emptyAction).join(", then ");
+  return [{ group: group.id, action, moves: [], replicas: [], leftovers: [], empty, update: undefined }];
+}
+
+function emptyAction(id: NodeId): string {
+  return `delete the empty replica on node ${id}`;
+}
+
+function stepsOf(operation: Operation, layouts: readonly Layout[], state: ClusterState): Steps {
   switch (operation.type) {
     case "rebalance":
+      return placeReplicas(operation, layouts, state);
     case "drain":
     case "remove":
-    case "set":
-      return placementSteps(operation, layouts, state);
+    case "set": {
+      const placement = placeReplicas(operation, layouts, state);
+      if (placement.refusal !== undefined) throw placement.refusal;
+      return placement;
+    }
     case "replace":
-      return layouts.flatMap((layout) => replacementOf(layout, operation.id, operation.newId));
-    case "promote":
-      return layouts
-        .filter(({ learners }) => learners.includes(operation.id))
-        .map(({ id }) => ({ group: id, from: 0n, to: operation.id, learner: false }));
+      return replacementOf(operation.id, operation.newId, layouts, state);
+    case "promote": {
+      const learning = layouts.filter(({ learners }) => learners.includes(operation.id));
+      return { moves: learning.map(({ id }) => ({ group: id, from: 0n, to: operation.id, learner: false })) };
+    }
     case "rebuild":
-      return layouts.flatMap((layout) => rebuildOf(layout, operation.id, operation.group));
+      return { moves: layouts.flatMap((layout) => rebuildOf(layout, operation.id, operation.group)) };
     default:
-      return [];
+      return { moves: [] };
   }
 }
 
-function placementSteps(
-  operation: Extract<Operation, { type: "rebalance" | "drain" | "remove" | "set" }>,
-  layouts: readonly Layout[],
-  state: ClusterState,
-): readonly ReplicaMove[] {
-  const rebalance = operation.type === "rebalance";
-  const processes = [...state.processes].flatMap(([id, { entry, isUp }]): PlannedProcess[] => {
-    const isLeaving = rebalance ? entry.state === ProcessState.DRAINING : concerns(operation, id);
-    if (rebalance && !isUp && entry.state === ProcessState.ACTIVE)
-      throw refused(`node ${id} does not respond: start it, or use \`member remove ${id}\` if it is lost`);
-    const placed = isLeaving ? "leaving" : canReceive(state, id) ? "active" : "frozen";
-    return [{ id, zone: entry.zone, state: placed }];
-  });
-  // The data of group 0 cannot be deleted, so it could never return to a process.
-  const groups = layouts.map(({ id, voters, learners }) => ({ id, voters, learners, pinned: id === 0n }));
-  const moves = planReplicas(processes, groups, { rebalance, replicas: rebalance ? operation.replicas : 0 });
-  const isRemoval = operation.type === "remove";
-  const mayShrink = "shrink" in operation && operation.shrink === true;
-  const dropped = moves.filter(({ group, to }) => to === 0n && !mayShrink && !(isRemoval && group === 0n));
-  if (dropped[0] !== undefined) {
-    const { from } = dropped[0];
-    const shrinking = commandOf({
-      ...(operation.type === "set" ? operation : { type: "remove", id: from }),
-      shrink: true,
-    });
-    throw refused(
-      `no other running node can take the replicas of node ${from} in groups ${someOf(dropped.map(({ group }) => group))}: add a node first, or leave these groups with fewer members by \`${shrinking}\``,
-    );
+/** Where the new process cannot succeed the old one, because it votes already or has left group 0, another one does. */
+function replacementOf(from: NodeId, to: NodeId, layouts: readonly Layout[], state: ClusterState): Placement {
+  const moves: ReplicaMove[] = [];
+  const others: Layout[] = [];
+  for (const layout of layouts) {
+    const { id: group, voters, learners } = layout;
+    const learner = learners.includes(from);
+    if (!learner && !voters.includes(from)) continue;
+    if (!voters.includes(to) && !leftGroup0(layout).includes(to)) moves.push({ group, from, to, learner });
+    else if (learner) moves.push({ group, from, to: 0n, learner });
+    else others.push(layout);
   }
-  // Removing a member shrinks group 0, as it does in a cluster of a single group.
-  return moves.map((move) => (isRemoval && move.group === 0n ? { ...move, to: 0n } : move));
-}
-
-function replacementOf({ id: group, voters, learners }: Layout, from: NodeId, to: NodeId): Step[] {
-  const learner = learners.includes(from);
-  if (!learner && !voters.includes(from)) return [];
-  if (!voters.includes(to)) return [{ group, from, to, learner }];
-  if (learner) return [{ group, from, to: 0n, learner }];
-  return [
-    { group, problem: `node ${to} is already a voter: \`member remove ${from}\` chooses another node` },
-  ];
+  const placement = placeReplicas({ type: "remove", id: from }, others, state);
+  return { ...placement, moves: [...moves, ...placement.moves] };
 }
 
 function rebuildOf(
@@ -234,14 +251,16 @@ function taskOf(operation: Operation, layout: Layout, moves: readonly ReplicaMov
     operation.type === "update" && old && !isSameAddress(old.address, operation.address)
       ? operation
       : undefined;
+  const empty = emptyReplicasOf(operation, layout);
   const actions = [
+    ...empty.map(emptyAction),
     ...(update ? [`change the address of node ${update.id} from ${old?.address} to ${update.address}`] : []),
     ...leftovers.map((id) => `delete the data of the removed replica on node ${id}`),
     ...moves.map(actionOf),
   ];
   if (actions.length === 0) return undefined;
   const replicas = layout.reports.filter(isRunning).map(({ processId }) => processId);
-  return { group: layout.id, action: actions.join(", then "), moves, replicas, leftovers, update };
+  return { group: layout.id, action: actions.join(", then "), moves, replicas, leftovers, empty, update };
 }
 
 function actionOf({ from, to, learner }: ReplicaMove): string {

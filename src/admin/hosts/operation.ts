@@ -2,6 +2,7 @@
 
 import type { GroupId, NodeId } from "../../core/types.js";
 import type { IdOption } from "../../embed/node-options.js";
+import { adviceOf, type Remedy, withRemedy } from "../../util/remedies/remedy.js";
 import type { ReplicaMove } from "./planner.js";
 
 /** An operation on the processes of a cluster with many groups. */
@@ -76,8 +77,15 @@ export function invalid(message: string): HostOperationError {
   return new HostOperationError("invalidArgument", message);
 }
 
-export function refused(message: string): HostOperationError {
-  return new HostOperationError("refused", message);
+/** @param fix undefined for the failure of one group, since the operation as a whole has a remedy */
+export function refused(problem: string, fix: Remedy | undefined): HostOperationError {
+  const message = fix === undefined ? problem : `${problem}: ${adviceOf(fix)}`;
+  return withRemedy(new HostOperationError("refused", message), fix);
+}
+
+/** Whether an operation takes all replicas off a process. */
+export function empties(operation: HostOperation<bigint>, process: NodeId): boolean {
+  return ["drain", "remove", "replace", "set"].includes(operation.type) && concerns(operation, process);
 }
 
 /** Whether an operation changes or removes the replicas of a process. */

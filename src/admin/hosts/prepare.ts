@@ -6,6 +6,7 @@ import { firstEntry } from "../../embed/host/directory/directory.js";
 import { type IdOption, readGroupId, readId, requireDialable, shown } from "../../embed/node-options.js";
 import { type DirectoryEntry, ProcessState, RaftHostService } from "../../gen/service_pb.js";
 import type { PeerDialer } from "../../services/leader/forwarding.js";
+import { remedy } from "../../util/remedies/remedy.js";
 import { isSameAddress } from "../../util/same-address.js";
 import { type HostSurvey, isInProgress } from "../diagnosis/check-placement.js";
 import { type ClusterProcess, type ClusterState, clusterStateOf } from "./cluster-state.js";
@@ -86,17 +87,16 @@ export async function prepare(
 ): Promise<ClusterState> {
   const survey = await surveyPatiently(connection);
   if (new Set(survey.processes.flatMap(({ metrics }) => metrics?.clusterId ?? [])).size > 1)
-    throw refused("the endpoints belong to several clusters: name those of one");
+    throw refused("the endpoints belong to several clusters", remedy("oneCluster"));
   const state = clusterStateOf(survey);
   const last = state.lastOperation;
   const isOther = ownRun === undefined && operation.type !== "add" && last?.command !== commandOf(operation);
   if (last !== undefined && isOther && isInProgress(last, survey.processes))
-    throw refused(
-      `\`${last.command}\` is in progress: wait for it, or stop it; if it was killed, try again in 15 seconds`,
-    );
+    throw refused(`\`${last.command}\` is in progress`, remedy("otherOperation"));
   if (survey.directory === undefined && ["init", "add", "drain", "rebalance"].includes(operation.type))
     throw refused(
-      "the nodes run an older version, which cannot remember a node without groups: upgrade them first",
+      "the nodes run an older version, which cannot remember a node without groups",
+      remedy("finishUpgrade"),
     );
   if (operation.type === "rebalance") return state;
   if (operation.type === "init") return withFirstProcesses(state, operation.members, connection);
@@ -106,7 +106,8 @@ export async function prepare(
   const subject = state.processes.get(operation.id);
   // Older versions forget a process as soon as it has left its last group.
   if (subject === undefined && ownRun !== undefined) return state;
-  if (subject === undefined) throw refused(`node ${operation.id} is not a member of this cluster`);
+  if (subject === undefined)
+    throw refused(`node ${operation.id} is not a member of this cluster`, remedy("listMembers"));
   switch (operation.type) {
     case "drain":
     case "remove":
@@ -126,7 +127,7 @@ export async function prepare(
     }
     default:
       if (subject.isUp) return state;
-      throw refused(`node ${operation.id} does not respond: start it, or name it with --endpoints`);
+      throw refused(`node ${operation.id} does not respond`, remedy("needNode", operation.id));
   }
 }
 
@@ -176,7 +177,8 @@ async function withFirstProcesses(
   const other = known.find(({ entry }) => members.every(({ id }) => id !== entry.id));
   if (other !== undefined)
     throw refused(
-      `the nodes already form a cluster with node ${other.entry.id}: use \`member add\` or \`member set\``,
+      `the nodes already form a cluster with node ${other.entry.id}, which \`member add\` and \`member set\` change`,
+      remedy("listMembers"),
     );
   const hasMembers = surveyed.groups.some(({ reports }) => reports.some(({ voters }) => voters.length > 0));
   let state = surveyed;
@@ -204,7 +206,10 @@ async function withOnly(
     )
       state = withEntry(state, known, { state: ProcessState.ACTIVE });
     else if (address === undefined)
-      throw refused(`node ${id} is not a member of this cluster: name it as ${id}=HOST:PORT`);
+      throw refused(
+        `node ${id} is not a member of this cluster (if it is new, name it as ${id}=HOST:PORT)`,
+        remedy("listMembers"),
+      );
     else state = await withNewcomer(state, id, address, undefined, connection);
   }
   for (const [id, process] of surveyed.processes)
@@ -224,10 +229,14 @@ async function withNewcomer(
     if (known.entry.state === ProcessState.REMOVED || other === replaced) continue;
     if (other === id && !isSameAddress(known.address, address))
       throw refused(
-        `node ${id} is already a member, at ${known.address}: use \`member update\` if it has moved`,
+        `node ${id} is already a member, at ${known.address}, and may have moved`,
+        remedy("updateAddress", id, address),
       );
     if (other !== id && isSameAddress(known.address, address))
-      throw refused(`${address} is the address of node ${other}: use \`member replace ${other}\``);
+      throw refused(
+        `${address} is the address of node ${other}`,
+        remedy("takeOverAddress", other, `${id}=${address}`),
+      );
   }
   const found = await findProcess(state, id, address, connection);
   const entry = state.processes.get(id)?.entry ?? found.entry;
@@ -243,12 +252,16 @@ async function findProcess(
   const { processes } = await createClient(RaftHostService, dialer.dial(address))
     .processes({ onlyAsked: true }, { timeoutMs })
     .catch((error: unknown) => {
-      throw refused(`node ${id} cannot be reached at ${problemOf(error, address)}; start it there first`);
+      throw refused(
+        `node ${id} cannot be reached at ${problemOf(error, address)}`,
+        remedy("startNewcomer", id),
+      );
     });
   const [{ metrics, zone = "" } = {}] = processes;
   if (metrics?.id !== id || metrics.clusterId !== clusterId)
     throw refused(
       `node ${metrics?.id} of cluster ${metrics?.clusterId} responds at ${address}, not node ${id} of ${clusterId}`,
+      remedy("startNewcomer", id),
     );
   return { entry: { ...firstEntry(id, address), zone }, address, isUp: true, isFull: metrics.outOfSpace };
 }

@@ -2,8 +2,10 @@
 
 import { type Client, Code, ConnectError, createClient } from "@connectrpc/connect";
 import type { GroupId, NodeId } from "../../core/types.js";
+import { deletedGroups } from "../../embed/host/directory/entries.js";
 import { type OperationRecord, RaftHostService } from "../../gen/service_pb.js";
 import type { PeerDialer } from "../../services/leader/forwarding.js";
+import { remedy } from "../../util/remedies/remedy.js";
 import type { ClusterProcess, ClusterState } from "./cluster-state.js";
 import { HostOperationError, refused } from "./operation.js";
 import { problemOf } from "./survey.js";
@@ -13,6 +15,7 @@ const MAX_MISSED = 5;
 
 export class ProcessCalls {
   readonly #missed = new Map<NodeId, number>();
+  readonly #deleted = new Set<GroupId>();
 
   constructor(
     private readonly dialer: PeerDialer,
@@ -25,7 +28,12 @@ export class ProcessCalls {
   }
 
   requireUp(id: NodeId): void {
-    if (!this.#isUp(id)) throw refused(`node ${id} does not respond`);
+    if (!this.#isUp(id)) throw refused(`node ${id} does not respond`, undefined);
+  }
+
+  /** Whether a process has reported that the group was deleted in the whole cluster. */
+  isDeleted(group: GroupId): boolean {
+    return this.#deleted.has(group);
   }
 
   /** Skips a process that is down. A later operation finds the data and deletes it. */
@@ -52,6 +60,7 @@ export class ProcessCalls {
           .updateDirectory({ recipient: this.#recipient(id), directory }, { timeoutMs: this.timeoutMs })
           .catch(ignoreOlderVersion);
         this.#missed.delete(id);
+        for (const group of deletedGroups(response?.directory?.deletions)) this.#deleted.add(group);
         return [response?.directory?.operation];
       } catch (error) {
         problems.push(problemOf(error, address));
@@ -60,7 +69,8 @@ export class ProcessCalls {
       }
     };
     const stored = (await Promise.all(known.filter(({ isUp }) => isUp).map(send))).flat();
-    if (stored.length === 0) throw refused(`no node has accepted the operation: ${problems.join("; ")}`);
+    if (stored.length === 0)
+      throw refused(`no node has accepted the operation: ${problems.join("; ")}`, remedy("diagnose"));
     const later = operation && stored.find((record) => record !== undefined && record.run > operation.run);
     if (later !== undefined)
       throw new HostOperationError(

@@ -1,11 +1,12 @@
 // Runs a `member` command in its scope, and prints the result.
 
+import { clusterStateOf, leftGroup0 } from "../../admin/hosts/cluster-state.js";
 import type { HostOperation } from "../../admin/hosts/operation.js";
 import type { NodeId } from "../../core/types.js";
 import { GroupState, ProcessState } from "../../gen/service_pb.js";
 import type { ClusterMembers, PlacementClient } from "../../placement/client/client.js";
 import type { ClientOptions } from "../arguments.js";
-import { withClient } from "../client-session.js";
+import { partlyDone, withClient } from "../client-session.js";
 import { CommandError, ExitStatus } from "../exit-status.js";
 import { memberAdmin } from "../member-replace.js";
 import { formatTable, type Output, toJsonLine } from "../output.js";
@@ -33,7 +34,10 @@ export async function changeMembers(
     throw new CommandError(ExitStatus.usage, "--force and --learners apply to one group: add --group");
   announce(scope, options, output);
   if (scope.kind === "all")
-    return operate(operation, options, output, () => membersOfGroup0(scope, operation, options));
+    return operate(operation, options, output, {
+      fields: () => membersOfGroup0(scope, operation, options),
+      isOneLine: scope.isSingle === true,
+    });
   const membership = await withClient(within(scope, options), inGroup);
   printMembers(membership, options, output);
   if (
@@ -68,9 +72,7 @@ export function scopeOfNewcomer(scope: Scope, id: NodeId): Scope {
   if (scope.kind !== "group" || scope.host === undefined) return scope;
   const { host } = scope;
   const { state = ProcessState.ACTIVE } = host.directory?.entries.find((entry) => entry.id === id) ?? {};
-  const hasLeft = host.groups.some(
-    (report) => report.processId === id && report.state === GroupState.REMOVED,
-  );
+  const hasLeft = clusterStateOf(host).groups.flatMap(leftGroup0).includes(id);
   return state !== ProcessState.ACTIVE || hasLeft ? { kind: "all", host } : scope;
 }
 
@@ -86,9 +88,14 @@ async function membersOfGroup0(
     metrics === undefined ? [] : address,
   );
   const endpoints = [...options.endpoints, ...known, ...("address" in operation ? [operation.address] : [])];
-  return withClient(options, async (client) =>
-    toJson((await memberAdmin(client, [...new Set(endpoints)]).leader()).membership),
+  const { membership } = await withClient(options, (client) =>
+    memberAdmin(client, [...new Set(endpoints)])
+      .leader()
+      .catch((error: unknown) => {
+        throw partlyDone(error, "all groups are changed, but the members of group 0 could not be read");
+      }),
   );
+  return toJson(membership);
 }
 
 export function printMembers(membership: ClusterMembers, { json }: ClientOptions, output: Output): void {

@@ -15,6 +15,7 @@ import {
 import { problemOf } from "../../admin/hosts/survey.js";
 import type { GroupId, NodeId } from "../../core/types.js";
 import { RaftHostService } from "../../gen/service_pb.js";
+import { adviceOf, type Remedy, remedy, remedyOf } from "../../util/remedies/remedy.js";
 import type { ClientOptions } from "../arguments.js";
 import { readClientTls, readToken } from "../client-files.js";
 import { withDialer } from "../client-session.js";
@@ -52,18 +53,26 @@ export function dryRunOption(): Option {
   return new Option("--dry-run", "with many groups: print the plan, and change nothing");
 }
 
-/**
- * @param moreFields returns further fields for the last line of JSON, once the operation has succeeded
- * @throws CommandError unless every group was changed
- */
+/** Keeps the JSON of an operation readable for scripts that were written for a single group. */
+export interface SingleGroupJson {
+  /** Returns further fields for the last line, once the operation has succeeded. */
+  fields(): Promise<object>;
+  /** Whether the last line is the only one, unless the plan was asked for. */
+  readonly isOneLine: boolean;
+}
+
+/** @throws CommandError unless every group was changed */
 export async function operate(
   operation: HostOperation<bigint>,
   options: OperationOptions,
   output: Output,
-  moreFields?: () => Promise<object>,
+  compatible?: SingleGroupJson,
 ): Promise<void> {
   const { json = false, dryRun = false } = options;
-  const result = await run(operation, options, output);
+  const result = await run(operation, options, (plan) => {
+    if (json && !dryRun && compatible?.isOneLine === true) return;
+    for (const line of json ? planAsJson(plan) : planAsText(plan)) output.line(line);
+  });
   const { changed, remaining, problems } = result;
   reportProblems(problems, output);
   const isDone = problems.length === 0 && (dryRun || remaining === 0);
@@ -71,13 +80,15 @@ export async function operate(
     `${countOf(changed, "group")} changed`,
     ...(isDone && !dryRun ? nextStep(operation, result) : []),
   ];
-  const more = json && isDone ? await moreFields?.() : undefined;
+  const more = json && isDone ? await compatible?.fields() : undefined;
   output.line(json ? toJsonLine({ ...more, changed, remaining }) : summary.join("; "));
   if (isDone) return;
-  throw new CommandError(
-    ExitStatus.failed,
-    `${countOf(remaining, "group")} not changed: fix the cause, and repeat this command to continue`,
-  );
+  throw failure(`${countOf(remaining, "group")} not changed`, remedy("diagnose"));
+}
+
+/** Returns the error of a command that has failed, with its remedy in words and as data. */
+export function failure(problem: string, fix: Remedy, reason?: string): CommandError {
+  return new CommandError(ExitStatus.failed, `${problem}: ${adviceOf(fix)}`, reason, fix);
 }
 
 export function reportProblems(problems: readonly GroupProblem[], output: Output): void {
@@ -88,9 +99,9 @@ export function reportProblems(problems: readonly GroupProblem[], output: Output
 async function run(
   operation: HostOperation<bigint>,
   options: OperationOptions,
-  output: Output,
+  printPlan: (plan: HostOperationPlan) => void,
 ): Promise<HostOperationResult> {
-  const { endpoints, deadlineMs, dryRun, parallel, waitMs, json = false } = options;
+  const { endpoints, deadlineMs, dryRun, parallel, waitMs } = options;
   const access = { tls: readClientTls(options), token: readToken(options) };
   const progress = progressOn();
   const stop = listenForStop();
@@ -109,18 +120,18 @@ async function run(
       onPlan: (plan) => {
         hasStarted = true;
         progress.clear();
-        for (const line of json ? planAsJson(plan) : planAsText(plan)) output.line(line);
+        printPlan(plan);
       },
       onProgress: ({ changed, total }) => progress.show(`${changed} of ${total} groups changed`),
     });
   } catch (error) {
-    if (stop.first.aborted)
-      throw new CommandError(ExitStatus.failed, "interrupted: repeat this command to continue", "aborted");
+    if (stop.first.aborted) throw failure("interrupted", remedy("repeat"), "aborted");
     if (!(error instanceof HostOperationError)) throw error;
     throw new CommandError(
       hasStarted ? ExitStatus.failed : EXIT_STATUS[error.reason],
       error.message,
       error.reason,
+      remedyOf(error),
     );
   } finally {
     stop.release();

@@ -9,6 +9,7 @@ import type { GroupId, NodeId } from "../../core/types.js";
 import { systemClock } from "../../node/loop/system-clock.js";
 import { PlacementError } from "../../placement/client/error.js";
 import { delay } from "../../util/delay.js";
+import { adviceOf, remedy } from "../../util/remedies/remedy.js";
 import type { ClientOptions } from "../arguments.js";
 import { describeFailure, REFUSALS } from "../client-session.js";
 import { CommandError, ExitStatus } from "../exit-status.js";
@@ -25,7 +26,8 @@ export type Scope =
   | { readonly kind: "only" }
   /** One of many groups. `host` is absent if --group has selected it. */
   | { readonly kind: "group"; readonly id: GroupId; readonly host?: HostSurvey }
-  | { readonly kind: "all"; readonly host: HostSurvey };
+  /** With `isSingle`, the processes have only group 0 so far. */
+  | { readonly kind: "all"; readonly host: HostSurvey; readonly isSingle?: boolean };
 
 /** No endpoint has said which groups there are. */
 export interface UnknownScope {
@@ -36,7 +38,7 @@ export interface UnknownScope {
 /**
  * What a command applies to without --group and --all-groups.
  * - `all`: all groups.
- * - `process`: all groups, including any that only a node that does not respond may have.
+ * - `process`: all groups, also on multi-group processes that have only group 0. They may gain groups while the command runs.
  * - `group0`: group 0 if there is one, because scripts rely on that, and otherwise all groups.
  * - `group0IfSeen`: the same, for a command that changes no group where it applies to all. It is safe if group 0 was missed.
  */
@@ -95,16 +97,16 @@ export async function findScope(
   const silent = silentNodes(host);
   const replicas = host.processes.reduce((sum, process) => sum + replicaCount(process), 0);
   const hasGroup0 = host.groups.length > 0;
-  const mayHideGroups = silent.length > (rule === "process" ? 0 : MAX_SILENT);
-  if (hasGroup0 && replicas <= host.groups.length && !mayHideGroups) return { kind: "only" };
-  if (rule === "all" || rule === "process") return { kind: "all", host };
+  const mayHideGroups = silent.length > MAX_SILENT;
+  const isSingle = hasGroup0 && replicas <= host.groups.length && !mayHideGroups;
+  // Older versions, which have no directory, support only the calls to one group.
+  if (isSingle && (rule !== "process" || host.directory === undefined)) return { kind: "only" };
+  if (rule === "all" || rule === "process") return { kind: "all", host, isSingle };
   if (hasGroup0) return { kind: "group", id: 0n, host };
   if (rule === "group0IfSeen" || !mayHideGroups) return { kind: "all", host };
-  throw new CommandError(
-    ExitStatus.unavailable,
-    `nodes ${silent.join(", ")} do not respond, and may have a group 0, to which alone this command would apply: start them, or give --all-groups or --group; nothing was changed`,
-    "unreachable",
-  );
+  const fix = remedy("nameScope", silent);
+  const problem = `nodes ${silent.join(", ")} do not respond, and may have a group 0, to which alone this command would apply`;
+  throw new CommandError(ExitStatus.unavailable, `${problem}: ${adviceOf(fix)}`, "unreachable", fix);
 }
 
 function unknownScope({ failures }: UnknownScope, options: ClientOptions): unknown {

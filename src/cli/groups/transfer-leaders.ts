@@ -11,11 +11,12 @@ import type { GroupId, NodeId } from "../../core/types.js";
 import { groupDialer } from "../../embed/group/group-dialer.js";
 import { RaftAdminService } from "../../gen/service_pb.js";
 import { forEachConcurrently } from "../../util/for-each-concurrently.js";
+import { remedy } from "../../util/remedies/remedy.js";
 import { withDialer } from "../client-session.js";
 import { CommandError, ExitStatus } from "../exit-status.js";
 import { type Output, toJsonLine } from "../output.js";
 import { progressOn } from "../progress.js";
-import { type OperationOptions, reportProblems } from "./host-operation.js";
+import { failure, type OperationOptions, reportProblems } from "./host-operation.js";
 import { queryHost } from "./query-host.js";
 
 export interface TransferOptions extends OperationOptions {
@@ -65,17 +66,15 @@ export async function transferLeaders(
       : `${countOf(changed, "group")} transferred to ${target}${undone}`,
   );
   if (problems.length === 0) return;
-  throw new CommandError(
-    ExitStatus.failed,
-    `${countOf(remaining, "group")} not transferred: \`placement-center doctor\` shows the cause`,
-  );
+  throw failure(`${countOf(remaining, "group")} not transferred`, remedy("diagnose"));
 }
 
 function requireUp({ processes }: ClusterState, id: NodeId): void {
   const process = processes.get(id);
   if (process?.isUp === true) return;
-  const problem = process === undefined ? "is not a member of this cluster" : "does not respond";
-  throw new CommandError(ExitStatus.failed, `node ${id} ${problem}: nothing was transferred`);
+  throw process === undefined
+    ? failure(`node ${id} is not a member of this cluster`, remedy("listMembers"))
+    : failure(`node ${id} does not respond`, remedy("needNode", id));
 }
 
 /** Returns undefined for a group that needs no transfer, or has no such voter. */

@@ -4,10 +4,17 @@
 import { DATA_REMEDIES } from "./data.js";
 import { DIVERGENCE_REMEDIES } from "./divergence.js";
 import { MEMBER_REMEDIES } from "./members.js";
+import { OPERATION_REMEDIES } from "./operations.js";
 import { RUNNING_REMEDIES } from "./running.js";
 import type { RemedyOption } from "./steps.js";
 
-export const REMEDIES = { ...MEMBER_REMEDIES, ...DATA_REMEDIES, ...DIVERGENCE_REMEDIES, ...RUNNING_REMEDIES };
+export const REMEDIES = {
+  ...MEMBER_REMEDIES,
+  ...OPERATION_REMEDIES,
+  ...DATA_REMEDIES,
+  ...DIVERGENCE_REMEDIES,
+  ...RUNNING_REMEDIES,
+};
 
 type RemedyName = keyof typeof REMEDIES;
 type ArgumentsOf = { [Name in RemedyName]: Parameters<(typeof REMEDIES)[Name]["options"]> };

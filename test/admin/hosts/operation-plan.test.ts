@@ -14,6 +14,7 @@ import {
 } from "../../../src/gen/service_pb.js";
 
 interface Situation {
+  readonly group?: bigint;
   readonly leaderId?: bigint;
   /** Node 3's report on the group. */
   readonly third?: { state: GroupState; damaged?: boolean; voters?: bigint[]; bootstrapId?: bigint };
@@ -25,12 +26,12 @@ interface Situation {
 
 /** Plans for one group that node 1 leads. @param members voters, then learners: `1,2,3|4` */
 function planned(operation: HostOperation<bigint>, members: string, situation: Situation = {}): string {
-  const { leaderId = 1n, third, recorded, down, nodes = [1n, 2n, 3n, 4n, 5n] } = situation;
+  const { group = 7n, leaderId = 1n, third, recorded, down, nodes = [1n, 2n, 3n, 4n, 5n] } = situation;
   const [voters = [], learners = []] = members
     .split("|")
     .map((ids) => ids.split(",").filter(Boolean).map(BigInt));
   const first = create(GroupReportSchema, {
-    id: 7n,
+    id: group,
     processId: 1n,
     state: GroupState.RUNNING,
     leaderId,
@@ -47,13 +48,13 @@ function planned(operation: HostOperation<bigint>, members: string, situation: S
     processes: nodes.map((id) =>
       create(ProcessReportSchema, { id, address: `h${id}:1`, ...(id !== down && { metrics: {} }) }),
     ),
-    groups: [first, ...(third ? [create(GroupReportSchema, { id: 7n, processId: 3n, ...third })] : [])],
+    groups: [first, ...(third ? [create(GroupReportSchema, { id: group, processId: 3n, ...third })] : [])],
     directory: create(ProcessDirectorySchema, {
       entries: nodes.map((id) => ({
         id,
         state: id === leaving ? ProcessState.DRAINING : ProcessState.ACTIVE,
       })),
-      operation: { moves: recorded ? [{ group: 7n, from: recorded[0], to: recorded[1] }] : [] },
+      operation: { moves: recorded ? [{ group, from: recorded[0], to: recorded[1] }] : [] },
     }),
   });
   const { changes, problems } = planOperation(operation, state);
@@ -66,7 +67,7 @@ test.each<[string, Situation, RegExp]>([
   ["1,2,3,4|", { recorded: [3n, 4n] }, /^replace voter 3 with node 4$/],
   ["1,2|4", { recorded: [3n, 4n] }, /^replace voter 3 with node 4$/],
   ["1,2,5|3", {}, /^replace learner 3/],
-  ["1,3,4|", {}, /^node 4 is already a voter/],
+  ["1,3,4|", {}, /^replace voter 3 with node 2$/],
   ["1,2,4|", { recorded: [3n, 4n] }, /^$/],
   ["1,2,5|4", {}, /^$/],
   ["1,2,3|", { leaderId: 0n }, /^there is no leader/],
@@ -132,4 +133,79 @@ test("a group loses a replica only with shrink, and rebalancing needs every acti
   expect(() => planned({ type: "remove", id: 3n }, "1,2,3|", three)).toThrow("member remove 3 --shrink");
   expect(planned({ type: "remove", id: 3n, shrink: true }, "1,2,3|", three)).toBe("remove voter 3");
   expect(() => planned({ type: "rebalance" }, "1,2,3|", { down: 5n })).toThrow("node 5 does not respond");
+});
+
+const REMOVE_3: HostOperation<bigint> = { type: "remove", id: 3n };
+const FOUR = [1n, 2n, 3n, 4n];
+const LEFT = { state: GroupState.REMOVED };
+const EMPTY = { state: GroupState.RUNNING };
+
+test.each<[string, HostOperation<bigint>, string, Situation, string]>([
+  ["group 0 prefers its learner", REMOVE_3, "1,2,3|5", { group: 0n }, "replace voter 3 with node 5"],
+  ["a learner of group 0 needs no successor", REMOVE_3, "1,2,4|3", { group: 0n }, "remove learner 3"],
+  [
+    "group 0 avoids a node that has left it",
+    { type: "remove", id: 2n },
+    "1,2,5|",
+    { group: 0n, third: LEFT },
+    "replace voter 2 with node 4",
+  ],
+  ["another group keeps its learner if it can", REMOVE_3, "1,2,3|4", {}, "replace voter 3 with node 5"],
+  ["a learner votes if no node is free", REMOVE_3, "1,2,3|4", { nodes: FOUR }, "replace voter 3 with node 4"],
+  [
+    "learners make up for missing voters",
+    { type: "rebalance", replicas: 3 },
+    "1|2,3",
+    { nodes: [1n, 2n, 3n] },
+    "make node 2 a voter, then make node 3 a voter",
+  ],
+  [
+    "a move that was undone leaves nothing",
+    REMOVE_3,
+    "1,2,4|",
+    { third: EMPTY },
+    "delete the empty replica on node 3",
+  ],
+  [
+    "a deleted group leaves nothing",
+    REMOVE_3,
+    "|",
+    { leaderId: 0n, third: EMPTY },
+    "delete the empty replica on node 3",
+  ],
+  [
+    "an empty replica may belong to a group on a silent node",
+    REMOVE_3,
+    "|",
+    { leaderId: 0n, third: EMPTY, down: 5n },
+    "there is no leader, or it runs an older version",
+  ],
+])("%s", (_, operation, members, situation, expected) => {
+  expect(planned(operation, members, situation)).toBe(expected);
+});
+
+test.each<[string, HostOperation<bigint>, string, Situation, RegExp]>([
+  [
+    "shrink group 0 without --shrink",
+    REMOVE_3,
+    "1,2,3|",
+    { group: 0n, nodes: [1n, 2n, 3n] },
+    /remove 3 --shrink/,
+  ],
+  [
+    "drop the last voter",
+    { type: "remove", id: 1n, shrink: true },
+    "1|",
+    { nodes: [1n] },
+    /repeat this command$/,
+  ],
+  [
+    "promise more voters than there are nodes",
+    { type: "rebalance", replicas: 3 },
+    "1,2|",
+    { nodes: [1n, 2n] },
+    /more voters/,
+  ],
+])("no plan may %s", (_, operation, members, situation, refusal) => {
+  expect(() => planned(operation, members, situation)).toThrow(refusal);
 });

@@ -48,7 +48,7 @@ function nodeOf({ groups, silent = [], failure: [code, times] = [Code.Unknown, 0
         queries += 1;
         if (queries <= times)
           throw code === Code.PermissionDenied ? DENIED : new ConnectError("it failed", code);
-        return { id: 1n, processes };
+        return { id: 1n, processes, directory: {} };
       },
       groups: () => ({ groups: reports }),
     });
@@ -68,8 +68,8 @@ const [ALL, GROUP_0, ONLY] = [/^scope: all groups$/, /^scope: group 0 alone/, /^
 
 test.each<[string, string, Cluster, RegExp]>([
   ["member remove 3", "many groups", { groups: [0n, 1n] }, ALL],
-  ["member remove 3", "group 0 alone", { groups: [0n] }, ONLY],
-  ["member remove 3", "group 0, and a silent node", { groups: [0n], silent: [3n] }, ALL],
+  ["member remove 3", "group 0 alone", { groups: [0n] }, ALL],
+  ["member set 1", "group 0 alone", { groups: [0n] }, ONLY],
   ["member remove 3", "one timeout", { groups: [0n, 1n], failure: [Code.DeadlineExceeded, 1] }, ALL],
   ["member remove 3", "a node that starts late", { groups: [0n, 1n], failure: [Code.Unavailable, 5] }, ALL],
   ["member remove 3", "a single-group node", { groups: [], failure: [Code.Unimplemented, 1] }, ONLY],

@@ -169,7 +169,7 @@ test("member set moves the replicas of all unlisted processes to the listed ones
   const { first, third, spare, run, repeat } = await cluster();
   const fresh = await startAt({ id: 4n, address: spare });
   const set = ["member", "set", "1", `4=${spare}`];
-  await expect.poll(async () => (await run(...set)).says).toContain(`\`${set.join(" ")} --shrink\``);
+  await expect.poll(async () => (await run(...set)).says).toContain(`${set.join(" ")} --shrink\``);
   expect((await run("member", "set", "1", "2", "4")).says).toContain("name it as 4=HOST:PORT");
   expect(await run(...set, "--learners", "2")).toMatchObject({ status: 2 });
   await repeat(...set, "--shrink", "--dry-run");
@@ -275,4 +275,48 @@ test("member add reactivates a drained process of a cluster with a group 0", asy
   expect((await run("doctor")).says).toContain("node 4: it is drained");
   await repeat("member", "add", "4", spare);
   expect((await run("doctor")).says).not.toContain("drained");
+});
+
+test("a node that was added takes over group 0, and the JSON of a removal names its members", async () => {
+  const { hosts, third, spare, run, repeat } = await cluster();
+  await createEverywhere(hosts, 0);
+  await third.host.group(0)?.write("started");
+  await expect.poll(async () => (await run("member", "remove", "3")).says).toContain("remove 3 --shrink");
+  await startAt({ id: 4n, address: spare });
+  await repeat("member", "add", "4", spare);
+  await repeat("member", "drain", "3");
+
+  const lastLine = async () =>
+    JSON.parse((await run("member", "remove", "3", "--json")).says.trim().split("\n").at(-1) ?? "");
+  const members = ["1", "2", "4"].map((id) => ({ id, learner: false }));
+  await expect
+    .poll(lastLine)
+    .toMatchObject({ members, joint: false, index: expect.any(String), remaining: 0 });
+});
+
+test("a removal does not succeed while the node may share unseen groups with another silent node", async () => {
+  const { hosts, spare, repeat } = await cluster();
+  await startAt({ id: 4n, address: spare });
+  await repeat("member", "add", "4", spare);
+  await Promise.all(hosts.map(({ host }) => host.close()));
+  expect(await runInProcess("member", "remove", "3", "-e", spare)).toMatchObject({
+    status: 1,
+    notes: expect.stringContaining("nodes 3 and 1 do not respond"),
+  });
+});
+
+test("a drain succeeds although a group is deleted while it moves", async () => {
+  const { first, third, spare, repeat } = await cluster();
+  await startAt({ id: 4n, address: spare });
+  await repeat("member", "add", "4", spare);
+  let deletion: Promise<unknown> | undefined;
+  const onPlan = (): void => {
+    deletion ??= first.host.deleteGroup(3);
+  };
+  const options = { endpoints: [first.at.address], parallel: 1, onPlan };
+  const { problems } = await runHostOperation({ type: "drain", id: 3 }, options);
+  await deletion;
+  expect(problems.filter(({ group }) => group === 3n)).toEqual([]);
+  await repeat("member", "drain", "3");
+  expect(third.host.groups()).toEqual([]);
 });
