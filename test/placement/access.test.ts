@@ -175,6 +175,7 @@ describe("a node with tokens", () => {
         expect(statuses, `${method} ${path}`).toEqual([403, 200, 200, 403, 401, 401]);
       }
     }
+    expect((await fetch(`${http}/status`, { headers: { token: `${tokenOf("metrics")}` } })).status).toBe(200);
     for (const path of ["/livez", "/readyz", "/readyz?verbose"]) {
       for (const role of EVERY_ROLE) expect(await status(path, role), path).toBe(200);
     }

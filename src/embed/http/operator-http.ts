@@ -16,15 +16,17 @@ export interface OperatorHandlerOptions extends OperatorPagesOptions {
   /** Returns the rejection, or undefined if the page may be shown. It is not called for probes. */
   readonly authorize: (path: string, request: NodeRequest) => ServiceError | undefined;
   /** Additional pages that need no authentication. */
-  readonly probes?: ReadonlyMap<string, () => Promise<Page>> | undefined;
+  readonly probes?: BoundProbes | undefined;
 }
 
+type BoundProbes = ReadonlyMap<string, (query: URLSearchParams) => Promise<Page>>;
+
 /** Your own probe pages, by path. They are served without authentication. */
-export type ProbePages = ReadonlyMap<string, (readiness: Readiness) => Promise<Page>>;
+export type ProbePages = ReadonlyMap<string, (readiness: Readiness, query: URLSearchParams) => Promise<Page>>;
 
 /** Binds probe pages to a node's readiness. */
-export function pagesOf(probes: ProbePages, readiness: Readiness): ReadonlyMap<string, () => Promise<Page>> {
-  return new Map([...probes].map(([path, page]) => [path, () => page(readiness)]));
+export function pagesOf(probes: ProbePages, readiness: Readiness): BoundProbes {
+  return new Map([...probes].map(([path, page]) => [path, (query) => page(readiness, query)]));
 }
 
 /** These need no authentication: probes have no token, and only learn whether the node is healthy. */
@@ -61,7 +63,7 @@ export function operatorHandler({
       send(response, status, "text/plain; charset=utf-8", `${refusal.message}\n`, isHead, challenge);
       return;
     }
-    (probe?.() ?? operatorPage(options, request.url ?? "")).then(
+    (probe?.(queryOf(request)) ?? operatorPage(options, request.url ?? "")).then(
       (page) => {
         if (page === undefined) send(response, 404, "text/plain; charset=utf-8", NO_SUCH_PATH, isHead);
         else send(response, page.status, page.contentType, page.body, isHead);
@@ -82,7 +84,7 @@ export function operatorHandler({
 
 /** Restricts a handler to the probes. @param otherProbes the paths of the application's own probes */
 export function probesOnly(pages: NodeHandler, otherProbes: Iterable<string> = []): NodeHandler {
-  const paths = [...PROBES, ...otherProbes];
+  const paths = [...new Set([...PROBES, ...otherProbes])];
   const notFound = `this address serves only ${paths.join(", ")}\n`;
   return (request, response) => {
     if (paths.includes(pathOf(request))) pages(request, response);
@@ -92,6 +94,10 @@ export function probesOnly(pages: NodeHandler, otherProbes: Iterable<string> = [
 
 function pathOf({ url = "" }: NodeRequest): string {
   return url.split("?", 1)[0] ?? "";
+}
+
+function queryOf({ url = "" }: NodeRequest): URLSearchParams {
+  return new URLSearchParams(url.split("?", 2)[1]);
 }
 
 const NO_SUCH_PATH = "no such path; available are /livez, /readyz, /status and /metrics, and the services\n";

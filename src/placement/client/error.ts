@@ -117,7 +117,7 @@ export function failureOf(
     const reason = isLate ? "deadlineExceeded" : "unreachable";
     return { ...common, reason, notApplied: true, isRetryable: true };
   }
-  if (REFUSING_CODES.has(code)) {
+  if (REFUSING_CODES.has(code) && !isCutShort(error)) {
     // A response that is too large for the client does not mean that the server rejected the call.
     const hasResponse = error instanceof ConnectError && error.cause instanceof TransportError;
     const refused = { ...common, reason: Code[code].toLowerCase(), notApplied: !changes || !hasResponse };
@@ -128,6 +128,15 @@ export function failureOf(
   const reason = isLate ? "deadlineExceeded" : "connectionLost";
   return { ...common, reason, notApplied: !changes, isRetryable: true };
 }
+
+/** connect-es reports a response that ends too early as an invalid argument. Proxies end one like that when their node dies. */
+function isCutShort(error: unknown): boolean {
+  return (
+    error instanceof ConnectError && error.code === Code.InvalidArgument && CUT_SHORT.test(error.rawMessage)
+  );
+}
+
+const CUT_SHORT = /^protocol error: (missing EndStreamResponse|incomplete envelope|promised \d+ bytes)/;
 
 /** Codes with which any server rejects the request as it was sent. */
 const REFUSING_CODES: ReadonlySet<Code> = new Set([

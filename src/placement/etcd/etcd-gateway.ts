@@ -5,9 +5,7 @@ import type { HttpGateway } from "../../embed/embed-options.js";
 import { Election } from "../../gen/etcd/election_pb.js";
 import { Lock } from "../../gen/etcd/lock_pb.js";
 import { Auth, Cluster, KV, Lease, Maintenance, Watch } from "../../gen/etcd/rpc_pb.js";
-import type { Page } from "../../services/monitoring/operator-pages.js";
-import type { Readiness } from "../../services/monitoring/readiness.js";
-import { ETCD_API_VERSION, ETCD_STORAGE_VERSION } from "./etcd-maintenance.js";
+import { ETCD_PROBES } from "./etcd-probes.js";
 
 /** etcd 3.4 and later serve both. */
 const PREFIXES = ["/v3", "/v3beta"];
@@ -66,28 +64,11 @@ const METHODS: Readonly<Record<string, DescMethod>> = {
   "election/resign": Election.method.resign,
 };
 
-/** The probes that load balancers and `etcdctl` expect. */
-const PROBES: HttpGateway["probes"] = new Map([
-  ["/version", async () => json(200, { etcdserver: ETCD_API_VERSION, etcdcluster: ETCD_STORAGE_VERSION })],
-  ["/health", health],
-]);
-
 export const ETCD_GATEWAY: HttpGateway = {
   paths: new Map(
     PREFIXES.flatMap((prefix) =>
       Object.entries(METHODS).map(([path, method]) => [`${prefix}/${path}`, method]),
     ),
   ),
-  probes: PROBES,
+  probes: ETCD_PROBES,
 };
-
-async function health(readiness: Readiness): Promise<Page> {
-  const { ready, checks } = await readiness.check();
-  if (ready) return json(200, { health: "true", reason: "" });
-  const reasons = checks.filter(({ ok }) => !ok).map(({ name, detail }) => `${name}: ${detail}`);
-  return json(503, { health: "false", reason: reasons.join("; ") });
-}
-
-function json(status: number, body: Readonly<Record<string, string>>): Page {
-  return { status, contentType: "application/json", body: JSON.stringify(body) };
-}

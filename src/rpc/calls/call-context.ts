@@ -60,7 +60,10 @@ export class CallContext implements HandlerContext, LazyCallContext, CallEnding 
 
   readonly timeoutMs = (): number | undefined => {
     const { deadlineMs } = this.#init;
-    return deadlineMs === undefined ? undefined : deadlineMs - (performance.now() - this.#startedAtMs);
+    // Whole milliseconds, as in connect-es: handlers pass this on, and a timeout header must be an integer.
+    return deadlineMs === undefined
+      ? undefined
+      : deadlineMs - Math.floor(performance.now() - this.#startedAtMs);
   };
 
   get requestMethod(): string {

@@ -48,6 +48,7 @@ function grpcProtocol(name: "grpc" | "grpc-web", codec: Codec): Protocol {
       else stream.end(undefined, new HeaderList(withStatus(trailersSet, error)));
     },
   };
+  const respond = respondAsStream(streaming);
   return {
     name,
     codec,
@@ -55,7 +56,17 @@ function grpcProtocol(name: "grpc" | "grpc-web", codec: Codec): Protocol {
     timeoutHeader: "grpc-timeout",
     parseTimeout,
     reader: (maxBytes) => new FramedMessages(maxBytes),
-    respond: respondAsStream(streaming),
+    respond: (stream, metadata, outcome) => {
+      if (name === "grpc-web" || !(outcome instanceof Error)) return respond(stream, metadata, outcome);
+      // "Trailers only": after separate headers, clients and proxies count a call as answered, and do not retry it.
+      const trailers = [...withStatus(metadata.trailersSet, outcome)].filter(
+        ([key]) => !/^content-(type|length)$/.test(key),
+      );
+      stream.respond(
+        new HeaderList([...responseFields(metadata, contentType, COMPRESSION.header), ...trailers]),
+        true,
+      );
+    },
     streaming,
   };
 }

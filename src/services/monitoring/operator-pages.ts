@@ -32,12 +32,9 @@ export async function operatorPage(options: OperatorPagesOptions, url: string): 
   const [path = "", query = ""] = url.split("?", 2);
   switch (path) {
     case "/livez":
-      return readiness.alive ? text(200, "ok") : text(503, "the node has failed: restart it");
-    case "/readyz": {
-      const report = await readiness.check();
-      const isVerbose = new URLSearchParams(query).has("verbose") || !report.ready;
-      return text(report.ready ? 200 : 503, isVerbose ? readinessText(report) : "ok");
-    }
+      return readiness.alive ? textPage(200, "ok") : textPage(503, "the node has failed: restart it");
+    case "/readyz":
+      return readinessPage(readiness, new URLSearchParams(query));
     case "/status":
       return json({ version, ...status(), readiness: await readiness.check() });
     case "/metrics":
@@ -47,7 +44,19 @@ export async function operatorPage(options: OperatorPagesOptions, url: string): 
   }
 }
 
-function text(status: number, body: string): Page {
+/** The query may ask for `verbose` output, and `exclude` checks by name. */
+export async function readinessPage(readiness: ReadinessReports, query: URLSearchParams): Promise<Page> {
+  const excluded = query.getAll("exclude");
+  const report = await readiness.check();
+  const checks = report.checks.filter(({ name }) => !excluded.includes(name));
+  const ready = checks.length === report.checks.length ? report.ready : checks.every(({ ok }) => ok);
+  return textPage(
+    ready ? 200 : 503,
+    query.has("verbose") || !ready ? readinessText({ ready, checks }) : "ok",
+  );
+}
+
+export function textPage(status: number, body: string): Page {
   return { status, contentType: TEXT, body: `${body}\n` };
 }
 

@@ -90,7 +90,12 @@ export class Readiness implements ReadinessReports {
   }
 
   get alive(): boolean {
-    return this.options.node.status().state !== "failed";
+    return this.status.state !== "failed";
+  }
+
+  /** The node's status, for probes that make checks of their own. */
+  get status(): NodeStatus {
+    return this.options.node.status();
   }
 
   async check(): Promise<ReadinessReport> {

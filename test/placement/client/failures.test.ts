@@ -85,6 +85,18 @@ describe.each(Object.keys(ERROR_TABLE).filter(isKnownReason))("%s", (reason) => 
   });
 });
 
+test.each(["missing EndStreamResponse", "incomplete envelope", "promised 9 bytes, received 2"])(
+  "a response that a proxy cuts short is retried, and its outcome is unknown: %s",
+  (problem) => {
+    const error = new ConnectError(`protocol error: ${problem}`, Code.InvalidArgument);
+    expect(failureOf(error, "a:1", true, () => false)).toMatchObject({
+      reason: "connectionLost",
+      notApplied: false,
+      isRetryable: true,
+    });
+  },
+);
+
 test("an unrecognized reason is not retried, and a missing outcome counts as unknown", async () => {
   const value = { reason: "tooHot", requestId: "17" };
   const cause = new ConnectError("internal failure", Code.Unavailable, undefined, [

@@ -13,8 +13,11 @@ import { expect, onTestFinished, test } from "vitest";
 import { Election } from "../../../src/gen/etcd/election_pb.js";
 import { Lock } from "../../../src/gen/etcd/lock_pb.js";
 import { Auth, Cluster, KV, Lease, Maintenance, Watch } from "../../../src/gen/etcd/rpc_pb.js";
+import { impairmentOf } from "../../../src/node/health/impairment.js";
+import type { NodeStatus } from "../../../src/node/status.js";
 import { ETCD_GATEWAY } from "../../../src/placement/etcd/etcd-gateway.js";
 import { Readiness } from "../../../src/services/monitoring/readiness.js";
+import { nodeStatus } from "../../support/node-status.js";
 import { createAuthority } from "../../transport/support/certificates.js";
 import { freePorts, TestCluster } from "../cluster.js";
 import { startMemoryNode } from "../memory-node.js";
@@ -174,16 +177,55 @@ test("/version and /health need no authentication", async () => {
   await expect
     .poll(async () => (await fetch(`http://${http}/health`)).json())
     .toEqual({ health: "true", reason: "" });
+  expect(await (await fetch(`http://${http}/readyz?verbose&exclude=disk`)).text()).toMatch(
+    /space: .*\nready\n$/,
+  );
   for (const path of ["version", "health"]) {
     const { status, headers } = await fetch(`http://${http}/${path}`, { method: "HEAD" });
     expect([path, status, headers.get("content-type")]).toEqual([path, 200, "application/json"]);
   }
 });
 
+const CONDITIONS: Readonly<Record<string, Partial<NodeStatus>>> = {
+  healthy: {},
+  leaderless: { leaderId: undefined },
+  full: { space: "exhausted" },
+  learner: { role: "learner" },
+  diverged: { impairment: impairmentOf("diverged") },
+  failed: { state: "failed" },
+};
+
+test.each([
+  ["/health", ["leaderless", "full", "diverged", "failed"]],
+  ["/health?exclude=NOSPACE", ["leaderless", "diverged", "failed"]],
+  ["/health?serializable=true", ["full", "diverged", "failed"]],
+  ["/health?serializable=true&exclude=NOSPACE&exclude=CORRUPT", ["failed"]],
+  ["/readyz", ["leaderless", "full", "diverged", "failed"]],
+  ["/readyz?exclude=linearizable_read&exclude=space", ["diverged", "failed"]],
+  ["/livez/serializable_read", ["failed"]],
+  ["/readyz/serializable_read", ["failed"]],
+  ["/readyz/linearizable_read", ["leaderless", "diverged", "failed"]],
+  ["/readyz/data_corruption", ["diverged"]],
+  ["/readyz/non_learner", ["learner"]],
+])("%s fails only on a node that is one of %j", async (url, expected) => {
+  const { pathname, searchParams } = new URL(url, "http://node");
+  const failing: string[] = [];
+  for (const [name, condition] of Object.entries(CONDITIONS)) {
+    const status = nodeStatus({ leaderId: 2n, member: true, ...condition });
+    const readiness = new Readiness({ node: { status: () => status }, probeDisk: async () => {} });
+    const page = await ETCD_GATEWAY.probes.get(pathname)?.(readiness, searchParams);
+    if (page?.status !== 200) failing.push(name);
+  }
+  expect(failing).toEqual(expected);
+});
+
 test("/health returns 503 with the reason when the node is not ready", async () => {
   const { parts } = await startMemoryNode(onTestFinished);
   const probeDisk = () => Promise.reject(new Error("the disk is broken"));
-  const page = await ETCD_GATEWAY.probes.get("/health")?.(new Readiness({ node: parts.node, probeDisk }));
+  const page = await ETCD_GATEWAY.probes.get("/health")?.(
+    new Readiness({ node: parts.node, probeDisk }),
+    new URLSearchParams(),
+  );
   expect([page?.status, JSON.parse(page?.body.toString() ?? "")]).toEqual([
     503,
     { health: "false", reason: expect.stringMatching(/^disk: .*the disk is broken/) },

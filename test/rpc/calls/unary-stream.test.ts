@@ -322,7 +322,10 @@ describe("a call on its own stream", () => {
       await exchange(sessions.ours, headers, body),
       await exchange(sessions.stock, headers, body),
     ];
-    expect(ours).toEqual(theirs);
+    // connect-node sends a gRPC error after separate headers, which keeps clients from retrying.
+    const isGrpcError = (theirs.trailers["grpc-status"] ?? "0") !== "0";
+    const trailersOnly = { ...theirs, headers: { ...theirs.headers, ...theirs.trailers }, trailers: {} };
+    expect(ours).toEqual(isGrpcError ? trailersOnly : theirs);
     expect(Number(ours.headers[":status"])).toBeGreaterThan(0);
   });
 
@@ -332,7 +335,7 @@ describe("a call on its own stream", () => {
     expect(connect.headers[":status"]).toBe(429);
     expect(connect.body).toMatch(/resource_exhausted.*readMaxBytes/);
     const grpc = await exchange(sessions.ours, GRPC, framed(huge));
-    expect(grpc.trailers).toMatchObject({ "grpc-status": "8" });
+    expect(grpc.headers).toMatchObject({ "grpc-status": "8" });
     const json = await exchange(sessions.ours, JSON_TYPE, Buffer.from(`{"key":"${"k".repeat(10_000_000)}"}`));
     expect(json.headers[":status"]).toBe(429);
   });
@@ -351,7 +354,7 @@ describe("a call on its own stream", () => {
     expect(connect.headers[":status"]).toBe(400);
     expect(connect.body).toMatch(/invalid_argument.*not a valid raftnode\.v1\.GetRequest/);
     const grpc = await exchange(sessions.ours, GRPC, framed(none));
-    expect(grpc.trailers).toMatchObject({ "grpc-status": "3" });
+    expect(grpc.headers).toMatchObject({ "grpc-status": "3" });
   });
 
   it("works with connect-node's clients", async () => {
