@@ -12,6 +12,7 @@ import { metricsRoutes } from "../../services/monitoring/metrics-service.js";
 import { Readiness } from "../../services/monitoring/readiness.js";
 import { reflectionRoutes } from "../../services/reflection-service.js";
 import { withRouteErrors } from "../../services/route-errors.js";
+import { withRouteTracing } from "../../services/route-tracing.js";
 import type { RaftGroup } from "../embedded-node.js";
 import { clientsAddressAt } from "../host/addresses.js";
 import { loadMessages, usageOf } from "../node-usage.js";
@@ -63,7 +64,8 @@ export function mountServices<M extends StateMachine>(
   ];
   const services = [...servicesOf(mounts)];
   try {
-    const own = options.routes === undefined ? [] : [withRouteErrors(options.routes(context), context)];
+    const routes = options.routes && withRouteTracing(options.routes(context), host.tracing?.propagation);
+    const own = routes === undefined ? [] : [withRouteErrors(routes, context)];
     services.push(...servicesOf(own).filter((service) => !services.includes(service)));
     mounts.push(...own);
   } catch (error) {

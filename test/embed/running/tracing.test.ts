@@ -7,6 +7,7 @@ import { InMemorySpanExporter, NodeTracerProvider, SimpleSpanProcessor } from "@
 import { afterAll, beforeEach, expect, test } from "vitest";
 import { clientRoutes, RaftClientService } from "../../../src/index.js";
 import { addressesFor, leaderOf, startGroup, startWords, transportTo } from "../../services/nodes.js";
+import { Topics } from "../../services/own-service.js";
 
 const api: typeof OpenTelemetry = createRequire(import.meta.url)("@opentelemetry/api");
 const exporter = new InMemorySpanExporter();
@@ -68,6 +69,31 @@ test("a client's traceparent is continued through a follower, unless it is not s
   }
   expect(tree(traceId)).toEqual([...PHASES, `${spanId} > raft.propose`]);
   expect(exporter.getFinishedSpans()).toHaveLength(3);
+});
+
+test("an application's handlers write in the client's trace, also in a stream", async () => {
+  const [at] = await addressesFor(1);
+  if (at === undefined) throw new Error("there is one address");
+  const node = await startWords(at, {
+    members: [at],
+    routes:
+      ({ write }) =>
+      (router) =>
+        router.service(Topics, {
+          create: () => write("word", PATIENT).then(() => ({})),
+          async *watch() {
+            yield {};
+            await write("word", PATIENT);
+          },
+        }),
+  });
+  const client = createClient(Topics, transportTo(node));
+  const [traceId, spanId] = ["ef".repeat(16), "cd".repeat(8)];
+  const headers = { traceparent: `00-${traceId}-${spanId}-01` };
+  await client.create({}, { headers });
+  for await (const response of client.watch({}, { headers })) expect(response.value).toBe("");
+  const spans = [...PHASES, `${spanId} > raft.propose`];
+  expect(tree(traceId)).toEqual([...spans, ...spans]);
 });
 
 test("a write that is cancelled before its commit ends its spans with the error", async () => {

@@ -263,6 +263,7 @@ test("streams of every kind run on the leader, and end when it changes", async (
   const words = () => createAsyncIterable([{ value: "a" }, { value: "b" }]);
   expect((await client.upload(words())).value).toBe(`${id}:a,b`);
   expect(await valuesOf(client.chat(words()))).toEqual([`${id}:a`, `${id}:b`]);
+  expect(await valuesOf(client.chat(words(), { timeoutMs: 30_000 }))).toHaveLength(2);
   const watches = [client, createClient(Topics, transportTo(leader))].map((each) =>
     each.watch({})[Symbol.asyncIterator](),
   );
