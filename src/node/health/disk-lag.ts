@@ -58,6 +58,8 @@ export class DiskLag {
     const pending = this.#pending;
     if (nowMs - this.#checkedMs > PAUSE_TICKS * this.settings.tickIntervalMs) this.#resumedMs = nowMs;
     this.#checkedMs = nowMs;
+    // Most turns write nothing.
+    if (lastIndex === this.#lastIndex && pending.length === 0) return;
     // A new leader has replaced these entries.
     if (lastIndex < this.#lastIndex) pending.length = 0;
     if (lastIndex > this.#lastIndex)

@@ -63,9 +63,10 @@ async function waitingNode() {
   return { signals, call, close: () => listener.close() };
 }
 
-/** Returns the text of the response's body and trailers. */
+/** Returns the text of the response's body, trailers and gRPC message. */
 async function textOf({ request, response, closed }: OpenCall): Promise<string> {
   const parts: string[] = [];
+  request.on("response", (headers) => parts.push(String(Reflect.get(headers, "grpc-message"))));
   request.on("trailers", (trailers) => parts.push(JSON.stringify(trailers)));
   const { body } = await response;
   body.on("data", (piece: Buffer) => parts.push(piece.toString()));

@@ -83,6 +83,7 @@ test.each(PROTOCOLS)(
           connection: expect.objectContaining(connection),
           authorization,
           host: host.host ?? `127.0.0.1:${port}`,
+          isFromGateway: false,
         });
       }
     }

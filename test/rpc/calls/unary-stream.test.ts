@@ -323,7 +323,7 @@ describe("a call on its own stream", () => {
       await exchange(sessions.stock, headers, body),
     ];
     // connect-node sends a gRPC error after separate headers, which keeps clients from retrying.
-    const isGrpcError = (theirs.trailers["grpc-status"] ?? "0") !== "0";
+    const isGrpcError = theirs.body === "" && (theirs.trailers["grpc-status"] ?? "0") !== "0";
     const trailersOnly = { ...theirs, headers: { ...theirs.headers, ...theirs.trailers }, trailers: {} };
     expect(ours).toEqual(isGrpcError ? trailersOnly : theirs);
     expect(Number(ours.headers[":status"])).toBeGreaterThan(0);

@@ -104,9 +104,12 @@ test.each(CALLS)("escapes only the characters that gRPC requires: %s", async (_n
     const frame = framed(message, isCompressed ? 1 : 0);
     const stream = session.request({ ":method": "POST", ...headers, ":path": path });
     let trailers: Record<string, unknown> = {};
-    stream.on("trailers", (received) => {
-      trailers = received;
-    });
+    // An error before the first message has only one block of headers.
+    for (const event of ["response", "trailers"]) {
+      stream.on(event, (received) => {
+        trailers = received;
+      });
+    }
     const chunks: Buffer[] = [];
     stream.on("data", (chunk: Buffer) => chunks.push(chunk));
     stream.end(frame);
