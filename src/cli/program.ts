@@ -22,6 +22,7 @@ import { memberCommand } from "./commands/member.js";
 import { putCommand } from "./commands/put.js";
 import { rangeCommand } from "./commands/range.js";
 import { recoverCommand } from "./commands/recover.js";
+import { skipEntryCommand } from "./commands/skip-entry.js";
 import { snapshotCommand } from "./commands/snapshot.js";
 import { rejectEtcdFlags, startCommand } from "./commands/start.js";
 import { stateCommand } from "./commands/state.js";
@@ -101,6 +102,7 @@ export function createProgram(output: Output, end: (status: number) => void): Co
   program.addCommand(doctorCommand(output, end));
   program.addCommand(stateCommand(output, end));
   program.addCommand(logCommand(output, end));
+  program.addCommand(skipEntryCommand(output));
   program.addCommand(recoverCommand(output));
   program.commandsGroup("Other:");
   program.addCommand(completionCommand(output));

@@ -184,6 +184,11 @@ export class TypedStateMachine<Types extends MachineTypes = MachineTypes> implem
     }
   }
 
+  commandName(data: Uint8Array): string | undefined {
+    const entry = decodeEntry(data);
+    return entry?.kind === "command" ? entry.name : undefined;
+  }
+
   async snapshot(): Promise<StateMachineSnapshot> {
     const { appliedIndex } = this;
     const { records, release } = await this.#backend.pin();

@@ -6,6 +6,7 @@ import { ConfigInvalid } from "../core/errors.js";
 import type { NodeId } from "../core/types.js";
 import type { ComparisonOptions, DivergenceStore } from "./comparison/options.js";
 import { invalid, RaftNodeError } from "./errors.js";
+import type { ApplyGuard } from "./loop/apply-guard.js";
 import type {
   Clock,
   DurableLog,
@@ -106,6 +107,8 @@ export interface RaftNodeOptions {
   readonly stateMachine: StateMachine;
   /** Creates the transport. It is called once, and the node closes the result. */
   readonly transport: (inbox: PeerInbox) => PeerTransport;
+  /** Holds back entries that kill the process. Default: every committed entry is applied. */
+  readonly applyGuard?: ApplyGuard | undefined;
   /** Default: `systemClock`. */
   readonly clock?: Clock | undefined;
   /** Default: no logging. */

@@ -253,6 +253,12 @@ export interface StateMachine {
    */
   query?(query: Uint8Array): Uint8Array | Promise<Uint8Array>;
 
+  /**
+   * Names the kind of a command, for the report of an entry that kills the process. The name is shown without authentication, so
+   * it must not contain the command's data.
+   */
+  commandName?(data: Uint8Array): string | undefined;
+
   /** Pins the current state, so that it can be written as a snapshot. */
   snapshot(): Promise<StateMachineSnapshot>;
 

@@ -126,7 +126,7 @@ export class Runtime implements NodeContext {
       node: this.#node,
       automaticTransfer,
       operations: [
-        () => this.#applier.operation,
+        () => options.applyGuard?.hold?.operation ?? this.#applier.operation,
         () => this.#delays.logWrite,
         () => this.snapshotting.operation,
       ],
@@ -198,7 +198,8 @@ export class Runtime implements NodeContext {
   }
 
   get impairment(): Impairment | undefined {
-    return this.state === "running" ? this.#health.impairment : undefined;
+    if (this.state !== "running") return undefined;
+    return this.options.applyGuard?.hold?.impairment ?? this.#health.impairment;
   }
 
   /** The state was lost before this start, and no snapshot has replaced it yet. */
@@ -377,7 +378,10 @@ export class Runtime implements NodeContext {
     const { storage } = this.options.log;
     return {
       initialState: () => storage.initialState(),
-      entries: (low, high, maxBytes, context) => storage.entries(low, high, maxBytes, context),
+      entries: (low, high, maxBytes, context) => {
+        const entries = storage.entries(low, high, maxBytes, context);
+        return this.options.applyGuard?.withoutSkipped(entries) ?? entries;
+      },
       term: (index) => storage.term(index),
       firstIndex: () => storage.firstIndex(),
       lastIndex: () => storage.lastIndex(),
@@ -456,6 +460,7 @@ export class Runtime implements NodeContext {
       observer: this.#applied,
       maxBatchEntries: this.settings.limits.maxApplyBatchEntries,
       applyMonitor: this.#delays.applies,
+      guard: this.options.applyGuard,
     });
   }
 

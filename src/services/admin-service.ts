@@ -23,6 +23,7 @@ import {
   requireAddress,
   requireId,
 } from "./membership/membership-calls.js";
+import { type SkipEntryParts, skipEntryCalls } from "./skip-entry.js";
 import {
   LONG_WORK_BUDGET,
   requireState,
@@ -53,6 +54,8 @@ export interface AdminRoutesOptions extends MembershipCallsOptions {
   readonly node: AdministeredNode;
   /** Without it, `LogLevel` fails with `unsupported`. */
   readonly logLevel?: LogLevelControl | undefined;
+  /** Without it, `SkipEntry` fails with `unsupported`. */
+  readonly skipping?: SkipEntryParts | undefined;
 }
 
 /** Mounts RaftAdminService on a Connect router. */
@@ -113,6 +116,7 @@ export function adminRoutes(options: AdminRoutesOptions): (router: ConnectRouter
           },
           LONG_WORK_BUDGET,
         ),
+      ...skipEntryCalls(calls, options.skipping),
       logLevel: ({ level }, context) => calls.own(context, () => changeLogLevel(logLevel, level)),
       downloadSnapshot: ({ take, linearizable }, context) =>
         calls.stream(context, async function* (signal) {

@@ -69,8 +69,9 @@ const CALLS: Readonly<Record<string, (real: Real) => Call>> = {
 
 /** Commands that run until stopped. This test uses `start`; the others have their own test files. */
 const SERVERS = ["start", "cluster", "demo"];
-/** These need a store with users, or nodes with many groups: see test/cli/token.test.ts and test/embed/running. */
+/** These need a store with users, a damaged group, or nodes with many groups: see test/cli/token.test.ts and test/embed/running. */
 const ELSEWHERE = [
+  "skip-entry",
   "token login",
   "leader balance",
   "group delete",

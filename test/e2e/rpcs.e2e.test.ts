@@ -13,6 +13,7 @@ import { MembershipContextSchema } from "../../src/gen/records_pb.js";
 import {
   AccessService,
   CallService,
+  EntryStanding,
   ExistsRequestSchema,
   file_service,
   KvService,
@@ -156,6 +157,13 @@ const CALLS: Readonly<Record<string, (real: Real) => Promise<void>>> = {
   },
   "RaftAdminService.Compact": async ({ admin }) => {
     expect((await admin.compact({})).firstIndex).toBeGreaterThan(4n);
+  },
+  "RaftAdminService.SkipEntry": async ({ admin }) => {
+    await expect(admin.skipEntry({ index: 2n })).rejects.toThrow("entry 2 has been applied");
+  },
+  "RaftAdminService.SkipEntryStep": async ({ admin }) => {
+    const response = await admin.skipEntryStep({ nodeId: 1n, clusterId: CLUSTER, index: 2n });
+    expect(response.standing).toBe(EntryStanding.APPLIED);
   },
   "RaftAdminService.LogLevel": async ({ admin }) => {
     expect(await admin.logLevel({})).toMatchObject({ level: "configured" });

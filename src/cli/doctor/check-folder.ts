@@ -16,6 +16,7 @@ import { LogInspector } from "../../storage/tools/inspect-log.js";
 import { verifyLog } from "../../storage/tools/verify-log.js";
 import { adviceOf, remedy, remedyOf } from "../../util/remedies/remedy.js";
 import { messageOf } from "../../util/thrown.js";
+import { checkEntries } from "./check-entries.js";
 
 const MIB = 1024 * 1024;
 /** Less free space than this is a problem, because snapshots and compaction both need space. */
@@ -59,6 +60,10 @@ export async function checkFolder(path: string, progress: (what: string) => void
   progress("reading snapshots");
   const snapshots = await checkSnapshots(folder);
   findings.push(...snapshots.found, ...(await checkSnapshotsOfGroups(folder)));
+  for (const id of [0n, ...(await groupsWithFolder(folder).catch(() => []))]) {
+    const checking = checkEntries(folder, id, holder !== undefined);
+    findings.push(...(await checking.catch((error: unknown) => [faultFinding("entries", folder, error)])));
+  }
   if (!hasStore) return [...findings, ...(await findAudits(folder))];
   progress("reading the state");
   findings.push(...(await checkStateAlone(folder, () => checkState(folder, positions, snapshots.newest))));

@@ -29,7 +29,7 @@ export interface GroupServices {
 /** @param onRoutesError receives any error from the application's `routes`. If it returns, the group is served without them. */
 export function mountServices<M extends StateMachine>(
   { id, host, options, cleanup }: GroupStartup<M>,
-  { dialer }: StartedNode<M>,
+  { dialer, guard }: StartedNode<M>,
   context: RaftGroup<M>,
   onRoutesError: (error: unknown) => void,
 ): GroupServices {
@@ -41,7 +41,19 @@ export function mountServices<M extends StateMachine>(
   cleanup.add(async () => recentLoad?.stop());
   const readiness = new Readiness({ node, probeDisk: () => diskProbe.probe() });
   const mounts: ((router: ConnectRouter) => void)[] = [
-    adminRoutes({ ...membershipOptions(id, host, context), node, logLevel: host.options.logLevel }),
+    adminRoutes({
+      ...membershipOptions(id, host, context),
+      node,
+      logLevel: host.options.logLevel,
+      skipping: {
+        groupId: id,
+        replica: guard,
+        node,
+        dialer,
+        callerName: (caller) => access.identify(caller).name,
+        identityHeaders: access.identityHeaders,
+      },
+    }),
     metricsRoutes({
       node,
       calls,

@@ -10,11 +10,13 @@ import type { StoreRules } from "../access.js";
 import { groupFolder } from "../host/host-folder.js";
 import { bootstrapIfNew, emptyBootstrap } from "./bootstrap-log.js";
 import type { GroupStartup } from "./group-startup.js";
+import { PoisonGuard } from "./poison/poison-guard.js";
 
 export interface GroupStorage<M extends StateMachine> {
   readonly log: GroupLog;
   readonly snapshots: SnapshotFiles;
   readonly stateMachine: M;
+  readonly guard: PoisonGuard;
   /** The access rules that the store adds. */
   readonly rules: StoreRules | undefined;
   /** Transfers ownership to the caller, which must then close the storage. */
@@ -52,9 +54,19 @@ export async function openStorage<M extends StateMachine>({
     );
   }
   const keepStateMachineOpen = cleanup.add(() => stateMachine.close());
+  const guard = await PoisonGuard.open({
+    groupId: id,
+    folder,
+    log,
+    snapshots,
+    stateMachine,
+    clock: host.clock,
+    logger,
+  });
+  cleanup.add(() => guard.close());
   const release = (): void => {
     keepLogOpen();
     keepStateMachineOpen();
   };
-  return { log, snapshots, stateMachine, rules: options.storeRules?.(stateMachine), release };
+  return { log, snapshots, stateMachine, guard, rules: options.storeRules?.(stateMachine), release };
 }

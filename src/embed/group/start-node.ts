@@ -13,6 +13,7 @@ import { openDivergenceFile } from "./divergence-file.js";
 import { groupDialer } from "./group-dialer.js";
 import type { GroupStartup } from "./group-startup.js";
 import type { GroupStorage } from "./open-storage.js";
+import type { PoisonGuard } from "./poison/poison-guard.js";
 import { electionTicks } from "./preferred-leader.js";
 import { StateCalls } from "./state-calls.js";
 
@@ -26,12 +27,13 @@ export interface StartedNode<M extends StateMachine> {
   readonly dialer: PeerDialer;
   readonly calls: LeaderCalls;
   readonly stateCalls: StateCalls<M>;
+  readonly guard: PoisonGuard;
 }
 
 /** @throws NodeRemoved if this node was removed from the group, or StorageFault */
 export async function startNode<M extends StateMachine>(
   { id, host, options, logger, cleanup }: GroupStartup<M>,
-  { log, snapshots, stateMachine, rules, release }: GroupStorage<M>,
+  { log, snapshots, stateMachine, guard, rules, release }: GroupStorage<M>,
 ): Promise<StartedNode<M>> {
   const { clock, network } = host;
   const { id: nodeId, clusterId } = host.options;
@@ -50,6 +52,7 @@ export async function startNode<M extends StateMachine>(
     log,
     snapshots,
     stateMachine,
+    applyGuard: guard,
     clock: host.groupClock,
     logger,
     transport: (given) => {
@@ -108,6 +111,7 @@ export async function startNode<M extends StateMachine>(
     inbox,
     dialer,
     calls,
+    guard,
     stateCalls: new StateCalls({ node, calls, stateMachine }),
   };
 }

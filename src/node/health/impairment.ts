@@ -7,6 +7,7 @@
  * - `snapshotHangs`: a call of its `snapshot` does not return, or writing the snapshot makes no progress.
  * - `restoreHangs`: its `restore` makes no progress.
  * - `logWriteHangs`: a write to the log does not complete.
+ * - `poisonEntry`: the process has died repeatedly while it applied one entry, and now waits in front of it.
  * - `stateLost`: the state could not be rebuilt at startup, and the node waits for a snapshot from its leader.
  * - `diverged`: the state differs from that of a majority of the members.
  */
@@ -15,6 +16,7 @@ export type ImpairmentKind =
   | "snapshotHangs"
   | "restoreHangs"
   | "logWriteHangs"
+  | "poisonEntry"
   | "stateLost"
   | "diverged";
 
@@ -30,6 +32,7 @@ const MESSAGES: Readonly<Record<ImpairmentKind, string>> = {
   snapshotHangs: "a snapshot of the state machine hangs",
   restoreHangs: "the state machine hangs while it restores a snapshot",
   logWriteHangs: "a disk write of this node hangs",
+  poisonEntry: "this node waits in front of an entry that it cannot apply",
   stateLost: "this node has lost its state and waits for a snapshot from the leader",
   diverged: "the state of this replica differs from that of the majority",
 };

@@ -10,6 +10,7 @@ import type { Operation } from "../health/impairment.js";
 import { type Membership, membershipAfter, toRecord } from "../membership/membership.js";
 import type { NodeContext } from "../node-context.js";
 import type { Command, DurableLog, SnapshotReader, StateMachine } from "../ports.js";
+import type { ApplyGuard } from "./apply-guard.js";
 import type { SlownessMonitor } from "./slowness-monitor.js";
 
 export type ConfChangeOutcome =
@@ -42,6 +43,7 @@ export interface ApplierParts {
   readonly observer: ApplyObserver;
   readonly maxBatchEntries: number;
   readonly applyMonitor: SlownessMonitor;
+  readonly guard?: ApplyGuard | undefined;
 }
 
 /** How long to apply consecutive batches before yielding to the event loop. */
@@ -74,6 +76,8 @@ export class Applier {
   #yieldedAtMs = 0;
   /** The index of the last queued snapshot. */
   #snapshotIndex: LogIndex = 0n;
+  /** The entries up to this index are left to a queued snapshot, because the guard holds one of them back. */
+  #abandonedIndex: LogIndex = 0n;
   /** The time per command in recent `apply` calls. */
   readonly #recentCommandMs: number[] = [];
   #commandMs = 0;
@@ -119,6 +123,7 @@ export class Applier {
   restore(snapshot: Snapshot, durable: Promise<void>): void {
     this.#snapshotIndex = snapshot.metadata?.index ?? 0n;
     this.#take({ kind: "snapshot", snapshot, durable });
+    this.parts.guard?.wake();
   }
 
   /** Starts `task` and makes the `apply` call in flight wait for it. Returns undefined if there is no such call. */
@@ -152,6 +157,7 @@ export class Applier {
    */
   async halt(): Promise<void> {
     this.#halted = true;
+    this.parts.guard?.wake();
     for (const task of this.#tasks.splice(0)) if (task.kind === "between") task.abandon();
     await this.#working;
   }
@@ -219,9 +225,10 @@ export class Applier {
       await this.#yieldToEventLoop();
       if (this.#stop !== undefined) await this.#visitStop();
       const next = entries[at];
+      if (next !== undefined && next.index <= this.#abandonedIndex) return;
       const batch = leadingCommands(entries, at, this.#batchLimit(next));
       if (batch.length === 0 && next !== undefined) await this.#applyConfChange(next);
-      at += batch.length === 0 ? 1 : await this.#applyCommands(batch);
+      at += batch.length === 0 ? 1 : await this.#applyAdmitted(batch);
     }
   }
 
@@ -231,6 +238,21 @@ export class Applier {
     if (clock.nowMs() - this.#yieldedAtMs < MAX_MS_WITHOUT_YIELD) return;
     await new Promise<void>((resolve) => clock.soon(resolve));
     this.#yieldedAtMs = clock.nowMs();
+  }
+
+  #applyAdmitted(batch: readonly Entry[]): Promise<number> {
+    const { guard } = this.parts;
+    if (guard === undefined || guard.admits(batch)) return this.#applyCommands(batch);
+    const isSuperseded = (): boolean => {
+      if (this.#snapshotIndex < lastOf(batch).index) return this.#halted;
+      this.#abandonedIndex = this.#snapshotIndex;
+      return true;
+    };
+    return guard.apply(
+      batch,
+      async (entries) => (this.#halted ? 0 : this.#applyCommands(entries)),
+      isSuperseded,
+    );
   }
 
   /** Returns the number of entries that were applied, because the state machine may return early. */

@@ -44,6 +44,8 @@ import type {
   ReadOptions,
   RequestOptions,
   SetOptions,
+  SkipEntryOptions,
+  SkippedEntry,
   WatchMetricsOptions,
   WriteConditions,
 } from "./options.js";
@@ -405,6 +407,14 @@ export class PlacementClient implements AsyncDisposable {
    */
   compact(endpoint: string, options?: CompactNodeLogOptions): Promise<CompactedNodeLog> {
     return this.#administration.compact(endpoint, options);
+  }
+
+  /**
+   * Makes all replicas skip an entry in front of which they wait, because it has killed their nodes repeatedly.
+   * @throws PlacementError `membershipRefused` unless every member responds
+   */
+  skipEntry(index: bigint, options?: SkipEntryOptions): Promise<SkippedEntry> {
+    return this.#administration.skipEntry(index, options);
   }
 
   /**

@@ -24,6 +24,8 @@ import type {
   DownloadSnapshotOptions,
   ForceOptions,
   RequestOptions,
+  SkipEntryOptions,
+  SkippedEntry,
   WatchMetricsOptions,
 } from "./options.js";
 import { downloadSnapshot, type SnapshotPart } from "./snapshot.js";
@@ -123,6 +125,12 @@ export class ClusterAdministration {
     const response = await this.channel.administer(method.compact, request, options, { endpoint });
     const { firstIndex, fileBytes, freeBytes, fileKept } = response;
     return withJson({ firstIndex, fileBytes, freeBytes, fileKept });
+  }
+
+  async skipEntry(index: bigint, options?: SkipEntryOptions): Promise<SkippedEntry> {
+    const request = { index, reason: options?.reason ?? "", dryRun: options?.dryRun ?? false };
+    const { skipped, command, nodeIds } = await this.channel.administer(method.skipEntry, request, options);
+    return withJson({ skipped, command, nodeIds });
   }
 
   async #change<I extends DescMessage>(

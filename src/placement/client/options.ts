@@ -159,6 +159,24 @@ export interface DownloadSnapshotOptions {
   readonly signal?: AbortSignal | undefined;
 }
 
+/** Options of `PlacementClient.skipEntry`. */
+export interface SkipEntryOptions extends RequestOptions {
+  /** Recorded on every member. */
+  readonly reason?: string | undefined;
+  /** Only returns what would happen. Default false. */
+  readonly dryRun?: boolean | undefined;
+}
+
+/** The result of `PlacementClient.skipEntry`. */
+export interface SkippedEntry {
+  /** False if a member has applied the entry. The replicas that wait then fetch the leader's state instead. */
+  readonly skipped: boolean;
+  /** The name and size of the command. */
+  readonly command: string;
+  /** The members that skip the entry, or those that fetch the state. */
+  readonly nodeIds: readonly NodeId[];
+}
+
 /** Options of `PlacementClient.compact`. */
 export interface CompactNodeLogOptions extends RequestOptions {
   /** Keeps the entries after this index. Default: keeps as few entries as the node needs. */

@@ -29,7 +29,7 @@ import type { HistogramView } from "../../util/histogram.js";
 import { toError } from "../../util/thrown.js";
 import { readEtcdTxn } from "../etcd/etcd-reads.js";
 import type { KvAuth } from "../users/auth.js";
-import { encodeAllowFormat } from "./commands/kv-command.js";
+import { decodeCommand, encodeAllowFormat } from "./commands/kv-command.js";
 import { NEWEST_COMMAND_FORMAT } from "./commands/kv-formats.js";
 import { KvFileCompaction } from "./disk/kv-file-compaction.js";
 import type { KvStore } from "./disk/kv-store.js";
@@ -283,6 +283,11 @@ export class KvStateMachine implements StateMachine {
     return this.#writes
       .waitForCapacity()
       .then(() => this.#applyInSlices(commands, appliedIndex, maxResultBytes));
+  }
+
+  commandName(data: Uint8Array): string | undefined {
+    const decoded = decodeCommand(data);
+    return typeof decoded === "string" ? undefined : decoded.command.case;
   }
 
   /** Resolves when everything applied before the call is on disk. */

@@ -52,6 +52,22 @@ export const DATA_REMEDIES = {
       option`fix the cause, which the node's log names, then ${stop(ids)} and ${start(ids, "start again")}, one node at a time`,
     ],
   },
+  poisonEntry: {
+    when: "a node `has died repeatedly while it applied` an entry",
+    see: "operations.md#an-entry-that-kills-nodes",
+    options: (index: Id = "INDEX", group: Id = "GROUP") => [
+      option`restart the node to try again, with more memory or a corrected program`,
+      option`or stop the client that sent the command, and give up its write with ${run("skip-entry", index, "--group", group)}`,
+    ],
+  },
+  finishSkip: {
+    when: "`skip-entry` did not reach every member",
+    see: "operations.md#an-entry-that-kills-nodes",
+    options: (index: Id = "INDEX", group: Id = "GROUP") => [
+      option`restart every member until it responds and is not applying the entry, then run ${run("skip-entry", index, "--group", group)}`,
+      option`if a member is permanently lost, first recover the group without it (docs/recovery.md)`,
+    ],
+  },
   repeatSplit: {
     when: "a split has failed",
     see: "groups.md#split-a-group",

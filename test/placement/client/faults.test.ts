@@ -151,6 +151,7 @@ const OTHERS = [
   ...["constructor", "endpoints", "namespace", "close", "login"],
   ...["members", "leader", "metrics", "watchMetrics", "initialize", "addLearner", "updateAddress"],
   ...["changeMembership", "promote", "remove", "transfer", "takeSnapshot", "downloadSnapshot", "compact"],
+  "skipEntry",
 ];
 
 beforeEach(() => {

@@ -178,6 +178,16 @@ const CALLS: Readonly<Record<string, Call>> = {
     request: { nodeId: "2" },
     send: (client, options) => client.transfer(2n, options),
   },
+  skipEntry: {
+    method: "SkipEntry",
+    kind: "change",
+    request: { index: "9" },
+    send: (client, options) => client.skipEntry(9n, options),
+    full: [
+      { reason: "why", dryRun: true },
+      { index: "9", reason: "why", dryRun: true },
+    ],
+  },
   takeSnapshot: {
     method: "TakeSnapshot",
     kind: "change",

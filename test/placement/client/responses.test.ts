@@ -90,6 +90,7 @@ function node() {
       changeMembership: membership,
       updateAddress: membership,
       transferLeader: () => ({ leaderId: 22n }),
+      skipEntry: () => ({ skipped: true, command: "set", nodeIds: [1n] }),
       takeSnapshot: () => ({ snapshot: { index: 23n, term: 24n } }),
       compact: () => ({ firstIndex: 25n, fileBytes: 26n, freeBytes: 27n, fileKept: true }),
     });
@@ -165,6 +166,7 @@ const CALLS: Readonly<Record<string, readonly [send: Send, expected: unknown]>> 
   promote: [(client) => client.promote(2n), MEMBERSHIP],
   remove: [(client) => client.remove(2n), MEMBERSHIP],
   transfer: [(client) => client.transfer(), 22n],
+  skipEntry: [(client) => client.skipEntry(9n), { skipped: true, command: "set", nodeIds: [1n] }],
   takeSnapshot: [(client) => client.takeSnapshot(at), { index: 23n, term: 24n }],
   compact: [
     (client) => client.compact(at),

@@ -1,0 +1,26 @@
+// Reports the entries of a group that have killed its node, and those that operators have skipped.
+
+import { type Finding, ok, problem } from "../../admin/diagnosis/finding.js";
+import type { GroupId } from "../../core/types.js";
+import { poisonOf, readSuspects } from "../../embed/group/poison/attempts.js";
+import { SkipRecords } from "../../embed/group/poison/skip-records.js";
+import { groupFolder } from "../../embed/host/host-folder.js";
+import { SILENT } from "../../node/options.js";
+import { remedy } from "../../util/remedies/remedy.js";
+
+/** @param isRunning the entries that a running node is applying are no sign of a death @throws StorageFault */
+export async function checkEntries(folder: string, id: GroupId, isRunning: boolean): Promise<Finding[]> {
+  const dir = groupFolder(folder, id);
+  const entry = (index: bigint): string => (id === 0n ? `entry ${index}` : `entry ${index} of group ${id}`);
+  const records = await SkipRecords.open(dir, SILENT);
+  const findings = [...records.all].map(([index, { state, command, by, at, reason }]) => {
+    const audit = `by ${by} at ${at}${reason === "" ? "" : `: ${JSON.stringify(reason)}`}`;
+    return state === "skipped"
+      ? ok("entries", folder, `${entry(index)} (${command}) was skipped ${audit}`)
+      : ok("entries", folder, `skipping ${entry(index)} (${command}) was attempted ${audit}`);
+  });
+  const index = isRunning ? undefined : poisonOf(readSuspects(dir));
+  if (index === undefined) return findings;
+  const says = `the node has died repeatedly while it applied ${entry(index)}, and will wait in front of it at its next start`;
+  return [...findings, problem("entries", folder, says, remedy("poisonEntry", index, id))];
+}

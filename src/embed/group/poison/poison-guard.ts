@@ -1,0 +1,232 @@
+// Keeps one entry from killing a node at every start. After repeated deaths, the replica waits in front of that entry, while it
+// keeps voting and the other groups of its node keep running. Entries that arrive after the start are not watched.
+
+import { NO_BYTES } from "../../../core/messages.js";
+import { type GroupId, type LogIndex, maxOf } from "../../../core/types.js";
+import { EntryType } from "../../../gen/eraftpb_pb.js";
+import { EntryStanding } from "../../../gen/service_pb.js";
+import type { ApplyGuard } from "../../../node/loop/apply-guard.js";
+import type { Clock, DurableLog, Entry, Logger, SnapshotStore, StateMachine } from "../../../node/ports.js";
+import type { SkipAudit, SkippingReplica } from "../../../services/skip-entry.js";
+import { StorageFault } from "../../../storage/storage-fault.js";
+import { endsWithin } from "../../../util/delay.js";
+import { adviceOf, remedy } from "../../../util/remedies/remedy.js";
+import { Wakeup } from "../../../util/wakeup.js";
+import { Attempts, poisonOf } from "./attempts.js";
+import { type SkipRecord, SkipRecords } from "./skip-records.js";
+
+/** How long a suspected command has the process to itself before that of another group begins. */
+const TURN_MS = 5_000;
+
+/** Suspected commands take turns, so that a death is not blamed on a group that happened to be applying at the same time. */
+let lastTurn: Promise<unknown> = Promise.resolve();
+
+export interface PoisonGuardParts {
+  readonly groupId: GroupId;
+  readonly folder: string;
+  readonly log: Pick<DurableLog, "storage">;
+  readonly snapshots: Pick<SnapshotStore, "latest">;
+  readonly stateMachine: StateMachine;
+  readonly clock: Clock;
+  readonly logger: Logger;
+}
+
+export class PoisonGuard implements ApplyGuard, SkippingReplica {
+  hold: ApplyGuard["hold"];
+  readonly #attempts: Attempts;
+  readonly #wakeup = new Wakeup();
+  /** An entry that killed the previous process is in the log by now. */
+  readonly #lastIndexAtStart: LogIndex;
+  /** The last entry that needs attention. */
+  #guardedUpTo: LogIndex;
+  /** The last entry that the state machine may have been given. */
+  #admittedUpTo: LogIndex = 0n;
+  #held: Entry | undefined;
+
+  private constructor(
+    private readonly parts: PoisonGuardParts,
+    private readonly records: SkipRecords,
+  ) {
+    this.#attempts = new Attempts(parts.folder, parts.logger);
+    this.#lastIndexAtStart = parts.log.storage.lastIndex();
+    this.#guardedUpTo = [...records.all.keys()].reduce(maxOf, this.#lastIndexAtStart);
+    if (this.#attempts.suspects.deaths > 0) this.#attempts.end(this.#reachedIndex);
+    const { first, last, deaths } = this.#attempts.suspects;
+    if (deaths === 1) {
+      parts.logger.warn(
+        { first, last },
+        "an earlier process ended while it applied these entries: applying them one by one",
+      );
+    }
+  }
+
+  /** @throws StorageFault */
+  static async open(parts: PoisonGuardParts): Promise<PoisonGuard> {
+    return new PoisonGuard(parts, await SkipRecords.open(parts.folder, parts.logger));
+  }
+
+  close(): Promise<void> {
+    return this.records.idle();
+  }
+
+  admits(batch: readonly Entry[]): boolean {
+    if ((batch[0]?.index ?? 0n) <= this.#guardedUpTo) return false;
+    this.#admittedUpTo = batch.at(-1)?.index ?? 0n;
+    return true;
+  }
+
+  async apply(
+    batch: readonly Entry[],
+    apply: (entries: readonly Entry[]) => Promise<number>,
+    isSuperseded: () => boolean,
+  ): Promise<number> {
+    const [next] = batch;
+    if (next === undefined) return 0;
+    while (this.#mustHold(next)) {
+      if (isSuperseded()) {
+        this.#release();
+        return 0;
+      }
+      this.#holdAt(next);
+      await this.#wakeup.wait();
+    }
+    this.#release();
+    const isSuspect = this.#isSuspect(next);
+    const end = isSuspect ? 1 : batch.findIndex((entry) => this.#isSuspect(entry) || this.#mustHold(entry));
+    const entries = this.withoutSkipped(end === -1 ? batch : batch.slice(0, end));
+    this.#admittedUpTo = entries.at(-1)?.index ?? 0n;
+    const attempt = (): Promise<number> => this.#attempt(entries, apply);
+    return isSuspect ? this.#inTurn(attempt) : attempt();
+  }
+
+  wake(): void {
+    this.#wakeup.wake();
+  }
+
+  withoutSkipped(entries: readonly Entry[]): readonly Entry[] {
+    if (this.records.all.size === 0) return entries;
+    // A lagging replica may still have another, uncommitted entry at that index.
+    return entries.map((entry) =>
+      entry.entryType === EntryType.EntryNormal && this.#stateOf(entry.index) === "skipped"
+        ? { ...entry, data: NO_BYTES }
+        : entry,
+    );
+  }
+
+  standingOf(index: LogIndex): { readonly standing: EntryStanding; readonly command: string } {
+    const command =
+      this.#held?.index === index ? this.#describe(this.#held) : this.records.all.get(index)?.command;
+    return { standing: this.#standingOf(index), command: command ?? "" };
+  }
+
+  async promise(index: LogIndex, audit: SkipAudit): Promise<void> {
+    const standing = this.#standingOf(index);
+    if (standing !== EntryStanding.HELD && standing !== EntryStanding.NOT_REACHED) return;
+    this.#guardedUpTo = maxOf(this.#guardedUpTo, index);
+    await this.records.promise(index, audit);
+  }
+
+  async skip(index: LogIndex, audit: SkipAudit): Promise<void> {
+    if (this.#stateOf(index) !== "promised") return;
+    await this.records.skip(index, audit);
+    this.parts.logger.warn({ index, ...audit }, "an operator has skipped an entry");
+    this.wake();
+  }
+
+  /** A state in memory may have been further before this start. */
+  get #reachedIndex(): LogIndex {
+    const { stateMachine, snapshots } = this.parts;
+    return maxOf(stateMachine.appliedIndex, snapshots.latest()?.metadata?.index ?? 0n);
+  }
+
+  #standingOf(index: LogIndex): EntryStanding {
+    if (this.#stateOf(index) === "skipped") return EntryStanding.SKIPPED;
+    if (index <= this.#reachedIndex) return EntryStanding.APPLIED;
+    if (index === this.#held?.index) return EntryStanding.HELD;
+    return index <= this.#admittedUpTo ? EntryStanding.APPLYING : EntryStanding.NOT_REACHED;
+  }
+
+  #stateOf(index: LogIndex): SkipRecord["state"] | undefined {
+    return this.records.all.get(index)?.state;
+  }
+
+  #isCommand({ index, data }: Entry): boolean {
+    return (
+      data.length > 0 && index > this.parts.stateMachine.appliedIndex && this.#stateOf(index) !== "skipped"
+    );
+  }
+
+  #isSuspect(entry: Entry): boolean {
+    const { first, last } = this.#attempts.suspects;
+    return entry.index >= first && entry.index <= last && this.#isCommand(entry);
+  }
+
+  #mustHold(entry: Entry): boolean {
+    const { index } = entry;
+    return (
+      (this.#stateOf(index) === "promised" || index === poisonOf(this.#attempts.suspects)) &&
+      this.#isCommand(entry)
+    );
+  }
+
+  #holdAt(entry: Entry): void {
+    if (this.#held === entry) return;
+    const { groupId, clock, logger } = this.parts;
+    const { index } = entry;
+    const command = this.#describe(entry);
+    const message =
+      this.#stateOf(index) === "promised"
+        ? `skipping entry ${index} (${command}) has begun: ${adviceOf(remedy("finishSkip", index, groupId))}`
+        : `the node has died repeatedly while it applied entry ${index} (${command}), and waits in front of it: ${adviceOf(remedy("poisonEntry", index, groupId))}`;
+    this.#held = entry;
+    this.hold = {
+      impairment: { kind: "poisonEntry", message },
+      operation: { hangsAs: "poisonEntry", progressMs: clock.nowMs(), isBulk: false },
+    };
+    if (index === poisonOf(this.#attempts.suspects)) this.#attempts.allowRetry();
+    logger.error({ index, command }, message);
+  }
+
+  #release(): void {
+    this.#held = undefined;
+    this.hold = undefined;
+  }
+
+  #describe({ data }: Entry): string {
+    return `${this.parts.stateMachine.commandName?.(data) ?? "a command"}, ${data.length} bytes`;
+  }
+
+  async #attempt(
+    entries: readonly Entry[],
+    apply: (entries: readonly Entry[]) => Promise<number>,
+  ): Promise<number> {
+    const { stateMachine } = this.parts;
+    const commands = entries.filter((entry) => this.#isCommand(entry));
+    const [first, last] = [commands[0]?.index, commands.at(-1)?.index];
+    const isWatched = first !== undefined && last !== undefined && first <= this.#lastIndexAtStart;
+    if (isWatched) this.#attempts.begin({ first, last });
+    const end = (): void => {
+      if (isWatched || this.#attempts.suspects.deaths > 0) this.#attempts.end(stateMachine.appliedIndex);
+    };
+    try {
+      const applied = await apply(entries);
+      end();
+      return applied;
+    } catch (error) {
+      if (isFaultOfNode(error)) end();
+      throw error;
+    }
+  }
+
+  #inTurn(attempt: () => Promise<number>): Promise<number> {
+    const turn = lastTurn;
+    const attempted = turn.then(attempt);
+    lastTurn = turn.then(() => endsWithin(this.parts.clock, TURN_MS, attempted)).catch(() => {});
+    return attempted;
+  }
+}
+
+/** A full or broken disk, or a version that is too old, is not the fault of the command. */
+function isFaultOfNode(error: unknown): boolean {
+  return error instanceof StorageFault || (error instanceof Error && "syscall" in error);
+}
