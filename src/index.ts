@@ -32,6 +32,8 @@ export { RecoveryError, type RecoveryErrorReason } from "./admin/recovery/recove
 export { BackupError, type BackupErrorReason } from "./backup/backup-error.js";
 export * from "./backup/backups.js";
 export * from "./backup/cluster/cluster-backup.js";
+export { type RestoreIntoClusterOptions, restoreIntoCluster } from "./backup/cluster/restore-into-cluster.js";
+export type { GroupRestorePlan } from "./backup/cluster/restore-plan.js";
 export type { ClusterBackupPlan } from "./backup/cluster/save-groups.js";
 export type { EtcdSnapshotDetails } from "./backup/etcd/etcd-survey.js";
 export type { BackupProgress, OnProgress } from "./backup/state-format.js";

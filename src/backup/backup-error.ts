@@ -14,7 +14,8 @@ import { adviceOf, type Remedy, withRemedy } from "../util/remedies/remedy.js";
  * - `locked`: another process is writing the same target.
  * - `noLeader`, `behind`, `unreachable`: no node could provide a current backup. Try again.
  * - `snapshotDamaged`: the node sent no snapshot.
- * - `incomplete`: some groups of a cluster could not be saved. The others are kept for the next attempt.
+ * - `incomplete`: some groups of a cluster could not be saved, or a group was not completely restored. The next attempt resumes.
+ * - `groupExists`: a group cannot be restored into a running cluster that has it.
  * - `interrupted`: the signal was aborted.
  * - `usage`: the options are invalid.
  */
@@ -31,6 +32,7 @@ export type BackupErrorReason =
   | "unreachable"
   | "snapshotDamaged"
   | "incomplete"
+  | "groupExists"
   | "interrupted"
   | "usage"
   | StorageFaultCode;

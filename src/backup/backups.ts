@@ -94,9 +94,6 @@ export interface RestoreOptions extends BackupOptions {
   readonly outdated?: boolean | undefined;
 }
 
-/** The store remembers each restore. */
-const MAX_RESTORED_BEFORE = 1_000;
-
 const NO_PROGRESS: OnProgress = () => {};
 
 /**
@@ -172,9 +169,7 @@ export async function restoreGroups(
   }
   checkMembers(nodeId, members, usage);
   if (!dataDir || !clusterId) throw usage("dataDir and clusterId must not be empty");
-  if (!Number.isInteger(restoredBefore) || restoredBefore < 0 || restoredBefore > MAX_RESTORED_BEFORE) {
-    throw usage(`restoredBefore must be an integer from 0 to ${MAX_RESTORED_BEFORE}, got ${restoredBefore}`);
-  }
+  const format = storeFormat(restoredBefore);
   const byGroup = new Map([...files].map(([id, file]) => [readGroupId(id, usage), file]));
   if (byGroup.size === 0 || byGroup.size < files.size) throw usage("name exactly one backup for each group");
   for (const id of byGroup.keys()) {
@@ -190,7 +185,6 @@ export async function restoreGroups(
         throw usage(`${file} is a snapshot of etcd: restore it without groups`);
       return new Map([[id, descriptionOf(await restoreEtcdSnapshot(file, { ...request, outdated }))]]);
     }
-    const format = storeFormat(restoredBefore);
     const summaries = await restoreFiles({ ...request, files: paths, reuseClusterId, format });
     return new Map([...summaries].map(([id, summary]) => [id, descriptionOf(summary)]));
   });

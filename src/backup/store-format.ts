@@ -10,7 +10,7 @@ import {
 import { KvStateMachine } from "../placement/kv/kv-state-machine.js";
 import { crc32 } from "../storage/checksum.js";
 import { StorageFault } from "../storage/storage-fault.js";
-import { damagedBackup, unreadableBackup } from "./backup-error.js";
+import { BackupError, damagedBackup, unreadableBackup } from "./backup-error.js";
 import type { BackupBody, StateFormat } from "./state-format.js";
 
 /** A summary of the contents of a backup of the built-in store. */
@@ -25,8 +25,20 @@ export interface StoreContents {
 const HEADER_KIND = 1;
 const FRAME_HEAD_BYTES = 9;
 
-/** @param restoredBefore see `bodyForNewStore` */
+/** The store remembers each restore. */
+const MAX_RESTORED_BEFORE = 1_000;
+
+/**
+ * @param restoredBefore see `bodyForNewStore`
+ * @throws BackupError if that is out of range
+ */
 export function storeFormat(restoredBefore = 0): StateFormat<StoreContents> {
+  if (!Number.isInteger(restoredBefore) || restoredBefore < 0 || restoredBefore > MAX_RESTORED_BEFORE) {
+    throw new BackupError(
+      "usage",
+      `restoredBefore must be an integer from 0 to ${MAX_RESTORED_BEFORE}, got ${restoredBefore}`,
+    );
+  }
   return {
     describe: async (backup) => {
       if (!(await startsWithHeader(backup))) return undefined;

@@ -63,10 +63,10 @@ test("the CLI saves groups from several processes and restores them on new ones"
   };
   const save = ["save", backup, "--endpoints", `${processes[0]?.at.address}`, "--deadline-ms", "20000"];
   expect(await snapshot(...save, "--dry-run")).toMatch(
-    /^0: save 3 groups of cluster shards into .*: 1, 2, 3$/,
+    /^0: scope: all groups\nsave 3 groups of cluster shards into .*: 1, 2, 3$/,
   );
   expect(readdirSync(dirname(backup))).toEqual([]);
-  expect(await snapshot(...save)).toMatch(/^0: save 3 groups.*\n.*: 3 groups, \d+ bytes$/);
+  expect(await snapshot(...save)).toMatch(/^0: scope: all groups\nsave 3 groups.*\n.*: 3 groups, \d+ bytes$/);
   expect(await snapshot(...save)).toMatch(/^1: .*exists/);
   await processes[0]?.host.group(1)?.write("more");
   expect(await snapshot(...save, "--overwrite")).toMatch(/^0: /);

@@ -210,6 +210,7 @@ const ELSEWHERE: readonly string[] = [
   ...[
     "member drain",
     "group delete",
+    "group restore",
     "member rebalance",
     "member add --dry-run",
     "member remove --shrink",

@@ -75,6 +75,7 @@ const ELSEWHERE = [
   "token login",
   "leader balance",
   "group delete",
+  "group restore",
   "member drain",
   "member rebalance",
   "member rebuild",

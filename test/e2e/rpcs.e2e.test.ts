@@ -237,6 +237,7 @@ const SERVED_BY_EMBEDDERS = [
   "RaftHostService.CreateReplica",
   "RaftHostService.DeleteReplica",
   "RaftHostService.DeleteGroup",
+  "RaftHostService.RestoreReplica",
   "RaftClientService.Write",
   "RaftClientService.Read",
   "PlacementCenterService.SendRaftCommand",

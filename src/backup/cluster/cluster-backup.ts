@@ -3,7 +3,7 @@
 import { withShallowJson } from "../../core/json-view.js";
 import type { GroupId, NodeId } from "../../core/types.js";
 import { type IdOption, readGroupId, readId, readMembers } from "../../embed/node-options.js";
-import { BackupError, damagedBackup } from "../backup-error.js";
+import { BackupError } from "../backup-error.js";
 import {
   type BackupDescription,
   describeBackup,
@@ -11,8 +11,9 @@ import {
   restoreGroups,
   verifyBackup,
 } from "../backups.js";
-import { type ClusterAccess, withGroupSource } from "./group-source.js";
-import { groupFile, readManifest } from "./manifest.js";
+import type { ClusterAccess } from "./cluster-access.js";
+import { withGroupSource } from "./group-source.js";
+import { groupFile, readManifest, requireComplete, requireListedFile } from "./manifest.js";
 import { placeRestored } from "./place-restored.js";
 import { type ClusterBackupPlan, planSave, type SaveGroupsRequest, saveGroups } from "./save-groups.js";
 
@@ -128,18 +129,12 @@ async function readBackup(
   read: (file: string) => Promise<BackupDescription>,
   { onProgress }: ClusterBackupOptions,
 ): Promise<ClusterBackup> {
-  const { clusterId, startedAt, completedAt, groups: checksums } = await readManifest(folder);
-  if (completedAt === undefined)
-    throw new BackupError(
-      "incomplete",
-      `${folder} is an unfinished backup: repeat the command that saves it`,
-    );
+  const manifest = requireComplete(folder, await readManifest(folder));
+  const { clusterId, startedAt, completedAt, groups: checksums } = manifest;
   const groups = new Map<GroupId, BackupDescription>();
-  for (const [id, checksum] of checksums) {
-    const file = groupFile(folder, id);
-    const backup = await read(file);
-    if (backup.checksum !== checksum)
-      throw damagedBackup(file, "it belongs to another group or another backup");
+  for (const id of checksums.keys()) {
+    const backup = await read(groupFile(folder, id));
+    requireListedFile(folder, manifest, id, backup.checksum);
     groups.set(id, backup);
     onProgress?.({ step: "checked", doneGroups: groups.size, totalGroups: checksums.size });
   }

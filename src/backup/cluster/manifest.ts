@@ -7,7 +7,7 @@ import type { GroupId } from "../../core/types.js";
 import { DurableTextFile } from "../../embed/files/durable-text-file.js";
 import { SILENT } from "../../node/options.js";
 import { messageOf } from "../../util/thrown.js";
-import { damagedBackup, unreadableBackup } from "../backup-error.js";
+import { BackupError, damagedBackup, unreadableBackup } from "../backup-error.js";
 
 export interface Manifest {
   readonly clusterId: string;
@@ -62,6 +62,27 @@ export async function readManifest(folder: string): Promise<Manifest> {
     completedAt: completedAt === undefined ? undefined : date(completedAt),
     groups: new Map(listed),
   };
+}
+
+/** @throws BackupError */
+export function requireComplete(
+  folder: string,
+  manifest: Manifest,
+): Manifest & { readonly completedAt: Date } {
+  const { completedAt } = manifest;
+  if (completedAt !== undefined) return { ...manifest, completedAt };
+  throw new BackupError("incomplete", `${folder} is an unfinished backup: repeat the command that saves it`);
+}
+
+/** @throws BackupError unless the manifest lists this checksum for the group */
+export function requireListedFile(
+  folder: string,
+  { groups }: Manifest,
+  group: GroupId,
+  checksum: number,
+): void {
+  if (checksum !== groups.get(group))
+    throw damagedBackup(groupFile(folder, group), "it belongs to another group or another backup");
 }
 
 function fileIn(folder: string): DurableTextFile {

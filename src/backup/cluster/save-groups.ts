@@ -23,6 +23,8 @@ export interface GroupListing {
   readonly clusterId: string;
   /** One report for each replica. */
   readonly replicas: readonly GroupReport[];
+  /** The groups that were deleted in the whole cluster. */
+  readonly deleted: ReadonlySet<GroupId>;
   /** The processes that did not respond. */
   readonly unreachable: readonly NodeId[];
 }
@@ -30,7 +32,7 @@ export interface GroupListing {
 export interface GroupSource {
   list(): Promise<GroupListing>;
   /** Whether some of these processes have deleted their replica of the group, and none that responds still has one. */
-  wasDeleted(group: GroupId, processes: readonly NodeId[]): Promise<boolean>;
+  wasDeleted(clusterId: string, group: GroupId, processes: readonly NodeId[]): Promise<boolean>;
   /** Saves one group, given the reports of its replicas. There is no file if it fails. */
   save(group: GroupId, replicas: readonly GroupReport[], file: string): Promise<unknown>;
 }
@@ -108,14 +110,15 @@ function planOf(
 async function requireNoGroupDropped(
   target: string,
   kept: ReadonlySet<GroupId>,
-  { unreachable }: GroupListing,
+  { clusterId, deleted, unreachable }: GroupListing,
   { source, except }: SaveGroupsRequest,
 ): Promise<void> {
   const dropped: GroupId[] = [];
   for (const [id, file] of await replacedFiles(target)) {
-    if (kept.has(id) || except.has(id)) continue;
+    if (kept.has(id) || except.has(id) || deleted.has(id)) continue;
     // A replica is also deleted when it moves, perhaps to a process that is down now.
-    if (unreachable.length > 0 || !(await source.wasDeleted(id, await membersIn(file)))) dropped.push(id);
+    if (unreachable.length > 0 || !(await source.wasDeleted(clusterId, id, await membersIn(file))))
+      dropped.push(id);
   }
   if (dropped.length === 0) return;
   throw refusal(
@@ -152,7 +155,8 @@ async function fill(
       ([id, replicas]) => !draft.groups.has(id) && (round === 0 || replicas.some(mayHoldWrites)),
     );
     for (const id of draft.groups) {
-      const isRemoved = !groups.has(id) && !draft.isSaved(id) && listing.unreachable.length === 0;
+      const isGone = listing.deleted.has(id) || (!groups.has(id) && listing.unreachable.length === 0);
+      const isRemoved = isGone && !draft.isSaved(id);
       if (isRemoved || request.except.has(id)) draft.groups.delete(id);
     }
     const saved = [...draft.groups].filter((id) => draft.isSaved(id));

@@ -1,8 +1,12 @@
 // Runs the work of a backup command with a progress line, and turns its errors into exit statuses.
 
 import { BackupError, type BackupErrorReason } from "../../backup/backup-error.js";
+import type { ClusterAccess } from "../../backup/cluster/cluster-access.js";
+import type { OnProgress } from "../../backup/state-format.js";
 import { StorageFault } from "../../storage/storage-fault.js";
 import { remedyOf } from "../../util/remedies/remedy.js";
+import type { ClientOptions } from "../arguments.js";
+import { readAgain, readClientTls, readToken } from "../client-files.js";
 import { CommandError, ExitStatus } from "../exit-status.js";
 import { type Progress, progressOn } from "../progress.js";
 
@@ -12,6 +16,16 @@ const EXIT_STATUSES: Readonly<Partial<Record<BackupErrorReason, ExitStatus>>> = 
   unreachable: ExitStatus.unavailable,
   behind: ExitStatus.unavailable,
 };
+
+export function clusterAccess(options: ClientOptions): ClusterAccess {
+  const { endpoints, deadlineMs } = options;
+  return { endpoints, deadlineMs, tls: readClientTls(options), token: readAgain(() => readToken(options)) };
+}
+
+export function showBytes(progress: Progress): OnProgress {
+  return ({ step, doneBytes, totalBytes }) =>
+    progress.show(`${doneBytes}${step === "unpacked" ? "" : ` of ${totalBytes}`} bytes ${step}`);
+}
 
 export async function runBackupTask<T>(work: (progress: Progress) => Promise<T>): Promise<T> {
   const progress = progressOn();

@@ -15,11 +15,10 @@ import {
 } from "../../backup/cluster/cluster-backup.js";
 import type { ClusterBackupPlan } from "../../backup/cluster/save-groups.js";
 import type { ClientOptions } from "../arguments.js";
-import { readAgain, readClientTls, readToken } from "../client-files.js";
 import { CommandError, ExitStatus } from "../exit-status.js";
-import { scopeOf } from "../groups/scope.js";
+import { announce, scopeOf } from "../groups/scope.js";
 import { type Output, toJsonLine } from "../output.js";
-import { runBackupTask } from "./backup-task.js";
+import { clusterAccess, runBackupTask } from "./backup-task.js";
 
 interface Format {
   readonly json?: boolean;
@@ -40,7 +39,7 @@ export async function saveCluster(
   output: Output,
   saveOne: () => Promise<void>,
 ): Promise<void> {
-  const { from: endpoint, overwrite, parallel, except, deadlineMs, json = false } = options;
+  const { from: endpoint, overwrite, parallel, except, json = false } = options;
   const endpoints = endpoint === undefined ? options.endpoints : [endpoint];
   const scope = await scopeOf({ ...options, endpoints }, "all", signal);
   if (scope.kind !== "all") {
@@ -49,16 +48,15 @@ export async function saveCluster(
         "--dry-run and --except apply to all groups of a cluster: omit them, or check --group and --endpoints";
       throw new CommandError(ExitStatus.usage, problem);
     }
+    announce(scope, options, output);
     return saveOne();
   }
-  const cluster = {
-    endpoints,
-    deadlineMs,
-    tls: readClientTls(options),
-    token: readAgain(() => readToken(options)),
-  };
+  announce(scope, options, output);
+  const cluster = clusterAccess({ ...options, endpoints });
+  let unreachable: ClusterBackupPlan["unreachable"] = [];
   const settings = { endpoint, overwrite, parallel, except };
   const onPlan = (plan: ClusterBackupPlan): void => {
+    ({ unreachable } = plan);
     if (!json) output.line(planLine(folder, plan));
     if (plan.unreachable.length > 0)
       output.note(
@@ -74,7 +72,9 @@ export async function saveCluster(
   const backup = await withProgress((progress) =>
     saveClusterBackup(cluster, folder, { ...settings, ...progress, onPlan, signal }),
   );
-  output.line(json ? toJsonLine(backupJson(folder, backup)) : `${folder}: ${summary(backup)}`);
+  output.line(
+    json ? toJsonLine({ ...backupJson(folder, backup), unreachable }) : `${folder}: ${summary(backup)}`,
+  );
 }
 
 export async function describeCluster(folder: string, { json }: Format, output: Output): Promise<void> {

@@ -6,9 +6,11 @@ import type { HostSurvey } from "../../admin/diagnosis/check-placement.js";
 import { problemOf } from "../../admin/hosts/survey.js";
 import type { GroupId, NodeId } from "../../core/types.js";
 import { deletedGroups } from "../../embed/host/directory/entries.js";
+import { MAX_REPLICAS } from "../../embed/host/groups/place-group.js";
 import { type ProcessReport, RaftHostService } from "../../gen/service_pb.js";
 import { adviceOf, remedy } from "../../util/remedies/remedy.js";
-import { addClientOptions, type ClientOptions, parseGroupId } from "../arguments.js";
+import { addClientOptions, type ClientOptions, parseCount, parseGroupId } from "../arguments.js";
+import type { RestoreGroupOptions } from "../backup/restore-group.js";
 import { withDialer } from "../client-session.js";
 import { CommandError, ExitStatus } from "../exit-status.js";
 import { queryHost } from "../groups/query-host.js";
@@ -19,11 +21,12 @@ interface DeleteOptions extends ClientOptions {
   readonly confirm?: string;
 }
 
+const MAX_WAIT_MS = 86_400_000;
 /** The process that is called waits for the others, in at most a few rounds of five seconds. */
 const MIN_DELETE_MS = 20_000;
 
 export function groupCommand(output: Output): Command {
-  const command = new Command("group").summary("delete one of many groups");
+  const command = new Command("group").summary("delete or restore one of many groups");
   addClientOptions(
     command
       .command("delete")
@@ -36,7 +39,35 @@ export function groupCommand(output: Output): Command {
         "the id of the cluster, as confirmation; without it, nothing is deleted",
       ),
   ).action((group: GroupId, options: DeleteOptions) => deleteGroup(group, options, output));
+  command.addCommand(restoreCommand(output));
   return command;
+}
+
+function restoreCommand(output: Output): Command {
+  const command = new Command("restore")
+    .description(
+      "Restore one group from a backup into the running cluster. The group must not exist: it was lost or deleted, or its id is new. Repeat an interrupted command to resume.",
+    )
+    .argument("<id>", "the group", parseGroupId)
+    .argument("<backup>", "the backup of one group (- is standard input), or the folder of a backup of many")
+    .option("--from-group <id>", "the group to take from the folder (default: the same id)", parseGroupId)
+    .option("--replicas <count>", "the number of voters (default: as in the backup)", (text: string) =>
+      parseCount(text, 1, MAX_REPLICAS),
+    )
+    .option(
+      "--wait-ms <milliseconds>",
+      "how long each further voter may take to catch up (default: 600000)",
+      (text: string) => parseCount(text, 0, MAX_WAIT_MS),
+    )
+    .option(
+      "--restored-before <count>",
+      "for the built-in store: as for snapshot restore (default: 0)",
+      (text: string) => parseCount(text, 0, Number.MAX_SAFE_INTEGER),
+    )
+    .option("--dry-run", "check the backup and the cluster, and change nothing");
+  return addClientOptions(command).action(async (id: GroupId, backup: string, options: RestoreGroupOptions) =>
+    (await import("../backup/restore-group.js")).restoreGroup(id, backup, options, output),
+  );
 }
 
 async function deleteGroup(group: GroupId, options: DeleteOptions, output: Output): Promise<void> {

@@ -19,7 +19,7 @@ import {
   parseMembers,
   parseNodeId,
 } from "../arguments.js";
-import { runBackupTask } from "../backup/backup-task.js";
+import { runBackupTask, showBytes } from "../backup/backup-task.js";
 import type * as ClusterCommands from "../backup/cluster-backup.js";
 import { etcdNotes, etcdRestoreAdvice, etcdStatusLines } from "../backup/etcd-snapshot.js";
 import { withClient } from "../client-session.js";
@@ -289,9 +289,7 @@ function takeCommand(output: Output, end: (status: ExitStatus) => void): Command
 /** Loads the backup code, which needs LMDB. */
 function withBackups<T>(work: (backups: typeof Backups, onProgress: OnProgress) => Promise<T>): Promise<T> {
   return runBackupTask(async (progress) =>
-    work(await import("../../backup/backups.js"), ({ step, doneBytes, totalBytes }) =>
-      progress.show(`${doneBytes}${step === "unpacked" ? "" : ` of ${totalBytes}`} bytes ${step}`),
-    ),
+    work(await import("../../backup/backups.js"), showBytes(progress)),
   );
 }
 

@@ -2,6 +2,7 @@
 
 import { createHash } from "node:crypto";
 import { create } from "@bufbuild/protobuf";
+import type { EntryId } from "../../core/log/raft-log.js";
 import { newConfState, newHardState } from "../../core/messages.js";
 import { type GroupId, maxOf } from "../../core/types.js";
 import { SnapshotMetadataSchema } from "../../gen/eraftpb_pb.js";
@@ -11,6 +12,8 @@ import { bootstrapRecord, bootstrapSnapshot } from "../../node/membership/initia
 import { BOOTSTRAP_INDEX, BOOTSTRAP_TERM } from "../../node/membership/membership.js";
 import type { DurableLog, Snapshot, SnapshotSink, SnapshotStore } from "../../node/ports.js";
 import type { GroupBootstrap, SnapshotBody } from "./group-startup.js";
+
+const BEGINNING = { index: BOOTSTRAP_INDEX, term: BOOTSTRAP_TERM, currentTerm: BOOTSTRAP_TERM };
 
 /** Returns the initial members if there is no initial state, in which case a new log can be created with them in one write. */
 export function emptyBootstrap({ members, state }: GroupBootstrap): MembershipRecord | undefined {
@@ -46,12 +49,14 @@ async function bootstrapLog(
   log: DurableLog,
   snapshots: SnapshotStore,
   record: MembershipRecord,
-  { state, stateId }: GroupBootstrap,
+  { state, stateId, position = BEGINNING }: GroupBootstrap,
 ): Promise<void> {
   const snapshot =
-    state === undefined ? bootstrapSnapshot(record) : await firstSnapshot(snapshots, record, state, stateId);
+    state === undefined
+      ? bootstrapSnapshot(record)
+      : await firstSnapshot(snapshots, record, state, stateId, position);
   const { term, vote, commit } = log.storage.initialState().hardState;
-  const hardState = newHardState(maxOf(term, BOOTSTRAP_TERM), vote, maxOf(commit, BOOTSTRAP_INDEX));
+  const hardState = newHardState(maxOf(term, position.currentTerm), vote, maxOf(commit, position.index));
   await log.append({ snapshot, entries: [], hardState, mustSync: true });
 }
 
@@ -61,14 +66,11 @@ function firstSnapshot(
   record: MembershipRecord,
   state: SnapshotBody,
   stateId: string | undefined,
+  { index, term }: EntryId,
 ): Promise<Snapshot> {
   const { confState = newConfState() } = record;
-  const metadata = create(SnapshotMetadataSchema, {
-    index: BOOTSTRAP_INDEX,
-    term: BOOTSTRAP_TERM,
-    confState,
-  });
-  const membership = { ...record };
+  const metadata = create(SnapshotMetadataSchema, { index, term, confState });
+  const membership = { ...record, index };
   return snapshots.create(metadata, membership, async (sink: SnapshotSink) => {
     const digest = createHash("sha256");
     for await (const chunk of state instanceof Uint8Array ? [state] : state) {

@@ -1,6 +1,6 @@
 // The state shared by the steps that open a group.
 
-import type { GroupId } from "../../core/types.js";
+import type { GroupId, LogIndex, Term } from "../../core/types.js";
 import type { InitialMember } from "../../node/membership/initialize.js";
 import type { Logger, StateMachine } from "../../node/ports.js";
 import type { Cleanup } from "../cleanup.js";
@@ -28,6 +28,10 @@ export interface GroupBootstrap {
   readonly state?: SnapshotBody | undefined;
   /** An id that members compare to verify that they have the same `state`. Default: the digest of `state`. */
   readonly stateId?: string | undefined;
+  /** For a `state` from a backup: the last entry that it contains, and the term that the group begins in. */
+  readonly position?:
+    | { readonly index: LogIndex; readonly term: Term; readonly currentTerm: Term }
+    | undefined;
 }
 
 /** The contents of a snapshot, as one buffer or a sequence of chunks. */

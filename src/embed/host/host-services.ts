@@ -28,6 +28,7 @@ import type { GroupDeletions } from "./groups/group-deletions.js";
 import { mergePages, pageOfGroups, pageSize } from "./groups/group-list.js";
 import type { BalanceResult } from "./groups/leader-balance.js";
 import type { ReplicaRequests } from "./groups/replica-requests.js";
+import type { ReplicaRestores } from "./groups/restore-replica.js";
 import type { HostProcess } from "./host-process.js";
 import { ownReport, processMetrics, queryPeers, reportsOfOthers } from "./monitoring/process-reports.js";
 import type { GroupView } from "./raft-host.js";
@@ -37,6 +38,7 @@ export interface ManagedHost {
   readonly directory: Directory;
   readonly replicas: ReplicaRequests;
   readonly deletions: GroupDeletions;
+  readonly restores: ReplicaRestores;
   balanceLeaders(): Promise<BalanceResult>;
 }
 
@@ -52,15 +54,18 @@ export function hostServiceRoutes(host: HostProcess, managed: ManagedHost): Rout
   const { id, clusterId } = host.options;
   const { directory, replicas, deletions } = managed;
   /** Another process, even one of another cluster, may have taken over the address that the caller knows. */
+  const requireRecipient = ({ recipient }: { readonly recipient?: Recipient | undefined }): void => {
+    if (recipient?.processId === id && recipient.clusterId === clusterId) return;
+    throw invalid(`the request is for another process: this is process ${id} of cluster ${clusterId}`);
+  };
   const addressed =
     <Request extends { readonly recipient?: Recipient | undefined }, Response>(
       handle: (request: Request) => Promise<Response>,
     ) =>
     (request: Request): Promise<Response> =>
       respondWith(() => {
-        if (request.recipient?.processId === id && request.recipient.clusterId === clusterId)
-          return handle(request);
-        throw invalid(`the request is for another process: this is process ${id} of cluster ${clusterId}`);
+        requireRecipient(request);
+        return handle(request);
       });
   return (router) =>
     router.service(RaftHostService, {
@@ -95,6 +100,8 @@ export function hostServiceRoutes(host: HostProcess, managed: ManagedHost): Rout
       deleteGroup: addressed(async ({ group }: DeleteGroupRequest) => ({
         pendingProcesses: await deletions.delete(group),
       })),
+      restoreReplica: (requests) =>
+        respondWith(() => managed.restores.restore(requests, requireRecipient).then(() => ({}))),
       probeGroup: addressed((request: ProbeGroupRequest) => replicas.probe(request)),
       createReplica: addressed((request: CreateReplicaRequest) => replicas.create(request).then(() => ({}))),
       deleteReplica: addressed((request: DeleteReplicaRequest) => replicas.delete(request).then(() => ({}))),

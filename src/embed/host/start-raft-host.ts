@@ -33,6 +33,7 @@ import { type HostedGroup, HostedGroups } from "./groups/hosted-groups.js";
 import { LeaderBalance } from "./groups/leader-balance.js";
 import { placeGroup } from "./groups/place-group.js";
 import { ReplicaRequests } from "./groups/replica-requests.js";
+import { ReplicaRestores } from "./groups/restore-replica.js";
 import { splitGroup } from "./groups/split.js";
 import { type HostProcess, prepareProcess, reloads } from "./host-process.js";
 import { hostServiceRoutes, type ManagedHost, routesWithoutGroup } from "./host-services.js";
@@ -86,7 +87,15 @@ export async function startRaftHost<M extends StateMachine>(
     const balance = balanceOf(host, groups, directory);
     const replicas = new ReplicaRequests(host, groups, directory);
     const deletions = new GroupDeletions(host, groups, directory);
-    const managed = { groups: views, directory, replicas, deletions, balanceLeaders: () => balance.run() };
+    const restores = new ReplicaRestores(host, groups);
+    const managed = {
+      groups: views,
+      directory,
+      replicas,
+      deletions,
+      restores,
+      balanceLeaders: () => balance.run(),
+    };
     const listeners = await serveGroups(host, groups, managed, options.console);
     const close = () => groups.close();
     function createGroup(group: CreateGroupOptions): Promise<RaftGroup<M>>;
@@ -111,6 +120,7 @@ export async function startRaftHost<M extends StateMachine>(
           parent: readGroupId(parent, invalid),
           id: readGroupId(id, invalid),
           state,
+          deletion: () => directory.deletionOf(readGroupId(id, invalid)),
         });
       },
       group: (id) => groups.find(readGroupId(id, invalid))?.open?.group,

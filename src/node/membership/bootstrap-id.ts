@@ -2,7 +2,7 @@
 // two groups apart. Members compare this id before they trust each other's logs.
 
 import { createHash } from "node:crypto";
-import { type GroupId, type LogIndex, sortedIds } from "../../core/types.js";
+import { type GroupId, type LogIndex, sortedIds, type Term } from "../../core/types.js";
 import type { ConfState } from "../../gen/eraftpb_pb.js";
 import { BOOTSTRAP_INDEX } from "./membership.js";
 
@@ -34,6 +34,15 @@ export function bootstrapIdOf(
 /** Identifies the state of a group that is split off. Equal states need not have equal snapshots, so a digest cannot. */
 export function splitStateId(parent: GroupId): string {
   return `split ${parent}`;
+}
+
+/** Identifies the state of a group that is restored into a running cluster. */
+export function restoredStateId(backup: {
+  readonly index: LogIndex;
+  readonly term: Term;
+  readonly checksum: number;
+}): string {
+  return `restored ${backup.index} ${backup.term} ${backup.checksum}`;
 }
 
 export function hasInitialState(id: BootstrapId): boolean {

@@ -128,7 +128,24 @@ export const DATA_REMEDIES = {
     see: "backups.md",
     options: () => [
       option`no intact replica responds: start any other node that has one`,
-      option`otherwise only a backup has the data, without the writes made since (docs/backups.md)`,
+      option`otherwise only a backup has the data, without the writes made since: use group delete and group restore, or snapshot restore for group 0 (docs/backups.md)`,
+    ],
+  },
+  groupExists: {
+    when: "a group that is to be restored still exists",
+    see: "backups.md#restore-one-group-into-a-running-cluster",
+    options: (group: Id = "GROUP", clusterId = "CLUSTER-ID") => [
+      option`to keep it, restore the backup under an unused id`,
+      option`to lose all its writes since the backup, run ${run("group", "delete", group, "--confirm", clusterId)} and ${RETRY}`,
+    ],
+  },
+  mayHaveGroup: {
+    when: "a node that does not respond may have the group that is to be restored",
+    options: (ids: readonly Id[] = ["ID"]) => [
+      option`${start(ids)}, and ${RETRY}`,
+      ...ids.map(
+        (id) => option`if node ${id} is permanently lost, run ${run("member", "remove", id)} and ${RETRY}`,
+      ),
     ],
   },
   backupLacksGroups: {

@@ -92,6 +92,16 @@ test.each(["exists", "was removed"])(
   },
 );
 
+test("a split into the id of a deleted group that lived on other processes fails the parent", async () => {
+  const [first, second] = await Promise.all((await addressesFor(2)).map((at) => start(at)));
+  if (first === undefined || second === undefined) throw new Error("there are two");
+  const parent = await first.host.createGroup({ id: 1, members: [first.at] });
+  await parent.write("z");
+  await second.host.createGroup({ id: 2, members: [second.at] });
+  await first.host.deleteGroup(2);
+  await expect(parent.write("split")).rejects.toThrow("another group has or had this id");
+});
+
 test("a split outside of a command is rejected", async () => {
   const { voter } = await parentWithLearners(0);
   const split = (parent: number, id: number) => () => voter.host.splitGroup({ parent, id, state: [] });

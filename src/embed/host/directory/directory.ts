@@ -86,6 +86,11 @@ export class Directory {
     return this.#deleted.has(id);
   }
 
+  /** Returns undefined unless the group is deleted. */
+  deletionOf(id: GroupId): GroupDeletion | undefined {
+    return this.isDeleted(id) ? this.#deletions.find(({ group }) => group === id) : undefined;
+  }
+
   /** Sets the function that is called whenever a change has become durable. */
   onSaved(listener: () => void): void {
     this.#onSaved = listener;

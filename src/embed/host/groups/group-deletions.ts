@@ -26,7 +26,7 @@ export class GroupDeletions {
 
   constructor(
     private readonly host: HostProcess,
-    private readonly groups: Pick<HostedGroups<StateMachine>, "list" | "remove" | "requireOpen">,
+    private readonly groups: Pick<HostedGroups<StateMachine>, "find" | "list" | "remove" | "requireOpen">,
     private readonly directory: Directory,
   ) {
     host.cleanup.add(async () => this.#closing.abort());
@@ -45,11 +45,15 @@ export class GroupDeletions {
   async delete(group: GroupId): Promise<NodeId[]> {
     const { directory } = this;
     if (group === 0n) throw invalid("group 0 cannot be deleted: it shares the data folder of the process");
+    const bootstrapId =
+      this.groups.find(group)?.open?.started.node.membership.bootstrapId ??
+      directory.deletionOf(group)?.bootstrapId ??
+      0n;
     for (;;) {
       this.groups.requireOpen();
       const known = directory.deletions.find((record) => record.group === group)?.version ?? 0n;
       const version = BigInt(Math.max(Date.now(), Number(known) + 1));
-      await directory.update({ deletions: [create(GroupDeletionSchema, { group, version })] });
+      await directory.update({ deletions: [create(GroupDeletionSchema, { group, version, bootstrapId })] });
       const [pending] = await Promise.all([this.#inform(), this.deleteHere()]);
       // A peer may have had a later record, which this deletion must supersede.
       if (directory.deletions.find((record) => record.group === group)?.revoked !== true) return pending;

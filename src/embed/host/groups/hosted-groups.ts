@@ -3,10 +3,17 @@
 import { existsSync } from "node:fs";
 import { rm } from "node:fs/promises";
 import { dirname } from "node:path";
+import { create } from "@bufbuild/protobuf";
+import { newHardState } from "../../../core/messages.js";
 import { type GroupId, sortedIds } from "../../../core/types.js";
+import { MembershipRecordSchema } from "../../../gen/records_pb.js";
 import { NodeRemoved, RaftNodeError } from "../../../node/errors.js";
 import { awaitsInitialState, hasInitialState } from "../../../node/membership/bootstrap-id.js";
-import { acceptInvitation, type Invitation } from "../../../node/membership/readmission.js";
+import {
+  acceptInvitation,
+  type Invitation,
+  type ReturningLog,
+} from "../../../node/membership/readmission.js";
 import type { StateMachine } from "../../../node/ports.js";
 import { isDamage } from "../../../storage/storage-fault.js";
 import { syncFolder } from "../../../storage/storage-files.js";
@@ -208,6 +215,17 @@ export class HostedGroups<M extends StateMachine> {
     return this.#removing.get(id) ?? this.#whileRemoving(id, () => this.#remove(id));
   }
 
+  /** Removes a group without leaving a tombstone, so that it can begin again from a backup. */
+  async reset(id: GroupId): Promise<void> {
+    await this.#removing.get(id);
+    await this.#whileRemoving(id, async () => {
+      await this.#remove(id);
+      const hardState = newHardState(this.#host.logs.tombstoneOf(id)?.term ?? 0n, 0n, 0n);
+      if (this.#host.logs.isRemoved(id))
+        await this.#replaceTombstone(id, { hardState, membership: create(MembershipRecordSchema) });
+    });
+  }
+
   /** Keeps the group from being opened while `work` runs. */
   #whileRemoving(id: GroupId, work: () => Promise<void>): Promise<void> {
     const removing = work().finally(() => this.#removing.delete(id));
@@ -217,7 +235,7 @@ export class HostedGroups<M extends StateMachine> {
 
   /** Deletes what is left of the old replica, and gives the group an empty log unless the invitation is outdated. */
   async #readmit(id: GroupId, invitation: Invitation): Promise<void> {
-    const { logs, groupLoggers, options } = this.#host;
+    const { logs, groupLoggers } = this.#host;
     const logger = groupLoggers.of(id);
     const fields = { leader: invitation.leader.toString(), term: invitation.term, index: invitation.index };
     await this.#remove(id);
@@ -231,11 +249,16 @@ export class HostedGroups<M extends StateMachine> {
       );
       return;
     }
+    await this.#replaceTombstone(id, log);
+    logger.info(fields, "this process was added to the group again, and starts an empty replica");
+  }
+
+  async #replaceTombstone(id: GroupId, log: ReturningLog): Promise<void> {
+    const { logs, options } = this.#host;
     // The old state must not reappear beside the new log after a power failure.
     const groupsFolder = dirname(groupFolder(options.dataDir, id));
     if (existsSync(groupsFolder)) await syncFolder(groupsFolder);
     await logs.readmitGroup(id, log);
-    logger.info(fields, "this process was added to the group again, and starts an empty replica");
   }
 
   /** Transfers leadership of all groups led here, lets calls in flight finish, and closes the process and its groups. */

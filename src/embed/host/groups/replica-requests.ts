@@ -37,6 +37,7 @@ export class ReplicaRequests {
       entries: directory.entries,
       exists: deleted || logs.hasStarted(group) || replica?.state === "opening",
       deleted,
+      deletedTerm: logs.tombstoneOf(group)?.term ?? 0n,
       membership: membership?.voters.length ? membershipMessage(membership) : undefined,
       hasInitialState: hasInitialState(membership?.bootstrapId ?? NO_BOOTSTRAP_ID),
     });

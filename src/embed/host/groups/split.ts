@@ -16,6 +16,8 @@ export interface Split {
   readonly parent: GroupId;
   readonly id: GroupId;
   readonly state: SnapshotBody;
+  /** Returns the record of the new group's id, if a group with that id is deleted in the whole cluster. */
+  readonly deletion?: () => { readonly bootstrapId: bigint } | undefined;
 }
 
 /** Fails a parent whose new group could not be created. Its own files are intact, whatever the cause says. */
@@ -70,13 +72,13 @@ function isFirstApplication({ node, lastIndexAtStart }: StartedNode<StateMachine
 async function requireOwnChild<M extends StateMachine>(
   { logs, refusedSplits }: HostProcess,
   groups: HostedGroups<M>,
-  { parent, id }: Split,
+  { parent, id, deletion }: Split,
   members: readonly InitialMember[],
 ): Promise<void> {
   const idsOf = (learner: boolean): NodeId[] =>
     members.flatMap((each) => (each.learner === learner ? each.id : []));
   const expected = bootstrapIdOf({ voters: idsOf(false), learners: idsOf(true) }, splitStateId(parent));
-  const found = logs.tombstoneOf(id) ?? groups.find(id)?.open?.started.node.membership;
+  const found = logs.tombstoneOf(id) ?? groups.find(id)?.open?.started.node.membership ?? deletion?.();
   if ((found?.bootstrapId ?? expected) === expected) return;
   await refusedSplits.add(parent, id);
   throw new SplitFailed(id, "another group has or had this id, so the part that moves would be lost");

@@ -1,0 +1,49 @@
+// Connects to the processes of a running cluster with many groups, and surveys them.
+
+import type { HostSurvey } from "../../admin/diagnosis/check-placement.js";
+import { type GroupSelection, problemOf, surveyHosts } from "../../admin/hosts/survey.js";
+import { newConnections } from "../../placement/client/channel.js";
+import type { PlacementClientOptions } from "../../placement/client/options.js";
+import type { PeerDialer } from "../../services/leader/forwarding.js";
+import { messageOf } from "../../util/thrown.js";
+import { BackupError } from "../backup-error.js";
+
+/** The addresses and credentials with which to reach the processes of a cluster. `deadlineMs` does not limit transfers. */
+export type ClusterAccess = Pick<PlacementClientOptions, "endpoints" | "tls" | "token" | "deadlineMs">;
+
+export const DEFAULT_DEADLINE_MS = 5_000;
+
+/** Runs `work` with one connection to each process that it dials. */
+export function withConnections<T>(
+  cluster: ClusterAccess,
+  work: (dialer: PeerDialer) => Promise<T>,
+): Promise<T> {
+  const connections = newConnections(cluster);
+  const dialer: PeerDialer = {
+    dial: (address) => connections.dial(address),
+    neverSent: (error) => connections.neverSent(error),
+  };
+  return work(dialer).finally(() => connections.close());
+}
+
+/** @throws BackupError unless the processes that respond belong to exactly one cluster */
+export async function surveyCluster(
+  dialer: PeerDialer,
+  endpoints: readonly string[],
+  selection: GroupSelection,
+  deadlineMs: number,
+): Promise<{ readonly clusterId: string; readonly survey: HostSurvey }> {
+  const survey = await surveyHosts(dialer, endpoints, selection, deadlineMs).catch((error: unknown) => {
+    throw new BackupError("unreachable", messageOf(error));
+  });
+  if ("failures" in survey) {
+    const causes = survey.failures.map(({ endpoint, error }) => problemOf(error, endpoint));
+    throw new BackupError("unreachable", `no process with many groups responds: ${causes.join("; ")}`);
+  }
+  const [clusterId = "", ...others] = new Set(
+    survey.processes.flatMap(({ metrics }) => metrics?.clusterId ?? []),
+  );
+  if (others.length > 0)
+    throw new BackupError("usage", "the endpoints belong to different clusters: name only one");
+  return { clusterId, survey };
+}

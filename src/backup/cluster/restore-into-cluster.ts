@@ -1,0 +1,195 @@
+// Restores one group into a running cluster. One process gets the backup and becomes the only voter, which either happens completely
+// or not at all. The others then join like any new member.
+
+import { create, type MessageInitShape } from "@bufbuild/protobuf";
+import { type Client, Code, ConnectError, createClient } from "@connectrpc/connect";
+import { type ClusterState, clusterStateOf } from "../../admin/hosts/cluster-state.js";
+import { DEFAULT_WAIT_MS } from "../../admin/hosts/executor.js";
+import { runTask } from "../../admin/hosts/group-task.js";
+import { ProcessCalls } from "../../admin/hosts/process-calls.js";
+import { withJson } from "../../core/json-view.js";
+import { type GroupId, maxOf, type NodeId, type Term } from "../../core/types.js";
+import { deletedGroups } from "../../embed/host/directory/entries.js";
+import { type IdOption, readGroupId } from "../../embed/node-options.js";
+import {
+  type GroupDeletion,
+  GroupDeletionSchema,
+  RaftHostService,
+  type RestoreReplicaRequestSchema,
+  type UpdateDirectoryResponse,
+} from "../../gen/service_pb.js";
+import { parseEndpoints } from "../../placement/config.js";
+import type { PeerDialer } from "../../services/leader/forwarding.js";
+import { remedy } from "../../util/remedies/remedy.js";
+import { messageOf } from "../../util/thrown.js";
+import { BackupError, refusal } from "../backup-error.js";
+import type { RestoreOptions } from "../backups.js";
+import { type BackupBody, progressOf } from "../state-format.js";
+import { type ClusterAccess, DEFAULT_DEADLINE_MS, surveyCluster, withConnections } from "./cluster-access.js";
+import { withGroupState } from "./group-state.js";
+import { type GroupRestorePlan, planGroupRestore } from "./restore-plan.js";
+
+/** Options of `restoreIntoCluster`. */
+export interface RestoreIntoClusterOptions extends Pick<RestoreOptions, "onProgress" | "restoredBefore"> {
+  /** The id of the group. No replica of it may exist. */
+  readonly id: IdOption;
+  /** The group to take from a backup of many groups. Default: `id`. */
+  readonly fromGroup?: IdOption | undefined;
+  /** The number of voters. Default: as in the backup, if there are enough processes. */
+  readonly replicas?: number | undefined;
+  /** Check the backup and the cluster, and change nothing. Default false. */
+  readonly dryRun?: boolean | undefined;
+  /** How long each further voter may take to catch up. Default 600,000. */
+  readonly waitMs?: number | undefined;
+  readonly signal?: AbortSignal | undefined;
+  /** Called before anything changes. */
+  readonly onPlan?: ((plan: GroupRestorePlan) => void) | undefined;
+}
+
+interface Restore extends Pick<RestoreIntoClusterOptions, "onProgress"> {
+  readonly group: GroupId;
+  readonly dialer: PeerDialer;
+  readonly state: ClusterState;
+  readonly deadlineMs: number;
+  readonly signal: AbortSignal;
+}
+
+const CHUNK_BYTES = 256 * 1024;
+const MAX_UPLOAD_MS = 60 * 60_000;
+
+/**
+ * Restores one group from a backup into a running cluster with many groups. The other groups are not affected. All processes must
+ * respond, and the group must not exist: it was lost or deleted, or its id is new. Calling it again resumes an interrupted call.
+ * @param cluster how to reach the processes. The role `admin` is needed.
+ * @param backup the backup of one group, or the folder of a backup of many
+ * @throws BackupError
+ */
+export async function restoreIntoCluster(
+  cluster: ClusterAccess,
+  backup: string,
+  options: RestoreIntoClusterOptions,
+): Promise<GroupRestorePlan> {
+  const { replicas, waitMs = DEFAULT_WAIT_MS, onProgress, signal = new AbortController().signal } = options;
+  const { deadlineMs = DEFAULT_DEADLINE_MS } = cluster;
+  const group = readGroupId(options.id, usage);
+  if (group === 0n) throw usage("group 0 can only be restored into a new cluster, or under another id");
+  if (replicas !== undefined && !(Number.isInteger(replicas) && replicas >= 1))
+    throw usage(`replicas must be a positive integer, got ${replicas}`);
+  const source = {
+    group: readGroupId(options.fromGroup ?? group, usage),
+    isNamed: options.fromGroup !== undefined,
+  };
+  const endpoints = parseEndpoints(cluster.endpoints);
+  return withGroupState(backup, source, options, (file) =>
+    withConnections(cluster, async (dialer) => {
+      const { survey } = await surveyCluster(dialer, endpoints, { id: group }, deadlineMs);
+      const state = clusterStateOf(survey);
+      const plan = withJson(planGroupRestore(group, file.info, state, replicas));
+      options.onPlan?.(plan);
+      if (options.dryRun === true) return plan;
+      const restore: Restore = { group, dialer, state, deadlineMs, signal, onProgress };
+      const holders = plan.restored.length > 0 ? plan.restored : plan.voters.slice(0, 1);
+      try {
+        if (plan.restored.length === 0) {
+          await revokeDeletion(
+            restore,
+            survey.directory?.deletions.find((record) => record.group === group),
+          );
+          const term = await lastTerm(restore);
+          for (const id of holders) await upload(restore, id, file, maxOf(term, file.info.term) + 1n);
+        }
+        const moves = plan.voters.flatMap((to) =>
+          holders.includes(to) ? [] : { group, from: 0n, to, learner: false },
+        );
+        await runTask(
+          { group, action: "restore", replicas: holders, leftovers: [], update: undefined, moves },
+          { dialer, processes: new ProcessCalls(dialer, deadlineMs, state), deadlineMs, waitMs, signal },
+        );
+      } catch (error) {
+        throw failureOf(error, restore);
+      }
+      return plan;
+    }),
+  );
+}
+
+/** A process ignores the invitations of a leader whose term is older than the replica that it has deleted. */
+async function lastTerm(restore: Restore): Promise<Term> {
+  const probes = await callAll(restore, (client, recipient, call) =>
+    client.probeGroup({ recipient, group: restore.group }, call),
+  );
+  if (probes.some(({ exists, deleted }) => exists && !deleted))
+    throw new Error("a replica of it has appeared");
+  return probes.reduce((term, { deletedTerm }) => maxOf(term, deletedTerm), 0n);
+}
+
+/** Every process must know before the group exists again, or it would delete its new replica. */
+async function revokeDeletion(restore: Restore, known: GroupDeletion | undefined): Promise<void> {
+  const { group } = restore;
+  const publish = (record: GroupDeletion): Promise<UpdateDirectoryResponse[]> =>
+    callAll(restore, (client, recipient, call) =>
+      client.updateDirectory({ recipient, directory: { deletions: [record] } }, call),
+    );
+  // A process that was down may still have its old replica. It deletes that before it responds.
+  if (known !== undefined) await publish(known);
+  const version = maxOf(BigInt(Date.now()), (known?.version ?? 0n) + 1n);
+  const responses = await publish(create(GroupDeletionSchema, { group, version, revoked: true }));
+  if (responses.some(({ directory }) => deletedGroups(directory?.deletions).has(group)))
+    throw new Error("it was deleted again meanwhile");
+}
+
+function callAll<Response>(
+  { dialer, state, deadlineMs, signal }: Restore,
+  call: (
+    client: Client<typeof RaftHostService>,
+    recipient: { readonly clusterId: string; readonly processId: NodeId },
+    options: { readonly timeoutMs: number; readonly signal: AbortSignal },
+  ) => Promise<Response>,
+): Promise<Response[]> {
+  const running = [...state.processes].filter(([, { isUp }]) => isUp);
+  return Promise.all(
+    running.map(([processId, { address }]) =>
+      call(
+        createClient(RaftHostService, dialer.dial(address)),
+        { clusterId: state.clusterId, processId },
+        { timeoutMs: deadlineMs, signal },
+      ),
+    ),
+  );
+}
+
+async function upload(
+  { group, dialer, state, signal, onProgress = () => {} }: Restore,
+  processId: NodeId,
+  file: BackupBody,
+  term: Term,
+): Promise<void> {
+  const address = state.processes.get(processId)?.address ?? "";
+  const recipient = { clusterId: state.clusterId, processId };
+  async function* parts(): AsyncGenerator<MessageInitShape<typeof RestoreReplicaRequestSchema>> {
+    yield { part: { case: "start", value: { recipient, group, address, backup: file.info, term } } };
+    for await (const piece of file.body(progressOf("copied", file.info, onProgress))) {
+      for (let at = 0; at < piece.length; at += CHUNK_BYTES)
+        yield { part: { case: "data", value: piece.subarray(at, at + CHUNK_BYTES) } };
+    }
+  }
+  await createClient(RaftHostService, dialer.dial(address)).restoreReplica(parts(), {
+    timeoutMs: MAX_UPLOAD_MS,
+    signal,
+  });
+}
+
+function failureOf(error: unknown, { group, signal }: Restore): BackupError {
+  if (signal.aborted)
+    return new BackupError("interrupted", "interrupted: repeat the command to resume the restore");
+  const code = error instanceof ConnectError ? error.code : undefined;
+  const cause = error instanceof ConnectError ? error.rawMessage : messageOf(error);
+  if (code === Code.Unimplemented) return usage("a node runs an older version: upgrade all nodes first");
+  if (code === Code.InvalidArgument || code === Code.PermissionDenied)
+    return new BackupError("incomplete", `group ${group} is not restored: ${cause}`);
+  return refusal("incomplete", `group ${group} is not completely restored (${cause})`, remedy("diagnose"));
+}
+
+function usage(message: string): BackupError {
+  return new BackupError("usage", message);
+}

@@ -1,0 +1,63 @@
+// Decides whether a group can be restored into a running cluster, and which processes get its replicas.
+
+import type { ClusterState } from "../../admin/hosts/cluster-state.js";
+import type { GroupId, NodeId } from "../../core/types.js";
+import { initialMembers } from "../../embed/host/directory/entries.js";
+import { type GroupReport, GroupState, ProcessState, type SnapshotInfo } from "../../gen/service_pb.js";
+import { bootstrapIdOf, restoredStateId } from "../../node/membership/bootstrap-id.js";
+import { remedy } from "../../util/remedies/remedy.js";
+import { refusal } from "../backup-error.js";
+
+/** What `restoreIntoCluster` does. */
+export interface GroupRestorePlan {
+  readonly group: GroupId;
+  /** The voters afterwards. */
+  readonly voters: readonly NodeId[];
+  /** Those that an interrupted call has already given the state. If there are any, the backup is not loaded again. */
+  readonly restored: readonly NodeId[];
+}
+
+/** @throws BackupError */
+export function planGroupRestore(
+  group: GroupId,
+  backup: SnapshotInfo,
+  state: ClusterState,
+  replicas: number | undefined,
+): GroupRestorePlan {
+  const known = [...state.processes.values()].filter(({ entry }) => entry.state !== ProcessState.REMOVED);
+  const silent = known.flatMap(({ entry, isUp }) => (isUp ? [] : entry.id));
+  if (silent.length > 0) {
+    const problem = `node ${silent.join(", ")} does not respond, and may have group ${group} with newer writes`;
+    throw refusal("unreachable", problem, remedy("mayHaveGroup", silent));
+  }
+  const available = known.flatMap(({ entry, isFull }) =>
+    entry.state === ProcessState.ACTIVE && !isFull ? entry : [],
+  );
+  const former = backup.membership?.members.flatMap(({ id, learner }) => (learner ? [] : id)) ?? [];
+  const count = replicas ?? Math.max(1, Math.min(former.length, available.length));
+  if (count > available.length) {
+    const problem = `group ${group} needs ${count} nodes, but only ${available.length} can take replicas`;
+    throw refusal("usage", problem, remedy("diagnose"));
+  }
+  const isAsBefore =
+    former.length === count && former.every((id) => available.some((entry) => entry.id === id));
+  const chosen = isAsBefore ? former : initialMembers(group, count, available);
+
+  const reports = state.groups.flatMap(({ reports }) => reports).filter((report) => !isEmpty(report));
+  if (reports.length === 0) return { group, voters: chosen, restored: [] };
+  const ownIds = [...state.processes.keys()].map((id) =>
+    bootstrapIdOf({ voters: [id], learners: [] }, restoredStateId(backup)),
+  );
+  const isOwn = reports.every(({ bootstrapId }) => ownIds.includes(bootstrapId));
+  const restored = reports[0]?.voters ?? [];
+  if (isOwn && restored.length < count)
+    return { group, voters: [...new Set([...restored, ...chosen])].slice(0, count), restored };
+  const nodes = reports.map(({ processId }) => processId).join(", ");
+  const problem = `group ${group} exists on node ${nodes}${isOwn ? ", and was restored from this backup before" : ""}`;
+  throw refusal("groupExists", problem, remedy("groupExists", group, state.clusterId));
+}
+
+/** An interrupted call may leave a replica that waits for its state. */
+function isEmpty({ state, voters, applied }: GroupReport): boolean {
+  return state === GroupState.RUNNING && voters.length === 0 && applied === 0n;
+}
