@@ -106,7 +106,12 @@ test("compact and snapshot take run on one node at a time and print a row for ea
   const both = ["-e", "h:1,h:2"];
   const compacted = await run("compact --file", node, ...both);
   expect(compacted.asked.map(({ endpoint, method }) => `${endpoint} ${method}`)).toEqual([
-    ...["h:1 Metrics", "h:1 Compact", "h:2 Metrics", "h:2 Compact"],
+    "h:1 Processes",
+    "h:2 Processes",
+    "h:1 Metrics",
+    "h:1 Compact",
+    "h:2 Metrics",
+    "h:2 Compact",
   ]);
   expect(compacted.lines.slice(0, 3)).toEqual([
     "endpoint  first index  file bytes  free bytes",

@@ -186,8 +186,12 @@ const CALLS: Readonly<Record<string, readonly object[]>> = {
     { Metrics: {} },
     { RemoveNode: { nodeId: "3" } },
   ],
-  compact: [{ Metrics: {} }, { Compact: {} }],
-  "compact --up-to 7 --file": [{ Metrics: {} }, { Compact: { upToIndex: "7", file: true } }],
+  compact: [{ Processes: {} }, { Metrics: {} }, { Compact: {} }],
+  "compact --up-to 7 --file": [
+    { Processes: {} },
+    { Metrics: {} },
+    { Compact: { upToIndex: "7", file: true } },
+  ],
   "snapshot take": [{ Metrics: {} }, { TakeSnapshot: {} }],
 };
 
@@ -195,9 +199,15 @@ const CALLS: Readonly<Record<string, readonly object[]>> = {
 const ELSEWHERE: readonly string[] = [
   ...["lock", "bench", "doctor", "leader balance", "snapshot save", "token login"],
   ...["status --watch", "status --interval-ms"],
-  ...["member list", "member add", "member promote", "member set", "member init", "leader transfer"].map(
-    (path) => `${path} --all-groups`,
-  ),
+  ...[
+    "member list",
+    "member add",
+    "member promote",
+    "member set",
+    "member init",
+    "leader transfer",
+    "compact",
+  ].map((path) => `${path} --all-groups`),
   ...["member update --dry-run", "member update --parallel", "member rebuild"],
   ...["member replace --dry-run", "member replace --parallel"],
   ...["member set --dry-run", "member set --parallel", "member set --wait-ms", "member set --shrink"],

@@ -238,6 +238,7 @@ const SERVED_BY_EMBEDDERS = [
   "RaftHostService.DeleteReplica",
   "RaftHostService.DeleteGroup",
   "RaftHostService.RestoreReplica",
+  "RaftHostService.CompactGroups",
   "RaftClientService.Write",
   "RaftClientService.Read",
   "PlacementCenterService.SendRaftCommand",

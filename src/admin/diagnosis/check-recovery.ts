@@ -3,6 +3,7 @@
 
 import { sortedIds } from "../../core/types.js";
 import { type GroupReport, GroupState, ProcessState } from "../../gen/service_pb.js";
+import { nodesNamed } from "../../util/nodes-named.js";
 import { adviceOf, type Remedy, remedy } from "../../util/remedies/remedy.js";
 import type { HostFacts } from "./check-groups.js";
 import { presenceOf } from "./check-processes.js";
@@ -26,7 +27,7 @@ export function checkFailures(views: readonly GroupView[]): Finding[] {
   ].flatMap((same) => {
     const nodes = [...new Set(same.map(({ processId }) => processId))];
     const [first] = same;
-    const says = `failed on ${nodes.length === 1 ? "node" : "nodes"} ${nodes.join(", ")}: ${first?.problem.replace(GENERAL_ADVICE, "")}`;
+    const says = `failed on ${nodesNamed(nodes)}: ${first?.problem.replace(GENERAL_ADVICE, "")}`;
     return first === undefined ? [] : problem("failed", named(same), says, first.remedy);
   });
   // The data of group 0 cannot be deleted.

@@ -1,21 +1,24 @@
 // `placement-center compact`: makes nodes compact their logs now, without waiting for the logs to grow.
 
+import { createClient } from "@connectrpc/connect";
 import { Command } from "commander";
-import {
-  addClientOptions,
-  type ClientOptions,
-  groupOption,
-  LONG_DEADLINE_MS,
-  parseIndex,
-} from "../arguments.js";
+import { problemOf } from "../../admin/hosts/survey.js";
+import { RaftHostService } from "../../gen/service_pb.js";
+import type { CompactedNodeLog } from "../../placement/client/client.js";
+import { addClientOptions, groupOption, LONG_DEADLINE_MS, parseIndex } from "../arguments.js";
+import { withDialer } from "../client-session.js";
 import { callEachEndpoint } from "../each-endpoint.js";
-import type { ExitStatus } from "../exit-status.js";
+import { CommandError, ExitStatus } from "../exit-status.js";
+import { allGroupsOption, announce, type ScopeOptions, scopeOf } from "../groups/scope.js";
 import type { Output } from "../output.js";
 
-interface CompactOptions extends ClientOptions {
+interface CompactOptions extends ScopeOptions {
   readonly upTo?: bigint;
   readonly file?: boolean;
 }
+
+/** The long deadline is for the compaction, not for finding a node. */
+const SCOPE_DEADLINE_MS = 6_000;
 
 export function compactCommand(output: Output, end: (status: ExitStatus) => void): Command {
   const command = new Command("compact")
@@ -30,11 +33,19 @@ export function compactCommand(output: Output, end: (status: ExitStatus) => void
       parseIndex,
     )
     .addOption(groupOption("the group to compact, on nodes with several groups"))
+    .addOption(allGroupsOption().conflicts("upTo"))
     .option("--file", "also rewrite the files of the log and the store without their free pages");
-  return addClientOptions(command, LONG_DEADLINE_MS).action((options: CompactOptions) =>
-    callEachEndpoint(options, output, end, {
+  return addClientOptions(command, LONG_DEADLINE_MS).action(async (options: CompactOptions) => {
+    const scope = await scopeOf(
+      { ...options, deadlineMs: Math.min(options.deadlineMs, SCOPE_DEADLINE_MS) },
+      "group0IfSeen",
+    );
+    announce(scope, options, output);
+    await callEachEndpoint(options, output, end, {
       ask: (client, endpoint) =>
-        client.compact(endpoint, { upToIndex: options.upTo, file: options.file ?? false }),
+        scope.kind === "all" && options.allGroups === true
+          ? compactAll(endpoint, options)
+          : client.compact(endpoint, { upToIndex: options.upTo, file: options.file ?? false }),
       columns: ["first index", "file bytes", "free bytes"],
       row: ({ firstIndex, fileBytes, freeBytes }) => [
         String(firstIndex),
@@ -45,6 +56,18 @@ export function compactCommand(output: Output, end: (status: ExitStatus) => void
         fileKept
           ? "the log file was not rewritten: the disk has no space for a copy, or the write load is too high"
           : undefined,
-    }),
+    });
+  });
+}
+
+/** @throws CommandError */
+async function compactAll(endpoint: string, options: CompactOptions): Promise<CompactedNodeLog> {
+  const { firstIndex, fileBytes, freeBytes, fileKept } = await withDialer(options, (dialer) =>
+    createClient(RaftHostService, dialer.dial(endpoint))
+      .compactGroups({ file: options.file ?? false }, { timeoutMs: options.deadlineMs })
+      .catch((error: unknown) => {
+        throw new CommandError(ExitStatus.failed, problemOf(error, endpoint));
+      }),
   );
+  return { firstIndex, fileBytes, freeBytes, fileKept };
 }

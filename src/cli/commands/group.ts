@@ -8,6 +8,7 @@ import type { GroupId, NodeId } from "../../core/types.js";
 import { deletedGroups } from "../../embed/host/directory/entries.js";
 import { MAX_REPLICAS } from "../../embed/host/groups/place-group.js";
 import { type ProcessReport, RaftHostService } from "../../gen/service_pb.js";
+import { nodesNamed } from "../../util/nodes-named.js";
 import { adviceOf, remedy } from "../../util/remedies/remedy.js";
 import { addClientOptions, type ClientOptions, parseCount, parseGroupId } from "../arguments.js";
 import type { RestoreGroupOptions } from "../backup/restore-group.js";
@@ -87,12 +88,12 @@ async function deleteGroup(group: GroupId, options: DeleteOptions, output: Outpu
   announce({ kind: "group", id: group }, options, output);
   if (options.confirm !== clusterId) {
     const fix = remedy("deleteGroup", group, clusterId);
-    const where = holders.length === 0 ? "no node that responds" : nodesOf(holders.map(({ id }) => id));
+    const where = holders.length === 0 ? "no node that responds" : nodesNamed(holders.map(({ id }) => id));
     const problem = `nothing was deleted without --confirm and the id of this cluster; the group is on ${where}`;
     throw new CommandError(ExitStatus.usage, `${problem}: ${adviceOf(fix)}`, "usage", fix);
   }
   const pending = await callDelete(process, group, options);
-  const later = `, except on ${nodesOf(pending)}: a node that is down or runs an older version deletes its replica once it is back or upgraded`;
+  const later = `, except on ${nodesNamed(pending)}: a node that is down or runs an older version deletes its replica once it is back or upgraded`;
   output.line(
     options.json === true
       ? toJsonLine({ group, pending })
@@ -137,8 +138,4 @@ async function callDelete(
       fix,
     );
   }
-}
-
-function nodesOf(ids: readonly NodeId[]): string {
-  return `${ids.length === 1 ? "node" : "nodes"} ${ids.join(", ")}`;
 }

@@ -7,6 +7,7 @@ import type { NodeId } from "../../core/types.js";
 import { groupDialer } from "../../embed/group/group-dialer.js";
 import { RaftAdminService } from "../../gen/service_pb.js";
 import { failureOf, PlacementError } from "../../placement/client/error.js";
+import { nodesNamed } from "../../util/nodes-named.js";
 import { remedy } from "../../util/remedies/remedy.js";
 import type { ClientOptions } from "../arguments.js";
 import { describeFailure, withDialer } from "../client-session.js";
@@ -140,23 +141,19 @@ function describeDiff(
   uncompared: readonly NodeId[],
 ): string[] {
   const lines: string[] = [];
-  if (majority.length > 0) lines.push(`equal at index ${index}: ${named(majority)}`);
+  if (majority.length > 0) lines.push(`equal at index ${index}: ${nodesNamed(majority)}`);
   if (differing.length > 0)
     lines.push(
-      `${majority.length > 0 ? "different" : `different at index ${index}, without a majority`}: ${named(differing)}`,
+      `${majority.length > 0 ? "different" : `different at index ${index}, without a majority`}: ${nodesNamed(differing)}`,
     );
   if (uncompared.length > 0)
-    lines.push(`not compared: ${named(uncompared)} (down, lagging, or another version)`);
+    lines.push(`not compared: ${nodesNamed(uncompared)} (down, lagging, or another version)`);
   for (const { key, values } of differences) {
     lines.push("", printable(key));
     for (const { nodes, value } of values)
-      lines.push(`  ${named(nodes)}: ${printable(value ?? "(missing)")}`);
+      lines.push(`  ${nodesNamed(nodes)}: ${printable(value ?? "(missing)")}`);
   }
   return complete ? lines : [...lines, "", "more records differ than are shown"];
-}
-
-function named(ids: readonly NodeId[]): string {
-  return `${ids.length === 1 ? "node" : "nodes"} ${ids.join(", ")}`;
 }
 
 /** Keys and values come from clients, so they must not control the terminal. */

@@ -5,6 +5,7 @@ import type { HostOperation } from "../../admin/hosts/operation.js";
 import type { NodeId } from "../../core/types.js";
 import { GroupState, ProcessState } from "../../gen/service_pb.js";
 import type { ClusterMembers, PlacementClient } from "../../placement/client/client.js";
+import { type Remedy, remedy } from "../../util/remedies/remedy.js";
 import type { ClientOptions } from "../arguments.js";
 import { partlyDone, withClient } from "../client-session.js";
 import { CommandError, ExitStatus } from "../exit-status.js";
@@ -38,7 +39,7 @@ export async function changeMembers(
       fields: () => membersOfGroup0(scope, operation, options),
       isOneLine: scope.isSingle === true,
     });
-  const membership = await withClient(within(scope, options), inGroup);
+  const membership = await withClient(within(scope, options), inGroup).catch(rethrowWithRemedy);
   printMembers(membership, options, output);
   if (
     scope.kind === "group" &&
@@ -46,6 +47,18 @@ export async function changeMembers(
     (operation.type === "remove" || operation.type === "replace")
   )
     output.note(await deleteRemoved(options, scope.id, operation.id, membership.index));
+}
+
+/** The leader's refusals that end by themselves or once nodes run. Its errors say what to do, but only in words. */
+const TEMPORARY_REFUSALS: readonly (readonly [RegExp, Remedy])[] = [
+  [/has not caught up|another change is pending/, remedy("awaitLearner")],
+  [/voters after the change respond/, remedy("diagnose")],
+];
+
+function rethrowWithRemedy(error: unknown): never {
+  if (!(error instanceof CommandError) || error.remedy !== undefined) throw error;
+  const [, fix] = TEMPORARY_REFUSALS.find(([refusal]) => refusal.test(error.message)) ?? [];
+  throw new CommandError(error.exitStatus, error.message, error.reason, fix);
 }
 
 /** Runs an operation that only multi-group processes have. @throws CommandError unless it is complete */

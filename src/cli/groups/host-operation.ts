@@ -15,6 +15,7 @@ import {
 import { problemOf } from "../../admin/hosts/survey.js";
 import type { GroupId, NodeId } from "../../core/types.js";
 import { RaftHostService } from "../../gen/service_pb.js";
+import { nodesNamed } from "../../util/nodes-named.js";
 import { adviceOf, type Remedy, remedy, remedyOf } from "../../util/remedies/remedy.js";
 import type { ClientOptions } from "../arguments.js";
 import { readClientTls, readToken } from "../client-files.js";
@@ -166,7 +167,7 @@ function nextStep(operation: HostOperation<bigint>, result: HostOperationResult)
   switch (operation.type) {
     case "init":
       return [
-        `the cluster has ${nodesOf(operation.members.map(({ id }) => id))}, on which \`createGroup\` can place groups`,
+        `the cluster has ${nodesNamed(operation.members.map(({ id }) => id))}, on which \`createGroup\` can place groups`,
       ];
     case "set":
       return [
@@ -187,12 +188,8 @@ function nextStep(operation: HostOperation<bigint>, result: HostOperationResult)
   }
 }
 
-function nodesOf(ids: readonly NodeId[]): string {
-  return `${ids.length === 1 ? "node" : "nodes"} ${ids.join(", ")}`;
-}
-
 function removalAdvice({ removed, keptGroups }: HostOperationResult): string {
-  const subject = removed.length === 1 ? nodesOf(removed) : `each of ${nodesOf(removed)}`;
+  const subject = removed.length === 1 ? nodesNamed(removed) : `each of ${nodesNamed(removed)}`;
   const holder = removed.length === 1 ? "it" : "at least one";
   if (keptGroups === undefined)
     return `${subject} is removed from all known groups, but keep its folder: ${holder} did not respond, and may hold the only copy of other groups`;

@@ -50,7 +50,7 @@ async function respondWith<T>(respond: () => T | Promise<T>): Promise<T> {
   }
 }
 
-export function hostServiceRoutes(host: HostProcess, managed: ManagedHost): Routes {
+export function hostServiceRoutes(host: HostProcess, managed: ManagedHost, hosted: CompactedGroups): Routes {
   const { id, clusterId } = host.options;
   const { directory, replicas, deletions } = managed;
   /** Another process, even one of another cluster, may have taken over the address that the caller knows. */
@@ -86,6 +86,7 @@ export function hostServiceRoutes(host: HostProcess, managed: ManagedHost): Rout
         return create(GroupsResponseSchema, { groups: [...groups], nextId, silentProcesses });
       },
       balanceLeaders: async () => create(BalanceLeadersResponseSchema, await managed.balanceLeaders()),
+      compactGroups: (request, { signal }) => respondWith(() => compactGroups(host, hosted, request, signal)),
       processes: async ({ onlyAsked }, context) => {
         const others = onlyAsked ? [] : await reportsOfOthers(host, directory, context);
         const processes = [ownReport(host, managed.groups(), directory), ...others];

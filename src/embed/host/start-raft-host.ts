@@ -212,7 +212,7 @@ function serveGroups<M extends StateMachine>(
 ) {
   const views = managed.groups;
   const readiness = new HostReadiness(host, groups);
-  const hostRoutes = hostServiceRoutes(host, managed);
+  const hostRoutes = hostServiceRoutes(host, managed, groups);
   const toPeers = peerRoutes(host, (id, _, message) => groups.join(id, readInvitation(message)));
   const withoutGroup = routesWithoutGroup(host, groups);
   const routesOf = (id: GroupId, from: "routes" | "clientRoutes"): Routes | undefined =>

@@ -50,6 +50,10 @@ export const OPERATION_REMEDIES = {
     when: "another operation is in progress",
     options: () => [option`${WAIT} until it has ended, or for 15 seconds if it was killed, and ${RETRY}`],
   },
+  awaitLearner: {
+    when: "a learner has not caught up, or another membership change is pending",
+    options: () => [option`${WAIT}, and ${RETRY}`],
+  },
   listMembers: {
     when: "a command names a node that is not a member, or omits one that is",
     options: () => [option`check the ids with ${run("member", "list", "--all-groups")}`],

@@ -1,5 +1,7 @@
 // The steps that remedies consist of. A remedy is written once, as a sentence with steps in it, so its text and its data agree.
 
+import { nodesNamed } from "../nodes-named.js";
+
 /** An id, or a placeholder such as `ID` where it is not known. */
 export type Id = bigint | string;
 
@@ -74,10 +76,6 @@ export function start(nodes: readonly Id[], text = `start ${nodesNamed(nodes)}`)
 
 export function stop(nodes: readonly Id[], text = `stop ${nodesNamed(nodes)}`): Phrase {
   return { text, step: { action: "stop", nodes: nodes.map(String) } };
-}
-
-function nodesNamed(nodes: readonly Id[]): string {
-  return `${nodes.length === 1 ? "node" : "nodes"} ${nodes.join(", ")}`;
 }
 
 /** Paths and addresses come from users and peers, so they are quoted for the shell that they will be pasted into. */

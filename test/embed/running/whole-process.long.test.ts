@@ -278,13 +278,21 @@ test("member add reactivates a drained process of a cluster with a group 0", asy
 });
 
 test("a node that was added takes over group 0, and the JSON of a removal names its members", async () => {
-  const { hosts, third, spare, run, repeat } = await cluster();
+  const { hosts, first, third, spare, run, repeat } = await cluster();
   await createEverywhere(hosts, 0);
   await third.host.group(0)?.write("started");
   await expect.poll(async () => (await run("member", "remove", "3")).says).toContain("remove 3 --shrink");
   await startAt({ id: 4n, address: spare });
   await repeat("member", "add", "4", spare);
   await repeat("member", "drain", "3");
+  expect((await run("compact")).says).toMatch(/^scope: group 0 alone/);
+  const firstIndex = () => first.host.group(1)?.node.status().firstIndex ?? 0n;
+  await first.host.group(1)?.read((state) => {
+    state.durableIndex = state.appliedIndex;
+  });
+  const before = firstIndex();
+  await repeat("compact", "--all-groups");
+  expect(firstIndex()).toBeGreaterThan(before);
 
   const lastLine = async () =>
     JSON.parse((await run("member", "remove", "3", "--json")).says.trim().split("\n").at(-1) ?? "");

@@ -7,12 +7,12 @@ import type { StateMachine } from "../../../node/ports.js";
 import type { HostProcess } from "../host-process.js";
 import type { HostedGroups } from "./hosted-groups.js";
 
-export type CompactedGroups = Pick<HostedGroups<StateMachine>, "list">;
+export type CompactedGroups = Pick<HostedGroups<StateMachine>, "list" | "find">;
 
 const MAX_CONCURRENT_GROUPS = 8;
 const GROUP_DEADLINE_MS = 600_000;
 
-/** A group that cannot be compacted is logged, and does not hold up the others. */
+/** @throws the error of the first group that could not be compacted, once the others are done */
 export async function compactGroups(
   { logs, groupLoggers }: HostProcess,
   groups: CompactedGroups,
@@ -22,6 +22,7 @@ export async function compactGroups(
   if (upToIndex !== 0n)
     throw invalid("an index belongs to one group: name the group, or leave the index out");
   const waiting = groups.list().values();
+  const failures: unknown[] = [];
   const compactSome = async (): Promise<void> => {
     for (const { id, state, open } of waiting) {
       if (signal.aborted || state !== "running") continue;
@@ -30,11 +31,14 @@ export async function compactGroups(
         if (file) await open?.group.stateMachine.compactFile?.();
       } catch (error) {
         groupLoggers.of(id).warn({ error }, "a group could not be compacted");
+        // A group that was deleted meanwhile needs no compaction.
+        if (groups.find(id) !== undefined) failures.push(error);
       }
     }
   };
   await Promise.all(Array.from({ length: MAX_CONCURRENT_GROUPS }, compactSome));
   const fileKept = file && !signal.aborted && !(await logs.compactFile());
+  if (failures.length > 0) throw failures[0];
   const { fileBytes, freeBytes } = logs.stats();
   return create(CompactResponseSchema, {
     fileBytes: BigInt(fileBytes),
