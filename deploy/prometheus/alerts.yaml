@@ -38,7 +38,7 @@ groups:
           severity: critical
         annotations:
           summary: "The cluster has no leader and accepts no writes"
-          description: "A majority of the voters is down or disconnected. If it is permanently lost, see docs/operations.md, Lost quorum."
+          description: "A majority of the voters is down or disconnected. If it is permanently lost, see docs/recovery.md."
 
       - alert: PlacementCenterNodeWithoutLeader
         expr: raftnode_server_has_leader{job="placement-center"} == 0

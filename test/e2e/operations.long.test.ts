@@ -1,5 +1,5 @@
-// Runs the commands of docs/operations.md from top to bottom, in one shell and an empty folder, with real processes. Only the
-// ports are replaced, with free ones.
+// Runs the commands of docs/operations.md from top to bottom, and then the examples of other pages that continue them, in one shell
+// and an empty folder, with real processes. Only the ports are replaced, with free ones.
 
 import { mkdirSync } from "node:fs";
 import { join } from "node:path";
@@ -9,6 +9,12 @@ import { binFolder, blocksOf, freeDecade, runScript } from "./script.js";
 import { temporaryFolder } from "./support.js";
 
 const DOCUMENT = readText("docs/operations.md");
+const CONTINUED: readonly (readonly [page: string, section: string])[] = [
+  ["docs/backups.md", "Save and verify"],
+  ["docs/backups.md", "Restore"],
+  ["docs/recovery.md", "Lost quorum"],
+  ["docs/recovery.md", "All nodes at new addresses"],
+];
 const PORTS_IN_DOCUMENT = "710";
 const TIMEOUT_MS = 600_000;
 
@@ -20,6 +26,11 @@ test(
     const decade = await freeDecade();
     const blocks = blocksOf(DOCUMENT);
     expect(blocks.length).toBeGreaterThan(0);
+    for (const [page, title] of CONTINUED) {
+      const more = blocksOf(readText(page)).filter(({ section }) => section === title);
+      expect(more, `${page}: ${title}`).not.toEqual([]);
+      blocks.push(...more);
+    }
     const script = blocks
       .map(({ commands }) => commands)
       .join("\n")

@@ -168,7 +168,7 @@ export const DATA_REMEDIES = {
   },
   allMoved: {
     when: "a majority of the nodes has new addresses",
-    see: "operations.md#all-nodes-at-new-addresses",
+    see: "recovery.md#all-nodes-at-new-addresses",
     options: (ids: readonly Id[] = ["IDS"], members = "ID=HOST:PORT,...") => [
       option`start the nodes at their old addresses`,
       option`or ${stop(ids)}, collect the output of ${runOn(ids, "recover", "FOLDER", "--report")} from each, run ${runOn(ids, "recover", "FOLDER", "--members", members, "--survivors", "REPORTS")} on each, and ${start(ids, "start them")}`,
@@ -182,7 +182,7 @@ export const DATA_REMEDIES = {
   },
   restoredDifferently: {
     when: "members were restored from different backups",
-    see: "operations.md#back-up-and-restore",
+    see: "backups.md#restore",
     options: () => [
       option`to keep the writes made since, replace the members that differ (docs/operations.md)`,
       option`or give up those writes, and restore all members again, from the same file and with the same --restored-before`,
