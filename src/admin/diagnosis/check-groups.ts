@@ -55,6 +55,7 @@ export function checkGroups({ processes, groups, directory }: HostFacts): Findin
       groups.map(({ id, processId, agreement }) => ({ node: processId, group: id, agreement })),
     ),
     ...checkMembers(processes, views),
+    ...checkEmpty(processes, views, clusterId),
     ...checkOpening(views),
     ...checkQuorums({ processes, directory }, views),
     ...checkLeaders(views),
@@ -108,13 +109,31 @@ function checkMembers(processes: readonly ProcessReport[], views: readonly Group
       if (lacking.length === 0) return [];
       const says = `node ${id} is a member, and does not have ${lacking.length === 1 ? "it" : "them"}`;
       const group = lacking[0]?.id;
+      const rebuild = group === 0n ? remedy("replaceNode", id) : remedy("rebuildMissing", id, group);
       return problem(
         "members",
         named(lacking),
         says,
-        group === 0n ? remedy("replaceNode", id) : remedy("rebuildMissing", id, group),
+        lacking.every(hasMajority) ? rebuild : remedy("awaitMajority"),
       );
     });
+}
+
+/** Finds groups that have no members anywhere. A process that is silent may have the data. */
+function checkEmpty(
+  processes: readonly ProcessReport[],
+  views: readonly GroupView[],
+  clusterId: string,
+): Finding[] {
+  if (processes.some(({ metrics }) => metrics === undefined)) return [];
+  const empty = views.filter(
+    ({ id, voters, reports }) => id !== 0n && voters.length === 0 && reports.every(isRunning),
+  );
+  const [first] = empty;
+  const says = "no replica has data or knows any member";
+  return first === undefined
+    ? []
+    : [warning("members", named(empty), says, remedy("emptyGroup", first.id, clusterId))];
 }
 
 /** Finds groups that are still opening: a process responds before its groups do. */

@@ -11,7 +11,7 @@ import { remedy } from "../../util/remedies/remedy.js";
 import type { HostFacts } from "./check-groups.js";
 import { countOf, type Finding, passing, problem, warning } from "./finding.js";
 import { groupBy } from "./group-by.js";
-import { named } from "./group-view.js";
+import { named, viewsOf } from "./group-view.js";
 
 export type HostSurvey = HostFacts;
 
@@ -64,7 +64,7 @@ function checkDraining({ directory, groups, processes }: HostSurvey): Finding[] 
     // The survey may cover a single group, and a process that is down counts nothing itself.
     const left =
       processes.find((process) => process.id === id)?.groups?.running ??
-      groups.filter(({ members }) => members.some((member) => member.id === id)).length;
+      viewsOf(groups).filter(({ members }) => members.some((member) => member.id === id)).length;
     return warning(
       "operation",
       `node ${id}`,

@@ -51,7 +51,7 @@ function remedyFor({ id, processId, damaged, splitFailed }: GroupReport, view: G
     );
   }
   if (view.reports.every((report) => report.damaged)) return remedy("restoreBackup");
-  if (view.up.length < majorityOf(view)) return remedy("failedMajority");
+  if (view.up.length < majorityOf(view)) return remedy("awaitMajority");
   return remedy(id === 0n ? "replaceNode" : "rebuildReplicas", processId);
 }
 
@@ -67,8 +67,9 @@ export function checkQuorums(
   const active = directory?.entries.filter(({ state }) => state === ProcessState.ACTIVE) ?? processes;
   return [...groupBy(atRisk, countsOf)].map(([says, groups]) => {
     if (groups.some((group) => group.up.length < majorityOf(group))) {
-      const isAnySilent = groups.some(({ voters }) => voters.some((id) => !responding.has(id)));
-      const what = isAnySilent ? remedyForMajority(presenceOf(processes, views)) : remedy("failedMajority");
+      const presence = presenceOf(processes, views);
+      const what =
+        presence.silent.length > 0 ? remedyForMajority(presence) : remedy("failedMajority", presence.running);
       return problem("quorum", named(groups), says, what);
     }
     const down = sortedIds(

@@ -53,7 +53,7 @@ export function planRecovery(reports: readonly SurvivorReport[]): ClusterRecover
   for (const [groupId, replicas] of byGroup) {
     // A member that has no replica yet creates one when it is asked for its vote.
     const canVote = (id: NodeId): boolean => unable.get(id)?.has(groupId) === false;
-    const current = best(replicas, ({ record }) => [record.index, record.recovered === true]);
+    const current = withNewestMembership(replicas);
     const hasQuorum = hasMajority(current.membership, canVote);
     if (hasQuorum && current.record.recovered !== true) continue;
     const membership = hasQuorum ? current.record : recoveredMembership(replicas, current.membership);
@@ -69,6 +69,18 @@ export function planRecovery(reports: readonly SurvivorReport[]): ClusterRecover
 /** Returns the processes that the reported memberships name. */
 export function namedNodes(replicas: readonly SurvivingReplica[]): readonly NodeId[] {
   return sortedIds(new Set(replicas.flatMap((replica) => memberIds(fromRecord(recordOf(replica))))));
+}
+
+/** Returns the processes in the newest membership of each group. A replica that was removed long ago names others too. */
+export function currentMembers(reports: readonly SurvivorReport[]): readonly NodeId[] {
+  const groups = [...replicasByGroup(reports).values()];
+  return sortedIds(
+    new Set(groups.flatMap((replicas) => memberIds(withNewestMembership(replicas).membership))),
+  );
+}
+
+function withNewestMembership(replicas: readonly Replica[]): Replica {
+  return best(replicas, ({ record }) => [record.index, record.recovered === true]);
 }
 
 export function recordOf({ membership }: SurvivingReplica): MembershipRecord {

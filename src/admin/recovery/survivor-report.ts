@@ -6,7 +6,7 @@ import { SurvivingReplicaSchema, type SurvivorReport, SurvivorReportSchema } fro
 import { StorageFault } from "../../storage/storage-fault.js";
 import type { MembershipRewrite } from "../../storage/tools/membership-rewrite.js";
 import { messageOf } from "../../util/thrown.js";
-import { namedNodes } from "./plan-recovery.js";
+import { currentMembers } from "./plan-recovery.js";
 import { usage } from "./recovery-error.js";
 
 export function reportOf({ identity, loaded }: MembershipRewrite): SurvivorReport {
@@ -58,9 +58,7 @@ export function requireAllNodes(reports: readonly SurvivorReport[], lost: readon
   const surviving = reports.map(({ nodeId }) => nodeId);
   const both = lost.find((id) => surviving.includes(id));
   if (both !== undefined) throw usage(`node ${both} is named as lost, but it is among the survivors`);
-  const missing = namedNodes(reports.flatMap(({ replicas }) => replicas)).filter(
-    (id) => !surviving.includes(id) && !lost.includes(id),
-  );
+  const missing = currentMembers(reports).filter((id) => !surviving.includes(id) && !lost.includes(id));
   if (missing.length === 0) return;
   throw usage(
     `nothing is known about node ${missing.join(", ")}: name each node as lost (--lost), or give the reports of all survivors (recover FOLDER --report, then --survivors)`,

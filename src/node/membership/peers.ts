@@ -157,7 +157,9 @@ export class Peers {
   }
 
   #announce(): void {
-    const addresses = new Map(this.#membership.addresses);
+    // A node that has left learns of no further changes, so its addresses would only mislead the other groups of its process.
+    const hasLeft = this.hasRemoved(this.options.id) && this.#notifying?.has(this.options.id) !== true;
+    const addresses = new Map(hasLeft ? [] : this.#membership.addresses);
     for (const [id, { address }] of this.#notifying ?? []) addresses.set(id, address);
     addresses.delete(this.options.id);
     const inOrder = sortedIds(addresses.keys()).map((id): [NodeId, string] => [id, addresses.get(id) ?? ""]);

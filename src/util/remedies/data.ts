@@ -116,11 +116,26 @@ export const DATA_REMEDIES = {
     ],
   },
   failedMajority: {
-    when: "a majority of a group's replicas has failed",
+    when: "a majority of a group's replicas has failed or is missing",
     see: "recovery.md",
+    options: (ids: readonly Id[] = ["IDS"]) => [
+      option`nothing can be written or rebuilt until a majority of the voters runs: fix the replicas that have failed`,
+      option`if the group was meant to be removed, finish that with \`placement-center group delete\``,
+      option`only if neither applies, recover the group, which gives up the writes that no intact replica has: ${stop(ids)}, collect the output of ${runOn(ids, "recover", "FOLDER", "--report")} from each, run ${runOn(ids, "recover", "FOLDER", "--survivors", "REPORTS")} on each, and ${start(ids, "start them")}`,
+    ],
+  },
+  awaitMajority: {
+    when: "a replica must be rebuilt, and its group has no majority",
     options: () => [
-      option`nothing can be written or rebuilt until a majority of the voters runs: start them, and fix the replicas that have failed`,
-      option`only if that is impossible, recover the group, which may lose writes (docs/recovery.md)`,
+      option`a replica can only be rebuilt while a majority of the voters runs: follow the advice on the quorum first`,
+    ],
+  },
+  emptyGroup: {
+    when: "all replicas of a group are empty",
+    options: (group: Id = "GROUP", clusterId = "CLUSTER-ID") => [
+      option`if its creation is in progress, ${CHECK_AGAIN}`,
+      option`if it waits for its first members, name them with \`placement-center member init\``,
+      option`otherwise delete it with ${run("group", "delete", group, "--confirm", clusterId)}`,
     ],
   },
   restoreBackup: {

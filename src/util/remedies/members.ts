@@ -25,9 +25,12 @@ export const MEMBER_REMEDIES = {
     see: "operations.md#replace-a-node",
     options: (id: Id = "ID", isReplaceable = true) => [
       option`read the end of its log, and ${start([id])}`,
-      isReplaceable
-        ? replacing("if it is permanently lost, ", id)
-        : option`it cannot be replaced without a majority: follow the other advice first`,
+      ...(isReplaceable
+        ? [
+            replacing("if it is permanently lost, ", id),
+            option`or continue without it: ${run("member", "remove", id)}`,
+          ]
+        : [option`it cannot be replaced without a majority: follow the other advice first`]),
     ],
   },
   startVoters: {

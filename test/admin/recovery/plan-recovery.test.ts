@@ -3,6 +3,7 @@
 import { create } from "@bufbuild/protobuf";
 import { expect, test } from "vitest";
 import { planRecovery } from "../../../src/admin/recovery/plan-recovery.js";
+import { requireAllNodes } from "../../../src/admin/recovery/survivor-report.js";
 import { SurvivorReportSchema } from "../../../src/gen/records_pb.js";
 
 /** The replica of group 7 in one surviving process. Members are written as digits. */
@@ -138,4 +139,10 @@ test.each<[string, readonly Survivor[], string]>([
 ])("%s", (_, survivors, expected) => {
   expect(outcome(survivors, "ascending")).toBe(expected);
   expect(outcome(survivors, "descending")).toBe(expected);
+});
+
+test("only the nodes of the newest membership must be reported or lost", () => {
+  const reports = [reportOf(1n, { voters: "19", index: 8n }), reportOf(2n, { voters: "178", index: 5n })];
+  expect(() => requireAllNodes(reports, [9n])).not.toThrow();
+  expect(() => requireAllNodes(reports, [7n, 8n])).toThrow("nothing is known about node 9");
 });

@@ -348,6 +348,18 @@ test.each<[string, Facts, string, RegExp]>([
     /member rebuild 3`$/,
   ],
   [
+    "a majority of damaged replicas",
+    { member: (_, node) => (node === 1n ? {} : damaged) },
+    "quorum",
+    /gives up the writes.*recover FOLDER --survivors REPORTS/,
+  ],
+  [
+    "a group with only empty replicas",
+    { groups: 1, member: () => ({ leaderId: 0n, voters: [] }) },
+    "members",
+    /member init.*group delete 1 --confirm broker/,
+  ],
+  [
     "a node that has moved while another is silent",
     { silent: [2n], member: () => ({ leaderId: 0n, members: [{ id: 3n, address: "old:3" }] }) },
     "address",
@@ -363,7 +375,7 @@ test.each<[string, Facts, string, RegExp]>([
     "a damaged replica in a group without a majority",
     { silent: [2n], member: (_, node) => (node === 3n ? damaged : {}) },
     "failed",
-    /start them.*recover the group, which may lose writes/,
+    /follow the advice on the quorum first/,
   ],
   ["a group with only damaged replicas", { member: () => damaged }, "failed", /only a backup has the data/],
   [

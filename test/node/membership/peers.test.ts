@@ -102,6 +102,15 @@ test("the transport gets all other members, and keeps a removed one for a while"
   expect(clock.timerCount).toBe(0);
 });
 
+test("a node that has left gives up the addresses of its group after a while", async () => {
+  const { clock, peers, announced } = peersOf();
+  peers.adopt(named([2n, 3n], 2n));
+  await clock.advance(49);
+  expect(announced.at(-1)).toBe("2=n2:1 3=n3:1");
+  await clock.advance(1);
+  expect(announced.at(-1)).toBe("");
+});
+
 test("time asleep does not count against a peer's activity", async () => {
   const { clock, peers } = peersOf();
   for (const asleepMs of [10_000, 1_000, 5_000]) {
