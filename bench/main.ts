@@ -1,5 +1,6 @@
 // `npm run bench [-- NAME] [--json] [--OPTION N]` runs one benchmark, or all of them in sequence.
 
+import { comparison } from "./comparison.js";
 import { core } from "./core.js";
 import { etcd } from "./etcd.js";
 import { etcdImport } from "./etcd-import.js";
@@ -33,6 +34,7 @@ const BENCHMARKS: Readonly<Record<string, Benchmark>> = {
   transport,
   placement,
   store,
+  comparison,
   etcd,
   "etcd-import": etcdImport,
 };

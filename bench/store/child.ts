@@ -98,7 +98,7 @@ export async function runStoreNode(): Promise<void> {
   });
 }
 
-function* commandsOf({ from, to, keys, perRevision, lease }: Writes): Generator<Uint8Array> {
+export function* commandsOf({ from, to, keys, perRevision, lease }: Writes): Generator<Uint8Array> {
   for (let first = from; first < to; first += perRevision) {
     const success = Array.from({ length: Math.min(perRevision, to - first) }, (_, at) => {
       const value = Buffer.alloc(VALUE_BYTES);
@@ -115,7 +115,7 @@ function* commandsOf({ from, to, keys, perRevision, lease }: Writes): Generator<
  * Measures the gaps between timer ticks, which would delay a heartbeat too. The returned function returns and resets the longest
  * gap.
  */
-function watchTurns(onTurn: () => void): () => Turn {
+export function watchTurns(onTurn: () => void): () => Turn {
   const file = existsSync(THREAD_STATISTICS) ? openSync(THREAD_STATISTICS, "r") : undefined;
   const text = Buffer.alloc(64);
   const now = (): Turn => {
@@ -133,7 +133,7 @@ function watchTurns(onTurn: () => void): () => Turn {
     longest.cpuMs = Math.max(longest.cpuMs, next.cpuMs - last.cpuMs);
     last = next;
     onTurn();
-  }, 2);
+  }, 2).unref();
   return () => {
     const taken = longest;
     longest = { wallMs: 0, cpuMs: 0 };

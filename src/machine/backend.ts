@@ -40,7 +40,7 @@ export interface StateBackend<State> {
   /** See `StateMachine.contents`. @param version the version of the program */
   contents(version: number): StateContents | Promise<StateContents | undefined>;
   /** See `StateMachine.changeChecksum`. */
-  readonly changeChecksum?: number;
+  readonly changeChecksum: number;
   restore(appliedIndex: LogIndex, batches: AsyncIterable<readonly StateRecord[]>): Promise<void>;
   compactFile?(): Promise<void>;
   close(): Promise<void>;

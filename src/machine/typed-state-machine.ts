@@ -206,7 +206,7 @@ export class TypedStateMachine<Types extends MachineTypes = MachineTypes> implem
     return this.#backend.contents(this.machine.version);
   }
 
-  get changeChecksum(): number | undefined {
+  get changeChecksum(): number {
     return this.#backend.changeChecksum;
   }
 

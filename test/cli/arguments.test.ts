@@ -224,6 +224,8 @@ test("the default deadline is 5 s, except for commands that process whole stores
     "leader balance --deadline-ms": 600_000,
     "compact --deadline-ms": 600_000,
     "snapshot take --deadline-ms": 600_000,
+    "state diff --deadline-ms": 600_000,
+    "state rebuild --deadline-ms": 600_000,
   });
 });
 

@@ -197,7 +197,16 @@ const CALLS: Readonly<Record<string, readonly object[]>> = {
 
 /** Commands and options that need several responses or a file, and have their own tests. */
 const ELSEWHERE: readonly string[] = [
-  ...["lock", "bench", "doctor", "leader balance", "snapshot save", "token login"],
+  ...[
+    "lock",
+    "bench",
+    "doctor",
+    "leader balance",
+    "snapshot save",
+    "token login",
+    "state diff",
+    "state rebuild",
+  ],
   ...["status --watch", "status --interval-ms"],
   ...[
     "member list",

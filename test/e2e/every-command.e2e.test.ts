@@ -40,6 +40,8 @@ const CALLS: Readonly<Record<string, (real: Real) => Call>> = {
   lock: () => [["jobs", "--", "echo", "locked"], /^locked$/m],
   bench: () => [["--seconds", "20", "--operations", "50"], /^set +\d+/m],
   status: () => [[], / leader /],
+  "state diff": () => [[], /^equal at index \d+: nodes 1, 2, 3$/m],
+  "state rebuild": () => [["2"], /needs no rebuild/],
   "leader transfer": () => [[], /leads/],
   "member add": ({ addresses }) => [["4", addresses[3] ?? ""], /^ *4 +\S+ +learner$/m],
   "member promote": () => [["4"], /^ *4 +\S+ +voter$/m],

@@ -84,6 +84,8 @@ test.skipIf(OLDER_CHECKOUT === undefined)(
     const backup = join(temporaryFolder(), "backup");
     await run(["leader", "transfer", "3"], env);
     expect(await run(["snapshot", "save", backup], env)).toMatchObject({ status: 0 });
+    const mixed = await run(["state", "diff"], env);
+    expect(mixed.stdout).toMatch(/^equal at index \d+: nodes 2, 3\nnot compared: node 1 /);
     const verified = await new RunningCommand(process.execPath, [OLDER_MAIN, "snapshot", "verify", backup])
       .finished;
     expect(verified.status, verified.stderr).toBe(0);
@@ -92,6 +94,7 @@ test.skipIf(OLDER_CHECKOUT === undefined)(
     const allowed = await run(["delete", "--prefix", "none/", "--deadline-ms", "30000"], env);
     expect(allowed.status, allowed.stderr).toBe(ExitStatus.notFound);
     await put("last");
+    expect(await runOk(["state", "diff"], env)).toMatch(/^equal at index \d+: nodes 1, 2, 3/);
     for (const id of [1, 2, 3]) await restart(id, MAIN);
     for (const endpoint of env["PLACEMENT_ENDPOINTS"]?.split(",") ?? []) {
       const watch = start(["watch", "--key", "k", "--from-revision", "6", "--count", "1", "-e", endpoint]);

@@ -106,7 +106,8 @@ export class Cluster {
       ...["--id", String(place.id), "--cluster-id", CLUSTER_ID, "--data", dir],
       ...["--listen", `127.0.0.1:${place.listenPort}`, "--http", `127.0.0.1:${place.httpPort}`],
       ...["--advertise", place.address, "--lease-reads"],
-      ...["--compact-after-entries", String(COMPACT_AFTER_ENTRIES)],
+      // Members with different settings must not look diverged.
+      ...["--compact-after-entries", String(COMPACT_AFTER_ENTRIES + 10 * place.id)],
       ...["--compact-keep-entries", String(COMPACT_KEEP_ENTRIES), ...how],
     ];
     const member = new Member({ ...place, main: this.#options.main, dir, args });

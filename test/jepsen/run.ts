@@ -2,7 +2,10 @@
 // checks what the clients recorded.
 
 import { setMaxListeners } from "node:events";
-import { mkdirSync } from "node:fs";
+import { mkdirSync, readFileSync } from "node:fs";
+import { createClient } from "@connectrpc/connect";
+import { ConnectDialer } from "../../src/embed/peer-dialer.js";
+import { RaftMetricsService } from "../../src/gen/service_pb.js";
 import { PlacementClient } from "../../src/placement/client/client.js";
 import { Random } from "../../src/testing/time/random.js";
 import { type CheckResult, checkRecord, type FinalState } from "./checker.js";
@@ -111,6 +114,7 @@ export async function runOnce(options: RunOptions): Promise<Report> {
     workOver.abort();
     await Promise.all(work);
     const finals = await finalStates(cluster, record);
+    if (finals.length > 0) await checkDigests(cluster, finals, record);
     await watchersArrive(record, finals);
     watchOver.abort();
     await Promise.all(watchers);
@@ -227,6 +231,25 @@ async function stateOf(address: string): Promise<FinalState> {
     };
   } finally {
     await client.close();
+  }
+}
+
+/** The members must agree now, and none may have raised an alarm during the faults. */
+async function checkDigests(cluster: Cluster, finals: readonly FinalState[], record: Record): Promise<void> {
+  const dialer = new ConnectDialer({});
+  const client = createClient(RaftMetricsService, dialer.dial(finals[0]?.member ?? ""));
+  const deadline = AbortSignal.timeout(CONVERGE_MS);
+  let agreeing = 0;
+  for (; agreeing < finals.length && !deadline.aborted; await pause(RETRY_MS, deadline)) {
+    const compared = await client.compareStates({}, { timeoutMs: CALL_DEADLINE_MS }).catch(() => undefined);
+    agreeing = compared?.majority.length ?? 0;
+  }
+  await dialer.close();
+  if (agreeing < finals.length)
+    record.problem(`only ${agreeing} of ${finals.length} members have equal digests`);
+  for (const { id, logFile } of cluster.all) {
+    if (readFileSync(logFile, "utf8").includes("state diff"))
+      record.problem(`node ${id} reported a divergence: see ${logFile}`);
   }
 }
 

@@ -26,18 +26,32 @@ interface Group {
   dial(member: NodeResponse): Transport;
 }
 
+interface Task {
+  readonly activity: string;
+  /** Whether it may have changed something when it fails. */
+  readonly changes: boolean;
+}
+
 export function showStateDiff(options: ClientOptions, output: Output): Promise<ExitStatus> {
-  return withGroup(options, output, "comparing the states", async ({ leader, others, dial }) => {
-    const members = [leader, ...others].map((member) => ({ id: member.metrics.id, transport: dial(member) }));
-    const diff = await diffStates(members, options.deadlineMs);
-    const compared = [...diff.majority, ...diff.differing];
-    const uncompared = (leader.metrics.membership?.members ?? [])
-      .map(({ id }) => id)
-      .filter((id) => !compared.includes(id));
-    const lines =
-      options.json === true ? [toJsonLine({ ...diff, uncompared })] : describeDiff(diff, uncompared);
-    return { lines, isRight: diff.differing.length === 0 && uncompared.length === 0 };
-  });
+  return withGroup(
+    options,
+    output,
+    { activity: "comparing the states", changes: false },
+    async ({ leader, others, dial }) => {
+      const members = [leader, ...others].map((member) => ({
+        id: member.metrics.id,
+        transport: dial(member),
+      }));
+      const diff = await diffStates(members, options.deadlineMs);
+      const compared = [...diff.majority, ...diff.differing];
+      const uncompared = (leader.metrics.membership?.members ?? [])
+        .map(({ id }) => id)
+        .filter((id) => !compared.includes(id));
+      const lines =
+        options.json === true ? [toJsonLine({ ...diff, uncompared })] : describeDiff(diff, uncompared);
+      return { lines, isRight: diff.differing.length === 0 && uncompared.length === 0 };
+    },
+  );
 }
 
 export function rebuildState(
@@ -48,7 +62,7 @@ export function rebuildState(
   return withGroup(
     options,
     output,
-    `rebuilding the state of node ${id}`,
+    { activity: `rebuilding the state of node ${id}`, changes: true },
     async ({ leader, others, dial }) => {
       const member = [leader, ...others].find(({ metrics }) => metrics.id === id);
       if (member === undefined)
@@ -75,7 +89,7 @@ export function rebuildState(
 async function withGroup(
   options: ClientOptions,
   output: Output,
-  activity: string,
+  { activity, changes }: Task,
   work: (group: Group) => Promise<{ readonly lines: readonly string[]; readonly isRight: boolean }>,
 ): Promise<ExitStatus> {
   const scope = await scopeOf(options, "group0");
@@ -95,10 +109,11 @@ async function withGroup(
   )
     .catch((error: unknown) => {
       if (!(error instanceof ConnectError)) throw error;
-      const { message, reason } = failureOf(error, "a member", false, () => false);
+      const { message, reason, notApplied } = failureOf(error, "a member", changes, () => false);
       // The arguments of these calls are valid, so a refusal is about the state of the cluster.
       if (reason === "invalidArgument") throw new CommandError(ExitStatus.failed, message);
-      throw describeFailure(new PlacementError(message, reason, "notApplied", undefined, undefined), options);
+      const outcome = notApplied ? "notApplied" : "unknown";
+      throw describeFailure(new PlacementError(message, reason, outcome, undefined, undefined), options);
     })
     .finally(() => progress.clear());
   for (const line of lines) output.line(line);

@@ -3,7 +3,7 @@
 import { type GroupReport, GroupState } from "../../gen/service_pb.js";
 
 export function StateBadge({
-  report: { state, leaderId, asleep, impairment },
+  report: { state, leaderId, asleep, impairment, agreement },
 }: {
   readonly report: GroupReport;
 }) {
@@ -15,6 +15,12 @@ export function StateBadge({
     case GroupState.OPENING:
       return <span class="badge">opening</span>;
     default:
+      if (agreement !== undefined && agreement.divergedIndex + agreement.disputedIndex > 0n)
+        return (
+          <span class="badge bad" title="its state differs from that of another member">
+            diverged
+          </span>
+        );
       if (impairment !== "")
         return (
           <span class="badge bad" title={impairment}>

@@ -3,6 +3,7 @@
 // The state never contains an object that user code can reach without a proxy. For each object that a handler adds, the state gets
 // an empty shell. The handler keeps working with its own object, whose contents are copied into the shell at the commit.
 
+import { hash32 } from "../../util/hash32.js";
 import { type Budget, Cost } from "../budget.js";
 import {
   contentsOf,
@@ -22,7 +23,12 @@ import { Borrowed } from "./borrowed.js";
 import { originOf, proxyOf } from "./proxies.js";
 import { readOnlyError, type Scope, type Writer } from "./scope.js";
 
+/** A handler may append to a long string in every command, so only its length goes into the checksum. */
+const MAX_HASHED_CHARS = 1_024;
+
 export class Journal implements Scope, Writer {
+  /** Covers the primitives that the command has stored, and the number of its changes. */
+  checksum = 0;
   /** What the handler sees for each object of the state that it has reached or added. */
   readonly #exposed = new Map<object, object>();
   /** The object in the state for each one that the handler holds without a proxy: those it added, and copies of bytes and dates. */
@@ -77,6 +83,7 @@ export class Journal implements Scope, Writer {
 
   record(undo?: () => void, slots = 0): void {
     this.budget.allocate(Cost.change + slots * Cost.slot);
+    this.checksum = (this.checksum + 1) | 0;
     if (undo !== undefined) this.#undo.push(undo);
   }
 
@@ -135,7 +142,9 @@ export class Journal implements Scope, Writer {
   #admit(value: unknown): unknown {
     if (typeof value === "function" || typeof value === "symbol") throw notPlainData(`a ${typeof value}`);
     if (!isObject(value)) {
-      this.budget.allocate(primitiveSize(value));
+      const size = primitiveSize(value);
+      this.budget.allocate(size);
+      this.checksum = (this.checksum + (size > MAX_HASHED_CHARS ? size : hash32(String(value)))) | 0;
       return value;
     }
     const origin = originOf(value);

@@ -35,6 +35,7 @@ export class MemoryBackend<State extends object, Saved> implements StateBackend<
   readonly durableIndex = 0n;
   readonly ledger = new Ledger(false);
   appliedIndex: LogIndex = 0n;
+  changeChecksum = 0;
   readonly initial: InitialRecorder;
   #state: State;
   /** False while the state began with this program's `initial`, rather than with the log or a snapshot. */
@@ -70,6 +71,7 @@ export class MemoryBackend<State extends object, Saved> implements StateBackend<
 
   commit(): void {
     this.#journal?.commit();
+    this.changeChecksum = (this.changeChecksum + (this.#journal?.checksum ?? 0)) | 0;
   }
 
   rollback(): void {

@@ -10,8 +10,6 @@ import { judge } from "./verdict.js";
 
 /** Rounds are kept after they have closed, so that a slow member is still judged. */
 const KEPT_ROUNDS = 8;
-/** The pause after a full round, as a multiple of its duration. It limits the cost of repeated requests. */
-const PAUSE_PER_WORK = 3;
 
 export interface RoundsParts {
   readonly id: NodeId;
@@ -87,7 +85,8 @@ export class Rounds {
       const nowMs = clock.nowMs();
       const tookMs = nowMs - round.startedMs;
       round.closesAtMs = nowMs + tookMs + electionTimeoutMs;
-      if (!round.quick) this.#fullNotBeforeMs = nowMs + PAUSE_PER_WORK * tookMs;
+      // Repeated requests must not make the members scan all the time.
+      if (!round.quick) this.#fullNotBeforeMs = nowMs + tookMs;
     }
     if (round !== this.#open || round.responded.size === round.invited.length) this.#conclude(round);
   }
