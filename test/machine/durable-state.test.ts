@@ -1,8 +1,10 @@
 import { copyFileSync, readdirSync, readFileSync, statSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
 import fc from "fast-check";
-import { expect, expectTypeOf, test } from "vitest";
+import { expect, expectTypeOf, test, vi } from "vitest";
 import { z } from "zod";
+import { BufferedRecords } from "../../src/machine/durable/buffered-records.js";
+import { MemoryRecordStore } from "../../src/machine/durable/memory-record-store.js";
 import type { KeyPart } from "../../src/machine/durable/table-keys.js";
 import {
   defineDurableMachine,
@@ -116,6 +118,47 @@ test.each([
     { ...propertyRuns(runs), endOnFailure: true },
   );
 });
+
+test("ranges stay correct while many deleted records wait in the buffer", () => {
+  const name = (at: number): string => `t${String(at).padStart(2, "0")}`;
+  const change = fc.tuple(fc.nat(40), fc.nat(12), fc.boolean(), fc.nat(40), fc.nat(40), fc.boolean());
+  fc.assert(
+    fc.property(fc.array(change, { maxLength: 30 }), (changes) => {
+      const records = new BufferedRecords(new MemoryRecordStore());
+      const model = new Set<string>();
+      for (const [from, count, isPut, low, high, reverse] of changes) {
+        for (let at = from; at <= from + (isPut ? count % 3 : count); at += 1) {
+          records.set(name(at), isPut ? "" : undefined);
+          void (isPut ? model.add(name(at)) : model.delete(name(at)));
+        }
+        const [start, end] = [name(Math.min(low, high)), name(Math.max(low, high))];
+        const expected = [...model].filter((key) => key >= start && key < end).sort();
+        const found = [...records.range({ start, end, reverse })].map(([key]) => key);
+        expect(reverse ? found.reverse() : found).toEqual(expected);
+      }
+    }),
+    propertyRuns(300),
+  );
+});
+
+test.each([false, true])(
+  "taking the head of a table reads each record only a few times (reverse: %s)",
+  async (reverse) => {
+    const store = new MemoryRecordStore();
+    await store.write(
+      Array.from({ length: 2_000 }, (_, at) => [`t${1_000 + at}`, ""]),
+      1n,
+    );
+    const scan = vi.spyOn(store, "scan");
+    const records = new BufferedRecords(store);
+    for (let taken = 0; taken < 2_000; taken += 1) {
+      const [[key] = [""]] = records.range({ start: "t", end: "u", reverse });
+      expect(key).toBe(`t${reverse ? 2_999 - taken : 1_000 + taken}`);
+      records.set(key, undefined);
+    }
+    expect(scan.mock.results.flatMap(({ value }) => value).length).toBeLessThan(50 * 2_000);
+  },
+);
 
 function compareKeys(a: readonly KeyPart[], b: readonly KeyPart[]): number {
   const rank = (part: KeyPart) => ["number", "bigint", "string"].indexOf(typeof part);

@@ -2,11 +2,16 @@
 
 import type { Bounds } from "../../util/sorted-rows.js";
 import type { StateRecord } from "../records.js";
+import { EmptySpans } from "./empty-spans.js";
 import type { RecordStore } from "./record-store.js";
 import { type BufferedRow, WriteBuffer } from "./write-buffer.js";
 
 const FIRST_PAGE_RECORDS = 4;
 const MAX_PAGE_RECORDS = 256;
+/** Fewer deleted records are passed faster than they are remembered. */
+const MIN_SPAN_RECORDS = 4;
+/** It is above every key. */
+const END_OF_KEYS = "\xff";
 
 /** A new object replaces it whenever the contents of the store change, so iterations notice that their page is out of date. */
 interface Layers {
@@ -18,6 +23,7 @@ interface Layers {
 
 export class BufferedRecords {
   #layers: Layers;
+  #empty = new EmptySpans();
 
   constructor(store: RecordStore) {
     this.#layers = { store, flushing: undefined, pending: new WriteBuffer() };
@@ -37,18 +43,33 @@ export class BufferedRecords {
     return row === undefined ? store.get(key) : row.value;
   }
 
+  set(key: string, value: string | undefined): void {
+    if (value !== undefined) this.#empty.remove(key);
+    this.#layers.pending.set(key, value);
+  }
+
   /**
    * Each step yields the record that follows the previous one at that moment. The result therefore does not depend on which layer
    * holds a record, which differs from node to node.
    */
   *range(bounds: Bounds): Generator<StateRecord> {
     const { reverse = false } = bounds;
-    let { start, end } = bounds;
+    let { start, end = END_OF_KEYS } = bounds;
     let layers: Layers | undefined;
     /** The next records of the store, last one first. Undefined when the store has no more. */
     let page: StateRecord[] | undefined;
     let pageRecords = FIRST_PAGE_RECORDS;
-    while (end === undefined || start < end) {
+    /** Where the search for the next record began, and how many deleted ones it has passed. */
+    let origin = reverse ? end : start;
+    let passed = 0;
+    while (start < end) {
+      const position = reverse ? this.#empty.skipBackward(end) : this.#empty.skipForward(start);
+      if (position !== (reverse ? end : start)) {
+        if (reverse) end = position;
+        else start = position;
+        if (start >= end) return;
+        layers = undefined;
+      }
       const rest = { start, end, reverse };
       if (layers !== this.#layers || page?.length === 0) {
         layers = this.#layers;
@@ -66,11 +87,19 @@ export class BufferedRecords {
         )
           next = row;
       }
+      if (passed >= MIN_SPAN_RECORDS && (next === undefined || next.value !== undefined)) {
+        if (reverse) this.#empty.add(next === undefined ? start : `${next.key}\0`, origin);
+        else this.#empty.add(origin, next?.key ?? end);
+      }
       if (next === undefined) return;
       if (next.key === stored?.[0]) page?.pop();
       if (reverse) end = next.key;
       else start = `${next.key}\0`;
-      if (next.value !== undefined) yield [next.key, next.value];
+      passed += 1;
+      if (next.value === undefined) continue;
+      yield [next.key, next.value];
+      origin = reverse ? end : start;
+      passed = 0;
     }
   }
 
@@ -83,9 +112,11 @@ export class BufferedRecords {
 
   endFlush(): void {
     this.#layers = { ...this.#layers, flushing: undefined };
+    this.#empty = new EmptySpans();
   }
 
   replaceStore(store: RecordStore, pending: WriteBuffer): void {
     this.#layers = { store, flushing: undefined, pending };
+    this.#empty = new EmptySpans();
   }
 }

@@ -87,7 +87,7 @@ export class DurableBackend<State> implements StateBackend<State> {
 
   rollback(): void {
     this.#requireIntact();
-    for (const [key, value] of this.#undo?.reverse() ?? []) this.#records.pending.set(key, value);
+    for (const [key, value] of this.#undo?.reverse() ?? []) this.#records.set(key, value);
     this.#undo = undefined;
   }
 
@@ -198,7 +198,7 @@ export class DurableBackend<State> implements StateBackend<State> {
     if (this.#undo === undefined) throw new TypeError("a table can be changed only inside a command handler");
     this.changeChecksum = (this.changeChecksum + hash32(value ?? "\0", hash32(key))) | 0;
     this.#undo.push([key, before]);
-    this.#records.pending.set(key, value);
+    this.#records.set(key, value);
   }
 
   #requireIntact(): void {
@@ -225,7 +225,7 @@ export class DurableBackend<State> implements StateBackend<State> {
     this.#requireIntact();
     const { store } = this.#records;
     if (store.appliedIndex === this.appliedIndex) return;
-    for (const [key, value] of this.ledger.takeChanges()) this.#records.pending.set(key, value);
+    for (const [key, value] of this.ledger.takeChanges()) this.#records.set(key, value);
     try {
       await store.write(this.#records.beginFlush().changes(), this.appliedIndex);
     } catch (error) {
