@@ -30,7 +30,8 @@ export class LoginKey {
     this.#private = privateKey;
     this.record = create(KvLoginKeySchema, {
       publicKey: publicKey.export({ format: "der", type: "spki" }),
-      beginsAtMs: BigInt(nowMs),
+      // With a time here, a leader whose clock is ahead would end the keys of all others. Their number is limited anyway.
+      beginsAtMs: 0n,
       endsAtMs: BigInt(nowMs + KEY_MS),
     });
   }

@@ -2,6 +2,7 @@
 // protobuf-es, which shares its code among all types and is therefore several times slower. Unusual input is passed to it.
 
 import {
+  type BinaryWriteOptions,
   create,
   type DescMessage,
   fromBinary,
@@ -40,7 +41,11 @@ export function decodeMessage<D extends DescMessage>(schema: D, bytes: Uint8Arra
  * Like `toBinary` of `create`. A small result is a view of Node's buffer pool, so copy it to keep it for long.
  * @throws the errors of `toBinary`
  */
-export function encodeMessage<D extends DescMessage>(schema: D, message: MessageInitShape<D>): Uint8Array {
+export function encodeMessage<D extends DescMessage>(
+  schema: D,
+  message: MessageInitShape<D>,
+  options?: Partial<BinaryWriteOptions>,
+): Uint8Array {
   const codec = codecOf(schema);
   try {
     if (codec.size !== unsupported) {
@@ -56,7 +61,7 @@ export function encodeMessage<D extends DescMessage>(schema: D, message: Message
   } catch (error) {
     if (error !== UNSUPPORTED) throw error;
   }
-  return toBinary(schema, create(schema, message));
+  return toBinary(schema, create(schema, message), options);
 }
 
 function codecOf<D extends DescMessage>(schema: D): Codec<D> {

@@ -7,7 +7,7 @@ import { Auth } from "../../../src/gen/etcd/rpc_pb.js";
 import { AuthCommandSchema, KvAuthSchema, type KvLoginKeySchema } from "../../../src/gen/records_pb.js";
 import { MAX_LOGIN_KEYS } from "../../../src/placement/kv/kv-limits.js";
 import { AUTH_PROBLEMS, KvAuth } from "../../../src/placement/users/auth.js";
-import { Logins } from "../../../src/placement/users/logins.js";
+import { LoginKey, Logins } from "../../../src/placement/users/logins.js";
 import { Passwords } from "../../../src/placement/users/passwords.js";
 import { startMemoryNode } from "../memory-node.js";
 
@@ -24,6 +24,14 @@ test("only the newest unexpired login keys are kept", () => {
   expect(kept()).toEqual(numbers.slice(3));
   add({ publicKey: Buffer.of(100), beginsAtMs: 10n, endsAtMs: 20n });
   expect(kept()).toEqual([...numbers.slice(5), 100]);
+});
+
+test("the login key of a leader whose clock is ahead does not end the other keys", () => {
+  const auth = new KvAuth();
+  const [right, ahead] = [new LoginKey(0), new LoginKey(25 * 3_600_000)];
+  for (const { record } of [right, ahead])
+    auth.apply(create(AuthCommandSchema, { change: { case: "addLoginKey", value: record } }));
+  expect(right.serves(auth.state, 0)).toBe(true);
 });
 
 test("users and roles can fill the store but leave space for login keys", async () => {

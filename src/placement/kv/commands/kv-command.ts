@@ -117,5 +117,6 @@ function encode(
   command: NonNullable<MessageInitShape<typeof KvCommandSchema>["command"]>,
   writeId: WriteId | undefined,
 ): Uint8Array {
-  return encodeMessage(KvCommandSchema, { command, writeId });
+  // Versions of protobuf-es differ on which unknown fields they can skip, so those of a request stay out of the log.
+  return encodeMessage(KvCommandSchema, { command, writeId }, { writeUnknownFields: false });
 }

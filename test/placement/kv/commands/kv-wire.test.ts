@@ -1,8 +1,10 @@
 // The hand-written codecs produce the bytes of protobuf-es, at every boundary of a varint.
 
-import { create, equals, toBinary } from "@bufbuild/protobuf";
+import { create, equals, fromBinary, toBinary } from "@bufbuild/protobuf";
 import { expect, test } from "vitest";
+import { TxnRequestSchema } from "../../../../src/gen/etcd/rpc_pb.js";
 import { KvPastPageSchema, KvRecordSchema } from "../../../../src/gen/records_pb.js";
+import { encodeEtcdTxn } from "../../../../src/placement/kv/commands/kv-command.js";
 import {
   historyChangeBytes,
   leaseIdOf,
@@ -79,4 +81,9 @@ test("a record encodes as in protobuf-es and round-trips, including its lease id
     expect(leaseIdOf(ours.subarray(3))).toBe(record.leaseId);
     expect(equals(KvRecordSchema, readRecord(ours.subarray(3)), record)).toBe(true);
   }
+});
+
+test("the unknown fields of a request are not written to the log", () => {
+  const request = fromBinary(TxnRequestSchema, Uint8Array.of((14 << 3) | 3, (14 << 3) | 4));
+  expect(encodeEtcdTxn(request)).toEqual(encodeEtcdTxn(create(TxnRequestSchema)));
 });
