@@ -84,6 +84,7 @@ interface ProbedNode {
   readonly id: bigint;
   readonly clusterId?: string;
   readonly commandFormat?: number;
+  readonly typedMachineFormat?: number;
 }
 
 /** Creates a group of leader 1 and follower 2. `nodeAt` returns the node at a probed address. */
@@ -121,7 +122,7 @@ function groupOf(nodeAt: (address: string) => ProbedNode | undefined = () => und
     };
     const calls = new LeaderCalls({ node, dialer, clock: new ManualClock() });
     const mounts = [
-      adminRoutes({ node, calls, dialer, logLevel, commandFormat: () => 3 }),
+      adminRoutes({ node, calls, dialer, logLevel, commandFormat: () => 3, typedMachineFormat: () => 2 }),
       clientRoutes({ node, calls, stateMachine }),
     ];
     const openPort = () =>
@@ -141,6 +142,7 @@ function groupOf(nodeAt: (address: string) => ProbedNode | undefined = () => und
 const expectedNode = (address: string): ProbedNode => ({
   id: BigInt(address.slice(1, -2)),
   commandFormat: 3,
+  typedMachineFormat: 2,
 });
 
 type Admin = Client<typeof RaftAdminService>;
@@ -322,6 +324,12 @@ describe("a member's address", () => {
       "may be forced",
     ],
     ["an older version", { id: 4n, commandFormat: 2 }, /runs an older version/, "never"],
+    [
+      "a version with an older format of typed machines",
+      { id: 4n, commandFormat: 3 },
+      /runs an older version/,
+      "never",
+    ],
     ["a version that reports no format", { id: 4n }, /runs an older version/, "never"],
   ])("is rejected by every call if it belongs to %s", async (_, nodeAt, problem, whenForced) => {
     const { leader } = groupOf(() => nodeAt);

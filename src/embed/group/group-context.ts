@@ -1,6 +1,7 @@
 // Builds the context that a group passes to the application and its services.
 
 import type { GroupId } from "../../core/types.js";
+import { TypedStateMachine } from "../../machine/typed-state-machine.js";
 import type { StateMachine } from "../../node/ports.js";
 import { CommandFormatMonitor } from "../../services/command-formats.js";
 import { ClientsAddresses } from "../../services/membership/clients-addresses.js";
@@ -48,5 +49,7 @@ export function membershipOptions(
   { node, calls, stateMachine }: Pick<EmbedContext<StateMachine>, "node" | "calls" | "stateMachine">,
 ): MembershipCallsOptions {
   const commandFormat = id === 0n ? () => stateMachine.commandFormats?.allowed : undefined;
-  return { node, calls, dialer: host.dialer, commandFormat };
+  const typedMachineFormat = () =>
+    stateMachine instanceof TypedStateMachine ? stateMachine.ledger.format : 1;
+  return { node, calls, dialer: host.dialer, commandFormat, typedMachineFormat };
 }

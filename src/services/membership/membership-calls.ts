@@ -55,6 +55,8 @@ export interface MembershipCallsOptions {
   readonly dialer: PeerDialer;
   /** Returns the command format that members must be able to read; see `CommandFormats.allowed`. */
   readonly commandFormat?: (() => number | undefined) | undefined;
+  /** Returns the format of typed machines that members must support. */
+  readonly typedMachineFormat?: (() => number) | undefined;
 }
 
 /** The membership calls of RaftAdminService, plus `idAt`. */
@@ -73,8 +75,9 @@ export function membershipCalls({
   calls,
   dialer,
   commandFormat,
+  typedMachineFormat,
 }: MembershipCallsOptions): MembershipCalls {
-  const reachability = () => ({ dialer, clusterId: node.clusterId, commandFormat });
+  const reachability = () => ({ dialer, clusterId: node.clusterId, commandFormat, typedMachineFormat });
   const checkAddresses = async (
     members: readonly MemberAddress[],
     call: ForceOptions & AuthorizedCall,

@@ -18,6 +18,8 @@ export interface ReachabilityOptions {
   readonly clusterId: string;
   /** Returns the command format that new members must be able to read; see `CommandFormats`. Default: any. */
   readonly commandFormat?: (() => number | undefined) | undefined;
+  /** Returns the format of typed machines that new members must support. Default: any. */
+  readonly typedMachineFormat?: (() => number) | undefined;
 }
 
 /** A healthy node of the cluster responds within this time. */
@@ -74,6 +76,7 @@ interface FoundNode {
   readonly id: NodeId;
   readonly clusterId: string;
   readonly commandFormat: number;
+  readonly typedMachineFormat: number;
 }
 
 /** @param expected names the expected node in messages */
@@ -96,8 +99,9 @@ async function nodeAt(
   throw refused(expected, address, `a node of cluster ${JSON.stringify(found.clusterId)} responds there`);
 }
 
-function requireKnownFormat(found: FoundNode, address: string, { commandFormat }: ReachabilityOptions): void {
-  if (Math.max(found.commandFormat, 1) >= (commandFormat?.() ?? 1)) return;
+function requireKnownFormat(found: FoundNode, address: string, options: ReachabilityOptions): void {
+  const readsCommands = Math.max(found.commandFormat, 1) >= (options.commandFormat?.() ?? 1);
+  if (readsCommands && Math.max(found.typedMachineFormat, 1) >= (options.typedMachineFormat?.() ?? 1)) return;
   throw new RaftNodeError(
     "membershipRefused",
     `node ${found.id} at ${address} runs an older version, which cannot read this cluster's log: install the version of the other nodes there`,
