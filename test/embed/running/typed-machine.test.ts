@@ -1,3 +1,6 @@
+import { mkdirSync, readFileSync, writeFileSync } from "node:fs";
+import { dirname, join } from "node:path";
+import { gunzipSync } from "node:zlib";
 import * as v from "valibot";
 import { expect, expectTypeOf, onTestFinished, test } from "vitest";
 import { z } from "zod";
@@ -170,6 +173,68 @@ test("a durable machine applies each command once across a failover and a snapsh
   await restarted.commands.append(0, { idempotencyKey: "first" });
   expect((await restarted.queries.all()).toSorted((a, b) => a - b)).toEqual([0, ...lines]);
   expect(restarted.node.metrics.counters.snapshotsInstalled).toBe(1);
+});
+
+/** Returns a copy of the folders `memory` and `durable`, which the last version with only format 1 wrote with a clock in 2200. */
+function foldersOfFormat1(): string {
+  const folder = temporaryFolder();
+  const files = JSON.parse(
+    String(gunzipSync(readFileSync(new URL("typed-format-1.json.gz", import.meta.url)))),
+  );
+  for (const [name, content] of Object.entries<string>(files)) {
+    mkdirSync(dirname(join(folder, name)), { recursive: true });
+    writeFileSync(join(folder, name), content, "base64");
+  }
+  return folder;
+}
+
+const named = z.object({ name: z.string(), bytes: z.instanceof(Uint8Array).optional() });
+
+test("entries of format 1 replay by its rules, their keys still match, and later ones follow format 2", async () => {
+  const machine = defineMachine({
+    initial: () => ({ names: new Set<string>(), list: [1, 2] }),
+    commands: {
+      add: { input: named, apply: ({ names }, { name }) => names.add(name).size },
+      undo: {
+        input: z.string(),
+        apply: ({ names }, name, { reject }) => names.delete(name) && reject("undone"),
+      },
+      splice: { apply: ({ list }) => Reflect.apply(list.splice, list, []) },
+      gap: { input: z.number(), apply: ({ list }, at) => (list[at] = at) },
+    },
+    queries: { all: ({ names, list }) => [...names, ...list] },
+  });
+  const options = { ...hostOptions(join(foldersOfFormat1(), "memory")), machine, tickIntervalMs: 10 };
+  for (let start = 0; start < 2; start += 1) {
+    await using replica = await embedRaftNode(options);
+    const { commands, queries } = replica;
+    expect(await queries.all()).toEqual(["b", "a", undefined, 1]);
+    expect(await commands.add({ name: "a", bytes: Buffer.of(1) }, { idempotencyKey: "first" })).toBe(1);
+    await expect(commands.undo("b")).rejects.toThrow("undone");
+    await expect(commands.gap(5)).rejects.toThrow("gaps");
+    expect([await commands.splice(), await queries.all()]).toEqual([[], ["b", "a", undefined, 1]]);
+  }
+});
+
+test("a durable state of format 1 opens with its tables and keys", async () => {
+  const machine = defineDurableMachine({
+    tables: { names: table<string, boolean>() },
+    commands: {
+      add: {
+        input: named,
+        apply({ names }, { name }) {
+          names.put(name, true);
+          return [...names.range()].length;
+        },
+      },
+    },
+  });
+  const options = { ...hostOptions(join(foldersOfFormat1(), "durable")), machine, tickIntervalMs: 10 };
+  for (let start = 0; start < 2; start += 1) {
+    await using replica = await embedRaftNode(options);
+    expect(await replica.commands.add({ name: "c" })).toBe(3);
+    expect(await replica.commands.add({ name: "b" }, { idempotencyKey: "second" })).toBe(2);
+  }
 });
 
 test("machine must be a defined machine, and excludes stateMachine", async () => {

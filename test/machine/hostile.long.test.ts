@@ -1,0 +1,39 @@
+import { execFile } from "node:child_process";
+import { fileURLToPath } from "node:url";
+import { promisify } from "node:util";
+import fc from "fast-check";
+import { expect, test } from "vitest";
+import { propertyRuns } from "../support/property.js";
+
+const CHILD = fileURLToPath(new URL("hostile-child.mjs", import.meta.url));
+const ATTACKS = ["write", "rewrite", "read", "spin", "swallow", "gaps", "result", "recurse", "raise"];
+const ENDLESS = 2 ** 32 - 1;
+
+test("hostile commands fail without exhausting a heap of 400 MiB or stopping the node", async () => {
+  const runs = propertyRuns(12);
+  const shape = fc.nat(3);
+  const random = fc.sample(
+    fc.tuple(fc.constantFrom(...ATTACKS), fc.constantFrom(1, 300, 30_000), shape),
+    runs,
+  );
+  const endless = ATTACKS.map((attack, at) => [
+    attack,
+    ENDLESS,
+    attack === "read" ? 0 : (runs.seed + at) % 4,
+  ]);
+  const attacks = JSON.stringify([...endless, ...random]);
+  const { stdout } = await promisify(execFile)(process.execPath, [
+    "--max-old-space-size=400",
+    CHILD,
+    attacks,
+  ]);
+
+  const machines: { attacks: string[]; probe: string }[] = JSON.parse(stdout);
+  expect(machines).toHaveLength(2);
+  for (const { attacks: outcomes, probe } of machines) {
+    expect(outcomes.slice(0, ATTACKS.length), `seed ${runs.seed}`).toEqual(
+      ATTACKS.map((attack) => expect.stringMatching(attack === "swallow" ? /^[RF]/ : /^F/)),
+    );
+    expect(probe).toBe('A[{"$":"undefined"},{"$":"undefined"},"alive"]');
+  }
+});
