@@ -3,6 +3,7 @@
 import type { LogIndex } from "../core/types.js";
 import type { StateContents } from "../node/ports.js";
 import type { Budget } from "./budget.js";
+import type { ChangeHistory } from "./change-history.js";
 import type { Ledger } from "./ledger/ledger.js";
 import type { StateRecord } from "./records.js";
 
@@ -10,6 +11,8 @@ export interface StateBackend<State> {
   readonly inMemory: boolean;
   /** The backend stores the ledger atomically with the state. */
   readonly ledger: Ledger;
+  /** From format 2 on, it is stored too. */
+  readonly history: ChangeHistory;
   /** The state as queries see it. */
   readonly state: State;
   readonly appliedIndex: LogIndex;

@@ -90,15 +90,14 @@ export class ChangeHistory {
   #dropped = 0;
   #count = 0;
   #bytes = 0;
-  /** The history contains every change after this index. */
-  #compactedIndex: LogIndex;
+  #compactedIndex: LogIndex = 0n;
   readonly #listeners = new Set<() => void>();
 
-  constructor(
-    private readonly limits: ChangeHistoryLimits,
-    appliedIndex: LogIndex,
-  ) {
-    this.#compactedIndex = appliedIndex;
+  constructor(private readonly limits: ChangeHistoryLimits) {}
+
+  /** The history contains every change after this index. */
+  get compactedIndex(): LogIndex {
+    return this.#compactedIndex;
   }
 
   get isWatched(): boolean {
@@ -120,13 +119,13 @@ export class ChangeHistory {
     while (this.#count > this.limits.maxChanges || this.#bytes > this.limits.maxBytes) this.#dropOldest();
   }
 
-  /** Empties the history, because a snapshot has replaced the state. */
-  reset(appliedIndex: LogIndex): void {
+  /** Empties the history, because the state has been replaced. */
+  reset(compactedIndex: LogIndex): void {
     this.#chunks = [];
     this.#dropped = 0;
     this.#count = 0;
     this.#bytes = 0;
-    this.#compactedIndex = appliedIndex;
+    this.#compactedIndex = compactedIndex;
   }
 
   /** Returns the first change after an index, or undefined if there is none yet. @throws ChangesCompacted */

@@ -32,7 +32,7 @@ export function defineMachine<State extends object, Schemas, Commands, Queries, 
       "defineMachine needs an initial state, as in { initial: () => ({ count: 0 }), commands }",
     );
   }
-  return new Machine(definition, async () => new MemoryBackend<State, Saved>(definition));
+  return new Machine(definition, async (_, history) => new MemoryBackend<State, Saved>(definition, history));
 }
 
 const TABLE_NAME = /^[\w$-]{1,64}$/;
@@ -79,5 +79,8 @@ export function defineDurableMachine<
   if (invalid !== undefined) {
     throw new TypeError(`the name of tables.${invalid} must have 1 to 64 ASCII letters, digits, _, $ or -`);
   }
-  return new Machine(definition, async (openStore) => new DurableBackend(names, await openStore()));
+  return new Machine(
+    definition,
+    async (openStore, history) => new DurableBackend(names, await openStore(), history),
+  );
 }

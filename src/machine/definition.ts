@@ -106,7 +106,7 @@ export interface MachineOptions<Writable, Readable, Schemas, Commands, Queries> 
    * command does, and let the handler check `context.version`.
    */
   readonly version?: number;
-  /** How many changes each node retains in memory for `replica.changes()`. Default: 10,000 changes and 8 MiB. */
+  /** How many changes each node retains, also across restarts, for `replica.changes()`. Default: 10,000 changes and 8 MiB. */
   readonly changeHistory?: Partial<ChangeHistoryLimits>;
 }
 

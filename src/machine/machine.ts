@@ -1,6 +1,7 @@
 // A checked machine definition. It holds no state, so any number of nodes and groups can share it.
 
 import type { StateBackend } from "./backend.js";
+import type { ChangeHistory } from "./change-history.js";
 import type { ChangeHistoryLimits, CommandContext, MachineTypes } from "./definition.js";
 import type { RecordStore } from "./durable/record-store.js";
 import { decodeEntry, MAX_NAME_BYTES, MAX_VERSION } from "./entry-format.js";
@@ -36,7 +37,10 @@ export class Machine<Types extends MachineTypes = MachineTypes> {
   /** @throws TypeError naming what is wrong with the definition */
   constructor(
     definition: UncheckedDefinition,
-    readonly openBackend: (openStore: () => Promise<RecordStore>) => Promise<StateBackend<Types["state"]>>,
+    readonly openBackend: (
+      openStore: () => Promise<RecordStore>,
+      history: ChangeHistory,
+    ) => Promise<StateBackend<Types["state"]>>,
   ) {
     const commands = entriesOf(definition.commands, "commands").map(([name, value]) => compile(name, value));
     const newest = Math.max(1, ...commands.map(({ since }) => since));

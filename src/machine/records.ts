@@ -5,8 +5,9 @@ import type { SnapshotSink } from "../node/ports.js";
 /** The key has one character for each byte. The value is text. */
 export type StateRecord = readonly [key: string, value: string];
 
-/** The first character of a record's key. The ledger's kinds sort before those of the user's state. */
+/** The first character of a record's key. The change history sorts first, then the ledger, then the user's state. */
 export const RecordKind = {
+  changes: "c",
   header: "h",
   idempotencyKey: "i",
   session: "j",
@@ -19,7 +20,7 @@ export const RecordKind = {
 } as const;
 
 export function isLedgerKey(key: string): boolean {
-  return key < RecordKind.state;
+  return key >= RecordKind.header && key < RecordKind.state;
 }
 
 const MAGIC = Buffer.from("RNMACH\x00\x01", "latin1");

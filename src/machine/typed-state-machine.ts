@@ -45,7 +45,7 @@ export async function openMachine<Types extends MachineTypes>(
   machine: Machine<Types>,
   { dir, logger = SILENT }: OpenMachineOptions = {},
 ): Promise<TypedStateMachine<Types>> {
-  const backend = await machine.openBackend(() => openStore(dir));
+  const backend = await machine.openBackend(() => openStore(dir), new ChangeHistory(machine.changeHistory));
   try {
     return new TypedStateMachine(machine, backend, safeLogger(logger));
   } catch (error) {
@@ -106,7 +106,7 @@ export class TypedStateMachine<Types extends MachineTypes = MachineTypes> implem
     this.needsSnapshot = new Promise((resolve) => {
       this.#requestSnapshot = resolve;
     });
-    this.history = new ChangeHistory(machine.changeHistory, backend.appliedIndex);
+    this.history = backend.history;
     const formats: CommandFormats = {
       newest: machine.version,
       get allowed() {
@@ -198,7 +198,6 @@ export class TypedStateMachine<Types extends MachineTypes = MachineTypes> implem
   async restore(appliedIndex: LogIndex, body: AsyncIterable<Uint8Array>): Promise<void> {
     await this.#backend.restore(appliedIndex, readRecords(body));
     this.#requireKnown(this.#backend.ledger);
-    this.history.reset(appliedIndex);
     this.history.notify();
   }
 

@@ -1,7 +1,7 @@
 import { expect, expectTypeOf, test } from "vitest";
 import { z } from "zod";
-import { defineMachine } from "../../src/machine/index.js";
-import { copyState, standalone } from "./support.js";
+import { defineDurableMachine, defineMachine } from "../../src/machine/index.js";
+import { copyState, inChunks, snapshotOf, standalone, temporaryFolder } from "./support.js";
 
 const machine = defineMachine({
   initial: { total: 0 },
@@ -54,12 +54,40 @@ test("the feed resumes from a retained or future index, but not a compacted one"
   await expect(changes({ after: 4n }).next()).rejects.toMatchObject({ compactedIndex: 5n });
 });
 
-test("a waiting feed reports the changes that a snapshot skipped", async () => {
+test("a waiting feed continues with the changes in a snapshot, and reports those that are gone", async () => {
   const [leader, follower] = [await standalone(machine), await standalone(machine)];
-  const waiting = expect(follower.changes().next()).rejects.toMatchObject({ compactedIndex: 1n });
-  await leader.commands.add(1);
+  const gone = expect(follower.changes().next()).rejects.toMatchObject({ compactedIndex: 1n });
+  const retained = follower.changes({ after: 1n }).next();
+  for (let count = 0; count < 4; count += 1) await leader.commands.add(1);
   await copyState(leader.stateMachine, follower.stateMachine);
-  await waiting;
+  await gone;
+  expect((await retained).value).toEqual({ index: 2n, now: 1_000, command: "add", input: 1, result: 2 });
+});
+
+test("a state that is restored at another index has no earlier changes", async () => {
+  const { commands, changes, stateMachine } = await standalone(machine);
+  await commands.add(1);
+  await stateMachine.restore(9n, inChunks(await snapshotOf(stateMachine)));
+  await expect(changes({ after: 1n }).next()).rejects.toMatchObject({ compactedIndex: 9n });
+});
+
+test("a durable machine retains its changes across restarts, and deletes older ones", async () => {
+  const dir = temporaryFolder();
+  const durable = defineDurableMachine({
+    tables: {},
+    changeHistory: { maxChanges: 3 },
+    commands: { note: { input: z.string(), apply: (_, text) => text.length } },
+  });
+  for (let start = 0; start < 4; start += 1) {
+    const { commands, stateMachine } = await standalone(durable, { dir });
+    for (const length of [100_000, start]) await commands.note("x".repeat(length));
+    await stateMachine.close();
+  }
+  const { changes, stateMachine } = await standalone(durable, { dir });
+  const feed = changes({ after: 5n });
+  for (const result of [2, 100_000, 3]) expect((await feed.next()).value).toMatchObject({ result });
+  await expect(changes({ after: 4n }).next()).rejects.toMatchObject({ compactedIndex: 5n });
+  expect((await snapshotOf(stateMachine)).length).toBeLessThan(200_000);
 });
 
 test("a waiting feed ends on abort or return, and stops watching", async () => {

@@ -19,6 +19,8 @@ import { applyEntry, copyState, inChunks, snapshotOf, standalone, temporaryFolde
 const FILE = "machine.mdb";
 
 const machine = defineDurableMachine({
+  // The records of the change history depend on when they were flushed, and these tests compare snapshots.
+  changeHistory: { maxChanges: 0 },
   tables: {
     items: table<number, string>(),
     item: table<readonly KeyPart[], null>(),

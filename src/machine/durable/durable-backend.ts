@@ -9,9 +9,11 @@ import type { Bounds } from "../../util/sorted-rows.js";
 import { toError } from "../../util/thrown.js";
 import type { PinnedRecords, StateBackend } from "../backend.js";
 import { Budget } from "../budget.js";
+import type { ChangeHistory } from "../change-history.js";
 import { tableContents } from "../contents.js";
 import { Ledger } from "../ledger/ledger.js";
 import { RecordKind, type StateRecord } from "../records.js";
+import { StoredHistory } from "../stored-history.js";
 import { BufferedRecords } from "./buffered-records.js";
 import type { RecordBatches, RecordChange, RecordStore } from "./record-store.js";
 import { type RecordAccess, RecordTable } from "./table.js";
@@ -23,14 +25,16 @@ const FLUSH_BYTES = 2 * MIB;
 /** Beyond this, commands wait for the disk. */
 const MAX_PENDING_BYTES = 8 * MIB;
 const COPY_BATCH_BYTES = MIB / 4;
+const HISTORY_BOUNDS: Bounds = { start: RecordKind.changes, end: RecordKind.header };
 const LEDGER_BOUNDS: Bounds = { start: RecordKind.header, end: RecordKind.state };
 
 export class DurableBackend<State> implements StateBackend<State> {
   readonly ledger = new Ledger(true);
   readonly state: State;
-  appliedIndex: LogIndex;
+  appliedIndex: LogIndex = 0n;
   changeChecksum = 0;
   readonly #records: BufferedRecords;
+  readonly #storedHistory: StoredHistory;
   /** The previous values of the records that the current command has changed. Undefined between commands. */
   #undo: RecordChange[] | undefined;
   #budget = Budget.UNLIMITED;
@@ -45,10 +49,14 @@ export class DurableBackend<State> implements StateBackend<State> {
   #closing: Promise<void> | undefined;
   #compactions = 0;
 
-  constructor(tables: readonly string[], store: RecordStore) {
+  constructor(
+    tables: readonly string[],
+    store: RecordStore,
+    readonly history: ChangeHistory,
+  ) {
     this.#records = new BufferedRecords(store);
-    this.appliedIndex = store.appliedIndex;
-    this.ledger.load(this.#records.range(LEDGER_BOUNDS));
+    this.#storedHistory = new StoredHistory(history);
+    this.#load(store.appliedIndex);
     const access: RecordAccess = {
       budget: () => this.#budget,
       get: (key) => this.#get(key),
@@ -124,8 +132,7 @@ export class DurableBackend<State> implements StateBackend<State> {
     return this.#enqueue(async () => {
       const store = await this.#records.store.rebuild(appliedIndex, requireTables(batches));
       this.#replaceStore(store, new WriteBuffer());
-      this.ledger.load(this.#records.range(LEDGER_BOUNDS));
-      this.appliedIndex = appliedIndex;
+      this.#load(appliedIndex);
     });
   }
 
@@ -168,6 +175,12 @@ export class DurableBackend<State> implements StateBackend<State> {
 
   fail(error: unknown): void {
     this.#fault ??= toError(error);
+  }
+
+  #load(appliedIndex: LogIndex): void {
+    this.ledger.load(this.#records.range(LEDGER_BOUNDS));
+    this.#storedHistory.load(appliedIndex, [...this.#records.range(HISTORY_BOUNDS)]);
+    this.appliedIndex = appliedIndex;
   }
 
   #get(key: string): string | undefined {
@@ -225,7 +238,8 @@ export class DurableBackend<State> implements StateBackend<State> {
     this.#requireIntact();
     const { store } = this.#records;
     if (store.appliedIndex === this.appliedIndex) return;
-    for (const [key, value] of this.ledger.takeChanges()) this.#records.set(key, value);
+    const changes = this.ledger.isExact ? this.#storedHistory.takeChanges(this.appliedIndex) : [];
+    for (const [key, value] of [...changes, ...this.ledger.takeChanges()]) this.#records.set(key, value);
     try {
       await store.write(this.#records.beginFlush().changes(), this.appliedIndex);
     } catch (error) {

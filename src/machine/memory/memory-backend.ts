@@ -4,11 +4,13 @@ import type { LogIndex } from "../../core/types.js";
 import type { StateContents } from "../../node/ports.js";
 import type { InitialRecorder, PinnedRecords, StateBackend } from "../backend.js";
 import type { Budget } from "../budget.js";
+import type { ChangeHistory } from "../change-history.js";
 import { valueContents } from "../contents.js";
 import type { ReadonlyState } from "../definition.js";
 import { Ledger } from "../ledger/ledger.js";
 import { copyValue, decodeValue, encodeValue } from "../plain-data.js";
 import { isLedgerKey, RecordKind, type StateRecord } from "../records.js";
+import { StoredHistory } from "../stored-history.js";
 import { InitialFields, type InitialState, NO_SAVED_FIELDS, type SavedFields } from "./initial-fields.js";
 import { Journal } from "./journal.js";
 import { ReadOnlyViews } from "./read-only-views.js";
@@ -44,7 +46,10 @@ export class MemoryBackend<State extends object, Saved> implements StateBackend<
   readonly #views = new ReadOnlyViews();
   #journal: Journal | undefined;
 
-  constructor(private readonly options: MemoryStateOptions<State, Saved>) {
+  constructor(
+    private readonly options: MemoryStateOptions<State, Saved>,
+    readonly history: ChangeHistory,
+  ) {
     const { initial } = options;
     this.#state = copyValue(requireObject(typeof initial === "function" ? initial() : initial, "initial"));
     this.#fields = new InitialFields(copyValue(this.#state));
@@ -96,7 +101,9 @@ export class MemoryBackend<State extends object, Saved> implements StateBackend<
     const state: StateRecord = [RecordKind.state, encodeValue(this.#saved())];
     const fields: StateRecord = [RecordKind.initialFields, encodeValue(this.#fields.save(this.#state))];
     const ledger = this.ledger.records();
+    const changes = this.ledger.isExact ? new StoredHistory(this.history).records(this.appliedIndex) : [];
     function* records(): Generator<StateRecord> {
+      yield* changes;
       yield* ledger;
       yield state;
       yield fields;
@@ -113,11 +120,13 @@ export class MemoryBackend<State extends object, Saved> implements StateBackend<
 
   async restore(appliedIndex: LogIndex, batches: AsyncIterable<readonly StateRecord[]>): Promise<void> {
     const ledger: StateRecord[] = [];
+    const changes: StateRecord[] = [];
     let text: string | undefined;
     let fields = NO_SAVED_FIELDS;
     for await (const batch of batches) {
       for (const record of batch) {
         if (isLedgerKey(record[0])) ledger.push(record);
+        else if (record[0].startsWith(RecordKind.changes)) changes.push(record);
         else if (record[0] === RecordKind.state) text = record[1];
         else if (record[0] === RecordKind.initialFields) fields = decodeValue(record[1]) as SavedFields;
       }
@@ -136,6 +145,7 @@ export class MemoryBackend<State extends object, Saved> implements StateBackend<
     this.#fields.load(fields, restore === undefined ? this.#state : undefined);
     this.#isSaved = true;
     this.ledger.load(ledger);
+    new StoredHistory(this.history).load(appliedIndex, changes);
     this.appliedIndex = appliedIndex;
   }
 
