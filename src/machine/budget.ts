@@ -5,7 +5,7 @@ const MIB = 1024 * 1024;
 
 /** A step is about as much work as reading one property of the state. */
 const MAX_STEPS = 10_000_000;
-const MAX_BYTES = 128 * MIB;
+export const MAX_BYTES = 128 * MIB;
 /** The limit for an encoded result or rejection, in characters. */
 export const MAX_RESULT_LENGTH = 16 * MIB;
 
@@ -30,10 +30,6 @@ export class Budget {
 
   get isLimited(): boolean {
     return this !== Budget.UNLIMITED;
-  }
-
-  get remainingBytes(): number {
-    return this.bytes;
   }
 
   work(steps: number): void {

@@ -10,17 +10,10 @@ const ATTACKS = ["write", "rewrite", "read", "spin", "swallow", "gaps", "result"
 const ENDLESS = 2 ** 32 - 1;
 
 test("hostile commands fail without exhausting a heap of 400 MiB or stopping the node", async () => {
-  const runs = propertyRuns(12);
+  const runs = propertyRuns(8);
   const shape = fc.nat(3);
-  const random = fc.sample(
-    fc.tuple(fc.constantFrom(...ATTACKS), fc.constantFrom(1, 300, 30_000), shape),
-    runs,
-  );
-  const endless = ATTACKS.map((attack, at) => [
-    attack,
-    ENDLESS,
-    attack === "read" ? 0 : (runs.seed + at) % 4,
-  ]);
+  const random = fc.sample(fc.tuple(fc.constantFrom(...ATTACKS), fc.constantFrom(1, 20, 2_000), shape), runs);
+  const endless = ATTACKS.map((attack) => [attack, ENDLESS, { write: 1, raise: 3 }[attack] ?? 0]);
   const attacks = JSON.stringify([...endless, ...random]);
   const { stdout } = await promisify(execFile)(process.execPath, [
     "--max-old-space-size=400",

@@ -131,7 +131,13 @@ function groupOf(nodeAt: (address: string) => ProbedNode | undefined = () => und
       });
     const transport = openPort();
     transports.set(addressOf(id), transport);
-    const changes = membershipCalls({ node, calls, dialer, commandFormat: () => 3 });
+    const changes = membershipCalls({
+      node,
+      calls,
+      dialer,
+      commandFormat: () => 3,
+      typedMachineFormat: () => 2,
+    });
     return { done, transport, openPort, changes, admin: createClient(RaftAdminService, transport) };
   });
   const [leader, follower] = members;
@@ -284,7 +290,11 @@ describe("an administrative call", () => {
 
 describe("a member's address", () => {
   test("is probed only if it is new", async () => {
-    const { leader, dialed } = groupOf((address) => ({ id: BigInt(address.slice(1, 2)), commandFormat: 3 }));
+    const { leader, dialed } = groupOf((address) => ({
+      id: BigInt(address.slice(1, 2)),
+      commandFormat: 3,
+      typedMachineFormat: 2,
+    }));
     // A member is absent, has its current address implicitly or explicitly, or has a new address.
     const choices = (id: bigint) => [undefined, "", ADDRESSES.get(id), `h${id}:2`];
     for (const one of choices(1n)) {
@@ -316,14 +326,24 @@ describe("a member's address", () => {
 
   test.each<[string, ProbedNode | undefined, RegExp, "may be forced" | "never"]>([
     ["a server that is not a node", undefined, /does not identify itself as a node/, "may be forced"],
-    ["another node", { id: 5n, commandFormat: 3 }, /node 5 responds there/, "may be forced"],
+    [
+      "another node",
+      { id: 5n, commandFormat: 3, typedMachineFormat: 2 },
+      /node 5 responds there/,
+      "may be forced",
+    ],
     [
       "a node of another cluster",
-      { id: 4n, clusterId: "d", commandFormat: 3 },
+      { id: 4n, clusterId: "d", commandFormat: 3, typedMachineFormat: 2 },
       /a node of cluster "d"/,
       "may be forced",
     ],
-    ["an older version", { id: 4n, commandFormat: 2 }, /runs an older version/, "never"],
+    [
+      "an older version",
+      { id: 4n, commandFormat: 2, typedMachineFormat: 2 },
+      /runs an older version/,
+      "never",
+    ],
     [
       "a version with an older format of typed machines",
       { id: 4n, commandFormat: 3 },

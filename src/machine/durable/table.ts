@@ -1,7 +1,7 @@
 // The typed tables through which handlers and queries use a durable state.
 
 import type { Bounds } from "../../util/sorted-rows.js";
-import { type Budget, Cost } from "../budget.js";
+import { type Budget, Cost, MAX_BYTES } from "../budget.js";
 import { decodeValue, encodeValue } from "../plain-data.js";
 import { RecordKind, type StateRecord } from "../records.js";
 import { decodeKey, encodeKey, encodePrefix, type TableKey } from "./table-keys.js";
@@ -86,6 +86,7 @@ const AFTER_PREFIX = "\xff";
 
 /** The cost of one access to a record, in steps. */
 const STEPS_PER_RECORD = 10;
+const STEPS_PER_ENCODED_OBJECT = 10;
 const CHARACTERS_PER_STEP = 256;
 /** An estimate of the memory of one decoded object. */
 const DECODED_OBJECT_BYTES = 64;
@@ -109,8 +110,9 @@ export class RecordTable implements Table<unknown, unknown> {
 
   put(key: unknown, value: unknown): void {
     const budget = this.#records.budget();
-    const options = { isExact: budget.isLimited, maxLength: budget.remainingBytes };
-    this.#write(this.#recordKey(key), encodeValue(value, options));
+    const text = encodeValue(value, budget.isLimited ? { isExact: true, maxLength: MAX_BYTES } : {});
+    budget.work(count(text, ",") + STEPS_PER_ENCODED_OBJECT * objectsIn(text));
+    this.#write(this.#recordKey(key), text);
   }
 
   delete(key: unknown): boolean {
@@ -150,8 +152,7 @@ export class RecordTable implements Table<unknown, unknown> {
   /** Every read returns a new copy, and the handler may keep them all. */
   #decode(text: string): unknown {
     const budget = this.#records.budget();
-    if (budget.isLimited)
-      budget.allocate(text.length + DECODED_OBJECT_BYTES * (count(text, "{") + count(text, "[")));
+    if (budget.isLimited) budget.allocate(text.length + DECODED_OBJECT_BYTES * objectsIn(text));
     return decodeValue(text);
   }
 
@@ -166,6 +167,11 @@ export class RecordTable implements Table<unknown, unknown> {
     if (end !== undefined && this.#recordKey(end) < high) high = this.#recordKey(end);
     return { start: low, end: high, reverse };
   }
+}
+
+/** An upper estimate, since strings may contain brackets too. */
+function objectsIn(text: string): number {
+  return count(text, "{") + count(text, "[");
 }
 
 function count(text: string, character: string): number {
