@@ -39,7 +39,7 @@ export function leaderCommand(output: Output, end: (status: ExitStatus) => void)
         throw new CommandError(ExitStatus.usage, "--from is for nodes with many groups, and these have one");
       announce(scope, options, output);
       if (scope.kind === "all") return transferLeaders(id, options, output);
-      const leaderId = await withClient(within(scope, options), (client) => client.transfer(id));
+      const leaderId = await withClient(await within(scope, options), (client) => client.transfer(id));
       output.line(options.json ? toJsonLine({ leaderId }) : `node ${leaderId} leads`);
     });
   const balance = command

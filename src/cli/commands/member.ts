@@ -72,7 +72,11 @@ function addList(command: Command, output: Output): void {
       const scope = await scopeOf(options, "group0IfSeen");
       announce(scope, options, output);
       if (scope.kind !== "all")
-        printMembers(await withClient(within(scope, options), (client) => client.members()), options, output);
+        printMembers(
+          await withClient(await within(scope, options), (client) => client.members()),
+          options,
+          output,
+        );
       else for (const line of processList(scope.host, options.json === true)) output.line(line);
     });
 }
@@ -216,7 +220,7 @@ function addReplace(command: Command, output: Output): void {
     .addOption(waitOption())
     .action(async (oldId: bigint, options: ReplaceOptions) => {
       const progress = progressOn();
-      const { endpoints, waitMs, group } = options;
+      const { waitMs, group } = options;
       const [newId, address] = options.with;
       const replacement = { oldId, newId, address, waitMs, isOneOfManyGroups: group !== undefined };
       const done = (step: string): void => {
@@ -226,7 +230,7 @@ function addReplace(command: Command, output: Output): void {
       const waiting = (what: string): void => progress.show(`waiting: ${what}`);
       await changeMembers(await scopeOf(options, "process"), options, output, {
         operation: { type: "replace", id: oldId, newId, address },
-        inGroup: (client) =>
+        inGroup: (client, endpoints) =>
           replaceMember(client, endpoints, replacement, { done, waiting }).finally(() => progress.clear()),
       });
     });

@@ -18,7 +18,7 @@ export interface MemberChange {
   /** The change to all groups. */
   readonly operation: HostOperation<bigint>;
   /** Makes the change in one group. */
-  inGroup(client: PlacementClient): Promise<ClusterMembers>;
+  inGroup(client: PlacementClient, endpoints: readonly string[]): Promise<ClusterMembers>;
   /** True if a flag was given that has no meaning for all groups. */
   readonly needsOneGroup?: boolean;
 }
@@ -39,7 +39,10 @@ export async function changeMembers(
       fields: () => membersOfGroup0(scope, operation, options),
       isOneLine: scope.isSingle === true,
     });
-  const membership = await withClient(within(scope, options), inGroup).catch(rethrowWithRemedy);
+  const inScope = await within(scope, options);
+  const membership = await withClient(inScope, (client) => inGroup(client, inScope.endpoints)).catch(
+    rethrowWithRemedy,
+  );
   printMembers(membership, options, output);
   if (
     scope.kind === "group" &&

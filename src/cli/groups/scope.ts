@@ -129,15 +129,19 @@ export function announce(scope: Scope, { json }: Pick<ClientOptions, "json">, ou
   else output.line("scope: group 0 alone; --group or --all-groups selects others");
 }
 
-/** Returns the options for calls to the group of a scope. The given endpoints may have no replica of it, or a removed one. */
-export function within<Options extends ClientOptions>(scope: Scope, options: Options): Options {
-  if (scope.kind === "only" || scope.host === undefined) return options;
-  const { groups, processes } = scope.host;
-  const running = new Set(groups.filter(isRunning).map(({ processId }) => processId));
-  const others = processes.filter(({ id }) => id !== 0n && !running.has(id)).map(({ address }) => address);
-  const given = options.endpoints.filter((endpoint) => !others.includes(endpoint));
-  const found = processes.filter(({ id }) => running.has(id)).map(({ address }) => address);
-  return given.length + found.length === 0
-    ? options
-    : { ...options, endpoints: [...new Set([...given, ...found])] };
+/** Returns the options for calls to the group of a scope. If no given endpoint runs a replica of it, they name those that do. */
+export async function within<Options extends ClientOptions>(
+  scope: Scope,
+  options: Options,
+): Promise<Options> {
+  if (scope.kind !== "group") return options;
+  const host = scope.host ?? (await survey(options, { id: scope.id }));
+  if ("failures" in host) return options;
+  const running = new Set(host.groups.filter(isRunning).map(({ processId }) => processId));
+  const addresses = (isRunningThere: boolean): string[] =>
+    host.processes.filter(({ id }) => running.has(id) === isRunningThere).map(({ address }) => address);
+  // The given endpoints come first, because this machine may not reach the addresses that the nodes use.
+  const given = options.endpoints.filter((endpoint) => !addresses(false).includes(endpoint));
+  const endpoints = given.length > 0 ? given : addresses(true);
+  return endpoints.length === 0 ? options : { ...options, endpoints };
 }

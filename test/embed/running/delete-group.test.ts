@@ -2,7 +2,10 @@
 
 import { existsSync } from "node:fs";
 import { join } from "node:path";
+import { create } from "@bufbuild/protobuf";
 import { expect, test } from "vitest";
+import { deletedGroups, mergeDeletions } from "../../../src/embed/host/directory/entries.js";
+import { GroupDeletionSchema } from "../../../src/gen/service_pb.js";
 import { runInProcess } from "../../cli/recorded-output.js";
 import { byId, createEverywhere, membersOf, start, startHosts, type TestHost } from "./hosts.js";
 
@@ -55,4 +58,16 @@ test("group delete needs the cluster's id, also deletes a replica that is being 
   ]);
   expect([idsOn(first), idsOn(second)]).toEqual([[8n], []]);
   expect((await run("7", "--confirm", "broker", "--json")).lines).toEqual(['{"group":"7","pending":[]}']);
+});
+
+test("copies of the deletions merge to the same newest records in any order", () => {
+  const recordOf = (group: number, version: number, revoked = false) =>
+    create(GroupDeletionSchema, { group: BigInt(group), version: BigInt(version), revoked });
+  const many = Array.from({ length: 10_000 }, (_, at) => recordOf(at + 1, at + 1));
+  const later = [recordOf(5, 5, true), recordOf(6, 7, true), recordOf(7, 6, true), recordOf(20_000, 20_000)];
+  const merged = mergeDeletions(many, later);
+  expect(mergeDeletions(later, many)).toEqual(merged);
+  expect(mergeDeletions(merged, many)).toBe(merged);
+  const deleted = deletedGroups(merged);
+  expect([1n, 2n, 5n, 6n, 7n, 20_000n].filter((id) => deleted.has(id))).toEqual([2n, 7n, 20_000n]);
 });

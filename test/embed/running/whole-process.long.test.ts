@@ -2,6 +2,7 @@
 
 import { existsSync, readFileSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
+import { inspect } from "node:util";
 import { expect, test } from "vitest";
 import { runHostOperation } from "../../../src/admin/hosts/executor.js";
 import { runInProcess } from "../../cli/recorded-output.js";
@@ -327,4 +328,31 @@ test("a drain succeeds although a group is deleted while it moves", async () => 
   expect(problems.filter(({ group }) => group === 3n)).toEqual([]);
   await repeat("member", "drain", "3");
   expect(third.host.groups()).toEqual([]);
+});
+
+test("a process that has left group 0 adds a newer one to another group, and is not told to stop", async () => {
+  const addresses = await addressesFor(3);
+  const logged: string[] = [];
+  const record = (fields: object, message: string): void => {
+    logged.push(`${inspect(fields)} ${message}`);
+  };
+  const logger = { debug: () => {}, info: record, warn: record, error: record };
+  const hosts = await Promise.all(addresses.map((at) => start(at, undefined, () => FAST, { logger })));
+  const [first, second, third] = [byId(hosts, 1n), byId(hosts, 2n), byId(hosts, 3n)];
+  await createEverywhere([first, second], 0);
+  await first.host.group(0)?.write("started");
+  await second.host.createGroup({ id: 1, members: [second.at] });
+  const repeat = (...args: readonly string[]) =>
+    expect.poll(() => runInProcess("member", ...args, "-e", second.at.address)).toMatchObject({ status: 0 });
+  await repeat("remove", "2", "--group", "0");
+  await second.host.close();
+  const again = await start(second.at, second.dataDir, () => FAST, { logger, peers: [first.at] });
+  // The endpoint no longer has the group, so the command must find it.
+  await repeat("add", "3", third.at.address, "--group", "0");
+  await expect.poll(() => third.host.groups()[0]?.learners).toEqual([3n]);
+
+  await again.host.group(1)?.write("kept");
+  await repeat("add", "3", third.at.address, "--group", "1");
+  await expect.poll(() => third.host.group(1)?.stateMachine.text).toBe("kept");
+  expect(logged.filter((line) => /stop it|not start again/.test(line))).toEqual([]);
 });
