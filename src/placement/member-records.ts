@@ -1,5 +1,5 @@
-// Keeps the store's records of the members up to date. Each node publishes its own name and client address. The leader promotes
-// the learners that were added as future voters, and deletes the records of former members.
+// Keeps the store's records of the members up to date. Each node publishes its own name, client address and alarm. The leader
+// promotes the learners that were added as future voters, and deletes the records of former members.
 
 import type { NodeId } from "../core/types.js";
 import type { RaftGroup } from "../embed/embedded-node.js";
@@ -29,12 +29,13 @@ export function defaultMemberName(id: NodeId): string {
 /** Runs until the node stops. A check that finds nothing to do sends no message. */
 export function maintainMemberRecords(options: MemberRecordsOptions): void {
   const { node, stateMachine, clock, logger } = options;
+  const publishSpace = spacePublisher(options);
   let isChecking = false;
   const check = async (): Promise<void> => {
     if (isChecking) return;
     isChecking = true;
     const records = node.isLeader ? stateMachine.members.records : [];
-    const steps = [publish(options), ...records.map((record) => maintain(record, options))];
+    const steps = [publish(options), publishSpace(), ...records.map((record) => maintain(record, options))];
     // The next check repeats whatever has failed.
     for (const step of await Promise.allSettled(steps)) {
       if (step.status === "rejected")
@@ -65,9 +66,28 @@ async function publish({
   await write(encodeMemberChange({ id, change: { case: "publish", value: own } }), { alwaysForward: true });
 }
 
+/** Returns a function that publishes whether this node is short of disk space, if its record differs. */
+function spacePublisher({ node, stateMachine, write }: MemberRecordsOptions): () => Promise<void> {
+  // A node without any space applies no entries, so it would never see its own change.
+  let last = { isShort: false, index: 0n };
+  return async () => {
+    const { id, membership, leaderId } = node;
+    const { members, appliedIndex, commandFormats } = stateMachine;
+    const isShort = node.status().space !== "ok";
+    const known = appliedIndex < last.index ? last.isShort : members.get(id)?.isSpaceShort === true;
+    if (known === isShort || leaderId === undefined || !isMember(membership, id)) return;
+    if (!hasFeature(commandFormats.allowed, "spaceAlarms")) return;
+    const command = encodeMemberChange({ id, change: { case: "spaceShort", value: isShort } });
+    const { index } = await write(command, { alwaysForward: true, essential: true });
+    last = { isShort, index };
+  };
+}
+
 async function maintain({ id, profile, promote }: KvMember, { node }: MemberRecordsOptions): Promise<void> {
   if (!isMember(node.membership, id)) {
-    await node.propose(encodeMemberChange({ id, change: { case: "forget", value: true } }));
+    await node.propose(encodeMemberChange({ id, change: { case: "forget", value: true } }), {
+      essential: true,
+    });
   } else if (promote && profile !== undefined) {
     if (!isVoter(node.membership, id)) await node.promote(id);
     await node.propose(encodeMemberChange({ id, change: { case: "promote", value: false } }));

@@ -147,8 +147,7 @@ function storeRoutes(
   const access = { auth, leases, isInUse, identify: context.identify };
   const writer = new KvWriter({ node, machine, formats, access });
   if (autoCompaction !== undefined) {
-    const compact = (revision: bigint) => writer.compact(revision);
-    startAutoCompaction({ retention: autoCompaction, node, machine, compact, clock, logger });
+    startAutoCompaction({ retention: autoCompaction, node, machine, writer, clock, logger });
   }
   const { maxValueBytes } = limits;
   const scheme = tls === undefined ? "http" : "https";

@@ -91,6 +91,17 @@ test("with a full disk, writes are rejected while reads and deletes still work",
   expect(await client.get("d")).toBeDefined();
 });
 
+test("a full disk cuts the history and shrinks the file, although no write is applied", async () => {
+  const disk = { free: 1024 ** 4 };
+  const center = await started(disk);
+  const client = clientOf(center);
+  for (let nth = 0; nth < 120; nth += 1) await client.set("hot", VALUE);
+  await center.stateMachine.flush();
+  const before = center.stateMachine.fileBytes;
+  disk.free = 200 * 1024 * 1024;
+  await expect.poll(() => center.stateMachine.fileBytes).toBeLessThan(0.7 * before);
+});
+
 test("a log of large values is compacted before it reaches its quota", async () => {
   const center = await started({ free: 1024 ** 4 });
   const client = clientOf(center);

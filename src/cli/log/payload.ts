@@ -53,6 +53,8 @@ function summarizeCommand(data: Uint8Array): string {
       return `users: ${command.value.change.case ?? "unknown command"}`;
     case "member":
       return `member ${command.value.id}: ${command.value.change.case ?? "unknown change"}`;
+    case "markTimeMs":
+      return `mark the time ${command.value} ms, for compaction by age`;
     case "compact":
       return `compact up to revision ${command.value}`;
     case "txn": {

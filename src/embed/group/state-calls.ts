@@ -33,6 +33,8 @@ export type { StateCallOptions, StateReadOptions };
 export interface GroupWriteOptions extends StateCallOptions {
   /** Forwards the command to the leader even with `forwarding: "refuse"`. Default false. */
   readonly alwaysForward?: boolean | undefined;
+  /** See `ProposeOptions.essential`. Default false. */
+  readonly essential?: boolean | undefined;
 }
 
 /** The result of a committed and applied command. */
@@ -91,7 +93,7 @@ export class StateCalls<M extends StateMachine> {
   async write(command: Uint8Array | string, options: GroupWriteOptions = {}): Promise<WriteResult> {
     const bytes = Buffer.from(command);
     const { result, index } = await this.#call("write", options, (context) =>
-      this.#onLeader(bytes, context, options.alwaysForward),
+      this.#onLeader(bytes, context, options),
     );
     return withShallowJson({ result: Buffer.from(result.buffer, result.byteOffset, result.length), index });
   }
@@ -120,18 +122,22 @@ export class StateCalls<M extends StateMachine> {
 
   /** Runs a command on the leader. A forwarded command is never forwarded again. */
   async take(request: WriteRequest, context: HandlerContext): Promise<WriteResponse> {
-    return create(WriteResponseSchema, await this.#onLeader(request.command, context));
+    return create(WriteResponseSchema, await this.#onLeader(request.command, context, request));
   }
 
-  #onLeader(command: Uint8Array, context: HandlerContext, alwaysForward = false): Promise<Applied> {
+  #onLeader(
+    command: Uint8Array,
+    context: HandlerContext,
+    { alwaysForward = false, essential = false }: GroupWriteOptions,
+  ): Promise<Applied> {
     const { node, calls } = this.options;
     const operation: LeaderOperation<Applied> = {
       withoutSignal: true,
       alwaysForward,
-      here: (call) => node.propose(command, call),
+      here: (call) => node.propose(command, essential ? { essential, ...call } : call),
       there: async (transport, call) => {
         try {
-          const request = create(WriteRequestSchema, { command });
+          const request = create(WriteRequestSchema, { command, essential });
           const options = forPeers(call, node);
           return await callUnary(transport, PlacementCenterService.method.sendRaftCommand, request, options);
         } catch (error) {

@@ -13,6 +13,7 @@ import {
 import { isVoter } from "../../node/membership/membership.js";
 import { LONG_WORK_BUDGET, requireState, SnapshotDownloads } from "../../services/snapshot-download.js";
 import { callUnary } from "../../services/unary.js";
+import { membersWithoutSpace } from "./etcd-alarms.js";
 import { etcdError, streamWithEtcdErrors, withEtcdErrors } from "./etcd-errors.js";
 import { type EtcdParts, etcdHeader } from "./etcd-parts.js";
 import type { EtcdStore } from "./etcd-store.js";
@@ -52,7 +53,7 @@ export function etcdMaintenance(
     status: (_, context) =>
       withEtcdErrors(async () =>
         calls.local("read", context, () => {
-          const { leaderId = 0n, lastIndex, term, applied, promotable, space } = node.status();
+          const { leaderId = 0n, lastIndex, term, applied, promotable } = node.status();
           const { fileBytes, usedBytes } = machine;
           return {
             header: etcdHeader(parts, machine.revision),
@@ -65,17 +66,18 @@ export function etcdMaintenance(
             raftTerm: term,
             raftAppliedIndex: applied,
             isLearner: !promotable,
-            errors: space === "ok" ? [] : ["etcdserver: no space"],
+            errors: membersWithoutSpace(parts).map((id) =>
+              id === node.id ? "etcdserver: no space" : `memberID:${id} alarm:NOSPACE`,
+            ),
           };
         }),
       ),
     alarm: (_, context) =>
       withEtcdErrors(async () =>
         calls.local("read", context, () => {
-          const isFull = node.status().space !== "ok";
           return {
             header: etcdHeader(parts, machine.revision),
-            alarms: isFull ? [{ memberID: node.id, alarm: AlarmType.NOSPACE }] : [],
+            alarms: membersWithoutSpace(parts).map((memberID) => ({ memberID, alarm: AlarmType.NOSPACE })),
           };
         }),
       ),

@@ -297,7 +297,13 @@ export class EtcdStore {
         callUnary(transport, KV.method.compact, { ...request, physical: false }, call),
     });
     // As in etcd, `physical` concerns the member that was asked.
-    if (request.physical) await calls.read(context, {}, () => machine.eraseCompacted());
+    if (request.physical) {
+      await calls.read(context, {}, async () => {
+        await machine.eraseCompacted(context.signal);
+        if (context.signal.aborted)
+          throw new RaftNodeError("aborted", "the revisions are still being erased");
+      });
+    }
     return response;
   }
 

@@ -342,7 +342,8 @@ class WatchStream {
       requireServing: () => calls.requireMember(),
       interruption: () => {
         // With frequent marks, an ordinary election would look like isolation.
-        if (clock.nowMs() - checkedMs < ISOLATION_CHECK_MS / 2) return undefined;
+        const intervalMs = Math.max(ISOLATION_CHECK_MS / 2, MAX_LEADERLESS_CHECKS * node.electionTimeoutMs);
+        if (clock.nowMs() - checkedMs < intervalMs) return undefined;
         checkedMs = clock.nowMs();
         // etcd's clients give up on "no leader", but move to another node after other errors.
         return isolation() && new ServiceError("shuttingDown", "watch another node");

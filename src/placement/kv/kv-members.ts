@@ -1,5 +1,5 @@
-// Stores the member data that is not part of Raft's membership: the members' names and client addresses, and which
-// learners become voters by themselves. The records are replicated, so they remain available while a member is down.
+// Stores the member data that is not part of Raft's membership: the members' names and client addresses, their alarms, and
+// which learners become voters by themselves. The records are replicated, so they remain available while a member is down.
 
 import { create } from "@bufbuild/protobuf";
 import type { NodeId } from "../../core/types.js";
@@ -35,6 +35,7 @@ export class KvMembers {
     if (others.length >= MAX_RECORDS) return `the store records at most ${MAX_RECORDS} members`;
     const member = { ...(this.get(id) ?? create(KvMemberSchema, { id })) };
     if (change.case === "promote") member.promote = change.value;
+    if (change.case === "spaceShort") member.isSpaceShort = change.value;
     if (change.case === "publish") {
       const { name, clientAddress } = change.value;
       if ([name, clientAddress].some((text) => Buffer.byteLength(text) > MAX_TEXT_BYTES))

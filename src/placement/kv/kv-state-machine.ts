@@ -10,7 +10,7 @@ import { ConnectError } from "@connectrpc/connect";
 import { InvariantViolation } from "../../core/errors.js";
 import { type LogIndex, minOf } from "../../core/types.js";
 import type { TxnRequest, TxnResponse } from "../../gen/etcd/rpc_pb.js";
-import type { KvRecord } from "../../gen/records_pb.js";
+import type { KvRecord, KvRevisionTime } from "../../gen/records_pb.js";
 import { RaftNodeError } from "../../node/errors.js";
 import { systemClock } from "../../node/loop/system-clock.js";
 import type {
@@ -50,6 +50,8 @@ import { KvReader } from "./tables/kv-reader.js";
 /** How often the history is cleaned while reads or watches hold a part of it. */
 const CLEAN_RETRY_MS = 1_000;
 const CLEANED_POLL_MS = 10;
+/** After this time, the file is compacted with whatever history it still has. */
+const MAX_ERASE_WAIT_MS = 45_000;
 
 /** The options of `KvStateMachine.open`. */
 export interface KvStateMachineOptions extends KvWriteLimits {
@@ -222,6 +224,11 @@ export class KvStateMachine implements StateMachine {
     return this.#state.members;
   }
 
+  /** Which revision the store had at certain times. */
+  get revisionTimes(): readonly KvRevisionTime[] {
+    return this.#state.revisionTimes.marks;
+  }
+
   /** The history of changes. Callers must not modify it. */
   get history(): KvHistory {
     return this.#state.history;
@@ -333,20 +340,23 @@ export class KvStateMachine implements StateMachine {
     this.#cleanHistory();
   }
 
-  /** Resolves when the file no longer contains the revisions that have been compacted so far. */
-  async eraseCompacted(): Promise<void> {
+  /**
+   * Resolves when the file no longer contains the revisions that have been compacted so far, or when `signal` aborts. A watch that
+   * has yet to send them delays that by up to 30 s.
+   */
+  async eraseCompacted(signal: AbortSignal): Promise<void> {
     const { history, compactedRevision } = this.#state;
-    for (;;) {
+    while (!this.#isStopping) {
       this.#throwIfFailed();
-      if (this.#isStopping) return;
       this.#cleanHistory();
-      if (!this.#isCleaning && !history.isHeldBefore(compactedRevision)) return this.flush();
+      if (signal.aborted || (!this.#isCleaning && !history.isHeldBefore(compactedRevision)))
+        return this.flush();
       await delay(systemClock, CLEANED_POLL_MS);
     }
   }
 
   async compactFile(): Promise<void> {
-    await this.eraseCompacted();
+    await this.eraseCompacted(AbortSignal.timeout(MAX_ERASE_WAIT_MS));
     const before = this.fileBytes;
     if (!(await this.#compaction.run())) return;
     const { fileBytes } = this;

@@ -17,6 +17,7 @@ import { persistentTables } from "./disk/kv-file-format.js";
 import { readMetadata } from "./disk/kv-metadata.js";
 import type { StoreFileSummary } from "./disk/kv-store-check.js";
 import { KvHistory, type KvHistoryLimits } from "./history/kv-history.js";
+import { RevisionTimes } from "./history/revision-times.js";
 import type { KeySpan } from "./kv-key-range.js";
 import { KvMembers } from "./kv-members.js";
 import { keyValues, recordAfterPut } from "./kv-record.js";
@@ -62,6 +63,7 @@ export class KvState {
   readonly leases = new KvLeases();
   readonly auth = new KvAuth();
   readonly members = new KvMembers();
+  readonly revisionTimes = new RevisionTimes();
   readonly versions: KvVersions;
   readonly history: KvHistory;
   /** This and the following numbers do not include a command that is still being applied. */
@@ -104,6 +106,7 @@ export class KvState {
     this.history.load(state.revision, state.compactedRevision);
     this.auth.load(state.auth);
     this.members.load(state.members);
+    this.revisionTimes.load(state.revisionTimes);
   }
 
   /** @throws StorageFault */
@@ -197,6 +200,7 @@ export class KvState {
       leases: this.leases,
       auth: this.auth,
       members: this.members,
+      revisionTimes: this.revisionTimes,
       reader: new KvReader(this.versions),
       put: (key, value, leaseId, previous) =>
         this.#write(view, key, recordAfterPut(previous, value, leaseId, this.revision + 1n), previous),

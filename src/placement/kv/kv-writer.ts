@@ -27,7 +27,7 @@ import {
   throwIfDenied,
   withCaller,
 } from "../users/command-caller.js";
-import { decodeResult, encodeCompact } from "./commands/kv-command.js";
+import { decodeResult, encodeCompact, encodeTimeMark } from "./commands/kv-command.js";
 import { exceedsEarlierLimits } from "./commands/kv-command-check.js";
 import { formatWith, hasFeature } from "./commands/kv-formats.js";
 import { decodeInSlices, SLICE_BYTES } from "./commands/sliced-protobuf.js";
@@ -107,6 +107,11 @@ export class KvWriter {
    */
   compact(revision: bigint, call: ProposeOptions = {}): Promise<KvResult> {
     return this.propose(encodeCompact(revision), { ...call, essential: true }, formatWith("compactions"));
+  }
+
+  /** Records the time of the current revision on every node. @throws the errors of `propose` */
+  markTime(timeMs: bigint): Promise<KvResult> {
+    return this.propose(encodeTimeMark(timeMs), { essential: true }, formatWith("revisionTimes"));
   }
 
   #propose(command: Uint8Array, call: ProposeOptions & AuthorizedCall): Promise<KvResult> {

@@ -106,6 +106,7 @@ function leaseIdsOf(command: KvCommand["command"]): readonly bigint[] {
     case "checkpointLeases":
     case "allowFormat":
     case "compact":
+    case "markTimeMs":
     case "auth":
     case "member":
     case undefined:

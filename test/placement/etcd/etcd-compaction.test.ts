@@ -1,4 +1,5 @@
-// Compaction applies permanently on every node, and nodes can be compared by hash.
+// Compaction applies permanently on every node and gives space back, members report each other's alarms, and nodes can be
+// compared by hash.
 
 import { Code, ConnectError, createClient } from "@connectrpc/connect";
 import { createGrpcTransport } from "@connectrpc/connect-node";
@@ -13,6 +14,10 @@ const COMPACTED = "etcdserver: mvcc: required revision has been compacted";
 
 function kvOf(cluster: TestCluster, id: bigint) {
   return createClient(KV, createGrpcTransport({ baseUrl: `http://${cluster.address(id)}` }));
+}
+
+function maintenanceOf(cluster: TestCluster, id: bigint) {
+  return createClient(Maintenance, createGrpcTransport({ baseUrl: `http://${cluster.address(id)}` }));
 }
 
 async function messageOf(call: Promise<unknown>): Promise<string> {
@@ -68,6 +73,55 @@ test("auto-compaction removes revisions after the retention time", async () => {
     await expect.poll(past).toBe(COMPACTED);
   }
   expect(await messageOf(kv.range({ key: bytes("a"), revision: 2n }))).toBe("ok");
+});
+
+test("the age of revisions outlasts a restart of every member", async () => {
+  const overrides = { autoCompaction: { retentionMs: 3_600_000 } };
+  const cluster = await TestCluster.start(onTestFinished, 1, { overrides });
+  await kvOf(cluster, 1n).put({ key: bytes("a") });
+  await expect.poll(() => cluster.node(1n).store.revisionTimes).not.toEqual([]);
+  const marks = cluster.node(1n).store.revisionTimes;
+  await cluster.node(1n).node.compact();
+  await cluster.stopNode(1n);
+  expect((await cluster.startNode(1n)).store.revisionTimes).toEqual(marks);
+});
+
+test("after a deletion and a physical compaction, a follower reports the free space, and defragments its file", async () => {
+  const cluster = await TestCluster.start(onTestFinished, 3);
+  const { node, store } = await cluster.follower();
+  const kv = kvOf(cluster, node.id);
+  const maintenance = maintenanceOf(cluster, node.id);
+  const value = new Uint8Array(500_000);
+  for (let key = 0; key < 20; key += 1) await kv.put({ key: bytes(`k${key}`), value });
+  await kv.range({ key: bytes("k") });
+  await store.flush();
+  const { header } = await kv.deleteRange({ key: bytes("k"), rangeEnd: bytes("l") });
+  await kv.compact({ revision: header?.revision ?? 0n, physical: true });
+  const { dbSize, dbSizeInUse } = await maintenance.status({});
+  expect(dbSize).toBeGreaterThan(20 * value.length);
+  expect(dbSizeInUse).toBeLessThan(value.length);
+  await maintenance.defragment({});
+  expect((await maintenance.status({})).dbSize).toBeLessThan(value.length);
+});
+
+test("every member lists the alarms of all members, also of one that is down", async () => {
+  const full = new Set([1n, 2n, 3n]);
+  const space = { minFreeBytes: Number.MAX_SAFE_INTEGER, reserveBytes: Number.MAX_SAFE_INTEGER };
+  const cluster = await TestCluster.start(onTestFinished, 3, {
+    perNode: (id) => (full.has(id) ? { space } : {}),
+  });
+  const expectAlarms = async (): Promise<void> => {
+    for (const { node } of cluster.nodes) {
+      const alarms = async () => (await maintenanceOf(cluster, node.id).alarm({})).alarms;
+      await expect.poll(alarms).toMatchObject([...full].map((memberID) => ({ memberID })));
+    }
+  };
+  await expectAlarms();
+  await cluster.stopNode(1n);
+  full.delete(1n);
+  await cluster.startNode(1n);
+  await cluster.stopNode(3n);
+  await expectAlarms();
 });
 
 test("all nodes have the same hash at any revision", async () => {

@@ -16,6 +16,7 @@ import {
   encodeGrantLease,
   encodeMemberChange,
   encodeSet,
+  encodeTimeMark,
   encodeTxn,
 } from "../../../src/placement/kv/commands/kv-command.js";
 import { NEWEST_COMMAND_FORMAT } from "../../../src/placement/kv/commands/kv-formats.js";
@@ -302,6 +303,7 @@ test("every field of the store's state survives further commands and a restart",
   await machine.restore(machine.appliedIndex, bodyForNewStore(inChunks(await snapshotBytes(machine), 500)));
   await applyNext(machine, encodeSet("later", Buffer.from("1")));
   await applyNext(machine, encodeMemberChange({ id: 1n, change: { case: "promote", value: true } }));
+  await applyNext(machine, encodeTimeMark(1n));
   const body = await snapshotBytes(machine);
   await machine.close();
   const received: string[] = [];

@@ -55,7 +55,7 @@ test("every result and every revision matches a plain model", () => {
       let index = 0n;
       for (const { command: init, term } of steps) {
         // Users and write ids have tests of their own.
-        if (init.command?.case === "auth" || init.command?.case === "member") continue;
+        if (["auth", "member", "markTimeMs"].includes(init.command?.case ?? "")) continue;
         const data = encodeRandom({ ...(init.command && { command: init.command }) });
         const command = fromBinary(KvCommandSchema, data);
         index += 1n;

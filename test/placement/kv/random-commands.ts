@@ -226,6 +226,7 @@ const kinds: { readonly [K in Kind]: fc.Arbitrary<CommandInit["command"]> } = {
   allowFormat: fc.constantFrom(1, 2, 3, 4).map((format) => ({ case: "allowFormat", value: format })),
   etcdTxn: etcdTxn.map((init) => ({ case: "etcdTxn", value: init })),
   compact: revision.map((number) => ({ case: "compact", value: number })),
+  markTimeMs: revision.map((number) => ({ case: "markTimeMs", value: number })),
   auth: authChange.map((change) => ({ case: "auth", value: { change } })),
   member: fc
     .record({
@@ -233,6 +234,7 @@ const kinds: { readonly [K in Kind]: fc.Arbitrary<CommandInit["command"]> } = {
       change: fc.constantFrom(
         { case: "publish", value: { name: "n", clientAddress: "h:1" } } as const,
         { case: "promote", value: true } as const,
+        { case: "spaceShort", value: true } as const,
         { case: "forget", value: true } as const,
       ),
     })

@@ -91,6 +91,9 @@ function* apply(view: KvView, { command, storeId }: KvCommand, index: bigint, te
       return create(KvResultSchema, { revision: view.revision });
     case "compact":
       return compact(view, command.value);
+    case "markTimeMs":
+      view.revisionTimes.mark(view, command.value);
+      return create(KvResultSchema, { revision: view.revision });
     case "auth":
       return create(KvResultSchema, {
         revision: view.revision,

@@ -13,6 +13,8 @@ import { formatWith, hasFeature, limitsOf } from "./kv-formats.js";
 import { binaryKeyOf } from "./kv-key-commands.js";
 import { txnProblem } from "./kv-service-txn.js";
 
+const UNKNOWN_COMMAND = "the KvCommand holds no command that is known here";
+
 /** Returns an error message, or undefined if the command is valid in this format. */
 export function commandProblem({ command, writeId }: KvCommand, format: number): string | undefined {
   const limits = limitsOf(format);
@@ -42,11 +44,14 @@ export function commandProblem({ command, writeId }: KvCommand, format: number):
     case "compact":
     case "auth":
       return undefined;
-    case "member":
+    case "member": {
+      const feature = command.value.change.case === "spaceShort" ? "spaceAlarms" : "memberRecords";
+      return hasFeature(format, feature) ? undefined : UNKNOWN_COMMAND;
+    }
+    case "markTimeMs":
+      return hasFeature(format, "revisionTimes") ? undefined : UNKNOWN_COMMAND;
     case undefined:
-      return command.case === "member" && hasFeature(format, "memberRecords")
-        ? undefined
-        : "the KvCommand holds no command that is known here";
+      return UNKNOWN_COMMAND;
     default:
       return assertNever(command);
   }

@@ -62,6 +62,10 @@ export function encodeCompact(revision: bigint): Uint8Array {
   return encode({ case: "compact", value: revision }, undefined);
 }
 
+export function encodeTimeMark(timeMs: bigint): Uint8Array {
+  return encode({ case: "markTimeMs", value: timeMs }, undefined);
+}
+
 export function encodeAuthChange(change: AuthCommand["change"]): Uint8Array {
   return encode({ case: "auth", value: { change } }, undefined);
 }

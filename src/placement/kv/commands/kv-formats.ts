@@ -42,7 +42,11 @@ const FORMATS = [
   },
   { format: 6, features: ["memberRecords"], limits: { countsKeys: false } },
   // `dryRuns`: a transaction is measured with its own writes in effect.
-  { format: 7, features: ["dryRuns"], limits: { maxTxnParts: 25_000, maxReadBytes: 256 * MIB } },
+  {
+    format: 7,
+    features: ["dryRuns", "spaceAlarms", "revisionTimes"],
+    limits: { maxTxnParts: 25_000, maxReadBytes: 256 * MIB },
+  },
 ] as const satisfies readonly Format[];
 
 interface Format {

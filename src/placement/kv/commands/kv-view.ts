@@ -2,6 +2,7 @@
 
 import type { KvRecord } from "../../../gen/records_pb.js";
 import type { KvAuth } from "../../users/auth.js";
+import type { RevisionTimes } from "../history/revision-times.js";
 import type { CommandLimits } from "../kv-limits.js";
 import type { KvMembers } from "../kv-members.js";
 import type { KvLeases } from "../leases/kv-leases.js";
@@ -23,6 +24,7 @@ export interface KvView {
   readonly leases: KvLeases;
   readonly auth: KvAuth;
   readonly members: KvMembers;
+  readonly revisionTimes: RevisionTimes;
   /** Also sees the command's own writes. */
   readonly reader: KvReader;
   /**

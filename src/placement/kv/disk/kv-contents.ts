@@ -37,9 +37,13 @@ function* stateRecords(state: KvStoreState): Generator<ContentRecord> {
   yield ["revision", String(state.revision)];
   yield ["compacted revision", String(state.compactedRevision)];
   yield ["restored revisions", state.restoredRevisions.join(", ")];
+  yield [
+    "revision times",
+    state.revisionTimes.map((mark) => `${mark.revision} at ${mark.timeMs}`).join(", "),
+  ];
   yield ["store id", String(state.storeId)];
-  for (const { id, profile, promote } of state.members)
-    yield [`member ${id}`, JSON.stringify([profile?.name, profile?.clientAddress, promote])];
+  for (const { id, profile, promote, isSpaceShort } of state.members)
+    yield [`member ${id}`, JSON.stringify([profile?.name, profile?.clientAddress, promote, isSpaceShort])];
   const { enabled, revision, users, roles } = fromBinary(KvAuthSchema, state.auth);
   yield ["authentication", `${enabled ? "enabled" : "disabled"}, revision ${revision}`];
   for (const user of users)

@@ -271,6 +271,7 @@ function stateForNewStore(state: KvStoreState, restoredBefore: number): void {
   if (state.commandFormat <= 1) return;
   state.auth = withoutLogins(state.auth);
   state.members = [];
+  state.revisionTimes = [];
   for (let time = 0; time <= restoredBefore; time += 1) {
     state.revision += SKIPPED_REVISIONS;
     if (hasFeature(state.commandFormat, "linkedSessions")) state.restoredRevisions.push(state.revision);

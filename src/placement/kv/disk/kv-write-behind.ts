@@ -232,5 +232,6 @@ function storedState(state: KvState): KvStoreState {
     restoredRevisions: [...state.restoredRevisions],
     auth: state.auth.encoded,
     members: [...state.members.records],
+    revisionTimes: [...state.revisionTimes.marks],
   });
 }

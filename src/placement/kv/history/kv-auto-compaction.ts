@@ -1,7 +1,10 @@
 // Compacts old revisions automatically on every node, like etcd's `--auto-compaction-retention`. Only the leader proposes
-// compactions. Followers also record the store's revision over time, so that the next leader can continue.
+// compactions. To know the age of revisions, it records the time in the store now and then.
 
+import type { KvRevisionTime } from "../../../gen/records_pb.js";
 import type { Clock, Logger } from "../../../node/ports.js";
+import { hasFeature } from "../commands/kv-formats.js";
+import { RevisionTimes } from "./revision-times.js";
 
 /** The minimum history that automatic compaction keeps. */
 export type AutoCompaction =
@@ -14,52 +17,97 @@ export interface AutoCompactionOptions {
   readonly retention: AutoCompaction;
   readonly node: { readonly isLeader: boolean; readonly stopped: Promise<void> };
   readonly machine: Machine;
-  readonly compact: (revision: bigint) => Promise<unknown>;
+  readonly writer: {
+    compact(revision: bigint): Promise<unknown>;
+    markTime(timeMs: bigint): Promise<unknown>;
+  };
   readonly clock: Clock;
+  /** Returns the time of day. Default `Date.now`. */
+  readonly wallMs?: (() => number) | undefined;
   readonly logger?: Logger | undefined;
 }
 
 interface Machine {
   readonly revision: bigint;
   readonly compactedRevision: bigint;
+  readonly revisionTimes: readonly KvRevisionTime[];
+  readonly commandFormats: { readonly allowed: number };
 }
 
-/** Checks per retention period. Older revisions are kept for at most a tenth of the period longer. */
-const CHECKS_PER_RETENTION = 10;
-/** The check interval for `retentionRevisions`, as in etcd. */
-const CHECK_INTERVAL_MS = 5 * 60_000;
+interface Policy {
+  /** Returns the revision to compact now. Nothing is compacted if that has been done already. */
+  due(): bigint;
+  /** Is called after every check, with whether it has compacted. */
+  checked(hasCompacted: boolean): Promise<void> | void;
+}
+
+/** Marks per retention period. Older revisions are kept for at most a tenth of the period longer. */
+const MARKS_PER_RETENTION = 10;
+/** The time between compactions for `retentionRevisions`, as in etcd. */
+const COMPACTION_INTERVAL_MS = 5 * 60_000;
+/** A check that finds nothing to do sends no message. It is frequent, so that it also happens between frequent restarts. */
+const CHECK_INTERVAL_MS = 1_000;
 
 /** Runs until the node stops. */
 export function startAutoCompaction(options: AutoCompactionOptions): void {
-  const { retention, node, machine, compact, clock, logger } = options;
-  const isByTime = "retentionMs" in retention;
-  const everyMs = isByTime ? retention.retentionMs / CHECKS_PER_RETENTION : CHECK_INTERVAL_MS;
-  const oldestKept = isByTime
-    ? revisionBefore(retention.retentionMs, machine, clock)
-    : () => machine.revision - BigInt(retention.retentionRevisions);
-  const compactOld = async () => {
-    const revision = oldestKept();
-    if (!node.isLeader || revision <= machine.compactedRevision) return;
+  const { retention, node, machine, writer, clock, logger } = options;
+  const isByAge = "retentionMs" in retention;
+  const policy = isByAge
+    ? byAge(retention.retentionMs, options)
+    : byCount(retention.retentionRevisions, options);
+  let isChecking = false;
+  const check = async (): Promise<void> => {
+    if (isChecking) return;
+    isChecking = true;
+    const revision = policy.due();
+    const compacts = node.isLeader && revision > machine.compactedRevision;
     try {
-      await compact(revision);
-      logger?.debug({ revision }, "earlier revisions were compacted");
+      if (compacts) await writer.compact(revision);
+      if (compacts) logger?.debug({ revision }, "earlier revisions were compacted");
+      await policy.checked(compacts);
     } catch (error) {
       // Another node may be the leader by now. If not, the next check retries.
       logger?.debug({ error, revision }, "earlier revisions could not be compacted yet");
     }
+    isChecking = false;
   };
-  const stop = clock.every(everyMs, () => void compactOld());
-  void node.stopped.then(stop);
+  const everyMs = Math.min(
+    CHECK_INTERVAL_MS,
+    isByAge ? retention.retentionMs / MARKS_PER_RETENTION : Infinity,
+  );
+  void node.stopped.then(clock.every(everyMs, () => void check()));
 }
 
-/** Returns a function that yields the store's revision from `agoMs` ago or slightly earlier, or 0n if that is unknown. */
-function revisionBefore(agoMs: number, machine: Machine, clock: Clock): () => bigint {
-  const marks: { readonly atMs: number; readonly revision: bigint }[] = [];
-  return () => {
-    const nowMs = clock.nowMs();
-    marks.push({ atMs: nowMs, revision: machine.revision });
-    const isLongAgo = (at: number) => nowMs - (marks[at]?.atMs ?? nowMs) >= agoMs;
-    while (isLongAgo(1)) marks.shift();
-    return isLongAgo(0) ? (marks[0]?.revision ?? 0n) : 0n;
+function byCount(revisions: number, { machine, clock }: AutoCompactionOptions): Policy {
+  let nextMs = Number.NEGATIVE_INFINITY;
+  return {
+    due: () => (clock.nowMs() < nextMs ? 0n : machine.revision - BigInt(revisions)),
+    checked: (hasCompacted) => {
+      if (hasCompacted) nextMs = clock.nowMs() + COMPACTION_INTERVAL_MS;
+    },
+  };
+}
+
+function byAge(
+  retentionMs: number,
+  { node, machine, writer, wallMs = Date.now }: AutoCompactionOptions,
+): Policy {
+  // Until every member can store marks, each node keeps its own in memory.
+  const own = new RevisionTimes();
+  const ageOf = ({ timeMs }: KvRevisionTime): number => wallMs() - Number(timeMs);
+  return {
+    due: () =>
+      [...own.marks, ...machine.revisionTimes].findLast((mark) => ageOf(mark) >= retentionMs)?.revision ?? 0n,
+    checked: async () => {
+      const isReplicated = hasFeature(machine.commandFormats.allowed, "revisionTimes");
+      const last = (isReplicated ? machine.revisionTimes : own.marks).at(-1);
+      // A mark from the future was made by a wrong clock, and must not hold up later ones.
+      const age = last === undefined ? Number.POSITIVE_INFINITY : ageOf(last);
+      const isNew = machine.revision > (last?.revision ?? machine.compactedRevision) || age < 0;
+      if (!isNew || Math.abs(age) < retentionMs / MARKS_PER_RETENTION) return;
+      const timeMs = BigInt(Math.floor(wallMs()));
+      if (!isReplicated) own.mark(machine, timeMs);
+      else if (node.isLeader) await writer.markTime(timeMs);
+    },
   };
 }

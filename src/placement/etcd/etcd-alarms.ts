@@ -1,0 +1,17 @@
+// etcd's alarms. Each member publishes in the store whether it is short of disk space, so every member lists the same alarms.
+
+import type { NodeId } from "../../core/types.js";
+import { isMember } from "../../node/membership/membership.js";
+import type { EtcdParts } from "./etcd-parts.js";
+
+/** Returns the members that have the alarm NOSPACE. This node knows its own state even if it cannot publish it. */
+export function membersWithoutSpace({
+  node,
+  machine,
+}: Pick<EtcdParts, "node" | "machine">): readonly NodeId[] {
+  const others = machine.members.records
+    .filter(({ id, isSpaceShort }) => isSpaceShort && id !== node.id && isMember(node.membership, id))
+    .map(({ id }) => id);
+  const all = node.status().space === "ok" ? others : [node.id, ...others];
+  return all.sort((a, b) => (a < b ? -1 : 1));
+}
