@@ -20,6 +20,9 @@ export interface StateBackend<State> {
   /** Whether so many changes wait for the disk that the batch of commands should end. */
   readonly isFull?: boolean;
 
+  /** Returns a copy of the result. Absent if `state` itself can be given to a query. */
+  runQuery?<Result>(query: (state: unknown) => Result): Result;
+
   /** Begins a command, and returns the first argument of its handler. */
   begin(budget: Budget): unknown;
   /** @throws if the changes cannot be kept; `rollback` is called next */
@@ -57,8 +60,8 @@ export interface InitialRecorder {
   hasNewFields(): boolean;
   /** Returns the payload of a setup entry. */
   describe(withValues: boolean): string;
-  /** Applies that payload. @param isUpgrade is true if the entry has enabled a format */
-  record(payload: string, isUpgrade: boolean): void;
+  /** Returns the function that applies such a payload, or undefined if it is malformed. An upgrade is an entry that enables a format. */
+  prepare(payload: string): ((isUpgrade: boolean) => void) | undefined;
 }
 
 export interface PinnedRecords {

@@ -226,6 +226,8 @@ class Decoder {
   }
 
   #enter(json: object, shell: object | undefined): object {
+    if (shell !== undefined && !Array.isArray(json))
+      throw new TypeError("the contents of a stored value are not a list");
     this.#open.push({ json, keys: Array.isArray(json) ? json.keys() : Object.keys(json).values(), shell });
     return this.#visit(shell ?? json);
   }

@@ -1,6 +1,7 @@
 // Runs a machine definition as the runtime's StateMachine: decodes entries, skips repetitions, and calls each handler atomically.
 
 import type { LogIndex } from "../core/types.js";
+import { invalid, RaftNodeError } from "../node/errors.js";
 import { SILENT } from "../node/options.js";
 import type {
   Command,
@@ -29,7 +30,7 @@ import {
 import { Rejection } from "./errors.js";
 import type { Ledger } from "./ledger/ledger.js";
 import type { CompiledCommand, Machine } from "./machine.js";
-import { encodeValue } from "./plain-data.js";
+import { copyValue, encodeValue } from "./plain-data.js";
 import { readRecords, writeRecords } from "./records.js";
 
 /** The options of `openMachine`. */
@@ -127,6 +128,12 @@ export class TypedStateMachine<Types extends MachineTypes = MachineTypes> implem
     return this.#backend.appliedIndex;
   }
 
+  /** Runs a query, and returns a copy of its result. */
+  runQuery<Result>(query: (state: unknown) => Result): Result {
+    const backend = this.#backend;
+    return backend.runQuery === undefined ? copyValue(query(backend.state)) : backend.runQuery(query);
+  }
+
   /** The part of the replicated state that belongs to the library. */
   get ledger(): Readonly<Pick<Ledger, "format" | "nowMs" | "isBlank">> {
     return this.#backend.ledger;
@@ -181,6 +188,29 @@ export class TypedStateMachine<Types extends MachineTypes = MachineTypes> implem
     } catch (error) {
       this.#backend.fail?.(error);
       throw error;
+    }
+  }
+
+  /** Raw bytes can look like any entry, and the caller may run a newer program. */
+  checkProposal(data: Uint8Array): void {
+    const entry = decodeEntry(data);
+    if (entry === undefined) return;
+    if (entry.kind !== "command") {
+      if (entry.kind === "setup" ? entry.format <= NEWEST_FORMAT : entry.version <= this.machine.version)
+        return;
+      throw invalid("the entry enables a version or format that the leader does not support");
+    }
+    const since = this.machine.commands.get(entry.name)?.since;
+    if (since === undefined) {
+      throw invalid(
+        `the leader's program does not define the command ${entry.name}. To add a command during a rolling upgrade, give it a \`since\` version`,
+      );
+    }
+    if (since > this.#backend.ledger.version) {
+      throw new RaftNodeError(
+        "proposalDropped",
+        `command ${entry.name} needs version ${since} of the machine, which is not enabled yet`,
+      );
     }
   }
 
@@ -253,8 +283,10 @@ export class TypedStateMachine<Types extends MachineTypes = MachineTypes> implem
     // A node that did not know of the newer format yet has nothing to add.
     if (format < ledger.format) return Buffer.from(Outcome.applied);
     const isUpgrade = format > ledger.format;
+    const record = initial?.prepare(payload.toString());
+    if (initial !== undefined && record === undefined) return Buffer.from(NOT_A_COMMAND);
     ledger.format = format;
-    initial?.record(payload.toString(), isUpgrade);
+    record?.(isUpgrade);
     return Buffer.from(Outcome.applied);
   }
 

@@ -242,6 +242,12 @@ export interface StateMachine {
   ): readonly Uint8Array[] | Promise<readonly Uint8Array[]>;
 
   /**
+   * Runs on the leader before a command is proposed, so that one at which `apply` would stop the nodes never reaches the log.
+   * @throws RaftNodeError for the proposer, usually `invalidArgument`
+   */
+  checkProposal?(command: Uint8Array): void;
+
+  /**
    * A counter that a long, asynchronous `apply` increments as it works. The call is reported as hanging only if the counter stays
    * the same for `hangTimeoutMs`. If absent, the whole call must end within that time.
    */

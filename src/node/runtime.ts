@@ -401,6 +401,7 @@ export class Runtime implements NodeContext {
       committedIndex: () => this.#node.raft.log.committed,
       maxCommandBytes: () => this.#maxCommandBytes,
       commandMs: () => this.#applier.commandMs,
+      checkProposal: (command) => stateMachine.checkProposal?.(command),
     });
   }
 

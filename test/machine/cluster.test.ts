@@ -1,5 +1,6 @@
 import { expect, test, vi } from "vitest";
 import { z } from "zod";
+import { encodeCommand, encodeEnableVersion, encodeSetup } from "../../src/machine/entry-format.js";
 import {
   defineMachine,
   type HeartbeatTracker,
@@ -27,6 +28,33 @@ test("commands in flight during a leader crash are applied exactly once", async 
 
   expect(await Promise.all([1, 2, 3].map((amount) => caller.commands.add(amount)))).toEqual([1, 3, 6]);
   expect([cluster.nodes.length, await caller.queries.total()]).toEqual([2, 6]);
+});
+
+test("raw bytes that look like entries of the library stop no node", async () => {
+  await using cluster = await testCluster({ machine });
+  const leader = await cluster.leader();
+  const id = { session: "s".repeat(16), sequence: 1n, finishedBelow: 1n, knownRevision: 0n };
+  const propose = (data: Uint8Array) => cluster.run(leader.raft.propose(data));
+  for (const data of [
+    encodeSetup(99, ""),
+    encodeEnableVersion(0xffff),
+    encodeCommand(id, 0, "", "unknown", ""),
+  ])
+    await expect(propose(data)).rejects.toMatchObject({ code: "invalidArgument" });
+  const texts = [
+    "",
+    "{",
+    "null",
+    '{"names":[1]}',
+    '{"names":[],"values":5}',
+    '{"$":"map","v":{"length":4e9}}',
+  ];
+  for (const text of texts) {
+    for (const format of [1, 2])
+      expect(String((await propose(encodeSetup(format, text))).result)).toMatch(/^I/);
+  }
+  expect(String((await propose(encodeCommand(id, 0, "", "add", "{"))).result)).toMatch(/^F/);
+  expect([await leader.commands.add(1), await cluster.node(2).queries.total()]).toEqual([1, 1]);
 });
 
 test("whileLeader starts after earlier entries are applied, and aborts on a partition", async () => {

@@ -119,4 +119,5 @@ export const editor = defineMachine({
       apply: (state, list, { reject }) => reject("undone", "", edit(state, list).length),
     },
   },
+  queries: { edit: (state, list: z.infer<typeof steps>) => edit(state as State, list) },
 });

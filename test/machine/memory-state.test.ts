@@ -26,7 +26,9 @@ test("a program gives the same state on a plain object, through the journal, acr
       ];
       for (const [kept, undone] of history) {
         const results = encodeValue(edit(model, kept));
+        expect(encodeValue(await direct.queries.edit(kept))).toBe(results);
         await expect(rolledBack.commands.undo(undone)).rejects.toMatchObject({ code: "undone" });
+        await rolledBack.queries.edit(undone);
         await copyState(restored.stateMachine, restored.stateMachine);
         for (const { commands, stateMachine } of [direct, rolledBack, restored]) {
           expect(encodeValue(await commands.keep(kept))).toBe(results);
@@ -52,7 +54,7 @@ test("no edit changes the state outside a handler", async () => {
   }
 });
 
-test("a query cannot sort the state, and neither can a handler that has returned", async () => {
+test("a query may sort or clone the state without changing it, and a handler that has returned cannot change it", async () => {
   let leaked: number[] = [];
   const machine = defineMachine({
     initial: { queue: [3, 1] },
@@ -63,10 +65,11 @@ test("a query cannot sort the state, and neither can a handler that has returned
         return (state.queue as number[]).sort()[0];
       },
       all: (state) => state.queue,
+      clone: (state) => structuredClone(state),
     },
   });
   const { commands, queries } = await standalone(machine);
-  await expect(queries.smallest()).rejects.toThrow("toSorted");
+  expect([await queries.smallest(), await queries.clone()]).toEqual([1, { queue: [3, 1] }]);
   await commands.leak();
   expect(() => leaked.push(2)).toThrow("only inside a command handler");
   expectTypeOf(await queries.all()).toEqualTypeOf<number[]>();

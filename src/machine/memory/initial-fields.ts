@@ -1,14 +1,25 @@
 // Tracks where the top-level fields of a state in memory come from. `initial` differs between the releases of a program, so a
 // field belongs to the replicated state only once the log has recorded it.
 
-import { type Fields, kindOf, setField } from "../object-kinds.js";
-import { copyValue, encodeValue } from "../plain-data.js";
+import { type Fields, isObject, kindOf, setField } from "../object-kinds.js";
+import { copyValue, decodeValue, encodeValue } from "../plain-data.js";
 
 /** What a setup entry says about `initial`. */
 export interface InitialState {
   readonly names: readonly string[];
   /** Lacks the fields that commands have deleted. Undefined if the values are too large for an entry. */
   readonly values?: object | undefined;
+}
+
+/** Returns undefined if the payload is malformed. */
+export function decodeInitialState(payload: string): InitialState | undefined {
+  try {
+    const { names, values } = decodeValue(payload) as Fields;
+    const hasNames = Array.isArray(names) && names.every((name) => typeof name === "string");
+    return hasNames && (values === undefined || isObject(values)) ? { names, values } : undefined;
+  } catch {
+    return undefined;
+  }
 }
 
 /** What a snapshot stores about the fields. */

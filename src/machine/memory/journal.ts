@@ -47,6 +47,10 @@ export class Journal implements Scope, Writer {
     private readonly afterwards: Scope,
   ) {}
 
+  get hasChanges(): boolean {
+    return this.#undo.length > 0;
+  }
+
   expose(stored: unknown): unknown {
     if (!isObject(stored)) return stored;
     if (this.#hasEnded) return this.afterwards.expose(stored);

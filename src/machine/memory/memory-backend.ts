@@ -3,7 +3,7 @@
 import type { LogIndex } from "../../core/types.js";
 import type { StateContents } from "../../node/ports.js";
 import type { InitialRecorder, PinnedRecords, StateBackend } from "../backend.js";
-import type { Budget } from "../budget.js";
+import { Budget } from "../budget.js";
 import type { ChangeHistory } from "../change-history.js";
 import { valueContents } from "../contents.js";
 import type { ReadonlyState } from "../definition.js";
@@ -11,9 +11,15 @@ import { Ledger } from "../ledger/ledger.js";
 import { copyValue, decodeValue, encodeValue } from "../plain-data.js";
 import { isLedgerKey, RecordKind, type StateRecord } from "../records.js";
 import { StoredHistory } from "../stored-history.js";
-import { InitialFields, type InitialState, NO_SAVED_FIELDS, type SavedFields } from "./initial-fields.js";
+import {
+  decodeInitialState,
+  InitialFields,
+  type InitialState,
+  NO_SAVED_FIELDS,
+  type SavedFields,
+} from "./initial-fields.js";
 import { Journal } from "./journal.js";
-import { ReadOnlyViews } from "./read-only-views.js";
+import { ReadOnlyViews, unwrap } from "./read-only-views.js";
 
 /** The options of `defineMachine` that describe the state and its snapshots. */
 export interface MemoryStateOptions<State, Saved> {
@@ -60,13 +66,32 @@ export class MemoryBackend<State extends object, Saved> implements StateBackend<
         const { names, values } = this.#fields.describe(this.#state, this.ledger.isBlank);
         return encodeValue(withValues ? { names, values } : { names });
       },
-      record: (payload, isUpgrade) => this.#recordInitial(decodeValue(payload) as InitialState, isUpgrade),
+      prepare: (payload) => {
+        const initial = decodeInitialState(payload);
+        return initial && ((isUpgrade) => this.#recordInitial(initial, isUpgrade));
+      },
     };
   }
 
   get state(): ReadonlyState<State> {
     this.#views.discardCopies();
     return this.#views.expose(this.#state) as ReadonlyState<State>;
+  }
+
+  /** A query that sorts an array in place gets its result, and is rolled back like a rejected command. */
+  runQuery<Result>(query: (state: unknown) => Result): Result {
+    const journal = new Journal(true, Budget.UNLIMITED, this.#views);
+    try {
+      const result = query(journal.expose(this.#state));
+      return copyValue(result, journal.hasChanges ? undefined : unwrap);
+    } catch (error) {
+      if ((error as Error | undefined)?.name !== "DataCloneError") throw error;
+    } finally {
+      journal.rollback();
+      journal.end();
+    }
+    // `structuredClone` does not accept proxies.
+    return copyValue(query(copyValue(this.#state)));
   }
 
   begin(budget: Budget): unknown {

@@ -1,4 +1,4 @@
-// Shows a state in memory to everything but handlers. A change made there would happen on one replica only.
+// Shows a state in memory to everything but handlers and queries. A change made there would happen on one replica only.
 
 import type { Copied } from "../definition.js";
 import { isLeaf, isObject, kindOf, shellOf } from "../object-kinds.js";

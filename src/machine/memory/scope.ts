@@ -1,4 +1,4 @@
-// What the proxies of a state in memory need from their owner: the journal of a running command, or the read-only views.
+// What the proxies of a state in memory need from their owner: the journal of a running command or query, or the read-only views.
 
 export interface Scope {
   /** Returns what user code sees in place of a value of the state. */

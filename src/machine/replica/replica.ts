@@ -4,8 +4,6 @@ import { RaftNodeError } from "../../node/errors.js";
 import type { CommandTypes, Copied, MachineTypes } from "../definition.js";
 import { CommandRejected, type Rejection } from "../errors.js";
 import type { CompiledCommand, Machine } from "../machine.js";
-import { unwrap } from "../memory/read-only-views.js";
-import { copyValue } from "../plain-data.js";
 import type { TypedStateMachine } from "../typed-state-machine.js";
 import { type Change, ChangeFeed, type ChangesOptions } from "./change-feed.js";
 import { type CommandOptions, CommandSender } from "./command-sender.js";
@@ -87,7 +85,7 @@ export function createReplica(stateMachine: TypedStateMachine, port: ReplicaPort
   const queries = [...machine.queries].map(([name, query]) => [
     name,
     (input: unknown, options: StateReadOptions = {}) =>
-      port.read(() => copyValue(query(stateMachine.state, input), unwrap), options),
+      port.read(() => stateMachine.runQuery((state) => query(state, input)), options),
   ]);
   return {
     commands: Object.fromEntries(commands),

@@ -37,6 +37,8 @@ export interface ProposalsOptions {
   /** The state machine's minimum time per command in recent calls. */
   readonly commandMs: () => number;
   readonly traceProposal?: TraceProposal | undefined;
+  /** Throws if the state machine refuses a command. */
+  readonly check?: ((command: Uint8Array) => void) | undefined;
 }
 
 /** A pending proposal. The same object is the input to the core and the hooks of its call. */
@@ -94,6 +96,7 @@ export class Proposals {
     const { maxPending, maxPendingBytes, traceProposal } = this.options;
     const { calls, space } = this.context;
     this.#validate(data);
+    this.options.check?.(data);
     if (space === "exhausted" || (space === "full" && callOptions?.essential !== true)) throw noSpace(space);
     if (this.count >= maxPending || this.#bytes + data.length > maxPendingBytes) {
       throw tooManyWaiting(this.count, "proposals");

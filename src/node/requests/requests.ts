@@ -17,6 +17,8 @@ export interface RequestsOptions extends Pick<ReadsOptions, "id" | "appliedIndex
   readonly maxCommandBytes: () => number;
   /** The state machine's minimum time per command in recent calls. */
   readonly commandMs: () => number;
+  /** See `StateMachine.checkProposal`. */
+  readonly checkProposal?: (command: Uint8Array) => void;
 }
 
 export class Requests {
@@ -36,6 +38,7 @@ export class Requests {
       batchBytes: limits.proposalBatchBytes,
       defaultDeadlineMs: limits.defaultDeadlineMs,
       commandMs,
+      check: options.checkProposal,
       traceProposal: settings.traceProposal,
     });
     this.confChanges = new ConfChanges(context);
