@@ -30,6 +30,23 @@ test("commands in flight during a leader crash are applied exactly once", async 
   expect([cluster.nodes.length, await caller.queries.total()]).toEqual([2, 6]);
 });
 
+test("a first command that fails while the initial state is recorded is known not to be applied", async () => {
+  await using cluster = await testCluster({ machine });
+  const leader = await cluster.leader();
+  cluster.partition(
+    [leader.id],
+    [1n, 2n, 3n].filter((id) => id !== leader.id),
+  );
+  const controller = new AbortController();
+  const calls = [{ deadlineMs: 900 }, { deadlineMs: 200 }, { signal: controller.signal }].map((options) =>
+    leader.commands.add(1, options).catch((error: unknown) => error),
+  );
+  controller.abort();
+  expect(await Promise.all(calls)).toMatchObject(
+    ["noLeader", "noLeader", "aborted"].map((code) => ({ code, mayBeApplied: false })),
+  );
+});
+
 test("raw bytes that look like entries of the library stop no node", async () => {
   await using cluster = await testCluster({ machine });
   const leader = await cluster.leader();

@@ -9,11 +9,13 @@ import {
   ScalarType,
   toBinary,
 } from "@bufbuild/protobuf";
+import { configureTextEncoding, getTextEncoding } from "@bufbuild/protobuf/wire";
 import fc from "fast-check";
-import { expect, test, vi } from "vitest";
+import { expect, onTestFinished, test, vi } from "vitest";
 import { PutRequestSchema, TxnRequestSchema } from "../../src/gen/etcd/rpc_pb.js";
 import { KvCommandSchema, KvResultSchema } from "../../src/gen/records_pb.js";
 import { KeyValueSchema } from "../../src/gen/service_pb.js";
+import { keepByteOrderMarks } from "../../src/util/protobuf/byte-order-mark.js";
 import { decodeMessage, encodeMessage } from "../../src/util/protobuf/codec.js";
 import { propertyRuns } from "../support/property.js";
 
@@ -123,4 +125,13 @@ test("a process that forbids code generation falls back to protobuf-es", () => {
   vi.unstubAllGlobals();
   expect(forbidden).toHaveBeenCalled();
   expect(decoded).toEqual(create(PutRequestSchema, { lease: 5n }));
+});
+
+test("a string keeps its byte order mark with a version of protobuf-es that drops it", () => {
+  const encoding = getTextEncoding();
+  onTestFinished(() => configureTextEncoding(encoding));
+  configureTextEncoding({ ...encoding, decodeUtf8: (bytes) => new TextDecoder().decode(bytes) });
+  keepByteOrderMarks();
+  const key = "\ufeffconfig";
+  expect(decodeMessage(KeyValueSchema, encodeMessage(KeyValueSchema, { key })).key).toBe(key);
 });
