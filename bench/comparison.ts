@@ -23,6 +23,8 @@ const KEYS_PER_FILL = 100;
 const WRITERS = 64;
 /** Covers one comparison at the default interval. */
 const TURN_MS = 5_000;
+const SETTLE_MS = 3_000;
+const PROBE_MS = 100;
 const SMALL_KEYS = 10_000;
 
 interface Member {
@@ -112,6 +114,7 @@ export const comparison: Benchmark = {
     "the comparison of states: scans of a large state, the time to find a changed handler, and the cost for writes",
   options: {
     "compared-keys": { text: "number of keys in the large state; 0 skips it", default: 1_000_000 },
+    "compared-nodes": { text: "number of nodes with that state; a changed handler needs 3", default: 3 },
     "compared-turns": { text: "turns of writing with and without the comparison; 0 skips them", default: 4 },
   },
   lists: {
@@ -123,17 +126,21 @@ export const comparison: Benchmark = {
   async run(
     report,
     _,
-    { "compared-keys": keys = 0, "compared-turns": turns = 0 },
+    { "compared-keys": keys = 0, "compared-nodes": size = 0, "compared-turns": turns = 0 },
     { "compared-kinds": chosen = [] },
   ) {
     measureHash(report);
     for (const [kind, start] of KINDS.filter((_kind, at) => chosen.includes(at))) {
       const ofKind: Report = (name, value, unit, params) => report(name, value, unit, { kind, ...params });
       if (keys > 0)
-        await withCluster(start, "quarantine", keys, (members) => measureScans(members, keys, ofKind));
+        await withCluster(start, { mode: "quarantine", keys, size }, (members) =>
+          measureScans(members, keys, ofKind),
+        );
       if (turns === 0) continue;
-      await withCluster(start, "quarantine", SMALL_KEYS, (on) =>
-        withCluster(start, "off", SMALL_KEYS, (off) => measureWrites(on, off, turns, ofKind)),
+      await withCluster(start, { mode: "quarantine", keys: SMALL_KEYS, size: 3 }, (on) =>
+        withCluster(start, { mode: "off", keys: SMALL_KEYS, size: 3 }, (off) =>
+          measureWrites(on, off, turns, ofKind),
+        ),
       );
     }
   },
@@ -150,15 +157,23 @@ function measureHash(report: Report): void {
 
 async function measureScans(members: readonly Member[], keys: number, report: Report): Promise<void> {
   const leader = await leaderOf(members);
-  const compare = async (): Promise<void> => {
-    while ((await leader.node.compareStates(LONG)).majority.length < members.length);
-  };
-  await compare();
+  const scans = (): number => members.reduce((sum, { node }) => sum + node.metrics.counters.comparisons, 0);
+  // Lets the state reach the disk, which the first scan would otherwise pay for.
+  await sleep(SETTLE_MS);
   const takeLongestTurn = watchTurns(() => {});
-  const startedMs = cpuMs();
-  await compare();
+  const [startedMs, scansBefore] = [cpuMs(), scans()];
+  const compared = leader.node.compareStates(LONG);
+  let longestWriteMs = 0;
+  do {
+    const sentMs = performance.now();
+    await leader.write(0, 1);
+    longestWriteMs = Math.max(longestWriteMs, performance.now() - sentMs);
+    await sleep(PROBE_MS);
+  } while (scans() < scansBefore + members.length);
+  await compared;
   report("scan, CPU time of one node", (cpuMs() - startedMs) / members.length, "ms", { keys });
   report("scan, longest turn", takeLongestTurn().cpuMs, "ms", { keys });
+  report("scan, longest write", longestWriteMs, "ms", { keys });
   const changed = members.find((member) => member !== leader);
   if (changed?.changeHandler === undefined) return;
   changed.changeHandler();
@@ -194,12 +209,11 @@ async function measureWrites(
 
 async function withCluster(
   start: Start,
-  mode: ComparisonOptions["mode"],
-  keys: number,
+  { mode, keys, size }: ComparisonOptions & { readonly keys: number; readonly size: number },
   work: (members: readonly Member[]) => Promise<void>,
 ): Promise<void> {
   const dir = await mkdtemp(join(tmpdir(), "comparison-bench-"));
-  const members = (await findFreePorts(HOST, 3)).map((port, at) => ({
+  const members = (await findFreePorts(HOST, size)).map((port, at) => ({
     id: at + 1,
     address: `${HOST}:${port}`,
   }));

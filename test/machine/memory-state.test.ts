@@ -4,6 +4,7 @@ import { z } from "zod";
 import { defineMachine } from "../../src/machine/index.js";
 import { detached } from "../../src/machine/memory/read-only-views.js";
 import { encodeValue } from "../../src/machine/plain-data.js";
+import type { StateMachine } from "../../src/node/ports.js";
 import { propertyRuns } from "../support/property.js";
 import { EDITS, edit, editor, initial } from "./edits.js";
 import { copyState, inChunks, snapshotOf, standalone } from "./support.js";
@@ -14,6 +15,10 @@ const textOf = (state: unknown): string => encodeValue(detached(state));
 const anySteps = fc.array(fc.tuple(fc.nat(EDITS.length - 1), fc.integer({ min: -3, max: 4 })), {
   maxLength: 12,
 });
+
+async function contentsOf(stateMachine: StateMachine): Promise<unknown[]> {
+  return [...((await (await stateMachine.contents?.())?.records) ?? [])];
+}
 
 test("a program gives the same state on a plain object, through the journal, across rollbacks and across snapshots", async () => {
   await fc.assert(
@@ -33,6 +38,7 @@ test("a program gives the same state on a plain object, through the journal, acr
         for (const { commands, stateMachine } of [direct, rolledBack, restored]) {
           expect(encodeValue(await commands.keep(kept))).toBe(results);
           expect(textOf(stateMachine.state)).toBe(encodeValue(model, { isExact: true }));
+          expect(await contentsOf(stateMachine)).toEqual(await contentsOf(direct.stateMachine));
         }
       }
     }),

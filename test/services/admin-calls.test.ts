@@ -75,6 +75,16 @@ function recordingNode(id: bigint) {
     takeSnapshot: (...given) => record(SNAPSHOT, "takeSnapshot", ...given),
     openSnapshot: (...given) => record({ snapshot: SNAPSHOT, body: reader }, "openSnapshot", ...given),
     compact: (...given) => record({ firstIndex: 4n, fileBytes: 5, freeBytes: 6 }, "compact", ...given),
+    rebuildState: (...given) =>
+      record(
+        { rebuilt: true, comparison: { index: 9n, majority: IDS, differing: [] } },
+        "rebuildState",
+        ...given,
+      ),
+    inspectState: ({ buckets }) => {
+      done.push(`inspectState ${[...buckets]}`);
+      return () => {};
+    },
     propose: (data) => record({ index: 9n, result: data }, "propose", [...data]),
   };
   return { node, done };
@@ -216,6 +226,22 @@ const CALLS: Readonly<Record<string, AdminCall>> = {
     runsOn: "called node",
     call: (admin) => admin.logLevel({ level: "debug" }),
     done: "logLevel debug",
+  },
+  inspectState: {
+    runsOn: "called node",
+    call: async (admin) =>
+      (
+        await admin
+          .inspectState({ buckets: [7] })
+          [Symbol.asyncIterator]()
+          .next()
+      ).value,
+    done: "inspectState 7",
+  },
+  rebuildState: {
+    runsOn: "called node",
+    call: (admin) => admin.rebuildState({ force: true }),
+    done: 'rebuildState [{"deadlineMs":"long","force":true}]',
   },
   downloadSnapshot: {
     runsOn: "called node",

@@ -449,7 +449,6 @@ export class Host implements Tenant {
       stores.adopt(membership);
       observe({ type: "membership", run, membership });
     });
-    node.on("divergence", () => this.world.violated("equal states have equal digests", `node ${this.id}`));
     void node.fatal.then((error) => this.#failed(process, error));
   }
 
@@ -590,7 +589,7 @@ export class Host implements Tenant {
   }
 
   logger(): Logger {
-    return traceLogger(this.world.trace, this.#name);
+    return traceLogger(this.world, this.#name);
   }
 }
 

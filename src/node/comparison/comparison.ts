@@ -22,7 +22,7 @@ import { Inspection, type Inspector } from "./inspection.js";
 import { Rounds } from "./rounds.js";
 import { Scan, ScanQueue, stateDigest } from "./scan.js";
 import { Schedule } from "./schedule.js";
-import type { Standing } from "./standing.js";
+import { differs, type Standing } from "./standing.js";
 import type { StateComparison } from "./verdict.js";
 
 export interface ComparisonParts {
@@ -197,7 +197,8 @@ export class Comparison {
     if (part !== this.#part) return;
     if (this.parts.stateMachine.appliedIndex !== part.index) return this.#report(part, undefined);
     const changes = this.#takeChanges(part.index);
-    if (part.quick) return this.#report(part, changes);
+    // The changes of a replica that is known to differ would lead to a scan every time.
+    if (part.quick) return this.#report(part, differs(this.standing.view()) ? undefined : changes);
     part.phase = "scanning";
     await new Promise<void>((resume) => void this.#scan(part, resume, progressed).finally(resume));
   }
@@ -227,14 +228,17 @@ export class Comparison {
       if (part !== this.#part) part.scan.end();
       const digest = await part.scan.run(isPinned ? undefined : progressed);
       if (part !== this.#part) return;
-      this.#schedule.scanned(openMs + part.scan.busyMs);
+      const busyMs = openMs + part.scan.busyMs;
+      const stalledMs = isPinned ? 0 : busyMs;
+      this.#schedule.scanned({ busyMs, stalledMs });
+      this.#rounds?.stalled(stalledMs);
       for (const inspection of inspections) inspection.finish(part.index);
       this.#report(part, digest);
     } catch (error) {
       if (part !== this.#part) return;
       // A restore closes the files that the scan reads.
       if (!node.raft.log.isRestoring) logger.warn({ error }, "the state could not be read for a comparison");
-      this.#schedule.scanned(undefined);
+      this.#schedule.scanFailed();
       this.#report(part, undefined);
     }
   }

@@ -10,6 +10,10 @@ import { judge } from "./verdict.js";
 
 /** Rounds are kept after they have closed, so that a slow member is still judged. */
 const KEPT_ROUNDS = 8;
+/** Whatever callers request, commands wait for scans for at most one part in this many of the time. */
+const PAUSE_PER_STALL = 50;
+/** After a needless scan, quick rounds are ignored for this multiple of its duration. Programs may write equal states differently. */
+const PAUSE_PER_FALSE_LEAD = 100;
 
 export interface RoundsParts {
   readonly id: NodeId;
@@ -25,6 +29,8 @@ interface Round {
   readonly round: bigint;
   readonly index: LogIndex;
   readonly quick: boolean;
+  /** A quick round has led to this one. */
+  readonly followsLead: boolean;
   readonly startedMs: number;
   readonly invited: readonly NodeId[];
   readonly responded: Set<NodeId>;
@@ -38,18 +44,21 @@ export class Rounds {
   #open: Round | undefined;
   #count = 0n;
   #fullNotBeforeMs = 0;
-  #isSuspicious = false;
+  #requestsNotBeforeMs = 0;
+  #leadsNotBeforeMs = 0;
+  /** The changes differed in a quick round, so a full one is due. */
+  #hasLead = false;
 
   constructor(private readonly parts: RoundsParts) {}
 
   get isBusy(): boolean {
-    return this.#open !== undefined || this.#isSuspicious;
+    return this.#open !== undefined || this.#hasLead;
   }
 
   ticked(): void {
     const open = this.#open;
     if (open !== undefined && this.parts.clock.nowMs() >= open.closesAtMs) this.#conclude(open);
-    if (this.#isSuspicious) this.requested(false);
+    if (this.#hasLead) this.requested(false);
   }
 
   /** A request may be dropped, because members repeat it. */
@@ -57,14 +66,17 @@ export class Rounds {
     const { id: self, node, clock, isActive, send } = this.parts;
     const { log, term, tracker } = node.raft;
     const startedMs = clock.nowMs();
-    if (this.#open !== undefined || (!quick && startedMs < this.#fullNotBeforeMs)) return;
-    if (!quick) this.#isSuspicious = false;
+    const notBeforeMs = Math.max(this.#fullNotBeforeMs, this.#hasLead ? 0 : this.#requestsNotBeforeMs);
+    if (this.#open !== undefined || (!quick && startedMs < notBeforeMs)) return;
+    const followsLead = !quick && this.#hasLead;
+    if (followsLead) this.#hasLead = false;
     this.#count += 1n;
     const isReplicating = (id: NodeId): boolean => isActive(id) && tracker.get(id)?.matched !== 0n;
     const invited = [...tracker.ids().filter((id) => id !== self && isReplicating(id)), self];
     const fields = { round: BigInt.asUintN(64, (term << 32n) + this.#count), index: log.lastIndex(), quick };
     this.#open = {
       ...fields,
+      followsLead,
       startedMs,
       invited,
       responded: new Set(),
@@ -73,6 +85,11 @@ export class Rounds {
     };
     this.#kept = [this.#open, ...this.#kept.filter((kept) => !kept.quick)].slice(0, KEPT_ROUNDS);
     for (const id of invited) send(id, { step: ComparisonSignal_Step.ANNOUNCE, ...fields });
+  }
+
+  /** Must be called with the time for which this node's scan has made commands wait. */
+  stalled(stalledMs: number): void {
+    this.#requestsNotBeforeMs = this.parts.clock.nowMs() + PAUSE_PER_STALL * stalledMs;
   }
 
   reported(from: NodeId, { round: number, digest }: ComparisonSignal): void {
@@ -92,14 +109,17 @@ export class Rounds {
   }
 
   #conclude(concluded: Round): void {
-    const { node, send } = this.parts;
-    const { round, index, quick, digests, responded } = concluded;
+    const { node, clock, send } = this.parts;
+    const { round, index, quick, digests, responded, followsLead, startedMs } = concluded;
+    const nowMs = clock.nowMs();
     if (concluded === this.#open) this.#open = undefined;
     const { majority, differing } = judge(index, digests, (ids) => node.raft.tracker.hasQuorum(ids));
     if (quick) {
-      this.#isSuspicious ||= differing.length > 0;
+      this.#hasLead ||= differing.length > 0 && nowMs >= this.#leadsNotBeforeMs;
       return;
     }
+    if (followsLead)
+      this.#leadsNotBeforeMs = differing.length > 0 ? 0 : nowMs + PAUSE_PER_FALSE_LEAD * (nowMs - startedMs);
     const result = { round, index, majority: [...majority], differing: [...differing] };
     for (const id of responded) send(id, { step: ComparisonSignal_Step.RESULT, ...result });
   }

@@ -9,8 +9,17 @@ import { ScanQueue } from "./scan.js";
 const PAUSE_PER_WORK = 100;
 /** A state that no command changes can still be damaged. */
 const UNCHANGED_INTERVAL_MS = 3_600_000;
+/** A scan that makes commands wait for longer than this is repeated only as often as that of an unchanged state. */
+const MAX_STALL_MS = 50;
 /** The longest wait before a request is repeated, and the pause after a scan that failed. */
 const MAX_RETRY_MS = 60_000;
+
+export interface ScanCost {
+  /** The time for which the scan held the event loop. */
+  readonly busyMs: number;
+  /** The part of it during which commands had to wait. */
+  readonly stalledMs: number;
+}
 
 export interface ScheduleParts {
   readonly clock: Clock;
@@ -58,12 +67,15 @@ export class Schedule {
     this.#roundAtMs = this.parts.clock.nowMs();
   }
 
-  /** @param busyMs undefined if the scan failed */
-  scanned(busyMs: number | undefined): void {
+  scanned({ busyMs, stalledMs }: ScanCost): void {
     const { clock } = this.parts;
-    const { replicas } = ScanQueue.of(clock);
+    const pauseMs = busyMs * PAUSE_PER_WORK * ScanQueue.of(clock).replicas;
     this.#scanNotBeforeMs =
-      clock.nowMs() + (busyMs === undefined ? MAX_RETRY_MS : busyMs * PAUSE_PER_WORK * replicas);
+      clock.nowMs() + Math.max(pauseMs, stalledMs > MAX_STALL_MS ? UNCHANGED_INTERVAL_MS : 0);
+  }
+
+  scanFailed(): void {
+    this.#scanNotBeforeMs = this.parts.clock.nowMs() + MAX_RETRY_MS;
   }
 
   compared(index: LogIndex): void {

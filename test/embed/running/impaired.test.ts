@@ -2,10 +2,13 @@
 
 import { readdirSync, readFileSync, rmSync, truncateSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
+import { createClient } from "@connectrpc/connect";
+import { createGrpcTransport } from "@connectrpc/connect-node";
 import { expect, onTestFinished, test, vi } from "vitest";
 import type { GroupOptions } from "../../../src/embed/group/group-options.js";
 import type { RaftHost } from "../../../src/embed/host/raft-host.js";
 import { startRaftHost } from "../../../src/embed/host/start-raft-host.js";
+import { RaftMetricsService } from "../../../src/gen/service_pb.js";
 import { MemoryStateMachine } from "../../../src/node/memory-state-machine.js";
 import { runInProcess } from "../../cli/recorded-output.js";
 import { gateOf } from "../../node/support.js";
@@ -15,6 +18,9 @@ class Text {
   text = "";
   apply(command: Buffer): undefined {
     this.text += command.toString();
+  }
+  *contents(): Generator<[string, string]> {
+    yield ["text", this.text];
   }
   snapshot(): string {
     return this.text;
@@ -141,4 +147,38 @@ test("doctor and the metrics report a state machine that hangs", async () => {
   expect(host.metrics().groups.impaired).toBe(1);
   release();
   await taken;
+});
+
+test("a replica that differs in one of many groups ends its streams, and is named, shown and rebuilt", async () => {
+  const members = await addressesFor(3);
+  const hosts = await Promise.all(
+    members.map((member) => start(member, temporaryFolder(), { tickIntervalMs: 100 })),
+  );
+  const [, damaged] = await Promise.all(hosts.map((host) => host.createGroup({ id: 7, members })));
+  await Promise.all(hosts.map((host) => host.createGroup({ id: 8, members })));
+  if (damaged === undefined) throw new Error("there is no second node");
+  const command = async (...args: string[]): Promise<string> => {
+    const { status, lines, notes } = await runInProcess(...args, "--endpoints", members[0]?.address ?? "");
+    return `${status} ${lines.join("\n")}${notes}`;
+  };
+  await damaged.write("right", PATIENT);
+  await damaged.read(() => {}, PATIENT);
+  const transport = createGrpcTransport({ baseUrl: `http://${members[1]?.address}` });
+  const watch = createClient(RaftMetricsService, transport).watchMetrics(
+    { intervalMs: 600_000 },
+    { headers: { "raft-group": "7" } },
+  );
+  const reports = watch[Symbol.asyncIterator]();
+  await reports.next();
+  const ended = expect(reports.next()).rejects.toThrow("differs from that of the majority");
+  damaged.stateMachine.state.text = "wrong";
+
+  await expect
+    .poll(() => command("state", "diff", "--group", "7"))
+    .toMatch(/^1 .*text\n {2}nodes 1, 3: right\n {2}node 2: wrong$/s);
+  await ended;
+  await expect.poll(() => command("doctor")).toMatch(/^1 .*group 7 on node 2.*state rebuild 2 --group 7/s);
+  expect(await command("state", "diff")).toMatch(/^2 .*name one with --group/s);
+  await expect.poll(() => command("state", "rebuild", "2", "--group", "7")).toMatch(/^0 /);
+  expect(await damaged.read(({ state }) => state.text, PATIENT)).toBe("right");
 });

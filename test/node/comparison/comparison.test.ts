@@ -37,7 +37,7 @@ async function start(options: (id: NodeId) => TestOptions = () => ({}), ids = ID
 
 /** Changes a state behind the log's back, and writes so that it is due for a comparison. */
 async function damage(group: Group, ...ids: readonly NodeId[]): Promise<void> {
-  for (const id of ids) group.at(id).machine.commands[0] = `damaged on ${id}`;
+  for (const id of ids) group.at(id).machine.commands[0] += ` damaged on ${id}`;
   await group.propose((await group.elect()).id, "next");
   await group.clock.advance(SOON_MS);
 }
@@ -95,7 +95,7 @@ test("a follower that differs reports the range, serves nothing from its state, 
   expect(node.impairment?.kind).toBe("diverged");
   for (const call of [node.readIndex(), node.readIndex({ maxStalenessMs: 1e6 }), node.openSnapshot()])
     expect((await errorOf(call)).code).toBe("readDropped");
-  expect(group.at(follower).machine.commands).toEqual([`damaged on ${follower}`, "next"]);
+  expect(group.at(follower).machine.commands).toEqual([`first damaged on ${follower}`, "next"]);
 });
 
 test("a quarantined replica still votes and acknowledges, and refuses to be made the leader", async () => {
@@ -268,7 +268,10 @@ test("a costly state is scanned rarely, but at once when the members' changes di
   await damage(group);
   expect(scans).toBe(before);
   await damage(group, follower);
-  expect(quarantined(group)).toEqual([follower]);
+  expect([quarantined(group), scans]).toEqual([[follower], before + IDS.length]);
+  await damage(group, follower);
+  await group.clock.advance(60_000);
+  expect(scans).toBe(before + IDS.length);
 });
 
 test("a group compares its changes before it falls asleep, and then sets no timer", async () => {
