@@ -1,7 +1,7 @@
 // `placement-center recover` on a stopped node's log: the new membership and the audit file. A rejected recovery changes nothing
 // and does not block a later one.
 
-import { readdirSync, readFileSync } from "node:fs";
+import { readdirSync, readFileSync, writeFileSync } from "node:fs";
 import os from "node:os";
 import { join, relative } from "node:path";
 import { PassThrough } from "node:stream";
@@ -369,6 +369,13 @@ test.each([
     `node 1 is recovered; the changes are recorded in ${join(folder, ...audits(folder))}`,
     expect.stringMatching(next),
   ]);
+});
+
+test("the plan warns of a replica whose state has diverged", async () => {
+  const folder = await stoppedNode();
+  writeFileSync(join(folder, "diverged"), "4 6\n");
+  const { lines } = await runInProcess("recover", folder, "--dry-run");
+  expect(lines).toContainEqual(expect.stringMatching(/^group 0: the state of node 1 differs/));
 });
 
 test("a node that never had members has nothing to recover", async () => {

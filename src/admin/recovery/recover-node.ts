@@ -5,8 +5,9 @@ import { dirname, resolve } from "node:path";
 import { toJsonString } from "@bufbuild/protobuf";
 import { withJson } from "../../core/json-view.js";
 import { type GroupId, type LogIndex, type NodeId, sortedIds, type Term } from "../../core/types.js";
+import { isMarkedDiverged } from "../../embed/group/divergence-file.js";
 import { forgetDataLoss, readDataLoss } from "../../embed/host/data-loss.js";
-import { directoryFile } from "../../embed/host/host-folder.js";
+import { directoryFile, groupFolder } from "../../embed/host/host-folder.js";
 import {
   type IdOption,
   type MembersOption,
@@ -89,6 +90,8 @@ export interface RecoveryPlan {
    * still run behind a broken network.
    */
   readonly contacted: readonly { readonly id: NodeId; readonly result: "responded" | "refused" | "silent" }[];
+  /** The changed groups whose state on this node was found to differ from the majority. */
+  readonly diverged: readonly GroupId[];
   /** True if there is nothing to change, for example because an earlier call has completed. */
   readonly isComplete: boolean;
 }
@@ -121,7 +124,7 @@ export async function recoverNode(
     const target = await planFolder(folder, request);
     const isOutdated = readDataLoss(dataDir) !== undefined;
     if (isOutdated && !leavesOnlyVoter(folder, target)) throw outdatedFolder(folder);
-    const planned = describePlan(folder, target, isOutdated);
+    const planned = describePlan(dataDir, folder, target, isOutdated);
     const plan = { ...planned, contacted: options.force === true ? [] : await requireNoMajority(planned) };
     if (options.dryRun === true || plan.isComplete) return withJson({ ...plan, auditFile: undefined });
     const audit = auditFileFor(dataDir, folder, target, (await options.confirm?.(plan)) ?? "program");
@@ -190,7 +193,12 @@ function readRequest({
   };
 }
 
-function describePlan(folder: MembershipRewrite, target: FolderPlan, isOutdated: boolean): PlannedChanges {
+function describePlan(
+  dataDir: string,
+  folder: MembershipRewrite,
+  target: FolderPlan,
+  isOutdated: boolean,
+): PlannedChanges {
   const { nodeId, clusterId } = folder.identity;
   const { lost, survivors, unrecoverable } = target;
   const changes = [...target.memberships].map(([group, after]): GroupRecovery => {
@@ -215,6 +223,7 @@ function describePlan(folder: MembershipRewrite, target: FolderPlan, isOutdated:
     survivors,
     changes,
     unrecoverable,
+    diverged: changes.flatMap(({ group }) => (isMarkedDiverged(groupFolder(dataDir, group)) ? group : [])),
     isComplete:
       changes.length + target.tombstones.length === 0 && target.clusterId === clusterId && !isOutdated,
   };

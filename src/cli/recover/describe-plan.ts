@@ -22,6 +22,7 @@ export function planLines(plan: RecoveryPlan): readonly string[] {
       `current members: ${list(only.before)}`,
       `new members:     ${list(only.after)}${renamed}`,
       ...contactLines(plan),
+      ...divergedLines(plan),
       warning,
     ];
   }
@@ -30,6 +31,7 @@ export function planLines(plan: RecoveryPlan): readonly string[] {
     `${node}${renamed}: new members or addresses for ${countOf(changes.length, "group")}; the others stay as they are`,
     ...[...same].map(([change, groups]) => `${named(groups.map((each) => each.group))}: ${change}`),
     ...contactLines(plan),
+    ...divergedLines(plan),
     warning,
   ];
 }
@@ -44,6 +46,13 @@ function contactLines({ contacted }: RecoveryPlan): readonly string[] {
   return [...groupBy(contacted, ({ result }) => result)].map(
     ([result, same]) => `node ${same.map(({ id }) => id).join(", ")}: ${CONTACT_RESULTS[result]}`,
   );
+}
+
+function divergedLines({ diverged, nodeId }: RecoveryPlan): readonly string[] {
+  if (diverged.length === 0) return [];
+  return [
+    `${named(diverged)}: the state of node ${nodeId} differs from that of the former majority. If another node survives, keep it too (--survivors), or recover that one (docs/diverged-replicas.md)`,
+  ];
 }
 
 export function unrecoverableLines({ unrecoverable }: RecoveryPlan): readonly string[] {

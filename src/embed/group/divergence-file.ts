@@ -1,5 +1,6 @@
 // The file that marks a replica as diverged. It exists only while the replica is.
 
+import { existsSync } from "node:fs";
 import { mkdir, rm } from "node:fs/promises";
 import { join } from "node:path";
 import type { Divergence, DivergenceStore } from "../../node/comparison/options.js";
@@ -11,6 +12,10 @@ const FILE_NAME = "diverged";
 export interface DivergenceFile extends DivergenceStore {
   /** Resolves when all saves have ended. */
   idle(): Promise<void>;
+}
+
+export function isMarkedDiverged(folder: string): boolean {
+  return existsSync(join(folder, FILE_NAME));
 }
 
 /** @param folder the group's folder, which need not exist */
