@@ -6,6 +6,7 @@ import { randomBytes } from "node:crypto";
 import { join } from "node:path";
 import { type LogIndex, maxOf, type NodeId, sortedIds, type Term } from "../core/types.js";
 import { type Membership, memberIds } from "../node/membership/membership.js";
+import { SILENT } from "../node/options.js";
 import type { Logger } from "../node/ports.js";
 import { REBUILD_REMEDY, StorageFault } from "../storage/storage-fault.js";
 import { DurableTextFile } from "./files/durable-text-file.js";
@@ -46,6 +47,22 @@ export interface MemberIdentitiesOptions {
 /** Holds the newest identity header of this node. */
 const FILE = "stores";
 
+/** Resolves with undefined if nothing is saved yet. @throws StorageFault if the file is invalid, or a file system error */
+export async function readIdentities(
+  dir: string,
+  self: NodeId,
+): Promise<ReadonlyMap<NodeId, StoreIdentity> | undefined> {
+  const file = join(dir, FILE);
+  const text = await new DurableTextFile(file, SILENT).read();
+  const stores = text === undefined ? undefined : parseClaims(text)?.stores;
+  if (text === undefined || stores?.has(self) === true) return stores;
+  throw new StorageFault("inconsistent", {
+    file,
+    problem: `it has no entry for node ${self}`,
+    remedy: REBUILD_REMEDY,
+  });
+}
+
 export class MemberIdentities {
   readonly #options: MemberIdentitiesOptions;
   readonly #file: DurableTextFile;
@@ -73,13 +90,9 @@ export class MemberIdentities {
   static async open(options: MemberIdentitiesOptions): Promise<MemberIdentities> {
     const { dir, self, membership, logger } = options;
     const file = new DurableTextFile(join(dir, FILE), logger);
-    const saved = await file.read();
-    const known = new Map(saved === undefined ? undefined : parseClaims(saved)?.stores);
-    const id = saved === undefined ? randomBytes(8).toString("hex") : known.get(self)?.id;
-    if (id === undefined) {
-      const problem = `it has no entry for node ${self}`;
-      throw new StorageFault("inconsistent", { file: join(dir, FILE), problem, remedy: REBUILD_REMEDY });
-    }
+    const saved = await readIdentities(dir, self);
+    const known = new Map(saved);
+    const id = known.get(self)?.id ?? randomBytes(8).toString("hex");
     known.delete(self);
     const stores = new MemberIdentities(options, file, id, known);
     if (membership === undefined) stores.#members = new Set(known.keys());

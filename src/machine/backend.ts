@@ -1,7 +1,7 @@
 // The interface between a typed state machine and the place where its state lives: memory or an ordered store.
 
 import type { LogIndex } from "../core/types.js";
-import type { StateContents } from "../node/ports.js";
+import type { StateContents, StateOwner } from "../node/ports.js";
 import type { Budget } from "./budget.js";
 import type { ChangeHistory } from "./change-history.js";
 import type { Ledger } from "./ledger/ledger.js";
@@ -17,6 +17,8 @@ export interface StateBackend<State> {
   readonly state: State;
   readonly appliedIndex: LogIndex;
   readonly durableIndex: LogIndex;
+  /** See `StateMachine.stateOwner`. A state in memory does not store it. */
+  owner?: StateOwner | undefined;
   /** Whether so many changes wait for the disk that the batch of commands should end. */
   readonly isFull?: boolean;
 

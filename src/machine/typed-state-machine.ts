@@ -10,6 +10,7 @@ import type {
   StateContents,
   StateMachine,
   StateMachineSnapshot,
+  StateOwner,
 } from "../node/ports.js";
 import { safeLogger } from "../node/safe-logger.js";
 import { messageOf } from "../util/thrown.js";
@@ -154,6 +155,14 @@ export class TypedStateMachine<Types extends MachineTypes = MachineTypes> implem
 
   get durableIndex(): LogIndex {
     return this.#backend.durableIndex;
+  }
+
+  get stateOwner(): StateOwner | undefined {
+    return this.#backend.owner;
+  }
+
+  setStateOwner(owner: StateOwner): void {
+    this.#backend.owner = owner;
   }
 
   get inMemory(): boolean {

@@ -265,6 +265,11 @@ export interface StateMachine {
    */
   commandName?(data: Uint8Array): string | undefined;
 
+  /** The owner that the state's files named when they were opened. A node refuses the state of another cluster or group. */
+  readonly stateOwner?: StateOwner | undefined;
+  /** Called after that check. A state on disk stores the owner with its next write, but not in its snapshots. */
+  setStateOwner?(owner: StateOwner): void;
+
   /** Pins the current state, so that it can be written as a snapshot. */
   snapshot(): Promise<StateMachineSnapshot>;
 
@@ -335,6 +340,12 @@ export interface StateMachine {
 
   /** Makes all applied commands durable and closes the files. */
   close(): Promise<void>;
+}
+
+/** The group for which a state was written. */
+export interface StateOwner {
+  readonly clusterId: string;
+  readonly groupId: bigint;
 }
 
 /**

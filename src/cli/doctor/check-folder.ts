@@ -4,19 +4,27 @@ import { constants } from "node:fs";
 import { access, open, readdir, stat, statfs } from "node:fs/promises";
 import { join, resolve } from "node:path";
 import { countOf, type Finding, ok, problem, warning } from "../../admin/diagnosis/finding.js";
+import type { GroupId, NodeId } from "../../core/types.js";
+import { recoveryAudits } from "../../embed/group/state-owner.js";
+import { readDataLoss } from "../../embed/host/data-loss.js";
+import { FolderEpoch } from "../../embed/host/folder-epoch.js";
 import { groupFolder, groupsWithFolder, logFolder } from "../../embed/host/host-folder.js";
-import type { KvStoreState } from "../../gen/records_pb.js";
-import { checkStoreFile } from "../../placement/kv/disk/kv-store-check.js";
+import { readIdentities } from "../../embed/member-identities.js";
+import { systemClock } from "../../node/loop/system-clock.js";
+import { SILENT } from "../../node/options.js";
 import { FolderLock, findHolder } from "../../storage/folder-lock.js";
 import { findForeignData } from "../../storage/foreign-data.js";
+import type { LogIdentity } from "../../storage/log/records/record-values.js";
 import { checksumOfFile, descriptorOf, readTrailer } from "../../storage/snapshots/snapshot-file.js";
 import { StorageFault } from "../../storage/storage-fault.js";
 import { LOG_FILE } from "../../storage/storage-files.js";
 import { LogInspector } from "../../storage/tools/inspect-log.js";
 import { verifyLog } from "../../storage/tools/verify-log.js";
-import { adviceOf, remedy, remedyOf } from "../../util/remedies/remedy.js";
+import { remedy } from "../../util/remedies/remedy.js";
 import { messageOf } from "../../util/thrown.js";
 import { checkEntries } from "./check-entries.js";
+import { checkReplicas } from "./check-replicas.js";
+import { faultFinding } from "./fault-finding.js";
 
 const MIB = 1024 * 1024;
 /** Less free space than this is a problem, because snapshots and compaction both need space. */
@@ -24,12 +32,6 @@ const LOW_SPACE_BYTES = 256 * MIB;
 const LOW_SPACE_SHARE = 0.1;
 const SHOWN_PROBLEMS = 5;
 const READ_ONLY = ["EACCES", "EPERM", "EROFS"];
-
-/** The bounds of the log, for comparison with the state's applied index. */
-interface LogPositions {
-  readonly boundary: bigint;
-  readonly last: bigint;
-}
 
 /**
  * Checks a data folder. Problems are returned as findings, not thrown.
@@ -52,21 +54,28 @@ export async function checkFolder(path: string, progress: (what: string) => void
   );
   findings.push(await checkDisk(folder));
   progress("reading the log");
-  const { found, positions, hasStore } =
+  const { found, identity } =
     holder === undefined || (await canPinLog(folder))
       ? await checkLog(folder, (entries) => progress(`${entries} entries read`))
       : skippedLog(folder);
   findings.push(...found);
+  if (identity !== undefined) findings.push(...(await checkOwnFiles(folder, identity.nodeId)));
   progress("reading snapshots");
   const snapshots = await checkSnapshots(folder);
-  findings.push(...snapshots.found, ...(await checkSnapshotsOfGroups(folder)));
+  const ofGroups = await checkSnapshotsOfGroups(folder);
+  findings.push(...snapshots.found, ...ofGroups.found);
   for (const id of [0n, ...(await groupsWithFolder(folder).catch(() => []))]) {
     const checking = checkEntries(folder, id, holder !== undefined);
     findings.push(...(await checking.catch((error: unknown) => [faultFinding("entries", folder, error)])));
   }
-  if (!hasStore) return [...findings, ...(await findAudits(folder))];
   progress("reading the state");
-  findings.push(...(await checkStateAlone(folder, () => checkState(folder, positions, snapshots.newest))));
+  const snapshotIndexes = new Map([[0n, snapshots.newest], ...ofGroups.newest]);
+  const isLogDamaged = found.some(({ severity }) => severity === "problem");
+  findings.push(
+    ...(await checkStateAlone(folder, () =>
+      checkReplicas({ folder, identity, isLogDamaged, snapshotIndexes }),
+    )),
+  );
   findings.push(...(await findAudits(folder)));
   return findings;
 }
@@ -126,9 +135,7 @@ async function checkDisk(folder: string): Promise<Finding> {
 
 interface CheckedLog {
   readonly found: Finding[];
-  readonly positions: LogPositions | undefined;
-  /** False if the node has other groups, whose states only the application can read. */
-  readonly hasStore: boolean;
+  readonly identity: LogIdentity | undefined;
 }
 
 /** A running node reuses the pages of its log, unless a reader pins them by writing to LMDB's lock file. */
@@ -142,7 +149,7 @@ function canPinLog(folder: string): Promise<boolean> {
 function skippedLog(folder: string): CheckedLog {
   const says =
     "not read: the log of a running node can only be checked by a user who may write to its folder";
-  return { found: [ok("log", folder, says)], positions: undefined, hasStore: true };
+  return { found: [ok("log", folder, says)], identity: undefined };
 }
 
 async function checkLog(folder: string, progress: (entries: number) => void): Promise<CheckedLog> {
@@ -150,10 +157,10 @@ async function checkLog(folder: string, progress: (entries: number) => void): Pr
   try {
     inspector = await LogInspector.open(folder);
   } catch (error) {
-    return { found: [faultFinding("log", folder, error)], positions: undefined, hasStore: true };
+    return { found: [faultFinding("log", folder, error)], identity: undefined };
   }
   try {
-    const { identity, formatVersion, boundary, lastIndex, hardState, membership } = inspector.records;
+    const { identity, formatVersion, lastIndex, hardState, membership } = inspector.records;
     const report = await verifyLog(inspector, progress);
     const found: Finding[] = [];
     if (identity !== undefined) {
@@ -190,11 +197,26 @@ async function checkLog(folder: string, progress: (entries: number) => void): Pr
     } else if (identity !== undefined && membership !== undefined) {
       found.push(ok("members", folder, `voters ${voters.join(", ")}, as of index ${membership.index}`));
     }
-    const known = boundary !== undefined && lastIndex !== undefined;
-    const positions = known ? { boundary: boundary.index, last: lastIndex } : undefined;
-    return { found, positions, hasStore: report.otherGroups === 0 };
+    return { found, identity };
   } finally {
     await inspector.close();
+  }
+}
+
+/** Reads the small files beside the log, as a start does. */
+async function checkOwnFiles(folder: string, self: NodeId): Promise<Finding[]> {
+  const dir = logFolder(folder);
+  try {
+    const loss = readDataLoss(folder);
+    if (loss !== undefined) {
+      const says = `node ${self} has lost data that its group relies on: ${loss}`;
+      return [problem("identity", folder, says, remedy("outdatedFolder", self))];
+    }
+    await readIdentities(dir, self);
+    await FolderEpoch.open({ dir, terms: () => [], clock: systemClock, logger: SILENT });
+    return [];
+  } catch (error) {
+    return [faultFinding("identity", folder, error)];
   }
 }
 
@@ -223,22 +245,28 @@ async function checkSnapshots(
 }
 
 /** Checks the snapshots of all groups except group 0. Reports problems individually and summarizes the rest. */
-async function checkSnapshotsOfGroups(folder: string): Promise<Finding[]> {
+async function checkSnapshotsOfGroups(
+  folder: string,
+): Promise<{ readonly found: Finding[]; readonly newest: ReadonlyMap<GroupId, bigint> }> {
+  const newest = new Map<GroupId, bigint>();
   const findings: Finding[] = [];
   const ids = await groupsWithFolder(folder).catch((error: unknown): bigint[] => {
     findings.push(faultFinding("snapshot", folder, error));
     return [];
   });
   for (const id of ids) {
-    findings.push(...(await checkSnapshots(groupFolder(folder, id))).found);
+    const checked = await checkSnapshots(groupFolder(folder, id));
+    findings.push(...checked.found);
+    newest.set(id, checked.newest);
   }
   const wrong = findings.filter(({ severity }) => severity !== "ok");
   const sound = findings.length - wrong.length;
-  if (sound === 0) return wrong;
-  return [
-    ...wrong,
-    ok("snapshot", folder, `${countOf(sound, "snapshot")} of groups; the checksums are correct`),
-  ];
+  const summary = ok(
+    "snapshot",
+    folder,
+    `${countOf(sound, "snapshot")} of groups; the checksums are correct`,
+  );
+  return { found: sound === 0 ? wrong : [...wrong, summary], newest };
 }
 
 async function checkSnapshot(file: string): Promise<{ readonly index: bigint; readonly bytes: bigint }> {
@@ -259,74 +287,10 @@ async function checkSnapshot(file: string): Promise<{ readonly index: bigint; re
   }
 }
 
-async function checkState(
-  folder: string,
-  log: LogPositions | undefined,
-  newestSnapshot: bigint,
-): Promise<Finding[]> {
-  const file = join(folder, "kv", "state.mdb");
-  if (!(await exists(file))) {
-    return [await checkMissingState(folder, log, newestSnapshot)];
-  }
-  let state: KvStoreState;
-  try {
-    ({ state } = await checkStoreFile(file));
-  } catch (error) {
-    return [faultFinding("state", folder, error)];
-  }
-  const { appliedIndex, recordCount } = state;
-  const says = `${recordCount} keys as of index ${appliedIndex}; all pages and checksums are correct`;
-  const found = [ok("state", folder, says)];
-  if (log === undefined) return found;
-  if (appliedIndex < log.boundary && newestSnapshot < log.boundary && log.boundary > 1n) {
-    const gap = `the state ends at ${appliedIndex}, but the log begins after ${log.boundary} and no snapshot covers the gap`;
-    found.push(problem("state", folder, gap, remedy("fetchState")));
-  }
-  if (appliedIndex > log.last && newestSnapshot < appliedIndex) {
-    const ahead = `the state contains ${appliedIndex}, but the log ends at ${log.last}: the files of two nodes are mixed, or the log has lost its end`;
-    found.push(problem("state", folder, ahead, remedy("damagedFolder")));
-  }
-  return found;
-}
-
-/** Checks whether the node can rebuild its missing state from the newest snapshot and the log. */
-async function checkMissingState(
-  folder: string,
-  log: LogPositions | undefined,
-  newestSnapshot: bigint,
-): Promise<Finding> {
-  if (await exists(join(folder, "state"))) {
-    return ok("state", folder, "only the program that writes it can read it");
-  }
-  if (log === undefined || log.boundary <= 1n || newestSnapshot >= log.boundary) {
-    return ok("state", folder, "there is none yet: it will be built from the log");
-  }
-  const lost = `it is missing and cannot be rebuilt: the log begins after ${log.boundary}, and no snapshot covers the earlier entries`;
-  if (await exists(join(folder, "kv"))) return problem("state", folder, lost, remedy("fetchState"));
-  return warning("state", folder, `${lost}, unless another program keeps it elsewhere`, remedy("fetchState"));
-}
-
 /** Reports manual rewrites of the membership, which can explain later oddities. */
 async function findAudits(folder: string): Promise<Finding[]> {
-  const audits = (await readdir(folder)).filter((name) => /^recovery-.*\.json$/.test(name));
+  const audits = await recoveryAudits(folder);
   return audits.map((name) => ok("recovery", folder, `the membership was rewritten manually: see ${name}`));
-}
-
-/** @param file the file to name in the finding, because system errors do not always include it */
-function faultFinding(check: string, folder: string, error: unknown, file?: string): Finding {
-  if (!(error instanceof StorageFault)) {
-    const says = file === undefined ? messageOf(error) : `${file}: ${messageOf(error)}`;
-    return problem(check, folder, says, remedy("nameFolder"));
-  }
-  const fix = remedyOf(error) ?? remedy("storageFault");
-  return problem(check, folder, error.message.replace(`; ${adviceOf(fix)}`, ""), fix);
-}
-
-async function exists(path: string): Promise<boolean> {
-  return stat(path).then(
-    () => true,
-    () => false,
-  );
 }
 
 function hasCode(error: unknown, ...codes: readonly string[]): boolean {

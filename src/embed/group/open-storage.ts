@@ -11,6 +11,7 @@ import { groupFolder } from "../host/host-folder.js";
 import { bootstrapIfNew, emptyBootstrap } from "./bootstrap-log.js";
 import type { GroupStartup } from "./group-startup.js";
 import { PoisonGuard } from "./poison/poison-guard.js";
+import { requireOwnState } from "./state-owner.js";
 
 export interface GroupStorage<M extends StateMachine> {
   readonly log: GroupLog;
@@ -47,13 +48,17 @@ export async function openStorage<M extends StateMachine>({
   const log = await host.logs.openGroup(id, { snapshots, bootstrap: emptyBootstrap(begin) });
   const keepLogOpen = cleanup.add(() => log.close());
   await bootstrapIfNew(id, log, snapshots, begin);
-  const stateMachine = await options.stateMachine(join(folder, options.stateDir ?? "state"));
+  const stateDir = join(folder, options.stateDir ?? "state");
+  const stateMachine = await options.stateMachine(stateDir);
   if (typeof stateMachine?.appliedIndex !== "bigint") {
     throw invalid(
       "stateMachine did not return a state machine: wrap a plain state in new MemoryStateMachine(state)",
     );
   }
   const keepStateMachineOpen = cleanup.add(() => stateMachine.close());
+  const owner = { clusterId: host.options.clusterId, groupId: id };
+  await requireOwnState(host.options.dataDir, stateDir, stateMachine.stateOwner, owner);
+  stateMachine.setStateOwner?.(owner);
   const guard = await PoisonGuard.open({
     groupId: id,
     folder,

@@ -3,7 +3,7 @@
 
 import type { LogIndex } from "../../core/types.js";
 import { systemClock } from "../../node/loop/system-clock.js";
-import type { Cancel, StateContents } from "../../node/ports.js";
+import type { Cancel, StateContents, StateOwner } from "../../node/ports.js";
 import { hash32 } from "../../util/hash32.js";
 import type { Bounds } from "../../util/sorted-rows.js";
 import { toError } from "../../util/thrown.js";
@@ -66,6 +66,14 @@ export class DurableBackend<State> implements StateBackend<State> {
     this.state = Object.freeze(
       Object.fromEntries(tables.map((name) => [name, new RecordTable(name, access)])),
     ) as State;
+  }
+
+  get owner(): StateOwner | undefined {
+    return this.#records.store.owner;
+  }
+
+  set owner(owner: StateOwner | undefined) {
+    this.#records.store.owner = owner;
   }
 
   get inMemory(): boolean {

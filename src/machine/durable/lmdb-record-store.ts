@@ -6,6 +6,7 @@ import { dirname, join } from "node:path";
 import { setImmediate as nextTurn } from "node:timers/promises";
 import { open, type RootDatabase } from "lmdb";
 import type { LogIndex } from "../../core/types.js";
+import type { StateOwner } from "../../node/ports.js";
 import { crc32 } from "../../storage/checksum.js";
 import { commitBatch } from "../../storage/lmdb/commit-batch.js";
 import { environmentOptions } from "../../storage/lmdb/environment-options.js";
@@ -21,7 +22,7 @@ import type { PinnedRecords } from "../backend.js";
 import type { StateRecord } from "../records.js";
 import type { RecordBatches, RecordChange, RecordStore } from "./record-store.js";
 
-const FILE_NAME = "machine.mdb";
+export const MACHINE_FILE = "machine.mdb";
 /** A file is built under a name with this prefix and then renamed, so a crash leaves the old file or the complete new one. */
 const INCOMING_PREFIX = "incoming-";
 const FILE_FORMAT = 1;
@@ -41,11 +42,14 @@ const FREE_SPACE_MARGIN_BYTES = 64 * MIB;
 interface About {
   readonly format: number;
   readonly appliedIndex: string;
+  /** Earlier versions ignore it. */
+  readonly owner?: { readonly clusterId: string; readonly groupId: string } | undefined;
 }
 
 export class LmdbRecordStore implements RecordStore {
   readonly inMemory = false;
   appliedIndex: LogIndex = 0n;
+  owner: StateOwner | undefined;
   #path: string;
   readonly #root: RootDatabase<Buffer, Buffer>;
   readonly #pins = new Set<PinnedRecords>();
@@ -64,14 +68,15 @@ export class LmdbRecordStore implements RecordStore {
     for (const name of await readdir(dir)) {
       if (name.startsWith(INCOMING_PREFIX)) await rm(join(dir, name), { force: true });
     }
-    const path = join(dir, FILE_NAME);
-    if (isMissing(path)) return LmdbRecordStore.#build(path, 0n, []);
-    const appliedIndex = await verifyFile(path);
-    return Object.assign(new LmdbRecordStore(path), { appliedIndex });
+    const path = join(dir, MACHINE_FILE);
+    if (isMissing(path)) return LmdbRecordStore.#build(path, undefined, 0n, []);
+    const about = await verifyMachineFile(path);
+    return Object.assign(new LmdbRecordStore(path), about);
   }
 
   static async #build(
     path: string,
+    owner: StateOwner | undefined,
     appliedIndex: LogIndex,
     batches: RecordBatches | readonly StateRecord[][],
     onRenamed?: () => void,
@@ -80,6 +85,7 @@ export class LmdbRecordStore implements RecordStore {
     const incoming = join(dirname(path), `${INCOMING_PREFIX}${randomUUID()}.mdb`);
     await requireSpaceFor(incoming);
     const store = new LmdbRecordStore(incoming);
+    store.owner = owner;
     try {
       let pending: StateRecord[] = [];
       let bytes = 0;
@@ -139,7 +145,8 @@ export class LmdbRecordStore implements RecordStore {
       encoded.push(value === undefined ? [bytesOf(key), undefined] : seal(key, value));
       if (encoded.length % ENCODED_PER_TURN === 0) await nextTurn();
     }
-    const about: About = { format: FILE_FORMAT, appliedIndex: appliedIndex.toString() };
+    const owner = this.owner && { clusterId: this.owner.clusterId, groupId: this.owner.groupId.toString() };
+    const about: About = { format: FILE_FORMAT, appliedIndex: appliedIndex.toString(), owner };
     encoded.push(seal(ABOUT_KEY, JSON.stringify(about)));
     try {
       await commitBatch(this.#root, this.#path, () => {
@@ -171,7 +178,7 @@ export class LmdbRecordStore implements RecordStore {
   }
 
   rebuild(appliedIndex: LogIndex, batches: RecordBatches): Promise<RecordStore> {
-    return LmdbRecordStore.#build(this.#path, appliedIndex, batches, () => {
+    return LmdbRecordStore.#build(this.#path, this.owner, appliedIndex, batches, () => {
       this.#isReplaced = true;
     });
   }
@@ -198,8 +205,10 @@ export class LmdbRecordStore implements RecordStore {
   }
 }
 
-/** Returns the applied index of an intact file. LMDB trusts what it reads, and crashes the process on some damage. */
-async function verifyFile(path: string): Promise<LogIndex> {
+/** Describes an intact file. LMDB trusts what it reads, and crashes the process on some damage. @throws StorageFault */
+export async function verifyMachineFile(
+  path: string,
+): Promise<{ readonly appliedIndex: LogIndex; readonly owner: StateOwner | undefined }> {
   let about: About | undefined;
   const visit = (key: Buffer, stored: Buffer): void => {
     if (about === undefined) about = readAbout(path, key, stored);
@@ -207,7 +216,8 @@ async function verifyFile(path: string): Promise<LogIndex> {
   };
   await verifyLmdbFile(path, visit, new Map());
   if (about === undefined) throw missingAbout(path);
-  return BigInt(about.appliedIndex);
+  const owner = about.owner && { ...about.owner, groupId: BigInt(about.owner.groupId) };
+  return { appliedIndex: BigInt(about.appliedIndex), owner };
 }
 
 function readAbout(path: string, key: Buffer, stored: Buffer): About {

@@ -1,6 +1,7 @@
 // The ordered store under a durable machine. It is an LMDB file in production, and memory in the test cluster and the simulator.
 
 import type { LogIndex } from "../../core/types.js";
+import type { StateOwner } from "../../node/ports.js";
 import type { Bounds } from "../../util/sorted-rows.js";
 import type { PinnedRecords } from "../backend.js";
 import type { StateRecord } from "../records.js";
@@ -15,6 +16,8 @@ export interface RecordStore {
   readonly inMemory: boolean;
   /** The index that was given with the last write. */
   readonly appliedIndex: LogIndex;
+  /** Stored with every write, and kept by `rebuild`. */
+  owner?: StateOwner | undefined;
   get(key: string): string | undefined;
   /** Returns up to `limit` records from the start of the bounds. It may return fewer, but none only if the bounds are empty. */
   scan(bounds: Bounds, limit: number): StateRecord[];

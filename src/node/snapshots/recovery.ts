@@ -7,7 +7,8 @@ import { type LogIndex, maxOf, type NodeId } from "../../core/types.js";
 import { toError } from "../../util/thrown.js";
 import { BOOTSTRAP_INDEX, fromRecord, type Membership, toRecord } from "../membership/membership.js";
 import type { DurableLog, Logger, Snapshot, SnapshotStore, StateMachine } from "../ports.js";
-import { descriptorOf, isBootstrap, openBody, restoreFrom, verifyBody } from "./snapshot-bodies.js";
+import { descriptorOf, openBody, restoreFrom, verifyBody } from "./snapshot-bodies.js";
+import { type StatePosition, statePosition } from "./state-position.js";
 
 export interface RecoveryParts {
   readonly id: NodeId;
@@ -52,23 +53,29 @@ async function finishAdoption({ log, snapshots, stateMachine }: RecoveryParts): 
     await restoreFrom(snapshot, await openBody(snapshot, snapshots), stateMachine);
 }
 
+function positionOf({ log, snapshots, stateMachine }: RecoveryParts): StatePosition {
+  return statePosition({
+    appliedIndex: stateMachine.appliedIndex,
+    boundary: log.storage.firstIndex() - 1n,
+    lastIndex: log.storage.lastIndex(),
+    snapshotIndex: snapshots.latest()?.metadata?.index ?? 0n,
+    installedSnapshot: log.installedSnapshot,
+  });
+}
+
 async function catchUpWithLog(parts: RecoveryParts, boundary: LogIndex): Promise<void> {
-  const { log, snapshots, stateMachine } = parts;
+  const { snapshots, stateMachine } = parts;
   const snapshot = snapshots.latest();
-  if (snapshot !== undefined && snapshotPosition(snapshot).index >= boundary) {
+  const position = positionOf(parts);
+  if (snapshot !== undefined && position === "beforeSnapshot") {
     const damage = await findDamage(snapshot, snapshots);
     if (damage === undefined) await restoreAtStart(parts, snapshot, boundary);
     else awaitSnapshot(parts, `the newest snapshot is damaged (${damage.message})`);
-  } else if (boundary === BOOTSTRAP_INDEX && startedBlank(log)) {
+  } else if (position === "beforeBootstrap") {
     await stateMachine.apply([], BOOTSTRAP_INDEX);
   } else {
     awaitSnapshot(parts, "no snapshot covers the gap");
   }
-}
-
-/** Whether the group started without an initial state. If it had one, that snapshot is needed even while the log is complete. */
-function startedBlank({ installedSnapshot }: DurableLog): boolean {
-  return installedSnapshot === undefined || isBootstrap(installedSnapshot);
 }
 
 /** The checksum comes last, so the body is verified first: the state machine must never see damaged bytes. */
@@ -118,7 +125,7 @@ async function advanceLog(parts: RecoveryParts): Promise<void> {
   const { log, snapshots, stateMachine, logger } = parts;
   const snapshot = snapshots.latest();
   const index = snapshot?.metadata?.index ?? 0n;
-  if (snapshot === undefined || index < stateMachine.appliedIndex) {
+  if (snapshot === undefined || positionOf(parts) === "beyondLog") {
     throw new InvariantViolation(
       `the state machine is at index ${stateMachine.appliedIndex}, beyond the last entry ${log.storage.lastIndex()} ` +
         "of the log: the log has lost entries, or the files of two nodes are mixed",

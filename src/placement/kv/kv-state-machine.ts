@@ -21,6 +21,7 @@ import type {
   StateContents,
   StateMachine,
   StateMachineSnapshot,
+  StateOwner,
 } from "../../node/ports.js";
 import { ServiceError } from "../../services/connect-errors.js";
 import { isMissing, makeFolderDurable } from "../../storage/storage-files.js";
@@ -139,6 +140,14 @@ export class KvStateMachine implements StateMachine {
       await store.close();
       throw error;
     }
+  }
+
+  get stateOwner(): StateOwner | undefined {
+    return this.#store?.owner;
+  }
+
+  setStateOwner(owner: StateOwner): void {
+    this.#openStore().owner = owner;
   }
 
   get appliedIndex(): LogIndex {
@@ -313,6 +322,7 @@ export class KvStateMachine implements StateMachine {
   async restore(appliedIndex: LogIndex, body: AsyncIterable<Uint8Array>): Promise<void> {
     this.#throwIfFailed();
     const builder = await KvStoreBuilder.begin(this.#dir);
+    builder.store.owner = this.stateOwner;
     try {
       await builder.fill(appliedIndex, body);
     } catch (error) {
@@ -391,7 +401,7 @@ export class KvStateMachine implements StateMachine {
     try {
       await old.close();
       await replace(storePath(this.#dir));
-      this.#adopt(await openRecovered(storePath(this.#dir)));
+      this.#adopt(Object.assign(await openRecovered(storePath(this.#dir)), { owner: old.owner }));
     } catch (error) {
       throw this.#fail(error);
     }

@@ -27,6 +27,14 @@ export const DATA_REMEDIES = {
       option`only a node with an id that was never used may start with an empty folder`,
     ],
   },
+  foreignState: {
+    when: "a state file belongs to another cluster or group",
+    see: "storage.md#faults",
+    options: () => [
+      option`move the folder of that state away, and start the node: it rebuilds the state from its log, or fetches it from its leader`,
+      option`if it is the only voter and does not start, put its own state back, or restore a backup, which loses the writes made since`,
+    ],
+  },
   rebuildReplicas: {
     when: "replicas are damaged, and their groups have a majority",
     see: "groups.md#failures",

@@ -15,18 +15,27 @@ import fileSystem from "node:fs/promises";
 import { join, relative } from "node:path";
 import { create } from "@bufbuild/protobuf";
 import { afterAll, describe, expect, onTestFinished, test } from "vitest";
+import { recoverNode } from "../../../src/admin/recovery/recover-node.js";
 import { restoreBackup } from "../../../src/backup/backups.js";
 import { checkFolder } from "../../../src/cli/doctor/check-folder.js";
 import { newConfState, newNormalEntry } from "../../../src/core/messages.js";
 import { SnapshotMetadataSchema } from "../../../src/gen/eraftpb_pb.js";
 import { MembershipRecordSchema } from "../../../src/gen/records_pb.js";
+import type { StateOwner } from "../../../src/node/ports.js";
 import { KvStateMachine } from "../../../src/placement/kv/kv-state-machine.js";
 import { FolderLock } from "../../../src/storage/folder-lock.js";
 import { SnapshotFiles } from "../../../src/storage/snapshots/snapshot-files.js";
 import { StorageFault } from "../../../src/storage/storage-fault.js";
 import { LogInspector } from "../../../src/storage/tools/inspect-log.js";
 import { INDEX, newBackup, restoreOptions } from "../../backup/backup-files.js";
-import { allowCommand, applyAll, setCommand, temporaryFolder } from "../../placement/kv/support.js";
+import {
+  allowCommand,
+  applyAll,
+  inChunks,
+  setCommand,
+  snapshotBytes,
+  temporaryFolder,
+} from "../../placement/kv/support.js";
 import { entriesOf, MEMBERS, openGroup, openGroups, openLog, writeOf } from "../../storage/support.js";
 import { openFiles } from "../../support/open-files.js";
 import { replace, systemError } from "../surroundings.js";
@@ -51,6 +60,14 @@ async function replaceState(data: string, index: bigint): Promise<void> {
   rmSync(dir, { recursive: true });
   const machine = await KvStateMachine.open({ dir });
   if (index > 0n) await applyAll(machine, [allowCommand(index - 1n), setCommand(index, "k", "v")]);
+  await machine.close();
+}
+
+/** Writes the state once more, as a node of this cluster and group does. */
+async function ownState(data: string, owner: StateOwner): Promise<void> {
+  const machine = await KvStateMachine.open({ dir: join(data, "kv") });
+  machine.setStateOwner(owner);
+  await machine.restore(INDEX, inChunks(await snapshotBytes(machine), 4_096));
   await machine.close();
 }
 
@@ -187,6 +204,42 @@ const FOLDERS: Readonly<
     },
     [],
   ],
+  "with the state of another cluster": [
+    (data) => ownState(data, { clusterId: "staging", groupId: 0n }),
+    [expect.stringMatching(/^problem state: .*belongs to group 0 of cluster "staging"/)],
+  ],
+  "whose cluster was renamed by a recovery": [
+    async (data) => {
+      await ownState(data, { clusterId: "new", groupId: 0n });
+      await recoverNode(data, { newClusterId: "newer" });
+    },
+    [],
+  ],
+  "with a damaged file of a durable machine": [
+    (data) => {
+      renameSync(join(data, "kv"), join(data, "tables"));
+      writeFileSync(join(data, "tables", "machine.mdb"), Buffer.alloc(16_384, 1));
+    },
+    [expect.stringMatching(/^problem state: .*machine.mdb/)],
+  ],
+  "that was removed": [
+    async (data) => {
+      const log = await openLog(join(data, "log"), { clusterId: "new" });
+      await log.saveMembership({
+        ...log.membership,
+        confState: newConfState({ voters: [2n] }),
+        addresses: [],
+      });
+      await log.close();
+    },
+    [`problem members: node 1 was removed at index ${INDEX}, so it does not start`],
+  ],
+  ...Object.fromEntries(
+    ["log/data-loss", "log/stores", "log/epoch", "skipped-entries.json", "diverged"].map((name) => [
+      `with nonsense in ${name}`,
+      [(data: string) => writeFileSync(join(data, name), "nonsense"), [expect.stringMatching(/^problem /)]],
+    ]),
+  ),
   "with the state of another node": [
     (data) => replaceState(data, INDEX + 1n),
     [
@@ -390,7 +443,7 @@ describe("a node with an uncompacted log", () => {
 test.each([
   [[7n, 8n], "the entries of 2 groups", /^ok members: each group has its own: .* --group ID$/],
   [[0n, 7n], "0 entries up to 1, term 1, commit 1, and 1 group more", /^ok members: voters 1, 2, 3, /],
-])("skips the state of a host with groups %s, which only its program can read", async (ids, log, members) => {
+])("summarizes the states of a host with groups %s", async (ids, log, members) => {
   const data = temporaryFolder(onTestFinished);
   const logs = await openGroups(join(data, "log"));
   for (const id of ids) await openGroup(logs, id);
@@ -401,6 +454,8 @@ test.each([
   expect((await allFindingsOf(data)).slice(2)).toEqual([
     `ok checksums: log: ${log}; all pages and checksums are correct`,
     expect.stringMatching(members),
+    ...(ids.includes(0n) ? ["ok state: there is none yet: it will be built from the log"] : []),
+    expect.stringMatching(/^ok state: \d groups? with a state that fits the log/),
     "ok recovery: the membership was rewritten manually: see recovery-1.json",
   ]);
 });

@@ -193,6 +193,7 @@ export class KvFileCompaction {
     const { fail, replace, store } = this.parts;
     await this.#copyChanged(copy);
     if (this.#isStopped) return;
+    copy.owner = store().owner;
     await copy.write([], this.#state);
     const old = store();
     await swap().catch((error: unknown) => {

@@ -2,7 +2,8 @@
 
 import { create, fromBinary, toBinary } from "@bufbuild/protobuf";
 import { type Database, open, type RangeOptions, type RootDatabase } from "lmdb";
-import { type KvStoreState, KvStoreStateSchema } from "../../../gen/records_pb.js";
+import { KvOwnerSchema, type KvStoreState, KvStoreStateSchema } from "../../../gen/records_pb.js";
+import type { StateOwner } from "../../../node/ports.js";
 import { type BatchWriter, commitBatch, inTransaction } from "../../../storage/lmdb/commit-batch.js";
 import { environmentOptions } from "../../../storage/lmdb/environment-options.js";
 import { type FileUsage, fileUsage } from "../../../storage/lmdb/file-usage.js";
@@ -62,6 +63,8 @@ export interface KvPin {
 }
 
 export class KvStore implements TableFile {
+  /** Stored with every write. */
+  owner: StateOwner | undefined;
   readonly #root: RootDatabase<Uint8Array, RowKey>;
   /** A table is created when it is first needed, so that earlier versions can open the file until then. */
   readonly #tables = new Map<TableName, Database<Uint8Array, RowKey>>();
@@ -82,6 +85,7 @@ export class KvStore implements TableFile {
     readonly summary: StoreFileSummary,
   ) {
     this.#watchdogMs = watchdogMs;
+    this.owner = summary.state.owner;
     this.#root = open<Uint8Array, RowKey>({
       ...environmentOptions(path),
       maxDbs: TABLE_NAMES.length,
@@ -119,10 +123,10 @@ export class KvStore implements TableFile {
   /** Returns a blank state for a new file. @throws StorageFault */
   readState(): KvStoreState {
     const body = this.get("about", binaryString(STATE_KEY));
-    // The format of the file is private, and not part of snapshots.
-    return body === undefined
-      ? create(KvStoreStateSchema)
-      : { ...fromBinary(KvStoreStateSchema, body), fileFormat: 0 };
+    if (body === undefined) return create(KvStoreStateSchema);
+    // The format and the owner belong to the file, and are not part of snapshots.
+    const { owner: _, ...state } = fromBinary(KvStoreStateSchema, body);
+    return { ...state, fileFormat: 0 };
   }
 
   get(table: TableName, key: string): Uint8Array | undefined {
@@ -168,7 +172,8 @@ export class KvStore implements TableFile {
    */
   async write(rows: readonly StoredRow[], state: KvStoreState): Promise<void> {
     const fileFormat = fileFormatOf(state);
-    const body = toBinary(KvStoreStateSchema, { ...state, fileFormat });
+    const owner = this.owner && create(KvOwnerSchema, this.owner);
+    const body = toBinary(KvStoreStateSchema, { ...state, fileFormat, ...(owner && { owner }) });
     const all = [
       ...rows,
       { table: "about", key: STATE_KEY, encoded: encodeRecord(STATE_KEY, body, new RecordArena()) } as const,
