@@ -194,25 +194,29 @@ test("voters that have lost all their peers do not campaign when the network ret
   await group.stop();
 });
 
-test("no node is elected while the old leader still serves lease reads", async () => {
-  const { group, notice } = await scene(3, { leaseReads: true });
-  const old = group.node(1n);
-  await group.settled(old.readIndex());
-  group.network.isolate(1n);
-  await notice(1n, 2n, 3n);
-  let leaseReads = 0;
-  let waitedMs = 0;
-  for (; !group.node(2n).isLeader; waitedMs += 10) {
-    old.readIndex({ lease: true }).catch(() => {});
-    leaseReads = old.metrics.counters.readsWithoutRound;
-    await group.clock.advance(10);
-  }
-  old.readIndex({ lease: true }).catch(() => {});
-  expect(leaseReads).toBeGreaterThan(0);
-  expect(old.metrics.counters.readsWithoutRound).toBe(leaseReads);
-  expect(waitedMs).toBeLessThan(ELECTION_MS);
-  await group.stop();
-});
+test.each([0, TICK_MS / 2, TICK_MS - 10])(
+  "no node is elected while the old leader's clock, 10% slower, would still allow lease reads: %d ms after a tick",
+  async (offsetMs) => {
+    const { group, notice } = await scene(3, { leaseReads: true });
+    const old = group.node(1n);
+    await group.clock.advance(offsetMs);
+    await group.settled(old.readIndex());
+    group.network.isolate(1n);
+    await notice(1n, 2n, 3n);
+    let leaseMs = 0;
+    let waitedMs = 0;
+    for (; !group.node(2n).isLeader; waitedMs += 10) {
+      const before = old.metrics.counters.readsWithoutRound;
+      old.readIndex({ lease: true }).catch(() => {});
+      await group.clock.advance(10);
+      if (old.metrics.counters.readsWithoutRound > before) leaseMs = waitedMs + 10;
+    }
+    expect(leaseMs).toBeGreaterThan(0);
+    expect(waitedMs).toBeGreaterThanOrEqual(1.1 * leaseMs);
+    expect(waitedMs).toBeLessThan(ELECTION_MS);
+    await group.stop();
+  },
+);
 
 test.each<[string, Options]>([
   ["fastFailover", { fastFailover: false }],

@@ -178,6 +178,16 @@ describe("several survivors", () => {
   );
 });
 
+test("a survivor whose log is fully compacted reports the term of its last entry", async () => {
+  const dir = await stoppedLog();
+  const log = await openLog(dir);
+  await log.append({ ...writeOf([]), hardState: newHardState(5n, 0n, 20n) });
+  await log.compact(20n);
+  await log.close();
+  const { replicas } = JSON.parse(await reportSurvivor(dirname(dir)));
+  expect(replicas).toMatchObject([{ lastIndex: "20", lastTerm: "3" }]);
+});
+
 test("a survivor that has not applied a split yet gets a tombstone for the group that another one recovers", async () => {
   const [first, second] = [await stoppedLog(), await logFolder()];
   const logs = await openGroups(second, { nodeId: 2n });

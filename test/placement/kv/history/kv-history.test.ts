@@ -17,9 +17,9 @@ import {
 import { formatWith } from "../../../../src/placement/kv/commands/kv-formats.js";
 import { KvHistory } from "../../../../src/placement/kv/history/kv-history.js";
 import { keyBytes } from "../../../../src/placement/kv/kv-key.js";
-import { intervalSpan } from "../../../../src/placement/kv/kv-key-range.js";
+import { intervalSpan, keySpan } from "../../../../src/placement/kv/kv-key-range.js";
 import { KvStateMachine, type KvStateMachineOptions } from "../../../../src/placement/kv/kv-state-machine.js";
-import { finish } from "../../../../src/placement/kv/kv-work.js";
+import { finish, type Work } from "../../../../src/placement/kv/kv-work.js";
 import { readRange } from "../../../../src/placement/kv/ranges/kv-range.js";
 import { propertyRuns } from "../../../support/property.js";
 import { eventsAt } from "../read-at-once.js";
@@ -131,6 +131,7 @@ const step = fc.oneof(
   },
   { weight: 3, arbitrary: fc.record({ from: keyIndex, to: keyIndex }) },
   { weight: 1, arbitrary: fc.record({ compactBack: fc.nat(6) }) },
+  { weight: 2, arbitrary: fc.record({ countBack: fc.nat(6) }) },
   { weight: 3, arbitrary: fc.constantFrom("flush", "flush", "restart", "restore", "compactFile") },
 );
 type Step = typeof step extends fc.Arbitrary<infer T> ? T : never;
@@ -144,7 +145,7 @@ class Model {
   compacted = 0;
 
   /** Applies the step to the model and returns its command. */
-  take(taken: Exclude<Step, string>): Uint8Array {
+  take(taken: Exclude<Step, string | { countBack: number }>): Uint8Array {
     const head = this.states.length - 1;
     if ("compactBack" in taken) {
       this.compacted = Math.max(this.compacted, head - taken.compactBack);
@@ -224,6 +225,23 @@ function expectAsModel(
   }
 }
 
+/** Counts all keys at an earlier revision, and checks the result. The store changes while it is paused. */
+function* pausedCount(machine: KvStateMachine, { states, compacted }: Model, back: number): Work<void> {
+  const revision = Math.max(states.length - 1 - back, compacted);
+  const count = yield* machine.read(({ at }) => at(BigInt(revision)).count(keySpan(undefined)));
+  expect(count).toBe(states[revision]?.size);
+}
+
+const large = (at: number): Step => ({ put: [at], bytes: 5_000 });
+
+/** Random steps rarely get this far. */
+const EXAMPLES: readonly Step[][] = [
+  // A key is created while a count is paused, and its change shares a page with the last one that the count needs.
+  [large(0), large(0), large(0), { put: [2], bytes: 1 }, { countBack: 3 }, { put: [1], bytes: 1 }],
+  // An old change of a key is cleaned after the key was deleted.
+  [large(0), large(0), large(0), large(0), large(1), { from: 0, to: 1 }, { compactBack: 1 }, "flush"],
+];
+
 test("ranges, counts and events match a plain model at every retained revision", async () => {
   const run = async (steps: readonly Step[], bounds: readonly [number, number]): Promise<void> => {
     const options = { dir: temporaryFolder(onTestFinished) };
@@ -231,13 +249,19 @@ test("ranges, counts and events match a plain model at every retained revision",
     let machine = await KvStateMachine.open(options);
     try {
       await apply(machine, encodeAllowFormat(formatWith("multiVersion")));
+      const counts: Work<void>[] = [];
       for (const taken of steps) {
-        if (typeof taken !== "string") await apply(machine, model.take(taken));
+        if (typeof taken === "string" && taken !== "flush") counts.splice(0).forEach(finish);
+        if (typeof taken === "object" && "countBack" in taken)
+          counts.push(pausedCount(machine, model, taken.countBack));
+        else if (typeof taken !== "string") await apply(machine, model.take(taken));
         else if (taken === "flush" || taken === "compactFile") await machine[taken]();
         else if (taken === "restore")
           await machine.restore(machine.appliedIndex, inChunks(await snapshotBytes(machine), 10_000));
         else machine = await machine.close().then(() => KvStateMachine.open(options));
+        for (const count of counts) count.next();
       }
+      counts.forEach(finish);
       expectAsModel(machine, model, bounds);
       expectAsModel(machine, model, [0, KEYS.length - 1]);
     } finally {
@@ -246,7 +270,7 @@ test("ranges, counts and events match a plain model at every retained revision",
   };
   await fc.assert(
     fc.asyncProperty(fc.array(step, { maxLength: 30, size: "max" }), fc.tuple(keyIndex, keyIndex), run),
-    propertyRuns(25),
+    { ...propertyRuns(25), examples: EXAMPLES.map((steps): [Step[], [number, number]] => [steps, [0, 1]]) },
   );
 });
 

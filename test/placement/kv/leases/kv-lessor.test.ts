@@ -418,6 +418,16 @@ const steps = fc.array(
   { minLength: 5, maxLength: 40 },
 );
 
+/** A renewal is acknowledged while a checkpoint of the earlier deadline is in flight, and then the leader changes. */
+const RENEWAL_DURING_CHECKPOINT = [
+  { action: "keep", at: 0, afterMs: 500 },
+  { action: "keep", at: 0, afterMs: 1_500 },
+  { action: "slow", at: 0, afterMs: 400 },
+  { action: "transfer", at: 0, afterMs: 0 },
+  { action: "keep", at: 0, afterMs: 700 },
+  { action: "elect", at: 1, afterMs: 0 },
+] as const;
+
 test("a lease lives for its TTL from the request of every acknowledged renewal", async () => {
   await fc.assert(
     fc.asyncProperty(steps, async (schedule) => {
@@ -444,7 +454,8 @@ test("a lease lives for its TTL from the request of every acknowledged renewal",
         }
         await world.clock.advance(afterMs);
       }
+      await world.clock.advance(TTL_MS);
     }),
-    propertyRuns(200),
+    { ...propertyRuns(200), examples: [[[...RENEWAL_DURING_CHECKPOINT]]] },
   );
 });
