@@ -41,7 +41,10 @@ export async function saveCluster(
 ): Promise<void> {
   const { from: endpoint, overwrite, parallel, except, json = false } = options;
   const endpoints = endpoint === undefined ? options.endpoints : [endpoint];
-  const scope = await scopeOf({ ...options, endpoints }, "all", signal);
+  const scope = await scopeOf({ ...options, endpoints }, "all", signal).catch((error: unknown) => {
+    if (!signal.aborted) throw error;
+    throw new CommandError(ExitStatus.failed, "interrupted: no backup was written", "interrupted");
+  });
   if (scope.kind !== "all") {
     if (options.dryRun === true || except !== undefined) {
       const problem =
