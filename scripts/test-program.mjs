@@ -20,6 +20,8 @@ await build({
   outfile,
   bundle: true,
   packages: "external",
+  // The paths in tsconfig.json lead to type declarations, which cannot run.
+  tsconfigRaw: {},
   platform: "node",
   format: "esm",
   target: "node20",
