@@ -113,16 +113,20 @@ async function groupsOfAll(
   // The loop appends to this array while iterating over it.
   const hosts = [...endpoints];
   const listed = new Set<bigint>();
-  const pages: (readonly GroupReport[])[] = [];
+  const byProcess = new Map<bigint, readonly GroupReport[]>();
   const silent = new Set<bigint>();
   for (const host of hosts) {
     const unlisted = host.response.processes.filter(({ id }) => !listed.has(id));
     if (host !== hosts[0] && unlisted.every((report) => replicaCount(report) === 0)) continue;
     const listing = await list(host);
     const reports = listing.groups.filter(({ processId }) => !listed.has(processId));
-    pages.push(reports);
+    for (const [id, own] of groupBy(reports, ({ processId }) => processId)) byProcess.set(id, own);
     for (const id of listing.silent) if (!listed.has(id)) silent.add(id);
-    for (const { id } of unlisted) listed.add(id);
+    // A process that this one cannot reach, for example after a move, may be an endpoint itself.
+    for (const { id } of unlisted.filter((report) => !listing.silent.has(report.id))) {
+      listed.add(id);
+      silent.delete(id);
+    }
     const known = new Set(hosts.flatMap(({ response }) => response.processes.map(({ id }) => id)));
     const knowingMore = new Set(
       reports
@@ -132,7 +136,9 @@ async function groupsOfAll(
     const next = unlisted.filter(({ id }) => knowingMore.has(id));
     hosts.push(...(await Promise.all(next.map(({ address }) => ask(address)))).flat());
   }
-  const groups = pages.flat().sort((a, b) => Number(a.id - b.id) || Number(a.processId - b.processId));
+  const groups = [...byProcess.values()]
+    .flat()
+    .sort((a, b) => Number(a.id - b.id) || Number(a.processId - b.processId));
   return { groups, silent, discovered: hosts.slice(endpoints.length) };
 }
 

@@ -215,6 +215,20 @@ describe("queryHost", () => {
     expect(host?.processes.map(({ id }) => id)).toEqual([1n, 2n, 3n]);
   });
 
+  test("lists the groups of endpoints that cannot reach each other", async () => {
+    const cutOff = (id: bigint, other: bigint): Host => ({
+      processes: () => ({
+        id,
+        processes: [processOf(id), { id: other, address: `old:${other}`, problem: "refused" }],
+      }),
+      groups: () => ({ groups: [{ id: 5n, processId: id }], silentProcesses: [other] }),
+    });
+    hosts({ "h:1": cutOff(1n, 2n), "h:2": cutOff(2n, 1n) });
+    const host = await queryHost(optionsFor("h:1", "h:2"), "all");
+    expect(host.groups.map(({ processId }) => processId)).toEqual([1n, 2n]);
+    expect(host.processes.map(({ metrics }) => metrics?.id)).toEqual([1n, 2n]);
+  });
+
   test("flags a process only if it is late for a needed page of its own cluster", async () => {
     const lateForFirstPage: Host["groups"] = ({ fromId }) =>
       fromId === 0n ? { silentProcesses: [2n, 5n], nextId: 9n } : { groups: [{ id: 9n, processId: 1n }] };
