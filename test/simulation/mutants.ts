@@ -97,8 +97,8 @@ export const MUTANTS: readonly Mutant[] = [
   {
     name: "leader counts its own entries before they are durable",
     why: "etcd-io/raft: a single node acknowledges a write that is not on its disk yet",
-    find: "if (durable === undefined) this.#persisted(flight);\n    else durable.then(() => this.#persistedLater(flight), this.#fail);",
-    replace: "durable?.catch(this.#fail);\n    this.#persisted(flight);",
+    find: "if (durable !== undefined) durable.then(() => this.#persistedLater(flight), this.#fail);\n    else if (needsDisk) this.#persisted(flight);",
+    replace: "durable?.catch(this.#fail);\n    if (needsDisk) this.#persisted(flight);",
   },
   {
     name: "write acknowledged before it is committed to disk",
