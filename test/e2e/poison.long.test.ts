@@ -33,7 +33,7 @@ test.each(["exhaust", "spin"])(
       await closed;
     }
 
-    for (const args of [[command], [], []]) expect((await run(...args).next()).value).toBeUndefined();
+    for (const args of [[command], [], [], []]) expect((await run(...args).next()).value).toBeUndefined();
     const diagnosis = await runInProcess("doctor", folder);
     const lines = run();
     const report = (await lines.next()).value ?? "";

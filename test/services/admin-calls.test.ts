@@ -255,23 +255,25 @@ const CALLS: Readonly<Record<string, AdminCall>> = {
 };
 
 describe("an administrative call", () => {
-  test.each(RaftAdminService.methods.map(({ localName }) => localName))(
-    "%s runs once, on the right node",
-    async (name) => {
-      const known = CALLS[name];
-      if (known === undefined) throw new Error(`CALLS has no entry for ${name}`);
-      const { runsOn, call, done } = known;
-      const direct = groupOf(expectedNode);
-      const response = await call(direct.leader.admin);
-      expect([direct.leader.done, direct.follower.done]).toEqual([[done], []]);
+  // Skipping involves every member: see test/embed/running/poison-entries.test.ts.
+  test.each(
+    RaftAdminService.methods
+      .map(({ localName }) => localName)
+      .filter((name) => !name.startsWith("skipEntry")),
+  )("%s runs once, on the right node", async (name) => {
+    const known = CALLS[name];
+    if (known === undefined) throw new Error(`CALLS has no entry for ${name}`);
+    const { runsOn, call, done } = known;
+    const direct = groupOf(expectedNode);
+    const response = await call(direct.leader.admin);
+    expect([direct.leader.done, direct.follower.done]).toEqual([[done], []]);
 
-      const viaFollower = groupOf(expectedNode);
-      expect(await call(viaFollower.follower.admin)).toEqual(response);
-      const runner = runsOn === "leader" ? viaFollower.leader : viaFollower.follower;
-      expect(runner.done).toEqual([done]);
-      expect([...viaFollower.leader.done, ...viaFollower.follower.done]).toHaveLength(1);
-    },
-  );
+    const viaFollower = groupOf(expectedNode);
+    expect(await call(viaFollower.follower.admin)).toEqual(response);
+    const runner = runsOn === "leader" ? viaFollower.leader : viaFollower.follower;
+    expect(runner.done).toEqual([done]);
+    expect([...viaFollower.leader.done, ...viaFollower.follower.done]).toHaveLength(1);
+  });
 
   test("treats an omitted index as all entries, and an omitted target as any voter", async () => {
     const { leader, follower } = groupOf(expectedNode);

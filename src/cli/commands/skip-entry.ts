@@ -9,6 +9,8 @@ import {
   parseIndex,
 } from "../arguments.js";
 import { withClient } from "../client-session.js";
+import { CommandError, ExitStatus } from "../exit-status.js";
+import { announce, scopeOf, within } from "../groups/scope.js";
 import { type Output, toJsonLine } from "../output.js";
 
 interface SkipOptions extends ClientOptions {
@@ -30,7 +32,13 @@ export function skipEntryCommand(output: Output): Command {
     .option("--dry-run", "only show what would happen");
   return addClientOptions(command, LONG_DEADLINE_MS).action(async (index: bigint, options: SkipOptions) => {
     const { reason, dryRun = false } = options;
-    const result = await withClient(options, (client) => client.skipEntry(index, { reason, dryRun }));
+    const scope = await scopeOf(options, "group0");
+    if (scope.kind === "all")
+      throw new CommandError(ExitStatus.usage, "these nodes have many groups: name the entry's with --group");
+    announce(scope, options, output);
+    const result = await withClient(await within(scope, options), (client) =>
+      client.skipEntry(index, { reason, dryRun }),
+    );
     const nodes = `${result.nodeIds.length === 1 ? "node" : "nodes"} ${result.nodeIds.join(", ")}`;
     const entry = `entry ${index} (${result.command})`;
     const said = result.skipped

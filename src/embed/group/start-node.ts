@@ -13,6 +13,7 @@ import { openDivergenceFile } from "./divergence-file.js";
 import { groupDialer } from "./group-dialer.js";
 import type { GroupStartup } from "./group-startup.js";
 import type { GroupStorage } from "./open-storage.js";
+import { followLeader } from "./poison/follow-leader.js";
 import type { PoisonGuard } from "./poison/poison-guard.js";
 import { electionTicks } from "./preferred-leader.js";
 import { StateCalls } from "./state-calls.js";
@@ -89,6 +90,7 @@ export async function startNode<M extends StateMachine>(
   node.on("membership", ({ membership }) => network.identities.adopt(id, membership, durableTerm));
 
   const dialer = groupDialer(host.dialer, id);
+  guard.whileHeld = (index) => void followLeader(node, dialer, index);
   const { callBudget: budget, forwarding } = options;
   const rulesRevision = rules?.users && (() => rules.users?.revision);
   const tracing = host.tracing?.propagation;

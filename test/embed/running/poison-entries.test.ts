@@ -177,13 +177,15 @@ test("all replicas skip an entry for good, but only when every member takes part
   await expectTexts([...members, added], "ab");
 });
 
-test("an entry that one member has applied is not skipped: the others fetch its state", async () => {
+test("a replica that cannot apply an entry fetches the state of a leader that could", async () => {
   const members = await poisoned([undefined, undefined, POISONED]);
-  const index = await untilHeld(members.slice(2));
-  await expectTexts(members.slice(0, 2), "apoison");
+  const [, , third = expect.fail()] = members;
   await expect
-    .poll(async () => (await skip(members[2], index)).lines.join())
-    .toContain("is not skipped, because a member has applied it");
+    .poll(async () => {
+      if (third.standing === "failed") await third.restart();
+      return third.text;
+    })
+    .toBe("apoison");
   await members[0]?.write("b");
   await expectTexts(members, "apoisonb");
 });
@@ -204,7 +206,9 @@ test("a restart tries the entry again, unless the replica has promised not to", 
   await expectTexts([second, third], "apoison");
   await expect.poll(() => first.standing).toBe("held");
   expect(first.text).toBe("a");
-  await expect.poll(async () => (await skip(first, index)).status).toBe(0);
+  await expect
+    .poll(async () => (await skip(first, index)).lines.join())
+    .toContain("is not skipped, because a member has applied it");
   await expectTexts(members, "apoison");
 });
 
@@ -212,7 +216,7 @@ test("a full disk is not blamed on the entry", async () => {
   const [member = expect.fail()] = await poisoned([
     Object.assign(new Error("no space"), { code: "ENOSPC", syscall: "write" }),
   ]);
-  for (let starts = 0; starts < 4; starts += 1) {
+  for (let starts = 0; starts < 5; starts += 1) {
     await member.restart();
     await expect.poll(() => member.standing).not.toBe("running");
     expect(member.standing).toBe("failed");

@@ -1,15 +1,15 @@
 // Finds the entry at which a process keeps dying. While a replica replays its log after a start, a small file names the commands
 // that are being applied. The file is never flushed: it only has to outlive the process.
 
-import { mkdirSync, readFileSync, rmSync, writeFileSync } from "node:fs";
+import { existsSync, mkdirSync, readFileSync, rmSync, writeFileSync } from "node:fs";
 import { dirname, join } from "node:path";
 import type { LogIndex } from "../../../core/types.js";
 import type { Logger } from "../../../node/ports.js";
 
 const FILE_NAME = "applying";
 const FORMAT = /^(\d{1,20}) (\d{1,20}) (\d{1,3}) (\d{1,20}) (\d{1,20})\n$/;
-/** The first death may have had another cause, and only narrows the search to a batch. */
-const DEATHS_TO_HOLD = 2;
+/** The first death only narrows the search to a batch, and a single one in a command may have had another cause. */
+const DEATHS_TO_HOLD = 3;
 
 export interface IndexSpan {
   readonly first: LogIndex;
@@ -26,9 +26,11 @@ const NO_SUSPECTS: Suspects = { ...NO_SPAN, deaths: 0 };
 
 /** Reads what earlier processes have left in a group's folder. An absent or damaged file shows no deaths. */
 export function readSuspects(folder: string): Suspects {
+  const file = join(folder, FILE_NAME);
   let text = "";
   try {
-    text = readFileSync(join(folder, FILE_NAME), "utf8");
+    // A failing read costs far more than this check, and a node may have thousands of groups.
+    if (existsSync(file)) text = readFileSync(file, "utf8");
   } catch {
     return NO_SUSPECTS;
   }

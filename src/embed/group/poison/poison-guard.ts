@@ -6,7 +6,15 @@ import { type GroupId, type LogIndex, maxOf } from "../../../core/types.js";
 import { EntryType } from "../../../gen/eraftpb_pb.js";
 import { EntryStanding } from "../../../gen/service_pb.js";
 import type { ApplyGuard } from "../../../node/loop/apply-guard.js";
-import type { Clock, DurableLog, Entry, Logger, SnapshotStore, StateMachine } from "../../../node/ports.js";
+import type {
+  Cancel,
+  Clock,
+  DurableLog,
+  Entry,
+  Logger,
+  SnapshotStore,
+  StateMachine,
+} from "../../../node/ports.js";
 import type { SkipAudit, SkippingReplica } from "../../../services/skip-entry.js";
 import { StorageFault } from "../../../storage/storage-fault.js";
 import { endsWithin } from "../../../util/delay.js";
@@ -17,6 +25,7 @@ import { type SkipRecord, SkipRecords } from "./skip-records.js";
 
 /** How long a suspected command has the process to itself before that of another group begins. */
 const TURN_MS = 5_000;
+const HELD_CHECK_MS = 2_000;
 
 /** Suspected commands take turns, so that a death is not blamed on a group that happened to be applying at the same time. */
 let lastTurn: Promise<unknown> = Promise.resolve();
@@ -33,6 +42,9 @@ export interface PoisonGuardParts {
 
 export class PoisonGuard implements ApplyGuard, SkippingReplica {
   hold: ApplyGuard["hold"];
+  /** Called regularly while an entry is held back that no operator has begun to skip. */
+  whileHeld: ((index: LogIndex) => void) | undefined;
+  #stopChecking: Cancel | undefined;
   readonly #attempts: Attempts;
   readonly #wakeup = new Wakeup();
   /** An entry that killed the previous process is in the log by now. */
@@ -52,9 +64,9 @@ export class PoisonGuard implements ApplyGuard, SkippingReplica {
     this.#guardedUpTo = [...records.all.keys()].reduce(maxOf, this.#lastIndexAtStart);
     if (this.#attempts.suspects.deaths > 0) this.#attempts.end(this.#reachedIndex);
     const { first, last, deaths } = this.#attempts.suspects;
-    if (deaths === 1) {
+    if (deaths > 0 && poisonOf(this.#attempts.suspects) === undefined) {
       parts.logger.warn(
-        { first, last },
+        { first, last, deaths },
         "an earlier process ended while it applied these entries: applying them one by one",
       );
     }
@@ -179,6 +191,9 @@ export class PoisonGuard implements ApplyGuard, SkippingReplica {
         ? `skipping entry ${index} (${command}) has begun: ${adviceOf(remedy("finishSkip", index, groupId))}`
         : `the node has died repeatedly while it applied entry ${index} (${command}), and waits in front of it: ${adviceOf(remedy("poisonEntry", index, groupId))}`;
     this.#held = entry;
+    this.#stopChecking = clock.every(HELD_CHECK_MS, () => {
+      if (this.#stateOf(index) === undefined) this.whileHeld?.(index);
+    });
     this.hold = {
       impairment: { kind: "poisonEntry", message },
       operation: { hangsAs: "poisonEntry", progressMs: clock.nowMs(), isBulk: false },
@@ -188,6 +203,8 @@ export class PoisonGuard implements ApplyGuard, SkippingReplica {
   }
 
   #release(): void {
+    this.#stopChecking?.();
+    this.#stopChecking = undefined;
     this.#held = undefined;
     this.hold = undefined;
   }

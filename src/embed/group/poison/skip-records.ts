@@ -5,7 +5,7 @@ import type { LogIndex } from "../../../core/types.js";
 import type { Logger } from "../../../node/ports.js";
 import type { SkipAudit } from "../../../services/skip-entry.js";
 import { REBUILD_REMEDY, StorageFault } from "../../../storage/storage-fault.js";
-import { makeFolderDurable } from "../../../storage/storage-files.js";
+import { isMissing, makeFolderDurable } from "../../../storage/storage-files.js";
 import { DurableTextFile } from "../../files/durable-text-file.js";
 
 const SKIP_RECORDS_FILE = "skipped-entries.json";
@@ -28,7 +28,11 @@ export class SkipRecords {
   static async open(folder: string, logger: Logger): Promise<SkipRecords> {
     const path = join(folder, SKIP_RECORDS_FILE);
     const file = new DurableTextFile(path, logger);
-    return new SkipRecords(folder, file, parse(path, (await file.read()) ?? "{}"));
+    return new SkipRecords(
+      folder,
+      file,
+      parse(path, (isMissing(path) ? undefined : await file.read()) ?? "{}"),
+    );
   }
 
   get all(): ReadonlyMap<LogIndex, SkipRecord> {
