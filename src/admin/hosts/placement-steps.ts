@@ -3,6 +3,7 @@
 
 import type { GroupId, NodeId } from "../../core/types.js";
 import { ProcessState } from "../../gen/service_pb.js";
+import { nodesNamed } from "../../util/nodes-named.js";
 import { remedy } from "../../util/remedies/remedy.js";
 import { groupBy } from "../diagnosis/group-by.js";
 import { groupsNamed } from "../diagnosis/group-view.js";
@@ -131,7 +132,8 @@ function noRoom(
         : ({ type: "remove", id: from } as const);
   const shrinking = dropping && commandOf({ ...dropping, shrink: true }).split(" ");
   const what = from === undefined ? "more voters of" : `the replicas of node ${from} in`;
-  const why = groups.includes(0n) ? " (a node that has left group 0 cannot return to it)" : "";
+  const barred = groups.includes(0n) ? state.groups.flatMap(leftGroup0) : [];
+  const why = barred.length === 0 ? "" : ` (${nodesNamed(barred)} left group 0, and cannot return to it)`;
   return refused(
     `no other running node can take ${what} ${groupsNamed(groups)}${why}`,
     remedy("makeRoom", { down: silentProcesses(state), shrinking }),
