@@ -8,6 +8,7 @@ import { findStartProblems } from "../embed/host/host-process.js";
 import { consoleFiles } from "../embed/http/console-files.js";
 import { systemClock } from "../node/loop/system-clock.js";
 import type { HostAndPort } from "../services/address.js";
+import { memoryShare } from "../util/memory-limit.js";
 import { type CheckedPlacementConfig, checkPlacementConfig, type PlacementConfig } from "./config.js";
 import { EtcdCallMetrics } from "./etcd/etcd-call-metrics.js";
 import { etcdRefusal } from "./etcd/etcd-errors.js";
@@ -24,6 +25,8 @@ import { KvStateMachine } from "./kv/kv-state-machine.js";
 import { KvWriter } from "./kv/kv-writer.js";
 import { defaultMemberName, maintainMemberRecords } from "./member-records.js";
 import { storeUsers } from "./users/store-users.js";
+
+const MIB = 1024 * 1024;
 
 /** A running placement center node, as returned by `startPlacementCenter`. */
 export interface PlacementCenter extends AsyncDisposable {
@@ -88,6 +91,8 @@ export async function startPlacementCenter(config: PlacementConfig): Promise<Pla
       KvStateMachine.open({
         dir,
         logger,
+        maxUnflushedBytes: memoryShare(1 / 32, 64 * MIB),
+        flushBytes: memoryShare(1 / 128, 8 * MIB),
         history: { maxRevisions: limits.historyRevisions, maxBytes: limits.historyBytes },
       }),
     prometheus: (machine, context) => (text) => {

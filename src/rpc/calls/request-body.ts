@@ -16,7 +16,6 @@ export class RequestBody {
   #piece: Buffer | undefined;
   #frames: Iterator<Frame> | undefined;
   #single: Frame | undefined;
-  #chargedBytes = 0;
 
   constructor(
     protocol: Protocol,
@@ -30,7 +29,7 @@ export class RequestBody {
   /** No further piece may be pushed until `read` has returned undefined. */
   push(piece: Buffer): void {
     this.#piece = piece;
-    this.#charge(this.#reader.heldBytes + piece.buffer.byteLength);
+    this.memory.holdUpload(this.#reader.heldBytes + piece.buffer.byteLength);
   }
 
   /** Returns the next message, or undefined if none is complete. @param hasEnded the client has sent the whole body */
@@ -43,7 +42,7 @@ export class RequestBody {
         this.#piece = undefined;
         this.#frames = undefined;
       }
-      this.#charge(hasEnded ? 0 : this.#reader.heldBytes + (this.#single?.body.length ?? 0));
+      this.memory.holdUpload(hasEnded ? 0 : this.#reader.heldBytes + (this.#single?.body.length ?? 0));
       return hasEnded ? this.#reader.end() : undefined;
     } catch (error) {
       throw error instanceof FrameTooLarge ? tooLarge("readMaxBytes", this.maxBytes) : error;
@@ -87,12 +86,7 @@ export class RequestBody {
 
   /** Releases what is buffered. The body must be dropped after that. */
   discard(): void {
-    this.#charge(0);
-  }
-
-  #charge(bytes: number): void {
-    this.memory.add(bytes - this.#chargedBytes);
-    this.#chargedBytes = bytes;
+    this.memory.holdUpload(0);
   }
 }
 

@@ -44,8 +44,6 @@ export class ExchangeStream implements StreamReceiver {
   /** Set if the stream ends because of the client's error. */
   #error: ConnectError | undefined;
   #graceTimer: NodeJS.Timeout | undefined;
-  /** The memory of the incomplete message. */
-  #heldBytes = 0;
 
   constructor(stream: ServerStream, connection: Connection, routing: Routing) {
     this.#stream = stream;
@@ -73,7 +71,7 @@ export class ExchangeStream implements StreamReceiver {
       let hasMessage = false;
       for (const { flags, body } of this.#reader.push(piece)) {
         hasMessage = true;
-        this.#hold(0);
+        this.#stream.memory.holdUpload(0);
         if (flags !== 0) throw new Error("a message with flags: this stream was opened without compression");
         this.#exchange.take(body);
         if (this.#isLast) return;
@@ -81,7 +79,7 @@ export class ExchangeStream implements StreamReceiver {
       const beginsStream = !this.#hasData;
       this.#hasData = true;
       if (beginsStream && !hasMessage) this.#exchange.authenticateEarly(piece.subarray(FRAME_PREFIX_BYTES));
-      this.#hold(this.#reader.heldBytes);
+      this.#stream.memory.holdUpload(this.#reader.heldBytes);
     } catch (error) {
       const code = error instanceof FrameTooLarge ? Code.ResourceExhausted : Code.InvalidArgument;
       this.#endWith(ConnectError.from(error, code));
@@ -103,11 +101,6 @@ export class ExchangeStream implements StreamReceiver {
     this.#cancelShutdown();
     this.#isLast = true;
     this.#exchange.abandon();
-  }
-
-  #hold(bytes: number): void {
-    this.#stream.memory.add(bytes - this.#heldBytes);
-    this.#heldBytes = bytes;
   }
 
   #endWith(error: ConnectError): void {

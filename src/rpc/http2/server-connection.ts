@@ -261,7 +261,10 @@ export class ServerConnection implements StreamConnection, FrameReceiver {
     this.memory.own.add(this.#input.heldBytes - this.#inputBytes);
     this.#inputBytes = this.#input.heldBytes;
     this.memory.own.enforce();
+    if (this.memory.delaysUpload(this.#resume)) this.socket.pause();
   }
+
+  readonly #resume = (): void => void this.socket.resume();
 
   /**
    * TCP closes a connection whose data stays unacknowledged for minutes. A live client may therefore stay, however long it takes

@@ -6,6 +6,7 @@
 
 import type { Logger } from "../../node/ports.js";
 import { type ResponseOutput, ResponsePools } from "./response-pool.js";
+import { LARGE_REQUEST_BYTES, UploadGate } from "./upload-gate.js";
 
 /** The share that a connection uses. It starts in the first one, and moves up when one of its calls is authorized. */
 export type Trust = "unauthenticated" | "client" | "peer";
@@ -15,6 +16,8 @@ const FRACTIONS: Readonly<Record<Trust, number>> = { unauthenticated: 1 / 12, cl
 const LINGERING_FRACTION = 1 / 8;
 /** Eviction frees more than it has to, so that its cost is spread over many calls. */
 const EVICTION_TARGET = 15 / 16;
+/** Large requests take turns when they hold this part of the budget. */
+const UPLOADS_FRACTION = 1 / 8;
 const LOG_INTERVAL_MS = 10_000;
 
 export interface MemoryBudgetOptions {
@@ -28,9 +31,11 @@ export interface MemoryBudgetOptions {
 export class MemoryBudget {
   readonly #shares: Readonly<Record<Trust, Share>>;
   readonly #pools: ResponsePools;
+  readonly #uploads: UploadGate;
 
   constructor({ maxBytes, minShareBytes, logger }: MemoryBudgetOptions) {
     this.#pools = new ResponsePools(maxBytes);
+    this.#uploads = new UploadGate(maxBytes * UPLOADS_FRACTION);
     const share = (trust: Trust): Share =>
       new Share(trust, Math.max(minShareBytes, maxBytes * FRACTIONS[trust]), logger);
     this.#shares = {
@@ -59,7 +64,7 @@ export class MemoryBudget {
 
   /** @param destroy closes the connection when its own buffers have to be freed */
   connect(remoteAddress: string, destroy: () => void): ConnectionMemory {
-    return new ConnectionMemory(this.#shares, this.#pools, remoteAddress, destroy);
+    return new ConnectionMemory(this.#shares, this.#pools, this.#uploads, remoteAddress, destroy);
   }
 }
 
@@ -134,6 +139,8 @@ function fairLevel(ranked: readonly ConnectionMemory[], excessBytes: number): nu
 export class ConnectionMemory {
   /** The buffers of the connection itself. */
   readonly own: MemoryAccount;
+  /** The size of its incomplete requests. */
+  uploadBytes = 0;
   /** An array in which each account knows its index: a Set would be rehashed all the time. */
   readonly #accounts: MemoryAccount[] = [];
   #share: Share;
@@ -142,6 +149,7 @@ export class ConnectionMemory {
   constructor(
     private readonly shares: Readonly<Record<Trust, Share>>,
     readonly pools: ResponsePools,
+    readonly uploads: UploadGate,
     readonly remoteAddress: string,
     destroy: () => void,
   ) {
@@ -171,6 +179,11 @@ export class ConnectionMemory {
     account.index = this.#accounts.push(account) - 1;
     this.charge(baseBytes);
     return account;
+  }
+
+  /** Returns true if the connection must stop reading until `resume` is called. Raft's messages never wait. */
+  delaysUpload(resume: () => void): boolean {
+    return this.#share.trust === "client" && this.uploads.delays(this, resume);
   }
 
   /** Moves the connection to a more trusted share. It never moves back. */
@@ -221,11 +234,13 @@ export class MemoryAccount implements ResponseOutput {
   /** How much of its responses the stream has passed to the socket. */
   sentBytes = 0;
   #unsentBytes = 0;
+  #uploadBytes = 0;
   /** The size of the stream's reservations. */
   #coveredBytes = 0;
   #whenSent: (() => void)[] | undefined;
   #bufferedBytes = 0;
   #pinnedBytes = 0;
+  #wasEvicted = false;
   /** Set when the account is closed: the share that its pinned bytes remain charged to. */
   #closedIn: Share | undefined;
 
@@ -244,6 +259,16 @@ export class MemoryAccount implements ResponseOutput {
     if (this.#closedIn !== undefined) return;
     this.#bufferedBytes += bytes;
     this.connection.charge(bytes);
+  }
+
+  /** Sets the size of the incomplete request, and charges it like `add`. */
+  holdUpload(bytes: number): void {
+    const change = bytes - this.#uploadBytes;
+    if (change === 0 || this.#closedIn !== undefined) return;
+    this.#uploadBytes = bytes;
+    this.connection.uploadBytes += change;
+    this.connection.uploads.uploadBytes += change;
+    this.add(change);
   }
 
   get unsentBytes(): number {
@@ -287,18 +312,22 @@ export class MemoryAccount implements ResponseOutput {
     if (!this.enforce()) return false;
     this.#bufferedBytes -= bytes;
     this.#pinnedBytes += bytes;
+    this.connection.uploads.handle(bytes);
     return true;
   }
 
   unpin(bytes: number): void {
     if (bytes === 0) return;
     this.#pinnedBytes -= bytes;
+    this.connection.uploads.handle(-bytes);
+    if (bytes >= LARGE_REQUEST_BYTES && !this.#wasEvicted) this.connection.uploads.served();
     if (this.#closedIn === undefined) this.connection.charge(-bytes);
     else this.#closedIn.lingeringBytes -= bytes + (this.#pinnedBytes === 0 ? this.baseBytes : 0);
   }
 
   close(): void {
     if (this.#closedIn !== undefined) return;
+    this.holdUpload(0);
     this.#closedIn = this.connection.share;
     this.connection.forget(this);
     if (this.#pinnedBytes > 0) this.#closedIn.lingeringBytes += this.baseBytes + this.#pinnedBytes;
@@ -307,6 +336,7 @@ export class MemoryAccount implements ResponseOutput {
 
   evict(): void {
     if (this.#closedIn !== undefined) return;
+    this.#wasEvicted = true;
     this.close();
     this.cancel();
   }

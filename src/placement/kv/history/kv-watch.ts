@@ -58,8 +58,10 @@ export async function* watchChanges(options: WatchOptions): AsyncGenerator<Watch
 
 /** Yields the responses that a watch has built together. Their memory stays reserved until the last one is sent. */
 export function* withReservation<T>(responses: readonly T[], memory: ResponseMemory): Generator<T> {
-  for (const [at, response] of responses.entries()) {
-    memory.keep(at < responses.length - 1);
+  let left = responses.length;
+  for (const response of responses) {
+    left -= 1;
+    memory.keep(left > 0);
     yield response;
   }
 }

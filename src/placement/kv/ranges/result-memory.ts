@@ -14,7 +14,7 @@ import { type Cancellable, messageBytes, readWithin, waitForMemory } from "./rea
 export type Returned = Pick<RangeQuery, "span" | "limit" | "keysOnly">;
 
 export interface ResultOptions {
-  readonly machine: Pick<KvStateMachine, "read">;
+  readonly machine: Pick<KvStateMachine, "get" | "read">;
   readonly clock: Pick<Clock, "nowMs" | "soon">;
   readonly memory: ResponseMemory;
   readonly call: Cancellable;
@@ -26,6 +26,7 @@ export interface ResultOptions {
 const RESULT_FACTOR = 2;
 /** The smallest overhead that any API counts for an entry. */
 const ENTRY_BYTES = 40;
+const FEW_KEYS = 4;
 
 /** Runs `write` once the memory is reserved. @throws RaftNodeError `aborted`, or the errors of `write` */
 export function withResultMemory<T>(
@@ -33,7 +34,26 @@ export function withResultMemory<T>(
   options: ResultOptions,
   write: () => Promise<T>,
 ): Promise<T> {
-  return returned.length === 0 ? write() : reserve(returned, options).then(write);
+  return reservesAtOnce(returned, options) ? write() : reserve(returned, options).then(write);
+}
+
+/** Most transactions return at most a few small values, which take neither a scan nor a wait. */
+function reservesAtOnce(returned: readonly Returned[], { machine, memory }: ResultOptions): boolean {
+  let bytes = 0;
+  try {
+    for (const { span } of returned) {
+      if (span.key === undefined || returned.length > FEW_KEYS) return false;
+      bytes += machine.get(span.key)?.value.length ?? 0;
+    }
+  } catch (error) {
+    if (!isStateReplaced(error)) throw error;
+  }
+  return memory.tryReserve(RESULT_FACTOR * messageBytes(bytes, returned.length));
+}
+
+/** A follower forwards writes even while a snapshot replaces its state. */
+function isStateReplaced(error: unknown): boolean {
+  return error instanceof RaftNodeError && error.code === "readDropped";
 }
 
 async function reserve(returned: readonly Returned[], options: ResultOptions): Promise<void> {
@@ -48,8 +68,7 @@ async function reserve(returned: readonly Returned[], options: ResultOptions): P
     );
     if (!memory.tryReserve(bytes)) await waitForMemory(memory, bytes, call);
   } catch (error) {
-    // A follower forwards writes even while a snapshot replaces its state.
-    if (!(error instanceof RaftNodeError && error.code === "readDropped")) throw error;
+    if (!isStateReplaced(error)) throw error;
   }
 }
 
