@@ -44,11 +44,8 @@ export function checkFailures(views: readonly GroupView[]): Finding[] {
 function remedyFor({ id, processId, damaged, splitFailed }: GroupReport, view: GroupView): Remedy {
   if (splitFailed) return remedy("repeatSplit");
   if (!damaged) {
-    const failed = view.reports.filter((report) => report.state === GroupState.FAILED && !report.damaged);
-    return remedy(
-      "restartFailed",
-      failed.map((report) => report.processId),
-    );
+    const first = view.reports.find((report) => report.state === GroupState.FAILED && !report.damaged);
+    return remedy("restartFailed", first?.processId);
   }
   if (view.reports.every((report) => report.damaged)) return remedy("restoreBackup");
   if (view.up.length < majorityOf(view)) return remedy("awaitMajority");

@@ -1,6 +1,7 @@
 // Builds the error for a command that no node has served, because the nodes deny access or are down.
 
 import type { NodeFailure } from "../../admin/diagnosis/node-result.js";
+import { remedy } from "../../util/remedies/remedy.js";
 import type { ClientOptions } from "../arguments.js";
 import { REFUSALS } from "../client-session.js";
 import { CommandError, ExitStatus } from "../exit-status.js";
@@ -18,5 +19,7 @@ export function noResponse(
   return new CommandError(
     ExitStatus.unavailable,
     `${wanted}: is one running at ${endpoints.join(", ")}?\n${failures.map(({ why }) => why).join("\n")}`,
+    undefined,
+    remedy("nameEndpoints"),
   );
 }

@@ -56,8 +56,8 @@ export const DATA_REMEDIES = {
   },
   restartFailed: {
     when: "a node or a replica has failed, and its data is intact",
-    options: (ids: readonly Id[] = ["ID"]) => [
-      option`fix the cause, which the node's log names, then ${stop(ids)} and ${start(ids, "start again")}, one node at a time`,
+    options: (id: Id = "ID") => [
+      option`fix the cause, which the node's log names, then ${stop([id])} and ${start([id], "start it again")}; restart one node at a time`,
     ],
   },
   poisonEntry: {

@@ -360,6 +360,12 @@ test.each<[string, Facts, string, RegExp]>([
     /member init.*group delete 1 --confirm broker/,
   ],
   [
+    "a group that has failed on all nodes",
+    { groups: 1, member: () => failed("no memory") },
+    "failed",
+    /stop node 1 and start it again/,
+  ],
+  [
     "a node that has moved while another is silent",
     { silent: [2n], member: () => ({ leaderId: 0n, members: [{ id: 3n, address: "old:3" }] }) },
     "address",
