@@ -1,7 +1,7 @@
 // Finds the records in which the members of a group differ. A first comparison shows which buckets of keys differ, and a second
 // one lists the records of those, so that only a small part of a large state is transferred.
 
-import { createClient, type Transport } from "@connectrpc/connect";
+import { Code, ConnectError, createClient, type Transport } from "@connectrpc/connect";
 import type { LogIndex, NodeId } from "../core/types.js";
 import {
   type CompareStatesResponse,
@@ -59,10 +59,13 @@ async function inspect(
   const [leader] = members;
   if (leader === undefined) throw new RangeError("there is no member to compare");
   const streams = new AbortController();
+  // Connect would keep its own timer for a stream that is not read to its end, and with it the process.
+  const late = new ConnectError(`the states were not compared within ${timeoutMs} ms`, Code.DeadlineExceeded);
+  const deadline = setTimeout(() => streams.abort(late), timeoutMs);
   try {
     const listening = await Promise.all(
       members.map(async ({ id, transport }) => {
-        const options = { timeoutMs, signal: streams.signal };
+        const options = { signal: streams.signal };
         const scans = createClient(RaftAdminService, transport)
           .inspectState({ buckets }, options)
           [Symbol.asyncIterator]();
@@ -82,6 +85,7 @@ async function inspect(
     }
     return { comparison, scans };
   } finally {
+    clearTimeout(deadline);
     streams.abort();
   }
 }
