@@ -2,6 +2,7 @@
 
 import {
   type GroupReport,
+  GroupState,
   type OperationRecord,
   type ProcessReport,
   ProcessState,
@@ -21,6 +22,14 @@ export function isInProgress(operation: OperationRecord, processes: readonly Pro
 
 export function isComplete({ ended, changed, total }: OperationRecord): boolean {
   return ended && changed >= total;
+}
+
+/** Whether a process has left its group but stays in the cluster. The checks of a single group would advise adding it again. */
+export function hasSpareProcess({ directory, groups }: HostSurvey): boolean {
+  const left = groups.filter(({ state }) => state === GroupState.REMOVED).map(({ processId }) => processId);
+  return (directory?.entries ?? []).some(
+    ({ id, state }) => state !== ProcessState.REMOVED && left.includes(id),
+  );
 }
 
 export function checkPlacement(survey: HostSurvey): Finding[] {

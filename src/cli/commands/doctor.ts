@@ -106,9 +106,11 @@ async function checkNodes(options: ClientOptions): Promise<Finding[]> {
   const { queryHost, queryOneGroup } = await import("../groups/query-host.js");
   const { findScope } = await import("../groups/scope.js");
   const { group } = options;
-  const scope = await findScope(options);
+  const scope = await findScope(options, "process");
   const ofGroup = group === undefined ? undefined : await queryOneGroup(options, group);
-  const host = scope.kind === "all" ? await queryHost(options, "all") : ofGroup;
+  const { checkPlacement, hasSpareProcess } = await import("../../admin/diagnosis/check-placement.js");
+  const isHost = scope.kind === "all" && (scope.isSingle !== true || hasSpareProcess(scope.host));
+  const host = isHost ? await queryHost(options, "all") : ofGroup;
   const { checkWithComparison, replicasOfHost, replicasOfNodes } = await import(
     "../doctor/compare-states.js"
   );
@@ -119,7 +121,6 @@ async function checkNodes(options: ClientOptions): Promise<Finding[]> {
     return checkWithComparison(() => checkCluster(nodes), replicasOfNodes(nodes, group), options);
   }
   const { checkGroups } = await import("../../admin/diagnosis/check-groups.js");
-  const { checkPlacement } = await import("../../admin/diagnosis/check-placement.js");
   const check = (): Finding[] => [...checkGroups(host), ...checkPlacement(host)];
   return checkWithComparison(check, replicasOfHost(host, group !== undefined), options);
 }

@@ -147,7 +147,7 @@ export const MEMBER_REMEDIES = {
     when: "a node is drained",
     options: (id: Id = "ID", address = "HOST:PORT") => [
       option`remove it with ${run("member", "remove", id)}`,
-      option`or use it again with ${run("member", "add", id, address)}`,
+      option`or use it again with ${run("member", "add", id, address, "--all-groups")}`,
     ],
   },
   diagnose: {
