@@ -5,7 +5,8 @@ import type { ContentRecord, StateContents } from "../node/ports.js";
 import { hash32 } from "../util/hash32.js";
 import type { PinnedRecords } from "./backend.js";
 import { decodeKey } from "./durable/table-keys.js";
-import { kindOf } from "./object-kinds.js";
+import { type Listing, PinnedValues } from "./memory/pinned-values.js";
+import { isObject } from "./object-kinds.js";
 
 /** An object with at most this many values inside is one record. Whether it is shared or copied then makes no difference. */
 const MAX_INLINE_VALUES = 32;
@@ -23,10 +24,8 @@ export function tableContents({ records, release }: PinnedRecords): StateContent
 function describeRow([key, value]: ContentRecord): ContentRecord {
   const stored = String(key);
   const nameEnd = stored.indexOf("\0");
-  return [
-    `${stored.slice(1, nameEnd)}.get(${inline(decodeKey(stored.slice(nameEnd + 1)), Number.POSITIVE_INFINITY)})`,
-    value,
-  ];
+  const name = inline(decodeKey(stored.slice(nameEnd + 1)), Number.POSITIVE_INFINITY, new PinnedValues());
+  return [`${stored.slice(1, nameEnd)}.get(${name})`, value];
 }
 
 /**
@@ -34,11 +33,15 @@ function describeRow([key, value]: ContentRecord): ContentRecord {
  * and of the entries of a Map or Set, and fields that are undefined.
  * @param shape everything in the program that decides the form of the state. Other programs may hold the same data differently.
  */
-export function valueContents(state: unknown, shape: readonly unknown[]): StateContents {
-  return { records: valueRecords(state), format: `values 1 ${shape.map(String).join("\n")}` };
+export function valueContents(
+  state: unknown,
+  shape: readonly unknown[],
+  pin: PinnedValues = new PinnedValues(),
+): StateContents {
+  return { records: valueRecords(state, pin), format: `values 1 ${shape.map(String).join("\n")}` };
 }
 
-function* valueRecords(root: unknown): Generator<ContentRecord> {
+function* valueRecords(root: unknown, pin: PinnedValues): Generator<ContentRecord> {
   const visited = new Set<unknown>();
   const stack: Iterator<Child>[] = [[["state", root] as const].values()];
   for (let top = stack.at(-1); top !== undefined; top = stack.at(-1)) {
@@ -48,38 +51,39 @@ function* valueRecords(root: unknown): Generator<ContentRecord> {
       continue;
     }
     const [path, value] = next.value;
-    const text = inline(value, value === root ? 0 : MAX_INLINE_VALUES);
+    const text = inline(value, value === root ? 0 : MAX_INLINE_VALUES, pin);
     if (text !== undefined) yield [path, text];
     else if (visited.has(value)) yield [path, "(shared with another place)"];
-    else if (typeof value === "object" && value !== null) {
+    else if (isObject(value)) {
+      const listing = pin.listingOf(value);
       visited.add(value);
-      yield [path, `(${kindOf(value)})`];
-      stack.push(childrenOf(value, shortened(path), value === root));
+      yield [path, `(${listing.kind})`];
+      stack.push(childrenOf(value === root ? sortedByName(listing) : listing, shortened(path), pin));
     }
   }
 }
 
-/** @param isSorted makes the first visit of a shared object independent of the order of the fields */
-function* childrenOf(value: object, path: string, isSorted: boolean): Generator<Child> {
-  const kind = kindOf(value);
-  let at = 0;
-  if (kind === "object") {
-    const names = Object.keys(value);
-    for (const name of isSorted ? names.sort() : names) {
-      const field: unknown = Reflect.get(value, name);
-      const step = IDENTIFIER.test(name) ? `.${name}` : `[${JSON.stringify(name)}]`;
-      if (field !== undefined) yield [path + step, field];
-    }
-  } else if (kind === "map") {
-    for (const [key, item] of value as Map<unknown, unknown>) {
-      const name = inline(key, MAX_INLINE_VALUES);
-      if (name === undefined) yield [`${path}[${at++}]`, [key, item]];
-      else yield [`${path}.get(${name})`, item];
-    }
-  } else {
-    for (const item of value as Iterable<unknown>) {
-      const name = kind === "set" ? inline(item, MAX_INLINE_VALUES) : undefined;
-      yield name === undefined ? [`${path}[${at++}]`, item] : [`${path}.has(${name})`, true];
+/** Makes the first visit of a shared object independent of the order of the fields. */
+function sortedByName(listing: Listing): Listing {
+  const { kind, keys, values } = listing;
+  if (kind !== "object") return listing;
+  const order = [...keys.keys()].sort((a, b) => (String(keys[a]) < String(keys[b]) ? -1 : 1));
+  return { kind, keys: order.map((at) => keys[at]), values: order.map((at) => values[at]) };
+}
+
+function* childrenOf({ kind, keys, values }: Listing, path: string, pin: PinnedValues): Generator<Child> {
+  let unnamed = 0;
+  for (const [at, item] of values.entries()) {
+    const key = keys[at];
+    if (kind === "object") {
+      const step = IDENTIFIER.test(String(key)) ? `.${key}` : `[${JSON.stringify(key)}]`;
+      if (item !== undefined) yield [path + step, item];
+    } else if (kind === "map") {
+      const name = inline(key, MAX_INLINE_VALUES, pin);
+      yield name === undefined ? [`${path}[${unnamed++}]`, [key, item]] : [`${path}.get(${name})`, item];
+    } else {
+      const name = kind === "set" ? inline(item, MAX_INLINE_VALUES, pin) : undefined;
+      yield name === undefined ? [`${path}[${unnamed++}]`, item] : [`${path}.has(${name})`, true];
     }
   }
 }
@@ -90,23 +94,22 @@ function shortened(path: string): string {
 }
 
 /** Returns a value as canonical text, or undefined if it contains more than `maxValues` others. */
-function inline(root: unknown, maxValues: number): string | undefined {
+function inline(root: unknown, maxValues: number, pin: PinnedValues): string | undefined {
   let left = maxValues;
   const textOf = (value: unknown): string => {
     if (typeof value === "string") return JSON.stringify(value);
     if (typeof value === "bigint") return `${value}n`;
-    if (typeof value !== "object" || value === null) return String(value);
-    const kind = kindOf(value);
-    if (kind === "date") return `Date(${(value as Date).getTime()})`;
-    if (kind === "bytes") return `0x${Buffer.from(value as Uint8Array).toString("hex")}`;
+    if (!isObject(value)) return String(value);
     if (left < 0) return "";
+    const { kind, keys, values } = pin.listingOf(value);
+    if (kind === "date") return `Date(${(values[0] as Date).getTime()})`;
+    if (kind === "bytes") return `0x${Buffer.from(values[0] as Uint8Array).toString("hex")}`;
     const parts: string[] = [];
-    for (const item of kind === "object" ? Object.keys(value) : (value as Iterable<unknown>)) {
-      const field: unknown = kind === "object" ? Reflect.get(value, String(item)) : item;
-      if (kind === "object" && field === undefined) continue;
+    for (const [at, item] of values.entries()) {
+      if (kind === "object" && item === undefined) continue;
       left -= 1;
       if (left < 0) return "";
-      parts.push(kind === "object" ? `${textOf(item)}:${textOf(field)}` : textOf(field));
+      parts.push(keys.length === 0 ? textOf(item) : `${textOf(keys[at])}:${textOf(item)}`);
     }
     if (kind === "array") return `[${parts.join(",")}]`;
     return `${kind === "object" ? "" : kind}{${parts.sort().join(",")}}`;

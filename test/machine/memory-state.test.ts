@@ -17,7 +17,10 @@ const anySteps = fc.array(fc.tuple(fc.nat(EDITS.length - 1), fc.integer({ min: -
 });
 
 async function contentsOf(stateMachine: StateMachine): Promise<unknown[]> {
-  return [...((await (await stateMachine.contents?.())?.records) ?? [])];
+  const contents = await stateMachine.contents?.();
+  const records = [...((await contents?.records) ?? [])];
+  contents?.release?.();
+  return records;
 }
 
 test("a program gives the same state on a plain object, through the journal, across rollbacks and across snapshots", async () => {
@@ -43,6 +46,27 @@ test("a program gives the same state on a plain object, through the journal, acr
       }
     }),
     propertyRuns(150),
+  );
+});
+
+test("a scan lists the state at which it began, while commands continue", async () => {
+  await fc.assert(
+    fc.asyncProperty(anySteps, fc.array(anySteps, { maxLength: 8 }), async (first, meanwhile) => {
+      const { commands, stateMachine } = await standalone(editor);
+      await commands.keep(first);
+      const expected = await contentsOf(stateMachine);
+      const contents = await stateMachine.contents();
+      expect(contents?.release).toBeDefined();
+      const listed: unknown[] = [];
+      const pending = [...meanwhile];
+      await commands.keep(pending.pop() ?? []);
+      for (const record of (await contents?.records) ?? []) {
+        listed.push(record);
+        await commands.keep(pending.pop() ?? []);
+      }
+      expect(listed).toEqual(expected);
+    }),
+    propertyRuns(100),
   );
 });
 

@@ -20,6 +20,7 @@ import {
   shellOf,
 } from "../object-kinds.js";
 import { Borrowed } from "./borrowed.js";
+import type { PinnedValues } from "./pinned-values.js";
 import { originOf, proxyOf } from "./proxies.js";
 import { readOnlyError, type Scope, type Writer } from "./scope.js";
 
@@ -40,11 +41,15 @@ export class Journal implements Scope, Writer {
   #isWritable = true;
   #hasEnded = false;
 
-  /** @param afterwards serves the proxies that outlive the handler */
+  /**
+   * @param afterwards serves the proxies that outlive the handler
+   * @param pins the scans in progress, which must not see the changes
+   */
   constructor(
     readonly isExact: boolean,
     private readonly budget: Budget,
     private readonly afterwards: Scope,
+    private readonly pins: readonly PinnedValues[] = [],
   ) {}
 
   get hasChanges(): boolean {
@@ -58,6 +63,7 @@ export class Journal implements Scope, Writer {
     if (exposed === undefined) {
       const kind = kindOf(stored);
       this.budget.allocate(sizeOf(stored, kind));
+      for (const pin of this.pins) pin.preserve(stored);
       exposed = isLeaf(kind) ? this.#exposeLeaf(stored, kind) : proxyOf(stored, kind, this);
       this.#exposed.set(stored, exposed);
     }

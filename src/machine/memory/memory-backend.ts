@@ -19,6 +19,7 @@ import {
   type SavedFields,
 } from "./initial-fields.js";
 import { Journal } from "./journal.js";
+import { PinnedValues } from "./pinned-values.js";
 import { ReadOnlyViews, unwrap } from "./read-only-views.js";
 
 /** The options of `defineMachine` that describe the state and its snapshots. */
@@ -51,6 +52,7 @@ export class MemoryBackend<State extends object, Saved> implements StateBackend<
   readonly #fields: InitialFields;
   readonly #views = new ReadOnlyViews();
   #journal: Journal | undefined;
+  #pins: readonly PinnedValues[] = [];
 
   constructor(
     private readonly options: MemoryStateOptions<State, Saved>,
@@ -95,7 +97,7 @@ export class MemoryBackend<State extends object, Saved> implements StateBackend<
   }
 
   begin(budget: Budget): unknown {
-    this.#journal = new Journal(this.ledger.isExact, budget, this.#views);
+    this.#journal = new Journal(this.ledger.isExact, budget, this.#views, this.#pins);
     return this.#journal.expose(this.#state);
   }
 
@@ -140,7 +142,15 @@ export class MemoryBackend<State extends object, Saved> implements StateBackend<
     const { snapshot, restore } = this.options;
     // Until the first command, each replica has the `initial` of its own program.
     const saved = this.ledger.isBlank ? {} : this.#saved();
-    return valueContents(saved, [version, this.#fields.names.toSorted(), snapshot, restore]);
+    const pin = new PinnedValues();
+    const contents = valueContents(saved, [version, this.#fields.names.toSorted(), snapshot, restore], pin);
+    // The copy for a `snapshot` function has blocked the process. Without `release`, the node makes such scans rare.
+    if (snapshot !== undefined) return contents;
+    this.#pins = [...this.#pins, pin];
+    const release = (): void => {
+      this.#pins = this.#pins.filter((other) => other !== pin);
+    };
+    return { ...contents, release };
   }
 
   async restore(appliedIndex: LogIndex, batches: AsyncIterable<readonly StateRecord[]>): Promise<void> {
@@ -195,6 +205,7 @@ export class MemoryBackend<State extends object, Saved> implements StateBackend<
       this.#state = copyValue(this.#state);
       this.#fields.forgetRecorded();
     }
+    for (const pin of this.#pins) pin.preserve(this.#state);
     if (this.ledger.isExact) this.#fields.record(this.#state, initial);
   }
 }
