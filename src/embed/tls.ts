@@ -71,13 +71,13 @@ export interface ServerTls extends TlsMaterial {
   readonly rejectUnauthorized?: boolean;
 }
 
-/** The TLS settings of a client, as PEM strings. */
+/** The TLS settings of a client, as the contents of PEM files. */
 export interface ClientTls {
   /** The CA certificates to trust. Default: those that Node.js trusts. */
-  readonly ca?: string | undefined;
+  readonly ca?: string | Buffer | undefined;
   /** The client certificate for a cluster with mutual TLS. Requires `key`. */
-  readonly cert?: string | undefined;
-  readonly key?: string | undefined;
+  readonly cert?: string | Buffer | undefined;
+  readonly key?: string | Buffer | undefined;
 }
 
 /** The TLS options of an outgoing connection. */
@@ -207,6 +207,7 @@ export class Certificates {
       this.#expiryWatch.reset();
       this.#expiryWatch.check(this.#expiry);
       warnOfOwnName(material, this.#files, logger);
+      warnOfLostNames(cert, material.cert, this.#files, logger);
       for (const listener of this.#listeners) listener(material);
       const { validTo } = new X509Certificate(material.cert);
       logger.info({ certFile: this.#files.certFile, validTo }, "certificates were renewed");
@@ -326,16 +327,34 @@ function requireCertificate(pem: string, where: string): void {
 /** All nodes usually share one list of peer names, so a node that is missing from its own list will be rejected by the others. */
 function warnOfOwnName({ cert }: TlsMaterial, { certFile, peerNames }: TlsOptions, logger: Logger): void {
   if (peerNames === undefined) return;
-  const { subject, subjectAltName = "" } = new X509Certificate(cert);
+  // Despite its type, `subject` is undefined if a certificate has only alternative names.
+  const { subject = "" } = new X509Certificate(cert);
   const names = new Set([
     ...subject.split("\n").flatMap((part) => (part.startsWith("CN=") ? [part.slice(3)] : [])),
-    ...subjectAltName.split(", ").flatMap((part) => (part.startsWith("DNS:") ? [part.slice(4)] : [])),
+    ...alternativeNames(cert).flatMap((part) => (part.startsWith("DNS:") ? [part.slice(4)] : [])),
   ]);
   if (peerNames.some((name) => names.has(name))) return;
   logger.warn(
     { certFile, names: [...names], peerNames },
     "this node's own certificate contains none of the allowed peer names: peers with the same list will refuse it",
   );
+}
+
+/** The trial handshake cannot check names, because it does not know by which ones others reach this node. */
+function warnOfLostNames(previous: string, cert: string, { certFile }: TlsOptions, logger: Logger): void {
+  const kept = new Set(alternativeNames(cert));
+  const names = alternativeNames(previous).filter(
+    (name) => /^(DNS|IP Address):/.test(name) && !kept.has(name),
+  );
+  if (names.length === 0) return;
+  logger.warn(
+    { certFile, names },
+    "the renewed certificate lacks names of the previous one: new connections fail if they use a name that it does not cover",
+  );
+}
+
+function alternativeNames(cert: string): readonly string[] {
+  return new X509Certificate(cert).subjectAltName?.split(", ") ?? [];
 }
 
 /** Returns the options of a TLS listener. With a CA, clients need a certificate from it unless certificates are optional. */
@@ -356,7 +375,8 @@ function serverTls(
 }
 
 /** Returns the TLS options of a client. @throws TlsConfigInvalid if the certificate and key do not match, or one is missing */
-export function clientTls({ ca, cert, key }: ClientTls): ConnectionTls {
+export function clientTls(tls: ClientTls): ConnectionTls {
+  const [ca, cert, key] = [tls.ca, tls.cert, tls.key].map((pem) => pem?.toString());
   if (ca !== undefined) requireCertificate(ca, "the cluster's CA certificates");
   if (cert === undefined && key === undefined) return trustOf(ca);
   if (cert === undefined || key === undefined) {

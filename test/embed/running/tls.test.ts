@@ -12,7 +12,13 @@ import { describe, expect, onTestFinished, test } from "vitest";
 import { ExpiryWarnings } from "../../../src/embed/certificates/expiry.js";
 import { clientsAddressAt } from "../../../src/embed/host/addresses.js";
 import { ConnectDialer } from "../../../src/embed/peer-dialer.js";
-import { Certificates, requireLoopback, TlsConfigInvalid, type TlsOptions } from "../../../src/embed/tls.js";
+import {
+  Certificates,
+  type ClientTls,
+  requireLoopback,
+  TlsConfigInvalid,
+  type TlsOptions,
+} from "../../../src/embed/tls.js";
 import {
   PlacementCenterService,
   RaftMetricsService,
@@ -45,7 +51,7 @@ function identityFiles(dir: string, identity: Identity) {
 }
 
 /** Returns a node's cluster id over a new connection, or the reason for the failure. */
-async function callWith(port: number, tls: Partial<Identity>): Promise<string> {
+async function callWith(port: number, tls: ClientTls): Promise<string> {
   const client = new PlacementClient({ endpoints: [`127.0.0.1:${port}`], tls, deadlineMs: 1_000 });
   try {
     return (await client.members()).clusterId;
@@ -472,6 +478,32 @@ describe("invalid TLS configuration", () => {
     const logger = new RecordingLogger();
     await embed({ tls: pair({}, identity), logger });
     expect(logger.lines.filter(({ message }) => /does not accept its/.test(message))).toHaveLength(warnings);
+  });
+
+  test("accepts a certificate that has only alternative names", async () => {
+    const tls = { ...pair({}, authority.issue([])), peerNames: ["localhost"] };
+    const { address } = await embed({ tls });
+    expect(await callWith(address.port, authority.issue([]))).toBe("embedders");
+  });
+
+  test("a client takes its files as buffers", async () => {
+    const { address } = await embed({ tls: pair({}, authority.issue("node-1")) });
+    const { cert, key } = authority.issue("client");
+    const tls = { ca: Buffer.from(ca), cert: Buffer.from(cert), key: Buffer.from(key) };
+    expect(await callWith(address.port, tls)).toBe("embedders");
+  });
+
+  test("warns if a renewed certificate has lost a name", async () => {
+    const logger = new RecordingLogger();
+    const { files, write } = identityFiles(temporaryFolder(), authority.issue("node-1"));
+    const embedded = await embed({ tls: files, logger });
+    for (const name of ["node-1", "node-2"]) {
+      write(authority.issue(name));
+      await embedded.reloadTls();
+    }
+    expect(logger.lines.filter(({ message }) => /lacks names/.test(message))).toMatchObject([
+      { fields: { names: ["DNS:node-1"] } },
+    ]);
   });
 
   test("warns at startup and on rotation if the node is not in its own peer names", async () => {
