@@ -32,7 +32,7 @@ import { type EtcdParts, etcdHeader } from "./etcd-parts.js";
 import type { EtcdStore } from "./etcd-store.js";
 import { EventResponses } from "./etcd-watch-events.js";
 
-/** A watch ends if two checks in a row find no leader, so that its client moves to another node. */
+/** A watch ends if two checks in a row find no leader or an impaired node, so that its client moves to another node. */
 const ISOLATION_CHECK_MS = 10_000;
 /** etcd has the same delay. Some clients start listening only after the response to the creation, and miss events that arrive with it. */
 const CATCH_UP_DELAY_MS = 100;
@@ -130,7 +130,7 @@ class WatchStream {
 
   /** @param needsLeader whether the stream ends while the node has no leader */
   async *respond(requests: AsyncIterable<WatchRequest>, needsLeader: boolean): AsyncGenerator<WatchResponse> {
-    if (needsLeader && this.#isLeaderless) throw noLeader();
+    // A new stream is not refused at once: the watches of a leader that has died resume here during the election.
     const stopChecks = needsLeader ? this.#checkForLeader() : undefined;
     this.signal.addEventListener("abort", this.#end, { once: true });
     void this.#take(requests);

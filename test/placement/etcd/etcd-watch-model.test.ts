@@ -492,7 +492,17 @@ describe("a node without a leader", () => {
     const ended = expect(stream.next()).rejects.toMatchObject(noLeader);
     await node.clock.advance(3 * ms);
     await ended;
-    await expect(new Stream(node, headers).next()).rejects.toMatchObject(noLeader);
     expect(await node.left()).toEqual(NOTHING);
+  });
+
+  test("gives a hasleader stream that resumes during an election the same time", async () => {
+    const { node, leaderId } = await start();
+    leaderId.mockReturnValue(undefined);
+    const stream = await watching(node, { hasleader: "true" });
+    await node.clock.advance(2_000);
+    expect(await stream.settled()).toEqual([]);
+    const ended = expect(stream.next()).rejects.toMatchObject(noLeader);
+    await node.clock.advance(1_000);
+    await ended;
   });
 });

@@ -67,16 +67,21 @@ export function* withReservation<T>(responses: readonly T[], memory: ResponseMem
 }
 
 /**
- * Returns an `interruption` for an isolated node, whose watches would wait forever. It fires if there is no leader at two
- * progress marks in a row.
+ * Returns an `interruption` for a node that gets no changes, so that its watches would wait forever. It fires if the node has no
+ * leader, or is impaired, at two progress marks in a row.
  */
-export function detectIsolation(node: { readonly leaderId: NodeId | undefined }): () => Error | undefined {
-  let hadLeader = true;
+export function detectIsolation(node: {
+  readonly leaderId: NodeId | undefined;
+  readonly impairment?: { readonly message: string } | undefined;
+}): () => Error | undefined {
+  let wasCutOff = false;
   return () => {
-    const hasLeader = node.leaderId !== undefined;
-    const isIsolated = !hadLeader && !hasLeader;
-    hadLeader = hasLeader;
+    const { leaderId, impairment } = node;
+    const isCutOff = leaderId === undefined || impairment !== undefined;
+    const isIsolated = wasCutOff && isCutOff;
+    wasCutOff = isCutOff;
     if (!isIsolated) return undefined;
-    return new RaftNodeError("noLeader", "this node has had no leader for a while: watch another one");
+    const problem = impairment?.message ?? "this node has had no leader for a while";
+    return new RaftNodeError("noLeader", `${problem}: watch another one`);
   };
 }

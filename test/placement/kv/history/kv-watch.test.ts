@@ -365,6 +365,14 @@ test("a node is isolated only if it has no leader at two consecutive checks", ()
   expect(cutOffAtMarks).toEqual([7]);
 });
 
+test("a node that has a leader but stays impaired ends its watches", () => {
+  const check = detectIsolation({ leaderId: 1n, impairment: { message: "a disk write hangs" } });
+  expect([check(), check()]).toMatchObject([
+    undefined,
+    { code: "noLeader", message: expect.stringContaining("a disk write hangs") },
+  ]);
+});
+
 test("a watch holds one timer and one listener, and none once it has ended", async () => {
   const clock = new ManualClock();
   const history = new KvHistory({}, clock);
