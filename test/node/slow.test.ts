@@ -31,16 +31,17 @@ test("a hanging disk is reported while it hangs and when it recovers", async () 
   log.held = false;
   log.release();
   await group.settled(Promise.all(responses));
-  const ended = warningsAbout("slow disk").slice(1);
-  expect(new Set(ended)).toEqual(new Set(["slow disk: a write to the log has ended"]));
-  // Both writes were slow.
-  expect([ended.length, node.metrics.counters.slowAppends]).toEqual([2, 2]);
+  expect(warningsAbout("slow disk").slice(1)).toEqual(["slow disk: a write to the log has ended"]);
+  // Both writes were slow, but only one in ten seconds is logged.
+  expect(node.metrics.counters.slowAppends).toBe(2);
   expect(node.metrics.appendDuration.maxMs).toBeGreaterThanOrEqual(16 * TICK_MS);
 
   log.held = true;
   const again = node.propose(bytesOf("c"), { deadlineMs: 60_000 });
   await group.clock.advance(6 * TICK_MS);
-  expect(warningsAbout("slow disk").slice(3)).toEqual(["slow disk: a write to the log is still running"]);
+  expect([warningsAbout("slow disk").length, node.metrics.counters.slowAppends]).toEqual([2, 3]);
+  await group.clock.advance(10_000);
+  expect(warningsAbout("slow disk").slice(2)).toEqual(["slow disk: a write to the log is still running"]);
   log.held = false;
   log.release();
   await group.settled(again);

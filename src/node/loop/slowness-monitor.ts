@@ -1,5 +1,5 @@
 // Reports a slow operation once while it runs and once when it ends. Without the first report, a disk that hangs forever would go
-// unnoticed.
+// unnoticed. A disk that stays slow makes every operation slow, so only one in ten seconds is reported.
 
 import type { Clock } from "../ports.js";
 
@@ -17,21 +17,29 @@ export interface Measurement {
   readonly startedMs: number;
   /** Whether it has been counted as slow. */
   isCounted: boolean;
+  /** Whether it has been reported as slow. If so, its end is reported too. */
+  isReported: boolean;
 }
 
 /** How long a slow operation is still reported if no other has followed it. */
 const REMEMBER_MS = 60_000;
+const REPORT_INTERVAL_MS = 10_000;
 
 export class SlownessMonitor {
   /** In start order. */
   readonly #running = new Set<Measurement>();
   /** The operation that ended last, if it was slow. */
   #lastSlow: { readonly endedMs: number; readonly durationMs: number } | undefined;
+  #reportedMs = Number.NEGATIVE_INFINITY;
 
   constructor(private readonly options: SlownessMonitorOptions) {}
 
   begin(): Measurement {
-    const measurement: Measurement = { startedMs: this.options.clock.nowMs(), isCounted: false };
+    const measurement: Measurement = {
+      startedMs: this.options.clock.nowMs(),
+      isCounted: false,
+      isReported: false,
+    };
     this.#running.add(measurement);
     return measurement;
   }
@@ -60,7 +68,7 @@ export class SlownessMonitor {
     if (durationMs >= slowMs) {
       this.#lastSlow = { endedMs: clock.nowMs(), durationMs };
       this.#countOnce(measurement);
-      report(durationMs, "has ended");
+      if (measurement.isReported || this.#takeReport(measurement)) report(durationMs, "has ended");
     }
     return durationMs;
   }
@@ -71,10 +79,18 @@ export class SlownessMonitor {
     const { oldest } = this;
     if (oldest === undefined) return;
     const durationMs = clock.nowMs() - oldest.startedMs;
-    if (durationMs >= slowMs && !oldest.isCounted) {
-      this.#countOnce(oldest);
-      report(durationMs, "is still running");
-    }
+    if (durationMs < slowMs) return;
+    this.#countOnce(oldest);
+    if (!oldest.isReported && this.#takeReport(oldest)) report(durationMs, "is still running");
+  }
+
+  /** Returns false if another operation was reported recently. */
+  #takeReport(measurement: Measurement): boolean {
+    const nowMs = this.options.clock.nowMs();
+    if (nowMs - this.#reportedMs < REPORT_INTERVAL_MS) return false;
+    this.#reportedMs = nowMs;
+    measurement.isReported = true;
+    return true;
   }
 
   #countOnce(measurement: Measurement): void {
