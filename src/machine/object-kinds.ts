@@ -25,6 +25,8 @@ export function kindOf(value: object): ObjectKind {
   if (name === "Set") return "set";
   if (name === "Date") return "date";
   if (Object.getPrototypeOf(prototype) === null) return "object";
+  // Nobody awaits a promise that is refused, and an unhandled rejection would end the process of every node.
+  if (value instanceof Promise) value.catch(() => {});
   throw notPlainData("next" in value && Symbol.iterator in value ? "an iterator" : instanceName(value));
 }
 

@@ -331,12 +331,15 @@ export class TypedStateMachine<Types extends MachineTypes = MachineTypes> implem
         return this.#abort(name, index, error);
       }
     }
+    const message = describeThrown(reason);
+    const start = message.slice(0, MAX_MESSAGE_LENGTH);
+    // A message may repeat the input, and a logger makes several copies of it.
+    const error = start === message ? reason : { message: start };
     this.#logger.error(
-      { command: name, index, error: reason },
+      { command: name, index, error },
       "a command handler threw; its changes were rolled back",
     );
-    const message = describeThrown(reason);
-    return Outcome.failed + (this.#backend.ledger.isExact ? message.slice(0, MAX_MESSAGE_LENGTH) : message);
+    return Outcome.failed + (this.#backend.ledger.isExact ? start : message);
   }
 
   #encodeResult(result: unknown): string {

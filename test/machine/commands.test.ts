@@ -416,3 +416,32 @@ test.each<[object, string]>([
   const start = async () => standalone(Reflect.apply(defineMachine, undefined, [definition]));
   await expect(start()).rejects.toThrow(message);
 });
+
+const failLater = async (): Promise<never> => {
+  throw new Error("too late");
+};
+
+// Vitest fails the run on an unhandled rejection, which would end the process of every node.
+test.each<[string, (state: { kept: unknown }) => unknown]>([
+  ["returns", () => failLater()],
+  ["returns an object with", () => ({ later: failLater() })],
+  ["stores", (state) => Object.assign(state, { kept: failLater() }) && undefined],
+])("a handler that %s a promise which rejects fails only its command", async (_, apply) => {
+  const initial: { kept: unknown } = { kept: 0 };
+  const machine = defineMachine({ initial, commands: { run: { apply } }, queries: { failLater } });
+  const { commands, queries } = await standalone(machine);
+  await expect(commands.run()).rejects.toThrow("Promise is not plain data");
+  await expect(queries.failLater()).rejects.toThrow("Promise is not plain data");
+  await new Promise(setImmediate);
+});
+
+test("only the beginning of a long exception is logged", async () => {
+  const error = vi.fn();
+  const apply = (): never => {
+    throw new Error("x".repeat(1_000_000));
+  };
+  const machine = defineMachine({ initial: {}, commands: { run: { apply } } });
+  const { commands } = await standalone(machine, { logger: { ...SILENT, error } });
+  await expect(commands.run()).rejects.toThrow("xxx");
+  expect(error.mock.calls[0]?.[0].error.message).toMatch(/^x{100,10000}$/);
+});
