@@ -420,7 +420,7 @@ export class RaftNode implements AsyncDisposable {
    */
   async compareStates(options?: CallOptions): Promise<StateComparison> {
     this.#runtime.requireRunning();
-    return this.#comparison.compare(options);
+    return withJson(await this.#comparison.compare(options));
   }
 
   /** Reports what each following comparison finds in this replica's state, for `placement-center state diff`. */
@@ -434,7 +434,7 @@ export class RaftNode implements AsyncDisposable {
    */
   async rebuildState(options: RebuildOptions = {}): Promise<RebuildResult> {
     this.#runtime.requireRunning();
-    return rebuildState(this.#runtime, this.#comparison, options);
+    return withJson(await rebuildState(this.#runtime, this.#comparison, options));
   }
 
   get #comparison(): Comparison {

@@ -1,5 +1,6 @@
 // What the comparisons have shown about this replica, and whether it may serve.
 
+import { withJson } from "../../core/json-view.js";
 import type { LogIndex, NodeId } from "../../core/types.js";
 import type { EventHub } from "../events.js";
 import type { NodeContext } from "../node-context.js";
@@ -61,12 +62,12 @@ export class Standing {
   }
 
   view(): StateAgreement {
-    return {
+    return withJson({
       agreedIndex: this.#divergence?.agreedIndex ?? this.#agreedIndex,
       divergedIndex: this.#divergence?.index,
       disputedIndex: this.#disputedIndex,
       quarantined: this.isQuarantined,
-    };
+    });
   }
 
   async record(result: StateComparison): Promise<void> {

@@ -285,3 +285,18 @@ test("a group compares its changes before it falls asleep, and then sets no time
   expect(group.stations.map(({ node }) => node.isAsleep)).toEqual([true, true, true]);
   expect(group.clock.timerCount).toBe(0);
 });
+
+test("JSON.stringify accepts the agreement and the results of a comparison and a rebuild", async () => {
+  const { group, follower } = await start();
+  const { node } = group.at(follower);
+  const views = [
+    node.agreement,
+    await run(group, node.compareStates()),
+    await run(group, node.rebuildState()),
+  ];
+  expect(JSON.parse(JSON.stringify(views))).toMatchObject([
+    { agreedIndex: "3" },
+    { majority: ["1", "2", "3"] },
+    { comparison: { index: "3" } },
+  ]);
+});
