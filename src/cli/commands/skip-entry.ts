@@ -35,7 +35,7 @@ export function skipEntryCommand(output: Output): Command {
     const scope = await scopeOf(options, "group0");
     if (scope.kind === "all")
       throw new CommandError(ExitStatus.usage, "these nodes have many groups: name the entry's with --group");
-    announce(scope, options, output);
+    announce(scope, options, output, "--group selects another");
     const result = await withClient(await within(scope, options), (client) =>
       client.skipEntry(index, { reason, dryRun }),
     );

@@ -95,7 +95,7 @@ async function withGroup(
   const scope = await scopeOf(options, "group0");
   if (scope.kind === "all")
     throw new CommandError(ExitStatus.usage, "these nodes have many groups: name one with --group");
-  announce(scope, options, output);
+  announce(scope, options, output, "--group selects another");
   const id = scope.kind === "group" ? scope.id : 0n;
   const replicas = scope.kind === "group" ? await queryGroup(options, id) : undefined;
   const { leader, others } = await findMembers(

@@ -121,12 +121,20 @@ function silentNodes({ processes }: HostSurvey): NodeId[] {
   return processes.flatMap(({ id, metrics }) => (id !== 0n && metrics === undefined ? id : []));
 }
 
-/** Prints the scope as the first line of text, unless the cluster has a single group. */
-export function announce(scope: Scope, { json }: Pick<ClientOptions, "json">, output: Output): void {
+/**
+ * Prints the scope as the first line of text, unless the cluster has a single group.
+ * @param hint how the command's flags select other groups than group 0
+ */
+export function announce(
+  scope: Scope,
+  { json }: Pick<ClientOptions, "json">,
+  output: Output,
+  hint = "--group or --all-groups selects others",
+): void {
   if (json === true || scope.kind === "only") return;
   if (scope.kind === "all") output.line("scope: all groups");
   else if (scope.host === undefined) output.line(`scope: group ${scope.id}`);
-  else output.line("scope: group 0 alone; --group or --all-groups selects others");
+  else output.line(`scope: group 0 alone; ${hint}`);
 }
 
 /** Returns the options for calls to the group of a scope. If no given endpoint runs a replica of it, they name those that do. */

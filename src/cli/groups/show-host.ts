@@ -72,11 +72,15 @@ function unhealthyTable(groups: readonly GroupReport[], led: number): string[] {
   ];
 }
 
-function describeProblem({ state, problem, mismatchedPeers }: GroupReport): string {
-  if (state === GroupState.RUNNING && mismatchedPeers.length > 0)
-    return `bootstrapped differently than node ${mismatchedPeers.join(", ")}`;
-  if (state === GroupState.RUNNING) return "knows no leader";
-  return problem === "" ? stateName(state) : `${stateName(state)}: ${problem}`;
+function describeProblem({ state, problem, mismatchedPeers, impairment, agreement }: GroupReport): string {
+  if (state !== GroupState.RUNNING)
+    return problem === "" ? stateName(state) : `${stateName(state)}: ${problem}`;
+  if (mismatchedPeers.length > 0) return `bootstrapped differently than node ${mismatchedPeers.join(", ")}`;
+  if (impairment !== "") return `cannot serve: ${impairment}`;
+  const { divergedIndex = 0n, disputedIndex = 0n } = agreement ?? {};
+  return divergedIndex > 0n || disputedIndex > 0n
+    ? "its state differs from another member's"
+    : "knows no leader";
 }
 
 /** Returns one JSON line per process, then one per unhealthy group on each process. */

@@ -11,6 +11,7 @@ import {
   MetricsResponseSchema,
   type ProcessReport,
   ProcessReportSchema,
+  StateAgreementSchema,
 } from "../../../src/gen/service_pb.js";
 import { expectKnownCommands } from "../advice.js";
 
@@ -526,9 +527,16 @@ describe("status with many groups", () => {
     ]);
   });
 
-  test("shows running groups that know no leader", () => {
-    const lines = hostTable(facts({ groups: 1, member: () => ({ leaderId: 0n }) }));
-    expect(lines.at(-1)).toMatch(/^1 +1, 2, 3 +knows no leader$/);
+  test.each([
+    ["knows no leader", { leaderId: 0n }],
+    ["cannot serve: it hangs", { impairment: "it hangs" }],
+    [
+      "its state differs from another member's",
+      { agreement: create(StateAgreementSchema, { disputedIndex: 5n }) },
+    ],
+  ])("shows a running group as `%s`", (shown, report) => {
+    const lines = hostTable(facts({ groups: 1, member: () => report }));
+    expect(lines.at(-1)).toMatch(new RegExp(`^1 +1, 2, 3 +${shown}$`));
   });
 
   test.each([

@@ -78,6 +78,8 @@ test.each<[string, string, Cluster, RegExp]>([
   ["member set 1", "a group 0", { groups: [0n, 1n] }, GROUP_0],
   ["member set 1", "no group 0", { groups: [1n], silent: [3n] }, ALL],
   ["member set 1 --all-groups", "a group 0", { groups: [0n, 1n] }, ALL],
+  ["state diff", "a group 0", { groups: [0n, 1n] }, /^scope: group 0 alone; --group selects another$/],
+  ["skip-entry 5", "a group 0", { groups: [0n, 1n] }, /^scope: group 0 alone; --group selects another$/],
   ["member list", "two silent nodes", { groups: [1n], silent: [2n, 3n] }, ALL],
   ["member list", "a client's token", { groups: [0n, 1n], failure: [Code.PermissionDenied, 1] }, ONLY],
   ["status", "group 0, and a silent node", { groups: [0n], silent: [3n] }, /^endpoint/],
