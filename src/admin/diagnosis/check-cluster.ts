@@ -13,6 +13,7 @@ import {
   presenceOfMembers,
 } from "./check-identity.js";
 import { allRespond, countOf, type Finding, ok, passing, problem, warning } from "./finding.js";
+import { cannotServe } from "./impairment.js";
 import { isMajorityInPlace, type Presence, remedyForMajority } from "./lost-majority.js";
 import { hasResponded, leadersAmong, type NodeResponse, type NodeResult, newestTerm } from "./node-result.js";
 
@@ -197,14 +198,7 @@ function checkLeader(responses: readonly NodeResponse[], voters: ReadonlySet<big
 function checkImpairments(responses: readonly NodeResponse[]): Finding[] {
   return responses
     .filter(({ metrics }) => metrics.impairment !== "" && metrics.agreement?.quarantined !== true)
-    .map((response) =>
-      problem(
-        "serving",
-        nodeName(response),
-        `it cannot serve: ${response.metrics.impairment}`,
-        remedy("impaired"),
-      ),
-    );
+    .map((response) => cannotServe(nodeName(response), "it", 0n, response.metrics));
 }
 
 function checkProgress(

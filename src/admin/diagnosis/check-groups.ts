@@ -17,6 +17,7 @@ import { checkFailures, checkQuorums } from "./check-recovery.js";
 import { countOf, type Finding, ok, passing, problem, warning } from "./finding.js";
 import { groupBy } from "./group-by.js";
 import { type GroupView, hasMajority, isRunning, named, viewsOf } from "./group-view.js";
+import { cannotServe } from "./impairment.js";
 import { hasResponded, type NodeResult } from "./node-result.js";
 
 export interface HostFacts {
@@ -89,11 +90,11 @@ function checkImpairments(groups: readonly GroupReport[]): Finding[] {
   const impaired = groups.filter(
     ({ impairment, agreement }) => impairment !== "" && agreement?.quarantined !== true,
   );
-  const same = groupBy(
-    impaired,
-    ({ processId, impairment }) => `node ${processId} cannot serve: ${impairment}`,
-  );
-  return [...same].map(([says, reports]) => problem("serving", named(reports), says, remedy("impaired")));
+  const same = groupBy(impaired, ({ processId, impairment }) => `${processId} ${impairment}`);
+  return [...same.values()].flatMap((reports) => {
+    const [first] = reports;
+    return first === undefined ? [] : cannotServe(named(reports), `node ${first.processId}`, first.id, first);
+  });
 }
 
 /** Finds processes that are members of a group but have no replica of it. */

@@ -1,5 +1,7 @@
 // The conditions in which a node runs and takes part in Raft, but cannot serve its clients.
 
+import type { LogIndex } from "../../core/types.js";
+
 /**
  * The condition that prevents a running node from serving.
  *
@@ -25,6 +27,8 @@ export interface Impairment {
   readonly kind: ImpairmentKind;
   /** Describes the condition for operators. */
   readonly message: string;
+  /** With `poisonEntry`: the index of the entry. */
+  readonly index?: LogIndex;
 }
 
 const MESSAGES: Readonly<Record<ImpairmentKind, string>> = {

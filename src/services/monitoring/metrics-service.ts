@@ -169,6 +169,7 @@ function metrics(status: NodeStatus, options: MetricsRoutesOptions): MetricsResp
     slowWriteMs: status.slowWriteMs ?? 0,
     outOfSpace: status.space !== "ok",
     impairment: status.impairment?.message ?? "",
+    heldIndex: status.impairment?.index ?? 0n,
     ...(status.agreement && { agreement: agreementMessage(status.agreement) }),
     incarnation,
     duplicateNodes: [...(duplicateNodes?.() ?? [])],

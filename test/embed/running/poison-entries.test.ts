@@ -132,9 +132,10 @@ test("all replicas skip an entry for good, but only when every member takes part
   const members = await poisoned([POISONED, POISONED, POISONED]);
   const [first = expect.fail(), second = expect.fail(), third = expect.fail()] = members;
   const index = await untilHeld(members);
+  expect(JSON.stringify(first.host.group(GROUP)?.node.impairment)).toContain(`"index":"${index}"`);
   await first.write("x", OTHER_GROUP);
-  expect((await runInProcess("doctor", "--endpoints", first.at.address)).lines.join()).toContain(
-    `placement-center skip-entry ${index} --group ${GROUP}`,
+  expect((await runInProcess("doctor", "--endpoints", first.at.address)).lines.join("\n")).toMatch(
+    new RegExp(`waits in front of it\\s+→ .*placement-center skip-entry ${index} --group ${GROUP}`),
   );
 
   expect((await skip(first, `${BigInt(index) + 100n}`)).notes).toContain(

@@ -1,6 +1,7 @@
 // Keeps one entry from killing a node at every start. After repeated deaths, the replica waits in front of that entry, while it
 // keeps voting and the other groups of its node keep running. Entries that arrive after the start are not watched.
 
+import { withJson } from "../../../core/json-view.js";
 import { NO_BYTES } from "../../../core/messages.js";
 import { type GroupId, type LogIndex, maxOf } from "../../../core/types.js";
 import { EntryType } from "../../../gen/eraftpb_pb.js";
@@ -195,7 +196,7 @@ export class PoisonGuard implements ApplyGuard, SkippingReplica {
       if (this.#stateOf(index) === undefined) this.whileHeld?.(index);
     });
     this.hold = {
-      impairment: { kind: "poisonEntry", message },
+      impairment: withJson({ kind: "poisonEntry", message, index }),
       operation: { hangsAs: "poisonEntry", progressMs: clock.nowMs(), isBulk: false },
     };
     if (index === poisonOf(this.#attempts.suspects)) this.#attempts.allowRetry();

@@ -97,6 +97,7 @@ function reportOf(processId: NodeId, group: GroupView): GroupReport {
     // The error of a removed replica is worded for a node with a single group, which must not start again.
     problem: group.state === "removed" ? "" : (group.error?.message ?? ""),
     impairment: group.impairment?.message ?? "",
+    heldIndex: group.impairment?.index ?? 0n,
     ...(group.agreement && { agreement: agreementMessage(group.agreement) }),
     members: group.isLeader || group.leaderId === undefined ? membersOf(group) : [],
     damaged: isDamage(group.error),

@@ -1,0 +1,23 @@
+// Reports a replica that runs but cannot serve.
+
+import type { GroupId } from "../../core/types.js";
+import type { MetricsResponse } from "../../gen/service_pb.js";
+import { adviceOf, remedy } from "../../util/remedies/remedy.js";
+import { type Finding, problem } from "./finding.js";
+
+/** @param who the replica's node, as the subject of the sentence */
+export function cannotServe(
+  subject: string,
+  who: string,
+  group: GroupId,
+  { impairment, heldIndex }: Pick<MetricsResponse, "impairment" | "heldIndex">,
+): Finding {
+  const fix = heldIndex === 0n ? remedy("impaired") : remedy("poisonEntry", heldIndex, group);
+  // The node's message may end with the same advice.
+  return problem(
+    "serving",
+    subject,
+    `${who} cannot serve: ${impairment.replace(`: ${adviceOf(fix)}`, "")}`,
+    fix,
+  );
+}
