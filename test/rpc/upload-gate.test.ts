@@ -56,3 +56,12 @@ test("no connection waits for handlers that hang", () => {
   vi.advanceTimersByTime(2_000);
   expect(paused()).toBe(0);
 });
+
+test("every waiting request of a connection is resumed", () => {
+  const { gate } = crowd();
+  const uploader = { uploadBytes: BYTES };
+  const resumed: number[] = [];
+  for (const request of [1, 2]) expect(gate.delays(uploader, () => resumed.push(request))).toBe(true);
+  vi.advanceTimersByTime(5_000);
+  expect(resumed).toEqual([1, 2]);
+});

@@ -64,6 +64,9 @@ class Http1Stream implements HttpStream {
   #finish: Done | undefined;
   #unsentBytes = 0;
   #hasPaused = false;
+  /** The two reasons not to read: the call has paused the request, or a large request waits for its turn. */
+  #isPaused = false;
+  #awaitsTurn = false;
 
   constructor(
     private readonly request: IncomingMessage,
@@ -93,20 +96,26 @@ class Http1Stream implements HttpStream {
     const { request, response } = this;
     const isOpen = (): boolean =>
       !this.ending.hasEnded && !response.writableEnded && this.#finish === undefined;
-    request.on("data", (piece: Buffer) => isOpen() && receiver.data(piece));
+    request.on("data", (piece: Buffer) => {
+      if (!isOpen()) return;
+      receiver.data(piece);
+      if (!isOpen() || !this.memory.connection.delaysUpload(this.#takeTurn)) return;
+      this.#awaitsTurn = true;
+      this.#stopReading();
+    });
     request.once("end", () => isOpen() && receiver.end());
     response.on("drain", () => this.#writeQueued() && receiver.drain?.());
     this.ending.onEnd(() => receiver.close?.());
   }
 
   pause(): void {
-    this.request.pause();
-    if (!this.#hasPaused) this.memory.add(READ_AHEAD_BYTES);
-    this.#hasPaused = true;
+    this.#isPaused = true;
+    this.#stopReading();
   }
 
   resume(): void {
-    this.request.resume();
+    this.#isPaused = false;
+    if (!this.#awaitsTurn) this.request.resume();
   }
 
   respond({ status, fields }: HeaderList, isAll = false): void {
@@ -139,6 +148,17 @@ class Http1Stream implements HttpStream {
     this.request.socket.destroy();
     this.#close();
   }
+
+  #stopReading(): void {
+    this.request.pause();
+    if (!this.#hasPaused) this.memory.add(READ_AHEAD_BYTES);
+    this.#hasPaused = true;
+  }
+
+  readonly #takeTurn = (): void => {
+    this.#awaitsTurn = false;
+    if (!this.#isPaused) this.request.resume();
+  };
 
   /** Returns whether Node accepts more data. */
   #writeQueued(): boolean {

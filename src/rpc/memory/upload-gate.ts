@@ -20,7 +20,8 @@ export class UploadGate {
   uploadBytes = 0;
   /** The size of the large requests that handlers hold. */
   #handledBytes = 0;
-  readonly #waiting = new Map<Uploader, () => void>();
+  /** With HTTP/1.1 pipelining, several requests of a connection can wait. */
+  readonly #waiting = new Map<Uploader, Set<() => void>>();
   /** The number of polls since each was admitted. */
   readonly #admitted = new Map<Uploader, number>();
   #pollsWithoutProgress = 0;
@@ -62,18 +63,23 @@ export class UploadGate {
   #enqueue(uploader: Uploader, resume: () => void): boolean {
     this.#timer ??= setInterval(() => this.#poll(), POLL_MS).unref();
     const waits = this.#waiting.size > 0 || !this.#hasTurn;
-    if (waits) this.#waiting.set(uploader, resume);
+    if (waits) this.#waiting.set(uploader, (this.#waiting.get(uploader) ?? new Set()).add(resume));
     else this.#admitted.set(uploader, 0);
     return waits;
   }
 
   #admit(): void {
-    for (const [uploader, resume] of this.#waiting) {
+    for (const uploader of this.#waiting.keys()) {
       if (!this.#hasTurn) return;
-      this.#waiting.delete(uploader);
       this.#admitted.set(uploader, 0);
-      resume();
+      this.#resume(uploader);
     }
+  }
+
+  #resume(uploader: Uploader): void {
+    const requests = this.#waiting.get(uploader) ?? [];
+    this.#waiting.delete(uploader);
+    for (const resume of requests) resume();
   }
 
   #poll(): void {
@@ -82,9 +88,9 @@ export class UploadGate {
       if (uploader.uploadBytes < LARGE_REQUEST_BYTES) this.#admitted.delete(uploader);
       else this.#admitted.set(uploader, polls + 1);
     }
-    for (const [uploader, resume] of this.#waiting) {
+    for (const uploader of this.#waiting.keys()) {
       // Its request was cancelled, or only seemed large because it shared a buffer.
-      if (uploader.uploadBytes < LARGE_REQUEST_BYTES && this.#waiting.delete(uploader)) resume();
+      if (uploader.uploadBytes < LARGE_REQUEST_BYTES) this.#resume(uploader);
     }
     this.#admit();
     if (this.#waiting.size > 0 || this.#admitted.size > 0) return;
