@@ -98,7 +98,9 @@ export class SnapshotDownloads {
 
   async *#read(take: boolean, signal: AbortSignal): AsyncGenerator<DownloadSnapshotResponse> {
     const deadlineMs = LONG_WORK_BUDGET.maxDeadlineMs;
-    const { snapshot, body } = await this.node.openSnapshot({ take, signal, deadlineMs });
+    const { snapshot, body } = await this.node
+      .openSnapshot({ take, signal, deadlineMs })
+      .catch(explainFullDisk);
     try {
       const info = snapshotInfo(snapshot, this.node.clusterId);
       yield create(DownloadSnapshotResponseSchema, { part: { case: "snapshot", value: info } });
@@ -112,4 +114,14 @@ export class SnapshotDownloads {
       await body.close();
     }
   }
+}
+
+/** A full disk is no internal error, and the storage's advice is about transfers between nodes. */
+function explainFullDisk(error: unknown): never {
+  if (!(error instanceof Error && "code" in error && error.code === "noSpace")) throw error;
+  throw new RaftNodeError(
+    "noSpace",
+    "this node's disk has no space for a snapshot: free some, or save the backup from another node (--from)",
+    { cause: error },
+  );
 }

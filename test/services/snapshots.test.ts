@@ -10,6 +10,7 @@ import { RaftAdminService, RaftMetricsService } from "../../src/gen/service_pb.j
 import { adminRoutes } from "../../src/services/admin-service.js";
 import { SnapshotDownloads } from "../../src/services/snapshot-download.js";
 import { crc32 } from "../../src/storage/checksum.js";
+import { noDiskSpace } from "../../src/storage/snapshots/snapshot-file.js";
 import { ManualClock } from "../../src/testing/manual-clock.js";
 import { FAKE_DIALER } from "./fakes.js";
 import {
@@ -172,4 +173,13 @@ test("a failed snapshot is reported and the node keeps working", async () => {
   expect(refused.message).toContain("the application failed");
   const { result } = await leader.node.propose(Buffer.from("s"));
   expect(Buffer.from(result).toString()).toBe("words");
+});
+
+test("a node whose disk is full refuses a download with noSpace, and advises another node", async () => {
+  const fail = () => Promise.reject(noDiskSpace("1.tmp", "the disk is full"));
+  const downloads = new SnapshotDownloads({ clusterId: "c", takeSnapshot: fail, openSnapshot: fail });
+  await expect(downloads.download(true, new AbortController().signal).next()).rejects.toMatchObject({
+    name: "RaftNodeError",
+    message: expect.stringContaining("another node"),
+  });
 });

@@ -67,7 +67,7 @@ export const RUNNING_REMEDIES = {
     when: "writes wait for a disk",
     see: "metrics.md#what-to-watch",
     options: () => [
-      option`give the data folder a faster disk, or a disk of its own: every write waits for it`,
+      option`give the data folder a faster disk, or a disk of its own: writes wait for the disks of a majority`,
     ],
   },
   moreCpu: {
