@@ -86,7 +86,13 @@ async function deleteGroup(group: GroupId, options: DeleteOptions, output: Outpu
     throw new CommandError(ExitStatus.usage, "the endpoints belong to several clusters: name those of one");
   if (!mayExist(group, host)) throw new CommandError(ExitStatus.failed, `there is no group ${group}`);
   announce({ kind: "group", id: group }, options, output);
-  if (options.confirm !== clusterId) {
+  // Advising the right id here would delete the group in a cluster that the operator did not mean.
+  if (options.confirm !== undefined && options.confirm !== clusterId)
+    throw new CommandError(
+      ExitStatus.usage,
+      `nothing was deleted: the endpoints belong to cluster ${clusterId}, not ${options.confirm}; check --endpoints and PLACEMENT_ENDPOINTS`,
+    );
+  if (options.confirm === undefined) {
     const fix = remedy("deleteGroup", group, clusterId);
     const where = holders.length === 0 ? "no node that responds" : nodesNamed(holders.map(({ id }) => id));
     const problem = `nothing was deleted without --confirm and the id of this cluster; the group is on ${where}`;

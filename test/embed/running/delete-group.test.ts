@@ -47,6 +47,10 @@ test("group delete needs the cluster's id, also deletes a replica that is being 
   });
   expect(await run("7", "--confirm", "other")).toMatchObject({
     status: 2,
+    notes: expect.stringMatching(/belong to cluster broker, not other(?!.*--confirm broker)/),
+  });
+  expect(await run("7")).toMatchObject({
+    status: 2,
     notes: expect.stringContaining("on node 1"),
   });
   expect(idsOn(first)).toEqual([7n, 8n]);
