@@ -36,9 +36,12 @@ test("a group is rolled back to a backup, repeatedly, also on a process that mis
     return `${status}: ${lines.join("\n")}${notes}`;
   };
   expect(await restore("1", backup)).toMatch(
-    /^1: .*group 1 exists on node .*group delete 1 --confirm shards/s,
+    /^1: .*group 1 exists on nodes 1, 2: .*group delete 1 --confirm shards/s,
   );
   expect(await restore("5", backup)).toMatch(/^2: .*has no group 5/s);
+  expect(await restore("5", backup, "--from-group", "1", "--replicas", "3")).toMatch(
+    /^2: .*needs 3 nodes.*lower --replicas.*member add/s,
+  );
 
   let other: Process = second;
   for (const round of [1, 2]) {

@@ -1,10 +1,11 @@
 // Decides whether a group can be restored into a running cluster, and which processes get its replicas.
 
 import type { ClusterState } from "../../admin/hosts/cluster-state.js";
-import type { GroupId, NodeId } from "../../core/types.js";
+import { type GroupId, type NodeId, sortedIds } from "../../core/types.js";
 import { initialMembers } from "../../embed/host/directory/entries.js";
 import { type GroupReport, GroupState, ProcessState, type SnapshotInfo } from "../../gen/service_pb.js";
 import { bootstrapIdOf, restoredStateId } from "../../node/membership/bootstrap-id.js";
+import { nodesNamed } from "../../util/nodes-named.js";
 import { remedy } from "../../util/remedies/remedy.js";
 import { refusal } from "../backup-error.js";
 
@@ -37,7 +38,7 @@ export function planGroupRestore(
   const count = replicas ?? Math.max(1, Math.min(former.length, available.length));
   if (count > available.length) {
     const problem = `group ${group} needs ${count} nodes, but only ${available.length} can take replicas`;
-    throw refusal("usage", problem, remedy("diagnose"));
+    throw refusal("usage", problem, remedy("tooFewNodes"));
   }
   const isAsBefore =
     former.length === count && former.every((id) => available.some((entry) => entry.id === id));
@@ -52,8 +53,8 @@ export function planGroupRestore(
   const restored = reports[0]?.voters ?? [];
   if (isOwn && restored.length < count)
     return { group, voters: [...new Set([...restored, ...chosen])].slice(0, count), restored };
-  const nodes = reports.map(({ processId }) => processId).join(", ");
-  const problem = `group ${group} exists on node ${nodes}${isOwn ? ", and was restored from this backup before" : ""}`;
+  const nodes = nodesNamed(sortedIds(new Set(reports.map(({ processId }) => processId))));
+  const problem = `group ${group} exists on ${nodes}${isOwn ? ", and was restored from this backup before" : ""}`;
   throw refusal("groupExists", problem, remedy("groupExists", group, state.clusterId));
 }
 

@@ -24,6 +24,14 @@ export const OPERATION_REMEDIES = {
         : [option`or leave these groups with fewer members by ${run(...shrinking)}`]),
     ],
   },
+  tooFewNodes: {
+    when: "a group that is to be restored needs more nodes than can take replicas",
+    see: "backups.md#restore-one-group-into-a-running-cluster",
+    options: () => [
+      option`lower --replicas, or end the drain of a node, or free space on a full one`,
+      option`or ${NEW_NODE}, run ${run("member", "add", "NEW-ID", "HOST:PORT", "--all-groups")}, and ${RETRY}`,
+    ],
+  },
   needNode: {
     when: "an operation needs a node that does not respond",
     see: "groups.md#add-drain-and-remove-processes",
