@@ -295,7 +295,7 @@ test.each([
   expect(keyboard.isPaused(), "standard input no longer keeps the process alive").toBe(true);
   expect(notes).toMatch(/^node 1 of cluster test-cluster, log up to 9, commit 6, term 3$/m);
   expect(notes).toMatch(/^node 2, 3: no response\. It may still run/m);
-  expect(notes).toMatch(/^Writes that only node 2, 3 had are lost/m);
+  expect(notes).toMatch(/^Writes that only node 2, 3 had are lost.*even if `doctor`/m);
   expect(notes).toMatch(
     /^current members: 1 at node-1:4001 \(voter\), 2 at .*\nnew members: +1 at node-1:4001 \(voter\)$/m,
   );

@@ -14,7 +14,7 @@ export function planLines(plan: RecoveryPlan): readonly string[] {
   const warning =
     lost.length === 0
       ? "Nothing is lost: all members stay. Run the same command on each of them."
-      : `Writes that only node ${lost.join(", ")} had are lost. Never start a lost node again.`;
+      : `Writes that only node ${lost.join(", ")} had are lost. Never start a lost node again, even if \`doctor\` advises it.`;
   const [only] = changes;
   if (group !== undefined && only !== undefined) {
     return [
