@@ -92,10 +92,13 @@ export async function replaceMember(
   } else if (!isSameAddress(successor.address, address)) {
     throw new ReplaceError("failed", `node ${newId} is already a member, at ${successor.address}: ${NEW_ID}`);
   }
+  const wasMember = membership.members.some(({ id }) => id === oldId);
   if (successor?.learner !== false) {
     membership = await promoteWhenReady(admin, replacement, observer);
     observer.done(`node ${newId} has caught up and is a voter`);
   }
+  // A repeated replacement cannot be told from one with a mistyped id.
+  if (!wasMember) observer.done(`node ${oldId} is not a member: it was removed before, or the id is wrong`);
   if (membership.members.every(({ id }) => id !== oldId)) return membership;
   if ((await admin.leader()).id === oldId) {
     await admin.transfer(newId);

@@ -152,10 +152,7 @@ function expectedOf(cluster: Cluster): string[] {
     if (!node.up) continue;
     say(!isMember, `warning members node ${id}`);
     say(isMember && node.moved && node !== leader && !(isPeer && node.heard), `problem address node ${id}`);
-    say(
-      leader !== undefined && node !== leader && (node.deposed || !node.follows),
-      `${passing} leader node ${id}`,
-    );
+    say(isPeer && (node.deposed || !node.follows), `${passing} leader node ${id}`);
     say(node.lag > 1_000n || kind === "learner", `${passing} lag ${name}`);
     say(node.pending > 1_000n, `warning load ${name}`);
     say(node.full, `${node === leader ? "problem" : "warning"} space node ${id}`);

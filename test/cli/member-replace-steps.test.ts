@@ -191,7 +191,9 @@ describe.each(CASES)("replacing $what", ({ group: newGroup, address, steps, leas
     expect(group.steps).toEqual(steps);
     expect(printed).toHaveLength(steps.length);
     expect(Math.min(...group.voters)).toBe(least);
-    expect(await replace(group, address)).toEqual([]);
+    expect(await replace(group, address)).toEqual([
+      "node 3 is not a member: it was removed before, or the id is wrong",
+    ]);
     expect(group.steps).toEqual(steps);
   });
 

@@ -2,7 +2,8 @@
 
 import { maxOf } from "../../core/types.js";
 import type { Member } from "../../gen/service_pb.js";
-import { remedy } from "../../util/remedies/remedy.js";
+import { type Remedy, remedy } from "../../util/remedies/remedy.js";
+import { isSameAddress } from "../../util/same-address.js";
 import { checkAgreement } from "./check-agreement.js";
 import {
   checkAddresses,
@@ -118,11 +119,17 @@ function checkMembership(responses: readonly NodeResponse[], members: readonly M
         "members",
         nodeName(response),
         `it runs at ${response.endpoint} but is not a member`,
-        response.metrics.membership?.members.length
-          ? remedy("removed", response.metrics.id)
-          : remedy("join", response.metrics.id, response.endpoint),
+        remedyForOutsider(response, members),
       ),
     );
+}
+
+function remedyForOutsider({ metrics, endpoint }: NodeResponse, members: readonly Member[]): Remedy {
+  if (metrics.membership?.members.length) return remedy("removed", metrics.id);
+  const owner = members.find(({ address }) => isSameAddress(address, endpoint));
+  return owner === undefined
+    ? remedy("join", metrics.id, endpoint)
+    : remedy("takeOverAddress", owner.id, `${metrics.id}=${endpoint}`);
 }
 
 function checkQuorum(members: readonly Member[], presence: Presence): Finding[] {
@@ -171,7 +178,11 @@ function checkLeader(responses: readonly NodeResponse[], voters: ReadonlySet<big
     return [problem("leader", CLUSTER, says, remedy("twoLeaders"))];
   }
   if (leader !== undefined) {
-    const apart = responses.filter(({ metrics }) => metrics.leaderId !== leader.metrics.id);
+    // The leader does not contact a node that is not a member.
+    const members = new Set(newestMembers(responses).map(({ id }) => id));
+    const apart = responses.filter(
+      ({ metrics }) => members.has(metrics.id) && metrics.leaderId !== leader.metrics.id,
+    );
     return [
       ok("leader", CLUSTER, `${nodeName(leader)} leads term ${newest}`),
       ...apart.map((response) =>

@@ -9,6 +9,7 @@ import {
 } from "../../gen/service_pb.js";
 import { isRunningAt } from "../../util/operation-lease.js";
 import { remedy } from "../../util/remedies/remedy.js";
+import { isSameAddress } from "../../util/same-address.js";
 import type { HostFacts } from "./check-groups.js";
 import { countOf, type Finding, passing, problem, warning } from "./finding.js";
 import { groupBy } from "./group-by.js";
@@ -90,12 +91,17 @@ function checkOutsiders({ directory, groups, processes }: HostSurvey): Finding[]
   return processes.flatMap(({ id, address, metrics, groups: own }) => {
     if (metrics === undefined || members.has(id) || (own?.running ?? 0) > 0) return [];
     const entry = directory.entries.find((each) => each.id === id);
+    const owner = directory.entries.find(
+      (each) => each.state !== ProcessState.REMOVED && isSameAddress(each.address, address),
+    );
     return entry === undefined
       ? warning(
           "members",
           `node ${id}`,
           "it runs, but was not added to the cluster, so it gets no replicas",
-          remedy("addProcess", id, address),
+          owner === undefined
+            ? remedy("addProcess", id, address)
+            : remedy("takeOverAddress", owner.id, `${id}=${address}`),
         )
       : [];
   });

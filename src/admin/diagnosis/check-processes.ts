@@ -46,7 +46,8 @@ export function checkProcesses(processes: readonly ProcessReport[], views: reado
         return problem("address", `node ${id}`, says, update(id, advertisedAddress));
       }
       const members = views.filter(({ voters }) => voters.includes(id)).length;
-      const says = `no response: ${why}; ${countOf(members, "group")} lack${members === 1 ? "s" : ""} a voter`;
+      const effect = `; ${countOf(members, "group")} lack${members === 1 ? "s" : ""} a voter`;
+      const says = `no response: ${why}${members === 0 ? "" : effect}`;
       return problem(
         "reachable",
         `node ${id}`,

@@ -41,6 +41,8 @@ interface SetOptions extends ShrinkOptions {
 }
 
 const MAX_WAIT_MS = 86_400_000;
+/** A longer wait is explained in a note, because only a terminal shows progress. */
+const LONG_WAIT_MS = 10_000;
 
 export function memberCommand(output: Output): Command {
   const command = new Command("member").summary(
@@ -227,7 +229,14 @@ function addReplace(command: Command, output: Output): void {
         progress.clear();
         output.note(step);
       };
-      const waiting = (what: string): void => progress.show(`waiting: ${what}`);
+      let noteAtMs = performance.now() + LONG_WAIT_MS;
+      const waiting = (what: string): void => {
+        if (performance.now() >= noteAtMs) {
+          noteAtMs = Number.POSITIVE_INFINITY;
+          done(`waiting up to ${waitMs} ms for node ${newId}: ${what}`);
+        }
+        progress.show(`waiting: ${what}`);
+      };
       await changeMembers(await scopeOf(options, "process"), options, output, {
         operation: { type: "replace", id: oldId, newId, address },
         inGroup: (client, endpoints) =>

@@ -5,7 +5,7 @@ import type { HostOperation } from "../../admin/hosts/operation.js";
 import type { NodeId } from "../../core/types.js";
 import { GroupState, ProcessState } from "../../gen/service_pb.js";
 import type { ClusterMembers, PlacementClient } from "../../placement/client/client.js";
-import { type Remedy, remedy } from "../../util/remedies/remedy.js";
+import { adviceOf, type Remedy, remedy } from "../../util/remedies/remedy.js";
 import type { ClientOptions } from "../arguments.js";
 import { partlyDone, withClient } from "../client-session.js";
 import { CommandError, ExitStatus } from "../exit-status.js";
@@ -41,7 +41,7 @@ export async function changeMembers(
     });
   const inScope = await within(scope, options);
   const membership = await withClient(inScope, (client) => inGroup(client, inScope.endpoints)).catch(
-    rethrowWithRemedy,
+    (error: unknown) => rethrowWithRemedy(error, operation),
   );
   printMembers(membership, options, output);
   if (
@@ -58,8 +58,13 @@ const TEMPORARY_REFUSALS: readonly (readonly [RegExp, Remedy])[] = [
   [/voters after the change respond/, remedy("diagnose")],
 ];
 
-function rethrowWithRemedy(error: unknown): never {
+function rethrowWithRemedy(error: unknown, operation: HostOperation<bigint>): never {
   if (!(error instanceof CommandError) || error.remedy !== undefined) throw error;
+  const [, owner] = /address \S+ belongs to node (\d+)/.exec(error.message) ?? [];
+  if (owner !== undefined && operation.type === "add") {
+    const fix = remedy("takeOverAddress", owner, `${operation.id}=${operation.address}`);
+    throw new CommandError(error.exitStatus, `${error.message}: ${adviceOf(fix)}`, error.reason, fix);
+  }
   const [, fix] = TEMPORARY_REFUSALS.find(([refusal]) => refusal.test(error.message)) ?? [];
   throw new CommandError(error.exitStatus, error.message, error.reason, fix);
 }

@@ -142,3 +142,23 @@ test("member replace times out after --wait-ms and clears its progress line", as
   });
   expect(shown()).toEqual(["waiting: it lags", ""]);
 });
+
+test("member replace says once what it waits for, if that takes long", async () => {
+  leaderOfLaggingLearner();
+  const down = new PlacementError("it is down", "membershipRefused", "notApplied", "h:1", undefined);
+  vi.spyOn(PlacementClient.prototype, "promote").mockReset().mockRejectedValue(down);
+  const { notes } = await run("member replace 3 --with 4=h:4 --wait-ms 30000");
+  expect(notes.match(/waiting up to 30000 ms for node 4: it is down/g)).toHaveLength(1);
+});
+
+test("member add at the address of a member advises member replace", async () => {
+  leaderOfLaggingLearner();
+  const taken = "address h:3 belongs to node 3";
+  vi.spyOn(PlacementClient.prototype, "addLearner").mockRejectedValue(
+    new PlacementError(taken, "membershipRefused", "notApplied", "h:1", undefined),
+  );
+  expect(await run("member add 4 h:3")).toMatchObject({
+    status: ExitStatus.failed,
+    notes: expect.stringContaining("member replace 3 --with 4=h:3"),
+  });
+});

@@ -268,6 +268,13 @@ describe("advice", () => {
   const leaderless = { role: Role.FOLLOWER, leaderId: 0n };
   const moved = (id: bigint, facts: Facts = {}) => [at(`new:${id}`, response(id, facts)), silent(id)];
 
+  test("suggests member replace for a new node at the address of a member, and no check of its network", () => {
+    const newcomer = at("h:3", response(4n, { ...leaderless, membership: { members: [] } }));
+    const asked = [response(1n), response(2n), newcomer];
+    expect(adviceOf("members", asked)).toEqual([expect.stringContaining("member replace 3 --with 4=h:3")]);
+    expect(complaints(asked)).not.toContainEqual(expect.stringContaining("knows no leader"));
+  });
+
   test("suggests member update for a moved node, or recover if a majority has moved", () => {
     const update = (id: number) => expect.stringContaining(`placement-center member update ${id} new:${id}`);
     const recover = expect.stringMatching(

@@ -3,12 +3,14 @@
 import { create } from "@bufbuild/protobuf";
 import { describe, expect, test } from "vitest";
 import { checkGroups, type HostFacts } from "../../../src/admin/diagnosis/check-groups.js";
+import { checkPlacement } from "../../../src/admin/diagnosis/check-placement.js";
 import { hostJson, hostTable } from "../../../src/cli/groups/show-host.js";
 import {
   type GroupReport,
   GroupReportSchema,
   GroupState,
   MetricsResponseSchema,
+  ProcessDirectorySchema,
   type ProcessReport,
   ProcessReportSchema,
   StateAgreementSchema,
@@ -79,6 +81,20 @@ const opening = { state: GroupState.OPENING, leaderId: 0n, voters: [] };
 const failed = (problem: string) => ({ state: GroupState.FAILED, problem, leaderId: 0n });
 
 describe("doctor with many groups", () => {
+  test("advises member replace for a new node at the address of one that is gone", () => {
+    const { processes, groups } = facts({ groups: 0, silent: [3n] });
+    const metrics = { id: 4n, clusterId: "broker", version: "1.0.0" };
+    const newcomer = create(ProcessReportSchema, { id: 4n, address: "h:3", metrics });
+    const directory = create(ProcessDirectorySchema, {
+      entries: NODES.map((id) => ({ id, address: `h:${id}` })),
+    });
+    const given = { processes: [...processes, newcomer], groups, directory };
+    expect(checkPlacement(given)).toMatchObject([
+      { advice: expect.stringContaining("member replace 3 --with 4=h:3") },
+    ]);
+    expect(complaints(given)).toContain("problem reachable node 3: no response: connect ECONNREFUSED");
+  });
+
   test.each<[string, Facts, readonly string[]]>([
     ["reports nothing when all groups are healthy", {}, []],
     [
