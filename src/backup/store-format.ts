@@ -11,7 +11,7 @@ import { KvStateMachine } from "../placement/kv/kv-state-machine.js";
 import { crc32 } from "../storage/checksum.js";
 import { StorageFault } from "../storage/storage-fault.js";
 import { BackupError, damagedBackup, unreadableBackup } from "./backup-error.js";
-import type { BackupBody, StateFormat } from "./state-format.js";
+import { type BackupBody, MAX_RESTORED_BEFORE, type StateFormat } from "./state-format.js";
 
 /** A summary of the contents of a backup of the built-in store. */
 export interface StoreContents {
@@ -24,9 +24,6 @@ export interface StoreContents {
 /** The store's first frame begins with its kind, the length of its payload, and the payload's CRC-32. */
 const HEADER_KIND = 1;
 const FRAME_HEAD_BYTES = 9;
-
-/** The store remembers each restore. */
-const MAX_RESTORED_BEFORE = 1_000;
 
 /**
  * @param restoredBefore see `bodyForNewStore`

@@ -4,6 +4,7 @@ import { Code, ConnectError, createClient } from "@connectrpc/connect";
 import { Command } from "commander";
 import type { HostSurvey } from "../../admin/diagnosis/check-placement.js";
 import { problemOf } from "../../admin/hosts/survey.js";
+import { MAX_RESTORED_BEFORE } from "../../backup/state-format.js";
 import type { GroupId, NodeId } from "../../core/types.js";
 import { deletedGroups } from "../../embed/host/directory/entries.js";
 import { MAX_REPLICAS } from "../../embed/host/groups/place-group.js";
@@ -14,6 +15,7 @@ import { addClientOptions, type ClientOptions, parseCount, parseGroupId } from "
 import type { RestoreGroupOptions } from "../backup/restore-group.js";
 import { withDialer } from "../client-session.js";
 import { CommandError, ExitStatus } from "../exit-status.js";
+import { waitOption } from "../groups/host-operation.js";
 import { queryHost } from "../groups/query-host.js";
 import { announce, scopeOf } from "../groups/scope.js";
 import { type Output, toJsonLine } from "../output.js";
@@ -22,7 +24,6 @@ interface DeleteOptions extends ClientOptions {
   readonly confirm?: string;
 }
 
-const MAX_WAIT_MS = 86_400_000;
 /** The process that is called waits for the others, in at most a few rounds of five seconds. */
 const MIN_DELETE_MS = 20_000;
 
@@ -55,15 +56,11 @@ function restoreCommand(output: Output): Command {
     .option("--replicas <count>", "the number of voters (default: as in the backup)", (text: string) =>
       parseCount(text, 1, MAX_REPLICAS),
     )
-    .option(
-      "--wait-ms <milliseconds>",
-      "how long each further voter may take to catch up (default: 600000)",
-      (text: string) => parseCount(text, 0, MAX_WAIT_MS),
-    )
+    .addOption(waitOption())
     .option(
       "--restored-before <count>",
       "for the built-in store: as for snapshot restore (default: 0)",
-      (text: string) => parseCount(text, 0, Number.MAX_SAFE_INTEGER),
+      (text: string) => parseCount(text, 0, MAX_RESTORED_BEFORE),
     )
     .option("--dry-run", "check the backup and the cluster, and change nothing");
   return addClientOptions(command).action(async (id: GroupId, backup: string, options: RestoreGroupOptions) =>

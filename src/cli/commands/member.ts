@@ -1,7 +1,7 @@
 // `placement-center member`: lists and changes the members of the cluster.
 
 import { Command, Option } from "commander";
-import { DEFAULT_PARALLEL, DEFAULT_WAIT_MS, MAX_PARALLEL } from "../../admin/hosts/executor.js";
+import { DEFAULT_PARALLEL, MAX_PARALLEL } from "../../admin/hosts/executor.js";
 import { MAX_REPLICAS } from "../../embed/host/groups/place-group.js";
 import type { ClusterMember } from "../../placement/client/client.js";
 import {
@@ -15,7 +15,7 @@ import {
 } from "../arguments.js";
 import { withClient } from "../client-session.js";
 import { changeMembers, changeProcesses, printMembers, scopeOfNewcomer } from "../groups/change-members.js";
-import { dryRunOption, type OperationOptions } from "../groups/host-operation.js";
+import { dryRunOption, type OperationOptions, waitOption } from "../groups/host-operation.js";
 import { queryOneGroup } from "../groups/query-host.js";
 import { allGroupsOption, announce, type ScopeOptions, scopeOf, within } from "../groups/scope.js";
 import { processList } from "../groups/show-host.js";
@@ -40,7 +40,6 @@ interface SetOptions extends ShrinkOptions {
   readonly learners?: readonly (readonly [bigint, string])[];
 }
 
-const MAX_WAIT_MS = 86_400_000;
 /** A longer wait is explained in a note, because only a terminal shows progress. */
 const LONG_WAIT_MS = 10_000;
 
@@ -293,12 +292,6 @@ function addOperationOptions(command: Command): Command {
 
 function shrinkOption(): Option {
   return new Option("--shrink", "with many groups: drop the replicas that no other node can take");
-}
-
-function waitOption(): Option {
-  return new Option("--wait-ms <milliseconds>", "how long the new node may take to catch up with a group")
-    .default(DEFAULT_WAIT_MS)
-    .argParser((text: string) => parseCount(text, 0, MAX_WAIT_MS));
 }
 
 /** Parses a list such as `1,4=host:port`. */

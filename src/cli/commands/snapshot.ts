@@ -5,7 +5,7 @@ import { Command, InvalidArgumentError, Option } from "commander";
 import { MAX_PARALLEL } from "../../admin/hosts/executor.js";
 import type * as Backups from "../../backup/backups.js";
 import type { BackupDescription } from "../../backup/backups.js";
-import type { OnProgress } from "../../backup/state-format.js";
+import { MAX_RESTORED_BEFORE, type OnProgress } from "../../backup/state-format.js";
 import {
   addClientOptions,
   type ClientOptions,
@@ -27,9 +27,6 @@ import { callEachEndpoint } from "../each-endpoint.js";
 import { CommandError, ExitStatus } from "../exit-status.js";
 import { type Output, toJsonLine } from "../output.js";
 import { listenForStop } from "../processes/stop-signals.js";
-
-/** Limited because the store keeps a record of each restore. */
-const MAX_RESTORED_BEFORE = 1_000;
 
 const FILE_ARGUMENT =
   "a backup, a snapshot of etcd, or a file in the snapshots folder of a node; it may be compressed with gzip, and - is standard input";

@@ -5,7 +5,7 @@ import { Option } from "commander";
 import { countOf } from "../../admin/diagnosis/finding.js";
 import { groupBy } from "../../admin/diagnosis/group-by.js";
 import { groupsNamed } from "../../admin/diagnosis/group-view.js";
-import { type HostOperationResult, runHostOperation } from "../../admin/hosts/executor.js";
+import { DEFAULT_WAIT_MS, type HostOperationResult, runHostOperation } from "../../admin/hosts/executor.js";
 import {
   type GroupProblem,
   type HostOperation,
@@ -17,7 +17,7 @@ import type { GroupId, NodeId } from "../../core/types.js";
 import { RaftHostService } from "../../gen/service_pb.js";
 import { nodesNamed } from "../../util/nodes-named.js";
 import { adviceOf, type Remedy, remedy, remedyOf } from "../../util/remedies/remedy.js";
-import type { ClientOptions } from "../arguments.js";
+import { type ClientOptions, parseCount } from "../arguments.js";
 import { readClientTls, readToken } from "../client-files.js";
 import { withDialer } from "../client-session.js";
 import { CommandError, ExitStatus } from "../exit-status.js";
@@ -48,6 +48,14 @@ export function refuseDryRun({ dryRun }: OperationOptions): void {
     ExitStatus.usage,
     "--dry-run is for commands that apply to all of many groups, and this one applies to a single group; nothing was changed",
   );
+}
+
+const MAX_WAIT_MS = 86_400_000;
+
+export function waitOption(): Option {
+  return new Option("--wait-ms <milliseconds>", "how long a new node may take to catch up with a group")
+    .default(DEFAULT_WAIT_MS)
+    .argParser((text: string) => parseCount(text, 0, MAX_WAIT_MS));
 }
 
 export function dryRunOption(): Option {
