@@ -122,6 +122,7 @@ describe("numeric limits", () => {
   /** The minimum, maximum and default, keyed by flag or by command and flag. */
   const LIMITS: Readonly<Record<string, readonly [least: bigint, most: bigint, usual?: number]>> = {
     "--group": [0n, U64],
+    "--from-group": [0n, U64],
     "--lease": [1n, U64],
     "--id": [1n, U64],
     "--up-to": [0n, U64],
@@ -224,6 +225,7 @@ test("the default deadline is 5 s, except for commands that process whole stores
     "leader balance --deadline-ms": 600_000,
     "compact --deadline-ms": 600_000,
     "snapshot take --deadline-ms": 600_000,
+    "skip-entry --deadline-ms": 600_000,
     "state diff --deadline-ms": 600_000,
     "state rebuild --deadline-ms": 600_000,
   });

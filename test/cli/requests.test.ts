@@ -196,52 +196,33 @@ const CALLS: Readonly<Record<string, readonly object[]>> = {
 };
 
 /** Commands and options that need several responses or a file, and have their own tests. */
-const ELSEWHERE: readonly string[] = [
-  ...[
-    "lock",
-    "bench",
-    "doctor",
-    "leader balance",
-    "snapshot save",
-    "token login",
-    "state diff",
-    "state rebuild",
-  ],
-  ...["status --watch", "status --interval-ms"],
-  ...[
-    "member list",
-    "member add",
-    "member promote",
-    "member set",
-    "member init",
-    "leader transfer",
-    "compact",
-  ].map((path) => `${path} --all-groups`),
-  ...["member update --dry-run", "member update --parallel", "member rebuild"],
-  ...["member replace --dry-run", "member replace --parallel"],
-  ...["member set --dry-run", "member set --parallel", "member set --wait-ms", "member set --shrink"],
-  ...[
-    "member init --dry-run",
-    "member init --parallel",
-    "leader transfer --from",
-    "leader transfer --dry-run",
-  ],
-  ...[
-    "member drain",
-    "group delete",
-    "group restore",
-    "member rebalance",
-    "member add --dry-run",
-    "member remove --shrink",
-    "member remove --wait-ms",
-  ],
-  ...[
-    "member promote --dry-run",
-    "member promote --parallel",
-    "member remove --dry-run",
-    "member remove --parallel",
-  ],
-];
+const ELSEWHERE: readonly string[] = Object.entries({
+  lock: "",
+  bench: "",
+  doctor: "",
+  "leader balance": "",
+  "snapshot save": "",
+  "token login": "",
+  "skip-entry": "",
+  "state diff": "",
+  "state rebuild": "",
+  "group delete": "",
+  "group restore": "",
+  "member drain": "",
+  "member rebalance": "",
+  "member rebuild": "",
+  status: "--watch --interval-ms",
+  compact: "--all-groups",
+  "leader transfer": "--all-groups --from --dry-run",
+  "member list": "--all-groups",
+  "member add": "--all-groups --dry-run",
+  "member promote": "--all-groups --dry-run --parallel",
+  "member remove": "--dry-run --parallel --shrink --wait-ms",
+  "member replace": "--dry-run --parallel",
+  "member update": "--dry-run --parallel",
+  "member set": "--all-groups --dry-run --parallel --shrink --wait-ms",
+  "member init": "--all-groups --dry-run --parallel",
+}).flatMap(([path, flags]) => flags.split(" ").map((flag) => `${path} ${flag}`.trim()));
 
 const MEMBERSHIP = {
   membership: {

@@ -136,7 +136,7 @@ const CASES: readonly Case[] = [
     what: "the folder of another node",
     by: { nodeId: 2n },
     code: "foreignNode",
-    messagePart: "belongs to node 1, this is node 2; point the node at",
+    messagePart: "belongs to node 1, this is node 2; give the node the folder",
   },
 ];
 

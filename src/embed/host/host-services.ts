@@ -125,6 +125,7 @@ export function routesWithoutGroup(host: HostProcess, groups: CompactedGroups): 
       leader: refuse,
       members: refuse,
       watchMetrics: refuse,
+      compareStates: refuse,
     });
     router.service(RaftAdminService, {
       logLevel: ({ level }) => respondWith(() => changeLogLevel(host.options.logLevel, level)),
@@ -137,6 +138,10 @@ export function routesWithoutGroup(host: HostProcess, groups: CompactedGroups): 
       transferLeader: refuse,
       takeSnapshot: refuse,
       downloadSnapshot: refuse,
+      inspectState: refuse,
+      rebuildState: refuse,
+      skipEntry: refuse,
+      skipEntryStep: refuse,
       compact: (request, { signal }) => respondWith(() => compactGroups(host, groups, request, signal)),
     });
     router.rpc(AccessService.method.whoAmI, (_, context) =>

@@ -310,9 +310,9 @@ test("every field of the store's state survives further commands and a restart",
   for await (const part of readSnapshot(inChunks(body, 500))) {
     if (part.kind === "header") received.push(...Object.keys(Object(toJson(KvStoreStateSchema, part.state))));
   }
-  // Zero and empty fields are omitted, so a new field must be given a value above. `fileFormat` applies only to files.
+  // Zero and empty fields are omitted, so a new field must be given a value above. `fileFormat` and `owner` apply only to files.
   const fields = KvStoreStateSchema.fields.map(({ jsonName }) => jsonName);
-  expect(received.sort()).toEqual(fields.filter((name) => name !== "fileFormat").sort());
+  expect(received.sort()).toEqual(fields.filter((name) => name !== "fileFormat" && name !== "owner").sort());
   const again = await open(dir);
   onTestFinished(() => again.close());
   expect((await snapshotBytes(again)).equals(body)).toBe(true);

@@ -32,6 +32,9 @@ async function clusterWithHttp() {
       body: await response.text(),
     };
   };
+  // A node is ready once it has caught up, which may take more than one probe on a busy machine.
+  for (const { node } of cluster.nodes)
+    await expect.poll(() => page(node.id, "/readyz")).toMatchObject({ status: 200 });
   return { cluster, page };
 }
 
