@@ -18,8 +18,10 @@ import {
   type RestoreReplicaRequestSchema,
   type UpdateDirectoryResponse,
 } from "../../gen/service_pb.js";
+import { systemClock } from "../../node/loop/system-clock.js";
 import { parseEndpoints } from "../../placement/config.js";
 import type { PeerDialer } from "../../services/leader/forwarding.js";
+import { delay } from "../../util/delay.js";
 import { remedy } from "../../util/remedies/remedy.js";
 import { messageOf } from "../../util/thrown.js";
 import { BackupError, refusal } from "../backup-error.js";
@@ -27,7 +29,7 @@ import type { RestoreOptions } from "../backups.js";
 import { type BackupBody, progressOf } from "../state-format.js";
 import { type ClusterAccess, DEFAULT_DEADLINE_MS, surveyCluster, withConnections } from "./cluster-access.js";
 import { withGroupState } from "./group-state.js";
-import { type GroupRestorePlan, planGroupRestore } from "./restore-plan.js";
+import { type GroupRestorePlan, planGroupRestore, silentProcesses } from "./restore-plan.js";
 
 /** Options of `restoreIntoCluster`. */
 export interface RestoreIntoClusterOptions extends Pick<RestoreOptions, "onProgress" | "restoredBefore"> {
@@ -57,6 +59,9 @@ interface Restore extends Pick<RestoreIntoClusterOptions, "onProgress"> {
 const CHUNK_BYTES = 256 * 1024;
 const MAX_UPLOAD_MS = 60 * 60_000;
 
+/** A process that has just started counts as silent until its peers reconnect, which by default takes up to a second. */
+const RECONNECT_MS = 1_500;
+
 /**
  * Restores one group from a backup into a running cluster with many groups. The other groups are not affected. All processes must
  * respond, and the group must not exist: it was lost or deleted, or its id is new. Calling it again resumes an interrupted call.
@@ -82,7 +87,11 @@ export async function restoreIntoCluster(
   const endpoints = parseEndpoints(cluster.endpoints);
   return withGroupState(backup, source, options, (file) =>
     withConnections(cluster, async (dialer) => {
-      const { survey } = await surveyCluster(dialer, endpoints, { id: group }, deadlineMs);
+      let { survey } = await surveyCluster(dialer, endpoints, { id: group }, deadlineMs);
+      if (silentProcesses(clusterStateOf(survey)).length > 0) {
+        await delay(systemClock, RECONNECT_MS, signal);
+        ({ survey } = await surveyCluster(dialer, endpoints, { id: group }, deadlineMs));
+      }
       const state = clusterStateOf(survey);
       const plan = withJson(planGroupRestore(group, file.info, state, replicas));
       options.onPlan?.(plan);

@@ -25,13 +25,12 @@ export function planGroupRestore(
   state: ClusterState,
   replicas: number | undefined,
 ): GroupRestorePlan {
-  const known = [...state.processes.values()].filter(({ entry }) => entry.state !== ProcessState.REMOVED);
-  const silent = known.flatMap(({ entry, isUp }) => (isUp ? [] : entry.id));
+  const silent = silentProcesses(state);
   if (silent.length > 0) {
     const problem = `node ${silent.join(", ")} does not respond, and may have group ${group} with newer writes`;
     throw refusal("unreachable", problem, remedy("mayHaveGroup", silent));
   }
-  const available = known.flatMap(({ entry, isFull }) =>
+  const available = [...state.processes.values()].flatMap(({ entry, isFull }) =>
     entry.state === ProcessState.ACTIVE && !isFull ? entry : [],
   );
   const former = backup.membership?.members.flatMap(({ id, learner }) => (learner ? [] : id)) ?? [];
@@ -56,6 +55,12 @@ export function planGroupRestore(
   const nodes = nodesNamed(sortedIds(new Set(reports.map(({ processId }) => processId))));
   const problem = `group ${group} exists on ${nodes}${isOwn ? ", and was restored from this backup before" : ""}`;
   throw refusal("groupExists", problem, remedy("groupExists", group, state.clusterId));
+}
+
+export function silentProcesses({ processes }: ClusterState): NodeId[] {
+  return [...processes.values()].flatMap(({ entry, isUp }) =>
+    isUp || entry.state === ProcessState.REMOVED ? [] : entry.id,
+  );
 }
 
 /** An interrupted call may leave a replica that waits for its state. */
