@@ -191,6 +191,40 @@ test("survivors recover only the groups that lost their majority, and can grow a
   );
 });
 
+test("a recovery keeps drains and pending deletions, and forgets the lost processes", async () => {
+  const hosts = await startHosts(4);
+  const [first, second, third] = [byId(hosts, 1n), byId(hosts, 2n), byId(hosts, 3n)];
+  await Promise.all([createOn(hosts, 7, [1n, 4n]), createOn(hosts, 8, [2n, 4n])]);
+  const member = (...args: readonly string[]) => runInProcess("member", ...args, "-e", first.at.address);
+  for (const args of [
+    ["add", "3", third.at.address],
+    ["drain", "3"],
+  ])
+    await expect.poll(() => member(...args)).toMatchObject({ status: 0 });
+  await stopAll([second]);
+  await first.host.deleteGroup(8);
+  await stopAll(hosts);
+
+  const survivors = [first, second, third];
+  const addresses = await addressesFor(3);
+  const options = ["--lost", "4", "--members", addresses.map(({ id, address }) => `${id}=${address}`).join()];
+  const reports = await reportsOf(survivors);
+  for (const survivor of survivors)
+    expect(
+      await recover(survivor, "--confirm", "broker", ...options, "--survivors", ...reports),
+    ).toMatchObject({
+      status: 0,
+    });
+
+  const moved = await Promise.all(
+    addresses.map((at) => restart({ at, dataDir: byId(hosts, at.id).dataDir })),
+  );
+  await expect.poll(() => byId(moved, 2n).host.groups()).toEqual([]);
+  const doctor = async () =>
+    (await runInProcess("doctor", "-e", byId(moved, 1n).at.address)).lines.join("\n");
+  await expect.poll(doctor).toMatch(/all 3 nodes respond.*node 3: it is drained/s);
+});
+
 test("all processes move to new addresses, and every group keeps its members", async () => {
   const hosts = await startHosts(3);
   await Promise.all([createOn(hosts, 7, [1n, 2n, 3n]), createOn(hosts, 8, [1n, 2n])]);

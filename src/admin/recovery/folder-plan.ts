@@ -55,6 +55,11 @@ export async function planFolder(folder: MembershipRewrite, request: RecoveryReq
   return { ...plan, memberships: new Map(changed) };
 }
 
+/** Returns the addresses that a request gives to the survivors. */
+export function newAddresses({ members, address }: RecoveryRequest, nodeId: NodeId): Addresses {
+  return members ?? new Map(address === undefined ? [] : [[nodeId, address]]);
+}
+
 /** The operator has chosen the survivors of this group. */
 async function planGroup(folder: MembershipRewrite, request: RecoveryRequest): Promise<FolderPlan> {
   const { group = 0n } = request;
@@ -146,7 +151,7 @@ function planProcess(folder: MembershipRewrite, request: RecoveryRequest): Folde
   requireAllNodes(reports, lost);
   const { groups, unrecoverable } = planRecovery(reports);
   requireCurrent(own, reported, (group) => groups.has(group));
-  const addresses = members ?? new Map(address === undefined ? [] : [[own.nodeId, address]]);
+  const addresses = newAddresses(request, own.nodeId);
   const memberships = own.replicas.map((replica): [GroupId, MembershipRecord] => {
     const before = recordOf(replica);
     const recovered = groups.get(replica.groupId)?.membership;

@@ -1,13 +1,12 @@
 // Recovers a stopped node, with one group or many, after other nodes are permanently lost or all addresses have changed.
 
-import { rm } from "node:fs/promises";
 import { dirname, resolve } from "node:path";
 import { toJsonString } from "@bufbuild/protobuf";
 import { withJson } from "../../core/json-view.js";
 import { type GroupId, type LogIndex, type NodeId, sortedIds, type Term } from "../../core/types.js";
 import { isMarkedDiverged } from "../../embed/group/divergence-file.js";
 import { forgetDataLoss, readDataLoss } from "../../embed/host/data-loss.js";
-import { directoryFile, groupFolder } from "../../embed/host/host-folder.js";
+import { groupFolder } from "../../embed/host/host-folder.js";
 import {
   type IdOption,
   type MembersOption,
@@ -27,7 +26,8 @@ import { remedy } from "../../util/remedies/remedy.js";
 import { messageOf } from "../../util/thrown.js";
 import { someOf } from "../diagnosis/group-view.js";
 import { auditFileFor } from "./audit-file.js";
-import { type FolderPlan, planFolder, type RecoveryRequest } from "./folder-plan.js";
+import { type FolderPlan, newAddresses, planFolder, type RecoveryRequest } from "./folder-plan.js";
+import { planDirectory } from "./recover-directory.js";
 import { RecoveryError, refusal, usage } from "./recovery-error.js";
 import { contactVoters } from "./running-voters.js";
 import { reportOf } from "./survivor-report.js";
@@ -124,13 +124,16 @@ export async function recoverNode(
     const target = await planFolder(folder, request);
     const isOutdated = readDataLoss(dataDir) !== undefined;
     if (isOutdated && !leavesOnlyVoter(folder, target)) throw outdatedFolder(folder);
-    const planned = describePlan(dataDir, folder, target, isOutdated);
+    const directory =
+      target.single === undefined
+        ? await planDirectory(dataDir, target, newAddresses(request, folder.identity.nodeId))
+        : undefined;
+    const planned = describePlan(dataDir, folder, target, isOutdated || directory?.isStale === true);
     const plan = { ...planned, contacted: options.force === true ? [] : await requireNoMajority(planned) };
     if (options.dryRun === true || plan.isComplete) return withJson({ ...plan, auditFile: undefined });
     const audit = auditFileFor(dataDir, folder, target, (await options.confirm?.(plan)) ?? "program");
     await audit.write("begun");
-    // The directory would still list the lost processes and the old addresses.
-    if (target.single === undefined) await rm(directoryFile(dataDir), { force: true });
+    await directory?.apply();
     await folder.apply(target);
     if (isOutdated) await forgetDataLoss(dataDir);
     await audit.write("done").catch((error: unknown) => {
@@ -197,7 +200,7 @@ function describePlan(
   dataDir: string,
   folder: MembershipRewrite,
   target: FolderPlan,
-  isOutdated: boolean,
+  hasStaleFiles: boolean,
 ): PlannedChanges {
   const { nodeId, clusterId } = folder.identity;
   const { lost, survivors, unrecoverable } = target;
@@ -225,7 +228,7 @@ function describePlan(
     unrecoverable,
     diverged: changes.flatMap(({ group }) => (isMarkedDiverged(groupFolder(dataDir, group)) ? group : [])),
     isComplete:
-      changes.length + target.tombstones.length === 0 && target.clusterId === clusterId && !isOutdated,
+      changes.length + target.tombstones.length === 0 && target.clusterId === clusterId && !hasStaleFiles,
   };
 }
 

@@ -12,6 +12,7 @@ import {
   ProcessState,
 } from "../../../gen/service_pb.js";
 import { invalid } from "../../../node/errors.js";
+import type { Logger } from "../../../node/ports.js";
 import { DurableTextFile } from "../../files/durable-text-file.js";
 import { type MemberList, readId, requireDialable } from "../../node-options.js";
 import { advertisedAddress } from "../addresses.js";
@@ -56,19 +57,7 @@ export class Directory {
   }
 
   static async open(host: HostProcess, options: DirectoryOptions): Promise<Directory> {
-    const path = directoryFile(host.options.dataDir);
-    const file = new DurableTextFile(path, host.logger);
-    let saved = create(ProcessDirectorySchema);
-    try {
-      saved = fromJsonString(ProcessDirectorySchema, (await file.read()) ?? "{}", {
-        ignoreUnknownFields: true,
-      });
-    } catch (error) {
-      host.logger.warn(
-        { file: path, error },
-        "the process directory is unreadable; peers will supply it again",
-      );
-    }
+    const { file, saved } = await openDirectoryFile(host.options.dataDir, host.logger);
     return new Directory(host, options, file, saved);
   }
 
@@ -173,6 +162,22 @@ export class Directory {
     });
     this.#saving = saving.catch(() => {});
     return saving;
+  }
+}
+
+/** Reads the directory of a data folder. It is empty if the file is missing or unreadable. */
+export async function openDirectoryFile(
+  dataDir: string,
+  logger: Logger,
+): Promise<{ file: DurableTextFile; saved: ProcessDirectory }> {
+  const path = directoryFile(dataDir);
+  const file = new DurableTextFile(path, logger);
+  try {
+    const text = (await file.read()) ?? "{}";
+    return { file, saved: fromJsonString(ProcessDirectorySchema, text, { ignoreUnknownFields: true }) };
+  } catch (error) {
+    logger.warn({ file: path, error }, "the process directory is unreadable; peers will supply it again");
+    return { file, saved: create(ProcessDirectorySchema) };
   }
 }
 

@@ -1,0 +1,44 @@
+// Rewrites the process directory of a survivor, so that it agrees with the recovered groups.
+
+import { create, equals, toJsonString } from "@bufbuild/protobuf";
+import type { NodeId } from "../../core/types.js";
+import { openDirectoryFile } from "../../embed/host/directory/directory.js";
+import { type DirectoryEntry, ProcessDirectorySchema, ProcessState } from "../../gen/service_pb.js";
+import { SILENT } from "../../node/options.js";
+import type { FolderPlan } from "./folder-plan.js";
+
+export interface DirectoryRecovery {
+  /** Whether it names a lost process or an old address. It would pass them on to the other survivors, even if no group changes here. */
+  readonly isStale: boolean;
+  apply(): Promise<void>;
+}
+
+/**
+ * Keeps the deletions of groups, and the survivors with their drains and zones. The latest operation is dropped, because it was
+ * planned for the former members.
+ * @param addresses the new addresses of survivors
+ */
+export async function planDirectory(
+  dataDir: string,
+  { lost, survivors }: FolderPlan,
+  addresses: ReadonlyMap<NodeId, string>,
+): Promise<DirectoryRecovery> {
+  const { file, saved } = await openDirectoryFile(dataDir, SILENT);
+  const addressOf = ({ id, address }: DirectoryEntry): string => addresses.get(id) ?? address;
+  const hasMoved = (entry: DirectoryEntry): boolean => addressOf(entry) !== entry.address;
+  // A removed process that is named as a survivor may become a voter again.
+  const listed = saved.entries.filter(({ state }) => state !== ProcessState.REMOVED);
+  const entries = listed
+    .filter(({ id }) => survivors.includes(id))
+    .map((entry) =>
+      hasMoved(entry) ? { ...entry, address: addressOf(entry), version: entry.version + 1n } : entry,
+    );
+  const recovered = create(ProcessDirectorySchema, { entries, deletions: saved.deletions });
+  return {
+    isStale: listed.some((entry) => lost.includes(entry.id) || hasMoved(entry)),
+    apply: async () => {
+      if (!equals(ProcessDirectorySchema, saved, recovered))
+        await file.write(toJsonString(ProcessDirectorySchema, recovered));
+    },
+  };
+}
