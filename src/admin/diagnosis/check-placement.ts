@@ -13,7 +13,7 @@ import { isSameAddress } from "../../util/same-address.js";
 import type { HostFacts } from "./check-groups.js";
 import { countOf, type Finding, passing, problem, warning } from "./finding.js";
 import { groupBy } from "./group-by.js";
-import { named, viewsOf } from "./group-view.js";
+import { isClosedGroup0, named, viewsOf } from "./group-view.js";
 
 export type HostSurvey = HostFacts;
 
@@ -28,9 +28,15 @@ export function isComplete({ ended, changed, total }: OperationRecord): boolean 
 /** Whether a process has left its group but stays in the cluster. The checks of a single group would advise adding it again. */
 export function hasSpareProcess({ directory, groups }: HostSurvey): boolean {
   const left = groups.filter(({ state }) => state === GroupState.REMOVED).map(({ processId }) => processId);
-  return (directory?.entries ?? []).some(
-    ({ id, state }) => state !== ProcessState.REMOVED && left.includes(id),
-  );
+  const listed = directory?.entries.filter(({ state }) => state !== ProcessState.REMOVED) ?? [];
+  return listed.some(({ id }) => left.includes(id)) || readdedToGroup0(groups).length > 0;
+}
+
+/** Returns the members of group 0 that had left it before they were added again. */
+function readdedToGroup0(groups: readonly GroupReport[]): bigint[] {
+  const [{ members = [] } = {}] = viewsOf(groups.filter(({ id }) => id === 0n));
+  const closed = groups.filter(isClosedGroup0).map(({ processId }) => processId);
+  return closed.filter((id) => members.some((member) => member.id === id));
 }
 
 export function checkPlacement(survey: HostSurvey): Finding[] {
@@ -41,6 +47,7 @@ export function checkPlacement(survey: HostSurvey): Finding[] {
     ...checkOperation(survey),
     ...checkDraining(survey),
     ...checkOutsiders(survey),
+    ...checkReadded(survey),
     ...checkLearners(survey, led),
     ...checkZones(survey, led),
   ];
@@ -107,12 +114,19 @@ function checkOutsiders({ directory, groups, processes }: HostSurvey): Finding[]
   });
 }
 
+function checkReadded({ groups }: HostSurvey): Finding[] {
+  return readdedToGroup0(groups).map((id) => {
+    const says = `node ${id} is a member, but has left the group before and cannot return to it`;
+    return problem("members", "group 0", says, remedy("removeFromGroup0", id));
+  });
+}
+
 /** Finds learners that have opened their group but have received nothing, and to which the leader sends no snapshot. */
 function checkLearners({ groups, directory, processes }: HostSurvey, led: readonly GroupReport[]): Finding[] {
   if (directory?.operation !== undefined && isInProgress(directory.operation, processes)) return [];
   const empty = new Set(
     groups
-      .filter(({ commit, problem: why }) => commit === 0n && why === "")
+      .filter((report) => report.commit === 0n && report.problem === "" && !isClosedGroup0(report))
       .map(({ id, processId }) => `${id} ${processId}`),
   );
   const waiting = led.flatMap(({ id, learners, snapshotReceivers }) =>

@@ -61,6 +61,11 @@ export function isRunning({ state }: GroupReport): boolean {
   return state === GroupState.RUNNING;
 }
 
+/** Whether a removed replica of group 0 has stopped for good. Until then it reports its voters, and can still follow a leader. */
+export function isClosedGroup0({ id, state, voters }: GroupReport): boolean {
+  return id === 0n && state === GroupState.REMOVED && voters.length === 0;
+}
+
 /** Formats groups as `group 7` or `groups 7, 8, 9 and 997 more`. */
 export function groupsNamed(ids: readonly bigint[]): string {
   return `${ids.length === 1 ? "group" : "groups"} ${someOf(ids)}`;

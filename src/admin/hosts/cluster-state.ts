@@ -12,7 +12,7 @@ import {
 } from "../../gen/service_pb.js";
 import type { HostSurvey } from "../diagnosis/check-placement.js";
 import { groupBy } from "../diagnosis/group-by.js";
-import { isRunning } from "../diagnosis/group-view.js";
+import { isClosedGroup0, isRunning } from "../diagnosis/group-view.js";
 
 export interface ClusterProcess {
   readonly entry: DirectoryEntry;
@@ -91,12 +91,14 @@ export function isEmpty(report: GroupReport): boolean {
   return isRunning(report) && report.voters.length === 0 && report.commit === 0n;
 }
 
-/** Returns the former members, if this is group 0. Its data cannot be deleted, so it cannot return to them. */
+/** Returns the processes that have left, if this is group 0. Its data cannot be deleted, so it cannot return, even if they are added again. */
 export function leftGroup0({ id, members, reports }: ClusterGroup): NodeId[] {
   if (id !== 0n) return [];
   const hasLeft = ({ processId, state }: GroupReport): boolean =>
     members?.every((member) => member.id !== processId) ?? state === GroupState.REMOVED;
-  return reports.filter((report) => hasLeft(report) && !isEmpty(report)).map(({ processId }) => processId);
+  return reports
+    .filter((report) => isClosedGroup0(report) || (hasLeft(report) && !isEmpty(report)))
+    .map(({ processId }) => processId);
 }
 
 /**

@@ -121,9 +121,10 @@ function layoutOf(
   for (const { from, to, learner } of recorded) {
     const hasStarted = to !== 0n && (isLearner.has(to) || from === 0n);
     const isDone = isLearner.has(to) && !isLearner.has(from) && (learner || isLearner.get(to) === false);
-    if (!hasStarted || isDone) continue;
+    const isBarred = leftGroup0(group).includes(to);
+    if (!hasStarted || isDone || (isBarred && !isLearner.has(to))) continue;
     const isLeaving = state.processes.get(to)?.entry.state !== ProcessState.ACTIVE;
-    if (isLearner.has(from) && !canReceive(state, to)) {
+    if (isBarred || (isLearner.has(from) && !canReceive(state, to))) {
       resumed.push({ group: group.id, from: to, to: 0n, learner: isLearner.get(to) === true });
       isLearner.delete(to);
     } else if (!isLeaving || isLearner.has(to)) {

@@ -100,7 +100,7 @@ function withLearners(
   const { id, voters, learners } = group;
   const barred = leftGroup0(group);
   const candidates = processes
-    .filter((process) => !barred.includes(process.id))
+    .filter((process) => process.state === "leaving" || !barred.includes(process.id))
     .sort((a, b) => Number(learners.includes(b.id)) - Number(learners.includes(a.id)));
   const leaving = candidates.filter(
     (process) => process.state === "leaving" && learners.includes(process.id),

@@ -1,5 +1,6 @@
 // Runs a `member` command in its scope, and prints the result.
 
+import { isClosedGroup0 } from "../../admin/diagnosis/group-view.js";
 import { clusterStateOf, leftGroup0 } from "../../admin/hosts/cluster-state.js";
 import type { HostOperation } from "../../admin/hosts/operation.js";
 import type { NodeId } from "../../core/types.js";
@@ -12,6 +13,7 @@ import { CommandError, ExitStatus } from "../exit-status.js";
 import { memberAdmin } from "../member-replace.js";
 import { formatTable, type Output, toJsonLine } from "../output.js";
 import { deleteRemoved, type OperationOptions, operate, refuseDryRun } from "./host-operation.js";
+import { survey } from "./query-host.js";
 import { announce, type Scope, scopeOf, within } from "./scope.js";
 
 export interface MemberChange {
@@ -21,6 +23,8 @@ export interface MemberChange {
   inGroup(client: PlacementClient, endpoints: readonly string[]): Promise<ClusterMembers>;
   /** True if a flag was given that has no meaning for all groups. */
   readonly needsOneGroup?: boolean;
+  /** The nodes that `inGroup` makes members. */
+  readonly joining?: readonly NodeId[];
 }
 
 /** @throws CommandError unless the change is complete */
@@ -28,7 +32,7 @@ export async function changeMembers(
   scope: Scope,
   options: OperationOptions,
   output: Output,
-  { operation, inGroup, needsOneGroup }: MemberChange,
+  { operation, inGroup, needsOneGroup, joining = [] }: MemberChange,
 ): Promise<void> {
   if (scope.kind !== "all") refuseDryRun(options);
   else if (needsOneGroup === true)
@@ -39,6 +43,7 @@ export async function changeMembers(
       fields: () => membersOfGroup0(scope, operation, options),
       isOneLine: scope.isSingle === true,
     });
+  await refuseReturnToGroup0(scope, options, joining);
   const inScope = await within(scope, options);
   const membership = await withClient(inScope, (client) => inGroup(client, inScope.endpoints)).catch(
     (error: unknown) => rethrowWithRemedy(error, operation),
@@ -50,6 +55,23 @@ export async function changeMembers(
     (operation.type === "remove" || operation.type === "replace")
   )
     output.note(await deleteRemoved(options, scope.id, operation.id, membership.index));
+}
+
+/** The leader would accept a process whose replica of group 0 has stopped for good, which would never catch up. */
+async function refuseReturnToGroup0(
+  scope: Scope,
+  options: ClientOptions,
+  joining: readonly NodeId[],
+): Promise<void> {
+  if (joining.length === 0 || (scope.kind === "group" && scope.id !== 0n)) return;
+  const host = scope.host ?? (scope.kind === "group" ? await survey(options, { id: 0n }) : undefined);
+  if (host === undefined || "failures" in host) return;
+  const left = host.groups.filter(isClosedGroup0).map(({ processId }) => processId);
+  const returning = host.processes.find(({ id }) => joining.includes(id) && left.includes(id));
+  if (returning === undefined) return;
+  const fix = remedy("leftGroup0", returning.id, returning.address);
+  const problem = `node ${returning.id} has left group 0, and cannot return to it`;
+  throw new CommandError(ExitStatus.failed, `${problem}: ${adviceOf(fix)}`, "membershipRefused", fix);
 }
 
 /** The leader's refusals that end by themselves or once nodes run. Its errors say what to do, but only in words. */

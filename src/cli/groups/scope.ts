@@ -22,8 +22,8 @@ export interface ScopeOptions extends ClientOptions {
 
 /** `host` has the processes, and the replicas of group 0. */
 export type Scope =
-  /** The cluster has a single group. */
-  | { readonly kind: "only" }
+  /** The cluster has a single group. `host` is present if the nodes could have more. */
+  | { readonly kind: "only"; readonly host?: HostSurvey }
   /** One of many groups. `host` is absent if --group has selected it. */
   | { readonly kind: "group"; readonly id: GroupId; readonly host?: HostSurvey }
   /** With `isSingle`, the processes have only group 0 so far. */
@@ -100,7 +100,7 @@ export async function findScope(
   const mayHideGroups = silent.length > MAX_SILENT;
   const isSingle = hasGroup0 && replicas <= host.groups.length && !mayHideGroups;
   // Older versions, which have no directory, support only the calls to one group.
-  if (isSingle && (rule !== "process" || host.directory === undefined)) return { kind: "only" };
+  if (isSingle && (rule !== "process" || host.directory === undefined)) return { kind: "only", host };
   if (rule === "all" || rule === "process") return { kind: "all", host, isSingle };
   if (hasGroup0) return { kind: "group", id: 0n, host };
   if (rule === "group0IfSeen" || !mayHideGroups) return { kind: "all", host };

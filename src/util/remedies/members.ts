@@ -95,6 +95,21 @@ export const MEMBER_REMEDIES = {
       option`otherwise ${stop([id], "stop it")}: its machine can only return as a new node, with an id that was never used and an empty data folder`,
     ],
   },
+  leftGroup0: {
+    when: "a command would return a node to group 0",
+    see: "groups.md#add-drain-and-remove-processes",
+    options: (id: Id = "ID", address = "HOST:PORT") => [
+      option`to use it for other groups, run ${run("member", "add", id, address, "--all-groups")}`,
+      option`for group 0, ${NEW_NODE}, and name that node instead`,
+    ],
+  },
+  removeFromGroup0: {
+    when: "a node was added to group 0 after it had left it",
+    see: "groups.md#add-drain-and-remove-processes",
+    options: (id: Id = "ID") => [
+      option`run ${run("member", "remove", id, "--group", "0")}; the node keeps its other groups`,
+    ],
+  },
   updateAddress: {
     when: "a node runs at another address than its groups name",
     see: "operations.md#move-a-node",

@@ -9,7 +9,16 @@ import { runInProcess } from "../../cli/recorded-output.js";
 import { addressesFor, type TestAddress } from "../../services/nodes.js";
 import { damaged } from "../../storage/stored-records.js";
 import { TextStateMachine } from "../../support/text-state-machine.js";
-import { byId, createEverywhere, SHARD, start, startHosts, type TestHost, textOf } from "./hosts.js";
+import {
+  byId,
+  createEverywhere,
+  leaderOf,
+  SHARD,
+  start,
+  startHosts,
+  type TestHost,
+  textOf,
+} from "./hosts.js";
 
 const GROUPS = [1, 2, 3];
 const FAST = { ...SHARD, tickIntervalMs: 50 };
@@ -356,3 +365,57 @@ test("a process that has left group 0 adds a newer one to another group, and is 
   await expect.poll(() => third.host.group(1)?.stateMachine.text).toBe("kept");
   expect(logged.filter((line) => /stop it|not start again/.test(line))).toEqual([]);
 });
+
+/** Starts three processes, of which the third has left group 0 and was restarted. */
+async function afterLeavingGroup0(groups: readonly number[]) {
+  const addresses = await addressesFor(4);
+  const hosts = await Promise.all(addresses.slice(0, 3).map((at) => startAt(at)));
+  const [first, third] = [byId(hosts, 1n), byId(hosts, 3n)];
+  for (const id of groups) await (await createEverywhere(hosts, id))[2]?.write("started");
+  const run = async (...args: readonly string[]) => {
+    const { status, lines, notes } = await runInProcess(
+      ...args,
+      "-e",
+      `${first.at.address},${third.at.address}`,
+    );
+    return `${status}: ${[...lines, notes].join("\n")}`;
+  };
+  const repeat = (...args: readonly string[]) => expect.poll(() => run(...args)).toMatch(/^0/);
+  await repeat("member", "remove", "3", "--group", "0");
+  await expect.poll(() => third.host.groups()[0]?.state).toBe("removed");
+  await third.host.close();
+  await startAt(third.at, third.dataDir);
+  return { hosts, first, third, spare: addresses[3]?.address ?? "", run, repeat };
+}
+
+test("no command returns a process to group 0", async () => {
+  const { first, third, run, repeat } = await afterLeavingGroup0([0]);
+  const { address } = third.at;
+  for (const args of [
+    ["add", "3", address],
+    ["add", "3", address, "--group", "0"],
+    ["replace", "2", "--with", `3=${address}`, "--group", "0"],
+    ["set", "1", "2", "--learners", `3=${address}`],
+  ])
+    expect(await run("member", ...args)).toMatch(/^1: .*node 3 has left group 0.*add 3 \S+ --all-groups/s);
+  await repeat("member", "add", "3", address, "--all-groups");
+  expect(first.host.groups()[0]?.learners).toEqual([]);
+});
+
+test.for([[0], [0, 1]])(
+  "a learner that cannot return to group 0 blocks no operation, and doctor says how to remove it (%#)",
+  async (groups) => {
+    const { hosts, first, third, spare, run, repeat } = await afterLeavingGroup0(groups);
+    const leader = await leaderOf(hosts.slice(0, 2), 0);
+    await leader.node.addLearner(3n, third.at.address);
+    await expect
+      .poll(() => run("doctor"))
+      .toMatch(/^1: .*node 3 .*cannot return.*member remove 3 --group 0/s);
+    await startAt({ id: 4n, address: spare });
+    await repeat("member", "add", "4", spare, "--all-groups");
+    await repeat("member", "rebalance", "--replicas", "3");
+    await repeat("member", "remove", "3", "--group", "0");
+    await expect.poll(() => first.host.groups()[0]).toMatchObject({ voters: [1n, 2n, 4n], learners: [] });
+    await repeat("doctor");
+  },
+);
