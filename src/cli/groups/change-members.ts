@@ -13,8 +13,7 @@ import { CommandError, ExitStatus } from "../exit-status.js";
 import { memberAdmin } from "../member-replace.js";
 import { formatTable, type Output, toJsonLine } from "../output.js";
 import { deleteRemoved, type OperationOptions, operate, refuseDryRun } from "./host-operation.js";
-import { survey } from "./query-host.js";
-import { announce, type Scope, scopeOf, within } from "./scope.js";
+import { announce, hostOf, type Scope, scopeOf, within } from "./scope.js";
 
 export interface MemberChange {
   /** The change to all groups. */
@@ -64,8 +63,8 @@ async function refuseReturnToGroup0(
   joining: readonly NodeId[],
 ): Promise<void> {
   if (joining.length === 0 || (scope.kind === "group" && scope.id !== 0n)) return;
-  const host = scope.host ?? (scope.kind === "group" ? await survey(options, { id: 0n }) : undefined);
-  if (host === undefined || "failures" in host) return;
+  const host = await hostOf(scope, options);
+  if (host === undefined) return;
   const left = host.groups.filter(isClosedGroup0).map(({ processId }) => processId);
   const returning = host.processes.find(({ id }) => joining.includes(id) && left.includes(id));
   if (returning === undefined) return;

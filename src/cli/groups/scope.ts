@@ -137,14 +137,21 @@ export function announce(
   else output.line(`scope: group 0 alone; ${hint}`);
 }
 
+/** Returns the processes, and the replicas of the one group that a scope selects. Undefined if there is no such group or process. */
+export async function hostOf(scope: Scope, options: ClientOptions): Promise<HostSurvey | undefined> {
+  if (scope.kind === "all") return undefined;
+  if (scope.kind === "only" || scope.host !== undefined) return scope.host;
+  const host = await survey(options, { id: scope.id });
+  return "failures" in host ? undefined : host;
+}
+
 /** Returns the options for calls to the group of a scope. If no given endpoint runs a replica of it, they name those that do. */
 export async function within<Options extends ClientOptions>(
   scope: Scope,
   options: Options,
 ): Promise<Options> {
-  if (scope.kind !== "group") return options;
-  const host = scope.host ?? (await survey(options, { id: scope.id }));
-  if ("failures" in host) return options;
+  const host = await hostOf(scope, options);
+  if (host === undefined) return options;
   const running = new Set(host.groups.filter(isRunning).map(({ processId }) => processId));
   const addresses = (isRunningThere: boolean): string[] =>
     host.processes.filter(({ id }) => running.has(id) === isRunningThere).map(({ address }) => address);

@@ -388,8 +388,8 @@ async function afterLeavingGroup0(groups: readonly number[]) {
   return { hosts, first, third, spare: addresses[3]?.address ?? "", run, repeat };
 }
 
-test("no command returns a process to group 0", async () => {
-  const { first, third, run, repeat } = await afterLeavingGroup0([0]);
+test("no command returns a process to group 0, but one that is sent there finds the group", async () => {
+  const { first, third, spare, run, repeat } = await afterLeavingGroup0([0]);
   const { address } = third.at;
   for (const args of [
     ["add", "3", address],
@@ -400,6 +400,11 @@ test("no command returns a process to group 0", async () => {
     expect(await run("member", ...args)).toMatch(/^1: .*node 3 has left group 0.*add 3 \S+ --all-groups/s);
   await repeat("member", "add", "3", address, "--all-groups");
   expect(first.host.groups()[0]?.learners).toEqual([]);
+  await startAt({ id: 4n, address: spare });
+  await expect
+    .poll(() => runInProcess("member", "add", "4", spare, "-e", address))
+    .toMatchObject({ status: 0 });
+  await expect.poll(() => first.host.groups()[0]?.learners).toEqual([4n]);
 });
 
 test.for([[0], [0, 1]])(
