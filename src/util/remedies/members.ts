@@ -24,7 +24,7 @@ export const MEMBER_REMEDIES = {
     when: "a node does not respond",
     see: "operations.md#replace-a-node",
     options: (id: Id = "ID", isReplaceable = true) => [
-      option`read the end of its log, and ${start([id])}`,
+      option`read the end of its log, and ${start([id])}, unless a recovery has named it as lost`,
       ...(isReplaceable
         ? [
             replacing("if it is permanently lost, ", id),
