@@ -208,7 +208,7 @@ const READ_FEW = { request: { case: "requestRange", value: FEW } } as const;
 const PUT = { request: { case: "requestPut", value: { key: bytes("other") } } } as const;
 
 const CROWDS: Readonly<Record<string, Readonly<Record<string, Crowd>>>> = {
-  "etcd's API": {
+  "etcd's watches": {
     "live watches": { clients: 300, open: grpc(watch, creation(HOT)), bytes: HOT_BYTES, isLive: true },
     "live watches on one stream, with previous values": {
       clients: 1,
@@ -226,6 +226,8 @@ const CROWDS: Readonly<Record<string, Readonly<Record<string, Crowd>>>> = {
       open: grpc(watch, creation({ ...ALL, startRevision: 1n, fragment: true })),
       bytes: ALL_BYTES,
     },
+  },
+  "etcd's reads": {
     gets: { clients: 300, open: grpc(range, HOT), bytes: HOT_BYTES },
     ranges: { clients: 12, open: grpc(range, ALL), bytes: ALL_BYTES },
     "sorted ranges": {
