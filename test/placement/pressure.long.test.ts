@@ -18,7 +18,6 @@ import {
   file_service,
   GetRequestSchema,
   KvService,
-  PlacementCenterService,
   RaftAdminService,
   RaftMetricsService,
 } from "../../src/gen/service_pb.js";
@@ -114,18 +113,13 @@ const UNREAD: readonly Unread[] = [
     requests: framed(RaftMetricsService.method.watchMetrics.input, { intervalMs: 100 }),
   },
 ];
-/** Only members may open these. See test/transport/snapshots/snapshot-stream.test.ts. */
-const PEER_METHODS: readonly DescMethodStreaming[] = [PlacementCenterService.method.installSnapshot];
 
-const isStreaming = (method: { readonly methodKind: string }): method is DescMethodStreaming =>
-  method.methodKind !== "unary";
-
-test("every streaming RPC is listed", () => {
+test("every RPC that streams responses is listed", () => {
   const all = [file_service, file_etcd_rpc, file_etcd_election]
     .flatMap(({ services }) => services.flatMap(({ methods }) => methods))
-    .filter(isStreaming);
-  const known = [...UNREAD.map(({ method }) => method), ...PEER_METHODS];
-  expect(all.filter((method) => !known.includes(method)).map(String)).toEqual([]);
+    .filter(({ methodKind }) => methodKind === "server_streaming" || methodKind === "bidi_streaming");
+  const listed = new Set<object>(UNREAD.map(({ method }) => method));
+  expect(all.filter((method) => !listed.has(method)).map(String)).toEqual([]);
 });
 
 function usedBytes(): number {
