@@ -90,11 +90,11 @@ test("a recovery is refused while a group that it would change has a majority", 
     return `${status}: ${notes}`;
   };
   await stopAll([first]);
-  expect(await outcome()).toMatch(/^1: .*node 2, 3 responds, so group 0, 7 still has a majority/);
+  expect(await outcome()).toMatch(/^1: .*nodes 2, 3 responded, so group 0, 7 still has a majority/);
   expect(await outcome("--dry-run", "--force")).toBe("0: ");
   await stopAll([third]);
   expect(await outcome("--group", "7"), "this node is a part of it").toMatch(
-    /^1: .*node 2 responds, so group 7 /,
+    /^1: .*node 2 responded, so group 7 /,
   );
   await second.host.removeGroup(7);
   expect(await outcome("--group", "7")).toBe("0: ");

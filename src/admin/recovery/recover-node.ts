@@ -22,6 +22,7 @@ import { FolderLock } from "../../storage/folder-lock.js";
 import { StorageFault } from "../../storage/storage-fault.js";
 import { findLogFile } from "../../storage/tools/inspect-log.js";
 import { MembershipRewrite } from "../../storage/tools/membership-rewrite.js";
+import { nodesNamed } from "../../util/nodes-named.js";
 import { remedy } from "../../util/remedies/remedy.js";
 import { messageOf } from "../../util/thrown.js";
 import { someOf } from "../diagnosis/group-view.js";
@@ -151,10 +152,10 @@ async function requireNoMajority({
 }: PlannedChanges): Promise<RecoveryPlan["contacted"]> {
   const { contacted, alive } = await contactVoters(nodeId, clusterId, changes);
   if (alive.size === 0) return contacted;
-  const nodes = sortedIds(new Set([...alive.values()].flat())).join(", ");
+  const nodes = nodesNamed(sortedIds(new Set([...alive.values()].flat())));
   throw refusal(
     "majorityResponds",
-    `node ${nodes} responds, so group ${someOf([...alive.keys()])} still has a majority, and a recovery would fork it; nothing was changed`,
+    `${nodes} responded, so group ${someOf([...alive.keys()])} still has a majority, and a recovery would fork it; nothing was changed`,
     remedy("majorityResponds", nodeId),
   );
 }
