@@ -29,7 +29,7 @@ import type { RestoreOptions } from "../backups.js";
 import { type BackupBody, progressOf } from "../state-format.js";
 import { type ClusterAccess, DEFAULT_DEADLINE_MS, surveyCluster, withConnections } from "./cluster-access.js";
 import { withGroupState } from "./group-state.js";
-import { type GroupRestorePlan, planGroupRestore, silentProcesses } from "./restore-plan.js";
+import { downProcesses, type GroupRestorePlan, planGroupRestore } from "./restore-plan.js";
 
 /** Options of `restoreIntoCluster`. */
 export interface RestoreIntoClusterOptions extends Pick<RestoreOptions, "onProgress" | "restoredBefore"> {
@@ -88,7 +88,7 @@ export async function restoreIntoCluster(
   return withGroupState(backup, source, options, (file) =>
     withConnections(cluster, async (dialer) => {
       let { survey } = await surveyCluster(dialer, endpoints, { id: group }, deadlineMs);
-      if (silentProcesses(clusterStateOf(survey)).length > 0) {
+      if (downProcesses(clusterStateOf(survey)).length > 0) {
         await delay(systemClock, RECONNECT_MS, signal);
         ({ survey } = await surveyCluster(dialer, endpoints, { id: group }, deadlineMs));
       }

@@ -25,7 +25,7 @@ export function planGroupRestore(
   state: ClusterState,
   replicas: number | undefined,
 ): GroupRestorePlan {
-  const silent = silentProcesses(state);
+  const silent = downProcesses(state);
   if (silent.length > 0) {
     const problem = `node ${silent.join(", ")} does not respond, and may have group ${group} with newer writes`;
     throw refusal("unreachable", problem, remedy("mayHaveGroup", silent));
@@ -57,7 +57,7 @@ export function planGroupRestore(
   throw refusal("groupExists", problem, remedy("groupExists", group, state.clusterId));
 }
 
-export function silentProcesses({ processes }: ClusterState): NodeId[] {
+export function downProcesses({ processes }: ClusterState): NodeId[] {
   return [...processes.values()].flatMap(({ entry, isUp }) =>
     isUp || entry.state === ProcessState.REMOVED ? [] : entry.id,
   );
