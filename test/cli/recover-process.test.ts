@@ -103,7 +103,7 @@ test("a recovery is refused while a group that it would change has a majority", 
   const unreadable = createServer((socket) => socket.destroy());
   onTestFinished(() => void unreadable.close());
   await once(unreadable.listen(Number(second.at.address.split(":")[1]), "127.0.0.1"), "listening");
-  expect(await outcome("--group", "0"), "a node may need TLS").toMatch(/^1: .*node 2 responds/);
+  expect(await outcome("--group", "0"), "a node may need TLS").toMatch(/^1: .*node 2 responded/);
 });
 
 test("a process with an old copy of its folder stops all groups, and starts again only as the sole survivor", async () => {
