@@ -45,6 +45,6 @@ test("replaces the leader with a new node, and a rerun changes nothing", async (
   expect(members.map(({ id, learner }) => [id, learner])).toEqual(expected.map((id) => [id, false]));
 
   const again = await runInProcess(...replace);
-  expect([again.status, again.notes]).toEqual([0, ""]);
+  expect([again.status, again.notes]).toEqual([0, expect.stringContaining("it was removed before")]);
   expect((await runInProcess("get", "k", "-e", address, "--deadline-ms", "20000")).lines).toEqual(["v"]);
 });
