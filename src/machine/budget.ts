@@ -20,7 +20,7 @@ export const Cost = {
 } as const;
 
 export class Budget {
-  /** For queries, and for the commands of format 1. */
+  /** Queries and the commands of format 1 have no budget. */
   static readonly UNLIMITED = new Budget(Number.POSITIVE_INFINITY, Number.POSITIVE_INFINITY);
 
   constructor(

@@ -28,7 +28,7 @@ export interface GroupBootstrap {
   readonly state?: SnapshotBody | undefined;
   /** An id that members compare to verify that they have the same `state`. Default: the digest of `state`. */
   readonly stateId?: string | undefined;
-  /** For a `state` from a backup: the last entry that it contains, and the term that the group begins in. */
+  /** A `state` from a backup ends with this entry, and its group begins in `currentTerm`. */
   readonly position?:
     | { readonly index: LogIndex; readonly term: Term; readonly currentTerm: Term }
     | undefined;

@@ -17,7 +17,7 @@ import {
 interface Saved {
   readonly object: object;
   readonly kind: ObjectKind;
-  /** For bytes and dates, the list contains a copy. */
+  /** The list contains a copy if the value is a byte array or a date. */
   readonly contents: readonly unknown[];
 }
 

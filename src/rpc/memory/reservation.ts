@@ -28,7 +28,7 @@ export interface ResponseMemory {
   release(): void;
 }
 
-/** For callers in the same process, and for servers other than ours. */
+/** Callers in the same process, and servers other than ours, have no memory budget. */
 export const UNLIMITED_MEMORY: ResponseMemory = {
   maxBytes: Number.POSITIVE_INFINITY,
   tryReserve: () => true,

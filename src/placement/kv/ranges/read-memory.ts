@@ -19,7 +19,7 @@ const GROWTH_FACTOR = 8;
 export class MemoryShortage {
   constructor(readonly bytes: number) {}
 
-  /** For work whose size is only known to exceed `bytes`. */
+  /** Returns a shortage for work whose size is only known to exceed `bytes`. */
   static beyond(bytes: number): MemoryShortage {
     return new MemoryShortage(GROWTH_FACTOR * Math.max(bytes, SCAN_BYTES / 2));
   }
