@@ -1,7 +1,7 @@
 // `raft-node/client`: the exports for programs that only call a placement center. It loads neither the storage nor a node.
 
 export type { NodeId } from "./core/types.js";
-export { type ClientTls, TlsConfigInvalid } from "./embed/tls.js";
+export { type ClientTls, TlsConfigInvalid } from "./embed/security/tls.js";
 export { type MetricsResponse, type SnapshotInfo, SnapshotInfoSchema } from "./gen/service_pb.js";
 export {
   type ClientDialer,

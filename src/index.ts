@@ -41,8 +41,6 @@ export type { StoreContents } from "./backup/store-format.js";
 export * from "./client.js";
 export * from "./core/index.js";
 export * from "./deprecated.js";
-export type { AccessOptions, StoreRules } from "./embed/access.js";
-export type { CertificateExpiry } from "./embed/certificates/expiry.js";
 export { commandOptions } from "./embed/command-options.js";
 export type { EmbedMachineOptions, EmbedOptions, HttpGateway } from "./embed/embed-options.js";
 export { type EmbeddedReplica, embedRaftNode } from "./embed/embed-raft-node.js";
@@ -64,9 +62,7 @@ export type {
   WriteResult,
 } from "./embed/group/state-calls.js";
 export type { BalanceResult } from "./embed/host/groups/leader-balance.js";
-export type { HostOptions } from "./embed/host/host-options.js";
 export type { GroupCounts, HostMetricsView } from "./embed/host/monitoring/host-metrics.js";
-export type { OpenFilesView } from "./embed/host/monitoring/open-files.js";
 export type {
   CreateGroupOptions,
   GroupView,
@@ -82,12 +78,20 @@ export { startRaftHost } from "./embed/host/start-raft-host.js";
 export type { ConsoleMode } from "./embed/http/console-files.js";
 export type { ProbePages } from "./embed/http/operator-http.js";
 export type { WebFiles } from "./embed/http/web-files.js";
+export type { OpenFilesView } from "./embed/monitoring/open-files.js";
 export type { AdapterOptions, MountOptions } from "./embed/mount/adapter-options.js";
 export { raftContextValues, type ServerRequest } from "./embed/mount/context-values.js";
-export type { AddressOption, IdOption, MembersOption } from "./embed/node-options.js";
-export { ConnectDialer, type ConnectDialerOptions, type DialledRpcView } from "./embed/peer-dialer.js";
+export type { HostOptions } from "./embed/process/host-options.js";
+export type { AddressOption, IdOption, MembersOption } from "./embed/process/node-options.js";
+export {
+  ConnectDialer,
+  type ConnectDialerOptions,
+  type DialledRpcView,
+} from "./embed/process/peers/peer-dialer.js";
 export { runUntilSignal } from "./embed/run-until-signal.js";
-export type { TlsOptions } from "./embed/tls.js";
+export type { AccessOptions, StoreRules } from "./embed/security/access.js";
+export type { CertificateExpiry } from "./embed/security/expiry.js";
+export type { TlsOptions } from "./embed/security/tls.js";
 export {
   type MembershipContext,
   MembershipContextSchema,

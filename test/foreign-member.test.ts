@@ -6,7 +6,7 @@ import { join } from "node:path";
 import { Code, createClient } from "@connectrpc/connect";
 import { expect, onTestFinished, test } from "vitest";
 import { embedRaftNode } from "../src/embed/embed-raft-node.js";
-import { ConnectDialer } from "../src/embed/peer-dialer.js";
+import { ConnectDialer } from "../src/embed/process/peers/peer-dialer.js";
 import { RaftClientService } from "../src/gen/service_pb.js";
 import { clientRoutes } from "../src/services/client-service.js";
 import { errorDetail } from "../src/services/connect-errors.js";

@@ -88,6 +88,9 @@ const LAYERS: Readonly<Record<string, readonly string[]>> = {
   ],
 };
 
+/** The layers inside src/embed, from the bottom up. */
+const EMBED_LAYERS = ["process", "group", "host"];
+
 /** The only runtime files that storage, rpc and transport may import, so that a simulator can supply its own ports. */
 const PORTS = new Set(["src/node/ports.ts", "src/node/errors.ts"]);
 
@@ -130,6 +133,19 @@ describe("imports", () => {
       }),
     );
     expect(wrong, "move the code to a lower layer, or pass it in as a parameter").toEqual([]);
+  });
+
+  test("imports between the folders of src/embed only go down", () => {
+    const layerOf = (path = ""): number =>
+      EMBED_LAYERS.findIndex((name) => path.startsWith(`src/embed/${name}/`));
+    const wrong = src
+      .filter(({ path }) => layerOf(path) >= 0)
+      .flatMap(({ path, imports }) =>
+        imports
+          .filter(({ file }) => layerOf(file) > layerOf(path))
+          .map(({ file }) => `${path} imports ${file}`),
+      );
+    expect(wrong, `the order is ${list(EMBED_LAYERS)}`).toEqual([]);
   });
 
   test("storage, rpc and transport import only types of the runtime's ports and errors", () => {

@@ -10,7 +10,7 @@ import {
   readGroupId,
   readId,
   readMembers,
-} from "../embed/node-options.js";
+} from "../embed/process/node-options.js";
 import type { RaftNode } from "../node/raft-node.js";
 import type { PlacementClient } from "../placement/client/client.js";
 import { PlacementError } from "../placement/client/error.js";

@@ -3,7 +3,7 @@
 import { X509Certificate } from "node:crypto";
 import { statSync } from "node:fs";
 import { readPemSync, readTextFileSync } from "../embed/files/text-file.js";
-import { type ClientTls, clientTls, TlsConfigInvalid } from "../embed/tls.js";
+import { type ClientTls, clientTls, TlsConfigInvalid } from "../embed/security/tls.js";
 import { AccessConfigInvalid, parseTokenFile } from "../services/access/access-tokens.js";
 import { messageOf } from "../util/thrown.js";
 import { type ClientOptions, TOKEN_VARIABLE } from "./arguments.js";

@@ -1,6 +1,6 @@
 // Runs a command with a client, and turns each failure into a message and an exit status.
 
-import { ConnectDialer } from "../embed/peer-dialer.js";
+import { ConnectDialer } from "../embed/process/peers/peer-dialer.js";
 import { PlacementClient } from "../placement/client/client.js";
 import { authorizationHeader } from "../placement/client/credentials.js";
 import { PlacementError } from "../placement/client/error.js";

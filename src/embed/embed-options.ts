@@ -6,10 +6,10 @@ import type { StateMachine } from "../node/ports.js";
 import type { GatewayPaths } from "../rpc/protocols/json-gateway.js";
 import type { GroupOptions, SoleGroupOptions } from "./group/group-options.js";
 import type { MachineGroupOptions } from "./group/machine-group.js";
-import type { HostOptions } from "./host/host-options.js";
 import type { ProbePages } from "./http/operator-http.js";
 import type { WebFiles } from "./http/web-files.js";
-import type { MembersOption } from "./node-options.js";
+import type { HostOptions } from "./process/host-options.js";
+import type { MembersOption } from "./process/node-options.js";
 
 /**
  * The options of `embedRaftNode` for a state machine that works on bytes. The node creates `log`, `snapshots` and the state

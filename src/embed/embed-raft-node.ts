@@ -7,12 +7,12 @@ import type { EmbedMachineOptions, EmbedOptions } from "./embed-options.js";
 import type { EmbeddedNode, RunningProcess } from "./embedded-node.js";
 import { metricsPage } from "./group/group-metrics.js";
 import { type MachineGroup, resolveMachine } from "./group/machine-group.js";
+import { peerRoutes } from "./group/peer-routes.js";
 import { HostedGroups } from "./host/groups/hosted-groups.js";
-import { prepareProcess, reloads } from "./host/host-process.js";
-import { openListeners } from "./host/listeners.js";
-import { peerRoutes } from "./host/peer-routes.js";
 import { operatorHandler, pagesOf } from "./http/operator-http.js";
-import { checkNodeOptions } from "./node-options.js";
+import { prepareProcess, reloads } from "./process/host-process.js";
+import { openListeners } from "./process/listeners.js";
+import { checkNodeOptions } from "./process/node-options.js";
 
 /** A running node with a typed machine. Write its type as `EmbeddedReplica<typeof machine>`. */
 export interface EmbeddedReplica<M extends Machine = Machine> extends MachineGroup<M>, RunningProcess {}

@@ -15,11 +15,11 @@ import type { MembershipCalls } from "../services/membership/membership-calls.js
 import type { LmdbStorageStats } from "../storage/lmdb-storage.js";
 import type { TransportMetricsView } from "../transport/transport-metrics.js";
 import type { HistogramView } from "../util/histogram.js";
-import type { CertificateExpiry } from "./certificates/expiry.js";
 import type { GroupWriteOptions, StateReadOptions, WriteResult } from "./group/state-calls.js";
-import type { OpenFilesView } from "./host/monitoring/open-files.js";
+import type { OpenFilesView } from "./monitoring/open-files.js";
 import type { AdapterOptions, MountOptions } from "./mount/adapter-options.js";
-import type { DialledRpcView } from "./peer-dialer.js";
+import type { DialledRpcView } from "./process/peers/peer-dialer.js";
+import type { CertificateExpiry } from "./security/expiry.js";
 
 /** Metrics of the process as a whole, independent of its groups. */
 export interface ProcessMetricsView {

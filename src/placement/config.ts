@@ -2,7 +2,6 @@
 
 import { defined } from "../core/defined.js";
 import type { NodeId } from "../core/types.js";
-import type { AccessOptions } from "../embed/access.js";
 import { CONSOLE_MODES, type ConsoleMode } from "../embed/http/console-files.js";
 import {
   type AddressOption,
@@ -15,8 +14,9 @@ import {
   readMembers,
   requireDialable,
   requireDistinct,
-} from "../embed/node-options.js";
-import type { TlsOptions } from "../embed/tls.js";
+} from "../embed/process/node-options.js";
+import type { AccessOptions } from "../embed/security/access.js";
+import type { TlsOptions } from "../embed/security/tls.js";
 import type { ComparisonOptions } from "../node/comparison/options.js";
 import type { Logger } from "../node/ports.js";
 import type { CompactionOptions } from "../node/snapshots/snapshotting.js";

@@ -3,9 +3,9 @@
 import type { ConnectRouter } from "@connectrpc/connect";
 import { embedRaftNode } from "../embed/embed-raft-node.js";
 import type { EmbeddedNode, RaftGroup } from "../embed/embedded-node.js";
-import { clientsAddressAt } from "../embed/host/addresses.js";
-import { findStartProblems } from "../embed/host/host-process.js";
 import { consoleFiles } from "../embed/http/console-files.js";
+import { clientsAddressAt } from "../embed/process/addresses.js";
+import { findStartProblems } from "../embed/process/host-process.js";
 import { systemClock } from "../node/loop/system-clock.js";
 import type { HostAndPort } from "../services/address.js";
 import { memoryShare } from "../util/memory-limit.js";

@@ -6,7 +6,7 @@ import { setImmediate as nextTurn } from "node:timers/promises";
 import { describe, expect, onTestFinished, test, vi } from "vitest";
 import { describeFailure, partlyDone, withClient, withDialer } from "../../src/cli/client-session.js";
 import { CommandError, ExitStatus } from "../../src/cli/exit-status.js";
-import { ConnectDialer } from "../../src/embed/peer-dialer.js";
+import { ConnectDialer } from "../../src/embed/process/peers/peer-dialer.js";
 import { PlacementError, type WriteOutcome } from "../../src/placement/client/error.js";
 import { ServiceError, toConnectError } from "../../src/services/connect-errors.js";
 import { temporaryFolder } from "../placement/kv/support.js";

@@ -1,7 +1,7 @@
 // Expiry warnings come in time for whichever certificate expires first. The tests generate the certificates and fake the date.
 
 import { expect, test } from "vitest";
-import { ExpiryWarnings, expiryOf } from "../../src/embed/certificates/expiry.js";
+import { ExpiryWarnings, expiryOf } from "../../src/embed/security/expiry.js";
 import { createAuthority } from "../transport/support/certificates.js";
 import { RecordingLogger } from "../transport/support/doubles.js";
 

@@ -1,7 +1,7 @@
 // Two processes that run as one node are detected. Restarts and delayed requests are not mistaken for that.
 
 import { expect, test } from "vitest";
-import { DuplicateNodeDetector } from "../../src/embed/host/duplicate-node-detector.js";
+import { DuplicateNodeDetector } from "../../src/embed/process/peers/duplicate-node-detector.js";
 import { SILENT } from "../../src/node/options.js";
 import { ManualClock } from "../../src/testing/manual-clock.js";
 

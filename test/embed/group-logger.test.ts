@@ -1,7 +1,7 @@
 // Each log line names its group, and a message is not repeated by a thousand groups.
 
 import { expect, test } from "vitest";
-import { GroupLoggers } from "../../src/embed/group/group-logger.js";
+import { GroupLoggers } from "../../src/embed/monitoring/group-logger.js";
 import { SILENT } from "../../src/node/options.js";
 import type { Logger } from "../../src/node/ports.js";
 import { ManualClock } from "../../src/testing/manual-clock.js";

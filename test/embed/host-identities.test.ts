@@ -3,7 +3,7 @@
 import { cpSync } from "node:fs";
 import { expect, onTestFinished, test } from "vitest";
 import { newConfState } from "../../src/core/messages.js";
-import { HostIdentities } from "../../src/embed/host/host-identities.js";
+import { HostIdentities } from "../../src/embed/process/peers/host-identities.js";
 import { membershipOf } from "../../src/node/membership/membership.js";
 import { SILENT } from "../../src/node/options.js";
 import { ManualClock } from "../../src/testing/manual-clock.js";

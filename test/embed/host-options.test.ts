@@ -5,11 +5,11 @@ import { createClient, createRouterTransport, type Interceptor } from "@connectr
 import { afterEach, expect, onTestFinished, test, vi } from "vitest";
 import type { GroupOptions } from "../../src/embed/group/group-options.js";
 import type { OpenGroup } from "../../src/embed/group/open-group.js";
-import { preferredLeader } from "../../src/embed/host/groups/leader-balance.js";
-import { HostIdentities } from "../../src/embed/host/host-identities.js";
-import type { CheckedHostOptions } from "../../src/embed/host/host-options.js";
-import type { HostProcess } from "../../src/embed/host/host-process.js";
-import { peerRoutes } from "../../src/embed/host/peer-routes.js";
+import { peerRoutes } from "../../src/embed/group/peer-routes.js";
+import { preferredLeader } from "../../src/embed/group/preferred-leader.js";
+import type { CheckedHostOptions } from "../../src/embed/process/host-options.js";
+import type { HostProcess } from "../../src/embed/process/host-process.js";
+import { HostIdentities } from "../../src/embed/process/peers/host-identities.js";
 import { KvService, PlacementCenterService } from "../../src/gen/service_pb.js";
 import { MAX_DELAY_MS, systemClock } from "../../src/node/loop/system-clock.js";
 import { type RaftNodeOptions, SILENT } from "../../src/node/options.js";

@@ -8,9 +8,9 @@ import type { EmbedOptions } from "../../src/embed/embed-options.js";
 import { embedRaftNode } from "../../src/embed/embed-raft-node.js";
 import type { GroupSettings } from "../../src/embed/group/group-options.js";
 import { HostedGroups } from "../../src/embed/host/groups/hosted-groups.js";
-import type { CheckedHostOptions } from "../../src/embed/host/host-options.js";
-import { prepareProcess } from "../../src/embed/host/host-process.js";
-import { checkHostOptions } from "../../src/embed/node-options.js";
+import type { CheckedHostOptions } from "../../src/embed/process/host-options.js";
+import { prepareProcess } from "../../src/embed/process/host-process.js";
+import { checkHostOptions } from "../../src/embed/process/node-options.js";
 import { TextStateMachine } from "../support/text-state-machine.js";
 
 export const SELF = { id: 1n, address: "127.0.0.1:7001" };

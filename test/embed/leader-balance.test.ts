@@ -2,12 +2,8 @@
 
 import fc from "fast-check";
 import { describe, expect, test } from "vitest";
-import { electionTicks } from "../../src/embed/group/preferred-leader.js";
-import {
-  type BalancedGroup,
-  LeaderBalance,
-  preferredLeader,
-} from "../../src/embed/host/groups/leader-balance.js";
+import { electionTicks, preferredLeader } from "../../src/embed/group/preferred-leader.js";
+import { type BalancedGroup, LeaderBalance } from "../../src/embed/host/groups/leader-balance.js";
 import { SILENT } from "../../src/node/options.js";
 import { ManualClock } from "../../src/testing/manual-clock.js";
 import { seenBy, TestLiveness } from "../support/node-liveness.js";

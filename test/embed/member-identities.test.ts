@@ -5,7 +5,7 @@ import { writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { expect, onTestFinished, test } from "vitest";
 import { newConfState } from "../../src/core/messages.js";
-import { MemberIdentities } from "../../src/embed/member-identities.js";
+import { MemberIdentities } from "../../src/embed/process/peers/member-identities.js";
 import { type Membership, membershipOf } from "../../src/node/membership/membership.js";
 import { SILENT } from "../../src/node/options.js";
 import { temporaryFolder } from "./host.js";

@@ -3,9 +3,9 @@
 
 import { createClient, createRouterTransport } from "@connectrpc/connect";
 import { expect, test } from "vitest";
-import type { CertificateExpiry } from "../../src/embed/certificates/expiry.js";
 import { type PrometheusInput, prometheusText } from "../../src/embed/http/prometheus.js";
-import { usageOf } from "../../src/embed/node-usage.js";
+import { usageOf } from "../../src/embed/monitoring/node-usage.js";
+import type { CertificateExpiry } from "../../src/embed/security/expiry.js";
 import { RaftMetricsService, Role } from "../../src/gen/service_pb.js";
 import { NodeMetrics } from "../../src/node/metrics.js";
 import type { NodeRole, NodeStatus } from "../../src/node/status.js";

@@ -7,7 +7,7 @@ import { join } from "node:path";
 import { create, type DescMethod } from "@bufbuild/protobuf";
 import { ConnectError } from "@connectrpc/connect";
 import { afterAll, expect, onTestFinished, test } from "vitest";
-import { NodeAccess, type NodeAccessOptions, type StoreRules } from "../../src/embed/access.js";
+import { NodeAccess, type NodeAccessOptions, type StoreRules } from "../../src/embed/security/access.js";
 import { KvService, PlacementCenterService } from "../../src/gen/service_pb.js";
 import { SILENT } from "../../src/node/options.js";
 import { AccessConfigInvalid, createToken, tokenLines } from "../../src/services/access/access-tokens.js";

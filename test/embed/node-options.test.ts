@@ -2,7 +2,7 @@
 
 import { hostname } from "node:os";
 import { expect, test } from "vitest";
-import { addressesOf, advertisedAddress } from "../../src/embed/host/addresses.js";
+import { addressesOf, advertisedAddress } from "../../src/embed/process/addresses.js";
 import {
   checkGroupOptions,
   checkHostOptions,
@@ -11,7 +11,7 @@ import {
   readGroupId,
   readId,
   readMembers,
-} from "../../src/embed/node-options.js";
+} from "../../src/embed/process/node-options.js";
 import { invalid } from "../../src/node/errors.js";
 
 const HOST = { id: 1, clusterId: "c", dataDir: "d", listen: "127.0.0.1:7001" };

@@ -2,7 +2,7 @@
 
 import { expect, test } from "vitest";
 import type { ProgressStatus } from "../../src/core/status.js";
-import { RecentLoad } from "../../src/embed/group/recent-load.js";
+import { RecentLoad } from "../../src/embed/monitoring/recent-load.js";
 import { NodeMetrics } from "../../src/node/metrics.js";
 import { ManualClock } from "../../src/testing/manual-clock.js";
 

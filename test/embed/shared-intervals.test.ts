@@ -2,7 +2,7 @@
 
 import fc from "fast-check";
 import { expect, test } from "vitest";
-import { withSharedIntervals } from "../../src/embed/host/shared-intervals.js";
+import { withSharedIntervals } from "../../src/embed/process/shared-intervals.js";
 import { Ticker } from "../../src/node/loop/ticker.js";
 import { ManualClock } from "../../src/testing/manual-clock.js";
 import { propertyRuns } from "../support/property.js";

@@ -4,7 +4,7 @@
 import { setMaxListeners } from "node:events";
 import { mkdirSync, readFileSync } from "node:fs";
 import { createClient } from "@connectrpc/connect";
-import { ConnectDialer } from "../../src/embed/peer-dialer.js";
+import { ConnectDialer } from "../../src/embed/process/peers/peer-dialer.js";
 import { RaftMetricsService } from "../../src/gen/service_pb.js";
 import { PlacementClient } from "../../src/placement/client/client.js";
 import { Random } from "../../src/testing/time/random.js";

@@ -6,7 +6,7 @@ import type { EmbeddedNode, RaftGroup } from "../../src/embed/embedded-node.js";
 import type { GroupOptions } from "../../src/embed/group/group-options.js";
 import type { RaftHost } from "../../src/embed/host/raft-host.js";
 import { startRaftHost } from "../../src/embed/host/start-raft-host.js";
-import type { MembersOption } from "../../src/embed/node-options.js";
+import type { MembersOption } from "../../src/embed/process/node-options.js";
 import { MemoryStateMachine } from "../../src/node/memory-state-machine.js";
 import type { Logger } from "../../src/node/ports.js";
 import { HOST, Link } from "./link.js";

@@ -16,7 +16,7 @@ import {
 } from "@connectrpc/connect-node";
 import { describe, expect, onTestFinished, test } from "vitest";
 import { WatchedFile } from "../../src/embed/files/watched-file.js";
-import { ConnectDialer } from "../../src/embed/peer-dialer.js";
+import { ConnectDialer } from "../../src/embed/process/peers/peer-dialer.js";
 import { ConfChangeV2Schema } from "../../src/gen/eraftpb_pb.js";
 import {
   ExistsRequestSchema,

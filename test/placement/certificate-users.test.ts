@@ -5,7 +5,7 @@ import { join } from "node:path";
 import { ConnectError, createClient, type Transport } from "@connectrpc/connect";
 import { createGrpcTransport, Http2SessionManager } from "@connectrpc/connect-node";
 import { expect, onTestFinished, test } from "vitest";
-import type { TlsOptions } from "../../src/embed/tls.js";
+import type { TlsOptions } from "../../src/embed/security/tls.js";
 import { Permission_Type } from "../../src/gen/etcd/auth_pb.js";
 import { Auth, KV, Watch } from "../../src/gen/etcd/rpc_pb.js";
 import { KvService } from "../../src/gen/service_pb.js";

@@ -5,7 +5,7 @@ import { join } from "node:path";
 import { createClient } from "@connectrpc/connect";
 import { createGrpcTransport } from "@connectrpc/connect-node";
 import { describe, expect, onTestFinished, test, vi } from "vitest";
-import { NodeAccess } from "../../src/embed/access.js";
+import { NodeAccess } from "../../src/embed/security/access.js";
 import { KvService, RaftAdminService } from "../../src/gen/service_pb.js";
 import { RaftNode } from "../../src/node/raft-node.js";
 import {

@@ -3,7 +3,7 @@
 
 import { createClient } from "@connectrpc/connect";
 import { expect, onTestFinished, test } from "vitest";
-import { ConnectDialer } from "../../src/embed/peer-dialer.js";
+import { ConnectDialer } from "../../src/embed/process/peers/peer-dialer.js";
 import { KvService, type WatchResponse } from "../../src/gen/service_pb.js";
 import { PlacementClient } from "../../src/placement/client/client.js";
 import { PlacementError } from "../../src/placement/client/error.js";

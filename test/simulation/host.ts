@@ -4,7 +4,7 @@ import type { TraceEvent } from "../../src/core/trace.js";
 import { type LogIndex, maxOf, minOf, type NodeId, type Term } from "../../src/core/types.js";
 import { bootstrapIfNew } from "../../src/embed/group/bootstrap-log.js";
 import type { GroupBootstrap } from "../../src/embed/group/group-startup.js";
-import { MemberIdentities } from "../../src/embed/member-identities.js";
+import { MemberIdentities } from "../../src/embed/process/peers/member-identities.js";
 import { type ConfState, type Message, MessageType } from "../../src/gen/eraftpb_pb.js";
 import type { MembershipRecord } from "../../src/gen/records_pb.js";
 import { DataLossDetected, NodeRemoved } from "../../src/node/errors.js";

@@ -1,7 +1,7 @@
 // The operations on whole processes, their plans, and their error.
 
 import type { GroupId, NodeId } from "../../core/types.js";
-import type { IdOption } from "../../embed/node-options.js";
+import type { IdOption } from "../../embed/process/node-options.js";
 import { adviceOf, type Remedy, withRemedy } from "../../util/remedies/remedy.js";
 import type { ReplicaMove } from "./planner.js";
 

@@ -5,8 +5,8 @@ import { toJsonString } from "@bufbuild/protobuf";
 import { withJson } from "../../core/json-view.js";
 import { type GroupId, type LogIndex, type NodeId, sortedIds, type Term } from "../../core/types.js";
 import { isMarkedDiverged } from "../../embed/group/divergence-file.js";
-import { forgetDataLoss, readDataLoss } from "../../embed/host/data-loss.js";
-import { groupFolder } from "../../embed/host/host-folder.js";
+import { forgetDataLoss, readDataLoss } from "../../embed/process/data-loss.js";
+import { groupFolder } from "../../embed/process/host-folder.js";
 import {
   type IdOption,
   type MembersOption,
@@ -15,7 +15,7 @@ import {
   readMembers,
   requireDialable,
   requireDistinct,
-} from "../../embed/node-options.js";
+} from "../../embed/process/node-options.js";
 import { SurvivorReportSchema } from "../../gen/records_pb.js";
 import { fromRecord, type Membership } from "../../node/membership/membership.js";
 import { FolderLock } from "../../storage/folder-lock.js";

@@ -2,7 +2,7 @@
 
 import { withShallowJson } from "../../core/json-view.js";
 import type { GroupId, NodeId } from "../../core/types.js";
-import { type IdOption, readGroupId, readId, readMembers } from "../../embed/node-options.js";
+import { type IdOption, readGroupId, readId, readMembers } from "../../embed/process/node-options.js";
 import { BackupError } from "../backup-error.js";
 import {
   type BackupDescription,

@@ -10,7 +10,7 @@ import { ProcessCalls } from "../../admin/hosts/process-calls.js";
 import { withJson } from "../../core/json-view.js";
 import { type GroupId, maxOf, type NodeId, type Term } from "../../core/types.js";
 import { deletedGroups } from "../../embed/host/directory/entries.js";
-import { type IdOption, readGroupId } from "../../embed/node-options.js";
+import { type IdOption, readGroupId } from "../../embed/process/node-options.js";
 import {
   type GroupDeletion,
   GroupDeletionSchema,

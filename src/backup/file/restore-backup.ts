@@ -5,7 +5,7 @@ import { join } from "node:path";
 import { create } from "@bufbuild/protobuf";
 import { newConfState, newHardState } from "../../core/messages.js";
 import type { GroupId, NodeId } from "../../core/types.js";
-import { groupFolder, logFolder } from "../../embed/host/host-folder.js";
+import { groupFolder, logFolder } from "../../embed/process/host-folder.js";
 import { SnapshotMetadataSchema } from "../../gen/eraftpb_pb.js";
 import { MembershipRecordSchema } from "../../gen/records_pb.js";
 import { bootstrapIdOf } from "../../node/membership/bootstrap-id.js";

@@ -4,7 +4,7 @@ import { type Finding, ok, problem } from "../../admin/diagnosis/finding.js";
 import type { GroupId } from "../../core/types.js";
 import { poisonOf, readSuspects } from "../../embed/group/poison/attempts.js";
 import { SkipRecords } from "../../embed/group/poison/skip-records.js";
-import { groupFolder } from "../../embed/host/host-folder.js";
+import { groupFolder } from "../../embed/process/host-folder.js";
 import { SILENT } from "../../node/options.js";
 import { remedy } from "../../util/remedies/remedy.js";
 

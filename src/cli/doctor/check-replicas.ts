@@ -6,7 +6,7 @@ import { countOf, type Finding, ok, problem, warning } from "../../admin/diagnos
 import type { GroupId, LogIndex } from "../../core/types.js";
 import { openDivergenceFile } from "../../embed/group/divergence-file.js";
 import { requireOwnState } from "../../embed/group/state-owner.js";
-import { groupFolder, logFolder } from "../../embed/host/host-folder.js";
+import { groupFolder, logFolder } from "../../embed/process/host-folder.js";
 import { MACHINE_FILE, verifyMachineFile } from "../../machine/durable/lmdb-record-store.js";
 import { fromRecord, wasRemoved } from "../../node/membership/membership.js";
 import { SILENT } from "../../node/options.js";

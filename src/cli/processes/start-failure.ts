@@ -1,7 +1,7 @@
 // Turns a node's startup and fatal errors into actionable messages. An unrecognized startup error is a bug, and keeps its stack
 // trace.
 
-import { TlsConfigInvalid } from "../../embed/tls.js";
+import { TlsConfigInvalid } from "../../embed/security/tls.js";
 import { DataLossDetected, NodeRemoved } from "../../node/errors.js";
 import { PlacementConfigInvalid } from "../../placement/config.js";
 import { ListenError } from "../../rpc/listeners/listen.js";

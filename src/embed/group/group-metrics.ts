@@ -6,8 +6,8 @@ import type { RaftNode } from "../../node/raft-node.js";
 import type { PrometheusText } from "../../services/monitoring/prometheus-text.js";
 import { DEFAULT_SPACE_LIMITS } from "../../storage/space-guard.js";
 import type { EmbedContext, EmbedMetricsView } from "../embedded-node.js";
-import type { HostProcess } from "../host/host-process.js";
 import { prometheusText, writeEvictions } from "../http/prometheus.js";
+import type { HostProcess } from "../process/host-process.js";
 import type { GroupSettings } from "./group-options.js";
 import type { GroupStorage } from "./open-storage.js";
 

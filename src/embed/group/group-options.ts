@@ -8,8 +8,8 @@ import type { CompactionOptions } from "../../node/snapshots/snapshotting.js";
 import type { CallBudgetLimits } from "../../services/leader/call-budget.js";
 import type { Forwarding } from "../../services/leader/forwarding.js";
 import type { PrometheusText } from "../../services/monitoring/prometheus-text.js";
-import type { StoreRules } from "../access.js";
 import type { EmbedContext, RaftGroup } from "../embedded-node.js";
+import type { StoreRules } from "../security/access.js";
 
 /** The options of one Raft group with a state machine that works on bytes. */
 export interface GroupOptions<M extends StateMachine> {

@@ -3,8 +3,8 @@
 import type { GroupId, LogIndex, Term } from "../../core/types.js";
 import type { InitialMember } from "../../node/membership/initialize.js";
 import type { Logger, StateMachine } from "../../node/ports.js";
-import type { Cleanup } from "../cleanup.js";
-import type { HostProcess } from "../host/host-process.js";
+import type { Cleanup } from "../process/cleanup.js";
+import type { HostProcess } from "../process/host-process.js";
 import type { GroupSettings } from "./group-options.js";
 
 export interface GroupStartup<M extends StateMachine> {

@@ -14,11 +14,11 @@ import { reflectionRoutes } from "../../services/reflection-service.js";
 import { withRouteErrors } from "../../services/route-errors.js";
 import { withRouteTracing } from "../../services/route-tracing.js";
 import type { RaftGroup } from "../embedded-node.js";
-import { clientsAddressAt } from "../host/addresses.js";
-import { loadMessages, usageOf } from "../node-usage.js";
+import { loadMessages, usageOf } from "../monitoring/node-usage.js";
+import { RecentLoad } from "../monitoring/recent-load.js";
+import { clientsAddressAt } from "../process/addresses.js";
 import { membershipOptions } from "./group-context.js";
 import type { GroupStartup } from "./group-startup.js";
-import { RecentLoad } from "./recent-load.js";
 import type { StartedNode } from "./start-node.js";
 
 export interface GroupServices {

@@ -3,15 +3,15 @@
 import type { GroupId } from "../../core/types.js";
 import type { StateMachine } from "../../node/ports.js";
 import type { Routes } from "../../rpc/calls/routing.js";
-import { Cleanup } from "../cleanup.js";
 import type { RaftGroup } from "../embedded-node.js";
-import type { HostProcess } from "../host/host-process.js";
-import { memberRoutes } from "../host/peer-routes.js";
+import { Cleanup } from "../process/cleanup.js";
+import type { HostProcess } from "../process/host-process.js";
 import { groupContext } from "./group-context.js";
 import type { GroupSettings } from "./group-options.js";
 import type { GroupBootstrap, GroupStartup } from "./group-startup.js";
 import { type GroupServices, mountServices } from "./mount-services.js";
 import { openStorage } from "./open-storage.js";
+import { memberRoutes } from "./peer-routes.js";
 import { type StartedNode, startNode } from "./start-node.js";
 
 /** Kept short, because a caller is waiting and can try another node. */

@@ -7,15 +7,14 @@ import type { PeerInbox, StateMachine } from "../../node/ports.js";
 import { RaftNode } from "../../node/raft-node.js";
 import type { PeerDialer } from "../../services/leader/forwarding.js";
 import { LeaderCalls } from "../../services/leader/leader-calls.js";
-import { preferredLeader } from "../host/groups/leader-balance.js";
-import { groupFolder } from "../host/host-folder.js";
+import { groupFolder } from "../process/host-folder.js";
 import { openDivergenceFile } from "./divergence-file.js";
 import { groupDialer } from "./group-dialer.js";
 import type { GroupStartup } from "./group-startup.js";
 import type { GroupStorage } from "./open-storage.js";
 import { followLeader } from "./poison/follow-leader.js";
 import type { PoisonGuard } from "./poison/poison-guard.js";
-import { electionTicks } from "./preferred-leader.js";
+import { electionTicks, preferredLeader } from "./preferred-leader.js";
 import { StateCalls } from "./state-calls.js";
 
 export interface StartedNode<M extends StateMachine> {

@@ -22,6 +22,7 @@ import { callerView } from "../../services/access/access-service.js";
 import { changeLogLevel } from "../../services/admin-service.js";
 import { NO_LEADER, ServiceError, toConnectError } from "../../services/connect-errors.js";
 import { queryPeer } from "../../services/query-peer.js";
+import type { HostProcess } from "../process/host-process.js";
 import type { Directory } from "./directory/directory.js";
 import { type CompactedGroups, compactGroups } from "./groups/compact-groups.js";
 import type { GroupDeletions } from "./groups/group-deletions.js";
@@ -29,7 +30,6 @@ import { mergePages, pageOfGroups, pageSize } from "./groups/group-list.js";
 import type { BalanceResult } from "./groups/leader-balance.js";
 import type { ReplicaRequests } from "./groups/replica-requests.js";
 import type { ReplicaRestores } from "./groups/restore-replica.js";
-import type { HostProcess } from "./host-process.js";
 import { ownReport, processMetrics, queryPeers, reportsOfOthers } from "./monitoring/process-reports.js";
 import type { GroupView } from "./raft-host.js";
 

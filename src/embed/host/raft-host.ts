@@ -11,10 +11,10 @@ import type { GroupOptions } from "../group/group-options.js";
 import type { SnapshotBody } from "../group/group-startup.js";
 import type { MachineGroup, MachineGroupOptions } from "../group/machine-group.js";
 import type { ConsoleMode } from "../http/console-files.js";
-import type { IdOption, MembersOption } from "../node-options.js";
+import type { HostOptions } from "../process/host-options.js";
+import type { IdOption, MembersOption } from "../process/node-options.js";
 import type { GroupState } from "./groups/hosted-groups.js";
 import type { BalanceResult } from "./groups/leader-balance.js";
-import type { HostOptions } from "./host-options.js";
 import type { HostMetricsView } from "./monitoring/host-metrics.js";
 
 /**

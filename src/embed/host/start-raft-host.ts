@@ -13,8 +13,12 @@ import type { RaftGroup } from "../embedded-node.js";
 import type { GroupSettings } from "../group/group-options.js";
 import type { GroupBootstrap } from "../group/group-startup.js";
 import { resolveMachine, withGroupMachine } from "../group/machine-group.js";
+import { peerRoutes } from "../group/peer-routes.js";
 import { CONSOLE_MODES, type ConsoleMode, consoleFiles } from "../http/console-files.js";
 import { operatorHandler } from "../http/operator-http.js";
+import { advertisedAddress } from "../process/addresses.js";
+import { type HostProcess, prepareProcess, reloads } from "../process/host-process.js";
+import { openListeners } from "../process/listeners.js";
 import {
   checkGroupOptions,
   checkHostOptions,
@@ -24,8 +28,7 @@ import {
   readMembers,
   requireDialable,
   shown,
-} from "../node-options.js";
-import { advertisedAddress } from "./addresses.js";
+} from "../process/node-options.js";
 import { Directory } from "./directory/directory.js";
 import { MAX_ZONE_LENGTH } from "./directory/entries.js";
 import { GroupDeletions } from "./groups/group-deletions.js";
@@ -35,12 +38,9 @@ import { placeGroup } from "./groups/place-group.js";
 import { ReplicaRequests } from "./groups/replica-requests.js";
 import { ReplicaRestores } from "./groups/restore-replica.js";
 import { splitGroup } from "./groups/split.js";
-import { type HostProcess, prepareProcess, reloads } from "./host-process.js";
 import { hostServiceRoutes, type ManagedHost, routesWithoutGroup } from "./host-services.js";
-import { openListeners } from "./listeners.js";
 import { hostMetrics, hostMetricsPage } from "./monitoring/host-metrics.js";
 import { HostReadiness, hostStatus } from "./monitoring/host-pages.js";
-import { peerRoutes } from "./peer-routes.js";
 import type {
   CreateGroupOptions,
   GroupView,

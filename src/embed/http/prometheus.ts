@@ -9,10 +9,10 @@ import type { MemoryBudget } from "../../rpc/memory/memory-budget.js";
 import { PrometheusText } from "../../services/monitoring/prometheus-text.js";
 import type { LogFileStats } from "../../storage/log/log-file.js";
 import type { PeerMetricsView, ReceivedMetricsView } from "../../transport/transport-metrics.js";
-import type { CertificateExpiry } from "../certificates/expiry.js";
 import type { EmbedMetricsView } from "../embedded-node.js";
-import type { OpenFilesView } from "../host/monitoring/open-files.js";
-import type { DialledRpcView } from "../peer-dialer.js";
+import type { OpenFilesView } from "../monitoring/open-files.js";
+import type { DialledRpcView } from "../process/peers/peer-dialer.js";
+import type { CertificateExpiry } from "../security/expiry.js";
 
 export const METRICS_PREFIX = "raftnode_";
 /** Computed once, because the system clock can be adjusted and a changed start time would look like a restart. */

@@ -27,7 +27,7 @@ import { eachRoute, type RouteOptions } from "../../services/each-route.js";
 import type { RoutesOfGroup } from "../../transport/group-routing.js";
 import { unknownGroup } from "../../transport/group-routing.js";
 import { GROUP_HEADER, parseGroupId } from "../../transport/headers.js";
-import type { TlsOptions } from "../tls.js";
+import type { TlsOptions } from "../security/tls.js";
 import { guardedCall, guardInterceptor } from "./guard-interceptor.js";
 
 export interface MountedRoutesOptions {

@@ -11,7 +11,7 @@ import type { GenMessage } from "@bufbuild/protobuf/codegenv2";
 import type { Transport } from "@connectrpc/connect";
 import PQueue from "p-queue";
 import { groupDialer } from "../../embed/group/group-dialer.js";
-import { ConnectDialer } from "../../embed/peer-dialer.js";
+import { ConnectDialer } from "../../embed/process/peers/peer-dialer.js";
 import { KvService, RaftMetricsService, ReadConsistency } from "../../gen/service_pb.js";
 import { addressProblem } from "../../services/address.js";
 import type { PeerDialer } from "../../services/leader/forwarding.js";

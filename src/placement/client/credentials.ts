@@ -1,6 +1,6 @@
 // The token and the certificate of a client.
 
-import { clientTls } from "../../embed/tls.js";
+import { clientTls } from "../../embed/security/tls.js";
 import { bearer } from "../../services/access/access-tokens.js";
 import type { PlacementClientOptions } from "./options.js";
 

@@ -2,7 +2,7 @@
 // calls share, so a server that closes idle connections to free capacity would consider it busy.
 
 import type { Transport } from "@connectrpc/connect";
-import type { ConnectDialer } from "../../embed/peer-dialer.js";
+import type { ConnectDialer } from "../../embed/process/peers/peer-dialer.js";
 import { onAbortOf } from "../../util/shared-signal.js";
 import type { ClientDialer } from "./options.js";
 

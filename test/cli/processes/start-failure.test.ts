@@ -3,8 +3,8 @@
 import { expect, test } from "vitest";
 import { ExitStatus } from "../../../src/cli/exit-status.js";
 import { describeFatalFailure, describeStartFailure } from "../../../src/cli/processes/start-failure.js";
-import { NodeAccess } from "../../../src/embed/access.js";
-import { Certificates } from "../../../src/embed/tls.js";
+import { NodeAccess } from "../../../src/embed/security/access.js";
+import { Certificates } from "../../../src/embed/security/tls.js";
 import { DataLossDetected, NodeRemoved } from "../../../src/node/errors.js";
 import { SILENT } from "../../../src/node/options.js";
 import { PlacementConfigInvalid } from "../../../src/placement/config.js";

@@ -8,7 +8,7 @@ import { basename, join } from "node:path";
 import { build } from "esbuild";
 import { describe, expect, test } from "vitest";
 import type { EmbedOptions } from "../../../src/embed/embed-options.js";
-import { EventLoopDelay } from "../../../src/embed/host/monitoring/event-loop-delay.js";
+import { EventLoopDelay } from "../../../src/embed/monitoring/event-loop-delay.js";
 import type { Command } from "../../../src/node/ports.js";
 import type { RaftNode } from "../../../src/node/raft-node.js";
 import { ListenError } from "../../../src/rpc/listeners/listen.js";

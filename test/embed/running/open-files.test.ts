@@ -5,7 +5,7 @@ import { expect, test } from "vitest";
 
 const SCRIPT = `
   import { closeSync, openSync } from "node:fs";
-  import { OpenFiles } from "${new URL("../../../dist/embed/host/monitoring/open-files.js", import.meta.url).href}";
+  import { OpenFiles } from "${new URL("../../../dist/embed/monitoring/open-files.js", import.meta.url).href}";
   const logged = [];
   const logAt = (level) => (_, message) => logged.push(level + ": " + message);
   const files = new OpenFiles({ every: () => () => {} }, { info: logAt("info"), error: logAt("error") });

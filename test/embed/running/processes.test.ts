@@ -6,10 +6,10 @@ import type { DescMethod, DescMethodStreaming, DescMethodUnary } from "@bufbuild
 import { createClient, type Transport } from "@connectrpc/connect";
 import { expect, onTestFinished, test, vi } from "vitest";
 import type { GroupOptions } from "../../../src/embed/group/group-options.js";
-import { DuplicateNodeDetector } from "../../../src/embed/host/duplicate-node-detector.js";
 import { LeaderBalance } from "../../../src/embed/host/groups/leader-balance.js";
 import type { RaftHostOptions } from "../../../src/embed/host/raft-host.js";
 import { startRaftHost } from "../../../src/embed/host/start-raft-host.js";
+import { DuplicateNodeDetector } from "../../../src/embed/process/peers/duplicate-node-detector.js";
 import {
   AccessService,
   RaftAdminService,

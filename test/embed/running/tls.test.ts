@@ -9,16 +9,16 @@ import { connect } from "node:tls";
 import { create } from "@bufbuild/protobuf";
 import { Code, ConnectError, createClient } from "@connectrpc/connect";
 import { describe, expect, onTestFinished, test } from "vitest";
-import { ExpiryWarnings } from "../../../src/embed/certificates/expiry.js";
-import { clientsAddressAt } from "../../../src/embed/host/addresses.js";
-import { ConnectDialer } from "../../../src/embed/peer-dialer.js";
+import { clientsAddressAt } from "../../../src/embed/process/addresses.js";
+import { ConnectDialer } from "../../../src/embed/process/peers/peer-dialer.js";
+import { ExpiryWarnings } from "../../../src/embed/security/expiry.js";
 import {
   Certificates,
   type ClientTls,
   requireLoopback,
   TlsConfigInvalid,
   type TlsOptions,
-} from "../../../src/embed/tls.js";
+} from "../../../src/embed/security/tls.js";
 import {
   PlacementCenterService,
   RaftMetricsService,

@@ -1,7 +1,7 @@
 // Credentials given as values are validated when the client is created. Functions are called on each use.
 
 import { expect, test } from "vitest";
-import { TlsConfigInvalid } from "../../../src/embed/tls.js";
+import { TlsConfigInvalid } from "../../../src/embed/security/tls.js";
 import { PlacementClient } from "../../../src/placement/client/client.js";
 import { authorizationHeader, tlsForConnections } from "../../../src/placement/client/credentials.js";
 

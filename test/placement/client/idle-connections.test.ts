@@ -2,7 +2,7 @@
 
 import { createRouterTransport } from "@connectrpc/connect";
 import { afterEach, beforeEach, expect, test, vi } from "vitest";
-import { ConnectDialer } from "../../../src/embed/peer-dialer.js";
+import { ConnectDialer } from "../../../src/embed/process/peers/peer-dialer.js";
 import { KvService } from "../../../src/gen/service_pb.js";
 import { systemClock } from "../../../src/node/loop/system-clock.js";
 import { IdleConnections } from "../../../src/placement/client/idle-connections.js";

@@ -5,7 +5,7 @@ import { create, toBinary } from "@bufbuild/protobuf";
 import { Code, ConnectError, createClient, createRouterTransport } from "@connectrpc/connect";
 import { createGrpcTransport } from "@connectrpc/connect-node";
 import { expect, onTestFinished, test, vi } from "vitest";
-import { ConnectDialer } from "../../../src/embed/peer-dialer.js";
+import { ConnectDialer } from "../../../src/embed/process/peers/peer-dialer.js";
 import { Auth, KV } from "../../../src/gen/etcd/rpc_pb.js";
 import { KvLoginSchema } from "../../../src/gen/records_pb.js";
 import { KvService } from "../../../src/gen/service_pb.js";

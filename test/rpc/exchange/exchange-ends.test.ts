@@ -6,7 +6,7 @@ import { createServer, type ServerHttp2Session, type ServerHttp2Stream } from "n
 import { type AddressInfo, createServer as createTcpServer, type Socket } from "node:net";
 import { endStreamFlag } from "@connectrpc/connect/protocol-connect";
 import { expect, onTestFinished, test } from "vitest";
-import { ConnectDialer } from "../../../src/embed/peer-dialer.js";
+import { ConnectDialer } from "../../../src/embed/process/peers/peer-dialer.js";
 import { KvService } from "../../../src/gen/service_pb.js";
 import type { Clock } from "../../../src/node/ports.js";
 import { failureOf } from "../../../src/placement/client/error.js";

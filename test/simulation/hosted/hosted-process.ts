@@ -1,10 +1,10 @@
 // Runs the production `HostedGroups` and `splitGroup` on a simulated machine. They decide which replicas are opened, created,
 // deleted and readmitted.
 
-import { Cleanup } from "../../../src/embed/cleanup.js";
 import { HostedGroups } from "../../../src/embed/host/groups/hosted-groups.js";
 import { type Split, splitGroup } from "../../../src/embed/host/groups/split.js";
-import type { HostProcess } from "../../../src/embed/host/host-process.js";
+import { Cleanup } from "../../../src/embed/process/cleanup.js";
+import type { HostProcess } from "../../../src/embed/process/host-process.js";
 import type { Message } from "../../../src/gen/eraftpb_pb.js";
 import { readInvitation } from "../../../src/node/membership/readmission.js";
 import type { Logger, StateMachine } from "../../../src/node/ports.js";

@@ -14,10 +14,10 @@ import {
 import { invalid } from "../../../node/errors.js";
 import type { Logger } from "../../../node/ports.js";
 import { DurableTextFile } from "../../files/durable-text-file.js";
-import { type MemberList, readId, requireDialable } from "../../node-options.js";
-import { advertisedAddress } from "../addresses.js";
-import { directoryFile } from "../host-folder.js";
-import type { HostProcess } from "../host-process.js";
+import { advertisedAddress } from "../../process/addresses.js";
+import { directoryFile } from "../../process/host-folder.js";
+import type { HostProcess } from "../../process/host-process.js";
+import { type MemberList, readId, requireDialable } from "../../process/node-options.js";
 import { deletedGroups, MAX_ZONE_LENGTH, mergeDeletions, mergeEntries, newerOperation } from "./entries.js";
 
 export interface DirectoryOptions {

@@ -4,7 +4,7 @@ import { create } from "@bufbuild/protobuf";
 import { type CompactRequest, type CompactResponse, CompactResponseSchema } from "../../../gen/service_pb.js";
 import { invalid } from "../../../node/errors.js";
 import type { StateMachine } from "../../../node/ports.js";
-import type { HostProcess } from "../host-process.js";
+import type { HostProcess } from "../../process/host-process.js";
 import type { HostedGroups } from "./hosted-groups.js";
 
 export type CompactedGroups = Pick<HostedGroups<StateMachine>, "list" | "find">;

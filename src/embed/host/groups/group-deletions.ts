@@ -7,10 +7,10 @@ import { type GroupDeletion, GroupDeletionSchema } from "../../../gen/service_pb
 import { invalid } from "../../../node/errors.js";
 import type { StateMachine } from "../../../node/ports.js";
 import { delay } from "../../../util/delay.js";
-import type { MemberList } from "../../node-options.js";
+import type { HostProcess } from "../../process/host-process.js";
+import type { MemberList } from "../../process/node-options.js";
 import type { Directory } from "../directory/directory.js";
 import { mergeDeletions } from "../directory/entries.js";
-import type { HostProcess } from "../host-process.js";
 import type { HostedGroups } from "./hosted-groups.js";
 import { callEach } from "./place-group.js";
 

@@ -21,9 +21,9 @@ import { toError } from "../../../util/thrown.js";
 import type { GroupSettings } from "../../group/group-options.js";
 import type { GroupBootstrap } from "../../group/group-startup.js";
 import { type OpenGroup, openGroup } from "../../group/open-group.js";
-import { groupFolder, groupsWithFolder } from "../host-folder.js";
-import type { HostProcess } from "../host-process.js";
-import { shutdownGraceMs } from "../listeners.js";
+import { groupFolder, groupsWithFolder } from "../../process/host-folder.js";
+import type { HostProcess } from "../../process/host-process.js";
+import { shutdownGraceMs } from "../../process/listeners.js";
 
 /**
  * The state of a group in this process.

@@ -10,6 +10,7 @@ import { canTakeOver } from "../../../node/requests/transfer.js";
 import type { NodeStatus } from "../../../node/status.js";
 import { delay } from "../../../util/delay.js";
 import { isSameAddress } from "../../../util/same-address.js";
+import { preferredLeader } from "../../group/preferred-leader.js";
 
 /** The part of RaftNode that balancing needs. */
 export interface BalancedNode {
@@ -56,31 +57,6 @@ const PAUSE_MS = 100;
 const TRANSFER_DEADLINE_MS = 2_000;
 /** A round that starts this late is skipped, because the process, and perhaps the machine, is busy. */
 const BUSY_DELAY_MS = 250;
-
-/**
- * Multipliers for the first, second and third choice, as fractions of 2^64 (the R3 sequence of M. Roberts). Their multiples are
- * evenly and independently distributed, whatever the distance between the ids.
- */
-const STEPS = [0xd1b5_4a32_d192_ed03n, 0xabc9_8388_fb8f_ac03n, 0x8cb9_2ba7_2f3d_8dd7n];
-
-/**
- * Returns the preferred leader of a group among the voters that may lead it, or undefined if there is none. While a process is
- * down, its groups are spread evenly over the others and no other group moves.
- */
-export function preferredLeader(
-  id: GroupId,
-  voters: readonly NodeId[],
-  mayLead: (id: NodeId) => boolean,
-): NodeId | undefined {
-  const left = [...voters];
-  for (let choice = 0; left.length > 0; choice += 1) {
-    const step = STEPS[Math.min(choice, STEPS.length - 1)] ?? 1n;
-    const place = Number((BigInt.asUintN(64, id * step) * BigInt(left.length)) >> 64n);
-    const [chosen] = left.splice(place, 1);
-    if (chosen !== undefined && mayLead(chosen)) return chosen;
-  }
-  return undefined;
-}
 
 export class LeaderBalance {
   readonly #options: LeaderBalanceOptions;

@@ -13,10 +13,10 @@ import { hasInitialState, NO_BOOTSTRAP_ID } from "../../../node/membership/boots
 import { refused } from "../../../node/membership/membership-change.js";
 import type { StateMachine } from "../../../node/ports.js";
 import { membershipMessage } from "../../../services/membership/membership-message.js";
-import { checkMembers, memberList, readMembers } from "../../node-options.js";
+import type { HostProcess } from "../../process/host-process.js";
+import { checkMembers, memberList, readMembers } from "../../process/node-options.js";
 import type { Directory } from "../directory/directory.js";
 import { initialMembers } from "../directory/entries.js";
-import type { HostProcess } from "../host-process.js";
 import type { HostedGroups } from "./hosted-groups.js";
 
 export class ReplicaRequests {

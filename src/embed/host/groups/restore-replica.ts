@@ -10,8 +10,8 @@ import type { StateMachine } from "../../../node/ports.js";
 import { crc32 } from "../../../storage/checksum.js";
 import { messageOf } from "../../../util/thrown.js";
 import { untilAborted } from "../../../util/until-aborted.js";
-import { requireDialable } from "../../node-options.js";
-import type { HostProcess } from "../host-process.js";
+import type { HostProcess } from "../../process/host-process.js";
+import { requireDialable } from "../../process/node-options.js";
 import type { HostedGroups } from "./hosted-groups.js";
 
 type Parts = AsyncIterable<RestoreReplicaRequest>;

@@ -9,7 +9,7 @@ import type { StateMachine } from "../../../node/ports.js";
 import { messageOf } from "../../../util/thrown.js";
 import type { SnapshotBody } from "../../group/group-startup.js";
 import type { StartedNode } from "../../group/start-node.js";
-import type { HostProcess } from "../host-process.js";
+import type { HostProcess } from "../../process/host-process.js";
 import type { HostedGroups } from "./hosted-groups.js";
 
 export interface Split {

@@ -8,7 +8,7 @@ import type { PrometheusText } from "../../../services/monitoring/prometheus-tex
 import type { GroupLogsStats } from "../../../storage/group-logs.js";
 import type { ProcessMetricsView } from "../../embedded-node.js";
 import { prometheusText, writeEvictions, writeHealth } from "../../http/prometheus.js";
-import type { HostProcess } from "../host-process.js";
+import type { HostProcess } from "../../process/host-process.js";
 import type { GroupView } from "../raft-host.js";
 
 /** The number of groups in a process, by state. */

@@ -6,10 +6,10 @@ import {
   type ReadinessCheck,
   type ReadinessReports,
 } from "../../../services/monitoring/readiness.js";
+import type { HostProcess } from "../../process/host-process.js";
 import { isUnhealthy } from "../groups/group-list.js";
 import { GroupsCatchUp } from "../groups/groups-catch-up.js";
 import type { HostedGroups } from "../groups/hosted-groups.js";
-import type { HostProcess } from "../host-process.js";
 import type { GroupView } from "../raft-host.js";
 import { countGroups } from "./host-metrics.js";
 

@@ -12,9 +12,9 @@ import {
 } from "../../../gen/service_pb.js";
 import { clockAheadMs, type QueryOptions, queryOptions, queryPeer } from "../../../services/query-peer.js";
 import { isSameAddress } from "../../../util/same-address.js";
-import { usageOf } from "../../node-usage.js";
+import { usageOf } from "../../monitoring/node-usage.js";
+import type { HostProcess } from "../../process/host-process.js";
 import type { Directory } from "../directory/directory.js";
-import type { HostProcess } from "../host-process.js";
 import type { GroupView } from "../raft-host.js";
 import { countGroups } from "./host-metrics.js";
 

@@ -1,10 +1,10 @@
 // Converts a node's resource usage and recent load to protobuf messages.
 
 import type { MessageInitShape } from "@bufbuild/protobuf";
-import type { LoadIntervalSchema, NodeUsageSchema } from "../gen/service_pb.js";
-import type { LogFileStats } from "../storage/log/log-file.js";
-import type { CertificateExpiry } from "./certificates/expiry.js";
-import type { RecentLoad } from "./group/recent-load.js";
+import type { LoadIntervalSchema, NodeUsageSchema } from "../../gen/service_pb.js";
+import type { LogFileStats } from "../../storage/log/log-file.js";
+import type { CertificateExpiry } from "../security/expiry.js";
+import type { RecentLoad } from "./recent-load.js";
 
 export interface UsageFacts {
   readonly log: Pick<LogFileStats, "fileBytes" | "usedBytes" | "limits" | "diskFreeBytes">;

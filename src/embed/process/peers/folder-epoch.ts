@@ -3,10 +3,10 @@
 // sent to peers.
 
 import { join } from "node:path";
-import type { Term } from "../../core/types.js";
-import type { Clock, Logger } from "../../node/ports.js";
-import { REBUILD_REMEDY, StorageFault } from "../../storage/storage-fault.js";
-import { DurableTextFile } from "../files/durable-text-file.js";
+import type { Term } from "../../../core/types.js";
+import type { Clock, Logger } from "../../../node/ports.js";
+import { REBUILD_REMEDY, StorageFault } from "../../../storage/storage-fault.js";
+import { DurableTextFile } from "../../files/durable-text-file.js";
 
 export interface FolderEpochOptions {
   /** The log's folder. */

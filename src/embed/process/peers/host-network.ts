@@ -1,16 +1,16 @@
 // The peer network of a process. All groups share one transport and one record of data folder identities.
 
 import type { SecureClientSessionOptions } from "node:http2";
-import type { NodeId } from "../../core/types.js";
-import type { Clock, Logger } from "../../node/ports.js";
-import { createHostTransport, type HostTransport } from "../../transport/host-transport.js";
-import { ReceivedMetrics } from "../../transport/transport-metrics.js";
+import type { NodeId } from "../../../core/types.js";
+import type { Clock, Logger } from "../../../node/ports.js";
+import { createHostTransport, type HostTransport } from "../../../transport/host-transport.js";
+import { ReceivedMetrics } from "../../../transport/transport-metrics.js";
+import { advertisedAddress } from "../addresses.js";
 import type { Cleanup } from "../cleanup.js";
-import { advertisedAddress } from "./addresses.js";
+import { logFolder } from "../host-folder.js";
+import type { ListeningOptions } from "../host-options.js";
 import { DuplicateNodeDetector } from "./duplicate-node-detector.js";
-import { logFolder } from "./host-folder.js";
 import { HostIdentities } from "./host-identities.js";
-import type { ListeningOptions } from "./host-options.js";
 
 export interface HostNetwork {
   readonly transport: HostTransport;

@@ -4,28 +4,33 @@
 import { stat } from "node:fs/promises";
 import type { Message } from "@bufbuild/protobuf";
 import type { HandlerContext } from "@connectrpc/connect";
-import type { Clock, Logger } from "../node/ports.js";
-import { connectionOfRequest, type NodeRequest } from "../rpc/adapters/pages.js";
-import { type CallGuard, credentialsOf, type GuardedCall, UNAUTHENTICATED } from "../rpc/calls/call-guard.js";
-import { type Connection, isLoopback } from "../rpc/calls/connection.js";
-import { AccessControl, type ErrorTranslator, type RequestFilter } from "../services/access/access.js";
-import { needsNoAuthentication, type ServiceRoles } from "../services/access/access-policy.js";
+import type { Clock, Logger } from "../../node/ports.js";
+import { connectionOfRequest, type NodeRequest } from "../../rpc/adapters/pages.js";
+import {
+  type CallGuard,
+  credentialsOf,
+  type GuardedCall,
+  UNAUTHENTICATED,
+} from "../../rpc/calls/call-guard.js";
+import { type Connection, isLoopback } from "../../rpc/calls/connection.js";
+import { AccessControl, type ErrorTranslator, type RequestFilter } from "../../services/access/access.js";
+import { needsNoAuthentication, type ServiceRoles } from "../../services/access/access-policy.js";
 import {
   AccessConfigInvalid,
   bearer,
   parseTokenFile,
   parseTokens,
   type TokenTable,
-} from "../services/access/access-tokens.js";
-import type { Caller, Identity, StoreUsers } from "../services/access/authenticator.js";
-import type { KeyUses } from "../services/access/key-limits.js";
-import { formatAddress, type HostAndPort } from "../services/address.js";
-import type { ServiceError } from "../services/connect-errors.js";
-import type { PrometheusText } from "../services/monitoring/prometheus-text.js";
-import { FORWARDED_USER_HEADER } from "../transport/headers.js";
-import { messageOf } from "../util/thrown.js";
-import { WatchedFile } from "./files/watched-file.js";
-import { guardedCall } from "./mount/guard-interceptor.js";
+} from "../../services/access/access-tokens.js";
+import type { Caller, Identity, StoreUsers } from "../../services/access/authenticator.js";
+import type { KeyUses } from "../../services/access/key-limits.js";
+import { formatAddress, type HostAndPort } from "../../services/address.js";
+import type { ServiceError } from "../../services/connect-errors.js";
+import type { PrometheusText } from "../../services/monitoring/prometheus-text.js";
+import { FORWARDED_USER_HEADER } from "../../transport/headers.js";
+import { messageOf } from "../../util/thrown.js";
+import { WatchedFile } from "../files/watched-file.js";
+import { guardedCall } from "../mount/guard-interceptor.js";
 import { isLoopbackHost, type TlsOptions } from "./tls.js";
 
 /** Options for authentication and authorization. See docs/security.md. */

@@ -3,7 +3,7 @@
 import { hostname } from "node:os";
 import { invalid } from "../../node/errors.js";
 import { formatAddress, type HostAndPort, splitAddress } from "../../services/address.js";
-import { isLoopbackHost } from "../tls.js";
+import { isLoopbackHost } from "../security/tls.js";
 import type { CheckedHostOptions } from "./host-options.js";
 
 type AddressOptions = Pick<CheckedHostOptions, "advertise" | "listen" | "http" | "clients">;

@@ -7,9 +7,9 @@ import type { HostAndPort } from "../../services/address.js";
 import type { LogLevelControl } from "../../services/admin-service.js";
 import type { LmdbStorageOptions } from "../../storage/lmdb-storage.js";
 import type { TransportLimits } from "../../transport/limits.js";
-import type { AccessOptions } from "../access.js";
-import type { AddressOption, IdOption } from "../node-options.js";
-import type { TlsOptions } from "../tls.js";
+import type { AccessOptions } from "../security/access.js";
+import type { TlsOptions } from "../security/tls.js";
+import type { AddressOption, IdOption } from "./node-options.js";
 
 /** The process-wide options that `embedRaftNode` and `startRaftHost` share. */
 export interface HostOptions {

@@ -1,9 +1,9 @@
 // The certificates of a node: one set for everything, or one for peers and one for clients.
 
 import type { X509Certificate } from "node:crypto";
-import type { Logger } from "../node/ports.js";
-import type { CertificateExpiry } from "./certificates/expiry.js";
-import { parseCertificates } from "./certificates/pem.js";
+import type { Logger } from "../../node/ports.js";
+import type { CertificateExpiry } from "./expiry.js";
+import { parseCertificates } from "./pem.js";
 import { Certificates, type CertificatesOptions, TlsConfigInvalid, type TlsOptions } from "./tls.js";
 
 const USERS_SETTING = "certificates as users (certificateUsers, --tls-cert-users)";

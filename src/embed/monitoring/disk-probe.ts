@@ -3,7 +3,7 @@
 
 import { open } from "node:fs/promises";
 import { join } from "node:path";
-import type { Clock } from "../../../node/ports.js";
+import type { Clock } from "../../node/ports.js";
 
 const FILE_NAME = "disk-probe";
 const CACHE_MS = 5_000;

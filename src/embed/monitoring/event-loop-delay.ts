@@ -1,8 +1,8 @@
 // Measures event loop delay as the lateness of a 50 ms timer. Everything on the event loop is delayed equally, including
 // elections and heartbeats.
 
-import type { Cancel, Clock } from "../../../node/ports.js";
-import { Histogram, type HistogramView } from "../../../util/histogram.js";
+import type { Cancel, Clock } from "../../node/ports.js";
+import { Histogram, type HistogramView } from "../../util/histogram.js";
 
 const SAMPLE_INTERVAL_MS = 50;
 

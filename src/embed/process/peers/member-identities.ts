@@ -4,12 +4,12 @@
 
 import { randomBytes } from "node:crypto";
 import { join } from "node:path";
-import { type LogIndex, maxOf, type NodeId, sortedIds, type Term } from "../core/types.js";
-import { type Membership, memberIds } from "../node/membership/membership.js";
-import { SILENT } from "../node/options.js";
-import type { Logger } from "../node/ports.js";
-import { REBUILD_REMEDY, StorageFault } from "../storage/storage-fault.js";
-import { DurableTextFile } from "./files/durable-text-file.js";
+import { type LogIndex, maxOf, type NodeId, sortedIds, type Term } from "../../../core/types.js";
+import { type Membership, memberIds } from "../../../node/membership/membership.js";
+import { SILENT } from "../../../node/options.js";
+import type { Logger } from "../../../node/ports.js";
+import { REBUILD_REMEDY, StorageFault } from "../../../storage/storage-fault.js";
+import { DurableTextFile } from "../../files/durable-text-file.js";
 
 interface StoreIdentity {
   /** A random id, generated when the folder is created. */

@@ -10,8 +10,8 @@ import { hostRoutes } from "../../transport/host-service.js";
 import { removedSender } from "../../transport/peers/admission.js";
 import type { SenderChecksOptions } from "../../transport/peers/sender-checks.js";
 import type { OpenUnknownGroup } from "../../transport/peers/unknown-groups.js";
-import type { StartedNode } from "../group/start-node.js";
-import type { HostProcess } from "./host-process.js";
+import type { HostProcess } from "../process/host-process.js";
+import type { StartedNode } from "./start-node.js";
 
 /** Returns the routes that carry the messages of all groups. @param onUnknownGroup if absent, peers cannot create groups here */
 export function peerRoutes(host: HostProcess, onUnknownGroup?: OpenUnknownGroup): Routes {

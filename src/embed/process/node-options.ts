@@ -3,11 +3,11 @@
 
 import { existsSync } from "node:fs";
 import { join } from "node:path";
-import type { GroupId, NodeId } from "../core/types.js";
-import { type ComparisonOptions, completeComparison } from "../node/comparison/options.js";
-import { invalid } from "../node/errors.js";
-import { MAX_MEMBERS } from "../node/membership/initialize.js";
-import { MAX_ID } from "../node/membership/membership-change.js";
+import type { GroupId, NodeId } from "../../core/types.js";
+import { type ComparisonOptions, completeComparison } from "../../node/comparison/options.js";
+import { invalid } from "../../node/errors.js";
+import { MAX_MEMBERS } from "../../node/membership/initialize.js";
+import { MAX_ID } from "../../node/membership/membership-change.js";
 import {
   completeCompaction,
   completeLimits,
@@ -15,13 +15,13 @@ import {
   type NodeLimits,
   type RaftOptions,
   raftConfig,
-} from "../node/options.js";
-import type { CompactionOptions } from "../node/snapshots/snapshotting.js";
-import { addressProblem, formatAddress, type HostAndPort, splitAddress } from "../services/address.js";
-import { FORWARDING } from "../services/leader/forwarding.js";
-import { completeSpaceLimits, type SpaceLimits } from "../storage/space-guard.js";
-import { type TransportLimits, transportLimits } from "../transport/limits.js";
-import { canonicalAddress } from "../util/same-address.js";
+} from "../../node/options.js";
+import type { CompactionOptions } from "../../node/snapshots/snapshotting.js";
+import { addressProblem, formatAddress, type HostAndPort, splitAddress } from "../../services/address.js";
+import { FORWARDING } from "../../services/leader/forwarding.js";
+import { completeSpaceLimits, type SpaceLimits } from "../../storage/space-guard.js";
+import { type TransportLimits, transportLimits } from "../../transport/limits.js";
+import { canonicalAddress } from "../../util/same-address.js";
 
 /** An id, as a bigint or safe integer. Node ids start at 1, and group ids at 0. */
 export type IdOption = NodeId | number;

@@ -2,12 +2,12 @@
 // folder is the term of group 0 plus the folder's epoch, which stands for all other groups.
 
 import { create } from "@bufbuild/protobuf";
-import type { GroupId, NodeId, Term } from "../../core/types.js";
-import { ConfStateSchema } from "../../gen/eraftpb_pb.js";
-import { type Membership, memberIds, membershipOf } from "../../node/membership/membership.js";
-import type { Clock, Logger } from "../../node/ports.js";
-import { MemberIdentities, type Rejection } from "../member-identities.js";
+import type { GroupId, NodeId, Term } from "../../../core/types.js";
+import { ConfStateSchema } from "../../../gen/eraftpb_pb.js";
+import { type Membership, memberIds, membershipOf } from "../../../node/membership/membership.js";
+import type { Clock, Logger } from "../../../node/ports.js";
 import { FolderEpoch } from "./folder-epoch.js";
+import { MemberIdentities, type Rejection } from "./member-identities.js";
 
 export interface HostIdentitiesOptions {
   /** The log's folder. A process that loses it gets a new store identity. */

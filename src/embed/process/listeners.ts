@@ -16,11 +16,11 @@ import { probesOnly } from "../http/operator-http.js";
 import { type WebFiles, webFileHandler } from "../http/web-files.js";
 import { adapterOptions, GROUP_SERVICES } from "../mount/adapter-options.js";
 import { MountedRoutes } from "../mount/mounted-routes.js";
-import { peerTls } from "../node-certificates.js";
-import { readAddress } from "../node-options.js";
-import type { Certificates, ServerTls } from "../tls.js";
+import { peerTls } from "../security/node-certificates.js";
+import type { Certificates, ServerTls } from "../security/tls.js";
 import { advertisedAddress } from "./addresses.js";
 import type { HostProcess } from "./host-process.js";
+import { readAddress } from "./node-options.js";
 
 const DEFAULT_SHUTDOWN_GRACE_MS = 2_000;
 

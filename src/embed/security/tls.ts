@@ -4,14 +4,14 @@
 import { createPrivateKey, X509Certificate } from "node:crypto";
 import { isIPv6 } from "node:net";
 import { createSecureContext } from "node:tls";
-import type { Cancel, Clock, Logger } from "../node/ports.js";
-import { formatAddress, type HostAndPort } from "../services/address.js";
-import { messageOf } from "../util/thrown.js";
-import { type CertificateExpiry, ExpiryWarnings, expiryOf } from "./certificates/expiry.js";
-import { parseCertificates, rootlessAuthorities, withTrustAnchors } from "./certificates/pem.js";
-import { tryHandshake } from "./certificates/trial-handshake.js";
-import { Reloader } from "./files/reloader.js";
-import { readPem } from "./files/text-file.js";
+import type { Cancel, Clock, Logger } from "../../node/ports.js";
+import { formatAddress, type HostAndPort } from "../../services/address.js";
+import { messageOf } from "../../util/thrown.js";
+import { Reloader } from "../files/reloader.js";
+import { readPem } from "../files/text-file.js";
+import { type CertificateExpiry, ExpiryWarnings, expiryOf } from "./expiry.js";
+import { parseCertificates, rootlessAuthorities, withTrustAnchors } from "./pem.js";
+import { tryHandshake } from "./trial-handshake.js";
 
 /**
  * Thrown when the TLS configuration is invalid. The message is written for operators. If a file is the problem, `cause` is set
