@@ -67,8 +67,14 @@ function isFresh() {
 function sourceFingerprint() {
   const hash = createHash("sha256");
   const settings = [
-    ...["tsconfig.json", "tsconfig.build.json", "tsconfig.pages.json", "package.json"],
-    ...["scripts/command.mjs", "scripts/commonjs.mjs", "scripts/licenses.mjs", "scripts/pages.mjs"],
+    "tsconfig.json",
+    "tsconfig.build.json",
+    "tsconfig.pages.json",
+    "package.json",
+    "scripts/command.mjs",
+    "scripts/commonjs.mjs",
+    "scripts/licenses.mjs",
+    "scripts/pages.mjs",
   ].map((name) => join(root, name));
   for (const file of [...settings, ...filesUnder(join(root, "src"))]) {
     const { mtimeMs, size } = statSync(file);

@@ -15,12 +15,8 @@ export function toNodeArgs({ id, listen, http, data, clusterId, members }: NodeA
     members === undefined
       ? ["--join"]
       : ["--members", members.map((member) => `${member.id}=${member.listen}`).join(",")];
-  return [
-    ...["--id", String(id)],
-    ...["--listen", listen],
-    ...["--http", http],
-    ...["--data", data],
-    ...["--cluster-id", clusterId],
-    ...origin,
-  ];
+  const flags = { id: String(id), listen, http, data, "cluster-id": clusterId };
+  return Object.entries(flags)
+    .flatMap(([name, value]) => [`--${name}`, value])
+    .concat(origin);
 }
