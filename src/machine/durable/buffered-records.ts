@@ -1,10 +1,10 @@
 // The current records of a durable machine: its store, overlaid with the changes that have not been written yet.
 
 import type { Bounds } from "../../util/sorted-rows.js";
+import { type BufferedRow, WriteBuffer } from "../../util/write-buffer.js";
 import type { StateRecord } from "../records.js";
 import { EmptySpans } from "./empty-spans.js";
 import type { RecordStore } from "./record-store.js";
-import { type BufferedRow, WriteBuffer } from "./write-buffer.js";
 
 const FIRST_PAGE_RECORDS = 4;
 const MAX_PAGE_RECORDS = 256;
@@ -40,12 +40,12 @@ export class BufferedRecords {
   get(key: string): string | undefined {
     const { store, flushing, pending } = this.#layers;
     const row = pending.get(key) ?? flushing?.get(key);
-    return row === undefined ? store.get(key) : row.value;
+    return row === undefined ? store.get(key) : row.encoded;
   }
 
   set(key: string, value: string | undefined): void {
     if (value !== undefined) this.#empty.remove(key);
-    this.#layers.pending.set(key, value);
+    this.#layers.pending.set({ key, encoded: value });
   }
 
   /**
@@ -78,7 +78,7 @@ export class BufferedRecords {
         pageRecords = Math.min(4 * pageRecords, MAX_PAGE_RECORDS);
       }
       const stored = page?.at(-1);
-      let next: BufferedRow | undefined = stored && { key: stored[0], value: stored[1] };
+      let next: BufferedRow | undefined = stored && { key: stored[0], encoded: stored[1] };
       for (const buffer of [layers.flushing, layers.pending]) {
         const row = buffer?.first(rest, 1)[0];
         if (
@@ -87,7 +87,7 @@ export class BufferedRecords {
         )
           next = row;
       }
-      if (passed >= MIN_SPAN_RECORDS && (next === undefined || next.value !== undefined)) {
+      if (passed >= MIN_SPAN_RECORDS && (next === undefined || next.encoded !== undefined)) {
         if (reverse) this.#empty.add(next === undefined ? start : `${next.key}\0`, origin);
         else this.#empty.add(origin, next?.key ?? end);
       }
@@ -96,8 +96,8 @@ export class BufferedRecords {
       if (reverse) end = next.key;
       else start = `${next.key}\0`;
       passed += 1;
-      if (next.value === undefined) continue;
-      yield [next.key, next.value];
+      if (next.encoded === undefined) continue;
+      yield [next.key, next.encoded];
       origin = reverse ? end : start;
       passed = 0;
     }

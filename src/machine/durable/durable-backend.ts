@@ -7,6 +7,7 @@ import type { Cancel, StateContents, StateOwner } from "../../node/ports.js";
 import { hash32 } from "../../util/hash32.js";
 import type { Bounds } from "../../util/sorted-rows.js";
 import { toError } from "../../util/thrown.js";
+import { WriteBuffer } from "../../util/write-buffer.js";
 import type { PinnedRecords, StateBackend } from "../backend.js";
 import { Budget } from "../budget.js";
 import type { ChangeHistory } from "../change-history.js";
@@ -17,7 +18,6 @@ import { StoredHistory } from "../stored-history.js";
 import { BufferedRecords } from "./buffered-records.js";
 import type { RecordBatches, RecordChange, RecordStore } from "./record-store.js";
 import { type RecordAccess, RecordTable } from "./table.js";
-import { WriteBuffer } from "./write-buffer.js";
 
 const MIB = 1024 * 1024;
 const FLUSH_DELAY_MS = 100;

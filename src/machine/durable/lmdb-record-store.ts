@@ -4,16 +4,14 @@ import { randomUUID } from "node:crypto";
 import { readdir, rename, rm } from "node:fs/promises";
 import { dirname, join } from "node:path";
 import { setImmediate as nextTurn } from "node:timers/promises";
-import { open, type RootDatabase } from "lmdb";
 import type { LogIndex } from "../../core/types.js";
 import type { StateOwner } from "../../node/ports.js";
 import { crc32 } from "../../storage/checksum.js";
-import { commitBatch } from "../../storage/lmdb/commit-batch.js";
-import { environmentOptions } from "../../storage/lmdb/environment-options.js";
 import { fileUsage } from "../../storage/lmdb/file-usage.js";
 import { corrupt, LmdbFile } from "../../storage/lmdb/lmdb-file.js";
 import { readTree } from "../../storage/lmdb/lmdb-tree.js";
 import { verifyLmdbFile } from "../../storage/lmdb/lmdb-verify.js";
+import { PAGE_BYTES, type Pin, StateEnvironment } from "../../storage/lmdb/state-environment.js";
 import { freeSpaceIn } from "../../storage/space-guard.js";
 import { damagedRecord, inconsistentRecord, StorageFault } from "../../storage/storage-fault.js";
 import { isMissing, makeFolderDurable, requireSpaceFor, syncFolder } from "../../storage/storage-files.js";
@@ -30,7 +28,6 @@ const FILE_FORMAT = 1;
 const ABOUT_KEY = "about";
 
 const MIB = 1024 * 1024;
-const PAGE_BYTES = 4096;
 const INITIAL_MAP_BYTES = 64 * MIB;
 const CHECKSUM_BYTES = 4;
 const MAX_SCAN_BYTES = MIB;
@@ -51,15 +48,12 @@ export class LmdbRecordStore implements RecordStore {
   appliedIndex: LogIndex = 0n;
   owner: StateOwner | undefined;
   #path: string;
-  readonly #root: RootDatabase<Buffer, Buffer>;
-  readonly #pins = new Set<PinnedRecords>();
-  #onUnpinned: () => void = () => {};
-  #hasFailed = false;
+  readonly #lmdb: StateEnvironment<Buffer, Buffer>;
   #isReplaced = false;
 
   private constructor(path: string) {
     this.#path = path;
-    this.#root = open({ ...environmentOptions(path), mapSize: INITIAL_MAP_BYTES, pageSize: PAGE_BYTES });
+    this.#lmdb = new StateEnvironment(path, { mapSize: INITIAL_MAP_BYTES });
   }
 
   /** Opens the store in a folder, or creates an empty one. @throws StorageFault */
@@ -116,7 +110,7 @@ export class LmdbRecordStore implements RecordStore {
 
   get(key: string): string | undefined {
     const keyBytes = bytesOf(key);
-    const stored = this.#root.getBinaryFast(keyBytes);
+    const stored = this.#lmdb.root.getBinaryFast(keyBytes);
     // LMDB returns a shared buffer whose `length` has been overridden.
     return stored && unseal(this.#path, keyBytes, stored.subarray(0, stored.length));
   }
@@ -128,7 +122,7 @@ export class LmdbRecordStore implements RecordStore {
       : { start: low, end: high, limit };
     const records: StateRecord[] = [];
     let bytes = 0;
-    for (const { key, value } of this.#root.getRange(range)) {
+    for (const { key, value } of this.#lmdb.root.getRange(range)) {
       records.push([textOf(key), unseal(this.#path, key, value)]);
       bytes += value.length;
       if (bytes >= MAX_SCAN_BYTES) break;
@@ -148,33 +142,18 @@ export class LmdbRecordStore implements RecordStore {
     const owner = this.owner && { clusterId: this.owner.clusterId, groupId: this.owner.groupId.toString() };
     const about: About = { format: FILE_FORMAT, appliedIndex: appliedIndex.toString(), owner };
     encoded.push(seal(ABOUT_KEY, JSON.stringify(about)));
-    try {
-      await commitBatch(this.#root, this.#path, () => {
-        for (const [key, value] of encoded)
-          void (value === undefined ? this.#root.remove(key) : this.#root.put(key, value));
-      });
-    } catch (error) {
-      this.#hasFailed = true;
-      throw error;
-    }
+    const { root } = this.#lmdb;
+    await this.#lmdb.commit(this.#path, () => {
+      for (const [key, value] of encoded)
+        void (value === undefined ? root.remove(key) : root.put(key, value));
+    });
     this.appliedIndex = appliedIndex;
   }
 
   pin(start = ""): PinnedRecords {
     const file = LmdbFile.open(this.#path);
-    // While this transaction is open, LMDB does not overwrite the pages that are in use now.
-    const transaction = this.#root.useReadTransaction();
-    const pin: PinnedRecords = {
-      records: readPinned(file, start, () => this.#pins.has(pin)),
-      release: () => {
-        if (!this.#pins.delete(pin)) return;
-        file.close();
-        transaction.done();
-        if (this.#pins.size === 0) this.#onUnpinned();
-      },
-    };
-    this.#pins.add(pin);
-    return pin;
+    const pin = this.#lmdb.pin(() => file.close());
+    return { records: readPinned(file, start, pin), release: pin.release };
   }
 
   rebuild(appliedIndex: LogIndex, batches: RecordBatches): Promise<RecordStore> {
@@ -184,24 +163,17 @@ export class LmdbRecordStore implements RecordStore {
   }
 
   async isWorthRebuilding(): Promise<boolean> {
-    const { usedBytes, freeBytes } = fileUsage(this.#root, [this.#root], PAGE_BYTES);
+    const { usedBytes, freeBytes } = fileUsage(this.#lmdb.root, [this.#lmdb.root], PAGE_BYTES);
     if (freeBytes < Math.max(usedBytes, MIB)) return false;
     return (await freeSpaceIn(dirname(this.#path))) > usedBytes + FREE_SPACE_MARGIN_BYTES;
   }
 
-  async whenUnpinned(): Promise<void> {
-    if (this.#pins.size === 0) return;
-    await new Promise<void>((resolve) => {
-      this.#onUnpinned = resolve;
-    });
+  whenUnpinned(): Promise<void> {
+    return this.#lmdb.whenUnpinned();
   }
 
-  async close(): Promise<void> {
-    for (const pin of this.#pins) pin.release();
-    const closing = this.#root.close();
-    // After a failed write, LMDB may never finish closing.
-    if (this.#hasFailed) closing.catch(() => {});
-    else await closing;
+  close(): Promise<void> {
+    return this.#lmdb.close();
   }
 }
 
@@ -233,9 +205,10 @@ function missingAbout(path: string): StorageFault {
 }
 
 /** Reads the file directly. Pages that are read through LMDB's memory map would stay in the memory of the process. */
-function* readPinned(file: LmdbFile, start: string, isPinned: () => boolean): Generator<StateRecord> {
+function* readPinned(file: LmdbFile, start: string, pin: Pin): Generator<StateRecord> {
   const items = readTree(file, file.meta.mainTree, { from: bytesOf(start) });
-  while (isPinned()) {
+  for (;;) {
+    pin.check();
     const { done, value: item } = items.next();
     if (done === true) return;
     if (item.kind === "damage") throw corrupt(file.file, item.place, item.problem);
@@ -244,7 +217,6 @@ function* readPinned(file: LmdbFile, start: string, isPinned: () => boolean): Ge
     const key = textOf(item.key);
     if (key !== ABOUT_KEY && key >= start) yield [key, unseal(file.file, item.key, item.value)];
   }
-  throw new Error("the snapshot was released while it was being written");
 }
 
 /** Returns the key and the stored value: the text, then the CRC-32 of key and text. */

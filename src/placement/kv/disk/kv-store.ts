@@ -1,14 +1,14 @@
 // The tables of the key-value store in one LMDB file. This is the only module of the store that uses LMDB.
 
 import { create, fromBinary, toBinary } from "@bufbuild/protobuf";
-import { type Database, open, type RangeOptions, type RootDatabase } from "lmdb";
+import type { Database, RangeOptions } from "lmdb";
 import { KvOwnerSchema, type KvStoreState, KvStoreStateSchema } from "../../../gen/records_pb.js";
 import type { StateOwner } from "../../../node/ports.js";
-import { type BatchWriter, commitBatch, inTransaction } from "../../../storage/lmdb/commit-batch.js";
-import { environmentOptions } from "../../../storage/lmdb/environment-options.js";
+import { inTransaction } from "../../../storage/lmdb/commit-batch.js";
 import { type FileUsage, fileUsage } from "../../../storage/lmdb/file-usage.js";
 import { LmdbFile } from "../../../storage/lmdb/lmdb-file.js";
 import { findDatabase, readTree } from "../../../storage/lmdb/lmdb-tree.js";
+import { PAGE_BYTES, StateEnvironment } from "../../../storage/lmdb/state-environment.js";
 import { requireSpaceFor } from "../../../storage/storage-files.js";
 import {
   type Bounds,
@@ -25,7 +25,6 @@ import { damaged, fileFormatOf, STATE_KEY, tablesOfFormat } from "./kv-file-form
 import { decodeRecord, encodeRecord, RecordArena } from "./kv-record-codec.js";
 import { checkStoreFile, StoreFileCheck, type StoreFileSummary } from "./kv-store-check.js";
 
-const PAGE_BYTES = 4096;
 const INITIAL_MAP_BYTES = 256 * 1024 * 1024;
 const WATCHDOG_MS = 30_000;
 /** A scan ends after reading this much. */
@@ -65,17 +64,14 @@ export interface KvPin {
 export class KvStore implements TableFile {
   /** Stored with every write. */
   owner: StateOwner | undefined;
-  readonly #root: RootDatabase<Uint8Array, RowKey>;
+  readonly #lmdb: StateEnvironment<Uint8Array, RowKey>;
   /** A table is created when it is first needed, so that earlier versions can open the file until then. */
   readonly #tables = new Map<TableName, Database<Uint8Array, RowKey>>();
-  readonly #pins = new Set<KvPin>();
   /** Pins read through this descriptor, because a compaction gives the name to another file. */
   readonly #file: LmdbFile;
   readonly #readArena = new RecordArena();
-  #hasFailed = false;
   readonly #watchdogMs: number;
   #closing: Promise<void> | undefined;
-  #released: () => void = () => {};
 
   private constructor(
     /** Changes when the file is renamed. */
@@ -86,12 +82,7 @@ export class KvStore implements TableFile {
   ) {
     this.#watchdogMs = watchdogMs;
     this.owner = summary.state.owner;
-    this.#root = open<Uint8Array, RowKey>({
-      ...environmentOptions(path),
-      maxDbs: TABLE_NAMES.length,
-      mapSize: INITIAL_MAP_BYTES,
-      pageSize: PAGE_BYTES,
-    });
+    this.#lmdb = new StateEnvironment(path, { maxDbs: TABLE_NAMES.length, mapSize: INITIAL_MAP_BYTES });
     this.#file = LmdbFile.open(path);
   }
 
@@ -187,41 +178,18 @@ export class KvStore implements TableFile {
         else void this.#tables.get(table)?.put(key, encoded);
       }
     };
-    await this.#commit(this.#root, change);
-  }
-
-  async #commit(root: BatchWriter, change: () => void): Promise<void> {
-    try {
-      await commitBatch(root, this.path, change, this.#watchdogMs);
-    } catch (error) {
-      this.#hasFailed = true;
-      throw error;
-    }
+    await this.#lmdb.commit(this.path, change, this.#watchdogMs);
   }
 
   /** Must not be called while a write is in flight, because the file may then show either state. */
   pin(): KvPin {
     const file = this.#file.readAgain();
-    this.#root.resetReadTxn();
-    // While it is open, no page that is in use now is overwritten.
-    const transaction = this.#root.useReadTransaction();
-    let released = false;
-    const pin: KvPin = {
-      state: this.readState(),
-      page: (table, after, maxBytes) => {
-        if (released) throw new Error("the snapshot was released while it was being written");
-        return this.#page(file, table, after, maxBytes);
-      },
-      release: () => {
-        if (released) return;
-        released = true;
-        this.#pins.delete(pin);
-        if (this.#pins.size === 0) this.#released();
-        transaction.done();
-      },
+    const { check, release } = this.#lmdb.pin();
+    const page: KvPin["page"] = (table, after, maxBytes) => {
+      check();
+      return this.#page(file, table, after, maxBytes);
     };
-    this.#pins.add(pin);
-    return pin;
+    return { state: this.readState(), page, release };
   }
 
   /** Releases all pins, waits for a write in flight, and closes the file. After a failed write it does not wait. */
@@ -232,25 +200,18 @@ export class KvStore implements TableFile {
 
   /** Closes a file that was replaced, once its pins have been released. */
   async closeWhenReleased(): Promise<void> {
-    if (this.#pins.size > 0)
-      await new Promise<void>((resolve) => {
-        this.#released = resolve;
-      });
+    await this.#lmdb.whenUnpinned();
     await this.close();
   }
 
   /** The size of the file, and how much of it is in use. */
   usage(): FileUsage {
-    return fileUsage(this.#root, [this.#root, ...this.#tables.values()], PAGE_BYTES);
+    return fileUsage(this.#lmdb.root, [this.#lmdb.root, ...this.#tables.values()], PAGE_BYTES);
   }
 
   async #close(): Promise<void> {
-    for (const pin of [...this.#pins]) pin.release();
     this.#file.close();
-    const closing = this.#root.close();
-    // After a failed write, LMDB may never finish closing.
-    if (this.#hasFailed) closing.catch(() => undefined);
-    else await closing;
+    await this.#lmdb.close();
   }
 
   /** Creates the tables that do not exist. They cannot be read before that is committed. */
@@ -258,9 +219,11 @@ export class KvStore implements TableFile {
     const encoder = { encode: (row: Uint8Array) => row, decode: (row: Uint8Array) => this.#copyOf(row) };
     const options = { ...TABLE_OPTIONS, encoder };
     const opened = new Map<TableName, Database<Uint8Array, RowKey>>();
-    await this.#commit(inTransaction(this.#root), () => {
-      for (const name of names) opened.set(name, this.#root.openDB<Uint8Array, RowKey>(name, { ...options }));
-    });
+    const { root } = this.#lmdb;
+    const openAll = (): void => {
+      for (const name of names) opened.set(name, root.openDB<Uint8Array, RowKey>(name, { ...options }));
+    };
+    await this.#lmdb.commit(this.path, openAll, this.#watchdogMs, inTransaction(root));
     for (const [name, table] of opened) this.#tables.set(name, table);
   }
 

@@ -1,7 +1,7 @@
 // An ordered table whose changes are visible at once and reach the file later, in batches. A change is encoded when it is made,
 // because its objects would otherwise live long enough to be expensive for the garbage collector.
 
-import { SortedRows } from "../../../util/sorted-rows.js";
+import { WriteBuffer } from "../../../util/write-buffer.js";
 import { bodyOf, encodeRecordWith, RecordArena } from "../disk/kv-record-codec.js";
 import {
   type Bounds,
@@ -38,49 +38,13 @@ const BYTES_PER_ROW = 224;
 const MIN_SWEPT_ROWS = 64;
 const NO_ROWS: Chunk<never> = { rows: [], more: false };
 
-/** The rows of one batch. Most batches are never scanned, so rows are sorted only on demand. */
-class RowBuffer {
-  readonly byKey = new Map<string, BufferedRow>();
-  /** Approximate memory. */
-  bytes = 0;
-  readonly #sorted = new SortedRows<BufferedRow>();
-  #unsorted: BufferedRow[] = [];
-
-  set(row: BufferedRow): void {
-    const existing = this.byKey.get(row.key);
-    this.bytes += bytesOfRow(row);
-    if (existing === undefined) {
-      this.byKey.set(row.key, row);
-      this.#unsorted.push(row);
-    } else {
-      this.bytes -= bytesOfRow(existing);
-      existing.encoded = row.encoded;
-    }
-  }
-
-  sorted(): SortedRows<BufferedRow> {
-    for (const row of this.#unsorted) this.#sorted.insert(row);
-    this.#unsorted = [];
-    return this.#sorted;
-  }
-
-  dropRemovals(): void {
-    this.sorted().retain((row) => {
-      if (row.encoded !== undefined) return true;
-      this.bytes -= bytesOfRow(row);
-      this.byKey.delete(row.key);
-      return false;
-    });
-  }
-}
-
 export class BufferedTable<V> {
   /** False while the file must not have this table, or there is no file: all rows then stay in memory. */
   isPersistent = false;
   readonly #codec: RowCodec<V>;
   readonly #file: (() => TableFile) | undefined;
   readonly #arena = new RecordArena();
-  #open = new RowBuffer();
+  #open = new WriteBuffer<BufferedRow>(BYTES_PER_ROW);
   /** The open buffer and those that are waiting for the disk, newest first. */
   #buffers = [this.#open];
   #removals = 0;
@@ -96,8 +60,8 @@ export class BufferedTable<V> {
   }
 
   get(key: string): V | undefined {
-    for (const { byKey } of this.#buffers) {
-      const row = byKey.get(key);
+    for (const buffer of this.#buffers) {
+      const row = buffer.get(key);
       if (row !== undefined) return this.#decode(row);
     }
     const body = this.#file?.().get(this.#codec.table, key);
@@ -109,7 +73,7 @@ export class BufferedTable<V> {
     this.#open.set(encodeRow(this.#codec, { key, value }, this.#arena));
     if (this.isPersistent) return;
     // This buffer has no size limit, so one scan must not be left to sort all of it.
-    this.#open.sorted();
+    this.#open.sort();
     if (value === undefined) this.#sweepRemovals();
   }
 
@@ -141,11 +105,11 @@ export class BufferedTable<V> {
     if (this.waitingBytes === 0) return undefined;
     const closed = this.#open;
     // The disk is behind, and one scan must not be left to sort the whole backlog.
-    if (this.#buffers.length > 2) closed.sorted();
-    this.#open = new RowBuffer();
+    if (this.#buffers.length > 2) closed.sort();
+    this.#open = new WriteBuffer<BufferedRow>(BYTES_PER_ROW);
     this.#buffers = [this.#open, ...this.#buffers];
     return {
-      rows: [...closed.byKey.values()],
+      rows: closed.rows(),
       written: () => {
         this.#buffers = this.#buffers.filter((buffer) => buffer !== closed);
       },
@@ -154,7 +118,7 @@ export class BufferedTable<V> {
 
   /** Call this after the file was replaced. */
   clear(): void {
-    this.#open = new RowBuffer();
+    this.#open = new WriteBuffer<BufferedRow>(BYTES_PER_ROW);
     this.#buffers = [this.#open];
   }
 
@@ -169,7 +133,7 @@ export class BufferedTable<V> {
     valueOfRow: (row: BufferedRow) => T | undefined,
   ): Chunk<T> {
     return this.#buffers.reduceRight((lower, buffer) => {
-      const found = buffer.sorted().first(bounds, limit);
+      const found = buffer.first(bounds, limit);
       const rows = found.map((row) => ({ key: row.key, value: valueOfRow(row) }));
       return mergeChunks({ rows, more: rows.length >= limit }, lower, bounds);
     }, stored);
@@ -178,14 +142,10 @@ export class BufferedTable<V> {
   /** Without rows in the file, a removal has nothing to hide. */
   #sweepRemovals(): void {
     this.#removals += 1;
-    if (this.#removals < Math.max(MIN_SWEPT_ROWS, this.#open.byKey.size / 4)) return;
+    if (this.#removals < Math.max(MIN_SWEPT_ROWS, this.#open.size / 4)) return;
     this.#removals = 0;
-    this.#open.dropRemovals();
+    this.#open.dropDeleted();
   }
-}
-
-function bytesOfRow({ key, encoded }: BufferedRow): number {
-  return BYTES_PER_ROW + key.length + (encoded?.length ?? 0);
 }
 
 export function encodeRow<V>(codec: RowCodec<V>, { key, value }: Row<V>, arena: RecordArena): BufferedRow {
