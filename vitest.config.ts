@@ -97,6 +97,7 @@ export default defineConfig({
   // The examples import the package by name, as users do.
   resolve: {
     alias: {
+      "raft-node/advanced": fileURLToPath(new URL("src/advanced.ts", import.meta.url)),
       "raft-node/client": fileURLToPath(new URL("src/client.ts", import.meta.url)),
       "raft-node/testing": fileURLToPath(new URL("src/testing.ts", import.meta.url)),
       "raft-node": fileURLToPath(new URL("src/index.ts", import.meta.url)),

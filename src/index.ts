@@ -1,293 +1,53 @@
-// Everything that the package offers. The parts, from pure to complete: the consensus core (`RawNode`), the runtime
-// around it (`RaftNode`), its storage, transport and services, a call that joins them for one group (`embedRaftNode`) or for
-// thousands (`startRaftHost`), and the placement center, which is built on the first.
+// `raft-node`: the names that most programs need. The parts that they are built from are in `raft-node/advanced`, the whole core
+// is in `raft-node/core`, and all types of the client are in `raft-node/client`.
 
+export { runHostOperation } from "./admin/hosts/executor.js";
+export { BackupError } from "./backup/backup-error.js";
+export { restoreBackup, saveBackup, verifyBackup } from "./backup/backups.js";
 export {
-  type HostOperationOptions,
-  type HostOperationResult,
-  runHostOperation,
-} from "./admin/hosts/executor.js";
-export {
-  type GroupChange,
-  type GroupProblem,
-  type HostOperation,
-  HostOperationError,
-  type HostOperationPlan,
-} from "./admin/hosts/operation.js";
-export {
-  type PlannedGroup,
-  type PlannedProcess,
-  type PlanOptions,
-  planReplicas,
-  type ReplicaMove,
-} from "./admin/hosts/planner.js";
-export {
-  type GroupRecovery,
-  type RecoverOptions,
-  type RecoveryPlan,
-  recoverNode,
-  reportSurvivor,
-} from "./admin/recovery/recover-node.js";
-export { RecoveryError, type RecoveryErrorReason } from "./admin/recovery/recovery-error.js";
-export { BackupError, type BackupErrorReason } from "./backup/backup-error.js";
-export * from "./backup/backups.js";
-export * from "./backup/cluster/cluster-backup.js";
-export { type RestoreIntoClusterOptions, restoreIntoCluster } from "./backup/cluster/restore-into-cluster.js";
-export type { GroupRestorePlan } from "./backup/cluster/restore-plan.js";
-export type { ClusterBackupPlan } from "./backup/cluster/save-groups.js";
-export type { EtcdSnapshotDetails } from "./backup/etcd/etcd-survey.js";
-export type { BackupProgress, OnProgress } from "./backup/state-format.js";
-export type { StoreContents } from "./backup/store-format.js";
-export * from "./client.js";
-export * from "./core/index.js";
+  restoreClusterBackup,
+  saveClusterBackup,
+  verifyClusterBackup,
+} from "./backup/cluster/cluster-backup.js";
+export { restoreIntoCluster } from "./backup/cluster/restore-into-cluster.js";
+export { Lease, Lock, PlacementClient, PlacementError } from "./client.js";
+export { type Entry, MemoryStorage, type Message, RawNode, type Ready } from "./core/index.js";
 export * from "./deprecated.js";
 export { commandOptions } from "./embed/command-options.js";
-export type { EmbedMachineOptions, EmbedOptions, HttpGateway } from "./embed/embed-options.js";
+export type { EmbedMachineOptions, EmbedOptions } from "./embed/embed-options.js";
 export { type EmbeddedReplica, embedRaftNode } from "./embed/embed-raft-node.js";
-export type {
-  EmbedContext,
-  EmbeddedNode,
-  EmbedMetricsView,
-  ProcessMetricsView,
-  RaftGroup,
-  RunningProcess,
-} from "./embed/embedded-node.js";
-export type { GroupOptions } from "./embed/group/group-options.js";
-export type { SnapshotBody } from "./embed/group/group-startup.js";
-export type { MachineGroup, MachineGroupOptions } from "./embed/group/machine-group.js";
-export type {
-  GroupWriteOptions,
-  StateCallOptions,
-  StateReadOptions,
-  WriteResult,
-} from "./embed/group/state-calls.js";
-export type { BalanceResult } from "./embed/host/groups/leader-balance.js";
-export type { GroupCounts, HostMetricsView } from "./embed/host/monitoring/host-metrics.js";
-export type {
-  CreateGroupOptions,
-  GroupView,
-  MachineHost,
-  MachineHostOptions,
-  PlacedGroup,
-  PlaceGroupOptions,
-  RaftHost,
-  RaftHostOptions,
-  SplitGroupOptions,
-} from "./embed/host/raft-host.js";
+export type { EmbeddedNode, RaftGroup } from "./embed/embedded-node.js";
+export type { MachineGroup } from "./embed/group/machine-group.js";
+export type { MachineHost, RaftHost } from "./embed/host/raft-host.js";
 export { startRaftHost } from "./embed/host/start-raft-host.js";
-export type { ConsoleMode } from "./embed/http/console-files.js";
-export type { ProbePages } from "./embed/http/operator-http.js";
-export type { WebFiles } from "./embed/http/web-files.js";
-export type { OpenFilesView } from "./embed/monitoring/open-files.js";
-export type { AdapterOptions, MountOptions } from "./embed/mount/adapter-options.js";
-export { raftContextValues, type ServerRequest } from "./embed/mount/context-values.js";
-export type { HostOptions } from "./embed/process/host-options.js";
-export type { AddressOption, IdOption, MembersOption } from "./embed/process/node-options.js";
-export {
-  ConnectDialer,
-  type ConnectDialerOptions,
-  type DialledRpcView,
-} from "./embed/process/peers/peer-dialer.js";
+export { raftContextValues } from "./embed/mount/context-values.js";
 export { runUntilSignal } from "./embed/run-until-signal.js";
-export type { AccessOptions, StoreRules } from "./embed/security/access.js";
-export type { CertificateExpiry } from "./embed/security/expiry.js";
+export type { AccessOptions } from "./embed/security/access.js";
 export type { TlsOptions } from "./embed/security/tls.js";
 export {
-  type MembershipContext,
-  MembershipContextSchema,
-  type MembershipRecord,
-  type SnapshotDescriptor,
-  SnapshotDescriptorSchema,
-} from "./gen/records_pb.js";
-export {
-  type ErrorDetail,
-  ErrorDetail_Outcome,
-  ErrorDetailSchema,
-  KvService,
-  PlacementCenterService,
-  RaftAdminService,
-  RaftClientService,
-  RaftHostService,
-  RaftMetricsService,
-  ReadConsistency,
-  Role,
-  type WriteRequest,
-  type WriteResponse,
-} from "./gen/service_pb.js";
-export * from "./machine/index.js";
-export type { ComparisonOptions, Divergence, DivergenceStore } from "./node/comparison/options.js";
-export type { StateAgreement } from "./node/comparison/standing.js";
-export type { StateComparison } from "./node/comparison/verdict.js";
-export {
-  BootstrapMismatch,
-  DataLossDetected,
-  NodeRemoved,
-  RaftNodeError,
-  type RaftNodeErrorCode,
-  type RaftNodeErrorDetail,
-} from "./node/errors.js";
-export type { EventStream, EventStreamOptions } from "./node/event-stream.js";
-export type { NodeEvents } from "./node/events.js";
-export type { Impairment, ImpairmentKind } from "./node/health/impairment.js";
-export { systemClock } from "./node/loop/system-clock.js";
-export type { InitialMember } from "./node/membership/initialize.js";
-export type { Membership } from "./node/membership/membership.js";
-export type {
-  MembershipChange,
-  MembershipOptions,
-  MembershipStep,
-  WithGivenId,
-} from "./node/membership/membership-change.js";
-export type { TargetMember } from "./node/membership/membership-target.js";
+  type Change,
+  ChangesCompacted,
+  type CommandContext,
+  CommandFailed,
+  CommandRejected,
+  defineDurableMachine,
+  defineMachine,
+  type HeartbeatTracker,
+  type Machine,
+  type ReadonlyState,
+  type Replica,
+  type Table,
+  type Transaction,
+  table,
+  trackHeartbeats,
+} from "./machine/index.js";
+export { RaftNodeError } from "./node/errors.js";
 export { type MemoryState, MemoryStateMachine } from "./node/memory-state-machine.js";
-export type { CounterName, NodeMetricsView } from "./node/metrics.js";
-export type { NodeLimits, RaftNodeOptions, RaftOptions } from "./node/options.js";
-export type {
-  CallEnding,
-  Cancel,
-  Clock,
-  Command,
-  CommandFormats,
-  ContentRecord,
-  DurableLog,
-  Logger,
-  LogWrite,
-  PeerInbox,
-  PeerLiveness,
-  PeerTransport,
-  SnapshotReader,
-  SnapshotReceiver,
-  SnapshotSink,
-  SnapshotStore,
-  SpaceState,
-  SpaceWatch,
-  StateContents,
-  StateMachine,
-  StateMachineSnapshot,
-} from "./node/ports.js";
+export type { Logger, StateMachine } from "./node/ports.js";
 export { RaftNode } from "./node/raft-node.js";
-export type { CallOptions } from "./node/requests/calls.js";
-export type {
-  CompactedLog,
-  CompactLogOptions,
-  OpenSnapshot,
-  OpenSnapshotOptions,
-} from "./node/requests/maintenance.js";
-export type { ProposeOptions, ProposeResult } from "./node/requests/proposals.js";
-export type { ReadIndexOptions } from "./node/requests/reads.js";
-export type { CompactionOptions } from "./node/snapshots/snapshotting.js";
-export type { NodeRole, NodeState, NodeStatus } from "./node/status.js";
-export type { StopOptions } from "./node/stopping.js";
-export type { ProposalTrace, TracePropagation, TraceProposal } from "./node/tracing.js";
-export {
-  type PlacementConfig,
-  type PlacementLimits,
-  parseAddress,
-  parsePeers,
-} from "./placement/config.js";
-export type { AutoCompaction } from "./placement/kv/history/kv-auto-compaction.js";
-export type { KvHistoryLimits } from "./placement/kv/history/kv-history.js";
-export { type KvRoutesOptions, kvRoutes } from "./placement/kv/kv-service.js";
-export { KvStateMachine, type KvStateMachineOptions } from "./placement/kv/kv-state-machine.js";
-export type { IdentifiedStore } from "./placement/kv/kv-store-id.js";
-export type { KvWriter, ProposingNode } from "./placement/kv/kv-writer.js";
+export type { NodeStatus } from "./node/status.js";
+export { parsePeers } from "./placement/config.js";
 export { type PlacementCenter, startPlacementCenter } from "./placement/server.js";
-export type { NodeHandler } from "./rpc/adapters/pages.js";
-export type { CallGuard } from "./rpc/calls/call-guard.js";
-export type { Routes } from "./rpc/calls/routing.js";
-export type { RpcLimits } from "./rpc/limits.js";
-export type { Http1Listener, SharedPortHttp1 } from "./rpc/listeners/http1-server.js";
-export type { Http2Listener } from "./rpc/listeners/http2-server.js";
-export { ListenError } from "./rpc/listeners/listen.js";
-export type { Listener } from "./rpc/listeners/listener.js";
-export type { MemoryBudget } from "./rpc/memory/memory-budget.js";
-export type { GatewayPaths } from "./rpc/protocols/json-gateway.js";
-export type { FailureClass } from "./rpc/transport-errors.js";
-export type { ErrorTranslator, RequestFilter } from "./services/access/access.js";
-export type { AccessRole, ServiceRoles } from "./services/access/access-policy.js";
-export { AccessConfigInvalid, type TokenTable } from "./services/access/access-tokens.js";
-export type { Identity, StoreUsers } from "./services/access/authenticator.js";
-export type { KeyUses } from "./services/access/key-limits.js";
-export type { HostAndPort } from "./services/address.js";
-export {
-  type AdministeredNode,
-  type AdminRoutesOptions,
-  adminRoutes,
-  type LogLevelControl,
-} from "./services/admin-service.js";
-export { type ClientRoutesOptions, clientRoutes, type WritableNode } from "./services/client-service.js";
-export type { CommandFormatMonitor } from "./services/command-formats.js";
-export {
-  type CallPurpose,
-  ERROR_TABLE,
-  type ErrorReason,
-  type ErrorRow,
-  RETRY_ADVICE,
-  ServiceError,
-  type ServiceReason,
-  toConnectError,
-} from "./services/connect-errors.js";
-export type { CallBudgetLimits } from "./services/leader/call-budget.js";
-export { type ForwardingReplica, forwardToLeader } from "./services/leader/forward-to-leader.js";
-export type {
-  Forwarding,
-  ForwardOptions,
-  LeaderOperation,
-  PeerDialer,
-} from "./services/leader/forwarding.js";
-export {
-  LeaderCalls,
-  type LeaderCallsOptions,
-  type ReadLevel,
-  type RoutedNode,
-} from "./services/leader/leader-calls.js";
-export { type LedNode, leaderOnly } from "./services/leader/leader-only.js";
-export type { MembershipCalls } from "./services/membership/membership-calls.js";
-export { type HealthRoutesOptions, healthRoutes } from "./services/monitoring/health-service.js";
-export {
-  type MetricsRoutesOptions,
-  metricsRoutes,
-  type ObservedNode,
-} from "./services/monitoring/metrics-service.js";
-export { type HistogramValues, type Labels, PrometheusText } from "./services/monitoring/prometheus-text.js";
-export {
-  Readiness,
-  type ReadinessCheck,
-  type ReadinessOptions,
-  type ReadinessReport,
-} from "./services/monitoring/readiness.js";
-export { type ReflectionRoutesOptions, reflectionRoutes } from "./services/reflection-service.js";
-export { type ErrorContext, translateErrors } from "./services/route-errors.js";
-export type { GroupLogStats } from "./storage/group-log.js";
-export type { GroupLogsStats } from "./storage/group-logs.js";
-export { LmdbStorage, type LmdbStorageOptions } from "./storage/lmdb-storage.js";
-export type { LogClock } from "./storage/log/log-file.js";
-export { SnapshotFiles, type SnapshotFilesOptions } from "./storage/snapshots/snapshot-files.js";
-export { SnapshotSpace, type SnapshotSpaceOptions } from "./storage/snapshots/snapshot-space.js";
-export type { SpaceLimits } from "./storage/space-guard.js";
-export { StorageFault, type StorageFaultCode } from "./storage/storage-fault.js";
-export {
-  type ConnectPeerTransport,
-  type ConnectTransportOptions,
-  createConnectTransport,
-} from "./transport/connect-transport.js";
-export type { RoutesOfGroup } from "./transport/group-routing.js";
-export type { TransportLimits } from "./transport/limits.js";
-export {
-  type Http1ServerOptions,
-  type Http2ServerOptions,
-  listenHttp1,
-  listenHttp2,
-} from "./transport/listeners.js";
-export type { InboundConnection } from "./transport/liveness/crash-detector.js";
-export { type RaftServiceOptions, raftRoutes } from "./transport/raft-service.js";
-export {
-  type DurationHistogramView,
-  type PeerMetricsView,
-  ReceivedMetrics,
-  type ReceivedMetricsView,
-  type ReceivedRpcView,
-  type RpcMetricsView,
-  type TransportMetricsView,
-} from "./transport/transport-metrics.js";
-export type { HistogramView } from "./util/histogram.js";
+export { clientRoutes } from "./services/client-service.js";
+export { forwardToLeader } from "./services/leader/forward-to-leader.js";
+export { leaderOnly } from "./services/leader/leader-only.js";

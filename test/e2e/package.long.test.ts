@@ -262,10 +262,10 @@ startRaftHost({ ...options, group: () => ({}) }).then(async (host) => {
 
 const BOTH_WAYS = `
 const root = require("raft-node");
-const entries = [require("raft-node/client"), require("raft-node/core")];
+const entries = [require("raft-node/client"), require("raft-node/core"), require("raft-node/advanced")];
 import("raft-node").then((module) =>
   console.log(
-    entries.every((entry) => Object.keys(entry).every((name) => entry[name] === root[name])),
+    entries.every((entry) => Object.keys(entry).every((name) => !(name in root) || entry[name] === root[name])),
     Object.keys(module).every((name) => module[name] === root[name]),
   ),
 );
