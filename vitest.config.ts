@@ -106,6 +106,7 @@ export default defineConfig({
   test: {
     ...PATIENCE_MS,
     pool: "forks",
+    setupFiles: ["test/fail-on-warnings.ts"],
     sequence: { sequencer: LongestFirst },
     // Projects share modules, so each file is compiled once instead of once per project and run.
     experimental: { fsModuleCache: true },

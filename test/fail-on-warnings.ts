@@ -1,0 +1,37 @@
+// Fails a test during which Node.js emits a warning, in the test worker or in any process that it has started.
+
+import { mkdtempSync, readFileSync, rmSync, writeFileSync } from "node:fs";
+import { tmpdir } from "node:os";
+import { join } from "node:path";
+import { afterAll, afterEach } from "vitest";
+
+const folder = mkdtempSync(join(tmpdir(), "raft-node-warnings-"));
+const file = join(folder, "warnings.txt");
+writeFileSync(file, "");
+// Child processes inherit the variable, and append their warnings to the file.
+process.env["NODE_REDIRECT_WARNINGS"] = file;
+
+const warnings: string[] = [];
+let reportedLength = 0;
+
+function record(warning: Error): void {
+  warnings.push(warning.stack ?? warning.message);
+}
+
+function requireNoWarnings(): void {
+  const redirected = readFileSync(file, "utf8").slice(reportedLength);
+  reportedLength += redirected.length;
+  if (redirected !== "") warnings.push(`in a child process: ${redirected}`);
+  if (warnings.length > 0) throw new Error(`Node.js emitted a warning:\n${warnings.splice(0).join("\n")}`);
+}
+
+process.on("warning", record);
+afterEach(requireNoWarnings);
+afterAll(() => {
+  process.off("warning", record);
+  try {
+    requireNoWarnings();
+  } finally {
+    rmSync(folder, { recursive: true });
+  }
+});
