@@ -29,6 +29,7 @@ import {
   type SetupEntry,
 } from "./entry-format.js";
 import { Rejection } from "./errors.js";
+import type { CommandMetrics } from "./inspection/command-metrics.js";
 import type { Ledger } from "./ledger/ledger.js";
 import type { CompiledCommand, Machine } from "./machine.js";
 import { copyValue, encodeValue } from "./plain-data.js";
@@ -91,6 +92,8 @@ export class TypedStateMachine<Types extends MachineTypes = MachineTypes> implem
   readonly reuseRestoreBuffer = true;
   readonly commandFormats: CommandFormats | undefined;
   readonly history: ChangeHistory;
+  /** An embedded node sets it. Without it, applying a command reads no clock. */
+  commandMetrics: Pick<CommandMetrics, "measure"> | undefined;
   /** Resolves if commands are applied to an initial state that neither the log nor a snapshot contains. A snapshot then saves it. */
   readonly needsSnapshot: Promise<void>;
   #requestSnapshot: () => void = () => {};
@@ -277,7 +280,8 @@ export class TypedStateMachine<Types extends MachineTypes = MachineTypes> implem
     }
     let isChange = false;
     const text = ledger.once(entry, index, () => {
-      const first = this.#execute(command, entry.payload, index);
+      const execute = (): string => this.#execute(command, entry.payload, index);
+      const first = this.commandMetrics?.measure(command.name, execute) ?? execute();
       isChange = first[0] === Outcome.applied;
       return first;
     });

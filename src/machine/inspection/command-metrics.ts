@@ -1,0 +1,49 @@
+// Counts and times the commands of typed machines. The groups of a process share one instance, so the counters never fall.
+
+import { Histogram } from "../../util/histogram.js";
+import { Outcome } from "../entry-format.js";
+
+/** Most handlers take microseconds. */
+const BOUNDS_MS = [0.01, 0.03, 0.1, 0.3, 1, 3, 10, 30, 100, 300, 1_000];
+/** Names come from definitions, never from callers, but a program may generate a definition for each group. */
+const MAX_NAMES = 256;
+const OTHER_NAMES = "(other)";
+
+export interface CommandCounts {
+  readonly duration: Histogram;
+  rejections: number;
+  failures: number;
+}
+
+export class CommandMetrics {
+  readonly #byName = new Map<string, CommandCounts>();
+
+  get byName(): ReadonlyMap<string, Readonly<CommandCounts>> {
+    return this.#byName;
+  }
+
+  /** Starts the counters at zero, because Prometheus misses the first increase of a series that did not exist. */
+  declare(names: Iterable<string>): void {
+    for (const name of names) this.#countsOf(name);
+  }
+
+  /** Runs a command, and returns its outcome. */
+  measure(name: string, execute: () => string): string {
+    const counts = this.#countsOf(name);
+    const startMs = performance.now();
+    const outcome = execute();
+    counts.duration.record(performance.now() - startMs);
+    if (outcome[0] === Outcome.rejected) counts.rejections += 1;
+    if (outcome[0] === Outcome.failed) counts.failures += 1;
+    return outcome;
+  }
+
+  #countsOf(name: string): CommandCounts {
+    const known = this.#byName.get(name);
+    if (known !== undefined) return known;
+    if (this.#byName.size >= MAX_NAMES && name !== OTHER_NAMES) return this.#countsOf(OTHER_NAMES);
+    const counts = { duration: new Histogram(BOUNDS_MS), rejections: 0, failures: 0 };
+    this.#byName.set(name, counts);
+    return counts;
+  }
+}
