@@ -110,8 +110,13 @@ export function metricsRoutes(options: MetricsRoutesOptions): (router: ConnectRo
         }),
       leader: (_, context) =>
         calls.local("read", context, () => {
-          const { leaderId, leaderAddress, term } = node.status();
-          return { leaderId: leaderId ?? 0n, leaderAddress: leaderAddress ?? "", term };
+          const { id, leaderId, leaderAddress, term } = node.status();
+          return {
+            leaderId: leaderId ?? 0n,
+            leaderAddress: leaderAddress ?? "",
+            term,
+            isLeader: leaderId === id,
+          };
         }),
       members: (_, context) =>
         calls.local("read", context, () => {
