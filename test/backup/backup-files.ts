@@ -3,19 +3,13 @@
 import { open } from "node:fs/promises";
 import { join } from "node:path";
 import { create } from "@bufbuild/protobuf";
-import { onTestFinished } from "vitest";
 import type { RestoreOptions } from "../../src/backup/backups.js";
 import { BackupWriter } from "../../src/backup/file/backup-file.js";
 import { type SnapshotInfo, SnapshotInfoSchema } from "../../src/gen/service_pb.js";
 import { KvStateMachine } from "../../src/placement/kv/kv-state-machine.js";
 import { crc32 } from "../../src/storage/checksum.js";
-import {
-  allowCommand,
-  applyAll,
-  setCommand,
-  snapshotBytes,
-  temporaryFolder,
-} from "../placement/kv/support.js";
+import { allowCommand, applyAll, setCommand, snapshotBytes } from "../placement/kv/support.js";
+import { temporaryFolder } from "../support/temporary-folder.js";
 
 export const KEYS = 5;
 export const INDEX = 10n;
@@ -30,7 +24,7 @@ function usualBody(): Promise<Buffer> {
 }
 
 async function newBody(): Promise<Buffer> {
-  const folder = temporaryFolder(onTestFinished);
+  const folder = temporaryFolder();
   const machine = await KvStateMachine.open({ dir: join(folder, "kv") });
   await applyAll(machine, [
     // Matches the store of a cluster whose nodes all support the newest commands.
@@ -50,7 +44,7 @@ export async function newBackup(
   otherBody?: Buffer,
 ): Promise<{ readonly folder: string; readonly file: string }> {
   const bytes = otherBody ?? (await usualBody());
-  const folder = temporaryFolder(onTestFinished);
+  const folder = temporaryFolder();
   const file = join(folder, "backup");
   const handle = await open(file, "w");
   const writer = new BackupWriter(handle);

@@ -69,7 +69,7 @@ interface Store {
   readonly parts?: Parts;
 }
 
-function clientOf(served: Served, store: Store = {}) {
+function fakeClient(served: Served, store: Store = {}) {
   const asked: string[] = [];
   const client: BackupClient = {
     range: async () => {
@@ -171,7 +171,7 @@ describe("saving a backup", () => {
 
   test("writes an exact copy of a new snapshot from the leader or a named node", async () => {
     const { served, source, target, file } = await setUp();
-    const { client, asked } = clientOf(served);
+    const { client, asked } = fakeClient(served);
     const progress: BackupProgress[] = [];
     const onProgress = (each: BackupProgress) => void progress.push(each);
     const saved = await saveBackup(client, file, saveOptions({ overwrite: false, onProgress }));
@@ -186,7 +186,7 @@ describe("saving a backup", () => {
     expect(statSync(file).mode & 0o777).toBe(0o600);
 
     // A named node's state is accepted even if it is stale.
-    const { client: behind, asked: askedThen } = clientOf(served, { revision: REVISION + 1n });
+    const { client: behind, asked: askedThen } = fakeClient(served, { revision: REVISION + 1n });
     const request = saveOptions({ endpoint: "h:2" });
     expect((await saveBackup(behind, join(target, "other"), request)).endpoint).toBe("h:2");
     expect(askedThen).toEqual(["new snapshot of h:2"]);
@@ -195,7 +195,7 @@ describe("saving a backup", () => {
 
   test("syncs before and after the rename", async () => {
     const { served, file } = await setUp();
-    const save = () => saveBackup(clientOf(served).client, file, saveOptions());
+    const save = () => saveBackup(fakeClient(served).client, file, saveOptions());
     expect(await stepsOf(save)).toEqual(["write", "sync", "rename", "sync"]);
     const flushed = flushedFolders();
     await save();
@@ -204,7 +204,7 @@ describe("saving a backup", () => {
 
   test("reads only the revision, and passes on the deadline and the signal", async () => {
     const { served, file } = await setUp();
-    const { client } = clientOf(served);
+    const { client } = fakeClient(served);
     const [range, leader, download] = (["range", "leader", "downloadSnapshot"] as const).map((name) =>
       vi.spyOn(client, name),
     );
@@ -222,14 +222,14 @@ describe("saving a backup", () => {
     ["the leader is behind", { revision: REVISION + 1n }, "behind"],
   ])("fails with a retryable reason when %s", async (_, store, reason) => {
     const { served, file } = await setUp();
-    const saved = saveBackup(clientOf(served, store).client, file, saveOptions());
+    const saved = saveBackup(fakeClient(served, store).client, file, saveOptions());
     await expect(saved).rejects.toMatchObject({ reason });
   });
 
   test("accepts a newer revision, and does not reuse a leftover partial file", async () => {
     const { served, file } = await setUp();
     writeFileSync(`${file}.partial`, "left", { mode: 0o644 });
-    await saveBackup(clientOf(served, { revision: REVISION - 1n }).client, file, saveOptions());
+    await saveBackup(fakeClient(served, { revision: REVISION - 1n }).client, file, saveOptions());
     expect(statSync(file).mode & 0o777).toBe(0o600);
   });
 
@@ -242,7 +242,7 @@ describe("saving a backup", () => {
       wasCleared ??= !existsSync(partial);
       return release.call(this);
     });
-    const save = (store: Store) => saveBackup(clientOf(served, store).client, file, saveOptions());
+    const save = (store: Store) => saveBackup(fakeClient(served, store).client, file, saveOptions());
     await expect(save({ parts: () => [] })).rejects.toThrow("sent no snapshot");
     expect(wasCleared).toBe(true);
 
@@ -261,7 +261,7 @@ describe("saving a backup", () => {
       if (args[0] === `${file}.partial` && existsSync(args[0])) throw systemError("EIO");
       return rm(...args);
     });
-    const saved = saveBackup(clientOf(served, { parts: () => [] }).client, file, saveOptions());
+    const saved = saveBackup(fakeClient(served, { parts: () => [] }).client, file, saveOptions());
     await expect(saved).rejects.toThrow();
     expect(readdirSync(target)).toEqual(["backup.partial"]);
   });
@@ -269,7 +269,7 @@ describe("saving a backup", () => {
   test("does not report an unwritable lock as held by another command", async () => {
     const { served, target, file } = await setUp();
     replace(FolderLock, "acquire", () => Promise.reject(systemError("ENOSPC")));
-    const saved = saveBackup(clientOf(served).client, file, saveOptions());
+    const saved = saveBackup(fakeClient(served).client, file, saveOptions());
     await expect(saved).rejects.toMatchObject({ reason: "backupUnwritable" });
     expect(readdirSync(target)).toEqual([]);
   });
@@ -277,7 +277,7 @@ describe("saving a backup", () => {
   test("rejects an existing file without overwrite, before any request", async () => {
     const { served, file } = await setUp();
     writeFileSync(file, "older");
-    const { client, asked } = clientOf(served);
+    const { client, asked } = fakeClient(served);
     const refused = saveBackup(client, file, saveOptions({ overwrite: false }));
     await expect(refused).rejects.toMatchObject({ reason: "fileExists" });
     expect(asked).toEqual([]);
@@ -287,7 +287,7 @@ describe("saving a backup", () => {
   test("does not replace a file that appears just before it acquires the lock", async () => {
     const { served, file } = await setUp();
     beforeLock(() => writeFileSync(file, "another"));
-    const refused = saveBackup(clientOf(served).client, file, saveOptions({ overwrite: false }));
+    const refused = saveBackup(fakeClient(served).client, file, saveOptions({ overwrite: false }));
     await expect(refused).rejects.toMatchObject({ reason: "fileExists" });
     expect(readFileSync(file, "utf8")).toBe("another");
   });
@@ -313,10 +313,10 @@ describe("saving a backup", () => {
   ])("keeps the old file and can be retried when %s", async (_, store, problem) => {
     const { served, target, file } = await setUp();
     writeFileSync(file, "older");
-    await expect(saveBackup(clientOf(served, store).client, file, saveOptions())).rejects.toThrow(problem);
+    await expect(saveBackup(fakeClient(served, store).client, file, saveOptions())).rejects.toThrow(problem);
     expect(readdirSync(target)).toEqual(["backup"]);
     expect(readFileSync(file, "utf8")).toBe("older");
-    await saveBackup(clientOf(served).client, file, saveOptions());
+    await saveBackup(fakeClient(served).client, file, saveOptions());
     expect(readdirSync(target)).toEqual(["backup"]);
     expect(await servedFrom(file)).toEqual(served);
     expect(openIn(target)).toEqual([]);
@@ -324,7 +324,7 @@ describe("saving a backup", () => {
 
   test("fails if the folder does not exist", async () => {
     const { served, target } = await setUp();
-    const saved = saveBackup(clientOf(served).client, join(target, "none", "backup"), saveOptions());
+    const saved = saveBackup(fakeClient(served).client, join(target, "none", "backup"), saveOptions());
     await expect(saved).rejects.toMatchObject({ reason: "backupUnwritable" });
     expect(readdirSync(target)).toEqual([]);
   });
@@ -332,7 +332,7 @@ describe("saving a backup", () => {
   test("is not corrupted by concurrent saves to the same file", async () => {
     const { served, target, file } = await setUp();
     const save = (onProgress: () => void) =>
-      saveBackup(clientOf(served).client, file, saveOptions({ overwrite: false, onProgress }));
+      saveBackup(fakeClient(served).client, file, saveOptions({ overwrite: false, onProgress }));
     const outcomes = await outcomesDuring(save, () => save(quiet));
     expect(outcomes).toEqual(new Set(["locked", "fileExists"]));
     expect(readdirSync(target)).toEqual(["backup"]);
@@ -347,7 +347,7 @@ describe("saving a backup", () => {
       controller.abort();
       throw new Error("the stream has ended");
     };
-    const { client } = clientOf(served, { parts });
+    const { client } = fakeClient(served, { parts });
     const request = saveOptions({ signal: controller.signal });
     await expect(saveBackup(client, file, request)).rejects.toMatchObject({ reason: "interrupted" });
     expect(readdirSync(target)).toEqual([]);
@@ -362,7 +362,7 @@ describe("saving a backup", () => {
       controller.abort();
     };
     const request = saveOptions({ signal: controller.signal });
-    const saved = saveBackup(clientOf(served, { parts }).client, file, request);
+    const saved = saveBackup(fakeClient(served, { parts }).client, file, request);
     await expect(saved).rejects.toMatchObject({ reason: "interrupted" });
     expect(readdirSync(target)).toEqual(["backup"]);
     expect(readFileSync(file, "utf8")).toBe("older");

@@ -16,7 +16,6 @@ import { describeBackup, restoreBackup, verifyBackup } from "../../src/backup/ba
 import { BackupFile } from "../../src/backup/file/backup-file.js";
 import { KvSnapshotHeaderSchema } from "../../src/gen/records_pb.js";
 import { MembershipSchema, RaftAdminService } from "../../src/gen/service_pb.js";
-import { PlacementClient } from "../../src/placement/client/client.js";
 import { NEWEST_COMMAND_FORMAT } from "../../src/placement/kv/commands/kv-formats.js";
 import { KvStateMachine } from "../../src/placement/kv/kv-state-machine.js";
 import { startPlacementCenter } from "../../src/placement/server.js";
@@ -27,6 +26,7 @@ import { SnapshotFiles } from "../../src/storage/snapshots/snapshot-files.js";
 import { callInMemory } from "../cli/called-nodes.js";
 import { runInProcess } from "../cli/recorded-output.js";
 import { replace, systemError } from "../cli/surroundings.js";
+import { clientOf } from "../support/client.js";
 import { openFiles } from "../support/open-files.js";
 import { INDEX, KEYS, newBackup, restoreOptions, TERM } from "./backup-files.js";
 
@@ -300,8 +300,7 @@ test("a node can be restored from a snapshot file in a data folder", async () =>
   onTestFinished(() => center.stop());
   expect(center.store.recordCount).toBe(BigInt(KEYS));
   expect(center.node.status()).toMatchObject({ term: TERM, applied: INDEX });
-  const client = new PlacementClient({ endpoints: formatAddress(center.address) });
-  onTestFinished(() => client.close());
+  const client = clientOf(formatAddress(center.address));
   // Other nodes use the origin to check that they were restored the same way.
   const { stateOrigin } = await client.metrics(formatAddress(center.address));
   expect([stateOrigin, center.store.origin]).toEqual([center.store.revision, center.store.revision]);

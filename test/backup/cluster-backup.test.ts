@@ -17,7 +17,8 @@ import { type GroupSource, saveGroups } from "../../src/backup/cluster/save-grou
 import { GroupState, RaftHostService } from "../../src/gen/service_pb.js";
 import { runInProcess } from "../cli/recorded-output.js";
 import { type Process, start, wordsOf } from "../embed/running/shards.js";
-import { addressesFor, temporaryFolder, transportTo } from "../services/nodes.js";
+import { addressesFor, transportTo } from "../services/nodes.js";
+import { temporaryFolder } from "../support/temporary-folder.js";
 
 async function startCluster(count: number): Promise<Process[]> {
   return Promise.all((await addressesFor(count)).map((at) => start(at)));

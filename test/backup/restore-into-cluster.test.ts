@@ -12,7 +12,8 @@ import { KvStateMachine } from "../../src/placement/kv/kv-state-machine.js";
 import { crc32 } from "../../src/storage/checksum.js";
 import { runInProcess } from "../cli/recorded-output.js";
 import { type Process, start, wordsOf } from "../embed/running/shards.js";
-import { addressesFor, temporaryFolder, transportTo } from "../services/nodes.js";
+import { addressesFor, transportTo } from "../services/nodes.js";
+import { temporaryFolder } from "../support/temporary-folder.js";
 import { KEYS, newBackup } from "./backup-files.js";
 
 /** Two processes with group 1, and a backup in which it holds "a" and "z". */

@@ -1,7 +1,8 @@
 import { join } from "node:path";
 import { expect, onTestFinished, test } from "vitest";
 import { PlacementClient } from "../../src/placement/client/client.js";
-import { clusterPorts, pidOfNode, start, temporaryFolder } from "../e2e/support.js";
+import { clusterPorts, pidOfNode, start } from "../e2e/support.js";
+import { temporaryFolder } from "../support/temporary-folder.js";
 import { hasBrowser, useBrowser } from "./support/browser.js";
 
 const open = useBrowser();

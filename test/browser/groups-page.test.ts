@@ -1,7 +1,8 @@
 import { expect, onTestFinished, test } from "vitest";
 import { startRaftHost } from "../../src/embed/host/start-raft-host.js";
 import type { Command } from "../../src/node/ports.js";
-import { addressesFor, temporaryFolder } from "../services/nodes.js";
+import { addressesFor } from "../services/nodes.js";
+import { temporaryFolder } from "../support/temporary-folder.js";
 import { TextStateMachine } from "../support/text-state-machine.js";
 import { hasBrowser, useBrowser } from "./support/browser.js";
 

@@ -8,7 +8,7 @@ import { Permission_Type } from "../../src/gen/etcd/auth_pb.js";
 import { Auth } from "../../src/gen/etcd/rpc_pb.js";
 import { PlacementClient } from "../../src/placement/client/client.js";
 import { createToken, tokenLines } from "../../src/services/access/access-tokens.js";
-import { temporaryFolder } from "../e2e/support.js";
+import { temporaryFolder } from "../support/temporary-folder.js";
 import { createAuthority } from "../transport/support/certificates.js";
 import { hasBrowser, useBrowser } from "./support/browser.js";
 import { startConsoles } from "./support/console-cluster.js";

@@ -2,10 +2,10 @@
 
 import { writeFileSync } from "node:fs";
 import { join } from "node:path";
-import { afterEach, expect, onTestFinished, test, vi } from "vitest";
+import { afterEach, expect, test, vi } from "vitest";
 import { certificateProblem, readAgain, readClientTls, readToken } from "../../src/cli/client-files.js";
 import { createToken } from "../../src/services/access/access-tokens.js";
-import { temporaryFolder } from "../placement/kv/support.js";
+import { temporaryFolder } from "../support/temporary-folder.js";
 import { createAuthority } from "../transport/support/certificates.js";
 
 afterEach(() => {
@@ -16,7 +16,7 @@ afterEach(() => {
 const REACH = { endpoints: ["h:1"], deadlineMs: 1_000 };
 
 test("a certificate is accepted for exactly its validity period", () => {
-  const tlsCert = join(temporaryFolder(onTestFinished), "crt");
+  const tlsCert = join(temporaryFolder(), "crt");
   const { cert } = createAuthority("authority").issue("me", { from: "260101", until: "270101" });
   writeFileSync(tlsCert, cert);
   const problemAt = (time: string) => {
@@ -33,7 +33,7 @@ test("a certificate is accepted for exactly its validity period", () => {
 });
 
 test("TLS is used if it is requested or any TLS file is given", () => {
-  const folder = temporaryFolder(onTestFinished);
+  const folder = temporaryFolder();
   const { cert, key, ca } = createAuthority("authority").issue("me");
   const write = (name: string, text: string) => {
     writeFileSync(join(folder, name), text);
@@ -77,7 +77,7 @@ test("the token comes from the file, then the environment, unless it is disabled
   const [inFile = "", inVariable = ""] = ["file", "variable"].map(
     (name) => createToken(name, ["client"]).token,
   );
-  const tokenFile = join(temporaryFolder(onTestFinished), "token");
+  const tokenFile = join(temporaryFolder(), "token");
   // PowerShell writes files this way.
   writeFileSync(tokenFile, `\uFEFF${inFile}\r\n`, "utf16le");
   const tokens = () =>
@@ -95,7 +95,7 @@ test("the token comes from the file, then the environment, unless it is disabled
 });
 
 test("text around a certificate may be in any encoding", () => {
-  const tlsCa = join(temporaryFolder(onTestFinished), "ca");
+  const tlsCa = join(temporaryFolder(), "ca");
   const { ca, cert } = createAuthority("authority").issue("me", { until: "210101" });
   writeFileSync(tlsCa, `für uns\n${ca}`, "latin1");
   expect(readClientTls({ ...REACH, tlsCa })).toMatchObject({ ca: expect.stringContaining(ca) });

@@ -9,7 +9,7 @@ import { CommandError, ExitStatus } from "../../src/cli/exit-status.js";
 import { ConnectDialer } from "../../src/embed/process/peers/peer-dialer.js";
 import { PlacementError, type WriteOutcome } from "../../src/placement/client/error.js";
 import { ServiceError, toConnectError } from "../../src/services/connect-errors.js";
-import { temporaryFolder } from "../placement/kv/support.js";
+import { temporaryFolder } from "../support/temporary-folder.js";
 import { createAuthority } from "../transport/support/certificates.js";
 
 const REACH = { endpoints: ["h:1"], deadlineMs: 1_000 };
@@ -57,7 +57,7 @@ describe("advice after a failure", () => {
   ])(
     "gives the right advice and exit status when %s",
     (_, error, exitStatus, usually, withExpiredCertificate) => {
-      const tlsCert = join(temporaryFolder(onTestFinished), "crt");
+      const tlsCert = join(temporaryFolder(), "crt");
       writeFileSync(tlsCert, expired);
       const printed = (message: RegExp) => ({
         exitStatus,

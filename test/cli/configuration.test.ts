@@ -9,7 +9,7 @@ import { gatherSettings, settingValue, withoutSettings } from "../../src/cli/con
 import { environmentName, SETTINGS } from "../../src/cli/config/settings.js";
 import { closestWord } from "../../src/cli/config/suggestion.js";
 import { MAX_HISTORY_BYTES, MAX_HISTORY_REVISIONS } from "../../src/placement/config.js";
-import { temporaryFolder } from "../placement/kv/support.js";
+import { temporaryFolder } from "../support/temporary-folder.js";
 import { type Ran, runInProcess } from "./recorded-output.js";
 import { replace, systemError } from "./surroundings.js";
 
@@ -17,7 +17,7 @@ const COMPLETE = 'id = 1\ncluster-id = "c"\ndata = "d"\nmembers = "1=127.0.0.1:1
 const NO_FLAGS = new Map<string, string>();
 
 function configFile(text: string): string {
-  const file = join(temporaryFolder(onTestFinished), "node.toml");
+  const file = join(temporaryFolder(), "node.toml");
   writeFileSync(file, text);
   return file;
 }
@@ -238,7 +238,7 @@ describe("--check-config", () => {
   });
 
   test("accepts initial members without this node once it has data", async () => {
-    const data = temporaryFolder(onTestFinished);
+    const data = temporaryFolder();
     const flags = ["--id", "4", "--data", data];
     expect((await check(configFile(COMPLETE), ...flags)).notes).toMatch(/but not this node, 4/);
     mkdirSync(join(data, "log"));

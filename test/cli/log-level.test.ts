@@ -5,11 +5,11 @@ import { join } from "node:path";
 import { setImmediate as nextTurn } from "node:timers/promises";
 import { expect, onTestFinished, test, vi } from "vitest";
 import { logLevelControl, watchLogLevel } from "../../src/cli/log-level.js";
-import { temporaryFolder } from "../placement/kv/support.js";
+import { temporaryFolder } from "../support/temporary-folder.js";
 import { replace } from "./surroundings.js";
 
 test("the latest request wins, and a restart clears it", async () => {
-  const folder = temporaryFolder(onTestFinished);
+  const folder = temporaryFolder();
   const { levels, current, change } = logLevelControl(folder);
   expect(await current()).toBe("configured");
   expect(levels).toEqual(["debug", "info", "warn", "error", "configured"]);
@@ -28,7 +28,7 @@ test("the latest request wins, and a restart clears it", async () => {
 });
 
 test("a node is notified of each change, including a reset to the configured level", async () => {
-  const folder = temporaryFolder(onTestFinished);
+  const folder = temporaryFolder();
   const applied = vi.fn();
   const stop = await watchLogLevel(folder, "info", applied);
   onTestFinished(stop);
@@ -46,7 +46,7 @@ test("a node is notified of each change, including a reset to the configured lev
 });
 
 test("the file is written atomically, and an invalid level is ignored", async () => {
-  const folder = temporaryFolder(onTestFinished);
+  const folder = temporaryFolder();
   const file = join(folder, "log-level");
   const { current, change } = logLevelControl(folder);
   writeFileSync(file, "loud\n");
@@ -60,7 +60,7 @@ test("polls once a second without keeping the process alive, and reports only ch
   const watch = vi.fn<(file: string, options: object, onChange: () => void) => void>();
   replace(fs, "watchFile", watch);
   const applied = vi.fn();
-  onTestFinished(await watchLogLevel(temporaryFolder(onTestFinished), "info", applied));
+  onTestFinished(await watchLogLevel(temporaryFolder(), "info", applied));
   const [, options, onChange] = watch.mock.lastCall ?? [];
   expect(options).toEqual({ interval: 1_000, persistent: false });
   const texts = ["info", "debug", "debug"];

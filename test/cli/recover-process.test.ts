@@ -15,7 +15,8 @@ import {
   type TestHost,
   textOf,
 } from "../embed/running/hosts.js";
-import { addressesFor, temporaryFolder } from "../services/nodes.js";
+import { addressesFor } from "../services/nodes.js";
+import { temporaryFolder } from "../support/temporary-folder.js";
 import { runInProcess } from "./recorded-output.js";
 
 /** Creates a group on the given processes, and writes its id to it. */

@@ -12,16 +12,9 @@ import { EntryType } from "../../src/gen/eraftpb_pb.js";
 import { FolderLock } from "../../src/storage/folder-lock.js";
 import { StorageFault } from "../../src/storage/storage-fault.js";
 import { MembershipRewrite } from "../../src/storage/tools/membership-rewrite.js";
-import {
-  entriesOf,
-  MEMBERS,
-  openGroup,
-  openGroups,
-  openLog,
-  temporaryFolder,
-  writeOf,
-} from "../storage/support.js";
+import { entriesOf, MEMBERS, openGroup, openGroups, openLog, writeOf } from "../storage/support.js";
 import { beforeFileOperations } from "../support/failing-files.js";
+import { temporaryFolder } from "../support/temporary-folder.js";
 import { runInProcess } from "./recorded-output.js";
 import { recordStream } from "./streams.js";
 import { replace, resolveNoNames, systemError } from "./surroundings.js";
@@ -32,7 +25,7 @@ resolveNoNames();
 
 /** Returns the folder of node 1 of three, with entries up to 9, commit index 6 and term 3. */
 async function stoppedNode(): Promise<string> {
-  const folder = await temporaryFolder();
+  const folder = temporaryFolder();
   const log = await openLog(join(folder, "log"), { bootstrap: MEMBERS });
   await log.append(writeOf(entriesOf(2, 9, 3), 6, 3));
   await log.close();
@@ -194,7 +187,7 @@ test("the audit file is synced before and after the change", async () => {
 });
 
 test("keeps the node's own address, and audits its vote and membership entries", async () => {
-  const folder = await temporaryFolder();
+  const folder = temporaryFolder();
   const log = await openLog(join(folder, "log"), { bootstrap: MEMBERS, nodeId: 2n });
   const change = { ...newNormalEntry(3n, 2n), entryType: EntryType.EntryConfChangeV2 };
   await log.append({ ...writeOf([change]), hardState: newHardState(3n, 3n, 1n) });
@@ -307,7 +300,7 @@ test.each([
 });
 
 test("the prompt names the group and the new cluster id, and says if nothing is lost", async () => {
-  const folder = await temporaryFolder();
+  const folder = temporaryFolder();
   const logs = await openGroups(join(folder, "log"));
   for (const groupId of [0n, 7n]) await openGroup(logs, groupId);
   await logs.close();
@@ -379,7 +372,7 @@ test("the plan warns of a replica whose state has diverged", async () => {
 });
 
 test("a node that never had members has nothing to recover", async () => {
-  const folder = await temporaryFolder();
+  const folder = temporaryFolder();
   await (await openLog(join(folder, "log"))).close();
   const { status, notes } = await runInProcess("recover", folder, "--confirm", CLUSTER);
   expect([status, notes]).toEqual([1, expect.stringContaining("never belonged to a cluster")]);
@@ -387,7 +380,7 @@ test("a node that never had members has nothing to recover", async () => {
 });
 
 test("requires --address if the node's address is unknown", async () => {
-  const folder = await temporaryFolder();
+  const folder = temporaryFolder();
   const addresses = MEMBERS.addresses.filter(({ id }) => id !== 1n);
   await (await openLog(join(folder, "log"), { bootstrap: { ...MEMBERS, addresses } })).close();
   const recover = (...options: readonly string[]) =>
@@ -398,7 +391,7 @@ test("requires --address if the node's address is unknown", async () => {
 });
 
 test("--group changes only the named group", async () => {
-  const folder = await temporaryFolder();
+  const folder = temporaryFolder();
   const logs = await openGroups(join(folder, "log"));
   for (const groupId of [0n, 7n, 8n]) {
     const log = await openGroup(logs, groupId);

@@ -24,9 +24,9 @@ import { RaftNodeError } from "../../src/node/errors.js";
 import { MAX_VALUE_BYTES } from "../../src/placement/kv/kv-limits.js";
 import { createToken } from "../../src/services/access/access-tokens.js";
 import { ServiceError, toConnectError } from "../../src/services/connect-errors.js";
-import { temporaryFolder } from "../placement/kv/support.js";
 import { turnsUntil } from "../placement/memory-node.js";
 import { inTime, SIMULATED_TIMERS } from "../support/simulated-time.js";
+import { temporaryFolder } from "../support/temporary-folder.js";
 import { createAuthority } from "../transport/support/certificates.js";
 import { callInMemory, type Question } from "./called-nodes.js";
 import { runInProcess } from "./recorded-output.js";
@@ -516,7 +516,7 @@ test.runIf(process.platform === "linux")("tokens and certificates may come from 
 test.each([rmSync, truncateSync])(
   "a certificate rotation does not hide the outcome of a write: %o",
   async (spoil) => {
-    const folder = temporaryFolder(onTestFinished);
+    const folder = temporaryFolder();
     const files = Object.entries(credentials()).flatMap(([option, text]) => {
       writeFileSync(join(folder, option), text);
       return [option, join(folder, option)];
@@ -534,7 +534,7 @@ test.each([rmSync, truncateSync])(
 );
 
 test("an oversized value is neither read in full nor sent", async () => {
-  const file = join(temporaryFolder(onTestFinished), "value");
+  const file = join(temporaryFolder(), "value");
   writeFileSync(file, "");
   truncateSync(file, MAX_VALUE_BYTES);
   expect((await run("put k", acceptingNode(), "--file", file)).status).toBe(ExitStatus.ok);

@@ -1,13 +1,13 @@
 // `placement-center start` in this process with a fake node: signal handling, how its exit is reported, and cleanup.
 
 import fs from "node:fs";
-import { afterEach, beforeEach, describe, expect, onTestFinished, test, vi } from "vitest";
+import { afterEach, beforeEach, describe, expect, test, vi } from "vitest";
 import type { LogLevel } from "../../src/cli/config/settings.js";
 import { CommandError, ExitStatus } from "../../src/cli/exit-status.js";
 import type { runNode } from "../../src/cli/run-node.js";
 import type { PlacementConfig } from "../../src/placement/config.js";
-import { temporaryFolder } from "../placement/kv/support.js";
 import { turnsUntil } from "../placement/memory-node.js";
+import { temporaryFolder } from "../support/temporary-folder.js";
 import { emitterOf, replace } from "./surroundings.js";
 
 const SERVER = "../../src/placement/server.js";
@@ -83,7 +83,7 @@ const listeners = () => [...SIGNALS, "message", "disconnect"].map((event) => pro
 
 async function start(level: LogLevel = "info", asJson = true) {
   const before = listeners();
-  const dataDir = temporaryFolder(onTestFinished);
+  const dataDir = temporaryFolder();
   const { runNode: run }: { runNode: typeof runNode } = await import(RUN_NODE);
   const config = { id: 1n, clusterId: "c", dataDir, listen: "127.0.0.1:1" };
   const ended = run(config, level, asJson).then(

@@ -8,7 +8,7 @@ import { SETTING_NAMES, SETTINGS, type SettingName } from "../../src/cli/config/
 import { CommandError, ExitStatus } from "../../src/cli/exit-status.js";
 import type { runNode } from "../../src/cli/run-node.js";
 import type { PlacementConfig } from "../../src/placement/config.js";
-import { temporaryFolder } from "../placement/kv/support.js";
+import { temporaryFolder } from "../support/temporary-folder.js";
 import { runInProcess } from "./recorded-output.js";
 
 /** All values differ from their defaults and, except for booleans, from each other. */
@@ -113,7 +113,7 @@ test("every setting is taken from its flag, and from the file that --check-confi
   const flags = SETTING_NAMES.map((name) => `--${SETTINGS[name].key}=${TEXTS[name]}`);
   expect(await startedWith(...flags)).toEqual([[CONFIG, "warn", false]]);
   const { lines } = await runInProcess("start", "--check-config", ...flags);
-  const file = join(temporaryFolder(onTestFinished), "node.toml");
+  const file = join(temporaryFolder(), "node.toml");
   writeFileSync(file, lines.join("\n"));
   expect(await startedWith("--config", file, "--json")).toEqual([[CONFIG, "warn", true]]);
 });
@@ -168,7 +168,7 @@ test("a failing node sets the exit status, after the client certificate warning"
     vi.doUnmock(RUN_NODE);
     vi.unstubAllEnvs();
   });
-  const file = join(temporaryFolder(onTestFinished), "node.toml");
+  const file = join(temporaryFolder(), "node.toml");
   writeFileSync(file, 'tls-cert = "crt"\ntls-key = "key"');
   expect(await runInProcess("start", "--config", file, ...JOINING)).toEqual({
     status: ExitStatus.failed,

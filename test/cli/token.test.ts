@@ -25,7 +25,7 @@ import { RaftMetricsService } from "../../src/gen/service_pb.js";
 import { type PlacementCenter, startPlacementCenter } from "../../src/placement/server.js";
 import { createToken, parseTokens, tokenLines } from "../../src/services/access/access-tokens.js";
 import { freePorts, TestCluster } from "../placement/cluster.js";
-import { temporaryFolder } from "../placement/kv/support.js";
+import { temporaryFolder } from "../support/temporary-folder.js";
 import { createAuthority } from "../transport/support/certificates.js";
 import { callInMemory } from "./called-nodes.js";
 import { runInProcess } from "./recorded-output.js";
@@ -33,7 +33,7 @@ import { replace, systemError } from "./surroundings.js";
 
 let folder = "";
 beforeEach(() => {
-  folder = temporaryFolder(onTestFinished);
+  folder = temporaryFolder();
 });
 
 const ENDED_LOGIN = `${"a-_".repeat(13)}.${"b-".repeat(42)}_c\n`;

@@ -5,6 +5,7 @@ import { join } from "node:path";
 import { expect, test } from "vitest";
 import { PlacementClient } from "../../src/placement/client/client.js";
 import { freePorts } from "../support/ports.js";
+import { temporaryFolder } from "../support/temporary-folder.js";
 import {
   jsonLines,
   type RunningCommand,
@@ -13,7 +14,6 @@ import {
   runOk,
   start,
   startListening,
-  temporaryFolder,
 } from "./support.js";
 
 interface Node {

@@ -3,17 +3,8 @@
 import { readdirSync, readFileSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { describe, expect, test } from "vitest";
-import {
-  clusterPorts,
-  jsonLines,
-  paste,
-  pidOfNode,
-  processGone,
-  run,
-  runAlone,
-  start,
-  temporaryFolder,
-} from "./support.js";
+import { temporaryFolder } from "../support/temporary-folder.js";
+import { clusterPorts, jsonLines, paste, pidOfNode, processGone, run, runAlone, start } from "./support.js";
 
 interface Cluster {
   readonly folder: string;

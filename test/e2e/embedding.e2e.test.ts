@@ -4,7 +4,8 @@ import { join } from "node:path";
 import { expect, onTestFinished, test } from "vitest";
 import { freePorts } from "../support/ports.js";
 import { PROJECT_ROOT } from "../support/source-files.js";
-import { RunningCommand, temporaryFolder } from "./support.js";
+import { temporaryFolder } from "../support/temporary-folder.js";
+import { RunningCommand } from "./support.js";
 
 interface Reply {
   readonly status: number;

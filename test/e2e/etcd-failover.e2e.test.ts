@@ -3,7 +3,8 @@
 import { join } from "node:path";
 import { Etcd3, EtcdLockFailedError } from "etcd3";
 import { expect, onTestFailed, onTestFinished, test } from "vitest";
-import { clusterPorts, pidOfNode, processGone, start, temporaryFolder } from "./support.js";
+import { temporaryFolder } from "../support/temporary-folder.js";
+import { clusterPorts, pidOfNode, processGone, start } from "./support.js";
 
 /** Starts an operation, waits until the leader is killed, and then continues it. */
 type Scenario = (connect: () => Etcd3, killed: () => Promise<void>) => Promise<void>;

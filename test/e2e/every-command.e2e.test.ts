@@ -6,8 +6,9 @@ import { describe, expect, test } from "vitest";
 import { allCommands, commandTree } from "../../src/cli/completion/command-tree.js";
 import { createProgram } from "../../src/cli/program.js";
 import { freePorts } from "../support/ports.js";
+import { temporaryFolder } from "../support/temporary-folder.js";
 import { CommandRunner } from "./command-runner.js";
-import { type Finished, runAlone, startListening, temporaryFolder } from "./support.js";
+import { type Finished, runAlone, startListening } from "./support.js";
 
 const CLUSTER = "commands";
 const DEADLINE_MS = 60_000;

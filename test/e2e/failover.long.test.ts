@@ -4,7 +4,8 @@
 import { readdirSync } from "node:fs";
 import { expect, test } from "vitest";
 import { readLockFile } from "../../src/cli/demo/records.js";
-import { runAlone, start, temporaryFolder } from "./support.js";
+import { temporaryFolder } from "../support/temporary-folder.js";
+import { runAlone, start } from "./support.js";
 
 test("the demo loses no acknowledged write when the leader is killed, and cleans up", async () => {
   const folder = temporaryFolder();

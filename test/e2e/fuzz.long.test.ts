@@ -3,7 +3,8 @@
 
 import { expect, test } from "vitest";
 import { fuzz } from "../fuzz/run.js";
-import { MAIN, temporaryFolder } from "./support.js";
+import { temporaryFolder } from "../support/temporary-folder.js";
+import { MAIN } from "./support.js";
 
 test("nodes survive malformed input, and unauthorized callers change nothing", async () => {
   const { problem, suspects, inputs, accepted } = await fuzz({

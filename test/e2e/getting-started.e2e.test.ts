@@ -5,8 +5,8 @@ import { mkdirSync, statSync, symlinkSync } from "node:fs";
 import { join } from "node:path";
 import { expect, test } from "vitest";
 import { PROJECT_ROOT, readText } from "../support/source-files.js";
+import { temporaryFolder } from "../support/temporary-folder.js";
 import { binFolder, blocksOf, freeDecade, runScript } from "./script.js";
-import { temporaryFolder } from "./support.js";
 
 const DOCUMENT = readText("docs/getting-started.md");
 /** Identifies the section: no other one starts nodes by hand on addresses with this prefix. */

@@ -5,7 +5,8 @@
 import { expect, test } from "vitest";
 import { runOnce } from "../jepsen/run.js";
 import { canFindOwners } from "../jepsen/socket-owner.js";
-import { MAIN, temporaryFolder } from "./support.js";
+import { temporaryFolder } from "../support/temporary-folder.js";
+import { MAIN } from "./support.js";
 
 const SECONDS = Number(process.env["JEPSEN_SECONDS"] ?? "60");
 const SEED = Number(process.env["JEPSEN_SEED"] ?? "1");

@@ -1,8 +1,9 @@
 // Tests the lease and lock commands against real processes, some of which are killed.
 
 import { join } from "node:path";
-import { afterAll, beforeAll, expect, onTestFinished, test } from "vitest";
-import { PlacementClient } from "../../src/placement/client/client.js";
+import { afterAll, beforeAll, expect, test } from "vitest";
+import type { PlacementClient } from "../../src/placement/client/client.js";
+import { clientOf } from "../support/client.js";
 import { deletedMs } from "../support/deletions.js";
 import {
   pidOfNode,
@@ -33,9 +34,7 @@ async function ok(...args: readonly string[]): Promise<string> {
 }
 
 function newClient(): PlacementClient {
-  const client = new PlacementClient({ endpoints, deadlineMs: 30_000 });
-  onTestFinished(() => client.close());
-  return client;
+  return clientOf(endpoints, { deadlineMs: 30_000 });
 }
 
 test("a lease is granted, listed, renewed and revoked", async () => {

@@ -5,7 +5,8 @@ import { rmSync } from "node:fs";
 import { join } from "node:path";
 import { expect, test } from "vitest";
 import { freePorts } from "../support/ports.js";
-import { run, start, temporaryFolder } from "./support.js";
+import { temporaryFolder } from "../support/temporary-folder.js";
+import { run, start } from "./support.js";
 
 test("a voter that lost its data folder prints instructions that repair the cluster", async () => {
   const folder = temporaryFolder();

@@ -26,10 +26,12 @@ import {
   WatchRequestSchema,
 } from "../../src/gen/etcd/rpc_pb.js";
 import { KvService, RaftAdminService } from "../../src/gen/service_pb.js";
-import { PlacementClient } from "../../src/placement/client/client.js";
+import type { PlacementClient } from "../../src/placement/client/client.js";
 import { framed } from "../../src/rpc/wire/message-frames.js";
+import { clientOf } from "../support/client.js";
 import { freePorts } from "../support/ports.js";
-import { MAIN, RunningCommand, temporaryFolder } from "./support.js";
+import { temporaryFolder } from "../support/temporary-folder.js";
+import { MAIN, RunningCommand } from "./support.js";
 
 const MIB = 1024 * 1024;
 const LIMIT_MIB = 512;
@@ -172,8 +174,7 @@ function json<I extends DescMessage>(path: string, schema: I, request: MessageIn
 /** Makes calls that share a stream. `run` resolves with the size of the values that it got. */
 function exchange(run: (client: PlacementClient) => Promise<number>): Open {
   return ({ address }, expectedBytes) => {
-    const client = new PlacementClient({ endpoints: [address], deadlineMs: DEADLINE_MS });
-    onTestFinished(() => client.close());
+    const client = clientOf([address], { deadlineMs: DEADLINE_MS });
     const outcome = run(client).then(
       (size) => (size >= expectedBytes ? "complete" : `${size} bytes`),
       String,

@@ -5,8 +5,8 @@ import { mkdirSync } from "node:fs";
 import { join } from "node:path";
 import { expect, test } from "vitest";
 import { readText } from "../support/source-files.js";
+import { temporaryFolder } from "../support/temporary-folder.js";
 import { binFolder, blocksOf, freeDecade, runScript } from "./script.js";
-import { temporaryFolder } from "./support.js";
 
 const DOCUMENT = readText("docs/operations.md");
 const CONTINUED: readonly (readonly [page: string, section: string])[] = [

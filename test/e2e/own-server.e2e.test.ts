@@ -4,7 +4,8 @@ import { join } from "node:path";
 import { createClient } from "@connectrpc/connect";
 import { expect, onTestFinished, test } from "vitest";
 import { RaftClientService, RaftMetricsService } from "../../src/gen/service_pb.js";
-import { addressesFor, type TestAddress, temporaryFolder, transportTo } from "../services/nodes.js";
+import { addressesFor, type TestAddress, transportTo } from "../services/nodes.js";
+import { temporaryFolder } from "../support/temporary-folder.js";
 import { RunningCommand } from "./support.js";
 
 const PATIENT = { timeoutMs: 30_000 };

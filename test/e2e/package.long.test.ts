@@ -7,6 +7,7 @@ import { dirname, join, posix } from "node:path";
 import { afterAll, beforeAll, expect, onTestFinished, test } from "vitest";
 import { NpmProject, npm } from "../support/npm-project.js";
 import { filesUnder, PROJECT_ROOT, readText } from "../support/source-files.js";
+import { temporaryFolder } from "../support/temporary-folder.js";
 
 const INSTALLED_WITHIN_MS = 600_000;
 
@@ -86,8 +87,7 @@ test(
 test(
   "`npm run build` produces every export from the files that the Dockerfile copies",
   () => {
-    const copy = mkdtempSync(join(tmpdir(), "raft-node-build-"));
-    onTestFinished(() => rmSync(copy, { recursive: true, force: true }));
+    const copy = temporaryFolder();
     const [building = ""] = readText("deploy/Dockerfile").split("RUN npm run build");
     for (const [, paths = "", target = ""] of building.matchAll(/^COPY (.+) (\S+)$/gm)) {
       for (const path of paths.split(" ")) {

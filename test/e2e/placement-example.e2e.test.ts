@@ -11,7 +11,8 @@ import { PlacementService, type WatchResponse } from "../../examples/placement-c
 import { RaftMetricsService } from "../../src/gen/service_pb.js";
 import { freePorts } from "../support/ports.js";
 import { PROJECT_ROOT } from "../support/source-files.js";
-import { RunningCommand, temporaryFolder } from "./support.js";
+import { temporaryFolder } from "../support/temporary-folder.js";
+import { RunningCommand } from "./support.js";
 
 /** Compiles the example into a project of its own, which uses the built package. */
 async function installExample(): Promise<string> {

@@ -6,7 +6,8 @@ import { createInterface } from "node:readline";
 import { fileURLToPath } from "node:url";
 import { expect, onTestFinished, test } from "vitest";
 import { runInProcess } from "../cli/recorded-output.js";
-import { addressesFor, temporaryFolder } from "../services/nodes.js";
+import { addressesFor } from "../services/nodes.js";
+import { temporaryFolder } from "../support/temporary-folder.js";
 
 const PROGRAM = fileURLToPath(new URL("poisoned-embedder.mjs", import.meta.url));
 

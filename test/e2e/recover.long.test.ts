@@ -5,7 +5,8 @@ import { readdirSync, readFileSync, rmSync } from "node:fs";
 import { join } from "node:path";
 import { expect, test } from "vitest";
 import { freePorts } from "../support/ports.js";
-import { type RunningCommand, retryUntilOk, run, startListening, temporaryFolder } from "./support.js";
+import { temporaryFolder } from "../support/temporary-folder.js";
+import { type RunningCommand, retryUntilOk, run, startListening } from "./support.js";
 
 interface Node {
   readonly data: string;

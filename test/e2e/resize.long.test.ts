@@ -4,7 +4,7 @@ import { fileURLToPath } from "node:url";
 import { expect, test } from "vitest";
 import { runScenario } from "../../bench/resize/scenario.js";
 import { freePorts } from "../support/ports.js";
-import { temporaryFolder } from "./support.js";
+import { temporaryFolder } from "../support/temporary-folder.js";
 
 /** A multiple of 10. With 1,000 groups, the test takes two cores for two minutes. */
 const GROUPS = Number(process.env["RESIZE_GROUPS"] ?? 100);

@@ -24,7 +24,8 @@ import {
   Role,
 } from "../../src/gen/service_pb.js";
 import { freePorts } from "../support/ports.js";
-import { RunningCommand, startListening, temporaryFolder } from "./support.js";
+import { temporaryFolder } from "../support/temporary-folder.js";
+import { RunningCommand, startListening } from "./support.js";
 
 const CLUSTER = "rpcs";
 const EMBEDDER = fileURLToPath(new URL("embedder.mjs", import.meta.url));

@@ -7,7 +7,8 @@ import { join } from "node:path";
 import { expect, onTestFinished, test } from "vitest";
 import { PlacementClient } from "../../src/placement/client/client.js";
 import { freePorts } from "../support/ports.js";
-import { run, runOk, start, startListening, temporaryFolder } from "./support.js";
+import { temporaryFolder } from "../support/temporary-folder.js";
+import { run, runOk, start, startListening } from "./support.js";
 
 const KEYS = 1_000;
 

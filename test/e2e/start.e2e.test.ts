@@ -5,16 +5,8 @@ import { createServer } from "node:net";
 import { join } from "node:path";
 import { describe, expect, onTestFinished, test } from "vitest";
 import { freePorts } from "../support/ports.js";
-import {
-  jsonLines,
-  MAIN,
-  RunningCommand,
-  run,
-  runAlone,
-  start,
-  startListening,
-  temporaryFolder,
-} from "./support.js";
+import { temporaryFolder } from "../support/temporary-folder.js";
+import { jsonLines, MAIN, RunningCommand, run, runAlone, start, startListening } from "./support.js";
 
 interface Node {
   readonly data: string;

@@ -138,13 +138,6 @@ export function paste(line: string): Promise<Finished> {
   return new RunningCommand("sh", ["-c", line]).finished;
 }
 
-/** Creates a folder that is removed after the test. */
-export function temporaryFolder(): string {
-  const folder = mkdtempSync(join(tmpdir(), "placement-center-test-"));
-  onTestFinished(() => rmSync(folder, { recursive: true, force: true, maxRetries: 10 }));
-  return folder;
-}
-
 /** A `placement-center cluster` shared by all tests of a file. */
 export interface SharedCluster {
   readonly folder: string;

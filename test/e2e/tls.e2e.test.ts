@@ -5,8 +5,9 @@ import { writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { expect, test } from "vitest";
 import { freePorts } from "../support/ports.js";
+import { temporaryFolder } from "../support/temporary-folder.js";
 import { createAuthority, type Identity } from "../transport/support/certificates.js";
-import { run, runAlone, start, temporaryFolder } from "./support.js";
+import { run, runAlone, start } from "./support.js";
 
 const authority = createAuthority("authority");
 

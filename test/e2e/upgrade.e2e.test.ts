@@ -6,7 +6,8 @@ import { expect, onTestFinished, test } from "vitest";
 import { ExitStatus } from "../../src/cli/exit-status.js";
 import { freePorts } from "../support/ports.js";
 import { PROJECT_ROOT } from "../support/source-files.js";
-import { MAIN, RunningCommand, run, runOk, start, temporaryFolder } from "./support.js";
+import { temporaryFolder } from "../support/temporary-folder.js";
+import { MAIN, RunningCommand, run, runOk, start } from "./support.js";
 
 const { OLDER_CHECKOUT } = process.env;
 const OLDER_MAIN = join(OLDER_CHECKOUT ?? "", "dist", "cli", "main.js");

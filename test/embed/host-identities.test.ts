@@ -7,7 +7,7 @@ import { HostIdentities } from "../../src/embed/process/peers/host-identities.js
 import { membershipOf } from "../../src/node/membership/membership.js";
 import { SILENT } from "../../src/node/options.js";
 import { ManualClock } from "../../src/testing/manual-clock.js";
-import { temporaryFolder } from "./host.js";
+import { temporaryFolder } from "../support/temporary-folder.js";
 
 const MEMBERS = membershipOf(newConfState({ voters: [1n, 2n] }), 1n, new Map());
 const LONG_MS = 20_000;

@@ -19,8 +19,9 @@ import { callUnary } from "../../src/services/unary.js";
 import { BYTES_BETWEEN_CHECKS } from "../../src/storage/snapshots/snapshot-file.js";
 import { SnapshotFiles } from "../../src/storage/snapshots/snapshot-files.js";
 import { listenHttp2 } from "../../src/transport/listeners.js";
+import { temporaryFolder } from "../support/temporary-folder.js";
 import { TextStateMachine } from "../support/text-state-machine.js";
-import { begin, SELF, start, temporaryFolder } from "./host.js";
+import { begin, SELF, start } from "./host.js";
 
 /** This node is never dialled, because nothing is sent before an election. */
 const OTHER = { id: 2n, address: "127.0.0.1:7002" };

@@ -1,8 +1,5 @@
 // A process that hosts groups on real files but serves no clients, for tests of its internals.
 
-import { mkdtempSync, rmSync } from "node:fs";
-import { tmpdir } from "node:os";
-import { join } from "node:path";
 import { onTestFinished } from "vitest";
 import type { EmbedOptions } from "../../src/embed/embed-options.js";
 import { embedRaftNode } from "../../src/embed/embed-raft-node.js";
@@ -11,17 +8,12 @@ import { HostedGroups } from "../../src/embed/host/groups/hosted-groups.js";
 import type { CheckedHostOptions } from "../../src/embed/process/host-options.js";
 import { prepareProcess } from "../../src/embed/process/host-process.js";
 import { checkHostOptions } from "../../src/embed/process/node-options.js";
+import { temporaryFolder } from "../support/temporary-folder.js";
 import { TextStateMachine } from "../support/text-state-machine.js";
 
 export const SELF = { id: 1n, address: "127.0.0.1:7001" };
 /** The initial state of groups. */
 export const TEXT = "split off";
-
-export function temporaryFolder(): string {
-  const dir = mkdtempSync(join(tmpdir(), "raft-node-hosted-"));
-  onTestFinished(() => rmSync(dir, { recursive: true, force: true }));
-  return dir;
-}
 
 export function begin(members = [SELF]) {
   return { members, state: Buffer.from(TEXT) };

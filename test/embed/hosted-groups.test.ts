@@ -24,9 +24,10 @@ import { SnapshotFiles } from "../../src/storage/snapshots/snapshot-files.js";
 import { SnapshotSpace } from "../../src/storage/snapshots/snapshot-space.js";
 import { failEachFileOperation } from "../support/failing-files.js";
 import { propertyRuns } from "../support/property.js";
+import { temporaryFolder } from "../support/temporary-folder.js";
 import { TextStateMachine } from "../support/text-state-machine.js";
 import { RecordingLogger } from "../transport/support/doubles.js";
-import { begin, SELF, start, TEXT, temporaryFolder } from "./host.js";
+import { begin, SELF, start, TEXT } from "./host.js";
 
 /** This node is never dialled, because nothing is sent before an election. */
 const OTHER = { id: 2n, address: "127.0.0.1:7002" };

@@ -13,7 +13,7 @@ import { type Membership, membershipOf } from "../../src/node/membership/members
 import { SILENT } from "../../src/node/options.js";
 import { ManualClock } from "../../src/testing/manual-clock.js";
 import { propertyRuns } from "../support/property.js";
-import { temporaryFolder } from "./host.js";
+import { temporaryFolder } from "../support/temporary-folder.js";
 
 const SELF = 1n;
 const IDS = [1n, 2n, 3n, 4n];

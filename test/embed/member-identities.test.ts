@@ -8,7 +8,7 @@ import { newConfState } from "../../src/core/messages.js";
 import { MemberIdentities } from "../../src/embed/process/peers/member-identities.js";
 import { type Membership, membershipOf } from "../../src/node/membership/membership.js";
 import { SILENT } from "../../src/node/options.js";
-import { temporaryFolder } from "./host.js";
+import { temporaryFolder } from "../support/temporary-folder.js";
 
 function members(index: bigint, ...voters: bigint[]): Membership {
   return membershipOf(newConfState({ voters }), index, new Map());

@@ -13,8 +13,8 @@ import { MemberIdentities } from "../../src/embed/process/peers/member-identitie
 import { SILENT } from "../../src/node/options.js";
 import { ManualClock } from "../../src/testing/manual-clock.js";
 import { beforeFileOperations, failEachFileOperation } from "../support/failing-files.js";
+import { temporaryFolder } from "../support/temporary-folder.js";
 import { RecordingLogger } from "../transport/support/doubles.js";
-import { temporaryFolder } from "./host.js";
 
 const CHECK_MS = 10_000;
 

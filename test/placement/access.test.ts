@@ -1,9 +1,8 @@
 // Tests access control on real nodes over every protocol. Peers authenticate by token or certificate, and the leader authorizes
 // forwarded calls again.
 
-import { chmodSync, mkdtempSync, rmSync, writeFileSync } from "node:fs";
+import { chmodSync, rmSync, writeFileSync } from "node:fs";
 import { request } from "node:http";
-import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { connect } from "node:tls";
 import { create, toBinary, toJsonString } from "@bufbuild/protobuf";
@@ -31,6 +30,8 @@ import { startPlacementCenter } from "../../src/placement/server.js";
 import { ACCESS_ROLES, type AccessRole } from "../../src/services/access/access-policy.js";
 import { createToken, type TokenEntry, tokenLines } from "../../src/services/access/access-tokens.js";
 import { ManualClock } from "../../src/testing/manual-clock.js";
+import { clientOf } from "../support/client.js";
+import { temporaryFolder } from "../support/temporary-folder.js";
 import { createAuthority } from "../transport/support/certificates.js";
 import { RecordingLogger } from "../transport/support/doubles.js";
 import { freePorts, TestCluster } from "./cluster.js";
@@ -48,12 +49,6 @@ function tokenOf(role: Role): string | undefined {
 function headersOf(role: Role): Record<string, string> {
   const token = tokenOf(role);
   return token === undefined ? {} : { authorization: `Bearer ${token}` };
-}
-
-function temporaryFolder(): string {
-  const dir = mkdtempSync(join(tmpdir(), "raft-node-access-"));
-  onTestFinished(() => rmSync(dir, { recursive: true, force: true }));
-  return dir;
 }
 
 const textOf = (entries: Iterable<TokenEntry>): string =>
@@ -220,8 +215,7 @@ describe("a node with tokens", () => {
 
   test("ends a watch when its token is revoked, and ignores a malformed tokens file", async () => {
     const { center, address, http, write } = await startOne({ logger: new RecordingLogger() });
-    const client = new PlacementClient({ endpoints: [address], token: tokenOf("client"), deadlineMs: 5_000 });
-    onTestFinished(() => client.close());
+    const client = clientOf([address], { token: tokenOf("client"), deadlineMs: 5_000 });
     const watch = client.watch({ prefix: "" }, { progressIntervalMs: 600_000 });
     await watch.next();
     const ended = watch.next();
@@ -244,8 +238,7 @@ describe("a node with tokens", () => {
   test("accepts a client that fetches its token for every call", async () => {
     const { address } = await startOne();
     let token = tokenOf("unknown");
-    const client = new PlacementClient({ endpoints: [address], token: () => token });
-    onTestFinished(() => client.close());
+    const client = clientOf([address], { token: () => token });
     await expect(client.set("a", "b")).rejects.toMatchObject({ reason: "unauthenticated" });
     token = tokenOf("client");
     expect((await client.set("a", "b")).refused).toBe(false);
@@ -315,9 +308,7 @@ describe("a cluster with tokens", () => {
     });
     const follower = await cluster.follower();
     const open = (options: { token?: string | undefined; tls: object }) => {
-      const client = new PlacementClient({ endpoints: [cluster.address(follower.node.id)], ...options });
-      onTestFinished(() => client.close());
-      return client;
+      return clientOf([cluster.address(follower.node.id)], options);
     };
     expect((await open({ token: tokenOf("client"), tls: { ca } }).set("a", "b")).refused).toBe(false);
     await expect(open({ tls: { ca } }).get("a")).rejects.toMatchObject({ reason: "unauthenticated" });

@@ -4,8 +4,8 @@
 import { rmSync } from "node:fs";
 import { join } from "node:path";
 import { expect, onTestFinished, test } from "vitest";
-import { PlacementClient } from "../../src/placement/client/client.js";
 import { KvStateMachine } from "../../src/placement/kv/kv-state-machine.js";
+import { clientOf } from "../support/client.js";
 import { TestCluster } from "./cluster.js";
 import { snapshotBytes } from "./kv/support.js";
 
@@ -13,8 +13,7 @@ const SHORT_LOG = { compaction: { afterEntries: 100, keepEntries: 20 } };
 
 test("a node that catches up from a snapshot ends with a byte-identical store", async () => {
   const cluster = await TestCluster.start(onTestFinished, 3, { overrides: SHORT_LOG });
-  const client = new PlacementClient({ endpoints: cluster.endpoints, deadlineMs: 20_000 });
-  onTestFinished(() => client.close());
+  const client = clientOf(cluster.endpoints);
   await client.set("before", "1");
   const away = (await cluster.follower()).node.id;
   const { lastIndex } = cluster.node(away).node.status();
@@ -51,8 +50,7 @@ test("a node that catches up from a snapshot ends with a byte-identical store", 
 
 test("a node that lost its store rebuilds it from its log", async () => {
   const cluster = await TestCluster.start(onTestFinished, 1);
-  const client = new PlacementClient({ endpoints: cluster.endpoints, deadlineMs: 20_000 });
-  onTestFinished(() => client.close());
+  const client = clientOf(cluster.endpoints);
   const keys = Array.from({ length: 200 }, (_, number) => `key-${number}`);
   await Promise.all(keys.map((key) => client.set(key, "value")));
   await cluster.stopNode(1n);

@@ -10,9 +10,9 @@ import { Permission_Type } from "../../src/gen/etcd/auth_pb.js";
 import { Auth, KV, Watch } from "../../src/gen/etcd/rpc_pb.js";
 import { KvService } from "../../src/gen/service_pb.js";
 import { findPlacementProblems, type PlacementCenter } from "../../src/placement/server.js";
+import { temporaryFolder } from "../support/temporary-folder.js";
 import { createAuthority, type Identity } from "../transport/support/certificates.js";
 import { TestCluster } from "./cluster.js";
-import { temporaryFolder } from "./kv/support.js";
 
 const clientCa = createAuthority("clients");
 const peerCa = createAuthority("peers");
@@ -21,7 +21,7 @@ const ANONYMOUS = "etcdserver: user name is empty";
 const AS_ROOT = { "raft-user": Buffer.from("root").toString("base64url") };
 
 function files({ cert, key, ca }: Identity): NonNullable<TlsOptions["peer"]> {
-  const dir = temporaryFolder(onTestFinished);
+  const dir = temporaryFolder();
   const write = (name: string, text: string): string => {
     writeFileSync(join(dir, name), text);
     return join(dir, name);

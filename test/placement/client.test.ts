@@ -11,6 +11,8 @@ import { PlacementError } from "../../src/placement/client/error.js";
 import { ERROR_TABLE, type ErrorReason } from "../../src/services/connect-errors.js";
 import { transportLimits } from "../../src/transport/limits.js";
 import { listenHttp2 } from "../../src/transport/listeners.js";
+import { clientOf } from "../support/client.js";
+import { failureOf } from "../support/failure.js";
 import { inSimulatedTime } from "../support/simulated-time.js";
 import { createAuthority, type Identity } from "../transport/support/certificates.js";
 import { freePorts, TestCluster } from "./cluster.js";
@@ -65,23 +67,11 @@ function failsWith(reason: ErrorReason, leaderAddress = "", retryAfterMs = 0): (
 }
 
 /** Creates a client that tries the endpoints in the given order. */
-function clientOf(
+function orderedClient(
   endpoints: readonly string[],
   options: Partial<PlacementClientOptions> = {},
 ): PlacementClient {
-  const client = new PlacementClient({ endpoints, deadlineMs: 10_000, random: () => 0, ...options });
-  onTestFinished(() => client.close());
-  return client;
-}
-
-async function failureOf(call: Promise<unknown>): Promise<PlacementError> {
-  try {
-    await call;
-  } catch (error) {
-    if (error instanceof PlacementError) return error;
-    throw error;
-  }
-  throw new Error("the call succeeded");
+  return clientOf(endpoints, { deadlineMs: 10_000, random: () => 0, ...options });
 }
 
 describe("retries", () => {
@@ -90,7 +80,9 @@ describe("retries", () => {
     async (reason) => {
       const first = await scripted([failsWith(reason)]);
       const second = await scripted();
-      expect(await clientOf([first.address, second.address]).set("k", "v")).toMatchObject({ revision: 7n });
+      expect(await orderedClient([first.address, second.address]).set("k", "v")).toMatchObject({
+        revision: 7n,
+      });
       expect([first.calls, second.calls]).toEqual([["set"], ["set"]]);
     },
   );
@@ -98,13 +90,13 @@ describe("retries", () => {
   test("waits for retryAfterMs before retrying", async () => {
     const busy = await scripted([failsWith("inboxFull", "", 300)]);
     const startedMs = performance.now();
-    await clientOf([busy.address]).set("k", "v");
+    await orderedClient([busy.address]).set("k", "v");
     // The timer may be a millisecond early, never more.
     expect(performance.now() - startedMs).toBeGreaterThanOrEqual(299);
     expect(busy.calls).toEqual(["set", "set"]);
     // The call fails immediately if the delay would pass its deadline.
     const full = await scripted([failsWith("noSpace", "", 60_000)]);
-    const failure = await failureOf(clientOf([full.address]).set("k", "v"));
+    const failure = await failureOf(orderedClient([full.address]).set("k", "v"), PlacementError);
     expect(failure).toMatchObject({ reason: "noSpace", outcome: "notApplied" });
     expect(full.calls).toEqual(["set"]);
   });
@@ -112,22 +104,22 @@ describe("retries", () => {
   test("a write fails fast only if every node reports notMember", async () => {
     const nonMember = () => scripted(Array(20).fill(failsWith("notMember")));
     const [one, two] = [await nonMember(), await nonMember()];
-    const failure = await failureOf(clientOf([one.address, two.address]).set("k", "v"));
+    const failure = await failureOf(orderedClient([one.address, two.address]).set("k", "v"), PlacementError);
     expect(failure).toMatchObject({ reason: "notMember", outcome: "notApplied" });
     expect([one.calls, two.calls]).toEqual([["set"], ["set"]]);
     const member = await scripted();
-    expect(await clientOf([one.address, member.address]).set("k", "v")).toMatchObject({ revision: 7n });
+    expect(await orderedClient([one.address, member.address]).set("k", "v")).toMatchObject({ revision: 7n });
   });
 
   test("an unimplemented call is tried on each node once", async () => {
     const older = () =>
       scripted(Array(20).fill(() => new ConnectError("outcome unknown", Code.Unimplemented)));
     const [one, two] = [await older(), await older()];
-    const failure = await failureOf(clientOf([one.address, two.address]).set("k", "v"));
+    const failure = await failureOf(orderedClient([one.address, two.address]).set("k", "v"), PlacementError);
     expect(failure).toMatchObject({ reason: "unimplemented", outcome: "notApplied" });
     expect([one.calls, two.calls]).toEqual([["set"], ["set"]]);
     const newer = await scripted();
-    expect(await clientOf([one.address, newer.address]).set("k", "v")).toMatchObject({ revision: 7n });
+    expect(await orderedClient([one.address, newer.address]).set("k", "v")).toMatchObject({ revision: 7n });
   });
 
   test("a call fails fast when no node's certificate is trusted", async () => {
@@ -135,7 +127,10 @@ describe("retries", () => {
     const nodes = await Promise.all([1, 2].map((id) => scripted([], authority.issue(`node-${id}`))));
     const addresses = nodes.map(({ address }) => address);
     const ca = createAuthority("ours").certificate;
-    const failure = await failureOf(clientOf(addresses, { deadlineMs: 3_600_000, tls: { ca } }).get("k"));
+    const failure = await failureOf(
+      orderedClient(addresses, { deadlineMs: 3_600_000, tls: { ca } }).get("k"),
+      PlacementError,
+    );
     expect(failure).toMatchObject({ reason: "unreachable", outcome: "notApplied" });
     expect(failure.message).toMatch(/its certificate is signed by an untrusted CA/);
   });
@@ -145,7 +140,10 @@ describe("retries", () => {
     const nodes = await Promise.all([1, 2].map((id) => scripted([], authority.issue(`node-${id}`))));
     const addresses = nodes.map(({ address }) => address);
     const ca = createAuthority("ours").certificate;
-    const failure = await failureOf(clientOf(addresses, { tls: { ca } }).watch({ key: "k" }).next());
+    const failure = await failureOf(
+      orderedClient(addresses, { tls: { ca } }).watch({ key: "k" }).next(),
+      PlacementError,
+    );
     expect(failure).toMatchObject({ reason: "unreachable", outcome: "notApplied" });
     expect(failure.message).toMatch(/untrusted CA/);
   });
@@ -154,8 +152,8 @@ describe("retries", () => {
     const [ours, theirs] = [createAuthority("ours"), createAuthority("theirs")];
     const node = await scripted([], theirs.issue("node-1"));
     let ca = ours.certificate;
-    const client = clientOf([node.address], { tls: () => ({ ca }) });
-    expect(await failureOf(client.get("k"))).toMatchObject({ reason: "unreachable" });
+    const client = orderedClient([node.address], { tls: () => ({ ca }) });
+    expect(await failureOf(client.get("k"), PlacementError)).toMatchObject({ reason: "unreachable" });
     ca = theirs.certificate;
     // A failed connection is not retried immediately.
     const isServed = () =>
@@ -169,7 +167,7 @@ describe("retries", () => {
   test("follows a leader hint outside its endpoints, and keeps using that leader", async () => {
     const leader = await scripted();
     const first = await scripted([failsWith("notLeader", leader.address)]);
-    const client = clientOf([first.address]);
+    const client = orderedClient([first.address]);
     await client.set("k", "v");
     await client.set("k", "v");
     expect([first.calls, leader.calls]).toEqual([["set"], ["set", "set"]]);
@@ -180,8 +178,8 @@ describe("retries", () => {
     async (reason) => {
       const first = await scripted([failsWith(reason)]);
       const second = await scripted();
-      const client = clientOf([first.address, second.address], { retryUnknown: false });
-      const failure = await failureOf(client.set("k", "v"));
+      const client = orderedClient([first.address, second.address], { retryUnknown: false });
+      const failure = await failureOf(client.set("k", "v"), PlacementError);
       expect(failure).toMatchObject({ reason, outcome: "unknown", endpoint: first.address });
       expect(second.calls).toEqual([]);
     },
@@ -190,7 +188,7 @@ describe("retries", () => {
   test("retries a write with an unknown outcome by default", async () => {
     const first = await scripted([failsWith("outcomeUnknown")]);
     const second = await scripted();
-    const client = clientOf([first.address, second.address]);
+    const client = orderedClient([first.address, second.address]);
     expect(await client.set("k", "v")).toMatchObject({ revision: 7n });
     expect(second.calls).toEqual(["set"]);
   });
@@ -198,7 +196,7 @@ describe("retries", () => {
   test("retries a read on another node after an error or a hang", async () => {
     const first = await scripted([failsWith("nodeStopped"), () => "hang"]);
     const second = await scripted([failsWith("readDropped")]);
-    const client = clientOf([first.address, second.address], { deadlineMs: 3_000 });
+    const client = orderedClient([first.address, second.address], { deadlineMs: 3_000 });
     expect(await inSimulatedTime(() => client.get("k"))).toBeDefined();
     expect([first.calls, second.calls]).toEqual([
       ["get", "get"],
@@ -211,7 +209,10 @@ describe("retries", () => {
     async (reason) => {
       const first = await scripted([failsWith(reason)]);
       const second = await scripted();
-      const failure = await failureOf(clientOf([first.address, second.address]).set("k", "v"));
+      const failure = await failureOf(
+        orderedClient([first.address, second.address]).set("k", "v"),
+        PlacementError,
+      );
       expect(failure).toMatchObject({ reason, outcome: "notApplied", message: `failed with ${reason}` });
       expect(second.calls).toEqual([]);
     },
@@ -222,8 +223,11 @@ describe("retries", () => {
       failsWith("outcomeUnknown"),
       ...Array.from({ length: 99 }, () => failsWith("noLeader")),
     ]);
-    const client = clientOf([first.address], { deadlineMs: 300 });
-    const failure = await failureOf(inSimulatedTime(() => client.set("k", "v")));
+    const client = orderedClient([first.address], { deadlineMs: 300 });
+    const failure = await failureOf(
+      inSimulatedTime(() => client.set("k", "v")),
+      PlacementError,
+    );
     expect(failure).toMatchObject({ reason: "noLeader", outcome: "unknown" });
     expect(failure.message).toMatch(
       /^the call did not succeed within 300 ms; last error: failed with noLeader/,
@@ -235,7 +239,7 @@ describe("unreachable nodes", () => {
   test("a write skips an endpoint that refuses connections", async () => {
     const [dead] = await freePorts(1);
     const alive = await scripted();
-    const client = clientOf([`127.0.0.1:${dead}`, alive.address]);
+    const client = orderedClient([`127.0.0.1:${dead}`, alive.address]);
     expect(await client.set("k", "v")).toMatchObject({ revision: 7n });
     expect(await client.set("k", "v")).toMatchObject({ revision: 7n });
     expect(alive.calls).toEqual(["set", "set"]);
@@ -243,8 +247,11 @@ describe("unreachable nodes", () => {
 
   test("a write is reported as not applied when no node is reachable", async () => {
     const [dead] = await freePorts(1);
-    const client = clientOf([`127.0.0.1:${dead}`], { deadlineMs: 300 });
-    const failure = await failureOf(inSimulatedTime(() => client.set("k", "v")));
+    const client = orderedClient([`127.0.0.1:${dead}`], { deadlineMs: 300 });
+    const failure = await failureOf(
+      inSimulatedTime(() => client.set("k", "v")),
+      PlacementError,
+    );
     expect(failure).toMatchObject({ reason: "unreachable", outcome: "notApplied", requestId: undefined });
     expect(failure.message).toMatch(/ECONNREFUSED/);
   });
@@ -252,8 +259,11 @@ describe("unreachable nodes", () => {
   test("reports a live node's error rather than a connection failure", async () => {
     const [dead] = await freePorts(1);
     const alive = await scripted(Array.from({ length: 99 }, () => failsWith("noLeader")));
-    const client = clientOf([alive.address, `127.0.0.1:${dead}`], { deadlineMs: 300 });
-    const failure = await failureOf(inSimulatedTime(() => client.get("k")));
+    const client = orderedClient([alive.address, `127.0.0.1:${dead}`], { deadlineMs: 300 });
+    const failure = await failureOf(
+      inSimulatedTime(() => client.get("k")),
+      PlacementError,
+    );
     expect(failure).toMatchObject({ reason: "noLeader", endpoint: alive.address });
   });
 
@@ -262,8 +272,11 @@ describe("unreachable nodes", () => {
       failsWith("noLeader"),
       ...Array.from({ length: 99 }, () => () => "hang" as const),
     ]);
-    const client = clientOf([node.address], { deadlineMs: 1_000 });
-    const failure = await failureOf(inSimulatedTime(() => client.get("k")));
+    const client = orderedClient([node.address], { deadlineMs: 1_000 });
+    const failure = await failureOf(
+      inSimulatedTime(() => client.get("k")),
+      PlacementError,
+    );
     expect(failure).toMatchObject({ reason: "noLeader" });
   });
 
@@ -279,23 +292,32 @@ describe("unreachable nodes", () => {
       for (const socket of connections) socket.destroy();
       server.close();
     });
-    const client = clientOf([`127.0.0.1:${port}`], { deadlineMs: 400 });
-    const failure = await failureOf(inSimulatedTime(() => client.get("k")));
+    const client = orderedClient([`127.0.0.1:${port}`], { deadlineMs: 400 });
+    const failure = await failureOf(
+      inSimulatedTime(() => client.get("k")),
+      PlacementError,
+    );
     expect(connections.length).toBeGreaterThan(1);
     expect(failure.message).not.toContain("no response");
   });
 
   test("a write to a hung node fails at the deadline with an unknown outcome", async () => {
     const first = await scripted([() => "hang"]);
-    const client = clientOf([first.address]);
-    const failure = await failureOf(inSimulatedTime(() => client.set("k", "v", { deadlineMs: 200 })));
+    const client = orderedClient([first.address]);
+    const failure = await failureOf(
+      inSimulatedTime(() => client.set("k", "v", { deadlineMs: 200 })),
+      PlacementError,
+    );
     expect(failure).toMatchObject({ reason: "deadlineExceeded", outcome: "unknown" });
   });
 
   test("an aborted call fails immediately", async () => {
     const first = await scripted([() => "hang"]);
     const controller = new AbortController();
-    const call = failureOf(clientOf([first.address]).set("k", "v", { signal: controller.signal }));
+    const call = failureOf(
+      orderedClient([first.address]).set("k", "v", { signal: controller.signal }),
+      PlacementError,
+    );
     await expect.poll(() => first.calls).toEqual(["set"]);
     controller.abort();
     expect(await call).toMatchObject({ reason: "aborted", outcome: "unknown" });
@@ -303,9 +325,9 @@ describe("unreachable nodes", () => {
 
   test("a closed client rejects calls without sending them", async () => {
     const first = await scripted([() => "hang"]);
-    const client = clientOf([first.address]);
+    const client = orderedClient([first.address]);
     await client.close();
-    expect(await failureOf(client.set("k", "v"))).toMatchObject({
+    expect(await failureOf(client.set("k", "v"), PlacementError)).toMatchObject({
       reason: "aborted",
       outcome: "notApplied",
       message: expect.stringContaining("the client was closed"),
@@ -320,8 +342,13 @@ describe("unreachable nodes", () => {
       if (isSealed) throw new Error("the vault is sealed");
       return "t0ken";
     };
-    const client = clientOf([first.address], { token });
-    expect(await failureOf(inSimulatedTime(() => client.set("k", "v", { deadlineMs: 200 })))).toMatchObject({
+    const client = orderedClient([first.address], { token });
+    expect(
+      await failureOf(
+        inSimulatedTime(() => client.set("k", "v", { deadlineMs: 200 })),
+        PlacementError,
+      ),
+    ).toMatchObject({
       reason: "unreachable",
       outcome: "notApplied",
       message: expect.stringContaining("the vault is sealed"),
@@ -346,7 +373,7 @@ describe("unreachable nodes", () => {
 describe("a cluster that loses nodes", () => {
   test("writes continue during a rolling restart that begins with the leader", async () => {
     const cluster = await TestCluster.start(onTestFinished, 3);
-    const client = clientOf(cluster.endpoints, {
+    const client = orderedClient(cluster.endpoints, {
       deadlineMs: 20_000,
       random: Math.random,
     });
@@ -368,7 +395,7 @@ describe("a cluster that loses nodes", () => {
     stop.abort();
     await writing;
     for (const endpoint of cluster.endpoints) {
-      const reader = clientOf([endpoint]);
+      const reader = orderedClient([endpoint]);
       const found = await Promise.all(acknowledged.map((key) => reader.exists(key)));
       expect(found.filter((there) => !there)).toEqual([]);
     }
@@ -378,7 +405,7 @@ describe("a cluster that loses nodes", () => {
     const cluster = await TestCluster.start(onTestFinished, 3);
     const [dead] = await freePorts(1);
     const given = (await cluster.follower()).node.id;
-    const client = clientOf([`127.0.0.1:${dead}`, cluster.address(given)], { deadlineMs: 20_000 });
+    const client = orderedClient([`127.0.0.1:${dead}`, cluster.address(given)], { deadlineMs: 20_000 });
     await client.set("before", "1");
     await expect
       .poll(() => client.endpoints.toSorted())
@@ -392,7 +419,7 @@ describe("a cluster that loses nodes", () => {
     const cluster = await TestCluster.start(onTestFinished, 3);
     const leader = await cluster.leader();
     const others = [...cluster.addresses].filter(([id]) => id !== leader).map(([, address]) => address);
-    const client = clientOf(others, { deadlineMs: 20_000 });
+    const client = orderedClient(others, { deadlineMs: 20_000 });
     const stop = new AbortController();
     let acknowledged = 0;
     const writers = Array.from({ length: 8 }, async (_, writer) => {
@@ -432,7 +459,7 @@ test("an idle client releases its connection unless it is watching, and reconnec
   });
   onTestFinished(() => listener.close());
   const address = `127.0.0.1:${listener.address.port}`;
-  const first = clientOf([address]);
+  const first = orderedClient([address]);
   vi.useFakeTimers({ toFake: ["setTimeout", "clearTimeout", "performance"] });
   onTestFinished(() => void vi.useRealTimers());
   const updates = first.watch({ key: "k" });
@@ -443,7 +470,7 @@ test("an idle client releases its connection unless it is watching, and reconnec
   await updates.return(undefined);
   await vi.advanceTimersByTimeAsync(1_200_000);
   vi.useRealTimers();
-  const second = clientOf([address]);
+  const second = orderedClient([address]);
   expect(await second.get("k")).toBeDefined();
   await second.close();
   expect(await first.get("k")).toBeDefined();

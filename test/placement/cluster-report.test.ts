@@ -4,7 +4,7 @@ import { createClient } from "@connectrpc/connect";
 import { createGrpcTransport } from "@connectrpc/connect-node";
 import { expect, onTestFinished, test } from "vitest";
 import { RaftMetricsService, Role } from "../../src/gen/service_pb.js";
-import { PlacementClient } from "../../src/placement/client/client.js";
+import { clientOf } from "../support/client.js";
 import { TestCluster } from "./cluster.js";
 
 function clusterReport(address: string) {
@@ -15,8 +15,7 @@ function clusterReport(address: string) {
 test("a follower reports every node's metrics", async () => {
   const cluster = await TestCluster.start(onTestFinished, 3);
   const leader = await cluster.leader();
-  const client = new PlacementClient({ endpoints: cluster.endpoints });
-  onTestFinished(() => client.close());
+  const client = clientOf(cluster.endpoints);
   await client.set("a", "1");
   const follower = await cluster.follower();
   const { id, nodes } = await clusterReport(cluster.address(follower.node.id));

@@ -22,8 +22,8 @@ import { findPlacementProblems, startPlacementCenter } from "../../src/placement
 import { createToken, tokenLines } from "../../src/services/access/access-tokens.js";
 import { GroupLogs } from "../../src/storage/group-logs.js";
 import { addressesFor, refusalOf, transportTo } from "../services/nodes.js";
+import { temporaryFolder } from "../support/temporary-folder.js";
 import { RecordingLogger } from "../transport/support/doubles.js";
-import { temporaryFolder } from "./kv/support.js";
 
 describe("addresses", () => {
   test.each([
@@ -146,7 +146,7 @@ describe("node configuration", () => {
   });
 
   test("accepts members without this node once its folder has a log", () => {
-    const dataDir = temporaryFolder(onTestFinished);
+    const dataDir = temporaryFolder();
     mkdirSync(join(dataDir, "log"));
     expect(() => checkPlacementConfig({ ...good, dataDir, members: new Map([[2n, "h:1"]]) })).not.toThrow();
   });
@@ -211,7 +211,7 @@ describe("node configuration", () => {
     [{ tls: { certFile: "none.crt", keyFile: "none.key" } }, /none\.(crt|key)/],
   ];
   test.each(passedOn)("does not start or create a folder with %o", async (change, message) => {
-    const dataDir = join(temporaryFolder(onTestFinished), "data");
+    const dataDir = join(temporaryFolder(), "data");
     const config = { ...good, listen: "127.0.0.1:0", dataDir, ...change };
     await expect(startPlacementCenter(config)).rejects.toThrow(message);
     expect(existsSync(dataDir)).toBe(false);
@@ -239,7 +239,7 @@ describe("node configuration", () => {
       listen: "127.0.0.1:0",
       // The other member is not running, so there is no leader.
       members: await addressesFor(2),
-      dataDir: join(temporaryFolder(onTestFinished), "data"),
+      dataDir: join(temporaryFolder(), "data"),
       limits: { defaultDeadlineMs: 20 },
     });
     onTestFinished(() => center.stop());
@@ -316,7 +316,7 @@ type Complete = { readonly [Option in keyof Required<PlacementConfig>]: Placemen
 test("every option reaches its component", async () => {
   const [at, away] = await addressesFor(2);
   if (at === undefined || away === undefined) throw new Error("expected two values");
-  const folder = temporaryFolder(onTestFinished);
+  const folder = temporaryFolder();
   const tokensFile = join(folder, "tokens.toml");
   writeFileSync(tokensFile, tokenLines(createToken("shop", ["client"])).join("\n"));
   const port = Number(at.address.split(":")[1]);

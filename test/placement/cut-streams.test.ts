@@ -3,7 +3,7 @@
 
 import { connect } from "node:net";
 import { expect, onTestFinished, test } from "vitest";
-import { PlacementClient } from "../../src/placement/client/client.js";
+import { clientOf } from "../support/client.js";
 import { rawServer } from "../transport/support/sockets.js";
 import { freePorts, TestCluster } from "./cluster.js";
 
@@ -34,11 +34,6 @@ async function behindRelay(cuts: readonly number[]) {
   await TestCluster.start(onTestFinished, 1, {
     overrides: { listen: `127.0.0.1:${port}`, members: new Map([[1n, address]]) },
   });
-  const clientOf = (endpoint: string) => {
-    const client = new PlacementClient({ endpoints: [endpoint], deadlineMs: 20_000 });
-    onTestFinished(() => client.close());
-    return client;
-  };
   return { left, relayed: clientOf(address), direct: clientOf(`127.0.0.1:${port}`), address };
 }
 

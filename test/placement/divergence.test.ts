@@ -8,8 +8,8 @@ import { createGrpcTransport } from "@connectrpc/connect-node";
 import { expect, onTestFinished, test } from "vitest";
 import { KvCommandSchema } from "../../src/gen/records_pb.js";
 import { KvService, ReadConsistency } from "../../src/gen/service_pb.js";
-import { PlacementClient } from "../../src/placement/client/client.js";
 import { runInProcess } from "../cli/recorded-output.js";
+import { clientOf } from "../support/client.js";
 import { TestCluster } from "./cluster.js";
 
 const PATIENT = { deadlineMs: 60_000 };
@@ -28,8 +28,7 @@ test("a node whose data differs is reported, stays out of service across a resta
     );
     return { status, text: lines.join("\n") };
   };
-  const client = new PlacementClient({ endpoints: cluster.endpoints, ...PATIENT });
-  onTestFinished(() => client.close());
+  const client = clientOf(cluster.endpoints, PATIENT);
   for (const key of ["a", "b", "c", "a"]) await client.set(key, "right");
   await expect.poll(() => command("state", "diff")).toMatchObject({ status: 0 });
 

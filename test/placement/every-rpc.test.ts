@@ -1,8 +1,7 @@
 // Discovers every RPC from the generated descriptors, and checks that it rejects callers without a certificate, with an unknown
 // token or with the wrong role. Peer RPCs must also check the caller's name, cluster and membership.
 
-import { mkdtempSync, readdirSync, rmSync, writeFileSync } from "node:fs";
-import { tmpdir } from "node:os";
+import { readdirSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
 import type { DescMethod, DescMethodStreaming, DescMethodUnary, DescService } from "@bufbuild/protobuf";
 import { Code, ConnectError, type Transport } from "@connectrpc/connect";
@@ -20,6 +19,7 @@ import { ACCESS_ROLES, methodName, rolesFor } from "../../src/services/access/ac
 import { createToken, tokenLines } from "../../src/services/access/access-tokens.js";
 import { CLUSTER_HEADER, FROM_HEADER } from "../../src/transport/headers.js";
 import { onceAllRespond } from "../services/nodes.js";
+import { temporaryFolder } from "../support/temporary-folder.js";
 import { createAuthority, type Identity } from "../transport/support/certificates.js";
 import { TestCluster } from "./cluster.js";
 
@@ -82,8 +82,7 @@ async function outcome(transport: Transport, method: DescMethod, headers: Record
 }
 
 async function start(nodes: number) {
-  const dir = mkdtempSync(join(tmpdir(), "raft-node-rpcs-"));
-  onTestFinished(() => rmSync(dir, { recursive: true, force: true }));
+  const dir = temporaryFolder();
   const write = (name: string, text: string) => {
     writeFileSync(join(dir, name), text, { mode: 0o600 });
     return join(dir, name);

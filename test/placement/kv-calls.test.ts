@@ -1,27 +1,12 @@
 // Tests ranges, transactions and conditional writes through any of three real nodes, with real LMDB and HTTP/2.
 
 import { expect, onTestFinished, test, vi } from "vitest";
-import { PlacementClient } from "../../src/placement/client/client.js";
 import { PlacementError } from "../../src/placement/client/error.js";
 import type { KeyedEntry } from "../../src/placement/client/kv.js";
 import { CommandFormatMonitor } from "../../src/services/command-formats.js";
+import { clientOf } from "../support/client.js";
+import { failureOf } from "../support/failure.js";
 import { TestCluster } from "./cluster.js";
-
-function clientOf(endpoints: readonly string[]): PlacementClient {
-  const client = new PlacementClient({ endpoints, deadlineMs: 15_000 });
-  onTestFinished(() => client.close());
-  return client;
-}
-
-async function failureOf(call: Promise<unknown>): Promise<PlacementError> {
-  try {
-    await call;
-  } catch (error) {
-    if (error instanceof PlacementError) return error;
-    throw error;
-  }
-  throw new Error("the call succeeded");
-}
 
 function shown(entries: readonly KeyedEntry[]): string[] {
   return entries.map(({ key, value }) => `${key}=${Buffer.from(value).toString()}`);
@@ -188,7 +173,7 @@ test("invalid ranges and transactions are rejected with a specific message", asy
       }),
       client.txn({ compare: [{ key: "a", exists: true, relation: "less" }] }),
       client.txn({ compare: Array.from({ length: 129 }, () => ({ key: "a", exists: true })) }),
-    ].map(failureOf),
+    ].map((call) => failureOf(call, PlacementError)),
   );
   expect(failures.map(({ reason, outcome, message }) => `${reason} ${outcome}: ${message}`)).toEqual([
     'invalidArgument notApplied: the interval from "b" to "a" is empty: its end must come behind its start',
@@ -229,7 +214,7 @@ test("a prefix is deleted at one revision through any node, and watchers see eve
     refused: true,
     deleted: 0,
   });
-  const bad = await failureOf(writer.deleteRange({ start: "b", end: "a" }));
+  const bad = await failureOf(writer.deleteRange({ start: "b", end: "a" }), PlacementError);
   expect(bad.reason).toBe("invalidArgument");
 });
 

@@ -4,20 +4,14 @@ import { createClient } from "@connectrpc/connect";
 import { createGrpcTransport } from "@connectrpc/connect-node";
 import { describe, expect, onTestFinished, test, vi } from "vitest";
 import { KvService } from "../../src/gen/service_pb.js";
-import { PlacementClient } from "../../src/placement/client/client.js";
+import type { PlacementClient } from "../../src/placement/client/client.js";
 import type { Lock } from "../../src/placement/client/lock.js";
+import { clientOf } from "../support/client.js";
 import { deletedMs } from "../support/deletions.js";
 import { TestCluster } from "./cluster.js";
 
-const DEADLINE_MS = 15_000;
 /** Longer than an election, even on a busy machine: leases cannot be renewed without a leader. */
 const STEADY_TTL_MS = 8_000;
-
-function clientOf(endpoints: readonly string[]): PlacementClient {
-  const client = new PlacementClient({ endpoints, deadlineMs: DEADLINE_MS });
-  onTestFinished(() => client.close());
-  return client;
-}
 
 test("a leader commits the remaining time of its leases before it transfers leadership", async () => {
   const cluster = await TestCluster.start(onTestFinished, 3);

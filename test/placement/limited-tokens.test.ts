@@ -1,7 +1,6 @@
 // Tokens that are limited to key prefixes or to reading behave the same in every API and on every node.
 
-import { mkdtempSync, rmSync, writeFileSync } from "node:fs";
-import { tmpdir } from "node:os";
+import { writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { create } from "@bufbuild/protobuf";
 import { Code, ConnectError, createClient } from "@connectrpc/connect";
@@ -12,10 +11,11 @@ import { Election } from "../../src/gen/etcd/election_pb.js";
 import { Lock } from "../../src/gen/etcd/lock_pb.js";
 import { Auth, KV, Lease, Watch, WatchRequestSchema } from "../../src/gen/etcd/rpc_pb.js";
 import { KvService, RaftClientService } from "../../src/gen/service_pb.js";
-import { PlacementClient } from "../../src/placement/client/client.js";
 import { encodeSet } from "../../src/placement/kv/commands/kv-command.js";
 import { kvKeyUses } from "../../src/placement/kv/kv-key-uses.js";
 import { createToken, tokenLines } from "../../src/services/access/access-tokens.js";
+import { clientOf } from "../support/client.js";
+import { temporaryFolder } from "../support/temporary-folder.js";
 import { freePorts, TestCluster } from "./cluster.js";
 
 const made = {
@@ -31,8 +31,7 @@ const textOf = (tokens: object = made) =>
 const bytes = (text: string) => Uint8Array.from(Buffer.from(text));
 
 async function start(nodes: number) {
-  const dir = mkdtempSync(join(tmpdir(), "raft-node-limits-"));
-  onTestFinished(() => rmSync(dir, { recursive: true, force: true }));
+  const dir = temporaryFolder();
   const [tokensFile, peerTokenFile] = [join(dir, "tokens.toml"), join(dir, "peer.token")];
   writeFileSync(tokensFile, textOf());
   writeFileSync(peerTokenFile, made.nodes.token, { mode: 0o600 });
@@ -49,12 +48,6 @@ async function start(nodes: number) {
   return { cluster, http, write };
 }
 
-function clientOf(cluster: TestCluster, token: string): PlacementClient {
-  const client = new PlacementClient({ endpoints: cluster.endpoints, token });
-  onTestFinished(() => client.close());
-  return client;
-}
-
 /** Resolves with `ok`, or the name of the error code. */
 async function outcome(call: PromiseLike<unknown>): Promise<string> {
   try {
@@ -67,8 +60,8 @@ async function outcome(call: PromiseLike<unknown>): Promise<string> {
 
 test("a token gives native clients access only to its prefixes", async () => {
   const { cluster } = await start(1);
-  const all = clientOf(cluster, made.all.token);
-  const app = clientOf(cluster, made.app.token);
+  const all = clientOf(cluster.endpoints, { token: made.all.token });
+  const app = clientOf(cluster.endpoints, { token: made.app.token });
   await all.set("other", "secret");
   await app.set("app/a", "1");
   await app.set("shared/a", "1");
@@ -121,7 +114,10 @@ test("access to a lease requires write access to all of its keys", async () => {
 
 test("a limited token cannot revoke a lease while the put of a foreign key is in flight", async () => {
   const { cluster } = await start(1);
-  const [all, app] = [clientOf(cluster, made.all.token), clientOf(cluster, made.app.token)];
+  const [all, app] = [
+    clientOf(cluster.endpoints, { token: made.all.token }),
+    clientOf(cluster.endpoints, { token: made.app.token }),
+  ];
   const { node, store } = cluster.node(1n);
   await expect.poll(() => store.commandFormats.allowed).toBe(store.commandFormats.newest);
   const { id: leaseId } = await all.grantLease({ ttlMs: 600_000 });

@@ -6,9 +6,9 @@ import { createGrpcTransport } from "@connectrpc/connect-node";
 import { expect, onTestFinished, test } from "vitest";
 import { KvService } from "../../src/gen/service_pb.js";
 import { SILENT } from "../../src/node/options.js";
-import { PlacementClient } from "../../src/placement/client/client.js";
 import { DEFAULT_TRANSPORT_LIMITS, transportLimits } from "../../src/transport/limits.js";
 import { listenHttp2 } from "../../src/transport/listeners.js";
+import { clientOf } from "../support/client.js";
 
 /** Starts a server that responds to a watch once `admit` resolves, and holds it open until the server is closed. */
 async function watchedServer(maxConcurrentStreams: number, admit: () => Promise<void> = async () => {}) {
@@ -39,8 +39,7 @@ async function watchedServer(maxConcurrentStreams: number, admit: () => Promise<
 }
 
 function watchesOf(endpoint: string, count: number) {
-  const client = new PlacementClient({ endpoints: [endpoint], deadlineMs: 20_000 });
-  onTestFinished(() => client.close());
+  const client = clientOf([endpoint]);
   const stop = new AbortController();
   const watches = Array.from({ length: count }, (_, at) =>
     client.watch({ key: `k${at}` }, { signal: stop.signal }),

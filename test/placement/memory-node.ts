@@ -19,7 +19,7 @@ import { MemoryNetwork } from "../../src/testing/memory-network.js";
 import { MemorySnapshots } from "../../src/testing/memory-snapshots.js";
 import { bootstrapMembership } from "../support/node-harness.js";
 import { MemoryLog } from "../support/node-log.js";
-import { temporaryFolder } from "./kv/support.js";
+import { temporaryFolder } from "../support/temporary-folder.js";
 
 /** A manual clock whose `soon` callbacks run automatically. */
 class TimersByHand extends ManualClock {
@@ -120,7 +120,7 @@ export async function startMemoryNode(
   const snapshots = new MemorySnapshots();
   // The store writes to its file only when it is closed.
   const machine = await KvStateMachine.open({
-    dir: temporaryFolder(onTestFinished),
+    dir: temporaryFolder(),
     flushDelayMs: 2 ** 31 - 1,
     history,
   });

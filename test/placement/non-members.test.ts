@@ -7,9 +7,9 @@ import { expect, onTestFinished, test } from "vitest";
 import { ConnectDialer } from "../../src/embed/process/peers/peer-dialer.js";
 import { KV, Watch, WatchRequestSchema } from "../../src/gen/etcd/rpc_pb.js";
 import { KvService, ReadConsistency } from "../../src/gen/service_pb.js";
-import { PlacementClient } from "../../src/placement/client/client.js";
 import { errorDetail } from "../../src/services/connect-errors.js";
 import { onceAllRespond } from "../services/nodes.js";
+import { clientOf } from "../support/client.js";
 import { TestCluster } from "./cluster.js";
 
 const consistency = ReadConsistency.SERIALIZABLE;
@@ -29,8 +29,7 @@ test("a removed node and a node that waits to be added reject all reads", async 
     spare: 1,
     overrides: { http: "127.0.0.1:0" },
   });
-  const client = new PlacementClient({ endpoints: cluster.endpoints, deadlineMs: 15_000 });
-  onTestFinished(() => client.close());
+  const client = clientOf(cluster.endpoints);
   const removed = (await cluster.follower()).node.id;
   await client.set("k", "old");
   await expect.poll(() => cluster.node(removed).store.exists("k")).toBe(true);
@@ -59,8 +58,7 @@ test("a removed node and a node that waits to be added reject all reads", async 
 
     // The node does not redirect to its last known leader either. A client that lists only this node should learn that it is the
     // wrong one.
-    const misconfigured = new PlacementClient({ endpoints: [cluster.address(id)] });
-    onTestFinished(() => misconfigured.close());
+    const misconfigured = clientOf([cluster.address(id)]);
     const read = misconfigured.get("k", { consistency: "serializable" });
     await expect(read).rejects.toMatchObject({ reason: "notMember", outcome: "notApplied" });
 

@@ -14,7 +14,8 @@ import { KvService } from "../../src/gen/service_pb.js";
 import { PlacementClient } from "../../src/placement/client/client.js";
 import type { WatchedChange } from "../../src/placement/client/watch.js";
 import { startPlacementCenter } from "../../src/placement/server.js";
-import { entriesAt, temporaryFolder } from "./kv/support.js";
+import { temporaryFolder } from "../support/temporary-folder.js";
+import { entriesAt } from "./kv/support.js";
 
 const FIXTURES = fileURLToPath(new URL("./old-versions/", import.meta.url));
 const LEASE = 7n;
@@ -25,7 +26,7 @@ async function unpack(name: string, path: string): Promise<void> {
 }
 
 async function unpackFolder(version: string): Promise<string> {
-  const dataDir = temporaryFolder(onTestFinished);
+  const dataDir = temporaryFolder();
   for (const packed of await readdir(join(FIXTURES, version))) {
     const name = basename(packed, ".gz");
     if (name !== "backup")
@@ -35,7 +36,7 @@ async function unpackFolder(version: string): Promise<string> {
 }
 
 async function restoreFrom(version: string): Promise<string> {
-  const dir = temporaryFolder(onTestFinished);
+  const dir = temporaryFolder();
   const [file, folder] = [join(dir, "backup"), join(dir, "node")];
   await unpack(`${version}/backup`, file);
   const members = new Map([[1n, "127.0.0.1:7001"]]);

@@ -21,8 +21,8 @@ import {
   RaftAdminService,
   RaftMetricsService,
 } from "../../src/gen/service_pb.js";
-import { PlacementClient } from "../../src/placement/client/client.js";
 import { encodeRequest } from "../../src/rpc/exchange/exchange-codec.js";
+import { clientOf } from "../support/client.js";
 import { collectGarbage } from "../support/garbage.js";
 import { TestCluster } from "./cluster.js";
 
@@ -154,8 +154,7 @@ test("clients that never read use bounded memory, and others are still served", 
     overrides: { limits: { historyBytes: MIB } },
   });
   const [address = ""] = cluster.endpoints;
-  const client = new PlacementClient({ endpoints: [address], deadlineMs: 20_000 });
-  onTestFinished(() => client.close());
+  const client = clientOf([address]);
   for (let number = 0; number < WRITES; number += 1) await client.set(`full/${number}`, VALUE);
   await client.set(KEY, VALUE);
   const open = new Map<Unread, readonly ClientHttp2Session[]>();

@@ -6,18 +6,17 @@ import { follow } from "../../examples/follow.js";
 import { leadWhenElected } from "../../examples/leader-election.js";
 import { configuration } from "../../examples/live-config.js";
 import { instances, register } from "../../examples/service-registry.js";
-import { PlacementClient } from "../../src/placement/client/client.js";
+import type { PlacementClient } from "../../src/placement/client/client.js";
 import { PlacementError } from "../../src/placement/client/error.js";
 import { MemoryPlacementCenter } from "../../src/testing.js";
+import { clientOf } from "../support/client.js";
 import { inTime, SIMULATED_TIMERS } from "../support/simulated-time.js";
 import { TestCluster } from "./cluster.js";
 
 async function twoClients(): Promise<readonly [PlacementClient, PlacementClient]> {
   const { endpoints } = await TestCluster.start(onTestFinished, 1);
   const newClient = () => {
-    const client = new PlacementClient({ endpoints, deadlineMs: 15_000 });
-    onTestFinished(() => client.close());
-    return client;
+    return clientOf(endpoints);
   };
   return [newClient(), newClient()];
 }

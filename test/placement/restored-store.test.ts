@@ -5,15 +5,16 @@ import { rmSync } from "node:fs";
 import { join } from "node:path";
 import { expect, onTestFinished, test } from "vitest";
 import { restoreBackup, saveBackup } from "../../src/backup/backups.js";
-import { PlacementClient } from "../../src/placement/client/client.js";
+import type { PlacementClient } from "../../src/placement/client/client.js";
+import { clientOf } from "../support/client.js";
+import { temporaryFolder } from "../support/temporary-folder.js";
 import { TestCluster } from "./cluster.js";
-import { temporaryFolder } from "./kv/support.js";
 
 const LOST = 5;
 
 /** Saves a backup, and returns a function that restores the cluster from it at the same address. */
 async function backUp(cluster: TestCluster, client: PlacementClient) {
-  const file = join(temporaryFolder(onTestFinished), "backup");
+  const file = join(temporaryFolder(), "backup");
   await saveBackup(client, file, { deadlineMs: 15_000 });
   return async () => {
     await cluster.stopNode(1n);
@@ -27,8 +28,7 @@ async function backUp(cluster: TestCluster, client: PlacementClient) {
 
 async function clusterOfOne() {
   const cluster = await TestCluster.start(onTestFinished, 1);
-  const client = new PlacementClient({ endpoints: cluster.endpoints, deadlineMs: 15_000 });
-  onTestFinished(() => client.close());
+  const client = clientOf(cluster.endpoints);
   await expect.poll(() => cluster.node(1n).store.commandFormats.allowed).toBeGreaterThan(1);
   return { cluster, client };
 }

@@ -11,43 +11,18 @@ import {
   ReadConsistency,
   Role,
 } from "../../src/gen/service_pb.js";
-import { PlacementClient } from "../../src/placement/client/client.js";
 import { PlacementError } from "../../src/placement/client/error.js";
 import { errorDetail } from "../../src/services/connect-errors.js";
 import { FORWARDED_HEADER } from "../../src/services/leader/forwarding.js";
 import { onceAllRespond } from "../services/nodes.js";
+import { clientOf } from "../support/client.js";
+import { failureOf } from "../support/failure.js";
 import { TestCluster } from "./cluster.js";
-
-function clientOf(endpoints: readonly string[]): PlacementClient {
-  const client = new PlacementClient({ endpoints, deadlineMs: 15_000 });
-  onTestFinished(() => client.close());
-  return client;
-}
 
 function dialer(): ConnectDialer {
   const dialed = new ConnectDialer();
   onTestFinished(() => dialed.close());
   return dialed;
-}
-
-async function errorOf(call: Promise<unknown>): Promise<ConnectError> {
-  try {
-    await call;
-  } catch (error) {
-    if (error instanceof ConnectError) return error;
-    throw error;
-  }
-  throw new Error("the call succeeded");
-}
-
-async function failureOf(call: Promise<unknown>): Promise<PlacementError> {
-  try {
-    await call;
-  } catch (error) {
-    if (error instanceof PlacementError) return error;
-    throw error;
-  }
-  throw new Error("the call succeeded");
 }
 
 describe("reads and writes", () => {
@@ -90,11 +65,14 @@ describe("reads and writes", () => {
     const headers = { "connect-timeout-ms": "500" };
     const baseUrl = `http://${cluster.address(survivor.node.id)}`;
     const patient = createClient(KvService, createConnectTransport({ baseUrl, httpVersion: "2" }));
-    const write = await errorOf(patient.set({ key: "key", value: Buffer.from("2") }, { headers }));
+    const write = await failureOf(
+      patient.set({ key: "key", value: Buffer.from("2") }, { headers }),
+      ConnectError,
+    );
     expect([write.code, errorDetail(write)?.reason]).toEqual([Code.Unavailable, "noLeader"]);
     expect(errorDetail(write)?.outcome).toBe(ErrorDetail_Outcome.NOT_APPLIED);
     expect(write.rawMessage).toMatch(/no leader accepted the call within \d+ ms/);
-    const read = await errorOf(kv.get({ key: "key" }, { timeoutMs: 800 }));
+    const read = await failureOf(kv.get({ key: "key" }, { timeoutMs: 800 }), ConnectError);
     // If the node is late, the client's own deadline fires first.
     expect([Code.Unavailable, Code.DeadlineExceeded]).toContain(read.code);
   });
@@ -104,7 +82,7 @@ describe("reads and writes", () => {
     const follower = await cluster.follower();
     const kv = createClient(KvService, dialer().dial(cluster.address(follower.node.id)));
     const headers = { [FORWARDED_HEADER]: "9" };
-    const error = await errorOf(kv.set({ key: "key", value: new Uint8Array() }, { headers }));
+    const error = await failureOf(kv.set({ key: "key", value: new Uint8Array() }, { headers }), ConnectError);
     expect(error.code).toBe(Code.FailedPrecondition);
     const leader = await cluster.leader();
     expect(errorDetail(error)).toMatchObject({
@@ -126,7 +104,7 @@ describe("reads and writes", () => {
       kv.exists({ key: "x".repeat(16_385) }),
       kv.set({ key: "key", value: new Uint8Array(1_001) }),
     ];
-    const errors = await Promise.all(calls.map((call) => errorOf(call)));
+    const errors = await Promise.all(calls.map((call) => failureOf(call, ConnectError)));
     expect(errors.map(({ code }) => Code[code])).toEqual([
       "InvalidArgument",
       "InvalidArgument",
@@ -177,7 +155,7 @@ describe("membership and leadership", () => {
     const cluster = await TestCluster.start(onTestFinished, 3, { spare: 1 });
     const client = clientOf(cluster.endpoints);
     const reasons = async (calls: readonly Promise<unknown>[]) =>
-      (await Promise.all(calls.map((call) => failureOf(call)))).map(({ reason, outcome }) => [
+      (await Promise.all(calls.map((call) => failureOf(call, PlacementError)))).map(({ reason, outcome }) => [
         reason,
         outcome,
       ]);

@@ -8,11 +8,12 @@ import { Code, ConnectError } from "@connectrpc/connect";
 import { expect, onTestFinished, test } from "vitest";
 import { embedRaftNode } from "../../src/embed/embed-raft-node.js";
 import type { EmbeddedNode } from "../../src/embed/embedded-node.js";
-import { PlacementClient } from "../../src/placement/client/client.js";
 import { PlacementError } from "../../src/placement/client/error.js";
 import { kvRoutes } from "../../src/placement/kv/kv-service.js";
 import { KvStateMachine } from "../../src/placement/kv/kv-state-machine.js";
 import { formatAddress } from "../../src/services/address.js";
+import { clientOf } from "../support/client.js";
+import { failureOf } from "../support/failure.js";
 import { freePorts } from "./cluster.js";
 
 const VALUE = "v".repeat(500_000);
@@ -44,29 +45,14 @@ async function started(disk: { free: number }): Promise<EmbeddedNode<KvStateMach
   return center;
 }
 
-function clientOf(center: EmbeddedNode<KvStateMachine>): PlacementClient {
-  const client = new PlacementClient({ endpoints: [formatAddress(center.address)], deadlineMs: DEADLINE_MS });
-  onTestFinished(() => client.close());
-  return client;
-}
-
-async function refusalOf(call: Promise<unknown>): Promise<PlacementError> {
-  const error: unknown = await call.then(
-    () => undefined,
-    (failure: unknown) => failure,
-  );
-  if (error instanceof PlacementError) return error;
-  throw new Error(`the call was not refused: ${String(error)}`);
-}
-
 test("with a full disk, writes are rejected while reads and deletes still work", async () => {
   const disk = { free: 1024 ** 4 };
   const center = await started(disk);
-  const client = clientOf(center);
+  const client = clientOf([formatAddress(center.address)]);
   for (const key of ["a", "b", "c"]) await client.set(key, "1");
   disk.free = 200 * 1024 * 1024;
   await expect.poll(() => center.node.status().space).toBe("full");
-  const refusal = await refusalOf(client.set("d", "1", { deadlineMs: BEFORE_RETRY_MS }));
+  const refusal = await failureOf(client.set("d", "1", { deadlineMs: BEFORE_RETRY_MS }), PlacementError);
   expect([refusal.reason, refusal.outcome]).toEqual(["noSpace", "notApplied"]);
   expect(refusal.cause instanceof ConnectError && refusal.cause.code).toBe(Code.ResourceExhausted);
   expect(await client.get("a")).toBeDefined();
@@ -74,7 +60,7 @@ test("with a full disk, writes are rejected while reads and deletes still work",
   expect(await client.get("a")).toBeUndefined();
   await client.txn({ success: [{ kind: "delete", key: "b" }] });
   expect(await client.get("b")).toBeUndefined();
-  const kept = await refusalOf(
+  const kept = await failureOf(
     client.txn(
       {
         success: [
@@ -84,6 +70,7 @@ test("with a full disk, writes are rejected while reads and deletes still work",
       },
       { deadlineMs: BEFORE_RETRY_MS },
     ),
+    PlacementError,
   );
   expect(kept.reason).toBe("noSpace");
   disk.free = 1024 ** 4;
@@ -94,7 +81,7 @@ test("with a full disk, writes are rejected while reads and deletes still work",
 test("a full disk cuts the history and shrinks the file, although no write is applied", async () => {
   const disk = { free: 1024 ** 4 };
   const center = await started(disk);
-  const client = clientOf(center);
+  const client = clientOf([formatAddress(center.address)]);
   for (let nth = 0; nth < 120; nth += 1) await client.set("hot", VALUE);
   await center.stateMachine.flush();
   const before = center.stateMachine.fileBytes;
@@ -104,7 +91,7 @@ test("a full disk cuts the history and shrinks the file, although no write is ap
 
 test("a log of large values is compacted before it reaches its quota", async () => {
   const center = await started({ free: 1024 ** 4 });
-  const client = clientOf(center);
+  const client = clientOf([formatAddress(center.address)]);
   const states: string[] = [];
   center.node.on("space", ({ state }) => states.push(state));
   for (let nth = 0; nth < 100; nth += 1) await client.set(`k${nth % 10}`, VALUE);

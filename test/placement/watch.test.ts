@@ -5,18 +5,13 @@ import { createClient } from "@connectrpc/connect";
 import { expect, onTestFinished, test } from "vitest";
 import { ConnectDialer } from "../../src/embed/process/peers/peer-dialer.js";
 import { KvService, type WatchResponse } from "../../src/gen/service_pb.js";
-import { PlacementClient } from "../../src/placement/client/client.js";
+import type { PlacementClient } from "../../src/placement/client/client.js";
 import { PlacementError } from "../../src/placement/client/error.js";
 import type { KeySelection } from "../../src/placement/client/kv.js";
 import type { WatchClientOptions, WatchedChange } from "../../src/placement/client/watch.js";
 import { errorDetail } from "../../src/services/connect-errors.js";
+import { clientOf } from "../support/client.js";
 import { TestCluster } from "./cluster.js";
-
-function clientOf(endpoints: readonly string[]): PlacementClient {
-  const client = new PlacementClient({ endpoints, deadlineMs: 20_000 });
-  onTestFinished(() => client.close());
-  return client;
-}
 
 /** Collects a watch's updates from the moment it is established until the test ends. */
 async function watching(client: PlacementClient, keys: KeySelection, options: WatchClientOptions = {}) {
@@ -165,8 +160,7 @@ test("a watch fails as compacted only if no node retains its revision", async ()
   expect(failure.message).toMatch(/revision 5 was compacted: this node keeps changes from \d+ on/);
 
   // The first node that is tried retains less history than the others.
-  const client = new PlacementClient({ endpoints: cluster.endpoints, random: () => 0 });
-  onTestFinished(() => client.close());
+  const client = clientOf(cluster.endpoints, { random: () => 0 });
   const resumed = await watching(client, { prefix: "k" }, { fromRevision: 28n });
   await expect.poll(() => resumed.changes.map(shown)).toEqual(["k27=v@28 v1", "k28=v@29 v1", "k29=v@30 v1"]);
 });

@@ -1,9 +1,6 @@
 // Embedded nodes for tests of the services, with real LMDB, HTTP/2 on the loopback and a tiny state machine, and clients for both
 // protocols.
 
-import { mkdtempSync, rmSync } from "node:fs";
-import { tmpdir } from "node:os";
-import { join } from "node:path";
 import { ConnectError, type ConnectRouter, type Transport } from "@connectrpc/connect";
 import { createConnectTransport, createGrpcTransport } from "@connectrpc/connect-node";
 import { expect, onTestFinished } from "vitest";
@@ -16,6 +13,8 @@ import { formatAddress } from "../../src/services/address.js";
 import { errorDetail } from "../../src/services/connect-errors.js";
 import { listenHttp2 } from "../../src/transport/listeners.js";
 import { freePorts } from "../placement/cluster.js";
+import { failureOf } from "../support/failure.js";
+import { temporaryFolder } from "../support/temporary-folder.js";
 import { TextStateMachine } from "../support/text-state-machine.js";
 
 /** Shorter ticks would cause spurious elections on a busy machine. */
@@ -30,12 +29,6 @@ export interface TestAddress {
 export async function addressesFor(count: number): Promise<TestAddress[]> {
   const ports = await freePorts(count);
   return ports.map((port, at) => ({ id: BigInt(at + 1), address: `127.0.0.1:${port}` }));
-}
-
-export function temporaryFolder(): string {
-  const dir = mkdtempSync(join(tmpdir(), "raft-node-services-"));
-  onTestFinished(() => rmSync(dir, { recursive: true, force: true }));
-  return dir;
 }
 
 /** Starts a node that is closed when the test ends. Without members, it waits to join a group. */
@@ -121,14 +114,8 @@ export async function refusalOf(call: Promise<unknown>): Promise<{ reason: strin
   return { reason: errorDetail(error)?.reason ?? "", message: error.rawMessage };
 }
 
-export async function errorOf(call: Promise<unknown>): Promise<ConnectError> {
-  try {
-    await call;
-  } catch (error) {
-    if (error instanceof ConnectError) return error;
-    throw error;
-  }
-  throw new Error("the call succeeded");
+export function errorOf(call: Promise<unknown>): Promise<ConnectError> {
+  return failureOf(call, ConnectError);
 }
 
 /** Waits until the state machines of all nodes hold `text`. */

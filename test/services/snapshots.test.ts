@@ -12,6 +12,7 @@ import { SnapshotDownloads } from "../../src/services/snapshot-download.js";
 import { crc32 } from "../../src/storage/checksum.js";
 import { noDiskSpace } from "../../src/storage/snapshots/snapshot-file.js";
 import { ManualClock } from "../../src/testing/manual-clock.js";
+import { temporaryFolder } from "../support/temporary-folder.js";
 import { FAKE_DIALER } from "./fakes.js";
 import {
   addressesFor,
@@ -22,7 +23,6 @@ import {
   serve,
   startGroup,
   startWords,
-  temporaryFolder,
   transportTo,
   untilAllHold,
 } from "./nodes.js";

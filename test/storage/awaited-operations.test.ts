@@ -15,7 +15,8 @@ import { SnapshotFiles } from "../../src/storage/snapshots/snapshot-files.js";
 import { makeFolderDurable } from "../../src/storage/storage-files.js";
 import { MembershipRewrite } from "../../src/storage/tools/membership-rewrite.js";
 import { beforeFileOperations } from "../support/failing-files.js";
-import { entriesOf, MEMBERS, openGroup, openGroups, quiet, temporaryFolder, writeOf } from "./support.js";
+import { temporaryFolder } from "../support/temporary-folder.js";
+import { entriesOf, MEMBERS, openGroup, openGroups, quiet, writeOf } from "./support.js";
 
 const OPTIONS = { compactFileBytes: Number.POSITIVE_INFINITY, freeBytes: async () => 2 ** 40 };
 const BODY = Buffer.alloc(1_000, "a state ");
@@ -52,7 +53,7 @@ async function beforeLmdbOperations(call: () => Promise<unknown>, before: Before
 async function holdEach(watch: Watch, prepare: Prepare): Promise<readonly string[]> {
   const held: string[] = [];
   for (;;) {
-    const call = await prepare(await temporaryFolder());
+    const call = await prepare(temporaryFolder());
     await quiet();
     let count = 0;
     let isSettled = false;
@@ -106,7 +107,7 @@ interface Transfer {
 }
 
 async function transferTo(dir: string): Promise<Transfer> {
-  const snapshot = await make(await SnapshotFiles.open(await temporaryFolder()), 10n);
+  const snapshot = await make(await SnapshotFiles.open(temporaryFolder()), 10n);
   const files = await SnapshotFiles.open(dir, OPTIONS);
   const receive = async (): Promise<SnapshotReceiver> => {
     const receiver = await files.receive(fromBinary(SnapshotDescriptorSchema, snapshot.data));

@@ -12,7 +12,8 @@ import type { GroupLog } from "../../src/storage/group-log.js";
 import { type LoadedFile, loadLogFile } from "../../src/storage/log/loading/load-log.js";
 import type { LoadedLog } from "../../src/storage/log/loading/loaded-log.js";
 import { StorageFault } from "../../src/storage/storage-fault.js";
-import { entriesOf, MEMBERS, openGroup, openGroups, openLog, temporaryFolder, writeOf } from "./support.js";
+import { temporaryFolder } from "../support/temporary-folder.js";
+import { entriesOf, MEMBERS, openGroup, openGroups, openLog, writeOf } from "./support.js";
 
 const IDENTITY = { clusterId: "test-cluster", nodeId: 1n };
 const MUTATIONS = Number(process.env["CORRUPTION_MUTATIONS"] ?? 300);
@@ -20,7 +21,7 @@ const SEED = Number(process.env["CORRUPTION_SEED"] ?? Math.floor(Math.random() *
 
 /** Creates a folder with a well-used log: conflicts, compaction, large values and free pages. */
 async function usedFolder(): Promise<string> {
-  const dir = await temporaryFolder();
+  const dir = temporaryFolder();
   const log = await openLog(dir, { bootstrap: MEMBERS });
   for (let batch = 0; batch < 20; batch += 1) {
     const first = 2 + batch * 20;
@@ -52,7 +53,7 @@ test("a log truncated at any page is rejected or loses nothing", async () => {
 
 /** Creates the same history for groups 0 to 2, with their entries interleaved. */
 async function sharedFolder(): Promise<string> {
-  const dir = await temporaryFolder();
+  const dir = temporaryFolder();
   const logs = await openGroups(dir);
   const groups = await Promise.all([0n, 1n, 2n].map((groupId) => openGroup(logs, groupId)));
   const all = (run: (log: GroupLog) => Promise<void>) => Promise.all(groups.map(run));

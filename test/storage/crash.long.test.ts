@@ -10,7 +10,7 @@ import { createInterface } from "node:readline";
 import { fileURLToPath } from "node:url";
 import { build } from "esbuild";
 import { beforeAll, expect, test } from "vitest";
-import { temporaryFolder } from "./support.js";
+import { temporaryFolder } from "../support/temporary-folder.js";
 
 const KILLS = Number(process.env["CRASH_KILLS"] ?? 200);
 const SHOWS_PROGRESS = process.env["CRASH_PROGRESS"] === "1";
@@ -57,12 +57,7 @@ test(
         const first = folders * KILLS_PER_FOLDER;
         folders += 1;
         if (first >= KILLS) return;
-        await killInFolder(
-          await temporaryFolder(),
-          SEED + first,
-          Math.min(KILLS_PER_FOLDER, KILLS - first),
-          tally,
-        );
+        await killInFolder(temporaryFolder(), SEED + first, Math.min(KILLS_PER_FOLDER, KILLS - first), tally);
       }
     };
     await Promise.all(Array.from({ length: WORKERS }, worker));

@@ -5,8 +5,9 @@
 import { spawnSync } from "node:child_process";
 import { readdirSync } from "node:fs";
 import { expect, test } from "vitest";
+import { temporaryFolder } from "../support/temporary-folder.js";
 import { buildShim, NO_SHIM, readJournal, shimEnvironment } from "./power-cut.js";
-import { contents, numbered, openLog, temporaryFolder } from "./support.js";
+import { contents, numbered, openLog } from "./support.js";
 
 const STORAGE_MODULE = new URL("../../dist/storage/lmdb-storage.js", import.meta.url).href;
 
@@ -53,7 +54,7 @@ const FAULTS: readonly { readonly fault: string; readonly reason: RegExp }[] = [
 test.for(FAULTS)(
   "after $fault fails, the log rejects appends, loses nothing and can be closed",
   async ({ fault, reason }, { skip }) => {
-    const folder = await temporaryFolder();
+    const folder = temporaryFolder();
     const library = buildShim(folder);
     if (library === undefined) return skip(NO_SHIM);
     const dir = `${folder}/data`;
@@ -98,7 +99,7 @@ const STALLED_WRITER = `
 `;
 
 test("a stalled write times out, and all later writes fail too", async ({ skip }) => {
-  const folder = await temporaryFolder();
+  const folder = temporaryFolder();
   const library = buildShim(folder);
   if (library === undefined) return skip(NO_SHIM);
   const dir = `${folder}/data`;
@@ -148,7 +149,7 @@ const COMPACTING_WRITER = `
 test.for(["flush:1", "flush:2", "flush:5", "write:1", "write:9", "meta:1"])(
   "a file compaction that fails at %s leaves the log usable and can be retried",
   async (fault, { skip }) => {
-    const folder = await temporaryFolder();
+    const folder = temporaryFolder();
     const library = buildShim(folder);
     if (library === undefined) return skip(NO_SHIM);
     const dir = `${folder}/data`;
@@ -200,7 +201,7 @@ const SLOW_WRITER = `
 `;
 
 test("on a slow disk 60 appends share one flush, and none is acknowledged before it", async ({ skip }) => {
-  const folder = await temporaryFolder();
+  const folder = temporaryFolder();
   const library = buildShim(folder);
   if (library === undefined) return skip(NO_SHIM);
   const dir = `${folder}/data`;
@@ -240,7 +241,7 @@ const NODE = `
 test("no flush blocks the event loop when files and tables are created, compacted or closed", async ({
   skip,
 }) => {
-  const folder = await temporaryFolder();
+  const folder = temporaryFolder();
   const library = buildShim(folder);
   if (library === undefined) return skip(NO_SHIM);
   const dir = `${folder}/data`;

@@ -10,8 +10,9 @@ import { encodeGrantLease, encodeSet } from "../../src/placement/kv/commands/kv-
 import { KvStateMachine } from "../../src/placement/kv/kv-state-machine.js";
 import { StorageFault } from "../../src/storage/storage-fault.js";
 import { allowCommand } from "../placement/kv/support.js";
+import { temporaryFolder } from "../support/temporary-folder.js";
 import { damaged, recordsIn } from "./stored-records.js";
-import { entriesOf, MEMBERS, openLog, temporaryFolder, writeOf } from "./support.js";
+import { entriesOf, MEMBERS, openLog, writeOf } from "./support.js";
 
 const FILES = [
   {
@@ -44,14 +45,14 @@ const FILES = [
 
 describe.each(FILES)("$file", ({ file, holds, fill, open }) => {
   test("is rejected when any of its records is corrupted", async () => {
-    const whole = await temporaryFolder();
+    const whole = temporaryFolder();
     await fill(whole);
     const records = recordsIn(join(whole, file));
     const missing = holds.filter((start) => !records.some(({ name }) => name.startsWith(start)));
     expect(missing).toEqual([]);
     const outcomes = new Map<string, string>();
     for (const { name, value } of records) {
-      const dir = await temporaryFolder();
+      const dir = temporaryFolder();
       writeFileSync(join(dir, file), damaged(readFileSync(join(whole, file)), value));
       const fault: unknown = await open(dir).then(
         (opened) => opened.close(),

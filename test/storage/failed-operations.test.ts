@@ -15,6 +15,7 @@ import { SnapshotFiles } from "../../src/storage/snapshots/snapshot-files.js";
 import { makeFolderDurable } from "../../src/storage/storage-files.js";
 import { beforeFileOperations, failEachFileOperation } from "../support/failing-files.js";
 import { openFiles } from "../support/open-files.js";
+import { temporaryFolder } from "../support/temporary-folder.js";
 import {
   contents,
   entriesOf,
@@ -24,7 +25,6 @@ import {
   openGroup,
   openGroups,
   quiet,
-  temporaryFolder,
   writeOf,
 } from "./support.js";
 
@@ -71,9 +71,9 @@ function inodesIn(dir: string): readonly number[] {
 }
 
 test("a failed open leaves the folder unlocked and can be retried", async () => {
-  const snapshots = await SnapshotFiles.open(await temporaryFolder());
+  const snapshots = await SnapshotFiles.open(temporaryFolder());
   const failed = await failEachFileOperation(async (attempt, failing) => {
-    const dir = join(await temporaryFolder(), "log");
+    const dir = join(temporaryFolder(), "log");
     // The first round opens a new folder, the second a used one.
     for (const last of [1, 20]) {
       const opened = await failing(() => openGroups(dir, OPTIONS)).catch(() => undefined);
@@ -92,10 +92,10 @@ test("a failed open leaves the folder unlocked and can be retried", async () => 
 });
 
 test("a failed file compaction loses nothing and can be retried", async () => {
-  const snapshots = await SnapshotFiles.open(await temporaryFolder());
+  const snapshots = await SnapshotFiles.open(temporaryFolder());
   let leftovers = 0;
   const failed = await failEachFileOperation(async (attempt, failing) => {
-    const dir = await temporaryFolder();
+    const dir = temporaryFolder();
     const logs = await openGroups(dir, OPTIONS);
     await write(logs, snapshots, 2, 20);
     const [openBefore, inodesBefore] = [openIn(dir), inodesIn(dir)];
@@ -125,7 +125,7 @@ test("a failed file compaction loses nothing and can be retried", async () => {
 });
 
 test("a compacted file never appears next to the old file's reader table", async () => {
-  const dir = await temporaryFolder();
+  const dir = temporaryFolder();
   const logs = await openGroups(dir, OPTIONS);
   const moments: (readonly number[])[] = [];
   const done = beforeFileOperations(
@@ -149,7 +149,7 @@ test("lmdb never creates a file on a full disk, which would crash the process", 
     beforeFileOperations(call, (name) => (name === "writeFile" ? Promise.reject(full) : undefined));
   const begin = vi.spyOn(LogEnvironment, "create");
   onTestFinished(() => begin.mockRestore());
-  const dir = await temporaryFolder();
+  const dir = temporaryFolder();
   await expect(onFullDisk(() => openGroups(dir, OPTIONS))).rejects.toBe(full);
   expect(begin).not.toHaveBeenCalled();
   const logs = await openGroups(dir, OPTIONS);
@@ -172,7 +172,7 @@ async function sendRest(receiver: SnapshotReceiver): Promise<void> {
 test("a failed snapshot creation leaves no files and can be retried", async () => {
   const metadata = create(SnapshotMetadataSchema, { index: 10n, term: 1n });
   const failed = await failEachFileOperation(async (_, failing) => {
-    const dir = await temporaryFolder();
+    const dir = temporaryFolder();
     const files = await SnapshotFiles.open(dir, { freeBytes: async () => 2 ** 40 });
     const make = () => files.create(metadata, MEMBERS, (sink) => sink(BODY));
     const outcome: unknown = await failing(make).catch((error: unknown) => error);
@@ -192,7 +192,7 @@ test.each([
   { code: "EDQUOT", reported: "noSpace" },
   { code: "EIO", reported: "EIO" },
 ])("disk error $code fails a snapshot with $reported", async ({ code, reported }) => {
-  const files = await SnapshotFiles.open(await temporaryFolder(), { freeBytes: async () => 2 ** 40 });
+  const files = await SnapshotFiles.open(temporaryFolder(), { freeBytes: async () => 2 ** 40 });
   const metadata = create(SnapshotMetadataSchema, { index: 10n, term: 1n });
   const refusal = Object.assign(new Error("injected failure"), { code });
   const made = beforeFileOperations(
@@ -207,7 +207,7 @@ test("a disk error fails a snapshot even if its writer does not await the sink",
   const note = (error: unknown): void => void unhandled.push(error);
   process.on("unhandledRejection", note);
   onTestFinished(() => void process.off("unhandledRejection", note));
-  const files = await SnapshotFiles.open(await temporaryFolder(), { freeBytes: async () => 2 ** 40 });
+  const files = await SnapshotFiles.open(temporaryFolder(), { freeBytes: async () => 2 ** 40 });
   const metadata = create(SnapshotMetadataSchema, { index: 10n, term: 1n });
   const made = beforeFileOperations(
     () =>
@@ -235,10 +235,10 @@ test("short reads and writes do not corrupt a snapshot", async () => {
   Object.assign(handles, { read: partly(read), write: partly(write) });
 
   const metadata = create(SnapshotMetadataSchema, { index: 10n, term: 1n });
-  const sender = await SnapshotFiles.open(await temporaryFolder());
+  const sender = await SnapshotFiles.open(temporaryFolder());
   const snapshot = await sender.create(metadata, MEMBERS, (sink) => sink(BODY));
   const descriptor = fromBinary(SnapshotDescriptorSchema, snapshot.data);
-  const dir = await temporaryFolder();
+  const dir = temporaryFolder();
   const before = await (await SnapshotFiles.open(dir)).receive(descriptor);
   await before.write(0, BODY.subarray(0, PIECE_BYTES));
   await before.suspend();
@@ -257,7 +257,7 @@ test("short reads and writes do not corrupt a snapshot", async () => {
 });
 
 test("each new folder is made durable by flushing its parent", async () => {
-  const folder = join(await temporaryFolder(), "a", "b", "c");
+  const folder = join(temporaryFolder(), "a", "b", "c");
   for (const flushes of [3, 1]) {
     const steps: string[] = [];
     await beforeFileOperations(
@@ -269,7 +269,7 @@ test("each new folder is made durable by flushing its parent", async () => {
 });
 
 test("a failed flush is an error for a new folder, but not for an existing one", async () => {
-  const folder = join(await temporaryFolder(), "a");
+  const folder = join(temporaryFolder(), "a");
   const make = () =>
     beforeFileOperations(
       () => makeFolderDurable(folder),
@@ -280,7 +280,7 @@ test("a failed flush is an error for a new folder, but not for an existing one",
 });
 
 test("a folder that cannot be created fails instead of looping forever", async () => {
-  const dir = await temporaryFolder();
+  const dir = temporaryFolder();
   writeFileSync(join(dir, "file"), "");
   for (const folder of [join(dir, "file"), join(dir, "file", "a", "b"), "/proc/nowhere/a"])
     await expect(makeFolderDurable(folder), folder).rejects.toThrow();
@@ -298,11 +298,11 @@ test.each(["suspended", "superseded"])(
   "a snapshot transfer resumes after a receiver fails at any step and is %s",
   async (end) => {
     const metadata = create(SnapshotMetadataSchema, { index: 10n, term: 1n });
-    const sender = await SnapshotFiles.open(await temporaryFolder());
+    const sender = await SnapshotFiles.open(temporaryFolder());
     const snapshot = await sender.create(metadata, MEMBERS, (sink) => sink(BODY));
     const descriptor = fromBinary(SnapshotDescriptorSchema, snapshot.data);
     const failed = await failEachFileOperation(async (attempt, failing) => {
-      const dir = await temporaryFolder();
+      const dir = temporaryFolder();
       const files = await SnapshotFiles.open(dir, { freeBytes: async () => 2 ** 40 });
       let first: SnapshotReceiver | undefined;
       const received = failing(async () => {
@@ -334,7 +334,7 @@ test.each(["suspended", "superseded"])(
 
 test("a failed snapshot installation succeeds after a restart without a new transfer", async () => {
   const metadata = create(SnapshotMetadataSchema, { index: 10n, term: 1n });
-  const sender = await SnapshotFiles.open(await temporaryFolder());
+  const sender = await SnapshotFiles.open(temporaryFolder());
   const snapshot = await sender.create(metadata, MEMBERS, (sink) => sink(BODY));
   const descriptor = fromBinary(SnapshotDescriptorSchema, snapshot.data);
   const receive = async (files: SnapshotFiles, missing: number): Promise<void> => {
@@ -344,7 +344,7 @@ test("a failed snapshot installation succeeds after a restart without a new tran
     await receiver.finish();
   };
   const failed = await failEachFileOperation(async (attempt, failing) => {
-    const dir = await temporaryFolder();
+    const dir = temporaryFolder();
     const before = await SnapshotFiles.open(dir, { freeBytes: async () => 2 ** 40 });
     await receive(before, BODY.length);
     await failing(() => before.install(snapshot)).catch(() => {});

@@ -11,7 +11,8 @@ import { describe, expect, onTestFinished, test, vi } from "vitest";
 import { FolderLock, findHolder, type LockKind } from "../../src/storage/folder-lock.js";
 import { beforeFileOperations } from "../support/failing-files.js";
 import { openFiles } from "../support/open-files.js";
-import { onPlatform, temporaryFolder } from "./support.js";
+import { temporaryFolder } from "../support/temporary-folder.js";
+import { onPlatform } from "./support.js";
 
 const LOCK_MODULE = new URL("../../dist/storage/folder-lock.js", import.meta.url).href;
 /** Higher than any real process ID. */
@@ -25,7 +26,7 @@ const HOLDER = `
 
 describe.each<LockKind>(["socket", "file"])("a %s lock", (kind) => {
   test("refuses a second holder in the same process until it is released", async () => {
-    const dir = await temporaryFolder();
+    const dir = temporaryFolder();
     const lock = await FolderLock.acquire(dir, kind);
     await expect(FolderLock.acquire(dir, kind)).rejects.toMatchObject({
       code: "locked",
@@ -38,7 +39,7 @@ describe.each<LockKind>(["socket", "file"])("a %s lock", (kind) => {
   });
 
   test("is refused with the holder's process ID, even if the holder is paused", async () => {
-    const dir = await temporaryFolder();
+    const dir = temporaryFolder();
     const holder = await hold(dir, kind);
     const refusal = { code: "locked", message: expect.stringContaining(`process ${holder.pid}`) };
     await expect(FolderLock.acquire(dir, kind)).rejects.toMatchObject(refusal);
@@ -48,7 +49,7 @@ describe.each<LockKind>(["socket", "file"])("a %s lock", (kind) => {
   });
 
   test("is taken over after its holder is killed", async () => {
-    const dir = await temporaryFolder();
+    const dir = temporaryFolder();
     const holder = await hold(dir, kind);
     await holder.kill();
     const lock = await FolderLock.acquire(dir, kind);
@@ -57,7 +58,7 @@ describe.each<LockKind>(["socket", "file"])("a %s lock", (kind) => {
   });
 
   test("is granted to at most one of several concurrent callers", async () => {
-    const dir = await temporaryFolder();
+    const dir = temporaryFolder();
     for (let round = 0; round < 20; round += 1) {
       const attempts = await Promise.allSettled(
         Array.from({ length: 5 }, () => FolderLock.acquire(dir, kind)),
@@ -71,7 +72,7 @@ describe.each<LockKind>(["socket", "file"])("a %s lock", (kind) => {
 
   test("has at most one holder when a second caller arrives between any two steps", async () => {
     for (let at = 0, hasArrived = true; hasArrived; at += 1) {
-      const dir = await temporaryFolder();
+      const dir = temporaryFolder();
       const locks: FolderLock[] = [];
       const acquire = async (): Promise<void> => {
         const lock = await FolderLock.acquire(dir, kind).catch(() => undefined);
@@ -92,7 +93,7 @@ describe.each<LockKind>(["socket", "file"])("a %s lock", (kind) => {
   });
 
   test("is refused if its claim was removed as stale before its socket was listening", async () => {
-    const dir = await temporaryFolder();
+    const dir = temporaryFolder();
     const removeClaims = (name: string): undefined => {
       if (name === "readdir") for (const claim of readdirSync(dir)) rmSync(join(dir, claim));
     };
@@ -102,7 +103,7 @@ describe.each<LockKind>(["socket", "file"])("a %s lock", (kind) => {
 });
 
 test("locks a folder whose path is too long for a socket", async () => {
-  const dir = join(await temporaryFolder(), "x".repeat(120), "y".repeat(120));
+  const dir = join(temporaryFolder(), "x".repeat(120), "y".repeat(120));
   await mkdir(dir, { recursive: true });
   const holder = await hold(dir, "socket");
   await expect(FolderLock.acquire(dir)).rejects.toMatchObject({ code: "locked" });
@@ -114,7 +115,7 @@ test("locks a folder whose path is too long for a socket", async () => {
 test.skipIf(process.platform !== "linux")(
   "the lock is a socket for any length of the folder's path",
   async () => {
-    const parent = await temporaryFolder();
+    const parent = temporaryFolder();
     // These lengths are around the limit of a socket address.
     for (let length = 30; length < 85; length += 1) {
       const dir = join(parent, "x".repeat(length));
@@ -131,7 +132,7 @@ test.skipIf(process.platform !== "linux")(
 test.skipIf(process.platform !== "linux").each(["/", "/.", "//"])(
   "a long path that ends with %s refers to the same lock",
   async (ending) => {
-    const dir = join(await temporaryFolder(), "x".repeat(120));
+    const dir = join(temporaryFolder(), "x".repeat(120));
     await mkdir(dir);
     const lock = await FolderLock.acquire(dir + ending);
     expect(await findHolder(dir)).toMatchObject({ pid: process.pid });
@@ -141,7 +142,7 @@ test.skipIf(process.platform !== "linux").each(["/", "/.", "//"])(
 );
 
 test("ignores files whose names only resemble a claim", async () => {
-  const dir = await temporaryFolder();
+  const dir = temporaryFolder();
   const files = [
     "lock-1-0123456789ab.txt",
     "lock-1.sh",
@@ -162,7 +163,7 @@ test.each([
   { response: "EACCES", held: true },
   { response: "nothing", held: true },
 ])("a socket that responds with $response counts as live: $held", async ({ response, held }) => {
-  const dir = await temporaryFolder();
+  const dir = temporaryFolder();
   await writeFile(join(dir, "lock-7-0123456789ab"), "");
   const connect = vi.spyOn(Socket.prototype, "connect").mockImplementation(function (this: Socket) {
     queueMicrotask(() => {
@@ -177,7 +178,7 @@ test.each([
 });
 
 test("the lock's socket closes incoming connections and survives accept errors", async () => {
-  const dir = await temporaryFolder();
+  const dir = temporaryFolder();
   const servers: Server[] = [];
   const { listen } = Server.prototype;
   const watched = vi.spyOn(Server.prototype, "listen").mockImplementation(function (this: Server, ...args) {
@@ -196,7 +197,7 @@ test("the lock's socket closes incoming connections and survives accept errors",
 });
 
 test("falls back to a file if the file system does not support sockets", async () => {
-  const dir = await temporaryFolder();
+  const dir = temporaryFolder();
   const listen = vi.spyOn(Server.prototype, "listen").mockImplementation(function (this: Server) {
     queueMicrotask(() => this.emit("error", new Error("EOPNOTSUPP: injected failure")));
     return this;
@@ -217,7 +218,7 @@ test.each([
 ] as const)(
   "falls back to a file if $platform cannot create a socket in the folder",
   async ({ platform, folder }) => {
-    const dir = join(await temporaryFolder(), folder);
+    const dir = join(temporaryFolder(), folder);
     await mkdir(dir);
     const lock = await onPlatform(platform, () => FolderLock.acquire(dir));
     expect(await readdir(dir)).toEqual([expect.stringMatching(/\.pid$/)]);
@@ -226,7 +227,7 @@ test.each([
 );
 
 test("a socket whose path is too long to probe counts as live, and the error names it", async () => {
-  const dir = join(await temporaryFolder(), "x".repeat(120));
+  const dir = join(temporaryFolder(), "x".repeat(120));
   const file = join(dir, `lock-${NO_PROCESS}-0123456789ab`);
   await mkdir(dir);
   await writeFile(file, "");
@@ -238,7 +239,7 @@ test("a socket whose path is too long to probe counts as live, and the error nam
 });
 
 test("tolerates the concurrent removal of a stale claim", async () => {
-  const dir = await temporaryFolder();
+  const dir = temporaryFolder();
   const stale = join(dir, "lock-7-0123456789ab");
   await writeFile(stale, "");
   const lock = await beforeFileOperations(
@@ -250,7 +251,7 @@ test("tolerates the concurrent removal of a stale claim", async () => {
 });
 
 test("a stale claim does not hide a live one, in either order", async () => {
-  const dir = await temporaryFolder();
+  const dir = temporaryFolder();
   const lock = await FolderLock.acquire(dir);
   for (const pid of [0, 9_999_999_999]) await writeFile(join(dir, `lock-${pid}-0123456789ab`), "");
   expect(await findHolder(dir)).toMatchObject({ pid: process.pid });
@@ -275,8 +276,8 @@ const CLUSTER = `
 `;
 
 test("a node:cluster worker owns its lock, not the primary", async () => {
-  const dir = await temporaryFolder();
-  const script = join(await temporaryFolder(), "cluster.mjs");
+  const dir = temporaryFolder();
+  const script = join(temporaryFolder(), "cluster.mjs");
   await writeFile(script, CLUSTER);
   const primary = spawn(process.execPath, [script, LOCK_MODULE, dir], {
     stdio: ["ignore", "inherit", "inherit", "ipc"],
@@ -291,7 +292,7 @@ test("a node:cluster worker owns its lock, not the primary", async () => {
 test.skipIf(process.platform !== "linux")(
   "leaks no descriptor when the lock is released or refused",
   async () => {
-    const dir = join(await temporaryFolder(), "x".repeat(120));
+    const dir = join(temporaryFolder(), "x".repeat(120));
     await mkdir(dir);
     const lock = await FolderLock.acquire(dir);
     await expect(FolderLock.acquire(dir)).rejects.toMatchObject({ code: "locked" });
@@ -311,7 +312,7 @@ describe("a file claim", () => {
   };
   /** Returns the claim that this process writes. */
   const written = async (): Promise<object> => {
-    const dir = await temporaryFolder();
+    const dir = temporaryFolder();
     const lock = await FolderLock.acquire(dir, "file");
     const claim = await claimIn(dir);
     await lock.release();
@@ -319,7 +320,7 @@ describe("a file claim", () => {
   };
   /** Returns whether the claim keeps others out. `findHolder` and `acquire` must agree. */
   const isHeld = async (claim: string, kind: LockKind): Promise<boolean> => {
-    const dir = await temporaryFolder();
+    const dir = temporaryFolder();
     await writeFile(join(dir, `lock-${process.pid}-0123456789ab.pid`), claim);
     const holder = await findHolder(dir);
     const fault: unknown = await FolderLock.acquire(dir, kind).then(
@@ -347,11 +348,11 @@ describe("a file claim", () => {
   test.skipIf(process.platform !== "linux")(
     "is stale when a later process of the same program and parent reuses its ID",
     async () => {
-      const dir = await temporaryFolder();
+      const dir = temporaryFolder();
       await hold(dir, "file");
       const claim = await claimIn(dir);
       // When a service restarts after a crash, only the start time tells the two processes apart.
-      const { pid } = await hold(await temporaryFolder(), "file");
+      const { pid } = await hold(temporaryFolder(), "file");
       expect(await isHeld(JSON.stringify(claim), "file")).toBe(true);
       expect(await isHeld(JSON.stringify({ ...claim, pid }), "file")).toBe(false);
     },
@@ -360,7 +361,7 @@ describe("a file claim", () => {
   test.skipIf(process.platform !== "linux")(
     "stays live when its process changes its title or uses CPU time",
     async () => {
-      const dir = await temporaryFolder();
+      const dir = temporaryFolder();
       const lock = await FolderLock.acquire(dir, "file");
       const { title } = process;
       onTestFinished(() => {

@@ -4,14 +4,15 @@ import { expect, onTestFinished, test, vi } from "vitest";
 import { findHolder } from "../../src/storage/folder-lock.js";
 import { LogEnvironment } from "../../src/storage/lmdb/environment.js";
 import { SnapshotFiles } from "../../src/storage/snapshots/snapshot-files.js";
-import { contents, entriesOf, numbered, openGroup, openGroups, temporaryFolder, writeOf } from "./support.js";
+import { temporaryFolder } from "../support/temporary-folder.js";
+import { contents, entriesOf, numbered, openGroup, openGroups, writeOf } from "./support.js";
 
 test.each([
   ["is new", 4n],
   ["already exists", 3n],
   ["is the folder's default group", 0n],
 ])("a failed open can be retried for a group that %s", async (_, groupId) => {
-  const dir = await temporaryFolder();
+  const dir = temporaryFolder();
   const before = await openGroups(dir);
   for (const id of [0n, 3n]) await (await openGroup(before, id)).append(writeOf(entriesOf(2, 5, 1)));
   await before.close();
@@ -30,11 +31,11 @@ test.each([
 });
 
 test("a group cannot be opened twice at the same time", async () => {
-  const logs = await openGroups(await temporaryFolder());
+  const logs = await openGroups(temporaryFolder());
   const log = await openGroup(logs, 3n);
   await expect(openGroup(logs, 3n)).rejects.toMatchObject({ code: "locked" });
   await log.close();
-  const snapshots = await SnapshotFiles.open(await temporaryFolder());
+  const snapshots = await SnapshotFiles.open(temporaryFolder());
   // Group 3 exists, and group 4 is new.
   for (const groupId of [3n, 4n]) {
     const both = await Promise.allSettled([1, 2].map(() => openGroup(logs, groupId, { snapshots })));
@@ -46,9 +47,9 @@ test("a group cannot be opened twice at the same time", async () => {
 });
 
 test("a group opened while the folder is closing is persisted and closed", async () => {
-  const dir = await temporaryFolder();
+  const dir = temporaryFolder();
   const logs = await openGroups(dir);
-  const snapshots = await SnapshotFiles.open(await temporaryFolder());
+  const snapshots = await SnapshotFiles.open(temporaryFolder());
   const [log] = await Promise.all([logs.openGroup(3n, { snapshots }), logs.close()]);
   await expect(log.append(writeOf(entriesOf(1, 1, 1)))).rejects.toMatchObject({ code: "closed" });
   expect((await openGroups(dir)).groupIds).toEqual([3n]);
@@ -57,9 +58,9 @@ test("a group opened while the folder is closing is persisted and closed", async
 test.each(["opened", "removed"])(
   "closing unlocks the folder even if a group fails to be %s meanwhile",
   async (what) => {
-    const dir = await temporaryFolder();
+    const dir = temporaryFolder();
     const logs = await openGroups(dir);
-    const snapshots = await SnapshotFiles.open(await temporaryFolder());
+    const snapshots = await SnapshotFiles.open(temporaryFolder());
     await logs.openGroup(3n, { snapshots });
     const write = vi.spyOn(LogEnvironment.prototype, "write").mockRejectedValue(new Error("EIO"));
     onTestFinished(() => write.mockRestore());

@@ -12,11 +12,12 @@ import type { LogWrite } from "../../src/node/ports.js";
 import { LmdbStorage } from "../../src/storage/lmdb-storage.js";
 import { ENTRY_HEADER_BYTES } from "../../src/storage/log/records/record-codec.js";
 import { SnapshotFiles } from "../../src/storage/snapshots/snapshot-files.js";
-import { contents, entriesOf, MEMBERS, numbered, openLog, temporaryFolder, writeOf } from "./support.js";
+import { temporaryFolder } from "../support/temporary-folder.js";
+import { contents, entriesOf, MEMBERS, numbered, openLog, writeOf } from "./support.js";
 
 describe("a new folder", () => {
   test("is blank without a bootstrap membership, also after a restart", async () => {
-    const dir = await temporaryFolder();
+    const dir = temporaryFolder();
     for (let opening = 0; opening < 2; opening += 1) {
       const log = await openLog(dir);
       expect(log.isBlank).toBe(true);
@@ -29,7 +30,7 @@ describe("a new folder", () => {
   });
 
   test("starts after index 1, term 1 with a bootstrap membership", async () => {
-    const dir = await temporaryFolder();
+    const dir = temporaryFolder();
     for (let opening = 0; opening < 2; opening += 1) {
       const log = await openLog(dir, { bootstrap: MEMBERS });
       expect(log.isBlank).toBe(false);
@@ -45,7 +46,7 @@ describe("a new folder", () => {
 
 describe("a bootstrap membership", () => {
   test("is ignored by an initialized log, even if it differs", async () => {
-    const dir = await temporaryFolder();
+    const dir = temporaryFolder();
     const log = await openLog(dir, { bootstrap: MEMBERS });
     await log.append(writeOf(entriesOf(2, 5, 1), 5));
     await log.close();
@@ -56,7 +57,7 @@ describe("a bootstrap membership", () => {
   });
 
   test("is adopted by a folder that was opened before but never written to", async () => {
-    const dir = await temporaryFolder();
+    const dir = temporaryFolder();
     await (await openLog(dir)).close();
     const log = await openLog(dir, { bootstrap: MEMBERS });
     expect(log.membership).toEqual(MEMBERS);
@@ -73,7 +74,7 @@ describe("a bootstrap membership", () => {
       (log) => log.saveMembership({ ...MEMBERS, confState: newConfState({ voters: [7n] }) }),
     ],
   ])("is ignored by a blank folder that %s", async (_name, begin) => {
-    const dir = await temporaryFolder();
+    const dir = temporaryFolder();
     const log = await openLog(dir);
     await begin(log);
     const before = [log.membership, log.storage.initialState()];
@@ -92,13 +93,13 @@ describe("the log's identity", () => {
     { clusterId: "c", nodeId: -1n },
     { clusterId: "c", nodeId: 2n ** 64n },
   ])("rejects an invalid identity: $clusterId, $nodeId", async (identity) => {
-    const opened = openLog(await temporaryFolder(), identity);
+    const opened = openLog(temporaryFolder(), identity);
     await expect(opened).rejects.toThrow(RangeError);
     await expect(opened).rejects.toThrow(/^(clusterId|nodeId) must/);
   });
 
   test("accepts a 64-bit node ID and a 256-byte Unicode cluster ID", async () => {
-    const dir = await temporaryFolder();
+    const dir = temporaryFolder();
     const identity = { clusterId: `Größe 漢字${"x".repeat(242)}`, nodeId: 2n ** 64n - 1n };
     await (await openLog(dir, identity)).close();
     expect((await openLog(dir, identity)).identity).toEqual(identity);
@@ -107,7 +108,7 @@ describe("the log's identity", () => {
 
 describe("appending", () => {
   test("serves entries before they are durable, and after a restart", async () => {
-    const dir = await temporaryFolder();
+    const dir = temporaryFolder();
     const log = await openLog(dir, { bootstrap: MEMBERS });
     const written = log.append(writeOf(entriesOf(2, 50, 1), 1));
     expect(contents(log)).toEqual(numbered(2, 50, 1));
@@ -118,7 +119,7 @@ describe("appending", () => {
   });
 
   test("removes a conflicting suffix, on disk too", async () => {
-    const dir = await temporaryFolder();
+    const dir = temporaryFolder();
     const log = await openLog(dir, { bootstrap: MEMBERS });
     await log.append(writeOf(entriesOf(2, 50, 1)));
     await log.append(writeOf(entriesOf(10, 12, 2)));
@@ -131,7 +132,7 @@ describe("appending", () => {
   });
 
   test("concurrent appends share one batch", async () => {
-    const log = await openLog(await temporaryFolder(), { bootstrap: MEMBERS });
+    const log = await openLog(temporaryFolder(), { bootstrap: MEMBERS });
     const { batches } = log.stats();
     const writes = Array.from({ length: 100 }, (_, at) => log.append(writeOf(entriesOf(2 + at, 2 + at, 1))));
     await Promise.all(writes);
@@ -151,7 +152,7 @@ describe("invalid appends", () => {
     ["lowers the term", writeOf([], 5, 0)],
     ["installs an older snapshot", snapshotWrite(newSnapshot(0n, 0n, newConfState()))],
   ])("an append that %s is rejected, as are all later writes", async (_name, write) => {
-    const dir = await temporaryFolder();
+    const dir = temporaryFolder();
     const fatal: Error[] = [];
     const log = await openLog(dir, { bootstrap: MEMBERS, onFatal: (error) => fatal.push(error) });
     await log.append(writeOf(entriesOf(2, 10, 1), 5));
@@ -165,14 +166,14 @@ describe("invalid appends", () => {
 });
 
 test("accepts the same snapshot twice, but rejects one at index 0", async () => {
-  const dir = await temporaryFolder();
+  const dir = temporaryFolder();
   const log = await openLog(dir);
   const snapshot = newSnapshot(50n, 1n, newConfState({ voters: [1n] }));
   for (let time = 0; time < 2; time += 1) await log.append(snapshotWrite(snapshot));
   await log.close();
   const again = await openLog(dir);
   expect([again.storage.firstIndex(), again.installedSnapshot]).toEqual([51n, snapshot]);
-  const blank = await openLog(await temporaryFolder());
+  const blank = await openLog(temporaryFolder());
   const nothing = snapshotWrite(newSnapshot(0n, 0n, newConfState({ voters: [1n] })));
   await expect(blank.append(nothing)).rejects.toThrow(InvariantViolation);
 });
@@ -182,14 +183,14 @@ describe("a write without mustSync", () => {
     ["a term", newHardState(2n, 0n, 1n)],
     ["a vote", newHardState(1n, 3n, 1n)],
   ])("still waits for the disk if it changes %s", async (_, hardState) => {
-    const log = await openLog(await temporaryFolder(), { bootstrap: MEMBERS });
+    const log = await openLog(temporaryFolder(), { bootstrap: MEMBERS });
     const { batches } = log.stats();
     await log.append({ snapshot: undefined, entries: [], hardState, mustSync: false });
     expect(log.stats().batches).toBe(batches + 1);
   });
 
   test("needs no batch of its own and survives a clean shutdown", async () => {
-    const dir = await temporaryFolder();
+    const dir = temporaryFolder();
     const log = await openLog(dir, { bootstrap: MEMBERS });
     await log.append(writeOf(entriesOf(2, 10, 1), 1));
     const { batches } = log.stats();
@@ -203,7 +204,7 @@ describe("a write without mustSync", () => {
 
 describe("arguments", () => {
   test("the caller may modify them right after the call", async () => {
-    const dir = await temporaryFolder();
+    const dir = temporaryFolder();
     const log = await openLog(dir, { bootstrap: MEMBERS });
     const record = create(MembershipRecordSchema, {
       confState: newConfState({ voters: [1n] }),
@@ -228,7 +229,7 @@ describe("arguments", () => {
 });
 
 test("modifying the returned state does not affect the log", async () => {
-  const log = await openLog(await temporaryFolder(), { bootstrap: MEMBERS });
+  const log = await openLog(temporaryFolder(), { bootstrap: MEMBERS });
   const { hardState, confState } = log.storage.initialState();
   confState.voters.length = 0;
   hardState.vote = 9n;
@@ -241,7 +242,7 @@ test("modifying the returned state does not affect the log", async () => {
 
 describe("the membership", () => {
   test("the last saved membership is the initial state after a restart", async () => {
-    const dir = await temporaryFolder();
+    const dir = temporaryFolder();
     const log = await openLog(dir, { bootstrap: MEMBERS });
     const record = create(MembershipRecordSchema, {
       confState: newConfState({
@@ -262,7 +263,7 @@ describe("the membership", () => {
   });
 
   test("a snapshot supplies IDs from its metadata and addresses from its descriptor", async () => {
-    const dir = await temporaryFolder();
+    const dir = temporaryFolder();
     const log = await openLog(dir);
     const confState = newConfState({ voters: [1n, 2n], learners: [3n] });
     const described = create(MembershipRecordSchema, {
@@ -285,7 +286,7 @@ describe("the membership", () => {
 
 describe("compaction", () => {
   test("frees pages for new entries, over many batches", async () => {
-    const dir = await temporaryFolder();
+    const dir = temporaryFolder();
     const log = await openLog(dir, { bootstrap: MEMBERS });
     await log.append(writeOf(entriesOf(2, 9001, 1), 9001));
     const before = log.stats();
@@ -302,7 +303,7 @@ describe("compaction", () => {
   });
 
   test("rejects an index beyond the commit index and loses nothing", async () => {
-    const log = await openLog(await temporaryFolder(), { bootstrap: MEMBERS });
+    const log = await openLog(temporaryFolder(), { bootstrap: MEMBERS });
     await log.append(writeOf(entriesOf(2, 10, 1), 5));
     await expect(log.compact(6n)).rejects.toThrow("committed up to 5");
     await log.compact(5n);
@@ -310,7 +311,7 @@ describe("compaction", () => {
   });
 
   test("resumes after a crash", async () => {
-    const dir = await temporaryFolder();
+    const dir = temporaryFolder();
     const log = await openLog(dir, { bootstrap: MEMBERS });
     await log.append(writeOf(entriesOf(2, 9001, 1), 9001));
     // Closing does not wait for the deletions, so it leaves the disk as a crash would.
@@ -328,7 +329,7 @@ describe("compaction", () => {
 
 describe("snapshot requests", () => {
   test("returns the latest snapshot if it covers the index and peer, or requests one", async () => {
-    const dir = await temporaryFolder();
+    const dir = temporaryFolder();
     const snapshots = await SnapshotFiles.open(join(dir, "snapshots"));
     const log = await openLog(dir, { bootstrap: MEMBERS, snapshots });
     await log.append(writeOf(entriesOf(2, 20, 1), 20));
@@ -364,7 +365,7 @@ describe("snapshot requests", () => {
 
 describe("closing", () => {
   test("waits for pending appends, is idempotent and rejects later writes", async () => {
-    const dir = await temporaryFolder();
+    const dir = temporaryFolder();
     const log = await openLog(dir, { bootstrap: MEMBERS });
     const written = log.append(writeOf(entriesOf(2, 500, 1)));
     await Promise.all([log.close(), log.close()]);
@@ -377,7 +378,7 @@ describe("closing", () => {
 });
 
 test("entries evicted from the cache are read from disk", async () => {
-  const log = await openLog(await temporaryFolder(), { bootstrap: MEMBERS, cacheBytes: 10_000 });
+  const log = await openLog(temporaryFolder(), { bootstrap: MEMBERS, cacheBytes: 10_000 });
   for (let first = 2; first < 1000; first += 100) await log.append(writeOf(entriesOf(first, first + 99, 1)));
   expect(readToApply(log, 2n, 1_002n)).toHaveLength(1_000);
   expect(log.stats().cachedBytes).toBeLessThanOrEqual(10_000);
@@ -385,7 +386,7 @@ test("entries evicted from the cache are read from disk", async () => {
 });
 
 test("caches 1,024 small entries, or up to 16,384 until they are applied", async () => {
-  const log = await openLog(await temporaryFolder(), { bootstrap: MEMBERS });
+  const log = await openLog(temporaryFolder(), { bootstrap: MEMBERS });
   const cachedEntries = () => log.stats().cachedBytes / (ENTRY_HEADER_BYTES + 24);
   await log.append(writeOf(entriesOf(2, 5_000, 1)));
   expect(cachedEntries()).toBe(4_999);
@@ -397,7 +398,7 @@ test("caches 1,024 small entries, or up to 16,384 until they are applied", async
 });
 
 test("caches up to 2 MiB of large entries", async () => {
-  const log = await openLog(await temporaryFolder(), { bootstrap: MEMBERS });
+  const log = await openLog(temporaryFolder(), { bootstrap: MEMBERS });
   await log.append(writeOf(entriesOf(2, 501, 1, 10_000)));
   expect(readToApply(log, 2n, 502n)).toHaveLength(500);
   const { cachedBytes } = log.stats();
@@ -406,7 +407,7 @@ test("caches up to 2 MiB of large entries", async () => {
 });
 
 test("a log that is already open cannot be opened again", async () => {
-  const dir = await temporaryFolder();
+  const dir = temporaryFolder();
   await openLog(dir, { bootstrap: MEMBERS });
   const second = LmdbStorage.open({
     dir,

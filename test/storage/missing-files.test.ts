@@ -4,7 +4,8 @@ import { readFileSync, renameSync, symlinkSync } from "node:fs";
 import { join } from "node:path";
 import { expect, test } from "vitest";
 import { KvStateMachine } from "../../src/placement/kv/kv-state-machine.js";
-import { openLog, temporaryFolder } from "./support.js";
+import { temporaryFolder } from "../support/temporary-folder.js";
+import { openLog } from "./support.js";
 
 const FILES = [
   { name: "raft.mdb", open: (dir: string) => openLog(dir) },
@@ -14,7 +15,7 @@ const FILES = [
 test.skipIf(process.platform === "win32").each(FILES)(
   "$name linked to an unmounted disk is rejected until the disk is back",
   async ({ name, open }) => {
-    const [dir, other] = [await temporaryFolder(), await temporaryFolder()];
+    const [dir, other] = [temporaryFolder(), temporaryFolder()];
     const [link, mounted, unmounted] = [join(dir, name), join(other, name), join(other, "away")];
     await (await open(dir)).close();
     renameSync(link, unmounted);
@@ -29,7 +30,7 @@ test.skipIf(process.platform === "win32").each(FILES)(
 test.skipIf(process.platform === "win32").each(FILES)(
   "$name is rejected if the file system cannot report whether it exists",
   async ({ name, open }) => {
-    const dir = await temporaryFolder();
+    const dir = temporaryFolder();
     symlinkSync(name, join(dir, name));
     await expect(open(dir)).rejects.toMatchObject({ code: "unreachable", cause: { code: "ELOOP" } });
   },

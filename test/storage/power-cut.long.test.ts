@@ -12,6 +12,7 @@ import { createInterface } from "node:readline";
 import { fileURLToPath } from "node:url";
 import { expect, test } from "vitest";
 import { SnapshotFiles } from "../../src/storage/snapshots/snapshot-files.js";
+import { temporaryFolder } from "../support/temporary-folder.js";
 import {
   buildShim,
   CachedDisk,
@@ -21,7 +22,7 @@ import {
   type Survival,
   shimEnvironment,
 } from "./power-cut.js";
-import { contents, numbered, openGroups, temporaryFolder } from "./support.js";
+import { contents, numbered, openGroups } from "./support.js";
 
 const LOG_WRITER = fileURLToPath(new URL("crash-writer.mjs", import.meta.url));
 const COMPACTION_WRITER = fileURLToPath(new URL("compaction-writer.mjs", import.meta.url));
@@ -38,7 +39,7 @@ test(
   async ({ skip }) => {
     const journal = await record(LOG_WRITER, String(SEED), String(OPERATIONS));
     if (journal === undefined) return skip(NO_SHIM);
-    const folder = await temporaryFolder();
+    const folder = temporaryFolder();
     const checker = spawn(process.execPath, [LOG_WRITER, "check", String(SEED)], {
       stdio: ["pipe", "pipe", "inherit"],
     });
@@ -63,7 +64,7 @@ test(
   async ({ skip }) => {
     const journal = await record(SNAPSHOT_WRITER, String(SEED));
     if (journal === undefined) return skip(NO_SHIM);
-    const folder = await temporaryFolder();
+    const folder = temporaryFolder();
     let last = 0;
     for await (const { acknowledged, context, image } of everyCut(journal, join(folder, "image"))) {
       await mkdir(image, { recursive: true });
@@ -94,7 +95,7 @@ test(
   async ({ skip }) => {
     const journal = await record(COMPACTION_WRITER);
     if (journal === undefined) return skip(NO_SHIM);
-    const folder = await temporaryFolder();
+    const folder = temporaryFolder();
     const snapshots = await SnapshotFiles.open(join(folder, "snapshots"));
     let compacted = 0;
     for await (const { acknowledged, context, image } of everyCut(
@@ -139,7 +140,7 @@ const OPENER = `
 `;
 
 test("a folder's parent is flushed even if a killed process created the folder", async ({ skip }) => {
-  const folder = await temporaryFolder();
+  const folder = temporaryFolder();
   const library = buildShim(folder);
   if (library === undefined) return skip(NO_SHIM);
   const journal = join(folder, "journal");
@@ -241,7 +242,7 @@ interface Recording {
 
 /** Runs a writer to completion and records its journal. Returns undefined if the shim is unavailable. */
 async function record(writer: string, ...args: string[]): Promise<Recording | undefined> {
-  const folder = await temporaryFolder();
+  const folder = temporaryFolder();
   const library = buildShim(folder);
   if (library === undefined) return undefined;
   const dir = join(folder, "written");

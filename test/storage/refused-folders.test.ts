@@ -22,6 +22,7 @@ import { LogInspector } from "../../src/storage/tools/inspect-log.js";
 import { verifyLog } from "../../src/storage/tools/verify-log.js";
 import { crc32ByTable } from "../../src/util/crc32.js";
 import { openFiles } from "../support/open-files.js";
+import { temporaryFolder } from "../support/temporary-folder.js";
 import { putRaw, recordsIn } from "./stored-records.js";
 import {
   changeOf,
@@ -32,7 +33,6 @@ import {
   openGroup,
   openGroups,
   openLog,
-  temporaryFolder,
   writeOf,
 } from "./support.js";
 
@@ -141,7 +141,7 @@ const CASES: readonly Case[] = [
 ];
 
 test("each unusable folder is rejected with a specific error and left unchanged", async () => {
-  const dir = await temporaryFolder();
+  const dir = temporaryFolder();
   const file = join(dir, "raft.mdb");
   const log = await openLog(dir, { bootstrap: MEMBERS });
   await log.append(writeOf(entriesOf(2, 30, 1), 25));
@@ -172,7 +172,7 @@ test("each unusable folder is rejected with a specific error and left unchanged"
 test.each([undefined, "entries", "groups", "another"])(
   "the node and the inspector both report unknown data in database %s",
   async (name) => {
-    const dir = await temporaryFolder();
+    const dir = temporaryFolder();
     const logs = await openGroups(dir);
     for (const groupId of [0n, 1n])
       await (await openGroup(logs, groupId)).append(writeOf(entriesOf(2, 5, 1)));
@@ -225,7 +225,7 @@ function extentOf(boundary: bigint, last: bigint): LogExtent {
 }
 
 async function twoGroups(): Promise<string> {
-  const dir = await temporaryFolder();
+  const dir = temporaryFolder();
   const logs = await openGroups(dir);
   for (const groupId of [0n, 7n]) {
     const log = await openGroup(logs, groupId);
@@ -238,7 +238,7 @@ async function twoGroups(): Promise<string> {
 test("contradictory records reject only their own group", async () => {
   const intact = readFileSync(await twoGroups());
   for (const { what, change, code, key } of GROUP_CASES) {
-    const dir = await temporaryFolder();
+    const dir = temporaryFolder();
     const file = join(dir, "raft.mdb");
     writeFileSync(file, intact);
     const { shared } = await loadLogFile(file);
@@ -254,7 +254,7 @@ test("contradictory records reject only their own group", async () => {
 test("a truncated record is rejected, and reported by the inspector", async () => {
   const whole = await twoGroups();
   const intact = readFileSync(whole);
-  const file = join(await temporaryFolder(), "raft.mdb");
+  const file = join(temporaryFolder(), "raft.mdb");
   for (const { name, key, value } of recordsIn(whole)) {
     for (const length of [0, 4, 24]) {
       if (length >= value.length) continue;
@@ -287,7 +287,7 @@ test("an entry with an overlong context is rejected, and reported by the inspect
 });
 
 test("invalid options leave the folder unlocked", async () => {
-  const dir = await temporaryFolder();
+  const dir = temporaryFolder();
   await expect(openLog(dir, { space: { quotaBytes: -1 } })).rejects.toThrow(RangeError);
   if (process.platform === "linux") expect(openFiles(dir)).toEqual([]);
   await openLog(dir);

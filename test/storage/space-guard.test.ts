@@ -15,16 +15,8 @@ import {
   type SpaceLimits,
 } from "../../src/storage/space-guard.js";
 import { ManualClock } from "../../src/testing/manual-clock.js";
-import {
-  entriesOf,
-  MEMBERS,
-  openGroup,
-  openGroups,
-  openLog,
-  temporaryFolder,
-  WITHOUT_TIMERS,
-  writeOf,
-} from "./support.js";
+import { temporaryFolder } from "../support/temporary-folder.js";
+import { entriesOf, MEMBERS, openGroup, openGroups, openLog, WITHOUT_TIMERS, writeOf } from "./support.js";
 
 const MIB = 1024 ** 2;
 const LIMITS: SpaceLimits = { quotaBytes: 1000, minFreeBytes: 400, reserveBytes: 100 };
@@ -188,7 +180,7 @@ test("discards the last free-space value when the query starts failing", async (
   expect([guard.state, guard.freeBytes]).toEqual(["exhausted", 0]);
   await guard.check();
   expect([guard.state, guard.freeBytes]).toEqual(["ok", undefined]);
-  expect(await freeSpaceIn(join(await temporaryFolder(), "missing"))).toBe(Number.POSITIVE_INFINITY);
+  expect(await freeSpaceIn(join(temporaryFolder(), "missing"))).toBe(Number.POSITIVE_INFINITY);
 });
 
 test("stop() ignores a check in flight and schedules no more", async () => {
@@ -213,7 +205,7 @@ test("a listener added during a notification is first called at the next check",
 });
 
 test("free space excludes the blocks reserved for root", async () => {
-  const folder = await temporaryFolder();
+  const folder = temporaryFolder();
   const found = Object.assign(await fileSystem.statfs(folder), { bsize: 512, bfree: 9, bavail: 7 });
   const statfs = vi.spyOn(fileSystem, "statfs").mockResolvedValue(found);
   syncBuiltinESMExports();
@@ -248,7 +240,7 @@ test("an undefined limit uses the default", () => {
 
 test("a log over its quota is full, accepts writes, and recovers after compaction", async () => {
   const space = { quotaBytes: MIB };
-  const log = await openLog(await temporaryFolder(), { bootstrap: MEMBERS, space, clock: WITHOUT_TIMERS });
+  const log = await openLog(temporaryFolder(), { bootstrap: MEMBERS, space, clock: WITHOUT_TIMERS });
   expect(log.space.state).toBe("ok");
   await log.append(writeOf(entriesOf(2, 400, 1, 4000), 400));
   await expect.poll(() => log.space.state).toBe("full");
@@ -260,7 +252,7 @@ test("a log over its quota is full, accepts writes, and recovers after compactio
 
 test("compact() rechecks the space before resolving, but only if space is short", async () => {
   const freeBytes = vi.fn(async () => 2 ** 40);
-  const logs = await openGroups(await temporaryFolder(), { freeBytes, clock: WITHOUT_TIMERS });
+  const logs = await openGroups(temporaryFolder(), { freeBytes, clock: WITHOUT_TIMERS });
   const log = await openGroup(logs, 0n);
   await log.append(writeOf(entriesOf(2, 9, 1), 9));
   await log.compact(3n);
@@ -268,7 +260,7 @@ test("compact() rechecks the space before resolving, but only if space is short"
   await logs.close();
 
   freeBytes.mockResolvedValueOnce(200 * MIB).mockImplementation(() => nextTurn(2 ** 40));
-  const short = await openGroups(await temporaryFolder(), { freeBytes, clock: WITHOUT_TIMERS });
+  const short = await openGroups(temporaryFolder(), { freeBytes, clock: WITHOUT_TIMERS });
   const cut = await openGroup(short, 0n);
   await cut.append(writeOf(entriesOf(2, 9, 1), 9));
   expect(short.space).toBe("full");
@@ -279,7 +271,7 @@ test("compact() rechecks the space before resolving, but only if space is short"
 test("a large log deletes dead entries at once, and is measured in its current file", async () => {
   // This is just enough space for commands.
   const freeBytes = async () => 256 * MIB;
-  const logs = await openGroups(await temporaryFolder(), { freeBytes, clock: WITHOUT_TIMERS });
+  const logs = await openGroups(temporaryFolder(), { freeBytes, clock: WITHOUT_TIMERS });
   const log = await openGroup(logs, 7n);
   expect(await logs.compactFile()).toBe(true);
   await log.append(writeOf(entriesOf(2, 9, 1, 9_000), 9));
@@ -291,14 +283,14 @@ test("a large log deletes dead entries at once, and is measured in its current f
 
 test("a full log compacts its file at a lower threshold", async () => {
   const options = { freeBytes: async () => 200 * MIB, compactFileBytes: MIB, clock: WITHOUT_TIMERS };
-  const log = await openLog(await temporaryFolder(), { ...options, bootstrap: MEMBERS });
+  const log = await openLog(temporaryFolder(), { ...options, bootstrap: MEMBERS });
   await log.append(writeOf(entriesOf(2, 11, 1, 50_000), 11));
   await log.compact(9n);
   await expect.poll(() => log.stats(), { interval: 1 }).toMatchObject({ space: "full", fileCompactions: 1 });
 });
 
 test("a log opened on a full disk starts as full", async () => {
-  const log = await openLog(await temporaryFolder(), { freeBytes: async () => 200 * MIB });
+  const log = await openLog(temporaryFolder(), { freeBytes: async () => 200 * MIB });
   expect(log.space.state).toBe("full");
   expect(log.stats()).toMatchObject({
     space: "full",

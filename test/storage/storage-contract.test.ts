@@ -6,7 +6,8 @@ import { MemoryStorage } from "../../src/core/log/memory-storage.js";
 import { newHardState, newSnapshot } from "../../src/core/messages.js";
 import { type DurableLogUnderTest, durableLogContract } from "../../src/testing/durable-log-contract.js";
 import { type StorageUnderTest, storageContract } from "../../src/testing/storage-contract.js";
-import { openLog, temporaryFolder } from "./support.js";
+import { temporaryFolder } from "../support/temporary-folder.js";
+import { openLog } from "./support.js";
 
 describe("MemoryStorage", () => {
   for (const { name, run } of storageContract(async () => memory(new MemoryStorage()))) test(name, run);
@@ -26,7 +27,7 @@ describe.each([
       },
     };
   };
-  for (const { name, run } of durableLogContract(async () => open(await temporaryFolder()))) test(name, run);
+  for (const { name, run } of durableLogContract(async () => open(temporaryFolder()))) test(name, run);
 });
 
 function memory(storage: MemoryStorage): StorageUnderTest {

@@ -14,7 +14,8 @@ import {
   syncFolder,
 } from "../../src/storage/storage-files.js";
 import { beforeFileOperations } from "../support/failing-files.js";
-import { fileHandles, MEMBERS, onPlatform, openGroups, temporaryFolder } from "./support.js";
+import { temporaryFolder } from "../support/temporary-folder.js";
+import { fileHandles, MEMBERS, onPlatform, openGroups } from "./support.js";
 
 /** Records the stats of every file or folder flushed from now on, in order. */
 async function watchFlushes(): Promise<readonly Stats[]> {
@@ -27,7 +28,7 @@ async function watchFlushes(): Promise<readonly Stats[]> {
 }
 
 test("makeFolder returns the first folder that it created", async () => {
-  const dir = await temporaryFolder();
+  const dir = temporaryFolder();
   const made = ["a/b/c", "a/b/c", "a/b/d"].map((folder) => makeFolder(join(dir, folder)));
   expect(made).toEqual([join(dir, "a"), undefined, join(dir, "a/b/d")]);
 });
@@ -37,7 +38,7 @@ test.each([
   { folder: "a/b/", flushed: ["a"] },
   { folder: "a", flushed: ["."] },
 ])("making $folder durable flushes $flushed when a already exists", async ({ folder, flushed }) => {
-  const dir = await temporaryFolder();
+  const dir = temporaryFolder();
   mkdirSync(join(dir, "a"));
   const flushes = await watchFlushes();
   await makeFolderDurable(`${relative(".", dir)}/${folder}`);
@@ -55,14 +56,14 @@ test.each<[string, (dir: string) => Promise<unknown>]>([
     },
   ],
 ])("the folder created for %s is durable", async (_, begin) => {
-  const parent = await temporaryFolder();
+  const parent = temporaryFolder();
   const flushes = await watchFlushes();
   await begin(join(parent, "new"));
   expect(flushes.map(({ ino }) => ino)).toContain(statSync(parent).ino);
 });
 
 test("a new log's file is flushed before its folder", async () => {
-  const dir = await temporaryFolder();
+  const dir = temporaryFolder();
   const flushes = await watchFlushes();
   await openGroups(dir);
   // The size is compared too, because an earlier file may have had the same inode.
@@ -71,7 +72,7 @@ test("a new log's file is flushed before its folder", async () => {
 });
 
 test("the space probe fails if its file cannot be flushed", async () => {
-  const dir = await temporaryFolder();
+  const dir = temporaryFolder();
   const tried = beforeFileOperations(
     () => requireSpaceFor(join(dir, "new")),
     (name) => (name === "sync" ? Promise.reject(new Error("ENOSPC")) : undefined),
@@ -81,7 +82,7 @@ test("the space probe fails if its file cannot be flushed", async () => {
 });
 
 test("folders are not flushed on Windows, which cannot open them", async () => {
-  const missing = join(await temporaryFolder(), "missing");
+  const missing = join(temporaryFolder(), "missing");
   await expect(onPlatform("linux", () => syncFolder(missing))).rejects.toThrow("ENOENT");
   await expect(onPlatform("win32", () => syncFolder(missing))).resolves.toBeUndefined();
 });

@@ -10,8 +10,9 @@ import { type Entry, EntryType, HardStateSchema, SnapshotSchema } from "../../sr
 import { MembershipRecordSchema, SnapshotDescriptorSchema } from "../../src/gen/records_pb.js";
 import { SnapshotFiles } from "../../src/storage/snapshots/snapshot-files.js";
 import { crc32ByTable } from "../../src/util/crc32.js";
+import { temporaryFolder } from "../support/temporary-folder.js";
 import { recordsIn } from "./stored-records.js";
-import { entriesOf, MEMBERS, openGroup, openGroups, temporaryFolder, writeOf } from "./support.js";
+import { entriesOf, MEMBERS, openGroup, openGroups, writeOf } from "./support.js";
 
 type Part = Uint8Array | string;
 
@@ -80,7 +81,7 @@ const ENTRIES: readonly Entry[] = [
 ];
 
 test("the log's file matches the documented format, for group 0 and other groups", async () => {
-  const dir = await temporaryFolder();
+  const dir = temporaryFolder();
   const logs = await openGroups(dir);
   const hardState = newHardState(2n, 3n, 2n);
   for (const groupId of [0n, 7n]) {
@@ -121,7 +122,7 @@ test("the log's file matches the documented format, for group 0 and other groups
 });
 
 test("a group's state record holds its sequence number, extent and hard state", async () => {
-  const dir = await temporaryFolder();
+  const dir = temporaryFolder();
   const logs = await openGroups(dir);
   const log = await openGroup(logs, 7n);
   await log.append({ ...writeOf(entriesOf(2, 9, 2)), hardState: newHardState(5n, 3n, 6n) });
@@ -142,7 +143,7 @@ test("a snapshot file holds the body, the description and the description's leng
   });
   const data = toBinary(SnapshotDescriptorSchema, descriptor);
   const snapshot = newSnapshot(9n, 2n, newConfState({ voters: [1n] }), data);
-  const dir = await temporaryFolder();
+  const dir = temporaryFolder();
   const files = await SnapshotFiles.open(dir);
   const receiver = await files.receive(descriptor);
   await receiver.write(0, body);

@@ -1,7 +1,6 @@
 // Shared helpers of the storage tests: temporary folders, logs in them, and shorthands for entries.
 
-import { type FileHandle, mkdtemp, open, rm } from "node:fs/promises";
-import { tmpdir } from "node:os";
+import { type FileHandle, open } from "node:fs/promises";
 import { join } from "node:path";
 import { setImmediate as nextTurn } from "node:timers/promises";
 import { create } from "@bufbuild/protobuf";
@@ -16,13 +15,7 @@ import { GroupLogs, type GroupLogsOptions } from "../../src/storage/group-logs.j
 import type { GroupChange } from "../../src/storage/lmdb/group-change.js";
 import { LmdbStorage, type LmdbStorageOptions } from "../../src/storage/lmdb-storage.js";
 import { SnapshotFiles } from "../../src/storage/snapshots/snapshot-files.js";
-
-/** Creates a folder that is removed when the test ends. */
-export async function temporaryFolder(): Promise<string> {
-  const folder = await mkdtemp(join(tmpdir(), "raft-node-storage-"));
-  onTestFinished(() => rm(folder, { recursive: true, force: true }));
-  return folder;
-}
+import { temporaryFolder } from "../support/temporary-folder.js";
 
 export const MEMBERS: MembershipRecord = create(MembershipRecordSchema, {
   confState: newConfState({ voters: [1n, 2n, 3n] }),
@@ -93,8 +86,7 @@ export async function openGroup(
   groupId: bigint,
   options: Partial<GroupLogOptions> = { bootstrap: MEMBERS },
 ): Promise<GroupLog> {
-  const snapshots =
-    options.snapshots ?? (await SnapshotFiles.open(join(await temporaryFolder(), "snapshots")));
+  const snapshots = options.snapshots ?? (await SnapshotFiles.open(join(temporaryFolder(), "snapshots")));
   return logs.openGroup(groupId, { ...options, snapshots });
 }
 

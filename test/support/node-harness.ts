@@ -12,6 +12,7 @@ import { RaftNode } from "../../src/node/raft-node.js";
 import { ManualClock } from "../../src/testing/manual-clock.js";
 import { MemoryNetwork } from "../../src/testing/memory-network.js";
 import { MemorySnapshots } from "../../src/testing/memory-snapshots.js";
+import { failureOf } from "./failure.js";
 import { seenBy } from "./node-liveness.js";
 import { MemoryLog } from "./node-log.js";
 import { bytesOf, NotebookMachine, textOf } from "./node-machine.js";
@@ -257,13 +258,8 @@ async function requireEnded({ node, machine, snapshots, log }: Station): Promise
 }
 
 /** Returns the RaftNodeError that a call rejects with. */
-export async function errorOf(promise: Promise<unknown>): Promise<RaftNodeError> {
-  const error: unknown = await promise.then(
-    () => "it resolved",
-    (failure: unknown) => failure,
-  );
-  if (error instanceof RaftNodeError) return error;
-  throw new Error(`the call did not end with a RaftNodeError: ${String(error)}`);
+export function errorOf(call: Promise<unknown>): Promise<RaftNodeError> {
+  return failureOf(call, RaftNodeError);
 }
 
 export async function codeOf(promise: Promise<unknown>): Promise<RaftNodeErrorCode> {

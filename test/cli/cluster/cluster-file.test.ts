@@ -3,14 +3,14 @@
 
 import fs, { existsSync, mkdirSync, readFileSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
-import { beforeEach, expect, onTestFinished, test } from "vitest";
+import { beforeEach, expect, test } from "vitest";
 import {
   type ClusterFile,
   type ClusterPorts,
   findCluster,
   saveCluster,
 } from "../../../src/cli/cluster/cluster-file.js";
-import { temporaryFolder } from "../../placement/kv/support.js";
+import { temporaryFolder } from "../../support/temporary-folder.js";
 import { replace, systemError } from "../surroundings.js";
 
 const DEFAULT_PORTS = { port: undefined, httpPort: undefined };
@@ -23,7 +23,7 @@ function openClusterFile(folder: string, ports: ClusterPorts): ClusterFile {
 }
 
 beforeEach(() => {
-  parent = temporaryFolder(onTestFinished);
+  parent = temporaryFolder();
 });
 
 test("the first start creates three nodes and a unique id, and the next reuses them", () => {

@@ -8,7 +8,7 @@ import { expect, onTestFinished, test } from "vitest";
 import { findCluster } from "../../../src/cli/cluster/cluster-file.js";
 import { exampleCommands, restartCommand } from "../../../src/cli/cluster/hints.js";
 import { readLockFile } from "../../../src/cli/demo/records.js";
-import { temporaryFolder } from "../../placement/kv/support.js";
+import { temporaryFolder } from "../../support/temporary-folder.js";
 
 function calledAs(script: string): void {
   const [node = "", own = ""] = process.argv;
@@ -72,7 +72,7 @@ test("the demo reads a lock file's packages as records and rejects other files",
   for (const file of ["README.md", "no/such/file"]) {
     expect(() => readLockFile(file)).toThrow(wrongUsage("cannot be read as a package-lock.json"));
   }
-  const file = join(temporaryFolder(onTestFinished), "package-lock.json");
+  const file = join(temporaryFolder(), "package-lock.json");
   // Some editors add a byte order mark.
   writeFileSync(file, '\uFEFF{"packages":{"a":1}}');
   expect(readLockFile(file)).toEqual([{ key: "a", value: new TextEncoder().encode("1") }]);

@@ -2,12 +2,12 @@
 
 import { join } from "node:path";
 import { createRouterTransport } from "@connectrpc/connect";
-import { afterEach, expect, onTestFinished, test, vi } from "vitest";
+import { afterEach, expect, test, vi } from "vitest";
 import { ExitStatus } from "../../../src/cli/exit-status.js";
 import { runProgram } from "../../../src/cli/program.js";
 import { RaftMetricsService, Role } from "../../../src/gen/service_pb.js";
-import { temporaryFolder } from "../../placement/kv/support.js";
 import { freePorts } from "../../support/ports.js";
+import { temporaryFolder } from "../../support/temporary-folder.js";
 import { callInMemory } from "../called-nodes.js";
 import { type Behaviour, type StandIn, standInForNodes } from "../stand-ins.js";
 
@@ -31,7 +31,7 @@ async function run(behaviour: Behaviour, on: (event: string) => void) {
       router.service(RaftMetricsService, { metrics: () => ({ id: BigInt(node.id), role }) }),
     );
   });
-  const place = ["--data", join(temporaryFolder(onTestFinished), "data")];
+  const place = ["--data", join(temporaryFolder(), "data")];
   const ports = ["--port", `${port}`, "--http-port", `${httpPort}`];
   const events: string[] = [];
   const notes: string[] = [];

@@ -9,9 +9,9 @@ import { ExitStatus } from "../../../src/cli/exit-status.js";
 import { runProgram } from "../../../src/cli/program.js";
 import { ConnectDialer } from "../../../src/embed/process/peers/peer-dialer.js";
 import { RaftMetricsService, Role } from "../../../src/gen/service_pb.js";
-import { temporaryFolder } from "../../placement/kv/support.js";
 import { freePorts } from "../../support/ports.js";
 import { inTime } from "../../support/simulated-time.js";
+import { temporaryFolder } from "../../support/temporary-folder.js";
 import { callInMemory } from "../called-nodes.js";
 import { runInProcess } from "../recorded-output.js";
 import { standInForNodes } from "../stand-ins.js";
@@ -28,7 +28,7 @@ afterEach(() => {
   vi.restoreAllMocks();
 });
 
-const newFolder = () => join(temporaryFolder(onTestFinished), "data");
+const newFolder = () => join(temporaryFolder(), "data");
 const clusterIn = (folder: string) => [
   ...["cluster", "--data", folder, "--port", `${port}`, "--http-port", `${httpPort}`],
 ];

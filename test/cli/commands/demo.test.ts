@@ -2,10 +2,10 @@
 
 import { writeFileSync } from "node:fs";
 import { join } from "node:path";
-import { expect, onTestFinished, test, vi } from "vitest";
+import { expect, test, vi } from "vitest";
 import { ExitStatus } from "../../../src/cli/exit-status.js";
-import { temporaryFolder } from "../../placement/kv/support.js";
 import { inTime } from "../../support/simulated-time.js";
+import { temporaryFolder } from "../../support/temporary-folder.js";
 import { SharedStore, type Troubles } from "../demo/shared-store.js";
 import { runInProcess } from "../recorded-output.js";
 
@@ -14,7 +14,7 @@ const CONFIRMATION = "\nNo acknowledged write was lost.";
 /** @param happened is called at each start and each membership change */
 async function demo(troubles: Troubles, happened = () => {}, ...options: readonly string[]) {
   new SharedStore(1, happened, troubles);
-  const file = join(temporaryFolder(onTestFinished), "package-lock.json");
+  const file = join(temporaryFolder(), "package-lock.json");
   const packages = Array.from({ length: 12 }, (_, at) => [`r${at}`, { version: "1" }]);
   writeFileSync(file, JSON.stringify({ packages: Object.fromEntries(packages) }));
   const listeners = process.listenerCount("SIGHUP");

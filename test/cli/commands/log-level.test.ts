@@ -6,11 +6,11 @@ import { expect, onTestFinished, test } from "vitest";
 import { ExitStatus } from "../../../src/cli/exit-status.js";
 import { requestedLogLevel } from "../../../src/cli/log-level.js";
 import { FolderLock } from "../../../src/storage/folder-lock.js";
-import { temporaryFolder } from "../../placement/kv/support.js";
+import { temporaryFolder } from "../../support/temporary-folder.js";
 import { runInProcess } from "../recorded-output.js";
 
 test("shows, changes and resets the log level", async () => {
-  const folder = temporaryFolder(onTestFinished);
+  const folder = temporaryFolder();
   const node = await FolderLock.acquire(folder);
   onTestFinished(() => node.release());
   mkdirSync(join(folder, "kv"));
@@ -34,7 +34,7 @@ test("shows, changes and resets the log level", async () => {
 });
 
 test("fails for an application, which would ignore the request", async () => {
-  const folder = temporaryFolder(onTestFinished);
+  const folder = temporaryFolder();
   const application = await FolderLock.acquire(folder);
   onTestFinished(() => application.release());
   expect(await runInProcess("log-level", folder, "debug")).toMatchObject({
@@ -48,7 +48,7 @@ test.each([
   ["no node is running", "", /^error: no node is running in /],
   ["the folder is missing", "missing", /^error: .*missing cannot be read: ENOENT/],
 ])("prints and writes nothing if %s", async (_, name, message) => {
-  const folder = temporaryFolder(onTestFinished);
+  const folder = temporaryFolder();
   for (const words of [[], ["debug"]]) {
     expect(await runInProcess("log-level", join(folder, name), ...words)).toEqual({
       status: ExitStatus.failed,

@@ -6,7 +6,8 @@ import { afterEach, expect, test, vi } from "vitest";
 import { ExitStatus } from "../../../src/cli/exit-status.js";
 import { runProgram } from "../../../src/cli/program.js";
 import { LogInspector } from "../../../src/storage/tools/inspect-log.js";
-import { entriesOf, MEMBERS, openLog, temporaryFolder, writeOf } from "../../storage/support.js";
+import { entriesOf, MEMBERS, openLog, writeOf } from "../../storage/support.js";
+import { temporaryFolder } from "../../support/temporary-folder.js";
 import { runInProcess } from "../recorded-output.js";
 import { recordProgress } from "../streams.js";
 
@@ -15,7 +16,7 @@ afterEach(() => {
 });
 
 async function folderWithLog(lastIndex: number): Promise<string> {
-  const folder = await temporaryFolder();
+  const folder = temporaryFolder();
   const log = await openLog(join(folder, "log"), { bootstrap: MEMBERS });
   await log.append(writeOf(entriesOf(2, lastIndex, 1), 2, 1));
   await log.close();
@@ -37,7 +38,7 @@ test.each(["dump", "verify", "stats"])("%s closes the log even if printing fails
 });
 
 test("reports an unreadable log with the error's message and code", async () => {
-  const folder = await temporaryFolder();
+  const folder = temporaryFolder();
   const fault: unknown = await LogInspector.open(folder).catch((error: unknown) => error);
   const { status, notes } = await runInProcess("log", "verify", folder, "--json");
   const { error }: { error: { reason: string; message: string } } = JSON.parse(notes);

@@ -3,15 +3,15 @@
 import { mkdirSync } from "node:fs";
 import { join } from "node:path";
 import { createRouterTransport } from "@connectrpc/connect";
-import { afterEach, beforeEach, expect, onTestFinished, test, vi } from "vitest";
+import { afterEach, beforeEach, expect, test, vi } from "vitest";
 import type { Finding } from "../../../src/admin/diagnosis/finding.js";
 import { ExitStatus } from "../../../src/cli/exit-status.js";
 import { runProgram } from "../../../src/cli/program.js";
 import { RaftAdminService, RaftHostService, RaftMetricsService, Role } from "../../../src/gen/service_pb.js";
 import { PlacementClient } from "../../../src/placement/client/client.js";
 import { PlacementError } from "../../../src/placement/client/error.js";
-import { temporaryFolder } from "../../placement/kv/support.js";
 import { inTime } from "../../support/simulated-time.js";
+import { temporaryFolder } from "../../support/temporary-folder.js";
 import { callInMemory } from "../called-nodes.js";
 import { runInProcess } from "../recorded-output.js";
 import { recordProgress } from "../streams.js";
@@ -95,7 +95,7 @@ test("doctor examines all groups, or only the named one", async () => {
 });
 
 test("doctor on a folder shows progress and rejects --group, even 0", async () => {
-  const folder = temporaryFolder(onTestFinished);
+  const folder = temporaryFolder();
   const shown = recordProgress();
   expect(await runInProcess("doctor", folder, "--group", "0", "-e", "h:1")).toMatchObject({
     status: ExitStatus.usage,

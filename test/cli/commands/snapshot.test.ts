@@ -4,7 +4,7 @@
 import { readFileSync } from "node:fs";
 import { join } from "node:path";
 import { Code, ConnectError, createRouterTransport } from "@connectrpc/connect";
-import { afterEach, expect, onTestFinished, test, vi } from "vitest";
+import { afterEach, expect, test, vi } from "vitest";
 import { BackupFile } from "../../../src/backup/file/backup-file.js";
 import { ExitStatus } from "../../../src/cli/exit-status.js";
 import {
@@ -17,8 +17,9 @@ import {
 import { KvStateMachine } from "../../../src/placement/kv/kv-state-machine.js";
 import { StorageFault } from "../../../src/storage/storage-fault.js";
 import { newBackup } from "../../backup/backup-files.js";
-import { applyAll, setCommand, snapshotBytes, temporaryFolder } from "../../placement/kv/support.js";
+import { applyAll, setCommand, snapshotBytes } from "../../placement/kv/support.js";
 import { openFiles } from "../../support/open-files.js";
+import { temporaryFolder } from "../../support/temporary-folder.js";
 import { callInMemory } from "../called-nodes.js";
 import { runInProcess } from "../recorded-output.js";
 import { recordProgress } from "../streams.js";
@@ -31,7 +32,7 @@ const NODE = ["--id", "7", "--cluster-id", "new", "--members", "7=h:7"];
 
 /** Returns a snapshot of two keys at revision 3. */
 async function twoKeys(): Promise<Buffer> {
-  const machine = await KvStateMachine.open({ dir: temporaryFolder(onTestFinished) });
+  const machine = await KvStateMachine.open({ dir: temporaryFolder() });
   await applyAll(machine, [setCommand(8n, "a", "1"), setCommand(9n, "b", "1"), setCommand(10n, "a", "2")]);
   return snapshotBytes(machine).finally(() => machine.close());
 }

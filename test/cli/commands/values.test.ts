@@ -4,12 +4,12 @@ import { writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { Readable } from "node:stream";
 import { createRouterTransport } from "@connectrpc/connect";
-import { afterEach, beforeEach, expect, onTestFinished, test, vi } from "vitest";
+import { afterEach, beforeEach, expect, test, vi } from "vitest";
 import { ExitStatus } from "../../../src/cli/exit-status.js";
 import { runProgram } from "../../../src/cli/program.js";
 import { KvService } from "../../../src/gen/service_pb.js";
 import { MAX_VALUE_BYTES } from "../../../src/placement/kv/kv-limits.js";
-import { temporaryFolder } from "../../placement/kv/support.js";
+import { temporaryFolder } from "../../support/temporary-folder.js";
 import { callInMemory } from "../called-nodes.js";
 import { runInProcess } from "../recorded-output.js";
 import { replace } from "../surroundings.js";
@@ -40,7 +40,7 @@ afterEach(() => {
 const put = (...args: readonly string[]) => runInProcess("put", "k", ...TO_NODE, ...args);
 
 function fileWith(value: Uint8Array): string {
-  const file = join(temporaryFolder(onTestFinished), "value");
+  const file = join(temporaryFolder(), "value");
   writeFileSync(file, value);
   return file;
 }

@@ -28,16 +28,10 @@ import { SnapshotFiles } from "../../../src/storage/snapshots/snapshot-files.js"
 import { StorageFault } from "../../../src/storage/storage-fault.js";
 import { LogInspector } from "../../../src/storage/tools/inspect-log.js";
 import { INDEX, newBackup, restoreOptions } from "../../backup/backup-files.js";
-import {
-  allowCommand,
-  applyAll,
-  inChunks,
-  setCommand,
-  snapshotBytes,
-  temporaryFolder,
-} from "../../placement/kv/support.js";
+import { allowCommand, applyAll, inChunks, setCommand, snapshotBytes } from "../../placement/kv/support.js";
 import { entriesOf, MEMBERS, openGroup, openGroups, openLog, writeOf } from "../../storage/support.js";
 import { openFiles } from "../../support/open-files.js";
+import { temporaryFolder } from "../../support/temporary-folder.js";
 import { replace, systemError } from "../surroundings.js";
 
 const quiet = () => {};
@@ -49,7 +43,7 @@ async function restoredNode(): Promise<string> {
   if (readdirSync(original).length === 0) {
     await restoreBackup((await newBackup()).file, restoreOptions(original));
   }
-  const data = join(temporaryFolder(onTestFinished), "node");
+  const data = join(temporaryFolder(), "node");
   cpSync(original, data, { recursive: true });
   return data;
 }
@@ -75,7 +69,7 @@ const removeSnapshots = (data: string) => rmSync(join(data, "snapshots"), { recu
 
 /** Adds a snapshot with the given file name. */
 async function addSnapshot(data: string, index: bigint, name: string): Promise<void> {
-  const dir = temporaryFolder(onTestFinished);
+  const dir = temporaryFolder();
   const metadata = create(SnapshotMetadataSchema, { index, term: 1n });
   const snapshots = await SnapshotFiles.open(dir);
   await snapshots.create(metadata, create(MembershipRecordSchema), (sink) => sink(Buffer.from("the body")));
@@ -346,7 +340,7 @@ test("reports any other failure to lock the folder", async () => {
 });
 
 test("recognises an etcd data folder", async () => {
-  const data = temporaryFolder(onTestFinished);
+  const data = temporaryFolder();
   mkdirSync(join(data, "member", "wal"), { recursive: true });
   expect(await complaintsAbout(data)).toEqual([expect.stringMatching(/^problem folder: .*data of etcd/)]);
 });
@@ -391,7 +385,7 @@ test("an unreadable log does not hide the other findings and their advice", asyn
 
 describe("a node with an uncompacted log", () => {
   async function nodeWith(entries: Parameters<typeof writeOf>[0], bootstrap = MEMBERS): Promise<string> {
-    const data = temporaryFolder(onTestFinished);
+    const data = temporaryFolder();
     const log = await openLog(join(data, "log"), { bootstrap });
     await log.append(writeOf(entries, 1));
     await log.close();
@@ -444,7 +438,7 @@ test.each([
   [[7n, 8n], "the entries of 2 groups", /^ok members: each group has its own: .* --group ID$/],
   [[0n, 7n], "0 entries up to 1, term 1, commit 1, and 1 group more", /^ok members: voters 1, 2, 3, /],
 ])("summarizes the states of a host with groups %s", async (ids, log, members) => {
-  const data = temporaryFolder(onTestFinished);
+  const data = temporaryFolder();
   const logs = await openGroups(join(data, "log"));
   for (const id of ids) await openGroup(logs, id);
   await logs.close();
@@ -461,7 +455,7 @@ test.each([
 });
 
 test("reports a single problem for a file or an inaccessible folder", async () => {
-  const data = temporaryFolder(onTestFinished);
+  const data = temporaryFolder();
   writeFileSync(join(data, "log"), "");
   expect(await allFindingsOf(join(data, "log"))).toEqual(["problem folder: it is not a folder"]);
   // The error is faked because permissions do not stop root.
@@ -474,7 +468,7 @@ test("reports a single problem for a file or an inaccessible folder", async () =
 });
 
 test("warns about a node that is waiting to be added", async () => {
-  const data = temporaryFolder(onTestFinished);
+  const data = temporaryFolder();
   await (await openLog(join(data, "log"))).close();
   expect(await complaintsAbout(data)).toEqual([
     "warning members: it belongs to no cluster yet: it waits to be added",
@@ -521,7 +515,7 @@ test.each([
   [256, 0, "ok", "256 MiB are free, 100 % of the disk"],
   [256, 2_560, "ok", "256 MiB are free, 10 % of the disk"],
 ])("%d MiB free of %d MiB has severity %s", async (free, size, severity, says) => {
-  const data = temporaryFolder(onTestFinished);
+  const data = temporaryFolder();
   mkdirSync(join(data, "log"));
   const found = Object.assign(await fileSystem.statfs(data), { bsize: MIB, bavail: free, blocks: size });
   replace(fileSystem, "statfs", async () => found);

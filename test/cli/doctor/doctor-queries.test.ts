@@ -13,8 +13,8 @@ import { noResponse } from "../../../src/cli/doctor/no-response.js";
 import { printFindings } from "../../../src/cli/doctor/print-findings.js";
 import { queryNodes } from "../../../src/cli/doctor/query-nodes.js";
 import { RaftMetricsService } from "../../../src/gen/service_pb.js";
-import { temporaryFolder } from "../../placement/kv/support.js";
 import { inTime, SIMULATED_TIMERS } from "../../support/simulated-time.js";
+import { temporaryFolder } from "../../support/temporary-folder.js";
 import { createAuthority } from "../../transport/support/certificates.js";
 import { callInMemory } from "../called-nodes.js";
 import { runInProcess } from "../recorded-output.js";
@@ -134,7 +134,7 @@ test("reports each distinct rejection once, or unavailability if a node is down"
 });
 
 test("doctor reports an expired client certificate", async () => {
-  const folder = temporaryFolder(onTestFinished);
+  const folder = temporaryFolder();
   const { cert, key } = createAuthority("authority").issue("me", { until: "210101" });
   const files = Object.entries({ cert, key }).flatMap(([name, text]) => {
     writeFileSync(join(folder, name), text);

@@ -16,8 +16,8 @@ import { type MetricsResponse, MetricsResponseSchema, Role } from "../../../src/
 import { type PlacementCenter, startPlacementCenter } from "../../../src/placement/server.js";
 import { FolderLock } from "../../../src/storage/folder-lock.js";
 import { SnapshotFiles } from "../../../src/storage/snapshots/snapshot-files.js";
-import { temporaryFolder } from "../../placement/kv/support.js";
 import { freePorts } from "../../support/ports.js";
+import { temporaryFolder } from "../../support/temporary-folder.js";
 import { expectKnownCommands } from "../advice.js";
 import { runInProcess } from "../recorded-output.js";
 
@@ -484,7 +484,7 @@ describe("data folder findings", () => {
   });
 
   test("reports a missing folder and a folder without a node", async () => {
-    const empty = temporaryFolder(onTestFinished);
+    const empty = temporaryFolder();
     expect(problemsOf((await examineFolder(empty)).findings)).toEqual([
       expect.stringContaining("no log in it"),
     ]);

@@ -17,7 +17,8 @@ import { MembershipRecordSchema } from "../../../src/gen/records_pb.js";
 import { LogInspector } from "../../../src/storage/tools/inspect-log.js";
 import type { LogItem, LogProblem, LogRecords } from "../../../src/storage/tools/log-items.js";
 import { type LogReport, verifyLog } from "../../../src/storage/tools/verify-log.js";
-import { openLog, temporaryFolder } from "../../storage/support.js";
+import { openLog } from "../../storage/support.js";
+import { temporaryFolder } from "../../support/temporary-folder.js";
 
 /** All numbers differ, so that a mix-up shows. */
 const SOUND: LogRecords = {
@@ -48,7 +49,7 @@ const TORN: LogProblem = { place: "page 9", problem: "it is torn" };
 
 /** Returns an inspector for an unused log with the given records. */
 async function inspectorOf(records: LogRecords, problems: readonly LogProblem[] = []): Promise<LogInspector> {
-  const folder = await temporaryFolder();
+  const folder = temporaryFolder();
   await (await openLog(join(folder, "log"))).close();
   const inspector = await LogInspector.open(folder);
   onTestFinished(() => inspector.close());

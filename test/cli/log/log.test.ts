@@ -23,7 +23,8 @@ import {
 } from "../../../src/gen/records_pb.js";
 import { encodeDelete, encodeSet } from "../../../src/placement/kv/commands/kv-command.js";
 import { membersOf } from "../../../src/storage/tools/member-roles.js";
-import { MEMBERS, openGroup, openGroups, openLog, temporaryFolder, writeOf } from "../../storage/support.js";
+import { MEMBERS, openGroup, openGroups, openLog, writeOf } from "../../storage/support.js";
+import { temporaryFolder } from "../../support/temporary-folder.js";
 import { runInProcess } from "../recorded-output.js";
 
 const change = create(ConfChangeV2Schema, {
@@ -50,7 +51,7 @@ function damage(folder: string, text: string): void {
 
 /** Returns the data folder of a stopped node with entries 2 to 5. The last one is uncommitted. */
 async function stoppedNode(): Promise<string> {
-  const folder = await temporaryFolder();
+  const folder = temporaryFolder();
   const log = await openLog(join(folder, "log"), { bootstrap: MEMBERS });
   await log.append(writeOf(ENTRIES, 4, 2));
   await log.close();
@@ -174,7 +175,7 @@ describe("log verify and log stats", () => {
   });
 
   test("fail with a hint for a folder without a log", async () => {
-    const folder = await temporaryFolder();
+    const folder = temporaryFolder();
     const { status, notes } = await runInProcess("log", "verify", folder);
     expect([status, notes]).toEqual([1, expect.stringMatching(/no log here.*--data/)]);
     expect((await runInProcess("log", "dump")).status).toBe(2);
@@ -184,7 +185,7 @@ describe("log verify and log stats", () => {
 
 describe("logs of a multi-group process", () => {
   async function stoppedHost(groupIds = [0n, 7n, 8n]): Promise<string> {
-    const folder = await temporaryFolder();
+    const folder = temporaryFolder();
     const logs = await openGroups(join(folder, "log"));
     for (const groupId of groupIds) {
       const log = await openGroup(logs, groupId);

@@ -5,7 +5,7 @@ import { join } from "node:path";
 import { describe, expect, onTestFinished, test, vi } from "vitest";
 import { runLocked } from "../../../src/cli/processes/locked-command.js";
 import { listenForStop } from "../../../src/cli/processes/stop-signals.js";
-import { temporaryFolder } from "../../placement/kv/support.js";
+import { temporaryFolder } from "../../support/temporary-folder.js";
 
 const LONG_MS = 60_000;
 
@@ -18,7 +18,7 @@ interface Circumstances {
 }
 
 function start(script: string, { marginMs = LONG_MS, fired, ownSession = true }: Circumstances = {}) {
-  const folder = temporaryFolder(onTestFinished);
+  const folder = temporaryFolder();
   const [lost, first, second] = [new AbortController(), new AbortController(), new AbortController()];
   if (fired !== undefined) ({ lost, first })[fired].abort();
   const lock = { key: "jobs/1", revision: 7n, signal: lost.signal, lease: { marginMs } };

@@ -14,9 +14,9 @@ import {
 import { dirname, join } from "node:path";
 import { describe, expect, onTestFinished, test, vi } from "vitest";
 import { NodeProcess } from "../../../src/cli/processes/node-process.js";
-import { temporaryFolder } from "../../placement/kv/support.js";
 import { soon } from "../../placement/memory-node.js";
 import { openFiles } from "../../support/open-files.js";
+import { temporaryFolder } from "../../support/temporary-folder.js";
 import { type Behaviour, standInForNodes } from "../stand-ins.js";
 import { emitterOf, simulateTime } from "../surroundings.js";
 
@@ -31,7 +31,7 @@ function beginningOf(file: string, length: number): string {
 }
 
 test("rotates a long log at each start and appends to a short one", async () => {
-  const logFile = join(temporaryFolder(onTestFinished), "logs", "node-1.jsonl");
+  const logFile = join(temporaryFolder(), "logs", "node-1.jsonl");
   mkdirSync(dirname(logFile));
   const start = async () => {
     const node = NodeProcess.start({ name: "node 1", args: [], logFile });
@@ -53,7 +53,7 @@ test("rotates a long log at each start and appends to a short one", async () => 
 });
 
 test("does not inherit node settings from the environment", async () => {
-  const logFile = join(temporaryFolder(onTestFinished), "node-1.jsonl");
+  const logFile = join(temporaryFolder(), "node-1.jsonl");
   vi.stubEnv("PLACEMENT_LISTEN", "127.0.0.1:1");
   vi.stubEnv("PLACEMENT_ENDPOINTS", "127.0.0.1:2");
   vi.stubEnv("NODE_OPTIONS", "--import=data:text/javascript,console.log(Object.keys(process.env).join())");
@@ -72,7 +72,7 @@ test("times out a slow start, kills a slow stop, and leaves no timer behind", as
   onTestFinished(() => {
     vi.useRealTimers();
   });
-  const logFile = join(temporaryFolder(onTestFinished), "logs", "node-1.jsonl");
+  const logFile = join(temporaryFolder(), "logs", "node-1.jsonl");
   const newProcess = () => NodeProcess.start({ name: "node 1", args: [], logFile });
 
   const inTime = newProcess();
@@ -97,7 +97,7 @@ test("times out a slow start, kills a slow stop, and leaves no timer behind", as
 describe("a fake child process", () => {
   function start(behaviour: Behaviour = {}, kind = NodeProcess) {
     const nodes = standInForNodes(behaviour);
-    const logFile = join(temporaryFolder(onTestFinished), "node-1.jsonl");
+    const logFile = join(temporaryFolder(), "node-1.jsonl");
     const node = kind.start({ name: "node 1", args: ["--id", "1"], logFile });
     const [standIn] = nodes;
     if (standIn === undefined) throw new Error("no process was started");

@@ -21,8 +21,8 @@ import {
   startWords,
   type TestAddress,
   TICK_MS,
-  temporaryFolder,
 } from "../../services/nodes.js";
+import { temporaryFolder } from "../../support/temporary-folder.js";
 import { TextStateMachine } from "../../support/text-state-machine.js";
 
 const PATIENT = { deadlineMs: 30_000 };

@@ -3,7 +3,8 @@
 import { expect, onTestFinished, test } from "vitest";
 import { embedRaftNode } from "../../../src/embed/embed-raft-node.js";
 import { runInProcess } from "../../cli/recorded-output.js";
-import { addressesFor, type TestAddress, temporaryFolder } from "../../services/nodes.js";
+import { addressesFor, type TestAddress } from "../../services/nodes.js";
+import { temporaryFolder } from "../../support/temporary-folder.js";
 import { byId, createEverywhere, membersOf, SHARD, start, startHosts, textOf } from "./hosts.js";
 
 const FAST = { ...SHARD, tickIntervalMs: 20 };

@@ -2,7 +2,8 @@
 
 import { expect, onTestFinished, test } from "vitest";
 import { startCounter } from "../../../examples/counter.js";
-import { addressesFor, temporaryFolder } from "../../services/nodes.js";
+import { addressesFor } from "../../services/nodes.js";
+import { temporaryFolder } from "../../support/temporary-folder.js";
 
 const deadlineMs = 20_000;
 

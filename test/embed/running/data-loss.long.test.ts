@@ -64,10 +64,6 @@ async function append({ node }: Node, word: string): Promise<string> {
   return Buffer.from((await node.propose(Buffer.from(word), PATIENCE)).result).toString();
 }
 
-async function failureOf({ node }: Node): Promise<Error> {
-  return node.fatal;
-}
-
 test.each([
   { title: "with its original options", options: {} },
   { title: "as a joining node", options: { members: [] } },
@@ -77,7 +73,7 @@ test.each([
   await lost.close();
   rmSync(group.folder(2n), { recursive: true });
   const blank = await group.start(2n, options);
-  const failure = await failureOf(blank);
+  const failure = await blank.node.fatal;
   expect(failure).toBeInstanceOf(DataLossDetected);
   expect(failure.message).toMatch(
     /node 2 has lost data .*: node \d knows node 2 with another data folder.*id that was never used/,
@@ -104,7 +100,7 @@ test("a blank voter cannot help elect a node that lacks acknowledged writes", as
   rmSync(group.folder(2n), { recursive: true });
 
   const [blank, behind] = await Promise.all([group.start(2n), group.start(3n)]);
-  expect(await failureOf(blank)).toBeInstanceOf(DataLossDetected);
+  expect(await blank.node.fatal).toBeInstanceOf(DataLossDetected);
   expect(behind.node.isLeader).toBe(false);
   await blank.close();
 
@@ -130,7 +126,7 @@ test("a voter with a stale folder stops if peers have seen it in a later term", 
   rmSync(group.folder(2n), { recursive: true });
   cpSync(copy, group.folder(2n), { recursive: true });
   const outdated = await group.start(2n);
-  const failure = await failureOf(outdated);
+  const failure = await outdated.node.fatal;
   expect(failure).toBeInstanceOf(DataLossDetected);
   expect(failure.message).toMatch(
     /has received term \d+ from node \d+, but the data folder of node \d+ ends in term \d+/,
@@ -152,7 +148,7 @@ test("a voter with a stale folder stops if the leader relies on entries that it 
 
   rmSync(group.folder(2n), { recursive: true });
   cpSync(copy, group.folder(2n), { recursive: true });
-  const failure = await failureOf(await group.start(2n));
+  const failure = await (await group.start(2n)).node.fatal;
   expect(failure).toBeInstanceOf(DataLossDetected);
   expect(failure.message).toMatch(/node 1 sent commit index \d+, but this node's log ends at \d+/);
 });

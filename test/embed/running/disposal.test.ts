@@ -5,8 +5,9 @@ import { startCounter } from "../../../examples/counter.js";
 import { PlacementClient, startPlacementCenter, startRaftHost } from "../../../src/index.js";
 import { MemoryPlacementCenter } from "../../../src/placement/memory-center.js";
 
-import { addressesFor, temporaryFolder } from "../../services/nodes.js";
+import { addressesFor } from "../../services/nodes.js";
 import { openFiles } from "../../support/open-files.js";
+import { temporaryFolder } from "../../support/temporary-folder.js";
 import { TextStateMachine } from "../../support/text-state-machine.js";
 
 /** Counts the timers, ports and connections that keep this process alive. */

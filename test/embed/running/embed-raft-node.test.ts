@@ -17,8 +17,9 @@ import { ManualClock } from "../../../src/testing/manual-clock.js";
 import { freePorts } from "../../placement/cluster.js";
 import { PROJECT_ROOT } from "../../support/source-files.js";
 import { Tally } from "../../support/tally.js";
+import { temporaryFolder } from "../../support/temporary-folder.js";
 import { TextStateMachine } from "../../support/text-state-machine.js";
-import { embed, temporaryFolder } from "../host.js";
+import { embed } from "../host.js";
 
 async function append(embedded: Awaited<ReturnType<typeof embed>>, word: string): Promise<string> {
   await embedded.node.leaderKnown();

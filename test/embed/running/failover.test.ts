@@ -5,7 +5,8 @@ import { connect, createServer, type Server, type Socket } from "node:net";
 import { expect, onTestFinished, test, vi } from "vitest";
 import { embedRaftNode } from "../../../src/embed/embed-raft-node.js";
 import type { EmbeddedNode } from "../../../src/embed/embedded-node.js";
-import { addressesFor, temporaryFolder } from "../../services/nodes.js";
+import { addressesFor } from "../../services/nodes.js";
+import { temporaryFolder } from "../../support/temporary-folder.js";
 import { TextStateMachine } from "../../support/text-state-machine.js";
 
 const PATIENT = { deadlineMs: 20_000 };

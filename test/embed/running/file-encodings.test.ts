@@ -1,16 +1,15 @@
 // Settings, token and certificate files are read in the encodings that editors use.
 
-import { mkdtempSync, readFileSync, rmSync, writeFileSync } from "node:fs";
-import { tmpdir } from "node:os";
+import { mkdtempSync, readFileSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { afterAll, describe, expect, test } from "vitest";
 import { gatherSettings } from "../../../src/cli/config/configuration.js";
 import { decodeText, readPemSync, readTextFile } from "../../../src/embed/files/text-file.js";
 import { createToken, parseTokens, tokenLines } from "../../../src/services/access/access-tokens.js";
 import { runInProcess } from "../../cli/recorded-output.js";
+import { temporaryFolder } from "../../support/temporary-folder.js";
 
-const folder = mkdtempSync(join(tmpdir(), "raft-node-text-"));
-afterAll(() => rmSync(folder, { recursive: true, force: true }));
+const folder = temporaryFolder(afterAll);
 
 const utf16 = (text: string) => Buffer.from(`\uFEFF${text}`, "utf16le");
 /** The encodings in which editors save text. */

@@ -11,7 +11,8 @@ import { defineDurableMachine, table } from "../../../src/machine/index.js";
 import { openMachine } from "../../../src/machine/typed-state-machine.js";
 import type { StateMachine } from "../../../src/node/ports.js";
 import { KvStateMachine } from "../../../src/placement/kv/kv-state-machine.js";
-import { addressesFor, temporaryFolder } from "../../services/nodes.js";
+import { addressesFor } from "../../services/nodes.js";
+import { temporaryFolder } from "../../support/temporary-folder.js";
 
 const GROUPS = [7, 8];
 const machine = defineDurableMachine({ tables: { seats: table<string, string>() }, commands: {} });

@@ -11,8 +11,9 @@ import type { CreateGroupOptions, RaftHost } from "../../../src/embed/host/raft-
 import { startRaftHost } from "../../../src/embed/host/start-raft-host.js";
 import { GroupLogs } from "../../../src/storage/group-logs.js";
 import { SnapshotFiles } from "../../../src/storage/snapshots/snapshot-files.js";
-import { addressesFor, type TestAddress, temporaryFolder } from "../../services/nodes.js";
+import { addressesFor, type TestAddress } from "../../services/nodes.js";
 import { propertyRuns } from "../../support/property.js";
+import { temporaryFolder } from "../../support/temporary-folder.js";
 import { TextStateMachine } from "../../support/text-state-machine.js";
 
 const IDS = [1, 2, 3];

@@ -11,9 +11,9 @@ import { GroupState, RaftHostService, RaftMetricsService } from "../../../src/ge
 import { SILENT } from "../../../src/node/options.js";
 import { GROUP_HEADER } from "../../../src/transport/headers.js";
 import { runInProcess } from "../../cli/recorded-output.js";
-import { addressesFor, onceAllRespond, temporaryFolder, transportTo } from "../../services/nodes.js";
+import { addressesFor, onceAllRespond, transportTo } from "../../services/nodes.js";
+import { temporaryFolder } from "../../support/temporary-folder.js";
 import { BlockedTextStateMachine } from "../../support/text-state-machine.js";
-
 import {
   byId,
   createEverywhere,

@@ -5,7 +5,8 @@ import type { GroupOptions } from "../../../src/embed/group/group-options.js";
 import type { RaftHost, RaftHostOptions } from "../../../src/embed/host/raft-host.js";
 import { startRaftHost } from "../../../src/embed/host/start-raft-host.js";
 import type { Command } from "../../../src/node/ports.js";
-import { addressesFor, type TestAddress, temporaryFolder } from "../../services/nodes.js";
+import { addressesFor, type TestAddress } from "../../services/nodes.js";
+import { temporaryFolder } from "../../support/temporary-folder.js";
 import { TextStateMachine } from "../../support/text-state-machine.js";
 
 /** Throws on the command "poison". */

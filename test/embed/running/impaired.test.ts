@@ -12,7 +12,8 @@ import { RaftMetricsService } from "../../../src/gen/service_pb.js";
 import { MemoryStateMachine } from "../../../src/node/memory-state-machine.js";
 import { runInProcess } from "../../cli/recorded-output.js";
 import { gateOf } from "../../node/support.js";
-import { addressesFor, type TestAddress, temporaryFolder } from "../../services/nodes.js";
+import { addressesFor, type TestAddress } from "../../services/nodes.js";
+import { temporaryFolder } from "../../support/temporary-folder.js";
 
 class Text {
   text = "";

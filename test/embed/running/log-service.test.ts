@@ -2,8 +2,9 @@
 
 import { expect, onTestFinished, test } from "vitest";
 import { startLogService } from "../../../examples/log-service.js";
-import { addressesFor, temporaryFolder } from "../../services/nodes.js";
+import { addressesFor } from "../../services/nodes.js";
 import { freePorts } from "../../support/ports.js";
+import { temporaryFolder } from "../../support/temporary-folder.js";
 
 test("every process finds records by partition and offset, even after a restart", async () => {
   const folder = temporaryFolder();

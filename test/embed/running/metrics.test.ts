@@ -1,11 +1,9 @@
 // A node's Prometheus metrics across a restart. Counters start at zero, and persisted values are not counters.
 
-import { mkdtempSync, rmSync } from "node:fs";
-import { tmpdir } from "node:os";
-import { join } from "node:path";
 import { expect, onTestFinished, test, vi } from "vitest";
 import { PlacementClient } from "../../../src/placement/client/client.js";
 import { type PlacementCenter, startPlacementCenter } from "../../../src/placement/server.js";
+import { temporaryFolder } from "../../support/temporary-folder.js";
 
 async function start(dataDir: string): Promise<PlacementCenter> {
   const center = await startPlacementCenter({
@@ -37,8 +35,7 @@ async function scrape({ httpAddress }: PlacementCenter): Promise<Map<string, str
 }
 
 test("log positions are gauges, and the applied counter resets on a restart", async () => {
-  const dataDir = mkdtempSync(join(tmpdir(), "raft-node-metrics-"));
-  onTestFinished(() => rmSync(dataDir, { recursive: true, force: true }));
+  const dataDir = temporaryFolder();
   const first = await start(dataDir);
   const client = new PlacementClient({ endpoints: [`127.0.0.1:${first.address.port}`], deadlineMs: 20_000 });
   for (let round = 0; round < 50; round += 1) await client.set(`key-${round}`, "value");
@@ -57,8 +54,7 @@ test("log positions are gauges, and the applied counter resets on a restart", as
 });
 
 test("the process start time does not change with the wall clock", async () => {
-  const dataDir = mkdtempSync(join(tmpdir(), "raft-node-metrics-"));
-  onTestFinished(() => rmSync(dataDir, { recursive: true, force: true }));
+  const dataDir = temporaryFolder();
   const center = await start(dataDir);
   const started = (await scrape(center)).get("process_start_time_seconds");
   const now = Date.now();

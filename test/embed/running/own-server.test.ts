@@ -26,11 +26,11 @@ import {
   startWords,
   type TestAddress,
   TICK_MS,
-  temporaryFolder,
   transportTo,
 } from "../../services/nodes.js";
 import { Topics } from "../../services/own-service.js";
 import { type OwnServer, SERVERS } from "../../support/own-servers.js";
+import { temporaryFolder } from "../../support/temporary-folder.js";
 import { TextStateMachine } from "../../support/text-state-machine.js";
 import { createAuthority } from "../../transport/support/certificates.js";
 

@@ -12,7 +12,8 @@ import type { RaftNodeError } from "../../../src/node/errors.js";
 import type { Command } from "../../../src/node/ports.js";
 import { callUnary } from "../../../src/services/unary.js";
 import { runInProcess } from "../../cli/recorded-output.js";
-import { addressesFor, type TestAddress, temporaryFolder } from "../../services/nodes.js";
+import { addressesFor, type TestAddress } from "../../services/nodes.js";
+import { temporaryFolder } from "../../support/temporary-folder.js";
 import { TextStateMachine } from "../../support/text-state-machine.js";
 import { SHARD, start } from "./hosts.js";
 

@@ -12,7 +12,7 @@ import { startRaftHost } from "../../../src/embed/host/start-raft-host.js";
 import { PlacementCenterService, RaftAdminService, RaftMetricsService } from "../../../src/gen/service_pb.js";
 import { createToken, tokenLines } from "../../../src/services/access/access-tokens.js";
 import { GROUP_HEADER } from "../../../src/transport/headers.js";
-import { temporaryFolder } from "../../services/nodes.js";
+import { temporaryFolder } from "../../support/temporary-folder.js";
 import { TextStateMachine } from "../../support/text-state-machine.js";
 
 type Version = "1.1" | "2";

@@ -18,13 +18,8 @@ import {
 } from "../../../src/gen/service_pb.js";
 import { errorDetail } from "../../../src/services/connect-errors.js";
 import { GROUP_HEADER } from "../../../src/transport/headers.js";
-import {
-  addressesFor,
-  PROTOCOLS,
-  type TestAddress,
-  temporaryFolder,
-  transportTo,
-} from "../../services/nodes.js";
+import { addressesFor, PROTOCOLS, type TestAddress, transportTo } from "../../services/nodes.js";
+import { temporaryFolder } from "../../support/temporary-folder.js";
 import { TextStateMachine } from "../../support/text-state-machine.js";
 import { RecordingLogger } from "../../transport/support/doubles.js";
 

@@ -10,8 +10,8 @@ import { RaftAdminService } from "../../../src/gen/service_pb.js";
 import { NodeRemoved } from "../../../src/node/errors.js";
 import { freePorts } from "../../placement/cluster.js";
 import { onceAllRespond, refusalOf, transportTo } from "../../services/nodes.js";
+import { temporaryFolder } from "../../support/temporary-folder.js";
 import { TextStateMachine } from "../../support/text-state-machine.js";
-import { temporaryFolder } from "../host.js";
 
 async function embed(
   id: bigint,

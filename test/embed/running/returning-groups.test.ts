@@ -4,7 +4,8 @@ import { mkdirSync, readFileSync, writeFileSync } from "node:fs";
 import { dirname, join } from "node:path";
 import { gunzipSync } from "node:zlib";
 import { expect, test } from "vitest";
-import { addressesFor, onceAllRespond, temporaryFolder } from "../../services/nodes.js";
+import { addressesFor, onceAllRespond } from "../../services/nodes.js";
+import { temporaryFolder } from "../../support/temporary-folder.js";
 import { TextStateMachine } from "../../support/text-state-machine.js";
 import { SHARD, start, textOf } from "./hosts.js";
 

@@ -4,7 +4,8 @@ import { onTestFinished } from "vitest";
 import type { RaftHost } from "../../../src/embed/host/raft-host.js";
 import { startRaftHost } from "../../../src/embed/host/start-raft-host.js";
 import { type MemoryState, MemoryStateMachine } from "../../../src/node/memory-state-machine.js";
-import { type TestAddress, temporaryFolder } from "../../services/nodes.js";
+import type { TestAddress } from "../../services/nodes.js";
+import { temporaryFolder } from "../../support/temporary-folder.js";
 
 type ShardHost = RaftHost<MemoryStateMachine<Shard>>;
 

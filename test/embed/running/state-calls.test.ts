@@ -14,17 +14,11 @@ import { MemoryStateMachine } from "../../../src/node/memory-state-machine.js";
 import { createToken, tokenLines } from "../../../src/services/access/access-tokens.js";
 import { LeaderCalls } from "../../../src/services/leader/leader-calls.js";
 import { ManualClock } from "../../../src/testing/manual-clock.js";
-import {
-  addressesFor,
-  leaderOf,
-  startGroup,
-  startWords,
-  temporaryFolder,
-  transportTo,
-} from "../../services/nodes.js";
+import { addressesFor, leaderOf, startGroup, startWords, transportTo } from "../../services/nodes.js";
 import { errorOf, Group } from "../../support/node-harness.js";
 import { freePorts } from "../../support/ports.js";
 import { Tally } from "../../support/tally.js";
+import { temporaryFolder } from "../../support/temporary-folder.js";
 import type { TextStateMachine } from "../../support/text-state-machine.js";
 
 const deadlineMs = 20_000;

@@ -27,9 +27,10 @@ import {
 import { PlacementClient } from "../../../src/placement/client/client.js";
 import { ManualClock } from "../../../src/testing/manual-clock.js";
 import { freePorts, TestCluster } from "../../placement/cluster.js";
+import { temporaryFolder } from "../../support/temporary-folder.js";
 import { type Authority, createAuthority, type Identity } from "../../transport/support/certificates.js";
 import { RecordingLogger } from "../../transport/support/doubles.js";
-import { embed, temporaryFolder } from "../host.js";
+import { embed } from "../host.js";
 
 const authority = createAuthority("the cluster's authority");
 const otherAuthority = createAuthority("another authority");

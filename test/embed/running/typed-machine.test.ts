@@ -14,7 +14,7 @@ import {
   table,
 } from "../../../src/index.js";
 import { addressesFor } from "../../services/nodes.js";
-import { temporaryFolder } from "../host.js";
+import { temporaryFolder } from "../../support/temporary-folder.js";
 
 const machine = defineMachine({
   initial: () => ({ total: 0, addresses: new Map<bigint, string>() }),

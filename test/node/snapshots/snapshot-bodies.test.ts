@@ -19,9 +19,10 @@ import {
 } from "../../../src/node/snapshots/snapshot-bodies.js";
 import { SnapshotFiles } from "../../../src/storage/snapshots/snapshot-files.js";
 import { MemorySnapshots } from "../../../src/testing/memory-snapshots.js";
-import { MEMBERS, temporaryFolder } from "../../storage/support.js";
+import { MEMBERS } from "../../storage/support.js";
 import { bootstrapMembership, Group, TICK_MS } from "../../support/node-harness.js";
 import { NotebookMachine } from "../../support/node-machine.js";
+import { temporaryFolder } from "../../support/temporary-folder.js";
 
 const CHUNK_BYTES = 256 * 1024;
 const IDS = [1n, 2n, 3n];
@@ -48,8 +49,8 @@ function named(snapshotId: string, index: bigint, term = 1n): Snapshot {
 async function received(
   index: bigint,
 ): Promise<{ readonly files: SnapshotFiles; readonly snapshot: Snapshot }> {
-  const snapshot = await make(await SnapshotFiles.open(await temporaryFolder()), index);
-  const files = await SnapshotFiles.open(await temporaryFolder());
+  const snapshot = await make(await SnapshotFiles.open(temporaryFolder()), index);
+  const files = await SnapshotFiles.open(temporaryFolder());
   const receiver = await files.receive(fromBinary(SnapshotDescriptorSchema, snapshot.data));
   await receiver.write(0, BODY);
   await receiver.finish();
@@ -78,7 +79,7 @@ test.each([
   { options: { reuseRestoreBuffer: false, restoreKeepsNoChunks: true }, buffers: 3 },
 ])("a machine with $options is restored from $buffers buffers", async (given) => {
   const body = Buffer.alloc(2 * CHUNK_BYTES + 1, "the state as of 66; ");
-  const files = await SnapshotFiles.open(await temporaryFolder());
+  const files = await SnapshotFiles.open(temporaryFolder());
   const snapshot = await make(files, 66n, body);
   const buffers = new Set<ArrayBufferLike>();
   const copies: Buffer[] = [];
@@ -105,7 +106,7 @@ test.each([
 ])("a follower catches up from a new snapshot when the leader's file %s", async (_, damage) => {
   const group = await Group.led(IDS, SMALL_LOG);
   const [leader, follower] = [group.at(1n), group.at(2n)];
-  const dir = await temporaryFolder();
+  const dir = temporaryFolder();
   const files = await SnapshotFiles.open(dir);
   Object.assign(leader.snapshots, {
     latest: () => files.latest(),
@@ -160,8 +161,8 @@ test("the body of a snapshot that is not accepted is released, even at the same 
 });
 
 test("an empty body is complete on the disk before it is installed", async () => {
-  const snapshot = await make(await SnapshotFiles.open(await temporaryFolder()), 66n, Buffer.alloc(0));
-  const files = await SnapshotFiles.open(await temporaryFolder());
+  const snapshot = await make(await SnapshotFiles.open(temporaryFolder()), 66n, Buffer.alloc(0));
+  const files = await SnapshotFiles.open(temporaryFolder());
   await installBody(snapshot, files);
   expect(files.latest()).toEqual(snapshot);
 });

@@ -22,7 +22,7 @@ const never = (signal: AbortSignal) =>
   new Promise<void>((_, reject) => signal.addEventListener("abort", () => reject(signal.reason)));
 
 /** Creates a client of a node that grants a lease after `grantingMs` and handles renewals with `keep`. */
-function clientOf(keep: (signal: AbortSignal) => Promise<void>, grantingMs = 0): PlacementClient {
+function leaseClient(keep: (signal: AbortSignal) => Promise<void>, grantingMs = 0): PlacementClient {
   const node = createRouterTransport((router) =>
     router.service(KvService, {
       grantLease: async () => {
@@ -42,7 +42,7 @@ function clientOf(keep: (signal: AbortSignal) => Promise<void>, grantingMs = 0):
 }
 
 test("a lease is reported lost before it can expire when no node responds", async () => {
-  const client = clientOf(never);
+  const client = leaseClient(never);
   const requestedMs = performance.now();
   const lease = await inTime(client.grantLease({ ttlMs: TTL_MS }));
   await inTime(new Promise((resolve) => lease.signal.addEventListener("abort", resolve)));
@@ -54,13 +54,13 @@ test("a lease is reported lost before it can expire when no node responds", asyn
 });
 
 test("a lease has most of its TTL left even after a slow grant", async () => {
-  const client = clientOf(async () => {}, TTL_MS * 0.8);
+  const client = leaseClient(async () => {}, TTL_MS * 0.8);
   const lease = await inTime(client.grantLease({ ttlMs: TTL_MS }));
   expect(lease.remainingMs).toBeGreaterThan(TTL_MS / 2);
 });
 
 test("a lease's remaining time counts from the request, not the response", async () => {
-  const client = clientOf(() => after(TTL_MS / 2));
+  const client = leaseClient(() => after(TTL_MS / 2));
   const lease = await inTime(client.keepLease(1n));
   expect(lease.remainingMs).toBeLessThan(TTL_MS / 2);
   lease.abandon();

@@ -24,8 +24,8 @@ import { Passwords } from "../../../src/placement/users/passwords.js";
 import { storeUsers } from "../../../src/placement/users/store-users.js";
 import { createToken, TokenTable, tokenLines } from "../../../src/services/access/access-tokens.js";
 import { RulesChanged } from "../../../src/services/connect-errors.js";
+import { temporaryFolder } from "../../support/temporary-folder.js";
 import { TestCluster } from "../cluster.js";
-import { temporaryFolder } from "../kv/support.js";
 import { startMemoryNode } from "../memory-node.js";
 import { cheapHash } from "../users/cheap-hash.js";
 
@@ -477,7 +477,7 @@ test("a backup includes the users", async () => {
   const root = await login("root");
   const blobs: Uint8Array[] = [];
   for await (const { blob } of root.maintenance.snapshot({})) blobs.push(blob);
-  const file = join(temporaryFolder(onTestFinished), "backup");
+  const file = join(temporaryFolder(), "backup");
   writeFileSync(file, Buffer.concat(blobs));
   await cluster.stopNode(1n);
   rmSync(cluster.dataDir(1n), { recursive: true });
@@ -492,7 +492,7 @@ test("a backup includes the users", async () => {
 
 test("node tokens work alongside users, and can reset a lost password", async () => {
   const token = createToken("operator", ["admin"]);
-  const tokensFile = join(temporaryFolder(onTestFinished), "tokens.toml");
+  const tokensFile = join(temporaryFolder(), "tokens.toml");
   writeFileSync(tokensFile, tokenLines(token).join("\n"));
   const { cluster, login } = await start(1, { access: { tokensFile }, token: token.token });
   const { auth } = clientsOf(cluster.address(1n));
@@ -529,7 +529,7 @@ test("a node with tokens reports authentication as enabled, even without users",
 
 test("with users enabled, peer tokens can be rolled out one node at a time", async () => {
   const [operator, nodes] = [createToken("operator", ["admin"]), createToken("nodes", ["peer"])];
-  const folder = temporaryFolder(onTestFinished);
+  const folder = temporaryFolder();
   const [tokensFile, peerTokenFile] = [join(folder, "tokens.toml"), join(folder, "peer.token")];
   writeFileSync(tokensFile, [operator, nodes].flatMap(tokenLines).join("\n"));
   writeFileSync(peerTokenFile, nodes.token);

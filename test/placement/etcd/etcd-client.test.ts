@@ -11,7 +11,7 @@ import { PlacementClient } from "../../../src/placement/client/client.js";
 import { freePorts, TestCluster } from "../cluster.js";
 import { Outbox } from "./outbox.js";
 
-function clientOf(cluster: TestCluster, options: Partial<IOptions> = {}): Etcd3 {
+function etcd3Of(cluster: TestCluster, options: Partial<IOptions> = {}): Etcd3 {
   const client = new Etcd3({ hosts: cluster.endpoints.map((address) => `http://${address}`), ...options });
   onTestFinished(() => client.close());
   return client;
@@ -19,7 +19,7 @@ function clientOf(cluster: TestCluster, options: Partial<IOptions> = {}): Etcd3 
 
 test("put, range, txn and delete work as in etcd, and native clients see the same keys", async () => {
   const cluster = await TestCluster.start(onTestFinished, 3);
-  const etcd = clientOf(cluster);
+  const etcd = etcd3Of(cluster);
   const own = new PlacementClient({ endpoints: cluster.endpoints });
   onTestFinished(() => own.close());
   for (const key of ["app/a", "app/b", "other"]) await etcd.put(key).value(key.toUpperCase());
@@ -47,7 +47,7 @@ test("put, range, txn and delete work as in etcd, and native clients see the sam
 });
 
 test("the first candidate in a new store wins the election", async () => {
-  const etcd = clientOf(await TestCluster.start(onTestFinished, 1));
+  const etcd = etcd3Of(await TestCluster.start(onTestFinished, 1));
   const campaign = await etcd.election("boss").campaign("me").wait();
   expect(await etcd.election("boss").leader()).toBe("me");
   await campaign.resign();
@@ -83,7 +83,7 @@ test("the first read or write gives a new store a revision", async () => {
 });
 
 test("a range delete removes more keys than fit in one revision", async () => {
-  const etcd = clientOf(await TestCluster.start(onTestFinished, 1));
+  const etcd = etcd3Of(await TestCluster.start(onTestFinished, 1));
   const [txns, each] = [80, 128];
   await etcd.put("many").value("stays");
   const fill = async (txn: number) => {
@@ -100,7 +100,7 @@ test("a range delete removes more keys than fit in one revision", async () => {
 
 test("a watch delivers every change from a revision on, from either API", async () => {
   const cluster = await TestCluster.start(onTestFinished, 3);
-  const etcd = clientOf(cluster);
+  const etcd = etcd3Of(cluster);
   const own = new PlacementClient({ endpoints: cluster.endpoints });
   onTestFinished(() => own.close());
   const { header } = await etcd.put("w/1").value("first");
@@ -123,7 +123,7 @@ test("a watch delivers every change from a revision on, from either API", async 
 
 test("keys are deleted with their lease, and a lock has one holder", async () => {
   const cluster = await TestCluster.start(onTestFinished, 3);
-  const etcd = clientOf(cluster);
+  const etcd = etcd3Of(cluster);
   const lease = etcd.lease(30);
   await lease.put("here").value("now");
   expect(await etcd.get("here").string()).toBe("now");
@@ -166,7 +166,7 @@ test("the dedicated etcd address serves clients but not peers", async () => {
 
 test("errors match those of etcd", async () => {
   const cluster = await TestCluster.start(onTestFinished, 1);
-  const etcd = clientOf(cluster);
+  const etcd = etcd3Of(cluster);
   const failures = [
     [etcd.put("").value("x"), "etcdserver: key is not provided"],
     [etcd.put("a").value(Buffer.alloc(1.5 * 1024 * 1024 + 1)), "etcdserver: request is too large"],

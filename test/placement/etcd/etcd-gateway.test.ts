@@ -1,10 +1,9 @@
 // Tests the JSON gateway to etcd's v3 API.
 
-import { mkdtempSync, rmSync, writeFileSync } from "node:fs";
+import { writeFileSync } from "node:fs";
 import type { IncomingMessage } from "node:http";
 import { connect } from "node:http2";
 import { request as requestHttps } from "node:https";
-import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { text } from "node:stream/consumers";
 import { connect as connectTls } from "node:tls";
@@ -18,6 +17,7 @@ import type { NodeStatus } from "../../../src/node/status.js";
 import { ETCD_GATEWAY } from "../../../src/placement/etcd/etcd-gateway.js";
 import { Readiness } from "../../../src/services/monitoring/readiness.js";
 import { nodeStatus } from "../../support/node-status.js";
+import { temporaryFolder } from "../../support/temporary-folder.js";
 import { createAuthority } from "../../transport/support/certificates.js";
 import { freePorts, TestCluster } from "../cluster.js";
 import { startMemoryNode } from "../memory-node.js";
@@ -128,8 +128,7 @@ test("a watch streams one JSON object per line until the client disconnects", as
 
 test("the etcd address serves JSON and gRPC over TLS, with either HTTP version", async () => {
   const { ca, ...identity } = createAuthority("authority").issue("node");
-  const dir = mkdtempSync(join(tmpdir(), "raft-node-gateway-"));
-  onTestFinished(() => rmSync(dir, { recursive: true }));
+  const dir = temporaryFolder();
   const tls = { certFile: join(dir, "cert"), keyFile: join(dir, "key") };
   writeFileSync(tls.certFile, identity.cert);
   writeFileSync(tls.keyFile, identity.key);

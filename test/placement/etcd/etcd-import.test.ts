@@ -23,7 +23,7 @@ import {
   watchFrom,
 } from "../../etcd-migration/contents.js";
 import { freePorts } from "../../support/ports.js";
-import { temporaryFolder } from "../kv/support.js";
+import { temporaryFolder } from "../../support/temporary-folder.js";
 
 const PAGE_BYTES = 4096;
 const LAST_REVISION = 25n;
@@ -33,7 +33,7 @@ function recorded(name: string): Buffer {
 }
 
 function fileOf(bytes: Buffer): string {
-  const file = join(temporaryFolder(onTestFinished), "snapshot.db");
+  const file = join(temporaryFolder(), "snapshot.db");
   writeFileSync(file, bytes);
   return file;
 }

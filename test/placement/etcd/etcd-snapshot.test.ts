@@ -7,13 +7,13 @@ import { createGrpcTransport } from "@connectrpc/connect-node";
 import { expect, onTestFinished, test } from "vitest";
 import { verifyBackup } from "../../../src/backup/backups.js";
 import { KV, Maintenance } from "../../../src/gen/etcd/rpc_pb.js";
+import { temporaryFolder } from "../../support/temporary-folder.js";
 import { TestCluster } from "../cluster.js";
-import { temporaryFolder } from "../kv/support.js";
 
 test("a snapshot is a valid backup and has a length that etcd's tools accept", async () => {
   const cluster = await TestCluster.start(onTestFinished, 1);
   const transport = createGrpcTransport({ baseUrl: `http://${cluster.address(1n)}` });
-  const file = join(temporaryFolder(onTestFinished), "backup");
+  const file = join(temporaryFolder(), "backup");
   for (let length = 1; length <= 3; length += 1) {
     const put = { key: Buffer.from("a"), value: Buffer.alloc(length * 150) };
     const { header } = await createClient(KV, transport).put(put);

@@ -19,7 +19,8 @@ import {
   encodeGrantLease,
 } from "../../../src/placement/kv/commands/kv-command.js";
 import { KvStateMachine } from "../../../src/placement/kv/kv-state-machine.js";
-import { entriesAt, snapshotBytes, temporaryFolder } from "../kv/support.js";
+import { temporaryFolder } from "../../support/temporary-folder.js";
+import { entriesAt, snapshotBytes } from "../kv/support.js";
 import { startMemoryNode, startUpgradedNode } from "../memory-node.js";
 
 type Operation = MessageInitShape<typeof RequestOpSchema>;
@@ -42,7 +43,7 @@ const within = (txn: MessageInitShape<typeof TxnRequestSchema>): Operation => ({
 
 async function openStore() {
   const machine = await KvStateMachine.open({
-    dir: temporaryFolder(onTestFinished),
+    dir: temporaryFolder(),
     flushDelayMs: 3_600_000,
   });
   onTestFinished(() => machine.close());

@@ -25,15 +25,9 @@ import { MAX_SESSION_IDLE_ENTRIES } from "../../../src/placement/kv/kv-limits.js
 import { KvSessions } from "../../../src/placement/kv/kv-sessions.js";
 import { KvStateMachine } from "../../../src/placement/kv/kv-state-machine.js";
 import { propertyRuns } from "../../support/property.js";
+import { temporaryFolder } from "../../support/temporary-folder.js";
 import { encodeRandom, randomCommand, withNumbers } from "./random-commands.js";
-import {
-  authCommand,
-  entriesAt,
-  inChunks,
-  snapshotBytes,
-  temporaryFolder,
-  watchableEvents,
-} from "./support.js";
+import { authCommand, entriesAt, inChunks, snapshotBytes, watchableEvents } from "./support.js";
 
 const HISTORY = { maxRevisions: 12, maxBytes: 30_000 };
 
@@ -91,7 +85,7 @@ function viewOf(machine: KvStateMachine, since = 0n) {
 test("a store behaves the same after a restart or a snapshot install", async () => {
   await fc.assert(
     fc.asyncProperty(steps(40), steps(40), async (before, after) => {
-      const dirs = [1, 2, 3].map(() => temporaryFolder(onTestFinished));
+      const dirs = [1, 2, 3].map(() => temporaryFolder());
       const [running, stopped, installed] = await Promise.all(dirs.map(open));
       if (running === undefined || stopped === undefined || installed === undefined) throw new Error("none");
       let reopened = stopped;
@@ -131,7 +125,7 @@ test("a store behaves the same after a restart or a snapshot install", async () 
 });
 
 test("clearing or restoring a store leaves nothing of its old state", async () => {
-  const machines = await Promise.all([1, 2, 3].map(() => open(temporaryFolder(onTestFinished))));
+  const machines = await Promise.all([1, 2, 3].map(() => open(temporaryFolder())));
   const [fresh, cleared, installed] = machines;
   if (!(fresh && cleared && installed)) throw new Error("none");
   onTestFinished(async () => void (await Promise.all(machines.map((machine) => machine.close()))));
@@ -162,8 +156,8 @@ test("clearing or restoring a store leaves nothing of its old state", async () =
 test("a store restored from a backup behaves the same, with shifted revisions", async () => {
   await fc.assert(
     fc.asyncProperty(steps(30), steps(30), async (before, after) => {
-      const first = await open(temporaryFolder(onTestFinished));
-      const restored = await open(temporaryFolder(onTestFinished));
+      const first = await open(temporaryFolder());
+      const restored = await open(temporaryFolder());
       try {
         // Keeps the lease ids that the store assigns apart from those that the commands name.
         await first.apply([], 3n);
@@ -198,7 +192,7 @@ test("a store restored from a backup behaves the same, with shifted revisions", 
  * received its snapshot, and one restored from a backup of the second.
  */
 async function restoredStores() {
-  const dirs = [1, 2, 3, 4].map(() => temporaryFolder(onTestFinished));
+  const dirs = [1, 2, 3, 4].map(() => temporaryFolder());
   const [first, restored, received, again] = await Promise.all(dirs.map(open));
   if (!(first && restored && received && again)) throw new Error("none");
   const commands = [
@@ -277,7 +271,7 @@ test("restoredBefore gives the same body as a chain of restores", async () => {
 });
 
 test("every field of the store's state survives further commands and a restart", async () => {
-  const dir = temporaryFolder(onTestFinished);
+  const dir = temporaryFolder();
   const machine = await open(dir);
   const set = (client: number, knownRevision = 0n) => {
     const writeId = create(WriteIdSchema, {

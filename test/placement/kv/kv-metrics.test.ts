@@ -8,10 +8,11 @@ import { prefixSpan } from "../../../src/placement/kv/kv-key-range.js";
 import { kvMetrics } from "../../../src/placement/kv/kv-metrics.js";
 import { KvStateMachine } from "../../../src/placement/kv/kv-state-machine.js";
 import { PrometheusText } from "../../../src/services/monitoring/prometheus-text.js";
-import { applyAll, setCommand, temporaryFolder } from "./support.js";
+import { temporaryFolder } from "../../support/temporary-folder.js";
+import { applyAll, setCommand } from "./support.js";
 
 test("a scrape reports the correct value for each store metric", async () => {
-  const dir = temporaryFolder(onTestFinished);
+  const dir = temporaryFolder();
   const machine = await KvStateMachine.open({ dir, flushDelayMs: 3_600_000, history: { maxRevisions: 4 } });
   onTestFinished(() => machine.close());
   const scrape = kvMetrics(machine);

@@ -24,9 +24,10 @@ import { KvSessions, writeIdProblem } from "../../../src/placement/kv/kv-session
 import { KvStateMachine } from "../../../src/placement/kv/kv-state-machine.js";
 import { finish } from "../../../src/placement/kv/kv-work.js";
 import { propertyRuns } from "../../support/property.js";
-import { inChunks, memoryStore, snapshotBytes, temporaryFolder, textOf } from "./support.js";
+import { temporaryFolder } from "../../support/temporary-folder.js";
+import { inChunks, memoryStore, snapshotBytes, textOf } from "./support.js";
 
-async function openMachine(dir = temporaryFolder(onTestFinished)) {
+async function openMachine(dir = temporaryFolder()) {
   const machine = await KvStateMachine.open({ dir, flushDelayMs: 3_600_000 });
   onTestFinished(() => machine.close().catch(() => undefined));
   return { dir, machine };

@@ -19,6 +19,7 @@ import { KvStore } from "../../../src/placement/kv/disk/kv-store.js";
 import { KvStoreBuilder } from "../../../src/placement/kv/disk/kv-store-builder.js";
 import { keySpan, prefixSpan } from "../../../src/placement/kv/kv-key-range.js";
 import { KvStateMachine, type KvStateMachineOptions } from "../../../src/placement/kv/kv-state-machine.js";
+import { temporaryFolder } from "../../support/temporary-folder.js";
 import { RecordingLogger } from "../../transport/support/doubles.js";
 import {
   allowCommand,
@@ -28,7 +29,6 @@ import {
   inChunks,
   setCommand,
   snapshotBytes,
-  temporaryFolder,
   textOf,
 } from "./support.js";
 
@@ -36,7 +36,7 @@ import {
 const NO_TIMER = { flushDelayMs: 3_600_000 };
 
 async function openMachine(options: Partial<KvStateMachineOptions> = {}) {
-  const dir = options.dir ?? temporaryFolder(onTestFinished);
+  const dir = options.dir ?? temporaryFolder();
   const machine = await KvStateMachine.open({ ...NO_TIMER, ...options, dir });
   onTestFinished(() => machine.close().catch(() => undefined));
   return { dir, machine };
@@ -460,7 +460,7 @@ describe("damaged files", () => {
     ["full of zeros", Buffer.alloc(64 * 1024), /meta page 0: /],
     ["text", Buffer.alloc(64 * 1024, "hello "), /meta page 0: /],
   ])("a file that is %s is rejected with a clear error instead of a crash", async (_, content, message) => {
-    const dir = temporaryFolder(onTestFinished);
+    const dir = temporaryFolder();
     writeFileSync(join(dir, "state.mdb"), content);
     await expect(KvStateMachine.open({ dir })).rejects.toThrow(message);
     await expect(KvStateMachine.open({ dir })).rejects.toThrow(/move the folder away.*member replace/);
@@ -490,7 +490,7 @@ describe("damaged files", () => {
 });
 
 test("an embedder reads records and read-only transactions synchronously", async () => {
-  const machine = await KvStateMachine.open({ dir: temporaryFolder(onTestFinished) });
+  const machine = await KvStateMachine.open({ dir: temporaryFolder() });
   const writes = ["b/2", "a", "b/1"].map((key, at) => setCommand(BigInt(at + 3), key, "v"));
   await applyAll(machine, [allowCommand(2n), ...writes]);
   const read = (revision: bigint): unknown => {

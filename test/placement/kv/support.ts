@@ -1,8 +1,5 @@
 // Shared helpers for the key-value store's tests: commands, temporary folders and snapshots as bytes.
 
-import { mkdtempSync, rmSync } from "node:fs";
-import { tmpdir } from "node:os";
-import { join } from "node:path";
 import { create, type MessageInitShape } from "@bufbuild/protobuf";
 import { AuthCommandSchema, type KvRecord, KvRecordSchema } from "../../../src/gen/records_pb.js";
 import type { Command } from "../../../src/node/ports.js";
@@ -25,13 +22,6 @@ import { RECORD_CODEC } from "../../../src/placement/kv/tables/codecs.js";
 import { KvReader } from "../../../src/placement/kv/tables/kv-reader.js";
 import type { StoredRow } from "../../../src/placement/kv/tables/rows.js";
 import { eventsAt } from "./read-at-once.js";
-
-/** Creates a folder that is removed when the test ends. */
-export function temporaryFolder(onTestFinished: (run: () => void) => void): string {
-  const dir = mkdtempSync(join(tmpdir(), "raft-node-kv-"));
-  onTestFinished(() => rmSync(dir, { recursive: true, force: true }));
-  return dir;
-}
 
 export function setCommand(index: bigint, key: string, value: string): Command {
   return { index, term: 1n, data: encodeSet(key, Buffer.from(value)) };

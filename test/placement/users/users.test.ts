@@ -25,8 +25,9 @@ import { AUTH_PROBLEMS, KvAuth } from "../../../src/placement/users/auth.js";
 import { LoginKey } from "../../../src/placement/users/logins.js";
 import { storeUsers } from "../../../src/placement/users/store-users.js";
 import { propertyRuns } from "../../support/property.js";
+import { temporaryFolder } from "../../support/temporary-folder.js";
 import { authChange } from "../kv/random-commands.js";
-import { allowCommand, applyAll, inChunks, snapshotBytes, temporaryFolder } from "../kv/support.js";
+import { allowCommand, applyAll, inChunks, snapshotBytes } from "../kv/support.js";
 import { PlainUsers, viewOf } from "./plain-users.js";
 
 type Change = MessageInitShape<typeof AuthCommandSchema>["change"];
@@ -535,7 +536,7 @@ describe("a login", () => {
 
   test("is invalid after a restore, even if the same user changes are repeated", async () => {
     const open = () =>
-      KvStateMachine.open({ dir: temporaryFolder(onTestFinished), flushDelayMs: 2 ** 31 - 1, history: {} });
+      KvStateMachine.open({ dir: temporaryFolder(), flushDelayMs: 2 ** 31 - 1, history: {} });
     const [lost, restored] = [await open(), await open()];
     onTestFinished(async () => void (await Promise.all([lost.close(), restored.close()])));
     const change = async (machine: KvStateMachine, changes: readonly NonNullable<Change>[]) => {

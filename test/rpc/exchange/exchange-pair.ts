@@ -59,13 +59,3 @@ export async function get(
   });
   return Buffer.from(fromBinary(GetResponseSchema, response).value).toString();
 }
-
-/** Returns the error of a call that must fail. */
-export async function failureOf(call: Promise<unknown>): Promise<unknown> {
-  try {
-    await call;
-  } catch (error) {
-    return error;
-  }
-  throw new Error("the call succeeded");
-}

@@ -13,11 +13,12 @@ import { MAX_SHARED_BYTES } from "../../../src/rpc/exchange/exchange-codec.js";
 import type { UnaryCall } from "../../../src/rpc/exchange/pending-call.js";
 import type { StreamSource } from "../../../src/rpc/sessions/stream-source.js";
 import { classifyFailure } from "../../../src/rpc/transport-errors.js";
+import { failureOf } from "../../support/failure.js";
 import { propertyRuns } from "../../support/property.js";
 import { systemClock } from "../../transport/support/doubles.js";
 import { gate } from "../../transport/support/waiting.js";
 import { exchangeOn } from "../support/loopback.js";
-import { failureOf, GET, get, pair } from "./exchange-pair.js";
+import { GET, get, pair } from "./exchange-pair.js";
 
 describe("a shared stream", () => {
   it("a slow call does not delay other responses", async () => {

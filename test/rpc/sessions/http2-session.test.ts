@@ -109,7 +109,7 @@ async function call(session: Http2Session, deadlineMs = 1_000): Promise<void> {
   });
 }
 
-async function failureOf(work: Promise<unknown>): Promise<string> {
+async function failureKindOf(work: Promise<unknown>): Promise<string> {
   try {
     await work;
   } catch (error) {
@@ -124,7 +124,7 @@ function sleep(ms: number): Promise<void> {
 
 /** On a busy machine, the short timeouts of `IMPATIENT` can also fail a call to a healthy peer. */
 async function callUntilResponse(session: Http2Session): Promise<void> {
-  while ((await failureOf(call(session))) !== "none") await sleep(10);
+  while ((await failureKindOf(call(session))) !== "none") await sleep(10);
 }
 
 describe("a session", () => {
@@ -150,9 +150,9 @@ describe("a session", () => {
     const refusing = await rawServer((socket) => socket.destroy());
     cleanups.push(() => refusing.close());
     const session = sessionTo(refusing.port, { backoffMinMs: 60_000, backoffMaxMs: 60_000 });
-    expect(await failureOf(call(session))).toBe("refused");
+    expect(await failureKindOf(call(session))).toBe("refused");
     expect(session.state).toBe("backingOff");
-    expect(await failureOf(call(session))).toBe("refused");
+    expect(await failureKindOf(call(session))).toBe("refused");
     expect(refusing.accepted()).toBe(1);
   });
 
@@ -171,11 +171,11 @@ describe("a session", () => {
       });
       for (const _ of ["at first", "after a reset"]) {
         for (const waitMs of expected) {
-          const dialling = failureOf(call(session));
+          const dialling = failureKindOf(call(session));
           expect(session.state).toBe("connecting");
           await dialling;
           nowMs += waitMs - 1;
-          await failureOf(call(session));
+          await failureKindOf(call(session));
           expect(session.state).toBe("backingOff");
           nowMs += 1;
         }
@@ -205,7 +205,7 @@ describe("a session", () => {
     });
     cleanups.push(() => session.close());
     for (const waitMs of [20, 40, 80]) {
-      await failureOf(call(session));
+      await failureKindOf(call(session));
       nowMs += waitMs;
     }
     isOpen = true;
@@ -214,9 +214,9 @@ describe("a session", () => {
     for (const each of server.sessions) each.close();
     await expect.poll(() => session.state, { interval: 1 }).toBe("idle");
     const dials = proxy.accepted();
-    await failureOf(call(session));
+    await failureKindOf(call(session));
     nowMs += 20;
-    await failureOf(call(session));
+    await failureKindOf(call(session));
     expect(proxy.accepted()).toBe(dials + 2);
   });
 
@@ -224,7 +224,7 @@ describe("a session", () => {
     const other = await rawServer((socket) => socket.end("HTTP/1.1 400 Bad Request\r\n\r\n"));
     cleanups.push(() => other.close());
     const session = sessionTo(other.port);
-    expect(await failureOf(call(session))).toBe("refused");
+    expect(await failureKindOf(call(session))).toBe("refused");
     await expect(call(session)).rejects.toThrow(/before the HTTP\/2 handshake: is it a --listen address/);
   });
 
@@ -343,9 +343,9 @@ describe("a session", () => {
     const shortLived = await rawServer((socket) => socket.end(SETTINGS));
     cleanups.push(() => shortLived.close());
     const session = sessionTo(shortLived.port, { backoffMinMs: 60_000, backoffMaxMs: 60_000 });
-    expect(await failureOf(call(session))).not.toBe("none");
+    expect(await failureKindOf(call(session))).not.toBe("none");
     await expect.poll(() => session.state, { interval: 1 }).toBe("backingOff");
-    await failureOf(call(session));
+    await failureKindOf(call(session));
     expect(shortLived.accepted()).toBe(1);
   });
 
@@ -359,7 +359,7 @@ describe("a session", () => {
     wire.freeze();
     const failures: string[] = [];
     for (let attempt = 0; attempt < 30; attempt += 1) {
-      failures.push(await failureOf(Promise.race([call(session, 200), call(session, 200)])));
+      failures.push(await failureKindOf(Promise.race([call(session, 200), call(session, 200)])));
     }
     expect(failures).not.toContain("none");
     wire.cut();
@@ -389,10 +389,10 @@ describe("a session", () => {
     await call(session);
     const failures = new Set<string>();
     for (let round = 0; round < 100; round += 1) {
-      const pending = failureOf(call(session));
+      const pending = failureKindOf(call(session));
       for (const each of server.sessions) each.close();
       failures.add(await pending);
-      expect(await failureOf(call(session))).toBe("none");
+      expect(await failureKindOf(call(session))).toBe("none");
     }
     failures.delete("none");
     expect([...failures]).toEqual(["closing"]);
@@ -401,7 +401,7 @@ describe("a session", () => {
   it("fails open calls at once when it is reset, and dials without waiting", async () => {
     const server = await respondingServer({ responds: false });
     const session = sessionTo(server.port);
-    const pending = failureOf(call(session, 5_000));
+    const pending = failureKindOf(call(session, 5_000));
     while (session.state !== "ready") await sleep(1);
     session.reset(new TransportError("killed", "the peer restarted"));
     expect(await pending).toBe("killed");
@@ -422,18 +422,18 @@ describe("a session", () => {
   it("terminates unfinished calls on close and rejects later ones", async () => {
     const server = await respondingServer({ responds: false });
     const session = sessionTo(server.port, { closeGraceMs: 30 });
-    const pending = failureOf(call(session, 5_000));
+    const pending = failureKindOf(call(session, 5_000));
     while (session.state !== "ready") await sleep(1);
     await session.close();
     expect(await pending).toBe("stopped");
-    expect(await failureOf(call(session))).toBe("stopped");
+    expect(await failureKindOf(call(session))).toBe("stopped");
   });
 
   it("also closes its draining connections on close", async () => {
     const server = await respondingServer({ responds: false });
     const session = sessionTo(server.port, { closeGraceMs: 30 });
     const arrived = once(server.server, "stream");
-    const pending = failureOf(call(session, 60_000));
+    const pending = failureKindOf(call(session, 60_000));
     await arrived;
     for (const each of server.sessions) each.goaway();
     await expect.poll(() => session.state, { interval: 1 }).toBe("idle");
@@ -474,13 +474,13 @@ describe("a session", () => {
     const authority = `http://127.0.0.1:${silent.port}`;
     const session = new Http2Session({ authority, clock, random: () => 0, limits: LIMITS });
     cleanups.push(() => session.close());
-    const calls = [failureOf(call(session)), failureOf(session.maxStreams())];
+    const calls = [failureKindOf(call(session)), failureKindOf(session.maxStreams())];
     await expect.poll(silent.accepted).toBe(1);
     if (event === "reset") session.reset(new TransportError("killed", "the peer restarted"));
     else await session.close();
     expect(await Promise.all(calls)).toEqual([failure, failure]);
     expect([session.state, clock.timerCount]).toEqual([state, 0]);
-    const next = failureOf(call(session));
+    const next = failureKindOf(call(session));
     await (event === "reset" ? expect.poll(silent.accepted).toBe(2) : next);
     expect(session.state).toBe(event === "reset" ? "connecting" : "closed");
   });
@@ -490,7 +490,7 @@ describe("a session", () => {
     cleanups.push(() => refusing.close());
     const session = sessionTo(refusing.port, { backoffMinMs: 60_000, backoffMaxMs: 60_000 });
     for (const dials of [1, 2]) {
-      expect(await failureOf(call(session))).toBe("refused");
+      expect(await failureKindOf(call(session))).toBe("refused");
       expect([session.state, refusing.accepted()]).toEqual(["backingOff", dials]);
       if (event === "reset") session.reset(new TransportError("killed", "the peer restarted"));
       else session.endBackoff();

@@ -3,9 +3,9 @@
 import { once } from "node:events";
 import type { Socket } from "node:net";
 import { describe, expect, it, onTestFinished } from "vitest";
-import type { Http2Session } from "../../../src/rpc/sessions/http2-session.js";
 import { SharedSession } from "../../../src/rpc/sessions/shared-session.js";
 import { EarlierFailure, TransportError } from "../../../src/rpc/transport-errors.js";
+import { failureOf } from "../../support/failure.js";
 import { freePorts } from "../../support/ports.js";
 import { rawServer, wireTo } from "../../transport/support/sockets.js";
 import { expectSoon, stateOf } from "../../transport/support/waiting.js";
@@ -17,9 +17,6 @@ import {
 } from "../support/scripted-server.js";
 
 const RESTARTED = new TransportError("killed", "the peer restarted");
-
-const failureOf = (session: Http2Session): Promise<unknown> =>
-  session.maxStreams().catch((error: unknown) => error);
 
 async function end({ here, there }: OpenStream): Promise<void> {
   there.respond({ ":status": 200 }, { endStream: true });
@@ -48,7 +45,7 @@ describe("a connecting session", () => {
     const { clock, session } = sessionWithManualClock(server.port, {
       onDisconnect: () => losses.push("lost"),
     });
-    return { clock, session, losses, failure: failureOf(session) };
+    return { clock, session, losses, failure: failureOf(session.maxStreams()) };
   }
 
   it("times out at connectTimeoutMs without reporting a disconnect", async () => {
@@ -68,14 +65,14 @@ describe("a connecting session", () => {
     const first = await failure;
     expect(first).toMatchObject({ failure: "refused" });
     expect(first).not.toBeInstanceOf(EarlierFailure);
-    const again = await failureOf(session);
+    const again = await failureOf(session.maxStreams());
     expect(again).toBeInstanceOf(EarlierFailure);
     expect(again).toMatchObject({ failure: "refused", cause: first });
   });
 
   it("keeps the socket's error as the cause", async () => {
     const [port = 0] = await freePorts(1);
-    expect(await failureOf(sessionWithManualClock(port).session)).toMatchObject({
+    expect(await failureOf(sessionWithManualClock(port).session.maxStreams())).toMatchObject({
       cause: { code: "ECONNREFUSED" },
     });
   });
@@ -135,7 +132,7 @@ describe("a ready session", () => {
       if (hasResponded) session.notifyResponseByteRead(here);
       wire.loseFarEnds();
       await clock.advance(LIMITS.pingIntervalMs + LIMITS.pingTimeoutMs + waitMs - 1);
-      expect(await failureOf(session)).toMatchObject({ failure: "frozen" });
+      expect(await failureOf(session.maxStreams())).toMatchObject({ failure: "frozen" });
       await clock.advance(1);
       ({ here } = await request());
     }
@@ -146,7 +143,9 @@ describe("a ready session", () => {
     await wire[event]();
     await expectSoon(clock, () => session.state).toBe("backingOff");
     // The kernel decides which of the two it is.
-    expect(await failureOf(session)).toMatchObject({ failure: expect.stringMatching(/^(reset|killed)$/) });
+    expect(await failureOf(session.maxStreams())).toMatchObject({
+      failure: expect.stringMatching(/^(reset|killed)$/),
+    });
   });
 
   it("backs off after a session error, even if the peer had responded", async () => {
@@ -155,7 +154,7 @@ describe("a ready session", () => {
     session.notifyResponseByteRead(stream.here);
     stream.here.session?.destroy(cause);
     await expectSoon(clock, () => session.state).toBe("backingOff");
-    expect(await failureOf(session)).toMatchObject({ failure: "killed", cause: { cause } });
+    expect(await failureOf(session.maxStreams())).toMatchObject({ failure: "killed", cause: { cause } });
   });
 
   it.each(["GOAWAY", "reset"])("ignores its previous connection after %s", async (event) => {

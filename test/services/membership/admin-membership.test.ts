@@ -4,6 +4,7 @@
 import { createClient } from "@connectrpc/connect";
 import { describe, expect, test } from "vitest";
 import { RaftAdminService } from "../../../src/gen/service_pb.js";
+import { temporaryFolder } from "../../support/temporary-folder.js";
 import {
   addressesFor,
   leaderOf,
@@ -12,7 +13,6 @@ import {
   refusalOf,
   startGroup,
   startWords,
-  temporaryFolder,
   transportTo,
   untilAllHold,
 } from "../nodes.js";

@@ -9,6 +9,7 @@ import { bootstrapRecord, bootstrapSnapshot } from "../../../src/node/membership
 import { startPlacementCenter } from "../../../src/placement/server.js";
 import { LmdbStorage } from "../../../src/storage/lmdb-storage.js";
 import { SnapshotFiles } from "../../../src/storage/snapshots/snapshot-files.js";
+import { temporaryFolder } from "../../support/temporary-folder.js";
 import {
   addressesFor,
   leaderOf,
@@ -16,7 +17,6 @@ import {
   refusalOf,
   startWords,
   TICK_MS,
-  temporaryFolder,
   transportTo,
   untilAllHold,
 } from "../nodes.js";

@@ -44,7 +44,7 @@ const STATUS = nodeStatus({
   progress: [1n, 2n, 3n].map(progressOf),
 });
 
-function clientOf(status = STATUS) {
+function metricsClient(status = STATUS) {
   const clock = new ManualClock();
   const node = { status: () => status };
   const calls = new LeaderCalls({ node: new FakeNode(), dialer: FAKE_DIALER, clock });
@@ -73,7 +73,7 @@ const MEMBERS = [
 ];
 
 test("a node reports its statistics in RPC responses", async () => {
-  const client = clientOf();
+  const client = metricsClient();
   const metrics = await client.metrics({ withLoad: true });
   expect(metrics).toMatchObject({
     id: 1n,
@@ -128,7 +128,7 @@ test("a node reports its statistics in RPC responses", async () => {
     learner: Role.LEARNER,
   };
   for (const role of ["follower", "preCandidate", "candidate", "leader", "learner"] as const) {
-    expect((await clientOf(nodeStatus({ role })).metrics({})).role).toBe(roles[role]);
+    expect((await metricsClient(nodeStatus({ role })).metrics({})).role).toBe(roles[role]);
   }
 });
 

@@ -4,7 +4,8 @@ import { readFile, writeFile } from "node:fs/promises";
 import { join } from "node:path";
 import { expect, onTestFinished, test, vi } from "vitest";
 import { KvStore } from "../../../src/placement/kv/disk/kv-store.js";
-import { contents, entriesOf, MEMBERS, numbered, openLog, temporaryFolder, writeOf } from "../support.js";
+import { temporaryFolder } from "../../support/temporary-folder.js";
+import { contents, entriesOf, MEMBERS, numbered, openLog, writeOf } from "../support.js";
 
 const FLAGS_AT = [52, 4096 + 52];
 const SAFE_RESTORE = 0x800;
@@ -19,7 +20,7 @@ async function markSafeRestore(file: string): Promise<void> {
 test("LMDB_RESTORE does not affect a new or compacted log", async () => {
   vi.stubEnv("LMDB_RESTORE", "safe");
   onTestFinished(() => void vi.unstubAllEnvs());
-  const dir = await temporaryFolder();
+  const dir = temporaryFolder();
   const log = await openLog(dir, { bootstrap: MEMBERS });
   await log.append(writeOf(entriesOf(2, 9, 1), 9));
   await log.compactFile();
@@ -30,7 +31,7 @@ test("LMDB_RESTORE does not affect a new or compacted log", async () => {
 });
 
 test("older files with the safe-restore flag can be read and written", async () => {
-  const dir = await temporaryFolder();
+  const dir = temporaryFolder();
   const log = await openLog(dir, { bootstrap: MEMBERS });
   await log.append(writeOf(entriesOf(2, 5, 1), 5));
   await log.close();
@@ -50,7 +51,7 @@ test.each(["arm", "ia32"])("a 32-bit Node.js gets a clear error: %s", async (nar
   const { arch } = process;
   onTestFinished(() => void Object.defineProperty(process, "arch", { value: arch }));
   Object.defineProperty(process, "arch", { value: narrow });
-  await expect(openLog(await temporaryFolder())).rejects.toMatchObject({
+  await expect(openLog(temporaryFolder())).rejects.toMatchObject({
     code: "platform",
     message: expect.stringContaining("run the node with a 64-bit Node.js"),
   });

@@ -8,8 +8,9 @@ import { LmdbFile } from "../../../src/storage/lmdb/lmdb-file.js";
 import { FIRST_ENTRY, groupEntryKey } from "../../../src/storage/log/records/group-keys.js";
 import { SharedLog } from "../../../src/storage/log/shared-log.js";
 import { places } from "../../support/entries.js";
+import { temporaryFolder } from "../../support/temporary-folder.js";
 import { recordOf } from "../stored-records.js";
-import { changeOf, entriesOf, temporaryFolder } from "../support.js";
+import { changeOf, entriesOf } from "../support.js";
 
 const ENTRIES = entriesOf(1, 5, 1);
 const EXTENT = { boundary: { index: 0n, term: 0n }, last: 5n };
@@ -18,7 +19,7 @@ const [RECORD_BYTES = 0] = ENTRIES.map((entry) => recordOf(entry).length);
 
 /** Groups 7 and 0 have entries 1 to 5. */
 async function filled(): Promise<LogEnvironment> {
-  const environment = LogEnvironment.open(join(await temporaryFolder(), "raft.mdb"), new SharedLog());
+  const environment = LogEnvironment.open(join(temporaryFolder(), "raft.mdb"), new SharedLog());
   onTestFinished(() => environment.close());
   await environment.write([7n, 0n].map((groupId) => changeOf({ groupId, entries: ENTRIES, extent: EXTENT })));
   return environment;
@@ -98,7 +99,7 @@ test("other groups' dead entries are deleted in slices, even by an empty batch",
 });
 
 test("nothing is written when part of a batch cannot be encoded", async () => {
-  const environment = LogEnvironment.open(join(await temporaryFolder(), "raft.mdb"));
+  const environment = LogEnvironment.open(join(temporaryFolder(), "raft.mdb"));
   onTestFinished(() => environment.close());
   const changes = [0n, 7n].map((groupId) => changeOf({ groupId, entries: ENTRIES, extent: EXTENT }));
   await expect(environment.write(changes)).rejects.toThrow("not prepared for other groups");

@@ -2,7 +2,7 @@
 
 import { writeFileSync } from "node:fs";
 import { join } from "node:path";
-import { temporaryFolder } from "../support.js";
+import { temporaryFolder } from "../../support/temporary-folder.js";
 
 export const PAGE_BYTES = 512;
 const HEADER_BYTES = 24;
@@ -121,7 +121,7 @@ export class HandmadeFile {
 
   /** Writes the file and resolves with its path. */
   async save(): Promise<string> {
-    const path = join(await temporaryFolder(), "handmade.mdb");
+    const path = join(temporaryFolder(), "handmade.mdb");
     writeFileSync(path, this.bytes);
     return path;
   }

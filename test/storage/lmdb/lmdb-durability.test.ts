@@ -7,8 +7,8 @@ import { readFileSync } from "node:fs";
 import { describe, expect, test } from "vitest";
 import { LogEnvironment } from "../../../src/storage/lmdb/environment.js";
 import { LmdbFile } from "../../../src/storage/lmdb/lmdb-file.js";
+import { temporaryFolder } from "../../support/temporary-folder.js";
 import { buildShim, NO_SHIM, readJournal, shimEnvironment } from "../power-cut.js";
-import { temporaryFolder } from "../support.js";
 
 /** Before raising this, read lmdb's changes and run `npm run test:faults` and `npm run test:crash`. */
 const PINNED_VERSION = "3.5.6";
@@ -34,7 +34,7 @@ interface Pinned {
 }
 
 async function run(script: string, settings: Record<string, string>): Promise<Pinned | undefined> {
-  const folder = await temporaryFolder();
+  const folder = temporaryFolder();
   const library = buildShim(folder);
   if (library === undefined) return undefined;
   const journal = `${folder}/journal`;
@@ -64,7 +64,7 @@ test("lmdb is the version whose durability was verified", () => {
 });
 
 test("lmdb creates the data format that the file check expects", async () => {
-  const file = `${await temporaryFolder()}/raft.mdb`;
+  const file = `${temporaryFolder()}/raft.mdb`;
   const environment = LogEnvironment.open(file);
   await environment.close();
   const opened = LmdbFile.open(file);

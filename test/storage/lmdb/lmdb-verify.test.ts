@@ -10,14 +10,15 @@ import { PageSet } from "../../../src/storage/lmdb/page-set.js";
 import { loadLogFile } from "../../../src/storage/log/loading/load-log.js";
 import { entryKey } from "../../../src/storage/log/records/keys.js";
 import { StorageFault } from "../../../src/storage/storage-fault.js";
-import { entriesOf, MEMBERS, openLog, temporaryFolder, writeOf } from "../support.js";
+import { temporaryFolder } from "../../support/temporary-folder.js";
+import { entriesOf, MEMBERS, openLog, writeOf } from "../support.js";
 
 const PAGE_BYTES = 4096;
 const SLOT_BYTES = 8;
 
 /** Returns a log file with branch, overflow and free pages. */
 async function usedFile(): Promise<Buffer> {
-  const dir = await temporaryFolder();
+  const dir = temporaryFolder();
   const log = await openLog(dir, { bootstrap: MEMBERS, compactFileBytes: Number.POSITIVE_INFINITY });
   for (let first = 2; first < 82; first += 8) {
     const large = first % 3 === 0 ? 9_000 : 300;
@@ -44,7 +45,7 @@ function pagesIn(record: Buffer): number[] {
 
 /** Analyses a file without using the verifier under test. */
 async function opened(bytes: Buffer) {
-  const path = join(await temporaryFolder(), "raft.mdb");
+  const path = join(temporaryFolder(), "raft.mdb");
   writeFileSync(path, bytes);
   const file = LmdbFile.open(path);
   const { transaction, lastPage, freeTree } = file.meta;
@@ -224,7 +225,7 @@ test("tolerates only a few lost pages beyond the end of the file", async () => {
 });
 
 test("verifying a large file yields to the event loop", async () => {
-  const dir = await temporaryFolder();
+  const dir = temporaryFolder();
   const log = await openLog(dir, { bootstrap: MEMBERS });
   // Each entry has its own overflow pages, so there are few branch and leaf pages.
   await log.append(writeOf(entriesOf(2, 250, 1, 15_000)));

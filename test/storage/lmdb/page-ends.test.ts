@@ -13,7 +13,8 @@ import { verifyLmdbFile } from "../../../src/storage/lmdb/lmdb-verify.js";
 import { ENTRY_HEADER_BYTES, HARD_STATE_BYTES } from "../../../src/storage/log/records/record-codec.js";
 import { LogInspector } from "../../../src/storage/tools/inspect-log.js";
 import { propertyRuns } from "../../support/property.js";
-import { openGroup, openGroups, temporaryFolder, writeOf } from "../support.js";
+import { temporaryFolder } from "../../support/temporary-folder.js";
+import { openGroup, openGroups, writeOf } from "../support.js";
 
 const PAGE_BYTES = 4096;
 /** Returns the size of a value that fills its pages except for `spare` bytes. A negative `spare` needs another page. */
@@ -58,7 +59,7 @@ test("every key range returns all its records, whatever their lengths", async ()
   const records = fc.uniqueArray(stored, { selector: ({ number }) => number, maxLength: 200 });
   await fc.assert(
     fc.asyncProperty(records, async (written) => {
-      const path = join(await temporaryFolder(), "any.mdb");
+      const path = join(temporaryFolder(), "any.mdb");
       const root = open<Buffer, Buffer>({ ...environmentOptions(path), pageSize: PAGE_BYTES, noSync: true });
       root.transactionSync(() => {
         for (const each of written) root.put(keyOf(each), Buffer.alloc(each.valueBytes, each.number));
@@ -94,7 +95,7 @@ test("every key range returns all its records, whatever their lengths", async ()
 });
 
 test("entries that end near page boundaries survive a restart and can be read singly", async () => {
-  const dir = await temporaryFolder();
+  const dir = temporaryFolder();
   const logs = await openGroups(dir);
   // Allows for the header before the data and the hard state after it.
   const spares = ENTRY_HEADER_BYTES + HARD_STATE_BYTES;
@@ -132,7 +133,7 @@ test("entries that end near page boundaries survive a restart and can be read si
 
 test("a batch that fills its encoding buffer is written completely", async () => {
   const MEMORY_BYTES = 1024 ** 2;
-  const dir = await temporaryFolder();
+  const dir = temporaryFolder();
   const logs = await openGroups(dir);
   const groups = [await openGroup(logs, 1n), await openGroup(logs, 2n)];
   const entryBytes = MEMORY_BYTES / groups.length - ENTRY_HEADER_BYTES;

@@ -11,8 +11,9 @@ import { LogEnvironment } from "../../../src/storage/lmdb/environment.js";
 import { LogWriter } from "../../../src/storage/log/log-writer.js";
 import { entryKey } from "../../../src/storage/log/records/keys.js";
 import { SnapshotFiles } from "../../../src/storage/snapshots/snapshot-files.js";
+import { temporaryFolder } from "../../support/temporary-folder.js";
 import { damaged, recordsIn } from "../stored-records.js";
-import { changeOf, contents, entriesOf, MEMBERS, openGroups, temporaryFolder, writeOf } from "../support.js";
+import { changeOf, contents, entriesOf, MEMBERS, openGroups, writeOf } from "../support.js";
 
 interface Folder {
   readonly dir: string;
@@ -35,7 +36,7 @@ async function open(dir: string): Promise<Folder> {
 
 /** Creates groups with entries 2 to 20, committed up to 10. */
 async function filled(...groupIds: readonly bigint[]): Promise<Folder> {
-  const folder = await open(await temporaryFolder());
+  const folder = await open(temporaryFolder());
   for (const groupId of groupIds)
     await (await folder.group(groupId)).append(writeOf(entriesOf(2, 20, 1), 10));
   return folder;

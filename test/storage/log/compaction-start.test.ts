@@ -10,7 +10,8 @@ import {
 } from "../../../src/storage/log/compaction/file-compaction.js";
 import { LogRewrite } from "../../../src/storage/log/compaction/log-rewrite.js";
 import { SharedLog } from "../../../src/storage/log/shared-log.js";
-import { onPlatform, quiet, temporaryFolder, watchedLogger } from "../support.js";
+import { temporaryFolder } from "../../support/temporary-folder.js";
+import { onPlatform, quiet, watchedLogger } from "../support.js";
 
 const MIB = 1024 ** 2;
 
@@ -19,7 +20,7 @@ async function decider(
   { usedBytes = 0, freeBytes = 1_000 } = {},
   options: Partial<FileCompactionOptions> = {},
 ) {
-  const dir = await temporaryFolder();
+  const dir = temporaryFolder();
   const environment = LogEnvironment.open(join(dir, "raft.mdb"));
   vi.spyOn(environment, "stats").mockReturnValue({ fileBytes: usedBytes + freeBytes, usedBytes, freeBytes });
   const rewrite = vi.spyOn(LogRewrite.prototype, "run").mockResolvedValue(true);

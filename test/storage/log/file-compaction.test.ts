@@ -14,6 +14,7 @@ import { LogWriter } from "../../../src/storage/log/log-writer.js";
 import { LogInspector } from "../../../src/storage/tools/inspect-log.js";
 import { verifyLog } from "../../../src/storage/tools/verify-log.js";
 import { openFiles } from "../../support/open-files.js";
+import { temporaryFolder } from "../../support/temporary-folder.js";
 import { generator, RandomWriter } from "../random-writer.js";
 import { damaged } from "../stored-records.js";
 import {
@@ -24,7 +25,6 @@ import {
   openGroup,
   openGroups,
   openLog,
-  temporaryFolder,
   WITHOUT_TIMERS,
   writeOf,
 } from "../support.js";
@@ -51,7 +51,7 @@ async function sizeOf(dir: string): Promise<number> {
 }
 
 test("returns free pages to the file system and keeps the log", async () => {
-  const dir = await temporaryFolder();
+  const dir = temporaryFolder();
   const logged: object[] = [];
   const log = await holedLog(dir, { ...SILENT, info: (fields) => logged.push(fields) });
   const before = await sizeOf(dir);
@@ -75,7 +75,7 @@ test("returns free pages to the file system and keeps the log", async () => {
 });
 
 test("keeps the log when compacting repeatedly or closing meanwhile", async () => {
-  const dir = await temporaryFolder();
+  const dir = temporaryFolder();
   const log = await holedLog(dir);
   expect(await log.compactFile()).toBe(true);
   expect(await log.compactFile()).toBe(true);
@@ -86,7 +86,7 @@ test("keeps the log when compacting repeatedly or closing meanwhile", async () =
 });
 
 test("concurrent calls share one compaction", async () => {
-  const log = await holedLog(await temporaryFolder());
+  const log = await holedLog(temporaryFolder());
   const [first, second] = await Promise.all([log.compactFile(), log.compactFile()]);
   expect({ first, second }, "both callers see the compaction succeed").toEqual({ first: true, second: true });
   expect(log.stats().fileCompactions).toBe(1);
@@ -98,7 +98,7 @@ test.each([
   { freeBytes: 64 * MIB, usedBytes: 22 * MIB, isWorthwhile: false },
 ])("applies the default thresholds: %j", async ({ freeBytes, usedBytes, isWorthwhile }) => {
   let checks = 0;
-  const log = await openLog(await temporaryFolder(), {
+  const log = await openLog(temporaryFolder(), {
     bootstrap: MEMBERS,
     clock: WITHOUT_TIMERS,
     freeBytes: async () => {
@@ -118,7 +118,7 @@ test.each([
 test.skipIf(process.platform !== "linux")(
   "closes the replaced file, so that its disk space is freed",
   async () => {
-    const dir = await temporaryFolder();
+    const dir = temporaryFolder();
     const log = await holedLog(dir);
     const open = openFiles(dir).toSorted();
     expect(open).toContain(join(dir, "raft.mdb"));
@@ -135,7 +135,7 @@ test("a compaction cancelled at any point leaves no files behind", async () => {
   const { writeRecords } = LogEnvironment.prototype;
   onTestFinished(() => void vi.restoreAllMocks());
   for (let slices = 1; slices <= 3; slices += 1) {
-    const dir = await temporaryFolder();
+    const dir = temporaryFolder();
     const log = await openLog(dir, { bootstrap: MEMBERS, compactFileBytes: Number.POSITIVE_INFINITY });
     await log.append(writeOf(entriesOf(2, 600, 1)));
     let copied = 0;
@@ -157,7 +157,7 @@ test("a compaction cancelled at any point leaves no files behind", async () => {
 });
 
 test("does not pause writes while copying large entries", async () => {
-  const dir = await temporaryFolder();
+  const dir = temporaryFolder();
   const log = await openLog(dir, { bootstrap: MEMBERS, compactFileBytes: Number.POSITIVE_INFINITY });
   await log.append(writeOf(entriesOf(2, 60, 1, 100_000), 60));
   onTestFinished(() => void vi.restoreAllMocks());
@@ -184,7 +184,7 @@ test("does not pause writes while copying large entries", async () => {
 });
 
 test("does not pause writes for large entries that another group appends meanwhile", async () => {
-  const dir = await temporaryFolder();
+  const dir = temporaryFolder();
   const logs = await openGroups(dir, { compactFileBytes: Number.POSITIVE_INFINITY });
   const [first, other] = [await openGroup(logs, 0n), await openGroup(logs, 1n)];
   for (const log of [first, other]) await log.append(writeOf(entriesOf(2, 300, 1)));
@@ -217,7 +217,7 @@ test("does not pause writes for large entries that another group appends meanwhi
 });
 
 test("copies large entries and records of every group", async () => {
-  const dir = await temporaryFolder();
+  const dir = temporaryFolder();
   const logs = await openGroups(dir, { compactFileBytes: Number.POSITIVE_INFINITY });
   const ids = [1n, 2n, 3n, 4n, 5n];
   // Entries and records each total several MiB, more than one slice of the copy.
@@ -239,7 +239,7 @@ test("copies large entries and records of every group", async () => {
 });
 
 test.each([0n, 1n])("aborts when group %d grows faster than it is copied", async (groupId) => {
-  const dir = await temporaryFolder();
+  const dir = temporaryFolder();
   const logs = await openGroups(dir, { compactFileBytes: Number.POSITIVE_INFINITY });
   const log = await openGroup(logs, groupId);
   let last = 600;
@@ -261,7 +261,7 @@ test.each([
   [0n, "/raft/entry/17"],
   [1n, "/group/1/raft/entry/17"],
 ])("a corrupted entry of group %d fails the compaction and is named", async (groupId, key) => {
-  const dir = await temporaryFolder();
+  const dir = temporaryFolder();
   const logs = await openGroups(dir, { compactFileBytes: Number.POSITIVE_INFINITY });
   const log = await openGroup(logs, groupId);
   await log.append(writeOf(entriesOf(2, 30, 1)));
@@ -276,7 +276,7 @@ test.each([
 });
 
 test("a pending compact() resolves once the new file omits the dead entries", async () => {
-  const dir = await temporaryFolder();
+  const dir = temporaryFolder();
   const log = await openLog(dir, { bootstrap: MEMBERS, compactFileBytes: Number.POSITIVE_INFINITY });
   await log.append(writeOf(entriesOf(2, 30_000, 1), 30_000));
   const cut = log.compact(29_999n);
@@ -287,7 +287,7 @@ test("a pending compact() resolves once the new file omits the dead entries", as
 
 test("a failed automatic compaction is logged and retried later", async () => {
   const errors: string[] = [];
-  const log = await openLog(await temporaryFolder(), {
+  const log = await openLog(temporaryFolder(), {
     bootstrap: MEMBERS,
     compactFileBytes: MIB,
     clock: WITHOUT_TIMERS,
@@ -307,7 +307,7 @@ test("a failed automatic compaction is logged and retried later", async () => {
 });
 
 test("starts automatically when most of the file is free", async () => {
-  const dir = await temporaryFolder();
+  const dir = temporaryFolder();
   let checks = 0;
   const log = await openLog(dir, {
     bootstrap: MEMBERS,
@@ -331,7 +331,7 @@ test("starts automatically when most of the file is free", async () => {
 });
 
 test("a mostly free file is compacted at the next start", async () => {
-  const dir = await temporaryFolder();
+  const dir = temporaryFolder();
   const before = await holedLog(dir);
   await before.compact(950n);
   const { fileBytes } = before.stats();
@@ -343,7 +343,7 @@ test("a mostly free file is compacted at the next start", async () => {
 });
 
 test("needs free space only for the live data plus a margin", async () => {
-  const dir = await temporaryFolder();
+  const dir = temporaryFolder();
   await (await holedLog(dir)).close();
   let availableBytes = 0;
   const log = await openLog(dir, {
@@ -362,7 +362,7 @@ test("needs free space only for the live data plus a margin", async () => {
 test("warns once per space shortage, and proceeds if free space is unknown", async () => {
   let availableBytes: number | undefined = 2 ** 40;
   const warnings: string[] = [];
-  const log = await openLog(await temporaryFolder(), {
+  const log = await openLog(temporaryFolder(), {
     bootstrap: MEMBERS,
     compactFileBytes: Number.POSITIVE_INFINITY,
     freeBytes: async () => {
@@ -403,7 +403,7 @@ describe("changes during a file compaction", () => {
       ],
     ],
   ])("the new file reflects %s", async (_name, others, action, left) => {
-    const dir = await temporaryFolder();
+    const dir = temporaryFolder();
     const logs = await openGroups(dir, { compactFileBytes: Number.POSITIVE_INFINITY });
     for (const groupId of [0n, ...others])
       await (await openGroup(logs, groupId)).append(writeOf(entriesOf(2, 300, 1)));
@@ -426,7 +426,7 @@ describe("changes during a file compaction", () => {
 });
 
 test("starts on an idle log as soon as a nearly full disk has enough space", async () => {
-  const dir = await temporaryFolder();
+  const dir = temporaryFolder();
   await (await holedLog(dir)).close();
   let availableBytes = 0;
   const warnings: string[] = [];
@@ -445,7 +445,7 @@ test("starts on an idle log as soon as a nearly full disk has enough space", asy
 });
 
 test("removes the temporary files of a compaction interrupted by a crash", async () => {
-  const dir = await temporaryFolder();
+  const dir = temporaryFolder();
   await (await holedLog(dir)).close();
   await writeFile(join(dir, "raft-new-7.mdb"), "half a file");
   await writeFile(join(dir, "raft-new-7.mdb-lock"), "");
@@ -494,7 +494,7 @@ describe("a batch concurrent with the free-space check", () => {
 
   test("is not waited for if it has already finished", async () => {
     let inFlight: Promise<void> | undefined;
-    const dir = await temporaryFolder();
+    const dir = temporaryFolder();
     const log = await filled(dir, async () => inFlight);
     ({ written: inFlight } = await replace(log));
     expect(await log.compactFile()).toBe(true);
@@ -502,7 +502,7 @@ describe("a batch concurrent with the free-space check", () => {
   }, 10_000);
 
   test("replaces the old entries in the new file if it is still in flight", async () => {
-    const dir = await temporaryFolder();
+    const dir = temporaryFolder();
     let onCheck = async (): Promise<unknown> => undefined;
     const log = await filled(dir, () => onCheck());
     const { writeRecords } = LogEnvironment.prototype;
@@ -531,7 +531,7 @@ describe("a batch concurrent with the free-space check", () => {
 describe(`file compaction with random concurrent writes (seed ${SEED})`, () => {
   test.each(Array.from({ length: HISTORIES }, (_, nth) => SEED + nth))("history %d", async (seed) => {
     const random = generator(seed);
-    const dir = await temporaryFolder();
+    const dir = temporaryFolder();
     const log = await openLog(dir, {
       bootstrap: MEMBERS,
       compactFileBytes: Number.POSITIVE_INFINITY,

@@ -10,8 +10,9 @@ import { SnapshotFiles } from "../../../src/storage/snapshots/snapshot-files.js"
 import { LogInspector } from "../../../src/storage/tools/inspect-log.js";
 import { verifyLog } from "../../../src/storage/tools/verify-log.js";
 import { propertyRuns } from "../../support/property.js";
+import { temporaryFolder } from "../../support/temporary-folder.js";
 import { generator, RandomWriter } from "../random-writer.js";
-import { contents, MEMBERS, openGroup, openGroups, temporaryFolder } from "../support.js";
+import { contents, MEMBERS, openGroup, openGroups } from "../support.js";
 
 const GROUPS = [0n, 1n, 2n, 3n];
 const STARTS = 5;
@@ -45,7 +46,7 @@ async function inspect(dir: string, group: bigint) {
 test("concurrent changes have the same result as sequential ones", async () => {
   const run = fc.asyncProperty(fc.integer({ min: 0 }), async (seed) => {
     const random = generator(seed);
-    const dir = await temporaryFolder();
+    const dir = temporaryFolder();
     const call = (writer: RandomWriter): Promise<void> => {
       const kind = random(11);
       if (kind === 10) return writer.saveMembership();

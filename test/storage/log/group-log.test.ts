@@ -12,16 +12,8 @@ import type { GroupLog } from "../../../src/storage/group-log.js";
 import type { GroupLogsOptions } from "../../../src/storage/group-logs.js";
 import { ENTRY_HEADER_BYTES } from "../../../src/storage/log/records/record-codec.js";
 import { errorCodeOf } from "../../support/entries.js";
-import {
-  contents,
-  entriesOf,
-  MEMBERS,
-  openGroup,
-  openGroups,
-  temporaryFolder,
-  watchedLogger,
-  writeOf,
-} from "../support.js";
+import { temporaryFolder } from "../../support/temporary-folder.js";
+import { contents, entriesOf, MEMBERS, openGroup, openGroups, watchedLogger, writeOf } from "../support.js";
 
 const VOTERS = newConfState({ voters: [1n, 2n] });
 
@@ -31,7 +23,7 @@ function install(index: bigint, data?: Uint8Array): LogWrite {
 
 /** Creates group 7 with entries 2 to 30, committed up to 20. */
 async function filled(options: Partial<GroupLogsOptions> = {}) {
-  const dir = await temporaryFolder();
+  const dir = temporaryFolder();
   const logs = await openGroups(dir, options);
   const log = await openGroup(logs, 7n);
   await log.append(writeOf(entriesOf(2, 30, 1), 20));
@@ -182,7 +174,7 @@ describe("a reopened group", () => {
 
 describe("a group without initial members", () => {
   test("is persisted and accepts a bootstrap membership later", async () => {
-    const dir = await temporaryFolder();
+    const dir = temporaryFolder();
     const before = await openGroups(dir);
     await openGroup(before, 7n, {});
     await before.close();
@@ -203,7 +195,7 @@ describe("a group without initial members", () => {
     ["an entry", writeOf(entriesOf(1, 1, 1))],
     ["a vote", { ...writeOf([]), hardState: newHardState(0n, 2n, 0n) }],
   ])("ignores a bootstrap membership once it has %s", async (_, write) => {
-    const logs = await openGroups(await temporaryFolder());
+    const logs = await openGroups(temporaryFolder());
     const log = await openGroup(logs, 7n, {});
     await log.append(write);
     const before = stateOf(log);

@@ -18,6 +18,7 @@ import { LogInspector } from "../../../src/storage/tools/inspect-log.js";
 import { verifyLog } from "../../../src/storage/tools/verify-log.js";
 import { type DurableLogUnderTest, durableLogContract } from "../../../src/testing/durable-log-contract.js";
 import { kept } from "../../support/garbage.js";
+import { temporaryFolder } from "../../support/temporary-folder.js";
 import { generator, RandomWriter } from "../random-writer.js";
 import { damaged, recordsIn } from "../stored-records.js";
 import {
@@ -28,7 +29,6 @@ import {
   openGroup,
   openGroups,
   openLog,
-  temporaryFolder,
   writeOf,
 } from "../support.js";
 
@@ -67,7 +67,7 @@ describe.each([
     };
     return reach();
   };
-  for (const { name, run } of durableLogContract(async () => open(await temporaryFolder()))) test(name, run);
+  for (const { name, run } of durableLogContract(async () => open(temporaryFolder()))) test(name, run);
 });
 
 /** Wraps the log so that `between` runs before each append. */
@@ -95,7 +95,7 @@ describe("groups that share a file", () => {
     ["an invalid append", (log) => log.append(writeOf(entriesOf(90, 90, 1))).catch(() => {}), FIRST],
     ["closing the group", (log) => log.close(), FIRST],
   ])("other groups are not affected by one group's event: %s", async (_name, action, left) => {
-    const dir = await temporaryFolder();
+    const dir = temporaryFolder();
     const logs = await openGroups(dir);
     const [first, second, third] = await Promise.all([
       openGroup(logs, 0n),
@@ -117,7 +117,7 @@ describe("groups that share a file", () => {
   });
 
   test("concurrent writes of all groups share one batch", async () => {
-    const logs = await openGroups(await temporaryFolder());
+    const logs = await openGroups(temporaryFolder());
     const groups = await Promise.all(Array.from({ length: 100 }, (_, at) => openGroup(logs, BigInt(at))));
     const { batches } = logs.stats();
     await Promise.all(groups.map((log) => log.append(writeOf(entriesOf(2, 2, 1)))));
@@ -126,7 +126,7 @@ describe("groups that share a file", () => {
 });
 
 test("after an invalid write, a group cannot be reopened until a restart", async () => {
-  const dir = await temporaryFolder();
+  const dir = temporaryFolder();
   const logs = await openGroups(dir);
   const fatal: string[] = [];
   const onFatal = ({ message }: Error) => fatal.push(message);
@@ -143,7 +143,7 @@ test("after an invalid write, a group cannot be reopened until a restart", async
 });
 
 test("a folder that could not be prepared for groups rejects all writes", async () => {
-  const logs = await openGroups(await temporaryFolder());
+  const logs = await openGroups(temporaryFolder());
   const first = await openGroup(logs, 0n);
   vi.spyOn(LogEnvironment.prototype, "prepareForGroups").mockRejectedValueOnce(new Error("no space"));
   await expect(openGroup(logs, 1n)).rejects.toMatchObject({ code: "writeFailed" });
@@ -151,7 +151,7 @@ test("a folder that could not be prepared for groups rejects all writes", async 
 });
 
 test("a closed folder rejects every call", async () => {
-  const logs = await openGroups(await temporaryFolder());
+  const logs = await openGroups(temporaryFolder());
   const first = await openGroup(logs, 0n);
   const stats = first.stats();
   await logs.close();
@@ -182,7 +182,7 @@ async function refusals(logs: GroupLogs, log: GroupLog): Promise<ReadonlySet<str
 test.each([0n, 1n])(
   "group %d keeps its installed snapshot and earlier addresses across restarts",
   async (groupId) => {
-    const dir = await temporaryFolder();
+    const dir = temporaryFolder();
     const snapshot = newSnapshot(50n, 1n, newConfState({ voters: [1n, 2n] }));
     for (const start of [1, 2, 3]) {
       const logs = await openGroups(dir);
@@ -203,7 +203,7 @@ test.each([0n, 1n])(
 test("groups share one cache limit, and closed groups release their share", async () => {
   const cacheBytes = 50_000;
   const entryBytes = ENTRY_HEADER_BYTES + 24;
-  const logs = await openGroups(await temporaryFolder(), { cacheBytes });
+  const logs = await openGroups(temporaryFolder(), { cacheBytes });
   const groups = await Promise.all(Array.from({ length: 10 }, (_, at) => openGroup(logs, BigInt(at))));
   const fill = async (log: GroupLog, count: number): Promise<void> => {
     const { storage } = log;
@@ -223,7 +223,7 @@ test("groups share one cache limit, and closed groups release their share", asyn
 });
 
 test("a closed log is garbage collected while its group still exists", async () => {
-  const logs = await openGroups(await temporaryFolder());
+  const logs = await openGroups(temporaryFolder());
   const use = async () => {
     const log = await openGroup(logs, 1n);
     await log.close();
@@ -239,7 +239,7 @@ test.each([
   ["a term", newHardState(3n, 1n, 10n), 1],
 ])("changing %s is flushed only if Raft needs it to be durable", async (_name, hardState, batches) => {
   for (const groupId of [0n, 1n]) {
-    const logs = await openGroups(await temporaryFolder());
+    const logs = await openGroups(temporaryFolder());
     const log = await openGroup(logs, groupId);
     await log.append({ ...writeOf(entriesOf(2, 30, 1)), hardState: newHardState(2n, 1n, 10n) });
     const before = logs.stats().batches;
@@ -249,7 +249,7 @@ test.each([
 });
 
 test("a group ID must fit in 64 unsigned bits", async () => {
-  const dir = await temporaryFolder();
+  const dir = temporaryFolder();
   const logs = await openGroups(dir);
   const last = 2n ** 64n - 1n;
   for (const groupId of [-1n, last + 1n]) await expect(openGroup(logs, groupId)).rejects.toThrow(RangeError);
@@ -259,7 +259,7 @@ test("a group ID must fit in 64 unsigned bits", async () => {
 });
 
 test("300 groups survive a file compaction and a restart", async () => {
-  const dir = await temporaryFolder();
+  const dir = temporaryFolder();
   const logs = await openGroups(dir);
   const options = { snapshots: await SnapshotFiles.open(join(dir, "snapshots")), bootstrap: MEMBERS };
   const ids = Array.from({ length: 300 }, (_, at) => BigInt(at) * 1_000_000_007n + 1n);
@@ -280,7 +280,7 @@ test("300 groups survive a file compaction and a restart", async () => {
 });
 
 test("a write of over 1 MiB keeps its hard state, in any group", async () => {
-  const dir = await temporaryFolder();
+  const dir = temporaryFolder();
   const logs = await openGroups(dir);
   const written = numbered(2, 4, 1);
   for (const id of [0n, 7n]) {
@@ -297,7 +297,7 @@ test("a write of over 1 MiB keeps its hard state, in any group", async () => {
 });
 
 test("writes after a restart survive even if all earlier entries were deleted", async () => {
-  const dir = await temporaryFolder();
+  const dir = temporaryFolder();
   const logs = await openGroups(dir);
   const log = await openGroup(logs, 7n);
   await log.append(writeOf(entriesOf(2, 30, 1), 30));
@@ -323,7 +323,7 @@ describe("compacted entries of groups", () => {
   };
 
   test("are deleted together once there are enough to justify a scan", async () => {
-    const dir = await temporaryFolder();
+    const dir = temporaryFolder();
     const { logs, groups } = await fill(dir, {}, 600);
     const before = logs.stats();
     expect(before.garbageKeys).toBe(0);
@@ -341,7 +341,7 @@ describe("compacted entries of groups", () => {
   });
 
   test("are omitted by a file compaction, which keeps the live entries between them", async () => {
-    const dir = await temporaryFolder();
+    const dir = temporaryFolder();
     const logs = await openGroups(dir);
     const left = new Map<bigint, readonly string[]>();
     // Some runs of dead entries are longer than one scan.
@@ -365,7 +365,7 @@ describe("compacted entries of groups", () => {
 
   test("are deleted immediately when space is short", async () => {
     const space = { quotaBytes: 200_000, minFreeBytes: 0, reserveBytes: 0 };
-    const { logs, groups } = await fill(await temporaryFolder(), { space }, 24);
+    const { logs, groups } = await fill(temporaryFolder(), { space }, 24);
     const [log] = groups;
     if (log === undefined) throw new Error("expected at least one group");
     await vi.waitFor(() => expect(log.space.state).not.toBe("ok"), 10_000);
@@ -381,7 +381,7 @@ describe("damage", () => {
     ["an entry", "17/1 ", "checksum", "/group/2/raft/entry/17"],
     ["the membership", "node-2:4002", "checksum", "/group/2/raft/conf_state"],
   ])("damage to %s rejects only that group and names the record", async (_name, text, code, key) => {
-    const dir = await temporaryFolder();
+    const dir = temporaryFolder();
     const logs = await openGroups(dir);
     for (const groupId of [0n, 1n, 2n]) {
       const addresses = MEMBERS.addresses.map((each) => ({
@@ -414,7 +414,7 @@ describe("damage", () => {
   });
 
   test("damage to any live record rejects the group, but replaced entries are ignored", async () => {
-    const whole = await temporaryFolder();
+    const whole = temporaryFolder();
     const logs = await openGroups(whole);
     const log = await openGroup(logs, 7n);
     await log.append(writeOf(entriesOf(2, 6, 1)));
@@ -425,7 +425,7 @@ describe("damage", () => {
     for (const { key, value } of recordsIn(join(whole, "raft.mdb"))) {
       const found = readGroupKey(key);
       if (found === undefined) continue;
-      const dir = await temporaryFolder();
+      const dir = temporaryFolder();
       writeFileSync(join(dir, "raft.mdb"), damaged(file, value));
       const again = await openGroups(dir);
       const outcome = await openGroup(again, 7n).then(contents, (error: StorageFault) => error.code);
@@ -444,7 +444,7 @@ describe("damage", () => {
 });
 
 test("a group detects a damaged key even on its last entry", async () => {
-  const dir = await temporaryFolder();
+  const dir = temporaryFolder();
   const logs = await openGroups(dir);
   const [first, second] = [await openGroup(logs, 1n), await openGroup(logs, 2n)];
   await first.append(writeOf(entriesOf(2, 20, 1)));
@@ -456,7 +456,7 @@ test("a group detects a damaged key even on its last entry", async () => {
     [3n, 20n],
     [1n, 21n],
   ] as const) {
-    const copy = await temporaryFolder();
+    const copy = temporaryFolder();
     const bytes = readFileSync(join(dir, "raft.mdb"));
     expect(bytes.includes(key)).toBe(true);
     for (let at = bytes.indexOf(key); at >= 0; at = bytes.indexOf(key, at + 1)) {
@@ -479,7 +479,7 @@ describe("a file with one group", () => {
   };
 
   test("uses the original format until a second group is added", async () => {
-    const dir = await temporaryFolder();
+    const dir = temporaryFolder();
     const single = await openLog(dir, { bootstrap: MEMBERS });
     await single.append(writeOf(entriesOf(2, 20, 1)));
     await single.close();
@@ -498,7 +498,7 @@ describe("a file with one group", () => {
   });
 
   test("opens intact if written by the first version, and accepts more groups", async () => {
-    const dir = await temporaryFolder();
+    const dir = temporaryFolder();
     const written = new URL("folders/raft-010d286.mdb.gz", import.meta.url);
     writeFileSync(join(dir, "raft.mdb"), gunzipSync(readFileSync(written)));
     for (let start = 0; start < 2; start += 1) {
@@ -513,7 +513,7 @@ describe("a file with one group", () => {
   });
 
   test("lists no group before its first write", async () => {
-    const dir = await temporaryFolder();
+    const dir = temporaryFolder();
     await (await openLog(dir)).close();
     const logs = await openGroups(dir);
     const log = await openGroup(logs, 0n, {});
@@ -525,7 +525,7 @@ describe("a file with one group", () => {
 
 describe(`random writes by several groups during file compaction (seed ${SEED})`, () => {
   test.each(Array.from({ length: HISTORIES }, (_, nth) => SEED + nth))("history %d", async (seed) => {
-    const dir = await temporaryFolder();
+    const dir = temporaryFolder();
     const random = generator(seed);
     const ids = [0n, 1n, 2n, 3n, 4n];
     let expected = new Map<bigint, readonly string[]>(ids.map((groupId) => [groupId, []]));

@@ -11,6 +11,7 @@ import { LogEnvironment } from "../../../src/storage/lmdb/environment.js";
 import { FORMAT_VERSION } from "../../../src/storage/log/records/keys.js";
 import { SnapshotFiles } from "../../../src/storage/snapshots/snapshot-files.js";
 import { LogInspector } from "../../../src/storage/tools/inspect-log.js";
+import { temporaryFolder } from "../../support/temporary-folder.js";
 import { recordsIn } from "../stored-records.js";
 import {
   contents,
@@ -19,7 +20,6 @@ import {
   numbered,
   openGroup,
   openGroups,
-  temporaryFolder,
   watchedLogger,
   writeOf,
 } from "../support.js";
@@ -48,7 +48,7 @@ function holdNextBatch(): { readonly release: () => void } {
 }
 
 test("a removed group leaves only a tombstone, and cannot be opened", async () => {
-  const dir = await temporaryFolder();
+  const dir = temporaryFolder();
   const logs = await openGroups(dir);
   const [gone, stays] = [await openGroup(logs, 5n), await openGroup(logs, 6n)];
   await gone.append({ ...writeOf([]), snapshot: newSnapshot(1n, 1n, newConfState({ voters: [1n] })) });
@@ -76,7 +76,7 @@ test("a removed group leaves only a tombstone, and cannot be opened", async () =
 });
 
 test("a readmitted group has none of its old entries, also after a restart", async () => {
-  const dir = await temporaryFolder();
+  const dir = temporaryFolder();
   const logs = await openGroups(dir);
   const old = await openGroup(logs, 5n);
   const snapshotAt = (index: bigint) => ({
@@ -109,7 +109,7 @@ test("a readmitted group has none of its old entries, also after a restart", asy
 });
 
 test("removing an unknown group writes nothing and leaves its ID free", async () => {
-  const dir = await temporaryFolder();
+  const dir = temporaryFolder();
   const logs = await openGroups(dir);
   const { batches } = logs.stats();
   await logs.removeGroup(9n);
@@ -123,12 +123,12 @@ test("removing an unknown group writes nothing and leaves its ID free", async ()
 });
 
 test("group 0 cannot be removed", async () => {
-  const logs = await openGroups(await temporaryFolder());
+  const logs = await openGroups(temporaryFolder());
   await expect(logs.removeGroup(0n)).rejects.toThrow(RangeError);
 });
 
 test("removeGroup() resolves only once the removal is durable, also when repeated", async () => {
-  const logs = await openGroups(await temporaryFolder());
+  const logs = await openGroups(temporaryFolder());
   await (await openGroup(logs, 5n)).append(writeOf(entriesOf(2, 30, 1)));
   const { release } = holdNextBatch();
   let settledCalls = 0;
@@ -148,8 +148,8 @@ test("removeGroup() resolves only once the removal is durable, also when repeate
 });
 
 test("a group removed while opening yields a closed log", async () => {
-  const logs = await openGroups(await temporaryFolder());
-  const snapshots = await SnapshotFiles.open(await temporaryFolder());
+  const logs = await openGroups(temporaryFolder());
+  const snapshots = await SnapshotFiles.open(temporaryFolder());
   const opening = openGroup(logs, 5n, { snapshots, bootstrap: MEMBERS });
   const removed = logs.removeGroup(5n);
   await expect(openGroup(logs, 5n, { snapshots })).rejects.toMatchObject({ code: "removed" });
@@ -163,9 +163,9 @@ test("a group is removed even if it concurrently fails to open", async () => {
   logger.debug.mockImplementation(() => {
     throw new Error("the logger is broken");
   });
-  const dir = await temporaryFolder();
+  const dir = temporaryFolder();
   const logs = await openGroups(dir, { logger });
-  const snapshots = await SnapshotFiles.open(await temporaryFolder());
+  const snapshots = await SnapshotFiles.open(temporaryFolder());
   const failed = expect(logs.openGroup(5n, { snapshots })).rejects.toThrow("the logger is broken");
   await Promise.all([failed, logs.removeGroup(5n)]);
   await logs.close();
@@ -173,7 +173,7 @@ test("a group is removed even if it concurrently fails to open", async () => {
 });
 
 test("a removal concurrent with close() survives a restart", async () => {
-  const dir = await temporaryFolder();
+  const dir = temporaryFolder();
   for (const steps of STEPS) {
     const groupId = BigInt(steps + 1);
     const fatal: Error[] = [];
@@ -192,7 +192,7 @@ test("a removal concurrent with close() survives a restart", async () => {
 
 test("close() does not wait for a removed group's entries to be deleted", async () => {
   const space = { quotaBytes: 1, minFreeBytes: 0, reserveBytes: 0 };
-  const logs = await openGroups(await temporaryFolder(), { space });
+  const logs = await openGroups(temporaryFolder(), { space });
   await (await openGroup(logs, 5n)).append(writeOf(entriesOf(2, 30, 1)));
   await Promise.all([logs.removeGroup(5n), logs.close()]);
   expect(logs.stats().garbageKeys).toBe(29);

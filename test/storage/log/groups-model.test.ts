@@ -10,7 +10,8 @@ import type { GroupLog } from "../../../src/storage/group-log.js";
 import type { GroupLogs } from "../../../src/storage/group-logs.js";
 import { SnapshotFiles } from "../../../src/storage/snapshots/snapshot-files.js";
 import { propertyRuns } from "../../support/property.js";
-import { contents, entriesOf, MEMBERS, numbered, openGroups, temporaryFolder, writeOf } from "../support.js";
+import { temporaryFolder } from "../../support/temporary-folder.js";
+import { contents, entriesOf, MEMBERS, numbered, openGroups, writeOf } from "../support.js";
 
 const SPACE = { quotaBytes: 1, minFreeBytes: 0, reserveBytes: 0 };
 const CONCURRENT_GROUPS = 3;
@@ -60,7 +61,7 @@ class Folder {
   ) {}
 
   static async begin(): Promise<Folder> {
-    const dir = await temporaryFolder();
+    const dir = temporaryFolder();
     const snapshots = await SnapshotFiles.open(join(dir, "snapshots"));
     return new Folder(dir, snapshots, await openGroups(dir, { space: SPACE }));
   }

@@ -12,16 +12,8 @@ import type { GroupLog } from "../../../src/storage/group-log.js";
 import type { GroupLogs } from "../../../src/storage/group-logs.js";
 import { LogEnvironment } from "../../../src/storage/lmdb/environment.js";
 import { SnapshotFiles } from "../../../src/storage/snapshots/snapshot-files.js";
-import {
-  contents,
-  entriesOf,
-  MEMBERS,
-  numbered,
-  openGroup,
-  openGroups,
-  temporaryFolder,
-  writeOf,
-} from "../support.js";
+import { temporaryFolder } from "../../support/temporary-folder.js";
+import { contents, entriesOf, MEMBERS, numbered, openGroup, openGroups, writeOf } from "../support.js";
 
 const LOG = "raft.mdb";
 /** The number of calls of each operation that get a fault, one per run. */
@@ -219,7 +211,7 @@ test("an idle open log does not keep the process alive", async () => {
   const modules = ["lmdb-storage", "snapshots/snapshot-files"].map(
     (name) => new URL(`../../../dist/storage/${name}.js`, import.meta.url).href,
   );
-  const args = ["--input-type=module", "-e", OWNER, ...modules, await temporaryFolder()];
+  const args = ["--input-type=module", "-e", OWNER, ...modules, temporaryFolder()];
   const { status, stderr } = spawnSync(process.execPath, args, { encoding: "utf8", timeout: 60_000 });
   expect({ status, stderr }).toEqual({ status: 0, stderr: "" });
 });
@@ -234,13 +226,13 @@ test("opening is logged at info level for group 0, and at debug level for others
     warn: record("warn"),
     error: record("error"),
   };
-  const logs = await openGroups(await temporaryFolder(), { logger });
+  const logs = await openGroups(temporaryFolder(), { logger });
   for (const groupId of [0n, 7n]) await openGroup(logs, groupId);
   expect(logged).toEqual(["info: 0", "debug: 7"]);
 });
 
 test("close() flushes deferred writes before closing the file", async () => {
-  const logs = await openGroups(await temporaryFolder());
+  const logs = await openGroups(temporaryFolder());
   const groups = await Promise.all([0n, 1n].map((groupId) => openGroup(logs, groupId)));
   await Promise.all(groups.map((log) => log.append(writeOf(entriesOf(2, 5, 1)))));
   const steps: string[] = [];
@@ -272,7 +264,7 @@ test.each([
   const clock = new TestClock();
   const fatal: Error[] = [];
   const logged: string[] = [];
-  const logs = await openGroups(await temporaryFolder(), {
+  const logs = await openGroups(temporaryFolder(), {
     clock,
     logger: errorsTo(logged),
     watchdogMs,
@@ -296,7 +288,7 @@ test.each([
 });
 
 async function runWithFault(name: string, nth: number, failureMode: "fails" | "hangs"): Promise<boolean> {
-  const dir = realpathSync(await temporaryFolder());
+  const dir = realpathSync(temporaryFolder());
   const snapshots = await SnapshotFiles.open(join(dir, "snapshots"));
   const clock = new TestClock();
   const logged: string[] = [];
@@ -330,7 +322,7 @@ async function runWithFault(name: string, nth: number, failureMode: "fails" | "h
   expect(isStuck, `call ${nth}: the error explains the remedy`).toBe(
     holder !== undefined && failureMode === "hangs",
   );
-  const copy = await temporaryFolder();
+  const copy = temporaryFolder();
   if (holder !== undefined) copyFileSync(join(dir, LOG), join(copy, LOG));
   steps.end();
   await workload.requireIn(holder === undefined ? dir : copy);

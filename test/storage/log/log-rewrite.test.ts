@@ -8,11 +8,12 @@ import { LogRewrite, type RewrittenLog } from "../../../src/storage/log/compacti
 import type { LogExtent } from "../../../src/storage/log/records/record-values.js";
 import { SharedLog } from "../../../src/storage/log/shared-log.js";
 import { places } from "../../support/entries.js";
-import { changeOf, entriesOf, numbered, temporaryFolder } from "../support.js";
+import { temporaryFolder } from "../../support/temporary-folder.js";
+import { changeOf, entriesOf, numbered } from "../support.js";
 
 /** Creates a rewrite of a file with `last` entries in group 0 and `ofOther` entries in group 7. */
 async function rewriteOf(last: number, otherLast = 0) {
-  const dir = await temporaryFolder();
+  const dir = temporaryFolder();
   const shared = new SharedLog();
   const environment = LogEnvironment.open(join(dir, "raft.mdb"), shared);
   const extentTo = (index: number): LogExtent => ({ boundary: { index: 0n, term: 0n }, last: BigInt(index) });

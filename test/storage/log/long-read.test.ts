@@ -16,6 +16,7 @@ import { SharedLog } from "../../../src/storage/log/shared-log.js";
 import { places } from "../../support/entries.js";
 import { mappedBytes } from "../../support/mapped-memory.js";
 import { openFiles } from "../../support/open-files.js";
+import { temporaryFolder } from "../../support/temporary-folder.js";
 import {
   changeOf,
   contents,
@@ -25,7 +26,6 @@ import {
   openGroup,
   openGroups,
   openLog,
-  temporaryFolder,
   writeOf,
 } from "../support.js";
 
@@ -48,7 +48,7 @@ async function filled(dir: string): Promise<LmdbStorage> {
 }
 
 test("returns the same entries as lmdb for any range and limit", async () => {
-  const dir = await temporaryFolder();
+  const dir = temporaryFolder();
   const log = await filled(dir);
   const run = (low: number, high: number, maxBytes = Infinity) =>
     readLongRun(join(dir, "raft.mdb"), firstGroupRun(BigInt(low), BigInt(high)), BigInt(low), maxBytes);
@@ -66,7 +66,7 @@ test("returns the same entries as lmdb for any range and limit", async () => {
 });
 
 test("never returns replaced entries, even while writes are in flight", async () => {
-  const log = await filled(await temporaryFolder());
+  const log = await filled(temporaryFolder());
   for (let term = 3; term < 40; term += 1) {
     const replaced = log.append(writeOf(entriesOf(500 + term, 1_001, term)));
     expect(read(log, 2n, 1_002n, Infinity).at(-1)).toMatchObject({ index: 1_001n, term: BigInt(term) });
@@ -90,7 +90,7 @@ describe("a file that differs from the log", () => {
   };
 
   test("lmdb takes precedence when the direct read is stale", async () => {
-    const dir = await temporaryFolder();
+    const dir = temporaryFolder();
     const log = await openLog(dir, { bootstrap: MEMBERS, cacheBytes: 0 });
     await log.append(writeOf(entriesOf(2, 300, 1)));
     freeze(dir);
@@ -99,7 +99,7 @@ describe("a file that differs from the log", () => {
   });
 
   test("a run ends before a gap, and before what exceeds its limit by a byte", async () => {
-    const file = join(await temporaryFolder(), "raft.mdb");
+    const file = join(temporaryFolder(), "raft.mdb");
     const entries = entriesOf(2, 9, 1);
     const environment = LogEnvironment.open(file);
     await environment.write([changeOf({ entries, removals: [6n] })]);
@@ -134,7 +134,7 @@ test("a group's run skips interleaved entries, and is not used if there are too 
 });
 
 test("a shared group's read omits replaced and compacted entries", async () => {
-  const logs = await openGroups(await temporaryFolder(), { cacheBytes: 0 });
+  const logs = await openGroups(temporaryFolder(), { cacheBytes: 0 });
   const [log, beside] = [await openGroup(logs, 1n), await openGroup(logs, 2n)];
   for (const [first, last, term] of [
     [2, 400, 1],
@@ -153,7 +153,7 @@ test("a shared group's read omits replaced and compacted entries", async () => {
 });
 
 test.skipIf(process.platform !== "linux")("leaks no file descriptor", async () => {
-  const dir = await temporaryFolder();
+  const dir = temporaryFolder();
   const log = await filled(dir);
   const before = openFiles(dir);
   // One read is complete, and one stops at its limit.
@@ -162,7 +162,7 @@ test.skipIf(process.platform !== "linux")("leaks no file descriptor", async () =
 });
 
 test("a run ends before a damaged entry, and reading that entry throws", async () => {
-  const dir = await temporaryFolder();
+  const dir = temporaryFolder();
   const log = await filled(dir);
   const file = join(dir, "raft.mdb");
   const bytes = readFileSync(file);
@@ -178,7 +178,7 @@ test("a run ends before a damaged entry, and reading that entry throws", async (
 test.skipIf(process.platform !== "linux").each([0n, 1n])(
   "reading a long log does not grow the mapped memory: group %d",
   async (groupId) => {
-    const dir = await temporaryFolder();
+    const dir = temporaryFolder();
     const before = await openGroups(dir);
     const [written, beside] = [await openGroup(before, groupId), await openGroup(before, 2n)];
     for (let first = 2; first < 20_000; first += 4_000) {

@@ -3,16 +3,8 @@
 import { readdirSync } from "node:fs";
 import { expect, onTestFinished, test, vi } from "vitest";
 import { LogEnvironment } from "../../../src/storage/lmdb/environment.js";
-import {
-  contents,
-  entriesOf,
-  MEMBERS,
-  numbered,
-  openLog,
-  quiet,
-  temporaryFolder,
-  writeOf,
-} from "../support.js";
+import { temporaryFolder } from "../../support/temporary-folder.js";
+import { contents, entriesOf, MEMBERS, numbered, openLog, quiet, writeOf } from "../support.js";
 
 /** The ways in which lmdb reports a failure. */
 const REFUSALS: Readonly<Record<string, () => Promise<boolean>>> = {
@@ -43,7 +35,7 @@ function refuseBatches(refuse: () => Promise<boolean>, isRefusing: () => boolean
 test.each(Object.entries(REFUSALS))("entries are not acknowledged when lmdb %s", async (_how, refuse) => {
   let isRefusing = false;
   refuseBatches(refuse, () => isRefusing);
-  const dir = await temporaryFolder();
+  const dir = temporaryFolder();
   const log = await openLog(dir, { bootstrap: MEMBERS });
   await log.append(writeOf(entriesOf(2, 20, 1)));
   isRefusing = true;
@@ -56,7 +48,7 @@ test.each(Object.entries(REFUSALS))("entries are not acknowledged when lmdb %s",
 test.each(Object.entries(REFUSALS))(
   "a file compaction leaves the log intact when lmdb %s",
   async (_how, refuse) => {
-    const dir = await temporaryFolder();
+    const dir = temporaryFolder();
     const log = await openLog(dir, { bootstrap: MEMBERS, compactFileBytes: Number.POSITIVE_INFINITY });
     await log.append(writeOf(entriesOf(2, 600, 1)));
     // Each batch of the copy is rejected in turn, until the copy completes.
@@ -77,7 +69,7 @@ test.each(Object.entries(REFUSALS))(
 );
 
 test("a copy that waits for a batch aborts when lmdb rejects the batch", async () => {
-  const dir = await temporaryFolder();
+  const dir = temporaryFolder();
   const log = await openLog(dir, { bootstrap: MEMBERS, compactFileBytes: Number.POSITIVE_INFINITY });
   await log.append(writeOf(entriesOf(2, 600, 1), 10));
   let [begin, refuse, copy] = [(): void => {}, (): void => {}, (): void => {}];

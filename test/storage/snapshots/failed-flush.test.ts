@@ -10,7 +10,8 @@ import { expect, onTestFinished, test } from "vitest";
 import { SnapshotMetadataSchema } from "../../../src/gen/eraftpb_pb.js";
 import { SnapshotDescriptorSchema } from "../../../src/gen/records_pb.js";
 import { SnapshotFiles } from "../../../src/storage/snapshots/snapshot-files.js";
-import { entriesOf, fileHandles, MEMBERS, openLog, temporaryFolder, writeOf } from "../support.js";
+import { temporaryFolder } from "../../support/temporary-folder.js";
+import { entriesOf, fileHandles, MEMBERS, openLog, writeOf } from "../support.js";
 
 const PAGE_BYTES = 4096;
 const PIECE_BYTES = 4 * 1024 ** 2;
@@ -19,13 +20,13 @@ const BODY = Buffer.alloc(4 * PIECE_BYTES + 2 * PAGE_BYTES, "a state ");
 
 test("an installed snapshot has no lost pages, whichever flush fails", async () => {
   const metadata = create(SnapshotMetadataSchema, { index: 10n, term: 1n });
-  const sender = await SnapshotFiles.open(await temporaryFolder());
+  const sender = await SnapshotFiles.open(temporaryFolder());
   const snapshot = await sender.create(metadata, MEMBERS, (sink) => sink(BODY));
   const descriptor = fromBinary(SnapshotDescriptorSchema, snapshot.data);
   const disk = await forgetfulDisk();
   let failures = 0;
   for (let hasFailed = true; hasFailed; failures += 1) {
-    const dir = await temporaryFolder();
+    const dir = temporaryFolder();
     const files = await SnapshotFiles.open(dir);
     const take = async (): Promise<void> => {
       const receiver = await files.receive(descriptor);
@@ -55,7 +56,7 @@ test("an installed snapshot has no lost pages, whichever flush fails", async () 
 test("files are flushed before their rename, and folders before the call resolves", async () => {
   const disk = await forgetfulDisk();
   const metadata = create(SnapshotMetadataSchema, { index: 10n, term: 1n });
-  const [own, others, dir] = [await temporaryFolder(), await temporaryFolder(), await temporaryFolder()];
+  const [own, others, dir] = [temporaryFolder(), temporaryFolder(), temporaryFolder()];
   const [sender, files] = [await SnapshotFiles.open(others), await SnapshotFiles.open(own)];
   const snapshot = await sender.create(metadata, MEMBERS, (sink) => sink(BODY.subarray(0, PAGE_BYTES)));
   expect(disk.unflushedPages(others), "a created snapshot").toBe(0);

@@ -10,7 +10,8 @@ import { type Snapshot, SnapshotMetadataSchema } from "../../../src/gen/eraftpb_
 import { type SnapshotDescriptor, SnapshotDescriptorSchema } from "../../../src/gen/records_pb.js";
 import { SnapshotFiles, SnapshotNotFound } from "../../../src/storage/snapshots/snapshot-files.js";
 import { beforeFileOperations } from "../../support/failing-files.js";
-import { MEMBERS, quiet, temporaryFolder } from "../support.js";
+import { temporaryFolder } from "../../support/temporary-folder.js";
+import { MEMBERS, quiet } from "../support.js";
 
 const BODY_BYTES = 10_000;
 
@@ -29,7 +30,7 @@ async function make(files: SnapshotFiles, index: bigint): Promise<Sent> {
 
 /** Returns two snapshots of the same size from another node. */
 async function sentSnapshots(): Promise<readonly [Sent, Sent]> {
-  const sender = await SnapshotFiles.open(await temporaryFolder());
+  const sender = await SnapshotFiles.open(temporaryFolder());
   return [await make(sender, 10n), await make(sender, 20n)];
 }
 
@@ -41,7 +42,7 @@ async function receive(files: SnapshotFiles, { descriptor, body }: Sent, end = B
 
 test("a transfer resumes with its own checksum after another transfer", async () => {
   const [first, second] = await sentSnapshots();
-  const files = await SnapshotFiles.open(await temporaryFolder());
+  const files = await SnapshotFiles.open(temporaryFolder());
   await receive(files, first, 7_000);
   await receive(files, second, 7_000);
   await receive(files, first);
@@ -51,7 +52,7 @@ test("a transfer resumes with its own checksum after another transfer", async ()
 
 test.each([1, 2])("installing %d of two received snapshots leaves only the newest", async (installed) => {
   const sent = await sentSnapshots();
-  const dir = await temporaryFolder();
+  const dir = temporaryFolder();
   const files = await SnapshotFiles.open(dir);
   for (const each of sent) await receive(files, each);
   for (const { snapshot } of sent.slice(-installed)) {
@@ -63,7 +64,7 @@ test.each([1, 2])("installing %d of two received snapshots leaves only the newes
 
 test("a pending snapshot survives installing one received before a restart", async () => {
   const [first, second] = await sentSnapshots();
-  const dir = await temporaryFolder();
+  const dir = temporaryFolder();
   await receive(await SnapshotFiles.open(dir), first);
   const files = await SnapshotFiles.open(dir);
   await receive(files, second);
@@ -72,7 +73,7 @@ test("a pending snapshot survives installing one received before a restart", asy
 });
 
 test("an old snapshot is kept while it is opened, and not found while it is removed", async () => {
-  const files = await SnapshotFiles.open(await temporaryFolder());
+  const files = await SnapshotFiles.open(temporaryFolder());
   const { descriptor, body } = await make(files, 10n);
   const open = () => files.openRead(descriptor.snapshotId);
   let newer: Promise<Sent> | undefined;
@@ -93,7 +94,7 @@ test("an old snapshot is kept while it is opened, and not found while it is remo
 
 test("creating a snapshot is not disturbed by other snapshots made or received", async () => {
   const [first, second] = await sentSnapshots();
-  const files = await SnapshotFiles.open(await temporaryFolder());
+  const files = await SnapshotFiles.open(temporaryFolder());
   const metadata = create(SnapshotMetadataSchema, { index: 30n, term: 2n });
   const snapshot = await files.create(metadata, MEMBERS, async (sink) => {
     await sink(first.body);
@@ -110,7 +111,7 @@ test("creating a snapshot is not disturbed by other snapshots made or received",
 });
 
 test("a snapshot at the same index replaces the previous one", async () => {
-  const dir = await temporaryFolder();
+  const dir = temporaryFolder();
   const files = await SnapshotFiles.open(dir);
   await make(files, 10n);
   const { snapshot, descriptor } = await make(files, 10n);
@@ -121,7 +122,7 @@ test("a snapshot at the same index replaces the previous one", async () => {
 
 test("a transfer resumes after all stored bytes, including those of a failed write", async () => {
   const [sent] = await sentSnapshots();
-  const dir = await temporaryFolder();
+  const dir = temporaryFolder();
   const files = await SnapshotFiles.open(dir);
   await receive(files, sent, 7_000);
   appendFileSync(join(dir, `${sent.descriptor.snapshotId}.part`), sent.body.subarray(7_000, 8_000));
@@ -132,7 +133,7 @@ test("a transfer resumes after all stored bytes, including those of a failed wri
 
 test("a transfer restarts when its partial file is too long", async () => {
   const [sent] = await sentSnapshots();
-  const dir = await temporaryFolder();
+  const dir = temporaryFolder();
   writeFileSync(join(dir, `${sent.descriptor.snapshotId}.part`), Buffer.alloc(BODY_BYTES + 1));
   const files = await SnapshotFiles.open(dir);
   await receive(files, sent);
@@ -143,7 +144,7 @@ test("a transfer restarts when its partial file is too long", async () => {
 });
 
 test("a snapshot file with the wrong name is rejected", async () => {
-  const dir = await temporaryFolder();
+  const dir = temporaryFolder();
   const { descriptor } = await make(await SnapshotFiles.open(dir), 10n);
   const file = join(dir, "2-10-another.snap");
   renameSync(join(dir, `${descriptor.snapshotId}.snap`), file);
@@ -151,7 +152,7 @@ test("a snapshot file with the wrong name is rejected", async () => {
 });
 
 test("an obsolete snapshot is removed only after its reader closes", async () => {
-  const dir = await temporaryFolder();
+  const dir = temporaryFolder();
   const files = await SnapshotFiles.open(dir);
   const { snapshot, descriptor, body } = await make(files, 10n);
   await files.removeBefore(10n);
@@ -165,7 +166,7 @@ test("an obsolete snapshot is removed only after its reader closes", async () =>
 });
 
 test("a damaged snapshot is not offered again when an older one is damaged too", async () => {
-  const dir = await temporaryFolder();
+  const dir = temporaryFolder();
   const files = await SnapshotFiles.open(dir);
   const older = await make(files, 10n);
   const readers = [await files.openRead(older.descriptor.snapshotId)];
@@ -182,7 +183,7 @@ test("a damaged snapshot is not offered again when an older one is damaged too",
 });
 
 test("create() waits until older snapshots are removed, even by another caller", async () => {
-  const dir = await temporaryFolder();
+  const dir = temporaryFolder();
   const files = await SnapshotFiles.open(dir);
   const oldest = await make(files, 10n);
   const reader = await files.openRead(oldest.descriptor.snapshotId);
@@ -223,7 +224,7 @@ test("createFolderLater defers the folder until the first snapshot", async () =>
     (files: SnapshotFiles) => make(files, 10n),
     (files: SnapshotFiles) => receive(files, first).then(() => files.install(first.snapshot)),
   ]) {
-    const dir = join(await temporaryFolder(), "groups", "7");
+    const dir = join(temporaryFolder(), "groups", "7");
     const files = await SnapshotFiles.open(dir, { createFolderLater: true });
     expect(files.latest()).toBeUndefined();
     await files.removeBefore(10n);
@@ -236,7 +237,7 @@ test("createFolderLater defers the folder until the first snapshot", async () =>
 });
 
 test("the folder is created on open by default", async () => {
-  const dir = join(await temporaryFolder(), "groups", "7");
+  const dir = join(temporaryFolder(), "groups", "7");
   await SnapshotFiles.open(dir);
   expect(readdirSync(dir)).toEqual([]);
 });

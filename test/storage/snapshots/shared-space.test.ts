@@ -6,14 +6,14 @@ import { expect, test } from "vitest";
 import { BYTES_BETWEEN_CHECKS } from "../../../src/storage/snapshots/snapshot-file.js";
 import { SnapshotSpace } from "../../../src/storage/snapshots/snapshot-space.js";
 import { beforeFileOperations } from "../../support/failing-files.js";
-import { temporaryFolder } from "../support.js";
+import { temporaryFolder } from "../../support/temporary-folder.js";
 
 const FILE_BYTES = 100;
 const NO_SPACE = { code: "noSpace" };
 
 /** Models a disk that is filled by these 100-byte files, oldest first, in the folders `a` and `b`. */
 async function diskWith(...names: readonly string[]) {
-  const dir = join(await temporaryFolder(), "node.data");
+  const dir = join(temporaryFolder(), "node.data");
   const at = (name: string) => join(dir, name);
   const add = (name: string, age = 0): void => {
     mkdirSync(dirname(at(name)), { recursive: true });

@@ -12,7 +12,8 @@ import { descriptorOf, encodeTrailer, isSnapshotId } from "../../../src/storage/
 import { SnapshotFiles } from "../../../src/storage/snapshots/snapshot-files.js";
 import { beforeFileOperations } from "../../support/failing-files.js";
 import { openFiles } from "../../support/open-files.js";
-import { fileHandles, MEMBERS, temporaryFolder } from "../support.js";
+import { temporaryFolder } from "../../support/temporary-folder.js";
+import { fileHandles, MEMBERS } from "../support.js";
 
 const BODY = Buffer.from("0123456789");
 
@@ -29,7 +30,7 @@ function described(snapshotId = "s", index = 10n, term = 2n) {
 const { descriptor, snapshot } = described();
 
 async function storeWith(contents: Readonly<Record<string, Buffer>>) {
-  const dir = await temporaryFolder();
+  const dir = temporaryFolder();
   for (const [name, bytes] of Object.entries(contents)) writeFileSync(join(dir, name), bytes);
   return { dir, files: await SnapshotFiles.open(dir) };
 }
@@ -116,7 +117,7 @@ describe("a receiver", () => {
     { bytes: Buffer.from("01234"), code: "incomplete" },
     { bytes: Buffer.from("X123456789"), code: "checksum" },
   ])("releases its file and reservation when the body is invalid ($code)", async ({ bytes, code }) => {
-    const dir = await temporaryFolder();
+    const dir = temporaryFolder();
     const options = { keepFreeBytes: 0, freeBytes: async () => 2 * BODY.length, isStateOnDisk: () => true };
     const files = await SnapshotFiles.open(dir, options);
     const receiver = await files.receive(descriptor);

@@ -15,13 +15,14 @@ import { writeUnlessFull } from "../../../src/storage/snapshots/snapshot-file.js
 import { SnapshotFiles } from "../../../src/storage/snapshots/snapshot-files.js";
 import { crc32ByTable } from "../../../src/util/crc32.js";
 import { beforeFileOperations } from "../../support/failing-files.js";
-import { MEMBERS, temporaryFolder } from "../support.js";
+import { temporaryFolder } from "../../support/temporary-folder.js";
+import { MEMBERS } from "../support.js";
 
 const CHUNK = 64 * 1024;
 
 describe("creating a snapshot", () => {
   test("records size, checksum and membership, and survives a restart", async () => {
-    const dir = await temporaryFolder();
+    const dir = temporaryFolder();
     const files = await SnapshotFiles.open(dir);
     expect(files.latest()).toBeUndefined();
     const body = bytes(300_000, 1);
@@ -37,7 +38,7 @@ describe("creating a snapshot", () => {
   });
 
   test("flushes a large body as it grows, so that it does not stall the log's flush", async () => {
-    const handle = await open(join(await temporaryFolder(), "body"), "w");
+    const handle = await open(join(temporaryFolder(), "body"), "w");
     onTestFinished(() => handle.close());
     const flush = vi.spyOn(handle, "datasync");
     const chunk = bytes(1024 * 1024, 1);
@@ -48,13 +49,13 @@ describe("creating a snapshot", () => {
   });
 
   test("accepts an empty body", async () => {
-    const files = await SnapshotFiles.open(await temporaryFolder());
+    const files = await SnapshotFiles.open(temporaryFolder());
     const { snapshotId } = describeOf(await make(files, 10n, bytes(0, 1)));
     expectBytes(await readAll(later(await files.openRead(snapshotId))), bytes(0, 1));
   });
 
   test("leaves no files when it fails halfway", async () => {
-    const dir = await temporaryFolder();
+    const dir = temporaryFolder();
     const files = await SnapshotFiles.open(dir);
     const broken = files.create(metadata(10n), MEMBERS, async (sink) => {
       await sink(bytes(1000, 1));
@@ -66,7 +67,7 @@ describe("creating a snapshot", () => {
   });
 
   test("waits for in-flight chunks when it fails", async () => {
-    const dir = await temporaryFolder();
+    const dir = temporaryFolder();
     const files = await SnapshotFiles.open(dir, { maxBytes: 1000 });
     const broken = files.create(metadata(10n), MEMBERS, async (sink) => {
       void sink(bytes(1000, 1));
@@ -78,7 +79,7 @@ describe("creating a snapshot", () => {
   });
 
   test("rejects a string in place of bytes", async () => {
-    const dir = await temporaryFolder();
+    const dir = temporaryFolder();
     const files = await SnapshotFiles.open(dir);
     const broken = files.create(metadata(10n), MEMBERS, async (sink) => {
       for (const row of ["one", "two"]) await Reflect.apply(sink, undefined, [row]);
@@ -89,7 +90,7 @@ describe("creating a snapshot", () => {
   });
 
   test("rejects a body over the size limit", async () => {
-    const dir = await temporaryFolder();
+    const dir = temporaryFolder();
     const files = await SnapshotFiles.open(dir, { maxBytes: 1000 });
     await expect(make(files, 10n, bytes(1001, 1))).rejects.toMatchObject({ code: "tooLarge" });
     expect(readdirSync(dir)).toEqual([]);
@@ -97,7 +98,7 @@ describe("creating a snapshot", () => {
   });
 
   test("writes chunks in order, even if the caller does not await them", async () => {
-    const files = await SnapshotFiles.open(await temporaryFolder());
+    const files = await SnapshotFiles.open(temporaryFolder());
     const chunks = Array.from({ length: 20 }, (_, at) => bytes(1 + at * 100, at));
     const snapshot = await files.create(metadata(3n), MEMBERS, async (sink) => {
       await Promise.all(chunks.map((chunk) => sink(chunk)));
@@ -109,7 +110,7 @@ describe("creating a snapshot", () => {
 
 describe("an older snapshot", () => {
   test("is removed once a newer one exists and its reader has closed", async () => {
-    const dir = await temporaryFolder();
+    const dir = temporaryFolder();
     const files = await SnapshotFiles.open(dir);
     const old = describeOf(await make(files, 10n, bytes(200_000, 1)));
     const reader = later(await files.openRead(old.snapshotId));
@@ -122,7 +123,7 @@ describe("an older snapshot", () => {
   });
 
   test("does not become the latest by finishing later", async () => {
-    const files = await SnapshotFiles.open(await temporaryFolder());
+    const files = await SnapshotFiles.open(temporaryFolder());
     const newer = await make(files, 20n, bytes(10, 2));
     await make(files, 10n, bytes(10, 1));
     expect(files.latest()).toEqual(newer);
@@ -133,7 +134,7 @@ describe("a disk that fills up", () => {
   const KEEP = 1_000_000;
 
   test("a body that does not fit is rejected before any write", async () => {
-    const dir = await temporaryFolder();
+    const dir = temporaryFolder();
     const disk = { free: KEEP + 149_999 };
     const files = await SnapshotFiles.open(dir, { keepFreeBytes: KEEP, freeBytes: async () => disk.free });
     const { snapshot, body, receiver } = await transfer();
@@ -159,7 +160,7 @@ describe("a disk that fills up", () => {
   });
 
   test("a body is rejected if there is no space to restore its state", async () => {
-    const dir = await temporaryFolder();
+    const dir = temporaryFolder();
     const disk = { free: KEEP + 299_999 };
     const freeBytes = async () => disk.free;
     const options = { keepFreeBytes: KEEP, freeBytes, isStateOnDisk: () => true };
@@ -187,7 +188,7 @@ describe("a disk that fills up", () => {
   });
 
   test("creating a snapshot fails if space runs out before or during the write", async () => {
-    const dir = await temporaryFolder();
+    const dir = temporaryFolder();
     const disk = { free: KEEP - 1 };
     const files = await SnapshotFiles.open(dir, { keepFreeBytes: KEEP, freeBytes: async () => disk.free });
     await expect(make(files, 10n, bytes(1000, 1))).rejects.toMatchObject({ code: "noSpace" });
@@ -346,7 +347,7 @@ describe("receiving a snapshot", () => {
   });
 
   test("rejects invalid IDs and bodies over the size limit", async () => {
-    const files = await SnapshotFiles.open(await temporaryFolder(), { maxBytes: 1000 });
+    const files = await SnapshotFiles.open(temporaryFolder(), { maxBytes: 1000 });
     for (const snapshotId of ["../escape", "a/b", "", ".hidden", "x".repeat(129), "nul\0", "a.snap"]) {
       const descriptor = create(SnapshotDescriptorSchema, { snapshotId, sizeBytes: 10n });
       await expect(files.receive(descriptor), snapshotId).rejects.toThrow("is not a snapshot id");
@@ -360,7 +361,7 @@ describe("receiving a snapshot", () => {
   });
 
   test("keeps only the newest few abandoned bodies", async () => {
-    const dir = await temporaryFolder();
+    const dir = temporaryFolder();
     const files = await SnapshotFiles.open(dir);
     for (let at = 0; at < 6; at += 1) {
       const descriptor = create(SnapshotDescriptorSchema, { snapshotId: `s${at}`, sizeBytes: 100n });
@@ -407,7 +408,7 @@ describe("crashes and disk faults", () => {
   });
 
   test("a snapshot is still offered after opening it fails with EMFILE", async () => {
-    const dir = await temporaryFolder();
+    const dir = temporaryFolder();
     const files = await SnapshotFiles.open(dir);
     const snapshot = await make(files, 10n, bytes(10, 1));
     const tooMany = Object.assign(new Error("too many open files"), { code: "EMFILE" });
@@ -458,7 +459,7 @@ describe("crashes and disk faults", () => {
   });
 
   test("tolerates a file that disappears during cleanup", async () => {
-    const dir = await temporaryFolder();
+    const dir = temporaryFolder();
     const files = await SnapshotFiles.open(dir);
     // A dangling link is listed but cannot be found.
     symlinkSync(join(dir, "nowhere"), join(dir, "1-1-00.part"));
@@ -467,7 +468,7 @@ describe("crashes and disk faults", () => {
   });
 
   test("temporary files are removed on the first change, not on open", async () => {
-    const dir = await temporaryFolder();
+    const dir = temporaryFolder();
     await writeFile(join(dir, "1-1-00.tmp"), "half a body");
     const files = await SnapshotFiles.open(dir);
     expect(readdirSync(dir)).toEqual(["1-1-00.tmp"]);
@@ -489,7 +490,7 @@ describe("crashes and disk faults", () => {
   });
 
   test("a truncated or corrupted snapshot file is rejected by name", async () => {
-    const dir = await temporaryFolder();
+    const dir = temporaryFolder();
     const { snapshotId } = describeOf(await make(await SnapshotFiles.open(dir), 10n, bytes(5000, 1)));
     const file = join(dir, `${snapshotId}.snap`);
     const whole = readFileSync(file);
@@ -514,7 +515,7 @@ describe("crashes and disk faults", () => {
   });
 
   test("a flipped bit in the body is detected by a full read", async () => {
-    const dir = await temporaryFolder();
+    const dir = temporaryFolder();
     const { snapshotId } = describeOf(await make(await SnapshotFiles.open(dir), 10n, bytes(200_000, 1)));
     const file = join(dir, `${snapshotId}.snap`);
     const changed = readFileSync(file);
@@ -534,9 +535,9 @@ function later<T extends Pick<SnapshotReader, "close"> | Pick<SnapshotReceiver, 
 /** Creates another node's snapshot, and a receiver for it in an empty store. */
 async function transfer() {
   const body = bytes(150_000, 4);
-  const sender = await SnapshotFiles.open(await temporaryFolder());
+  const sender = await SnapshotFiles.open(temporaryFolder());
   const snapshot = await make(sender, 30n, body);
-  const dir = await temporaryFolder();
+  const dir = temporaryFolder();
   const files = Object.assign(await SnapshotFiles.open(dir), { dir });
   return { files, snapshot, body, receiver: later(await files.receive(describeOf(snapshot))) };
 }

@@ -11,7 +11,8 @@ import { SnapshotDescriptorSchema } from "../../../src/gen/records_pb.js";
 import type { SnapshotReader } from "../../../src/node/ports.js";
 import { SnapshotFiles } from "../../../src/storage/snapshots/snapshot-files.js";
 import { propertyRuns } from "../../support/property.js";
-import { MEMBERS, temporaryFolder } from "../support.js";
+import { temporaryFolder } from "../../support/temporary-folder.js";
+import { MEMBERS } from "../support.js";
 
 const KINDS = [
   "make",
@@ -58,8 +59,8 @@ class Harness {
   ) {}
 
   static async begin(): Promise<Harness> {
-    const dir = await temporaryFolder();
-    return new Harness(dir, await SnapshotFiles.open(dir), await SnapshotFiles.open(await temporaryFolder()));
+    const dir = temporaryFolder();
+    return new Harness(dir, await SnapshotFiles.open(dir), await SnapshotFiles.open(temporaryFolder()));
   }
 
   async run({ kind, nth }: Step): Promise<void> {

@@ -15,7 +15,8 @@ import { SnapshotFiles } from "../../../src/storage/snapshots/snapshot-files.js"
 import { SnapshotSpace } from "../../../src/storage/snapshots/snapshot-space.js";
 import { beforeFileOperations } from "../../support/failing-files.js";
 import { propertyRuns } from "../../support/property.js";
-import { MEMBERS, temporaryFolder } from "../support.js";
+import { temporaryFolder } from "../../support/temporary-folder.js";
+import { MEMBERS } from "../support.js";
 
 const PIECE_BYTES = 1024 ** 2;
 const KEEP_BYTES = 50_000;
@@ -54,7 +55,7 @@ class Follower {
   ) {}
 
   static async begin(): Promise<Follower> {
-    const dir = await temporaryFolder();
+    const dir = temporaryFolder();
     return new Follower(dir, await open(dir));
   }
 
@@ -110,11 +111,11 @@ test("leftovers of earlier transfers never block a snapshot that fits", async ()
 });
 
 test("concurrent transfers in several groups keep their reservations and the reserve", async () => {
-  const dirs = [await temporaryFolder(), await temporaryFolder(), await temporaryFolder()];
+  const dirs = [temporaryFolder(), temporaryFolder(), temporaryFolder()];
   const disk = { freeBytes: KEEP_BYTES + 2 * MAX_BYTES };
   const freeBytes = async () =>
     dirs.reduce((free, dir) => free - (DISK_BYTES - freeBytesIn(dir)), disk.freeBytes);
-  const space = new SnapshotSpace(await temporaryFolder(), { keepFreeBytes: KEEP_BYTES, freeBytes });
+  const space = new SnapshotSpace(temporaryFolder(), { keepFreeBytes: KEEP_BYTES, freeBytes });
   const groups = await Promise.all(dirs.map((dir) => SnapshotFiles.open(dir, { space })));
   const receive = (group: SnapshotFiles, at: number) => group.receive(descriptorOf(`1-${at}`, MAX_BYTES));
   const offers = await Promise.allSettled(groups.map(receive));
@@ -133,7 +134,7 @@ test("concurrent transfers in several groups keep their reservations and the res
 });
 
 test("a reservation also limits snapshot creation, and ends with its group", async () => {
-  const dirs = [await temporaryFolder(), await temporaryFolder()] as const;
+  const dirs = [temporaryFolder(), temporaryFolder()] as const;
   const disk = { free: KEEP_BYTES + MAX_BYTES };
   const space = new SnapshotSpace(dirs[0], { keepFreeBytes: KEEP_BYTES, freeBytes: async () => disk.free });
   const [first, second] = [
@@ -157,7 +158,7 @@ test.each([0, 20])(
   "a transfer that loses its space after %d MiB stops at the reserve and resumes",
   async (spaceLostAt) => {
     const MIB = 1024 ** 2;
-    const dir = await temporaryFolder();
+    const dir = temporaryFolder();
     const others = { bytes: 0 };
     const freeBytes = async () => KEEP_BYTES + 40 * MIB - others.bytes - (DISK_BYTES - freeBytesIn(dir));
     const files = await SnapshotFiles.open(dir, { keepFreeBytes: KEEP_BYTES, freeBytes });
@@ -181,7 +182,7 @@ test.each([0, 20])(
 );
 
 test("the latest snapshot is evicted unless it is being read or the state needs it", async () => {
-  const dir = await temporaryFolder();
+  const dir = temporaryFolder();
   let durableIndex = 9n;
   const canDropLatest = (index: bigint) => index <= durableIndex;
   const options = { keepFreeBytes: KEEP_BYTES, freeBytes: async () => freeBytesIn(dir), canDropLatest };
@@ -205,7 +206,7 @@ test("the latest snapshot is evicted unless it is being read or the state needs 
 });
 
 test("the old option names room and mayGiveWay still work", async () => {
-  const dir = await temporaryFolder();
+  const dir = temporaryFolder();
   const room = new SnapshotSpace(dir, { keepFreeBytes: KEEP_BYTES, freeBytes: async () => freeBytesIn(dir) });
   const files = await SnapshotFiles.open(dir, { room, mayGiveWay: () => true });
   await make(files, 10n, 2 * MAX_BYTES);
@@ -214,14 +215,14 @@ test("the old option names room and mayGiveWay still work", async () => {
 });
 
 test("the latest snapshot is not evicted by default", async () => {
-  const files = await open(await temporaryFolder());
+  const files = await open(temporaryFolder());
   const latest = await make(files, 10n, 2 * MAX_BYTES);
   await expect(files.receive(descriptorOf("2-11", MAX_BYTES))).rejects.toMatchObject({ code: "noSpace" });
   expect(files.latest()).toEqual(latest);
 });
 
 test("an offer is rejected if evicting the latest snapshot is not enough", async () => {
-  const dir = await temporaryFolder();
+  const dir = temporaryFolder();
   const options = {
     keepFreeBytes: KEEP_BYTES,
     freeBytes: async () => freeBytesIn(dir),
@@ -235,7 +236,7 @@ test("an offer is rejected if evicting the latest snapshot is not enough", async
 test.each(["made", "received"])(
   "while a snapshot is %s, a check every 16 MiB may evict the latest one",
   async (how) => {
-    const dir = await temporaryFolder();
+    const dir = temporaryFolder();
     const results: number[] = [];
     const freeBytes = vi.fn(async () => results.pop() ?? 2 ** 40);
     const files = await SnapshotFiles.open(dir, { freeBytes, canDropLatest: () => true });
@@ -263,7 +264,7 @@ test.each([
   { hasState: false, free: 0, isKept: true },
   { hasState: true, free: KEEP_BYTES + MAX_BYTES, isKept: false },
 ])("a stored body needs space only for its state, and may evict the latest: %j", async (given) => {
-  const dir = await temporaryFolder();
+  const dir = temporaryFolder();
   await make(await open(dir), 10n, 1_000);
   writeFileSync(join(dir, "2-11.body"), new Uint8Array(MAX_BYTES));
   const files: SnapshotFiles = await SnapshotFiles.open(dir, {
@@ -277,7 +278,7 @@ test.each([
 });
 
 test("a stored body is evicted after its offer is suspended", async () => {
-  const dir = await temporaryFolder();
+  const dir = temporaryFolder();
   writeFileSync(join(dir, "2-1.body"), new Uint8Array(MAX_BYTES));
   const files = await open(dir);
   const offered = await files.receive(descriptorOf("2-1", MAX_BYTES));
@@ -292,7 +293,7 @@ test("creating a snapshot leaves space for commands, unless they are already ref
   const MIB = 1024 ** 2;
   const disk = { free: 90 * MIB };
   const options = { keepFreeBytes: 10 * MIB, minFreeBytes: 40 * MIB, freeBytes: async () => disk.free };
-  const files = await SnapshotFiles.open(await temporaryFolder(), options);
+  const files = await SnapshotFiles.open(temporaryFolder(), options);
   const onPiece = (bytes: number) => {
     disk.free -= bytes;
   };
@@ -303,7 +304,7 @@ test("creating a snapshot leaves space for commands, unless they are already ref
 });
 
 test("a stored body that is offered again is not evicted before installation", async () => {
-  const files = await open(await temporaryFolder());
+  const files = await open(temporaryFolder());
   const descriptor = descriptorOf("2-1", MAX_BYTES);
   for (const missing of [MAX_BYTES, 0]) {
     const receiver = await files.receive(descriptor);
@@ -322,7 +323,7 @@ test("a stored body that is offered again is not evicted before installation", a
 
 test("a body that is offered again keeps exactly one reservation for its state", async () => {
   const disk = { free: KEEP_BYTES + 2 * MAX_BYTES };
-  const files = await SnapshotFiles.open(await temporaryFolder(), {
+  const files = await SnapshotFiles.open(temporaryFolder(), {
     keepFreeBytes: KEEP_BYTES,
     freeBytes: async () => disk.free,
     isStateOnDisk: () => true,
@@ -340,7 +341,7 @@ test("a body that is offered again keeps exactly one reservation for its state",
 
 test("a released body must reserve space again if the state is now on disk", async () => {
   const disk = { free: KEEP_BYTES + MAX_BYTES, hasState: false };
-  const files = await SnapshotFiles.open(await temporaryFolder(), {
+  const files = await SnapshotFiles.open(temporaryFolder(), {
     keepFreeBytes: KEEP_BYTES,
     freeBytes: async () => disk.free,
     isStateOnDisk: () => disk.hasState,
@@ -355,7 +356,7 @@ test("a released body must reserve space again if the state is now on disk", asy
 });
 
 test("installing a snapshot releases the reservation for its state", async () => {
-  const files = await SnapshotFiles.open(await temporaryFolder(), {
+  const files = await SnapshotFiles.open(temporaryFolder(), {
     keepFreeBytes: KEEP_BYTES,
     freeBytes: async () => KEEP_BYTES + 2 * MAX_BYTES,
     isStateOnDisk: () => true,
@@ -371,7 +372,7 @@ test("installing a snapshot releases the reservation for its state", async () =>
 });
 
 test("partial files are evicted oldest first, and only if that frees enough space", async () => {
-  const dir = await temporaryFolder();
+  const dir = temporaryFolder();
   const files = await open(dir);
   for (const at of [1, 2]) {
     const receiver = await files.receive(descriptorOf(`1-${at}`, MAX_BYTES));
@@ -388,7 +389,7 @@ test("partial files are evicted oldest first, and only if that frees enough spac
 
 test("an attempt that fails to start releases its reservation", async () => {
   const freeBytes = async () => KEEP_BYTES + MAX_BYTES;
-  const files = await SnapshotFiles.open(await temporaryFolder(), { keepFreeBytes: KEEP_BYTES, freeBytes });
+  const files = await SnapshotFiles.open(temporaryFolder(), { keepFreeBytes: KEEP_BYTES, freeBytes });
   const receive = (id: string) => files.receive(descriptorOf(id, MAX_BYTES));
   const failed = beforeFileOperations(
     () => receive("1-1"),
@@ -399,7 +400,7 @@ test("an attempt that fails to start releases its reservation", async () => {
 });
 
 test("the default size limit is 64 GiB", async () => {
-  const files = await SnapshotFiles.open(await temporaryFolder(), { freeBytes: async () => 2 ** 50 });
+  const files = await SnapshotFiles.open(temporaryFolder(), { freeBytes: async () => 2 ** 50 });
   const receive = (sizeBytes: bigint) =>
     files.receive(create(SnapshotDescriptorSchema, { snapshotId: "1-1", sizeBytes }));
   await (await receive(64n * 1024n ** 3n)).suspend();
@@ -408,7 +409,7 @@ test("the default size limit is 64 GiB", async () => {
 
 test("snapshots leave the log's reserve free by default", async () => {
   const disk = { free: 128 * 1024 ** 2 - 1 };
-  const files = await SnapshotFiles.open(await temporaryFolder(), { freeBytes: async () => disk.free });
+  const files = await SnapshotFiles.open(temporaryFolder(), { freeBytes: async () => disk.free });
   await expect(make(files, 10n, 1_000)).rejects.toMatchObject({ code: "noSpace" });
   disk.free += 1;
   await make(files, 10n, 1_000);

@@ -6,10 +6,10 @@ import {
   type SnapshotStoreUnderTest,
   snapshotStoreContract,
 } from "../../../src/testing/snapshot-store-contract.js";
-import { temporaryFolder } from "../support.js";
+import { temporaryFolder } from "../../support/temporary-folder.js";
 
 async function open(dir: string): Promise<SnapshotStoreUnderTest> {
   return { store: await SnapshotFiles.open(dir), reopen: () => open(dir) };
 }
 
-for (const { name, run } of snapshotStoreContract(async () => open(await temporaryFolder()))) test(name, run);
+for (const { name, run } of snapshotStoreContract(async () => open(temporaryFolder()))) test(name, run);

@@ -11,8 +11,9 @@ import { StorageFault } from "../../../src/storage/storage-fault.js";
 import { LogInspector } from "../../../src/storage/tools/inspect-log.js";
 import type { EntryStanding } from "../../../src/storage/tools/log-items.js";
 import { verifyLog } from "../../../src/storage/tools/verify-log.js";
+import { temporaryFolder } from "../../support/temporary-folder.js";
 import { damaged, recordsIn } from "../stored-records.js";
-import { entriesOf, openGroup, openGroups, temporaryFolder, writeOf } from "../support.js";
+import { entriesOf, openGroup, openGroups, writeOf } from "../support.js";
 
 /** Groups 6 and 7 differ by one bit, so a damaged key may belong to the other group. */
 const GROUPS = [0n, 6n, 7n];
@@ -52,7 +53,7 @@ async function inspect(file: string, group: bigint): Promise<Shown> {
 
 /** Creates a multi-page file whose groups have leftovers from replaced and compacted entries. */
 async function usedFile(): Promise<string> {
-  const dir = await temporaryFolder();
+  const dir = temporaryFolder();
   const logs = await openGroups(dir, { compactFileBytes: Number.POSITIVE_INFINITY });
   for (const groupId of GROUPS) {
     const log = await openGroup(logs, groupId);
@@ -122,7 +123,7 @@ test("a range shows only the group's entries, including dead ones", async () => 
 });
 
 test("the error for an unknown group lists up to ten groups and counts the rest", async () => {
-  const dir = await temporaryFolder();
+  const dir = temporaryFolder();
   const logs = await openGroups(dir);
   const ids = Array.from({ length: 12 }, (_, at) => BigInt(at + 1));
   const messages: string[] = [];
@@ -142,7 +143,7 @@ test("the error for an unknown group lists up to ten groups and counts the rest"
 
 test("damage never makes an entry appear more certain than it is", async () => {
   const whole = await usedFile();
-  const file = join(await temporaryFolder(), "raft.mdb");
+  const file = join(temporaryFolder(), "raft.mdb");
   const intact = await Promise.all(
     GROUPS.map(async (group) => ({ group, known: (await inspect(whole, group)).entries })),
   );
@@ -173,7 +174,7 @@ test("damage never makes an entry appear more certain than it is", async () => {
 
 test("verifyLog finds a problem in every file that a node rejects in whole or part", async () => {
   const whole = await usedFile();
-  const file = join(await temporaryFolder(), "raft.mdb");
+  const file = join(temporaryFolder(), "raft.mdb");
   const problemsOf = async (bytes: Buffer): Promise<number> => {
     writeFileSync(file, bytes);
     const inspector = await LogInspector.open(file, { exclusive: true }).catch(faultOf);

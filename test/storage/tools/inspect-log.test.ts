@@ -27,6 +27,7 @@ import {
 import { beforeFileOperations } from "../../support/failing-files.js";
 import { openFiles } from "../../support/open-files.js";
 import { propertyRuns } from "../../support/property.js";
+import { temporaryFolder } from "../../support/temporary-folder.js";
 import {
   changeOf,
   entriesOf,
@@ -35,7 +36,6 @@ import {
   openGroup,
   openGroups,
   openLog,
-  temporaryFolder,
   writeOf,
 } from "../support.js";
 
@@ -44,7 +44,7 @@ const PAGE_BYTES = 4096;
 
 /** Creates a log with entries 151 to 410, committed up to 400, after conflicts, compaction and multi-page values. */
 async function usedFolder(): Promise<string> {
-  const dir = await temporaryFolder();
+  const dir = temporaryFolder();
   const log = await openLog(dir, { bootstrap: MEMBERS });
   for (let batch = 0; batch < 20; batch += 1) {
     const first = 2 + batch * 20;
@@ -160,7 +160,7 @@ describe("an intact log", () => {
 
 describe("a log that a node has open", () => {
   test("is read consistently despite concurrent writes", async () => {
-    const dir = await temporaryFolder();
+    const dir = temporaryFolder();
     const log = await openLog(dir, { bootstrap: MEMBERS });
     await log.append(writeOf(entriesOf(2, 500, 1, 300), 500));
     const inspector = await inspect(dir);
@@ -177,7 +177,7 @@ describe("a log that a node has open", () => {
   });
 
   test("is verified consistently even if its file is replaced meanwhile", async () => {
-    const dir = await temporaryFolder();
+    const dir = temporaryFolder();
     const logs = await openGroups(dir, { compactFileBytes: Number.POSITIVE_INFINITY });
     for (const groupId of [0n, 1n]) {
       const log = await openGroup(logs, groupId);
@@ -198,7 +198,7 @@ describe("a log that a node has open", () => {
   test.each([1, 2])(
     "is read consistently when its file is replaced just before open number %d",
     async (nthOpen) => {
-      const dir = await temporaryFolder();
+      const dir = temporaryFolder();
       const log = await openLog(dir, { bootstrap: MEMBERS, compactFileBytes: Number.POSITIVE_INFINITY });
       await log.append(writeOf(entriesOf(2, 500, 1, 300), 500));
       const files = ["raft.mdb", "raft.mdb-lock"].map((name) => join(dir, name));
@@ -229,7 +229,7 @@ describe("a log that a node has open", () => {
   );
 
   test("is read as of when the reader's pages are pinned, not the first open", async () => {
-    const dir = await temporaryFolder();
+    const dir = temporaryFolder();
     const log = await openLog(dir, { bootstrap: MEMBERS });
     const early = LmdbFile.open(join(dir, "raft.mdb"));
     await log.append(writeOf(entriesOf(2, 5, 1)));
@@ -245,7 +245,7 @@ describe("a log that a node has open", () => {
   });
 
   test("reports no holder when the caller has the lock", async () => {
-    const dir = await temporaryFolder();
+    const dir = temporaryFolder();
     await openLog(dir);
     const inspector = await LogInspector.open(dir, { exclusive: true });
     await inspector.close();
@@ -253,7 +253,7 @@ describe("a log that a node has open", () => {
   });
 
   test("is reread if its meta pages are inconsistent, unlike a stopped node's log", async () => {
-    const dir = await temporaryFolder();
+    const dir = temporaryFolder();
     const log = await openLog(dir, { bootstrap: MEMBERS });
     const { open } = LmdbFile;
     onTestFinished(() => void vi.restoreAllMocks());
@@ -276,7 +276,7 @@ describe("a log that a node has open", () => {
 test.skipIf(process.platform !== "linux")(
   "a finished or failed inspection releases the log's file and pages",
   async () => {
-    const dir = await temporaryFolder();
+    const dir = temporaryFolder();
     const log = await openLog(dir, { bootstrap: MEMBERS, compactFileBytes: Number.POSITIVE_INFINITY });
     const live = async (rounds: number): Promise<number> => {
       for (let round = 0; round < rounds; round += 1) {
@@ -327,7 +327,7 @@ test.each<[string, (log: LmdbStorage) => Promise<unknown>]>([
   ["a compacted file", (log) => expect(log.compactFile()).resolves.toBe(true)],
   ["a file whose replacement failed", (log) => expect(failToReplace(log)).rejects.toThrow("EIO")],
 ])("another process reads a node's log consistently, in %s", async (_file, prepare) => {
-  const dir = await temporaryFolder();
+  const dir = temporaryFolder();
   const log = await openLog(dir, { bootstrap: MEMBERS });
   await log.append(writeOf(entriesOf(2, 500, 1, 300), 500));
   await prepare(log);
@@ -419,7 +419,7 @@ describe("a damaged log", () => {
   });
 
   test("throws a StorageFault if it is entirely unreadable", async () => {
-    const dir = await temporaryFolder();
+    const dir = temporaryFolder();
     await writeFile(join(dir, "raft.mdb"), "hello");
     await expect(LogInspector.open(dir)).rejects.toBeInstanceOf(StorageFault);
   });
@@ -457,7 +457,7 @@ describe("a damaged log", () => {
 });
 
 test("a report lists the newest terms and the first problems, and counts all problems", async () => {
-  const dir = await temporaryFolder();
+  const dir = temporaryFolder();
   const log = await openLog(dir, { bootstrap: MEMBERS });
   const entries = Array.from({ length: 2_100 }, (_, at) => entriesOf(at + 2, at + 2, at + 1)).flat();
   await log.append(writeOf(entries, 2, 2_100));
@@ -476,7 +476,7 @@ test("a report lists the newest terms and the first problems, and counts all pro
 });
 
 test("verifyLog counts entries by type and reports its progress", async () => {
-  const dir = await temporaryFolder();
+  const dir = temporaryFolder();
   const log = await openLog(dir, { bootstrap: MEMBERS });
   await log.append(
     writeOf([
@@ -496,7 +496,7 @@ test("verifyLog counts entries by type and reports its progress", async () => {
 });
 
 test("an open log's size statistics match an inspection of its file", async () => {
-  const dir = await temporaryFolder();
+  const dir = temporaryFolder();
   const logs = await openGroups(dir, { compactFileBytes: Number.POSITIVE_INFINITY });
   for (const groupId of [0n, 1n]) {
     const log = await openGroup(logs, groupId);
@@ -521,7 +521,7 @@ test("an open log's size statistics match an inspection of its file", async () =
 });
 
 test("the commit index on disk decides what counts as committed", async () => {
-  const dir = await temporaryFolder();
+  const dir = temporaryFolder();
   const log = await openLog(dir, { bootstrap: MEMBERS });
   await log.append({ ...writeOf(entriesOf(2, 4, 1)), hardState: newHardState(1n, 2n, 3n) });
   await log.close();

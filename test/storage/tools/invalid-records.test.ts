@@ -23,18 +23,10 @@ import { encodeIndex } from "../../../src/storage/log/records/record-values.js";
 import { StorageFault } from "../../../src/storage/storage-fault.js";
 import { findLogFile, LogInspector } from "../../../src/storage/tools/inspect-log.js";
 import { verifyLog } from "../../../src/storage/tools/verify-log.js";
+import { temporaryFolder } from "../../support/temporary-folder.js";
 import { described, HandmadeFile, HEADER, NODE, node, PAGE_BYTES } from "../lmdb/handmade-file.js";
 import { putRaw, recordOf, recordsIn } from "../stored-records.js";
-import {
-  contents,
-  entriesOf,
-  MEMBERS,
-  numbered,
-  openGroup,
-  openGroups,
-  temporaryFolder,
-  writeOf,
-} from "../support.js";
+import { contents, entriesOf, MEMBERS, numbered, openGroup, openGroups, writeOf } from "../support.js";
 
 const SNAPSHOT = newSnapshot(2n, 1n, newConfState({ voters: [1n, 2n, 3n] }));
 const HARD_STATE = newHardState(3n, 1n, 6n);
@@ -47,7 +39,7 @@ let intact: Buffer | undefined;
  * was removed.
  */
 async function writeIntactFile(): Promise<Buffer> {
-  const dir = await temporaryFolder();
+  const dir = temporaryFolder();
   const logs = await openGroups(dir);
   for (const groupId of [7n, 8n, 9n, 0n]) {
     const log = await openGroup(logs, groupId);
@@ -68,7 +60,7 @@ type Edit = (file: string) => Promise<void>;
 
 async function fileWith(...edits: readonly Edit[]): Promise<string> {
   intact ??= await writeIntactFile();
-  const file = join(await temporaryFolder(), "raft.mdb");
+  const file = join(temporaryFolder(), "raft.mdb");
   writeFileSync(file, intact);
   for (const edit of edits) await edit(file);
   return file;
@@ -426,7 +418,7 @@ describe("the inspector", () => {
 
   test("reports damaged databases and pages", async () => {
     const drawn = new HandmadeFile();
-    const path = join(await temporaryFolder(), "raft.mdb");
+    const path = join(temporaryFolder(), "raft.mdb");
     const shown = async (): Promise<string[]> => {
       writeFileSync(path, drawn.bytes);
       return (await problemsOf(path)).filter((problem) => !problem.endsWith("the record is missing"));
@@ -447,7 +439,7 @@ describe("the inspector", () => {
   });
 
   test("reports a truncated file, and a group missing from it as corrupt", async () => {
-    const path = join(await temporaryFolder(), "raft.mdb");
+    const path = join(temporaryFolder(), "raft.mdb");
     writeFileSync(path, new HandmadeFile().bytes.subarray(0, 3 * PAGE_BYTES));
     expect(await problemsOf(path)).toContain(
       "the file: the file is too short (1536 bytes): page 3 is beyond its end",

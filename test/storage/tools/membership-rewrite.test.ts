@@ -21,6 +21,7 @@ import { LogInspector } from "../../../src/storage/tools/inspect-log.js";
 import { MembershipRewrite } from "../../../src/storage/tools/membership-rewrite.js";
 import { resolveNoNames } from "../../cli/surroundings.js";
 import { openFiles } from "../../support/open-files.js";
+import { temporaryFolder } from "../../support/temporary-folder.js";
 import { damaged } from "../stored-records.js";
 import {
   contents,
@@ -30,7 +31,6 @@ import {
   openGroup,
   openGroups,
   openLog,
-  temporaryFolder,
   writeOf,
 } from "../support.js";
 
@@ -57,7 +57,7 @@ async function stoppedLog(change?: number): Promise<string> {
 }
 
 async function logFolder(): Promise<string> {
-  return join(await temporaryFolder(), "log");
+  return join(temporaryFolder(), "log");
 }
 
 async function rewriteTo(dir: string, options: RecoverOptions): Promise<void> {
@@ -237,7 +237,7 @@ test.each([
   { after: "a plain restart", members: undefined },
 ])("after $after, the log serves no snapshot with an outdated membership", async ({ members }) => {
   const dir = await stoppedLog();
-  const snapshots = await SnapshotFiles.open(await temporaryFolder());
+  const snapshots = await SnapshotFiles.open(temporaryFolder());
   const snapshotOf = (membership: MembershipRecord) => {
     const confState = membership.confState ?? newConfState();
     const metadata = create(SnapshotMetadataSchema, { index: 15n, term: 3n, confState });

@@ -13,7 +13,8 @@ import { findHolder } from "../../../src/storage/folder-lock.js";
 import { SnapshotFiles } from "../../../src/storage/snapshots/snapshot-files.js";
 import { MembershipRewrite } from "../../../src/storage/tools/membership-rewrite.js";
 import { beforeFileOperations } from "../../support/failing-files.js";
-import { contents, entriesOf, MEMBERS, numbered, openLog, temporaryFolder, writeOf } from "../support.js";
+import { temporaryFolder } from "../../support/temporary-folder.js";
+import { contents, entriesOf, MEMBERS, numbered, openLog, writeOf } from "../support.js";
 
 const OPENERS: Readonly<Record<string, (dir: string) => Promise<unknown>>> = {
   "another node": (dir) => openLog(dir),
@@ -61,7 +62,7 @@ async function live(dir: string): Promise<void> {
 }
 
 test.each(Object.keys(OPENERS))("%s changes nothing when it is refused, at any moment", async (name) => {
-  const dir = await temporaryFolder();
+  const dir = temporaryFolder();
   const refusals = new Set<string>();
   let isTrying = false;
   const attempt = async (moment: string): Promise<void> => {

@@ -10,8 +10,8 @@ import type { SnapshotReceiver } from "../../../src/node/ports.js";
 import { crc32 } from "../../../src/storage/checksum.js";
 import { SnapshotFiles } from "../../../src/storage/snapshots/snapshot-files.js";
 import { ManualClock } from "../../../src/testing/manual-clock.js";
-import { temporaryFolder } from "../../storage/support.js";
 import { beforeFileOperations } from "../../support/failing-files.js";
+import { temporaryFolder } from "../../support/temporary-folder.js";
 import { snapshotMessage } from "../support/doubles.js";
 import { introduce, startTestNode } from "../support/pair.js";
 
@@ -61,7 +61,7 @@ test.each(Object.entries(interruptions))(
   "after %s, a snapshot resumes on a slow disk and reads no byte twice",
   async (_event, { arrived, end, restarts = false, readBytes }) => {
     const message = snapshotMessage(1n, 2n, "s-1", BODY.length, crc32(BODY));
-    const dir = await temporaryFolder();
+    const dir = temporaryFolder();
     const before = await SnapshotFiles.open(dir);
     const descriptor = fromBinary(SnapshotDescriptorSchema, message.snapshot?.data ?? new Uint8Array());
     const receiver = await before.receive(descriptor);

@@ -21,7 +21,7 @@ import {
 } from "../../../../src/placement/kv/commands/kv-command.js";
 import { NEWEST_COMMAND_FORMAT } from "../../../../src/placement/kv/commands/kv-formats.js";
 import { propertyRuns } from "../../../support/property.js";
-import { temporaryFolder } from "../support.js";
+import { temporaryFolder } from "../../../support/temporary-folder.js";
 
 type Operation = MessageInitShape<typeof RequestOpSchema>;
 
@@ -119,11 +119,9 @@ interface Cost {
   readonly results: string;
 }
 
-test("adversarial commands stay within a memory limit, and have the same results on every node", async ({
-  onTestFinished,
-}) => {
+test("adversarial commands stay within a memory limit, and have the same results on every node", async () => {
   const runs = propertyRuns(30);
-  const dir = temporaryFolder(onTestFinished);
+  const dir = temporaryFolder();
   const file = join(dir, "commands");
   // Each of these is within the limit, but their results together are not.
   const readers = Array(60).fill(

@@ -24,18 +24,11 @@ import {
 import { formatWith } from "../../../../src/placement/kv/commands/kv-formats.js";
 import { MAX_DELETED_KEYS } from "../../../../src/placement/kv/kv-limits.js";
 import { KvStateMachine } from "../../../../src/placement/kv/kv-state-machine.js";
+import { temporaryFolder } from "../../../support/temporary-folder.js";
 import { eventsAt } from "../read-at-once.js";
-import {
-  allowCommand,
-  applyAll,
-  memoryStore,
-  setCommand,
-  snapshotBytes,
-  temporaryFolder,
-  textOf,
-} from "../support.js";
+import { allowCommand, applyAll, memoryStore, setCommand, snapshotBytes, textOf } from "../support.js";
 
-async function openMachine(dir = temporaryFolder(onTestFinished)) {
+async function openMachine(dir = temporaryFolder()) {
   const machine = await KvStateMachine.open({ dir, flushDelayMs: 3_600_000 });
   onTestFinished(() => machine.close().catch(() => undefined));
   return machine;
@@ -90,7 +83,7 @@ test("deletes flushed and unflushed keys of a prefix in one revision, and counts
 });
 
 test("a deletion that spans many event loop turns reports progress", async () => {
-  const machine = await KvStateMachine.open({ dir: temporaryFolder(onTestFinished), flushBytes: 64 * 1024 });
+  const machine = await KvStateMachine.open({ dir: temporaryFolder(), flushBytes: 64 * 1024 });
   onTestFinished(() => machine.close());
   await applyAll(machine, [allowCommand(1n)]);
   await fill(machine, ...Array.from({ length: 1_000 }, (_, at) => `k${at}`));
@@ -245,7 +238,7 @@ test("rejects a transaction that writes a key inside a range that it deletes", a
 });
 
 test("the allowed command format survives a restart and a snapshot restore", async () => {
-  const dir = temporaryFolder(onTestFinished);
+  const dir = temporaryFolder();
   const machine = await openMachine(dir);
   expect(machine.commandFormats.allowed).toBe(1);
   await applyOne(machine, machine.commandFormats.allow(2));

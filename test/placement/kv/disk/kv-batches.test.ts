@@ -16,6 +16,7 @@ import { KvStateMachine, type KvStateMachineOptions } from "../../../../src/plac
 import { finish } from "../../../../src/placement/kv/kv-work.js";
 import { openFiles } from "../../../support/open-files.js";
 import { propertyRuns } from "../../../support/property.js";
+import { temporaryFolder } from "../../../support/temporary-folder.js";
 import { encodeRandom, randomCommand } from "../random-commands.js";
 import { eventsAt } from "../read-at-once.js";
 import {
@@ -24,7 +25,6 @@ import {
   inChunks,
   setCommand,
   snapshotBytes,
-  temporaryFolder,
   textOf,
   watchableEvents,
 } from "../support.js";
@@ -32,7 +32,7 @@ import {
 type RandomCommand = Parameters<typeof encodeRandom>[0];
 
 async function openMachine(options: Partial<KvStateMachineOptions> = {}) {
-  const dir = options.dir ?? temporaryFolder(onTestFinished);
+  const dir = options.dir ?? temporaryFolder();
   const machine = await KvStateMachine.open({ flushDelayMs: 3_600_000, ...options, dir });
   onTestFinished(() => machine.close().catch(() => undefined));
   return { dir, machine };
@@ -141,7 +141,7 @@ async function copiesOfEachWrite(machine: KvStateMachine, commands: readonly Com
     ...given
   ) {
     await write.apply(this, given);
-    const dir = temporaryFolder(onTestFinished);
+    const dir = temporaryFolder();
     copyFileSync(this.path, join(dir, "state.mdb"));
     dirs.push(dir);
   });

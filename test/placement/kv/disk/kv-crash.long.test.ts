@@ -7,10 +7,11 @@ import { writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { createInterface } from "node:readline";
 import { fileURLToPath } from "node:url";
-import { describe, expect, onTestFinished, test } from "vitest";
+import { describe, expect, test } from "vitest";
 import { prefixSpan } from "../../../../src/placement/kv/kv-key-range.js";
 import { KvStateMachine } from "../../../../src/placement/kv/kv-state-machine.js";
-import { applyAll, setCommand, snapshotBytes, temporaryFolder } from "../support.js";
+import { temporaryFolder } from "../../../support/temporary-folder.js";
+import { applyAll, setCommand, snapshotBytes } from "../support.js";
 
 const CHILD = fileURLToPath(new URL("./crash-child.mjs", import.meta.url));
 
@@ -63,7 +64,7 @@ async function opened<T>(dir: string, inspect: (machine: KvStateMachine) => Prom
 
 describe("recovery after SIGKILL", () => {
   test("a store killed during writes has exactly the data up to its applied index", async () => {
-    const dir = temporaryFolder(onTestFinished);
+    const dir = temporaryFolder();
     let before = 0n;
     for (let round = 0; round < 6; round += 1) {
       const enough = before + 20n + 37n * BigInt(round);
@@ -96,7 +97,7 @@ describe("recovery after SIGKILL", () => {
   });
 
   test("a store killed during a restore has either the old or the new state", async () => {
-    const dir = temporaryFolder(onTestFinished);
+    const dir = temporaryFolder();
     const bodies: { readonly bytes: Buffer; readonly file: string }[] = [];
     for (const [at, name] of ["one", "two"].entries()) {
       const bytes = await opened(join(dir, name), async (machine) => {

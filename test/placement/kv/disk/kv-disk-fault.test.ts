@@ -7,7 +7,7 @@ import { join } from "node:path";
 import { expect, test } from "vitest";
 import { KvStore } from "../../../../src/placement/kv/disk/kv-store.js";
 import { buildShim, NO_SHIM, shimEnvironment } from "../../../storage/power-cut.js";
-import { temporaryFolder } from "../../../storage/support.js";
+import { temporaryFolder } from "../../../support/temporary-folder.js";
 
 const STORE_MODULE = new URL("../../../../dist/placement/kv/disk/kv-store.js", import.meta.url).href;
 
@@ -47,7 +47,7 @@ test.for([
 ])(
   "a write that $name fails with an error code, and the store still closes",
   async ({ faults, code, text }, { skip }) => {
-    const folder = await temporaryFolder();
+    const folder = temporaryFolder();
     const library = buildShim(folder);
     if (library === undefined) return skip(NO_SHIM);
     const path = join(folder, "state.mdb");
@@ -68,7 +68,7 @@ test.for([
 );
 
 test("creating a store at an unwritable path rejects instead of crashing", async () => {
-  const folder = await temporaryFolder();
+  const folder = temporaryFolder();
   writeFileSync(join(folder, "file"), "");
   await expect(KvStore.create(join(folder, "file", "state.mdb"))).rejects.toThrow(/ENOTDIR/);
 });

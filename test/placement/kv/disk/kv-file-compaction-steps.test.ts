@@ -10,7 +10,8 @@ import { KvStoreStateSchema } from "../../../../src/gen/records_pb.js";
 import { KvFileCompaction } from "../../../../src/placement/kv/disk/kv-file-compaction.js";
 import { KvStore } from "../../../../src/placement/kv/disk/kv-store.js";
 import { openFiles } from "../../../support/open-files.js";
-import { recordRows, temporaryFolder } from "../support.js";
+import { temporaryFolder } from "../../../support/temporary-folder.js";
+import { recordRows } from "../support.js";
 
 const MIB = 1024 * 1024;
 const FILES = ["state.mdb", "state.mdb-lock"];
@@ -19,7 +20,7 @@ const keysOf = (count: number) => Array.from({ length: count }, (_, at) => `k${a
 
 /** Creates a store with a few keys and free pages, and its compaction. */
 async function start(freeBytes = 400_000) {
-  const dir = temporaryFolder(onTestFinished);
+  const dir = temporaryFolder();
   let store = await KvStore.create(join(dir, "state.mdb"));
   onTestFinished(() => {
     vi.restoreAllMocks();

@@ -19,10 +19,11 @@ import { NEWEST_COMMAND_FORMAT } from "../../../../src/placement/kv/commands/kv-
 import { KvStore } from "../../../../src/placement/kv/disk/kv-store.js";
 import { KvStateMachine } from "../../../../src/placement/kv/kv-state-machine.js";
 import { beforeFileOperations } from "../../../support/failing-files.js";
+import { temporaryFolder } from "../../../support/temporary-folder.js";
 import { RecordingLogger } from "../../../transport/support/doubles.js";
-import { authCommand, inChunks, snapshotBytes, temporaryFolder, watchableEvents } from "../support.js";
+import { authCommand, inChunks, snapshotBytes, watchableEvents } from "../support.js";
 
-async function openMachine(dir = temporaryFolder(onTestFinished)) {
+async function openMachine(dir = temporaryFolder()) {
   const logger = new RecordingLogger();
   const machine = await KvStateMachine.open({ dir, logger, flushDelayMs: 3_600_000 });
   onTestFinished(() => machine.close().catch(() => undefined));
@@ -202,7 +203,7 @@ test("clear() frees the old file before it creates one, since the disk may be fu
 });
 
 test.skipIf(process.platform === "win32")("a new store syncs its folder and the parent folder", async () => {
-  const parent = temporaryFolder(onTestFinished);
+  const parent = temporaryFolder();
   const opening = vi.spyOn(fileSystem, "open");
   onTestFinished(() => {
     opening.mockRestore();

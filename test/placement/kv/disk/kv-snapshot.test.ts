@@ -19,6 +19,7 @@ import { KvStateMachine } from "../../../../src/placement/kv/kv-state-machine.js
 import { collectGarbage } from "../../../support/garbage.js";
 import { mappedBytes } from "../../../support/mapped-memory.js";
 import { openFiles } from "../../../support/open-files.js";
+import { temporaryFolder } from "../../../support/temporary-folder.js";
 import {
   allowCommand,
   applyAll,
@@ -27,11 +28,10 @@ import {
   recordRows,
   setCommand,
   snapshotBytes,
-  temporaryFolder,
   textOf,
 } from "../support.js";
 
-async function openMachine(dir = temporaryFolder(onTestFinished)) {
+async function openMachine(dir = temporaryFolder()) {
   const machine = await KvStateMachine.open({ dir, flushDelayMs: 3_600_000 });
   onTestFinished(() => machine.close().catch(() => undefined));
   return { dir, machine };
@@ -48,7 +48,7 @@ async function filled(count: number) {
 }
 
 test("compaction shrinks a mostly free file and keeps concurrent writes and history", async () => {
-  const dir = temporaryFolder(onTestFinished);
+  const dir = temporaryFolder();
   const history = { maxRevisions: 40 };
   const machine = await KvStateMachine.open({ dir, history });
   const value = "x".repeat(4_000);
@@ -97,7 +97,7 @@ test("compaction shrinks a mostly free file and keeps concurrent writes and hist
 
 test("a snapshot taken during a file swap is unaffected by later writes", async () => {
   const machine = await KvStateMachine.open({
-    dir: temporaryFolder(onTestFinished),
+    dir: temporaryFolder(),
     history: { maxRevisions: 1 },
   });
   onTestFinished(() => machine.close());
@@ -145,7 +145,7 @@ async function heldBytes(): Promise<number> {
 }
 
 test("a reader of the old file does not keep writes after compaction in memory", async () => {
-  const dir = temporaryFolder(onTestFinished);
+  const dir = temporaryFolder();
   const machine = await KvStateMachine.open({ dir, history: { maxRevisions: 1 } });
   onTestFinished(() => machine.close());
   const value = "x".repeat(1_000_000);
@@ -168,7 +168,7 @@ test("a reader of the old file does not keep writes after compaction in memory",
 });
 
 test("writes during compaction are not buffered in memory", async () => {
-  const dir = temporaryFolder(onTestFinished);
+  const dir = temporaryFolder();
   let store = await KvStore.create(join(dir, "state.mdb"));
   onTestFinished(() => store.close());
   const state = create(KvStoreStateSchema);
@@ -229,7 +229,7 @@ test.runIf(process.platform === "linux")(
   async () => {
     const { machine: source } = await filled(50);
     const body = await snapshotBytes(source);
-    const dir = temporaryFolder(onTestFinished);
+    const dir = temporaryFolder();
     // The buffered changes are flushed once the new state is complete.
     const machine = await KvStateMachine.open({ dir, flushDelayMs: 3_600_000, flushBytes: 2 ** 30 });
     onTestFinished(() => machine.close().catch(() => undefined));
@@ -304,7 +304,7 @@ describe("snapshot and restore", () => {
     const { machine } = await filled(200);
     const body = await snapshotBytes(machine);
     for (let time = 0; time < 5; time += 1) {
-      const dir = temporaryFolder(onTestFinished);
+      const dir = temporaryFolder();
       const other = await KvStateMachine.open({ dir, flushDelayMs: 0 });
       onTestFinished(() => other.close().catch(() => undefined));
       for (let index = 1n; index <= 20n; index += 1n) {
@@ -523,7 +523,7 @@ test("a node stops instead of skipping commands of a newer version", async () =>
   // Nothing was persisted, so a version that supports the commands applies each of them once.
   expect((await openMachine(dir)).machine.appliedIndex).toBe(0n);
 
-  const later = temporaryFolder(onTestFinished);
+  const later = temporaryFolder();
   const file = await KvStoreBuilder.begin(later);
   await file.store.write([], state);
   await file.store.close();

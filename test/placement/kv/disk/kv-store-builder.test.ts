@@ -6,14 +6,15 @@ import { encodeGrantLease } from "../../../../src/placement/kv/commands/kv-comma
 import { KvStoreBuilder } from "../../../../src/placement/kv/disk/kv-store-builder.js";
 import { KvStateMachine } from "../../../../src/placement/kv/kv-state-machine.js";
 import { openFiles } from "../../../support/open-files.js";
-import { applyAll, inChunks, setCommand, snapshotBytes, temporaryFolder } from "../support.js";
+import { temporaryFolder } from "../../../support/temporary-folder.js";
+import { applyAll, inChunks, setCommand, snapshotBytes } from "../support.js";
 
 test("writes a body in batches of about 1 MiB, with the state in the last one", async () => {
-  const source = await KvStateMachine.open({ dir: temporaryFolder(onTestFinished) });
+  const source = await KvStateMachine.open({ dir: temporaryFolder() });
   onTestFinished(() => source.close());
   const sets = [2n, 3n, 4n, 5n, 6n].map((index) => setCommand(index, `k${index}`, "x".repeat(600_000)));
   await applyAll(source, [{ index: 1n, term: 1n, data: encodeGrantLease(1n, 1_000) }, ...sets]);
-  const builder = await KvStoreBuilder.begin(temporaryFolder(onTestFinished));
+  const builder = await KvStoreBuilder.begin(temporaryFolder());
   const steps: string[] = [];
   const write = builder.store.write.bind(builder.store);
   vi.spyOn(builder.store, "write").mockImplementation(async (rows, state) => {
@@ -34,7 +35,7 @@ test("writes a body in batches of about 1 MiB, with the state in the last one", 
 });
 
 test("discards an earlier attempt, and leaves nothing behind when abandoned", async () => {
-  const dir = temporaryFolder(onTestFinished);
+  const dir = temporaryFolder();
   const earlier = await KvStoreBuilder.begin(dir);
   await earlier.store.write([], { ...earlier.store.readState(), appliedIndex: 9n });
   await earlier.store.close();

@@ -12,10 +12,11 @@ import { keyText } from "../../../../src/placement/kv/kv-key.js";
 import { encodeRow } from "../../../../src/placement/kv/tables/buffered-table.js";
 import { PAGE_CODEC, pageOf, positionKey } from "../../../../src/placement/kv/tables/change-pages.js";
 import { openFiles } from "../../../support/open-files.js";
-import { recordRows, temporaryFolder } from "../support.js";
+import { temporaryFolder } from "../../../support/temporary-folder.js";
+import { recordRows } from "../support.js";
 
 async function newStore(): Promise<KvStore> {
-  const store = await KvStore.create(join(temporaryFolder(onTestFinished), "state.mdb"));
+  const store = await KvStore.create(join(temporaryFolder(), "state.mdb"));
   onTestFinished(() => store.close());
   return store;
 }

@@ -11,12 +11,12 @@ import type { KvWriteLimits } from "../../../../src/placement/kv/disk/kv-write-l
 import { KvState } from "../../../../src/placement/kv/kv-state.js";
 import { finish } from "../../../../src/placement/kv/kv-work.js";
 import { toError } from "../../../../src/util/thrown.js";
-import { temporaryFolder } from "../support.js";
+import { temporaryFolder } from "../../../support/temporary-folder.js";
 
 const MIB = 1024 * 1024;
 
 async function start(limits: KvWriteLimits = {}) {
-  const store = await KvStore.create(join(temporaryFolder(onTestFinished), "state.mdb"));
+  const store = await KvStore.create(join(temporaryFolder(), "state.mdb"));
   vi.useFakeTimers({ toFake: ["setTimeout", "clearTimeout"] });
   onTestFinished(() => {
     vi.useRealTimers();

@@ -25,14 +25,15 @@ import { environmentOptions } from "../../../../src/storage/lmdb/environment-opt
 import { LmdbFile } from "../../../../src/storage/lmdb/lmdb-file.js";
 import { findDatabase, readTree } from "../../../../src/storage/lmdb/lmdb-tree.js";
 import { openFiles } from "../../../support/open-files.js";
-import { allowCommand, authCommand, temporaryFolder } from "../support.js";
+import { temporaryFolder } from "../../../support/temporary-folder.js";
+import { allowCommand, authCommand } from "../support.js";
 
 const FILE = "state.mdb";
 const REBUILD = /; otherwise move the folder away/;
 
 /** Two keys at revision 2, a lease and a client's session. */
 async function filled(): Promise<string> {
-  const dir = temporaryFolder(onTestFinished);
+  const dir = temporaryFolder();
   const machine = await KvStateMachine.open({ dir });
   const writeId = create(WriteIdSchema, { clientId: Buffer.alloc(16, 1), sequence: 1n });
   const commands = [
@@ -62,7 +63,7 @@ test.each<[string, Partial<KvStoreState>, string, RegExp[]]>([
   const store = await KvStore.open(join(dir, FILE));
   await store.write([], { ...store.readState(), ...lie });
   await store.close();
-  const copy = temporaryFolder(onTestFinished);
+  const copy = temporaryFolder();
   copyFileSync(join(dir, FILE), join(copy, FILE));
   const fault: unknown = await KvStateMachine.open({ dir: copy }).catch((error: unknown) => error);
   expect(fault).toMatchObject({ code, file: join(copy, FILE) });
@@ -121,7 +122,7 @@ function fileFormatOf(path: string): number | undefined {
 }
 
 test("the file format rises only when older versions would misread the file", async () => {
-  const dir = temporaryFolder(onTestFinished);
+  const dir = temporaryFolder();
   const machine = await KvStateMachine.open({ dir });
   onTestFinished(() => machine.close());
   const user = authCommand({ case: "userAdd", value: { name: "u" } });

@@ -4,7 +4,7 @@ import { readFileSync } from "node:fs";
 import { join } from "node:path";
 import { create } from "@bufbuild/protobuf";
 import fc from "fast-check";
-import { expect, onTestFinished, test } from "vitest";
+import { expect, test } from "vitest";
 import { TxnRequestSchema } from "../../../../src/gen/etcd/rpc_pb.js";
 import {
   decodeResult,
@@ -22,6 +22,7 @@ import { KvStateMachine, type KvStateMachineOptions } from "../../../../src/plac
 import { finish, type Work } from "../../../../src/placement/kv/kv-work.js";
 import { readRange } from "../../../../src/placement/kv/ranges/kv-range.js";
 import { propertyRuns } from "../../../support/property.js";
+import { temporaryFolder } from "../../../support/temporary-folder.js";
 import { eventsAt } from "../read-at-once.js";
 import {
   allowCommand,
@@ -32,7 +33,6 @@ import {
   memoryStore,
   setCommand,
   snapshotBytes,
-  temporaryFolder,
   watchableEvents,
 } from "../support.js";
 
@@ -49,7 +49,7 @@ async function withMachine<T>(
 }
 
 test("changes applied during a flush are in the history after a restart", async () => {
-  const dir = temporaryFolder(onTestFinished);
+  const dir = temporaryFolder();
   const before = await withMachine({ dir }, async (machine) => {
     await applyAll(machine, [allowCommand(1n), setCommand(2n, "a", "one")]);
     const writing = machine.flush();
@@ -63,7 +63,7 @@ test("changes applied during a flush are in the history after a restart", async 
 });
 
 test("trimmed history is removed from the file too, for any batch size", async () => {
-  const dir = temporaryFolder(onTestFinished);
+  const dir = temporaryFolder();
   const history = { maxRevisions: 100 };
   let index = 1n;
   await withMachine({ dir }, (machine) => applyAll(machine, [allowCommand(index)]));
@@ -88,7 +88,7 @@ test("trimmed history is removed from the file too, for any batch size", async (
 });
 
 test("history is persisted only once no member needs the old file format", async () => {
-  const dir = temporaryFolder(onTestFinished);
+  const dir = temporaryFolder();
   const shownOf = ({ history }: KvStateMachine) => [history.floor, history.head];
   await withMachine({ dir }, (machine) => applyAll(machine, [setCommand(1n, "a", "one")]));
   await withMachine({ dir }, async (machine) => {
@@ -244,7 +244,7 @@ const EXAMPLES: readonly Step[][] = [
 
 test("ranges, counts and events match a plain model at every retained revision", async () => {
   const run = async (steps: readonly Step[], bounds: readonly [number, number]): Promise<void> => {
-    const options = { dir: temporaryFolder(onTestFinished) };
+    const options = { dir: temporaryFolder() };
     const model = new Model();
     let machine = await KvStateMachine.open(options);
     try {
@@ -275,7 +275,7 @@ test("ranges, counts and events match a plain model at every retained revision",
 });
 
 test("compacted values are in neither a snapshot nor a rewritten file", async () => {
-  const dir = temporaryFolder(onTestFinished);
+  const dir = temporaryFolder();
   await withMachine({ dir }, async (machine) => {
     await apply(machine, encodeAllowFormat(formatWith("multiVersion")));
     for (const value of ["secret".repeat(100_000), "secret", "public"])
@@ -292,7 +292,7 @@ test("compacted values are in neither a snapshot nor a rewritten file", async ()
 });
 
 test("a read in progress keeps its revision through a compaction", async () => {
-  await withMachine({ dir: temporaryFolder(onTestFinished) }, async (machine) => {
+  await withMachine({ dir: temporaryFolder() }, async (machine) => {
     await applyAll(machine, [allowCommand(1n), setCommand(2n, "a", "old")]);
     const reading = machine.read(function* ({ reader }) {
       yield;
@@ -307,15 +307,12 @@ test("a read in progress keeps its revision through a compaction", async () => {
 });
 
 test("the oldest revisions are removed when the history exceeds its size", async () => {
-  await withMachine(
-    { dir: temporaryFolder(onTestFinished), history: { maxBytes: 35_000 } },
-    async (machine) => {
-      await apply(machine, encodeAllowFormat(formatWith("multiVersion")));
-      for (let count = 0; count < 10; count += 1) await apply(machine, encodeSet("a", Buffer.alloc(10_000)));
-      await expect.poll(() => machine.history.floor).toBe(7n);
-      expect(entriesAt(machine, 7n)).toHaveLength(1);
-    },
-  );
+  await withMachine({ dir: temporaryFolder(), history: { maxBytes: 35_000 } }, async (machine) => {
+    await apply(machine, encodeAllowFormat(formatWith("multiVersion")));
+    for (let count = 0; count < 10; count += 1) await apply(machine, encodeSet("a", Buffer.alloc(10_000)));
+    await expect.poll(() => machine.history.floor).toBe(7n);
+    expect(entriesAt(machine, 7n)).toHaveLength(1);
+  });
 });
 
 test("while disk space is short, even the newest revision is removed if it is large", () => {

@@ -12,11 +12,12 @@ import { KvStateMachine } from "../../../../src/placement/kv/kv-state-machine.js
 import { errorDetail } from "../../../../src/services/connect-errors.js";
 import { LeaderCalls } from "../../../../src/services/leader/leader-calls.js";
 import { listenHttp2 } from "../../../../src/transport/listeners.js";
-import { applyAll, setCommand, temporaryFolder } from "../support.js";
+import { temporaryFolder } from "../../../support/temporary-folder.js";
+import { applyAll, setCommand } from "../support.js";
 
 /** Starts a node that serves watches. The test applies commands to it directly. */
 async function watchedMachine(maxWatches: number) {
-  const machine = await KvStateMachine.open({ dir: temporaryFolder(onTestFinished) });
+  const machine = await KvStateMachine.open({ dir: temporaryFolder() });
   const node = {
     id: 1n,
     isLeader: false,

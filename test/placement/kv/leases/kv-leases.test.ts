@@ -27,13 +27,14 @@ import { MAX_LEASE_TTL_MS, MAX_LEASES } from "../../../../src/placement/kv/lease
 import { KvLeases, type LeasedWrite } from "../../../../src/placement/kv/leases/kv-leases.js";
 import { LeaseKeys } from "../../../../src/placement/kv/leases/lease-keys.js";
 import { propertyRuns } from "../../../support/property.js";
+import { temporaryFolder } from "../../../support/temporary-folder.js";
 import { eventsAt } from "../read-at-once.js";
-import { inChunks, memoryStore, snapshotBytes, temporaryFolder, textOf } from "../support.js";
+import { inChunks, memoryStore, snapshotBytes, textOf } from "../support.js";
 
 const TERM = 3n;
 const TTL_MS = 10_000;
 
-async function openMachine(dir = temporaryFolder(onTestFinished)) {
+async function openMachine(dir = temporaryFolder()) {
   const machine = await KvStateMachine.open({ dir, flushDelayMs: 3_600_000 });
   onTestFinished(() => machine.close().catch(() => undefined));
   return { dir, machine };

@@ -10,13 +10,14 @@ import { keyText } from "../../../../src/placement/kv/kv-key.js";
 import { KvStateMachine } from "../../../../src/placement/kv/kv-state-machine.js";
 import { decodePageToken, encodePageToken } from "../../../../src/placement/kv/ranges/kv-page-token.js";
 import { checkRange } from "../../../../src/placement/kv/ranges/kv-range-pages.js";
+import { temporaryFolder } from "../../../support/temporary-folder.js";
 import { readRange } from "../read-at-once.js";
-import { applyAll, memoryStore, setCommand, temporaryFolder } from "../support.js";
+import { applyAll, memoryStore, setCommand } from "../support.js";
 
 const MIB = 1024 * 1024;
 
 test("the pages contain every key, however many fit in a response", async () => {
-  const machine = await KvStateMachine.open({ dir: temporaryFolder(onTestFinished) });
+  const machine = await KvStateMachine.open({ dir: temporaryFolder() });
   onTestFinished(() => machine.close());
   // The last set has long keys of 1,024 bytes.
   const keysOf = (count: number) =>
@@ -72,7 +73,7 @@ test("the page token format is stable across versions", () => {
 });
 
 test("a token from another range returns no key outside the requested range", async () => {
-  const machine = await KvStateMachine.open({ dir: temporaryFolder(onTestFinished) });
+  const machine = await KvStateMachine.open({ dir: temporaryFolder() });
   onTestFinished(() => machine.close());
   const keys = ["a", "b", "mine/1", "mine/2", "mine/3", "z"];
   await applyAll(

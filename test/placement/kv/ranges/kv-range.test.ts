@@ -22,13 +22,14 @@ import {
 } from "../../../../src/placement/kv/ranges/kv-page-token.js";
 import { readRange } from "../../../../src/placement/kv/ranges/kv-range.js";
 import { propertyRuns } from "../../../support/property.js";
-import { applyAll, deleteCommand, inChunks, setCommand, snapshotBytes, temporaryFolder } from "../support.js";
+import { temporaryFolder } from "../../../support/temporary-folder.js";
+import { applyAll, deleteCommand, inChunks, setCommand, snapshotBytes } from "../support.js";
 
 const KEYS = ["a", "a/", "a/1", "a/2", "a0", "b", "\u00ff", "\u07ff", "\uffee", "\u{1f600}"];
 const ALL = { limit: 1_000, maxBytes: 1_000_000, keysOnly: false } as const;
 
 async function openMachine() {
-  const dir = temporaryFolder(onTestFinished);
+  const dir = temporaryFolder();
   const machine = await KvStateMachine.open({ dir, flushDelayMs: 3_600_000 });
   onTestFinished(() => machine.close().catch(() => undefined));
   return machine;

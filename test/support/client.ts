@@ -1,0 +1,14 @@
+// Clients of the store that are closed when their test ends.
+
+import { onTestFinished } from "vitest";
+import { PlacementClient, type PlacementClientOptions } from "../../src/placement/client/client.js";
+
+/** The default deadline is long enough for a busy machine. */
+export function clientOf(
+  endpoints: PlacementClientOptions["endpoints"],
+  options: Partial<PlacementClientOptions> = {},
+): PlacementClient {
+  const client = new PlacementClient({ endpoints, deadlineMs: 20_000, ...options });
+  onTestFinished(() => client.close());
+  return client;
+}

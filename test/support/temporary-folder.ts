@@ -1,0 +1,13 @@
+// Temporary folders that are removed when their test ends.
+
+import { mkdtempSync, rmSync } from "node:fs";
+import { tmpdir } from "node:os";
+import { join } from "node:path";
+import { onTestFinished } from "vitest";
+
+/** Pass `afterAll` to keep the folder for all tests of a file. */
+export function temporaryFolder(onEnd: (remove: () => void) => void = onTestFinished): string {
+  const folder = mkdtempSync(join(tmpdir(), "raft-node-test-"));
+  onEnd(() => rmSync(folder, { recursive: true, force: true, maxRetries: 10 }));
+  return folder;
+}
