@@ -57,7 +57,7 @@ async function inspect(
   timeoutMs: number,
 ): Promise<Inspected> {
   const [leader] = members;
-  if (leader === undefined) throw new RangeError("there is no member to compare");
+  if (leader === undefined) throw new RangeError("there is no replica to compare");
   const streams = new AbortController();
   // Connect would keep its own timer for a stream that is not read to its end, and with it the process.
   const late = new ConnectError(`the states were not compared within ${timeoutMs} ms`, Code.DeadlineExceeded);

@@ -88,9 +88,9 @@ export class BootstrapMismatch extends Error {
   ) {
     super(
       `node ${id} was bootstrapped with other members or another initial state than nodes ${majority.join(", ")}, ` +
-        "so their logs are unrelated. Its data is unchanged. If the data of those nodes is right, replace this member " +
+        "so their logs are unrelated. Its data is unchanged. If the data of those nodes is right, replace this node " +
         "with an empty one; if this node's is right, stop the others and recover the group from this one " +
-        "(docs/groups.md, Members that began differently)",
+        "(docs/groups.md, Replicas that began differently)",
     );
   }
 }

@@ -81,7 +81,7 @@ export async function handOver(context: StopContext, deadlineMs: number): Promis
   } catch (error) {
     context.logger.warn(
       { error },
-      "leadership was not transferred before the stop; the other members will elect a leader",
+      "leadership was not transferred before the stop; the other nodes will elect a leader",
     );
   }
   return true;

@@ -76,10 +76,7 @@ export class CommandFormatMonitor {
     if (formats.allowed >= format) return;
     const outdated = found.find((member) => (member.format ?? 0) < format);
     if (outdated === undefined) {
-      throw new RaftNodeError(
-        "proposalDropped",
-        "the leader is still checking which versions the members run",
-      );
+      throw new RaftNodeError("proposalDropped", "the leader is still checking which versions the nodes run");
     }
     const { id, format: known } = outdated;
     if (known === undefined) {
@@ -133,7 +130,7 @@ export class CommandFormatMonitor {
     if (format > formats.allowed && node.membership === membership) {
       try {
         await node.propose(formats.allow(format), { essential: true });
-        logger.info({ format }, "all members support a newer command format: it is enabled");
+        logger.info({ format }, "all nodes support a newer command format: it is enabled");
       } catch {
         // A later check or the next leader tries again; the command is idempotent.
       }

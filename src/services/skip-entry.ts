@@ -151,7 +151,7 @@ class Skip {
     const problems = [...round.problems, ...applying.map((id) => `node ${id} is applying the entry`)];
     if (problems.length === 0) return;
     const { index } = this.request;
-    const state = isFinal ? "the other members have gone on" : "no replica has skipped it";
+    const state = isFinal ? "the other replicas have gone on" : "no replica has skipped it";
     const advice = adviceOf(remedy("finishSkip", index, this.parts.groupId));
     throw new RaftNodeError(
       isFinal ? "outcomeUnknown" : "membershipRefused",

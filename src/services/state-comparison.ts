@@ -102,5 +102,5 @@ function comparisonMessage({ index, majority, differing }: StateComparison): Com
 }
 
 function unsupported(): never {
-  throw new ServiceError("unsupported", "this node does not compare its state with other members");
+  throw new ServiceError("unsupported", "this node does not compare its state with other replicas");
 }

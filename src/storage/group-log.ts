@@ -333,7 +333,7 @@ export class GroupLog implements DurableLog {
     return new StorageFault("closed", {
       file: this.#file.environment.file,
       problem: `the log of group ${this.groupId} has rejected an invalid write (${cause.message})`,
-      remedy: "restart the process: the group continues from what is on the disk",
+      remedy: "restart the node: the group continues from what is on the disk",
       cause,
     });
   }
@@ -343,7 +343,7 @@ export class GroupLog implements DurableLog {
     this.#failure = error;
     this.#file.options.logger?.error(
       { error, group: this.groupId },
-      "the log of a group has rejected an invalid write and is closed: restart the process",
+      "the log of a group has rejected an invalid write and is closed: restart the node",
     );
     this.#options.onFatal?.(error);
     return error;

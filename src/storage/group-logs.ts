@@ -129,7 +129,7 @@ export class GroupLogs {
    */
   async removeGroup(groupId: GroupId): Promise<void> {
     if (groupId === 0n)
-      throw new RangeError("group 0 cannot be removed: delete the data folder of the process instead");
+      throw new RangeError("group 0 cannot be removed: delete the data folder of the node instead");
     this.#file.requireOpen();
     const known = this.#groups.get(groupId);
     if (known === undefined) return this.#removals.get(groupId);
@@ -207,7 +207,7 @@ export class GroupLogs {
           file,
           problem: `group ${groupId} was removed`,
           remedy:
-            "to bring it back, add this process to the group as a learner; give a new group an id that was never used",
+            "to bring it back, add this node to the group as a learner; give a new group an id that was never used",
         })
       : new StorageFault(code, {
           file,

@@ -516,7 +516,7 @@ test("a host reports why it is not ready, and whether it is alive", async () => 
   await host.fatal;
   expect([readiness.alive, await reasons()]).toEqual([
     false,
-    ["running: the process has failed, and no group runs: restart it"],
+    ["running: the node has failed, and no group runs: restart it"],
   ]);
 });
 

@@ -73,5 +73,5 @@ test("a node whose data differs is reported, stays out of service across a resta
   await expect.poll(() => existsSync(join(cluster.dataDir(node.id), "diverged"))).toBe(false);
   await expect
     .poll(() => command("doctor"))
-    .toMatchObject({ status: 0, text: expect.stringContaining("3 members agreed") });
+    .toMatchObject({ status: 0, text: expect.stringContaining("3 replicas agreed") });
 });

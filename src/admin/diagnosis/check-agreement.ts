@@ -69,6 +69,6 @@ function describeAgreement(groups: readonly (readonly ComparedReplica[])[]): Fin
       ),
     ];
   const index = first.reduce((a, b) => maxOf(a, b));
-  const count = countOf(first.filter((each) => each === index).length, "member");
+  const count = countOf(first.filter((each) => each === index).length, "replica");
   return [ok("agreement", "cluster", `the states of ${count} agreed at index ${index}`)];
 }

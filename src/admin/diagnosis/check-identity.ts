@@ -52,7 +52,7 @@ export function checkOrigins(responses: readonly NodeResponse[]): Finding[] {
     problem(
       "identity",
       "cluster",
-      `the members were restored differently, and have different data: ${each.join(" | ")}`,
+      `the nodes were restored differently, and have different data: ${each.join(" | ")}`,
       remedy("restoredDifferently"),
     ),
   ];
@@ -79,7 +79,7 @@ export function bootstrapMismatch(replicas: readonly ReplicaBootstrap[]): string
   if (silent.length > 0) sides.push(silent);
   if (sides.length <= 1) return undefined;
   const each = sides.map((ids) => [...new Set(ids)].map((id) => `node ${id}`).join(", "));
-  return `the members were bootstrapped with different members or initial states, so their logs are unrelated: ${each.join(" | ")}`;
+  return `the replicas were bootstrapped with different members or initial states, so their logs are unrelated: ${each.join(" | ")}`;
 }
 
 export function checkBootstrap(responses: readonly NodeResponse[]): Finding[] {

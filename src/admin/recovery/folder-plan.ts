@@ -179,7 +179,7 @@ function planMove({ nodeId, replicas }: SurvivorReport, members: Addresses, clus
   const missing = namedNodes(current).filter((id) => !members.has(id));
   if (missing.length > 0) {
     throw usage(
-      `the members lack node ${missing.join(", ")}: list every process, or name those that are permanently lost (--lost)`,
+      `the members lack node ${missing.join(", ")}: list every node, or name those that are permanently lost (--lost)`,
     );
   }
   return {

@@ -38,7 +38,7 @@ export async function surveyCluster(
   });
   if ("failures" in survey) {
     const causes = survey.failures.map(({ endpoint, error }) => problemOf(error, endpoint));
-    throw new BackupError("unreachable", `no process with many groups responds: ${causes.join("; ")}`);
+    throw new BackupError("unreachable", `no node with many groups responds: ${causes.join("; ")}`);
   }
   const [clusterId = "", ...others] = new Set(
     survey.processes.flatMap(({ metrics }) => metrics?.clusterId ?? []),

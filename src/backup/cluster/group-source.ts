@@ -50,7 +50,7 @@ function groupSource(
     }
     const only = responding.find(({ address }) => isSameAddress(address, endpoint));
     if (only === undefined)
-      throw new BackupError("usage", `no process has the address ${endpoint} in its groups`);
+      throw new BackupError("usage", `no node has the address ${endpoint} in its groups`);
     const replicas = survey.groups.filter(({ processId }) => processId === only.id);
     return { clusterId, replicas, deleted, unreachable: [] };
   };
@@ -66,7 +66,7 @@ function groupSource(
 
   const save: GroupSource["save"] = async (group, replicas, file) => {
     const members = replicas.flatMap(({ processId }) => addresses.get(processId) ?? []);
-    if (members.length === 0) throw new BackupError("unreachable", "no process with a replica responds");
+    if (members.length === 0) throw new BackupError("unreachable", "no node with a replica responds");
     // Closing the client must not close the shared connections.
     const dialer = { ...shared, close: async () => {} };
     const client = new PlacementClient({ endpoints: members, group, deadlineMs, dialer });

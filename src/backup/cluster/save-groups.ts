@@ -221,7 +221,7 @@ function groupsIn({ replicas }: GroupListing, except: ReadonlySet<GroupId>): Gro
   if (opening.length > 0) {
     throw new BackupError(
       "incomplete",
-      `some groups are still opening (${someOf(opening)}): repeat the command once their processes are ready`,
+      `some groups are still opening (${someOf(opening)}): repeat the command once their nodes are ready`,
     );
   }
   const groups = new Map<GroupId, readonly GroupReport[]>();

@@ -129,7 +129,7 @@ function noteClusterState(file: BoltFile, { notes }: Report): void {
   if (!file.hasChecksum) notes.add("the file has no SHA-256, so damage inside a value cannot be detected");
   for (const { key, offset } of file.entries("alarm")) {
     const { alarm, memberID } = file.decode(AlarmMemberSchema, { value: key, offset });
-    const advice = alarm === AlarmType.CORRUPT ? ": do not use the file of this member" : "";
+    const advice = alarm === AlarmType.CORRUPT ? ": do not use the file of this node" : "";
     notes.add(
       `the alarm ${AlarmType[alarm]} of member ${memberID.toString(16)} is not carried over${advice}`,
     );

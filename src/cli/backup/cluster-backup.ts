@@ -118,7 +118,7 @@ export async function restoreCluster(
   output.line(
     dryRun === true
       ? "dry run: nothing was written"
-      : "next: restore the other members from the same backup, then start all of them, as the user that owns these folders",
+      : "next: restore the other nodes from the same backup, then start all of them, as the user that owns these folders",
   );
 }
 

@@ -25,7 +25,7 @@ export function compactCommand(output: Output, end: (status: ExitStatus) => void
     .summary("compact the logs of nodes, and free disk space")
     .description(
       "Compact the log of every node of --endpoints, removing entries that its state on disk already contains. Nodes " +
-        "do this automatically; use this command when a disk is filling up. Members that lag behind get a snapshot.",
+        "do this automatically; use this command when a disk is filling up. Replicas that lag behind get a snapshot.",
     )
     .option(
       "--up-to <index>",

@@ -22,7 +22,7 @@ export function demoCommand(output: Output): Command {
     .summary("kill the leader of a test cluster, and check that no data is lost")
     .description(
       "Start three nodes in a temporary folder, write real data, kill the leader with SIGKILL in the middle, restart " +
-        "it, add a fourth node, transfer leadership, remove a node, and compare every record on every member. Exits " +
+        "it, add a fourth node, transfer leadership, remove a node, and compare every record on every node. Exits " +
         "with status 0 only if no acknowledged write was lost. Removes its files afterwards.",
     )
     .option(

@@ -31,7 +31,7 @@ export function doctorCommand(output: Output, end: (status: ExitStatus) => void)
     new Command("doctor")
       .summary("check the health of a cluster, or of a data folder")
       .description(
-        "Check the nodes of --endpoints and all members that they know, or, given a folder, the data of one node on " +
+        "Check the nodes of --endpoints and all nodes that they know, or, given a folder, the data of one node on " +
           "this machine. Changes nothing. Exit status 0: healthy, possibly with warnings; 1: there are problems, or " +
           "--wait-ms expired.",
       )

@@ -71,7 +71,7 @@ export function logCommand(output: Output, end: (status: ExitStatus) => void): C
     });
   for (const child of command.commands) {
     child
-      .addOption(groupOption("the group to inspect, in a process with several groups (default: 0)"))
+      .addOption(groupOption("the group to inspect, on a node with several groups (default: 0)"))
       .addOption(jsonOption());
   }
   return command;

@@ -147,7 +147,7 @@ function addRemove(command: Command, output: Output): void {
 function addUpdate(command: Command, output: Output): void {
   addOperationOptions(command.command("update"))
     .description(
-      "Change the address of a member, in all its groups unless --group names one. Move the node first with its data, and start it there.",
+      "Change the address of a node, in all its groups unless --group names one. Move the node first with its data, and start it there.",
     )
     .argument("<id>", "the id of the node", parseNodeId)
     .argument("<host:port>", "the address at which other nodes reach it (its --advertise)", parseHostPort)
@@ -212,7 +212,7 @@ function addCommandsForAll(command: Command, output: Output): void {
 function addReplace(command: Command, output: Output): void {
   addOperationOptions(command.command("replace"))
     .description(
-      "Replace a member by a new node: adds the new one as a learner, promotes it, then removes the old one, in all its groups unless --group names one. If this is interrupted, repeat it. Start the new node with --join first.",
+      "Replace a node by a new node: adds the new one as a learner, promotes it, then removes the old one, in all its groups unless --group names one. If this is interrupted, repeat it. Start the new node with --join first.",
     )
     .argument("<id>", "the node to replace; it may be down", parseNodeId)
     .requiredOption(

@@ -23,12 +23,12 @@ export function skipEntryCommand(output: Output): Command {
     .summary("continue after an entry that kills the nodes")
     .description(
       "Make all replicas of a group skip an entry in front of which they wait, because it has killed their nodes " +
-        "repeatedly. Its command then has no effect. Every member must be running. If a member has applied the entry, it " +
+        "repeatedly. Its command then has no effect. Every node must be running. If a node has applied the entry, it " +
         "is not skipped, and the waiting replicas fetch the leader's state instead.",
     )
     .argument("<index>", "the index that doctor and the nodes' logs name", parseIndex)
     .addOption(groupOption("the group of the entry, on nodes with several groups"))
-    .option("--reason <text>", "recorded on every member, with the caller's name and the time")
+    .option("--reason <text>", "recorded on every node, with the caller's name and the time")
     .option("--dry-run", "only show what would happen");
   return addClientOptions(command, LONG_DEADLINE_MS).action(async (index: bigint, options: SkipOptions) => {
     const { reason, dryRun = false } = options;
@@ -43,7 +43,7 @@ export function skipEntryCommand(output: Output): Command {
     const entry = `entry ${index} (${result.command})`;
     const said = result.skipped
       ? `${entry} ${dryRun ? "would be" : "was"} skipped on ${nodes}`
-      : `${entry} is not skipped, because a member has applied it: ${nodes} ${dryRun ? "would" : "will"} fetch the leader's state`;
+      : `${entry} is not skipped, because a node has applied it: ${nodes} ${dryRun ? "would" : "will"} fetch the leader's state`;
     output.line(options.json === true ? toJsonLine({ index, ...result, dryRun }) : said);
   });
 }

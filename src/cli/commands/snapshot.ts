@@ -174,20 +174,20 @@ function restoreCommand(output: Output): Command {
       parseClusterId,
     )
     .addOption(
-      new Option("--members <id=host:port,...>", "all members of the new cluster")
+      new Option("--members <id=host:port,...>", "all nodes of the new cluster")
         .argParser(parseMembers)
         .makeOptionMandatory(),
     )
     .option(
       "--group <id=file>",
-      "for a process of many groups: the backup of one group; repeat it for each group",
+      "for a node of many groups: the backup of one group; repeat it for each group",
       addGroupFile,
     )
     .option("--reuse-cluster-id", "allow reusing the id of the old cluster, which must be permanently gone")
     .option(
       "--restored-before <count>",
       "how many times the store was restored, from any file, since this backup was taken. Revisions and fencing " +
-        "tokens of those clusters are not reused. Must be the same on all members (default: 0)",
+        "tokens of those clusters are not reused. Must be the same on all nodes (default: 0)",
       (text: string) => parseCount(text, 0, MAX_RESTORED_BEFORE),
     )
     .option(
@@ -257,7 +257,7 @@ function restoredLines(restored: Restored, options: RestoreOptions): readonly st
   lines.push(...[...restored.values()].flatMap((backup) => etcdRestoreAdvice(backup, options)));
   if (options.dryRun === true) return [...lines, "dry run: nothing was written"];
   lines.push(
-    "next: restore the other members from the same file, then start all of them, as the user that owns these folders",
+    "next: restore the other nodes from the same file, then start all of them, as the user that owns these folders",
   );
   if (![...restored.values()].some(({ store }) => store !== undefined)) return lines;
   return [
@@ -268,7 +268,7 @@ function restoredLines(restored: Restored, options: RestoreOptions): readonly st
 
 function takeCommand(output: Output, end: (status: ExitStatus) => void): Command {
   const command = new Command("take").description(
-    "Make every node of --endpoints write a snapshot to its own data folder, for new and lagging members.",
+    "Make every node of --endpoints write a snapshot to its own data folder, for new and lagging replicas.",
   );
   return addClientOptions(command, LONG_DEADLINE_MS).action((options: ClientOptions) =>
     callEachEndpoint(options, output, end, {

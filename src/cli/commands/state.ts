@@ -12,12 +12,12 @@ import type { ExitStatus } from "../exit-status.js";
 import type { Output } from "../output.js";
 
 export function stateCommand(output: Output, end: (status: ExitStatus) => void): Command {
-  const command = new Command("state").summary("compare the members' states, rebuild one that differs");
+  const command = new Command("state").summary("compare the replicas' states, rebuild one that differs");
   const diff = command
     .command("diff")
     .description(
-      "Compare the states of the members at one log index, and show the keys or fields in which they differ. Changes " +
-        "nothing. Exit status 0: all members agree; 1: they differ, or some could not be compared.",
+      "Compare the states of the replicas at one log index, and show the keys or fields in which they differ. Changes " +
+        "nothing. Exit status 0: all replicas agree; 1: they differ, or some could not be compared.",
     )
     .action(async (options: ClientOptions) => {
       const { showStateDiff } = await import("../doctor/repair-state.js");
@@ -26,7 +26,7 @@ export function stateCommand(output: Output, end: (status: ExitStatus) => void):
   const rebuild = command
     .command("rebuild")
     .description(
-      "Replace the state of a member that differs from the majority with a snapshot from the leader. The member keeps " +
+      "Replace the state of a replica that differs from the majority with a snapshot from the leader. The replica keeps " +
         "its id and its vote. Its old state is gone afterwards.",
     )
     .argument("<id>", "the member", parseNodeId)

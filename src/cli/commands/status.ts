@@ -33,10 +33,10 @@ export function statusCommand(output: Output): Command {
     new Command("status")
       .summary("show the status of every node")
       .description(
-        "Query every endpoint, and every member that an endpoint knows, for its role, term, log and members. With " +
+        "Query every endpoint, and every node that an endpoint knows, for its role, term, log and members. With " +
           "--json, prints one line per node.",
       )
-      .addOption(groupOption("show the status of each member of this group"))
+      .addOption(groupOption("show the status of each replica of this group"))
       .option("--watch", "print a line whenever a node's status changes, until Ctrl-C")
       .addOption(
         new Option("--interval-ms <milliseconds>", "with --watch: at most one line per node in this interval")

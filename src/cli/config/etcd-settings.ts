@@ -53,7 +53,7 @@ const ADVICE: readonly (readonly [advice: string, flags: string])[] = [
     "pre-vote strict-reconfig-check enable-grpc-gateway enable-lease-checkpoint",
   ],
   [
-    "remove it: members compare their data after every start and regularly, unless --state-comparison is off",
+    "remove it: replicas compare their data after every start and regularly, unless --state-comparison is off",
     "initial-corrupt-check corrupt-check-time compact-hash-check-*",
   ],
   [

@@ -79,7 +79,7 @@ function describeProblem({ state, problem, mismatchedPeers, impairment, agreemen
   if (impairment !== "") return `cannot serve: ${impairment}`;
   const { divergedIndex = 0n, disputedIndex = 0n } = agreement ?? {};
   return divergedIndex > 0n || disputedIndex > 0n
-    ? "its state differs from another member's"
+    ? "its state differs from another replica's"
     : "knows no leader";
 }
 

@@ -17,7 +17,7 @@ export function StateBadge({
     default:
       if (agreement !== undefined && agreement.divergedIndex + agreement.disputedIndex > 0n)
         return (
-          <span class="badge bad" title="its state differs from that of another member">
+          <span class="badge bad" title="its state differs from that of another replica">
             diverged
           </span>
         );

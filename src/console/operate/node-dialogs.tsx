@@ -81,7 +81,7 @@ export function CompactDialog({ onDone, onClose }: NodeDialogProps) {
     <Dialog title="Compact the log of this node" action="Compact" onConfirm={compact} onClose={onClose}>
       <p>
         Entries that the state already has on disk are removed from the log. Nodes do this automatically; use
-        it when a disk is filling up. Members that lag behind are sent a snapshot.
+        it when a disk is filling up. Replicas that lag behind are sent a snapshot.
       </p>
       <label class="check">
         <input type="checkbox" checked={file} onChange={(event) => setFile(event.currentTarget.checked)} />

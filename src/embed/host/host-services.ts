@@ -56,7 +56,7 @@ export function hostServiceRoutes(host: HostProcess, managed: ManagedHost, hoste
   /** Another process, even one of another cluster, may have taken over the address that the caller knows. */
   const requireRecipient = ({ recipient }: { readonly recipient?: Recipient | undefined }): void => {
     if (recipient?.processId === id && recipient.clusterId === clusterId) return;
-    throw invalid(`the request is for another process: this is process ${id} of cluster ${clusterId}`);
+    throw invalid(`the request is for another node: this is node ${id} of cluster ${clusterId}`);
   };
   const addressed =
     <Request extends { readonly recipient?: Recipient | undefined }, Response>(

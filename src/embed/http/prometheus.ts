@@ -139,7 +139,7 @@ function writeStatus(text: PrometheusText, status: NodeStatus): void {
   );
   flag(
     "diverged",
-    "1 while the state of this node differs from that of another member.",
+    "1 while the state of this node differs from that of another replica.",
     differs(status.agreement),
   );
   writeHealth(text, status.state === "running", status.space);

@@ -151,7 +151,7 @@ export class CommandSender {
     ).then(() => {
       throw new RaftNodeError(
         "noLeader",
-        `command ${call.name} was not sent: no majority of the members responded in time`,
+        `command ${call.name} was not sent: no majority of the nodes responded in time`,
       );
     });
     try {
@@ -172,7 +172,7 @@ export class CommandSender {
   #waitForVersion(call: Call, version: number): Promise<void> {
     const problem =
       `command ${call.name} needs version ${version} of the machine, which is not enabled yet: ` +
-      "every member must be upgraded and reachable first";
+      "every node must be upgraded and reachable first";
     return this.#waitToRetry(call, new RaftNodeError("proposalDropped", problem));
   }
 

@@ -44,7 +44,7 @@ export class GroupClock {
       if (correctionMs !== 0 && this.#correctionMs === 0) {
         port.logger.warn(
           { aheadMs: -correctionMs },
-          "this node's clock differs from the other members': commands use their time",
+          "this node's clock differs from the other nodes': commands use their time",
         );
       }
       this.#correctionMs = correctionMs;

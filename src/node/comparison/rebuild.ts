@@ -51,7 +51,7 @@ export async function rebuildState(
 function requireSource(leaderId: NodeId | undefined, { index, majority }: StateComparison): void {
   if (majority.length === 0) {
     throw invalid(
-      `no majority had equal states at index ${index}: start the members that are down, or ${CHOOSE} and use force`,
+      `no majority had equal states at index ${index}: start the nodes that are down, or ${CHOOSE} and use force`,
     );
   }
   if (leaderId !== undefined && majority.includes(leaderId)) return;

@@ -129,7 +129,7 @@ export class Standing {
     this.#disputedIndex = index;
     this.context.logger.error(
       { index, members: differing.map(String) },
-      `the states of the members differ, and no majority agrees, so none is quarantined: ${ADVICE}`,
+      `the states of the replicas differ, and no majority agrees, so none is quarantined: ${ADVICE}`,
     );
   }
 

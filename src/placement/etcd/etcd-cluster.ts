@@ -113,7 +113,7 @@ export function etcdCluster(parts: EtcdParts): ServiceImpl<typeof Cluster> {
           const how =
             "add it as a learner (--learner), and promote it when it has caught up (member promote)";
           throw etcdError(
-            `a voter can be added only when every member is upgraded: ${how}`,
+            `a voter can be added only when every node is upgraded: ${how}`,
             Code.FailedPrecondition,
           );
         }

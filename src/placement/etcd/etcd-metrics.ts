@@ -18,7 +18,7 @@ export function writeEtcdMetrics(
 
 function writeServer(text: PrometheusText, status: NodeStatus, { node, transport }: EmbedMetricsView): void {
   const { counters } = node;
-  text.gauge("id", "The id of this member.", 1, { server_id: status.id.toString(16) });
+  text.gauge("id", "The id of this node.", 1, { server_id: status.id.toString(16) });
   text.gauge("version", "The version of etcd whose API is served.", 1, { server_version: ETCD_API_VERSION });
   text.gauge("has_leader", "1 if this node knows a leader.", Number(status.leaderId !== undefined));
   text.gauge("is_leader", "1 if this node is the leader.", Number(status.role === "leader"));

@@ -181,7 +181,7 @@ export class KvState {
     if (view.commandFormat === this.commandFormat) return;
     const problem = commandFormatProblem(view.commandFormat);
     if (problem !== undefined) {
-      const remedy = "start the node with the version of the other members";
+      const remedy = "start the node with the version of the other nodes";
       throw new StorageFault("version", { file: "the log", problem, remedy });
     }
     this.commandFormat = view.commandFormat;

@@ -222,7 +222,7 @@ export class LogFile {
     // Keep the lock: the write that is stuck inside lmdb may still complete.
     this.options.logger?.error(
       { file: this.#environment.file },
-      "LMDB does not close the file: restart the process",
+      "LMDB does not close the file: restart the node",
     );
   }
 
@@ -287,7 +287,7 @@ export class LogFile {
     void this.#compaction.stop();
     logger?.error(
       { error },
-      "the log has failed and accepts no more writes: fix the disk, then restart the process",
+      "the log has failed and accepts no more writes: fix the disk, then restart the node",
     );
     onFatal?.(error);
   }

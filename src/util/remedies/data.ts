@@ -39,7 +39,7 @@ export const DATA_REMEDIES = {
     when: "replicas are damaged, and their groups have a majority",
     see: "groups.md#failures",
     options: (id: Id = "ID") => [
-      option`rebuild them from the other members with ${run("member", "rebuild", id)}`,
+      option`rebuild them from the other nodes with ${run("member", "rebuild", id)}`,
     ],
   },
   rebuildMissing: {
@@ -69,11 +69,11 @@ export const DATA_REMEDIES = {
     ],
   },
   finishSkip: {
-    when: "`skip-entry` did not reach every member",
+    when: "`skip-entry` did not reach every node",
     see: "operations.md#an-entry-that-kills-nodes",
     options: (index: Id = "INDEX", group: Id = "GROUP") => [
-      option`restart every member until it responds and is not applying the entry, then run ${run("skip-entry", index, "--group", group)}`,
-      option`if a member is permanently lost, first recover the group without it (docs/recovery.md)`,
+      option`restart every node until it responds and is not applying the entry, then run ${run("skip-entry", index, "--group", group)}`,
+      option`if a node is permanently lost, first recover the group without it (docs/recovery.md)`,
     ],
   },
   repeatSplit: {
@@ -81,7 +81,7 @@ export const DATA_REMEDIES = {
     see: "groups.md#split-a-group",
     options: () => [
       option`fix the cause and restart the node, which repeats the split`,
-      option`if the new group's id is in use, the program must choose another one for this command on every member. Delete neither group: the part that moves may exist only in this one`,
+      option`if the new group's id is in use, the program must choose another one for this command on every node. Delete neither group: the part that moves may exist only in this one`,
     ],
   },
   fetchState: {
@@ -204,19 +204,19 @@ export const DATA_REMEDIES = {
     ],
   },
   restoredDifferently: {
-    when: "members were restored from different backups",
+    when: "nodes were restored from different backups",
     see: "backups.md#restore",
     options: () => [
-      option`to keep the writes made since, replace the members that differ (docs/operations.md)`,
-      option`or give up those writes, and restore all members again, from the same file and with the same --restored-before`,
+      option`to keep the writes made since, replace the nodes that differ (docs/operations.md)`,
+      option`or give up those writes, and restore all nodes again, from the same file and with the same --restored-before`,
     ],
   },
   bootstrappedDifferently: {
-    when: "members began with different members or states",
-    see: "groups.md#members-that-began-differently",
+    when: "replicas began with different members or states",
+    see: "groups.md#replicas-that-began-differently",
     options: () => [
-      option`a member that has acknowledged nothing adopts its group's state automatically: ${CHECK_AGAIN}`,
-      option`otherwise stop all writes, and replace the members of the side whose writes you give up (docs/groups.md, Members that began differently)`,
+      option`a replica that has acknowledged nothing adopts its group's state automatically: ${CHECK_AGAIN}`,
+      option`otherwise stop all writes, and replace the nodes of the side whose writes you give up (docs/groups.md, Replicas that began differently)`,
     ],
   },
   twoLeaders: {

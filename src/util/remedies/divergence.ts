@@ -18,7 +18,7 @@ export const DIVERGENCE_REMEDIES = {
     when: "states differ, and no majority agrees",
     see: "diverged-replicas.md#without-a-majority",
     options: (group: Id | undefined = undefined) => [
-      option`start any member that is down, and see what differs with ${run("state", "diff", ...inGroup(group))}`,
+      option`start any node that is down, and see what differs with ${run("state", "diff", ...inGroup(group))}`,
       option`if no majority results, choose the state to keep, and give up the others (docs/diverged-replicas.md, Without a majority)`,
     ],
   },

@@ -53,14 +53,14 @@ export const MEMBER_REMEDIES = {
   },
   addReplicas: {
     when: "some of many groups have fewer than three voters",
-    see: "groups.md#add-drain-and-remove-processes",
+    see: "groups.md#add-drain-and-remove-nodes",
     options: () => [
       option`three voters survive one failure: run ${run("member", "rebalance", "--replicas", "3")}`,
     ],
   },
   addNodeForReplicas: {
     when: "there are too few nodes for three voters, or too few zones",
-    see: "groups.md#add-drain-and-remove-processes",
+    see: "groups.md#add-drain-and-remove-nodes",
     options: (where = "") => [
       option`${NEW_NODE}${where}, then run ${run("member", "add", "NEW-ID", "HOST:PORT", "--all-groups")} and ${run("member", "rebalance", "--replicas", "3")}`,
     ],
@@ -82,7 +82,7 @@ export const MEMBER_REMEDIES = {
   },
   addProcess: {
     when: "a node with many groups was not added",
-    see: "groups.md#add-drain-and-remove-processes",
+    see: "groups.md#add-drain-and-remove-nodes",
     options: (id: Id = "ID", address = "HOST:PORT") => [
       option`if it is meant to get replicas, run ${run("member", "add", id, address, "--all-groups")}`,
     ],
@@ -97,7 +97,7 @@ export const MEMBER_REMEDIES = {
   },
   leftGroup0: {
     when: "a command would return a node to group 0",
-    see: "groups.md#add-drain-and-remove-processes",
+    see: "groups.md#add-drain-and-remove-nodes",
     options: (id: Id = "ID", address = "HOST:PORT") => [
       option`to use it for other groups, run ${run("member", "add", id, address, "--all-groups")}`,
       option`for group 0, ${NEW_NODE}, and name that node instead`,
@@ -105,7 +105,7 @@ export const MEMBER_REMEDIES = {
   },
   removeFromGroup0: {
     when: "a node was added to group 0 after it had left it",
-    see: "groups.md#add-drain-and-remove-processes",
+    see: "groups.md#add-drain-and-remove-nodes",
     options: (id: Id = "ID") => [
       option`run ${run("member", "remove", id, "--group", "0")}; the node keeps its other groups`,
     ],
@@ -132,7 +132,7 @@ export const MEMBER_REMEDIES = {
   },
   separateZones: {
     when: "voters share a zone",
-    see: "groups.md#processes-and-zones",
+    see: "groups.md#nodes-and-zones",
     options: () => [option`separate them with ${run("member", "rebalance")}`],
   },
   balanceLeaders: {
@@ -155,7 +155,7 @@ export const MEMBER_REMEDIES = {
   },
   resumeOperation: {
     when: "an operation has stopped",
-    see: "groups.md#add-drain-and-remove-processes",
+    see: "groups.md#add-drain-and-remove-nodes",
     options: (args: readonly string[] = ["COMMAND"]) => [option`resume it: ${run(...args)}`],
   },
   endDrain: {

@@ -13,7 +13,7 @@ export interface SpareNodes {
 export const OPERATION_REMEDIES = {
   makeRoom: {
     when: "no node can take a replica",
-    see: "groups.md#add-drain-and-remove-processes",
+    see: "groups.md#add-drain-and-remove-nodes",
     options: (
       { down, shrinking }: SpareNodes = { down: ["IDS"], shrinking: ["member", "remove", "ID", "--shrink"] },
     ) => [
@@ -21,7 +21,7 @@ export const OPERATION_REMEDIES = {
       option`add a node first: ${NEW_NODE}, run ${run("member", "add", "NEW-ID", "HOST:PORT")}, and ${RETRY}`,
       ...(shrinking === undefined
         ? []
-        : [option`or leave these groups with fewer members by ${run(...shrinking)}`]),
+        : [option`or leave these groups with fewer replicas by ${run(...shrinking)}`]),
     ],
   },
   tooFewNodes: {
@@ -34,7 +34,7 @@ export const OPERATION_REMEDIES = {
   },
   needNode: {
     when: "an operation needs a node that does not respond",
-    see: "groups.md#add-drain-and-remove-processes",
+    see: "groups.md#add-drain-and-remove-nodes",
     options: (id: Id = "ID") => [
       option`${start([id])}, and ${RETRY}`,
       replacing("if it is permanently lost, ", id),

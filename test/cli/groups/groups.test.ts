@@ -547,7 +547,7 @@ describe("status with many groups", () => {
     ["knows no leader", { leaderId: 0n }],
     ["cannot serve: it hangs", { impairment: "it hangs" }],
     [
-      "its state differs from another member's",
+      "its state differs from another replica's",
       { agreement: create(StateAgreementSchema, { disputedIndex: 5n }) },
     ],
   ])("shows a running group as `%s`", (shown, report) => {

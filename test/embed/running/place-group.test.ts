@@ -62,7 +62,7 @@ test("a group is not created while a process that may hold its only replica is d
   await first.host.close();
   await expect(third.host.createGroup({ id: 2, replicas: 3, deadlineMs: 1 })).rejects.toMatchObject({
     code: "deadlineExceeded",
-    message: expect.stringContaining("may exist on a process that does not respond"),
+    message: expect.stringContaining("may exist on a node that does not respond"),
   });
   expect(holdersOf(hosts.slice(1), 2)).toEqual([]);
 
@@ -94,7 +94,7 @@ test("invalid placements are refused", async () => {
   const [at = { id: 1n, address: "" }] = await addressesFor(1);
   const { host } = await start(at);
   const cases = [
-    [{ id: 1, replicas: 3 }, "needs 3 processes, but only 1"],
+    [{ id: 1, replicas: 3 }, "needs 3 nodes, but only 1"],
     [{ id: 1, replicas: 0 }, "replicas must be an integer from 1"],
     [{ id: 0, replicas: 1 }, "must be 1 or higher"],
     [{ id: 1, replicas: 1, members: [at] }, "cannot be combined"],

@@ -210,7 +210,7 @@ test("a restart tries the entry again, unless the replica has promised not to", 
   expect(first.text).toBe("a");
   await expect
     .poll(async () => (await skip(first, index)).lines.join())
-    .toContain("is not skipped, because a member has applied it");
+    .toContain("is not skipped, because a node has applied it");
   await expectTexts(members, "apoison");
 });
 

@@ -78,7 +78,7 @@ test("a process reports other processes' failed groups and which ones do not res
   const problems = async () => (await operators.processes({})).processes.map(({ problem }) => problem);
   const { address } = two.at;
   await one.host.createGroup({ id: 4, members: [one.at, { id: 9n, address }] });
-  expect(await problems()).toEqual(["", "", `process 2 responds at ${address}`]);
+  expect(await problems()).toEqual(["", "", `node 2 responds at ${address}`]);
   await two.host.close();
   const silent = expect.stringContaining(address);
   expect(await problems()).toEqual(["", silent, silent]);

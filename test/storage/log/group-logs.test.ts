@@ -136,7 +136,7 @@ test("after an invalid write, a group cannot be reopened until a restart", async
   await expect(log.append(writeOf(entriesOf(25, 40, 4), 20, 2))).rejects.toThrow("would go back");
   expect(fatal).toEqual([expect.stringContaining("would go back")]);
   await log.close();
-  await expect(openGroup(logs, 1n)).rejects.toThrow("restart the process");
+  await expect(openGroup(logs, 1n)).rejects.toThrow("restart the node");
   await logs.close();
   const again = await openGroup(await openGroups(dir), 1n);
   expect(contents(again)).toEqual(numbered(2, 30, 3));

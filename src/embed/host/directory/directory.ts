@@ -125,7 +125,7 @@ export class Directory {
   learn(copy: ProcessDirectory | undefined): void {
     if (copy === undefined || copy.entries.length === 0) return;
     this.update(copy).catch((error: unknown) =>
-      this.host.logger.warn({ error }, "the process directory of a peer could not be saved"),
+      this.host.logger.warn({ error }, "the node directory of a peer could not be saved"),
     );
   }
 
@@ -139,7 +139,7 @@ export class Directory {
         ? { ...entry, zone, version: entry.version + 1n }
         : entry,
     );
-    if (entries.length > MAX_ENTRIES) throw invalid(`a cluster may have at most ${MAX_ENTRIES} processes`);
+    if (entries.length > MAX_ENTRIES) throw invalid(`a cluster may have at most ${MAX_ENTRIES} nodes`);
     const stamped = operation && { ...operation, updatedMs: operation.updatedMs || BigInt(Date.now()) };
     const before = this.#deletions;
     this.#deletions = mergeDeletions(before, deletions);
@@ -176,7 +176,7 @@ export async function openDirectoryFile(
     const text = (await file.read()) ?? "{}";
     return { file, saved: fromJsonString(ProcessDirectorySchema, text, { ignoreUnknownFields: true }) };
   } catch (error) {
-    logger.warn({ file: path, error }, "the process directory is unreadable; peers will supply it again");
+    logger.warn({ file: path, error }, "the node directory is unreadable; peers will supply it again");
     return { file, saved: create(ProcessDirectorySchema) };
   }
 }
@@ -187,6 +187,6 @@ export function firstEntry(id: NodeId, address: string): DirectoryEntry {
 }
 
 function checkEntry({ id, address, zone }: DirectoryEntry): void {
-  requireDialable(address, `the address of process ${readId(id, "the id of a process", invalid)}`, invalid);
+  requireDialable(address, `the address of node ${readId(id, "the id of a node", invalid)}`, invalid);
   if (zone.length > MAX_ZONE_LENGTH) throw invalid(`a zone may have at most ${MAX_ZONE_LENGTH} characters`);
 }

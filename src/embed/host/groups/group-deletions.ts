@@ -44,7 +44,7 @@ export class GroupDeletions {
    */
   async delete(group: GroupId): Promise<NodeId[]> {
     const { directory } = this;
-    if (group === 0n) throw invalid("group 0 cannot be deleted: it shares the data folder of the process");
+    if (group === 0n) throw invalid("group 0 cannot be deleted: it shares the data folder of the node");
     const bootstrapId =
       this.groups.find(group)?.open?.started.node.membership.bootstrapId ??
       directory.deletionOf(group)?.bootstrapId ??

@@ -152,7 +152,7 @@ export class HostedGroups<M extends StateMachine> {
           if (error instanceof NodeRemoved)
             logger.info(
               { group: id.toString() },
-              "this process is no longer a member of a group, and does not open it",
+              "this node is no longer a member of a group, and does not open it",
             );
           else
             logger.error({ group: id.toString(), error }, "a group could not be opened; the others continue");
@@ -179,7 +179,7 @@ export class HostedGroups<M extends StateMachine> {
     if (this.#places.size >= MAX_GROUPS) {
       logger.warn(
         { groups: MAX_GROUPS },
-        "rejected a new group from a peer: this process has reached its maximum number of groups",
+        "rejected a new group from a peer: this node has reached its maximum number of groups",
       );
     } else if (logs.space !== "ok") {
       logger.warn({ space: logs.space }, "rejected a new group from a peer: the disk is full");
@@ -250,7 +250,7 @@ export class HostedGroups<M extends StateMachine> {
       return;
     }
     await this.#replaceTombstone(id, log);
-    logger.info(fields, "this process was added to the group again, and starts an empty replica");
+    logger.info(fields, "this node was added to the group again, and starts an empty replica");
   }
 
   async #replaceTombstone(id: GroupId, log: ReturningLog): Promise<void> {
@@ -286,7 +286,7 @@ export class HostedGroups<M extends StateMachine> {
     if (id === 0n) {
       throw new RaftNodeError(
         "invalidArgument",
-        "group 0 cannot be removed: delete the data folder of the process instead",
+        "group 0 cannot be removed: delete the data folder of the node instead",
       );
     }
     const { logs, options } = this.#host;
@@ -332,7 +332,7 @@ export class HostedGroups<M extends StateMachine> {
 
   /** @throws if the process is shutting down or has failed */
   requireOpen(): void {
-    if (this.#isClosing) throw new RaftNodeError("nodeStopped", "this process is shutting down");
+    if (this.#isClosing) throw new RaftNodeError("nodeStopped", "this node is shutting down");
     if (this.#fatal !== undefined) throw this.#fatal;
   }
 }

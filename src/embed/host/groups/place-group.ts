@@ -97,15 +97,15 @@ async function findOrCreate(parts: Parts, group: GroupId, count: number): Promis
       throw invalid(`group ${group} was removed: never reuse the id of a group`);
     return "it exists, but none of its replicas is open";
   }
-  if (summaryOf(merged.entries) !== summaryOf(entries)) return "the known processes are changing";
+  if (summaryOf(merged.entries) !== summaryOf(entries)) return "the known nodes are changing";
   if (placed.length < count) {
     throw invalid(
-      `group ${group} needs ${count} processes, but only ${placed.length} can take replicas: name more in the option peers, or add them with \`placement-center member add\``,
+      `group ${group} needs ${count} nodes, but only ${placed.length} can take replicas: name more in the option peers, or add them with \`placement-center member add\``,
     );
   }
   // An existing group may have fewer voters than this call asks for, so any one process may hold its only replica.
   if (existing === undefined && probed.problems.length > 0)
-    return `it may exist on a process that does not respond; start that process, or remove it if it is lost (${probed.problems.join("; ")})`;
+    return `it may exist on a node that does not respond; start that node, or remove it if it is lost (${probed.problems.join("; ")})`;
 
   const self = host.options.id;
   const addressOf = (id: NodeId): string =>

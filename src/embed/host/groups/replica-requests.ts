@@ -51,9 +51,7 @@ export class ReplicaRequests {
     checkMembers(options.id, members, invalid);
     const placed = initialMembers(group, members.size, this.directory.current.entries);
     if (placed.join() !== [...members.keys()].join())
-      throw refused(
-        `the known processes have changed, and group ${group} now belongs on ${placed.join(", ")}`,
-      );
+      throw refused(`the known nodes have changed, and group ${group} now belongs on ${placed.join(", ")}`);
     if (logs.space !== "ok") throw refused("the disk is full");
     await this.groups.open(group, { members: memberList(members) });
   }
@@ -70,7 +68,7 @@ export class ReplicaRequests {
       );
     const node = replica.open?.started.node;
     if (node?.isMember === true && node.applied >= membershipIndex)
-      throw refused(`this process is still a member of group ${group}: remove it from the group first`);
+      throw refused(`this node is still a member of group ${group}: remove it from the group first`);
     await this.groups.remove(group);
   }
 }

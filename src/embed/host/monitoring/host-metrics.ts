@@ -79,15 +79,15 @@ export function hostMetricsPage(
   const more = (text: PrometheusText): void => {
     writeHealth(text, isRunning, logs.space);
     for (const [state, count] of Object.entries({ running, opening, failed, removed })) {
-      text.gauge("groups", "Groups in this process, by state.", count, { state });
+      text.gauge("groups", "Groups on this node, by state.", count, { state });
     }
-    text.gauge("groups_led", "Groups that this process leads.", led);
+    text.gauge("groups_led", "Groups that this node leads.", led);
     text.gauge("groups_without_leader", "Running groups without a known leader.", withoutLeader);
     text.gauge("groups_asleep", "Idle groups that are asleep.", asleep);
-    text.gauge("groups_impaired", "Running groups whose replica in this process cannot serve.", impaired);
+    text.gauge("groups_impaired", "Running groups whose replica on this node cannot serve.", impaired);
     text.gauge(
       "groups_diverged",
-      "Groups whose state in this process differs from that of another member.",
+      "Groups whose state on this node differs from that of another replica.",
       groups.diverged,
     );
     access.writeMetrics(text);

@@ -48,9 +48,7 @@ export class HostReadiness<M extends StateMachine> implements ReadinessReports {
       {
         name: "running",
         ok: this.alive,
-        detail: this.alive
-          ? "the process is running"
-          : "the process has failed, and no group runs: restart it",
+        detail: this.alive ? "the node is running" : "the node has failed, and no group runs: restart it",
       },
       {
         name: "groups",
@@ -66,7 +64,7 @@ export class HostReadiness<M extends StateMachine> implements ReadinessReports {
 
 function groupsDetail(isOpening: boolean, missing: number, impaired: number): string {
   if (isOpening) return "the groups in the data folder are being opened";
-  if (missing === 0 && impaired > 0) return `${impaired} groups cannot serve in this process: see /status`;
+  if (missing === 0 && impaired > 0) return `${impaired} groups cannot serve on this node: see /status`;
   return missing > 0
     ? `${missing} groups have not caught up with their leaders since the start`
     : "the groups in the data folder are open, and have caught up";

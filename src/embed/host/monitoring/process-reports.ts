@@ -70,7 +70,7 @@ export function reportsOfOthers(
       });
     const [report] = asked.response.processes;
     if (report?.id !== id) {
-      const problem = `process ${report?.id} responds at ${address}`;
+      const problem = `node ${report?.id} responds at ${address}`;
       return create(ProcessReportSchema, { id, address, problem });
     }
     if (report.metrics?.clusterId === host.options.clusterId) directory.learn(asked.response.directory);
