@@ -14,8 +14,9 @@ function read(path) {
   return readFileSync(join(root, path), "utf8");
 }
 
-function pagePaths() {
-  const inFolders = ["docs", "deploy"].flatMap((folder) =>
+/** Lists the pages of the manual, relative to the project root. */
+export function pagePaths() {
+  const inFolders = ["docs", "deploy", "examples"].flatMap((folder) =>
     readdirSync(join(root, folder), { recursive: true }).map((name) => join(folder, name)),
   );
   return ["README.md", "CHANGELOG.md", "CONTRIBUTING.md", "SECURITY.md", ...inFolders]
@@ -62,7 +63,14 @@ async function remediesTable() {
   const rows = Object.entries(REMEDIES).map(([name, { when, see }]) => {
     const advice = adviceOf(remedy(name))
       .replace(/ \(docs\/[^)]*\)/g, "")
-      .replaceAll("placement-center ", "");
+      .replaceAll("placement-center ", "")
+      // The page explains these steps once, above the table.
+      .replaceAll(" (--join) with an id that was never used and an empty data folder", "")
+      .replaceAll(
+        "start a new node, then run `member replace ID --with NEW-ID=HOST:PORT`",
+        "replace the node",
+      )
+      .replace(/collect the output of `recover FOLDER --report` from each( survivor)?/g, "collect reports");
     return `| ${see === undefined ? when : `[${when}](${see})`} | ${advice} | \`${name}\` |`;
   });
   return ["| when | what to do | name |", "| --- | --- | --- |", ...rows].join("\n");
@@ -77,15 +85,17 @@ function withTable(text, name, table) {
   return text.slice(0, start + begins.length) + table + text.slice(end);
 }
 
-/** Returns the anchors that GitHub gives the headings of a page. */
+/** Returns the anchor that GitHub gives a heading. */
+export function anchorOf(heading) {
+  return heading
+    .toLowerCase()
+    .replace(/[^\p{L}\p{N} _-]/gu, "")
+    .replaceAll(" ", "-");
+}
+
 function anchorsOf(text) {
   const headings = text.replace(/^```[\s\S]*?^```/gm, "").matchAll(/^#+ (.+)$/gm);
-  return [...headings].map(([, heading]) =>
-    heading
-      .toLowerCase()
-      .replace(/[^\p{L}\p{N} _-]/gu, "")
-      .replaceAll(" ", "-"),
-  );
+  return [...headings].map(([, heading]) => anchorOf(heading));
 }
 
 function brokenLinks(path, text) {

@@ -1,0 +1,67 @@
+// Configures VitePress to build the repository's Markdown files, unchanged, into site/dist, together with the playground.
+
+import { readFileSync } from "node:fs";
+import { join } from "node:path";
+import { fileURLToPath } from "node:url";
+import { defineConfig } from "vitepress";
+import { anchorOf, pagePaths } from "../../scripts/docs.mjs";
+import { buildPage } from "../../scripts/pages.mjs";
+import { sourceLinks } from "./source-links.mjs";
+
+const root = fileURLToPath(new URL("../..", import.meta.url));
+const sources = sourceLinks(root, pagePaths());
+
+export default defineConfig({
+  title: "raft-node",
+  description: "Raft for Node.js",
+  head: [["link", { rel: "icon", href: "data:," }]],
+  srcDir: root,
+  srcExclude: ["!(docs|deploy|examples)/**/*.md"],
+  outDir: "dist",
+  cacheDir: "node_modules/.cache",
+  rewrites: { "README.md": "index.md" },
+  markdown: {
+    anchor: { slugify: anchorOf },
+    // Braces are text, as on GitHub: they are neither attributes nor expressions of Vue.
+    attrs: { disable: true },
+    config(markdown) {
+      markdown.renderer.rules.code_inline = (tokens, at) =>
+        `<code v-pre>${markdown.utils.escapeHtml(tokens[at].content)}</code>`;
+      markdown.core.ruler.push("source-links", sources.redirect);
+    },
+  },
+  themeConfig: {
+    nav: [
+      { text: "Getting started", link: "/docs/getting-started" },
+      { text: "API", link: "/docs/api" },
+      { text: "Playground", link: "/playground/", target: "_self" },
+      { text: "Changelog", link: "/CHANGELOG" },
+    ],
+    sidebar: sidebar(),
+    outline: [2, 3],
+    search: { provider: "local", options: { detailedView: true } },
+  },
+  vite: {
+    // The pages are outside this folder, so their imports of Vue would not find its node_modules.
+    resolve: {
+      alias: [{ find: /^vue(\/server-renderer)?$/, replacement: join(root, "site/node_modules/vue$1") }],
+    },
+    build: { chunkSizeWarningLimit: 2_000 },
+  },
+  async buildEnd({ outDir }) {
+    sources.write(outDir);
+    await buildPage(root, "playground", join(outDir, "playground"));
+  },
+});
+
+/** Builds the sidebar from the README's tables of pages, so that the manual has one table of contents. */
+function sidebar() {
+  const tables = readFileSync(join(root, "README.md"), "utf8").matchAll(/^\| (\w.*) \| \|\n((?:\|.*\n)+)/gm);
+  return [...tables].map(([, title, rows]) => ({
+    text: title,
+    items: [...rows.matchAll(/^\| \[(.+?)\]\((.+?)\.md\)/gm)].map(([, text, path]) => ({
+      text,
+      link: `/${path}`,
+    })),
+  }));
+}
