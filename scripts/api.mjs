@@ -2,17 +2,27 @@
 // with the committed files, so that every change of the public API shows in a review. `npm run fix` writes them.
 
 import { existsSync, mkdirSync, mkdtempSync, readFileSync, rmSync, writeFileSync } from "node:fs";
-import { tmpdir } from "node:os";
 import { dirname, join, relative } from "node:path";
 import { fileURLToPath } from "node:url";
 import { Extractor, ExtractorConfig } from "@microsoft/api-extractor";
 import { ApiModel } from "@microsoft/api-extractor-model";
+import { parseSync } from "oxc-parser";
 import { referencePage } from "./api-reference.mjs";
 import { ensureBuilt } from "./ensure-built.mjs";
 
 const root = dirname(dirname(fileURLToPath(import.meta.url)));
-/** `raft-node/core` and `raft-node/client` are subsets of `raft-node`, so its report covers their declarations. */
-const ENTRY_POINTS = { "raft-node": "dist/index.d.ts", "raft-node/testing": "dist/testing.d.ts" };
+/** Maps each report to the modules of dist/ that it covers. Entry points that share most of their types share a report. */
+const REPORTS = {
+  "raft-node": ["index", "client", "core/index", "advanced"],
+  "raft-node/testing": ["testing"],
+};
+/** A name is imported from the first of these entry points that lists it. */
+const ENTRY_POINTS = {
+  "raft-node": "src/index.ts",
+  "raft-node/client": "src/client.ts",
+  "raft-node/core": "src/core/index.ts",
+  "raft-node/advanced": "src/advanced.ts",
+};
 const COMPILER_OPTIONS = {
   module: "nodenext",
   lib: ["es2023", "esnext.disposable"],
@@ -20,15 +30,23 @@ const COMPILER_OPTIONS = {
   skipLibCheck: true,
 };
 
-function extract(specifier, declarations, scratch) {
+/** Returns the names that a source file exports explicitly, without those of `export *`. */
+function namesIn(path) {
+  const { staticExports } = parseSync(path, readFileSync(join(root, path), "utf8")).module;
+  return staticExports.flatMap(({ entries }) => entries.flatMap(({ exportName }) => exportName.name ?? []));
+}
+
+function extract(specifier, modules, scratch) {
   const name = specifier.replace("/", "-");
+  const declarations = join(scratch, `${name}.d.ts`);
+  writeFileSync(declarations, modules.map((module) => `export * from "../${module}.js";\n`).join(""));
   const modelFile = join(scratch, `${name}.json`);
   const config = ExtractorConfig.prepare({
     packageJsonFullPath: join(root, "package.json"),
     configObjectFullPath: undefined,
     configObject: {
       projectFolder: root,
-      mainEntryPointFilePath: join(root, declarations),
+      mainEntryPointFilePath: declarations,
       newlineKind: "lf",
       compiler: { overrideTsconfig: { compilerOptions: COMPILER_OPTIONS } },
       apiReport: {
@@ -59,12 +77,17 @@ function extract(specifier, declarations, scratch) {
 /** @returns {Promise<boolean>} whether the committed files are up to date; prints those that are not. */
 export async function checkApi({ write = false } = {}) {
   await ensureBuilt();
-  const scratch = mkdtempSync(join(tmpdir(), "raft-node-api-"));
+  // API Extractor needs its entry file inside the package.
+  const scratch = mkdtempSync(join(root, "dist", "api-"));
   try {
-    const entries = Object.entries(ENTRY_POINTS).map(([name, file]) => extract(name, file, scratch));
+    const entries = Object.entries(REPORTS).map(([name, modules]) => extract(name, modules, scratch));
+    const homes = Object.entries(ENTRY_POINTS).map(([specifier, path]) => ({
+      specifier,
+      names: namesIn(path),
+    }));
     const files = [
       ...entries.map(({ reportPath, report }) => [reportPath, report]),
-      ["docs/api.md", referencePage(entries)],
+      ["docs/api.md", referencePage(entries, homes)],
     ];
     const outdated = files.filter(
       ([path, text]) => !existsSync(join(root, path)) || readFileSync(join(root, path), "utf8") !== text,
