@@ -42,10 +42,7 @@ export default defineConfig({
     search: { provider: "local", options: { detailedView: true } },
   },
   vite: {
-    // The pages are outside this folder, so their imports of Vue would not find its node_modules.
-    resolve: {
-      alias: [{ find: /^vue(\/server-renderer)?$/, replacement: join(root, "site/node_modules/vue$1") }],
-    },
+    plugins: [{ name: "find-vue", enforce: "pre", resolveId: findVue }],
     build: { chunkSizeWarningLimit: 2_000 },
   },
   async buildEnd({ outDir }) {
@@ -53,6 +50,12 @@ export default defineConfig({
     await buildPage(root, "playground", join(outDir, "playground"));
   },
 });
+
+/** The pages are outside site/, so Vite does not find Vue for them. Their server bundle runs inside it, where Node.js does. */
+function findVue(id, _importer, { ssr }) {
+  if (ssr && /^vue($|\/)/.test(id)) return { id, external: true };
+  return id === "vue" ? join(root, "site/node_modules/vue/dist/vue.runtime.esm-bundler.js") : undefined;
+}
 
 /** Builds the sidebar from the README's tables of pages, so that the manual has one table of contents. */
 function sidebar() {
