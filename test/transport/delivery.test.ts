@@ -5,7 +5,7 @@ import { describe, expect, it, onTestFinished } from "vitest";
 import { MessageType } from "../../src/gen/eraftpb_pb.js";
 import { DEFAULT_TRANSPORT_LIMITS, type TransportLimits } from "../../src/transport/limits.js";
 import { listenHttp1 } from "../../src/transport/listeners.js";
-import { messageBytesBound } from "../../src/transport/wire/message-encoder.js";
+import { messageBytesBound } from "../../src/transport/wire/message-size.js";
 import { append, heartbeat, RecordingLogger, snapshotMessage } from "./support/doubles.js";
 import { introduce, startTestNode, type TestNode } from "./support/pair.js";
 

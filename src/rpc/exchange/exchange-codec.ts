@@ -3,7 +3,7 @@
 
 import { BinaryReader } from "@bufbuild/protobuf/wire";
 import { CallService } from "../../gen/service_pb.js";
-import { BackwardWriter } from "../wire/backward-writer.js";
+import { BackwardWriter } from "../../util/protobuf/backward-writer.js";
 import { FRAME_PREFIX_BYTES, writeFramePrefix } from "../wire/message-frames.js";
 
 export const EXCHANGE_PATH = `/${CallService.typeName}/${CallService.method.exchange.name}`;

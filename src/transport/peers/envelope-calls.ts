@@ -10,7 +10,7 @@ import type { TransportLimits } from "../limits.js";
 import { RpcMetrics } from "../transport-metrics.js";
 import { BufferPool } from "../wire/buffer-pool.js";
 import { encodeEnvelope, envelopeBytesBound } from "../wire/envelope.js";
-import { messageBytesBound } from "../wire/message-encoder.js";
+import { messageBytesBound } from "../wire/message-size.js";
 import { isRemovedError } from "./admission.js";
 import type { FailureLog } from "./failure-log.js";
 import type { SendingGroup } from "./group-queues.js";

@@ -14,7 +14,7 @@ import type { Http2Session } from "../../rpc/sessions/http2-session.js";
 import { TransportError } from "../../rpc/transport-errors.js";
 import { maxRequestBytes } from "../limits.js";
 import type { PeerMetricsView } from "../transport-metrics.js";
-import { messageBytesBound } from "../wire/message-encoder.js";
+import { messageBytesBound } from "../wire/message-size.js";
 import { AppendQueues } from "./append-queues.js";
 import { EnvelopeCalls, type EnvelopeCallsOptions } from "./envelope-calls.js";
 import type { SendingGroup } from "./group-queues.js";

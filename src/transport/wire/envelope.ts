@@ -1,13 +1,13 @@
 // Encodes and decodes Raft messages. Each received message is validated here, so the core can rely on properties that raft-rs
 // only assumes.
 
-import { fromBinary } from "@bufbuild/protobuf";
+import { WireType } from "@bufbuild/protobuf/wire";
 import type { GroupId, NodeId } from "../../core/types.js";
 import { EntryType, type Message, MessageSchema, MessageType } from "../../gen/eraftpb_pb.js";
-import { BackwardWriter } from "../../rpc/wire/backward-writer.js";
+import { BackwardWriter } from "../../util/protobuf/backward-writer.js";
+import { encodeMessage, writeMessage } from "../../util/protobuf/codec.js";
 import { messageOf } from "../../util/thrown.js";
-import { readPlainMessage } from "./message-decoder.js";
-import { encodeMessageInto, messageBytesBound } from "./message-encoder.js";
+import { readMessage } from "./message-decoder.js";
 
 /**
  * The reason why a received message is rejected.
@@ -50,20 +50,9 @@ export interface MessageExpectation {
   readonly maxMessageBytes?: number | undefined;
 }
 
-/** Encodes each message separately. The arrays share one buffer and must not be modified. */
+/** Encodes each message separately. */
 export function encodeMessages(messages: readonly Message[]): Uint8Array[] {
-  let bound = 0;
-  for (const message of messages) bound += messageBytesBound(message);
-  const writer = new BackwardWriter(Buffer.allocUnsafe(bound));
-  const ends: Uint8Array[] = [];
-  for (let at = messages.length - 1; at >= 0; at -= 1) {
-    const message = messages[at];
-    if (message === undefined) continue;
-    const end = writer.position;
-    encodeMessageInto(writer, message);
-    ends.push(writer.written().subarray(0, end - writer.position));
-  }
-  return ends.reverse();
+  return messages.map((message) => encodeMessage(MessageSchema, message, { writeUnknownFields: false }));
 }
 
 /** The size of the tag and length of a message in an envelope. */
@@ -99,18 +88,16 @@ export function encodeEnvelope(parts: readonly EnvelopePart[], memory: Buffer): 
       const message = messages[at];
       if (message === undefined) continue;
       const messageEnd = writer.position;
-      encodeMessageInto(writer, message);
+      writeMessage(MessageSchema, message, writer);
       writer.close(field, messageEnd);
     }
     if (group.id === 0n) continue;
-    writer.bigint(1, group.id);
+    writer.varint64(group.id);
+    writer.tag(1, WireType.Varint);
     writer.close(2, end);
   }
   return writer.written();
 }
-
-// Unknown fields could not be written back by `encodeMessages`, so they are not kept.
-const READ_OPTIONS = { readUnknownFields: false };
 
 /**
  * Decodes one message and checks everything about it that can be checked without the node's state.
@@ -126,7 +113,7 @@ export function decodeMessage(bytes: Uint8Array, expect: MessageExpectation): Me
   }
   let message: Message;
   try {
-    message = readPlainMessage(bytes) ?? fromBinary(MessageSchema, bytes, READ_OPTIONS);
+    message = readMessage(bytes);
   } catch (error) {
     throw new EnvelopeError(
       "malformed",

@@ -1,98 +1,46 @@
-// A fast decoder for eraftpb.Message in the form that nodes write: known fields in ascending order, and numbers below 2^53.
-// protobuf-es decodes everything else and reports errors. Followers spend much of their time here.
+// Decodes an eraftpb.Message into entries that the core can keep as they are: frozen, and copied out of the request.
 
-import { NO_BYTES, newEntry, newMessage } from "../../core/messages.js";
-import { type Entry, type Message, MessageType } from "../../gen/eraftpb_pb.js";
-import { BYTES, PlainReader, VARINT } from "./plain-reader.js";
+import { fromBinary } from "@bufbuild/protobuf";
+import { ARENA_CHUNK_BYTES, copyBytes, EntryArena, NO_BYTES } from "../../core/messages.js";
+import { type Message, MessageSchema } from "../../gen/eraftpb_pb.js";
+import { readCompiled } from "../../util/protobuf/codec.js";
+import { WireReader } from "../../util/protobuf/wire.js";
 
-const ENTRIES = (7 << 3) | BYTES;
-
-/** Returns the message with frozen entries and no reference to `bytes`, or undefined if protobuf-es has to decode it. */
-export function readPlainMessage(bytes: Uint8Array): Message | undefined {
-  const reader = new PlainReader(bytes);
-  const message = newMessage(MessageType.MsgHup, 0n);
-  for (let last = 0; reader.position < bytes.length; ) {
-    const tag = reader.varint();
-    // Only entries are repeated.
-    if (tag < last || (tag === last && tag !== ENTRIES)) return undefined;
-    last = tag;
-    switch (tag) {
-      case (1 << 3) | VARINT:
-        message.msgType = reader.enumeration();
-        break;
-      case (2 << 3) | VARINT:
-        message.to = reader.bigint();
-        break;
-      case (3 << 3) | VARINT:
-        message.from = reader.bigint();
-        break;
-      case (4 << 3) | VARINT:
-        message.term = reader.bigint();
-        break;
-      case (5 << 3) | VARINT:
-        message.logTerm = reader.bigint();
-        break;
-      case (6 << 3) | VARINT:
-        message.index = reader.bigint();
-        break;
-      case ENTRIES:
-        message.entries.push(readEntry(reader));
-        break;
-      case (8 << 3) | VARINT:
-        message.commit = reader.bigint();
-        break;
-      case (10 << 3) | VARINT:
-        message.reject = reader.varint() !== 0;
-        break;
-      case (11 << 3) | VARINT:
-        message.rejectHint = reader.bigint();
-        break;
-      case (12 << 3) | BYTES:
-        message.context = reader.bytes(reader.end());
-        break;
-      case (13 << 3) | VARINT:
-        message.requestSnapshot = reader.bigint();
-        break;
-      case (15 << 3) | VARINT:
-        message.commitTerm = reader.bigint();
-        break;
-      case (16 << 3) | VARINT:
-        message.priority = reader.bigint();
-        break;
-      case (100 << 3) | VARINT:
-        message.bootstrapId = reader.bigint();
-        break;
-      default:
-        return undefined;
-    }
-  }
-  return reader.isPlain ? message : undefined;
+/** @throws the errors of `fromBinary` */
+export function readMessage(bytes: Uint8Array): Message {
+  const message = readCompiled(MessageSchema, new CopyingReader(bytes)) ?? readByReflection(bytes);
+  for (const entry of message.entries) Object.freeze(entry);
+  return message;
 }
 
-function readEntry(reader: PlainReader): Entry {
-  const end = reader.end();
-  reader.keep(end);
-  const entry = newEntry(0, 0n, 0n, NO_BYTES, NO_BYTES);
-  reader.fields(end, (tag) => {
-    switch (tag) {
-      case (1 << 3) | VARINT:
-        entry.entryType = reader.enumeration();
-        break;
-      case (2 << 3) | VARINT:
-        entry.term = reader.bigint();
-        break;
-      case (3 << 3) | VARINT:
-        entry.index = reader.bigint();
-        break;
-      case (4 << 3) | BYTES:
-        entry.data = reader.bytes(reader.end());
-        break;
-      case (6 << 3) | BYTES:
-        entry.context = reader.bytes(reader.end());
-        break;
-      default:
-        reader.abandon();
+function readByReflection(bytes: Uint8Array): Message {
+  // Unknown fields are never sent on, so they are not kept.
+  const message = fromBinary(MessageSchema, bytes, { readUnknownFields: false });
+  const arena = new EntryArena(message.entries);
+  for (const entry of message.entries) {
+    entry.data = arena.copy(entry.data);
+    entry.context = arena.copy(entry.context);
+  }
+  message.context = copyBytes(message.context);
+  return message;
+}
+
+/** Copies the input in chunks. One copy serves many entries, and no entry keeps a whole request alive. */
+class CopyingReader extends WireReader {
+  #chunk = NO_BYTES;
+  /** The position in the input at which the chunk begins. */
+  #chunkStart = 0;
+
+  protected override slice(start: number, end: number, messageEnd: number): Uint8Array {
+    if (end > this.#chunkStart + this.#chunk.length) {
+      const length = Math.min(Math.max(messageEnd - start, ARENA_CHUNK_BYTES), this.input.length - start);
+      // Recent versions of Node would take a whole chunk from their pool, and it would keep a much larger buffer alive.
+      this.#chunk =
+        length < ARENA_CHUNK_BYTES / 2 ? Buffer.allocUnsafe(length) : Buffer.allocUnsafeSlow(length);
+      this.#chunk.set(this.input.subarray(start, start + length));
+      this.#chunkStart = start;
     }
-  });
-  return Object.freeze(entry);
+    const { buffer, byteOffset } = this.#chunk;
+    return new Uint8Array(buffer, byteOffset + start - this.#chunkStart, end - start);
+  }
 }

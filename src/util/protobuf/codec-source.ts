@@ -9,7 +9,7 @@ import { type SIZES, varintBytes } from "./wire.js";
 const MAX_DEPTH = 32;
 
 interface Scalar {
-  /** The name of the method in WireReader, WireWriter and SIZES. */
+  /** The name of the method in WireReader and SIZES. */
   readonly method: keyof typeof SIZES;
   readonly zero: string;
 }
@@ -55,7 +55,7 @@ export function codecSource(schema: DescMessage): string {
         }
         return reader.position === end ? message : unsupported();
       },
-      size(message, lengths) {
+      size(message) {
         if (typeof message !== "object" || message === null || message.$unknown !== undefined) unsupported();
         if ((message.$typeName ?? ${JSON.stringify(schema.typeName)}) !== ${JSON.stringify(schema.typeName)}) unsupported();
         let size = 0;
@@ -63,7 +63,10 @@ export function codecSource(schema: DescMessage): string {
         return size;
       },
       write(message, writer) {
-        ${fields.map((field) => forEachValue(field, writeValue(field))).join("\n")}
+        ${fields
+          .map((field) => forEachValue(field, writeValue(field)))
+          .reverse()
+          .join("\n")}
       },
     };`;
 }
@@ -82,7 +85,7 @@ function readField(field: DescField): string {
   const target = propertyOf(oneof ?? field);
   const value =
     message === undefined
-      ? `reader.${scalarOf(field).method}()`
+      ? `reader.${scalarOf(field).method}(${isDelimited(field) ? "end" : ""})`
       : `child${number}.read(reader, reader.end(), depth + 1)`;
   if (field.fieldKind === "list") return `${target}.push(${value});`;
   // A message that occurs twice would have to be merged.
@@ -92,11 +95,16 @@ function readField(field: DescField): string {
     ${target} = { case: ${JSON.stringify(field.localName)}, value: ${value} };`;
 }
 
-/** Runs `statements` for each `value` that the field has on the wire. Like `create`, it treats a missing property as unset. */
+/** Runs `statements` for each `value` that the field has on the wire, last one first. A missing property is unset. */
 function forEachValue(field: DescField, statements: string): string {
   const source = propertyOf(field.oneof ?? field);
-  if (field.fieldKind === "list")
-    return `if (${source} != null) for (const value of ${source}) { ${statements} }`;
+  if (field.fieldKind === "list") {
+    return `if (${source} != null) {
+      const list = ${source};
+      if (!Array.isArray(list)) unsupported();
+      for (let at = list.length - 1; at >= 0; at -= 1) { const value = list[at]; ${statements} }
+    }`;
+  }
   if (field.oneof !== undefined) {
     return `if (${source}?.case === ${JSON.stringify(field.localName)}) { const { value } = ${source}; ${statements} }`;
   }
@@ -108,15 +116,18 @@ function forEachValue(field: DescField, statements: string): string {
 function measureValue(field: DescField): string {
   const tagBytes = varintBytes(tagOf(field));
   if (field.message === undefined) return `size += ${tagBytes} + sizes.${scalarOf(field).method}(value);`;
-  return `const at = lengths.push(0) - 1;
-    lengths[at] = child${field.number}.size(value, lengths);
-    size += ${tagBytes} + delimitedBytes(lengths[at]);`;
+  return `size += ${tagBytes} + delimitedBytes(child${field.number}.size(value));`;
 }
 
+/** The writer goes backwards, so a value comes before its length and its tag. */
 function writeValue(field: DescField): string {
-  const tag = `writer.small(${tagOf(field)});`;
-  if (field.message === undefined) return `${tag} writer.${scalarOf(field).method}(value);`;
-  return `${tag} writer.begin(); child${field.number}.write(value, writer);`;
+  const { number, message } = field;
+  if (message !== undefined)
+    return `const end = writer.position; child${number}.write(value, writer); writer.close(${number}, end);`;
+  const { method, zero } = scalarOf(field);
+  if (method === "bytes") return `writer.bytesAlways(${number}, value);`;
+  if (method === "string") return `writer.text(${number}, value);`;
+  return `writer.${zero === "0n" ? "varint64(value)" : "varint(Number(value))"}; writer.varint(${tagOf(field)});`;
 }
 
 function propertyOf({ localName }: { readonly localName: string }): string {

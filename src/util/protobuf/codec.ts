@@ -10,17 +10,18 @@ import {
   type MessageShape,
   toBinary,
 } from "@bufbuild/protobuf";
+import { BackwardWriter } from "./backward-writer.js";
 import { keepByteOrderMarks } from "./byte-order-mark.js";
 import { codecSource, isCompilable } from "./codec-source.js";
-import { delimitedBytes, NO_BYTES, SIZES, UNSUPPORTED, unsupported, WireReader, WireWriter } from "./wire.js";
+import { delimitedBytes, NO_BYTES, SIZES, UNSUPPORTED, unsupported, WireReader } from "./wire.js";
 
 keepByteOrderMarks();
 
 interface Codec<D extends DescMessage = DescMessage> {
   read(reader: WireReader, end: number, depth: number): MessageShape<D>;
-  /** Appends the sizes of nested messages to `lengths`. */
-  size(message: MessageInitShape<D>, lengths: number[]): number;
-  write(message: MessageInitShape<D>, writer: WireWriter): void;
+  /** Also checks the values, which `write` does not. */
+  size(message: MessageInitShape<D>): number;
+  write(message: MessageInitShape<D>, writer: BackwardWriter): void;
 }
 
 const NO_CODEC: Codec = { read: unsupported, size: unsupported, write: unsupported };
@@ -28,13 +29,21 @@ const codecs = new WeakMap<DescMessage, Codec>();
 
 /** Like `fromBinary`, with views into `bytes`. @throws the errors of `fromBinary` */
 export function decodeMessage<D extends DescMessage>(schema: D, bytes: Uint8Array): MessageShape<D> {
+  return readCompiled(schema, new WireReader(bytes)) ?? fromBinary(schema, bytes);
+}
+
+/** Decodes the reader's input. Returns undefined if protobuf-es has to decode it. */
+export function readCompiled<D extends DescMessage>(
+  schema: D,
+  reader: WireReader,
+): MessageShape<D> | undefined {
   const codec = codecOf(schema);
   try {
-    if (codec.read !== unsupported) return codec.read(new WireReader(bytes), bytes.length, 0);
+    if (codec.read !== unsupported) return codec.read(reader, reader.input.length, 0);
   } catch (error) {
     if (error !== UNSUPPORTED) throw error;
   }
-  return fromBinary(schema, bytes);
+  return undefined;
 }
 
 /**
@@ -49,12 +58,11 @@ export function encodeMessage<D extends DescMessage>(
   const codec = codecOf(schema);
   try {
     if (codec.size !== unsupported) {
-      const lengths: number[] = [];
-      const size = codec.size(message, lengths);
+      const size = codec.size(message);
       // An empty buffer does not come from the pool, and costs more than a small one.
       if (size === 0) return NO_BYTES;
       const output = Buffer.allocUnsafe(size);
-      codec.write(message, new WireWriter(output, lengths));
+      codec.write(message, new BackwardWriter(output));
       // Do not return a Buffer, whose `slice` is a view instead of a copy.
       return new Uint8Array(output.buffer, output.byteOffset, output.length);
     }
@@ -62,6 +70,29 @@ export function encodeMessage<D extends DescMessage>(
     if (error !== UNSUPPORTED) throw error;
   }
   return toBinary(schema, create(schema, message), options);
+}
+
+/**
+ * Writes the known fields of a message in one pass, without measuring or checking them. The values must be valid, and the writer
+ * must have room for them.
+ */
+export function writeMessage<D extends DescMessage>(
+  schema: D,
+  message: MessageShape<D> & MessageInitShape<D>,
+  writer: BackwardWriter,
+): void {
+  const codec = codecOf(schema);
+  const end = writer.position;
+  try {
+    if (codec.write !== unsupported) {
+      codec.write(message, writer);
+      return;
+    }
+  } catch (error) {
+    if (error !== UNSUPPORTED) throw error;
+    writer.position = end;
+  }
+  writer.raw(toBinary(schema, message, { writeUnknownFields: false }));
 }
 
 function codecOf<D extends DescMessage>(schema: D): Codec<D> {

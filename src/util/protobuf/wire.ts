@@ -13,7 +13,7 @@ export function unsupported(): never {
 export class WireReader {
   position = 0;
 
-  constructor(private readonly input: Uint8Array) {}
+  constructor(readonly input: Uint8Array) {}
 
   /** Reads a varint below 2^31. */
   small(): number {
@@ -37,7 +37,8 @@ export class WireReader {
     const start = this.position;
     const high = this.small();
     if (high >= 2 ** 15 || this.position - start > 3) unsupported();
-    return (BigInt(high) << 49n) | BigInt(low);
+    // Below 2^53, the sum is exact as a number.
+    return high < 16 ? BigInt(high * 2 ** 49 + low) : (BigInt(high) << 49n) | BigInt(low);
   }
 
   int64(): bigint {
@@ -54,16 +55,22 @@ export class WireReader {
     return end <= this.input.length ? end : unsupported();
   }
 
-  /** Returns a view of the input. */
-  bytes(): Uint8Array {
+  /** @param messageEnd the end of the message that has this field */
+  bytes(messageEnd: number): Uint8Array {
     const end = this.end();
+    if (end > messageEnd) unsupported();
     const start = this.position;
     this.position = end;
-    return end === start ? NO_BYTES : this.input.subarray(start, end);
+    return end === start ? NO_BYTES : this.slice(start, end, messageEnd);
   }
 
-  string(): string {
-    const { buffer, byteOffset, length } = this.bytes();
+  /** Returns a view of the input. A subclass may copy instead. */
+  protected slice(start: number, end: number, _messageEnd: number): Uint8Array {
+    return this.input.subarray(start, end);
+  }
+
+  string(messageEnd: number): string {
+    const { buffer, byteOffset, length } = this.bytes(messageEnd);
     const text = Buffer.from(buffer, byteOffset, length).toString("utf8");
     // Decoders differ on invalid UTF-8 and on a byte order mark.
     return text.includes("\ufffd") || text.startsWith("\ufeff") ? unsupported() : text;
@@ -100,56 +107,4 @@ export function varintBytes(value: number): number {
   let bytes = 1;
   for (let limit = 0x80; value >= limit; limit *= 0x80) bytes += 1;
   return bytes;
-}
-
-/** Writes values that `SIZES` has accepted. */
-export class WireWriter {
-  #position = 0;
-  #nextLength = 0;
-
-  /** @param lengths the sizes of the nested messages, in the order in which they begin */
-  constructor(
-    private readonly output: Buffer,
-    private readonly lengths: readonly number[],
-  ) {}
-
-  /** Writes the length of the next nested message. */
-  begin(): void {
-    this.small(this.lengths[this.#nextLength++] ?? 0);
-  }
-
-  /** Writes any non-negative safe integer. */
-  small(value: number): void {
-    let rest = value;
-    for (; rest >= 0x80; rest = Math.floor(rest / 0x80)) this.output[this.#position++] = (rest & 0x7f) | 0x80;
-    this.output[this.#position++] = rest;
-  }
-
-  uint64(value: bigint): void {
-    if (value > MAX_SAFE) {
-      // The extra bit forces seven bytes with a continuation flag, and an eighth that is overwritten.
-      this.small(Number(BigInt.asUintN(49, value)) + 2 ** 49);
-      this.#position -= 1;
-    }
-    this.small(Number(value > MAX_SAFE ? value >> 49n : value));
-  }
-
-  int64(value: bigint): void {
-    this.uint64(value < 0n ? BigInt.asUintN(64, value) : value);
-  }
-
-  bool(value: boolean): void {
-    this.small(value ? 1 : 0);
-  }
-
-  bytes(value: Uint8Array): void {
-    this.small(value.length);
-    this.output.set(value, this.#position);
-    this.#position += value.length;
-  }
-
-  string(value: string): void {
-    this.small(Buffer.byteLength(value));
-    this.#position += this.output.write(value, this.#position);
-  }
 }

@@ -22,7 +22,7 @@ import { EnvelopeCalls } from "../../../src/transport/peers/envelope-calls.js";
 import { FailureLog } from "../../../src/transport/peers/failure-log.js";
 import { groupRejection } from "../../../src/transport/peers/group-rejections.js";
 import { encodeMessages } from "../../../src/transport/wire/envelope.js";
-import { messageBytesBound } from "../../../src/transport/wire/message-encoder.js";
+import { messageBytesBound } from "../../../src/transport/wire/message-size.js";
 import { append, heartbeat, RecordingLogger } from "../support/doubles.js";
 
 type Reply = Uint8Array | Error;

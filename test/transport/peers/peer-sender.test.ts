@@ -14,7 +14,7 @@ import {
 import { FailureLog } from "../../../src/transport/peers/failure-log.js";
 import { groupRejection } from "../../../src/transport/peers/group-rejections.js";
 import { PeerSender } from "../../../src/transport/peers/peer-sender.js";
-import { messageBytesBound } from "../../../src/transport/wire/message-encoder.js";
+import { messageBytesBound } from "../../../src/transport/wire/message-size.js";
 import { append, RecordingLogger } from "../support/doubles.js";
 import { startManualPeer } from "../support/manual-peer.js";
 import { LONG_TIMEOUTS } from "../support/pair.js";

@@ -24,7 +24,7 @@ import {
   envelopeBytesBound,
   type MessageExpectation,
 } from "../../../src/transport/wire/envelope.js";
-import { messageBytesBound } from "../../../src/transport/wire/message-encoder.js";
+import { messageBytesBound } from "../../../src/transport/wire/message-size.js";
 import { propertyRuns } from "../../support/property.js";
 import { append, heartbeat, snapshotMessage } from "../support/doubles.js";
 

@@ -1,12 +1,15 @@
-// The hand-written decoder must agree with protobuf-es, even on damaged bytes, and must handle the messages that nodes write
-// without falling back.
+// Raft's messages decode as in protobuf-es, even from damaged bytes, and their entries are frozen copies.
 
-import { create, equals, fromBinary, toBinary, toJson } from "@bufbuild/protobuf";
+import { execFileSync } from "node:child_process";
+import { fileURLToPath } from "node:url";
+import { create, equals, fromBinary, toBinary } from "@bufbuild/protobuf";
+import { buildSync } from "esbuild";
 import fc from "fast-check";
 import { expect, it } from "vitest";
+import { ARENA_CHUNK_BYTES } from "../../../src/core/messages.js";
 import { EntrySchema, type Message, MessageSchema, MessageType } from "../../../src/gen/eraftpb_pb.js";
-import { encodeMessages } from "../../../src/transport/wire/envelope.js";
-import { readPlainMessage } from "../../../src/transport/wire/message-decoder.js";
+import { encodeEnvelope, encodeMessages } from "../../../src/transport/wire/envelope.js";
+import { readMessage } from "../../../src/transport/wire/message-decoder.js";
 import { propertyRuns } from "../../support/property.js";
 import { append, heartbeat } from "../support/doubles.js";
 
@@ -35,6 +38,7 @@ const message = fc
       requestSnapshot: number,
       deprecatedPriority: fc.constantFrom(0n, 0n, 1n),
       commitTerm: number,
+      bootstrapId: number,
       priority: fc.constantFrom(0n, 1n, -1n),
     },
     { requiredKeys: ["msgType"] },
@@ -50,21 +54,26 @@ function readByReflection(encoded: Uint8Array): Message | undefined {
 }
 
 function expectSameReading(encoded: Uint8Array): void {
-  const plain = readPlainMessage(encoded);
-  if (plain === undefined) return;
   const expected = readByReflection(encoded);
-  expect(expected, "protobuf-es refuses it").toBeDefined();
-  if (expected !== undefined) expect(equals(MessageSchema, plain, expected)).toBe(true);
+  const input = Uint8Array.from(encoded);
+  if (expected === undefined) {
+    expect(() => readMessage(input)).toThrow();
+    return;
+  }
+  const decoded = readMessage(input);
+  if (decoded.snapshot === undefined) input.fill(0xff);
+  expect(equals(MessageSchema, decoded, expected)).toBe(true);
+  expect(decoded.entries.every(Object.isFrozen)).toBe(true);
 }
 
-it("decodes any message like protobuf-es, or falls back to it", () => {
+it("decodes any message like protobuf-es", () => {
   fc.assert(
     fc.property(message, (any) => expectSameReading(toBinary(MessageSchema, any))),
     propertyRuns(500),
   );
 });
 
-it("decodes damaged messages like protobuf-es, or falls back to it", () => {
+it("decodes damaged messages like protobuf-es", () => {
   const damage = fc.array(fc.tuple(fc.nat(), fc.nat(255), fc.constantFrom("change", "insert", "cut")), {
     minLength: 1,
     maxLength: 4,
@@ -91,42 +100,8 @@ it.each([
     "a response",
     create(MessageSchema, { msgType: MessageType.MsgAppendResponse, reject: true, rejectHint: 9n }),
   ],
-])("decodes %s without falling back or referencing the input", (_, any) => {
-  const encoded = Uint8Array.from(encodeMessages([any])[0] ?? []);
-  const plain = readPlainMessage(encoded);
-  encoded.fill(0xff);
-  expect(plain !== undefined && equals(MessageSchema, plain, any)).toBe(true);
-  expect(plain?.entries.every((each) => Object.isFrozen(each))).toBe(true);
-});
-
-it("decodes every field that nodes write without falling back", () => {
-  const entries = [1, 2, 3].map((nth) => ({
-    entryType: nth - 1,
-    term: 2n ** 40n,
-    index: BigInt(nth),
-    data: new Uint8Array(3_000).fill(nth),
-    context: Uint8Array.of(nth + 10),
-  }));
-  const all = create(MessageSchema, {
-    msgType: MessageType.MsgAppend,
-    to: 2n,
-    from: 3n,
-    term: 4n,
-    logTerm: 5n,
-    index: 6n,
-    entries,
-    commit: 8n,
-    reject: true,
-    rejectHint: 11n,
-    context: Uint8Array.of(12),
-    requestSnapshot: 13n,
-    commitTerm: 15n,
-    priority: 16n,
-  });
-  const encoded = Buffer.from(toBinary(MessageSchema, all));
-  const plain = readPlainMessage(encoded);
-  encoded.fill(0xff);
-  expect(toJson(MessageSchema, plain ?? create(MessageSchema))).toEqual(toJson(MessageSchema, all));
+])("decodes %s without referencing the input", (_, any) => {
+  expectSameReading(toBinary(MessageSchema, any));
 });
 
 it.each([
@@ -141,11 +116,38 @@ it.each([
   ["an entry whose data overruns it", "0803 3a03 220307 4001"],
   ["an entry that overruns the message", "0803 3a05 1001"],
   ["a snapshot", "0807 4a00"],
-])("decodes %s like protobuf-es, or falls back to it", (_, hex) => {
+])("decodes %s like protobuf-es", (_, hex) => {
   expectSameReading(Buffer.from(hex.replaceAll(" ", ""), "hex"));
 });
 
 it("small entries share one copied buffer, which is cheaper than one each", () => {
   const [encoded = new Uint8Array()] = encodeMessages([append(1n, 2n, 5n, 100, 50)]);
-  expect(new Set(readPlainMessage(encoded)?.entries.map(({ data }) => data.buffer)).size).toBe(1);
+  expect(new Set(readMessage(encoded).entries.map(({ data }) => data.buffer)).size).toBe(1);
+});
+
+it("an entry keeps at most one chunk of a large request alive", () => {
+  const { entries } = readMessage(toBinary(MessageSchema, append(1n, 2n, 5n, 1_000, 200)));
+  expect(entries[0]?.data.buffer.byteLength).toBeLessThanOrEqual(ARENA_CHUNK_BYTES);
+});
+
+it("a process that forbids code generation reads frozen copies and writes the same envelope", () => {
+  const sent = append(1n, 2n, 5n, 300, 40);
+  const contents = `
+    import { decodeMessage, encodeEnvelope } from "./envelope.js";
+    const input = Buffer.from([${toBinary(MessageSchema, sent)}]);
+    const message = decodeMessage(input, { self: ${sent.to}n });
+    input.fill(0);
+    if (!message.entries.every(Object.isFrozen)) throw new Error("the entries are not frozen");
+    process.stdout.write(encodeEnvelope([{ group: { id: 7n }, messages: [message] }], Buffer.alloc(20_000)));`;
+  const resolveDir = fileURLToPath(new URL("../../../src/transport/wire", import.meta.url));
+  const { outputFiles } = buildSync({
+    stdin: { contents, resolveDir },
+    bundle: true,
+    platform: "node",
+    write: false,
+  });
+  const written = execFileSync(process.execPath, ["--disallow-code-generation-from-strings"], {
+    input: outputFiles[0]?.text,
+  });
+  expect(written).toEqual(encodeEnvelope([{ group: { id: 7n }, messages: [sent] }], Buffer.alloc(20_000)));
 });

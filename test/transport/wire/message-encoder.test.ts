@@ -5,9 +5,9 @@ import { BinaryWriter, WireType } from "@bufbuild/protobuf/wire";
 import { describe, expect, it } from "vitest";
 import { type Message, MessageSchema } from "../../../src/gen/eraftpb_pb.js";
 import { SendRaftMessageRequestSchema } from "../../../src/gen/service_pb.js";
-import { BackwardWriter } from "../../../src/rpc/wire/backward-writer.js";
 import { envelopeBytesBound } from "../../../src/transport/wire/envelope.js";
-import { messageBytesBound } from "../../../src/transport/wire/message-encoder.js";
+import { messageBytesBound } from "../../../src/transport/wire/message-size.js";
+import { BackwardWriter } from "../../../src/util/protobuf/backward-writer.js";
 import { heartbeat } from "../support/doubles.js";
 
 describe("encoding", () => {
@@ -74,10 +74,8 @@ describe("encoding", () => {
     for (const number of [...numbers, 2n ** 53n + 1n]) {
       const writer = new BackwardWriter(Buffer.alloc(100));
       writer.text(3, "größer");
-      writer.packed(2, [number]);
-      writer.bigint(1, number);
-      const expected = new BinaryWriter().tag(1, WireType.Varint).uint64(number);
-      expected.tag(2, WireType.LengthDelimited).fork().uint64(number).join();
+      writer.varint64(number);
+      const expected = new BinaryWriter().uint64(number);
       expected.tag(3, WireType.LengthDelimited).string("größer");
       expect([...writer.written()], String(number)).toEqual([...expected.finish()]);
     }

@@ -1,11 +1,10 @@
-// Hand-written codecs for records, changes and range entries. They produce the same bytes as protobuf-es, but write them in place,
+// The encoding of records, changes and range entries. The encoders produce the same bytes as protobuf-es, but write them in place,
 // and need no intermediate messages.
 
-import { fromBinary } from "@bufbuild/protobuf";
 import { BinaryReader } from "@bufbuild/protobuf/wire";
 import { NO_BYTES } from "../../../core/messages.js";
 import { KvPastPageSchema, type KvRecord, KvRecordSchema } from "../../../gen/records_pb.js";
-import { PlainReader } from "../../../transport/wire/plain-reader.js";
+import { decodeMessage } from "../../../util/protobuf/codec.js";
 import { binaryKey, keyLength, keyText } from "../kv-key.js";
 import type { KeyRecord } from "../tables/key-record.js";
 
@@ -52,30 +51,7 @@ export function putRecord(target: Uint8Array, offset: number, record: KvRecord):
 
 /** Decodes the output of `putRecord`, with views into `bytes`. @throws the errors of `fromBinary` */
 export function readRecord(bytes: Uint8Array): KvRecord {
-  const reader = new PlainReader(bytes);
-  const record = readRecordFields(reader, bytes.length);
-  return reader.isPlain ? record : fromBinary(KvRecordSchema, bytes);
-}
-
-function readRecordFields(reader: PlainReader, end: number): KvRecord {
-  const record: KvRecord = {
-    $typeName: "raftnode.records.v1.KvRecord",
-    value: NO_BYTES,
-    createRevision: 0n,
-    modRevision: 0n,
-    version: 0n,
-    leaseId: 0n,
-  };
-  reader.fields(end, (tag) => {
-    if (tag === RECORD_VALUE) record.value = reader.view(reader.end());
-    else if (tag === RECORD_CREATE_REVISION) record.createRevision = reader.bigint();
-    else if (tag === RECORD_MOD_REVISION) record.modRevision = reader.bigint();
-    else if (tag === RECORD_VERSION) record.version = reader.bigint();
-    else if (tag === RECORD_LEASE_ID) record.leaseId = reader.bigint();
-    else if (tag === RECORD_LONG_KEY) record.longKey = reader.view(reader.end());
-    else reader.abandon();
-  });
-  return record;
+  return decodeMessage(KvRecordSchema, bytes);
 }
 
 /** Encodes the field `kvs` of etcd's RangeResponse. @param entries have keys in the form of `binaryKey` */
@@ -145,31 +121,11 @@ export function putHistoryChange(
 
 /** Decodes the changes of a KvPastPage, with views into `bytes`. @throws the errors of `fromBinary` */
 export function readHistoryChanges(bytes: Uint8Array): readonly HistoryChange[] {
-  const reader = new PlainReader(bytes);
-  const changes: HistoryChange[] = [];
-  while (reader.position < bytes.length) {
-    if (reader.varint() !== HISTORY_CHANGE) reader.abandon();
-    else changes.push(readHistoryChange(reader, reader.end()));
-  }
-  if (reader.isPlain) return changes;
-  return fromBinary(KvPastPageSchema, bytes).changes.map(({ revision, key, previous }) => ({
+  return decodeMessage(KvPastPageSchema, bytes).changes.map(({ revision, key, previous }) => ({
     revision,
     key: keyText(key),
     previous,
   }));
-}
-
-function readHistoryChange(reader: PlainReader, end: number): HistoryChange {
-  let revision = 0n;
-  let key = "";
-  let previous: KvRecord | undefined;
-  reader.fields(end, (tag) => {
-    if (tag === HISTORY_REVISION) revision = reader.bigint();
-    else if (tag === HISTORY_KEY) key = keyText(reader.view(reader.end()));
-    else if (tag === HISTORY_PREVIOUS) previous = readRecordFields(reader, reader.end());
-    else reader.abandon();
-  });
-  return { revision, key, previous };
 }
 
 /** Returns the lease of an encoded record, or 0n. It avoids decoding, because it runs for every record when a store is opened. */

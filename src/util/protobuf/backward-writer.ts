@@ -1,5 +1,7 @@
 // Writes protobuf from back to front, so that the length of a nested message is known when it is needed.
 
+import { varintBytes } from "./wire.js";
+
 const VARINT = 0;
 const BYTES = 2;
 const NUMBER_LIMIT = 2n ** 53n;
@@ -20,19 +22,18 @@ export class BackwardWriter {
   }
 
   tag(field: number, wireType: number): void {
-    this.varint((field << 3) | wireType);
+    this.varint(field * 8 + wireType);
   }
 
   /** Writes a non-negative safe integer. */
   varint(value: number): void {
-    if (value < 0x80) {
-      this.position -= 1;
-      this.buffer[this.position] = value;
-      return;
-    }
-    let length = 1;
-    for (let rest = value; rest >= 0x80; rest = Math.floor(rest / 0x80)) length += 1;
-    this.position -= length;
+    if (value < 0x80) this.buffer[--this.position] = value;
+    else this.longVarint(value);
+  }
+
+  /** It is separate so that V8 inlines the common case, which is one byte. */
+  private longVarint(value: number): void {
+    this.position -= varintBytes(value);
     let at = this.position;
     let rest = value;
     // Bit operations see 32 bits only; the upper part needs division.
@@ -48,15 +49,16 @@ export class BackwardWriter {
     this.buffer[at] = rest;
   }
 
-  /** Writes a uint64 or int64 field, unless it has the default value. */
-  bigint(field: number, value: bigint): void {
-    if (value === 0n) return;
-    if (value > 0n && value < NUMBER_LIMIT) {
-      this.varint(Number(value));
-    } else {
-      this.wideVarint(BigInt.asUintN(64, value));
-    }
-    this.tag(field, VARINT);
+  /** Writes a uint64 or an int64. */
+  varint64(value: bigint): void {
+    if (value >= 0n && value < NUMBER_LIMIT) this.varint(Number(value));
+    else this.wideVarint(BigInt.asUintN(64, value));
+  }
+
+  /** Writes bytes that are encoded already. */
+  raw(value: Uint8Array): void {
+    this.position -= value.length;
+    this.buffer.set(value, this.position);
   }
 
   /** Writes an enum or bool field, unless it has the default value. */
@@ -73,8 +75,7 @@ export class BackwardWriter {
 
   /** Writes the field even if it is empty, as an element of a repeated field requires. */
   bytesAlways(field: number, value: Uint8Array): void {
-    this.position -= value.length;
-    this.buffer.set(value, this.position);
+    this.raw(value);
     this.varint(value.length);
     this.tag(field, BYTES);
   }
@@ -92,17 +93,6 @@ export class BackwardWriter {
   close(field: number, end: number): void {
     this.varint(end - this.position);
     this.tag(field, BYTES);
-  }
-
-  packed(field: number, values: readonly bigint[]): void {
-    if (values.length === 0) return;
-    const end = this.position;
-    for (let at = values.length - 1; at >= 0; at -= 1) {
-      const value = values[at] ?? 0n;
-      if (value < NUMBER_LIMIT) this.varint(Number(value));
-      else this.wideVarint(value);
-    }
-    this.close(field, end);
   }
 
   private wideVarint(value: bigint): void {
