@@ -141,11 +141,20 @@ export const DEFAULT_PLACEMENT_LIMITS: PlacementLimits = {
 };
 
 export const DEFAULT_WATCH_PROGRESS_INTERVAL_MS = 10_000;
-export const MIN_WATCH_PROGRESS_INTERVAL_MS = 100;
-export const MAX_WATCH_PROGRESS_INTERVAL_MS = 3_600_000;
-
 export const MAX_HISTORY_REVISIONS = 1_000_000_000_000;
 export const MAX_HISTORY_BYTES = 1024 ** 4;
+
+export type IntegerRange = Readonly<Record<"min" | "max" | "byDefault", number>>;
+
+/** The valid values of the integer options, for programs and for the command's settings. */
+export const OPTION_RANGES = {
+maxValueBytes: { min: 1, max: MAX_VALUE_BYTES, byDefault: DEFAULT_PLACEMENT_LIMITS.maxValueBytes },
+defaultDeadlineMs: { min: 1, max: 60_000, byDefault: DEFAULT_PLACEMENT_LIMITS.defaultDeadlineMs },
+historyRevisions: { min: 1, max: MAX_HISTORY_REVISIONS, byDefault: DEFAULT_PLACEMENT_LIMITS.historyRevisions },
+historyBytes: { min: 1, max: MAX_HISTORY_BYTES, byDefault: DEFAULT_PLACEMENT_LIMITS.historyBytes },
+watchProgressIntervalMs: { min: 100, max: 3_600_000, byDefault: DEFAULT_WATCH_PROGRESS_INTERVAL_MS },
+};
+
 /** The default limits protect a store that nobody compacts. They must not cut a retention short. */
 const WITH_AUTO_COMPACTION: Partial<PlacementLimits> = {
   historyRevisions: MAX_HISTORY_REVISIONS,
@@ -153,8 +162,7 @@ const WITH_AUTO_COMPACTION: Partial<PlacementLimits> = {
 };
 /** The default port of etcd's clients. */
 const ETCD_PORT = 2379;
-const MIN_RETENTION_MS = 1_000;
-const MAX_RETENTION_MS = 100 * 24 * 60 * 60_000;
+const RETENTION_MS = { min: 1_000, max: 100 * 24 * 60 * 60_000 };
 const CLUSTER_ID = /^[A-Za-z0-9._-]{1,64}$/;
 /** etcdctl prints members as `name=URL,name=URL`. */
 export const MEMBER_NAME = /^(?!.*[,=])[\x21-\x7e]{1,253}$/;
@@ -228,12 +236,7 @@ export function checkPlacementConfig(config: PlacementConfig): CheckedPlacementC
   if (needsMembers(config)) checkMembers(id, members, invalid);
   if (config.autoCompaction !== undefined) checkAutoCompaction(config.autoCompaction);
   const { console = "on", watchProgressIntervalMs = DEFAULT_WATCH_PROGRESS_INTERVAL_MS } = config;
-  requireInteger(
-    "watchProgressIntervalMs",
-    watchProgressIntervalMs,
-    MAX_WATCH_PROGRESS_INTERVAL_MS,
-    MIN_WATCH_PROGRESS_INTERVAL_MS,
-  );
+requireInteger("watchProgressIntervalMs", watchProgressIntervalMs, OPTION_RANGES.watchProgressIntervalMs);
   if (!CONSOLE_MODES.includes(console)) {
     throw invalid(`console is ${JSON.stringify(console)}: give ${CONSOLE_MODES.join(", ")}`);
   }
@@ -269,23 +272,21 @@ function invalid(message: string): PlacementConfigInvalid {
 }
 
 function checkLimits(limits: PlacementLimits): PlacementLimits {
-  requireInteger("maxValueBytes", limits.maxValueBytes, MAX_VALUE_BYTES);
-  requireInteger("defaultDeadlineMs", limits.defaultDeadlineMs, 60_000);
-  requireInteger("historyRevisions", limits.historyRevisions, MAX_HISTORY_REVISIONS);
-  requireInteger("historyBytes", limits.historyBytes, MAX_HISTORY_BYTES);
+for (const name of ["maxValueBytes", "defaultDeadlineMs", "historyRevisions", "historyBytes"] as const)
+requireInteger(name, limits[name], OPTION_RANGES[name]);
   return limits;
 }
 
 function checkAutoCompaction(given: AutoCompaction): void {
   if ("retentionMs" in given) {
     const { retentionMs } = given;
-    requireInteger("autoCompaction.retentionMs", retentionMs, MAX_RETENTION_MS, MIN_RETENTION_MS);
+    requireInteger("autoCompaction.retentionMs", retentionMs, RETENTION_MS);
   } else {
-    requireInteger("autoCompaction.retentionRevisions", given.retentionRevisions, MAX_HISTORY_REVISIONS);
+    requireInteger("autoCompaction.retentionRevisions", given.retentionRevisions, OPTION_RANGES.historyRevisions);
   }
 }
 
-function requireInteger(name: string, value: number, max: number, min = 1): void {
+function requireInteger(name: string, value: number, { min, max }: Omit<IntegerRange, "byDefault">): void {
   if (Number.isSafeInteger(value) && value >= min && value <= max) return;
   throw new PlacementConfigInvalid(`${name} must be an integer from ${min} to ${max}, got ${value}`);
 }

@@ -4,17 +4,13 @@ import { InvalidArgumentError } from "commander";
 import type { AutoCompaction } from "../../placement/kv/history/kv-auto-compaction.js";
 import { CommandError, ExitStatus } from "../exit-status.js";
 
-type Mode = "periodic" | "revision";
+export const COMPACTION_MODES = ["periodic", "revision"] as const;
+type Mode = (typeof COMPACTION_MODES)[number];
 /** The unit of `count` depends on the mode: hours or revisions. */
 type Retention = { readonly count: number } | { readonly ms: number };
 
 const UNIT_MS: Readonly<Record<string, number>> = { ms: 1, s: 1_000, m: 60_000, h: 3_600_000 };
 const MS_PER_HOUR = 3_600_000;
-
-export function parseCompactionMode(text: string): Mode {
-  if (text === "periodic" || text === "revision") return text;
-  throw new InvalidArgumentError("It must be periodic or revision.");
-}
 
 export function parseRetention(text: string): Retention {
   if (/^\d{1,9}$/.test(text)) return { count: Number(text) };

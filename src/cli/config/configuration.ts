@@ -13,7 +13,8 @@ import {
 } from "../arguments.js";
 import { CommandError, ExitStatus } from "../exit-status.js";
 import { etcdAdvice } from "./etcd-settings.js";
-import { environmentName, SETTING_KEYS, SETTINGS, type Setting } from "./settings.js";
+import type { Setting } from "./setting.js";
+import { environmentName, SETTING_KEYS, SETTINGS } from "./settings.js";
 import { closestWord } from "./suggestion.js";
 
 /** The text of a setting and its origin. */
@@ -197,6 +198,6 @@ function adviceFor(nearest: string | undefined, known: readonly string[]): strin
   return nearest === undefined ? `valid names are ${known.join(", ")}` : `did you mean ${nearest}?`;
 }
 
-function usage(message: string): CommandError {
+export function usage(message: string): CommandError {
   return new CommandError(ExitStatus.usage, message);
 }
