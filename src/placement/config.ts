@@ -148,11 +148,15 @@ export type IntegerRange = Readonly<Record<"min" | "max" | "byDefault", number>>
 
 /** The valid values of the integer options, for programs and for the command's settings. */
 export const OPTION_RANGES = {
-maxValueBytes: { min: 1, max: MAX_VALUE_BYTES, byDefault: DEFAULT_PLACEMENT_LIMITS.maxValueBytes },
-defaultDeadlineMs: { min: 1, max: 60_000, byDefault: DEFAULT_PLACEMENT_LIMITS.defaultDeadlineMs },
-historyRevisions: { min: 1, max: MAX_HISTORY_REVISIONS, byDefault: DEFAULT_PLACEMENT_LIMITS.historyRevisions },
-historyBytes: { min: 1, max: MAX_HISTORY_BYTES, byDefault: DEFAULT_PLACEMENT_LIMITS.historyBytes },
-watchProgressIntervalMs: { min: 100, max: 3_600_000, byDefault: DEFAULT_WATCH_PROGRESS_INTERVAL_MS },
+  maxValueBytes: { min: 1, max: MAX_VALUE_BYTES, byDefault: DEFAULT_PLACEMENT_LIMITS.maxValueBytes },
+  defaultDeadlineMs: { min: 1, max: 60_000, byDefault: DEFAULT_PLACEMENT_LIMITS.defaultDeadlineMs },
+  historyRevisions: {
+    min: 1,
+    max: MAX_HISTORY_REVISIONS,
+    byDefault: DEFAULT_PLACEMENT_LIMITS.historyRevisions,
+  },
+  historyBytes: { min: 1, max: MAX_HISTORY_BYTES, byDefault: DEFAULT_PLACEMENT_LIMITS.historyBytes },
+  watchProgressIntervalMs: { min: 100, max: 3_600_000, byDefault: DEFAULT_WATCH_PROGRESS_INTERVAL_MS },
 };
 
 /** The default limits protect a store that nobody compacts. They must not cut a retention short. */
@@ -236,7 +240,7 @@ export function checkPlacementConfig(config: PlacementConfig): CheckedPlacementC
   if (needsMembers(config)) checkMembers(id, members, invalid);
   if (config.autoCompaction !== undefined) checkAutoCompaction(config.autoCompaction);
   const { console = "on", watchProgressIntervalMs = DEFAULT_WATCH_PROGRESS_INTERVAL_MS } = config;
-requireInteger("watchProgressIntervalMs", watchProgressIntervalMs, OPTION_RANGES.watchProgressIntervalMs);
+  requireInteger("watchProgressIntervalMs", watchProgressIntervalMs, OPTION_RANGES.watchProgressIntervalMs);
   if (!CONSOLE_MODES.includes(console)) {
     throw invalid(`console is ${JSON.stringify(console)}: give ${CONSOLE_MODES.join(", ")}`);
   }
@@ -272,8 +276,8 @@ function invalid(message: string): PlacementConfigInvalid {
 }
 
 function checkLimits(limits: PlacementLimits): PlacementLimits {
-for (const name of ["maxValueBytes", "defaultDeadlineMs", "historyRevisions", "historyBytes"] as const)
-requireInteger(name, limits[name], OPTION_RANGES[name]);
+  for (const name of ["maxValueBytes", "defaultDeadlineMs", "historyRevisions", "historyBytes"] as const)
+    requireInteger(name, limits[name], OPTION_RANGES[name]);
   return limits;
 }
 
@@ -282,7 +286,11 @@ function checkAutoCompaction(given: AutoCompaction): void {
     const { retentionMs } = given;
     requireInteger("autoCompaction.retentionMs", retentionMs, RETENTION_MS);
   } else {
-    requireInteger("autoCompaction.retentionRevisions", given.retentionRevisions, OPTION_RANGES.historyRevisions);
+    requireInteger(
+      "autoCompaction.retentionRevisions",
+      given.retentionRevisions,
+      OPTION_RANGES.historyRevisions,
+    );
   }
 }
 

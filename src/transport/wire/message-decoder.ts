@@ -6,6 +6,9 @@ import { type Message, MessageSchema } from "../../gen/eraftpb_pb.js";
 import { readCompiled } from "../../util/protobuf/codec.js";
 import { WireReader } from "../../util/protobuf/wire.js";
 
+/** V8 keeps arrays up to this size on its heap, which is cheaper than a view of a chunk. Heartbeats are this small. */
+const TINY_BYTES = 64;
+
 /** @throws the errors of `fromBinary` */
 export function readMessage(bytes: Uint8Array): Message {
   const message = readCompiled(MessageSchema, new CopyingReader(bytes)) ?? readByReflection(bytes);
@@ -32,6 +35,7 @@ class CopyingReader extends WireReader {
   #chunkStart = 0;
 
   protected override slice(start: number, end: number, messageEnd: number): Uint8Array {
+    if (this.input.length <= TINY_BYTES) return copyBytes(this.input.subarray(start, end));
     if (end > this.#chunkStart + this.#chunk.length) {
       const length = Math.min(Math.max(messageEnd - start, ARENA_CHUNK_BYTES), this.input.length - start);
       // Recent versions of Node would take a whole chunk from their pool, and it would keep a much larger buffer alive.
