@@ -82,7 +82,7 @@ export class BenchProcess<Calls extends CallMap> {
   ): Promise<BenchProcess<Calls>> {
     const program = `const { ${run} } = await import(${JSON.stringify(import.meta.url)}); await ${run}();`;
     const child = spawn(process.execPath, ["--expose-gc", "--input-type=module", "--eval", program], {
-      env: { ...process.env, UV_THREADPOOL_SIZE: "8", [SETTINGS_VARIABLE]: JSON.stringify(settings) },
+      env: { ...process.env, [SETTINGS_VARIABLE]: JSON.stringify(settings) },
       stdio: ["ignore", "inherit", "inherit", "ipc"],
     });
     await new Promise<void>((resolve, reject) => {

@@ -8,7 +8,7 @@ import { join } from "node:path";
 import { createClient } from "@connectrpc/connect";
 import { createGrpcTransport, Http2SessionManager } from "@connectrpc/connect-node";
 import { KV } from "../src/gen/etcd/rpc_pb.js";
-import { prepareCluster, withEtcd } from "./etcd/nodes.js";
+import { Cluster } from "./etcd/cluster.js";
 import { projectRoot, requireBuild } from "./placement/nodes.js";
 import { cpuSecondsOf, memoryOf } from "./process-usage.js";
 import type { Benchmark } from "./report.js";
@@ -30,11 +30,14 @@ export const etcdImport: Benchmark = {
     const dir = await mkdtemp(join(tmpdir(), "etcd-import-bench-"));
     try {
       const file = join(dir, "etcd.db");
-      await withEtcd(1, undefined, async (members) => {
-        const { endpoint } = await prepareCluster(members);
+      const cluster = await Cluster.start("etcd", { size: 1 });
+      try {
+        const { endpoint } = await cluster.find("leader");
         await fill(endpoint, keys);
         spawnSync("etcdctl", ["--endpoints", endpoint, "snapshot", "save", file]);
-      });
+      } finally {
+        await cluster.close();
+      }
       const params = { keys, fileMib: Math.round((await stat(file)).size / MIB) };
       const member = [
         "--data",

@@ -1,30 +1,37 @@
-// Compares the placement center with etcd on etcd's own benchmark tool. In every round, each product gets a new cluster of
-// three nodes and runs all workloads in order.
+// Compares the placement center with etcd on etcd's own benchmark tool. A cluster of each product runs all the time, and they take
+// turns on each workload, because the speed of a shared machine changes within minutes.
 
 import { spawnSync } from "node:child_process";
-import { mkdir } from "node:fs/promises";
+import { mkdirSync } from "node:fs";
 import { join } from "node:path";
+import { pathToFileURL } from "node:url";
 import { messageOf } from "../src/util/thrown.js";
-import { type Member, prepareCluster, withEtcd } from "./etcd/nodes.js";
+import { Cluster, type ClusterOptions, type Product } from "./etcd/cluster.js";
+import { countSteps, type Figures, measureLoad, measureRestart, UNITS } from "./etcd/measurements.js";
 import { type BenchTls, withTls } from "./etcd/tls.js";
-import { runWorkload, TOOL, type Workload, type WorkloadSizes, workloads } from "./etcd/workloads.js";
-import { projectRoot, requireBuild, withServers } from "./placement/nodes.js";
-import { cpuSecondsOf, memoryOf, writtenBytesOf } from "./process-usage.js";
+import {
+  everydayWorkloads,
+  peakWorkloads,
+  TOOL,
+  type Workload,
+  type WorkloadSizes,
+} from "./etcd/workloads.js";
+import { projectRoot, requireBuild } from "./placement/nodes.js";
 import { type Benchmark, median, type Options, type Report } from "./report.js";
 
 const NODES = 3;
 const SIZES: WorkloadSizes = { keys: 100_000, valueBytes: 256, shorten: 1 };
-const MIB = 1024 * 1024;
-/** CPU time is the sum over all nodes. Memory and disk writes are those of the node with the most. */
-const UNITS = { rate: "1/s", p99: "ms", cpu: "s", memory: "MiB", written: "MiB" } as const;
+const MISSED_WRITES = 20_000;
 
-type Product = "etcd" | "raft-node";
-type Figures = Readonly<Record<keyof typeof UNITS, number>>;
+interface Step {
+  readonly name: string;
+  readonly measure: (cluster: Cluster) => Promise<Figures>;
+}
 
-interface Sample {
-  readonly product: Product;
-  readonly workload: Workload;
-  readonly figures: Figures;
+/** The figures of one step, which the products have run one after the other. */
+interface Turn {
+  readonly name: string;
+  readonly results: Map<Product, Figures>;
 }
 
 export const etcd: Benchmark = {
@@ -41,8 +48,10 @@ export const etcd: Benchmark = {
   },
   lists: {
     workloads: {
-      text: "the workloads to run, by position; the first always runs, because it fills the store",
-      default: workloads(SIZES).map((_, at) => at + 1),
+      text: "the workloads to run, by position: 1 to 14 at full load, where 1 fills the store; the others on an ordinary day",
+      default: Object.values(stepsOf({}))
+        .flat()
+        .map((_, at) => at + 1),
     },
   },
   async run(report, note, options, lists) {
@@ -57,27 +66,30 @@ export const etcd: Benchmark = {
     requireBuild();
     note(`raft-node on Node.js ${process.version}`);
     if (products.includes("etcd")) note(etcdVersion());
-    const chosen = workloads(sizesOf(options)).filter(
-      (_, at) => at === 0 || lists["workloads"]?.includes(at + 1),
-    );
-    const samples: Sample[] = [];
-    for (let round = 1; round <= (options["rounds"] ?? 1); round += 1) {
-      for (const product of products) {
-        await withCluster(product, options, async (members, tls) => {
-          for (const workload of chosen) {
-            const step = `round ${round}: ${product}, ${workload.name}`;
-            try {
-              const figures = await measure(members, workload, options["follower"] === 1, tls);
-              samples.push({ product, workload, figures });
-              note(`${step}: ${figures.rate.toFixed(1)} per second`);
-            } catch (error) {
-              note(`${step} failed: ${messageOf(error)}`);
-            }
-          }
-        });
+    const { peak, everyday } = stepsOf(options);
+    const chosen = [...peak, ...everyday].filter((_, at) => lists["workloads"]?.includes(at + 1));
+    const needsKeys = peak.some((step) => chosen.includes(step));
+    const series = [
+      everyday.filter((step) => chosen.includes(step)),
+      peak.filter((step, at) => (at === 0 ? needsKeys : chosen.includes(step))),
+    ].filter((steps) => steps.length > 0);
+    const turns: Turn[] = [];
+    const runRounds = async (tls?: BenchTls): Promise<void> => {
+      const settings = { size: NODES, tls, nodeFlags: nodeFlagsOf(options) };
+      for (let round = 1; round <= (options["rounds"] ?? 1); round += 1) {
+        const order = round % 2 === 1 ? products : products.toReversed();
+        for (const steps of series)
+          turns.push(...(await takeTurns(order, settings, steps, (text) => note(`round ${round}: ${text}`))));
       }
-    }
-    for (const workload of chosen) reportWorkload(workload, products, samples, report);
+    };
+    await (options["tls"] === 1 ? withTls(runRounds) : runRounds());
+    for (const name of new Set(turns.map((turn) => turn.name)))
+      reportStep(
+        name,
+        turns.filter((turn) => turn.name === name),
+        products,
+        report,
+      );
   },
 };
 
@@ -91,58 +103,97 @@ function sizesOf(options: Options): WorkloadSizes {
   return { keys, valueBytes: options["value-bytes"] ?? SIZES.valueBytes, shorten };
 }
 
-async function withCluster(
-  product: Product,
-  options: Options,
-  work: (members: readonly Member[], tls: BenchTls | undefined) => Promise<void>,
-): Promise<void> {
-  const profileDir = options["profile"] === 1 ? join(projectRoot(), "reports", "profiles") : undefined;
-  if (profileDir !== undefined) await mkdir(profileDir, { recursive: true });
-  const run = (tls?: BenchTls): Promise<void> => {
-    if (product === "etcd") return withEtcd(NODES, tls, (members) => work(members, tls));
-    const flags = Object.entries(tls?.files ?? {}).flatMap(([name, file]) => [`--tls-${name}`, file]);
-    return withServers(NODES, { profileDir, untuned: true, flags }, (members) => work(members, tls));
-  };
-  return options["tls"] === 1 ? withTls(run) : run();
-}
-
-async function measure(
-  members: readonly Member[],
-  workload: Workload,
-  atFollower: boolean,
-  tls: BenchTls | undefined,
-): Promise<Figures> {
-  const leader = await prepareCluster(members, tls);
-  const target = atFollower ? (members.find((member) => member !== leader) ?? leader) : leader;
-  const cpu = (): number => members.reduce((sum, { pid }) => sum + cpuSecondsOf(pid), 0);
-  const cpuBefore = cpu();
-  const writtenBefore = members.map(({ pid }) => writtenBytesOf(pid));
-  const { perSecond, p99Ms } = await runWorkload(workload, target.endpoint, tls);
+function stepsOf(options: Options): Record<"peak" | "everyday", readonly Step[]> {
+  const sizes = sizesOf(options);
+  const role = options["follower"] === 1 ? "follower" : "leader";
+  const load = (workload: Workload): Step => ({
+    name: workload.name,
+    measure: (cluster) => measureLoad(cluster, workload, role),
+  });
   return {
-    rate: perSecond,
-    p99: p99Ms,
-    cpu: cpu() - cpuBefore,
-    memory: Math.max(...members.map(({ pid }) => memoryOf(pid).anonymousBytes)) / MIB,
-    written: Math.max(...members.map(({ pid }, at) => writtenBytesOf(pid) - (writtenBefore[at] ?? 0))) / MIB,
+    peak: peakWorkloads(sizes).map(load),
+    everyday: [
+      ...everydayWorkloads(sizes).map(load),
+      { name: "steps-of-a-put", measure: countSteps },
+      { name: "restart-to-first-read", measure: (cluster) => measureRestart(cluster, 0) },
+      {
+        name: "catch-up",
+        measure: (cluster) => measureRestart(cluster, Math.ceil(MISSED_WRITES / sizes.shorten)),
+      },
+    ],
   };
 }
 
-function reportWorkload(
-  workload: Workload,
+function nodeFlagsOf(options: Options): string[] {
+  const probe = `--import=${pathToFileURL(join(projectRoot(), "bench", "etcd", "step-probe.mjs"))}`;
+  if (options["profile"] !== 1) return [probe];
+  const profileDir = join(projectRoot(), "reports", "profiles");
+  mkdirSync(profileDir, { recursive: true });
+  return [probe, "--cpu-prof", `--cpu-prof-dir=${profileDir}`];
+}
+
+/** Runs the steps on new clusters. */
+async function takeTurns(
   products: readonly Product[],
-  samples: readonly Sample[],
+  settings: ClusterOptions,
+  steps: readonly Step[],
+  note: (text: string) => void,
+): Promise<Turn[]> {
+  const clusters: Cluster[] = [];
+  const start: Turn = { name: "start-to-first-write", results: new Map() };
+  const turns = [start];
+  try {
+    for (const product of products) {
+      const startedMs = performance.now();
+      const cluster = await Cluster.start(product, settings);
+      clusters.push(cluster);
+      await cluster.write();
+      start.results.set(product, { duration: performance.now() - startedMs });
+    }
+    for (const { name, measure } of steps) {
+      note(name);
+      const results = new Map<Product, Figures>();
+      turns.push({ name, results });
+      for (const cluster of clusters) {
+        try {
+          results.set(cluster.product, await measure(cluster));
+        } catch (error) {
+          note(`${name} failed on ${cluster.product}: ${messageOf(error)}`);
+        }
+      }
+    }
+    return turns;
+  } finally {
+    await Promise.all(clusters.map((cluster) => cluster.close()));
+  }
+}
+
+/** Reports medians. Each ratio is taken within one turn, and is above 1 if raft-node is better. */
+function reportStep(
+  name: string,
+  turns: readonly Turn[],
+  products: readonly Product[],
   report: Report,
 ): void {
-  const rates = products.map((product) => {
-    const own = samples.filter((sample) => sample.workload === workload && sample.product === product);
-    const middle = (figure: keyof Figures): number => median(own.map(({ figures }) => figures[figure]));
-    for (const figure of ["rate", "p99", "cpu", "memory", "written"] as const) {
-      // The tool prints no percentiles for few requests, and a failed workload has no figures at all.
-      if (Number.isNaN(middle(figure))) continue;
-      report(`${workload.name}-${figure}`, middle(figure), UNITS[figure], { product, rounds: own.length });
+  const figures = turns.flatMap(({ results }) => [...results.values()].flatMap(Object.keys));
+  for (const figure of new Set(figures)) {
+    // The tool prints no percentiles for few requests, and a failed workload has no figures at all.
+    const figureOf = ({ results }: Turn, product: Product): number =>
+      results.get(product)?.[figure] ?? Number.NaN;
+    for (const product of products) {
+      const values = turns.map((turn) => figureOf(turn, product)).filter(Number.isFinite);
+      if (values.length > 0)
+        report(`${name}-${figure}`, median(values), UNITS[figure] ?? "count", {
+          product,
+          rounds: values.length,
+        });
     }
-    return middle("rate");
-  });
-  const [theirs, ours] = rates;
-  if (theirs !== undefined && ours !== undefined) report(`${workload.name}-times-etcd`, ours / theirs, "x");
+    const isRate = figure === "rate";
+    const ratios = turns
+      .map((turn) => figureOf(turn, "raft-node") / figureOf(turn, "etcd"))
+      .map((ratio) => (isRate ? ratio : 1 / ratio))
+      .filter(Number.isFinite);
+    if (ratios.length > 0)
+      report(isRate ? `${name}-times-etcd` : `${name}-${figure}-ratio`, median(ratios), "x");
+  }
 }

@@ -1,6 +1,6 @@
 // Reads another process's resource usage from Linux's /proc. On a busy machine, CPU time is more reliable than wall-clock time.
 
-import { existsSync, readFileSync } from "node:fs";
+import { existsSync, readdirSync, readFileSync } from "node:fs";
 
 /** The unit of CPU times in /proc. It is the same on every Linux that Node.js supports. */
 const TICKS_PER_SECOND = 100;
@@ -27,6 +27,21 @@ export function memoryOf(pid: number | undefined): {
 /** Bytes that the process has written to disk since it started. */
 export function writtenBytesOf(pid: number | undefined): number {
   return Number(/^write_bytes: (\d+)/m.exec(procFile(pid, "io") ?? "")?.[1]);
+}
+
+/** Returns how often the threads of the process have been woken after waiting. */
+export function wakeUpsOf(pid: number | undefined): number {
+  const folder = `/proc/${pid}/task`;
+  if (!existsSync(folder)) return Number.NaN;
+  const countOf = (thread: string): number =>
+    Number(/^voluntary_ctxt_switches:\s+(\d+)/m.exec(procFile(pid, `task/${thread}/status`) ?? "")?.[1] ?? 0);
+  return readdirSync(folder).reduce((sum, thread) => sum + countOf(thread), 0);
+}
+
+/** Returns the number of system calls that have read or written a file or socket. Linux counts no others. */
+export function ioCallsOf(pid: number | undefined): number {
+  const [, reads, writes] = /^syscr: (\d+)\nsyscw: (\d+)/m.exec(procFile(pid, "io") ?? "") ?? [];
+  return Number(reads) + Number(writes);
 }
 
 function procFile(pid: number | undefined, name: string): string | undefined {

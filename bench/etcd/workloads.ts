@@ -11,10 +11,13 @@ const MAX_OUTPUT_BYTES = 256 * 1024 * 1024;
 export interface Workload {
   readonly name: string;
   readonly args: string;
+  /** Whether the clients list all nodes, as they normally do. Default: they call one node. */
+  readonly usesAllNodes?: boolean;
 }
 
 export interface WorkloadResult {
   readonly perSecond: number;
+  readonly p50Ms: number;
   readonly p99Ms: number;
 }
 
@@ -26,7 +29,7 @@ export interface WorkloadSizes {
 }
 
 /** The first workload fills the store with `keys` keys, which the others read and overwrite. */
-export function workloads({ keys, valueBytes, shorten }: WorkloadSizes): readonly Workload[] {
+export function peakWorkloads({ keys, valueBytes, shorten }: WorkloadSizes): readonly Workload[] {
   const share = (requests: number): number => Math.ceil(requests / shorten);
   const data = `--key-size 16 --val-size ${valueBytes} --key-space-size ${keys}`;
   const put = `put ${data} --sequential-keys`;
@@ -60,15 +63,50 @@ export function workloads({ keys, valueBytes, shorten }: WorkloadSizes): readonl
   ];
 }
 
+const RANDOM_PUTS = "put --key-size 32 --key-space-size 50000 --val-size 1024";
+
+export function steadyPuts(total: number): Omit<Workload, "name"> {
+  return { args: `${RANDOM_PUTS} --rate 100 --total ${total} --conns 3 --clients 16`, usesAllNodes: true };
+}
+
+export function concurrentPuts(total: number): Omit<Workload, "name"> {
+  return { args: `${RANDOM_PUTS} --total ${total} --conns 6 --clients 64`, usesAllNodes: true };
+}
+
+/** The first workload needs nodes that have just started, and the second one warms them up. */
+export function everydayWorkloads({ shorten }: WorkloadSizes): readonly Workload[] {
+  const share = (requests: number): number => Math.ceil(requests / shorten);
+  return [
+    { name: "cold-100-puts-a-second", ...steadyPuts(share(600)) },
+    { name: "put-64-clients-all-nodes", ...concurrentPuts(share(25000)) },
+    { name: "warm-100-puts-a-second", ...steadyPuts(share(600)) },
+    {
+      name: "hot-keys-with-compaction",
+      args: `put --key-size 32 --key-space-size 500 --val-size 2048 --total ${share(10000)} --conns 3 --clients 32 --compact-interval 2s`,
+      usesAllNodes: true,
+    },
+    {
+      name: "events-to-200-watches",
+      args: `watch-latency --put-total ${share(500)} --put-rate 100 --streams 10 --watchers-per-stream 20 --val-size 1024`,
+      usesAllNodes: true,
+    },
+  ];
+}
+
 /** @throws if any request fails: the tool itself counts failed requests into its rate, and exits with 0 */
 export async function runWorkload(
-  { args }: Workload,
-  endpoint: string,
+  { args }: Pick<Workload, "args">,
+  endpoints: readonly string[],
   tls: BenchTls | undefined,
 ): Promise<WorkloadResult> {
   const identity =
     tls === undefined ? [] : ["--cacert", tls.files.ca, "--cert", tls.files.cert, "--key", tls.files.key];
-  const connection = ["--endpoints", urlOf(endpoint, tls), ...identity];
+  const connection = [
+    "--precise",
+    "--endpoints",
+    endpoints.map((endpoint) => urlOf(endpoint, tls)).join(),
+    ...identity,
+  ];
   const { stdout } = await promisify(execFile)(TOOL, [...connection, ...args.split(" ")], {
     timeout: TIMEOUT_MS,
     maxBuffer: MAX_OUTPUT_BYTES,
@@ -77,5 +115,9 @@ export async function runWorkload(
   if (errors !== undefined) throw new Error(errors);
   // `watch` prints two reports. The last one is about the events.
   const last = (pattern: RegExp): number => Number([...stdout.matchAll(pattern)].at(-1)?.[1]);
-  return { perSecond: last(/Requests\/sec:\s+([\d.]+)/g), p99Ms: 1000 * last(/99% in ([\d.]+)/g) };
+  return {
+    perSecond: last(/Requests\/sec:\s+([\d.e+]+)/g),
+    p50Ms: 1000 * last(/\s50% in ([\d.e-]+)/g),
+    p99Ms: 1000 * last(/\s99% in ([\d.e-]+)/g),
+  };
 }

@@ -11,17 +11,12 @@ import { PlacementClient } from "../../src/placement/client/client.js";
 import { cpuSecondsOf, memoryOf } from "../process-usage.js";
 
 const CLUSTER_ID = "bench";
-const TUNING = { UV_THREADPOOL_SIZE: "8", NODE_OPTIONS: "--max-semi-space-size=32" };
 const STOP_LIMIT_MS = 30_000;
 const LEADER_LIMIT_MS = 60_000;
 
 export interface ServerOptions {
   /** The directory to which each node writes a CPU profile when it stops. */
   readonly profileDir?: string | undefined;
-  /** Omits the Node.js settings that the files in deploy/ recommend. */
-  readonly untuned?: boolean;
-  /** Extra flags for `start`. */
-  readonly flags?: readonly string[] | undefined;
 }
 
 export class Server {
@@ -38,13 +33,12 @@ export class Server {
 
   /** Resolves when the node listens. */
   async start(): Promise<void> {
-    const { profileDir, untuned = false, flags = [] } = this.options;
+    const { profileDir } = this.options;
     const profile = profileDir === undefined ? [] : ["--cpu-prof", `--cpu-prof-dir=${profileDir}`];
     const origin = this.members === undefined ? ["--join"] : ["--members", this.members];
-    const settings = ["--cluster-id", CLUSTER_ID, ...origin, "--log-level", "error", ...flags];
+    const settings = ["--cluster-id", CLUSTER_ID, ...origin, "--log-level", "error"];
     const place = ["--id", String(this.id), "--listen", this.endpoint, "--data", this.dataDir];
     const child = spawn(process.execPath, [...profile, commandFile(), "start", ...place, ...settings], {
-      env: untuned ? process.env : { ...process.env, ...TUNING },
       stdio: ["ignore", "ignore", "inherit", "ipc"],
     });
     this.#process = child;
@@ -145,7 +139,7 @@ export function requireBuild(): void {
   if (status !== 0) throw new Error("dist/ could not be built");
 }
 
-function commandFile(): string {
+export function commandFile(): string {
   return join(projectRoot(), "dist", "cli", "main.js");
 }
 

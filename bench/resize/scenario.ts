@@ -131,7 +131,6 @@ class Host {
 
   constructor(root: string, settings: object, writes: Write[]) {
     const child = fork(join(root, "bench/resize/host.mjs"), [JSON.stringify(settings)], {
-      env: { ...process.env, UV_THREADPOOL_SIZE: "8" },
       execArgv: [],
     });
     child.on("message", (message: Write | { readonly response: unknown }) => {
