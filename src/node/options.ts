@@ -85,6 +85,9 @@ export const DEFAULT_COMPACTION: CompactionOptions = Object.freeze({
   snapshots: "onDemand",
 });
 
+/** Applying this many entries takes seconds, and they cover a restart of several minutes at an everyday rate. */
+const DEFAULT_MAX_LAG_ENTRIES = 100_000;
+
 /** The fields of the core's configuration that the runtime sets itself; see `raftConfig`. */
 type OwnConfig =
   | "id"
@@ -134,8 +137,10 @@ export interface RaftNodeOptions {
    * ended. Requires `raft.preVote`, `raft.checkQuorum` and a transport with `isDown`. Default true.
    */
   readonly fastFailover?: boolean | undefined;
+  /** Lets a new group elect its leader as soon as all of its members run, without waiting for ticks. Default false. */
+  readonly fastFirstElection?: boolean | undefined;
   /**
-   * Chooses the voter that campaigns first in a fast failover. It must return the same result on all nodes. Default: the lowest
+   * Chooses the voter that campaigns first in these elections. It must return the same result on all nodes. Default: the lowest
    * id. Processes with many groups use it to spread the groups of a lost process.
    */
   readonly preferredLeader?: ((candidates: readonly NodeId[]) => NodeId | undefined) | undefined;
@@ -194,7 +199,7 @@ export function completeCompaction(
   const defaults = inMemory ? { ...DEFAULT_COMPACTION, snapshots: "always" as const } : DEFAULT_COMPACTION;
   const compaction: CompactionOptions = { ...defaults, ...defined(input) };
   const { afterEntries, keepEntries, snapshots, maxHeldEntries = 0 } = compaction;
-  const { maxRetainedEntries = maxHeldEntries } = compaction;
+  const { maxRetainedEntries = maxHeldEntries, maxLagEntries = defaultMaxLag(compaction) } = compaction;
   if (snapshots !== "onDemand" && snapshots !== "always") {
     throw invalid(`compaction.snapshots must be "onDemand" or "always", got ${JSON.stringify(snapshots)}`);
   }
@@ -203,18 +208,21 @@ export function completeCompaction(
       'compaction.snapshots must be "always" for a state machine in memory: its log could never be compacted otherwise',
     );
   }
-  if (!Number.isSafeInteger(maxRetainedEntries) || maxRetainedEntries < 0) {
-    throw invalid(
-      `compaction.maxRetainedEntries must be an integer of at least 0, got ${maxRetainedEntries}`,
-    );
-  }
-  if (!Number.isSafeInteger(keepEntries) || keepEntries < 0) {
-    throw invalid(`compaction.keepEntries must be an integer of at least 0, got ${keepEntries}`);
+  for (const [name, count] of Object.entries({ maxRetainedEntries, maxLagEntries, keepEntries })) {
+    if (!Number.isSafeInteger(count) || count < 0)
+      throw invalid(`compaction.${name} must be an integer of at least 0, got ${count}`);
   }
   if (!Number.isSafeInteger(afterEntries) || afterEntries <= keepEntries) {
     throw invalid(`compaction.afterEntries must be an integer greater than keepEntries, got ${afterEntries}`);
   }
-  return compaction;
+  return { ...compaction, maxLagEntries };
+}
+
+/** An application that has chosen the length of its log gets no longer one. */
+function defaultMaxLag({ afterEntries, keepEntries, snapshots }: CompactionOptions): number {
+  const isDefault =
+    afterEntries === DEFAULT_COMPACTION.afterEntries && keepEntries === DEFAULT_COMPACTION.keepEntries;
+  return isDefault && snapshots === "onDemand" ? DEFAULT_MAX_LAG_ENTRIES : 0;
 }
 
 /**

@@ -27,6 +27,7 @@ import { NodeInbox } from "./loop/peer-inbox.js";
 import { ReadyLoop } from "./loop/ready-loop.js";
 import { Ticker } from "./loop/ticker.js";
 import { BootstrapGuard } from "./membership/bootstrap-guard.js";
+import { FirstElection } from "./membership/first-election.js";
 import { type Membership, wasRemoved } from "./membership/membership.js";
 import { Peers } from "./membership/peers.js";
 import { Readmission } from "./membership/readmission.js";
@@ -147,6 +148,10 @@ export class Runtime implements NodeContext {
       peers: this.peers,
       transport: this.#transport,
       electionTimeoutMs,
+      firstElection:
+        options.fastFirstElection === true
+          ? new FirstElection(this.#node, this.peers, options.preferredLeader)
+          : undefined,
     });
     this.#readmission = new Readmission({
       id: options.id,

@@ -58,7 +58,7 @@ const COMPARISON = 7;
 export const READY = Uint8Array.of(1);
 /** In an unsolicited heartbeat response: the sender is awake and has not heard from a leader. It does not lead its term, and never will. */
 export const WAKE_UP = Uint8Array.of(4);
-/** In an unsolicited heartbeat response: the sender announces its bootstrap id. Peers that have another one respond. */
+/** In an unsolicited heartbeat response: the sender announces its bootstrap id. Peers respond if they have another one, or are new too. */
 export const INTRODUCTION = Uint8Array.of(5);
 export const INTRODUCTION_RESPONSE = Uint8Array.of(6);
 

@@ -25,8 +25,12 @@ const none = (names: readonly string[]): object => Object.fromEntries(names.map(
 test("an undefined option takes its default", () => {
   expect(completeLimits({ ...none(LIMITS) })).toEqual(DEFAULT_LIMITS);
   const compaction = none([...Object.keys(DEFAULT_COMPACTION), "maxRetainedEntries", "maxHeldEntries"]);
-  expect(completeCompaction({ ...compaction })).toEqual(DEFAULT_COMPACTION);
-  expect(completeCompaction({ ...compaction }, true)).toEqual({ ...DEFAULT_COMPACTION, snapshots: "always" });
+  expect(completeCompaction({ ...compaction })).toMatchObject(DEFAULT_COMPACTION);
+  expect(completeCompaction({ ...compaction }, true)).toEqual({
+    ...DEFAULT_COMPACTION,
+    snapshots: "always",
+    maxLagEntries: 0,
+  });
   const configOf = (raft: object) => raftConfig({ id: 1n, raft }, 0n, () => 0);
   expect(configOf(none(Object.keys(DEFAULT_CONFIG)))).toEqual({
     ...configOf({}),

@@ -396,6 +396,7 @@ export class Host implements Tenant {
     const node = await RaftNode.start({
       id: this.id,
       clusterId: CLUSTER_ID,
+      fastFirstElection: true,
       log: this.#observedLog(run, log),
       snapshots,
       stateMachine: observedMachine(run, machine, {

@@ -29,6 +29,7 @@ export type TestOptions = Partial<
     | "tickIntervalMs"
     | "leaseReads"
     | "isAwaited"
+    | "fastFirstElection"
     | "liveness"
     | "transport"
     | "logger"

@@ -66,6 +66,9 @@ export async function startNode<M extends StateMachine>(
     raft: id === 0n ? options.raft : electionTicks(options.raft, isPreferredLeader),
     leaseReads: options.leaseReads,
     fastFailover: options.fastFailover,
+    // An application that sets the range of the election timeout chooses the first leader with it.
+    fastFirstElection:
+      options.raft?.minElectionTick === undefined && options.raft?.maxElectionTick === undefined,
     preferredLeader: (candidates) =>
       preferredLeader(id, node.membership.voters, (voter) => candidates.includes(voter)),
     isAwaited: () => stateMachine.isWatched !== false || calls?.isInUse !== false,

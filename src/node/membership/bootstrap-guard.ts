@@ -17,6 +17,7 @@ import {
   NO_BOOTSTRAP_ID,
   UNRECORDED_BOOTSTRAP_ID,
 } from "./bootstrap-id.js";
+import type { FirstElection } from "./first-election.js";
 import { BOOTSTRAP_INDEX, BOOTSTRAP_TERM, isMember, memberIds } from "./membership.js";
 import type { Peers } from "./peers.js";
 
@@ -32,6 +33,7 @@ export interface BootstrapGuardParts {
   readonly peers: Pick<Peers, "membership" | "hasRemoved">;
   readonly transport: Pick<PeerTransport, "send">;
   readonly electionTimeoutMs: number;
+  readonly firstElection?: FirstElection | undefined;
 }
 
 /** The latest report from a peer with a different bootstrap id. */
@@ -60,7 +62,7 @@ export class BootstrapGuard {
     return sortedIds(this.#mismatches.keys()).filter((id) => !this.parts.peers.hasRemoved(id));
   }
 
-  /** A new replica introduces itself an election timeout before it campaigns, so that it can discover an existing group first. */
+  /** A new replica introduces itself before it campaigns, so that it can discover an existing group first. */
   start(): void {
     if (this.#isPristine && this.#ownId !== NO_BOOTSTRAP_ID) this.#introduceToMembers();
   }
@@ -107,6 +109,7 @@ export class BootstrapGuard {
     if (bootstrapId === own) {
       this.#mismatches?.delete(from);
       if (isLeaderMessage(message)) this.#adopting = undefined;
+      if (isIntroduction) this.#prepareFirstElection(message);
       return !isIntroduction && this.#adopted() === undefined;
     }
     const mismatch = this.#record(message, bootstrapId);
@@ -119,6 +122,16 @@ export class BootstrapGuard {
       this.parts.transport.send([this.#introduction(from, INTRODUCTION_RESPONSE)]);
     if (!this.#canAdopt(bootstrapId)) this.#stopIfOutvoted(bootstrapId);
     return false;
+  }
+
+  #prepareFirstElection(introduction: Message): void {
+    const { firstElection, transport } = this.parts;
+    const { from, index } = introduction;
+    if (!this.#isPristine || index !== BOOTSTRAP_INDEX || this.#adopted() !== undefined) return;
+    firstElection?.reportedNew(from);
+    // The candidate may have started too late for this replica's own introduction.
+    if (from === firstElection?.candidate && says(introduction, INTRODUCTION))
+      transport.send([this.#introduction(from, INTRODUCTION_RESPONSE)]);
   }
 
   /** The bootstrap id of the core's log. A snapshot counts as soon as the core accepts it. */

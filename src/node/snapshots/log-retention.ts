@@ -1,5 +1,7 @@
 // Decides how much of the log compaction must retain for peers that are catching up from a snapshot. Compacting meanwhile would
 // make the snapshot obsolete before it arrives, and under load every later one too. etcd pauses compaction for the same reason.
+//
+// It also retains what a peer misses during a restart, because a snapshot costs as much as the whole state.
 
 import type { ProgressStatus } from "../../core/status.js";
 import { type LogIndex, maxOf, minOf, type NodeId } from "../../core/types.js";
@@ -20,6 +22,8 @@ export interface LogState {
   /** The index of the newest complete snapshot. `pinnedIndex` is that of the snapshot being created. */
   readonly snapshotIndex: LogIndex;
   readonly pinnedIndex: LogIndex | undefined;
+  /** The log has space for the entries of any peer that lags by at most this many. Default 0. */
+  readonly maxLagEntries?: number | undefined;
 }
 
 export class LogRetention {
@@ -38,6 +42,10 @@ export class LogRetention {
     const peers = new Map(this.options.progress().map((peer) => [peer.id, peer]));
     for (const { id, state } of peers.values()) if (state === "Snapshot") this.#catchingUp.add(id);
     let limit: LogIndex | undefined;
+    const oldest = maxOf(log.firstIndex - 1n, log.applied - BigInt(log.maxLagEntries ?? 0));
+    for (const { matched } of peers.values()) {
+      if (matched >= oldest && matched < log.applied) limit = minOf(limit ?? matched, matched);
+    }
     for (const id of this.#catchingUp) {
       const peer = peers.get(id);
       if (peer === undefined || !this.options.isActive(id) || this.#hasCaughtUp(peer, log)) {

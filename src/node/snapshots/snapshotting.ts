@@ -58,6 +58,11 @@ export interface CompactionOptions {
    * not retained if the log's size would soon cause commands to be rejected. Default 1,000,000.
    */
   readonly maxRetainedEntries?: number | undefined;
+  /**
+   * The leader retains the entries that a slow or stopped peer lacks, if they are at most this many and the log is not large. The
+   * peer then needs no snapshot. Default 100,000, or 0 with `snapshots: "always"` or another `afterEntries` or `keepEntries`.
+   */
+  readonly maxLagEntries?: number | undefined;
   /** @deprecated the old name of `maxRetainedEntries` */
   readonly maxHeldEntries?: number | undefined;
 }
@@ -213,6 +218,7 @@ export class Snapshotting {
       this.#tailEntries = undefined;
       return;
     }
+    this.#nextCheckAt = 0n;
     const { compaction, log } = this.parts;
     // A log that was just replaced by a snapshot begins beyond the applied index.
     const length = Math.max(0, Number(this.#applied - log.storage.firstIndex()) + 1);
@@ -363,6 +369,7 @@ export class Snapshotting {
       applied: this.#applied,
       snapshotIndex: snapshots.latest()?.metadata?.index ?? 0n,
       pinnedIndex: this.#pinnedIndex,
+      maxLagEntries: this.#tailEntries === undefined ? compaction.maxLagEntries : 0,
     });
     if (limit === undefined || limit >= upTo) return upTo;
     this.#nextCheckAt =

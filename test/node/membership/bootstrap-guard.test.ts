@@ -24,7 +24,7 @@ async function start(group: Group, id: bigint, bootstrap: Bootstrap = {}): Promi
   const confState = newConfState({ voters: [...voters] });
   const record: MembershipRecord = bootstrapMembership(voters);
   if (isRecorded) record.bootstrapId = bootstrapIdOf(confState, state);
-  return group.add(id, record, {}, async (snapshots) => {
+  return group.add(id, record, { fastFirstElection: true }, async (snapshots) => {
     if (state === undefined) return;
     const metadata = create(SnapshotMetadataSchema, { index: 1n, term: 1n, confState });
     await snapshots.create(metadata, record, (sink) => sink(bytesOf(JSON.stringify([state]))));
@@ -41,6 +41,32 @@ async function majority(bootstrap: Bootstrap): Promise<Group> {
 
 const statesOf = (group: Group): string[] => group.stations.map(({ machine }) => machine.commands.join());
 const termsOf = (group: Group): bigint[] => [1n, 2n].map((id) => group.node(id).term);
+
+describe("a new group", () => {
+  test.each([[[1n, 2n, 3n]], [[2n, 1n, 3n]], [[3n, 2n, 1n]]])(
+    "elects a leader without a tick once all members have started, in the order %s",
+    async (order) => {
+      const group = await Group.of([]);
+      for (const id of order) {
+        expect(group.leader()).toBeUndefined();
+        await start(group, id);
+        await group.clock.settle();
+      }
+      expect([group.leader()?.id, ...termsOf(group)]).toEqual([1n, 2n, 2n]);
+      await group.stop();
+    },
+  );
+
+  test("waits for the election timeout if a member has entries", async () => {
+    const group = await majority({});
+    await group.restart(group.crash(2n), { fastFirstElection: true });
+    group.crash(1n);
+    for (const id of [1n, 3n]) await start(group, id);
+    await group.clock.settle();
+    expect(group.leader()).toBeUndefined();
+    await group.stop();
+  });
+});
 
 describe("a replica that has acknowledged nothing", () => {
   test.each<[string, Bootstrap, Bootstrap]>([

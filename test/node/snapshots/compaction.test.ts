@@ -42,6 +42,29 @@ test("the log is compacted only up to a snapshot, which is created for that purp
   await group.stop();
 });
 
+test.each([
+  { missed: 15, snapshots: 0 },
+  { missed: 30, snapshots: 1 },
+])(
+  "with maxLagEntries 20, a follower that missed $missed entries needs $snapshots snapshots",
+  async (given) => {
+    const group = await Group.led([1n, 2n, 3n], {
+      compaction: { ...ON_DEMAND.compaction, maxLagEntries: 20 },
+    });
+    await proposeMany(group, 1);
+    const crashed = group.crash(3n);
+    await proposeMany(group, given.missed);
+    const { machine } = await group.restart(crashed);
+    await group.clock.advance(ELECTION_MS);
+    await proposeMany(group, 2);
+    const leader = group.at(1n);
+    expect(machine.commands).toEqual(leader.machine.commands);
+    expect(snapshotsOf(leader)).toBe(given.snapshots);
+    expect(firstIndexOf(leader)).toBeGreaterThan(given.missed - 4);
+    await group.stop();
+  },
+);
+
 test("a node that lost its state rebuilds it from its snapshot and its log", async () => {
   for (const lost of ["always", "onDemand"] as const) {
     const group = await Group.led([1n], { compaction: { ...ALWAYS.compaction, snapshots: lost } });
