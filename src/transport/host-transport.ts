@@ -196,6 +196,7 @@ class SharedTransport implements HostTransport, GroupServices {
   }
 
   learnAddress(id: NodeId, address: string): void {
+    if (this.#addresses.addressOf(id) === address) return;
     if (this.#closed || id === this.#options.id || !isAddress(address)) return;
     const forgotten = this.#addresses.learn(id, address);
     if (forgotten !== undefined) this.#incarnations.delete(forgotten);

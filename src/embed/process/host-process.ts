@@ -78,8 +78,6 @@ export interface HostProcess {
   readonly cleanup: Cleanup;
 }
 
-const ADVISED_THREADS = 8;
-
 /**
  * Returns the errors that would prevent startup with these options, without binding addresses or opening the data folder. Each is
  * a TlsConfigInvalid or AccessConfigInvalid.
@@ -113,7 +111,6 @@ export async function prepareProcess<T>(
   start: (host: HostProcess) => Promise<T>,
 ): Promise<T> {
   const logger = safeLogger(options.logger ?? SILENT);
-  adviseThreads(logger);
   requireTls(options);
   const cleanup = new Cleanup();
   try {
@@ -283,15 +280,4 @@ async function reserveAddresses(options: CheckedHostOptions, cleanup: Cleanup): 
   const clients = options.clients && (await reserve(options.clients));
   const probes = options.probes && (await reserve(options.probes));
   return { ...options, listen, http, clients, probes };
-}
-
-/** Each LMDB commit occupies a thread of libuv's pool until the disk is done. File access and DNS lookups need threads too. */
-function adviseThreads(logger: Logger): void {
-  const { UV_THREADPOOL_SIZE = "4" } = process.env;
-  const threads = Number(UV_THREADPOOL_SIZE);
-  if (threads >= ADVISED_THREADS) return;
-  logger.info(
-    { threads },
-    `set UV_THREADPOOL_SIZE=${ADVISED_THREADS} or more in the environment: disk writes currently share ${threads} threads`,
-  );
 }

@@ -9,6 +9,7 @@ import type { NodeContext } from "../node-context.js";
 import type { DurableLog, HardState, Message, PeerTransport, Snapshot } from "../ports.js";
 import type { Reads } from "../requests/reads.js";
 import { markDeclinesLeadership, markDeferrable, markRestoring } from "../signals.js";
+import { Acknowledgements } from "./acknowledgements.js";
 import type { Applier } from "./applier.js";
 import { CommitNotices } from "./commit-notices.js";
 import type { SlownessMonitor } from "./slowness-monitor.js";
@@ -44,6 +45,7 @@ interface InFlight extends Pick<Ready, "number" | "persistedMessages"> {
 
 export class ReadyLoop {
   readonly #inFlight: InFlight[] = [];
+  readonly #acknowledgements = new Acknowledgements();
   // Only leaders need the next two, so they are created when this node first leads.
   #notices: CommitNotices | undefined;
   #spareHeartbeats: SpareHeartbeats | undefined;
@@ -219,12 +221,13 @@ export class ReadyLoop {
 
   #send(messages: readonly Message[]): void {
     if (messages.length === 0 || this.#halted) return;
-    this.context.metrics.count("messagesSent", messages.length);
     const { log } = this.parts.node.raft;
     if (log.isRestoring) markRestoring(messages, log.applied);
     if (!this.parts.isEligibleAsLeader()) markDeclinesLeadership(messages);
     this.parts.mark(messages);
-    this.parts.transport.send(messages);
+    const needed = messages.filter(this.#acknowledgements.isNeeded);
+    this.context.metrics.count("messagesSent", needed.length);
+    if (needed.length > 0) this.parts.transport.send(needed);
   }
 
   /**

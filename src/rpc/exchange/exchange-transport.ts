@@ -1,15 +1,9 @@
 // Sends the unary calls of connect-es clients over an exchange. Client interceptors are not supported.
 
-import {
-  create,
-  type DescMessage,
-  type DescMethodUnary,
-  fromBinary,
-  type MessageInitShape,
-  toBinary,
-} from "@bufbuild/protobuf";
+import type { DescMessage, DescMethodUnary, MessageInitShape } from "@bufbuild/protobuf";
 import { Code, ConnectError, type UnaryResponse } from "@connectrpc/connect";
 import { ErrorDetail_Outcome, ErrorDetailSchema } from "../../gen/service_pb.js";
+import { decodeMessage, encodeMessage } from "../../util/protobuf/codec.js";
 import { messageOf } from "../../util/thrown.js";
 import { codeOfFailure } from "../transport-errors.js";
 import { callErrorOf } from "../wire/call-error.js";
@@ -23,12 +17,13 @@ export interface ExchangedUnary<I extends DescMessage> {
   readonly signal: AbortSignal | undefined;
 }
 
-const NO_HEADERS = new Headers();
+/** It is created on first use, because `Headers` loads all of `fetch`. */
+let noHeaders: Headers | undefined;
 
 /** @throws ConnectError `InvalidArgument` for a value that does not fit its field, so that it is not taken for a network failure */
 export function encodeInput<I extends DescMessage>(schema: I, input: MessageInitShape<I>): Uint8Array {
   try {
-    return toBinary(schema, create(schema, input));
+    return encodeMessage(schema, input);
   } catch (error) {
     const why = messageOf(error);
     const message = `the request cannot be sent: ${why}`;
@@ -52,14 +47,15 @@ export async function callByExchange<I extends DescMessage, O extends DescMessag
   const deadlineMs = timeoutMs === undefined || timeoutMs <= 0 ? undefined : timeoutMs;
   try {
     const response = await exchange.call({ path, headers, body, deadlineMs, signal });
+    noHeaders ??= new Headers();
     return {
       stream: false,
       service: method.parent,
       method,
-      header: NO_HEADERS,
-      trailer: NO_HEADERS,
+      header: noHeaders,
+      trailer: noHeaders,
       // The bytes are copied, so that a retained field does not keep the other responses of the message in memory.
-      message: fromBinary(method.output, new Uint8Array(response)),
+      message: decodeMessage(method.output, new Uint8Array(response)),
     };
   } catch (error) {
     throw ConnectError.from(error, signal?.aborted === true ? Code.Canceled : codeOfFailure(error));

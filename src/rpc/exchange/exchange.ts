@@ -40,7 +40,7 @@ const MAX_STUCK_BYTES = 128 * 1024 ** 2;
 const SLOTS = 256;
 const MAX_STEPS_PER_TURN = 2 * MAX_CONCURRENT_CALLS;
 /** How long a deferrable response waits for others. */
-const DEFERRAL_MS = 25;
+const DEFERRAL_MS = 50;
 /** The objects of a queued request or response, beside its bytes. */
 const PART_BYTES = 256;
 

@@ -1,8 +1,9 @@
 // Responses that many clients receive, such as the events of watches, share the binary encoding of their common parts. This
 // relies on protobuf's rule that concatenated encodings decode as one merged message.
 
-import { type DescField, type DescMessage, type MessageShape, toBinary } from "@bufbuild/protobuf";
+import type { DescField, DescMessage, MessageShape } from "@bufbuild/protobuf";
 import { BinaryWriter, WireType } from "@bufbuild/protobuf/wire";
+import { encodeMessage } from "../../util/protobuf/codec.js";
 import type { Encoded } from "../wire/byte-chain.js";
 
 const ENCODE = Symbol("encode");
@@ -42,7 +43,7 @@ export function sharedFieldEncoder<D extends DescMessage>(
     if (encoded === undefined) {
       encoded = new BinaryWriter()
         .tag(number, WireType.LengthDelimited)
-        .bytes(toBinary(schema, message))
+        .bytes(encodeMessage(schema, message))
         .finish();
       encodings.set(message, encoded);
     }

@@ -1,10 +1,10 @@
 // Merges one group's changes in a batch into puts and deletes, keeping only the last write to each key.
 
-import { toBinary } from "@bufbuild/protobuf";
 import { newHardState } from "../../core/messages.js";
 import { type GroupId, type LogIndex, minOf } from "../../core/types.js";
 import { type Entry, type HardState, HardStateSchema } from "../../gen/eraftpb_pb.js";
 import { type MembershipRecord, MembershipRecordSchema } from "../../gen/records_pb.js";
+import { encodeMessage } from "../../util/protobuf/codec.js";
 import type { GroupChange } from "../lmdb/group-change.js";
 import type { Garbage } from "./garbage.js";
 import { RECORD_KEYS, type RecordKey } from "./records/keys.js";
@@ -133,7 +133,7 @@ function firstGroupRecords(
 ): Map<RecordKey, Uint8Array> {
   const { boundary, last } = extent;
   const records = sharedRecords({ membership, snapshot });
-  if (hardState !== undefined) records.set(RECORD_KEYS.hardState, toBinary(HardStateSchema, hardState));
+  if (hardState !== undefined) records.set(RECORD_KEYS.hardState, encodeMessage(HardStateSchema, hardState));
   if (boundary.index !== before.boundary.index || boundary.term !== before.boundary.term) {
     records.set(RECORD_KEYS.firstIndex, encodeIndex(boundary.index + 1n));
     records.set(RECORD_KEYS.boundary, encodePosition(boundary));
@@ -150,7 +150,7 @@ function sharedRecords({
   const records = new Map<RecordKey, Uint8Array>();
   if (snapshot !== undefined) records.set(RECORD_KEYS.snapshot, snapshot);
   if (membership !== undefined) {
-    records.set(RECORD_KEYS.confState, toBinary(MembershipRecordSchema, membership));
+    records.set(RECORD_KEYS.confState, encodeMessage(MembershipRecordSchema, membership));
   }
   return records;
 }

@@ -41,7 +41,7 @@ export interface Envelope {
 /** Envelopes that are further apart than this would not get larger by waiting for each other. */
 const QUIET_MS = 0.5;
 /** Maximum deferrable envelopes in flight. Beyond this the peer is distant or busy, and responses pace further envelopes. */
-const MAX_DEFERRABLE = 8;
+const MAX_DEFERRABLE = 16;
 const MEASUREMENT_INTERVAL_MS = 50;
 
 export class SendQueue {

@@ -300,6 +300,25 @@ test("spaced commands take one append each when no follower awaits them", async 
   await group.stop();
 });
 
+test.each([
+  { lost: 0, sent: 1 },
+  { lost: 1, sent: 2 },
+])("a follower sends $sent acknowledgements of a command if $lost are lost", async ({ lost, sent }) => {
+  const { group, leader, follower } = await settledGroup();
+  let count = 0;
+  group.network.filter = ({ msgType, from }) =>
+    msgType !== MessageType.MsgAppendResponse || from !== follower.id || ++count > lost;
+  await group.propose(leader.id, "command");
+  await group.clock.advance(3 * TICK_MS);
+  const { progress, commit } = leader.node.status();
+  expect(progress.find(({ id }) => id === follower.id)).toMatchObject({
+    matched: commit,
+    committedIndex: commit,
+  });
+  expect(count).toBe(sent);
+  await group.stop();
+});
+
 test("a member without waiting callers learns of its removal at once", async () => {
   const { group, leader, follower } = await settledGroup({ isAwaited: () => false });
   await group.settled(leader.node.removeNode(follower.id), 0);

@@ -205,7 +205,7 @@ test("an acknowledgement does not wait for a commit index that may be written la
   await group.clock.settle();
   expect(follower.log.waiting).toHaveLength(1);
   expect(follower.node.status().readysInFlight).toBe(0);
-  expect(count(follower.events, /^send MsgAppendResponse/)).toBe(2);
+  expect(count(follower.events, /^send MsgAppendResponse/)).toBe(1);
   release();
   await group.stop();
 });

@@ -124,11 +124,11 @@ test("responses of one turn are batched up to the message size limit", async () 
   expect(messages()).toEqual([[1, 2], [3, 4], [5]]);
 });
 
-test("a deferrable response waits at most 25 ms, and an error is sent at once", async () => {
+test("a deferrable response waits at most 50 ms, and an error is sent at once", async () => {
   const { send, messages } = open();
   const deferrable = true;
   await send([callOf(1, "", { deferrable })]);
-  vi.advanceTimersByTime(24);
+  vi.advanceTimersByTime(49);
   await send([callOf(2, "", { deferrable })]);
   expect(messages()).toEqual([]);
   vi.advanceTimersByTime(1);
@@ -152,7 +152,7 @@ test.each([
   if (does === "leaves") stream.close();
   else {
     stream.requestEnded();
-    vi.advanceTimersByTime(25);
+    vi.advanceTimersByTime(50);
   }
   expect([messages(), vi.getTimerCount()]).toEqual([expected, 0]);
 });

@@ -93,15 +93,15 @@ describe("a send queue", () => {
 
   it("sends spaced messages at once, and lets some responses be deferred", async () => {
     const { queue, clock, sent } = queueOf({ maxEnvelopesInFlight: 20 });
-    for (let index = 1; index <= 10; index += 1) {
+    for (let index = 1; index <= 18; index += 1) {
       push(queue, index);
       await clock.advance(1);
     }
-    expect(sent.map(({ deferrable }) => deferrable)).toEqual([...new Array(8).fill(true), false]);
+    expect(sent.map(({ deferrable }) => deferrable)).toEqual([...new Array(16).fill(true), false]);
     expect(queue.queuedMessages).toBe(1);
-    sent[8]?.respond();
+    sent[16]?.respond();
     await clock.settle();
-    expect(indexesOf(sent)).toEqual([1, 2, 3, 4, 5, 6, 7, 8, 9, 10].map((index) => [index]));
+    expect(indexesOf(sent)).toEqual(Array.from({ length: 18 }, (_, at) => [at + 1]));
   });
 
   it("needs an immediate response to a heartbeat, which measures the round trip", async () => {
@@ -169,13 +169,13 @@ describe("a send queue", () => {
     ]);
   });
 
-  it("allows at most eight deferrable responses in flight", () => {
+  it("allows at most 16 deferrable responses in flight", () => {
     const { queue, clock, sent } = queueOf({ maxEnvelopesInFlight: 20 });
-    for (const afterMs of [0, 0, 0, ...new Array<number>(8).fill(1)]) {
+    for (const afterMs of [0, 0, 0, ...new Array<number>(16).fill(1)]) {
       clock.jump(afterMs);
       pushFull(queue);
     }
-    expect(sent.filter(({ deferrable }) => deferrable)).toHaveLength(8);
+    expect(sent.filter(({ deferrable }) => deferrable)).toHaveLength(16);
   });
 
   it("sends blocked messages as soon as any response arrives", async () => {

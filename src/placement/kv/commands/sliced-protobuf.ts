@@ -6,7 +6,6 @@ import {
   type DescField,
   type DescMessage,
   type DescMethodUnary,
-  fromBinary,
   type MessageShape,
   mergeFromBinary,
   toBinary,
@@ -23,7 +22,7 @@ import { withEncoder } from "../../../rpc/protocols/shared-encoding.js";
 import { ByteChain } from "../../../rpc/wire/byte-chain.js";
 import type { ForwardOptions } from "../../../services/leader/forwarding.js";
 import { callUnary } from "../../../services/unary.js";
-import { encodeMessage } from "../../../util/protobuf/codec.js";
+import { decodeMessage, encodeMessage } from "../../../util/protobuf/codec.js";
 import { runInTurns, type Work } from "../kv-work.js";
 
 /** A message with fewer entries costs less when it is encoded at once. */
@@ -74,7 +73,7 @@ export async function forwardInSlices<I extends DescMessage, O extends DescMessa
   // The empty message keeps all fields undecoded, as unknown ones.
   const undecoded = await callUnary(transport, { ...method, output: EmptySchema }, request, call);
   const encoded = toBinary(EmptySchema, undecoded);
-  if (encoded.length <= SLICE_BYTES) return fromBinary(method.output, encoded);
+  if (encoded.length <= SLICE_BYTES) return decodeMessage(method.output, encoded);
   return withEncoder(await runInTurns(decodeInSlices(method.output, encoded), clock), () => encoded);
 }
 
