@@ -50,8 +50,9 @@ const IN_PROCESS = { isolate: false, execArgv: CHEAP_GC };
 /** The timeouts only catch hangs, so that a busy machine does not fail a test. */
 const PATIENCE_MS = { testTimeout: 240_000, hookTimeout: 240_000, expect: { poll: { timeout: 60_000 } } };
 
-/** The sources that dist/ has as modules of their own. The command and the pages are bundled. */
-const COMPILED_SOURCE = /^src\/(?!cli\/|console\/|playground\/)(.*)\.ts$/;
+/** The sources that dist/ has as modules of their own. The entry points, the command and the pages are bundled. */
+const COMPILED_SOURCE =
+  /^src\/(?!cli\/|console\/|playground\/|(?:index|advanced|client|testing|core\/index)\.ts)(.*)\.ts$/;
 
 /** Resolves sources to their files in dist/. Node.js loads those itself, and runs them faster than Vitest's transformed modules. */
 const compiledSources: Plugin = {

@@ -9,6 +9,7 @@ import { setTimeout as sleep } from "node:timers/promises";
 import { fileURLToPath } from "node:url";
 import { bundleCommand } from "./command.mjs";
 import { writeCommonJs } from "./commonjs.mjs";
+import { bundleLibrary } from "./library.mjs";
 import { buildPages } from "./pages.mjs";
 
 const root = dirname(dirname(fileURLToPath(import.meta.url)));
@@ -53,6 +54,7 @@ async function build() {
   await writeCommonJs(root);
   await buildPages(root);
   await bundleCommand(root);
+  await bundleLibrary(root);
   writeFileSync(stampFile, fingerprint);
   const seconds = ((performance.now() - startedAt) / 1000).toFixed(1);
   return { built: true, message: `built dist/ in ${seconds} s` };
@@ -73,6 +75,7 @@ function sourceFingerprint() {
     "package.json",
     "scripts/command.mjs",
     "scripts/commonjs.mjs",
+    "scripts/library.mjs",
     "scripts/licenses.mjs",
     "scripts/pages.mjs",
   ].map((name) => join(root, name));

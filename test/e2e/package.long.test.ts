@@ -176,7 +176,10 @@ function codeOf(path: string, language: string): string {
 }
 
 function linksOf(path: string): string[] {
-  if (path.endsWith(".js.map")) return [path.replace("dist/", "src/").replace(".js.map", ".ts")];
+  if (path.endsWith(".js.map")) {
+    const { sources }: { sources: string[] } = JSON.parse(readText(path));
+    return sources.map((source) => posix.join(posix.dirname(path), source));
+  }
   if (!path.endsWith(".md")) return [];
   const links = [...readText(path).matchAll(/\]\(([^):#]+)(?:#[^)]*)?\)/g)];
   return links.map(([, link = ""]) => posix.join(posix.dirname(path), link));
