@@ -28,10 +28,7 @@ COPY LICENSE ./
 # The compiler does not make its output executable.
 RUN chmod 0755 dist/cli/main.js && ln -s /opt/placement-center/dist/cli/main.js /usr/local/bin/placement-center
 
-# Disk writes share the thread pool. The larger young generation saves a busy node an eighth of its CPU.
 ENV NODE_ENV=production \
-    UV_THREADPOOL_SIZE=8 \
-    NODE_OPTIONS=--max-semi-space-size=32 \
     PLACEMENT_DATA=/var/lib/placement-center/data \
     PLACEMENT_LISTEN=0.0.0.0:7001 \
     PLACEMENT_HTTP=0.0.0.0:8001

@@ -29,7 +29,6 @@ x-node: &node
     retries: 3
 
 x-environment: &environment
-  UV_THREADPOOL_SIZE: "8"
   PLACEMENT_CLUSTER_ID: compose
   PLACEMENT_MEMBERS: "1=node-1:7001,2=node-2:7001,3=node-3:7001"
   PLACEMENT_LISTEN: "0.0.0.0:7001"

@@ -85,11 +85,7 @@ describe("deployment files", () => {
     expect(wrong).toEqual([]);
   });
 
-  test("nodes get eight I/O threads and enough time to stop", () => {
-    const threads = [dockerfile, compose, kubernetes, unit].map(
-      (text) => /UV_THREADPOOL_SIZE(?:=|: |\n\s+value: )"?(\d+)/.exec(text)?.[1],
-    );
-    expect(threads).toEqual(["8", "8", "8", "8"]);
+  test("nodes get enough time to stop", () => {
     const graces = [
       only(compose, /stop_grace_period: (\d+)s/g),
       only(kubernetes, /terminationGracePeriodSeconds: (\d+)/g),

@@ -150,8 +150,6 @@ spec:
               valueFrom:
                 fieldRef:
                   fieldPath: metadata.name
-            - name: UV_THREADPOOL_SIZE
-              value: "8"
             # Clears the image's defaults, so that the configuration file applies.
             - name: PLACEMENT_DATA
               value: ""

@@ -72,7 +72,6 @@ export class Member {
     const [program = "", ...rest] = freeBytes === undefined ? command : limited;
     const child = spawn(program, rest, {
       stdio: ["ignore", log, log, "ipc"],
-      env: { ...process.env, UV_THREADPOOL_SIZE: "8" },
     });
     closeSync(log);
     this.#child = child;

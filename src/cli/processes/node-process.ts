@@ -13,13 +13,6 @@ const MAIN = fileURLToPath(new URL("../main.js", import.meta.url));
 /** A larger log is rotated at the next start. Only one old log is kept. */
 const MAX_LOG_BYTES = 16 * 1024 * 1024;
 const START_DEADLINE_MS = 30_000;
-/** The size of libuv's thread pool, which LMDB's disk I/O shares with file access and DNS lookups. Node's default is 4. */
-const IO_THREADS = "8";
-/**
- * Fits the allocations of thousands of calls in flight. With Node's default of 16 MiB, garbage collection takes a third of a busy
- * node's CPU.
- */
-const YOUNG_GENERATION = "--max-semi-space-size=32";
 
 export interface ExitReport {
   readonly code: number | null;
@@ -56,12 +49,7 @@ export class NodeProcess {
     const child = fork(MAIN, ["start", ...args], {
       stdio: ["ignore", log, log, "ipc"],
       // The arguments configure the child completely. Settings in the environment are meant for some other node.
-      env: {
-        UV_THREADPOOL_SIZE: IO_THREADS,
-        ...withoutSettings(process.env),
-        // The last option wins, so the user's NODE_OPTIONS take precedence.
-        NODE_OPTIONS: `${YOUNG_GENERATION} ${process.env["NODE_OPTIONS"] ?? ""}`.trim(),
-      },
+      env: withoutSettings(process.env),
       execArgv: [],
     });
     closeSync(log);

@@ -105,26 +105,6 @@ describe("a fake child process", () => {
     return { node, standIn };
   }
 
-  test.each([
-    [{}, { UV_THREADPOOL_SIZE: "8", NODE_OPTIONS: "--max-semi-space-size=32" }],
-    [
-      { UV_THREADPOOL_SIZE: "2", NODE_OPTIONS: "--max-semi-space-size=1" },
-      { UV_THREADPOOL_SIZE: "2", NODE_OPTIONS: "--max-semi-space-size=32 --max-semi-space-size=1" },
-    ],
-  ])("tunes the environment for a node, but the user's values win: %o", (userEnv: NodeJS.ProcessEnv, env) => {
-    for (const name of Object.keys(env)) vi.stubEnv(name, userEnv[name]);
-    onTestFinished(() => void vi.unstubAllEnvs());
-    const { args, options } = start().standIn;
-    const [, log] = options.stdio ?? [];
-    expect(args).toEqual(["start", "--id", "1"]);
-    // The child does not inherit this process's options, such as the debugger port.
-    expect(options).toEqual({
-      stdio: ["ignore", log, log, "ipc"],
-      execArgv: [],
-      env: expect.objectContaining(env),
-    });
-  });
-
   test.runIf(process.platform === "linux")("the parent does not keep the log file open", () => {
     expect(openFiles(start().node.logFile)).toEqual([]);
   });
