@@ -28,3 +28,4 @@ export { type SnapshotStoreUnderTest, snapshotStoreContract } from "./testing/sn
 export { type StorageUnderTest, storageContract } from "./testing/storage-contract.js";
 export { Random } from "./testing/time/random.js";
 export { type TransportEndpoint, transportContract } from "./testing/transport-contract.js";
+export { type ReplayOptions, type ReplayReport, replay } from "./testing/upgrade/replay.js";

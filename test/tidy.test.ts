@@ -52,7 +52,7 @@ const LAYERS: Readonly<Record<string, readonly string[]>> = {
     "gen",
     "util",
   ],
-  testing: ["placement", "machine", "storage", "node", "core", "gen", "util"],
+  testing: ["backup", "embed", "placement", "machine", "storage", "node", "core", "gen", "util"],
   console: ["admin", "gen", "util"],
   playground: ["console", "core", "gen", "util"],
   client: [

@@ -40,6 +40,9 @@ export interface StateBackend<State> {
   /** Reports that a batch ended halfway, so the state must not be stored any more. */
   fail?(error: unknown): void;
 
+  /** Lets a migration change a state that nothing else uses yet, without proxies. Absent if `state` itself can be changed. */
+  rewrite?(change: (state: unknown) => Promise<void>): Promise<void>;
+
   /** Absent if the state always begins empty. */
   readonly initial?: InitialRecorder;
 
@@ -69,4 +72,15 @@ export interface InitialRecorder {
 export interface PinnedRecords {
   readonly records: Iterable<StateRecord>;
   release(): void;
+}
+
+/** Larger initial values are not written to the log, and a snapshot preserves them instead. */
+const MAX_INITIAL_BYTES = 1024 * 1024;
+
+/** Returns what a log entry records about `initial`. */
+export function describeInitial(backend: StateBackend<unknown>, withValues = true): string {
+  const payload = backend.initial?.describe(withValues) ?? "";
+  return withValues && Buffer.byteLength(payload) > MAX_INITIAL_BYTES
+    ? describeInitial(backend, false)
+    : payload;
 }

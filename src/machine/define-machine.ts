@@ -1,7 +1,6 @@
 // The functions with which users define a typed state machine.
 
-import type { InferredTypes, MachineOptions, ReadonlyState } from "./definition.js";
-import { DurableBackend } from "./durable/durable-backend.js";
+import type { InferredTypes, MachineOptions, MigrationOptions, ReadonlyState } from "./definition.js";
 import type { ReadTransaction, TableDefinition, Transaction } from "./durable/table.js";
 import { entriesOf, Machine } from "./machine.js";
 import { MemoryBackend, type MemoryStateOptions } from "./memory/memory-backend.js";
@@ -23,16 +22,26 @@ import { MemoryBackend, type MemoryStateOptions } from "./memory/memory-backend.
  *
  * @throws TypeError naming what is wrong with the definition
  */
-export function defineMachine<State extends object, Schemas, Commands, Queries, Saved = State>(
+export function defineMachine<
+  State extends object,
+  Schemas,
+  Commands,
+  Queries,
+  Saved = State,
+  Previous extends Machine = never,
+>(
   definition: MemoryStateOptions<State, Saved> &
+    MigrationOptions<NoInfer<State>, Previous> &
     MachineOptions<NoInfer<State>, ReadonlyState<NoInfer<State>>, Schemas, Commands, Queries>,
-): Machine<InferredTypes<ReadonlyState<State>, Commands, Queries>> {
+): Machine<InferredTypes<ReadonlyState<State> | NoInfer<Previous>["types"]["state"], Commands, Queries>> {
   if (definition?.initial === undefined) {
     throw new TypeError(
       "defineMachine needs an initial state, as in { initial: () => ({ count: 0 }), commands }",
     );
   }
-  return new Machine(definition, async (_, history) => new MemoryBackend<State, Saved>(definition, history));
+  return new Machine(definition, {
+    openMemory: (history) => new MemoryBackend<State, Saved>(definition, history),
+  });
 }
 
 const TABLE_NAME = /^[\w$-]{1,64}$/;
@@ -60,18 +69,20 @@ export function defineDurableMachine<
   Schemas,
   Commands,
   Queries,
+  Previous extends Machine = never,
 >(
   definition: {
     /** The tables by name, each declared with `table<Key, Value>()`. Names are stored: a renamed table starts empty. */
     readonly tables: Tables;
-  } & MachineOptions<
-    Transaction<NoInfer<Tables>>,
-    ReadTransaction<NoInfer<Tables>>,
-    Schemas,
-    Commands,
-    Queries
-  >,
-): Machine<InferredTypes<ReadTransaction<Tables>, Commands, Queries>> {
+  } & MigrationOptions<Transaction<NoInfer<Tables>>, Previous> &
+    MachineOptions<
+      Transaction<NoInfer<Tables>>,
+      ReadTransaction<NoInfer<Tables>>,
+      Schemas,
+      Commands,
+      Queries
+    >,
+): Machine<InferredTypes<ReadTransaction<Tables> | NoInfer<Previous>["types"]["state"], Commands, Queries>> {
   const names = entriesOf(definition?.tables, "tables", "an object such as { topics: table() }").map(
     ([name]) => name,
   );
@@ -79,8 +90,5 @@ export function defineDurableMachine<
   if (invalid !== undefined) {
     throw new TypeError(`the name of tables.${invalid} must have 1 to 64 ASCII letters, digits, _, $ or -`);
   }
-  return new Machine(
-    definition,
-    async (openStore, history) => new DurableBackend(names, await openStore(), history),
-  );
+  return new Machine(definition, { tables: names });
 }

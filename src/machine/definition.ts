@@ -110,6 +110,22 @@ export interface MachineOptions<Writable, Readable, Schemas, Commands, Queries> 
   readonly changeHistory?: Partial<ChangeHistoryLimits>;
 }
 
+/** The options with which a release changes the shape of the state. */
+export interface MigrationOptions<Writable, Previous extends { readonly types: MachineTypes }> {
+  /** The machine of the previous release, unchanged. Its handlers and queries run until all members have been upgraded. */
+  readonly previous?: Previous;
+  /**
+   * Fills the new state from the old one, at the same index on every replica, when the version after that of `previous` is enabled.
+   * Fields or tables that keep their name and kind of storage have already been copied. It must be deterministic. Write a large
+   * migration as a generator that yields after each item, so that it runs in slices. If it throws, the version is not enabled.
+   */
+  readonly migrate?: (
+    state: Writable,
+    old: NoInfer<Previous>["types"]["state"],
+    context: Pick<CommandContext, "now">,
+  ) => void;
+}
+
 /** The limits of the changes that a node retains for its change feed. */
 export interface ChangeHistoryLimits {
   readonly maxChanges: number;

@@ -20,6 +20,7 @@ export const NEWEST_FORMAT = EXACT_FORMAT;
 /** A setup entry that enables a format is a command without a session, so that earlier versions stop at it instead of diverging. */
 const SETUP_ID: WriteId = { session: "\0".repeat(16), sequence: 0n, finishedBelow: 0n, knownRevision: 0n };
 const SETUP_NAME = /^\(format (\d+) of a newer raft-node\)$/;
+const MIGRATION_NAME = /^\(migration to version (\d+)\)$/;
 
 export const SESSION_ID_BYTES = 16;
 export const MAX_NAME_BYTES = 255;
@@ -53,7 +54,17 @@ export interface SetupEntry {
   readonly payload: Buffer;
 }
 
+export interface MigrationEntry {
+  readonly kind: "migration";
+  readonly version: number;
+  /** The entry has no effect unless this is still the `Ledger.lastCommandIndex`. */
+  readonly lastCommandIndex: bigint;
+  /** What the backend of the new version records about its initial state. */
+  readonly initial: string;
+}
+
 export type MachineEntry =
+  | MigrationEntry
   | CommandEntry
   | SetupEntry
   | { readonly kind: "enableVersion"; readonly version: number };
@@ -92,6 +103,11 @@ export function encodeSetup(format: number, payload: string): Uint8Array {
   return encodeCommand(SETUP_ID, 0, "", `(format ${format} of a newer raft-node)`, payload);
 }
 
+export function encodeMigration({ version, lastCommandIndex, initial }: MigrationEntry): Uint8Array {
+  const id = { ...SETUP_ID, knownRevision: lastCommandIndex };
+  return encodeCommand(id, 0, "", `(migration to version ${version})`, initial);
+}
+
 export function encodeEnableVersion(version: number): Uint8Array {
   return Uint8Array.of(ENABLE_VERSION, version >> 8, version & 0xff);
 }
@@ -115,6 +131,11 @@ export function decodeEntry(data: Uint8Array): MachineEntry | undefined {
   const sequence = view.getBigUint64(SEQUENCE_AT);
   const format = sequence === 0n ? SETUP_NAME.exec(name)?.[1] : undefined;
   if (format !== undefined) return { kind: "setup", format: Number(format), payload };
+  const version = sequence === 0n ? MIGRATION_NAME.exec(name)?.[1] : undefined;
+  if (version !== undefined) {
+    const lastCommandIndex = view.getBigUint64(KNOWN_INDEX_AT);
+    return { kind: "migration", version: Number(version), lastCommandIndex, initial: payload.toString() };
+  }
   return {
     kind: "command",
     id: {

@@ -3,7 +3,6 @@
 import type { StateBackend } from "./backend.js";
 import type { ChangeHistory } from "./change-history.js";
 import type { ChangeHistoryLimits, CommandContext, MachineTypes } from "./definition.js";
-import type { RecordStore } from "./durable/record-store.js";
 import { decodeEntry, MAX_NAME_BYTES, MAX_VERSION } from "./entry-format.js";
 import { type InputCodec, inputCodec, isInputSchema } from "./input.js";
 
@@ -16,11 +15,20 @@ export interface CompiledCommand {
 
 type Query = (state: unknown, input: unknown) => unknown;
 
+type Migrate = (state: unknown, old: unknown, context: Pick<CommandContext, "now">) => unknown;
+
+/** Where a definition keeps its state. */
+type StateStorage =
+  | { readonly tables: readonly string[]; readonly openMemory?: undefined }
+  | { readonly tables?: undefined; readonly openMemory: (history: ChangeHistory) => StateBackend<unknown> };
+
 /** Definitions also come from JavaScript, so nothing is assumed about them. */
 interface UncheckedDefinition {
   readonly commands: unknown;
   readonly queries?: unknown;
   readonly version?: number;
+  readonly previous?: unknown;
+  readonly migrate?: unknown;
   readonly changeHistory?: Partial<ChangeHistoryLimits>;
 }
 
@@ -30,6 +38,10 @@ export class Machine<Types extends MachineTypes = MachineTypes> {
   declare readonly types: Types;
   /** The version of the machine in this program. */
   readonly version: number;
+  /** The first version in which this definition applies. Before it, `previous` does. */
+  readonly since: number;
+  readonly previous: Machine | undefined;
+  readonly migrate: Migrate | undefined;
   readonly commands: ReadonlyMap<string, CompiledCommand>;
   readonly queries: ReadonlyMap<string, Query>;
   readonly changeHistory: ChangeHistoryLimits;
@@ -37,13 +49,15 @@ export class Machine<Types extends MachineTypes = MachineTypes> {
   /** @throws TypeError naming what is wrong with the definition */
   constructor(
     definition: UncheckedDefinition,
-    readonly openBackend: (
-      openStore: () => Promise<RecordStore>,
-      history: ChangeHistory,
-    ) => Promise<StateBackend<Types["state"]>>,
+    readonly storage: StateStorage,
   ) {
-    const commands = entriesOf(definition.commands, "commands").map(([name, value]) => compile(name, value));
-    const newest = Math.max(1, ...commands.map(({ since }) => since));
+    this.previous = checkMigration(definition, storage);
+    this.migrate = definition.migrate as Migrate | undefined;
+    this.since = (this.previous?.version ?? 0) + 1;
+    const commands = entriesOf(definition.commands, "commands").map(([name, value]) =>
+      compile(name, value, this.previous?.commands.get(name)?.since ?? this.since),
+    );
+    const newest = Math.max(this.since, ...commands.map(({ since }) => since));
     const { version = newest, queries = {}, changeHistory = {} } = definition;
     const { maxChanges = 10_000, maxBytes = 8 * 1024 * 1024 } = changeHistory;
     this.version = integerIn(version, newest, MAX_VERSION, "version");
@@ -57,20 +71,54 @@ export class Machine<Types extends MachineTypes = MachineTypes> {
     };
   }
 
+  /** Returns the definition that applies while this version is enabled. */
+  at(version: number): Machine {
+    return version < this.since && this.previous !== undefined ? this.previous.at(version) : this;
+  }
+
+  /** Returns the newest definition of a command, even if a migration has removed it. */
+  findCommand(name: string): CompiledCommand | undefined {
+    return this.commands.get(name) ?? this.previous?.findCommand(name);
+  }
+
   /** Decodes the data of a log entry, for diagnostics. Returns undefined if it is not a command of this machine. */
   decodeCommand(data: Uint8Array): { readonly name: string; readonly input: unknown } | undefined {
     const entry = decodeEntry(data);
     if (entry?.kind !== "command") return undefined;
-    const command = this.commands.get(entry.name);
+    const command = this.findCommand(entry.name);
     return command && { name: command.name, input: command.input.decode(entry.payload) };
   }
 }
 
-function compile(name: string, definition: unknown): CompiledCommand {
+/** Returns the previous definition. */
+function checkMigration(
+  { previous, migrate }: UncheckedDefinition,
+  storage: StateStorage,
+): Machine | undefined {
+  if (previous === undefined && migrate === undefined) return undefined;
+  if (!(previous instanceof Machine)) {
+    throw new TypeError(
+      "previous must be the machine to migrate from: the result of defineMachine or defineDurableMachine",
+    );
+  }
+  if (typeof migrate !== "function" || migrate.constructor.name.startsWith("Async")) {
+    throw new TypeError(
+      "migrate must be a function or a generator that is not async, as in *migrate(state, old) { … }",
+    );
+  }
+  if (previous.storage.tables !== undefined && storage.tables === undefined) {
+    throw new TypeError(
+      "previous is durable, and its state cannot move back into memory: use defineDurableMachine",
+    );
+  }
+  return previous;
+}
+
+function compile(name: string, definition: unknown, earliest: number): CompiledCommand {
   const path = `commands.${name}`;
   const {
     input,
-    since = 1,
+    since = earliest,
     apply,
     ...others
   } = Object.fromEntries(entriesOf(definition, path, "{ input, apply }"));
@@ -94,7 +142,7 @@ function compile(name: string, definition: unknown): CompiledCommand {
   }
   return {
     name,
-    since: integerIn(since, 1, MAX_VERSION, `${path}.since`),
+    since: integerIn(since, earliest, MAX_VERSION, `${path}.since`),
     input: inputCodec(name, input),
     apply: apply as CompiledCommand["apply"],
   };

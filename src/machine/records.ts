@@ -47,6 +47,25 @@ export async function writeRecords(records: Iterable<StateRecord>, sink: Snapsho
   await writeInChunks(chunk.subarray(0, length + LENGTHS_BYTES), sink);
 }
 
+/** @param onBatch is called for each full batch, and may throw to cancel */
+export async function* inBatches(
+  records: Iterable<StateRecord>,
+  onBatch?: () => void,
+): AsyncGenerator<StateRecord[]> {
+  let batch: StateRecord[] = [];
+  let bytes = 0;
+  for (const record of records) {
+    batch.push(record);
+    bytes += record[0].length + record[1].length;
+    if (bytes < CHUNK_BYTES) continue;
+    onBatch?.();
+    yield batch;
+    batch = [];
+    bytes = 0;
+  }
+  yield batch;
+}
+
 async function writeInChunks(bytes: Uint8Array, sink: SnapshotSink): Promise<void> {
   for (let at = 0; at < bytes.length; at += CHUNK_BYTES) await sink(bytes.subarray(at, at + CHUNK_BYTES));
 }

@@ -2,6 +2,7 @@
 
 import type { LogIndex } from "../core/types.js";
 import { invalid, RaftNodeError } from "../node/errors.js";
+import { systemClock } from "../node/loop/system-clock.js";
 import { SILENT } from "../node/options.js";
 import type {
   Command,
@@ -14,16 +15,15 @@ import type {
 } from "../node/ports.js";
 import { safeLogger } from "../node/safe-logger.js";
 import { messageOf } from "../util/thrown.js";
-import type { StateBackend } from "./backend.js";
+import { describeInitial, type StateBackend } from "./backend.js";
 import { Budget, MAX_RESULT_LENGTH } from "./budget.js";
-import { ChangeHistory } from "./change-history.js";
+import type { ChangeHistory } from "./change-history.js";
 import type { CommandContext, MachineTypes } from "./definition.js";
-import { MemoryRecordStore } from "./durable/memory-record-store.js";
-import type { RecordStore } from "./durable/record-store.js";
 import {
   decodeEntry,
-  encodeEnableVersion,
   encodeSetup,
+  type MachineEntry,
+  type MigrationEntry,
   NEWEST_FORMAT,
   Outcome,
   type SetupEntry,
@@ -32,8 +32,10 @@ import { Rejection } from "./errors.js";
 import type { CommandMetrics } from "./inspection/command-metrics.js";
 import type { Ledger } from "./ledger/ledger.js";
 import type { CompiledCommand, Machine } from "./machine.js";
+import { Migrator, type SliceClock } from "./migration/migrator.js";
 import { copyValue, encodeValue } from "./plain-data.js";
 import { readRecords, writeRecords } from "./records.js";
+import { ReplicaState } from "./replica-state.js";
 
 /** The options of `openMachine`. */
 export interface OpenMachineOptions {
@@ -41,33 +43,26 @@ export interface OpenMachineOptions {
   readonly dir?: string | undefined;
   /** Receives the exceptions of handlers. */
   readonly logger?: Logger | undefined;
+  /** Times the slices of a migration. Default: the system clock. */
+  readonly clock?: SliceClock | undefined;
 }
 
 /** Opens the state of a machine for one node. `embedRaftNode` and `testCluster` call it; with a bare `RaftNode`, call it yourself. */
 export async function openMachine<Types extends MachineTypes>(
   machine: Machine<Types>,
-  { dir, logger = SILENT }: OpenMachineOptions = {},
+  { dir, logger = SILENT, clock = systemClock }: OpenMachineOptions = {},
 ): Promise<TypedStateMachine<Types>> {
-  const backend = await machine.openBackend(() => openStore(dir), new ChangeHistory(machine.changeHistory));
+  const state = await ReplicaState.open(machine, dir);
   try {
-    return new TypedStateMachine(machine, backend, safeLogger(logger));
+    return new TypedStateMachine(machine, state, clock, safeLogger(logger));
   } catch (error) {
-    await backend.close();
+    await state.close();
     throw error;
   }
 }
 
-async function openStore(dir: string | undefined): Promise<RecordStore> {
-  if (dir === undefined) return new MemoryRecordStore();
-  // The import is dynamic so that raft-node/testing loads no native code.
-  const { LmdbRecordStore } = await import("./durable/lmdb-record-store.js");
-  return LmdbRecordStore.open(dir);
-}
-
 const NOT_A_COMMAND = `${Outcome.invalid}the bytes are not a typed command: use replica.commands instead of write`;
 
-/** Larger initial values are not written to the log, and a snapshot preserves them instead. */
-const MAX_SETUP_BYTES = 1024 * 1024;
 const MAX_MESSAGE_LENGTH = 4_096;
 
 /** A handler can throw anything, even its input. */
@@ -97,29 +92,43 @@ export class TypedStateMachine<Types extends MachineTypes = MachineTypes> implem
   /** Resolves if commands are applied to an initial state that neither the log nor a snapshot contains. A snapshot then saves it. */
   readonly needsSnapshot: Promise<void>;
   #requestSnapshot: () => void = () => {};
-  readonly #backend: StateBackend<Types["state"]>;
+  readonly #state: ReplicaState;
+  readonly #migrator: Migrator;
   readonly #logger: Logger;
 
   constructor(
     readonly machine: Machine<Types>,
-    backend: StateBackend<Types["state"]>,
+    state: ReplicaState,
+    clock: SliceClock,
     logger: Logger,
   ) {
-    this.#backend = backend;
+    this.#state = state;
+    this.#migrator = new Migrator(state, clock, logger);
     this.#logger = logger;
-    this.#requireKnown(backend.ledger);
+    this.#requireKnownState();
     this.needsSnapshot = new Promise((resolve) => {
       this.#requestSnapshot = resolve;
     });
-    this.history = backend.history;
-    const formats: CommandFormats = {
-      newest: machine.version,
-      get allowed() {
-        return backend.ledger.version;
-      },
-      allow: encodeEnableVersion,
-    };
-    this.commandFormats = machine.version === 1 ? undefined : formats;
+    this.history = state.backend.history;
+    this.commandFormats = machine.version === 1 ? undefined : this.#migrator;
+  }
+
+  get #backend(): StateBackend<Types["state"]> {
+    return this.#state.backend;
+  }
+
+  /** The definition that applies now: `machine`, or a previous one until the state has been migrated. */
+  get definition(): Machine {
+    return this.#state.definition;
+  }
+
+  /** Why the last migration that this node tried as the leader has failed. */
+  get migrationFailure(): Error | undefined {
+    return this.#migrator.failure;
+  }
+
+  get applyProgress(): number {
+    return this.#migrator.progress;
   }
 
   /** A read-only view of the live state on this node. */
@@ -152,8 +161,7 @@ export class TypedStateMachine<Types extends MachineTypes = MachineTypes> implem
 
   /** Returns the entry that enables a format and records the initial state. `createReplica` proposes it. */
   setupEntry(format: number, withValues: boolean): Uint8Array {
-    const entry = encodeSetup(format, this.#backend.initial?.describe(withValues) ?? "");
-    return withValues && entry.length > MAX_SETUP_BYTES ? this.setupEntry(format, false) : entry;
+    return encodeSetup(format, describeInitial(this.#backend, withValues));
   }
 
   get durableIndex(): LogIndex {
@@ -188,7 +196,16 @@ export class TypedStateMachine<Types extends MachineTypes = MachineTypes> implem
       const outcomes: Uint8Array[] = [];
       let bytes = 0;
       for (const command of commands) {
-        const outcome = this.#applyEntry(command);
+        const entry = decodeEntry(command.data);
+        if (entry?.kind === "migration") {
+          const rest = commands.slice(outcomes.length + 1);
+          return this.#migrate(entry, command.index).then(async (outcome) => [
+            ...outcomes,
+            outcome,
+            ...(await this.apply(rest, appliedIndex, maxResultBytes)),
+          ]);
+        }
+        const outcome = this.#applyEntry(entry, command);
         outcomes.push(outcome);
         bytes += outcome.length;
         if (maxResultBytes !== undefined && (bytes >= maxResultBytes || this.#backend.isFull === true)) break;
@@ -207,12 +224,14 @@ export class TypedStateMachine<Types extends MachineTypes = MachineTypes> implem
   checkProposal(data: Uint8Array): void {
     const entry = decodeEntry(data);
     if (entry === undefined) return;
+    this.#migrator.check(entry);
+    if (entry.kind === "migration") return;
     if (entry.kind !== "command") {
-      if (entry.kind === "setup" ? entry.format <= NEWEST_FORMAT : entry.version <= this.machine.version)
+      if (entry.kind === "setup" ? entry.format <= NEWEST_FORMAT : entry.version <= this.definition.version)
         return;
       throw invalid("the entry enables a version or format that the leader does not support");
     }
-    const since = this.machine.commands.get(entry.name)?.since;
+    const since = this.machine.findCommand(entry.name)?.since;
     if (since === undefined) {
       throw invalid(
         `the leader's program does not define the command ${entry.name}. To add a command during a rolling upgrade, give it a \`since\` version`,
@@ -238,13 +257,13 @@ export class TypedStateMachine<Types extends MachineTypes = MachineTypes> implem
   }
 
   async restore(appliedIndex: LogIndex, body: AsyncIterable<Uint8Array>): Promise<void> {
-    await this.#backend.restore(appliedIndex, readRecords(body));
-    this.#requireKnown(this.#backend.ledger);
+    await this.#state.restore(appliedIndex, readRecords(body));
+    this.#requireKnownState();
     this.history.notify();
   }
 
   contents(): StateContents | Promise<StateContents | undefined> {
-    return this.#backend.contents(this.machine.version);
+    return this.#backend.contents(this.definition.version);
   }
 
   get changeChecksum(): number {
@@ -255,24 +274,34 @@ export class TypedStateMachine<Types extends MachineTypes = MachineTypes> implem
     await this.#backend.compactFile?.();
   }
 
-  close(): Promise<void> {
-    return this.#backend.close();
+  async close(): Promise<void> {
+    await this.#migrator.close().finally(() => this.#state.close());
   }
 
-  #applyEntry({ data, index }: Command): Uint8Array {
+  async #migrate(entry: MigrationEntry, index: LogIndex): Promise<Uint8Array> {
+    // The earlier commands of the batch may be flushed while the migration runs.
+    this.#backend.advance(index - 1n);
+    await this.#migrator.apply(entry, index);
+    return Buffer.from(Outcome.applied);
+  }
+
+  #applyEntry(
+    entry: Exclude<MachineEntry, MigrationEntry> | undefined,
+    { data, index }: Command,
+  ): Uint8Array {
     const { ledger } = this.#backend;
-    const entry = decodeEntry(data);
     if (entry === undefined) return Buffer.from(NOT_A_COMMAND);
     if (entry.kind === "enableVersion") {
       this.#requireKnown({ version: entry.version, format: ledger.format });
+      this.#requireMigrated(Math.max(ledger.version, entry.version));
       ledger.version = Math.max(ledger.version, entry.version);
       return Buffer.from(Outcome.applied);
     }
     if (entry.kind === "setup") return this.#setUp(entry);
     if (this.#backend.initial?.isUnsaved() === true) this.#requestSnapshot();
-    const command = this.machine.commands.get(entry.name);
+    const command = this.definition.commands.get(entry.name);
     // Skipping the entry would leave this node with a different state from the nodes that know the command.
-    if (command === undefined) {
+    if (command === undefined && this.machine.findCommand(entry.name) === undefined) {
       throw new Error(
         `the log contains the command ${entry.name} at index ${index}, which this program does not define. ` +
           "Start this node with a program that does. To add a command during a rolling upgrade, give it a `since` version",
@@ -280,6 +309,8 @@ export class TypedStateMachine<Types extends MachineTypes = MachineTypes> implem
     }
     let isChange = false;
     const text = ledger.once(entry, index, () => {
+      if (command === undefined)
+        return `${Outcome.invalid}version ${ledger.version} of the machine has no command ${entry.name}`;
       const execute = (): string => this.#execute(command, entry.payload, index);
       const first = this.commandMetrics?.measure(command.name, execute) ?? execute();
       isChange = first[0] === Outcome.applied;
@@ -348,6 +379,19 @@ export class TypedStateMachine<Types extends MachineTypes = MachineTypes> implem
 
   #encodeResult(result: unknown): string {
     return encodeValue(result, this.#backend.ledger.isExact ? { maxLength: MAX_RESULT_LENGTH } : {});
+  }
+
+  #requireKnownState(): void {
+    this.#requireKnown(this.#backend.ledger);
+    this.#requireMigrated(this.#backend.ledger.version);
+  }
+
+  #requireMigrated(version: number): void {
+    const { previous, since } = this.machine.at(version);
+    if (previous === undefined || since === this.#backend.ledger.migratedTo) return;
+    throw new Error(
+      `the cluster has enabled version ${version} without this program's migration to version ${since}: \`previous\` must be the machine of the last deployed release`,
+    );
   }
 
   #requireKnown({ version, format }: Pick<Ledger, "version" | "format">): void {

@@ -359,6 +359,16 @@ export interface CommandFormats {
   readonly allowed: number;
   /** Returns the command that raises `allowed`. The leader proposes it when all members can read that format. */
   allow(format: number): Uint8Array;
+  /** If it is present, the leader calls it instead of proposing `allow(format)`, and again later if it fails. Calls do not overlap. */
+  enable?(format: number, leader: FormatProposer): Promise<void>;
+}
+
+/** The leader, as a state machine sees it while it enables a format. */
+export interface FormatProposer {
+  /** Calls `checkProposal` before it returns, and resolves when this node has applied the command. */
+  propose(command: Uint8Array): Promise<unknown>;
+  /** Asks the members again, because one may have been replaced or rolled back during long work. */
+  isStillSupported(): Promise<boolean>;
 }
 
 /** One part of a state, such as a key with its value. */

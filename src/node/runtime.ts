@@ -481,7 +481,13 @@ export class Runtime implements NodeContext {
       applied: this.applied,
       progress: () => (this.isLeader ? (this.coreStatus().progress ?? []) : []),
       isActive: (id) => this.peers.isActive(id),
-      compaction: completeCompaction(compaction, stateMachine.inMemory),
+      compaction: {
+        ...completeCompaction(compaction, stateMachine.inMemory),
+        // A migration can move the state from memory to disk.
+        get snapshots() {
+          return completeCompaction(compaction, stateMachine.inMemory).snapshots;
+        },
+      },
       created: ({ metadata }) =>
         this.events.emit("snapshot", {
           kind: "created",

@@ -6,7 +6,7 @@ import type { MetricsResponse } from "../gen/service_pb.js";
 import { RaftNodeError } from "../node/errors.js";
 import type { NodeEvents } from "../node/events.js";
 import { type Membership, memberIds } from "../node/membership/membership.js";
-import type { Cancel, Clock, CommandFormats, Logger } from "../node/ports.js";
+import type { Cancel, Clock, CommandFormats, FormatProposer, Logger } from "../node/ports.js";
 import type { ProposeOptions } from "../node/requests/proposals.js";
 import { ServiceError } from "./connect-errors.js";
 import type { PeerDialer } from "./leader/forwarding.js";
@@ -128,8 +128,14 @@ export class CommandFormatMonitor {
     const format = Math.min(formats.newest, ...known);
     // Members that have joined meanwhile were not asked.
     if (format > formats.allowed && node.membership === membership) {
+      const leader: FormatProposer = {
+        propose: (command) => node.propose(command, { essential: true }),
+        isStillSupported: async () =>
+          (await this.survey()).every(({ metrics }) => (metrics?.commandFormat ?? 0) >= format) &&
+          node.membership === membership,
+      };
       try {
-        await node.propose(formats.allow(format), { essential: true });
+        await (formats.enable?.(format, leader) ?? leader.propose(formats.allow(format)));
         logger.info({ format }, "all nodes support a newer command format: it is enabled");
       } catch {
         // A later check or the next leader tries again; the command is idempotent.

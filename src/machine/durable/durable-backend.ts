@@ -13,7 +13,7 @@ import { Budget } from "../budget.js";
 import type { ChangeHistory } from "../change-history.js";
 import { tableContents } from "../contents.js";
 import { Ledger } from "../ledger/ledger.js";
-import { RecordKind, type StateRecord } from "../records.js";
+import { inBatches, RecordKind, type StateRecord } from "../records.js";
 import { StoredHistory } from "../stored-history.js";
 import { BufferedRecords } from "./buffered-records.js";
 import type { RecordBatches, RecordChange, RecordStore } from "./record-store.js";
@@ -24,13 +24,12 @@ const FLUSH_DELAY_MS = 100;
 const FLUSH_BYTES = 2 * MIB;
 /** Beyond this, commands wait for the disk. */
 const MAX_PENDING_BYTES = 8 * MIB;
-const COPY_BATCH_BYTES = MIB / 4;
 const HISTORY_BOUNDS: Bounds = { start: RecordKind.changes, end: RecordKind.header };
 const LEDGER_BOUNDS: Bounds = { start: RecordKind.header, end: RecordKind.state };
 
-export class DurableBackend<State> implements StateBackend<State> {
+export class DurableBackend implements StateBackend<unknown> {
   readonly ledger = new Ledger(true);
-  readonly state: State;
+  state: Readonly<Record<string, RecordTable>> = {};
   appliedIndex: LogIndex = 0n;
   changeChecksum = 0;
   readonly #records: BufferedRecords;
@@ -49,23 +48,15 @@ export class DurableBackend<State> implements StateBackend<State> {
   #closing: Promise<void> | undefined;
   #compactions = 0;
 
+  /** @param tablesAt returns the names of the tables in a version of the machine */
   constructor(
-    tables: readonly string[],
+    private readonly tablesAt: (version: number) => readonly string[],
     store: RecordStore,
     readonly history: ChangeHistory,
   ) {
     this.#records = new BufferedRecords(store);
     this.#storedHistory = new StoredHistory(history);
     this.#load(store.appliedIndex);
-    const access: RecordAccess = {
-      budget: () => this.#budget,
-      get: (key) => this.#get(key),
-      set: (key, value, before) => this.#set(key, value, before),
-      range: (bounds) => this.#range(bounds),
-    };
-    this.state = Object.freeze(
-      Object.fromEntries(tables.map((name) => [name, new RecordTable(name, access)])),
-    ) as State;
   }
 
   get owner(): StateOwner | undefined {
@@ -153,11 +144,11 @@ export class DurableBackend<State> implements StateBackend<State> {
       const { store } = this.#records;
       if (!(await store.isWorthRebuilding())) return;
       const { records, release } = store.pin();
+      const batches = inBatches(records, () => {
+        if (this.#closing !== undefined) throw new Error("the state machine was closed during a compaction");
+      });
       try {
-        this.#replaceStore(
-          await store.rebuild(store.appliedIndex, this.#inBatches(records)),
-          this.#records.pending,
-        );
+        this.#replaceStore(await store.rebuild(store.appliedIndex, batches), this.#records.pending);
       } finally {
         release();
       }
@@ -189,6 +180,16 @@ export class DurableBackend<State> implements StateBackend<State> {
     this.ledger.load(this.#records.range(LEDGER_BOUNDS));
     this.#storedHistory.load(appliedIndex, [...this.#records.range(HISTORY_BOUNDS)]);
     this.appliedIndex = appliedIndex;
+    const access: RecordAccess = {
+      budget: () => this.#budget,
+      get: (key) => this.#get(key),
+      set: (key, value, before) => this.#set(key, value, before),
+      range: (bounds) => this.#range(bounds),
+    };
+    const names = this.tablesAt(this.ledger.version);
+    this.state = Object.freeze(
+      Object.fromEntries(names.map((name) => [name, new RecordTable(name, access)])),
+    );
   }
 
   #get(key: string): string | undefined {
@@ -266,28 +267,13 @@ export class DurableBackend<State> implements StateBackend<State> {
       .then(() => this.#enqueue(async () => this.#retired.delete(previous) && previous.close()))
       .catch((error: unknown) => this.fail(error));
   }
-
-  async *#inBatches(records: Iterable<StateRecord>): RecordBatches {
-    let batch: StateRecord[] = [];
-    let bytes = 0;
-    for (const record of records) {
-      batch.push(record);
-      bytes += record[0].length + record[1].length;
-      if (bytes < COPY_BATCH_BYTES) continue;
-      if (this.#closing !== undefined) throw new Error("the state machine was closed during a compaction");
-      yield batch;
-      batch = [];
-      bytes = 0;
-    }
-    yield batch;
-  }
 }
 
 async function* requireTables(batches: RecordBatches): RecordBatches {
   for await (const batch of batches) {
     if (batch.some(([key]) => key === RecordKind.state)) {
       throw new Error(
-        "the snapshot was written by a machine that keeps its state in memory, but this machine is durable",
+        "the snapshot was written by a machine that keeps its state in memory, but this machine is durable: give it that machine as `previous`, and a `migrate` function",
       );
     }
     yield batch;

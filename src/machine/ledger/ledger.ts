@@ -1,6 +1,6 @@
 // The state that the library replicates next to the user's: sessions, idempotency keys, the time, and the enabled version and format.
 
-import type { LogIndex } from "../../core/types.js";
+import { type LogIndex, maxOf } from "../../core/types.js";
 import { type CommandEntry, EXACT_FORMAT, MAX_VERSION, Outcome } from "../entry-format.js";
 import { fingerprintOfBytes } from "../fingerprint.js";
 import { decodeValue, encodeValue } from "../plain-data.js";
@@ -30,6 +30,7 @@ interface Header {
   readonly forgottenIndex: LogIndex;
   readonly format?: number;
   readonly machineVersion?: number;
+  readonly migratedTo?: number | undefined;
 }
 
 export class Ledger {
@@ -39,6 +40,8 @@ export class Ledger {
   version = 1;
   /** The newest format of the library that all members are known to support. */
   format = 1;
+  /** The version that the latest migration has enabled. */
+  migratedTo: number | undefined;
   readonly #sessions = new Sessions<string>(SESSION_LIMITS, (name) =>
     this.#changed?.add(RecordKind.session + name),
   );
@@ -52,9 +55,17 @@ export class Ledger {
     this.#changed = tracksChanges ? new Set() : undefined;
   }
 
-  /** Whether no command has been applied yet. */
+  /** Whether no command or migration has been applied yet. */
   get isBlank(): boolean {
-    return this.#sessions.count === 0 && this.#sessions.forgottenRevision === 0n;
+    return (
+      this.#sessions.count === 0 && this.#sessions.forgottenRevision === 0n && this.migratedTo === undefined
+    );
+  }
+
+  /** The index of the latest command that was not a repetition, or 0. */
+  get lastCommandIndex(): LogIndex {
+    const indexes = [...this.#sessions.names()].map((name) => this.#sessions.get(name)?.lastIndex ?? 0n);
+    return indexes.reduce((a, b) => maxOf(a, b), this.#sessions.forgottenRevision);
   }
 
   get isExact(): boolean {
@@ -106,6 +117,12 @@ export class Ledger {
     })();
   }
 
+  /** Returns all records as they are once a migration has enabled `version`. */
+  *recordsAfterMigration(version: number): Iterable<StateRecord> {
+    for (const [key, text] of this.records())
+      yield [key, key === RecordKind.header ? this.#encodeHeader(version, version) : text];
+  }
+
   /** Returns the records that changed since the last call. A deleted record has the value undefined. */
   takeChanges(): (readonly [key: string, value: string | undefined])[] {
     const keys = [RecordKind.header, ...(this.#changed ?? [])];
@@ -126,6 +143,7 @@ export class Ledger {
     this.nowMs = header.nowMs;
     this.version = header.machineVersion ?? header.version;
     this.format = header.format ?? 1;
+    this.migratedTo = header.migratedTo;
     this.#sessions.load(sessions, header.forgottenIndex);
     this.#keys.load(keyed);
     this.#changed &&= new Set();
@@ -140,10 +158,22 @@ export class Ledger {
       const entry = this.#keys.get(keyText(key.slice(1)));
       return entry && encodeKeyed(entry);
     }
-    const { nowMs, version, format } = this;
+    return this.#encodeHeader(this.version, this.migratedTo);
+  }
+
+  #encodeHeader(version: number, migratedTo: number | undefined): string {
+    const { nowMs, format } = this;
     const header: Header = { nowMs, version, forgottenIndex: this.#sessions.forgottenRevision };
     return encodeValue(
-      format === 1 ? header : { ...header, version: MAX_VERSION, format, machineVersion: version },
+      format === 1
+        ? header
+        : {
+            ...header,
+            version: MAX_VERSION,
+            format,
+            machineVersion: version,
+            ...(migratedTo && { migratedTo }),
+          },
     );
   }
 }

@@ -9,14 +9,16 @@ export interface InitialState {
   readonly names: readonly string[];
   /** Lacks the fields that commands have deleted. Undefined if the values are too large for an entry. */
   readonly values?: object | undefined;
+  /** The `Ledger.migratedTo` of the node that wrote the entry. */
+  readonly migratedTo?: unknown;
 }
 
 /** Returns undefined if the payload is malformed. */
 export function decodeInitialState(payload: string): InitialState | undefined {
   try {
-    const { names, values } = decodeValue(payload) as Fields;
+    const { names, values, migratedTo } = decodeValue(payload) as Fields;
     const hasNames = Array.isArray(names) && names.every((name) => typeof name === "string");
-    return hasNames && (values === undefined || isObject(values)) ? { names, values } : undefined;
+    return hasNames && (values === undefined || isObject(values)) ? { names, values, migratedTo } : undefined;
   } catch {
     return undefined;
   }

@@ -66,7 +66,8 @@ export class MemoryBackend<State extends object, Saved> implements StateBackend<
       hasNewFields: () => this.#fields.hasUnrecorded,
       describe: (withValues) => {
         const { names, values } = this.#fields.describe(this.#state, this.ledger.isBlank);
-        return encodeValue(withValues ? { names, values } : { names });
+        const { migratedTo } = this.ledger;
+        return encodeValue({ names, ...(withValues && { values }), ...(migratedTo && { migratedTo }) });
       },
       prepare: (payload) => {
         const initial = decodeInitialState(payload);
@@ -122,6 +123,11 @@ export class MemoryBackend<State extends object, Saved> implements StateBackend<
 
   advance(appliedIndex: LogIndex): void {
     this.appliedIndex = appliedIndex;
+  }
+
+  async rewrite(change: (state: unknown) => Promise<void>): Promise<void> {
+    await change(this.#state);
+    this.#state = decodeValue(encodeValue(this.#state, { isExact: true })) as State;
   }
 
   async pin(): Promise<PinnedRecords> {
@@ -194,6 +200,8 @@ export class MemoryBackend<State extends object, Saved> implements StateBackend<
   }
 
   #recordInitial(initial: InitialState, isUpgrade: boolean): void {
+    // A lagging node may describe the state from before a migration.
+    if (initial.migratedTo !== this.ledger.migratedTo) return;
     if (this.ledger.isBlank && initial.values !== undefined) {
       this.#state = initial.values as State;
       this.#fields.load({ ...NO_SAVED_FIELDS, recorded: initial.names }, this.#state);

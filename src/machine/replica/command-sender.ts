@@ -19,6 +19,7 @@ import type { Payload } from "../input.js";
 import { WriteSequence } from "../ledger/write-sequence.js";
 import type { CompiledCommand } from "../machine.js";
 import { decodeValue } from "../plain-data.js";
+import type { TypedStateMachine } from "../typed-state-machine.js";
 import type { GroupSetup } from "./group-setup.js";
 import type { ReplicaPort, StateCallOptions } from "./replica-port.js";
 
@@ -46,6 +47,8 @@ const RETRIED: ReadonlySet<RaftNodeErrorCode> = new Set([
   "nodeStopped",
 ]);
 
+type Versions = Pick<TypedStateMachine, "commandFormats" | "migrationFailure">;
+
 /** The progress of one call. */
 interface Call {
   readonly name: string;
@@ -62,11 +65,10 @@ export class CommandSender {
   /** The highest index in a response. The commit index of a follower can be lower. */
   #knownIndex = 0n;
 
-  /** @param enabledVersion returns the highest version that all members are known to run */
   constructor(
     private readonly port: ReplicaPort,
     private readonly setup: GroupSetup,
-    private readonly enabledVersion: () => number,
+    private readonly versions: Versions,
   ) {
     const bytes = Array.from({ length: SESSION_ID_BYTES }, () => Math.floor(port.random() * 256));
     this.#session = String.fromCharCode(...bytes);
@@ -79,7 +81,8 @@ export class CommandSender {
     const call = this.#begin(name, options);
     const encoded = command.input.encode(input);
     const payload: Payload = encoded instanceof Promise ? await encoded : encoded;
-    while (command.since > this.enabledVersion()) await this.#waitForVersion(call, command.since);
+    while (command.since > (this.versions.commandFormats?.allowed ?? 1))
+      await this.#waitForVersion(call, command.since);
     const fingerprint =
       key === "" ? undefined : fingerprintOfInput(name, command.input.decode(Buffer.from(payload)));
 
@@ -170,9 +173,7 @@ export class CommandSender {
   }
 
   #waitForVersion(call: Call, version: number): Promise<void> {
-    const problem =
-      `command ${call.name} needs version ${version} of the machine, which is not enabled yet: ` +
-      "every node must be upgraded and reachable first";
+    const problem = notEnabled(`command ${call.name}`, version, this.versions);
     return this.#waitToRetry(call, new RaftNodeError("proposalDropped", problem));
   }
 
@@ -188,6 +189,13 @@ export class CommandSender {
     await delay(clock, delayMs, call.signal);
     requireWanted(call);
   }
+}
+
+export function notEnabled(subject: string, version: number, { migrationFailure }: Versions): string {
+  const reason =
+    migrationFailure?.message ??
+    "every node must be upgraded and reachable first, and any migration must succeed on the leader";
+  return `${subject} needs version ${version} of the machine, which is not enabled yet: ${reason}`;
 }
 
 function requireWanted({ name, signal, mayBeApplied }: Call): void {

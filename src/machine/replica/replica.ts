@@ -9,6 +9,7 @@ import { type Change, ChangeFeed, type ChangesOptions } from "./change-feed.js";
 import { type CommandOptions, CommandSender } from "./command-sender.js";
 import { GroupSetup } from "./group-setup.js";
 import type { ReplicaPort, StateReadOptions } from "./replica-port.js";
+import { runQuery } from "./run-query.js";
 import { type LeaderTask, type LeaderWork, whileLeader } from "./while-leader.js";
 
 type Arguments<Input, Options> = undefined extends Input
@@ -70,22 +71,17 @@ export function createReplica<Types extends MachineTypes>(
   port: ReplicaPort,
 ): Replica<Machine<Types>>;
 export function createReplica(stateMachine: TypedStateMachine, port: ReplicaPort): Replica {
-  const { machine, commandFormats } = stateMachine;
-  const sender = new CommandSender(
-    port,
-    new GroupSetup(stateMachine, port),
-    () => commandFormats?.allowed ?? 1,
-  );
+  const { machine } = stateMachine;
+  const sender = new CommandSender(port, new GroupSetup(stateMachine, port), stateMachine);
   const stopped = stopSignal(port.node);
   const commandFunction = (command: CompiledCommand): unknown =>
     Object.assign((input: unknown, options?: CommandOptions) => sender.send(command, input, options), {
       isRejection: (error: unknown) => error instanceof CommandRejected && error.command === command.name,
     });
   const commands = [...machine.commands].map(([name, command]) => [name, commandFunction(command)]);
-  const queries = [...machine.queries].map(([name, query]) => [
+  const queries = [...machine.queries.keys()].map((name) => [
     name,
-    (input: unknown, options: StateReadOptions = {}) =>
-      port.read(() => stateMachine.runQuery((state) => query(state, input)), options),
+    (input: unknown, options: StateReadOptions = {}) => runQuery(stateMachine, port, name, input, options),
   ]);
   return {
     commands: Object.fromEntries(commands),

@@ -41,6 +41,12 @@ export interface MachineDriver<N, Subject = unknown> {
   readonly isRejection: (error: unknown) => boolean;
 }
 
+/** The drivers for the options `machine` and `upgradeFrom`. */
+export interface Releases<N, Subject = unknown> {
+  readonly next: MachineDriver<N, Subject>;
+  readonly previous?: MachineDriver<N, Subject> | undefined;
+}
+
 export function factoryDriver<M extends StateMachine>(
   factory: MachineFactory<M>,
 ): MachineDriver<TestNode<M>, M> {

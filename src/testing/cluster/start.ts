@@ -2,7 +2,7 @@
 
 import { Machine } from "../../machine/machine.js";
 import type { Logger, StateMachine } from "../../node/ports.js";
-import { factoryDriver, type MachineDriver, type MachineFactory } from "./machine-driver.js";
+import { factoryDriver, type MachineDriver, type MachineFactory, type Releases } from "./machine-driver.js";
 import { type ClusterSettings, TestCluster } from "./test-cluster.js";
 import type { TestNode } from "./test-node.js";
 import type { TestReplica } from "./test-replica.js";
@@ -11,6 +11,8 @@ import { typedDriver } from "./typed-driver.js";
 export interface TestClusterOptions<M, N> extends ClusterSettings<N> {
   /** The result of `defineMachine` or `defineDurableMachine`, or a function that creates a `StateMachine`. */
   readonly machine: M;
+  /** The machine of an earlier release. Every node starts with it, until `cluster.upgrade(id)` restarts the node with `machine`. */
+  readonly upgradeFrom?: Machine | MachineFactory | undefined;
 }
 
 /** The type of the nodes of a test cluster, for the type of its `machine` option. */
@@ -36,16 +38,28 @@ export function testCluster<M extends Machine | MachineFactory>(
 export async function testCluster(
   options: TestClusterOptions<Machine | MachineFactory, TestNode>,
 ): Promise<TestCluster<TestNode>> {
-  return TestCluster.start(driverOf(options?.machine, options?.logger), options);
+  return TestCluster.start(releasesOf(options), options);
 }
 
-export function driverOf(
+export function releasesOf(
+  options: Pick<TestClusterOptions<Machine | MachineFactory, TestNode>, "machine" | "upgradeFrom" | "logger">,
+): Releases<TestNode> {
+  const next = driverOf("machine", options?.machine, options?.logger);
+  const { machine, upgradeFrom, logger } = options;
+  if (upgradeFrom === undefined) return { next };
+  if (machine instanceof Machine && upgradeFrom instanceof Machine)
+    return { next, previous: typedDriver(upgradeFrom, logger, machine) };
+  return { next, previous: driverOf("upgradeFrom", upgradeFrom, logger) };
+}
+
+function driverOf(
+  option: string,
   machine: Machine | MachineFactory<StateMachine>,
   logger: Logger | undefined,
 ): MachineDriver<TestNode> {
   if (machine instanceof Machine) return typedDriver(machine, logger);
   if (typeof machine === "function") return factoryDriver(machine);
   throw new TypeError(
-    "machine must be the result of defineMachine, or a function that creates a StateMachine",
+    `${option} must be the result of defineMachine, or a function that creates a StateMachine`,
   );
 }

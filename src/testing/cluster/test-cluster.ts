@@ -8,8 +8,9 @@ import { completeTickInterval } from "../../node/options.js";
 import type { RaftNode } from "../../node/raft-node.js";
 import { nodeIds, requireInteger } from "../arguments.js";
 import type { MemoryNetwork } from "../memory-network.js";
-import type { MachineDriver } from "./machine-driver.js";
+import type { Releases } from "./machine-driver.js";
 import { NodeProcess, type TestNodeOptions } from "./node-process.js";
+import { TestReplica } from "./test-replica.js";
 import { World } from "./world.js";
 
 export interface ClusterSettings<N> extends TestNodeOptions {
@@ -30,32 +31,36 @@ const ELECTION_TICKS = 500;
 /** Created by `testCluster`. Simulated time advances only while one of its methods, or a call on one of its nodes, is in flight. */
 export class TestCluster<N> implements AsyncDisposable {
   readonly #world: World;
-  readonly #driver: MachineDriver<N>;
+  readonly #releases: Releases<N>;
+  /** The nodes that start with `upgradeFrom`. */
+  readonly #outdated = new Set<NodeId>();
   readonly #settings: ClusterSettings<N>;
   /** The latest run of every node that has been started. */
   readonly #processes = new Map<NodeId, NodeProcess>();
   readonly #nodes = new Map<NodeId, N>();
 
-  private constructor(driver: MachineDriver<N>, settings: ClusterSettings<N>, world: World) {
-    this.#driver = driver;
+  private constructor(releases: Releases<N>, settings: ClusterSettings<N>, world: World) {
+    this.#releases = releases;
     this.#settings = settings;
     this.#world = world;
   }
 
   /** Starts the nodes and waits for a leader. */
   static async start<N>(
-    driver: MachineDriver<N>,
+    releases: Releases<N>,
     settings: ClusterSettings<N>,
     world = new World(
       requireInteger("seed", settings.seed ?? 1, 0),
       completeTickInterval(settings.tickIntervalMs),
     ),
   ): Promise<TestCluster<N>> {
-    const cluster = new TestCluster(driver, settings, world);
+    const cluster = new TestCluster(releases, settings, world);
     const members = nodeIds(settings.size ?? 3).map((id) => ({ id, address: addressOf(id) }));
+    if (releases.previous !== undefined) for (const { id } of members) cluster.#outdated.add(id);
     try {
       for (const { id } of members) await cluster.#start(id, members);
       await cluster.leader();
+      await cluster.#awaitMigrations();
     } catch (error) {
       await cluster.close();
       throw error;
@@ -147,9 +152,25 @@ export class TestCluster<N> implements AsyncDisposable {
     return this.#start(previous.id, previous);
   }
 
-  /** Starts a node with the next unused id, adds it as a learner, and promotes it unless `learner` is true. */
+  /** Restarts a node with `machine`. The leader enables the new version a few ticks after the last member has been upgraded. */
+  async upgrade(id: NodeId | number): Promise<N> {
+    this.#outdated.delete(this.#changeRelease(id, "upgraded"));
+    return this.restart(id);
+  }
+
+  /** Restarts a node with `upgradeFrom`. As in production, the node fails if a newer version has been enabled. */
+  async downgrade(id: NodeId | number): Promise<N> {
+    this.#outdated.add(this.#changeRelease(id, "downgraded"));
+    return this.restart(id);
+  }
+
+  /**
+   * Starts a node with the next unused id, adds it as a learner, and promotes it unless `learner` is true. It runs `upgradeFrom` if
+   * any running node does.
+   */
   async add({ learner = false }: { readonly learner?: boolean | undefined } = {}): Promise<N> {
     const id = BigInt(this.#processes.size + 1);
+    if ([...this.#outdated].some((other) => this.#nodes.has(other))) this.#outdated.add(id);
     const node = await this.#start(id, undefined);
     await this.#changeMembership((leader) => leader.addLearner(id, addressOf(id)));
     if (!learner) await this.#changeMembership((leader) => leader.promote(id));
@@ -175,12 +196,31 @@ export class TestCluster<N> implements AsyncDisposable {
     return this.close();
   }
 
+  /** A new cluster begins with the oldest definition of its machine, but tests are written against the newest. */
+  async #awaitMigrations(): Promise<void> {
+    const machines = this.nodes.flatMap((node) => (node instanceof TestReplica ? [node.machine] : []));
+    const isMigrated = (): boolean => machines.every(({ definition, machine }) => definition === machine);
+    const failure = (): Error | undefined =>
+      machines.find((machine) => machine.migrationFailure)?.migrationFailure;
+    if (!isMigrated()) await this.until(() => isMigrated() || failure() !== undefined);
+    if (!isMigrated()) throw failure();
+  }
+
+  #changeRelease(id: NodeId | number, event: string): NodeId {
+    if (this.#releases.previous === undefined)
+      throw new TypeError("this cluster has only one release: pass the earlier one as `upgradeFrom`");
+    const process = this.#process(id);
+    this.#world.note(`node ${id}`, event);
+    return process.id;
+  }
+
   async #start(id: NodeId, origin: NodeProcess | readonly InitialMember[] | undefined): Promise<N> {
     const world = this.#world;
     const process = new NodeProcess(id, world, this.#settings, origin);
     this.#processes.set(id, process);
     const start = async (): Promise<N> => {
-      const opening = this.#driver.open({ id, storage: process.storage });
+      const { next, previous = next } = this.#releases;
+      const opening = (this.#outdated.has(id) ? previous : next).open({ id, storage: process.storage });
       world.time.hold("the state machine's factory", opening);
       const machine = await opening;
       const node = machine.connect(process, await process.start(machine.stateMachine));

@@ -7,6 +7,7 @@ import { createReplica, type Replica } from "../../machine/replica/replica.js";
 import type { ReplicaPort } from "../../machine/replica/replica-port.js";
 import type { LeaderWork } from "../../machine/replica/while-leader.js";
 import type { TypedStateMachine } from "../../machine/typed-state-machine.js";
+import { RaftNodeError, type RaftNodeErrorCode } from "../../node/errors.js";
 import { DEFAULT_LIMITS, SILENT } from "../../node/options.js";
 import type { RaftNode } from "../../node/raft-node.js";
 import { quarantined } from "../../node/requests/request-errors.js";
@@ -28,11 +29,18 @@ export class TestReplica<M extends Machine = Machine>
   readonly changes: Replica<M>["changes"];
   readonly whileLeader: Replica<M>["whileLeader"];
 
-  constructor(process: NodeProcess, raft: RaftNode, machine: TypedStateMachine<M["types"]>) {
+  /** @param next the release whose commands and queries the test may call, even on a node that lacks them */
+  constructor(process: NodeProcess, raft: RaftNode, machine: TypedStateMachine<M["types"]>, next: Machine) {
     super(process, raft, machine);
     const replica = createReplica<M["types"]>(machine, portOf(process, raft));
-    this.commands = advancingTime(replica.commands, process);
-    this.queries = advancingTime(replica.queries, process);
+    this.commands = {
+      ...unavailable(next.commands, "proposalDropped"),
+      ...advancingTime(replica.commands, process),
+    };
+    this.queries = {
+      ...unavailable(next.queries, "readDropped"),
+      ...advancingTime(replica.queries, process),
+    };
     this.changes = replica.changes;
     this.whileLeader = (work) => replica.whileLeader(reportingErrors(work, process));
   }
@@ -41,6 +49,16 @@ export class TestReplica<M extends Machine = Machine>
   get state(): Copied<M["types"]["state"]> {
     return detached(this.machine.state);
   }
+}
+
+function unavailable(calls: ReadonlyMap<string, unknown>, code: RaftNodeErrorCode): object {
+  const refuse = (name: string): Promise<never> =>
+    Promise.reject(
+      new RaftNodeError(code, `this node runs the earlier release, which does not define ${name}`),
+    );
+  return Object.fromEntries(
+    [...calls.keys()].map((name) => [name, Object.assign(() => refuse(name), { isRejection: () => false })]),
+  );
 }
 
 function advancingTime<Calls extends object>(calls: Calls, process: NodeProcess): Calls {

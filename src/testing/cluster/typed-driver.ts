@@ -12,21 +12,30 @@ import type { Logger } from "../../node/ports.js";
 import { describeBytes, type MachineDriver } from "./machine-driver.js";
 import { TestReplica } from "./test-replica.js";
 
-export function typedDriver(machine: Machine, logger: Logger | undefined): MachineDriver<TestReplica> {
+/** Real time would cut a migration into different slices in every run. */
+const STOPPED_CLOCK = { nowMs: () => 0, soon: queueMicrotask };
+
+/** @param next the release against which the test is written */
+export function typedDriver(
+  machine: Machine,
+  logger: Logger | undefined,
+  next: Machine = machine,
+): MachineDriver<TestReplica> {
   return {
     open: async () => {
-      const stateMachine = await openMachine(machine, { logger });
+      const stateMachine = await openMachine(machine, { logger, clock: STOPPED_CLOCK });
       return {
         stateMachine,
         isStateComplete: true,
         state: () => plainState(detached(stateMachine.state)),
         subject: () => detached(stateMachine.state),
-        connect: (process, raft) => new TestReplica(process, raft, stateMachine),
+        connect: (process, raft) => new TestReplica(process, raft, stateMachine, next),
       };
     },
     describeCommand: (data) => {
       const entry = decodeEntry(data);
       if (entry?.kind === "enableVersion") return `(version ${entry.version} is enabled)`;
+      if (entry?.kind === "migration") return `(the migration to version ${entry.version})`;
       if (entry?.kind === "setup") return "(the initial state is recorded)";
       const command = machine.decodeCommand(data);
       if (command === undefined) return describeBytes(data);

@@ -25,6 +25,7 @@ export class World {
   readonly random: Random;
   /** Receives the exceptions of `whileLeader` tasks, which a node only logs. */
   onTaskError: (error: unknown) => void = () => {};
+  onMigrationError: (error: unknown) => void = () => {};
 
   constructor(
     readonly seed: number,

@@ -3,13 +3,15 @@
 // The reference replica only applies commands. Each other replica differs from it in one respect, so a divergence has one cause:
 // the twin sees other clocks and random numbers, the restored one was rebuilt from a snapshot just before the command, and the
 // lagging one receives nothing but snapshots. Finally, the nodes of the run must match the reference.
+// In an upgrade, the previous release applies the commands too, for as long as it could be a member.
 
 import type { LogIndex } from "../../core/types.js";
 import { messageOf } from "../../util/thrown.js";
 import type { MachineDriver, OpenMachine } from "../cluster/machine-driver.js";
 import type { Random } from "../time/random.js";
+import { canFollow, isBlank, RELEASES_DIFFER, VERSION_HINT } from "../upgrade/compatibility.js";
 import { Ambient } from "./ambient.js";
-import { Finding } from "./failure.js";
+import { type FailureKind, Finding } from "./failure.js";
 import { type Inspector, snapshotOf } from "./inspector.js";
 import { resultText, type Step, type Witness } from "./recording.js";
 import { difference, differences, type StateView } from "./state-view.js";
@@ -24,6 +26,7 @@ const LOCAL_FIELDS_HINT =
 
 export interface AuditParts<Subject> {
   readonly driver: MachineDriver<unknown, Subject>;
+  readonly previous: MachineDriver<unknown, Subject> | undefined;
   readonly inspect: Inspector<Subject>;
   readonly invariant: ((subject: Subject) => unknown) | undefined;
   readonly random: Random;
@@ -35,7 +38,7 @@ interface Outcome {
   readonly view: StateView;
 }
 
-type ReplicaName = "reference" | "twin" | "restored" | "lagging";
+type ReplicaName = "reference" | "twin" | "restored" | "lagging" | "previous" | "upgraded" | "downgraded";
 type Replica<Subject> = OpenMachine<unknown, Subject>;
 
 export class Audit<Subject> {
@@ -62,6 +65,7 @@ export class Audit<Subject> {
       if (restored.length > 0) throw new Finding("snapshot", summary, restored);
     }
     if (step.index > 0n) await this.#checkSnapshot(step.index, expected.view, usual(), skewed);
+    await this.#checkUpgrade(step, expected, usual);
     await this.#checkInvariant(expected.view);
     this.#checkNodes(step, expected);
   }
@@ -74,7 +78,9 @@ export class Audit<Subject> {
 
   async #replica(name: ReplicaName, ambient: Ambient): Promise<Replica<Subject>> {
     const context = { id: name === "twin" ? 2n : 1n, storage: new Map<string, Uint8Array>() };
-    const replica = this.#replicas.get(name) ?? (await ambient.run(() => this.parts.driver.open(context)));
+    const { driver, previous = driver } = this.parts;
+    const release = name === "previous" || name === "downgraded" ? previous : driver;
+    const replica = this.#replicas.get(name) ?? (await ambient.run(() => release.open(context)));
     this.#replicas.set(name, replica);
     return replica;
   }
@@ -119,6 +125,41 @@ export class Audit<Subject> {
       const summary = "restore keeps part of the previous state instead of replacing it";
       throw new Finding("snapshot", summary, ["original vs restored:", ...kept]);
     }
+  }
+
+  /** States are compared as the new release restores them, because it may add fields or hold the same data in another form. */
+  async #checkUpgrade({ index, command }: Step, expected: Outcome, usual: () => Ambient): Promise<void> {
+    if (this.parts.previous === undefined || index === 0n) return;
+    const reference = await this.#replica("reference", usual());
+    const previous = await this.#replica("previous", usual());
+    if (!canFollow(previous.stateMachine, reference.stateMachine)) return;
+    const commands = command === undefined ? [] : [{ ...command, data: Uint8Array.from(command.data) }];
+    const [result] = await guarded("upgrade", "the previous release", () =>
+      usual().run(() => previous.stateMachine.apply(commands, index)),
+    );
+    if (command === undefined || isBlank(reference.stateMachine)) return;
+
+    const copy = async (
+      from: Replica<Subject>,
+      name: "upgraded" | "downgraded",
+    ): Promise<Replica<Subject>> => {
+      const to = await this.#replica(name, usual());
+      await guarded("upgrade", `restore, on a node that was just ${name},`, async () =>
+        to.stateMachine.restore(index, chunksOf(await snapshotOf(from))),
+      );
+      return to;
+    };
+    const requireSame = async (old: Replica<Subject>, summary: string): Promise<void> => {
+      const view = await this.#view(await copy(old, "upgraded"));
+      const found = this.#compare({ result: resultText(result), view }, expected);
+      if (found.length > 0)
+        throw new Finding("upgrade", summary, ["previous vs new:", ...found, VERSION_HINT]);
+    };
+    await requireSame(previous, RELEASES_DIFFER);
+    await requireSame(
+      await copy(reference, "downgraded"),
+      "the previous release loses part of the new release's snapshot",
+    );
   }
 
   async #checkInvariant(before: StateView): Promise<void> {
@@ -187,11 +228,7 @@ function causeOf(reads: ReadonlySet<string>): string {
   return `The state machine called ${[...reads].join(" and ")}. Pass such values in the command, or use \`now\` in a typed handler.`;
 }
 
-async function guarded<T>(
-  kind: "exception" | "snapshot",
-  source: string,
-  call: () => T,
-): Promise<Awaited<T>> {
+async function guarded<T>(kind: FailureKind, source: string, call: () => T): Promise<Awaited<T>> {
   try {
     return await call();
   } catch (error) {

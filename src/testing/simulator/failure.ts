@@ -6,6 +6,7 @@ import type { LogIndex } from "../../core/types.js";
  * - `nondeterminism`: two replicas that applied the same commands have different results or states.
  * - `snapshot`: a replica that was restored from a snapshot differs from the original.
  * - `recovery`: a replica that restarted from its own storage differs from the others.
+ * - `upgrade`: `machine` and `upgradeFrom` apply a command differently, one cannot read the other's snapshot, or a migration threw.
  * - `invariant`: the invariant threw or returned false.
  * - `exception`: the state machine or a `whileLeader` task threw.
  * - `workload`: the workload threw, or none of its commands was applied.
@@ -15,6 +16,7 @@ export type FailureKind =
   | "nondeterminism"
   | "snapshot"
   | "recovery"
+  | "upgrade"
   | "invariant"
   | "exception"
   | "workload"

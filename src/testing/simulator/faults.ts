@@ -1,6 +1,7 @@
 // The faults of a simulation. Process faults and network faults run side by side, so they overlap. Each fault repairs its damage,
 // and every run includes each of them at least once.
 
+import type { NodeId } from "../../core/types.js";
 import { NodeRemoved, RaftNodeError } from "../../node/errors.js";
 import type { TestCluster } from "../cluster/test-cluster.js";
 import type { TestNode } from "../cluster/test-node.js";
@@ -10,12 +11,20 @@ type Fault = () => Promise<unknown>;
 
 export class Faults {
   readonly #size: number;
+  /** The stages of a rolling upgrade that have not ended yet. */
+  readonly #rollout: Fault[];
 
   constructor(
     private readonly cluster: TestCluster<TestNode>,
     private readonly random: Random,
+    isUpgrade: boolean,
   ) {
     this.#size = cluster.nodes.length;
+    this.#rollout = isUpgrade ? this.#rolloutStages() : [];
+  }
+
+  get isUpgrading(): boolean {
+    return this.#rollout.length > 0;
   }
 
   /** Each list is to be run one fault at a time. */
@@ -26,7 +35,7 @@ export class Faults {
         () => this.#crash(this.random.shuffled(this.cluster.nodes).slice(this.random.int(0, 2))),
         () => this.#restartFromSnapshot(),
         () => this.#replaceMember(),
-      ],
+      ].map((fault) => () => (this.isUpgrading ? this.#advanceRollout().then(fault) : fault())),
       [
         () => this.#partition(),
         () => this.#leaveBehind(),
@@ -44,6 +53,30 @@ export class Faults {
         if (this.cluster.nodes.length > 0) await unlessUnavailable(fault());
       }
     } while (!isOver());
+  }
+
+  /** A member keeps the earlier release until the last stage, because a version that is enabled cannot be rolled back. */
+  #rolloutStages(): Fault[] {
+    const upgraded = new Set<NodeId>();
+    const roll = async (direction: "upgrade" | "downgrade", count?: number): Promise<void> => {
+      const nodes = this.cluster.nodes.filter(({ id }) => upgraded.has(id) === (direction === "downgrade"));
+      for (const { id } of this.random.shuffled(nodes).slice(0, count)) {
+        if (!upgraded.delete(id)) upgraded.add(id);
+        await unlessUnavailable(this.cluster[direction](id));
+        await this.#wait(0, 6);
+      }
+    };
+    return [
+      () => roll("upgrade", this.random.int(1, this.#size)),
+      () => roll("downgrade"),
+      () => roll("upgrade", this.#size - 1),
+      () => roll("upgrade"),
+    ];
+  }
+
+  async #advanceRollout(): Promise<void> {
+    await this.#rollout[0]?.();
+    this.#rollout.shift();
   }
 
   async #crash(nodes: readonly TestNode[]): Promise<void> {

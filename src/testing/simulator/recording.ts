@@ -3,7 +3,7 @@
 import type { LogIndex, NodeId } from "../../core/types.js";
 import type { Command } from "../../node/ports.js";
 import { intercept } from "../cluster/intercept.js";
-import type { MachineDriver, OpenMachine } from "../cluster/machine-driver.js";
+import type { MachineDriver, OpenMachine, Releases } from "../cluster/machine-driver.js";
 import type { World } from "../cluster/world.js";
 import { Ambient } from "./ambient.js";
 import type { Inspector } from "./inspector.js";
@@ -48,14 +48,18 @@ export class Recording<Subject> {
     return [...this.#steps.values()].sort((a, b) => Number(a.index - b.index));
   }
 
-  /** Returns a driver whose state machines report to this recording. */
-  observe<N>(driver: MachineDriver<N, Subject>): MachineDriver<N, Subject> {
+  /** Returns drivers whose state machines report to this recording. The earlier release may hold the same data in another form. */
+  observe<N>({ next, previous }: Releases<N, Subject>): Releases<N, Subject> {
+    return { next: this.#observing(next, true), previous: previous && this.#observing(previous, false) };
+  }
+
+  #observing<N>(driver: MachineDriver<N, Subject>, recordsState: boolean): MachineDriver<N, Subject> {
     return {
       ...driver,
       open: async (context) => {
         const ambient = this.#ambient(context.id);
         const replica = await ambient.run(() => driver.open(context));
-        return this.#observed(context.id, replica, ambient);
+        return this.#observed(context.id, replica, ambient, recordsState);
       },
     };
   }
@@ -64,11 +68,13 @@ export class Recording<Subject> {
     id: NodeId,
     replica: OpenMachine<N, Subject>,
     opening: Ambient,
+    recordsState: boolean,
   ): Promise<OpenMachine<N, Subject>> {
     const { stateMachine: machine } = replica;
     let origin: Witness["origin"] = machine.appliedIndex === 0n ? "log" : "storage";
     const recordState = async ({ reads }: Ambient): Promise<void> => {
       const { views } = this.#step(machine.appliedIndex);
+      if (!recordsState) return;
       const view = await this.inspect(replica);
       if (!views.has(view)) views.set(view, { id, origin, reads });
     };

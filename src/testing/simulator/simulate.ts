@@ -4,7 +4,7 @@ import type { Copied } from "../../machine/definition.js";
 import type { Machine } from "../../machine/machine.js";
 import { requireInteger } from "../arguments.js";
 import type { MachineFactory } from "../cluster/machine-driver.js";
-import { driverOf, type NodeOf } from "../cluster/start.js";
+import { type NodeOf, releasesOf } from "../cluster/start.js";
 import type { TestNode } from "../cluster/test-node.js";
 import { Simulation, type SimulationSettings } from "./simulation.js";
 
@@ -19,6 +19,11 @@ export interface SimulateOptions<M, N = NodeOf<M>, Subject = SubjectOf<M>>
   extends SimulationSettings<N, Subject> {
   /** The result of `defineMachine` or `defineDurableMachine`, or a function that creates a `StateMachine`. */
   readonly machine: M;
+  /**
+   * The machine of the deployed release. The cluster starts with it, is partly upgraded, rolled back, and then fully upgraded. Both
+   * releases must apply every command alike until a new version is enabled.
+   */
+  readonly upgradeFrom?: Machine | MachineFactory | undefined;
   /** Called after each seed that passes, with the totals so far. */
   readonly onProgress?: ((report: SimulationReport) => void) | undefined;
 }
@@ -49,7 +54,7 @@ export function simulate<M extends Machine | MachineFactory>(
 export async function simulate(
   options: SimulateOptions<Machine | MachineFactory, TestNode, unknown>,
 ): Promise<SimulationReport> {
-  const driver = driverOf(options?.machine, options?.logger);
+  const releases = releasesOf(options);
   if (typeof options.workload !== "function") {
     throw new TypeError("workload must be a function, as in ({ node }) => node.commands.add(1)");
   }
@@ -61,7 +66,7 @@ export async function simulate(
   const seeds = seedsOf(options.seeds ?? 10);
   let report: SimulationReport = { seeds: 0, commands: 0 };
   for (const seed of seeds) {
-    const commands = await new Simulation(driver, settings, seed).run();
+    const commands = await new Simulation(releases, settings, seed).run();
     report = { seeds: report.seeds + 1, commands: report.commands + commands };
     options.onProgress?.(report);
   }

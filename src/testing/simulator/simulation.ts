@@ -5,7 +5,7 @@ import { isMember } from "../../node/membership/membership.js";
 import { DEFAULT_TICK_INTERVAL_MS } from "../../node/options.js";
 import { delay } from "../../util/delay.js";
 import { messageOf } from "../../util/thrown.js";
-import type { MachineDriver } from "../cluster/machine-driver.js";
+import type { Releases } from "../cluster/machine-driver.js";
 import { type ClusterSettings, TestCluster } from "../cluster/test-cluster.js";
 import type { TestNode } from "../cluster/test-node.js";
 import { World } from "../cluster/world.js";
@@ -65,11 +65,13 @@ export class Simulation<Subject> {
   readonly #inspect: Inspector<Subject>;
   readonly #recording: Recording<Subject>;
   #nextStep = 0;
+  /** The steps during a rolling upgrade do not count, so that the new version gets its share. */
+  #countedSteps = 0;
   /** The first problem of the run. The audit takes precedence, because it usually finds the cause. */
   #problem: Finding | undefined;
 
   constructor(
-    private readonly driver: MachineDriver<TestNode, Subject>,
+    private readonly releases: Releases<TestNode, Subject>,
     private readonly settings: RunSettings<Subject>,
     seed: number,
   ) {
@@ -97,31 +99,39 @@ export class Simulation<Subject> {
       if (this.#isExpected(error)) return;
       this.#problem ??= new Finding("exception", `a whileLeader task threw: ${messageOf(error)}`, [], error);
     };
+    world.onMigrationError = (error) => {
+      this.#problem ??= new Finding("upgrade", messageOf(error), [], error);
+    };
     // A quarantine would only hide the divergence that the audit is about to explain.
     const settings = {
       ...this.settings,
       comparison: { mode: "report" },
     } as const;
-    const cluster = await TestCluster.start(this.#recording.observe(this.driver), settings, world);
+    const cluster = await TestCluster.start(this.#recording.observe(this.releases), settings, world);
     try {
-      const faults = new Faults(cluster, world.random.fork("faults"));
+      const faults = new Faults(cluster, world.random.fork("faults"), this.releases.previous !== undefined);
       const actors = [
         ...faults.lanes.map((lane) => () => faults.run(lane, () => this.#isOver())),
-        ...Array.from({ length: CLIENTS }, () => () => this.#runClient(cluster, world.random.fork("client"))),
+        ...Array.from(
+          { length: CLIENTS },
+          () => () => this.#runClient(cluster, faults, world.random.fork("client")),
+        ),
       ];
       await Promise.all(actors.map((actor) => this.#attempt(actor)));
+      await cluster.until(() => this.#problem !== undefined || cluster.nodes.some(hasNewestVersion));
       if (this.#problem === undefined) await converge(cluster);
     } finally {
       await cluster.close();
     }
   }
 
-  async #runClient(cluster: TestCluster<TestNode>, random: Random): Promise<void> {
+  async #runClient(cluster: TestCluster<TestNode>, faults: Faults, random: Random): Promise<void> {
     const sleep = (ms: number): Promise<void> => delay(this.#world.clock, ms);
     for (;;) {
       await cluster.run(sleep(random.skewed(0, MAX_PAUSE_MS)));
       if (this.#isOver()) return;
       if (cluster.nodes.length === 0) continue;
+      if (!faults.isUpgrading) this.#countedSteps += 1;
       const context = { node: random.pick(cluster.nodes), random, step: this.#nextStep++, sleep };
       try {
         await cluster.run(Promise.resolve(this.settings.workload(context)), MAX_STEP_TICKS);
@@ -138,11 +148,11 @@ export class Simulation<Subject> {
   }
 
   #isExpected(error: unknown): boolean {
-    return isCausedByFault(error) || this.driver.isRejection(error);
+    return isCausedByFault(error) || this.releases.next.isRejection(error);
   }
 
   #isOver(): boolean {
-    return this.#problem !== undefined || this.#nextStep >= this.settings.steps;
+    return this.#problem !== undefined || this.#countedSteps >= this.settings.steps;
   }
 
   async #attempt(work: () => Promise<void>): Promise<void> {
@@ -156,9 +166,15 @@ export class Simulation<Subject> {
 
   /** Returns the commands of the run. @throws SimulationFailure */
   async #audit(): Promise<string[]> {
-    const { driver, settings } = this;
+    const { releases, settings } = this;
     const random = this.#world.random.fork("audit");
-    const audit = new Audit({ driver, inspect: this.#inspect, invariant: settings.invariant, random });
+    const audit = new Audit({
+      driver: releases.next,
+      previous: releases.previous,
+      inspect: this.#inspect,
+      invariant: settings.invariant,
+      random,
+    });
     const history: string[] = [];
     try {
       for (const step of this.#recording.steps) {
@@ -175,7 +191,7 @@ export class Simulation<Subject> {
   }
 
   #commandOf(step: Step | undefined): string | undefined {
-    return step?.command && shortened(this.driver.describeCommand(step.command.data));
+    return step?.command && shortened(this.releases.next.describeCommand(step.command.data));
   }
 
   #failure(finding: Finding, history: readonly string[], step?: Step): SimulationFailure {
@@ -197,6 +213,10 @@ async function converge(cluster: TestCluster<TestNode>): Promise<void> {
   const { commit } = raft;
   const members = (): readonly TestNode[] => cluster.nodes.filter(({ id }) => isMember(raft.membership, id));
   await cluster.until(() => members().every((node) => node.raft.applied >= commit));
+}
+
+function hasNewestVersion({ machine: { commandFormats } }: TestNode): boolean {
+  return commandFormats?.allowed === commandFormats?.newest;
 }
 
 function isCausedByFault(error: unknown): boolean {

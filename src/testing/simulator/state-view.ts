@@ -9,7 +9,7 @@ import { deserialize } from "node:v8";
 export type StateView = string;
 
 const SEPARATOR = "\t";
-const MAX_DIFFERENCES = 5;
+export const MAX_DIFFERENCES = 5;
 const MAX_SHOWN_CHARS = 120;
 /** The first byte of the output of `v8.serialize`. */
 const V8_HEADER = 0xff;

@@ -1,0 +1,257 @@
+// Enables the versions of a machine, and migrates its state where a version has a new shape.
+//
+// The leader holds commands back and runs the migration on its own state first. Only a success is proposed, so a migration that
+// throws leaves no trace in the log. The entry names the last command before it, and has no effect after any other: every replica
+// therefore migrates the state on which the leader has succeeded. A replica applies the entry in many slices but as one step, so
+// snapshots, digests and queries see either the old state or the new one.
+
+import { isDeepStrictEqual } from "node:util";
+import type { LogIndex } from "../../core/types.js";
+import { invalid, RaftNodeError } from "../../node/errors.js";
+import type { Clock, CommandFormats, FormatProposer, Logger } from "../../node/ports.js";
+import { messageOf } from "../../util/thrown.js";
+import { describeInitial } from "../backend.js";
+import {
+  encodeEnableVersion,
+  encodeMigration,
+  encodeSetup,
+  type MachineEntry,
+  type MigrationEntry,
+  NEWEST_FORMAT,
+} from "../entry-format.js";
+import type { Machine } from "../machine.js";
+import { inBatches, RecordKind, type StateRecord } from "../records.js";
+import type { ReplicaState } from "../replica-state.js";
+import { StoredHistory } from "../stored-history.js";
+import { Draft } from "./draft.js";
+
+export type SliceClock = Pick<Clock, "nowMs" | "soon">;
+
+const SLICE_MS = 5;
+const REPORT_MS = 5_000;
+/** Commands wait during the leader's run, so an endless one must fail. */
+const MAX_TRIAL_MS = 3_600_000;
+/** The pause after a failure. It is measured by the time of commands, because the same state would fail again. */
+const RETRY_MS = 600_000;
+
+/** A migrated state that waits for its entry. */
+interface Migrated {
+  readonly entry: MigrationEntry;
+  readonly draft: Draft;
+}
+
+export class Migrator implements CommandFormats {
+  /** See `StateMachine.applyProgress`. */
+  progress = 0;
+  /** Why the last migration that this node tried as the leader has failed. */
+  failure: Error | undefined;
+  #retryAtMs = 0;
+  #isHoldingCommands = false;
+  #trial: Migrated | undefined;
+  /** Settles when the leader's run has stopped using files. */
+  #running: Promise<unknown> | undefined;
+  #isClosed = false;
+
+  constructor(
+    private readonly state: ReplicaState,
+    private readonly clock: SliceClock,
+    private readonly logger: Logger,
+  ) {}
+
+  get newest(): number {
+    return this.state.machine.version;
+  }
+
+  get allowed(): number {
+    return this.state.backend.ledger.version;
+  }
+
+  allow(version: number): Uint8Array {
+    return encodeEnableVersion(version);
+  }
+
+  /** Runs the migrations up to `version` in order. */
+  async enable(version: number, leader: FormatProposer): Promise<void> {
+    while (this.allowed < version) {
+      const { definition, machine } = this.state;
+      if (version <= definition.version) await leader.propose(this.allow(version));
+      else await this.#lead(machine.at(definition.version + 1), leader);
+    }
+  }
+
+  /** @throws RaftNodeError if the entry must not be proposed now */
+  check(entry: MachineEntry): void {
+    if (entry.kind === "migration") {
+      if (!this.#wasTried(entry)) throw invalid("only the leader can propose a migration");
+    } else if (this.#isHoldingCommands) {
+      throw new RaftNodeError(
+        "proposalDropped",
+        "the state is being migrated to a new version: try again later",
+      );
+    }
+  }
+
+  async apply(entry: MigrationEntry, index: LogIndex): Promise<void> {
+    const { backend, machine, definition } = this.state;
+    const { version } = entry;
+    if (!this.#isCurrent(entry)) return backend.advance(index);
+    const target = machine.at(version);
+    if (target.since !== version || target.previous !== definition) {
+      throw new Error(
+        `the log contains the migration to version ${version} at index ${index}, which this program does not define. Start this node with a program that does`,
+      );
+    }
+    const draft =
+      (this.#wasTried(entry) ? this.#takeTrial() : undefined) ?? (await this.#follow(target, entry));
+    try {
+      await this.#install(draft, version, index);
+    } finally {
+      await draft.discard();
+    }
+    this.failure = undefined;
+    this.logger.info({ version, index }, "the state was migrated");
+  }
+
+  async close(): Promise<void> {
+    this.#isClosed = true;
+    await this.#running;
+    await this.#takeTrial()?.discard();
+  }
+
+  async #lead(target: Machine, leader: FormatProposer): Promise<void> {
+    const { backend } = this.state;
+    if (this.failure !== undefined && backend.ledger.nowMs < this.#retryAtMs) throw this.failure;
+    // When this entry has been applied, so have all commands that were accepted before it.
+    const barrier = leader.propose(encodeSetup(NEWEST_FORMAT, describeInitial(backend)));
+    this.#isHoldingCommands = true;
+    try {
+      await barrier;
+      if (this.allowed >= target.since) return;
+      const running = this.#try(target);
+      this.#running = running.catch(() => {});
+      const entry = await running;
+      if (!(await leader.isStillSupported())) throw interrupted();
+      await leader.propose(encodeMigration(entry));
+    } catch (error) {
+      throw error instanceof RaftNodeError && error.code === "tooLarge"
+        ? this.#fail(target.since, error)
+        : error;
+    } finally {
+      this.#isHoldingCommands = false;
+      await this.#takeTrial()?.discard();
+    }
+  }
+
+  async #try(target: Machine): Promise<MigrationEntry> {
+    const { ledger } = this.state.backend;
+    const position = { version: target.since, lastCommandIndex: ledger.lastCommandIndex };
+    const isWanted = (): boolean => !this.#isClosed && this.#isCurrent(position);
+    let draft: Draft | undefined;
+    try {
+      draft = await Draft.open(target, this.state.dir);
+      const entry: MigrationEntry = {
+        kind: "migration",
+        ...position,
+        initial: describeInitial(draft.backend),
+      };
+      await this.#fill(draft, entry, (elapsedMs) => {
+        if (!isWanted()) throw interrupted();
+        if (elapsedMs > MAX_TRIAL_MS) throw new Error("it did not end within an hour");
+      });
+      if (!isWanted()) throw interrupted();
+      this.#trial = { entry, draft };
+      return entry;
+    } catch (error) {
+      await draft?.discard();
+      throw isWanted() ? this.#fail(target.since, error) : interrupted();
+    }
+  }
+
+  #fail(version: number, error: unknown): Error {
+    this.failure = failureOf(version, error);
+    this.#retryAtMs = this.state.backend.ledger.nowMs + RETRY_MS;
+    this.logger.error(
+      { version, error },
+      "the migration failed, and the state is unchanged: go back to the previous release before you deploy a corrected one",
+    );
+    return this.failure;
+  }
+
+  async #follow(target: Machine, entry: MigrationEntry): Promise<Draft> {
+    const draft = await Draft.open(target, this.state.dir);
+    try {
+      await this.#fill(draft, entry);
+      return draft;
+    } catch (error) {
+      await draft.discard();
+      throw failureOf(
+        entry.version,
+        error,
+        ". It succeeded on the leader: check this node's disk, and that it runs the same release",
+      );
+    }
+  }
+
+  #fill(
+    draft: Draft,
+    { version, initial }: MigrationEntry,
+    afterSlice?: (elapsedMs: number) => void,
+  ): Promise<void> {
+    const { clock, logger } = this;
+    const startedMs = clock.nowMs();
+    let sliceEndMs = startedMs + SLICE_MS;
+    let reportAtMs = startedMs;
+    let steps = 0;
+    return draft.fill(this.state.backend, initial, async () => {
+      const nowMs = clock.nowMs();
+      if (nowMs >= reportAtMs) {
+        logger.info({ version, steps }, "migrating the state");
+        reportAtMs = nowMs + REPORT_MS;
+      }
+      steps += 1;
+      if (nowMs < sliceEndMs) return;
+      await new Promise<void>((resolve) => clock.soon(resolve));
+      this.progress += 1;
+      sliceEndMs = clock.nowMs() + SLICE_MS;
+      afterSlice?.(nowMs - startedMs);
+    });
+  }
+
+  /** Installs the draft like a snapshot, together with the ledger and the change history of the old state. */
+  async #install(draft: Draft, version: number, index: LogIndex): Promise<void> {
+    const { ledger, history } = this.state.backend;
+    const changes = new StoredHistory(history).records(index);
+    const pinned = await draft.backend.pin();
+    function* records(): Generator<StateRecord> {
+      yield* changes;
+      yield* ledger.recordsAfterMigration(version);
+      for (const record of pinned.records) if (record[0] >= RecordKind.state) yield record;
+    }
+    const onBatch = (): void => {
+      this.progress += 1;
+    };
+    await this.state.restore(index, inBatches(records(), onBatch)).finally(pinned.release);
+  }
+
+  #isCurrent({ version, lastCommandIndex }: Pick<MigrationEntry, "version" | "lastCommandIndex">): boolean {
+    return version > this.allowed && lastCommandIndex === this.state.backend.ledger.lastCommandIndex;
+  }
+
+  #wasTried(entry: MigrationEntry): boolean {
+    return isDeepStrictEqual(entry, this.#trial?.entry);
+  }
+
+  #takeTrial(): Draft | undefined {
+    const draft = this.#trial?.draft;
+    this.#trial = undefined;
+    return draft;
+  }
+}
+
+function interrupted(): RaftNodeError {
+  return new RaftNodeError("aborted", "the migration was interrupted, and will start again");
+}
+
+function failureOf(version: number, cause: unknown, advice = ""): Error {
+  return new Error(`the migration to version ${version} failed: ${messageOf(cause)}${advice}`, { cause });
+}

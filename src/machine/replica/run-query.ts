@@ -1,0 +1,37 @@
+// Runs a typed query with the definition that fits the state. A query that only a later definition has waits for the migration.
+
+import { RaftNodeError } from "../../node/errors.js";
+import { delay } from "../../util/delay.js";
+import type { TypedStateMachine } from "../typed-state-machine.js";
+import { notEnabled } from "./command-sender.js";
+import type { ReplicaPort, StateReadOptions } from "./replica-port.js";
+
+const RETRY_MS = 100;
+const NOT_DEFINED = Symbol("not defined");
+
+export async function runQuery(
+  stateMachine: TypedStateMachine,
+  port: ReplicaPort,
+  name: string,
+  input: unknown,
+  options: StateReadOptions,
+): Promise<unknown> {
+  const startedMs = port.clock.nowMs();
+  const read = (): unknown => {
+    const query = stateMachine.definition.queries.get(name);
+    return query === undefined ? NOT_DEFINED : stateMachine.runQuery((state) => query(state, input));
+  };
+  let result = await port.read(read, options);
+  while (result === NOT_DEFINED) {
+    const limitMs = Math.min(options.deadlineMs ?? port.defaultDeadlineMs, port.maxDeadlineMs);
+    const deadlineMs = startedMs + limitMs - port.clock.nowMs() - RETRY_MS;
+    if (deadlineMs < RETRY_MS)
+      throw new RaftNodeError(
+        "readDropped",
+        notEnabled(`query ${name}`, stateMachine.machine.since, stateMachine),
+      );
+    await delay(port.clock, RETRY_MS, options.signal);
+    result = await port.read(read, { ...options, deadlineMs });
+  }
+  return result;
+}

@@ -1,0 +1,19 @@
+// The rule that `simulate` and `replay` check: two releases apply every command alike until a new version is enabled.
+
+import { TypedStateMachine } from "../../machine/typed-state-machine.js";
+import type { StateMachine } from "../../node/ports.js";
+
+export const RELEASES_DIFFER =
+  "the new release applies a command differently, although no new version is enabled";
+export const VERSION_HINT =
+  "Raise the machine's `version`, and keep the old behaviour until `context.version` has reached it.";
+
+/** Whether the previous release could still be a member. */
+export function canFollow(previous: StateMachine, next: StateMachine): boolean {
+  return (next.commandFormats?.allowed ?? 1) <= (previous.commandFormats?.newest ?? 1);
+}
+
+/** Until the first command, each release may have its own initial state. */
+export function isBlank(machine: StateMachine): boolean {
+  return machine instanceof TypedStateMachine && machine.ledger.isBlank;
+}

@@ -1,0 +1,57 @@
+// Compares the states of two releases, which may be larger than memory.
+
+import { Readable } from "node:stream";
+import { openMachine, type TypedStateMachine } from "../../machine/typed-state-machine.js";
+import type { ContentRecord, StateContents } from "../../node/ports.js";
+import { collectBody } from "../memory-snapshots.js";
+import { difference, MAX_DIFFERENCES } from "../simulator/state-view.js";
+
+/** Returns the first differences. The new release restores the old state first, because it may add fields. */
+export async function stateDifferences(
+  previous: TypedStateMachine,
+  next: TypedStateMachine,
+): Promise<string[]> {
+  if (next.definition.storage.tables !== undefined) return contentDifferences(previous, next);
+  const snapshot = await previous.snapshot();
+  const body = await collectBody((sink) => snapshot.write(sink)).finally(() => snapshot.release());
+  const upgraded = await openMachine(next.machine);
+  await upgraded.restore(previous.appliedIndex, Readable.from(body));
+  return contentDifferences(upgraded, next);
+}
+
+async function contentDifferences(previous: TypedStateMachine, next: TypedStateMachine): Promise<string[]> {
+  const sides = [await previous.contents(), await next.contents()];
+  try {
+    const unmatched = await unmatchedRecords(sides);
+    const describe = (record: ContentRecord): ContentRecord => sides[1]?.describe?.(record) ?? record;
+    return [...unmatched]
+      .slice(0, MAX_DIFFERENCES)
+      .map(([key, [left, right]]) => difference(String(describe([key, ""])[0]), left, right));
+  } finally {
+    for (const side of sides) side?.release?.();
+  }
+}
+
+/** Both sides list their records in nearly the same order, so few of them wait for their counterpart. */
+async function unmatchedRecords(
+  sides: readonly (StateContents | undefined)[],
+): Promise<Map<string, string[]>> {
+  const iterators = await Promise.all(
+    sides.map(async (side) => ((await side?.records) ?? [])[Symbol.iterator]()),
+  );
+  const unmatched = new Map<string, string[]>();
+  for (let hasMore = true; hasMore; ) {
+    hasMore = false;
+    for (const [side, iterator] of iterators.entries()) {
+      const { done, value: record } = iterator.next();
+      if (done === true) continue;
+      hasMore = true;
+      const key = String(record[0]);
+      const values = unmatched.get(key) ?? [];
+      values[side] = String(record[1]);
+      if (values[0] === values[1]) unmatched.delete(key);
+      else unmatched.set(key, values);
+    }
+  }
+  return unmatched;
+}

@@ -1,0 +1,230 @@
+// Migrates the state of a machine: on a test cluster, and slice by slice on a real file.
+
+import { cpSync, readdirSync } from "node:fs";
+import { join } from "node:path";
+import { expect, onTestFinished, test } from "vitest";
+import { encodeEnableVersion, encodeMigration } from "../../src/machine/entry-format.js";
+import { defineMachine, type Machine, openMachine, type TypedStateMachine } from "../../src/machine/index.js";
+import { type TestCluster, type TestReplica, testCluster } from "../../src/testing.js";
+import { broken, first, inCents, inMemory, inTables, rescaled } from "./releases.js";
+import { applyEntry, copyState, standalone, temporaryFolder } from "./support.js";
+
+const deposit = { name: "ada", amount: 5 };
+
+async function upgradeAll(cluster: Pick<TestCluster<unknown>, "upgrade" | "leader">): Promise<void> {
+  for (const id of [1, 2, 3]) await cluster.upgrade(id);
+  await cluster.leader();
+}
+
+function versions({ nodes }: { readonly nodes: readonly Pick<TestReplica, "machine">[] }): unknown[] {
+  return nodes.map(({ machine }) => machine.commandFormats?.allowed ?? 1);
+}
+
+test.each([
+  ["memory", inCents()],
+  ["tables", inTables()],
+  ["tables across a skipped release", rescaled()],
+])(
+  "a migration to %s waits for every member, and keeps idempotency keys and the change feed",
+  async (_, machine) => {
+    await using cluster = await testCluster({ machine, upgradeFrom: first });
+    await cluster.node(1).commands.deposit(deposit, { idempotencyKey: "once" });
+    await cluster.upgrade(1);
+    await (await cluster.upgrade(2)).commands.deposit(deposit);
+    await cluster.node(2).compact();
+    await cluster.tick(30);
+    expect([await cluster.node(1).queries.balance("ada"), versions(cluster)]).toEqual([10, [1, 1, 1]]);
+
+    await cluster.upgrade(3);
+    await cluster.until(() => versions(cluster).every((version) => version === machine.version));
+    await cluster.node(3).commands.deposit(deposit, { idempotencyKey: "once" });
+    await cluster.node(3).compact();
+    for (const id of [1, 2, 3]) {
+      const node = await cluster.restart(id);
+      expect(await node.queries.balance("ada")).toBe(10);
+      expect((await node.changes({ after: 1n }).next()).value).toMatchObject({ input: deposit });
+    }
+    await expect(cluster.downgrade(1).then(() => cluster.tick(30))).rejects.toThrow("migration to version 2");
+  },
+);
+
+test("commands and queries that only the new release has wait for the migration", async () => {
+  await using cluster = await testCluster({ machine: inTables(), upgradeFrom: first });
+  await expect(cluster.node(1).commands.ping()).rejects.toThrow("earlier release");
+  const { commands, queries } = await cluster.upgrade(1);
+  await expect(queries.scale()).rejects.toThrow("query scale needs version 2");
+  await cluster.upgrade(2);
+  await cluster.upgrade(3);
+  expect(await Promise.all([commands.ping(), queries.scale()])).toEqual(["pong", 100]);
+});
+
+test("a new cluster migrates the first initial state, and its first command does not undo that", async () => {
+  await using cluster = await testCluster({ machine: inCents() });
+  const leader = await cluster.leader();
+  await leader.commands.deposit(deposit);
+  expect(leader.state).toEqual({ cents: new Map([["ada", 500]]), bank: "first", currency: "EUR" });
+});
+
+test("a replayed migration uses the initial values of its first run", async () => {
+  await using cluster = await testCluster({ machine: inCents("USD"), upgradeFrom: inCents("EUR") });
+  const node = await cluster.upgrade(1);
+  await node.queries.balance("ada");
+  expect(node.state).toMatchObject({ currency: "EUR" });
+});
+
+test("after a migration has thrown, the cluster keeps serving and can be rolled back", async () => {
+  await using cluster = await testCluster({ machine: inTables(broken), upgradeFrom: first });
+  await cluster.node(1).commands.deposit(deposit);
+  await upgradeAll(cluster);
+  await expect((await cluster.leader()).commands.ping()).rejects.toThrow(
+    "version 2 failed: no exchange rate",
+  );
+  await cluster.node(2).commands.deposit(deposit);
+  for (const id of [1, 2, 3]) expect(await (await cluster.downgrade(id)).queries.balance("ada")).toBe(10);
+});
+
+test.each(["restart", "downgrade"] as const)(
+  "the %s of any node during the leader's run loses no command",
+  async (fault) => {
+    for (const isLeader of [true, false]) {
+      let runs = 0;
+      const machine = inTables((balance) => {
+        runs += 1;
+        return balance * 100;
+      });
+      await using cluster = await testCluster({ machine, upgradeFrom: first });
+      await cluster.node(1).commands.deposit(deposit);
+      await upgradeAll(cluster);
+      await cluster.until(() => runs > 0);
+      const node = await cluster[fault](
+        cluster.nodes.find(({ raft }) => raft.isLeader === isLeader)?.id ?? 0,
+      );
+      await node.commands.deposit(deposit);
+      await cluster.tick(30);
+      expect([await node.queries.balance("ada"), versions(cluster)]).toEqual([
+        10,
+        Array(3).fill(fault === "restart" ? 2 : 1),
+      ]);
+    }
+  },
+);
+
+test("raw bytes can neither start nor bypass a migration", async () => {
+  const { stateMachine } = await standalone(inTables());
+  const forged = encodeMigration({ kind: "migration", version: 2, lastCommandIndex: 0n, initial: "" });
+  expect(() => stateMachine.checkProposal(forged)).toThrow("only the leader");
+  expect(() => stateMachine.checkProposal(encodeEnableVersion(2))).toThrow("does not support");
+});
+
+test("a migration entry that follows a command which the leader had not seen has no effect", async () => {
+  const { stateMachine, commands, queries } = await standalone(inTables(broken));
+  await commands.deposit(deposit);
+  await applyEntry(
+    stateMachine,
+    encodeMigration({ kind: "migration", version: 2, lastCommandIndex: 0n, initial: "" }),
+  );
+  expect([await queries.balance("ada"), stateMachine.appliedIndex]).toEqual([5, 2n]);
+});
+
+test("a node refuses a migration to a version that was enabled without it", async () => {
+  await using cluster = await testCluster({ machine: inCents(), upgradeFrom: inMemory(undefined, 2) });
+  await cluster.tick(5);
+  await expect(cluster.upgrade(1).then(() => cluster.tick(30))).rejects.toThrow("last deployed release");
+});
+
+async function enable(stateMachine: TypedStateMachine): Promise<void> {
+  const propose = (data: Uint8Array) => applyEntry(stateMachine, data);
+  await stateMachine.commandFormats?.enable?.(stateMachine.machine.version, {
+    propose,
+    isStillSupported: async () => true,
+  });
+}
+
+function balanceOf(stateMachine: TypedStateMachine, name: string): unknown {
+  return stateMachine.runQuery((state) => stateMachine.definition.queries.get("balance")?.(state, name));
+}
+
+test("entries that were written for the old state do not harm the new one", async () => {
+  const old = await standalone(first);
+  const setup = old.stateMachine.setupEntry(2, true);
+  await old.commands.retired();
+  const { stateMachine } = await standalone(inCents());
+  await enable(stateMachine);
+  for (const data of [setup, ...old.log]) await applyEntry(stateMachine, data);
+  expect(Object.keys(stateMachine.state)).toEqual(["cents", "bank", "currency"]);
+});
+
+test("between any two slices, readers see a whole state, and a crash leaves one", async () => {
+  const old = await standalone(first);
+  for (const name of ["ada", "bob"]) await old.commands.deposit({ name, amount: 5 });
+  const root = temporaryFolder();
+  const crashes: string[] = [];
+  const seen = new Set<unknown>();
+  let nowMs = 0;
+  const soon = (resume: () => void): void => {
+    seen.add(balanceOf(stateMachine, "ada")).add(balanceOf(stateMachine, "bob"));
+    const copy = temporaryFolder();
+    cpSync(root, copy, { recursive: true });
+    crashes.push(copy);
+    setImmediate(resume);
+  };
+  const stateMachine: TypedStateMachine = await openMachine(rescaled(), {
+    dir: root,
+    clock: { nowMs: () => (nowMs += 10), soon },
+  });
+  await copyState(old.stateMachine, stateMachine);
+  await enable(stateMachine);
+  await stateMachine.close();
+  expect([...seen]).toEqual([5]);
+  expect(crashes.length).toBeGreaterThan(4);
+
+  for (const dir of [...crashes, root]) {
+    const restarted = await openMachine(rescaled(), { dir });
+    onTestFinished(() => restarted.close());
+    expect(readdirSync(dir)).not.toContain("migration");
+    if (restarted.appliedIndex === 0n) await copyState(old.stateMachine, restarted);
+    await enable(restarted);
+    expect([balanceOf(restarted, "bob"), restarted.inMemory, restarted.definition.version]).toEqual([
+      5,
+      false,
+      3,
+    ]);
+  }
+});
+
+test("a replica with tables can go back to a snapshot from before the migration", async () => {
+  const old = await standalone(first);
+  await old.commands.deposit(deposit);
+  const dir = join(temporaryFolder(), "state");
+  const { stateMachine } = await standalone(inTables(), { dir });
+  await enable(stateMachine);
+  await copyState(old.stateMachine, stateMachine);
+  expect(balanceOf(stateMachine, "ada")).toBe(5);
+  await stateMachine.close();
+  expect((await standalone(inTables(), { dir })).stateMachine.inMemory).toBe(true);
+});
+
+test.each<[string, { previous?: Machine; version?: number; migrate?: (state: object) => unknown }]>([
+  ["previous must be", { migrate() {} }],
+  ["migrate must be", { previous: first }],
+  ["not async", { previous: first, async migrate() {} }],
+  ["back into memory", { previous: inTables(), migrate() {} }],
+  ["version must be an integer from 2", { previous: first, migrate() {}, version: 1 }],
+  ["return nothing", { previous: first, migrate: () => ({}) }],
+  ["plain data", { previous: first, migrate: (state) => void Object.assign(state, { pattern: /x/ }) }],
+  [
+    "within an hour",
+    {
+      previous: first,
+      *migrate() {
+        for (;;) yield;
+      },
+    },
+  ],
+])("an invalid migration is refused: %s", async (message, options) => {
+  let nowMs = 0;
+  const clock = { nowMs: () => (nowMs += 60_000), soon: queueMicrotask };
+  const run = async () =>
+    enable(await openMachine(defineMachine({ initial: {}, commands: {}, ...options }), { clock }));
+  await expect(run()).rejects.toThrow(message);
+});

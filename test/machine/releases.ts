@@ -1,0 +1,100 @@
+// Releases of one machine that keeps balances. Each migration multiplies them by 100, so a second run would show.
+
+import { z } from "zod";
+import {
+  defineDurableMachine,
+  defineMachine,
+  type Machine,
+  type Table,
+  table,
+} from "../../src/machine/index.js";
+
+const input = z.object({ name: z.string(), amount: z.number() });
+
+/** @param credit returns the amount that a deposit adds */
+export function inMemory(credit = (amount: number, _version: number) => amount, version = 1) {
+  return defineMachine({
+    version,
+    initial: () => ({ balances: new Map<string, number>(), bank: "first" }),
+    commands: {
+      deposit: {
+        input,
+        apply({ balances }, { name, amount }, context) {
+          balances.set(name, (balances.get(name) ?? 0) + credit(amount, context.version));
+        },
+      },
+      retired: { apply: () => {} },
+    },
+    queries: { balance: ({ balances }, name: string) => balances.get(name) },
+  });
+}
+
+export const first = inMemory();
+
+export function inCents(currency = "EUR") {
+  return defineMachine({
+    previous: first,
+    initial: () => ({ cents: new Map<string, number>(), bank: "second", currency }),
+    migrate(state, old) {
+      for (const [name, balance] of old.balances) state.cents.set(name, balance * 100);
+    },
+    commands: {
+      deposit: {
+        input,
+        apply: ({ cents }, { name, amount }) => void cents.set(name, (cents.get(name) ?? 0) + amount * 100),
+      },
+    },
+    queries: { balance: ({ cents }, name: string) => (cents.get(name) ?? 0) / 100 },
+  });
+}
+
+const tables = { balances: table<string, number>() };
+
+function handlers(scale: number) {
+  type Tables = { readonly balances: Table<string, number> };
+  return {
+    commands: {
+      deposit: {
+        input,
+        apply: ({ balances }: Tables, { name, amount }: z.infer<typeof input>) =>
+          balances.put(name, (balances.get(name) ?? 0) + amount * scale),
+      },
+      ping: { apply: () => "pong" },
+    },
+    queries: {
+      balance: ({ balances }: { readonly balances: Pick<Tables["balances"], "get"> }, name: string) =>
+        (balances.get(name) ?? 0) / scale,
+      scale: () => scale,
+    },
+  };
+}
+
+export function inTables(convert = (balance: number) => balance * 100) {
+  return defineDurableMachine({
+    previous: first,
+    tables,
+    *migrate({ balances }, old) {
+      for (const [name, balance] of old.balances) yield balances.put(name, convert(balance));
+    },
+    ...handlers(100),
+  });
+}
+
+export function durableFromTheStart(scale = 100) {
+  return defineDurableMachine({ tables, ...handlers(scale) });
+}
+
+export function rescaled(previous: Machine = inTables()) {
+  return defineDurableMachine({
+    previous,
+    tables,
+    *migrate({ balances }) {
+      for (const [name, balance] of balances.range()) yield balances.put(name, balance * 100);
+    },
+    ...handlers(10_000),
+  });
+}
+
+export function broken(): never {
+  throw new Error("no exchange rate");
+}
