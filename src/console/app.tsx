@@ -3,6 +3,7 @@
 import { Code, ConnectError } from "@connectrpc/connect";
 import { useCallback, useEffect, useRef, useState } from "preact/hooks";
 import { access, isOutOfReach, isTransient, messageOf } from "./calls.js";
+import { ClusterConsole } from "./cluster-console.js";
 import { GroupsConsole } from "./groups/groups-console.js";
 import { dropDrafts } from "./keys/drafts.js";
 import { Login } from "./login.js";
@@ -15,7 +16,6 @@ import {
   rightsOf,
   storedToken,
 } from "./session.js";
-import { StoreConsole } from "./store-console.js";
 
 type Session =
   | { readonly kind: "loading" }
@@ -26,7 +26,7 @@ type Session =
 /** The node marks its HTML page if it hosts many groups instead of a store. */
 const HAS_GROUPS = document.documentElement.dataset["groups"] !== undefined;
 
-const WHY_LOG_IN = "Log in with a token to see the store.";
+const WHY_LOG_IN = "Log in with a token to see the data.";
 
 export function App() {
   const [session, setSession] = useState<Session>({ kind: "loading" });
@@ -121,7 +121,7 @@ export function App() {
     );
   }
   const props = { rights: session.rights, onLogIn: askForToken, onLeave: leave };
-  return HAS_GROUPS ? <GroupsConsole {...props} /> : <StoreConsole {...props} />;
+  return HAS_GROUPS ? <GroupsConsole {...props} /> : <ClusterConsole {...props} />;
 }
 
 /** Returns the node's message without its advice about headers, which is meant for programs. */

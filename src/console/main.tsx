@@ -10,6 +10,7 @@ import "./keys/keys.css";
 import "./groups/groups.css";
 import "./leases/leases.css";
 import "./operate/operate.css";
+import "./state/state.css";
 import { applyStoredTheme } from "./theme-switch.js";
 
 applyStoredTheme();

@@ -6,11 +6,13 @@ export interface Route {
   readonly page: string;
   /** The part after the page name, such as a key. */
   readonly rest: string;
+  /** The same part, split at the slashes that `linkTo` puts between its segments. */
+  readonly segments: readonly string[];
 }
 
 function read(hash: string): Route {
   const [, page = "", rest = ""] = /^#\/([^/]*)\/?(.*)$/s.exec(hash) ?? [];
-  return { page, rest: decode(rest) };
+  return { page, rest: decode(rest), segments: rest === "" ? [] : rest.split("/").map(decode) };
 }
 
 function decode(text: string): string {
@@ -33,6 +35,7 @@ export function useRoute(): Route {
   return read(hash);
 }
 
-export function linkTo(page: string, rest = ""): string {
-  return `#/${page}${rest === "" ? "" : `/${encodeURIComponent(rest)}`}`;
+export function linkTo(page: string, ...segments: readonly string[]): string {
+  const rest = segments.map(encodeURIComponent).join("/");
+  return `#/${page}${rest === "" ? "" : `/${rest}`}`;
 }

@@ -85,6 +85,8 @@ export interface Rights {
   readonly seesKeys: boolean;
   /** Requires access to all keys, because leases belong to the whole store. */
   readonly seesLeases: boolean;
+  /** Only administrators see the state of a typed machine, also in a read-only console. */
+  readonly seesState: boolean;
   readonly writesKeys: boolean;
   readonly operates: boolean;
   /** True if the operator has configured the console as read-only. */
@@ -105,6 +107,7 @@ export function rightsOf({ tokenName, roles, prefixes, readOnly }: WhoAmIRespons
     seesLeases: seesKeys && prefixes.length === 0,
     writesKeys: seesKeys && !readOnly && !isReadOnlyConsole,
     operates: isAdmin && !isReadOnlyConsole,
+    seesState: isAdmin,
     isReadOnlyConsole,
     prefixes,
   };

@@ -44,6 +44,6 @@ export interface HttpGateway {
   readonly paths: GatewayPaths;
   /** Probe pages. Like `/readyz`, they are served on both listeners without authentication. */
   readonly probes: ProbePages;
-  /** Static files for browsers, served only on `http`. Default: none. */
+  /** Static files for browsers, served only on `http`. They take precedence over those of the console. Default: none. */
   readonly files?: WebFiles | undefined;
 }

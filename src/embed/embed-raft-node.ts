@@ -9,6 +9,7 @@ import { metricsPage } from "./group/group-metrics.js";
 import { type MachineGroup, resolveMachine } from "./group/machine-group.js";
 import { peerRoutes } from "./group/peer-routes.js";
 import { HostedGroups } from "./host/groups/hosted-groups.js";
+import { consoleFiles } from "./http/console-files.js";
 import { operatorHandler, pagesOf } from "./http/operator-http.js";
 import { prepareProcess, reloads } from "./process/host-process.js";
 import { openListeners } from "./process/listeners.js";
@@ -50,6 +51,7 @@ export async function embedRaftNode<M extends StateMachine>(
     const { group, services, clientRoutes, routes } = await groups.open(0n, { members });
     host.network.identities.allOpen();
     const { readiness } = services();
+    const console = consoleFiles("embedded", options.console);
     const listeners = await openListeners(host, {
       routes: (router) => {
         peerRoutes(host)(router);
@@ -60,14 +62,14 @@ export async function embedRaftNode<M extends StateMachine>(
         readiness,
         version,
         logger,
-        status: () => statusPage(group.node.status()),
+        status: () => ({ ...statusPage(group.node.status()), ...host.machines.versions() }),
         metrics: metricsPage(host, options, group),
         authorize: (path, request) => access.authorizePage(path, request),
         probes: gateway && pagesOf(gateway.probes, readiness),
       }),
       otherProbes: gateway?.probes.keys(),
       gateway: gateway?.paths,
-      files: gateway?.files,
+      files: (path) => gateway?.files?.(path) ?? console?.(path),
     });
     const close = () => groups.close();
     return { ...group, ...listeners, ...reloads(host), close, [Symbol.asyncDispose]: close };

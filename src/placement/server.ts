@@ -75,7 +75,6 @@ export async function startPlacementCenter(config: PlacementConfig): Promise<Pla
     etcdMetrics,
     autoCompaction,
     watchProgressIntervalMs: _,
-    console: consoleMode,
     ...common
   } = checked;
   const { logger } = common;
@@ -101,7 +100,7 @@ export async function startPlacementCenter(config: PlacementConfig): Promise<Pla
       writeEtcdMetrics(text, context);
       etcdCalls.write(text);
     },
-    gateway: { ...ETCD_GATEWAY, files: consoleFiles(consoleMode) },
+    gateway: { ...ETCD_GATEWAY, files: consoleFiles("store", common.console) },
     storeRules: ({ leases, auth }) => ({
       keyUses: kvKeyUses(leases),
       translateError: etcdRefusal,

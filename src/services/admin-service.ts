@@ -9,6 +9,7 @@ import {
   TakeSnapshotResponseSchema,
   TransferLeaderResponseSchema,
 } from "../gen/service_pb.js";
+import { type InspectedMachine, readState } from "../machine/inspection/read-state.js";
 import { RaftNodeError } from "../node/errors.js";
 import type { InitialMember } from "../node/membership/initialize.js";
 import type { Membership } from "../node/membership/membership.js";
@@ -56,11 +57,13 @@ export interface AdminRoutesOptions extends MembershipCallsOptions {
   readonly logLevel?: LogLevelControl | undefined;
   /** Without it, `SkipEntry` fails with `unsupported`. */
   readonly skipping?: SkipEntryParts | undefined;
+  /** The result of `openMachine`. Without it, `ReadState` fails with `unsupported`. */
+  readonly machine?: InspectedMachine | undefined;
 }
 
 /** Mounts RaftAdminService on a Connect router. */
 export function adminRoutes(options: AdminRoutesOptions): (router: ConnectRouter) => void {
-  const { node, calls, logLevel } = options;
+  const { node, calls, logLevel, machine } = options;
   const downloads = new SnapshotDownloads(node);
   return (router) =>
     router.service(RaftAdminService, {
@@ -118,6 +121,17 @@ export function adminRoutes(options: AdminRoutesOptions): (router: ConnectRouter
         ),
       ...skipEntryCalls(calls, options.skipping),
       logLevel: ({ level }, context) => calls.own(context, () => changeLogLevel(logLevel, level)),
+      readState: (request, context) =>
+        calls.own(context, async () => {
+          if (machine === undefined) {
+            throw new ServiceError(
+              "unsupported",
+              "this node runs no typed machine, so it cannot show its state",
+            );
+          }
+          requireState(node);
+          return readState(machine, request, context.signal);
+        }),
       downloadSnapshot: ({ take, linearizable }, context) =>
         calls.stream(context, async function* (signal) {
           requireState(node);

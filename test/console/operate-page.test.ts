@@ -5,13 +5,7 @@ import { join } from "node:path";
 import { Code, ConnectError, type ConnectRouter, type ServiceImpl } from "@connectrpc/connect";
 import { expect, test, vi } from "vitest";
 import { BackupFile } from "../../src/backup/file/backup-file.js";
-import {
-  AccessService,
-  KvService,
-  RaftAdminService,
-  RaftMetricsService,
-  Role,
-} from "../../src/gen/service_pb.js";
+import { AccessService, RaftAdminService, RaftMetricsService, Role } from "../../src/gen/service_pb.js";
 import { RaftNodeError } from "../../src/node/errors.js";
 import { toConnectError } from "../../src/services/connect-errors.js";
 import { newBackup } from "../backup/backup-files.js";
@@ -207,11 +201,10 @@ test("a backup matches the CLI's file, and fails if a byte is missing or wrong",
   const { info } = backup;
   const body = readFileSync(file).subarray(0, Number(info.sizeBytes));
   let sent = [body.subarray(0, 70), body.subarray(70)];
-  const page = await openPage((router) => {
-    router.service(KvService, { range: () => ({}) });
+  await openPage((router) => {
     router.service(RaftAdminService, {
-      downloadSnapshot: async function* ({ take }) {
-        if (!take) throw new Error("expected a request for a new snapshot");
+      downloadSnapshot: async function* ({ take, linearizable }) {
+        if (!take || !linearizable) throw new Error("expected a request for a new, linearizable snapshot");
         yield { part: { case: "snapshot", value: info } };
         for (const data of sent) yield { part: { case: "chunk", value: { data } } };
       },
@@ -225,12 +218,10 @@ test("a backup matches the CLI's file, and fails if a byte is missing or wrong",
   writeFileSync(saved, Buffer.concat(parts));
   expect([name, readFileSync(saved)]).toEqual([`old-${info.index}.backup`, readFileSync(file)]);
   expect(reports).toEqual([
-    "The node is writing a copy of the store …",
+    "The node is writing a copy of the state …",
     `70 B of ${body.length} B`,
     `${body.length} B of ${body.length} B`,
   ]);
-  // The read ensures that the node has applied every acknowledged write.
-  expect(page.calls).toEqual(["Range", "DownloadSnapshot"]);
   const wrong = Buffer.from(body);
   wrong[60] = (wrong[60] ?? 0) ^ 1;
   for (sent of [[body.subarray(1)], [wrong], [body, body.subarray(0, 1)], []]) {
@@ -239,11 +230,10 @@ test("a backup matches the CLI's file, and fails if a byte is missing or wrong",
 });
 
 test.each([
-  ["never starts", [], 600_000, "The node is writing a copy of the store …", "10 min"],
+  ["never starts", [], 600_000, "The node is writing a copy of the state …", "10 min"],
   ["stalls", [new Uint8Array(70)], 60_000, "70 B of 0 B", "1 min"],
 ] as const)("a backup that %s times out", async (_, sent, patienceMs, step, silence) => {
   const page = await openPage((router) => {
-    router.service(KvService, { range: () => ({}) });
     router.service(RaftAdminService, {
       downloadSnapshot: async function* (_request, { signal }) {
         for (const data of sent) yield { part: { case: "chunk", value: { data } } };

@@ -244,6 +244,7 @@ test("paginates unhealthy groups and shows the members of a group", async () => 
     canLogIn: false,
     seesCluster: true,
     seesKeys: false,
+    seesState: false,
     seesLeases: false,
     writesKeys: false,
     operates: false,

@@ -263,7 +263,7 @@ test("permissions follow the token's roles and limits and the console's mode", a
     return Object.entries(rights).flatMap(([name, value]) => (value === true ? [name] : []));
   };
   const client = ["seesKeys", "seesLeases", "writesKeys"];
-  const all = ["seesCluster", ...client, "operates"];
+  const all = ["seesCluster", ...client, "operates", "seesState"];
   expect(offered(["admin"])).toEqual(all);
   expect(offered(["client"])).toEqual(client);
   expect(offered(["metrics"])).toEqual(["seesCluster"]);
@@ -276,7 +276,13 @@ test("permissions follow the token's roles and limits and the console's mode", a
     "the roles that are offered a login",
   ).toEqual(["metrics"]);
   document.documentElement.dataset["mode"] = "read-only";
-  expect(offered(["admin"])).toEqual(["seesCluster", "seesKeys", "seesLeases", "isReadOnlyConsole"]);
+  expect(offered(["admin"])).toEqual([
+    "seesCluster",
+    "seesKeys",
+    "seesLeases",
+    "seesState",
+    "isReadOnlyConsole",
+  ]);
 });
 
 test("falls back to serializable reads without a leader, and tries again after 10 s", async () => {
@@ -324,10 +330,10 @@ test("a link round-trips any key name", async () => {
   // Navigate at once, before the page has added its listener.
   const rest = "a/b c%20#?ü\n";
   location.hash = linkTo("keys", rest);
-  await page.says(JSON.stringify({ page: "keys", rest }));
+  await page.says(JSON.stringify({ page: "keys", rest, segments: [rest] }));
   location.hash = linkTo("cluster");
-  await page.says(JSON.stringify({ page: "cluster", rest: "" }));
+  await page.says(JSON.stringify({ page: "cluster", rest: "", segments: [] }));
   // A user can type an invalid escape.
   location.hash = "#/keys/100%";
-  await page.says(JSON.stringify({ page: "keys", rest: "100%" }));
+  await page.says(JSON.stringify({ page: "keys", rest: "100%", segments: ["100%"] }));
 });

@@ -129,6 +129,9 @@ const CALLS: Readonly<Record<string, (real: Real) => Promise<void>>> = {
   "RaftAdminService.RebuildState": async ({ admin }) => {
     expect(await admin.rebuildState({})).toMatchObject({ rebuilt: false });
   },
+  "RaftAdminService.ReadState": async ({ admin }) => {
+    await expect(admin.readState({})).rejects.toThrow("runs no typed machine");
+  },
   "AccessService.WhoAmI": async ({ transport }) => {
     expect((await createClient(AccessService, transport).whoAmI({})).roles).toContain("admin");
   },

@@ -151,6 +151,7 @@ const LARGEST: Readonly<Record<string, (() => Promise<unknown>) | typeof SMALL>>
   "RaftAdminService/SkipEntryStep": SMALL,
   "RaftAdminService/InspectState": SMALL,
   "RaftAdminService/RebuildState": SMALL,
+  "RaftAdminService/ReadState": SMALL,
   "RaftMetricsService/CompareStates": SMALL,
   "RaftAdminService/LogLevel": SMALL,
   "RaftMetricsService/Cluster": SMALL,

@@ -255,11 +255,11 @@ const CALLS: Readonly<Record<string, AdminCall>> = {
 };
 
 describe("an administrative call", () => {
-  // Skipping involves every member: see test/embed/running/poison-entries.test.ts.
+  // Skipping involves every member, and reading needs a typed machine, so test/embed/running covers them.
   test.each(
     RaftAdminService.methods
       .map(({ localName }) => localName)
-      .filter((name) => !name.startsWith("skipEntry")),
+      .filter((name) => !name.startsWith("skipEntry") && name !== "readState"),
   )("%s runs once, on the right node", async (name) => {
     const known = CALLS[name];
     if (known === undefined) throw new Error(`CALLS has no entry for ${name}`);

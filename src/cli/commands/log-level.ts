@@ -37,7 +37,7 @@ function requireBuiltInStore(folder: string): void {
   if (existsSync(join(folder, "kv"))) return;
   throw new CommandError(
     ExitStatus.failed,
-    `the node in ${folder} was not started by \`placement-center start\`, and controls its own logger: change the level in the application, or in the console if the application sets the \`logLevel\` option of \`startRaftHost\``,
+    `the node in ${folder} was not started by \`placement-center start\`, and controls its own logger: change the level in the application, or in the console if the application sets the \`logLevel\` option`,
   );
 }
 

@@ -18,12 +18,27 @@ const NUMBERS = ["id", "term", "leader", "first", "last", "commit", "applied", "
 
 export function nodeTable(responses: readonly NodeResponse[]): string[] {
   const rows = responses.map((response) => [response.endpoint, ...cellsOf(response)]);
-  const heading = ["endpoint", "id", "role", ...NUMBERS.slice(1), "version"];
+  const versions = versionHeadings(
+    responses.flatMap((response) => ("metrics" in response ? response.metrics : [])),
+  );
+  const heading = ["endpoint", "id", "role", ...NUMBERS.slice(1), ...versions];
   const table = formatTable(heading, rows, new Set(NUMBERS));
   const problems = responses.flatMap((response) =>
     "problem" in response ? [response.problem] : impairmentOf(response.metrics),
   );
   return problems.length === 0 ? table : [...table, "", ...problems];
+}
+
+/** The columns of the machine appear only if a node runs a typed machine. */
+export function versionHeadings(nodes: readonly MetricsResponse[]): string[] {
+  const isTyped = nodes.some(({ machineVersion }) => machineVersion !== undefined);
+  return isTyped ? ["version", "machine", "enabled"] : ["version"];
+}
+
+export function versionCells({ version, machineVersion, enabledMachineVersion }: MetricsResponse): string[] {
+  return machineVersion === undefined
+    ? [version]
+    : [version, `${machineVersion}`, `${enabledMachineVersion}`];
 }
 
 function impairmentOf({ id, impairment }: MetricsResponse): string[] {
@@ -43,7 +58,7 @@ function cellsOf(response: NodeResponse): string[] {
     String(metrics.commit),
     String(metrics.applied),
     String(metrics.snapshotIndex),
-    metrics.version,
+    ...versionCells(metrics),
   ];
 }
 
@@ -53,7 +68,10 @@ export function nodeLine(response: NodeResponse, width: number): string {
   if ("problem" in response) return `${endpoint}  no response: ${response.problem}`;
   const { id, role, term, leaderId, lastIndex, commit, applied } = response.metrics;
   const leader = leaderId === 0n ? "none" : String(leaderId);
-  return `${endpoint}  node ${id}  ${roleName(role)}  term ${term}  leader ${leader}  last ${lastIndex}  commit ${commit}  applied ${applied}`;
+  const { machineVersion, enabledMachineVersion } = response.metrics;
+  const machine =
+    machineVersion === undefined ? "" : `  machine ${machineVersion}  enabled ${enabledMachineVersion}`;
+  return `${endpoint}  node ${id}  ${roleName(role)}  term ${term}  leader ${leader}  last ${lastIndex}  commit ${commit}  applied ${applied}${machine}`;
 }
 
 export function nodeJson(response: NodeResponse): string {

@@ -5,6 +5,7 @@ import type { HostSurvey } from "../../admin/diagnosis/check-placement.js";
 import { groupBy } from "../../admin/diagnosis/group-by.js";
 import { causeOf, someOf } from "../../admin/diagnosis/group-view.js";
 import { type GroupReport, GroupState, type ProcessReport, ProcessState } from "../../gen/service_pb.js";
+import { versionCells, versionHeadings } from "../doctor/node-table.js";
 import { formatTable, toJsonLine } from "../output.js";
 
 /** The maximum number of entries shown. Groups with the same problems count as one entry. */
@@ -44,9 +45,10 @@ function processTable(processes: readonly ProcessReport[]): string[] {
     if (metrics === undefined || groups === undefined) return [...name, "no response"];
     const { running, led, asleep, withoutLeader, opening, failed, removed } = groups;
     const counts = [running, led, asleep, withoutLeader, opening, failed, removed];
-    return [...name, ...counts.map(String), metrics.version];
+    return [...name, ...counts.map(String), ...versionCells(metrics)];
   });
-  return formatTable(["endpoint", "id", ...COUNTS, "version"], rows, new Set(["id", ...COUNTS]));
+  const versions = versionHeadings(processes.flatMap(({ metrics }) => metrics ?? []));
+  return formatTable(["endpoint", "id", ...COUNTS, ...versions], rows, new Set(["id", ...COUNTS]));
 }
 
 /** @param led the number of groups that have a leader */
@@ -88,9 +90,18 @@ export function hostJson({ processes, groups }: HostFacts): string[] {
   return [
     ...processes.map(({ id, address: endpoint, metrics, groups: counts, problem }) => {
       if (metrics === undefined || counts === undefined) return toJsonLine({ endpoint, id, problem });
-      const { clusterId, version, outOfSpace } = metrics;
+      const { clusterId, version, machineVersion, enabledMachineVersion, outOfSpace } = metrics;
       const { $typeName, $unknown, ...groupCounts } = counts;
-      return toJsonLine({ endpoint, id, clusterId, version, outOfSpace, groups: groupCounts });
+      return toJsonLine({
+        endpoint,
+        id,
+        clusterId,
+        version,
+        machineVersion,
+        enabledMachineVersion,
+        outOfSpace,
+        groups: groupCounts,
+      });
     }),
     ...groups.map(({ id: group, processId, state, problem, leaderId }) =>
       toJsonLine({ group, id: processId, state: stateName(state), problem, leaderId }),

@@ -10,6 +10,7 @@ import type { LogReport } from "../../storage/tools/verify-log.js";
 import { adviceOf, remedy } from "../../util/remedies/remedy.js";
 import { toJsonLine } from "../output.js";
 import { entryTypeName, summarizePayload } from "./payload.js";
+import { typedCommandFields } from "./typed-entry.js";
 
 const UNKNOWN = "unknown (damaged)";
 const MAX_SHOWN_GROUPS = 20;
@@ -100,6 +101,7 @@ export function itemToJson(item: LogItem): string {
     dataBytes: entry.data.length,
     standing,
     summary: summarizePayload(entry),
+    ...typedCommandFields(entry),
   });
 }
 

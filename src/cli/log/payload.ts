@@ -1,10 +1,12 @@
-// Describes a log entry in words, by decoding key-value commands and membership changes.
+// Describes a log entry in words, by decoding commands and membership changes.
 
 import { fromBinary } from "@bufbuild/protobuf";
 import { decodeConfChange } from "../../core/confchange/conf-change.js";
 import { ConfChangeType, type Entry, EntryType } from "../../gen/eraftpb_pb.js";
 import { KvCommandSchema, MembershipContextSchema } from "../../gen/records_pb.js";
 import type { KeyRange } from "../../gen/service_pb.js";
+import { decodeEntry } from "../../machine/entry-format.js";
+import { summarizeTypedEntry } from "./typed-entry.js";
 
 /** The maximum number of bytes shown of a value. */
 const SHOWN_BYTES = 48;
@@ -37,6 +39,8 @@ export function entryTypeName(type: EntryType): string {
 }
 
 function summarizeCommand(data: Uint8Array): string {
+  const typed = decodeEntry(data);
+  if (typed !== undefined) return summarizeTypedEntry(typed);
   const { command } = fromBinary(KvCommandSchema, data);
   switch (command.case) {
     case "set": {

@@ -1,4 +1,4 @@
-// Shows one group and its members.
+// Shows one group: its members, and the state of its typed machine.
 
 import {
   type GroupReport,
@@ -9,7 +9,10 @@ import {
 import { host, metrics, toGroup } from "../calls.js";
 import { AsOf } from "../parts/as-of.js";
 import { count } from "../parts/format.js";
+import { MachineVersion } from "../parts/machine-version.js";
 import { usePolled } from "../parts/use-polled.js";
+import { linkTo } from "../router.js";
+import { StateBrowser } from "../state/state-browser.js";
 import { StateBadge } from "./state-badge.js";
 
 export interface GroupPageProps {
@@ -17,6 +20,8 @@ export interface GroupPageProps {
   readonly nodes: ProcessesResponse;
   /** True if the node that served the page is not responding, which is already shown elsewhere. */
   readonly isUnreachable: boolean;
+  /** The part of the state to show. Undefined if the user may not see it. */
+  readonly statePath: readonly string[] | undefined;
 }
 
 interface Member {
@@ -30,7 +35,7 @@ interface Member {
   readonly problem: string;
 }
 
-export function GroupPage({ id, nodes, isUnreachable }: GroupPageProps) {
+export function GroupPage({ id, nodes, isUnreachable, statePath }: GroupPageProps) {
   const polled = usePolled(async (call) => {
     const { groups } = await host.groups({ fromId: id, limit: 1, allProcesses: true }, call);
     const reports = groups.filter((group) => group.id === id);
@@ -45,28 +50,42 @@ export function GroupPage({ id, nodes, isUnreachable }: GroupPageProps) {
     return <p class={problem ? "notice bad" : "loading"}>{problem ?? "Loading …"}</p>;
   if (response.reports.length === 0) return <p class="notice">No reachable node has a group {`${id}`}.</p>;
   const commit = response.metrics.find((own) => own.id === own.leaderId)?.commit;
+  const isTyped = response.metrics.some((own) => own.machineVersion !== undefined);
   return (
-    <section class="panel section">
-      <h2>Group {`${id}`}</h2>
-      {!isUnreachable && <AsOf polled={polled} />}
-      <table class="cards group-members">
-        <thead>
-          <tr>
-            <th>Node</th>
-            <th>Role</th>
-            <th>State</th>
-            <th class="number">Term</th>
-            <th class="number">Applied</th>
-            <th class="number">Lag</th>
-          </tr>
-        </thead>
-        <tbody>
-          {membersOf(nodes, response.reports, response.metrics).map((member) => (
-            <MemberRow key={`${member.id}`} member={member} commit={commit} />
-          ))}
-        </tbody>
-      </table>
-    </section>
+    <>
+      <section class="panel section">
+        <h2>Group {`${id}`}</h2>
+        {!isUnreachable && <AsOf polled={polled} />}
+        <table class="cards group-members">
+          <thead>
+            <tr>
+              <th>Node</th>
+              <th>Role</th>
+              <th>State</th>
+              <th class="number">Term</th>
+              <th class="number">Applied</th>
+              <th class="number">Lag</th>
+            </tr>
+          </thead>
+          <tbody>
+            {membersOf(nodes, response.reports, response.metrics).map((member) => (
+              <MemberRow key={`${member.id}`} member={member} commit={commit} />
+            ))}
+          </tbody>
+        </table>
+      </section>
+      {isTyped && statePath !== undefined && (
+        <StateBrowser
+          key={statePath.join("/")}
+          groupId={id}
+          path={statePath}
+          linkOf={(path) => linkTo("groups", `${id}`, ...path)}
+        />
+      )}
+      {response.metrics.length === 0 && (
+        <p class="hint">The console of a node that runs this group shows more about it.</p>
+      )}
+    </>
   );
 }
 
@@ -109,6 +128,7 @@ function MemberRow({ member: { id, address, role, report, metrics: own, problem 
       <th scope="row">
         <span class="node-name">Node {`${id}`}</span>
         <span class="address mono">{address}</span>
+        {own && <MachineVersion metrics={own} />}
       </th>
       <td data-name="Role">
         <span class={role === "leader" ? "badge accent" : "badge"}>{role}</span>

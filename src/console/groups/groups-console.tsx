@@ -1,10 +1,10 @@
 // The console for processes that host many groups. The interface calls these processes nodes.
 
 import { host } from "../calls.js";
+import type { ConsoleProps } from "../cluster-console.js";
 import { Frame, type Page } from "../frame.js";
 import { usePolled } from "../parts/use-polled.js";
 import { useRoute } from "../router.js";
-import type { ConsoleProps } from "../store-console.js";
 import { GroupPage } from "./group-page.js";
 import { GroupRisks } from "./group-risks.js";
 import { GroupSearch, groupIdOf } from "./group-search.js";
@@ -17,8 +17,8 @@ const GROUPS: Page = { path: "groups", name: "Groups", isOpen: ({ seesCluster })
 export function GroupsConsole(session: ConsoleProps) {
   const isOpen = GROUPS.isOpen(session.rights);
   const { response, problem } = usePolled((call) => host.processes({}, call), [], { isOpen });
-  const { rest } = useRoute();
-  const groupId = groupIdOf(rest);
+  const [shown = "", ...statePath] = useRoute().segments;
+  const groupId = groupIdOf(shown);
   const clusterId = response?.processes.find(({ metrics }) => metrics)?.metrics?.clusterId;
   return (
     <Frame {...session} clusterId={clusterId} pages={isOpen ? [GROUPS] : []} page={GROUPS}>
@@ -29,9 +29,15 @@ export function GroupsConsole(session: ConsoleProps) {
       )}
       {response !== undefined && (
         <div class={problem === undefined ? "stack" : "stack stale"}>
-          <GroupSearch key={rest} shown={rest} />
+          <GroupSearch key={shown} shown={shown} />
           {groupId !== undefined ? (
-            <GroupPage key={rest} id={groupId} nodes={response} isUnreachable={problem !== undefined} />
+            <GroupPage
+              key={shown}
+              statePath={session.rights.seesState ? statePath : undefined}
+              id={groupId}
+              nodes={response}
+              isUnreachable={problem !== undefined}
+            />
           ) : (
             <>
               <OperationProgress response={response} />

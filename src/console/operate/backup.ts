@@ -5,11 +5,11 @@ import type { CallOptions } from "@connectrpc/connect";
 import { encodeBackupTrailer } from "../../admin/backup-format.js";
 import type { SnapshotInfo } from "../../gen/service_pb.js";
 import { crc32ByTable } from "../../util/crc32.js";
-import { admin, kv } from "../calls.js";
+import { admin } from "../calls.js";
 import { bytes } from "../parts/format.js";
 import { untilSilent } from "../parts/until-silent.js";
 
-/** The node writes a copy of the whole store before it sends anything. */
+/** The node writes a copy of the whole state before it sends anything. */
 const SILENCE = { firstMs: 600_000, betweenMs: 60_000 };
 
 export interface Backup {
@@ -19,14 +19,12 @@ export interface Backup {
 
 /** Takes a backup from the node that served the page. It contains every write that was acknowledged before the call. */
 export async function takeBackup(signal: AbortSignal, report: (step: string) => void): Promise<Backup> {
-  // This linearizable read returns once the node has applied all acknowledged writes.
-  await kv.range({ range: { range: { case: "prefix", value: "" } }, limit: 1, keysOnly: true }, { signal });
   const parts: Uint8Array<ArrayBuffer>[] = [];
   let info: SnapshotInfo | undefined;
   let received = 0;
   let checksum = 0;
-  report("The node is writing a copy of the store …");
-  const open = (call: CallOptions) => admin.downloadSnapshot({ take: true }, call);
+  report("The node is writing a copy of the state …");
+  const open = (call: CallOptions) => admin.downloadSnapshot({ take: true, linearizable: true }, call);
   for await (const { part } of untilSilent(open, signal, SILENCE)) {
     if (part.case === "snapshot") info = part.value;
     if (part.case !== "chunk") continue;

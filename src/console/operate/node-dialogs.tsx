@@ -58,7 +58,7 @@ export function BackupDialog({ onDone, onClose }: NodeDialogProps) {
   return (
     <Dialog title="Download a backup" action="Download" onConfirm={save} onClose={onClose}>
       <p>
-        The backup contains the whole store, including every acknowledged write. Both this node and this
+        The backup contains the whole state, including every acknowledged write. Both this node and this
         browser need disk space for a copy. If space is short, use <code>placement-center snapshot save</code>
         . <code>placement-center snapshot restore</code> creates a new cluster from it.
       </p>

@@ -72,7 +72,7 @@ export function OperatePage({ cluster: { response, problem } }: { readonly clust
             Transfer
           </button>
         </Task>
-        <Task name="Backup" says="Save the whole store in one file.">
+        <Task name="Backup" says="Save the whole state in one file.">
           <button type="button" onClick={openDialog({ kind: "backup" })}>
             Download
           </button>

@@ -2,6 +2,7 @@
 
 import type { MetricsResponse } from "../../gen/service_pb.js";
 import { bytes } from "./format.js";
+import { MachineVersion } from "./machine-version.js";
 
 export function UsageCells({ metrics }: { readonly metrics: MetricsResponse }) {
   const { usage, outOfSpace, version } = metrics;
@@ -14,7 +15,12 @@ export function UsageCells({ metrics }: { readonly metrics: MetricsResponse }) {
       <td data-name="Disk free" class="number">
         {usage === undefined || usage.diskFreeBytes === 0n ? "–" : bytes(usage.diskFreeBytes)}
       </td>
-      <td data-name="Version">{version}</td>
+      <td data-name="Version" class={metrics.machineVersion === undefined ? undefined : "whole"}>
+        <span>
+          {version}
+          <MachineVersion metrics={metrics} />
+        </span>
+      </td>
     </>
   );
 }

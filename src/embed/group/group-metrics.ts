@@ -30,7 +30,7 @@ export function metricsOf<M extends StateMachine>(
 
 /** Returns the function that renders `/metrics` for a process with a single group. */
 export function metricsPage<M extends StateMachine>(
-  { access, callMemory, version, options }: HostProcess,
+  { access, callMemory, machines, version, options }: HostProcess,
   { prometheus }: GroupSettings<M>,
   context: EmbedContext<M>,
 ): () => string {
@@ -39,6 +39,7 @@ export function metricsPage<M extends StateMachine>(
   const own = prometheus?.(stateMachine, context);
   const more = (text: PrometheusText): void => {
     access.writeMetrics(text);
+    machines.writeMetrics(text);
     writeEvictions(text, callMemory);
     own?.(text);
   };

@@ -4,6 +4,7 @@ import type { DescService } from "@bufbuild/protobuf";
 import { type ConnectRouter, createConnectRouter } from "@connectrpc/connect";
 import { Health } from "../../gen/grpc/health/v1/health_pb.js";
 import { NEWEST_FORMAT } from "../../machine/entry-format.js";
+import { TypedStateMachine } from "../../machine/typed-state-machine.js";
 import type { StateMachine } from "../../node/ports.js";
 import { accessRoutes } from "../../services/access/access-service.js";
 import { adminRoutes } from "../../services/admin-service.js";
@@ -14,6 +15,7 @@ import { reflectionRoutes } from "../../services/reflection-service.js";
 import { withRouteErrors } from "../../services/route-errors.js";
 import { withRouteTracing } from "../../services/route-tracing.js";
 import type { RaftGroup } from "../embedded-node.js";
+import { versionsOf } from "../monitoring/machine-monitor.js";
 import { loadMessages, usageOf } from "../monitoring/node-usage.js";
 import { RecentLoad } from "../monitoring/recent-load.js";
 import { clientsAddressAt } from "../process/addresses.js";
@@ -36,6 +38,7 @@ export function mountServices<M extends StateMachine>(
   const { clock, incarnation, access, network, diskProbe, version } = host;
   const { node, calls, stateMachine, metrics } = context;
   const { commandFormats } = stateMachine;
+  const machine = stateMachine instanceof TypedStateMachine ? stateMachine : undefined;
   // Other groups record their load only once it has been requested, because moving a replica also mounts these services.
   let recentLoad = id === 0n ? new RecentLoad(clock, node) : undefined;
   cleanup.add(async () => recentLoad?.stop());
@@ -44,6 +47,7 @@ export function mountServices<M extends StateMachine>(
     adminRoutes({
       ...membershipOptions(id, host, context),
       node,
+      machine,
       logLevel: host.options.logLevel,
       skipping: {
         groupId: id,
@@ -63,6 +67,7 @@ export function mountServices<M extends StateMachine>(
       dialer,
       commandFormat: commandFormats?.newest,
       typedMachineFormat: NEWEST_FORMAT,
+      machineVersions: machine && (() => versionsOf(machine)),
       stateOrigin: () => stateMachine.origin,
       clientsAddressAt: (address) => clientsAddressAt(address, host.options),
       duplicateNodes: () => network.duplicates.members,

@@ -1,6 +1,7 @@
 // Opens one group of a process: its storage, its node and, on first use, its services.
 
 import type { GroupId } from "../../core/types.js";
+import { TypedStateMachine } from "../../machine/typed-state-machine.js";
 import type { StateMachine } from "../../node/ports.js";
 import type { Routes } from "../../rpc/calls/routing.js";
 import type { RaftGroup } from "../embedded-node.js";
@@ -50,6 +51,10 @@ export async function openGroup<M extends StateMachine>(
   try {
     const storage = await openStorage(startup);
     if (id === 0n) host.useRules(storage.rules);
+    if (storage.stateMachine instanceof TypedStateMachine) {
+      const stopMonitoring = host.machines.add(storage.stateMachine);
+      cleanup.add(async () => stopMonitoring());
+    }
     const started = await startNode(startup, storage);
     if (id === 0n) host.catchUpBy(() => catchUp(started));
     const { stateCalls } = started;

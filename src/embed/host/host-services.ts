@@ -140,6 +140,7 @@ export function routesWithoutGroup(host: HostProcess, groups: CompactedGroups): 
       downloadSnapshot: refuse,
       inspectState: refuse,
       rebuildState: refuse,
+      readState: refuse,
       skipEntry: refuse,
       skipEntryStep: refuse,
       compact: (request, { signal }) => respondWith(() => compactGroups(host, groups, request, signal)),

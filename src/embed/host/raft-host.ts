@@ -10,7 +10,6 @@ import type { RaftGroup, RunningProcess } from "../embedded-node.js";
 import type { GroupOptions } from "../group/group-options.js";
 import type { SnapshotBody } from "../group/group-startup.js";
 import type { MachineGroup, MachineGroupOptions } from "../group/machine-group.js";
-import type { ConsoleMode } from "../http/console-files.js";
 import type { HostOptions } from "../process/host-options.js";
 import type { IdOption, MembersOption } from "../process/node-options.js";
 import type { GroupState } from "./groups/hosted-groups.js";
@@ -44,8 +43,6 @@ export interface RaftHostOptions<M extends StateMachine> extends HostOptions {
    * with `member add`, are known without it. A process that was removed stays removed.
    */
   readonly peers?: MembersOption | undefined;
-  /** The web console on the `http` listener: `on`, `read-only` or `off`. Its files contain no data. Default `on`. */
-  readonly console?: ConsoleMode | undefined;
 }
 
 /** The options of `startRaftHost` for groups that run a typed machine. */

@@ -14,7 +14,7 @@ import type { GroupSettings } from "../group/group-options.js";
 import type { GroupBootstrap } from "../group/group-startup.js";
 import { resolveMachine, withGroupMachine } from "../group/machine-group.js";
 import { peerRoutes } from "../group/peer-routes.js";
-import { CONSOLE_MODES, type ConsoleMode, consoleFiles } from "../http/console-files.js";
+import { consoleFiles } from "../http/console-files.js";
 import { operatorHandler } from "../http/operator-http.js";
 import { advertisedAddress } from "../process/addresses.js";
 import { type HostProcess, prepareProcess, reloads } from "../process/host-process.js";
@@ -96,7 +96,7 @@ export async function startRaftHost<M extends StateMachine>(
       restores,
       balanceLeaders: () => balance.run(),
     };
-    const listeners = await serveGroups(host, groups, managed, options.console);
+    const listeners = await serveGroups(host, groups, managed);
     const close = () => groups.close();
     function createGroup(group: CreateGroupOptions): Promise<RaftGroup<M>>;
     function createGroup(group: PlaceGroupOptions): Promise<PlacedGroup<RaftGroup<M>>>;
@@ -144,10 +144,9 @@ export async function startRaftHost<M extends StateMachine>(
 function checkOwnOptions<M extends StateMachine>({
   group,
   electionTimeoutMs = 1,
-  console = "on",
   zone = "",
   peers,
-}: Pick<RaftHostOptions<M>, "group" | "electionTimeoutMs" | "console" | "zone" | "peers">): void {
+}: Pick<RaftHostOptions<M>, "group" | "electionTimeoutMs" | "zone" | "peers">): void {
   if (typeof zone !== "string" || zone.length > MAX_ZONE_LENGTH) {
     throw invalid(
       `zone must be a label of at most ${MAX_ZONE_LENGTH} characters, as in "rack-1", got ${shown(zone)}`,
@@ -163,9 +162,6 @@ function checkOwnOptions<M extends StateMachine>({
   }
   if (!(electionTimeoutMs > 0)) {
     throw invalid(`electionTimeoutMs must be greater than 0, got ${electionTimeoutMs}`);
-  }
-  if (!CONSOLE_MODES.includes(console)) {
-    throw invalid(`console must be ${CONSOLE_MODES.join(", ")}, got ${shown(console)}`);
   }
 }
 
@@ -208,7 +204,6 @@ function serveGroups<M extends StateMachine>(
   host: HostProcess,
   groups: HostedGroups<M>,
   managed: ManagedHost,
-  console: ConsoleMode = "on",
 ) {
   const views = managed.groups;
   const readiness = new HostReadiness(host, groups);
@@ -233,7 +228,7 @@ function serveGroups<M extends StateMachine>(
       metrics: () => hostMetricsPage(host, hostMetrics(host, views()), readiness.alive),
       authorize: (path, request) => host.access.authorizePage(path, request),
     }),
-    files: consoleFiles(console, true),
+    files: consoleFiles("groups", host.options.console),
   });
 }
 

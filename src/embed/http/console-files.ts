@@ -29,11 +29,11 @@ const PAGES: Readonly<Record<string, string>> = {
   "/playground/": "playground/index.html",
 };
 
-/**
- * Returns undefined if the console is off or was left out of a bundle.
- * @param hasGroups selects the pages for a process with many groups
- */
-export function consoleFiles(mode: ConsoleMode, hasGroups = false): WebFiles | undefined {
+/** What the node runs: the built-in store, an application's state machine, or many groups. It selects the pages. */
+type NodeKind = "store" | "embedded" | "groups";
+
+/** Returns undefined if the console is off or was left out of a bundle. */
+export function consoleFiles(kind: NodeKind, mode: ConsoleMode = "on"): WebFiles | undefined {
   const dist = mode === "off" ? undefined : packageFile("dist/");
   if (dist === undefined) return undefined;
   return (path) => {
@@ -42,17 +42,15 @@ export function consoleFiles(mode: ConsoleMode, hasGroups = false): WebFiles | u
     const [, folder, name] = FILE.exec(path) ?? [];
     const file = PAGES[path] ?? (folder && `${folder}/${name}`);
     const url = file === undefined ? undefined : new URL(file, dist);
-    return file === undefined || url === undefined || !existsSync(url)
-      ? undefined
-      : read(url, mode, hasGroups);
+    return file === undefined || url === undefined || !existsSync(url) ? undefined : read(url, mode, kind);
   };
 }
 
-async function read(url: URL, mode: ConsoleMode, hasGroups: boolean): Promise<WebFile> {
+async function read(url: URL, mode: ConsoleMode, kind: NodeKind): Promise<WebFile> {
   const content = await readFile(url);
   const ending = url.pathname.split(".").at(-1) ?? "";
   const contentType = TYPES[ending] ?? "application/octet-stream";
   if (ending !== "html") return { contentType, content };
-  const marks = `${mode === "on" ? "" : `data-mode="${mode}" `}${hasGroups ? "data-groups " : ""}`;
+  const marks = `${mode === "on" ? "" : `data-mode="${mode}" `}${kind === "store" ? "" : `data-${kind} `}`;
   return { contentType, content: Buffer.from(content.toString("utf8").replace("<html ", `<html ${marks}`)) };
 }

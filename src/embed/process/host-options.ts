@@ -7,6 +7,7 @@ import type { HostAndPort } from "../../services/address.js";
 import type { LogLevelControl } from "../../services/admin-service.js";
 import type { LmdbStorageOptions } from "../../storage/lmdb-storage.js";
 import type { TransportLimits } from "../../transport/limits.js";
+import type { ConsoleMode } from "../http/console-files.js";
 import type { AccessOptions } from "../security/access.js";
 import type { TlsOptions } from "../security/tls.js";
 import type { AddressOption, IdOption } from "./node-options.js";
@@ -28,8 +29,10 @@ export interface HostOptions {
    * `listen`.
    */
   readonly advertise?: string | undefined;
-  /** An HTTP/1.1 address for JSON calls. Default: none. */
+  /** An HTTP/1.1 address for JSON calls and the console. Default: none. */
   readonly http?: AddressOption | undefined;
+  /** The web console on the `http` listener: `on`, `read-only` or `off`. Its files contain no data. Default `on`. */
+  readonly console?: ConsoleMode | undefined;
   /**
    * An address for clients only. It serves the same as `listen` over HTTP/2, except the peer services. Without TLS it also serves
    * the same as `http`. Default: none.

@@ -21,6 +21,7 @@ import { DiskProbe } from "../monitoring/disk-probe.js";
 import { EventLoopDelay } from "../monitoring/event-loop-delay.js";
 import { GroupLoggers } from "../monitoring/group-logger.js";
 import { GroupTotals } from "../monitoring/group-totals.js";
+import { MachineMonitor } from "../monitoring/machine-monitor.js";
 import { OpenFiles } from "../monitoring/open-files.js";
 import { loadTracing, type Tracing } from "../monitoring/open-telemetry.js";
 import { packageVersion } from "../package-files.js";
@@ -47,6 +48,7 @@ export interface HostProcess {
   /** Undefined if OpenTelemetry is not installed. */
   readonly tracing: Tracing | undefined;
   readonly groupTotals: GroupTotals;
+  readonly machines: MachineMonitor;
   /** Identifies this run of the process. */
   readonly incarnation: string;
   /** Undefined without TLS. */
@@ -134,6 +136,7 @@ export async function prepareProcess<T>(
       groupLoggers: new GroupLoggers(logger, common.clock),
       callMemory: createMemoryBudget({ limits: options.transportLimits, logger }),
       groupTotals: new GroupTotals(),
+      machines: new MachineMonitor(),
       refusedSplits: refusedSplitsIn(options.dataDir, logger),
       tracing: loadTracing(),
       version: packageVersion(),

@@ -22,6 +22,7 @@ import { FORWARDING } from "../../services/leader/forwarding.js";
 import { completeSpaceLimits, type SpaceLimits } from "../../storage/space-guard.js";
 import { type TransportLimits, transportLimits } from "../../transport/limits.js";
 import { canonicalAddress } from "../../util/same-address.js";
+import { CONSOLE_MODES, type ConsoleMode } from "../http/console-files.js";
 
 /** An id, as a bigint or safe integer. Node ids start at 1, and group ids at 0. */
 export type IdOption = NodeId | number;
@@ -142,6 +143,7 @@ export interface GivenHostOptions {
   readonly dataDir: string;
   readonly listen: AddressOption | false;
   readonly http?: AddressOption | undefined;
+  readonly console?: ConsoleMode | undefined;
   readonly clients?: AddressOption | undefined;
   readonly probes?: AddressOption | undefined;
   readonly advertise?: string | undefined;
@@ -199,13 +201,16 @@ export function checkNodeOptions<O extends GivenNodeOptions>(options: O): Checke
 
 /** Has no side effects. @throws RaftNodeError `invalidArgument` naming the option */
 export function checkHostOptions<O extends GivenHostOptions>(options: O): CheckedOptions<O> {
-  const { http, clients, probes, advertise, advertiseClients, shutdownGraceMs = 0 } = options;
+  const { http, clients, probes, advertise, advertiseClients, console = "on", shutdownGraceMs = 0 } = options;
   const id = readId(options.id, "id", invalid);
   requireText(options.clusterId, "clusterId", "a name that all nodes of the cluster share");
   requireText(options.dataDir, "dataDir", "a folder that only this node uses, as in ./data/1");
   if (advertise !== undefined) requireDialable(advertise, "advertise", invalid);
   if (advertiseClients !== undefined) requireDialable(advertiseClients, "advertiseClients", invalid);
   if (!(shutdownGraceMs >= 0)) throw invalid(`shutdownGraceMs must be 0 or more, got ${shutdownGraceMs}`);
+  if (!CONSOLE_MODES.includes(console)) {
+    throw invalid(`console must be ${CONSOLE_MODES.join(", ")}, got ${shown(console)}`);
+  }
   transportLimits(options.transportLimits);
   completeSpaceLimits(options.log?.space);
   return {

@@ -29,6 +29,12 @@ export interface ObservedNode extends ComparedNode {
   status(): NodeStatus;
 }
 
+/** The version of a typed machine in this program, and the one that its group has enabled. */
+export interface MachineVersions {
+  readonly machineVersion: number;
+  readonly enabledMachineVersion: number;
+}
+
 /** The options of `metricsRoutes`. */
 export interface MetricsRoutesOptions {
   readonly node: ObservedNode;
@@ -39,6 +45,8 @@ export interface MetricsRoutesOptions {
   readonly commandFormat?: number | undefined;
   /** The newest format of typed machines that this node supports. Default 0, which means unknown. */
   readonly typedMachineFormat?: number | undefined;
+  /** Returns the versions of the typed machine. By default none are reported. */
+  readonly machineVersions?: (() => MachineVersions) | undefined;
   /** See `StateMachine.origin`. */
   readonly stateOrigin?: (() => bigint | undefined) | undefined;
   /** An id that this process chose at startup. */
@@ -167,6 +175,7 @@ function metrics(status: NodeStatus, options: MetricsRoutesOptions): MetricsResp
     version,
     commandFormat,
     typedMachineFormat: options.typedMachineFormat ?? 0,
+    ...options.machineVersions?.(),
     linearizableDownloads: true,
     stateOrigin: stateOrigin?.() ?? 0n,
     bootstrapId: status.membership.bootstrapId ?? 0n,

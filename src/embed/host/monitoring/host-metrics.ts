@@ -70,7 +70,7 @@ export function countGroups(groups: readonly GroupView[]): GroupCounts {
 
 /** Renders the `/metrics` page. @param isRunning false after a fatal error of the process */
 export function hostMetricsPage(
-  { access, callMemory, logs, version }: HostProcess,
+  { access, callMemory, machines, logs, version }: HostProcess,
   metrics: HostMetricsView,
   isRunning: boolean,
 ): string {
@@ -91,6 +91,7 @@ export function hostMetricsPage(
       groups.diverged,
     );
     access.writeMetrics(text);
+    machines.writeMetrics(text);
     writeEvictions(text, callMemory);
   };
   const { quotaBytes } = log.limits;

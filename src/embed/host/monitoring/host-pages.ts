@@ -71,7 +71,10 @@ function groupsDetail(isOpening: boolean, missing: number, impaired: number): st
 }
 
 /** Returns the contents of the status page. */
-export function hostStatus({ options, incarnation }: HostProcess, groups: readonly GroupView[]): object {
+export function hostStatus(
+  { options, incarnation, machines }: HostProcess,
+  groups: readonly GroupView[],
+): object {
   const unhealthy = groups
     .filter(isUnhealthy)
     .slice(0, MAX_NAMED)
@@ -85,6 +88,7 @@ export function hostStatus({ options, incarnation }: HostProcess, groups: readon
     id: options.id,
     clusterId: options.clusterId,
     incarnation,
+    ...machines.versions(),
     groups: countGroups(groups),
     unhealthy,
     // The former name of `unhealthy`.

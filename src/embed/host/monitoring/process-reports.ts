@@ -30,6 +30,7 @@ export function processMetrics(host: HostProcess): MetricsResponse {
     clusterId,
     version,
     incarnation,
+    ...host.machines.versions(),
     nowMs: BigInt(Date.now()),
     outOfSpace: log.space !== "ok",
     usage: usageOf({ log, certificates: certificates?.expiry }),

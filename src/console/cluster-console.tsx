@@ -1,4 +1,4 @@
-// The console of a placement center: the store, and the single group of nodes that replicates it.
+// The console of a cluster with a single group, which replicates the built-in store or an application's state machine.
 
 import { ClusterPage } from "./cluster/cluster-page.js";
 import { type ClusterState, leaderOf, useCluster } from "./cluster/reports.js";
@@ -9,11 +9,16 @@ import { LeasesPage } from "./leases/leases-page.js";
 import { OperatePage } from "./operate/operate-page.js";
 import { linkTo, useRoute } from "./router.js";
 import type { Rights } from "./session.js";
+import { StateBrowser } from "./state/state-browser.js";
+
+/** The node marks its HTML page if it runs an application's state machine. */
+const HAS_STORE = document.documentElement.dataset["embedded"] === undefined;
 
 const PAGES: readonly Page[] = [
   { path: "cluster", name: "Cluster", isOpen: ({ seesCluster }) => seesCluster },
-  { path: "keys", name: "Keys", isOpen: ({ seesKeys }) => seesKeys },
-  { path: "leases", name: "Leases and locks", isOpen: ({ seesLeases }) => seesLeases },
+  { path: "keys", name: "Keys", isOpen: ({ seesKeys }) => HAS_STORE && seesKeys },
+  { path: "leases", name: "Leases and locks", isOpen: ({ seesLeases }) => HAS_STORE && seesLeases },
+  { path: "state", name: "State", isOpen: ({ seesState }) => !HAS_STORE && seesState },
   { path: "operate", name: "Operate", isOpen: ({ operates }) => operates },
 ];
 
@@ -23,7 +28,7 @@ export interface ConsoleProps {
   readonly onLeave: () => void;
 }
 
-export function StoreConsole(session: ConsoleProps) {
+export function ClusterConsole(session: ConsoleProps) {
   const { rights } = session;
   const cluster = useCluster(rights.seesCluster);
   const route = useRoute();
@@ -34,13 +39,18 @@ export function StoreConsole(session: ConsoleProps) {
   return (
     <Frame {...session} pages={pages} page={page} clusterId={clusterId}>
       {page === undefined && (
-        <p class="notice">This token has no access here: it needs the role client, metrics or admin.</p>
+        <p class="notice">
+          This token has no access here: it needs the role {HAS_STORE && "client, "}metrics or admin.
+        </p>
       )}
       {page?.path !== "cluster" && (
         <ErrorNotice cluster={cluster} isStale={page?.path === "keys" && isStale} />
       )}
       {page?.path === "cluster" && <ClusterPage cluster={cluster} />}
       {page?.path === "keys" && <KeysPage selected={route.rest} rights={rights} />}
+      {page?.path === "state" && (
+        <StateBrowser key={route.rest} path={route.segments} linkOf={(path) => linkTo("state", ...path)} />
+      )}
       {page?.path === "operate" && <OperatePage cluster={cluster} />}
       {page?.path === "leases" && <LeasesPage mayWrite={rights.writesKeys} />}
     </Frame>

@@ -1,0 +1,92 @@
+// Reads one page of a typed machine's state for an administrator. It changes nothing, and runs none of the application's code.
+
+import { setImmediate as nextTurn } from "node:timers/promises";
+import { invalid } from "../../node/errors.js";
+import { unwrap } from "../memory/read-only-views.js";
+import { isObject } from "../object-kinds.js";
+import type { TypedStateMachine } from "../typed-state-machine.js";
+import { type Child, containerOf, typeOf } from "./containers.js";
+import { valueText } from "./value-text.js";
+
+const DEFAULT_ROWS = 100;
+const MAX_ROWS = 500;
+const MAX_PATH_SEGMENTS = 100;
+/** The longest key of a table fits, even if each of its bytes is escaped. */
+const MAX_SEGMENT_LENGTH = 8_192;
+const PREVIEW_LENGTH = 200;
+const MAX_VALUE_LENGTH = 65_536;
+/** Large rows are slow to decode, so a page is read in slices, between which the node sends its heartbeats. */
+const SLICE_MS = 10;
+
+export type InspectedMachine = Pick<TypedStateMachine, "state" | "appliedIndex">;
+
+/** `ReadStateRequest` describes the fields. */
+interface StateQuery {
+  readonly path: readonly string[];
+  readonly start: string;
+  readonly limit: number;
+}
+
+interface Row {
+  readonly key: string;
+  readonly type: string;
+  readonly preview: string;
+}
+
+/** `ReadStateResponse` describes the fields. */
+interface StatePage {
+  readonly appliedIndex: bigint;
+  readonly type: string;
+  readonly value?: string;
+  readonly rows: Row[];
+  readonly next: string;
+}
+
+/** @throws RaftNodeError `invalidArgument` if the query exceeds a limit, or its path selects nothing */
+export async function readState(
+  machine: InspectedMachine,
+  { path, start, limit }: StateQuery,
+  signal?: AbortSignal,
+): Promise<StatePage> {
+  if (limit > MAX_ROWS) throw invalid(`limit is ${limit}: give at most ${MAX_ROWS}`);
+  if (path.length > MAX_PATH_SEGMENTS || [...path, start].some(({ length }) => length > MAX_SEGMENT_LENGTH)) {
+    throw invalid(`a path has at most ${MAX_PATH_SEGMENTS} keys, of ${MAX_SEGMENT_LENGTH} characters each`);
+  }
+  const maxRows = limit === 0 ? DEFAULT_ROWS : limit;
+  const rows: Row[] = [];
+  for (let next = start; ; await nextTurn()) {
+    signal?.throwIfAborted();
+    // Each slice follows the path again, because a snapshot may have replaced the state.
+    const value = valueAt(machine.state, path);
+    const found = { appliedIndex: machine.appliedIndex, type: typeOf(value) };
+    const container = containerOf(value);
+    if (container === undefined)
+      return { ...found, value: valueText(value, MAX_VALUE_LENGTH), rows: [], next: "" };
+    next = appendSlice(rows, container.children(next), maxRows);
+    if (next === "" || rows.length === maxRows) return { ...found, rows, next };
+  }
+}
+
+function valueAt(state: unknown, path: readonly string[]): unknown {
+  let value = isObject(state) ? unwrap(state) : state;
+  for (const [depth, key] of path.entries()) {
+    const child = containerOf(value)?.find(key);
+    if (child === undefined) {
+      throw invalid(`the state has nothing at ${valueText(path.slice(0, depth + 1), PREVIEW_LENGTH)}`);
+    }
+    value = child.value;
+  }
+  return value;
+}
+
+/** Returns the cursor of the first child that was left out, or an empty string if none was. */
+function appendSlice(rows: Row[], children: Iterable<Child>, maxRows: number): string {
+  let untilMs: number | undefined;
+  for (const { key, cursor, value } of children) {
+    if (rows.length === maxRows || (untilMs !== undefined && performance.now() > untilMs)) return cursor;
+    untilMs ??= performance.now() + SLICE_MS;
+    const type = typeOf(value);
+    rows.push({ key, type, preview: type === "table" ? "" : valueText(value, PREVIEW_LENGTH) });
+  }
+  return "";
+}
