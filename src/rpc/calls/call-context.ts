@@ -9,11 +9,12 @@ import { EndListeners } from "../../util/end-listeners.js";
 import { onAbortOf } from "../../util/shared-signal.js";
 import { MAX_31_BITS } from "../limits.js";
 import type { Reservation } from "../memory/reservation.js";
+import { isBuiltIn } from "./built-in.js";
 import { credentialsOf, GATEWAY_HEADER, type GuardedCall } from "./call-guard.js";
 import { type Connection, valuesOf } from "./connection.js";
 
 /** Shared by all calls, because an error with its stack trace costs more than the rest of ending a call. */
-const CALL_ENDED = new ConnectError("the call has ended", Code.Canceled);
+const CALL_ENDED = new DOMException("the call has ended", "AbortError");
 export const CLIENT_LEFT = new ConnectError("the client ended the call", Code.Canceled);
 
 export interface CallContextInit {
@@ -22,7 +23,9 @@ export interface CallContextInit {
   /** Ends when the call is cancelled. */
   readonly caller: CallEnding;
   readonly headers: IncomingHttpHeaders;
-  /** Returns the same headers as a `Headers` object, if several calls share one. */
+  /** Default: the path in `headers`. */
+  readonly path?: string | undefined;
+  /** Returns the headers for the handler. Default: a copy of `headers`. */
   readonly requestHeader?: (() => Headers) | undefined;
   readonly deadlineMs: number | undefined;
   readonly shutdownSignal: AbortSignal;
@@ -56,6 +59,7 @@ export class CallContext implements HandlerContext, LazyCallContext, CallEnding 
     this.method = init.method;
     this.service = init.method.parent;
     this.protocolName = init.protocolName;
+    if (!isBuiltIn(init.method)) this.copyable();
   }
 
   readonly timeoutMs = (): number | undefined => {
@@ -63,7 +67,7 @@ export class CallContext implements HandlerContext, LazyCallContext, CallEnding 
     // Whole milliseconds, as in connect-es: handlers pass this on, and a timeout header must be an integer.
     return deadlineMs === undefined
       ? undefined
-      : deadlineMs - Math.floor(performance.now() - this.#startedAtMs);
+      : Math.floor(deadlineMs) - Math.floor(performance.now() - this.#startedAtMs);
   };
 
   get requestMethod(): string {
@@ -71,8 +75,8 @@ export class CallContext implements HandlerContext, LazyCallContext, CallEnding 
   }
 
   get url(): string {
-    const { headers } = this.#init;
-    return `${headers[":scheme"] ?? "http"}://${headers[":authority"] ?? headers.host ?? ""}${headers[":path"] ?? ""}`;
+    const { headers, path = headers[":path"] ?? "" } = this.#init;
+    return `${headers[":scheme"] ?? "http"}://${headers[":authority"] ?? headers.host ?? ""}${path}`;
   }
 
   get requestHeader(): Headers {
@@ -81,12 +85,12 @@ export class CallContext implements HandlerContext, LazyCallContext, CallEnding 
   }
 
   get responseHeader(): Headers {
-    this.#responseHeader ??= new Headers();
+    this.#responseHeader ??= new Headers({ "content-type": this.#contentType });
     return this.#responseHeader;
   }
 
   get responseTrailer(): Headers {
-    this.#responseTrailer ??= new Headers();
+    this.#responseTrailer ??= new Headers(this.protocolName === "connect" ? {} : { "grpc-status": "0" });
     return this.#responseTrailer;
   }
 
@@ -130,23 +134,9 @@ export class CallContext implements HandlerContext, LazyCallContext, CallEnding 
     };
   }
 
-  /** connect-es copies a context with the spread operator, which skips getters. */
-  toPlainObject(): HandlerContext & Pick<CallContextInit, "reservation"> {
-    const { method, service, protocolName, requestMethod, url, signal, timeoutMs, values } = this;
-    const { requestHeader, responseHeader, responseTrailer, reservation } = this;
-    const headers = { requestHeader, responseHeader, responseTrailer };
-    return {
-      method,
-      service,
-      protocolName,
-      requestMethod,
-      url,
-      signal,
-      timeoutMs,
-      values,
-      reservation,
-      ...headers,
-    };
+  /** Makes the lazy members enumerable, so that `{ ...context }` copies them. That takes microseconds, which our handlers save. */
+  copyable(): this {
+    return Object.defineProperties(this, LAZY_MEMBERS);
   }
 
   /** Whether the caller no longer waits for a response. */
@@ -177,6 +167,11 @@ export class CallContext implements HandlerContext, LazyCallContext, CallEnding 
     this.#stopListening?.();
     clearTimeout(this.#deadlineTimer);
     this.#listeners?.end();
+  }
+
+  get #contentType(): string {
+    const isBare = this.protocolName === "connect" && this.method.methodKind === "unary";
+    return `application/${isBare ? "" : `${this.protocolName}+`}${this.isJson ? "json" : "proto"}`;
   }
 
   /** Undefined while the call runs. */
@@ -212,11 +207,29 @@ export class CallContext implements HandlerContext, LazyCallContext, CallEnding 
     if (remainingMs !== undefined && remainingMs <= MAX_31_BITS) {
       const onTimeout = (): void =>
         controller.abort(new ConnectError("the operation timed out", Code.DeadlineExceeded));
-      this.#deadlineTimer = setTimeout(onTimeout, Math.max(0, remainingMs));
+      if (remainingMs <= 0) onTimeout();
+      else this.#deadlineTimer = setTimeout(onTimeout, remainingMs);
     }
     return controller.signal;
   }
 }
+
+const LAZY_NAMES = [
+  "requestMethod",
+  "url",
+  "requestHeader",
+  "responseHeader",
+  "responseTrailer",
+  "values",
+  "signal",
+  "reservation",
+];
+const LAZY_MEMBERS: PropertyDescriptorMap = Object.fromEntries(
+  LAZY_NAMES.map((name) => [
+    name,
+    { ...Object.getOwnPropertyDescriptor(CallContext.prototype, name), enumerable: true },
+  ]),
+);
 
 /** Converts HTTP/2 request headers to a `Headers` object, without pseudo-headers. */
 export function webHeaders(headers: IncomingHttpHeaders): Headers {

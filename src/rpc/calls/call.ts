@@ -135,7 +135,7 @@ export class Call {
     const { spec, options } = this.route;
     if (spec.kind !== "unary") throw new TypeError(`${spec.method.name} is not a unary method`);
     if (options.interceptors === undefined) return spec.impl(input, this.context);
-    return invokeUnaryImplementation(spec, this.context.toPlainObject(), input, options.interceptors);
+    return invokeUnaryImplementation(spec, this.context.copyable(), input, options.interceptors);
   }
 
   /** Runs the handler of a streaming method. A server-streaming one takes a single message. */
@@ -147,7 +147,7 @@ export class Call {
       if (spec.kind === "bidi_streaming" && !("$typeName" in input)) return spec.impl(input, context);
       if (spec.kind === "client_streaming" && !("$typeName" in input)) return only(spec.impl(input, context));
     }
-    const run = transformInvokeImplementation(spec, context.toPlainObject(), options.interceptors ?? []);
+    const run = transformInvokeImplementation(spec, context.copyable(), options.interceptors ?? []);
     return run("$typeName" in input ? only(input) : input);
   }
 

@@ -15,7 +15,7 @@ import { requireConnectVersion } from "../protocols/connect.js";
 import type { Protocol, ResponseFrame } from "../protocols/protocol.js";
 import { emptyMessage } from "../protocols/shared-encoding.js";
 import { Call, type Output } from "./call.js";
-import { CallContext, CLIENT_LEFT } from "./call-context.js";
+import { CallContext, CLIENT_LEFT, webHeaders } from "./call-context.js";
 import { CallResponse } from "./call-response.js";
 import { RequestBody } from "./request-body.js";
 import type { Route } from "./route-table.js";
@@ -61,6 +61,8 @@ export class HttpCall implements StreamReceiver {
       caller: stream.ending,
       connection: stream.connection,
       headers,
+      // The handler does not see the headers that stand for the query of a GET request.
+      requestHeader: headers[":method"] === "GET" ? () => webHeaders(stream.headers) : undefined,
       deadlineMs: timeoutMs !== undefined && timeoutMs <= MAX_31_BITS ? timeoutMs : undefined,
       shutdownSignal,
       forwardedUserHeader: settings.forwardedUserHeader,

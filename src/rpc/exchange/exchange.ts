@@ -6,6 +6,7 @@ import { Code, ConnectError } from "@connectrpc/connect";
 import { CallErrorSchema } from "../../gen/service_pb.js";
 import { EndListeners } from "../../util/end-listeners.js";
 import { RingMap } from "../../util/ring-map.js";
+import { isBuiltIn } from "../calls/built-in.js";
 import { Call } from "../calls/call.js";
 import { CallContext, type CallContextInit, webHeaders } from "../calls/call-context.js";
 import type { Connection } from "../calls/connection.js";
@@ -216,7 +217,9 @@ export class Exchange {
       caller,
       connection,
       headers: own,
-      requestHeader: headers === undefined ? this.#sharedHeader : undefined,
+      path,
+      // An application may change the headers of its call.
+      requestHeader: headers === undefined && isBuiltIn(route.spec.method) ? this.#sharedHeader : undefined,
       deadlineMs: timeoutMs === 0 ? undefined : timeoutMs,
       shutdownSignal: route.options.shutdownSignal ?? routing.shutdownSignal,
       forwardedUserHeader: routing.forwardedUserHeader,

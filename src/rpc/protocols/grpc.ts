@@ -9,6 +9,7 @@ import { BINARY, type Codec, JSON_CODEC } from "./codecs.js";
 import {
   FramedMessages,
   type Protocol,
+  type ResponseMetadata,
   type ResponseStreaming,
   respondAsStream,
   responseFields,
@@ -57,7 +58,8 @@ function grpcProtocol(name: "grpc" | "grpc-web", codec: Codec): Protocol {
     parseTimeout,
     reader: (maxBytes) => new FramedMessages(maxBytes),
     respond: (stream, metadata, outcome) => {
-      if (name === "grpc-web" || !(outcome instanceof Error)) return respond(stream, metadata, outcome);
+      if (name === "grpc-web" || !(outcome instanceof Error) || hasOwnHeaders(metadata))
+        return respond(stream, metadata, outcome);
       // "Trailers only": after separate headers, clients and proxies count a call as answered, and do not retry it.
       const trailers = [...withStatus(metadata.trailersSet, outcome)].filter(
         ([key]) => !/^content-(type|length)$/.test(key),
@@ -69,6 +71,11 @@ function grpcProtocol(name: "grpc" | "grpc-web", codec: Codec): Protocol {
     },
     streaming,
   };
+}
+
+/** A client finds a handler's headers only if they come separately. The id of a request is also of use among the trailers. */
+function hasOwnHeaders({ headersSet }: ResponseMetadata): boolean {
+  return [...(headersSet?.keys() ?? [])].some((name) => name !== "content-type" && name !== "x-request-id");
 }
 
 function withStatus(trailers: Headers | undefined, error: ConnectError | undefined): Headers {

@@ -111,7 +111,7 @@ test.each([
     const { context, shutdown } = open({ deadlineMs: 1_000 });
     if (isAskedBefore) expect(context.signal.aborted).toBe(false);
     context.finish(reason);
-    expect(context.signal.reason).toMatchObject({ code });
+    expect(ConnectError.from(context.signal.reason)).toMatchObject({ code });
     expect([vi.getTimerCount(), getEventListeners(shutdown.signal, "abort")]).toEqual([0, []]);
   }
 });
@@ -138,4 +138,14 @@ test.each([0, 600, 999])("a signal first read after %d ms still aborts at the de
   expect([signal.aborted, context.timeoutMs()]).toEqual([false, 1]);
   vi.advanceTimersByTime(1);
   expect(signal.reason).toMatchObject({ code: Code.DeadlineExceeded });
+});
+
+test("a signal first read after the deadline is already aborted", () => {
+  const { context } = open({ deadlineMs: 1_000 });
+  vi.advanceTimersByTime(1_000);
+  expect(context.signal.reason).toMatchObject({ code: Code.DeadlineExceeded });
+});
+
+test("a deadline in microseconds, as Go's clients send it, leaves whole milliseconds", () => {
+  expect(open({ deadlineMs: 1_999.873 }).context.timeoutMs()).toBe(1_999);
 });

@@ -322,10 +322,10 @@ describe("a call on its own stream", () => {
       await exchange(sessions.ours, headers, body),
       await exchange(sessions.stock, headers, body),
     ];
-    // connect-node sends a gRPC error after separate headers, which keeps clients from retrying.
+    // connect-node sends a gRPC error after separate headers, which keeps clients from retrying. We do so only for a handler's own.
     const isGrpcError = theirs.body === "" && (theirs.trailers["grpc-status"] ?? "0") !== "0";
     const trailersOnly = { ...theirs, headers: { ...theirs.headers, ...theirs.trailers }, trailers: {} };
-    expect(ours).toEqual(isGrpcError ? trailersOnly : theirs);
+    expect(ours).toEqual(isGrpcError && !("x-header" in theirs.headers) ? trailersOnly : theirs);
     expect(Number(ours.headers[":status"])).toBeGreaterThan(0);
   });
 

@@ -7,6 +7,7 @@ import { ConnectError } from "@connectrpc/connect";
 import { createConnectTransport } from "@connectrpc/connect-node";
 import { systemClock } from "../../../node/loop/system-clock.js";
 import type { Clock } from "../../../node/ports.js";
+import { isBuiltIn } from "../../../rpc/calls/built-in.js";
 import { ExchangeBySize } from "../../../rpc/exchange/exchange-by-size.js";
 import { ExchangeClient } from "../../../rpc/exchange/exchange-client.js";
 import { MAX_SHARED_BYTES } from "../../../rpc/exchange/exchange-codec.js";
@@ -55,9 +56,6 @@ interface Dialled {
   readonly transport: Transport;
   readonly rpcs: ReadonlyMap<string, RpcMetrics>;
 }
-
-/** Only calls to these services share a stream, because an application's routes may need any feature of Connect. */
-const BUILT_IN = /^(?:raftnode\.v1|etcdserverpb)\./;
 
 /** A `PeerDialer` that reaches other nodes with Connect over reused HTTP/2 sessions. */
 export class ConnectDialer implements PeerDialer {
@@ -151,7 +149,7 @@ export class ConnectDialer implements PeerDialer {
     const transport: Transport = {
       unary: (method, signal, timeoutMs, headers, input, values) =>
         measure(method.name, () => {
-          if (values?.get(NEEDS_RESPONSE_HEADERS) === true || !BUILT_IN.test(method.parent.typeName)) {
+          if (values?.get(NEEDS_RESPONSE_HEADERS) === true || !isBuiltIn(method)) {
             // Large requests have their own session, for the reason given in ExchangeBySize.
             const isLarge = encodeInput(method.input, input).length > MAX_SHARED_BYTES;
             return (isLarge ? plainUploads : plain).unary(method, signal, timeoutMs, headers, input);
