@@ -36,6 +36,15 @@ function namesIn(path) {
   return staticExports.flatMap(({ entries }) => entries.flatMap(({ exportName }) => exportName.name ?? []));
 }
 
+/** Lists what each entry point offers, because a shared report does not show that a name has left one of them. */
+function exportList(homes) {
+  const deprecated = { specifier: "raft-node (deprecated)", names: namesIn("src/deprecated.ts") };
+  const lines = [...homes, deprecated].flatMap(({ specifier, names }) =>
+    names.toSorted().map((name) => `${specifier} ${name}\n`),
+  );
+  return [...new Set(lines)].join("");
+}
+
 function extract(specifier, modules, scratch) {
   const name = specifier.replace("/", "-");
   const declarations = join(scratch, `${name}.d.ts`);
@@ -87,6 +96,7 @@ export async function checkApi({ write = false } = {}) {
     }));
     const files = [
       ...entries.map(({ reportPath, report }) => [reportPath, report]),
+      ["api/entry-points.txt", exportList(homes)],
       ["docs/api.md", referencePage(entries, homes)],
     ];
     const outdated = files.filter(
