@@ -134,7 +134,7 @@ export async function verifyBackup(file: string, options: BackupOptions = {}): P
 }
 
 /**
- * Creates the data folder of one member of a new cluster. Call it for each member with the same file, then start them.
+ * Creates the data folder of one node of a new cluster. Call it for each member with the same file, then start them.
  * @throws BackupError, StorageFault. The folder is unchanged.
  */
 export async function restoreBackup(file: string, options: RestoreOptions): Promise<BackupDescription> {
@@ -144,7 +144,7 @@ export async function restoreBackup(file: string, options: RestoreOptions): Prom
 }
 
 /**
- * Like `restoreBackup`, for a process of `startRaftHost`.
+ * Like `restoreBackup`, for a node of `startRaftHost`.
  * @param files the backup of each group, by the group's id
  * @param voters the voters of each group, which must be among `members` and include this one. Default: all members
  */

@@ -72,7 +72,7 @@ export interface EmbedContext<M extends StateMachine> {
   readonly metrics: () => EmbedMetricsView;
 }
 
-/** The local member of a Raft group. */
+/** The local replica of a Raft group. */
 export interface RaftGroup<M extends StateMachine> extends EmbedContext<M> {
   /** 0 in a process with a single group. */
   readonly groupId: GroupId;

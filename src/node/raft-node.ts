@@ -52,7 +52,7 @@ import { drain, handOver, type StopOptions, stopInOrder } from "./stopping.js";
 const RECOVERY_WARNING_MS = 30_000;
 
 /**
- * A running member of a Raft group. It proposes commands, serves linearizable reads and changes the membership. Create one with
+ * A running replica of a Raft group. It proposes commands, serves linearizable reads and changes the membership. Create one with
  * `RaftNode.start`.
  */
 export class RaftNode implements AsyncDisposable {

@@ -86,7 +86,7 @@ const MAX_ROUNDS = 4;
 const ELECTION_WAIT_MS = 1_500;
 
 /**
- * Adds, drains, removes or replaces a process of a cluster with many groups, or rebalances its replicas. A new replica catches up
+ * Adds, drains, removes or replaces a node of a cluster with many groups, or rebalances its replicas. A new replica catches up
  * before the old one is removed and deleted. Running an interrupted operation again resumes it. Groups that cannot be changed are
  * listed in the result.
  * @throws HostOperationError

@@ -60,7 +60,7 @@ export interface HostOperationPlan {
   readonly processes: readonly { readonly id: NodeId; readonly before: number; readonly after: number }[];
 }
 
-/** An operation on whole processes that cannot begin or continue. Running it again resumes it. */
+/** An operation on whole nodes that cannot begin or continue. Running it again resumes it. */
 export class HostOperationError extends Error {
   override readonly name = "HostOperationError";
 

@@ -57,7 +57,7 @@ interface Replica {
 }
 
 /**
- * Plans the moves that empty the leaving processes and reach the given goals. Each replica moves at most once, and never to a
+ * Plans the moves that empty the leaving nodes and reach the given goals. Each replica moves at most once, and never to a
  * process that is a member of its group now, so the moves can run in any order.
  */
 export function planReplicas(

@@ -95,7 +95,7 @@ export function verifyClusterBackup(
 }
 
 /**
- * Creates the data folder of one process of a new cluster, with its share of the groups. Call it for each process with the same
+ * Creates the data folder of one node of a new cluster, with its share of the groups. Call it for each process with the same
  * backup and `members`, then start them. A process that gets no group needs no folder.
  * @returns the voters of each group of this process
  * @throws BackupError, StorageFault. The folder is unchanged.

@@ -55,7 +55,7 @@ export interface MachineHostOptions<M extends Machine> extends Omit<RaftHostOpti
     | undefined;
 }
 
-/** A process whose groups run a typed machine. */
+/** A node whose groups run a typed machine. */
 export type MachineHost<M extends Machine = Machine> = RaftHost<
   TypedStateMachine<M["types"]>,
   MachineGroup<M>
@@ -147,7 +147,7 @@ export interface GroupView {
   readonly mismatchedPeers: readonly NodeId[];
 }
 
-/** A running process that hosts many Raft groups, as returned by `startRaftHost`. */
+/** A running node that hosts many Raft groups, as returned by `startRaftHost`. */
 export interface RaftHost<M extends StateMachine, Group = RaftGroup<M>> extends RunningProcess {
   readonly id: NodeId;
   readonly clusterId: string;

@@ -53,13 +53,13 @@ import type {
 } from "./raft-host.js";
 
 /**
- * Starts a process whose groups run a machine from `defineMachine` or `defineDurableMachine`, and opens the groups in its folder.
+ * Starts a node whose groups run a machine from `defineMachine` or `defineDurableMachine`, and opens the groups in its folder.
  * @throws the same errors as `embedRaftNode`, for problems that affect all groups. `groups()` reports the problems of single
  *   groups.
  */
 export function startRaftHost<M extends Machine>(options: MachineHostOptions<M>): Promise<MachineHost<M>>;
 /**
- * Starts a process whose groups run state machines that work on bytes, and opens the groups in its folder. A group that cannot be
+ * Starts a node whose groups run state machines that work on bytes, and opens the groups in its folder. A group that cannot be
  * opened does not affect the others, and `groups()` reports why.
  * @throws the same errors as `embedRaftNode`, for problems that affect all groups. Nothing is left open.
  */
