@@ -2,7 +2,6 @@
 // real node, and ports and grace periods are compared across files. Nothing is built or applied, since that requires Docker and
 // Kubernetes.
 
-import { spawn } from "node:child_process";
 import { once } from "node:events";
 import { existsSync, mkdtempSync, rmSync, writeFileSync } from "node:fs";
 import { createServer } from "node:http";
@@ -16,6 +15,7 @@ import { type PlacementCenter, startPlacementCenter } from "../src/placement/ser
 import { runInProcess } from "./cli/recorded-output.js";
 import { freePorts } from "./support/ports.js";
 import { filesUnder, PROJECT_ROOT, readText } from "./support/source-files.js";
+import { TestProcess } from "./support/test-process.js";
 
 const PEER_PORT = "7001";
 const HTTP_PORT = "8001";
@@ -404,11 +404,8 @@ function fileWith(text: string): string {
 /** The exit status of the container's health check. */
 async function healthcheck(url: string): Promise<unknown> {
   const script = join(PROJECT_ROOT, "deploy/docker/healthcheck.mjs");
-  const child = spawn(process.execPath, [script], {
-    env: { ...process.env, HEALTHCHECK_URL: url },
-    stdio: "ignore",
-  });
-  const [status]: unknown[] = await once(child, "exit");
+  const { status } = await new TestProcess(process.execPath, [script], { env: { HEALTHCHECK_URL: url } })
+    .finished;
   return status;
 }
 

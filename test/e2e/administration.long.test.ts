@@ -6,15 +6,8 @@ import { expect, test } from "vitest";
 import { PlacementClient } from "../../src/placement/client/client.js";
 import { freePorts } from "../support/ports.js";
 import { temporaryFolder } from "../support/temporary-folder.js";
-import {
-  jsonLines,
-  type RunningCommand,
-  retryUntilOk,
-  run,
-  runOk,
-  start,
-  startListening,
-} from "./support.js";
+import type { TestProcess } from "../support/test-process.js";
+import { jsonLines, retryUntilOk, run, runOk, start, startListening } from "./support.js";
 
 interface Node {
   readonly id: number;
@@ -31,11 +24,7 @@ async function newNodes(count: number): Promise<Node[]> {
   });
 }
 
-async function startNode(
-  node: Node,
-  members: readonly Node[],
-  address = node.address,
-): Promise<RunningCommand> {
+async function startNode(node: Node, members: readonly Node[], address = node.address): Promise<TestProcess> {
   const list = members.map((member) => `${member.id}=${member.address}`).join(",");
   const origin = members.length === 0 ? ["--join"] : ["--members", list];
   const own = ["--id", String(node.id), "--data", node.data, "--listen", address];
@@ -57,7 +46,7 @@ test("a member moves to a new address, and several voters are replaced in one st
   const [first, second, third, fourth, fifth, spare] = nodes;
   if (!first || !second || !third || !fourth || !fifth || !spare) throw new Error("expected six nodes");
   const founders = [first, second, third];
-  const running = new Map<Node, RunningCommand>();
+  const running = new Map<Node, TestProcess>();
   for (const node of founders) running.set(node, await startNode(node, founders));
   await ok(founders, "put", "k", "v");
 

@@ -4,14 +4,9 @@ import { type ChildProcess, fork } from "node:child_process";
 import { once } from "node:events";
 import { fileURLToPath } from "node:url";
 import { PROJECT_ROOT } from "../support/source-files.js";
+import type { Finished } from "../support/test-process.js";
 
 const PROGRAM = fileURLToPath(new URL("command-runner.mjs", import.meta.url));
-
-export interface Finished {
-  readonly status: number | null;
-  readonly stdout: string;
-  readonly stderr: string;
-}
 
 export class CommandRunner {
   /** Concurrent commands each use their own process. */

@@ -5,12 +5,12 @@ import { existsSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { afterAll, beforeAll, describe, expect, test } from "vitest";
 import { freePorts } from "../support/ports.js";
+import { TestProcess } from "../support/test-process.js";
 import {
   type Finished,
   jsonLines,
   MAIN,
   paste,
-  RunningCommand,
   retryUntilOk,
   run,
   runAlone,
@@ -22,7 +22,7 @@ import {
 } from "./support.js";
 
 let folder = "";
-let cluster: RunningCommand;
+let cluster: TestProcess;
 let env: NodeJS.ProcessEnv = {};
 let endpoints: readonly string[] = [];
 let httpBase = "";
@@ -193,7 +193,7 @@ describe("data commands", () => {
   test("curl reads JSON over HTTP/1.1", async () => {
     await ok("put", "curl", "seen");
     const request = ["-s", "-H", "content-type: application/json", "-d", '{"key":"curl"}'];
-    const { stdout } = await new RunningCommand("curl", [...request, `${httpBase}/raftnode.v1.KvService/Get`])
+    const { stdout } = await new TestProcess("curl", [...request, `${httpBase}/raftnode.v1.KvService/Get`])
       .finished;
     expect(JSON.parse(stdout)).toMatchObject({ found: true, value: Buffer.from("seen").toString("base64") });
   });

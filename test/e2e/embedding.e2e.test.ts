@@ -5,7 +5,7 @@ import { expect, onTestFinished, test } from "vitest";
 import { freePorts } from "../support/ports.js";
 import { PROJECT_ROOT } from "../support/source-files.js";
 import { temporaryFolder } from "../support/temporary-folder.js";
-import { RunningCommand } from "./support.js";
+import { TestProcess } from "../support/test-process.js";
 
 interface Reply {
   readonly status: number;
@@ -17,10 +17,10 @@ async function service() {
   const folder = temporaryFolder();
   const ports = await freePorts(6);
   const members = [1, 2, 3].map((id) => `${id}=127.0.0.1:${ports[id - 1]}`).join(",");
-  const running = new Map<number, RunningCommand>();
+  const running = new Map<number, TestProcess>();
   const start = async (id: number) => {
     const env = { ID: `${id}`, MEMBERS: members, PORT: `${ports[id + 2]}`, DATA: join(folder, `${id}`) };
-    const node = new RunningCommand(process.execPath, ["examples/seats.mjs"], PROJECT_ROOT, env);
+    const node = new TestProcess(process.execPath, ["examples/seats.mjs"], { cwd: PROJECT_ROOT, env });
     onTestFinished(() => node.kill());
     running.set(id, node);
     await node.says(/Server listening/);

@@ -5,15 +5,8 @@ import { afterAll, beforeAll, expect, test } from "vitest";
 import type { PlacementClient } from "../../src/placement/client/client.js";
 import { clientOf } from "../support/client.js";
 import { deletedMs } from "../support/deletions.js";
-import {
-  pidOfNode,
-  type RunningCommand,
-  run,
-  runOk,
-  type SharedCluster,
-  start,
-  startCluster,
-} from "./support.js";
+import type { TestProcess } from "../support/test-process.js";
+import { pidOfNode, run, runOk, type SharedCluster, start, startCluster } from "./support.js";
 
 /** Longer than an election, even on a busy machine: leases cannot be renewed without a leader. */
 const TTL_MS = 10_000;
@@ -89,7 +82,7 @@ test("a command under lock runs exclusively and is stopped when the lock is lost
 test("leases survive a killed leader, and a killed holder's keys expire after the TTL", async () => {
   const client = newClient();
   const ids: string[] = [];
-  const holders: RunningCommand[] = [];
+  const holders: TestProcess[] = [];
   for (const name of ["one", "two"]) {
     const id = await ok("lease", "grant", "--ttl-ms", String(TTL_MS));
     const holder = start(["lease", "keep", id], env);

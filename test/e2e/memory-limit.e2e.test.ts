@@ -31,7 +31,8 @@ import { framed } from "../../src/rpc/wire/message-frames.js";
 import { clientOf } from "../support/client.js";
 import { freePorts } from "../support/ports.js";
 import { temporaryFolder } from "../support/temporary-folder.js";
-import { MAIN, RunningCommand } from "./support.js";
+import { TestProcess } from "../support/test-process.js";
+import { MAIN } from "./support.js";
 
 const MIB = 1024 * 1024;
 const LIMIT_MIB = 512;
@@ -75,7 +76,7 @@ async function startNode(): Promise<Node> {
     `--members=1=${address}`,
   ];
   const args = [...IN_CONTAINER, MAIN, "start", ...flags, `--default-deadline-ms=${DEADLINE_MS}`];
-  const node = new RunningCommand(process.execPath, args);
+  const node = new TestProcess(process.execPath, args);
   let peakMib = 0;
   const timer = setInterval(() => {
     if (node.child.exitCode !== null || node.child.signalCode !== null) return;

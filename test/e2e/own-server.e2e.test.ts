@@ -6,7 +6,7 @@ import { expect, onTestFinished, test } from "vitest";
 import { RaftClientService, RaftMetricsService } from "../../src/gen/service_pb.js";
 import { addressesFor, type TestAddress, transportTo } from "../services/nodes.js";
 import { temporaryFolder } from "../support/temporary-folder.js";
-import { RunningCommand } from "./support.js";
+import { TestProcess } from "../support/test-process.js";
 
 const PATIENT = { timeoutMs: 30_000 };
 
@@ -14,9 +14,9 @@ test.each(["connectNodeAdapter", "fastify"])("on %s, killing the leader loses no
   const members = await addressesFor(3);
   const folder = temporaryFolder();
   const peers = members.map(({ id, address }) => `${id}=${address}`).join(",");
-  const start = async ({ id }: TestAddress): Promise<RunningCommand> => {
+  const start = async ({ id }: TestAddress): Promise<TestProcess> => {
     const args = ["test/e2e/own-server.mjs", server, `${id}`, peers, join(folder, `${id}`)];
-    const running = new RunningCommand(process.execPath, args);
+    const running = new TestProcess(process.execPath, args);
     onTestFinished(() => running.kill());
     await running.says(/listening/);
     return running;

@@ -12,7 +12,7 @@ import { RaftMetricsService } from "../../src/gen/service_pb.js";
 import { freePorts } from "../support/ports.js";
 import { PROJECT_ROOT } from "../support/source-files.js";
 import { temporaryFolder } from "../support/temporary-folder.js";
-import { RunningCommand } from "./support.js";
+import { TestProcess } from "../support/test-process.js";
 
 /** Compiles the example into a project of its own, which uses the built package. */
 async function installExample(): Promise<string> {
@@ -38,10 +38,13 @@ async function startNodes() {
   const MEMBERS = ports.map((port, at) => `${at + 1}=127.0.0.1:${port}`).join(",");
   return Promise.all(
     ports.map(async (port, at) => {
-      const child = new RunningCommand(process.execPath, ["main.mjs"], folder, {
-        ID: `${at + 1}`,
-        MEMBERS,
-        BROKER_TIMEOUT_MS: "6000",
+      const child = new TestProcess(process.execPath, ["main.mjs"], {
+        cwd: folder,
+        env: {
+          ID: `${at + 1}`,
+          MEMBERS,
+          BROKER_TIMEOUT_MS: "6000",
+        },
       });
       const baseUrl = `http://127.0.0.1:${port}`;
       const sessionManager = new Http2SessionManager(baseUrl);

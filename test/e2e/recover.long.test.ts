@@ -6,7 +6,8 @@ import { join } from "node:path";
 import { expect, test } from "vitest";
 import { freePorts } from "../support/ports.js";
 import { temporaryFolder } from "../support/temporary-folder.js";
-import { type RunningCommand, retryUntilOk, run, startListening } from "./support.js";
+import type { TestProcess } from "../support/test-process.js";
+import { retryUntilOk, run, startListening } from "./support.js";
 
 interface Node {
   readonly data: string;
@@ -29,7 +30,7 @@ async function newNodes(count: number): Promise<Node[]> {
 const startNode = ({ args }: Node) => startListening(args);
 const untilItWorks = (...args: readonly string[]) => retryUntilOk(args);
 
-async function lose(node: RunningCommand, { data }: Node): Promise<void> {
+async function lose(node: TestProcess, { data }: Node): Promise<void> {
   node.signal("SIGKILL");
   await node.finished;
   rmSync(data, { recursive: true, maxRetries: 10 });

@@ -25,7 +25,8 @@ import {
 } from "../../src/gen/service_pb.js";
 import { freePorts } from "../support/ports.js";
 import { temporaryFolder } from "../support/temporary-folder.js";
-import { RunningCommand, startListening } from "./support.js";
+import { TestProcess } from "../support/test-process.js";
+import { startListening } from "./support.js";
 
 const CLUSTER = "rpcs";
 const EMBEDDER = fileURLToPath(new URL("embedder.mjs", import.meta.url));
@@ -291,7 +292,7 @@ test("an embedder's process serves custom commands and queries, also after SIGKI
   const [port = 0] = await freePorts(1);
   const folder = temporaryFolder();
   const startEmbedder = async () => {
-    const node = new RunningCommand(process.execPath, [EMBEDDER, String(port), folder]);
+    const node = new TestProcess(process.execPath, [EMBEDDER, String(port), folder]);
     onTestFinished(() => node.kill());
     await node.says(/listening/);
     return node;

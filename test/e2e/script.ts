@@ -1,10 +1,11 @@
 // Runs the shell blocks of a documentation page in order, in one shell. The processes that they start end with the test.
 
-import { spawn } from "node:child_process";
+import { once } from "node:events";
 import { chmodSync, mkdirSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { onTestFinished } from "vitest";
 import { freePorts } from "../support/ports.js";
+import { TestProcess } from "../support/test-process.js";
 import { MAIN } from "./support.js";
 
 export interface Block {
@@ -43,40 +44,22 @@ export function binFolder(folder: string, scripts: Readonly<Record<string, strin
 }
 
 /** Runs a script in a process group of its own, so that the nodes that it leaves behind end with the test. */
-export function runScript(
+export async function runScript(
   script: string,
   options: { readonly cwd: string; readonly path: string; readonly timeoutMs: number },
 ): Promise<{ status: number | null; output: string }> {
-  const child = spawn("bash", ["-e", "-c", script], {
+  const shell = new TestProcess("bash", ["-e", "-c", `exec 2>&1; ${script}`], {
     cwd: options.cwd,
     detached: true,
-    stdio: ["ignore", "pipe", "pipe"],
+    timeout: options.timeoutMs,
     // The docs rely on the usual deadline, which a busy machine may exceed.
     env: {
-      ...process.env,
       PLACEMENT_DEADLINE_MS: "60000",
       PATH: `${options.path}:${process.env["PATH"] ?? ""}`,
     },
   });
-  const endGroup = (): void => {
-    try {
-      if (child.pid !== undefined) process.kill(-child.pid, "SIGKILL");
-    } catch {
-      // The process group is already empty.
-    }
-  };
-  onTestFinished(endGroup);
-  let output = "";
-  const take = (text: string): void => {
-    output += text;
-  };
-  child.stdout.setEncoding("utf8").on("data", take);
-  child.stderr.setEncoding("utf8").on("data", take);
-  return new Promise((resolve) => {
-    const timer = setTimeout(endGroup, options.timeoutMs);
-    child.once("exit", (status) => {
-      clearTimeout(timer);
-      resolve({ status, output });
-    });
-  });
+  onTestFinished(() => shell.kill());
+  // The nodes keep the output open after the shell has exited.
+  await once(shell.child, "exit");
+  return { status: shell.child.exitCode, output: shell.stdout };
 }

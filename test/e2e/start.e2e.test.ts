@@ -6,7 +6,8 @@ import { join } from "node:path";
 import { describe, expect, onTestFinished, test } from "vitest";
 import { freePorts } from "../support/ports.js";
 import { temporaryFolder } from "../support/temporary-folder.js";
-import { jsonLines, MAIN, RunningCommand, run, runAlone, start, startListening } from "./support.js";
+import { TestProcess } from "../support/test-process.js";
+import { jsonLines, MAIN, run, runAlone, start, startListening } from "./support.js";
 
 interface Node {
   readonly data: string;
@@ -56,7 +57,7 @@ describe("a single node", () => {
   test.runIf(existsSync("/dev/full"))("keeps running when its log output hits a full disk", async () => {
     const { args, listen } = await newNode();
     const line = [process.execPath, MAIN, ...args].map((word) => `'${word}'`).join(" ");
-    const node = new RunningCommand("sh", ["-c", `exec ${line} > /dev/full`]);
+    const node = new TestProcess("sh", ["-c", `exec ${line} > /dev/full`]);
     onTestFinished(() => node.kill());
     expect(await run(["put", "k", "v", "-e", listen, "--deadline-ms", "30000"])).toMatchObject({ status: 0 });
     node.signal("SIGTERM");

@@ -1,97 +1,29 @@
 // Helpers that run the `placement-center` command in a separate process and wait for its output.
 
-import { type ChildProcess, spawn } from "node:child_process";
 import { mkdtempSync, readFileSync, rmSync } from "node:fs";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { expect, onTestFinished } from "vitest";
 import { freePorts } from "../support/ports.js";
 import { PROJECT_ROOT } from "../support/source-files.js";
-import { CommandRunner, type Finished } from "./command-runner.js";
+import type { Finished } from "../support/test-process.js";
+import { TestProcess } from "../support/test-process.js";
+import { CommandRunner } from "./command-runner.js";
 
 export type { Finished };
 
 export const MAIN = join(PROJECT_ROOT, "dist", "cli", "main.js");
 const WAIT_MS = 90_000;
 
-/** A running command. It is killed at the end of the test if it is still running. */
-export class RunningCommand {
-  readonly child: ChildProcess;
-  readonly finished: Promise<Finished>;
-  stdout = "";
-  stderr = "";
-  readonly #listeners = new Set<() => void>();
-
-  constructor(command: string, args: readonly string[], cwd = PROJECT_ROOT, env: NodeJS.ProcessEnv = {}) {
-    this.child = spawn(command, args, {
-      cwd,
-      stdio: ["ignore", "pipe", "pipe"],
-      env: { ...process.env, ...env },
-    });
-    this.child.stdout?.setEncoding("utf8").on("data", (text: string) => {
-      this.stdout += text;
-      this.#notify();
-    });
-    this.child.stderr?.setEncoding("utf8").on("data", (text: string) => {
-      this.stderr += text;
-      this.#notify();
-    });
-    this.finished = new Promise((resolve) => {
-      this.child.once("close", (status) => {
-        resolve({ status, stdout: this.stdout, stderr: this.stderr });
-        this.#notify();
-      });
-    });
-  }
-
-  /** Resolves with the match once it appears on standard output or standard error. */
-  async says(pattern: RegExp): Promise<RegExpExecArray> {
-    const check = (): RegExpExecArray | null => pattern.exec(this.stdout) ?? pattern.exec(this.stderr);
-    let found = check();
-    const deadline = AbortSignal.timeout(WAIT_MS);
-    while (found === null) {
-      if (deadline.aborted || this.child.exitCode !== null) {
-        throw new Error(`the output never matched ${pattern}:\n${this.stdout}\n${this.stderr}`);
-      }
-      await new Promise<void>((resolve) => {
-        const next = (): void => {
-          this.#listeners.delete(next);
-          resolve();
-        };
-        this.#listeners.add(next);
-        deadline.addEventListener("abort", next, { once: true });
-      });
-      found = check();
-    }
-    return found;
-  }
-
-  /** Kills the process without waiting for its children, which may still hold its output open. */
-  async kill(): Promise<void> {
-    this.signal("SIGKILL");
-    this.child.stdout?.destroy();
-    this.child.stderr?.destroy();
-    await this.finished;
-  }
-
-  signal(signal: NodeJS.Signals): void {
-    this.child.kill(signal);
-  }
-
-  #notify(): void {
-    for (const listener of [...this.#listeners]) listener();
-  }
-}
-
 /** Starts the command. Must be called inside a test. */
-export function start(args: readonly string[], env: NodeJS.ProcessEnv = {}): RunningCommand {
-  const running = new RunningCommand(process.execPath, [MAIN, ...args], PROJECT_ROOT, env);
+export function start(args: readonly string[], env: NodeJS.ProcessEnv = {}): TestProcess {
+  const running = new TestProcess(process.execPath, [MAIN, ...args], { cwd: PROJECT_ROOT, env });
   onTestFinished(() => running.kill());
   return running;
 }
 
 /** Starts a node and waits until it listens. */
-export async function startListening(args: readonly string[]): Promise<RunningCommand> {
+export async function startListening(args: readonly string[]): Promise<TestProcess> {
   const node = start(args);
   await node.says(/"msg":"listening"/);
   return node;
@@ -130,18 +62,18 @@ export async function retryUntilOk(args: readonly string[], env: NodeJS.ProcessE
 
 /** Like `run`, but in a fresh process. */
 export function runAlone(args: readonly string[], env: NodeJS.ProcessEnv = {}): Promise<Finished> {
-  return new RunningCommand(process.execPath, [MAIN, ...args], PROJECT_ROOT, env).finished;
+  return new TestProcess(process.execPath, [MAIN, ...args], { cwd: PROJECT_ROOT, env }).finished;
 }
 
 /** Runs a shell line as if pasted into a terminal in the project's folder. */
 export function paste(line: string): Promise<Finished> {
-  return new RunningCommand("sh", ["-c", line]).finished;
+  return new TestProcess("sh", ["-c", line], { cwd: PROJECT_ROOT }).finished;
 }
 
 /** A `placement-center cluster` shared by all tests of a file. */
 export interface SharedCluster {
   readonly folder: string;
-  readonly cluster: RunningCommand;
+  readonly cluster: TestProcess;
   readonly endpoints: readonly string[];
   /** The HTTP base URL of the first node. */
   readonly httpBase: string;
@@ -156,7 +88,7 @@ export async function startCluster(): Promise<SharedCluster> {
   const endpoints = [0, 1, 2].map((more) => `127.0.0.1:${port + more}`);
   const ports = ["--port", String(port), "--http-port", String(httpPort)];
   const data = ["--data", join(folder, "data")];
-  const cluster = new RunningCommand(process.execPath, [MAIN, "cluster", ...data, ...ports]);
+  const cluster = new TestProcess(process.execPath, [MAIN, "cluster", ...data, ...ports]);
   await cluster.says(/Ctrl-C stops/);
   return {
     folder,
@@ -165,8 +97,7 @@ export async function startCluster(): Promise<SharedCluster> {
     httpBase: `http://127.0.0.1:${httpPort}`,
     env: { PLACEMENT_ENDPOINTS: endpoints.join(","), PLACEMENT_DEADLINE_MS: "60000" },
     stop: async () => {
-      cluster.signal("SIGINT");
-      await cluster.finished;
+      await cluster.stop("SIGINT");
       rmSync(folder, { recursive: true, force: true, maxRetries: 10 });
     },
   };

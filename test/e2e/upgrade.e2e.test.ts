@@ -7,14 +7,15 @@ import { ExitStatus } from "../../src/cli/exit-status.js";
 import { freePorts } from "../support/ports.js";
 import { PROJECT_ROOT } from "../support/source-files.js";
 import { temporaryFolder } from "../support/temporary-folder.js";
-import { MAIN, RunningCommand, run, runOk, start } from "./support.js";
+import { TestProcess } from "../support/test-process.js";
+import { MAIN, run, runOk, start } from "./support.js";
 
 const { OLDER_CHECKOUT } = process.env;
 const OLDER_MAIN = join(OLDER_CHECKOUT ?? "", "dist", "cli", "main.js");
 
 interface Group {
   readonly env: NodeJS.ProcessEnv;
-  startNode(main: string, id: number): Promise<RunningCommand>;
+  startNode(main: string, id: number): Promise<TestProcess>;
 }
 
 async function groupOfThree(): Promise<Group> {
@@ -26,7 +27,7 @@ async function groupOfThree(): Promise<Group> {
     startNode: async (main, id) => {
       const place = ["--data", join(folder, String(id)), "--listen", addresses[id - 1] ?? ""];
       const args = ["start", "--id", String(id), "--cluster-id", "mixed", "--members", members, ...place];
-      const node = new RunningCommand(process.execPath, [main, ...args], PROJECT_ROOT);
+      const node = new TestProcess(process.execPath, [main, ...args], { cwd: PROJECT_ROOT });
       onTestFinished(() => node.kill());
       return node;
     },
@@ -62,7 +63,7 @@ test.skipIf(OLDER_CHECKOUT === undefined)(
   "a node can be downgraded until all are upgraded, then history survives restarts",
   async () => {
     const { env, startNode } = await groupOfThree();
-    const nodes = new Map<number, RunningCommand>();
+    const nodes = new Map<number, TestProcess>();
     const restart = async (id: number, main: string) => {
       nodes.get(id)?.signal("SIGTERM");
       await nodes.get(id)?.finished;
@@ -87,7 +88,7 @@ test.skipIf(OLDER_CHECKOUT === undefined)(
     expect(await run(["snapshot", "save", backup], env)).toMatchObject({ status: 0 });
     const mixed = await run(["state", "diff"], env);
     expect(mixed.stdout).toMatch(/^equal at index \d+: nodes 2, 3\nnot compared: node 1 /);
-    const verified = await new RunningCommand(process.execPath, [OLDER_MAIN, "snapshot", "verify", backup])
+    const verified = await new TestProcess(process.execPath, [OLDER_MAIN, "snapshot", "verify", backup])
       .finished;
     expect(verified.status, verified.stderr).toBe(0);
 

@@ -1,6 +1,5 @@
 // Starts a single-member etcd from the PATH and one raft-node, each in a temporary folder.
 
-import { type ChildProcess, spawn } from "node:child_process";
 import { mkdtemp, rm } from "node:fs/promises";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
@@ -8,6 +7,7 @@ import { createClient } from "@connectrpc/connect";
 import { createGrpcTransport } from "@connectrpc/connect-node";
 import { KV } from "../../src/gen/etcd/rpc_pb.js";
 import { freePorts } from "../support/ports.js";
+import { TestProcess } from "../support/test-process.js";
 
 const HOST = "127.0.0.1";
 const START_LIMIT_MS = 30_000;
@@ -37,23 +37,16 @@ export async function withServers<Result>(
     ...["--listen", listen, "--members", `1=${listen}`, "--etcd", ours],
   ];
   const processes = [
-    spawn("etcd", args, { stdio: "ignore" }),
-    spawn(process.execPath, [commandMain, ...ownArgs], { stdio: "ignore" }),
+    new TestProcess("etcd", args),
+    new TestProcess(process.execPath, [commandMain, ...ownArgs]),
   ];
   try {
     await Promise.all([etcd, ours].map(untilServed));
     return await work({ etcd, ours });
   } finally {
-    await Promise.all(processes.map(stop));
+    await Promise.all(processes.map((server) => server.kill()));
     await rm(dir, { recursive: true, force: true });
   }
-}
-
-async function stop(child: ChildProcess): Promise<void> {
-  if (child.pid === undefined || child.exitCode !== null || child.signalCode !== null) return;
-  const exited = new Promise((resolve) => child.once("exit", resolve));
-  child.kill("SIGKILL");
-  await exited;
 }
 
 function kvOf(address: string) {

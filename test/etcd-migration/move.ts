@@ -2,19 +2,19 @@
 // hold a lease, a lock and a watch.
 
 import assert from "node:assert/strict";
-import type { ChildProcess } from "node:child_process";
 import { copyFile } from "node:fs/promises";
 import { join } from "node:path";
 import { createInterface } from "node:readline";
 import { freePorts } from "../support/ports.js";
-import { type EtcdMember, eventually, run, Sandbox, stop } from "./processes.js";
+import type { TestProcess } from "../support/test-process.js";
+import { type EtcdMember, eventually, run, Sandbox } from "./processes.js";
 
 /** Clients renew after a third of it. The rest must exceed the downtime, also on a busy machine. */
 const TTL_SECONDS = 150;
 const WRITES_PER_PHASE = 5;
 
 interface Client {
-  readonly process: ChildProcess;
+  readonly process: TestProcess;
   lines(): readonly string[];
 }
 
@@ -56,7 +56,7 @@ export async function move(sandbox: Sandbox, commandMain: string, withUsers: boo
 
   step("2. stop every etcd member");
   const stoppedMs = performance.now();
-  await Promise.all(members.map((member) => stop(member.process)));
+  await Promise.all(members.map((member) => member.process.stop()));
 
   step("3. choose one file");
   const file = join(sandbox.dir, "etcd.db");
@@ -126,8 +126,8 @@ async function startClients(
     await eventually(() => assert.match(keeper.lines()[renewals] ?? "", /keepalived/));
     step("the lease is renewed, and its key has the same revisions");
 
-    assert.deepEqual([holder.process.exitCode, waiter.lines()], [null, []]);
-    await stop(holder.process, "SIGINT");
+    assert.deepEqual([holder.process.exit, waiter.lines()], [undefined, []]);
+    await holder.process.stop("SIGINT");
     await eventually(() => assert.notEqual(waiter.lines().length, 0));
     step("the lock was held throughout, and then went to the client that waited");
   };
@@ -142,13 +142,13 @@ function watchKeys(app: Etcdctl, signal: AbortSignal): readonly string[] {
   let revision = 1;
   const watch = (): void => {
     if (signal.aborted) return;
-    const { process: child } = app.start(
+    const { child } = app.start(
       "watch",
       "--prefix",
       "app/log/",
       `--rev=${revision}`,
       "--write-out=json",
-    );
+    ).process;
     child.once("close", watch);
     createInterface(child.stdout ?? assert.fail()).on("line", (line) => {
       for (const { kv } of JSON.parse(line).Events ?? []) {
@@ -218,12 +218,8 @@ function etcdctlOf(sandbox: Sandbox, endpoints: readonly string[], user?: string
   return {
     run: (...args) => run("etcdctl", ...flags, ...args),
     start: (...args) => {
-      const child = sandbox.spawn("etcdctl", [...flags, ...args], "pipe");
-      let output = "";
-      child.stdout?.on("data", (chunk) => {
-        output += chunk;
-      });
-      return { process: child, lines: () => output.split("\n").filter(Boolean) };
+      const child = sandbox.spawn("etcdctl", [...flags, ...args]);
+      return { process: child, lines: () => child.stdout.split("\n").filter(Boolean) };
     },
   };
 }

@@ -1,13 +1,13 @@
 // Runs a real etcd from the PATH, and other programs, on the loopback.
 
-import { type ChildProcess, execFile, spawn } from "node:child_process";
-import { once } from "node:events";
+import { execFile } from "node:child_process";
 import { mkdtemp, rm } from "node:fs/promises";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { setTimeout as sleep } from "node:timers/promises";
 import { promisify } from "node:util";
 import { freePorts } from "../support/ports.js";
+import { TestProcess } from "../support/test-process.js";
 
 const WAIT_LIMIT_MS = 60_000;
 
@@ -15,12 +15,12 @@ export interface EtcdMember {
   readonly endpoint: string;
   /** The path of its database file. */
   readonly db: string;
-  readonly process: ChildProcess;
+  readonly process: TestProcess;
 }
 
 /** A temporary folder and the processes that use it. */
 export class Sandbox {
-  readonly #children: ChildProcess[] = [];
+  readonly #children: TestProcess[] = [];
   readonly #ended = new AbortController();
   readonly signal = this.#ended.signal;
 
@@ -32,17 +32,17 @@ export class Sandbox {
       return await work(sandbox);
     } finally {
       sandbox.#ended.abort();
-      await Promise.all(sandbox.#children.map((child) => stop(child, "SIGKILL")));
+      await Promise.all(sandbox.#children.map((child) => child.kill()));
       await rm(sandbox.dir, { recursive: true, force: true });
     }
   }
 
-  spawn(program: string, args: readonly string[], output: "ignore" | "pipe" = "ignore"): ChildProcess {
+  spawn(program: string, args: readonly string[]): TestProcess {
+    const started = new TestProcess(program, args);
     // etcd and etcdctl log to stderr all the time. A node only writes there why it cannot start.
-    const errors = program === process.execPath ? "inherit" : "ignore";
-    const child = spawn(program, args, { stdio: ["ignore", output, errors] });
-    this.#children.push(child);
-    return child;
+    if (program === process.execPath) started.child.stderr?.pipe(process.stderr);
+    this.#children.push(started);
+    return started;
   }
 
   async startEtcd(size: number, flags: readonly string[] = []): Promise<readonly EtcdMember[]> {
@@ -51,12 +51,17 @@ export class Sandbox {
     const cluster = peerUrls.map((url, at) => `etcd-${at}=${url}`).join(",");
     const members = addresses.slice(0, size).map((endpoint, at) => {
       const dataDir = join(this.dir, `etcd-${at}`);
+      const peerUrl = `http://${addresses[size + at]}`;
       const args = [
-        ...[`--name=etcd-${at}`, `--data-dir=${dataDir}`, `--initial-cluster=${cluster}`, ...flags],
+        ...[`--name=etcd-${at}`, `--data-dir=${dataDir}`, `--initial-cluster=${cluster}`],
         ...[`--listen-client-urls=http://${endpoint}`, `--advertise-client-urls=http://${endpoint}`],
-        ...[`--listen-peer-urls=${peerUrls[at]}`, `--initial-advertise-peer-urls=${peerUrls[at]}`],
+        ...[`--listen-peer-urls=${peerUrl}`, `--initial-advertise-peer-urls=${peerUrl}`],
       ];
-      return { endpoint, db: join(dataDir, "member", "snap", "db"), process: this.spawn("etcd", args) };
+      return {
+        endpoint,
+        db: join(dataDir, "member", "snap", "db"),
+        process: this.spawn("etcd", [...args, ...flags]),
+      };
     });
     for (const { endpoint } of members) {
       await eventually(() => run("etcdctl", `--endpoints=${endpoint}`, "endpoint", "health"));
@@ -68,12 +73,6 @@ export class Sandbox {
 /** Returns the standard output. @throws if the exit status is not 0 */
 export async function run(program: string, ...args: readonly string[]): Promise<string> {
   return (await promisify(execFile)(program, args)).stdout;
-}
-
-export async function stop(child: ChildProcess, signal: NodeJS.Signals = "SIGTERM"): Promise<void> {
-  if (child.pid === undefined || child.exitCode !== null || child.signalCode !== null) return;
-  child.kill(signal);
-  await once(child, "exit");
 }
 
 /** Repeats an attempt until it succeeds, for at most a minute. */

@@ -5,7 +5,7 @@ import { join } from "node:path";
 import { gzipSync } from "node:zlib";
 import { MAX_KEY_BYTES } from "../../src/placement/kv/kv-limits.js";
 import { COMPACTED, connect, fill, logIn, observe, PASSWORDS } from "./contents.js";
-import { run, Sandbox, stop } from "./processes.js";
+import { run, Sandbox } from "./processes.js";
 
 /** Odd minor versions are compacted and copied from a stopped member. Even ones are saved with etcdctl. */
 export async function record(version: string, folder: string): Promise<void> {
@@ -49,7 +49,7 @@ function withEtcd(work: (etcd: RunningEtcd) => Promise<void>): Promise<void> {
           await run("etcdctl", `--endpoints=${endpoint}`, ...flags, "snapshot", "save", file);
           return readFile(file);
         },
-        copy: () => stop(process).then(() => readFile(db)),
+        copy: () => process.stop().then(() => readFile(db)),
       });
     }
   });

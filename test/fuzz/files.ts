@@ -1,7 +1,6 @@
 // Fuzzers of configuration, token, log and snapshot files. Files that the project's own code parses are read in-process, many per
 // second. The commands are run only occasionally.
 
-import { spawn } from "node:child_process";
 import {
   cpSync,
   lstatSync,
@@ -19,6 +18,7 @@ import { SETTING_NAMES, SETTINGS } from "../../src/cli/config/settings.js";
 import { CommandError } from "../../src/cli/exit-status.js";
 import { AccessConfigInvalid, parseTokens } from "../../src/services/access/access-tokens.js";
 import type { Random } from "../../src/testing/time/random.js";
+import { TestProcess } from "../support/test-process.js";
 import { type Fuzzer, shown } from "./fuzzer.js";
 import { anyString, anyUint64, damaged, randomBytes } from "./hostile.js";
 import { type Target, TargetFailed } from "./target.js";
@@ -121,23 +121,14 @@ function corrupt(random: Random, bytes: Buffer): Buffer {
 }
 
 /** A command may fail with an exit status and a message, but not with a signal, a stack trace or a hang. */
-function runCommand({ main }: Target, args: readonly string[]): Promise<boolean> {
-  return new Promise((resolve, reject) => {
-    const child = spawn(process.execPath, [main, ...args], { stdio: ["ignore", "ignore", "pipe"] });
-    let stderr = "";
-    child.stderr.setEncoding("utf8").on("data", (text: string) => {
-      stderr = (stderr + text).slice(-20_000);
-    });
-    const late = setTimeout(() => child.kill("SIGKILL"), COMMAND_MS);
-    child.once("close", (status, signal) => {
-      clearTimeout(late);
-      const command = `placement-center ${args.join(" ")}`;
-      if (signal !== null) reject(new TargetFailed(`${command} was killed by ${signal}: ${stderr}`));
-      else if (/^\s+at .+:\d+:\d+\)?$/m.test(stderr))
-        reject(new TargetFailed(`${command} ended with ${status} and a stack trace: ${stderr}`));
-      else resolve(status === 0);
-    });
-  });
+async function runCommand({ main }: Target, args: readonly string[]): Promise<boolean> {
+  const running = new TestProcess(process.execPath, [main, ...args], { timeout: COMMAND_MS });
+  const { status, stderr } = await running.finished;
+  const hasStackTrace = /^\s+at .+:\d+:\d+\)?$/m.test(stderr);
+  if (status !== null && !hasStackTrace) return status === 0;
+  throw new TargetFailed(
+    `placement-center ${args.join(" ")} crashed with ${running.exit}: ${stderr.slice(-20_000)}`,
+  );
 }
 
 function expectOnly(

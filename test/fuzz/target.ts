@@ -1,8 +1,7 @@
 // The node that is fuzzed: a real process, whose health, memory and state are checked between inputs with valid credentials.
 
-import { type ChildProcess, spawn } from "node:child_process";
 import { once } from "node:events";
-import { closeSync, mkdirSync, openSync, readFileSync, rmSync, writeFileSync } from "node:fs";
+import { mkdirSync, readFileSync, rmSync, writeFileSync } from "node:fs";
 import { get as httpGet } from "node:http";
 import { get as httpsGet } from "node:https";
 import { createServer, type Server } from "node:net";
@@ -11,6 +10,8 @@ import { setTimeout as sleep } from "node:timers/promises";
 import { PlacementClient } from "../../src/placement/client/client.js";
 import { createToken, tokenLines } from "../../src/services/access/access-tokens.js";
 import { freePorts } from "../support/ports.js";
+import { TestProcess } from "../support/test-process.js";
+import { words } from "../support/words.js";
 import type { Authority, Identity } from "../transport/support/certificates.js";
 
 export interface TargetOptions {
@@ -50,8 +51,7 @@ export class Target {
   readonly #options: TargetOptions;
   readonly #operator: Identity | undefined;
   readonly #peerServers: Server[] = [];
-  #child: ChildProcess | undefined;
-  #exit: string | undefined;
+  #process: TestProcess | undefined;
   #idleMib = 0;
   #canaryVersion = 0;
 
@@ -100,7 +100,7 @@ export class Target {
 
   rssMib(): number {
     try {
-      const status = readFileSync(`/proc/${this.#child?.pid}/status`, "utf8");
+      const status = readFileSync(`/proc/${this.#process?.child.pid}/status`, "utf8");
       return Number(/^VmRSS:\s+(\d+) kB/m.exec(status)?.[1] ?? 0) / 1024;
     } catch {
       // This is not Linux, or the process has exited, which is detected elsewhere.
@@ -132,7 +132,7 @@ export class Target {
   async check(mayHaveChanged = false): Promise<void> {
     if (this.#exit !== undefined) {
       if (this.#isAlone || !this.#reportsDataLoss()) {
-        throw new TargetFailed(`the process exited: ${this.#exit}; its log is ${this.logFile}`);
+        throw new TargetFailed(`the process ended with ${this.#exit}; its log is ${this.logFile}`);
       }
       rmSync(this.dataDir, { recursive: true });
       await this.restart();
@@ -210,15 +210,12 @@ export class Target {
 
   /** Kills and restarts the node. Nothing that it was made to write may keep it from opening its data. */
   async restart(): Promise<void> {
-    this.#child?.removeAllListeners("exit");
-    await this.#end("SIGKILL");
-    this.#exit = undefined;
+    await this.#process?.kill();
     await this.#spawn();
   }
 
   async close(): Promise<void> {
-    this.#child?.removeAllListeners("exit");
-    await this.#end("SIGKILL");
+    await this.#process?.kill();
     for (const server of this.#peerServers) server.close();
   }
 
@@ -252,32 +249,13 @@ export class Target {
     const address = `127.0.0.1:${this.listenPort}`;
     const peers = pretendedPeers.map((id, at) => `${id}=${this.peerAddresses[at]}`);
     const members = [`${NODE_ID}=${address}`, ...peers].join(",");
-    const log = openSync(this.logFile, "a");
-    const child = spawn(
-      process.execPath,
-      [
-        ...[
-          main,
-          "start",
-          "--id",
-          `${NODE_ID}`,
-          "--cluster-id",
-          CLUSTER_ID,
-          "--data",
-          this.dataDir,
-          "--listen",
-          address,
-        ],
-        ...["--http", `127.0.0.1:${this.httpPort}`, "--members", members, "--log-level", "warn"],
-        ...this.#accessFlags(),
-      ],
-      { stdio: ["ignore", log, log, "ipc"] },
-    );
-    closeSync(log);
-    this.#child = child;
-    child.once("exit", (code, signal) => {
-      this.#exit = signal ?? `exit status ${code}`;
+    const args = words`${main} start --id ${NODE_ID} --cluster-id ${CLUSTER_ID} --data ${this.dataDir}
+      --listen ${address} --http 127.0.0.1:${this.httpPort} --members ${members} --log-level warn`;
+    this.#process = new TestProcess(process.execPath, [...args, ...this.#accessFlags()], {
+      logFile: this.logFile,
+      ipc: true,
     });
+    const { child } = this.#process;
     await new Promise<void>((resolve, reject) => {
       const late = setTimeout(
         () => reject(new TargetFailed(`the node did not start within ${START_MS} ms: see ${this.logFile}`)),
@@ -292,15 +270,9 @@ export class Target {
         reject(new TargetFailed(`the node exited while starting: see ${this.logFile}`));
       });
     });
-    child.removeAllListeners("close");
   }
 
-  #end(signal: NodeJS.Signals): Promise<void> {
-    const child = this.#child;
-    if (child === undefined || child.exitCode !== null || child.signalCode !== null) return Promise.resolve();
-    return new Promise((resolve) => {
-      child.once("close", () => resolve());
-      child.kill(signal);
-    });
+  get #exit(): NodeJS.Signals | number | undefined {
+    return this.#process?.exit;
   }
 }

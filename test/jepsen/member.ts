@@ -1,9 +1,6 @@
-// One real node: `placement-center start` in its own process. It can be killed, frozen, stopped cleanly and restarted on the same
-// folder, optionally with a file size limit.
-
-import { type ChildProcess, spawn } from "node:child_process";
-import { closeSync, mkdirSync, openSync, readdirSync, rmSync, statSync } from "node:fs";
+import { mkdirSync, readdirSync, rmSync, statSync } from "node:fs";
 import { join } from "node:path";
+import { TestProcess } from "../support/test-process.js";
 
 export interface MemberOptions {
   readonly id: number;
@@ -31,8 +28,7 @@ export class Member {
   /** Set by the node's first IPC message. Until then, the node is starting or has exited. */
   isListening = false;
   readonly #options: MemberOptions;
-  #child: ChildProcess | undefined;
-  #exited: Promise<void> = Promise.resolve();
+  #process: TestProcess | undefined;
   /** How often the process ended unexpectedly. */
   unforeseenEnds = 0;
   #isEndForeseen = false;
@@ -47,7 +43,7 @@ export class Member {
   }
 
   get pid(): number | undefined {
-    return this.state === "down" ? undefined : this.#child?.pid;
+    return this.state === "down" ? undefined : this.#process?.child.pid;
   }
 
   get logFile(): string {
@@ -59,7 +55,6 @@ export class Member {
     if (this.state !== "down") return;
     const { dir, main, args } = this.#options;
     mkdirSync(dir, { recursive: true });
-    const log = openSync(this.logFile, "a");
     const command = [process.execPath, main, "start", ...args];
     // SIGXFSZ is ignored, so the limit causes a write error like a full disk instead of killing the process.
     const limited = [
@@ -70,23 +65,20 @@ export class Member {
       ...command,
     ];
     const [program = "", ...rest] = freeBytes === undefined ? command : limited;
-    const child = spawn(program, rest, {
-      stdio: ["ignore", log, log, "ipc"],
+    this.#process = new TestProcess(program, rest, {
+      logFile: this.logFile,
+      ipc: true,
     });
-    closeSync(log);
-    this.#child = child;
+    const { child } = this.#process;
     this.state = "up";
     this.isListening = false;
     this.#isEndForeseen = this.#isLeaving || freeBytes !== undefined;
     child.on("message", () => {
       this.isListening = true;
     });
-    this.#exited = new Promise((resolve) => {
-      child.once("exit", () => {
-        if (!this.#isEndForeseen) this.unforeseenEnds += 1;
-        this.state = "down";
-        resolve();
-      });
+    child.once("exit", () => {
+      if (!this.#isEndForeseen) this.unforeseenEnds += 1;
+      this.state = "down";
     });
   }
 
@@ -97,20 +89,20 @@ export class Member {
 
   /** Stops the node cleanly, and kills it if that takes too long. */
   async stop(): Promise<void> {
-    const late = setTimeout(() => this.#child?.kill("SIGKILL"), STOP_MS);
+    const late = setTimeout(() => this.#process?.signal("SIGKILL"), STOP_MS);
     await this.#end("SIGTERM");
     clearTimeout(late);
   }
 
   freeze(): void {
     if (this.state !== "up") return;
-    this.#child?.kill("SIGSTOP");
+    this.#process?.signal("SIGSTOP");
     this.state = "frozen";
   }
 
   resume(): void {
     if (this.state !== "frozen") return;
-    this.#child?.kill("SIGCONT");
+    this.#process?.signal("SIGCONT");
     this.state = "up";
   }
 
@@ -129,8 +121,7 @@ export class Member {
     if (this.state === "down") return;
     this.#isEndForeseen = true;
     if (signal === "SIGTERM") this.resume();
-    this.#child?.kill(signal);
-    await this.#exited;
+    await this.#process?.stop(signal);
   }
 }
 

@@ -1,15 +1,14 @@
 // Runs kube-apiserver from the PATH on the loopback, and sends requests to it as an administrator.
 
-import { type ChildProcess, spawn } from "node:child_process";
 import { generateKeyPairSync, randomUUID } from "node:crypto";
-import { once } from "node:events";
-import { closeSync, openSync, readFileSync, writeFileSync } from "node:fs";
+import { readFileSync, writeFileSync } from "node:fs";
 import type { IncomingMessage } from "node:http";
 import { request } from "node:https";
 import { join } from "node:path";
 import { createInterface } from "node:readline";
 import { text } from "node:stream/consumers";
 import { setTimeout as sleep } from "node:timers/promises";
+import { TestProcess } from "../support/test-process.js";
 
 const HOST = "127.0.0.1";
 const WAIT_MS = 240_000;
@@ -41,7 +40,7 @@ export async function waitUntil(what: string, condition: () => boolean | Promise
 export class ApiServer {
   readonly logFile: string;
   readonly #token = randomUUID();
-  #process: ChildProcess | undefined;
+  #process: TestProcess | undefined;
 
   constructor(
     private readonly dir: string,
@@ -72,19 +71,17 @@ export class ApiServer {
       "service-account-key-file": join(this.dir, "accounts.key"),
       "service-account-signing-key-file": join(this.dir, "accounts.key"),
     };
-    const log = openSync(this.logFile, "a");
     const args = Object.entries(flags).map(([name, value]) => `--${name}=${value}`);
-    const child = spawn("kube-apiserver", args, { stdio: ["ignore", log, log] });
-    closeSync(log);
-    this.#process = child;
+    const server = new TestProcess("kube-apiserver", args, { logFile: this.logFile });
+    this.#process = server;
     await waitUntil("kube-apiserver is ready", async () => {
-      if (child.exitCode !== null) throw new Error(`kube-apiserver exited with status ${child.exitCode}`);
+      if (server.exit !== undefined) throw new Error(`kube-apiserver ended with ${server.exit}`);
       return (await this.statusOf("GET", "/readyz").catch(() => 0)) === 200;
     });
   }
 
   async kill(): Promise<void> {
-    if (this.#process?.kill("SIGKILL") === true) await once(this.#process, "exit");
+    await this.#process?.kill();
   }
 
   async statusOf(method: string, path: string, body?: object): Promise<number | undefined> {

@@ -1,30 +1,25 @@
 // A peer in its own process is killed, stopped and continued. Tests how the sender classifies this, and that delivery resumes
 // promptly.
 
-import { type ChildProcess, spawn } from "node:child_process";
 import { once } from "node:events";
 import { createInterface, type Interface } from "node:readline";
 import { describe, expect, it, onTestFinished } from "vitest";
+import { TestProcess } from "../support/test-process.js";
 import { append } from "./support/doubles.js";
 import { startTestNode, type TestNode } from "./support/pair.js";
 
 interface Peer {
-  readonly process: ChildProcess;
+  readonly process: TestProcess;
   readonly lines: Interface;
   readonly port: number;
 }
 
 async function startPeer(port = 0): Promise<Peer> {
   const script = new URL("./support/peer-process.mjs", import.meta.url).pathname;
-  const child = spawn(process.execPath, [script, String(port)], { stdio: ["ignore", "pipe", "inherit"] });
-  onTestFinished(async () => {
-    if (child.exitCode !== null || child.signalCode !== null) return;
-    child.kill("SIGKILL");
-    await once(child, "exit");
-  });
-  const lines = createInterface({ input: child.stdout });
-  const [first]: string[] = await once(lines, "line");
-  return { process: child, lines, port: Number(first?.replace("port ", "")) };
+  const peer = new TestProcess(process.execPath, [script, String(port)]);
+  onTestFinished(() => peer.kill());
+  const [, bound] = await peer.says(/port (\d+)\n/);
+  return { process: peer, lines: createInterface(peer.child.stdout ?? expect.fail()), port: Number(bound) };
 }
 
 async function startSender(timeoutMs: number): Promise<TestNode> {
@@ -69,7 +64,7 @@ describe("a peer in another process", () => {
     const peer = await startPeer();
     node.transport.setMembers(new Map([[2n, `127.0.0.1:${peer.port}`]]));
     await sendUntilTaken(node, peer);
-    peer.process.kill("SIGKILL");
+    peer.process.signal("SIGKILL");
     for (const failure of await sendUntilUnreachable(node)) {
       expect(["killed", "reset", "refused"]).toContain(failure);
     }
@@ -81,12 +76,12 @@ describe("a peer in another process", () => {
     const peer = await startPeer();
     node.transport.setMembers(new Map([[2n, `127.0.0.1:${peer.port}`]]));
     await sendUntilTaken(node, peer);
-    peer.process.kill("SIGSTOP");
+    peer.process.signal("SIGSTOP");
     expect(await sendUntilUnreachable(node)).toEqual(["frozen"]);
     // The kernel accepts connections for a stopped process, which must not count as reaching it.
     expect(await sendUntilUnreachable(node)).toEqual(["frozen"]);
     expect(node.transport.metrics().peers[0]?.connected).toBe(false);
-    peer.process.kill("SIGCONT");
+    peer.process.signal("SIGCONT");
     await sendUntilTaken(node, peer);
   });
 });
