@@ -28,6 +28,7 @@ import { runInProcess } from "../cli/recorded-output.js";
 import { replace, systemError } from "../cli/surroundings.js";
 import { clientOf } from "../support/client.js";
 import { openFiles } from "../support/open-files.js";
+import { words } from "../support/words.js";
 import { INDEX, KEYS, newBackup, restoreOptions, TERM } from "./backup-files.js";
 
 /** Builds the first frame of a body: kind, length, checksum and payload. */
@@ -370,7 +371,9 @@ test("snapshot restore honours --members and --reuse-cluster-id", async () => {
   const restore = async (id: string, clusterId: string, ...options: readonly string[]) => {
     const node = ["--id", id, "--data", join(folder, id), "--members", "1=a:1,2=b:1"];
     const { status, lines } = await runInProcess(
-      ...["snapshot", "restore", file, ...node, "--cluster-id", clusterId, "--json", ...options],
+      ...words`snapshot restore ${file} --cluster-id ${clusterId} --json`,
+      ...node,
+      ...options,
     );
     return [status, ...lines.map((line): unknown => JSON.parse(line))];
   };
@@ -394,7 +397,8 @@ test("--restored-before starts above the revisions of earlier restores", async (
     const data = join(folder, before);
     const node = ["--id", "1", "--data", data, "--members", "1=a:1", "--cluster-id", "new"];
     const { status, lines } = await runInProcess(
-      ...["snapshot", "restore", file, ...node, "--restored-before", before],
+      ...words`snapshot restore ${file} --restored-before ${before}`,
+      ...node,
     );
     expect(status).toBe(0);
     expect(lines.join("\n")).toContain(`--restored-before ${Number(before) + 1}`);

@@ -485,7 +485,9 @@ test.each([
 test("suggests the nearest known word, or the first one on a tie", () => {
   const known = ["tls-ca", "tls-cert", "tls-key"];
   expect(["tls-cer", "tls-ce", "tls-ky"].map((word) => closestWord(word, known))).toEqual([
-    ...["tls-cert", "tls-ca", "tls-key"],
+    "tls-cert",
+    "tls-ca",
+    "tls-key",
   ]);
 });
 

@@ -55,7 +55,10 @@ test("prints the other nodes' results and exits with 1 if some nodes fail", asyn
       "gone:1      failed",
       "full:1      failed",
       "h:7              7",
-      ...["", gone, "disk full", "h:7: that is late"],
+      "",
+      gone,
+      "disk full",
+      "h:7: that is late",
     ],
   });
   const { status, lines } = await ask(endpoints, true);

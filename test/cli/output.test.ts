@@ -8,6 +8,7 @@ import { runProgram } from "../../src/cli/program.js";
 import { PlacementError, type WriteOutcome } from "../../src/placement/client/error.js";
 import { PlacementConfigInvalid } from "../../src/placement/config.js";
 import { ERROR_TABLE, toConnectError } from "../../src/services/connect-errors.js";
+import { words } from "../support/words.js";
 
 test("64-bit numbers keep all their digits in JSON", () => {
   expect(toJsonLine({ term: 18_446_744_073_709_551_615n, name: "a" })).toBe(
@@ -56,18 +57,8 @@ describe("exit statuses", () => {
   });
 
   test("an unapplied change exits with 4 if a retry or another node may succeed", () => {
-    const passing = [
-      ...[
-        "unreachable",
-        "connectionLost",
-        "aborted",
-        "noLeader",
-        "notLeader",
-        "notMember",
-        "proposalDropped",
-      ],
-      ...["readDropped", "inboxFull", "nodeStopped", "shuttingDown", "deadlineExceeded", "outcomeUnknown"],
-    ];
+    const passing = words`unreachable connectionLost aborted noLeader notLeader notMember proposalDropped
+      readDropped inboxFull nodeStopped shuttingDown deadlineExceeded outcomeUnknown`;
     const statuses = Object.keys(ERROR_TABLE).map((reason) => {
       const error = toCommandError(
         new PlacementError("the cause", reason, "notApplied", undefined, undefined),

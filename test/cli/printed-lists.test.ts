@@ -181,7 +181,9 @@ test("range fetches only the pages it needs, and stops when the output is closed
     pages = 0;
     const { lines } = await run(`range --keys-only --limit ${limit}`, nodeWith({ range }));
     expect([lines.length, lines.at(-1), pages]).toEqual([
-      ...[Math.min(limit, total), `k${Math.min(limit, total) - 1}`, expected],
+      Math.min(limit, total),
+      `k${Math.min(limit, total) - 1}`,
+      expected,
     ]);
   }
   pages = 0;

@@ -163,8 +163,14 @@ const CASES: readonly (readonly [line: string, responses: Kv, messages: Expected
     },
     {
       text: [
-        ...["every condition held; revision 21", "a: written", "b: no such key", "k\tv"],
-        ...["k\tv", "l\t0xff", "and more", "4 deleted"],
+        "every condition held; revision 21",
+        "a: written",
+        "b: no such key",
+        "k\tv",
+        "k\tv",
+        "l\t0xff",
+        "and more",
+        "4 deleted",
       ],
       json: [
         {
@@ -348,8 +354,11 @@ const CASES: readonly (readonly [line: string, responses: Kv, messages: Expected
     {},
     {
       text: [
-        ...["id  address  role", " 1  h:1      voter", "12  h:12     learner"],
-        ...["", "A membership change is in progress."],
+        "id  address  role",
+        " 1  h:1      voter",
+        "12  h:12     learner",
+        "",
+        "A membership change is in progress.",
       ],
       json: [{ members: MEMBERS, index: "31", joint: true }],
     },

@@ -152,11 +152,11 @@ const CALLS: Readonly<Record<string, readonly object[]>> = {
     {
       ChangeMembership: {
         members: [
-          ...[{ id: "1" }, { id: "2", address: "h:2" }, { id: "3" }],
-          ...[
-            { id: "4", address: "h:4", learner: true },
-            { id: "5", learner: true },
-          ],
+          { id: "1" },
+          { id: "2", address: "h:2" },
+          { id: "3" },
+          { id: "4", address: "h:4", learner: true },
+          { id: "5", learner: true },
         ],
         force: true,
       },
@@ -450,7 +450,10 @@ test("calls respect --deadline-ms, and long operations have a longer default", a
 
 const ENDING = [
   ...SIMPLEST,
-  ...["leader balance", "lock jobs -- true", "bench --keys 5", "snapshot save no/backup"],
+  "leader balance",
+  "lock jobs -- true",
+  "bench --keys 5",
+  "snapshot save no/backup",
   "token login me --password-file package.json",
 ];
 

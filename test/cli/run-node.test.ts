@@ -230,9 +230,12 @@ test("logs at the configured level until another is requested", async () => {
   await changeTo("configured");
   startedWith?.logger?.debug({}, "again");
   expect(logged).toMatchObject([
-    ...[{ msg: "listening" }, { msg: "at first" }, { msg: "log level changed" }],
+    { msg: "listening" },
+    { msg: "at first" },
+    { msg: "log level changed" },
     { level: 40, dropped: 7, msg: expect.stringContaining("lines were dropped") },
-    ...[{ msg: "log level changed" }, { msg: "again" }],
+    { msg: "log level changed" },
+    { msg: "again" },
   ]);
   process.emit("SIGTERM", "SIGTERM");
   await stopsCleanly();

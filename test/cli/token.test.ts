@@ -160,7 +160,11 @@ describe("token new", () => {
     const tokens = tokenLines(createToken("shop", ["admin"])).join("\n");
     writeFileSync(at("tokens.toml"), tokens);
     const taken = await runInProcess(
-      ...[...withRoles("client"), "--out", at("shop.token"), "--append-to", at("tokens.toml")],
+      ...withRoles("client"),
+      "--out",
+      at("shop.token"),
+      "--append-to",
+      at("tokens.toml"),
     );
     expect(taken).toMatchObject({ status: 1, lines: [] });
     expect(taken.notes).toMatch(/nothing was changed: .*two tokens have the name "shop"/);

@@ -6,6 +6,7 @@ import { join } from "node:path";
 import { expect, test } from "vitest";
 import { freePorts } from "../support/ports.js";
 import { temporaryFolder } from "../support/temporary-folder.js";
+import { words } from "../support/words.js";
 import { createAuthority, type Identity } from "../transport/support/certificates.js";
 import { run, runAlone, start } from "./support.js";
 
@@ -18,11 +19,9 @@ function flagsOf({ cert, key, ca }: Identity): string[] {
     writeFileSync(path, text);
     return path;
   };
-  return [
-    ...["--tls-cert", write("crt.pem", cert)],
-    ...["--tls-key", write("key.pem", key)],
-    ...["--tls-ca", write("ca.pem", ca)],
-  ];
+  return words`--tls-cert ${write("crt.pem", cert)}
+    --tls-key ${write("key.pem", key)}
+    --tls-ca ${write("ca.pem", ca)}`;
 }
 
 async function nodeArgs(host: string): Promise<{ readonly args: string[]; readonly address: string }> {
@@ -52,11 +51,7 @@ test("a node accepts client certificates from its CA and rejects others", async 
 test("--tls alone trusts the CAs that Node.js trusts", async () => {
   const { args, address } = await nodeArgs("127.0.0.1");
   const [, , , , , authorities = ""] = flagsOf(authority.issue("node-1"));
-  const node = start([
-    ...args,
-    ...flagsOf(authority.issue("node-1")).slice(0, 4),
-    ...["--log-level", "warn"],
-  ]);
+  const node = start([...args, ...flagsOf(authority.issue("node-1")).slice(0, 4), "--log-level", "warn"]);
   await node.says(/may act as a node of the cluster/);
   const put = ["put", "greeting", "hello", "-e", address, "--tls"];
   expect(await runAlone(put, { NODE_EXTRA_CA_CERTS: authorities })).toMatchObject({ status: 0 });

@@ -37,7 +37,16 @@ test.each([1, 2, 3, 100])("merged pages of at most %i groups cover every report"
     fromId = nextId;
   } while (fromId !== 0n);
   expect(seen).toEqual([
-    ...["1 on 1", "2 on 1", "2 on 2", "3 on 1", "5 on 2", "6 on 2", "7 on 1", "7 on 2", "8 on 1", "9 on 4"],
+    "1 on 1",
+    "2 on 1",
+    "2 on 2",
+    "3 on 1",
+    "5 on 2",
+    "6 on 2",
+    "7 on 1",
+    "7 on 2",
+    "8 on 1",
+    "9 on 4",
   ]);
 });
 

@@ -555,18 +555,14 @@ test("a host's metrics and status pages count its groups and list unhealthy ones
   const page = hostMetricsPage(host, hostMetrics(host, views), true);
   expect(page.match(/^raftnode_(groups|server_running|server_out).*$/gm)).toEqual(
     [
-      ...[
-        "server_running 1",
-        "server_out_of_space 0",
-        'groups{state="running"} 12',
-        'groups{state="opening"} 1',
-      ],
-      ...[
-        'groups{state="failed"} 106',
-        'groups{state="removed"} 2',
-        "groups_led 3",
-        "groups_without_leader 5",
-      ],
+      "server_running 1",
+      "server_out_of_space 0",
+      'groups{state="running"} 12',
+      'groups{state="opening"} 1',
+      'groups{state="failed"} 106',
+      'groups{state="removed"} 2',
+      "groups_led 3",
+      "groups_without_leader 5",
       "groups_asleep 4",
       "groups_impaired 0",
       "groups_diverged 0",

@@ -194,12 +194,12 @@ test("sums and flags are correct for every peer and every state", () => {
     samplesOf(prometheusText({ status, metrics: { ...given, transport }, quotaBytes: 7, version: "1" }));
   expect(text(nodeStatus())).toEqual(
     expect.arrayContaining([
-      ...["server_quota_backend_bytes 7", "network_active_peers 1"],
-      ...['network_snapshot_send_success_total{To="2"} 4', 'network_snapshot_send_failures_total{To="2"} 3'],
-      ...[
-        'network_snapshot_send_success_total{To="4"} 0',
-        'network_peer_received_failures_total{From="3"} 7',
-      ],
+      "server_quota_backend_bytes 7",
+      "network_active_peers 1",
+      'network_snapshot_send_success_total{To="2"} 4',
+      'network_snapshot_send_failures_total{To="2"} 3',
+      'network_snapshot_send_success_total{To="4"} 0',
+      'network_peer_received_failures_total{From="3"} 7',
     ]),
   );
   const flags = (change: Partial<NodeStatus>) =>
@@ -337,7 +337,9 @@ test("usage reports the log's sizes and the earliest certificate expiry", async 
   const usage = async (certificates?: CertificateExpiry) =>
     (await metricsOf(nodeStatus(), { log, certificates }).metrics({})).usage ?? {};
   expect(placesIn(await usage(), places)).toEqual([
-    ...["logFileBytes = fileBytes", "logUsedBytes = usedBytes", "logQuotaBytes = limits.quotaBytes"],
+    "logFileBytes = fileBytes",
+    "logUsedBytes = usedBytes",
+    "logQuotaBytes = limits.quotaBytes",
     "diskFreeBytes = diskFreeBytes",
   ]);
   const ends = [undefined, { certificateMs: 7 }, { certificateMs: 7, authorityMs: 5 }];

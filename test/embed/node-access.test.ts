@@ -76,8 +76,14 @@ const LOCAL_NAMES = [
   "[::1]:80",
 ];
 const OTHER_NAMES = [
-  ...["", "example.com", "localhost.example.com:80", "127.0.0.1.example.com", "10.0.0.9:7001"],
-  ...["[fe80::1]:80", "localhost:80:80", "localhost@example.com"],
+  "",
+  "example.com",
+  "localhost.example.com:80",
+  "127.0.0.1.example.com",
+  "10.0.0.9:7001",
+  "[fe80::1]:80",
+  "localhost:80:80",
+  "localhost@example.com",
 ];
 
 test("without tokens, trusts certificates and local callers with a local host name", async () => {

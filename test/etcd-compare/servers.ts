@@ -8,6 +8,7 @@ import { createGrpcTransport } from "@connectrpc/connect-node";
 import { KV } from "../../src/gen/etcd/rpc_pb.js";
 import { freePorts } from "../support/ports.js";
 import { TestProcess } from "../support/test-process.js";
+import { words } from "../support/words.js";
 
 const HOST = "127.0.0.1";
 const START_LIMIT_MS = 30_000;
@@ -26,16 +27,12 @@ export async function withServers<Result>(
   const [client, peer, node, own] = await freePorts(4);
   const [etcd, ours, listen] = [`${HOST}:${client}`, `${HOST}:${own}`, `${HOST}:${node}`];
   const [url, peerUrl] = [`http://${etcd}`, `http://${HOST}:${peer}`];
-  const args = [
-    ...["--name", "node-1", "--data-dir", join(dir, "etcd"), "--logger", "zap", "--log-level", "error"],
-    ...["--listen-client-urls", url, "--advertise-client-urls", url],
-    ...["--listen-peer-urls", peerUrl, "--initial-advertise-peer-urls", peerUrl],
-    ...["--initial-cluster", `node-1=${peerUrl}`],
-  ];
-  const ownArgs = [
-    ...["start", "--id", "1", "--cluster-id", "compare", "--data", join(dir, "ours")],
-    ...["--listen", listen, "--members", `1=${listen}`, "--etcd", ours],
-  ];
+  const args = words`--name node-1 --data-dir ${join(dir, "etcd")} --logger zap --log-level error
+    --listen-client-urls ${url} --advertise-client-urls ${url}
+    --listen-peer-urls ${peerUrl} --initial-advertise-peer-urls ${peerUrl}
+    --initial-cluster node-1=${peerUrl}`;
+  const ownArgs = words`start --id 1 --cluster-id compare --data ${join(dir, "ours")}
+    --listen ${listen} --members 1=${listen} --etcd ${ours}`;
   const processes = [
     new TestProcess("etcd", args),
     new TestProcess(process.execPath, [commandMain, ...ownArgs]),

@@ -8,6 +8,7 @@ import { setTimeout as sleep } from "node:timers/promises";
 import { promisify } from "node:util";
 import { freePorts } from "../support/ports.js";
 import { TestProcess } from "../support/test-process.js";
+import { words } from "../support/words.js";
 
 const WAIT_LIMIT_MS = 60_000;
 
@@ -52,11 +53,9 @@ export class Sandbox {
     const members = addresses.slice(0, size).map((endpoint, at) => {
       const dataDir = join(this.dir, `etcd-${at}`);
       const peerUrl = `http://${addresses[size + at]}`;
-      const args = [
-        ...[`--name=etcd-${at}`, `--data-dir=${dataDir}`, `--initial-cluster=${cluster}`],
-        ...[`--listen-client-urls=http://${endpoint}`, `--advertise-client-urls=http://${endpoint}`],
-        ...[`--listen-peer-urls=${peerUrl}`, `--initial-advertise-peer-urls=${peerUrl}`],
-      ];
+      const args = words`--name=etcd-${at} --data-dir=${dataDir} --initial-cluster=${cluster}
+        --listen-client-urls=http://${endpoint} --advertise-client-urls=http://${endpoint}
+        --listen-peer-urls=${peerUrl} --initial-advertise-peer-urls=${peerUrl}`;
       return {
         endpoint,
         db: join(dataDir, "member", "snap", "db"),

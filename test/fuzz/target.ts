@@ -238,10 +238,8 @@ export class Target {
       writeFileSync(join(dir, name), pem);
       return join(dir, name);
     };
-    return [
-      ...["--tls-cert", write("node.crt", cert), "--tls-key", write("node.key", key)],
-      ...["--tls-ca", write("ca.crt", ca), "--tls-peer-names", NODE_NAME],
-    ];
+    return words`--tls-cert ${write("node.crt", cert)} --tls-key ${write("node.key", key)}
+      --tls-ca ${write("ca.crt", ca)} --tls-peer-names ${NODE_NAME}`;
   }
 
   async #spawn(): Promise<void> {

@@ -4,6 +4,7 @@ import { join } from "node:path";
 import { PlacementClient } from "../../src/placement/client/client.js";
 import type { Random } from "../../src/testing/time/random.js";
 import { freePorts } from "../support/ports.js";
+import { words } from "../support/words.js";
 import { Links, type Party } from "./links.js";
 import { Member } from "./member.js";
 import { SocketOwners } from "./socket-owner.js";
@@ -103,12 +104,13 @@ export class Cluster {
   ): Member {
     const dir = join(this.#options.dir, `node-${place.id}`);
     const args = [
-      ...["--id", String(place.id), "--cluster-id", CLUSTER_ID, "--data", dir],
-      ...["--listen", `127.0.0.1:${place.listenPort}`, "--http", `127.0.0.1:${place.httpPort}`],
-      ...["--advertise", place.address, "--lease-reads"],
+      ...words`--id ${place.id} --cluster-id ${CLUSTER_ID} --data ${dir}`,
+      ...words`--listen 127.0.0.1:${place.listenPort} --http 127.0.0.1:${place.httpPort}`,
+      ...words`--advertise ${place.address} --lease-reads`,
       // Members with different settings must not look diverged.
-      ...["--compact-after-entries", String(COMPACT_AFTER_ENTRIES + 10 * place.id)],
-      ...["--compact-keep-entries", String(COMPACT_KEEP_ENTRIES), ...how],
+      ...words`--compact-after-entries ${COMPACT_AFTER_ENTRIES + 10 * place.id}`,
+      ...words`--compact-keep-entries ${COMPACT_KEEP_ENTRIES}`,
+      ...how,
     ];
     const member = new Member({ ...place, main: this.#options.main, dir, args });
     this.members.set(place.id, member);

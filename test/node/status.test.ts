@@ -119,8 +119,15 @@ test("each event is emitted once, with its term, over a group's lifetime", async
   await group.stop();
   expect(received).toEqual([
     [
-      ...["membership 1,false", "role candidate,2", "leader 1,2", "role leader,2", "membership 3,false"],
-      ...["snapshot created,3,2", "membership 4,false", "leader undefined,2", "role follower,2"],
+      "membership 1,false",
+      "role candidate,2",
+      "leader 1,2",
+      "role leader,2",
+      "membership 3,false",
+      "snapshot created,3,2",
+      "membership 4,false",
+      "leader undefined,2",
+      "role follower,2",
     ],
     [
       "leader 1,2",

@@ -16,17 +16,30 @@ function anything(session: Session, draw: (min: number, max: number) => number):
   const flight = pick(flights);
   const applied = nodes.find((node) => node.id === id)?.applied;
   const others = [
-    ...["run", "run ticks=7", "run ticks=20", "heal", "stabilize quiet"],
-    ...[`propose ${leader} w${session.at}`, `read ${id} r${session.at}`, `campaign ${id}`, `tick ${id}`],
-    ...[`crash ${id}`, `restart ${id}`, `disk ${id} slow`, `disk ${id} instant`, `sync ${id}`],
-    ...[
-      `isolate ${id}`,
-      `partition ${id} ${leader}`,
-      `transfer ${leader} to=${id}`,
-      `request-snapshot ${id}`,
-    ],
-    ...[`change ${leader} l${id}`, `change ${leader} v${id}`, `change ${leader} r${id}`, `change ${leader}`],
-    ...[`node ${nodes.length + 1}`, `compact ${id} up-to=${applied}`],
+    "run",
+    "run ticks=7",
+    "run ticks=20",
+    "heal",
+    "stabilize quiet",
+    `propose ${leader} w${session.at}`,
+    `read ${id} r${session.at}`,
+    `campaign ${id}`,
+    `tick ${id}`,
+    `crash ${id}`,
+    `restart ${id}`,
+    `disk ${id} slow`,
+    `disk ${id} instant`,
+    `sync ${id}`,
+    `isolate ${id}`,
+    `partition ${id} ${leader}`,
+    `transfer ${leader} to=${id}`,
+    `request-snapshot ${id}`,
+    `change ${leader} l${id}`,
+    `change ${leader} v${id}`,
+    `change ${leader} r${id}`,
+    `change ${leader}`,
+    `node ${nodes.length + 1}`,
+    `compact ${id} up-to=${applied}`,
   ];
   if (flight === undefined || draw(0, 3) > 0) return pick(others) ?? "run";
   return `${pick(["deliver", "deliver", "drop", "duplicate", "hold", "release"])} ${selectorOf(flights, flight)}`;

@@ -22,8 +22,15 @@ test.each<[string, readonly string[], readonly string[]]>([
   [
     "a candidate that missed a term has not lost an election",
     [
-      ...["cluster 1 2 3", "automatic", "isolate 3", "campaign 1", "stabilize", "heal", "campaign 3"],
-      ...["deliver 1 from=3", "deliver 3 from=1"],
+      "cluster 1 2 3",
+      "automatic",
+      "isolate 3",
+      "campaign 1",
+      "stabilize",
+      "heal",
+      "campaign 3",
+      "deliver 1 from=3",
+      "deliver 3 from=1",
     ],
     ["Node 3 enters term 2, because node 1 is already in that term."],
   ],
@@ -52,15 +59,14 @@ test.each<[string, readonly string[], readonly string[]]>([
   [
     "a duplicate vote request is refused because the candidate's log is behind",
     [
-      ...[
-        "cluster 1 2 3 pre-vote=off",
-        "automatic",
-        "campaign 1",
-        "duplicate 3",
-        "hold 3 nth=2",
-        "stabilize",
-      ],
-      ...["release 3", "deliver 3 type=MsgRequestVote"],
+      "cluster 1 2 3 pre-vote=off",
+      "automatic",
+      "campaign 1",
+      "duplicate 3",
+      "hold 3 nth=2",
+      "stabilize",
+      "release 3",
+      "deliver 3 type=MsgRequestVote",
     ],
     [
       "Node 3 does not vote for node 1: the log of node 1 ends with entry 1 of term 1, its own with entry 2 of term 2.",

@@ -53,7 +53,13 @@ function entry(
   hardState: Part = "",
 ): Buffer {
   const rest = bytes(
-    ...[u64(index, term), u32(type), Buffer.of(flags), u32(context.length), context, data, hardState],
+    u64(index, term),
+    u32(type),
+    Buffer.of(flags),
+    u32(context.length),
+    context,
+    data,
+    hardState,
   );
   return bytes(u32(crc32ByTable(bytes(group, rest))), rest);
 }

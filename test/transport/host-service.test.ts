@@ -99,8 +99,12 @@ describe("an envelope", () => {
     const others = parts.map(([groupId, ...messages]) => ({ groupId, message: encodeMessages(messages) }));
     const { rejected } = await client.sendRaftMessage({ message, groups: others }, { headers });
     expect(rejected.map(({ groupId, error }) => `${groupId} ${Code[error?.code ?? 0]}`)).toEqual([
-      ...["0 PermissionDenied", "1 ResourceExhausted", "2 PermissionDenied"],
-      ...["3 InvalidArgument", "8 NotFound", "9 InvalidArgument"],
+      "0 PermissionDenied",
+      "1 ResourceExhausted",
+      "2 PermissionDenied",
+      "3 InvalidArgument",
+      "8 NotFound",
+      "9 InvalidArgument",
     ]);
     expect(groups.map(({ inbox }) => inbox.batches)).toEqual([[], [], [], [], [2]]);
     expect(opened).toEqual(["8 for 1"]);

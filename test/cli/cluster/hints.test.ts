@@ -54,7 +54,10 @@ test("the restart command uses the node's folder and quotes its name", () => {
   const words = execFileSync("sh", ["-c", `printf '%s\\n' ${command}`], { encoding: "utf8" }).split("\n");
   const after = (flag: string) => words[words.indexOf(flag) + 1];
   expect([after("--id"), after("--data"), after("--listen"), after("--http")]).toEqual([
-    ...["2", join("it's $HOME", "node-2"), "127.0.0.1:7002", "127.0.0.1:8002"],
+    "2",
+    join("it's $HOME", "node-2"),
+    "127.0.0.1:7002",
+    "127.0.0.1:8002",
   ]);
   expect(words.slice(0, 2)).toEqual(["placement-center", "start"]);
   expect(after("--cluster-id")).toBe(cluster.clusterId);

@@ -11,6 +11,7 @@ import { RaftMetricsService, Role } from "../../../src/gen/service_pb.js";
 import { soon } from "../../placement/memory-node.js";
 import { inTime } from "../../support/simulated-time.js";
 import { temporaryFolder } from "../../support/temporary-folder.js";
+import { words } from "../../support/words.js";
 import { callInMemory } from "../called-nodes.js";
 import { type Behaviour, standInForNodes } from "../stand-ins.js";
 import { simulateTime } from "../surroundings.js";
@@ -43,8 +44,8 @@ test("nodes have their own addresses, folder and log, and the same initial membe
   const { folder, nodes } = await start();
   expect(nodes.map(({ args }) => args)).toEqual(
     NODES.map(({ id, listen, http }) => [
-      ...["start", "--id", `${id}`, "--listen", listen, "--http", http, "--data", join(folder, `node-${id}`)],
-      ...["--cluster-id", "c", "--members", "1=h:1,2=h:2,3=h:3"],
+      ...words`start --id ${id} --listen ${listen} --http ${http} --data ${join(folder, `node-${id}`)}`,
+      ...words`--cluster-id c --members 1=h:1,2=h:2,3=h:3`,
     ]),
   );
   expect(readdirSync(join(folder, "logs"))).toEqual(NODES.map(({ id }) => `node-${id}.jsonl`));

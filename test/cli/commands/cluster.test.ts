@@ -12,6 +12,7 @@ import { RaftMetricsService, Role } from "../../../src/gen/service_pb.js";
 import { freePorts } from "../../support/ports.js";
 import { inTime } from "../../support/simulated-time.js";
 import { temporaryFolder } from "../../support/temporary-folder.js";
+import { words } from "../../support/words.js";
 import { callInMemory } from "../called-nodes.js";
 import { runInProcess } from "../recorded-output.js";
 import { standInForNodes } from "../stand-ins.js";
@@ -29,9 +30,7 @@ afterEach(() => {
 });
 
 const newFolder = () => join(temporaryFolder(), "data");
-const clusterIn = (folder: string) => [
-  ...["cluster", "--data", folder, "--port", `${port}`, "--http-port", `${httpPort}`],
-];
+const clusterIn = (folder: string) => words`cluster --data ${folder} --port ${port} --http-port ${httpPort}`;
 
 /** Node 1 leads from the second poll on, node 2 dies at the third, and a signal arrives at the fourth. */
 async function live(folder: string, ...options: readonly string[]) {
@@ -77,7 +76,8 @@ test("--json reports ready once a leader exists, and reports a node's death", as
       how: expect.stringContaining("SIGSEGV"),
       logFile: join(folder, "logs/node-2.jsonl"),
     },
-    ...[{ event: "stopping" }, { event: "stopped" }],
+    { event: "stopping" },
+    { event: "stopped" },
   ]);
   expect(JSON.parse(readFileSync(join(folder, "cluster.json"), "utf8"))).toMatchObject({
     clusterId: nodes[0]?.after("--cluster-id"),

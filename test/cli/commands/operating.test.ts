@@ -127,7 +127,9 @@ test("member replace clears its progress line before printing the next step", as
   expect(await inTime(runProgram(args, { line: () => {}, bytes: () => {}, note }))).toBe(ExitStatus.ok);
   expect(shown()).toEqual([
     "node 4 is added as a learner at h:4",
-    ...["waiting: it lags", "waiting: it lags", ""],
+    "waiting: it lags",
+    "waiting: it lags",
+    "",
     "node 4 has caught up and is a voter",
     expect.stringMatching(/^node 3 is removed/),
   ]);

@@ -53,7 +53,9 @@ test("fails if no node responds, but still prints a JSON line for each", async (
   }
   const ran = await status("-e gone:1,gone:2 --json");
   expect([ran.status, ...ran.lines.map((line): unknown => JSON.parse(line))]).toMatchObject([
-    ...[ExitStatus.unavailable, { endpoint: "gone:1" }, { endpoint: "gone:2" }],
+    ExitStatus.unavailable,
+    { endpoint: "gone:1" },
+    { endpoint: "gone:2" },
   ]);
 });
 

@@ -58,7 +58,9 @@ test("each step starts after the previous one has completed", async () => {
   const { outcome, transcript, nodes } = await run();
   expect(transcript).toEqual([
     "starting 3 nodes, each a process of its own, with LMDB on disk",
-    ...["> node 1 starts", "> node 2 starts", "> node 3 starts"],
+    "> node 1 starts",
+    "> node 2 starts",
+    "> node 3 starts",
     "node 2 leads",
     "writing 16 records, 4 at a time",
     expect.stringMatching(/^(8|9|10|11) acknowledged; killing the leader, node 2, with SIGKILL$/),
@@ -68,14 +70,16 @@ test("each step starts after the previous one has completed", async () => {
     "> node 2 starts",
     "node 2 has caught up",
     "starting node 4 and adding it as a learner",
-    ...["> node 4 joins", "> add 4 where node 4 is"],
+    "> node 4 joins",
+    "> add 4 where node 4 is",
     "node 4 has caught up; promoting it to a voter",
     "> promote 4",
     "transferring leadership to node 4",
     "> transfer to 4",
     "node 4 leads",
     "removing node 3",
-    ...["> remove 3", "> node 3 stops"],
+    "> remove 3",
+    "> node 3 stops",
     ...["node 1", "node 2", "node 4", "linearizable"].map(
       (who) => `${who}: 16 records read back and compared`,
     ),
@@ -150,7 +154,11 @@ describe("failures", () => {
     expect(outcome).toMatchObject(failure("node 3 exited unexpectedly"));
     const heading = (id: number) => `--- end of the log of node ${id}`;
     expect(transcript.slice(transcript.indexOf(heading(1))).filter((line) => line !== "")).toEqual([
-      ...[heading(1), heading(2), heading(3), ...lines.slice(1), heading(4)],
+      heading(1),
+      heading(2),
+      heading(3),
+      ...lines.slice(1),
+      heading(4),
     ]);
   });
 

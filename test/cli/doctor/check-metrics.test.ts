@@ -74,7 +74,8 @@ describe("findings from metrics", () => {
   test("parses each histogram separately, regardless of order, labels and comments", () => {
     const page = [
       "# raftnode_server_running 0",
-      ...[`${loop}_bucket{le="0.002"} 100`, `${loop}_count 100`],
+      `${loop}_bucket{le="0.002"} 100`,
+      `${loop}_count 100`,
       `${fsync}_bucket{zone="a b",le="+Inf"} 100`,
       `${fsync}_bucket{zone="a b",le="0.008"} 99 1700000000000`,
       `${fsync}_count 100`,

@@ -62,7 +62,9 @@ test("reads all pages and requests no group twice", async () => {
   const asked = hosts({ "h:1": {} });
   const { said } = await jsonOf("status", "-e", "h:1");
   expect(said).toMatchObject([
-    ...[{ endpoint: "h:1" }, { endpoint: "h:2" }, { endpoint: "h:3" }],
+    { endpoint: "h:1" },
+    { endpoint: "h:2" },
+    { endpoint: "h:3" },
     ...["1", "2", "3"].map((group) => ({ group, id: group, state: "failed", problem: "torn" })),
   ]);
   const from = asked.flatMap(({ method, request }) => (method === "Groups" ? [request] : []));
@@ -187,11 +189,24 @@ describe("queryHost", () => {
     const host = await queryHost(optionsFor("h:7", "h:7"), "all");
     expect(host?.processes.map(({ id }) => id)).toEqual([1n, 2n, 3n, 4n, 5n, 6n, 7n]);
     expect(host?.groups.map(({ id, processId }) => `${id} on ${processId}`)).toEqual([
-      ...["1 on 1", "1 on 2", "1 on 3", "2 on 3", "2 on 4", "2 on 5", "3 on 5", "3 on 6", "3 on 7"],
+      "1 on 1",
+      "1 on 2",
+      "1 on 3",
+      "2 on 3",
+      "2 on 4",
+      "2 on 5",
+      "3 on 5",
+      "3 on 6",
+      "3 on 7",
     ]);
     // Only processes that can add information are queried.
     expect(questionsOf(asked)).toEqual([
-      ...["h:7 Processes", "h:7 Groups", "h:5 Processes", "h:5 Groups", "h:3 Processes", "h:3 Groups"],
+      "h:7 Processes",
+      "h:7 Groups",
+      "h:5 Processes",
+      "h:5 Groups",
+      "h:3 Processes",
+      "h:3 Groups",
     ]);
   });
 
@@ -241,7 +256,12 @@ describe("queryHost", () => {
     });
     const host = await queryHost(optionsFor("h:1", "h:4", "x:2"), "all");
     expect(host?.processes.map(({ address, problem }) => `${address} ${problem}`.trim())).toEqual([
-      ...["h:1", "h:2 it did not list its groups in time", "h:3", "h:4", "h:5 it is away", "x:2"],
+      "h:1",
+      "h:2 it did not list its groups in time",
+      "h:3",
+      "h:4",
+      "h:5 it is away",
+      "x:2",
     ]);
     expect(questionsOf(asked)).not.toContain("x:2 Groups");
   });

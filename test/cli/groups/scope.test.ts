@@ -89,9 +89,18 @@ test.each<[string, string, Cluster, RegExp]>([
 });
 
 test.each([
-  ...["member list", "member add 4 h:4", "member promote 4 --force", "member remove 3", "member set 1"],
-  ...["member update 3 h:4", "member replace 3 --with 4=h:4", "member drain 3", "leader transfer"],
-  ...["leader balance", "snapshot save backup", "status"],
+  "member list",
+  "member add 4 h:4",
+  "member promote 4 --force",
+  "member remove 3",
+  "member set 1",
+  "member update 3 h:4",
+  "member replace 3 --with 4=h:4",
+  "member drain 3",
+  "leader transfer",
+  "leader balance",
+  "snapshot save backup",
+  "status",
 ])("`%s` calls no group and exits with 4 if the query for the groups times out", async (line) => {
   const { status, methods } = await run(line, { groups: [0n, 1n], failure: [Code.DeadlineExceeded, 100] });
   expect([status, methods]).toEqual([4, new Set(["Processes"])]);

@@ -78,16 +78,38 @@ describe("quoting in conditions and steps", () => {
 });
 
 test.each([
-  ...["", "k", "k is there", "k value ~ x", "k mod <= 7", "k size = 7", "k exists not"],
-  ...["my key exists", "my key mod = 7", "'k exists"],
-  ...["k mod = x", "k mod = ", "k mod = -1", "k mod = 7x", "k version = 0x7", `k created = ${LARGEST + 1n}`],
+  "",
+  "k",
+  "k is there",
+  "k value ~ x",
+  "k mod <= 7",
+  "k size = 7",
+  "k exists not",
+  "my key exists",
+  "my key mod = 7",
+  "'k exists",
+  "k mod = x",
+  "k mod = ",
+  "k mod = -1",
+  "k mod = 7x",
+  "k version = 0x7",
+  `k created = ${LARGEST + 1n}`,
 ])("rejects %j as a condition", (text) => {
   expect(() => parseCompare(text)).toThrow(/KEY missing/);
 });
 
 test.each([
-  ...["", "put k", "delete", "delete-prefix ", "get a b", "delete-prefix my keys/"],
-  ...["forget k", "output k v", 'put "my key my value', 'get "my', "get 'my"],
+  "",
+  "put k",
+  "delete",
+  "delete-prefix ",
+  "get a b",
+  "delete-prefix my keys/",
+  "forget k",
+  "output k v",
+  'put "my key my value',
+  'get "my',
+  "get 'my",
 ])("rejects %j as a step", (text) => {
   expect(() => parseStep(text)).toThrow(/put KEY VALUE/);
 });

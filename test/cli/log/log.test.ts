@@ -333,7 +333,9 @@ describe("entry summaries", () => {
       addresses: [{ id: 1n, address: "h:1" }],
     });
     expect(membersOf(record).map(({ id, address, role }) => `${id} ${address} ${role}`)).toEqual([
-      ...["1 h:1 voter, outgoing voter", "4 null voter", "2 null outgoing voter, becomes learner"],
+      "1 h:1 voter, outgoing voter",
+      "4 null voter",
+      "2 null outgoing voter, becomes learner",
       "5 null learner",
     ]);
   });

@@ -8,6 +8,7 @@ import { decodeText, readPemSync, readTextFile } from "../../../src/embed/files/
 import { createToken, parseTokens, tokenLines } from "../../../src/services/access/access-tokens.js";
 import { runInProcess } from "../../cli/recorded-output.js";
 import { temporaryFolder } from "../../support/temporary-folder.js";
+import { words } from "../../support/words.js";
 
 const folder = temporaryFolder(afterAll);
 
@@ -36,8 +37,8 @@ describe.each(ENCODINGS)("%s", (_, encode) => {
     const entries = `# für alle\n${tokenLines(createToken("older", ["admin"])).join("\n")}`;
     const path = save("tokens.toml", encode(entries));
     const { status } = await runInProcess(
-      ...["token", "new", "--name", "shop", "--role", "client", "--append-to", path],
-      ...["--out", join(mkdtempSync(join(folder, "out-")), "token")],
+      ...words`token new --name shop --role client --append-to ${path}
+      --out ${join(mkdtempSync(join(folder, "out-")), "token")}`,
     );
     expect(status).toBe(0);
     const text = await readTextFile(path);

@@ -89,8 +89,13 @@ const WORK: Readonly<Record<string, Work>> = {
   "commands around an empty entry": {
     submit: ({ applier }) => applier.apply([newNormalEntry(2n, 2n), command(3n), command(4n)]),
     steps: [
-      ...["apply up to 3", "result 2: undefined", "result 3: c3@3", ...reached(3)],
-      ...["apply up to 4", "result 4: c4@4", ...reached(4)],
+      "apply up to 3",
+      "result 2: undefined",
+      "result 3: c3@3",
+      ...reached(3),
+      "apply up to 4",
+      "result 4: c4@4",
+      ...reached(4),
     ],
     entriesApplied: 3,
   },
@@ -113,8 +118,15 @@ const WORK: Readonly<Record<string, Work>> = {
   "a membership change before a command": {
     submit: ({ applier }) => applier.apply([confChange(2n), command(3n)]),
     steps: [
-      ...["save membership 2", "adopt membership 2", "apply up to 2", "result 2: undefined", ...reached(2)],
-      ...["change 2 is changed", "apply up to 3", "result 3: c3@3", ...reached(3)],
+      "save membership 2",
+      "adopt membership 2",
+      "apply up to 2",
+      "result 2: undefined",
+      ...reached(2),
+      "change 2 is changed",
+      "apply up to 3",
+      "result 3: c3@3",
+      ...reached(3),
     ],
     entriesApplied: 2,
   },

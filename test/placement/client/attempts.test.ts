@@ -167,7 +167,11 @@ test.each([
 
 /** Status codes that, without further detail, mean that nothing was applied and that no other node would do better. */
 const REFUSING: readonly string[] = [
-  ...["InvalidArgument", "NotFound", "PermissionDenied", "Unauthenticated", "Unimplemented"],
+  "InvalidArgument",
+  "NotFound",
+  "PermissionDenied",
+  "Unauthenticated",
+  "Unimplemented",
   "ResourceExhausted",
 ];
 

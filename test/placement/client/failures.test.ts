@@ -199,15 +199,22 @@ describe("retry order and backoff", () => {
   test("stops after a round in which every node fails permanently", async () => {
     const notMember = failsWith("notMember");
     expect(await attemptsOf(REFUSED, notMember)).toEqual([
-      ...["a:1 at 0", "b:1 at 0", "c:1 at 0"],
-      ...["a:1 at 10", "b:1 at 10", "c:1 at 10"],
+      "a:1 at 0",
+      "b:1 at 0",
+      "c:1 at 0",
+      "a:1 at 10",
+      "b:1 at 10",
+      "c:1 at 10",
     ]);
   });
 
   test("times out an attempt after half the remaining time, but no sooner than 500 ms", async () => {
     expect(await attemptsOf("silence")).toEqual([
-      ...["a:1 at 0", "b:1 at 2500", "c:1 at 3750"],
-      ...["a:1 at 4385", "b:1 at 4885"],
+      "a:1 at 0",
+      "b:1 at 2500",
+      "c:1 at 3750",
+      "a:1 at 4385",
+      "b:1 at 4885",
     ]);
   });
 

@@ -11,6 +11,7 @@ import type { Lease } from "../../../src/placement/client/lease.js";
 import { ServiceError, toConnectError } from "../../../src/services/connect-errors.js";
 import { kept } from "../../support/garbage.js";
 import { inTime, SIMULATED_TIMERS } from "../../support/simulated-time.js";
+import { words } from "../../support/words.js";
 import { NOTHING, soon, startMemoryNode, turnsUntil } from "../memory-node.js";
 import { type Fault, FaultyNetwork } from "./faulty-network.js";
 
@@ -147,12 +148,10 @@ function silentNode() {
 }
 
 /** Calls about nodes and users, and members that make no call. */
-const OTHERS = [
-  ...["constructor", "endpoints", "namespace", "close", "login"],
-  ...["members", "leader", "metrics", "watchMetrics", "initialize", "addLearner", "updateAddress"],
-  ...["changeMembership", "promote", "remove", "transfer", "takeSnapshot", "downloadSnapshot", "compact"],
-  "skipEntry",
-];
+const OTHERS = words`constructor endpoints namespace close login
+  members leader metrics watchMetrics initialize addLearner updateAddress
+  changeMembership promote remove transfer takeSnapshot downloadSnapshot compact
+  skipEntry`;
 
 beforeEach(() => {
   vi.useFakeTimers(SIMULATED_TIMERS);

@@ -319,8 +319,10 @@ test.each(Object.entries(STREAMS))(
       await steps.return(undefined);
     }
     const sent = callsOf(method).map((call) => [
-      ...[call.endpoint, call.headers.get(GROUP_HEADER)],
-      ...[call.timeoutMs, call.request],
+      call.endpoint,
+      call.headers.get(GROUP_HEADER),
+      call.timeoutMs,
+      call.request,
     ]);
     expect(sent).toEqual([
       [at, "7", 0, request],

@@ -14,6 +14,7 @@ import {
 } from "../../../src/gen/service_pb.js";
 import { PlacementClient } from "../../../src/placement/client/client.js";
 import { Lease } from "../../../src/placement/client/lease.js";
+import { words } from "../../support/words.js";
 import { FaultyNetwork } from "./faulty-network.js";
 import { inOrder, scriptedClient } from "./scripted-nodes.js";
 
@@ -175,10 +176,8 @@ const CALLS: Readonly<Record<string, readonly [send: Send, expected: unknown]>> 
 };
 
 /** These members make no call, or make several and have their own tests. */
-const OTHERS = [
-  ...["constructor", "endpoints", "namespace", "close", "entries", "lock", "campaign", "observe"],
-  "downloadSnapshot",
-];
+const OTHERS = words`constructor endpoints namespace close entries lock campaign observe
+  downloadSnapshot`;
 
 test("every client method is listed", () => {
   const methods = Object.getOwnPropertyNames(PlacementClient.prototype);
@@ -217,8 +216,12 @@ test.each(Object.entries(EMPTY))("%s maps an empty response", async (name, expec
 test("a namespaced transaction strips key prefixes and skips unknown results", async () => {
   const entries = [{ key: "n/k" }];
   const results = [
-    ...[{ set: {} }, { delete: {} }, {}],
-    ...[{ deleteRange: { entries } }, { get: { entry: { key: "n/k" } } }, { range: { entries } }],
+    { set: {} },
+    { delete: {} },
+    {},
+    { deleteRange: { entries } },
+    { get: { entry: { key: "n/k" } } },
+    { range: { entries } },
   ];
   const { client } = scriptedClient(inOrder("Txn", { results }));
   expect((await client.namespace("n/").txn({})).results).toMatchObject([

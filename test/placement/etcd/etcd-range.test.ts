@@ -96,8 +96,11 @@ test("a range respects its limit across pages, and counts all keys", async () =>
     const names = kvs.map(({ key }) => Buffer.from(key).toString());
     const most = Math.min(limit, KEYS);
     expect([limit, names.length, names.at(-1), more, count]).toEqual([
-      ...[limit, most, `k${String(most - 1).padStart(5, "0")}`],
-      ...[limit < KEYS, BigInt(KEYS)],
+      limit,
+      most,
+      `k${String(most - 1).padStart(5, "0")}`,
+      limit < KEYS,
+      BigInt(KEYS),
     ]);
   }
 });

@@ -185,8 +185,11 @@ const HEADLESS: readonly DescMethod[] = [
 ];
 /** These calls need more than one node, or are not implemented. */
 const ELSEWHERE: readonly DescMethod[] = [
-  ...[Cluster.method.memberAdd, Cluster.method.memberPromote, Cluster.method.memberUpdate],
-  ...[Cluster.method.memberRemove, Maintenance.method.downgrade],
+  Cluster.method.memberAdd,
+  Cluster.method.memberPromote,
+  Cluster.method.memberUpdate,
+  Cluster.method.memberRemove,
+  Maintenance.method.downgrade,
 ];
 
 test("every etcd method is listed", () => {
@@ -263,9 +266,16 @@ test("every proposal and read index carries the call's deadline", async () => {
 
 /** These calls are forwarded to the leader unchanged. */
 const WRITES: readonly DescMethod[] = [
-  ...[KV.method.put, KV.method.txn, KV.method.deleteRange, KV.method.compact, Lock.method.unlock],
-  ...[Lease.method.leaseGrant, Lease.method.leaseRevoke, Maintenance.method.moveLeader],
-  ...[Election.method.proclaim, Election.method.resign],
+  KV.method.put,
+  KV.method.txn,
+  KV.method.deleteRange,
+  KV.method.compact,
+  Lock.method.unlock,
+  Lease.method.leaseGrant,
+  Lease.method.leaseRevoke,
+  Maintenance.method.moveLeader,
+  Election.method.proclaim,
+  Election.method.resign,
   ...Auth.methods.filter(({ name }) => /Add|Delete|Grant|Revoke|Change|able$/.test(name)),
 ];
 
@@ -315,7 +325,8 @@ test("a forwarded write is not retried after a lost response, as it has no write
 
 /** Only the leader tracks lease times and checks passwords. */
 const LEADER_ONLY: readonly DescMethod[] = [
-  ...[Lease.method.leaseKeepAlive, Lease.method.leaseTimeToLive],
+  Lease.method.leaseKeepAlive,
+  Lease.method.leaseTimeToLive,
   Auth.method.authenticate,
 ];
 
@@ -335,8 +346,14 @@ test("reads of users, leases, elections and members are linearizable, but status
   const { transport, parts } = await startNode();
   const { authStatus, userGet, userList, roleGet, roleList } = auth;
   const confirmed: readonly DescMethod[] = [
-    ...[authStatus, userGet, userList, roleGet, roleList],
-    ...[Election.method.leader, Election.method.observe, Cluster.method.memberList],
+    authStatus,
+    userGet,
+    userList,
+    roleGet,
+    roleList,
+    Election.method.leader,
+    Election.method.observe,
+    Cluster.method.memberList,
     Lease.method.leaseLeases,
     KV.method.rangeStream,
   ];
@@ -355,8 +372,10 @@ test("a stopping node rejects calls with etcd's error, so that clients fail over
   const { memberAdd, memberPromote, memberUpdate, memberRemove } = Cluster.method;
   const peerURLs = ["http://h:2"];
   const changes = [
-    ...[call(memberAdd, { peerURLs, isLearner: true }), call(memberPromote, { ID: 2n })],
-    ...[call(memberUpdate, { ID: 2n, peerURLs }), call(memberRemove, { ID: 2n })],
+    call(memberAdd, { peerURLs, isLearner: true }),
+    call(memberPromote, { ID: 2n }),
+    call(memberUpdate, { ID: 2n, peerURLs }),
+    call(memberRemove, { ID: 2n }),
   ];
   for (const { method, send } of [...STEPS, ...changes]) {
     if (NODE_LOCAL.includes(method)) continue;

@@ -11,13 +11,13 @@ import { inMemoryNode } from "./in-memory-node.js";
 
 /** The steps of a call, in order. */
 const STEPS = [
-  ...[
-    "its headers arrived",
-    "a part of its message arrived",
-    "its message was complete",
-    "its request ended",
-  ],
-  ...["its first response", "its second response", "it ended"],
+  "its headers arrived",
+  "a part of its message arrived",
+  "its message was complete",
+  "its request ended",
+  "its first response",
+  "its second response",
+  "it ended",
 ];
 const [FIRST_RESPONSE, LAST] = [4, STEPS.length];
 

@@ -215,7 +215,13 @@ test.each([
       // One field of 4,000 characters is added to the table and then repeated by index.
       frame(headers, WHOLE, 1, [
         ...REQUEST,
-        ...[0x40, 1, 0x61, 0x7f, 0xa1, 0x1e, ...Buffer.alloc(4_000, "a")],
+        0x40,
+        1,
+        0x61,
+        0x7f,
+        0xa1,
+        0x1e,
+        ...Buffer.alloc(4_000, "a"),
         ...Buffer.alloc(20, 0xbe),
       ]),
     ],
@@ -252,14 +258,13 @@ test("requests beyond the concurrency limit are refused", async () => {
 test("frames in flight for a reset stream are ignored", async () => {
   client = await rawClient((stream) => (stream.id === 1 ? stream.reset(ENHANCE_YOUR_CALM) : echo(stream)));
   client.send(
-    ...[
-      PREFACE,
-      SETTINGS,
-      frame(headers, OPEN, 1, REQUEST),
-      frame(data, 0, 1, [1]),
-      frame(windowUpdate, 0, 1, uint32(1)),
-    ],
-    ...[frame(headers, WHOLE, 1, literal("x", "y")), request().fill(3, 8, 9)],
+    PREFACE,
+    SETTINGS,
+    frame(headers, OPEN, 1, REQUEST),
+    frame(data, 0, 1, [1]),
+    frame(windowUpdate, 0, 1, uint32(1)),
+    frame(headers, WHOLE, 1, literal("x", "y")),
+    request().fill(3, 8, 9),
   );
   expect((await client.next(data))?.streamId).toBe(3);
 });

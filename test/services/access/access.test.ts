@@ -105,7 +105,8 @@ const ETCD_STORE = [KV, Watch, Lease, Lock, Election].flatMap(all);
 /** The method by which callers obtain a token. */
 const LOGIN = [methodName(Auth.method.authenticate)];
 const OPEN_TO_ALL = [
-  ...[...all(Health), ...all(AccessService)],
+  ...all(Health),
+  ...all(AccessService),
   "RaftMetricsService/Leader",
   "RaftMetricsService/Members",
   methodName(Cluster.method.memberList),

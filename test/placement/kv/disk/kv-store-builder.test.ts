@@ -27,9 +27,12 @@ test("writes a body in batches of about 1 MiB, with the state in the last one", 
   });
   await builder.fill(6n, inChunks(await snapshotBytes(source), 65_536));
   expect(steps).toEqual([
-    ...["1 leases and 2 keys as of 0", "written"],
-    ...["0 leases and 2 keys as of 0", "written"],
-    ...["0 leases and 1 keys as of 6", "written"],
+    "1 leases and 2 keys as of 0",
+    "written",
+    "0 leases and 2 keys as of 0",
+    "written",
+    "0 leases and 1 keys as of 6",
+    "written",
   ]);
   expect(openFiles(builder.path)).toEqual([]);
 });
