@@ -1,32 +1,44 @@
-// `node scripts/test-program.mjs FOLDER [ARGS]` builds the command, then bundles and runs test/FOLDER/main.ts, a program that
-// starts the command as real processes. The result of its `main(args, commandMain)` becomes the exit status.
+// `node scripts/test-program.mjs NAME [ARGS]` runs a search or a comparison. NAME is `datadriven`, one of vitest-runs.mjs, or a
+// folder of test/ whose main.ts exports `main(args, commandMain)`. Each returns its exit status.
 
-import { mkdirSync } from "node:fs";
 import { join } from "node:path";
 import { pathToFileURL } from "node:url";
 import { build } from "esbuild";
 import { ensureBuilt } from "./ensure-built.mjs";
 import { root } from "./simulator-bundle.mjs";
+import { VITEST_RUNS } from "./vitest-runs.mjs";
 
-const [folder, ...args] = process.argv.slice(2);
+const [name, ...args] = process.argv.slice(2);
 
-await ensureBuilt();
-// The bundle is written inside node_modules, so that it can resolve its external packages.
-const cache = join(root, "node_modules", ".cache", "raft-node");
-mkdirSync(cache, { recursive: true });
-const outfile = join(cache, `${folder}.mjs`);
-await build({
-  entryPoints: [join(root, "test", folder, "main.ts")],
-  outfile,
-  bundle: true,
-  packages: "external",
-  // The paths in tsconfig.json lead to type declarations, which cannot run.
-  tsconfigRaw: {},
-  platform: "node",
-  format: "esm",
-  target: "node20",
-  sourcemap: "inline",
-  logLevel: "error",
-});
-const { main } = await import(pathToFileURL(outfile).href);
-process.exitCode = await main(args, join(root, "dist", "cli", "main.js"));
+async function load(entry) {
+  // The bundle is written inside node_modules, so that it can resolve its external packages.
+  const outfile = join(root, "node_modules", ".cache", "raft-node", `${name}.mjs`);
+  await build({
+    entryPoints: [join(root, "test", entry)],
+    outfile,
+    bundle: true,
+    packages: "external",
+    // The paths in tsconfig.json lead to type declarations, which cannot run.
+    tsconfigRaw: {},
+    platform: "node",
+    format: "esm",
+    target: "node20",
+    sourcemap: "inline",
+    logLevel: "error",
+  });
+  return import(pathToFileURL(outfile).href);
+}
+
+if (Object.hasOwn(VITEST_RUNS, name)) {
+  process.exitCode = await VITEST_RUNS[name](args).catch((error) => {
+    console.error(error.message);
+    return 2;
+  });
+} else if (name === "datadriven") {
+  const { main } = await load("core/datadriven-main.ts");
+  process.exitCode = main(args, process.env.INIT_CWD ?? process.cwd(), console.log);
+} else {
+  await ensureBuilt();
+  const { main } = await load(`${name}/main.ts`);
+  process.exitCode = await main(args, join(root, "dist", "cli", "main.js"));
+}

@@ -192,8 +192,10 @@ describe("npm run datadriven", () => {
     write("bad/votes.txt", GOOD.replace("Won", "Lost"));
     const statusOf = (path: string): number | null => {
       const env = { ...process.env, INIT_CWD: dir };
-      return spawnSync(process.execPath, [join(root, "scripts", "datadriven.mjs"), path], { cwd: root, env })
-        .status;
+      return spawnSync(process.execPath, [join(root, "scripts", "test-program.mjs"), "datadriven", path], {
+        cwd: root,
+        env,
+      }).status;
     };
     expect([statusOf("good"), statusOf("bad"), statusOf("ugly")]).toEqual([0, 1, 2]);
   });
