@@ -111,44 +111,30 @@ const CALLS: Readonly<Record<string, readonly object[]>> = {
       },
     },
   ],
-  "watch k --count 1": [
-    { Range: { range: { prefix: "k" }, limit: 1, keysOnly: true, ...STALE } },
-    { Watch: { range: { prefix: "k" } } },
-  ],
+  "watch k --count 1": [{ Watch: { range: { prefix: "k" } } }],
   "watch --key k --from-revision 5 --previous --count 1": [
-    { Range: { range: { key: "k" }, limit: 1, keysOnly: true, ...STALE } },
     { Watch: { range: { key: "k" }, fromRevision: "5", previousValues: true } },
   ],
-  "watch --from a --to b --count 1": [
-    { Range: { range: INTERVAL, limit: 1, keysOnly: true, ...STALE } },
-    { Watch: { range: INTERVAL } },
-  ],
+  "watch --from a --to b --count 1": [{ Watch: { range: INTERVAL } }],
   "lease grant": [{ GrantLease: { ttlMs: 60_000 } }],
   "lease grant --id 5 --ttl-ms 2000": [{ GrantLease: { leaseId: "5", ttlMs: 2_000 } }],
   "lease keep 5 --once": [{ KeepLease: { leaseId: "5" } }],
   "lease revoke 5": [{ RevokeLease: { leaseId: "5" } }],
   "lease list": [{ Leases: { limit: 10_000 } }],
-  status: [{ Processes: {} }, { Metrics: {} }, { Metrics: {} }],
-  "leader transfer": [{ Processes: {} }, { TransferLeader: {} }],
-  "leader transfer 3": [{ Processes: {} }, { TransferLeader: { nodeId: "3" } }],
-  "member list": [{ Processes: {} }, { Members: {} }],
-  "member add 4 h:4": [{ Processes: {} }, { AddLearner: { nodeId: "4", address: "h:4" } }],
-  "member add 4 h:4 --force": [
-    { Processes: {} },
-    { AddLearner: { nodeId: "4", address: "h:4", force: true } },
-  ],
-  "member promote 4": [{ Processes: {} }, { PromoteLearner: { nodeId: "4" } }],
-  "member promote 4 --force": [{ Processes: {} }, { PromoteLearner: { nodeId: "4", force: true } }],
-  "member remove 4": [{ Processes: {} }, { RemoveNode: { nodeId: "4" } }],
-  "member remove 4 --force": [{ Processes: {} }, { RemoveNode: { nodeId: "4", force: true } }],
-  "member update 4 h:5": [{ Processes: {} }, { UpdateAddress: { nodeId: "4", address: "h:5" } }],
-  "member update 4 h:5 --force": [
-    { Processes: {} },
-    { UpdateAddress: { nodeId: "4", address: "h:5", force: true } },
-  ],
-  "member set 1": [{ Processes: {} }, { ChangeMembership: { members: [{ id: "1" }] } }],
+  status: [],
+  "leader transfer": [{ TransferLeader: {} }],
+  "leader transfer 3": [{ TransferLeader: { nodeId: "3" } }],
+  "member list": [],
+  "member add 4 h:4": [{ AddLearner: { nodeId: "4", address: "h:4" } }],
+  "member add 4 h:4 --force": [{ AddLearner: { nodeId: "4", address: "h:4", force: true } }],
+  "member promote 4": [{ PromoteLearner: { nodeId: "4" } }],
+  "member promote 4 --force": [{ PromoteLearner: { nodeId: "4", force: true } }],
+  "member remove 4": [{ RemoveNode: { nodeId: "4" } }],
+  "member remove 4 --force": [{ RemoveNode: { nodeId: "4", force: true } }],
+  "member update 4 h:5": [{ UpdateAddress: { nodeId: "4", address: "h:5" } }],
+  "member update 4 h:5 --force": [{ UpdateAddress: { nodeId: "4", address: "h:5", force: true } }],
+  "member set 1": [{ ChangeMembership: { members: [{ id: "1" }] } }],
   "member set 1,2=h:2 3 --learners 4=h:4,5 --force": [
-    { Processes: {} },
     {
       ChangeMembership: {
         members: [
@@ -163,12 +149,9 @@ const CALLS: Readonly<Record<string, readonly object[]>> = {
     },
   ],
   "member set 1 --learners 2 --learners 3": [
-    { Processes: {} },
     { ChangeMembership: { members: [{ id: "1" }, { id: "2", learner: true }, { id: "3", learner: true }] } },
   ],
   "member init 1=h:1 2=h:2": [
-    { Processes: {} },
-    { Processes: {} },
     {
       Initialize: {
         members: [
@@ -179,20 +162,13 @@ const CALLS: Readonly<Record<string, readonly object[]>> = {
     },
   ],
   "member replace 3 --with 4=h:4 --wait-ms 0": [
-    { Processes: {} },
-    { Metrics: {} },
     { AddLearner: { nodeId: "4", address: "h:4" } },
     { PromoteLearner: { nodeId: "4" } },
-    { Metrics: {} },
     { RemoveNode: { nodeId: "3" } },
   ],
-  compact: [{ Processes: {} }, { Metrics: {} }, { Compact: {} }],
-  "compact --up-to 7 --file": [
-    { Processes: {} },
-    { Metrics: {} },
-    { Compact: { upToIndex: "7", file: true } },
-  ],
-  "snapshot take": [{ Metrics: {} }, { TakeSnapshot: {} }],
+  compact: [{ Compact: {} }],
+  "compact --up-to 7 --file": [{ Compact: { upToIndex: "7", file: true } }],
+  "snapshot take": [{ TakeSnapshot: {} }],
 };
 
 /** Commands and options that need several responses or a file, and have their own tests. */
@@ -289,10 +265,15 @@ afterEach(() => {
   vi.unstubAllEnvs();
 });
 
-/** Whether the client sent this request on its own. */
-function isImplicit({ method, request }: Question, at: number): boolean {
-  const isRevision = typeof request === "object" && request !== null && "revisionOnly" in request;
-  return isRevision || (method === "Members" && at > 0);
+/** Returns the requests that do a command's work. How it finds out about the cluster first is up to the command. */
+function workOf(asked: readonly Question[]): object[] {
+  const lookups = ["Processes", "Metrics", "Members"];
+  if (asked.some(({ method }) => method === "Watch")) lookups.push("Range");
+  return asked
+    .filter(
+      ({ method, request }) => !lookups.includes(method) && !JSON.stringify(request).includes("revisionOnly"),
+    )
+    .map(({ method, request }) => ({ [method]: request }));
 }
 
 async function run(line: string, node: Transport | undefined, ...options: readonly string[]) {
@@ -300,9 +281,7 @@ async function run(line: string, node: Transport | undefined, ...options: readon
   const words = line.match(/'[^']*'|\S+/g) ?? [];
   const args = [...words.map((word) => word.replaceAll("'", "")), "-e", "h:1", ...options];
   const ran = await leavesNothing(() => inTime(runInProcess(...args)), line);
-  // The member commands first check whether the nodes have many groups.
-  const probes = asked[0]?.method === "Processes" ? 1 : 0;
-  return { ...ran, asked: asked.filter((question, at) => !isImplicit(question, Math.max(0, at - probes))) };
+  return { ...ran, asked };
 }
 
 const ERASED_LINE = "\r\u001b[K";
@@ -355,7 +334,7 @@ test("the table covers every command that calls a cluster, and all its options",
 test.each(Object.entries(CALLS))("%s", async (line, expected) => {
   const { status, notes, asked } = await run(line, acceptingNode());
   expect(status, notes).toBe(ExitStatus.ok);
-  expect(asked.map(({ method, request }) => ({ [method]: request }))).toEqual(expected);
+  expect(workOf(asked)).toEqual(expected);
   expect(new Set(asked.map(({ group }) => group))).toEqual(new Set(["0"]));
 });
 
@@ -367,10 +346,9 @@ test("large revisions, indexes and ids are sent exactly", async () => {
   expect(lines.length).toBeGreaterThan(10);
   for (const [line, expected] of lines) {
     const { asked } = await run(line.replaceAll(/(?<=[ ,])[57]\b/g, LARGE), acceptingNode());
-    expect(
-      asked.map(({ method, request }) => ({ [method]: request })),
-      line,
-    ).toEqual(JSON.parse(JSON.stringify(expected).replaceAll(/"[57]"/g, `"${LARGE}"`)));
+    expect(workOf(asked), line).toEqual(
+      JSON.parse(JSON.stringify(expected).replaceAll(/"[57]"/g, `"${LARGE}"`)),
+    );
   }
 });
 
@@ -406,7 +384,11 @@ test("--json keeps the exit status and prints only JSON to standard output", asy
 
 test("member init checks the listed members and calls the first, regardless of --endpoints", async () => {
   const { status, asked } = await run("member init 5=h:5 6=h:6", acceptingNode());
-  expect([status, asked.map(({ endpoint }) => endpoint)]).toEqual([ExitStatus.ok, ["h:5", "h:6", "h:5"]]);
+  expect([status, new Set(asked.map(({ endpoint }) => endpoint))]).toEqual([
+    ExitStatus.ok,
+    new Set(["h:5", "h:6"]),
+  ]);
+  expect(asked.filter(({ method }) => method === "Initialize")).toMatchObject([{ endpoint: "h:5" }]);
 });
 
 test("--group is sent with every group request", async () => {
@@ -425,7 +407,9 @@ test("--group is sent with every group request", async () => {
 test("calls respect --deadline-ms, and long operations have a longer default", async () => {
   const longest = async (line: string, ...options: readonly string[]) => {
     const { asked } = await run(line, acceptingNode(), ...options);
-    return Math.max(...asked.map(({ timeoutMs = 0 }) => timeoutMs));
+    // The client refreshes its members in the background, with a timeout of its own.
+    const own = asked.filter(({ method }) => method !== "Members" || line === "member list");
+    return Math.max(...own.map(({ timeoutMs = 0 }) => timeoutMs));
   };
   for (const line of SIMPLEST) {
     expect(await longest(line, "--deadline-ms", "1800"), line).toBeLessThanOrEqual(1_800);

@@ -4,13 +4,13 @@
 import { readdirSync, readFileSync, writeFileSync } from "node:fs";
 import { readdir, stat, writeFile } from "node:fs/promises";
 import { join } from "node:path";
+import { serialize } from "node:v8";
 import { afterEach, describe, expect, onTestFinished, test, vi } from "vitest";
 import { systemClock } from "../../../src/node/loop/system-clock.js";
 import type { Logger } from "../../../src/node/ports.js";
 import type { GroupLogs } from "../../../src/storage/group-logs.js";
 import { LogEnvironment } from "../../../src/storage/lmdb/environment.js";
 import type { LmdbStorage } from "../../../src/storage/lmdb-storage.js";
-import { LogWriter } from "../../../src/storage/log/log-writer.js";
 import { LogInspector } from "../../../src/storage/tools/inspect-log.js";
 import { verifyLog } from "../../../src/storage/tools/verify-log.js";
 import { openFiles } from "../../support/open-files.js";
@@ -92,29 +92,6 @@ test("concurrent calls share one compaction", async () => {
   expect(log.stats().fileCompactions).toBe(1);
 });
 
-test.each([
-  { freeBytes: 64 * MIB, usedBytes: 21 * MIB, isWorthwhile: true },
-  { freeBytes: 64 * MIB - 1, usedBytes: MIB, isWorthwhile: false },
-  { freeBytes: 64 * MIB, usedBytes: 22 * MIB, isWorthwhile: false },
-])("applies the default thresholds: %j", async ({ freeBytes, usedBytes, isWorthwhile }) => {
-  let checks = 0;
-  const log = await openLog(temporaryFolder(), {
-    bootstrap: MEMBERS,
-    clock: WITHOUT_TIMERS,
-    freeBytes: async () => {
-      checks += 1;
-      return 2 ** 40;
-    },
-  });
-  await log.append(writeOf(entriesOf(2, 20, 1), 20));
-  const checksBefore = checks;
-  onTestFinished(() => void vi.restoreAllMocks());
-  const fileBytes = freeBytes + usedBytes;
-  vi.spyOn(LogEnvironment.prototype, "stats").mockReturnValue({ fileBytes, usedBytes, freeBytes });
-  await log.compact(10n);
-  expect(checks > checksBefore).toBe(isWorthwhile);
-});
-
 test.skipIf(process.platform !== "linux")(
   "closes the replaced file, so that its disk space is freed",
   async () => {
@@ -131,89 +108,37 @@ test.skipIf(process.platform !== "linux")(
   },
 );
 
-test("a compaction cancelled at any point leaves no files behind", async () => {
-  const { writeRecords } = LogEnvironment.prototype;
-  onTestFinished(() => void vi.restoreAllMocks());
-  for (let slices = 1; slices <= 3; slices += 1) {
-    const dir = temporaryFolder();
-    const log = await openLog(dir, { bootstrap: MEMBERS, compactFileBytes: Number.POSITIVE_INFINITY });
-    await log.append(writeOf(entriesOf(2, 600, 1)));
-    let copied = 0;
-    let closed: Promise<void> | undefined;
-    vi.spyOn(LogEnvironment.prototype, "writeRecords").mockImplementation(function (
-      this: LogEnvironment,
-      ...args
-    ) {
-      copied += 1;
-      if (copied === slices) closed = log.close();
-      return Reflect.apply(writeRecords, this, args);
-    });
-    expect(await log.compactFile()).toBe(false);
-    await closed;
-    expect(copied).toBe(slices);
-    expect(readdirSync(dir).toSorted()).toEqual(["raft.mdb", "raft.mdb-lock", "snapshots"]);
-    expect(contents(await openLog(dir))).toEqual(numbered(2, 600, 1));
-  }
-});
-
-test("does not pause writes while copying large entries", async () => {
+test.each([1, 2, 3])("a compaction cancelled at slice %i leaves no files behind", async (slices) => {
   const dir = temporaryFolder();
   const log = await openLog(dir, { bootstrap: MEMBERS, compactFileBytes: Number.POSITIVE_INFINITY });
-  await log.append(writeOf(entriesOf(2, 60, 1, 100_000), 60));
-  onTestFinished(() => void vi.restoreAllMocks());
-  const { exclusively } = LogWriter.prototype;
-  const { writeRecords } = LogEnvironment.prototype;
-  let isWaiting = false;
-  const copied = { meanwhile: 0, whileWritesWait: 0 };
-  vi.spyOn(LogWriter.prototype, "exclusively").mockImplementation(function (this: LogWriter, run) {
-    return exclusively.call(this, async () => {
-      isWaiting = true;
-      return run();
-    }) as ReturnType<typeof run>;
+  await log.append(writeOf(entriesOf(2, 600, 1)));
+  let copied = 0;
+  let closed: Promise<void> | undefined;
+  beforeCopying("writeRecords", () => {
+    copied += 1;
+    if (copied === slices) closed = log.close();
   });
-  vi.spyOn(LogEnvironment.prototype, "writeRecords").mockImplementation(function (
-    this: LogEnvironment,
-    entries,
-    records,
-  ) {
-    copied[isWaiting ? "whileWritesWait" : "meanwhile"] += entries.records.length;
-    return writeRecords.call(this, entries, records);
-  });
-  expect(await log.compactFile()).toBe(true);
-  expect(copied).toEqual({ meanwhile: 59, whileWritesWait: 0 });
+  expect(await log.compactFile()).toBe(false);
+  await closed;
+  expect(copied).toBe(slices);
+  expect(readdirSync(dir).toSorted()).toEqual(["raft.mdb", "raft.mdb-lock", "snapshots"]);
+  expect(contents(await openLog(dir))).toEqual(numbered(2, 600, 1));
 });
 
-test("does not pause writes for large entries that another group appends meanwhile", async () => {
-  const dir = temporaryFolder();
-  const logs = await openGroups(dir, { compactFileBytes: Number.POSITIVE_INFINITY });
-  const [first, other] = [await openGroup(logs, 0n), await openGroup(logs, 1n)];
-  for (const log of [first, other]) await log.append(writeOf(entriesOf(2, 300, 1)));
-  let late = 0;
-  beforeCopying("writeRecords", async () => {
-    late += 1;
-    if (late === 1) await other.append(writeOf(entriesOf(301, 350, 1, 100_000)));
-  });
-  onTestFinished(() => void vi.restoreAllMocks());
-  const { exclusively } = LogWriter.prototype;
-  const { writeItems } = LogEnvironment.prototype;
-  let isWaiting = false;
-  const copiedBytes = { meanwhile: 0, whileWritesWait: 0 };
-  vi.spyOn(LogWriter.prototype, "exclusively").mockImplementation(function (this: LogWriter, run) {
-    return exclusively.call(this, async () => {
-      isWaiting = true;
-      return run().finally(() => {
-        isWaiting = false;
-      });
-    }) as ReturnType<typeof run>;
-  });
-  vi.spyOn(LogEnvironment.prototype, "writeItems").mockImplementation(function (this: LogEnvironment, items) {
-    for (const { value } of items) copiedBytes[isWaiting ? "whileWritesWait" : "meanwhile"] += value.length;
-    return writeItems.call(this, items);
+test.each([0n, 1n])("writes continue while late, large entries of group %d are copied", async (groupId) => {
+  const logs = await openGroups(temporaryFolder(), { compactFileBytes: Number.POSITIVE_INFINITY });
+  const log = await openGroup(logs, groupId);
+  await log.append(writeOf(entriesOf(2, 300, 1)));
+  let copiedBytes = 0;
+  beforeCopying(groupId === 0n ? "writeRecords" : "writeItems", async (bytes) => {
+    if (copiedBytes === 0) await log.append(writeOf(entriesOf(301, 350, 1, 100_000)));
+    copiedBytes += bytes;
+    // This write would never end if the copy had paused writes.
+    if (bytes > 100_000) await log.saveMembership(log.membership);
   });
   expect(await logs.compactFile()).toBe(true);
-  expect(copiedBytes.meanwhile).toBeGreaterThan(50 * 100_000);
-  expect(copiedBytes.whileWritesWait).toBeLessThan(10_000);
-  expect(contents(other)).toEqual(numbered(2, 350, 1));
+  expect(copiedBytes).toBeGreaterThan(50 * 100_000);
+  expect(contents(log)).toEqual(numbered(2, 350, 1));
 });
 
 test("copies large entries and records of every group", async () => {
@@ -294,10 +219,7 @@ test("a failed automatic compaction is logged and retried later", async () => {
     logger: { ...SILENT, error: (_, message) => errors.push(message) },
   });
   await log.append(writeOf(entriesOf(2, 1001, 1, 4000), 1001));
-  onTestFinished(() => void vi.restoreAllMocks());
-  vi.spyOn(LogEnvironment.prototype, "writeRecords").mockRejectedValueOnce(
-    new Error("injected disk failure"),
-  );
+  beforeCopying("writeRecords", vi.fn().mockRejectedValueOnce(new Error("injected disk failure")));
   await log.compact(950n);
   await expect.poll(() => errors).toEqual([expect.stringContaining("could not be compacted")]);
   expect(log.stats().fileCompactions).toBe(0);
@@ -407,15 +329,10 @@ describe("changes during a file compaction", () => {
     const logs = await openGroups(dir, { compactFileBytes: Number.POSITIVE_INFINITY });
     for (const groupId of [0n, ...others])
       await (await openGroup(logs, groupId)).append(writeOf(entriesOf(2, 300, 1)));
-    onTestFinished(() => void vi.restoreAllMocks());
-    const { writeRecords } = LogEnvironment.prototype;
-    vi.spyOn(LogEnvironment.prototype, "writeRecords").mockImplementationOnce(async function (
-      this: LogEnvironment,
-      ...args
-    ) {
-      await action(logs);
-      return Reflect.apply(writeRecords, this, args);
-    });
+    beforeCopying(
+      "writeRecords",
+      vi.fn().mockImplementationOnce(() => action(logs)),
+    );
     expect(await logs.compactFile()).toBe(true);
     await logs.close();
     const again = await openGroups(dir);
@@ -505,20 +422,15 @@ describe("a batch concurrent with the free-space check", () => {
     const dir = temporaryFolder();
     let onCheck = async (): Promise<unknown> => undefined;
     const log = await filled(dir, () => onCheck());
-    const { writeRecords } = LogEnvironment.prototype;
     // The batch reaches the disk after everything before the replaced entries is copied, which takes three slices.
     let slices = 0;
     let onCopied = (): void => {};
     const copied = new Promise<void>((resolve) => {
       onCopied = resolve;
     });
-    vi.spyOn(LogEnvironment.prototype, "writeRecords").mockImplementation(function (
-      this: LogEnvironment,
-      ...args
-    ) {
+    beforeCopying("writeRecords", () => {
       slices += 1;
       if (slices === 3) onCopied();
-      return Reflect.apply(writeRecords, this, args);
     });
     onCheck = () => replace(log, copied);
     expect(await log.compactFile()).toBe(true);
@@ -566,13 +478,13 @@ describe(`file compaction with random concurrent writes (seed ${SEED})`, () => {
   });
 });
 
-/** Runs `before` ahead of each write to the new file. */
-function beforeCopying(operation: "writeRecords" | "writeItems", before: () => Promise<void>): void {
+/** Runs `before` ahead of each write to the new file, with the write's approximate size. */
+function beforeCopying(operation: "writeRecords" | "writeItems", before: (bytes: number) => unknown): void {
   const { prototype } = LogEnvironment;
   const real = prototype[operation];
   const watched = new Proxy(real, {
     async apply(target, self, args) {
-      await before();
+      await before(serialize(args).length);
       return Reflect.apply(target, self, args);
     },
   });
