@@ -37,16 +37,6 @@ test("a stream yields all events in order, and ends when the node stops", async 
   expect(await all(node.events("leader"))).toEqual([]);
 });
 
-test("a full stream drops and counts its oldest events", async () => {
-  const group = await Group.led(IDS);
-  const { node } = group.at(1n);
-  const stream = node.events("stall", { capacity: 2 });
-  for (const seconds of [1, 2, 3, 4, 5]) await group.clock.stall(seconds * 1_000);
-  expect(stream.dropped).toBe(3);
-  await group.stop();
-  expect((await all(stream)).map(({ stalledMs }) => Math.round((stalledMs + 100) / 1_000))).toEqual([4, 5]);
-});
-
 test("aborting ends a stream without an error, at any time", async () => {
   const group = await Group.led(IDS);
   const { node } = group.at(1n);

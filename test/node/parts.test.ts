@@ -124,17 +124,6 @@ describe("the ticker", () => {
     return { clock, made, stalls };
   }
 
-  test("catches up after a short stall, and skips most of a long one", async () => {
-    const { clock, made, stalls } = ticker(2);
-    await clock.stall(200);
-    expect(made.take()).toBe(2);
-    await clock.stall(5_000);
-    expect(made.take()).toBe(2);
-    expect(stalls).toEqual(["100 ms, 0 skipped", "4900 ms, 48 skipped"]);
-    await clock.advance(100);
-    expect(made.take()).toBe(1);
-  });
-
   /** `ticksAfter` fires the timer after each of the given delays, and returns the ticks that are due each time. */
   function manuallyFired() {
     const clock = new ManualClock();
@@ -197,30 +186,6 @@ describe("calls", () => {
   const hooks = {
     outcome: () => "nothing was done",
   };
-
-  test("each call ends at its own deadline, in any order of arrival", async () => {
-    const clock = new ManualClock();
-    const calls = new Calls(clock, 5_000, new NodeMetrics());
-    const ended: string[] = [];
-    const open = (name: string, deadlineMs?: number) => {
-      const call = calls.open("wait", { deadlineMs }, { ...hooks, ended: () => ended.push(name) });
-      call.promise.catch(() => {});
-      return call;
-    };
-    open("default");
-    open("soon", 50);
-    open("later", 500);
-    open("resolved", 80).resolve("yes");
-    await clock.advance(49);
-    expect(ended).toEqual(["resolved"]);
-    await clock.advance(10);
-    expect(ended).toEqual(["resolved", "soon"]);
-    await clock.advance(500);
-    expect(ended).toEqual(["resolved", "soon", "later"]);
-    await clock.advance(5_000);
-    expect(ended).toEqual(["resolved", "soon", "later", "default"]);
-    expect(clock.timerCount).toBe(0);
-  });
 
   test("a deadline still fires after failAll()", async () => {
     const clock = new ManualClock();

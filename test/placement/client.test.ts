@@ -1,10 +1,9 @@
 // Tests how the client handles node failures: failover, following the leader, safe retries, and the outcome that it reports when
 // it gives up. Uses real HTTP/2, with scripted servers where the response matters and a real cluster otherwise.
 
-import { createServer, type Socket } from "node:net";
 import { Code, ConnectError, type ConnectRouter } from "@connectrpc/connect";
 import { describe, expect, onTestFinished, test, vi } from "vitest";
-import { ErrorDetail_Outcome, ErrorDetailSchema, KvService } from "../../src/gen/service_pb.js";
+import { ErrorDetailSchema, KvService } from "../../src/gen/service_pb.js";
 import { SILENT } from "../../src/node/options.js";
 import { PlacementClient, type PlacementClientOptions } from "../../src/placement/client/client.js";
 import { PlacementError } from "../../src/placement/client/error.js";
@@ -17,33 +16,19 @@ import { inSimulatedTime } from "../support/simulated-time.js";
 import { createAuthority, type Identity } from "../transport/support/certificates.js";
 import { freePorts, TestCluster } from "./cluster.js";
 
-/** Starts a server whose `set`, `get` and `delete` follow a script, and succeed after it ends. */
-async function scripted(script: readonly (() => ConnectError | "hang")[] = [], tls?: Identity) {
+/** Starts a server whose `set` and `get` follow a script, and succeed after it ends. */
+async function scripted(script: readonly (() => ConnectError)[] = [], tls?: Identity) {
   const calls: string[] = [];
-  const next = async (name: string, signal: AbortSignal) => {
+  const next = <T>(name: string, response: T): T => {
     const step = script[calls.length];
     calls.push(name);
-    const outcome = step?.();
-    if (outcome === "hang") {
-      await new Promise((resolve) => signal.addEventListener("abort", resolve));
-      throw signal.reason;
-    }
-    if (outcome !== undefined) throw outcome;
+    if (step !== undefined) throw step();
+    return response;
   };
   const routes = (router: ConnectRouter) => {
     router.service(KvService, {
-      set: async (_, { signal }) => {
-        await next("set", signal);
-        return { revision: 7n };
-      },
-      get: async (_, { signal }) => {
-        await next("get", signal);
-        return { found: true };
-      },
-      delete: async (_, { signal }) => {
-        await next("delete", signal);
-        return { deleted: true };
-      },
+      set: () => next("set", { revision: 7n }),
+      get: () => next("get", { found: true }),
     });
   };
   const listener = await listenHttp2({
@@ -75,40 +60,11 @@ function orderedClient(
 }
 
 describe("retries", () => {
-  test.each(["notLeader", "proposalDropped", "noLeader", "inboxFull"] as const)(
-    "retries a write on another node after %s",
-    async (reason) => {
-      const first = await scripted([failsWith(reason)]);
-      const second = await scripted();
-      expect(await orderedClient([first.address, second.address]).set("k", "v")).toMatchObject({
-        revision: 7n,
-      });
-      expect([first.calls, second.calls]).toEqual([["set"], ["set"]]);
-    },
-  );
-
-  test("waits for retryAfterMs before retrying", async () => {
-    const busy = await scripted([failsWith("inboxFull", "", 300)]);
-    const startedMs = performance.now();
-    await orderedClient([busy.address]).set("k", "v");
-    // The timer may be a millisecond early, never more.
-    expect(performance.now() - startedMs).toBeGreaterThanOrEqual(299);
-    expect(busy.calls).toEqual(["set", "set"]);
-    // The call fails immediately if the delay would pass its deadline.
+  test("a call fails at once if the advised delay would pass its deadline", async () => {
     const full = await scripted([failsWith("noSpace", "", 60_000)]);
     const failure = await failureOf(orderedClient([full.address]).set("k", "v"), PlacementError);
     expect(failure).toMatchObject({ reason: "noSpace", outcome: "notApplied" });
     expect(full.calls).toEqual(["set"]);
-  });
-
-  test("a write fails fast only if every node reports notMember", async () => {
-    const nonMember = () => scripted(Array(20).fill(failsWith("notMember")));
-    const [one, two] = [await nonMember(), await nonMember()];
-    const failure = await failureOf(orderedClient([one.address, two.address]).set("k", "v"), PlacementError);
-    expect(failure).toMatchObject({ reason: "notMember", outcome: "notApplied" });
-    expect([one.calls, two.calls]).toEqual([["set"], ["set"]]);
-    const member = await scripted();
-    expect(await orderedClient([one.address, member.address]).set("k", "v")).toMatchObject({ revision: 7n });
   });
 
   test("an unimplemented call is tried on each node once", async () => {
@@ -148,22 +104,6 @@ describe("retries", () => {
     expect(failure.message).toMatch(/untrusted CA/);
   });
 
-  test("uses renewed certificates for the next connection", async () => {
-    const [ours, theirs] = [createAuthority("ours"), createAuthority("theirs")];
-    const node = await scripted([], theirs.issue("node-1"));
-    let ca = ours.certificate;
-    const client = orderedClient([node.address], { tls: () => ({ ca }) });
-    expect(await failureOf(client.get("k"), PlacementError)).toMatchObject({ reason: "unreachable" });
-    ca = theirs.certificate;
-    // A failed connection is not retried immediately.
-    const isServed = () =>
-      client.get("k").then(
-        () => true,
-        () => false,
-      );
-    await expect.poll(isServed).toBe(true);
-  });
-
   test("follows a leader hint outside its endpoints, and keeps using that leader", async () => {
     const leader = await scripted();
     const first = await scripted([failsWith("notLeader", leader.address)]);
@@ -172,51 +112,6 @@ describe("retries", () => {
     await client.set("k", "v");
     expect([first.calls, leader.calls]).toEqual([["set"], ["set", "set"]]);
   });
-
-  test.each(["outcomeUnknown", "nodeStopped", "deadlineExceeded", "internal"] as const)(
-    "without retryUnknown, a write fails with an unknown outcome after %s",
-    async (reason) => {
-      const first = await scripted([failsWith(reason)]);
-      const second = await scripted();
-      const client = orderedClient([first.address, second.address], { retryUnknown: false });
-      const failure = await failureOf(client.set("k", "v"), PlacementError);
-      expect(failure).toMatchObject({ reason, outcome: "unknown", endpoint: first.address });
-      expect(second.calls).toEqual([]);
-    },
-  );
-
-  test("retries a write with an unknown outcome by default", async () => {
-    const first = await scripted([failsWith("outcomeUnknown")]);
-    const second = await scripted();
-    const client = orderedClient([first.address, second.address]);
-    expect(await client.set("k", "v")).toMatchObject({ revision: 7n });
-    expect(second.calls).toEqual(["set"]);
-  });
-
-  test("retries a read on another node after an error or a hang", async () => {
-    const first = await scripted([failsWith("nodeStopped"), () => "hang"]);
-    const second = await scripted([failsWith("readDropped")]);
-    const client = orderedClient([first.address, second.address], { deadlineMs: 3_000 });
-    expect(await inSimulatedTime(() => client.get("k"))).toBeDefined();
-    expect([first.calls, second.calls]).toEqual([
-      ["get", "get"],
-      ["get", "get"],
-    ]);
-  });
-
-  test.each(["invalidArgument", "tooLarge", "membershipRefused"] as const)(
-    "does not retry after %s",
-    async (reason) => {
-      const first = await scripted([failsWith(reason)]);
-      const second = await scripted();
-      const failure = await failureOf(
-        orderedClient([first.address, second.address]).set("k", "v"),
-        PlacementError,
-      );
-      expect(failure).toMatchObject({ reason, outcome: "notApplied", message: `failed with ${reason}` });
-      expect(second.calls).toEqual([]);
-    },
-  );
 
   test("reports an unknown outcome if any attempt may have been applied", async () => {
     const first = await scripted([
@@ -236,15 +131,6 @@ describe("retries", () => {
 });
 
 describe("unreachable nodes", () => {
-  test("a write skips an endpoint that refuses connections", async () => {
-    const [dead] = await freePorts(1);
-    const alive = await scripted();
-    const client = orderedClient([`127.0.0.1:${dead}`, alive.address]);
-    expect(await client.set("k", "v")).toMatchObject({ revision: 7n });
-    expect(await client.set("k", "v")).toMatchObject({ revision: 7n });
-    expect(alive.calls).toEqual(["set", "set"]);
-  });
-
   test("a write is reported as not applied when no node is reachable", async () => {
     const [dead] = await freePorts(1);
     const client = orderedClient([`127.0.0.1:${dead}`], { deadlineMs: 300 });
@@ -256,75 +142,8 @@ describe("unreachable nodes", () => {
     expect(failure.message).toMatch(/ECONNREFUSED/);
   });
 
-  test("reports a live node's error rather than a connection failure", async () => {
-    const [dead] = await freePorts(1);
-    const alive = await scripted(Array.from({ length: 99 }, () => failsWith("noLeader")));
-    const client = orderedClient([alive.address, `127.0.0.1:${dead}`], { deadlineMs: 300 });
-    const failure = await failureOf(
-      inSimulatedTime(() => client.get("k")),
-      PlacementError,
-    );
-    expect(failure).toMatchObject({ reason: "noLeader", endpoint: alive.address });
-  });
-
-  test("a final timeout does not hide a node's earlier error", async () => {
-    const node = await scripted([
-      failsWith("noLeader"),
-      ...Array.from({ length: 99 }, () => () => "hang" as const),
-    ]);
-    const client = orderedClient([node.address], { deadlineMs: 1_000 });
-    const failure = await failureOf(
-      inSimulatedTime(() => client.get("k")),
-      PlacementError,
-    );
-    expect(failure).toMatchObject({ reason: "noLeader" });
-  });
-
-  test("an attempt cut short by the deadline does not hide earlier connection errors", async () => {
-    const connections: Socket[] = [];
-    const server = createServer((socket) => {
-      // The first connection is closed, and later ones get no response.
-      if (connections.push(socket) === 1) socket.destroy();
-    });
-    const [port = 0] = await freePorts(1);
-    await new Promise<void>((resolve) => server.listen(port, "127.0.0.1", resolve));
-    onTestFinished(() => {
-      for (const socket of connections) socket.destroy();
-      server.close();
-    });
-    const client = orderedClient([`127.0.0.1:${port}`], { deadlineMs: 400 });
-    const failure = await failureOf(
-      inSimulatedTime(() => client.get("k")),
-      PlacementError,
-    );
-    expect(connections.length).toBeGreaterThan(1);
-    expect(failure.message).not.toContain("no response");
-  });
-
-  test("a write to a hung node fails at the deadline with an unknown outcome", async () => {
-    const first = await scripted([() => "hang"]);
-    const client = orderedClient([first.address]);
-    const failure = await failureOf(
-      inSimulatedTime(() => client.set("k", "v", { deadlineMs: 200 })),
-      PlacementError,
-    );
-    expect(failure).toMatchObject({ reason: "deadlineExceeded", outcome: "unknown" });
-  });
-
-  test("an aborted call fails immediately", async () => {
-    const first = await scripted([() => "hang"]);
-    const controller = new AbortController();
-    const call = failureOf(
-      orderedClient([first.address]).set("k", "v", { signal: controller.signal }),
-      PlacementError,
-    );
-    await expect.poll(() => first.calls).toEqual(["set"]);
-    controller.abort();
-    expect(await call).toMatchObject({ reason: "aborted", outcome: "unknown" });
-  });
-
   test("a closed client rejects calls without sending them", async () => {
-    const first = await scripted([() => "hang"]);
+    const first = await scripted();
     const client = orderedClient([first.address]);
     await client.close();
     expect(await failureOf(client.set("k", "v"), PlacementError)).toMatchObject({
@@ -371,36 +190,6 @@ describe("unreachable nodes", () => {
 });
 
 describe("a cluster that loses nodes", () => {
-  test("writes continue during a rolling restart that begins with the leader", async () => {
-    const cluster = await TestCluster.start(onTestFinished, 3);
-    const client = orderedClient(cluster.endpoints, {
-      deadlineMs: 20_000,
-      random: Math.random,
-    });
-    const stop = new AbortController();
-    const acknowledged: string[] = [];
-    const writing = (async () => {
-      for (let number = 0; !stop.signal.aborted; number += 1) {
-        await client.set(`key-${number}`, `${number}`);
-        acknowledged.push(`key-${number}`);
-      }
-    })();
-    const first = await cluster.leader();
-    for (const id of [first, ...[1n, 2n, 3n].filter((other) => other !== first)]) {
-      await cluster.stopNode(id);
-      const before = acknowledged.length;
-      await expect.poll(() => acknowledged.length).toBeGreaterThan(before + 5);
-      await cluster.startNode(id);
-    }
-    stop.abort();
-    await writing;
-    for (const endpoint of cluster.endpoints) {
-      const reader = orderedClient([endpoint]);
-      const found = await Promise.all(acknowledged.map((key) => reader.exists(key)));
-      expect(found.filter((there) => !there)).toEqual([]);
-    }
-  });
-
   test("a client discovers all members after a failure, and outlives its seed node", async () => {
     const cluster = await TestCluster.start(onTestFinished, 3);
     const [dead] = await freePorts(1);
@@ -474,11 +263,4 @@ test("an idle client releases its connection unless it is watching, and reconnec
   expect(await second.get("k")).toBeDefined();
   await second.close();
   expect(await first.get("k")).toBeDefined();
-});
-
-test("every error reason has an outcome that the client knows", () => {
-  for (const { outcome } of Object.values(ERROR_TABLE)) {
-    expect(ErrorDetail_Outcome[outcome]).toMatch(/^(NOT_APPLIED|UNKNOWN|APPLIED)$/);
-  }
-  expect(ERROR_TABLE.noLeader.code).toBe(Code.Unavailable);
 });

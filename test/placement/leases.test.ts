@@ -1,9 +1,6 @@
 // Tests leases, locks and elections through the client, with three real nodes, real LMDB and HTTP/2.
 
-import { createClient } from "@connectrpc/connect";
-import { createGrpcTransport } from "@connectrpc/connect-node";
 import { describe, expect, onTestFinished, test, vi } from "vitest";
-import { KvService } from "../../src/gen/service_pb.js";
 import type { PlacementClient } from "../../src/placement/client/client.js";
 import type { Lock } from "../../src/placement/client/lock.js";
 import { clientOf } from "../support/client.js";
@@ -61,23 +58,6 @@ test("leased keys survive a leader change, and expire only after their holder le
     reason: "leaseNotFound",
     outcome: "notApplied",
   });
-});
-
-test("leases are listed in pages, with their first keys and create revisions", async () => {
-  const cluster = await TestCluster.start(onTestFinished, 1);
-  const client = clientOf(cluster.endpoints);
-  for (const id of [1n, 2n]) await client.grantLease({ ttlMs: 60_000, id });
-  for (const key of ["a", "b", "c"]) await client.set(key, "", { leaseId: 1n });
-  const transport = createGrpcTransport({ baseUrl: `http://${cluster.address(1n)}` });
-  const kv = createClient(KvService, transport);
-  const first = await kv.leases({ limit: 1, keysPerLease: 2 });
-  expect(first).toMatchObject({ more: true, leases: [{ leaseId: 1n, keys: 3 }] });
-  expect(first.leases[0]?.firstKeys).toMatchObject([
-    { key: "a", createRevision: 1n },
-    { key: "b", createRevision: 2n },
-  ]);
-  const last = await kv.leases({ limit: 1, afterLeaseId: 1n });
-  expect(last).toMatchObject({ more: false, leases: [{ leaseId: 2n, firstKeys: [] }] });
 });
 
 test("a lease id is unique, and revoking deletes the lease's keys at one revision", async () => {

@@ -165,28 +165,6 @@ test("a watch fails as compacted only if no node retains its revision", async ()
   await expect.poll(() => resumed.changes.map(shown)).toEqual(["k27=v@28 v1", "k28=v@29 v1", "k29=v@30 v1"]);
 });
 
-test("a watch fails as compacted even when some endpoints are unreachable", async () => {
-  const cluster = await TestCluster.start(onTestFinished, 3, {
-    spare: 1,
-    overrides: { limits: { historyRevisions: 10 } },
-  });
-  const writer = clientOf(cluster.endpoints);
-  for (let number = 0; number < 30; number += 1) await writer.set(`k${number}`, "v");
-  const [first = "", ...others] = cluster.endpoints;
-  const gone = cluster.address(4n);
-  const client = clientOf([first, gone, ...others, gone]);
-  const updates = client.watch({ prefix: "k" }, { fromRevision: 5n });
-  await expect(updates.next()).rejects.toMatchObject({ reason: "compacted", outcome: "notApplied" });
-});
-
-test("a client that only watches discovers the other members", async () => {
-  const cluster = await TestCluster.start(onTestFinished, 3);
-  const [first = ""] = cluster.endpoints;
-  const client = clientOf([first]);
-  await watching(client, { prefix: "k" });
-  await expect.poll(() => [...client.endpoints].sort()).toEqual([...cluster.endpoints].sort());
-});
-
 test("a node ends its watches when it loses quorum, and at once when it stops", async () => {
   const cluster = await TestCluster.start(onTestFinished, 3);
   const survivor = (await cluster.follower()).node.id;

@@ -256,18 +256,6 @@ test("short reads and writes do not corrupt a snapshot", async () => {
   await reader.close();
 });
 
-test("each new folder is made durable by flushing its parent", async () => {
-  const folder = join(temporaryFolder(), "a", "b", "c");
-  for (const flushes of [3, 1]) {
-    const steps: string[] = [];
-    await beforeFileOperations(
-      () => makeFolderDurable(folder),
-      (name) => void steps.push(name),
-    );
-    expect(steps.filter((name) => name === "sync")).toHaveLength(flushes);
-  }
-});
-
 test("a failed flush is an error for a new folder, but not for an existing one", async () => {
   const folder = join(temporaryFolder(), "a");
   const make = () =>

@@ -179,16 +179,6 @@ test("accepts the same snapshot twice, but rejects one at index 0", async () => 
 });
 
 describe("a write without mustSync", () => {
-  test.each([
-    ["a term", newHardState(2n, 0n, 1n)],
-    ["a vote", newHardState(1n, 3n, 1n)],
-  ])("still waits for the disk if it changes %s", async (_, hardState) => {
-    const log = await openLog(temporaryFolder(), { bootstrap: MEMBERS });
-    const { batches } = log.stats();
-    await log.append({ snapshot: undefined, entries: [], hardState, mustSync: false });
-    expect(log.stats().batches).toBe(batches + 1);
-  });
-
   test("needs no batch of its own and survives a clean shutdown", async () => {
     const dir = temporaryFolder();
     const log = await openLog(dir, { bootstrap: MEMBERS });

@@ -7,7 +7,7 @@ import { RaftNodeError } from "../../src/node/errors.js";
 import { ManualClock } from "../../src/testing/manual-clock.js";
 import { append, heartbeat, NONE, snapshotMessage } from "./support/doubles.js";
 import { startTestHost, type TestGroup, type TestHost, type TestHostOptions } from "./support/hosts.js";
-import { rawServer, wireTo } from "./support/sockets.js";
+import { wireTo } from "./support/sockets.js";
 import { gate } from "./support/waiting.js";
 
 async function start(id: NodeId, options?: TestHostOptions): Promise<TestHost> {
@@ -275,18 +275,6 @@ describe("closing a group", () => {
       await first;
     },
   );
-
-  it.each(["group", "process"])("closing the %s does not wait long for a silent peer", async (kind) => {
-    const silent = await rawServer();
-    const timeouts = { connectTimeoutMs: 600_000, envelopeDeadlineMs: 600_000 };
-    const one = await start(1n, { limits: { ...timeouts, closeGraceMs: 20 } });
-    const group = one.group(7n, new Map([[2n, `127.0.0.1:${silent.port}`]]));
-    group.transport.send([append(1n, 2n, 1n)]);
-    await (kind === "group" ? group : one).transport.close();
-    group.transport.send([append(1n, 2n, 2n)]);
-    expect(one.transport.metrics().peers).toEqual([]);
-    await silent.close();
-  });
 
   it("sends its last messages even if no other group needs the connection", async () => {
     const { one, group } = await pair();

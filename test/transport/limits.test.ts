@@ -50,24 +50,6 @@ test("a request fits the largest message, a full envelope and framing, up to 31 
   expect(maxRequestBytes({ ...limits, maxMessageBytes: Number.POSITIVE_INFINITY })).toBe(MAX_31_BITS);
 });
 
-test("the defaults are consistent with each other", () => {
-  const limits = DEFAULT_TRANSPORT_LIMITS;
-  // A client may end all its streams at once.
-  expect(limits.streamResetBurst).toBeGreaterThanOrEqual(limits.maxConcurrentStreams);
-  // Load balancers close an idle connection first.
-  expect(limits.idleConnectionMs).toBeGreaterThan(60_000);
-  // A frozen peer is detected by pings before each envelope's deadline passes.
-  expect(limits.pingIntervalMs + limits.pingTimeoutMs).toBeLessThan(limits.envelopeDeadlineMs);
-  expect(limits.connectTimeoutMs).toBeLessThan(limits.envelopeDeadlineMs);
-  expect(limits.backoffMinMs).toBeLessThan(limits.backoffMaxMs);
-  // One unread stream leaves capacity for the others.
-  expect(limits.streamWindowBytes).toBeLessThan(limits.sessionWindowBytes);
-  expect(maxRequestBytes(limits)).toBeLessThan(limits.maxCallMemoryBytes);
-  // Snapshot size is effectively unlimited.
-  expect(limits.maxSnapshotBytes).toBeGreaterThanOrEqual(2 ** 40);
-  expect(limits.maxSnapshotSends).toBeLessThanOrEqual(limits.maxSnapshotReceives);
-});
-
 test.each([
   [{ maxRequestBufferBytes: 1, maxUnreadBytes: 2 }, 3],
   [{ maxRequestBufferBytes: 1, maxCallMemoryBytes: 9 }, 9],

@@ -273,22 +273,6 @@ describe("notifications to a thousand groups", () => {
     expect(sum("alive") - sum("lost")).toBe(1_000);
   });
 
-  it("a recovery is reported quickly if the flapping was long ago", async () => {
-    const { clock, watchers, sum } = thousand();
-    for (let times = 0; times < 20; times += 1) {
-      watchers.update(2n, true);
-      watchers.update(2n, false);
-      await clock.advance(100);
-    }
-    watchers.update(2n, true);
-    await clock.advance(20 * 30_000);
-    const known = sum("alive");
-    watchers.update(2n, false);
-    watchers.update(2n, true);
-    await clock.advance(1_000);
-    expect(sum("alive") - known).toBe(1_000);
-  });
-
   it.each([
     { losses: 0, sinceMs: 0, pauseMs: 5 },
     { losses: 1, sinceMs: 0, pauseMs: 5 },

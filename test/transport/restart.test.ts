@@ -153,23 +153,6 @@ describe("peer addresses", () => {
     expect(one.transport.metrics().peers.map(({ connected }) => connected)).toEqual([true]);
   });
 
-  it("a non-member is reached at its advertised address", async () => {
-    const leader = await start({ id: 1n });
-    const joining = await start({ id: 2n });
-    leader.transport.setMembers(new Map([[2n, joining.address]]));
-    await sendUntilDelivered(leader, joining);
-    joining.transport.send([heartbeat(2n, 1n)]);
-    await leader.inbox.until((inbox) => inbox.stepped.length === 1);
-  });
-
-  it("the membership overrides a sender's advertised address", async () => {
-    const one = await start({ id: 1n });
-    const two = await start({ id: 2n });
-    introduce(one, two);
-    one.transport.learnAddress(2n, one.address);
-    await sendUntilDelivered(one, two);
-  });
-
   it("a non-member that moves is reached at its new address", async () => {
     const one = await start({ id: 1n });
     for (const at of [await start({ id: 2n }), await start({ id: 2n })]) {

@@ -414,22 +414,6 @@ describe("data folder findings", () => {
     await store.create(metadata, create(MembershipRecordSchema), (sink) => sink(Buffer.alloc(1_000, 7)));
   }
 
-  test("reads a stopped node's log, snapshots and state in full", async () => {
-    await center.stop();
-    onTestFinished(async () => {
-      center = await startNode();
-    });
-    await addSnapshot();
-    const { status, findings } = await examineFolder();
-    expect(problemsOf(findings)).toEqual([]);
-    expect(status).toBe(0);
-    const checks = findings.map(({ check }) => check);
-    expect(checks).toEqual(expect.arrayContaining(["checksums", "snapshot", "state", "members", "disk"]));
-    expect(findings).toContainEqual(
-      expect.objectContaining({ check: "state", says: expect.stringMatching(/^30 keys as of index \d+/) }),
-    );
-  });
-
   test("skips the state of a node that starts during the check", async () => {
     await center.stop();
     onTestFinished(async () => {

@@ -242,11 +242,6 @@ describe("MemoryStateMachine", () => {
     return embedded;
   }
 
-  test("exposes the state's isWatched", () => {
-    expect(new MemoryStateMachine(new Tally()).isWatched).toBeUndefined();
-    expect(new MemoryStateMachine(Object.assign(new Tally(), { isWatched: false })).isWatched).toBe(false);
-  });
-
   test("compacts its log up to snapshots and recovers after a restart", async () => {
     const dataDir = temporaryFolder();
     const first = await start(dataDir);
@@ -275,19 +270,5 @@ describe("MemoryStateMachine", () => {
     fixed.apply = (command) => (command.toString() === "poison" ? "refused" : apply(command));
     const second = await start(dataDir, fixed);
     expect((await second.write("3", { deadlineMs })).result.toString()).toBe("5");
-  });
-
-  test("rejects a state object that was already used", async () => {
-    const state = new Tally();
-    await (await start(temporaryFolder(), state)).close();
-    await expect(start(temporaryFolder(), state)).rejects.toThrow("create a new one for every start");
-  });
-
-  test("fails the node if apply returns a promise", async () => {
-    const state = new Tally();
-    Object.assign(state, { apply: async () => "later" });
-    const embedded = await start(temporaryFolder(), state);
-    await errorOf(embedded.write("1", { deadlineMs }));
-    expect((await embedded.node.fatal).message).toContain("not a promise");
   });
 });

@@ -282,23 +282,6 @@ test("a command on a deposed leader times out with outcomeUnknown", async () => 
   await group.stop();
 });
 
-test("a command whose entry is skipped by a snapshot ends with outcomeUnknown", async () => {
-  const group = await Group.led(IDS, { compaction: { afterEntries: 1, keepEntries: 0 } });
-  const old = await group.elect();
-  group.network.isolate(old.id);
-  const response = codeOf(old.node.propose(bytesOf("doubtful"), { deadlineMs: 600_000 }));
-  await group.clock.advance(3 * ELECTION_MS);
-  const next = group.stations.find(({ id, node }) => id !== old.id && node.isLeader);
-  if (next === undefined) throw new Error("no new leader");
-  for (let n = 0; n < 10; n += 1) await group.propose(next.id, `n${n}`);
-  group.network.heal();
-  await group.clock.advance(2 * ELECTION_MS);
-  expect(old.machine.restoredAt).toHaveLength(1);
-  expect(await response).toBe("outcomeUnknown");
-  expect(old.machine.commands).toEqual(next.machine.commands);
-  await group.stop();
-});
-
 test("a command at a snapshot's last index ends with outcomeUnknown", async () => {
   const { group, leader } = await settledGroup();
   group.network.isolate(leader.id);

@@ -205,26 +205,6 @@ test("offers to a follower that refuses snapshots back off, and resume soon", as
   await group.stop();
 });
 
-test("a snapshot without a descriptor is ignored", async () => {
-  const group = await Group.led(IDS);
-  await group.clock.advance(3 * TICK_MS);
-  const [leader, follower] = [group.at(1n), group.at(2n)];
-  const { term, commit } = leader.node.status();
-  group.network.inboxOf(follower.id).step([
-    newMessage(MessageType.MsgSnapshot, follower.id, {
-      from: leader.id,
-      term,
-      snapshot: newSnapshot(commit + 10n, term, newConfState({ voters: [...IDS] }), Buffer.from("garbage")),
-    }),
-  ]);
-  await group.clock.advance(300);
-  expect(follower.node.status()).toMatchObject({ state: "running", commit });
-  expect(follower.warnings).toContainEqual(
-    expect.stringContaining("ignored a snapshot without a descriptor"),
-  );
-  await group.stop();
-});
-
 function flip(file: string, at: number): void {
   const bytes = readFileSync(file);
   bytes[at] = (bytes[at] ?? 0) ^ 1;

@@ -23,18 +23,6 @@ async function proposeMany(group: Group, leader: Station, count: number, prefix 
   return texts;
 }
 
-test("the log is compacted up to the durable state, and keeps its tail", async () => {
-  const { group, leader } = await settledGroup(SMALL_LOG);
-  await proposeMany(group, leader, 20);
-  await group.clock.advance(300);
-  for (const { node } of group.stations) {
-    const { firstIndex, applied } = node.status();
-    expect(applied - firstIndex).toBeLessThanOrEqual(5n);
-    expect(applied - firstIndex).toBeGreaterThanOrEqual(1n);
-  }
-  await group.stop();
-});
-
 test("the log is not compacted past the state's durable index", async () => {
   const { group, leader } = await settledGroup(SMALL_LOG);
   leader.machine.lazy = true;

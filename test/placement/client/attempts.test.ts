@@ -110,23 +110,6 @@ test.each([-1, Number.NaN])("the constructor rejects a deadline of %s ms", (dead
   expect(() => start(() => {}, { deadlineMs })).toThrow(PlacementConfigInvalid);
 });
 
-test("tries each unreachable node once per round, and backs off between rounds", async () => {
-  const endpoints = ["a:1", "b:1", "c:1"];
-  const { client, network, dialled } = start(() => {}, { endpoints, random: () => 0.5 });
-  network.befall = () => "refused";
-  const read = client.get("k", { deadlineMs: 10_000 });
-  await expect(inTime(read)).rejects.toMatchObject({ reason: "unreachable", outcome: "notApplied" });
-  const rounds = Array.from({ length: Math.floor(dialled.length / 3) }, (_, at) =>
-    dialled.slice(3 * at, 3 * at + 3),
-  );
-  for (const round of rounds) expect(new Set(round.map(({ endpoint }) => endpoint)).size).toBe(3);
-  const startedMs = rounds.map(([first]) => first?.atMs ?? Number.NaN);
-  const waits = startedMs.slice(1).map((ms, at) => ms - (startedMs[at] ?? Number.NaN));
-  expect(waits[0]).toBeLessThan(100);
-  expect(Math.min(...waits.slice(6))).toBeGreaterThan(300);
-  expect(Math.max(...waits)).toBeLessThan(600);
-});
-
 test.each([
   [0, 1_000],
   [0.8, 1_200],

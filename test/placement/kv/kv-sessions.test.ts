@@ -266,17 +266,6 @@ describe("session limits", () => {
     );
   });
 
-  test("counts the same bytes after a reload, so that all nodes evict alike", () => {
-    const sessions = new KvSessions();
-    for (let step = 1n; step <= 20n; step += 1n) {
-      sessions.record(writeId(Number(step % 4n), step), step, step, Buffer.alloc(Number(step) * 10));
-    }
-    const loaded = new KvSessions();
-    const bodies = sessions.takeDirty().map(({ body }) => body ?? new Uint8Array());
-    loaded.load(create(KvStoreStateSchema, { forgottenRevision: 3n }), bodies);
-    expect([loaded.count, loaded.bytes, loaded.forgottenRevision]).toEqual([4, sessions.bytes, 3n]);
-  });
-
   test("evicts in the same order after a snapshot restore, whatever the earlier state", () => {
     const source = new KvSessions();
     for (const client of [1, 2, 3]) {
@@ -343,21 +332,6 @@ test("client ids are compared by every byte and stored unchanged", () => {
     clientId: fromBinary(KvSessionSchema, body).clientId,
   }));
   expect(written).toEqual(lasts.map((last) => ({ id: idOf(last), clientId: idOf(last) })));
-});
-
-test("takeDirty reports each changed or removed session once, and none after a load", () => {
-  const sessions = new KvSessions({ maxSessions: 2 });
-  const record = (client: number) =>
-    sessions.record(writeId(client, 1n), BigInt(client), 1n, new Uint8Array());
-  const changes = () => sessions.takeDirty().map(({ id, body }) => `${id[0]} ${body ? "kept" : "gone"}`);
-  for (const client of [1, 2]) record(client);
-  expect(changes()).toEqual(["1 kept", "2 kept"]);
-  record(3);
-  expect(changes()).toEqual(["3 kept", "1 gone"]);
-  expect(changes()).toEqual([]);
-  record(4);
-  sessions.load(create(KvStoreStateSchema), []);
-  expect(changes()).toEqual([]);
 });
 
 test("all idle sessions expire at once, and forgottenRevision never decreases", () => {

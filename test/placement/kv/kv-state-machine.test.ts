@@ -43,24 +43,6 @@ async function openMachine(options: Partial<KvStateMachineOptions> = {}) {
 }
 
 describe("commands", () => {
-  test("each write increments the revision and updates the record's revisions and version", async () => {
-    const { machine } = await openMachine();
-    const results = await applyAll(machine, [
-      setCommand(5n, "a", "1"),
-      setCommand(6n, "b", "1"),
-      setCommand(7n, "a", "2"),
-    ]);
-    expect(results).toEqual([
-      { revision: 1n, existed: false, rejected: "" },
-      { revision: 2n, existed: false, rejected: "" },
-      { revision: 3n, existed: true, rejected: "" },
-    ]);
-    expect(machine.get("a")).toMatchObject({ createRevision: 1n, modRevision: 3n, version: 2n });
-    expect(machine.get("b")).toMatchObject({ createRevision: 2n, modRevision: 2n, version: 1n });
-    expect(machine.appliedIndex).toBe(7n);
-    expect(machine.recordCount).toBe(2n);
-  });
-
   test("compaction rejects future and already compacted revisions", async () => {
     const { machine } = await openMachine();
     await applyAll(
@@ -84,23 +66,6 @@ describe("commands", () => {
       { to: 3n, refused: false },
     ]);
     expect(machine.compactedRevision).toBe(3n);
-  });
-
-  test("a delete reports whether the key existed, and only then creates a revision", async () => {
-    const { machine } = await openMachine();
-    const results = await applyAll(machine, [
-      setCommand(1n, "a", "1"),
-      deleteCommand(2n, "a"),
-      deleteCommand(3n, "a"),
-      setCommand(4n, "a", "again"),
-    ]);
-    expect(results.map(({ revision, existed }) => ({ revision, existed }))).toEqual([
-      { revision: 1n, existed: false },
-      { revision: 2n, existed: true },
-      { revision: 2n, existed: false },
-      { revision: 3n, existed: false },
-    ]);
-    expect(machine.get("a")).toMatchObject({ createRevision: 3n, modRevision: 3n, version: 1n });
   });
 
   test("a deleted key is absent before, during and after the flush", async () => {

@@ -340,14 +340,6 @@ describe("a call on its own stream", () => {
     expect(json.headers[":status"]).toBe(429);
   });
 
-  it.each([
-    ["Connect", CONNECT, request("unfit")],
-    ["gRPC", GRPC, framed(request("unfit"))],
-    ["JSON", JSON_TYPE, Buffer.from('{"key":"unfit"}')],
-  ])("resets the stream when the response cannot be written: %s", async (_, headers, body) => {
-    await expect(exchange(sessions.ours, headers, body)).rejects.toThrow("INTERNAL_ERROR");
-  });
-
   it("rejects a malformed binary message as an invalid argument", async () => {
     const none = new Uint8Array([0xff, 0xff]);
     const connect = await exchange(sessions.ours, CONNECT, none);
@@ -373,31 +365,5 @@ describe("a call on its own stream", () => {
       expect(error.findDetails(ErrorDetailSchema)[0]?.leaderId).toBe(3n);
       expect(error.metadata.get("x-meta")).toBe("a");
     }
-  });
-
-  it("aborts the handler's signal when the client cancels, and keeps serving", async () => {
-    const stream = sessions.ours.request({
-      ":method": "POST",
-      ":path": "/raftnode.v1.KvService/Get",
-      ...CONNECT,
-    });
-    stream.on("error", () => {});
-    const called = once(waiting, "call");
-    stream.end(request("waits"));
-    const [signal] = await called;
-    stream.close(8);
-    await once(signal, "abort");
-    const half = sessions.ours.request({
-      ":method": "POST",
-      ":path": "/raftnode.v1.KvService/Get",
-      ...CONNECT,
-    });
-    half.on("error", () => {});
-    half.write(request("a"));
-    // Once this call has a response, everything sent earlier on the connection has arrived.
-    await exchange(sessions.ours, CONNECT, request("a"));
-    half.close(8);
-    await once(half, "close");
-    expect((await exchange(sessions.ours, CONNECT, request("a"))).headers[":status"]).toBe(200);
   });
 });

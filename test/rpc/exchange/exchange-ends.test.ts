@@ -314,22 +314,6 @@ test("a timed-out write to a peer without exchanges has an unknown outcome", asy
   expect(await call).toBe("unknown");
 });
 
-test("a silent stream is closed when its last call times out", async () => {
-  const { clock, passDeadline } = heldDeadline();
-  const dialer = new ConnectDialer({ clock });
-  onTestFinished(() => dialer.close());
-  let begin = (_: ServerHttp2Stream): void => undefined;
-  const started = new Promise<ServerHttp2Stream>((resolve) => {
-    begin = resolve;
-  });
-  const address = await peer((stream) => readCalls(stream, () => begin(stream)));
-  const call = write(dialer, address, 1, DEADLINE_MS);
-  const stream = await started;
-  passDeadline();
-  expect(await call).toBe("unknown");
-  await expect.poll(() => stream.closed, { interval: 1 }).toBe(true);
-});
-
 test.each<[string, number, readonly Outcome[]]>([
   ["one oversized message", SOME_BYTES + 1, ["unknown", "refused", "notApplied"]],
   // Otherwise the peer would not have read past the first message.

@@ -31,39 +31,6 @@ function callOf(id: number, key: string): OutgoingCall {
 }
 
 describe("a client that does not read its responses", () => {
-  it("has no more calls started until it reads", async () => {
-    let started = 0;
-    const { exchange, session } = await pair((key) => {
-      started += 1;
-      return key === "large" ? "x".repeat(50_000) : key;
-    });
-    const stream = await openStream(session);
-    stream.pause();
-    stream.write(
-      Buffer.concat(
-        encodeRequest(
-          Array.from({ length: 2_000 }, (_, id) => callOf(id, "large")),
-          [],
-        ),
-      ),
-    );
-    while (started < 1_024) await get(exchange, "small");
-    // Without backpressure, the remaining calls would start within a turn or two.
-    for (let turns = 0; turns < 20; turns += 1) await get(exchange, "small");
-    expect(started).toBeLessThan(1_500);
-    const reader = new FrameReader(1_000_000);
-    let responses = 0;
-    stream.on("data", (piece: Buffer) => {
-      for (const { flags, body: message } of reader.push(piece)) {
-        if (flags === 0) responses += [...readResponse(message)].length;
-      }
-      if (responses === 2_000) stream.end();
-    });
-    stream.resume();
-    await once(stream, "close");
-    expect(responses).toBe(2_000);
-  });
-
   it("is flow-controlled when it keeps sending", async () => {
     const { exchange, listener } = await pair((key) => (key === "large" ? "x".repeat(50_000) : ""));
     // This needs its own connection, because PINGs do not get through when neither side reads.

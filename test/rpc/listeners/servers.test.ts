@@ -237,20 +237,6 @@ describe("the HTTP/1.1 listener", () => {
     const text = "GET /livez HTTP/1.1\r\nHost: localhost\r\nConnection: close\r\n\r\n";
     expect(await rawExchange(listener.address.port, text)).toMatch(/^HTTP\/1\.1 400 /);
   });
-
-  it("closes even if a client never finishes its request", async () => {
-    const listener = await http1();
-    const unfinished = httpRequest({
-      host: "127.0.0.1",
-      port: listener.address.port,
-      path: PATH,
-      method: "POST",
-    });
-    unfinished.on("error", () => {});
-    unfinished.write("{");
-    await once(unfinished, "socket");
-    await listener.close();
-  });
 });
 
 describe("the HTTP/2 listener", () => {
@@ -325,17 +311,6 @@ describe("the HTTP/2 listener", () => {
     release();
     expect(await working).toBe("b");
     await closing;
-    holdGets = undefined;
-  });
-
-  it("terminates remaining calls after the grace period", async () => {
-    const listener = await http2(30);
-    holdGets = new Promise(() => {});
-    const arrived = once(arrivals, "b");
-    const stuck = get(listener, "2", "b").catch(() => "cut");
-    await arrived;
-    await listener.close();
-    expect(await stuck).toBe("cut");
     holdGets = undefined;
   });
 

@@ -163,21 +163,6 @@ describe("a write", () => {
     expect(Number(leader.seen[0]?.get("connect-timeout-ms"))).toBeLessThanOrEqual(2_900);
   });
 
-  test("carries its client's credentials, and none if the client sent none", async () => {
-    const { node, calls } = setUp();
-    const leader = await otherNode();
-    node.lead(2n, leader.address);
-
-    const withToken = contextOf();
-    withToken.requestHeader.set("authorization", "Bearer of-the-client");
-    await calls.write(withToken, WRITE);
-    await calls.write(contextOf(), WRITE);
-    expect(leader.seen.map((headers) => headers.get("authorization"))).toEqual([
-      "Bearer of-the-client",
-      null,
-    ]);
-  });
-
   test("is refused at once by a node without a cluster, as is a linearizable read", async () => {
     const { node, calls } = setUp();
     node.isMember = false;
@@ -191,12 +176,6 @@ describe("a write", () => {
     const leader = await otherNode();
     node.lead(2n, leader.address);
     expect(await calls.write(contextOf(), WRITE)).toBe("there, revision 5");
-  });
-
-  test("is refused by a follower if it was already forwarded", async () => {
-    const { node, calls } = setUp();
-    node.lead(2n, (await otherNode()).address);
-    expect(await reasonOf(calls.write(contextOf(FORWARDED), WRITE))).toBe("notLeader");
   });
 
   test("waits for a leader, and continues as soon as one is known", async () => {

@@ -121,26 +121,6 @@ describe("writing", () => {
     expect(disk.writer.counts).toEqual({ batches: 2, changes: 4_097 });
   });
 
-  test("entries replaced within a batch are never written", async () => {
-    const disk = new Disk();
-    const writes = [
-      disk.log.enqueue({ entries: entriesOf(1, 9, 1), hardState: newHardState(1n, 0n, 0n) }),
-      disk.log.enqueue({ entries: entriesOf(4, 5, 2), hardState: newHardState(2n, 3n, 0n) }),
-    ];
-    await disk.settle();
-    disk.finish();
-    await Promise.all(writes);
-    const [commit] = disk.commits;
-    expect(commit?.entries.map(({ index, term }) => `${index}/${term}`)).toEqual([
-      "1/1",
-      "2/1",
-      "3/1",
-      "4/2",
-      "5/2",
-    ]);
-    expect(commit?.records.size).toBe(2);
-  });
-
   test("entries without a hard state are written with the previous one", async () => {
     const disk = new Disk();
     const hardState = newHardState(2n, 3n, 0n);

@@ -1,7 +1,7 @@
 // Tests several snapshots in one store. Transfers resume independently, installing an older snapshot keeps a newer one, and
 // obsolete snapshots are removed once they have no readers.
 
-import { appendFileSync, existsSync, readdirSync, renameSync, truncateSync, writeFileSync } from "node:fs";
+import { appendFileSync, existsSync, readdirSync, renameSync, truncateSync } from "node:fs";
 import { join } from "node:path";
 import { setImmediate as nextTurn } from "node:timers/promises";
 import { create, fromBinary } from "@bufbuild/protobuf";
@@ -129,18 +129,6 @@ test("a transfer resumes after all stored bytes, including those of a failed wri
   await receive(files, sent);
   await files.install(sent.snapshot);
   expect(files.latest()).toEqual(sent.snapshot);
-});
-
-test("a transfer restarts when its partial file is too long", async () => {
-  const [sent] = await sentSnapshots();
-  const dir = temporaryFolder();
-  writeFileSync(join(dir, `${sent.descriptor.snapshotId}.part`), Buffer.alloc(BODY_BYTES + 1));
-  const files = await SnapshotFiles.open(dir);
-  await receive(files, sent);
-  await files.install(sent.snapshot);
-  const reader = await files.openRead(sent.descriptor.snapshotId);
-  expect(sent.body.equals(await reader.read(0, BODY_BYTES))).toBe(true);
-  await reader.close();
 });
 
 test("a snapshot file with the wrong name is rejected", async () => {

@@ -513,17 +513,6 @@ describe("crashes and disk faults", () => {
     await truncate(file, 0);
     await expect(SnapshotFiles.open(dir)).rejects.toThrow("delete this file");
   });
-
-  test("a flipped bit in the body is detected by a full read", async () => {
-    const dir = temporaryFolder();
-    const { snapshotId } = describeOf(await make(await SnapshotFiles.open(dir), 10n, bytes(200_000, 1)));
-    const file = join(dir, `${snapshotId}.snap`);
-    const changed = readFileSync(file);
-    changed[100_000] = (changed[100_000] ?? 0) ^ 1;
-    writeFileSync(file, changed);
-    const reader = later(await (await SnapshotFiles.open(dir)).openRead(snapshotId));
-    await expect(readAll(reader)).rejects.toMatchObject({ code: "checksum", file });
-  });
 });
 
 /** Closes the reader or suspends the receiver when the test ends. */

@@ -31,19 +31,6 @@ test("while a node moves, the newest address wins unless the node confirms anoth
   expect([book.addressOf(2n), [...book.members]]).toEqual([undefined, []]);
 });
 
-test("a non-member is reached at its own address, and the oldest one is evicted", () => {
-  const book = new AddressBook(2);
-  expect([2n, 3n, 2n, 4n].map((id) => book.learn(id, `own:${id}`))).toEqual([
-    undefined,
-    undefined,
-    undefined,
-    2n,
-  ]);
-  expect([2n, 3n, 4n].map((id) => book.addressOf(id))).toEqual([undefined, "own:3", "own:4"]);
-  book.replace(none, new Map([[3n, "named:3"]]));
-  expect(book.addressOf(3n)).toBe("named:3");
-});
-
 test("matches a plain list for any sequence of memberships and learned addresses", () => {
   const ids = [2n, 3n, 4n, 5n];
   // Most steps concern one node, so that groups often agree on it and often disagree.

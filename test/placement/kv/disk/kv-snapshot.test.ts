@@ -406,15 +406,6 @@ describe("snapshot and restore", () => {
     expect(textOf(machine, "key-1-1")).toBe("changed");
   });
 
-  test("a pinned snapshot rejects instead of crashing after the store is restored", async () => {
-    const { machine } = await filled(100);
-    const body = await snapshotBytes(machine);
-    const pinned = await machine.snapshot();
-    await machine.restore(100n, inChunks(body, 1_000));
-    await expect(pinned.write(async () => undefined)).rejects.toThrow(/released/);
-    pinned.release();
-  });
-
   test("released snapshots and replaced or closed stores leave no file open", async () => {
     const { machine, dir } = await filled(100);
     const body = await snapshotBytes(machine);

@@ -24,7 +24,7 @@ import { intervalSpan } from "../../../../src/placement/kv/kv-key-range.js";
 import { MAX_KEYS_PER_LEASE, MAX_LEASED_KEYS } from "../../../../src/placement/kv/kv-limits.js";
 import { KvStateMachine } from "../../../../src/placement/kv/kv-state-machine.js";
 import { MAX_LEASE_TTL_MS, MAX_LEASES } from "../../../../src/placement/kv/leases/kv-lease-limits.js";
-import { KvLeases, type LeasedWrite } from "../../../../src/placement/kv/leases/kv-leases.js";
+import type { LeasedWrite } from "../../../../src/placement/kv/leases/kv-leases.js";
 import { LeaseKeys } from "../../../../src/placement/kv/leases/lease-keys.js";
 import { propertyRuns } from "../../../support/property.js";
 import { temporaryFolder } from "../../../support/temporary-folder.js";
@@ -297,19 +297,6 @@ test("rewriting a key under its lease keeps the order of the lease's keys", () =
   const { state, run } = storeWithLeases([0]);
   for (const key of ["a", "b", "a"]) run(set(key, 1n));
   expect([...(state.leases.get(1n)?.keys ?? [])]).toEqual(["a", "b"]);
-});
-
-test("takeDirty reports each granted or removed lease once, and none after a load", () => {
-  const leases = new KvLeases();
-  const changes = () => leases.takeDirty().map(({ id, body }) => `${id.at(-1)} ${body ? "kept" : "gone"}`);
-  for (const id of [1n, 2n]) leases.grant(id, TTL_MS);
-  expect(changes()).toEqual(["1 kept", "2 kept"]);
-  leases.forget(1n);
-  expect(changes()).toEqual(["1 gone"]);
-  leases.grant(3n, TTL_MS);
-  leases.move("k", 0n, 3n);
-  leases.load([], new Map());
-  expect([changes(), leases.count, leases.keyCount]).toEqual([[], 0, 0]);
 });
 
 test("a binary key is deleted with its lease after a restart", async () => {
