@@ -7,6 +7,9 @@ import { CommandFormatMonitor } from "../../src/services/command-formats.js";
 import { clientOf } from "../support/client.js";
 import { failureOf } from "../support/failure.js";
 import { TestCluster } from "./cluster.js";
+import { sharedCluster } from "./shared-cluster.js";
+
+const emptyCluster = sharedCluster();
 
 function shown(entries: readonly KeyedEntry[]): string[] {
   return entries.map(({ key, value }) => `${key}=${Buffer.from(value).toString()}`);
@@ -19,7 +22,7 @@ async function collect<T>(items: AsyncIterable<T>): Promise<T[]> {
 }
 
 test("a range on any node lists keys written through any other, in byte order", async () => {
-  const cluster = await TestCluster.start(onTestFinished, 3);
+  const cluster = await emptyCluster();
   const clients = cluster.endpoints.map((endpoint) => clientOf([endpoint]));
   const keys = ["a", "a/1", "a/2", "a0", "b", "\u{1f600}", "\uffee"];
   for (const [at, key] of keys.entries()) await clients[at % 3]?.set(key, `${at}`);
@@ -35,7 +38,7 @@ test("a range on any node lists keys written through any other, in byte order", 
 });
 
 test("all pages have one revision, despite concurrent writes and different nodes", async () => {
-  const cluster = await TestCluster.start(onTestFinished, 3);
+  const cluster = await emptyCluster();
   const clients = cluster.endpoints.map((endpoint) => clientOf([endpoint]));
   const writer = clientOf(cluster.endpoints);
   for (let number = 0; number < 30; number += 1) await writer.set(`k${number + 10}`, "old");
@@ -59,7 +62,7 @@ test("all pages have one revision, despite concurrent writes and different nodes
 });
 
 test("only one of several transactions that compare the same revision succeeds", async () => {
-  const cluster = await TestCluster.start(onTestFinished, 3);
+  const cluster = await emptyCluster();
   const clients = cluster.endpoints.map((endpoint) => clientOf([endpoint]));
   const client = clientOf(cluster.endpoints);
   const { modRevision } = await client.set("seat", "free");
@@ -93,7 +96,7 @@ test("only one of several transactions that compare the same revision succeeds",
 });
 
 test("a refused conditional write returns the revision to retry with", async () => {
-  const cluster = await TestCluster.start(onTestFinished, 3);
+  const cluster = await emptyCluster();
   const client = clientOf(cluster.endpoints);
   const created = await client.set("lock", "mine", { ifModRevision: 0n });
   expect(created.refused).toBe(false);
@@ -189,7 +192,7 @@ test("invalid ranges and transactions are rejected with a specific message", asy
 });
 
 test("a prefix is deleted at one revision through any node, and watchers see every key", async () => {
-  const cluster = await TestCluster.start(onTestFinished, 3);
+  const cluster = await emptyCluster();
   const clients = cluster.endpoints.map((endpoint) => clientOf([endpoint]));
   const writer = clientOf(cluster.endpoints);
   for (const [at, client] of clients.entries()) {

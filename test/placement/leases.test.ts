@@ -6,6 +6,9 @@ import type { Lock } from "../../src/placement/client/lock.js";
 import { clientOf } from "../support/client.js";
 import { deletedMs } from "../support/deletions.js";
 import { TestCluster } from "./cluster.js";
+import { sharedCluster } from "./shared-cluster.js";
+
+const emptyCluster = sharedCluster();
 
 /** Longer than an election, even on a busy machine: leases cannot be renewed without a leader. */
 const STEADY_TTL_MS = 8_000;
@@ -61,7 +64,7 @@ test("leased keys survive a leader change, and expire only after their holder le
 });
 
 test("a lease id is unique, and revoking deletes the lease's keys at one revision", async () => {
-  const cluster = await TestCluster.start(onTestFinished, 1);
+  const cluster = await emptyCluster();
   const client = clientOf(cluster.endpoints);
   const lease = await client.grantLease({ ttlMs: 60_000, id: 42n });
   await expect(client.grantLease({ ttlMs: 60_000, id: 42n })).rejects.toMatchObject({
@@ -90,7 +93,7 @@ test("a lease id is unique, and revoking deletes the lease's keys at one revisio
 
 describe("a lock", () => {
   test("is granted to one waiter at a time, in request order, with a rising fencing token", async () => {
-    const cluster = await TestCluster.start(onTestFinished, 3);
+    const cluster = await emptyCluster();
     const [first, second, third] = [1, 2, 3].map(() => clientOf(cluster.endpoints));
     if (first === undefined || second === undefined || third === undefined) throw new Error("no clients");
     const had: string[] = [];
@@ -129,7 +132,7 @@ describe("a lock", () => {
   });
 
   test("ignores ordinary keys under its name", async () => {
-    const cluster = await TestCluster.start(onTestFinished, 1);
+    const cluster = await emptyCluster();
     const client = clientOf(cluster.endpoints);
     await client.set("app/config", "x");
     const waitedFor: string[] = [];

@@ -18,6 +18,9 @@ import { onceAllRespond } from "../services/nodes.js";
 import { clientOf } from "../support/client.js";
 import { failureOf } from "../support/failure.js";
 import { TestCluster } from "./cluster.js";
+import { sharedCluster } from "./shared-cluster.js";
+
+const emptyCluster = sharedCluster();
 
 function dialer(): ConnectDialer {
   const dialed = new ConnectDialer();
@@ -27,7 +30,7 @@ function dialer(): ConnectDialer {
 
 describe("reads and writes", () => {
   test("a write to any node is immediately visible on every other", async () => {
-    const cluster = await TestCluster.start(onTestFinished, 3);
+    const cluster = await emptyCluster();
     const clients = cluster.endpoints.map((endpoint) => clientOf([endpoint]));
     let revision = 0n;
     for (const [at, writer] of clients.entries()) {
@@ -78,7 +81,7 @@ describe("reads and writes", () => {
   });
 
   test("an already forwarded call is rejected with a leader hint", async () => {
-    const cluster = await TestCluster.start(onTestFinished, 3);
+    const cluster = await emptyCluster();
     const follower = await cluster.follower();
     const kv = createClient(KvService, dialer().dial(cluster.address(follower.node.id)));
     const headers = { [FORWARDED_HEADER]: "9" };
@@ -174,7 +177,7 @@ describe("membership and leadership", () => {
   });
 
   test("every node reports the leader and the members locally", async () => {
-    const cluster = await TestCluster.start(onTestFinished, 3);
+    const cluster = await emptyCluster();
     const leader = await cluster.leader();
     const connections = dialer();
     for (const { node } of cluster.nodes) {

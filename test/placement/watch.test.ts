@@ -12,6 +12,9 @@ import type { WatchClientOptions, WatchedChange } from "../../src/placement/clie
 import { errorDetail } from "../../src/services/connect-errors.js";
 import { clientOf } from "../support/client.js";
 import { TestCluster } from "./cluster.js";
+import { sharedCluster } from "./shared-cluster.js";
+
+const emptyCluster = sharedCluster();
 
 /** Collects a watch's updates from the moment it is established until the test ends. */
 async function watching(client: PlacementClient, keys: KeySelection, options: WatchClientOptions = {}) {
@@ -79,7 +82,7 @@ test("every node delivers the same changes in the same order", async () => {
 });
 
 test("a watch on an idle key reports progress", async () => {
-  const cluster = await TestCluster.start(onTestFinished, 3);
+  const cluster = await emptyCluster();
   const client = clientOf(cluster.endpoints);
   const { changes, marks } = await watching(client, { key: "quiet" }, { progressIntervalMs: 100 });
   await client.set("loud", "1");
@@ -198,7 +201,7 @@ test("a node ends its watches when it loses quorum, and at once when it stops", 
 });
 
 test("an invalid watch is rejected with a specific message", async () => {
-  const cluster = await TestCluster.start(onTestFinished, 1);
+  const cluster = await emptyCluster();
   const client = clientOf(cluster.endpoints);
   const messages = await Promise.all(
     [client.watch({ key: "" }), client.watch({ prefix: "" }, { progressIntervalMs: 5 })].map((updates) =>

@@ -9,7 +9,10 @@ import { KV, Watch, type WatchRequest, WatchRequestSchema } from "../../../src/g
 import { PlacementCenterService } from "../../../src/gen/service_pb.js";
 import { PlacementClient } from "../../../src/placement/client/client.js";
 import { freePorts, TestCluster } from "../cluster.js";
+import { sharedCluster } from "../shared-cluster.js";
 import { Outbox } from "./outbox.js";
+
+const emptyCluster = sharedCluster();
 
 function etcd3Of(cluster: TestCluster, options: Partial<IOptions> = {}): Etcd3 {
   const client = new Etcd3({ hosts: cluster.endpoints.map((address) => `http://${address}`), ...options });
@@ -18,7 +21,7 @@ function etcd3Of(cluster: TestCluster, options: Partial<IOptions> = {}): Etcd3 {
 }
 
 test("put, range, txn and delete work as in etcd, and native clients see the same keys", async () => {
-  const cluster = await TestCluster.start(onTestFinished, 3);
+  const cluster = await emptyCluster();
   const etcd = etcd3Of(cluster);
   const own = new PlacementClient({ endpoints: cluster.endpoints });
   onTestFinished(() => own.close());
@@ -99,7 +102,7 @@ test("a range delete removes more keys than fit in one revision", async () => {
 });
 
 test("a watch delivers every change from a revision on, from either API", async () => {
-  const cluster = await TestCluster.start(onTestFinished, 3);
+  const cluster = await emptyCluster();
   const etcd = etcd3Of(cluster);
   const own = new PlacementClient({ endpoints: cluster.endpoints });
   onTestFinished(() => own.close());
@@ -122,7 +125,7 @@ test("a watch delivers every change from a revision on, from either API", async 
 });
 
 test("keys are deleted with their lease, and a lock has one holder", async () => {
-  const cluster = await TestCluster.start(onTestFinished, 3);
+  const cluster = await emptyCluster();
   const etcd = etcd3Of(cluster);
   const lease = etcd.lease(30);
   await lease.put("here").value("now");

@@ -2,17 +2,19 @@
 
 import { createClient } from "@connectrpc/connect";
 import { createGrpcTransport } from "@connectrpc/connect-node";
-import { expect, onTestFinished, test } from "vitest";
+import { expect, test } from "vitest";
 import { Election } from "../../../src/gen/etcd/election_pb.js";
 import { Lock } from "../../../src/gen/etcd/lock_pb.js";
 import { KV, Lease } from "../../../src/gen/etcd/rpc_pb.js";
-import { TestCluster } from "../cluster.js";
+import { sharedCluster } from "../shared-cluster.js";
+
+const emptyCluster = sharedCluster();
 
 const bytes = (text: string) => Uint8Array.from(Buffer.from(text));
 const text = (value: Uint8Array | undefined) => Buffer.from(value ?? []).toString();
 
 async function clients() {
-  const cluster = await TestCluster.start(onTestFinished, 3);
+  const cluster = await emptyCluster();
   return cluster.endpoints.map((address) => {
     const transport = createGrpcTransport({ baseUrl: `http://${address}` });
     const lease = createClient(Lease, transport);
