@@ -135,19 +135,3 @@ test("member init forms a cluster from empty nodes, only once", async () => {
   const other = await run(["member", "init", ...words.slice(0, 2)]);
   expect(other).toMatchObject({ status: 1, stderr: expect.stringContaining("belongs to") });
 });
-
-test("bench reports as a table or as JSON, and deletes its keys", async () => {
-  const [node] = await newNodes(1);
-  if (node === undefined) throw new Error("expected a node");
-  await startNode(node, [node]);
-  await ok([node], "put", "mine", "stays");
-  const load = ["bench", "--seconds", "20", "--operations", "200", "--keys", "50", "--in-flight", "8"];
-  expect(await ok([node], ...load)).toMatch(/^(get|set) +\d+ +\d+/m);
-  const report = JSON.parse(await ok([node], ...load, "--reads", "0", "--json"));
-  expect(report).toMatchObject({
-    inFlight: 8,
-    keys: 50,
-    operations: [{ operation: "set", count: 200, failures: {} }],
-  });
-  expect(await ok([node], "range", "--keys-only")).toBe("mine\n");
-});

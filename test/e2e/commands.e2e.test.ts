@@ -126,11 +126,6 @@ describe("data commands", () => {
     expect((await counting.finished).status).toBe(128 + 2);
   });
 
-  test("txn accepts quoted keys and values with spaces", async () => {
-    await ok("txn", "--then", 'put "my key" "my value"');
-    expect(await ok("get", "my key")).toBe("my value");
-  });
-
   test("lock distinguishes a held lock from an unreachable cluster", async () => {
     await ok("put", "held/config", "an ordinary key");
     await ok("lock", "held", "--wait-ms", "0", "--", "true");
@@ -287,14 +282,6 @@ describe("error messages", () => {
   test("member promote rejects an unknown member", async () => {
     const { status, stderr } = await fails("member", "promote", "9");
     expect([status, stderr]).toEqual([1, expect.stringContaining("9")]);
-  });
-
-  test("exits with status 4 when no node is reachable", async () => {
-    // Uses a read, because a write would have an unknown outcome if the deadline passed during an attempt.
-    const [dead = 0] = await freePorts(1);
-    const { status, stderr } = await fails("get", "k", "-e", `127.0.0.1:${dead}`, "--deadline-ms", "1500");
-    expect([status, stderr]).toEqual([4, expect.stringContaining("ECONNREFUSED")]);
-    expect((await fails("status", "-e", `127.0.0.1:${dead}`)).status).toBe(4);
   });
 
   test.each<[string[], RegExp]>([

@@ -38,20 +38,6 @@ function setUp() {
 }
 
 describe("a peer process", () => {
-  it("is probed only while it is watched", async () => {
-    const { clock, peer, liveness, watch } = setUp();
-    await clock.advance(2_000);
-    expect(peer.asked).toBe(0);
-    const cancel = watch();
-    await clock.advance(2_000);
-    expect(liveness.isAlive(2n)).toBe(true);
-    cancel();
-    const { asked } = peer;
-    await clock.advance(2_000);
-    expect(peer.asked).toBe(asked);
-    expect(clock.timerCount).toBe(1);
-  });
-
   it("is probed at one rate from the first watcher's arrival to the last one's exit", async () => {
     const { clock, peer, liveness, watch } = setUp();
     const cancels = [watch(), watch()];

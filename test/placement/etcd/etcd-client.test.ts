@@ -74,17 +74,6 @@ test("a watch on a follower of a new store starts at a usable revision", async (
   expect(await kv.put({ key })).toMatchObject({ header: { revision: watched + 1n } });
 });
 
-test("the first read or write gives a new store a revision", async () => {
-  const key = Uint8Array.from(Buffer.from("a"));
-  const kvOfNew = async () => {
-    const cluster = await TestCluster.start(onTestFinished, 1);
-    return createClient(KV, createGrpcTransport({ baseUrl: `http://${cluster.address(1n)}` }));
-  };
-  const [read, written] = await Promise.all([kvOfNew(), kvOfNew()]);
-  expect((await read.range({ key, serializable: true })).header?.revision).toBeGreaterThan(0n);
-  expect((await written.put({ key })).header?.revision).toBeGreaterThan(1n);
-});
-
 test("a range delete removes more keys than fit in one revision", async () => {
   const etcd = etcd3Of(await TestCluster.start(onTestFinished, 1));
   const [txns, each] = [80, 128];

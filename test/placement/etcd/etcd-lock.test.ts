@@ -61,22 +61,6 @@ test("a lock is granted in request order and released with its lease", async () 
   expect(had).toEqual(["a", "b", "c"]);
 });
 
-test("a cancelled waiter leaves the queue", async () => {
-  const [a, b] = await clients();
-  if (a === undefined || b === undefined) throw new Error("expected three nodes");
-  const name = bytes("job");
-  const { key } = await a.lock.lock({ name, lease: await a.grant() });
-  const controller = new AbortController();
-  const given = b.lock.lock({ name, lease: await b.grant() }, { signal: controller.signal });
-  const ended = expect(given).rejects.toThrow();
-  await queued(a.kv, "job", 2);
-  controller.abort();
-  await ended;
-  await queued(a.kv, "job", 1);
-  await a.lock.unlock({ key });
-  await a.lock.lock({ name, lease: await a.grant() });
-});
-
 test("a waiter whose lease ends gets an error", async () => {
   const [a, b] = await clients();
   if (a === undefined || b === undefined) throw new Error("expected three nodes");

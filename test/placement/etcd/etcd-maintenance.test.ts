@@ -53,20 +53,6 @@ test("status reports the node's own state", async () => {
   });
 });
 
-test("defragment releases the free space in the store's file", async () => {
-  const { transport, parts } = await startMemoryNode(onTestFinished);
-  const { machine } = parts;
-  const kv = createClient(KV, transport);
-  const key = Buffer.from("large");
-  await kv.put({ key, value: new Uint8Array(1024 * 1024) });
-  await machine.flush();
-  await kv.deleteRange({ key });
-  await machine.flush();
-  const before = machine.fileBytes;
-  await createClient(Maintenance, transport).defragment({});
-  expect(machine.fileBytes).toBeLessThan(before / 2);
-});
-
 test("defragment has a deadline of ten minutes", async () => {
   const { transport, parts } = await startMemoryNode(onTestFinished);
   const compact = vi

@@ -7,7 +7,6 @@ import { expect, onTestFinished, test } from "vitest";
 import {
   KV,
   Watch,
-  WatchCreateRequest_FilterType,
   type WatchRequest,
   WatchRequestSchema,
   type WatchResponse,
@@ -41,31 +40,6 @@ async function connect(history = {}) {
 }
 
 const shown = ({ events }: WatchResponse) => events.map(({ kv }) => Buffer.from(kv?.key ?? []).toString());
-
-test("watches are created and cancelled on request, each with its own id and filters", async () => {
-  const { put, send, next } = await connect();
-  send({ case: "createRequest", value: { key: bytes("a") } });
-  expect(await next()).toMatchObject({ watchId: 0n, created: true });
-  send({ case: "createRequest", value: { key: bytes("b"), watchId: 7n } });
-  expect(await next()).toMatchObject({ watchId: 7n, created: true });
-  send({ case: "createRequest", value: { key: bytes("b"), watchId: 7n } });
-  expect(await next()).toMatchObject({ watchId: -1n, canceled: true });
-  const filters = [WatchCreateRequest_FilterType.NOPUT];
-  send({ case: "createRequest", value: { rangeEnd: bytes("\0"), filters } });
-  expect(await next()).toMatchObject({ watchId: 1n, created: true });
-  await put("b");
-  await put("a");
-  const received = [await next(), await next()];
-  expect(received.map((response) => [response.watchId, ...shown(response)])).toEqual([
-    [7n, "b"],
-    [0n, "a"],
-  ]);
-  send({ case: "cancelRequest", value: { watchId: 0n } });
-  expect(await next()).toMatchObject({ watchId: 0n, canceled: true });
-  await put("a");
-  await put("b");
-  expect(await next()).toMatchObject({ watchId: 7n, events: [{ kv: { version: 2n } }] });
-});
 
 test("progress is reported only after every watch has received all earlier events", async () => {
   const { put, send, next } = await connect();

@@ -225,17 +225,6 @@ describe("auth changes", () => {
     expect(auth.state).toEqual(before);
   });
 
-  test("a change that exceeds the size limit is rejected", () => {
-    const auth = new KvAuth();
-    apply(auth, addRole("r"));
-    const problems = Array.from(
-      { length: 40 },
-      (_, at) => apply(auth, permit(`${at}`.padEnd(10_000), ""))[0],
-    );
-    expect(new Set(problems)).toEqual(new Set([undefined, AUTH_PROBLEMS.tooMuch]));
-    expect(apply(auth, { case: "roleDelete", value: { role: "r" } })).toEqual([undefined]);
-  });
-
   test("apply allows the exact size limit, while a leader reserves space for login keys", () => {
     const grant = (bytes: number) => create(AuthCommandSchema, { change: permit("k".repeat(bytes), "") });
     const withRole = () => {

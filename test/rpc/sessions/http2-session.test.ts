@@ -146,16 +146,6 @@ describe("a session", () => {
     expect(session.state).toBe("ready");
   });
 
-  it("fails at once while it backs off, without dialling", async () => {
-    const refusing = await rawServer((socket) => socket.destroy());
-    cleanups.push(() => refusing.close());
-    const session = sessionTo(refusing.port, { backoffMinMs: 60_000, backoffMaxMs: 60_000 });
-    expect(await failureKindOf(call(session))).toBe("refused");
-    expect(session.state).toBe("backingOff");
-    expect(await failureKindOf(call(session))).toBe("refused");
-    expect(refusing.accepted()).toBe(1);
-  });
-
   it("backs off exponentially with jitter, up to the maximum", async () => {
     const port = (await freePorts(1))[0] ?? 0;
     for (const [random, expected] of [

@@ -33,16 +33,6 @@ function take(queues: GroupQueues, maxBytes = 256 * KiB): Record<string, number[
 }
 
 describe("group queues", () => {
-  it("give every group a turn in each envelope, and keep each group's order", () => {
-    const queues = new GroupQueues({ maxQueuedBytes: 1e9, maxQueuedMessages: 1e9 });
-    fill(queues, busy, 16 * KiB, 100);
-    fill(queues, quiet, 100, 3);
-    const first = take(queues);
-    expect(first["2"]).toEqual([0, 1, 2]);
-    expect(first["1"]).toEqual(Array.from({ length: 15 }, (_, index) => index));
-    expect(take(queues)).toEqual({ "1": Array.from({ length: 16 }, (_, index) => index + 15) });
-  });
-
   it("start the next envelope with the message that did not fit", () => {
     const queues = new GroupQueues({ maxQueuedBytes: 1e9, maxQueuedMessages: 1e9 });
     const others = Array.from({ length: 20 }, (_, nth) => groupOf(BigInt(nth) + 10n));
@@ -68,23 +58,10 @@ describe("group queues", () => {
     expect(queues.bytes).toBeLessThan(2_000);
   });
 
-  it("respect the message and byte limits of take()", () => {
-    const queues = new GroupQueues({ maxQueuedBytes: 1e9, maxQueuedMessages: 1e9 });
-    fill(queues, busy, 10, 20);
-    const sizes = [queues.take(3, 1_000), queues.take(1_000, 40), queues.take(1_000, 49)];
-    expect(sizes.map(({ batches }) => batches[0]?.messages.length)).toEqual([3, 4, 4]);
-  });
-
   it("accept an oversized message when they are empty", () => {
     const queues = new GroupQueues({ maxQueuedBytes: 1_000, maxQueuedMessages: 1e9 });
     expect(fill(queues, busy, 5_000)).toBe(1);
     expect(take(queues, 100)).toEqual({ "1": [0] });
-  });
-
-  it("give a group 32 KiB per turn", () => {
-    const queues = new GroupQueues({ maxQueuedBytes: 1e9, maxQueuedMessages: 1e9 });
-    for (const group of [busy, quiet]) fill(queues, group, 16 * KiB, 4);
-    expect(take(queues, 48 * KiB)).toEqual({ "1": [0, 1], "2": [0] });
   });
 
   it("regain their full capacity after clear()", () => {

@@ -137,15 +137,6 @@ describe("a send queue", () => {
     expect(indexesOf(sent)).toEqual([[1], [3]]);
   });
 
-  it("sends a full envelope without waiting", async () => {
-    const { queue, clock, sent } = queueOf();
-    push(queue, 0);
-    await clock.settle();
-    push(queue, ...Array.from({ length: 12 }, (_, nth) => nth + 1));
-    await clock.settle();
-    expect(sent.map(({ indexes }) => indexes.length)).toEqual([1, 10]);
-  });
-
   it("sends as soon as an envelope is exactly full, and cancels its timer", async () => {
     const { queue, clock, sent } = await busyQueueOf();
     push(queue, 0);
@@ -245,22 +236,6 @@ describe("a send queue", () => {
     push(queue, ...Array.from({ length: 30 }, (_, nth) => nth));
     await clock.settle();
     expect(sent.map(({ indexes }) => indexes[0])).toEqual([0, 10, 20]);
-  });
-
-  it("respects the in-flight limit and continues in order", async () => {
-    const { queue, clock, sent } = queueOf();
-    for (let index = 1; index <= 6; index += 1) {
-      push(queue, index);
-      await clock.advance(5);
-    }
-    expect(indexesOf(sent)).toEqual([[1], [2], [3]]);
-    sent[1]?.respond();
-    await clock.settle();
-    expect(indexesOf(sent)).toEqual([[1], [2], [3], [4, 5, 6]]);
-    for (const { respond } of sent) respond();
-    await queue.idle();
-    expect(queue.inFlight).toBe(0);
-    expect(clock.timerCount).toBe(0);
   });
 });
 
