@@ -1,8 +1,13 @@
-// `raft-node/client`: the exports for programs that only call a placement center. It loads neither the storage nor a node.
+// `raft-node/client`: the exports for programs that only call a cluster. It loads neither the storage nor a node.
 
 export type { NodeId } from "./core/types.js";
 export { type ClientTls, TlsConfigInvalid } from "./embed/security/tls.js";
-export { type MetricsResponse, type SnapshotInfo, SnapshotInfoSchema } from "./gen/service_pb.js";
+export {
+  ErrorDetail_Outcome,
+  type MetricsResponse,
+  type SnapshotInfo,
+  SnapshotInfoSchema,
+} from "./gen/service_pb.js";
 export {
   type ClientDialer,
   type ClientNamespace,
@@ -25,6 +30,9 @@ export {
   type WatchMetricsOptions,
   type WriteConditions,
 } from "./placement/client/client.js";
+export { clusterTransport } from "./placement/client/cluster/node.js";
+export type { ClusterTransport, ClusterTransportOptions } from "./placement/client/cluster/options.js";
+export { resumeStream } from "./placement/client/cluster/resume-stream.js";
 export { PlacementError, type WriteOutcome } from "./placement/client/error.js";
 export type {
   DeletedRange,
@@ -44,3 +52,5 @@ export type { SnapshotPart } from "./placement/client/snapshot.js";
 export type { ValueInput } from "./placement/client/values.js";
 export type { WatchClientOptions, WatchedChange, WatchUpdate } from "./placement/client/watch.js";
 export { PlacementConfigInvalid } from "./placement/config.js";
+export { errorDetail } from "./services/connect-errors.js";
+export { rejectionOf } from "./services/rejections.js";

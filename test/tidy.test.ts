@@ -122,6 +122,7 @@ const ENTRY_POINTS = [
   "src/index.ts",
   "src/core/index.ts",
   "src/client.ts",
+  "src/placement/client/cluster/browser.ts",
   "src/advanced.ts",
   "src/testing.ts",
   "src/cli/main.ts",

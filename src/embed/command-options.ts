@@ -1,19 +1,27 @@
-// Connects a call to an application's Connect service with the typed command that it runs.
+// Connects a call to an application's Connect service with the typed commands that it runs.
 
 import type { HandlerContext } from "@connectrpc/connect";
+import { CALL_KEYS, CallKeys, type OptionsOfCall } from "../machine/replica/call-keys.js";
 import type { CommandOptions } from "../machine/replica/command-sender.js";
+import { IDEMPOTENCY_KEY_HEADER } from "../services/leader/retry-safety.js";
+
+/** Each run of a handler has its own request headers, which copies of its context share. */
+const keysOfRun = new WeakMap<Headers, CallKeys>();
 
 /**
- * Returns the options for a command that runs on behalf of a Connect call: the call's deadline, its cancellation, and its
- * `idempotency-key` header. A key identifies one command, so use the result for only one.
+ * Returns the options for the commands that run on behalf of a Connect call: the call's deadline, its cancellation, and its
+ * `idempotency-key` header. The first command gets that key, and each further one a key derived from it and its position.
  */
 export function commandOptions(
   context: Pick<HandlerContext, "signal" | "timeoutMs" | "requestHeader">,
 ): CommandOptions {
+  const { signal, requestHeader } = context;
   const remainingMs = context.timeoutMs();
-  return {
-    signal: context.signal,
-    deadlineMs: remainingMs === undefined ? undefined : Math.max(1, remainingMs),
-    idempotencyKey: context.requestHeader.get("idempotency-key") ?? undefined,
-  };
+  const deadlineMs = remainingMs === undefined ? undefined : Math.max(1, remainingMs);
+  const idempotencyKey = requestHeader.get(IDEMPOTENCY_KEY_HEADER) ?? undefined;
+  if (idempotencyKey === undefined) return { signal, deadlineMs, idempotencyKey };
+  const keys = keysOfRun.get(requestHeader) ?? new CallKeys(idempotencyKey);
+  keysOfRun.set(requestHeader, keys);
+  const options: OptionsOfCall = { signal, deadlineMs, idempotencyKey, [CALL_KEYS]: keys };
+  return options;
 }

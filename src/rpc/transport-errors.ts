@@ -14,7 +14,6 @@
 // | `rejected` | the peer responded with another error | no | logged with its message |
 // | `stopped` | this side is closing, or no longer calls the peer | unknown | nothing |
 
-import { constants } from "node:http2";
 import { Code, ConnectError } from "@connectrpc/connect";
 import { ErrorDetailSchema } from "../gen/service_pb.js";
 
@@ -77,7 +76,9 @@ const BY_NODE_CODE: ReadonlyMap<string, FailureClass> = new Map([
   ["ERR_STREAM_PREMATURE_CLOSE", "killed"],
 ]);
 
-const { NGHTTP2_REFUSED_STREAM, NGHTTP2_CANCEL } = constants;
+// The client for browsers loads this file, so it cannot import node:http2.
+const NGHTTP2_REFUSED_STREAM = 7;
+const NGHTTP2_CANCEL = 8;
 
 /** Classifies a stream that closed without a complete response. */
 export function classifyReset(resetCode: number): FailureClass {

@@ -3,7 +3,12 @@
 import { fromBinary, toBinary } from "@bufbuild/protobuf";
 import { Code, ConnectError } from "@connectrpc/connect";
 import type { NodeId } from "../core/types.js";
-import { type ErrorDetail, ErrorDetail_Outcome, ErrorDetailSchema } from "../gen/service_pb.js";
+import {
+  CommandRejectionSchema,
+  type ErrorDetail,
+  ErrorDetail_Outcome,
+  ErrorDetailSchema,
+} from "../gen/service_pb.js";
 import { RaftNodeError, type RaftNodeErrorCode } from "../node/errors.js";
 import { messageOf } from "../util/thrown.js";
 import { endToEndHeaders } from "./end-to-end-headers.js";
@@ -229,15 +234,14 @@ function isBackpressure(error: RaftNodeError): boolean {
 function copyOfPeerError(error: ConnectError): ConnectError {
   const copy = new ConnectError(error.rawMessage, error.code, endToEndHeaders(error.metadata));
   // With its schema, a detail is also readable in JSON responses.
-  copy.details = error.details.map((detail) =>
-    "type" in detail && detail.type === ErrorDetailSchema.typeName ? decoded(detail) : detail,
-  );
+  copy.details = error.details.map((detail) => ("type" in detail ? decoded(detail) : detail));
   return copy;
 }
 
 function decoded(detail: { type: string; value: Uint8Array }): ConnectError["details"][number] {
+  const desc = [ErrorDetailSchema, CommandRejectionSchema].find(({ typeName }) => typeName === detail.type);
   try {
-    return { desc: ErrorDetailSchema, value: fromBinary(ErrorDetailSchema, detail.value) };
+    return desc === undefined ? detail : { desc, value: fromBinary(desc, detail.value) };
   } catch {
     return detail;
   }

@@ -1,7 +1,6 @@
 // Translates the errors of an application's routes, so that clients learn why a call failed and whether a retry is safe.
 
-import type { DescMethod, Message } from "@bufbuild/protobuf";
-import { MethodOptions_IdempotencyLevel } from "@bufbuild/protobuf/wkt";
+import type { Message } from "@bufbuild/protobuf";
 import {
   Code,
   ConnectError,
@@ -19,6 +18,8 @@ import { eachRoute, type RouteOptions } from "./each-route.js";
 import { FORWARDED_HEADER } from "./leader/forwarding.js";
 import { markAsHandlerError } from "./leader/handler-errors.js";
 import { newRequestId, requestIdIn } from "./leader/request-id.js";
+import { hasSideEffects } from "./leader/retry-safety.js";
+import { rejectionError } from "./rejections.js";
 
 type Routes = (router: ConnectRouter) => void;
 type FailedCall = Pick<HandlerContext, "method" | "requestHeader">;
@@ -26,7 +27,7 @@ type Translate = (error: unknown, call: FailedCall) => unknown;
 
 /** Turns an error of this library into a ConnectError, and returns other errors unchanged. */
 export function withClientError(thrown: unknown, leader: LeaderView, call: FailedCall): unknown {
-  if (thrown instanceof CommandRejected) return new ConnectError(thrown.message, codeOfRejection(thrown));
+  if (thrown instanceof CommandRejected) return rejectionError(thrown);
   const error = thrown instanceof ChangesCompacted ? new ServiceError("compacted", thrown.message) : thrown;
   if (!(error instanceof RaftNodeError || error instanceof ServiceError)) return error;
   const purpose = hasSideEffects(call.method) ? "write" : "read";
@@ -85,17 +86,6 @@ function responseError(thrown: unknown, { node, logger }: ErrorContext, call: Fa
   return markAsHandlerError(new ConnectError("internal error", Code.Internal));
 }
 
-/** A rejection named like a Connect code, such as `alreadyExists`, gets that code. */
-function codeOfRejection({ code }: CommandRejected): Code {
-  const name = code.charAt(0).toUpperCase() + code.slice(1);
-  const known = Object.entries(Code).find(([key]) => key === name)?.[1];
-  return typeof known === "number" ? known : Code.FailedPrecondition;
-}
-
-function hasSideEffects({ idempotency }: DescMethod): boolean {
-  return idempotency !== MethodOptions_IdempotencyLevel.NO_SIDE_EFFECTS;
-}
-
 function translatingHandler(spec: MethodImplSpec, translate: Translate): MethodImplSpec["impl"] {
   switch (spec.kind) {
     case "unary":
@@ -104,11 +94,26 @@ function translatingHandler(spec: MethodImplSpec, translate: Translate): MethodI
       return translatingCall<AsyncIterable<Message>>(spec.impl, translate);
     case "server_streaming":
       return (request: Message, context: HandlerContext) =>
-        translatingStream(() => spec.impl(request, context), context, translate);
+        translatingStream(() => failOnShutdown(spec.impl(request, context), context), context, translate);
     case "bidi_streaming":
       return (requests: AsyncIterable<Message>, context: HandlerContext) =>
         translatingStream(() => spec.impl(requests, context), context, translate);
   }
+}
+
+/** A handler may simply return when its signal fires. The client must not take that for the end of the stream. */
+async function* failOnShutdown<T>(
+  responses: AsyncIterable<T>,
+  { signal }: HandlerContext,
+): AsyncGenerator<T> {
+  const isShutdown = (): boolean =>
+    signal.aborted && ConnectError.from(signal.reason).code === Code.Unavailable;
+  try {
+    yield* responses;
+  } catch (error) {
+    if (error instanceof ConnectError || !isShutdown()) throw error;
+  }
+  if (isShutdown()) throw new RaftNodeError("nodeStopped", "this node is shutting down: use another one");
 }
 
 function translatingCall<I>(

@@ -24,6 +24,7 @@ import { type Connection, connectionKey } from "../../rpc/calls/connection.js";
 import type { Routes } from "../../rpc/calls/routing.js";
 import { NO_LEADER, ShuttingDown, toConnectError } from "../../services/connect-errors.js";
 import { eachRoute, type RouteOptions } from "../../services/each-route.js";
+import { markAsNotStarted } from "../../services/leader/retry-safety.js";
 import type { RoutesOfGroup } from "../../transport/group-routing.js";
 import { unknownGroup } from "../../transport/group-routing.js";
 import { GROUP_HEADER, parseGroupId } from "../../transport/headers.js";
@@ -85,7 +86,7 @@ export class MountedRoutes {
       await this.#options.guard(call);
       handler = this.#handler(this.#route(pathOf(method), request.header.get(GROUP_HEADER)));
     } catch (error) {
-      return refuse(method, request, error);
+      return refuse(method, request, error instanceof ConnectError ? markAsNotStarted(error, method) : error);
     }
     return handler(request);
   }

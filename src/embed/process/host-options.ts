@@ -54,6 +54,8 @@ export interface HostOptions {
   readonly insecurePeers?: boolean | undefined;
   /** Access control. By default, callers on this machine or with a verified certificate have full access. */
   readonly access?: AccessOptions | undefined;
+  /** The origins, such as `https://app.example`, whose pages may call your own services at `http` and `clients`. Default: none. */
+  readonly allowedOrigins?: readonly string[] | undefined;
   readonly logger?: Logger | undefined;
   /** Lets RaftAdminService.LogLevel change the level of `logger`. By default the level cannot be changed. */
   readonly logLevel?: LogLevelControl | undefined;

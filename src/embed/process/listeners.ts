@@ -16,6 +16,7 @@ import { probesOnly } from "../http/operator-http.js";
 import { type WebFiles, webFileHandler } from "../http/web-files.js";
 import { adapterOptions, GROUP_SERVICES } from "../mount/adapter-options.js";
 import { MountedRoutes } from "../mount/mounted-routes.js";
+import { originPolicy } from "../security/allowed-origins.js";
 import { peerTls } from "../security/node-certificates.js";
 import type { Certificates, ServerTls } from "../security/tls.js";
 import { advertisedAddress } from "./addresses.js";
@@ -91,6 +92,7 @@ export async function openListeners(
   const forClients = {
     ...common,
     guard: access.clientGuard,
+    allowsOrigin: originPolicy(options.allowedOrigins),
     routes: clientRoutes,
     routesOfGroup: clientRoutesOfGroup,
     gateway,

@@ -23,6 +23,7 @@ import { completeSpaceLimits, type SpaceLimits } from "../../storage/space-guard
 import { type TransportLimits, transportLimits } from "../../transport/limits.js";
 import { canonicalAddress } from "../../util/same-address.js";
 import { CONSOLE_MODES, type ConsoleMode } from "../http/console-files.js";
+import { originPolicy } from "../security/allowed-origins.js";
 
 /** An id, as a bigint or safe integer. Node ids start at 1, and group ids at 0. */
 export type IdOption = NodeId | number;
@@ -148,6 +149,7 @@ export interface GivenHostOptions {
   readonly probes?: AddressOption | undefined;
   readonly advertise?: string | undefined;
   readonly advertiseClients?: string | undefined;
+  readonly allowedOrigins?: readonly string[] | undefined;
   readonly shutdownGraceMs?: number | undefined;
   readonly transportLimits?: Partial<TransportLimits> | undefined;
   readonly log?: { readonly space?: Partial<SpaceLimits> | undefined } | undefined;
@@ -210,6 +212,12 @@ export function checkHostOptions<O extends GivenHostOptions>(options: O): Checke
   if (!(shutdownGraceMs >= 0)) throw invalid(`shutdownGraceMs must be 0 or more, got ${shutdownGraceMs}`);
   if (!CONSOLE_MODES.includes(console)) {
     throw invalid(`console must be ${CONSOLE_MODES.join(", ")}, got ${shown(console)}`);
+  }
+  originPolicy(options.allowedOrigins);
+  if ((options.allowedOrigins?.length ?? 0) > 0 && (http ?? clients) === undefined) {
+    throw invalid(
+      "allowedOrigins applies to the addresses http and clients: set one of them, or configure CORS in your own server",
+    );
   }
   transportLimits(options.transportLimits);
   completeSpaceLimits(options.log?.space);

@@ -5,6 +5,7 @@ import type { CommandTypes, Copied, MachineTypes } from "../definition.js";
 import { CommandRejected, type Rejection } from "../errors.js";
 import type { CompiledCommand, Machine } from "../machine.js";
 import type { TypedStateMachine } from "../typed-state-machine.js";
+import { withCallKey } from "./call-keys.js";
 import { type Change, ChangeFeed, type ChangesOptions } from "./change-feed.js";
 import { type CommandOptions, CommandSender } from "./command-sender.js";
 import { GroupSetup } from "./group-setup.js";
@@ -75,9 +76,13 @@ export function createReplica(stateMachine: TypedStateMachine, port: ReplicaPort
   const sender = new CommandSender(port, new GroupSetup(stateMachine, port), stateMachine);
   const stopped = stopSignal(port.node);
   const commandFunction = (command: CompiledCommand): unknown =>
-    Object.assign((input: unknown, options?: CommandOptions) => sender.send(command, input, options), {
-      isRejection: (error: unknown) => error instanceof CommandRejected && error.command === command.name,
-    });
+    Object.assign(
+      (input: unknown, options?: CommandOptions) =>
+        withCallKey(command.name, options, (keyed) => sender.send(command, input, keyed)),
+      {
+        isRejection: (error: unknown) => error instanceof CommandRejected && error.command === command.name,
+      },
+    );
   const commands = [...machine.commands].map(([name, command]) => [name, commandFunction(command)]);
   const queries = [...machine.queries.keys()].map((name) => [
     name,

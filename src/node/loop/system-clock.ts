@@ -6,22 +6,31 @@ import type { Cancel, Clock } from "../ports.js";
 export const MAX_DELAY_MS = 2 ** 31 - 1;
 
 /** The default `Clock`, based on `performance.now()` and the timers of Node.js. */
-export const systemClock: Clock = {
-  nowMs: () => performance.now(),
+export const systemClock: Clock = realClock(true);
 
-  after(delayMs: number, run: () => void): Cancel {
-    const timer = setTimeout(run, Math.min(Math.max(delayMs, 0), MAX_DELAY_MS));
-    return () => clearTimeout(timer);
-  },
+/** The same clock, with timers that do not keep the process alive. */
+export const backgroundClock: Clock = realClock(false);
 
-  every(periodMs: number, run: () => void): Cancel {
-    // A period out of range never fires.
-    if (!(periodMs > 0 && periodMs <= MAX_DELAY_MS)) return () => {};
-    const timer = setInterval(run, periodMs);
-    return () => clearInterval(timer);
-  },
+function realClock(keepsAlive: boolean): Clock {
+  return {
+    nowMs: () => performance.now(),
 
-  soon(run: () => void): void {
-    setImmediate(run);
-  },
-};
+    after(delayMs: number, run: () => void): Cancel {
+      const timer = setTimeout(run, Math.min(Math.max(delayMs, 0), MAX_DELAY_MS));
+      if (!keepsAlive) timer.unref();
+      return () => clearTimeout(timer);
+    },
+
+    every(periodMs: number, run: () => void): Cancel {
+      // A period out of range never fires.
+      if (!(periodMs > 0 && periodMs <= MAX_DELAY_MS)) return () => {};
+      const timer = setInterval(run, periodMs);
+      if (!keepsAlive) timer.unref();
+      return () => clearInterval(timer);
+    },
+
+    soon(run: () => void): void {
+      setImmediate(run);
+    },
+  };
+}

@@ -1,6 +1,6 @@
 // Cancellation for the client's calls and streams: temporarily linked signals, and iterators that can be closed at any time.
 
-import { setMaxListeners } from "node:events";
+import { onAbortOf } from "../../util/shared-signal.js";
 
 /**
  * Returns a controller that also aborts when any of `signals` does, with that signal's reason. Always abort it when done, to
@@ -11,15 +11,7 @@ export function abortedWith(...signals: readonly (AbortSignal | undefined)[]): A
   const own = new AbortController();
   const sources = signals.filter((signal) => signal !== undefined);
   const follow = () => own.abort(sources.find(({ aborted }) => aborted)?.reason);
-  const unlink = () => {
-    for (const source of sources) source.removeEventListener("abort", follow);
-  };
-  own.signal.addEventListener("abort", unlink, { once: true });
-  for (const source of sources) {
-    // One signal may cancel thousands of calls, and Node.js warns of a leak at eleven listeners.
-    setMaxListeners(0, source);
-    source.addEventListener("abort", follow);
-  }
+  for (const source of sources) onAbortOf(own.signal, onAbortOf(source, follow));
   if (sources.some(({ aborted }) => aborted)) follow();
   return own;
 }

@@ -1,8 +1,11 @@
 // Sends a client's calls and retries them on other nodes, while the deadline allows it and a retry is safe.
 
 import type { CallOptions, Transport } from "@connectrpc/connect";
+import { RaftMetricsService } from "../../gen/service_pb.js";
 import { systemClock } from "../../node/loop/system-clock.js";
+import { addressProblem } from "../../services/address.js";
 import type { PeerDialer } from "../../services/leader/forwarding.js";
+import { callUnary } from "../../services/unary.js";
 import { type Backoff, backoffMs } from "../../util/backoff.js";
 import { delay } from "../../util/delay.js";
 import { abortedWith } from "./abort.js";
@@ -14,8 +17,8 @@ export interface ClientCallsOptions {
   readonly dialer: PeerDialer;
   readonly deadlineMs: number;
   readonly random: () => number;
-  /** Asks a node for the addresses of all members. Failures are ignored. */
-  readonly membersOf: (transport: Transport, call: CallOptions) => Promise<MemberAddresses>;
+  /** Asks a node for the addresses of all members. Failures are ignored. If it is undefined, only `endpoints` are used. */
+  readonly membersOf: typeof memberAddresses | undefined;
 }
 
 export interface MemberAddresses {
@@ -33,7 +36,16 @@ export interface CallPlan {
   readonly once?: boolean | undefined;
   /** Restricts the call to this node. */
   readonly endpoint?: string | undefined;
+  /** Selects the node of each attempt. The caller then detects silent nodes itself, so an attempt gets the whole deadline. */
+  readonly select?: (candidates: readonly string[], remainingMs: number) => Promise<string>;
+  /** Replaces `failureOf`, whose rules are those of the built-in services. */
+  readonly classify?: (error: unknown, endpoint: string) => Failure;
 }
+
+type Send<T> = (transport: Transport, call: CallOptions, endpoint: string) => Promise<T>;
+
+/** The deadline left no time for another attempt. */
+export class RetriesExhausted extends PlacementError {}
 
 export interface CallLimits {
   readonly deadlineMs?: number | undefined;
@@ -101,27 +113,27 @@ export class ClientCalls {
   }
 
   /** @throws PlacementError */
-  async run<T>(
-    plan: CallPlan,
-    options: CallLimits | undefined,
-    send: (transport: Transport, call: CallOptions) => Promise<T>,
-  ): Promise<T> {
+  async run<T>(plan: CallPlan, options: CallLimits | undefined, send: Send<T>): Promise<T> {
     const signal = options?.signal;
     const deadlineMs = this.#deadlineOf(options);
     const deadlineAtMs = (options?.startedMs ?? performance.now()) + deadlineMs;
-    const isOneShot = plan.changes && !plan.retryUnknown;
     const failures = new FailedAttempts();
     const requireTime = (waitMs: number, latest: Failure): void => {
-      if (performance.now() + waitMs + (isOneShot ? MIN_CHANGE_MS : 0) < deadlineAtMs) return;
+      if (performance.now() + waitMs + (isOneShot(plan) ? MIN_CHANGE_MS : 0) < deadlineAtMs) return;
       const problem = `the call did not succeed within ${deadlineMs} ms; last error: `;
-      throw clientError(problem, failures.mostSpecific(latest), failures.outcome);
+      const { message, reason, endpoint, cause } = failures.mostSpecific(latest);
+      throw new RetriesExhausted(problem + message, reason, failures.outcome, endpoint, cause);
     };
     const round: Round = { tried: new Set(), number: 0, canRetryLater: false };
     let endpoint = plan.endpoint ?? this.#preferred ?? this.#randomEndpoint(round.tried);
     for (;;) {
-      const remainingMs = deadlineAtMs - performance.now();
-      // A timeout of 0 would mean no deadline.
-      const timeoutMs = Math.max(1, Math.ceil(isOneShot ? remainingMs : attemptMs(remainingMs)));
+      if (plan.select !== undefined) {
+        endpoint = await plan.select(
+          [endpoint, ...this.#untried(round.tried)],
+          deadlineAtMs - performance.now(),
+        );
+      }
+      const timeoutMs = attemptMs(plan, deadlineAtMs - performance.now());
       const call = signal === undefined ? { timeoutMs } : { timeoutMs, signal };
       const attempt = await this.#attempt(endpoint, plan, call, send);
       if ("response" in attempt) {
@@ -217,6 +229,7 @@ export class ClientCalls {
    */
   async #learnMembers(endpoint: string): Promise<void> {
     const { dialer, endpoints, membersOf } = this.#options;
+    if (membersOf === undefined) return;
     const reported = await membersOf(dialer.dial(endpoint), { timeoutMs: REFRESH_DEADLINE_MS });
     const known = this.#newestMembers;
     const newest = known?.clusterId === reported.clusterId && known.index > reported.index ? known : reported;
@@ -228,16 +241,19 @@ export class ClientCalls {
     endpoint: string,
     plan: CallPlan,
     call: CallOptions,
-    send: (transport: Transport, call: CallOptions) => Promise<T>,
+    send: Send<T>,
   ): Promise<Failure | { readonly response: T }> {
     const { dialer } = this.#options;
     try {
-      const response = await send(dialer.dial(endpoint), call);
+      const response = await send(dialer.dial(endpoint), call, endpoint);
       if (plan.endpoint === undefined) this.#preferred = endpoint;
       return { response };
     } catch (error) {
       if (this.#preferred === endpoint) this.#preferred = undefined;
-      return failureOf(error, endpoint, plan.changes, (failed) => dialer.neverSent(failed));
+      return (
+        plan.classify?.(error, endpoint) ??
+        failureOf(error, endpoint, plan.changes, (failed) => dialer.neverSent(failed))
+      );
     }
   }
 
@@ -249,8 +265,12 @@ export class ClientCalls {
     return this.#endpoints.every((endpoint) => tried.has(endpoint)) ? undefined : this.#randomEndpoint(tried);
   }
 
+  #untried(tried: ReadonlySet<string>): string[] {
+    return this.#endpoints.filter((endpoint) => !tried.has(endpoint));
+  }
+
   #randomEndpoint(tried: ReadonlySet<string>): string {
-    const fresh = this.#endpoints.filter((endpoint) => !tried.has(endpoint));
+    const fresh = this.#untried(tried);
     return fresh[Math.floor(this.#options.random() * fresh.length)] ?? "";
   }
 
@@ -297,11 +317,25 @@ function isFinal({ once, retryUnknown }: CallPlan, { applied, isRetryable, notAp
   return applied || once === true || !isRetryable || (!notApplied && !retryUnknown);
 }
 
-function clientError(prefix: string, failure: Failure, outcome: WriteOutcome): PlacementError {
+export function clientError(prefix: string, failure: Failure, outcome: WriteOutcome): PlacementError {
   const { message, reason, endpoint, cause } = failure;
   return new PlacementError(`${prefix}${message}`, reason, outcome, endpoint, cause);
 }
 
-function attemptMs(remainingMs: number): number {
-  return Math.min(remainingMs, Math.max(MIN_ATTEMPT_MS, remainingMs / 2));
+function isOneShot({ changes, retryUnknown }: CallPlan): boolean {
+  return changes && !retryUnknown;
+}
+
+function attemptMs(plan: CallPlan, remainingMs: number): number {
+  const shareMs = Math.min(remainingMs, Math.max(MIN_ATTEMPT_MS, remainingMs / 2));
+  // A timeout of 0 would mean no deadline.
+  return Math.max(1, Math.ceil(isOneShot(plan) || plan.select !== undefined ? remainingMs : shareMs));
+}
+
+export async function memberAddresses(transport: Transport, call: CallOptions): Promise<MemberAddresses> {
+  const { clusterId, membership } = await callUnary(transport, RaftMetricsService.method.members, {}, call);
+  const addresses = (membership?.members ?? [])
+    .map(({ address }) => address)
+    .filter((address) => addressProblem(address) === undefined);
+  return { clusterId, index: membership?.index ?? 0n, addresses };
 }

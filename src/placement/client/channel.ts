@@ -11,13 +11,12 @@ import type { GenMessage } from "@bufbuild/protobuf/codegenv2";
 import type { Transport } from "@connectrpc/connect";
 import PQueue from "p-queue";
 import { groupDialer } from "../../embed/group/group-dialer.js";
-import { ConnectDialer } from "../../embed/process/peers/peer-dialer.js";
-import { KvService, RaftMetricsService, ReadConsistency } from "../../gen/service_pb.js";
-import { addressProblem } from "../../services/address.js";
+import { ConnectDialer, type ConnectDialerOptions } from "../../embed/process/peers/peer-dialer.js";
+import { KvService, ReadConsistency } from "../../gen/service_pb.js";
 import type { PeerDialer } from "../../services/leader/forwarding.js";
 import { callUnary } from "../../services/unary.js";
 import { PlacementConfigInvalid, parseAddress, parseEndpoints } from "../config.js";
-import { type CallLimits, type CallPlan, ClientCalls } from "./calls.js";
+import { type CallLimits, type CallPlan, ClientCalls, memberAddresses } from "./calls.js";
 import { authorizationHeader, tlsForConnections } from "./credentials.js";
 import { failureOf, PlacementError } from "./error.js";
 import { IdleConnections } from "./idle-connections.js";
@@ -66,18 +65,7 @@ export class ClientChannel {
       dialer: this.#dialer,
       deadlineMs,
       random: this.random,
-      membersOf: async (transport, call) => {
-        const { clusterId, membership } = await callUnary(
-          transport,
-          RaftMetricsService.method.members,
-          {},
-          call,
-        );
-        const addresses = (membership?.members ?? [])
-          .map(({ address }) => address)
-          .filter((address) => addressProblem(address) === undefined);
-        return { clusterId, index: membership?.index ?? 0n, addresses };
-      },
+      membersOf: memberAddresses,
     });
   }
 
@@ -230,8 +218,11 @@ export class ClientChannel {
   }
 }
 
-export function newConnections({ tls, token }: PlacementClientOptions): ClientDialer {
-  const options = { tls: tlsForConnections(tls), authorization: authorizationHeader(token) };
+export function newConnections(
+  { tls, token }: Pick<PlacementClientOptions, "endpoints" | "tls" | "token">,
+  more?: ConnectDialerOptions,
+): ClientDialer {
+  const options = { ...more, tls: tlsForConnections(tls), authorization: authorizationHeader(token) };
   return new IdleConnections(() => new ConnectDialer(options));
 }
 

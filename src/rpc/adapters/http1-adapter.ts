@@ -5,7 +5,7 @@ import type { Socket } from "node:net";
 import { Code, ConnectError } from "@connectrpc/connect";
 import { EndListeners } from "../../util/end-listeners.js";
 import { type Connection, connectionOf } from "../calls/connection.js";
-import { type Pipeline, refuse, serveCall } from "../calls/pipeline.js";
+import { isFromAllowedOrigin, type Pipeline, refuse, serveCall } from "../calls/pipeline.js";
 import type { RequestHeaders } from "../http2/request-headers.js";
 import type { StreamReceiver } from "../http2/server-stream.js";
 import { isCrossSiteWrite } from "../listeners/cross-site.js";
@@ -43,7 +43,7 @@ export function http1Adapter(
     if (request.socket.destroyed) return;
     const stream = new Http1Stream(request, response, memoryOf(request.socket));
     if (!stream.memory.enforce()) return;
-    if (isCrossSiteWrite(request)) {
+    if (isCrossSiteWrite(request) && !isFromAllowedOrigin(stream, pipeline)) {
       response.setHeader("connection", "close");
       const problem = "a web page of another site sent this request without an access token";
       refuse(stream, pipeline, new ConnectError(problem, Code.PermissionDenied));

@@ -5,6 +5,7 @@ import { MethodOptions_IdempotencyLevel } from "@bufbuild/protobuf/wkt";
 import { Code, ConnectError } from "@connectrpc/connect";
 import { createMethodUrl } from "@connectrpc/connect/protocol";
 import type { Logger } from "../../node/ports.js";
+import { NOT_STARTED_HEADER } from "../../util/not-started.js";
 import { HeaderList, type HttpStream } from "../adapters/http-stream.js";
 import type { NodeHandler } from "../adapters/pages.js";
 import {
@@ -24,6 +25,7 @@ import {
 } from "../protocols/json-gateway.js";
 import type { Protocol } from "../protocols/protocol.js";
 import { describeError } from "../transport-errors.js";
+import { type OriginPolicy, serveCors } from "./cors.js";
 import { HttpCall, takesRequestStream } from "./http-call.js";
 import type { Route } from "./route-table.js";
 import { type Routing, unknownMethod } from "./routing.js";
@@ -35,9 +37,13 @@ export interface Pipeline {
   readonly gateway?: GatewayPaths | undefined;
   /** Serves paths that have no route. Default: 404. */
   readonly fallback?: NodeHandler | undefined;
+  /** Allows calls from pages of other origins. Default: none are allowed. */
+  readonly allowsOrigin?: OriginPolicy | undefined;
   /** Refuses calls on connections without a verified client certificate. Default false. */
   readonly routesNeedCertificate?: boolean | undefined;
 }
+
+const METHOD_PATH = /^\/[\w.]{1,255}\/\w{1,255}$/;
 
 const PROTOCOLS: ReadonlyMap<string, Protocol> = new Map([
   ["application/grpc", GRPC],
@@ -57,6 +63,7 @@ export function serveCall(stream: HttpStream, pipeline: Pipeline): boolean {
   const { headers } = stream;
   const { routing, gateway, logger } = pipeline;
   try {
+    if (isFromAllowedOrigin(stream, pipeline) && serveCors(stream)) return true;
     const path = pathOf(stream);
     const gatewayMethod = gateway?.get(path);
     const route = routing.find(
@@ -86,8 +93,14 @@ export function serveCall(stream: HttpStream, pipeline: Pipeline): boolean {
   return true;
 }
 
+export function isFromAllowedOrigin(stream: HttpStream, { allowsOrigin }: Pipeline): boolean {
+  const { origin } = stream.headers;
+  return origin !== undefined && allowsOrigin?.(origin, pathOf(stream)) === true;
+}
+
 /** Sends an error in the protocol of the request. A request in no known protocol gets Connect's JSON. */
 export function refuse(stream: HttpStream, { gateway }: Pipeline, error: ConnectError): void {
+  if (METHOD_PATH.test(pathOf(stream))) error.metadata.set(NOT_STARTED_HEADER, pathOf(stream));
   const protocol = gateway?.has(pathOf(stream)) === true ? GATEWAY : protocolOf(stream);
   if (isGrpc(stream)) refuseGrpc(stream, protocol?.name === "grpc-web", error);
   else (protocol ?? CONNECT).respond(stream, {}, error);

@@ -25,6 +25,7 @@ export interface ListenerOptions extends ListenTarget {
   readonly forwardedUserHeader?: string | undefined;
   /** The paths of the JSON gateway. Default: none. */
   readonly gateway?: GatewayPaths | undefined;
+  readonly allowsOrigin?: Pipeline["allowsOrigin"];
   /** Serves paths that have no route, such as probes. Default: 404. */
   readonly fallback?: NodeHandler | undefined;
   readonly logger: Logger;
@@ -62,6 +63,7 @@ export function callServices(options: Omit<ListenerOptions, keyof ListenTarget>)
     logger,
     gateway,
     fallback,
+    allowsOrigin,
     limits,
     maxRequestBytes,
     budget = createMemoryBudget(options),
@@ -79,7 +81,7 @@ export function callServices(options: Omit<ListenerOptions, keyof ListenTarget>)
     maxBytes: maxRequestBytes,
     maxResponseBytes: limits.maxResponseBytes,
   });
-  return { limits, pipeline: { routing, logger, gateway, fallback }, budget, shutdown };
+  return { limits, pipeline: { routing, logger, gateway, fallback, allowsOrigin }, budget, shutdown };
 }
 
 export function createMemoryBudget({

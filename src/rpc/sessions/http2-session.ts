@@ -47,6 +47,8 @@ export interface Http2SessionOptions extends KeepAliveOptions {
   readonly tls?: (() => SecureClientSessionOptions) | undefined;
   /** Is called when a ready session has ended or accepts no new calls. Calls in flight get their own errors. */
   readonly onDisconnect?: (() => void) | undefined;
+  /** The connection does not keep the process alive. Default false. */
+  readonly unref?: boolean | undefined;
 }
 
 export type Http2SessionState = State["kind"];
@@ -234,6 +236,7 @@ export class Http2Session {
       maxSessionMemory: MAX_SESSION_MEMORY_MB,
       settings: { initialWindowSize: limits.streamWindowBytes, enablePush: false },
     });
+    if (this.#options.unref === true) session.unref();
     this.#forgetDestroyed();
     this.#openSessions.add(session);
     const connecting = connectingState(session, clock, limits.connectTimeoutMs, () => {

@@ -3,12 +3,10 @@
 import {
   create,
   type DescMessage,
-  type DescMethod,
   type DescMethodStreaming,
   type DescService,
   type Message,
 } from "@bufbuild/protobuf";
-import { MethodOptions_IdempotencyLevel } from "@bufbuild/protobuf/wkt";
 import {
   ConnectError,
   createContextValues,
@@ -19,13 +17,20 @@ import {
   type Transport,
 } from "@connectrpc/connect";
 import { createAsyncIterable } from "@connectrpc/connect/protocol";
+import { ErrorDetail_Outcome } from "../../gen/service_pb.js";
 import { RaftNodeError } from "../../node/errors.js";
 import { errorDetail } from "../connect-errors.js";
 import { endToEndHeaders } from "../end-to-end-headers.js";
 import { withClientError } from "../route-errors.js";
-import { type ForwardOptions, isForwarded, NEEDS_RESPONSE_HEADERS } from "./forwarding.js";
-import { markAsHandlerError } from "./handler-errors.js";
+import {
+  type ForwardOptions,
+  isForwarded,
+  type LeaderOperation,
+  NEEDS_RESPONSE_HEADERS,
+} from "./forwarding.js";
+import { isMarked, markAsHandlerError } from "./handler-errors.js";
 import type { LeaderCalls, RoutedNode } from "./leader-calls.js";
+import { ensureIdempotencyKey, isIdempotent, markAsNotStarted, wasNotStarted } from "./retry-safety.js";
 
 /** The part of a replica that forwarding uses. The argument of `routes`, an embedded node and a group all fit. */
 export interface ForwardingReplica {
@@ -95,13 +100,19 @@ async function runUnary(
   context: HandlerContext,
 ): Promise<Message> {
   const repeatable = isIdempotent(method);
+  // The method may be idempotent only because of its key, and a stock client sends none.
+  if (repeatable) ensureIdempotencyKey(method, context.requestHeader);
   // A failure of the handler is a result: `calls.write` would run it again after errors such as `notLeader`, although the
   // handler may have completed other writes before.
-  const result = await calls.write<PromiseSettledResult<Message>>(context, {
+  const result = await onLeader<PromiseSettledResult<Message>>(calls, context, {
     repeatable,
     here: async () => {
+      // `commandOptions` counts commands for each Headers object, and must start over in each run.
+      const own = repeatable
+        ? contextWith(context, { requestHeader: new Headers(context.requestHeader) })
+        : context;
       try {
-        return { status: "fulfilled", value: create(method.output, await impl(request, context)) };
+        return { status: "fulfilled", value: create(method.output, await impl(request, own)) };
       } catch (reason) {
         if (repeatable && reason instanceof RaftNodeError) throw reason;
         return { status: "rejected", reason };
@@ -136,7 +147,7 @@ async function* runStream(
 ): AsyncGenerator<Message> {
   let leaderId = node.leaderId;
   // Only the search for a leader is retried: messages that a stream has consumed cannot be sent again.
-  const upstream = await calls.write<Upstream | undefined>(context, {
+  const upstream = await onLeader<Upstream | undefined>(calls, context, {
     here: async () => {
       leaderId = node.leaderId;
       return undefined;
@@ -162,8 +173,8 @@ async function* runStream(
         signal.throwIfAborted();
         const responses =
           upstream === undefined
-            ? handle(withSignal(context, signal))
-            : proxyStream(upstream, method, requests, withSignal(context, signal));
+            ? handle(contextWith(context, { signal }))
+            : proxyStream(upstream, method, requests, contextWith(context, { signal }));
         for await (const response of responses) yield create(method.output, response);
         // The only response of a client stream reports what was done, whoever leads now.
         if (method.methodKind !== "client_streaming") signal.throwIfAborted();
@@ -177,6 +188,38 @@ async function* runStream(
     stopWatching();
   }
   if (failure !== undefined) throw handlerFailure(failure.reason, node, context);
+}
+
+/** Runs an operation like `calls.write`. If it fails before any handler has run, the error tells the client so. */
+async function onLeader<T>(
+  calls: LeaderCalls,
+  context: HandlerContext,
+  operation: LeaderOperation<T>,
+): Promise<T> {
+  // The leader does not mark the errors after which a repeatable handler is run again.
+  const isHandlerError = (error: unknown): boolean =>
+    isMarked(error) ||
+    (operation.repeatable === true &&
+      errorDetail(error) !== undefined &&
+      !wasNotStarted(error, context.method));
+  let hasStarted = false;
+  try {
+    return await calls.write(context, {
+      ...operation,
+      here: (options) => {
+        hasStarted = true;
+        return operation.here(options);
+      },
+      there: (transport, options) =>
+        operation.there(transport, options).catch((error: unknown) => {
+          hasStarted ||= isHandlerError(error);
+          throw error;
+        }),
+    });
+  } catch (error) {
+    const isRefusal = !hasStarted && errorDetail(error)?.outcome === ErrorDetail_Outcome.NOT_APPLIED;
+    throw isRefusal ? markAsNotStarted(ConnectError.from(error), context.method) : error;
+  }
 }
 
 async function* proxyStream(
@@ -205,10 +248,6 @@ function handlerFailure(thrown: unknown, node: ForwardingReplica["node"], contex
   return error instanceof ConnectError && isForwarded(context) ? markAsHandlerError(error) : error;
 }
 
-function isIdempotent({ idempotency }: DescMethod): boolean {
-  return idempotency !== MethodOptions_IdempotencyLevel.IDEMPOTENCY_UNKNOWN;
-}
-
 function requestHeaders(context: HandlerContext, options: ForwardOptions): Headers {
   const headers = endToEndHeaders(context.requestHeader);
   for (const [name, value] of Object.entries(options.headers)) headers.set(name, value);
@@ -223,8 +262,8 @@ function copyHeaders(from: Headers, to: Headers): void {
 }
 
 /** A context may implement its properties as getters, which a spread would lose. */
-function withSignal(context: HandlerContext, signal: AbortSignal): HandlerContext {
+function contextWith(context: HandlerContext, changes: Partial<HandlerContext>): HandlerContext {
   return new Proxy(context, {
-    get: (target, name) => (name === "signal" ? signal : Reflect.get(target, name)),
+    get: (target, name) => Reflect.get(Object.hasOwn(changes, name) ? changes : target, name),
   });
 }

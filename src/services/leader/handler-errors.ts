@@ -19,7 +19,7 @@ export function withoutMark(error: ConnectError): ConnectError {
   return isMarked(error) ? withDetails(error, error.details.slice(1)) : error;
 }
 
-function isMarked(error: ConnectError): boolean {
+export function isMarked(error: unknown): boolean {
   return errorDetail(error)?.reason === MARK.reason;
 }
 

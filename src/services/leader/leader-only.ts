@@ -4,6 +4,7 @@ import type { Interceptor } from "@connectrpc/connect";
 import type { NodeId } from "../../core/types.js";
 import { RaftNodeError } from "../../node/errors.js";
 import { toConnectError } from "../connect-errors.js";
+import { markAsNotStarted } from "./retry-safety.js";
 
 /** The part of a RaftNode that `leaderOnly` uses. */
 export interface LedNode {
@@ -22,7 +23,7 @@ export function leaderOnly(node: LedNode): Interceptor {
     try {
       requireLeader(node);
     } catch (error) {
-      throw toConnectError(error, "write", node);
+      throw markAsNotStarted(toConnectError(error, "write", node), request.method);
     }
     return next(request);
   };

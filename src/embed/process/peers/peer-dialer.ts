@@ -5,7 +5,7 @@ import type { OutgoingHttpHeaders, SecureClientSessionOptions } from "node:http2
 import type { Transport } from "@connectrpc/connect";
 import { ConnectError } from "@connectrpc/connect";
 import { createConnectTransport } from "@connectrpc/connect-node";
-import { systemClock } from "../../../node/loop/system-clock.js";
+import { backgroundClock, systemClock } from "../../../node/loop/system-clock.js";
 import type { Clock } from "../../../node/ports.js";
 import { isBuiltIn } from "../../../rpc/calls/built-in.js";
 import { ExchangeBySize } from "../../../rpc/exchange/exchange-by-size.js";
@@ -39,6 +39,8 @@ export interface ConnectDialerOptions {
   readonly authorization?: (() => string | undefined) | undefined;
   /** The maximum number of addresses with open sessions. The least recently used one is closed first. Default 64. */
   readonly maxSessions?: number | undefined;
+  /** Neither the connections nor their timers keep the process alive. Default false. */
+  readonly unref?: boolean | undefined;
 }
 
 /** Metrics of one RPC to one node since that node was dialled. A streaming call counts as finished once its response has started. */
@@ -120,7 +122,7 @@ export class ConnectDialer implements PeerDialer {
   }
 
   #open(address: string): Dialled {
-    const { tls, clock = systemClock } = this.#options;
+    const { tls, unref, clock = unref === true ? backgroundClock : systemClock } = this.#options;
     const baseUrl = `${tls === undefined ? "http" : "https"}://${address}`;
     const createSession = (carriesUploads = false) =>
       new Http2Session({
@@ -130,6 +132,7 @@ export class ConnectDialer implements PeerDialer {
         limits: this.#limits,
         tls,
         carriesUploads,
+        unref,
       });
     const session = createSession();
     const streams = new SessionPool(session, createSession);
