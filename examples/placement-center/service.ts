@@ -1,9 +1,9 @@
 // The Connect service. Commands and queries work on every node, so only heartbeats have to be forwarded to the leader.
 
 import { Code, ConnectError, type ConnectRouter } from "@connectrpc/connect";
-import { commandOptions, forwardToLeader, type MachineGroup } from "raft-node";
+import { ChangesCompacted, commandOptions, forwardToLeader, type MachineGroup } from "raft-node";
 import { PlacementService } from "./gen/placement_pb.js";
-import { allPlacements, expireSilentBrokers, type machine } from "./machine.js";
+import { allPlacements, expireSilentBrokers, type machine, type Placement } from "./machine.js";
 
 export function placementRoutes(
   replica: MachineGroup<typeof machine>,
@@ -15,19 +15,7 @@ export function placementRoutes(
     router.service(PlacementService, {
       registerBroker: (broker, context) => commands.registerBroker(broker, commandOptions(context)),
       createTopic: (topic, context) => commands.createTopic(topic, commandOptions(context)),
-      async *watch({ after }, { signal }) {
-        if (after === undefined) {
-          const all = await replica.read(({ state, appliedIndex }) => ({
-            index: appliedIndex,
-            placements: structuredClone(allPlacements(state)),
-          }));
-          yield all;
-          after = all.index;
-        }
-        for await (const { index, result } of replica.changes({ after, signal })) {
-          if (result.placements.length > 0) yield { index, placements: result.placements };
-        }
-      },
+      watch: ({ after }, { signal }) => placementsAfter(replica, after, signal),
       ...forwardToLeader(replica, PlacementService, {
         async heartbeat({ id, epoch }, { signal }) {
           const broker = await queries.broker(id, { signal });
@@ -38,4 +26,27 @@ export function placementRoutes(
         },
       }),
     });
+}
+
+async function* placementsAfter(
+  replica: MachineGroup<typeof machine>,
+  after: bigint | undefined,
+  signal: AbortSignal,
+): AsyncGenerator<{ index: bigint; placements: Placement[] }> {
+  if (after === undefined) {
+    const all = await replica.read(({ state, appliedIndex }) => ({
+      index: appliedIndex,
+      placements: structuredClone(allPlacements(state)),
+    }));
+    yield all;
+    after = all.index;
+  }
+  try {
+    for await (const { index, result } of replica.changes({ after, signal })) {
+      if (result.placements.length > 0) yield { index, placements: result.placements };
+    }
+  } catch (error) {
+    if (!(error instanceof ChangesCompacted)) throw error;
+    yield* placementsAfter(replica, undefined, signal);
+  }
 }

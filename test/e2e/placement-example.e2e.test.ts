@@ -1,4 +1,4 @@
-// Runs examples/placement-center as three processes, and calls it with connect-node's client.
+// Runs examples/placement-center as three processes, and calls it with connect-node's client and with its broker.
 
 import { mkdirSync, symlinkSync } from "node:fs";
 import { join } from "node:path";
@@ -21,10 +21,13 @@ async function installExample(): Promise<string> {
   symlinkSync(PROJECT_ROOT, join(folder, "node_modules/raft-node"));
   for (const scope of ["node_modules/@bufbuild", "node_modules/@connectrpc"])
     symlinkSync(join(PROJECT_ROOT, scope), join(folder, scope));
-  const entryPoints = [join(PROJECT_ROOT, "examples/placement-center/main.ts")];
+  const entryPoints = ["main", "broker", "gen/placement_pb"].map((name) =>
+    join(PROJECT_ROOT, `examples/placement-center/${name}.ts`),
+  );
   await build({
     entryPoints,
-    outfile: join(folder, "main.mjs"),
+    outdir: folder,
+    outExtension: { ".js": ".mjs" },
     bundle: true,
     format: "esm",
     packages: "external",
@@ -33,31 +36,35 @@ async function installExample(): Promise<string> {
   return folder;
 }
 
+function run(folder: string, args: string[], env: NodeJS.ProcessEnv): TestProcess {
+  const child = new TestProcess(process.execPath, args, { cwd: folder, env });
+  onTestFinished(() => child.kill());
+  return child;
+}
+
 async function startNodes() {
   const [folder, ports] = await Promise.all([installExample(), freePorts(3)]);
   const MEMBERS = ports.map((port, at) => `${at + 1}=127.0.0.1:${port}`).join(",");
   return Promise.all(
     ports.map(async (port, at) => {
-      const child = new TestProcess(process.execPath, ["main.mjs"], {
-        cwd: folder,
-        env: {
+      const start = () =>
+        run(folder, ["main.mjs"], {
           ID: `${at + 1}`,
           MEMBERS,
           BROKER_TIMEOUT_MS: "6000",
-        },
-      });
+        });
+      const child = start();
       const baseUrl = `http://127.0.0.1:${port}`;
       const sessionManager = new Http2SessionManager(baseUrl);
-      onTestFinished(async () => {
-        sessionManager.abort();
-        child.signal("SIGKILL");
-        await child.finished;
-      });
+      onTestFinished(() => sessionManager.abort());
       await child.says(/listens on port/);
       const transport = createGrpcTransport({ baseUrl, sessionManager });
       return {
         id: BigInt(at + 1),
         child,
+        start,
+        folder,
+        address: `127.0.0.1:${port}`,
         client: createClient(PlacementService, transport),
         metrics: createClient(RaftMetricsService, transport),
       };
@@ -123,4 +130,34 @@ test("a dead broker's partitions move exactly once even if the leader is killed"
   const survivors = nodes.filter((node) => node !== leader).map(({ child }) => child);
   for (const child of survivors) child.signal("SIGTERM");
   for (const child of survivors) expect(await child.finished).toMatchObject({ status: 0 });
+});
+
+test("the broker keeps its session and its subscription while each node in turn is killed", async () => {
+  const nodes = await startNodes();
+  const folder = nodes[0]?.folder ?? "";
+  const ENDPOINTS = nodes.map(({ address }) => address).join();
+  const broker = run(folder, ["broker.mjs"], { ENDPOINTS, HEARTBEAT_MS: "50" });
+  await broker.says(/has sent 10 heartbeats/);
+  // This program does not close its transport, and has to exit anyway.
+  const createTopic = `
+    import { createClient } from "@connectrpc/connect";
+    import { clusterTransport } from "raft-node/client";
+    import { PlacementService } from "./gen/placement_pb.mjs";
+    const transport = clusterTransport({ endpoints: process.env.ENDPOINTS, deadlineMs: 60_000 });
+    await createClient(PlacementService, transport).createTopic({ name: process.env.TOPIC, partitions: 1 });`;
+  const reports = (): number => broker.stdout.split("heartbeats").length;
+
+  for (const { id, child, start } of nodes) {
+    await child.kill();
+    const creation = run(folder, ["--input-type=module", "-e", createTopic], {
+      ENDPOINTS,
+      TOPIC: `topic-${id}`,
+    });
+    expect(await creation.finished).toMatchObject({ status: 0, stderr: "" });
+    await broker.says(new RegExp(`topic-${id}/0`));
+    await expect.poll(reports).toBeGreaterThan(reports());
+    await start().says(/listens on port/);
+  }
+  expect(broker.stdout.match(/^topic.*/gm)).toEqual(nodes.map(({ id }) => `topic-${id}/0 is on broker 1`));
+  expect([broker.child.exitCode, broker.stderr]).toEqual([null, ""]);
 });

@@ -10,7 +10,7 @@ import type { Message } from "@bufbuild/protobuf";
  * Describes the file placement.proto.
  */
 export const file_placement: GenFile = /*@__PURE__*/
-  fileDesc("Cg9wbGFjZW1lbnQucHJvdG8SCXBsYWNlbWVudCJYCglQbGFjZW1lbnQSDQoFdG9waWMYASABKAkSEQoJcGFydGl0aW9uGAIgASgNEhEKCWJyb2tlcl9pZBgDIAEoDRIWCg5icm9rZXJfYWRkcmVzcxgEIAEoCSI0ChVSZWdpc3RlckJyb2tlclJlcXVlc3QSCgoCaWQYASABKA0SDwoHYWRkcmVzcxgCIAEoCSIqCg1Ccm9rZXJTZXNzaW9uEgoKAmlkGAEgASgNEg0KBWVwb2NoGAIgASgEIhMKEUhlYXJ0YmVhdFJlc3BvbnNlIjYKEkNyZWF0ZVRvcGljUmVxdWVzdBIMCgRuYW1lGAEgASgJEhIKCnBhcnRpdGlvbnMYAiABKA0iPwoTQ3JlYXRlVG9waWNSZXNwb25zZRIoCgpwbGFjZW1lbnRzGAEgAygLMhQucGxhY2VtZW50LlBsYWNlbWVudCIsCgxXYXRjaFJlcXVlc3QSEgoFYWZ0ZXIYASABKARIAIgBAUIICgZfYWZ0ZXIiSAoNV2F0Y2hSZXNwb25zZRINCgVpbmRleBgBIAEoBBIoCgpwbGFjZW1lbnRzGAIgAygLMhQucGxhY2VtZW50LlBsYWNlbWVudDK7AgoQUGxhY2VtZW50U2VydmljZRJMCg5SZWdpc3RlckJyb2tlchIgLnBsYWNlbWVudC5SZWdpc3RlckJyb2tlclJlcXVlc3QaGC5wbGFjZW1lbnQuQnJva2VyU2Vzc2lvbhJICglIZWFydGJlYXQSGC5wbGFjZW1lbnQuQnJva2VyU2Vzc2lvbhocLnBsYWNlbWVudC5IZWFydGJlYXRSZXNwb25zZSIDkAICEkwKC0NyZWF0ZVRvcGljEh0ucGxhY2VtZW50LkNyZWF0ZVRvcGljUmVxdWVzdBoeLnBsYWNlbWVudC5DcmVhdGVUb3BpY1Jlc3BvbnNlEkEKBVdhdGNoEhcucGxhY2VtZW50LldhdGNoUmVxdWVzdBoYLnBsYWNlbWVudC5XYXRjaFJlc3BvbnNlIgOQAgEwAWIGcHJvdG8z");
+  fileDesc("Cg9wbGFjZW1lbnQucHJvdG8SCXBsYWNlbWVudCJYCglQbGFjZW1lbnQSDQoFdG9waWMYASABKAkSEQoJcGFydGl0aW9uGAIgASgNEhEKCWJyb2tlcl9pZBgDIAEoDRIWCg5icm9rZXJfYWRkcmVzcxgEIAEoCSI0ChVSZWdpc3RlckJyb2tlclJlcXVlc3QSCgoCaWQYASABKA0SDwoHYWRkcmVzcxgCIAEoCSIqCg1Ccm9rZXJTZXNzaW9uEgoKAmlkGAEgASgNEg0KBWVwb2NoGAIgASgEIhMKEUhlYXJ0YmVhdFJlc3BvbnNlIjYKEkNyZWF0ZVRvcGljUmVxdWVzdBIMCgRuYW1lGAEgASgJEhIKCnBhcnRpdGlvbnMYAiABKA0iPwoTQ3JlYXRlVG9waWNSZXNwb25zZRIoCgpwbGFjZW1lbnRzGAEgAygLMhQucGxhY2VtZW50LlBsYWNlbWVudCIsCgxXYXRjaFJlcXVlc3QSEgoFYWZ0ZXIYASABKARIAIgBAUIICgZfYWZ0ZXIiSAoNV2F0Y2hSZXNwb25zZRINCgVpbmRleBgBIAEoBBIoCgpwbGFjZW1lbnRzGAIgAygLMhQucGxhY2VtZW50LlBsYWNlbWVudDLFAgoQUGxhY2VtZW50U2VydmljZRJRCg5SZWdpc3RlckJyb2tlchIgLnBsYWNlbWVudC5SZWdpc3RlckJyb2tlclJlcXVlc3QaGC5wbGFjZW1lbnQuQnJva2VyU2Vzc2lvbiIDkAICEkgKCUhlYXJ0YmVhdBIYLnBsYWNlbWVudC5Ccm9rZXJTZXNzaW9uGhwucGxhY2VtZW50LkhlYXJ0YmVhdFJlc3BvbnNlIgOQAgISUQoLQ3JlYXRlVG9waWMSHS5wbGFjZW1lbnQuQ3JlYXRlVG9waWNSZXF1ZXN0Gh4ucGxhY2VtZW50LkNyZWF0ZVRvcGljUmVzcG9uc2UiA5ACAhJBCgVXYXRjaBIXLnBsYWNlbWVudC5XYXRjaFJlcXVlc3QaGC5wbGFjZW1lbnQuV2F0Y2hSZXNwb25zZSIDkAIBMAFiBnByb3RvMw");
 
 /**
  * @generated from message placement.Placement
@@ -190,7 +190,7 @@ export const WatchResponseSchema: GenMessage<WatchResponse> = /*@__PURE__*/
  */
 export const PlacementService: GenService<{
   /**
-   * Adds a broker, or starts a new epoch for one that has restarted.
+   * Adds a broker, or starts a new epoch for one that has restarted. A retry needs the same header `idempotency-key`.
    *
    * @generated from rpc placement.PlacementService.RegisterBroker
    */
@@ -220,7 +220,7 @@ export const PlacementService: GenService<{
     output: typeof CreateTopicResponseSchema;
   },
   /**
-   * Sends all placements, or those after an index, and then every change. Fails with OUT_OF_RANGE if the index is too old.
+   * Sends all placements, or those after an index, and then every change. Sends all if the index is too old.
    *
    * @generated from rpc placement.PlacementService.Watch
    */
