@@ -14,7 +14,8 @@ import {
 } from "../../src/index.js";
 import { SERVERS } from "../support/own-servers.js";
 import { freePorts } from "../support/ports.js";
-import { addressesFor, temporaryFolder } from "./nodes.js";
+import { temporaryFolder } from "../support/temporary-folder.js";
+import { addressesFor } from "./nodes.js";
 import { Topics } from "./own-service.js";
 
 const machine = defineMachine({
