@@ -32,7 +32,7 @@ export interface State {
   topics: Map<string, Placement[]>;
 }
 
-const NO_BROKER = 0;
+export const NO_BROKER = 0;
 const MAX_PARTITIONS = 1_000;
 
 export const machine = defineMachine({
@@ -88,8 +88,8 @@ export function expireSilentBrokers(replica: Replica<typeof machine>, timeoutMs:
   });
 }
 
-export function allPlacements(state: ReadonlyState<State>): Readonly<Placement>[] {
-  return [...state.topics.values()].flat();
+export function allPlacements(state: ReadonlyState<State>): Placement[] {
+  return [...state.topics.values()].flat().map((placement) => ({ ...placement }));
 }
 
 /** Assigns each partition without a live broker to the least loaded broker, and returns the placements that changed. */

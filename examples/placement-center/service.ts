@@ -3,10 +3,11 @@
 import { Code, ConnectError, type ConnectRouter } from "@connectrpc/connect";
 import { ChangesCompacted, commandOptions, forwardToLeader, type MachineGroup } from "raft-node";
 import { PlacementService } from "./gen/placement_pb.js";
-import { allPlacements, expireSilentBrokers, type machine, type Placement } from "./machine.js";
+import { expireSilentBrokers, type Placement } from "./machine.js";
+import { allPlacements, type Release } from "./release-2.js";
 
 export function placementRoutes(
-  replica: MachineGroup<typeof machine>,
+  replica: MachineGroup<Release>,
   brokerTimeoutMs: number,
 ): (router: ConnectRouter) => void {
   const { commands, queries } = replica;
@@ -29,14 +30,14 @@ export function placementRoutes(
 }
 
 async function* placementsAfter(
-  replica: MachineGroup<typeof machine>,
+  replica: MachineGroup<Release>,
   after: bigint | undefined,
   signal: AbortSignal,
 ): AsyncGenerator<{ index: bigint; placements: Placement[] }> {
   if (after === undefined) {
     const all = await replica.read(({ state, appliedIndex }) => ({
       index: appliedIndex,
-      placements: structuredClone(allPlacements(state)),
+      placements: allPlacements(state),
     }));
     yield all;
     after = all.index;

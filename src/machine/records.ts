@@ -26,6 +26,7 @@ export function isLedgerKey(key: string): boolean {
 const MAGIC = Buffer.from("RNMACH\x00\x01", "latin1");
 const LENGTHS_BYTES = 6;
 const CHUNK_BYTES = 256 * 1024;
+const RECORD_WEIGHT = 128;
 
 export async function writeRecords(records: Iterable<StateRecord>, sink: SnapshotSink): Promise<void> {
   let chunk = Buffer.allocUnsafe(CHUNK_BYTES);
@@ -47,6 +48,11 @@ export async function writeRecords(records: Iterable<StateRecord>, sink: Snapsho
   await writeInChunks(chunk.subarray(0, length + LENGTHS_BYTES), sink);
 }
 
+/** Each record counts for more than its size, or a batch of tiny ones would block the event loop. */
+export function weightOf([key, value]: StateRecord): number {
+  return RECORD_WEIGHT + key.length + value.length;
+}
+
 /** @param onBatch is called for each full batch, and may throw to cancel */
 export async function* inBatches(
   records: Iterable<StateRecord>,
@@ -56,7 +62,7 @@ export async function* inBatches(
   let bytes = 0;
   for (const record of records) {
     batch.push(record);
-    bytes += record[0].length + record[1].length;
+    bytes += weightOf(record);
     if (bytes < CHUNK_BYTES) continue;
     onBatch?.();
     yield batch;

@@ -47,10 +47,11 @@ async function startNodes() {
   const MEMBERS = ports.map((port, at) => `${at + 1}=127.0.0.1:${port}`).join(",");
   return Promise.all(
     ports.map(async (port, at) => {
-      const start = () =>
+      const start = (release = 1) =>
         run(folder, ["main.mjs"], {
           ID: `${at + 1}`,
           MEMBERS,
+          RELEASE: `${release}`,
           BROKER_TIMEOUT_MS: "6000",
         });
       const child = start();
@@ -159,5 +160,40 @@ test("the broker keeps its session and its subscription while each node in turn 
     await start().says(/listens on port/);
   }
   expect(broker.stdout.match(/^topic.*/gm)).toEqual(nodes.map(({ id }) => `topic-${id}/0 is on broker 1`));
+  expect([broker.child.exitCode, broker.stderr]).toEqual([null, ""]);
+});
+
+test("a rolling upgrade to the second release keeps the topics, and the broker's session and subscription", async () => {
+  const nodes = await startNodes();
+  const broker = run(nodes[0]?.folder ?? "", ["broker.mjs"], {
+    ENDPOINTS: nodes.map(({ address }) => address).join(),
+    HEARTBEAT_MS: "50",
+  });
+  await broker.says(/has sent 10 heartbeats/);
+  const topics: string[] = [];
+  const restart = async (node: (typeof nodes)[number], release: number): Promise<void> => {
+    await node.child.kill();
+    node.child = node.start(release);
+    await node.child.says(/listens on port/);
+    const name = `topic-${topics.length}`;
+    topics.push(name);
+    await eventually(() =>
+      node.client.createTopic({ name, partitions: 1 }, { headers: { "idempotency-key": name } }),
+    );
+    const { value } = await eventually(() => node.client.watch({})[Symbol.asyncIterator]().next());
+    expect(value.placements).toMatchObject(topics.map((topic) => ({ topic, brokerId: 1 })));
+  };
+  const enabled = () =>
+    Promise.all(nodes.map(async ({ metrics }) => (await metrics.metrics({})).enabledMachineVersion));
+
+  for (const node of nodes.slice(0, 1)) for (const release of [2, 1]) await restart(node, release);
+  expect(await enabled()).toEqual([1, 1, 1]);
+  for (const node of nodes) await restart(node, 2);
+  await expect.poll(enabled).toEqual([2, 2, 2]);
+  for (const node of nodes) await restart(node, 2);
+
+  await expect
+    .poll(() => broker.stdout.match(/^topic.*/gm))
+    .toEqual(topics.map((name) => `${name}/0 is on broker 1`));
   expect([broker.child.exitCode, broker.stderr]).toEqual([null, ""]);
 });

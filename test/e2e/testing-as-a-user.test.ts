@@ -23,14 +23,30 @@ function runTests(cwd: string, ...words: string[]): string {
   return spawnSync(process.execPath, args, { cwd, encoding: "utf8" }).stdout;
 }
 
+/** Saves the files that a guide shows. */
+function saveFiles(page: string, folder: string, edit: (code: string) => string): void {
+  for (const [, name = "", code = ""] of readText(page).matchAll(
+    /\sas\s+`([\w.-]+\.mjs)`[^\n]*\n\n```js\n(.*?)```/gs,
+  ))
+    writeFileSync(join(folder, name), edit(code));
+}
+
+test("the tests in docs/upgrading-your-machine.md pass, and catch the page's planted change", () => {
+  const folder = newProject();
+  const page = "docs/upgrading-your-machine.md";
+  saveFiles(page, folder, (code) => code.replace("seeds: 10", "seeds: 1"));
+  cpSync(join(folder, "release-1.mjs"), join(folder, "deployed.mjs"));
+  expect(runTests(folder)).toMatch(/# pass 2\n# fail 0\n/);
+  saveFiles(page, folder, (code) => code.replace("+ euros)", "- euros)"));
+  expect(runTests(folder)).toMatch(
+    /seed 1: the new release applies a command differently.*command deposit\(/s,
+  );
+});
+
 test("the tests in docs/testing-your-machine.md pass, and catch the page's planted bug", () => {
   const folder = newProject();
-  const files = [
-    ...readText("docs/testing-your-machine.md").matchAll(/\sas\s+`([\w.]+\.mjs)`[^\n]*\n\n```js\n(.*?)```/gs),
-  ];
-  const write = (edit: (code: string) => string): void => {
-    for (const [, name = "", code = ""] of files) writeFileSync(join(folder, name), edit(code));
-  };
+  const write = (edit: (code: string) => string): void =>
+    saveFiles("docs/testing-your-machine.md", folder, edit);
   write((code) => code.replace("seeds: 10", "seeds: 2"));
   expect(runTests(folder)).toMatch(/# pass 7\n# fail 0\n/);
   write((code) => code.replace("now + 5000", "Date.now() + 5000"));
@@ -40,12 +56,17 @@ test("the tests in docs/testing-your-machine.md pass, and catch the page's plant
 });
 
 describe("examples/placement-center", () => {
-  function testExample(edit: (machine: string) => string, ...words: string[]): string {
+  function testExample(file: string, edit: (machine: string) => string, ...words: string[]): string {
     const folder = newProject();
     cpSync(join(PROJECT_ROOT, "examples/placement-center"), folder, { recursive: true });
+    cpSync(join(folder, "machine.ts"), join(folder, "deployed.ts"));
+    writeFileSync(
+      join(folder, "release-2.test.ts"),
+      readText("examples/placement-center/release-2.test.ts").replace("./machine.js", "./deployed.js"),
+    );
     writeFileSync(join(folder, "machine.ts"), edit(readText("examples/placement-center/machine.ts")));
     buildSync({
-      entryPoints: [join(folder, "machine.test.ts")],
+      entryPoints: [join(folder, file)],
       outfile: join(folder, "tests.mjs"),
       bundle: true,
       format: "esm",
@@ -55,7 +76,15 @@ describe("examples/placement-center", () => {
   }
 
   test("passes its own tests", () => {
-    expect(testExample((machine) => machine)).toMatch(/# pass 3\n# fail 0\n/);
+    expect(testExample("machine.test.ts", (machine) => machine)).toMatch(/# pass 3\n# fail 0\n/);
+  });
+
+  test("passes the simulation of its upgrade, unless a deployed handler has changed", () => {
+    expect(testExample("release-2.test.ts", (machine) => machine)).toMatch(/# pass 1\n# fail 0\n/);
+    const changed = testExample("release-2.test.ts", (machine) =>
+      machine.replace("loadOf(a.id) - loadOf(b.id)", "$& || b.id - a.id"),
+    );
+    expect(changed).toMatch(/the new release applies a command differently.*first at index \d+, command/s);
   });
 
   test.each([
@@ -81,6 +110,7 @@ describe("examples/placement-center", () => {
     },
   ])("the simulation finds $bug", ({ find, replace, report }) => {
     const output = testExample(
+      "machine.test.ts",
       (machine) => machine.replace(find, replace),
       "--test-name-pattern=every partition",
     );

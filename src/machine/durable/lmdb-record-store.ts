@@ -17,7 +17,7 @@ import { damagedRecord, inconsistentRecord, StorageFault } from "../../storage/s
 import { isMissing, makeFolderDurable, requireSpaceFor, syncFolder } from "../../storage/storage-files.js";
 import type { Bounds } from "../../util/sorted-rows.js";
 import type { PinnedRecords } from "../backend.js";
-import type { StateRecord } from "../records.js";
+import { type StateRecord, weightOf } from "../records.js";
 import type { RecordBatches, RecordChange, RecordStore } from "./record-store.js";
 
 export const MACHINE_FILE = "machine.mdb";
@@ -86,7 +86,7 @@ export class LmdbRecordStore implements RecordStore {
       for await (const batch of batches) {
         for (const record of batch) {
           pending.push(record);
-          bytes += record[0].length + record[1].length;
+          bytes += weightOf(record);
         }
         if (bytes < REBUILD_BATCH_BYTES) continue;
         await store.write(pending, 0n);

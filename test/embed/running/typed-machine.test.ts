@@ -13,6 +13,7 @@ import {
   startRaftHost,
   table,
 } from "../../../src/index.js";
+import { replay } from "../../../src/testing.js";
 import { addressesFor } from "../../services/nodes.js";
 import { temporaryFolder } from "../../support/temporary-folder.js";
 
@@ -214,6 +215,20 @@ test("entries of format 1 replay by its rules, their keys still match, and later
     await expect(commands.gap(5)).rejects.toThrow("gaps");
     expect([await commands.splice(), await queries.all()]).toEqual([[], ["b", "a", undefined, 1]]);
   }
+
+  const next = defineDurableMachine({
+    previous: machine,
+    tables: { names: table<string, true>() },
+    *migrate({ names }, old) {
+      for (const name of old.names) yield names.put(name, true);
+    },
+    commands: {},
+  });
+  await replay(join(foldersOfFormat1(), "memory"), {
+    machine: next,
+    upgradeFrom: machine,
+    invariant: (state) => !("list" in state) && state.names.has("b"),
+  });
 });
 
 test("a durable state of format 1 opens with its tables and keys", async () => {
@@ -235,6 +250,23 @@ test("a durable state of format 1 opens with its tables and keys", async () => {
     expect(await replica.commands.add({ name: "c" })).toBe(3);
     expect(await replica.commands.add({ name: "b" }, { idempotencyKey: "second" })).toBe(2);
   }
+});
+
+test("a folder of format 1 can be migrated by the first program that opens it", async () => {
+  const previous = defineDurableMachine({ tables: {}, commands: { add: { input: named, apply: () => 0 } } });
+  const machine = defineDurableMachine({
+    previous,
+    migrate() {},
+    tables: {},
+    commands: { add: { input: named, apply: () => 0 }, ping: { apply() {} } },
+  });
+  await using replica = await embedRaftNode({
+    ...hostOptions(join(foldersOfFormat1(), "durable")),
+    machine,
+    tickIntervalMs: 10,
+  });
+  await replica.commands.ping(undefined, { deadlineMs: 60_000 });
+  expect(await replica.commands.add({ name: "b" }, { idempotencyKey: "second" })).toBe(2);
 });
 
 test("machine must be a defined machine, and excludes stateMachine", async () => {

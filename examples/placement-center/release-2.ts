@@ -1,0 +1,142 @@
+// The second release moves the state from memory into tables, and indexes the partitions by broker, so that a command reads only
+// the partitions that it moves. The first release keeps running inside it until every node has been upgraded.
+
+import {
+  defineDurableMachine,
+  type ReadonlyState,
+  type ReadTransaction,
+  type Transaction,
+  table,
+} from "raft-node";
+import {
+  BrokerSessionSchema,
+  CreateTopicRequestSchema,
+  RegisterBrokerRequestSchema,
+} from "./gen/placement_pb.js";
+import {
+  type Broker,
+  NO_BROKER,
+  type Placement,
+  allPlacements as placementsInMemory,
+  machine as previous,
+  type State,
+} from "./machine.js";
+
+const MAX_PARTITIONS = 1_000;
+/** A name is part of a key now. */
+const MAX_NAME_LENGTH = 249;
+
+const tables = {
+  brokers: table<number, Broker>(),
+  /** The number of partitions of each topic. */
+  topics: table<string, number>(),
+  placements: table<[brokerId: number, topic: string, partition: number], Placement>(),
+  /** The number of partitions on each broker. */
+  loads: table<number, number>(),
+};
+
+type Tables = Transaction<typeof tables>;
+
+export const machine = defineDurableMachine({
+  tables,
+  previous,
+  *migrate(state, old) {
+    for (const [id, broker] of old.brokers) state.brokers.put(id, broker);
+    for (const [name, placements] of old.topics) {
+      state.topics.put(name, placements.length);
+      for (const placement of placements) yield add(state, placement);
+    }
+  },
+  commands: {
+    registerBroker: {
+      input: RegisterBrokerRequestSchema,
+      apply(state, { id, address }, { index, now, reject }) {
+        if (id === NO_BROKER || address === "")
+          return reject("invalidArgument", "a broker needs an id and an address");
+        const readdressed = state.brokers.get(id)?.address === address ? [] : takeFrom(state, id);
+        state.brokers.put(id, { id, address, epoch: index, registeredAt: now });
+        return {
+          id,
+          epoch: index,
+          placements: place(state, [...readdressed, ...takeFrom(state, NO_BROKER)]),
+        };
+      },
+    },
+    expireBroker: {
+      input: BrokerSessionSchema,
+      apply(state, { id, epoch }) {
+        const hasExpired = state.brokers.get(id)?.epoch === epoch && state.brokers.delete(id);
+        return { placements: place(state, hasExpired ? takeFrom(state, id) : []) };
+      },
+    },
+    createTopic: {
+      input: CreateTopicRequestSchema,
+      apply(state, { name, partitions }, { reject }) {
+        if (name === "" || name.length > MAX_NAME_LENGTH || partitions < 1 || partitions > MAX_PARTITIONS) {
+          return reject(
+            "invalidArgument",
+            `a topic needs a name of 1 to ${MAX_NAME_LENGTH} characters, and 1 to ${MAX_PARTITIONS} partitions`,
+          );
+        }
+        if (state.topics.has(name)) return reject("alreadyExists", `topic ${name} already exists`);
+        if (state.brokers.range().next().done) return reject("failedPrecondition", "no broker is alive");
+        state.topics.put(name, partitions);
+        const unplaced = Array.from({ length: partitions }, (_, partition) => ({
+          topic: name,
+          partition,
+          brokerId: NO_BROKER,
+        }));
+        return { placements: place(state, unplaced) };
+      },
+    },
+  },
+  queries: {
+    broker: ({ brokers }, id: number) => brokers.get(id),
+    brokers: ({ brokers }) => Array.from(brokers.range(), ([, broker]) => broker),
+  },
+});
+
+export type Release = typeof previous | typeof machine;
+
+/** Unlike a query, `replica.read` can see the state of either release. */
+export function allPlacements(state: ReadTransaction<typeof tables> | ReadonlyState<State>): Placement[] {
+  return "placements" in state
+    ? Array.from(state.placements.range(), ([, placement]) => placement)
+    : placementsInMemory(state);
+}
+
+function add({ placements, loads }: Tables, placement: Placement): Placement {
+  const { brokerId, topic, partition } = placement;
+  placements.put([brokerId, topic, partition], placement);
+  loads.put(brokerId, (loads.get(brokerId) ?? 0) + 1);
+  return placement;
+}
+
+/** Removes the partitions of a broker, and returns them. */
+function takeFrom({ placements, loads }: Tables, brokerId: number): Placement[] {
+  loads.delete(brokerId);
+  return Array.from(placements.range({ prefix: [brokerId] }), ([key, placement]) => {
+    placements.delete(key);
+    return placement;
+  });
+}
+
+/** Assigns each partition to its broker if that is alive, and otherwise to the least loaded one. */
+function place(state: Tables, partitions: readonly Omit<Placement, "brokerAddress">[]): Placement[] {
+  const brokers = Array.from(state.brokers.range(), ([id, { address }]) => ({
+    id,
+    address,
+    load: state.loads.get(id) ?? 0,
+  }));
+  return partitions.map(({ topic, partition, brokerId }) => {
+    const broker =
+      brokers.find(({ id }) => id === brokerId) ?? brokers.toSorted((a, b) => a.load - b.load)[0];
+    if (broker !== undefined) broker.load += 1;
+    return add(state, {
+      topic,
+      partition,
+      brokerId: broker?.id ?? NO_BROKER,
+      brokerAddress: broker?.address ?? "",
+    });
+  });
+}

@@ -1,0 +1,113 @@
+// Replays and migrates the folders and backups that real nodes have written.
+
+import { readdirSync, readFileSync, statSync } from "node:fs";
+import { join } from "node:path";
+import { expect, test } from "vitest";
+import { z } from "zod";
+import { defineMachine, embedRaftNode, type Machine, restoreBackup, saveBackup } from "../../../src/index.js";
+import { replay } from "../../../src/testing.js";
+import { broken, durableFromTheStart, first, inMemory, inTables, rescaled } from "../../machine/releases.js";
+import { freePorts } from "../../support/ports.js";
+import { temporaryFolder } from "../../support/temporary-folder.js";
+
+const members = (await freePorts(1)).map((port) => ({ id: 1, address: `127.0.0.1:${port}` }));
+const PATIENT = { deadlineMs: 60_000 };
+
+function start<M extends Machine>(machine: M, dataDir: string, clusterId = "bank") {
+  return embedRaftNode({ id: 1, clusterId, members, tickIntervalMs: 10, dataDir, machine });
+}
+
+/** Deposits the amounts 1 to 8, and returns the folder of the stopped node. */
+async function folderOf(machine: Machine, compactAfter?: number): Promise<string> {
+  const dataDir = temporaryFolder();
+  await using replica = await start(machine, dataDir);
+  const { deposit } = replica.commands;
+  for (let amount = 1; amount <= 8; amount += 1) {
+    await deposit?.({ name: "ada", amount }, PATIENT);
+    if (amount !== compactAfter) continue;
+    await replica.node.takeSnapshot();
+    await replica.node.compact();
+  }
+  return dataDir;
+}
+
+function filesIn(dir: string): string[][] {
+  const paths = readdirSync(dir, { recursive: true, encoding: "utf8" }).map((name) => join(dir, name));
+  return paths.map((path) => [path, statSync(path).isFile() ? readFileSync(path, "base64") : ""]);
+}
+
+/** Both releases write the same values and return the same results, so only their states differ. */
+function filing(keyOf: (amount: number) => "low" | "high") {
+  return defineMachine({
+    initial: () => ({ low: new Set<number>(), high: new Set<number>() }),
+    commands: {
+      deposit: {
+        input: z.object({ amount: z.number() }),
+        apply: (state, { amount }) => void state[keyOf(amount)].add(amount),
+      },
+    },
+  });
+}
+
+test.each<[string, Machine, Machine, number | undefined, number]>([
+  ["a whole log", first, inMemory((amount) => Math.min(amount, 4)), undefined, 5],
+  ["a snapshot and its log", first, inMemory(() => 0), 2, 3],
+  ["tables", durableFromTheStart(1), durableFromTheStart(2), undefined, 1],
+  [
+    "values that only move",
+    filing(() => "low"),
+    filing((amount) => (amount < 4 ? "low" : "high")),
+    undefined,
+    4,
+  ],
+])(
+  "replay names the first command that differs in %s, and changes no file",
+  async (_, upgradeFrom, machine, compactAfter, amount) => {
+    const dir = await folderOf(upgradeFrom, compactAfter);
+    const before = filesIn(dir);
+    expect(await replay(dir, { machine: upgradeFrom, upgradeFrom })).toMatchObject({
+      commands: 8 - (compactAfter ?? 0),
+    });
+    await expect(replay(dir, { machine, upgradeFrom })).rejects.toThrow(
+      new RegExp(`command deposit.*amount: ${amount} `),
+    );
+    expect(filesIn(dir)).toEqual(before);
+  },
+);
+
+test("replay migrates a copy of the tables if the log is compacted, and refuses a running node", async () => {
+  const upgradeFrom = durableFromTheStart();
+  const dir = await folderOf(upgradeFrom);
+  const options = { machine: rescaled(upgradeFrom), upgradeFrom };
+  {
+    await using replica = await start(upgradeFrom, dir);
+    await replica.queries.scale(undefined, PATIENT);
+    await replica.node.compact();
+    await expect(replay(dir, options)).rejects.toThrow("stop the node");
+  }
+  const before = filesIn(dir);
+  expect(await replay(dir, options)).toMatchObject({ commands: 0 });
+  expect(filesIn(dir)).toEqual(before);
+  await expect(replay(dir, { machine: first, upgradeFrom: first })).rejects.toThrow(
+    "no state of this machine",
+  );
+});
+
+test("the backup of a state in memory can be replayed, and restored into tables", async () => {
+  const file = join(temporaryFolder(), "backup");
+  const old = await start(first, await folderOf(first));
+  await saveBackup(old, file, PATIENT).finally(() => old.close());
+  const options = { machine: inTables(), upgradeFrom: first };
+  await replay(file, { ...options, invariant: ({ balances }) => balances.get("ada") === 3_600 });
+  await expect(replay(file, { ...options, invariant: () => false })).rejects.toThrow("invariant");
+  await expect(replay(file, { ...options, machine: inTables(broken) })).rejects.toThrow("no exchange rate");
+
+  const dataDir = join(temporaryFolder(), "restored");
+  await restoreBackup(file, { id: 1, members, clusterId: "restored", dataDir });
+  // A second run of the migration would throw.
+  for (const machine of [inTables(), inTables(broken)]) {
+    await using replica = await start(machine, dataDir, "restored");
+    await replica.commands.ping(undefined, PATIENT);
+    expect(await replica.queries.balance("ada")).toBe(36);
+  }
+});
