@@ -51,7 +51,7 @@ export async function embedRaftNode<M extends StateMachine>(
     const { group, services, clientRoutes, routes } = await groups.open(0n, { members });
     host.network.identities.allOpen();
     const { readiness } = services();
-    const console = consoleFiles("embedded", options.console);
+    const consoleFile = consoleFiles("embedded", options.console);
     const listeners = await openListeners(host, {
       routes: (router) => {
         peerRoutes(host)(router);
@@ -69,7 +69,7 @@ export async function embedRaftNode<M extends StateMachine>(
       }),
       otherProbes: gateway?.probes.keys(),
       gateway: gateway?.paths,
-      files: (path) => gateway?.files?.(path) ?? console?.(path),
+      files: (path) => gateway?.files?.(path) ?? consoleFile?.(path),
     });
     const close = () => groups.close();
     return { ...group, ...listeners, ...reloads(host), close, [Symbol.asyncDispose]: close };

@@ -33,6 +33,8 @@ export function main(args: readonly string[]): number {
   console.log("running the cases, which takes a few minutes; -v shows their progress");
   const { status } = spawnSync(join(cache, "connectconformance"), [...flags, "--", ...server], {
     stdio: "inherit",
+    // The runner allocates much for compression, so it collects garbage less often.
+    env: { GOGC: "600", ...process.env },
   });
   return status === 0 ? 0 : 1;
 }
