@@ -3,8 +3,8 @@
 import { createRouterTransport, type Interceptor, type Transport } from "@connectrpc/connect";
 import { RaftNodeError } from "../node/errors.js";
 import { systemClock } from "../node/loop/system-clock.js";
-import { encodeInput } from "../rpc/exchange/exchange-transport.js";
 import { TransportError } from "../rpc/transport-errors.js";
+import { encodeInput } from "../rpc/wire/encode-input.js";
 import { LeaderCalls } from "../services/leader/leader-calls.js";
 import { abortedWith } from "./client/abort.js";
 import { PlacementClient } from "./client/client.js";

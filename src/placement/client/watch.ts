@@ -11,8 +11,8 @@ import {
   type WatchResponse,
 } from "../../gen/service_pb.js";
 import { systemClock } from "../../node/loop/system-clock.js";
-import { encodeInput } from "../../rpc/exchange/exchange-transport.js";
 import { isTlsMismatch } from "../../rpc/transport-errors.js";
+import { encodeInput } from "../../rpc/wire/encode-input.js";
 import type { PeerDialer } from "../../services/leader/forwarding.js";
 import { type Backoff, backoffMs } from "../../util/backoff.js";
 import { delay } from "../../util/delay.js";

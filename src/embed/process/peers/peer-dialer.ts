@@ -11,7 +11,7 @@ import { isBuiltIn } from "../../../rpc/calls/built-in.js";
 import { ExchangeBySize } from "../../../rpc/exchange/exchange-by-size.js";
 import { ExchangeClient } from "../../../rpc/exchange/exchange-client.js";
 import { MAX_SHARED_BYTES } from "../../../rpc/exchange/exchange-codec.js";
-import { callByExchange, encodeInput } from "../../../rpc/exchange/exchange-transport.js";
+import { callByExchange } from "../../../rpc/exchange/exchange-transport.js";
 import { Http2Session } from "../../../rpc/sessions/http2-session.js";
 import { SessionPool } from "../../../rpc/sessions/session-pool.js";
 import type { StreamSource } from "../../../rpc/sessions/stream-source.js";
@@ -22,6 +22,7 @@ import {
   type FailureClass,
   TransportError,
 } from "../../../rpc/transport-errors.js";
+import { encodeInput } from "../../../rpc/wire/encode-input.js";
 import { errorDetail } from "../../../services/connect-errors.js";
 import { NEEDS_RESPONSE_HEADERS, type PeerDialer } from "../../../services/leader/forwarding.js";
 import { maxRequestBytes, type TransportLimits, transportLimits } from "../../../transport/limits.js";

@@ -28,7 +28,7 @@ import {
 import { groupDialer } from "../../../embed/group/group-dialer.js";
 import { RaftMetricsService } from "../../../gen/service_pb.js";
 import { MAX_DELAY_MS, systemClock } from "../../../node/loop/system-clock.js";
-import { encodeInput } from "../../../rpc/exchange/exchange-transport.js";
+import { encodeInput } from "../../../rpc/wire/encode-input.js";
 import type { PeerDialer } from "../../../services/leader/forwarding.js";
 import { ensureIdempotencyKey, isIdempotent } from "../../../services/leader/retry-safety.js";
 import { callUnary } from "../../../services/unary.js";
