@@ -24,6 +24,7 @@ export const vi = {
     clock ??= install({ toFake: ["Date"] });
     clock.setSystemTime(time);
   },
+  isFakeTimers: () => clock !== undefined,
   getTimerCount: () => clock.countTimers(),
   advanceTimersByTime: (ms) => clock.tick(ms),
   advanceTimersByTimeAsync: (ms) => clock.tickAsync(ms),
