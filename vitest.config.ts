@@ -10,13 +10,15 @@ import { BaseSequencer, type TestSpecification } from "vitest/node";
 const LONG = "test/**/*.long.test.ts";
 const PROCESSES = "test/e2e/**/*.test.ts";
 const BROWSER = "test/browser/**/*.test.ts";
-/** These files start real nodes for each test, or repeat a task on real files hundreds of times. */
+/** These files start real nodes for each test, or repeat a costly task many times. */
 const CLUSTER = [
   "test/embed/running/*.test.ts",
-  "test/embed/host-options.test.ts",
+  "test/embed/{host-options,hosted-groups}.test.ts",
+  "test/{foreign-member,node/storm,transport/processes}.test.ts",
+  "test/testing/simulate*.test.ts",
   "test/placement/*.test.ts",
   "test/placement/etcd/**/*.test.ts",
-  "test/placement/kv/{kv-equal-states,commands/kv-txn-limits,leases/kv-lessor}.test.ts",
+  "test/placement/kv/{kv-equal-states,commands/kv-txn-limits,history/kv-history,leases/kv-lessor}.test.ts",
   "test/placement/kv/disk/kv-{batches,disk-fault,file-compaction,snapshot}.test.ts",
   "test/placement/users/{logins,passwords}.test.ts",
   "test/services/*.test.ts",
@@ -29,11 +31,11 @@ const CLUSTER = [
   "test/storage/log/{file-compaction,group-logs,log-file,long-read}.test.ts",
 ];
 const INTEGRATION = [
-  "test/{admin,backup,rpc,services,simulation,storage,transport}/**/*.test.ts",
+  "test/{admin,rpc,services,simulation,storage,transport}/**/*.test.ts",
   "test/placement/{kv,users}/**/*.test.ts",
   "test/{core,node}/{aliasing,pairs}/*.test.ts",
-  "test/{core/raft,node}/storm.test.ts",
-  "test/{deploy,embed/hosted-groups,foreign-member,testing}.test.ts",
+  "test/core/raft/storm.test.ts",
+  "test/{deploy,testing}.test.ts",
 ];
 
 /** All but the unit tests run the build in dist/. */

@@ -6,8 +6,8 @@ import { Session } from "../../src/playground/session/session.js";
 import { readStory } from "../../src/playground/story/lines.js";
 import { builtSimulator, expectInvariantsHold, SEED_TIMEOUT_MS } from "./built-simulator.js";
 
-/** Seeds 4 to 20 continue those of `npm test`, and the large ones once found a bug. `npm run simulate` searches further. */
-const SEEDS = [...Array.from({ length: 17 }, (_, at) => at + 4), 150, 342, 506, 102_266];
+/** With those of `npm test`, these are seeds 1 to 20. The large ones once found a bug. `npm run simulate` searches further. */
+const SEEDS = [3, 4, ...Array.from({ length: 15 }, (_, at) => at + 6), 150, 342, 506, 102_266];
 
 const simulator = builtSimulator();
 

@@ -1,11 +1,11 @@
-// Runs a few seeds of the simulator. The long tests run more.
+// Runs a few quick seeds of the simulator. The long tests run more, some of which take twenty times as long.
 
 import { test } from "vitest";
 import { builtSimulator, expectInvariantsHold, SEED_TIMEOUT_MS } from "./built-simulator.js";
 
 const simulator = builtSimulator();
 
-test.each([1, 2, 3])(
+test.each([1, 2, 5])(
   "seed %i violates no safety property, and recovers once its faults are healed",
   async (seed) => {
     await expectInvariantsHold(simulator(), seed);
