@@ -98,8 +98,10 @@ async function killInFolder(dir: string, seed: number, kills: number, tally: Tal
   const groups = (seed / KILLS_PER_FOLDER) % 2 < 1 ? 1 : GROUPS;
   const acked = new Map<string, number>();
   for (let round = 0; round < kills; round += 1) {
-    // The first writers are killed before or while they open the folder.
-    const killed = await writeUntilKilled(dir, seed, groups, round < 3 ? "starting" : "writing");
+    // The first writers are killed before or while they open the folder. Half of the others may first acknowledge a write,
+    // which takes long on a busy machine.
+    const later = round % 2 === 0 ? "opened" : "acked";
+    const killed = await writeUntilKilled(dir, seed, groups, round < 3 ? "starting" : later);
     const context = `seed ${seed}, round ${round}: ${killed.errorOutput}`;
     expect(killed.errorOutput, context).toBe("");
     for (const [group, number] of killed.opened) {
@@ -122,7 +124,7 @@ async function writeUntilKilled(
   dir: string,
   seed: number,
   groups: number,
-  when: "starting" | "writing",
+  when: "starting" | "opened" | "acked",
 ): Promise<Killed> {
   const args = [WRITER, dir, String(seed), "Infinity", String(groups)];
   const child = spawn(process.execPath, args, { stdio: ["ignore", "pipe", "pipe"] });
@@ -139,10 +141,9 @@ async function writeUntilKilled(
   if (when === "starting") kill(WITHIN_START_MS);
   for await (const line of createInterface({ input: child.stdout })) {
     const [word, number, group = ""] = line.split(" ");
-    if (word === "opened") {
-      if (opened.size === 0 && when === "writing") kill(WITHIN_WRITING_MS);
-      opened.set(group, Number(number));
-    } else if (word === "acked") acked.set(group, Number(number));
+    if (word === when && (word === "opened" ? opened : acked).size === 0) kill(WITHIN_WRITING_MS);
+    if (word === "opened") opened.set(group, Number(number));
+    else if (word === "acked") acked.set(group, Number(number));
     else errorOutput += line;
   }
   const [code] = await closed;
