@@ -7,6 +7,7 @@
 
 import { isDeepStrictEqual } from "node:util";
 import type { LogIndex } from "../../core/types.js";
+import { ScanQueue } from "../../node/comparison/scan.js";
 import { invalid, RaftNodeError } from "../../node/errors.js";
 import type { Clock, CommandFormats, FormatProposer, Logger } from "../../node/ports.js";
 import { messageOf } from "../../util/thrown.js";
@@ -210,7 +211,8 @@ export class Migrator implements CommandFormats {
       }
       steps += 1;
       if (nowMs < sliceEndMs) return;
-      await new Promise<void>((resolve) => clock.soon(resolve));
+      // All groups of a host migrate at once, so they take turns.
+      await ScanQueue.of(clock).nextTurn();
       this.progress += 1;
       sliceEndMs = clock.nowMs() + SLICE_MS;
       afterSlice?.(nowMs - startedMs);

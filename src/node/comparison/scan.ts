@@ -14,14 +14,14 @@ const RECORD_WORK = 256;
 /** Lets the scans of a process take turns, so that one turn of its event loop runs one slice, however many groups it has. */
 export class ScanQueue {
   /** The groups of a process share a clock, and each simulated process has its own. */
-  static readonly #queues = new WeakMap<Clock, ScanQueue>();
+  static readonly #queues = new WeakMap<object, ScanQueue>();
   /** The number of replicas that share the time for scans. */
   replicas = 0;
   #last: Promise<void> = Promise.resolve();
 
-  private constructor(private readonly clock: Clock) {}
+  private constructor(private readonly clock: Pick<Clock, "soon">) {}
 
-  static of(clock: Clock): ScanQueue {
+  static of(clock: Pick<Clock, "soon">): ScanQueue {
     const queue = ScanQueue.#queues.get(clock) ?? new ScanQueue(clock);
     ScanQueue.#queues.set(clock, queue);
     return queue;
