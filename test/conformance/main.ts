@@ -28,12 +28,14 @@ export function main(args: readonly string[]): number {
     console.error(`the runner cannot be built: it needs Go, and downloads ${MODULE}. ${messageOf(error)}`);
     return 2;
   }
-  const flags = ["--mode", "server", "--conf", join(root, "test", "conformance", "features.yaml"), ...args];
+  const features = join(root, "test", "conformance", "features.yaml");
+  // On a busy machine, servers that start together miss the runner's deadline.
+  const flags = ["--mode", "server", "--conf", features, "--max-servers", "1", ...args];
   const server = [process.execPath, "--eval", SERVE, import.meta.url, descriptors];
-  console.log("running the cases, which takes a few minutes; -v shows their progress");
+  console.log("running the cases, which takes several minutes; -v shows their progress");
   const { status } = spawnSync(join(cache, "connectconformance"), [...flags, "--", ...server], {
     stdio: "inherit",
-    // The runner allocates much for compression, so it collects garbage less often.
+    // The runner needs far more CPU than the server, so it collects garbage less often.
     env: { GOGC: "600", ...process.env },
   });
   return status === 0 ? 0 : 1;
