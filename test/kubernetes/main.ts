@@ -24,7 +24,7 @@ export async function main(): Promise<number> {
   console.log(version.stdout.trim());
   const dir = await mkdtemp(join(tmpdir(), "raft-node-kubernetes-"));
   try {
-    return await withServers(3, { untuned: true }, (nodes) => runChecks(dir, nodes));
+    return await withServers(3, {}, (nodes) => runChecks(dir, nodes));
   } finally {
     await rm(dir, { recursive: true, force: true });
   }
