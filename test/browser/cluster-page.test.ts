@@ -1,7 +1,7 @@
 import { join } from "node:path";
-import { expect, onTestFinished, test } from "vitest";
-import { PlacementClient } from "../../src/placement/client/client.js";
+import { expect, test } from "vitest";
 import { clusterPorts, pidOfNode, start } from "../e2e/support.js";
+import { clientOf } from "../support/client.js";
 import { temporaryFolder } from "../support/temporary-folder.js";
 import { hasBrowser, useBrowser } from "./support/browser.js";
 
@@ -16,8 +16,7 @@ test.runIf(hasBrowser)(
     const cluster = start(["cluster", "--data", folder, ...ports]);
     await cluster.says(/Ctrl-C stops/);
     const kill = (id: number) => process.kill(pidOfNode(folder, id), "SIGKILL");
-    const client = new PlacementClient({ endpoints: [`127.0.0.1:${port}`] });
-    onTestFinished(() => client.close());
+    const client = clientOf([`127.0.0.1:${port}`]);
 
     const leader = Number((await client.leader()).id);
     const [serving = 0, other = 0] = [1, 2, 3].filter((id) => id !== leader);

@@ -1,6 +1,7 @@
 import type { Page } from "playwright-core";
 import { afterAll, beforeAll, describe, expect, onTestFinished, test } from "vitest";
 import { PlacementClient } from "../../src/placement/client/client.js";
+import { clientOf } from "../support/client.js";
 import { hasBrowser, useBrowser } from "./support/browser.js";
 import { type ConsoleCluster, startConsoles } from "./support/console-cluster.js";
 
@@ -167,8 +168,7 @@ describe.runIf(hasBrowser)("the keys page", () => {
 
   test("paginates a large store and searches keys by substring", async () => {
     const { cluster, url } = await startConsoles(onTestFinished, { nodes: 1 });
-    const client = new PlacementClient({ endpoints: cluster.endpoints, deadlineMs: 15_000 });
-    onTestFinished(() => client.close());
+    const client = clientOf(cluster.endpoints);
     const folders = Array.from({ length: 300 }, (_, at) => `users/${String(at).padStart(4, "0")}`);
     const fill = async () => {
       for (let folder = folders.pop(); folder !== undefined; folder = folders.pop()) {

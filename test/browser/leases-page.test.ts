@@ -1,5 +1,5 @@
 import { expect, onTestFinished, test } from "vitest";
-import { PlacementClient } from "../../src/placement/client/client.js";
+import { clientOf } from "../support/client.js";
 import { hasBrowser, useBrowser } from "./support/browser.js";
 import { startConsoles } from "./support/console-cluster.js";
 
@@ -10,8 +10,7 @@ const LOCK = `jobs/${"nightly".repeat(9)}`;
 
 test.runIf(hasBrowser)("a lock passes to the next waiter when the holder's lease is revoked", async () => {
   const { cluster, url } = await startConsoles(onTestFinished, { nodes: 1 });
-  const client = new PlacementClient({ endpoints: cluster.endpoints, deadlineMs: 15_000 });
-  onTestFinished(() => client.close());
+  const client = clientOf(cluster.endpoints);
   const first = await client.lock(LOCK);
   const second = client.lock(LOCK);
   const page = await open(url(1n, "leases"));

@@ -2,7 +2,7 @@ import { fromBinary, toBinary } from "@bufbuild/protobuf";
 import { expect, onTestFinished, test } from "vitest";
 import { verifyBackup } from "../../src/backup/backups.js";
 import { ClusterResponseSchema, Role } from "../../src/gen/service_pb.js";
-import { PlacementClient } from "../../src/placement/client/client.js";
+import { clientOf } from "../support/client.js";
 import { hasBrowser, useBrowser } from "./support/browser.js";
 import { startConsoles } from "./support/console-cluster.js";
 
@@ -12,8 +12,7 @@ test.runIf(hasBrowser)(
   "transfers leadership, replaces members, downloads a backup and compacts the log",
   async () => {
     const { cluster, url } = await startConsoles(onTestFinished);
-    const client = new PlacementClient({ endpoints: cluster.endpoints, deadlineMs: 15_000 });
-    onTestFinished(() => client.close());
+    const client = clientOf(cluster.endpoints);
     await client.set("a", "1");
     const first = await cluster.leader();
     const serving = (await cluster.follower()).node.id;

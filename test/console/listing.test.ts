@@ -16,7 +16,14 @@ async function openListing(keys: readonly string[]) {
 test("lists every key exactly once, level by level and page by page", async () => {
   const keys = [
     // A key with the same name as a folder, and keys that sort around that folder.
-    ...["a", "a/", "a//b", "a-", "a0", "ä/ö", "\u{10ffff}/x", "z"],
+    "a",
+    "a/",
+    "a//b",
+    "a-",
+    "a0",
+    "ä/ö",
+    "\u{10ffff}/x",
+    "z",
     ...numbered("many/", 100),
     ...numbered("more/", 101),
     ...numbered("deep/one/", 201),

@@ -1,7 +1,8 @@
 import { expect, expectTypeOf, test } from "vitest";
 import { z } from "zod";
 import { defineDurableMachine, defineMachine } from "../../src/machine/index.js";
-import { copyState, inChunks, snapshotOf, standalone, temporaryFolder } from "./support.js";
+import { temporaryFolder } from "../support/temporary-folder.js";
+import { copyState, inChunks, snapshotOf, standalone } from "./support.js";
 
 const machine = defineMachine({
   initial: { total: 0 },

@@ -12,7 +12,8 @@ import {
 } from "../../src/machine/index.js";
 import { RaftNodeError } from "../../src/node/errors.js";
 import { SILENT } from "../../src/node/options.js";
-import { applyEntry, copyState, standalone, temporaryFolder } from "./support.js";
+import { temporaryFolder } from "../support/temporary-folder.js";
+import { applyEntry, copyState, standalone } from "./support.js";
 
 function check(total: number, { reject }: CommandContext) {
   if (total === 13) throw new Error("unlucky");

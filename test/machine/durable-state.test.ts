@@ -14,7 +14,8 @@ import {
   table,
 } from "../../src/machine/index.js";
 import { propertyRuns } from "../support/property.js";
-import { applyEntry, copyState, inChunks, snapshotOf, standalone, temporaryFolder } from "./support.js";
+import { temporaryFolder } from "../support/temporary-folder.js";
+import { applyEntry, copyState, inChunks, snapshotOf, standalone } from "./support.js";
 
 const FILE = "machine.mdb";
 

@@ -6,8 +6,9 @@ import { expect, onTestFinished, test } from "vitest";
 import { encodeEnableVersion, encodeMigration } from "../../src/machine/entry-format.js";
 import { defineMachine, type Machine, openMachine, type TypedStateMachine } from "../../src/machine/index.js";
 import { type TestCluster, type TestReplica, testCluster } from "../../src/testing.js";
+import { temporaryFolder } from "../support/temporary-folder.js";
 import { broken, first, inCents, inMemory, inTables, rescaled } from "./releases.js";
-import { applyEntry, copyState, standalone, temporaryFolder } from "./support.js";
+import { applyEntry, copyState, standalone } from "./support.js";
 
 const deposit = { name: "ada", amount: 5 };
 

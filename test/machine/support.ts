@@ -1,20 +1,11 @@
 // Runs a typed machine without Raft: each write is applied at once, and tests decide what happens to its response.
 
-import { mkdtempSync, rmSync } from "node:fs";
-import { tmpdir } from "node:os";
-import { join } from "node:path";
 import { onTestFinished } from "vitest";
 import type { MachineTypes } from "../../src/machine/definition.js";
 import { decodeEntry, NEWEST_FORMAT } from "../../src/machine/entry-format.js";
 import { createReplica, type Machine, openMachine, type ReplicaPort } from "../../src/machine/index.js";
 import { SILENT } from "../../src/node/options.js";
 import type { Clock, Logger, StateMachine } from "../../src/node/ports.js";
-
-export function temporaryFolder(): string {
-  const dir = mkdtempSync(join(tmpdir(), "raft-node-machine-"));
-  onTestFinished(() => rmSync(dir, { recursive: true, force: true }));
-  return dir;
-}
 
 /** Time jumps to each timer as soon as nothing else is left to do. */
 function jumpingClock(): Clock {
