@@ -1,8 +1,11 @@
 // The measurements that the comparison with etcd takes on a running cluster.
 
 import { once } from "node:events";
+import { connect } from "node:http2";
+import { text } from "node:stream/consumers";
 import { cpuSecondsOf, ioCallsOf, memoryOf, wakeUpsOf, writtenBytesOf } from "../process-usage.js";
 import type { Cluster } from "./cluster.js";
+import { urlOf } from "./tls.js";
 import { concurrentPuts, runWorkload, steadyPuts, type Workload } from "./workloads.js";
 
 const MIB = 1024 * 1024;
@@ -88,17 +91,15 @@ async function switchCounter(
   return totals;
 }
 
-/** Returns NaN with TLS, because `fetch` takes no client certificate. */
-async function messagesOf({ endpoints, options }: Cluster): Promise<number> {
-  if (options.tls !== undefined) return Number.NaN;
-  const pages = await Promise.all(
-    endpoints.map(async (endpoint) => (await fetch(`http://${endpoint}/metrics`)).text()),
-  );
-  return sum(
-    [...pages.join("").matchAll(/^\w+_peer_sent_messages_total\S* (\d+)/gm)].map(([, count]) =>
-      Number(count),
-    ),
-  );
+async function messagesOf({ endpoints, options: { tls } }: Cluster): Promise<number> {
+  let total = 0;
+  for (const endpoint of endpoints) {
+    const session = connect(urlOf(endpoint, tls), tls?.pem);
+    await once(session, "connect");
+    const page = await text(session.request({ ":path": "/metrics" })).finally(() => session.close());
+    for (const [, count] of page.matchAll(/^\w+_peer_sent_messages_total\S* (\d+)/gm)) total += Number(count);
+  }
+  return total;
 }
 
 /** Returns a function that reports how much a counter of each node has grown since this call. */
