@@ -133,6 +133,14 @@ test("a program's services are open to the configured roles, or else only to adm
   }
 });
 
+test.each<[object, string]>([
+  [{ tokens: "tokens.toml" }, "access.tokens is not an option"],
+  [{ serviceRoles: ["client"] }, "access.serviceRoles must list"],
+  [{ serviceRoles: { "shop.v1.Carts": ["clients"] } }, "access.serviceRoles must list"],
+])("the access options %j fail the start", async (access, problem) => {
+  await expect(load({ access })).rejects.toThrow(problem);
+});
+
 /** Warnings about options that admit more or fewer callers than one may expect. */
 const WARNINGS = {
   isEncryptedOnly: /^TLS without a CA/,

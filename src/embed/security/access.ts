@@ -14,7 +14,11 @@ import {
 } from "../../rpc/calls/call-guard.js";
 import { type Connection, isLoopback } from "../../rpc/calls/connection.js";
 import { AccessControl, type ErrorTranslator, type RequestFilter } from "../../services/access/access.js";
-import { needsNoAuthentication, type ServiceRoles } from "../../services/access/access-policy.js";
+import {
+  ACCESS_ROLES,
+  needsNoAuthentication,
+  type ServiceRoles,
+} from "../../services/access/access-policy.js";
 import {
   AccessConfigInvalid,
   bearer,
@@ -47,7 +51,7 @@ export interface AccessOptions {
   readonly peerTokenFile?: string | undefined;
   /** Gives full access to callers without a token or certificate, from any address. Default false. */
   readonly anonymous?: boolean | undefined;
-  /** The roles that may call your own services, by full service name. Default: `admin`. */
+  /** The roles that may call your own services, by full service name. Each list replaces the default, `admin`. */
   readonly serviceRoles?: ServiceRoles | undefined;
   /** How often the files are checked for changes. Default 2,000. */
   readonly reloadIntervalMs?: number | undefined;
@@ -86,6 +90,13 @@ export interface NodeAccessOptions {
 }
 
 const DEFAULT_RELOAD_INTERVAL_MS = 2_000;
+const OPTION_NAMES: readonly string[] = [
+  "tokensFile",
+  "peerTokenFile",
+  "anonymous",
+  "serviceRoles",
+  "reloadIntervalMs",
+] satisfies (keyof AccessOptions)[];
 const READABLE_BY_ALL = 0o004;
 
 export class NodeAccess {
@@ -111,6 +122,7 @@ export class NodeAccess {
   /** @throws AccessConfigInvalid if a file is unreadable or invalid, or if callers could not be authenticated */
   static async load(options: NodeAccessOptions): Promise<NodeAccess> {
     const { access = {}, tls, clock, logger } = options;
+    checkAccessOptions(access);
     requireAuthentication(options);
     const common = { clock, logger, intervalMs: access.reloadIntervalMs ?? DEFAULT_RELOAD_INTERVAL_MS };
     let control: AccessControl | undefined;
@@ -351,6 +363,19 @@ function warnOfOpenAccess(
     logger.warn(
       { file: access.peerTokenFile },
       "the peer token of this node is not among its own tokens with the role peer: nodes with the same file will refuse it",
+    );
+  }
+}
+
+/** A misspelt option would leave the node without the authentication that its owner expects. */
+function checkAccessOptions(access: AccessOptions): void {
+  const unknown = Object.keys(access).find((name) => !OPTION_NAMES.includes(name));
+  if (unknown !== undefined)
+    throw new AccessConfigInvalid(`access.${unknown} is not an option: use ${OPTION_NAMES.join(", ")}`);
+  for (const roles of Object.values(access.serviceRoles ?? {})) {
+    if (Array.isArray(roles) && roles.every((role) => ACCESS_ROLES.includes(role))) continue;
+    throw new AccessConfigInvalid(
+      'access.serviceRoles must list the roles of each service, as in { "shop.v1.Carts": ["client", "admin"] }',
     );
   }
 }
