@@ -1,8 +1,6 @@
 // Wires a node's parts together and runs its turns. Outside input is only queued, and wakes the node. In its next turn the node
 // passes all of it to the core, and the Ready loop processes the output.
 
-import { StorageError } from "../core/errors.js";
-import type { Storage } from "../core/log/storage.js";
 import { RawNode } from "../core/raw-node.js";
 import type { Status } from "../core/status.js";
 import type { LogIndex, NodeId, StepOutcome, Term } from "../core/types.js";
@@ -20,6 +18,7 @@ import { Leadership } from "./leadership.js";
 import { Applier } from "./loop/applier.js";
 import { ApplyHandler } from "./loop/apply-handler.js";
 import { CoreFeed } from "./loop/core-feed.js";
+import { coreStorage } from "./loop/core-storage.js";
 import { Delays } from "./loop/delays.js";
 import { Inbox } from "./loop/inbox.js";
 import { MessageGate } from "./loop/message-gate.js";
@@ -96,7 +95,7 @@ export class Runtime implements NodeContext {
     const { clock, logger, limits, config, electionTimeoutMs } = this.settings;
     this.clock = clock;
     this.logger = logger;
-    this.#node = new RawNode(config, this.#coreStorage());
+    this.#node = new RawNode(config, coreStorage(options, this));
     this.#startedWithoutState = isStateLost(options);
     if (this.#startedWithoutState) this.#node.reportStateLost();
     this.#leadership = new Leadership(this, this.#node);
@@ -376,25 +375,6 @@ export class Runtime implements NodeContext {
     this.calls.failAll(errorOf);
     await halted;
     await snapshotsHalted;
-  }
-
-  /** The core reads from the log, except for snapshots, which are created on demand. */
-  #coreStorage(): Storage {
-    const { storage } = this.options.log;
-    return {
-      initialState: () => storage.initialState(),
-      entries: (low, high, maxBytes, context) => {
-        const entries = storage.entries(low, high, maxBytes, context);
-        return this.options.applyGuard?.withoutSkipped(entries) ?? entries;
-      },
-      term: (index) => storage.term(index),
-      firstIndex: () => storage.firstIndex(),
-      lastIndex: () => storage.lastIndex(),
-      snapshot: (requestIndex, to) => {
-        if (this.isQuarantined) throw new StorageError("snapshotTemporarilyUnavailable");
-        return this.snapshotting.provide(requestIndex, to);
-      },
-    };
   }
 
   #makeRequests(): Requests {

@@ -1,0 +1,31 @@
+// The storage that the core reads. It is the log, except for snapshots, which are created on demand.
+
+import { StorageError } from "../../core/errors.js";
+import type { Storage } from "../../core/log/storage.js";
+import type { RaftNodeOptions } from "../options.js";
+import type { Snapshotting } from "../snapshots/snapshotting.js";
+
+interface SnapshotSource {
+  readonly isQuarantined: boolean;
+  readonly snapshotting: Pick<Snapshotting, "provide">;
+}
+
+export function coreStorage(
+  { log: { storage }, applyGuard }: Pick<RaftNodeOptions, "log" | "applyGuard">,
+  source: SnapshotSource,
+): Storage {
+  return {
+    initialState: () => storage.initialState(),
+    entries: (low, high, maxBytes, context) => {
+      const entries = storage.entries(low, high, maxBytes, context);
+      return applyGuard?.withoutSkipped(entries) ?? entries;
+    },
+    term: (index) => storage.term(index),
+    firstIndex: () => storage.firstIndex(),
+    lastIndex: () => storage.lastIndex(),
+    snapshot: (requestIndex, to) => {
+      if (source.isQuarantined) throw new StorageError("snapshotTemporarilyUnavailable");
+      return source.snapshotting.provide(requestIndex, to);
+    },
+  };
+}
