@@ -127,6 +127,10 @@ export class TypedStateMachine<Types extends MachineTypes = MachineTypes> implem
     return this.#migrator.failure;
   }
 
+  get isMigrating(): boolean {
+    return this.#migrator.isRunning;
+  }
+
   get applyProgress(): number {
     return this.#migrator.progress;
   }

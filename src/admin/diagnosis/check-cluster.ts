@@ -60,6 +60,7 @@ export function checkCluster(results: readonly NodeResult[]): Finding[] {
     ...checkSpace(responses, voters),
     ...checkDisks(responses),
     ...checkVersions(responses),
+    ...checkMigrations(responses),
     ...checkClocks(responses),
   ];
 }
@@ -300,6 +301,18 @@ export function checkDisks(responses: readonly NodeResponse[]): Finding[] {
       const says = `its disk is slow: the latest write to the log has taken ${response.metrics.slowWriteMs} ms`;
       return warning("disk", nodeName(response), says, remedy("fasterDisk"));
     });
+}
+
+export function checkMigrations(responses: readonly NodeResponse[]): Finding[] {
+  return responses.flatMap((response) => {
+    const { migrating, migrationFailure } = response.metrics;
+    const subject = nodeName(response);
+    if (migrating === true)
+      return passing("migration", subject, "it is migrating its state", remedy("awaitMigration"));
+    return migrationFailure === undefined
+      ? []
+      : warning("migration", subject, migrationFailure, remedy("correctMigration"));
+  });
 }
 
 export function checkVersions(responses: readonly NodeResponse[]): Finding[] {

@@ -10,7 +10,7 @@ import {
 } from "../../gen/service_pb.js";
 import { remedy } from "../../util/remedies/remedy.js";
 import { checkAgreement } from "./check-agreement.js";
-import { checkClocks, checkDisks, checkVersions, MAX_LAG_ENTRIES } from "./check-cluster.js";
+import { checkClocks, checkDisks, checkMigrations, checkVersions, MAX_LAG_ENTRIES } from "./check-cluster.js";
 import { bootstrapMismatch, checkClusterIds, checkDuplicates } from "./check-identity.js";
 import { checkProcesses } from "./check-processes.js";
 import { checkFailures, checkQuorums } from "./check-recovery.js";
@@ -66,6 +66,7 @@ export function checkGroups({ processes, groups, directory }: HostFacts): Findin
     ...checkSpace(processes),
     ...checkDisks(responses),
     ...checkVersions(responses),
+    ...checkMigrations(responses),
     ...checkClocks(responses),
   ];
 }

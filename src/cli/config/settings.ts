@@ -252,7 +252,8 @@ export const SETTINGS = {
   }),
   compactKeepEntries: setting("compact-keep-entries", integer("count", RANGES.compactKeepEntries), {
     option: "compaction.keepEntries",
-    description: "entries to keep for nodes that lag slightly; must be lower than `compact-after-entries`",
+    description:
+      "entries to keep for nodes that lag slightly; must be lower than `compact-after-entries`. While both have their defaults, a leader keeps up to 100,000 for a node that lacks them",
   }),
   logLevel: setting("log-level", LOG_LEVEL, {
     description: `the log level: ${LOG_LEVELS.join(", ")}; \`placement-center log-level\` changes it while the node runs`,

@@ -35,10 +35,13 @@ export function versionHeadings(nodes: readonly MetricsResponse[]): string[] {
   return isTyped ? ["version", "machine", "enabled"] : ["version"];
 }
 
-export function versionCells({ version, machineVersion, enabledMachineVersion }: MetricsResponse): string[] {
+export function versionCells(metrics: MetricsResponse): string[] {
+  const { version, machineVersion, enabledMachineVersion, migrating, migrationFailure } = metrics;
+  const failed = migrationFailure === undefined ? "" : " (migration failed)";
+  const note = migrating === true ? " (migrating)" : failed;
   return machineVersion === undefined
     ? [version]
-    : [version, `${machineVersion}`, `${enabledMachineVersion}`];
+    : [version, `${machineVersion}`, `${enabledMachineVersion}${note}`];
 }
 
 function impairmentOf({ id, impairment }: MetricsResponse): string[] {

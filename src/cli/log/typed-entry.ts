@@ -19,7 +19,7 @@ export function summarizeTypedEntry(entry: MachineEntry): string {
     case "migration":
       return `migrate the state to version ${entry.version} of the machine`;
     case "setup":
-      return `set up the machine in format ${entry.format}`;
+      return `use format ${entry.format} of typed machines`;
     case "command": {
       const { name, payload, idempotencyKey } = entry;
       const call = `${keyText(name)}(${inputText(payload, SUMMARY_LENGTH)})`;

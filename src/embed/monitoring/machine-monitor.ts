@@ -1,13 +1,22 @@
 // Reports the versions of the typed machines in a process, and the metrics of their commands.
 
 import { CommandMetrics } from "../../machine/inspection/command-metrics.js";
+import { escapeInvisible } from "../../machine/inspection/value-text.js";
 import type { TypedStateMachine } from "../../machine/typed-state-machine.js";
 import type { Cancel } from "../../node/ports.js";
 import type { MachineVersions } from "../../services/monitoring/metrics-service.js";
 import type { PrometheusText } from "../../services/monitoring/prometheus-text.js";
 
-export function versionsOf({ machine, commandFormats }: TypedStateMachine): MachineVersions {
-  return { machineVersion: machine.version, enabledMachineVersion: commandFormats?.allowed ?? 1 };
+const MAX_FAILURE_LENGTH = 300;
+
+export function versionsOf(replica: TypedStateMachine): MachineVersions {
+  const failure = replica.migrationFailure?.message.slice(0, MAX_FAILURE_LENGTH).toWellFormed();
+  return {
+    machineVersion: replica.machine.version,
+    enabledMachineVersion: replica.commandFormats?.allowed ?? 1,
+    migrating: replica.isMigrating || undefined,
+    migrationFailure: failure && escapeInvisible(failure),
+  };
 }
 
 export class MachineMonitor {
@@ -26,6 +35,8 @@ export class MachineMonitor {
   versions(): MachineVersions | undefined {
     if (this.#open.size === 0) return undefined;
     return [...this.#open].map(versionsOf).reduce((a, b) => ({
+      migrating: a.migrating ?? b.migrating,
+      migrationFailure: a.migrationFailure ?? b.migrationFailure,
       machineVersion: Math.min(a.machineVersion, b.machineVersion),
       enabledMachineVersion: Math.min(a.enabledMachineVersion, b.enabledMachineVersion),
     }));
@@ -39,6 +50,16 @@ export class MachineMonitor {
         "machine_enabled_version",
         "The enabled version of the machine.",
         versions.enabledMachineVersion,
+      );
+      text.gauge(
+        "machine_migrating",
+        "1 while a state is being migrated.",
+        Number(versions.migrating === true),
+      );
+      text.gauge(
+        "machine_migration_failed",
+        "1 if a migration has failed on this node.",
+        Number(versions.migrationFailure !== undefined),
       );
     }
     for (const [command, { duration, rejections, failures }] of this.#commands.byName) {

@@ -48,6 +48,7 @@ export class Migrator implements CommandFormats {
   failure: Error | undefined;
   #retryAtMs = 0;
   #isHoldingCommands = false;
+  #isApplying = false;
   #trial: Migrated | undefined;
   /** Settles when the leader's run has stopped using files. */
   #running: Promise<unknown> | undefined;
@@ -58,6 +59,10 @@ export class Migrator implements CommandFormats {
     private readonly clock: SliceClock,
     private readonly logger: Logger,
   ) {}
+
+  get isRunning(): boolean {
+    return this.#isHoldingCommands || this.#isApplying;
+  }
 
   get newest(): number {
     return this.state.machine.version;
@@ -102,12 +107,14 @@ export class Migrator implements CommandFormats {
         `the log contains the migration to version ${version} at index ${index}, which this program does not define. Start this node with a program that does`,
       );
     }
-    const draft =
-      (this.#wasTried(entry) ? this.#takeTrial() : undefined) ?? (await this.#follow(target, entry));
+    let draft = this.#wasTried(entry) ? this.#takeTrial() : undefined;
+    this.#isApplying = true;
     try {
+      draft ??= await this.#follow(target, entry);
       await this.#install(draft, version, index);
     } finally {
-      await draft.discard();
+      this.#isApplying = false;
+      await draft?.discard();
     }
     this.failure = undefined;
     this.logger.info({ version, index }, "the state was migrated");

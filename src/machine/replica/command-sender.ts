@@ -215,7 +215,12 @@ function notSent(error: unknown): unknown {
 }
 
 /** The last attempt may be certain to have failed while an earlier one is not. */
-function finalError({ name, mayBeApplied }: Call, last: RaftNodeError): RaftNodeError {
+function finalError({ name, failures, mayBeApplied }: Call, last: RaftNodeError): RaftNodeError {
+  // This error names only the time that was left for the last attempt.
+  if (last.code === "noLeader" && failures > 0 && !mayBeApplied) {
+    const problem = `command ${name} was not accepted before its deadline; last attempt: ${last.message}`;
+    return new RaftNodeError(last.code, problem, { cause: last, mayBeApplied: last.mayBeApplied });
+  }
   if (!mayBeApplied || last.mayBeApplied) return last;
   const problem = `an earlier attempt of command ${name} may have been applied, and the retry failed: ${last.message}`;
   return new RaftNodeError(last.code === "aborted" ? "aborted" : "outcomeUnknown", problem, { cause: last });

@@ -33,6 +33,8 @@ export interface ObservedNode extends ComparedNode {
 export interface MachineVersions {
   readonly machineVersion: number;
   readonly enabledMachineVersion: number;
+  readonly migrating?: true | undefined;
+  readonly migrationFailure?: string | undefined;
 }
 
 /** The options of `metricsRoutes`. */

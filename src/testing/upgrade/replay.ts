@@ -8,6 +8,7 @@ import { Machine } from "../../machine/machine.js";
 import { detached } from "../../machine/memory/read-only-views.js";
 import type { TypedStateMachine } from "../../machine/typed-state-machine.js";
 import type { Command, Logger } from "../../node/ports.js";
+import { messageOf } from "../../util/thrown.js";
 import type { MachineDriver } from "../cluster/machine-driver.js";
 import { typedDriver } from "../cluster/typed-driver.js";
 import { resultText } from "../simulator/recording.js";
@@ -118,7 +119,7 @@ class Replay {
     let previous: TypedStateMachine | undefined;
     let next: TypedStateMachine | undefined;
     try {
-      previous = await this.stored.open(upgradeFrom, { dir: join(scratch, "previous") });
+      previous = await asPrevious(() => this.stored.open(upgradeFrom, { dir: join(scratch, "previous") }));
       next = await this.stored.open(machine, { dir: join(scratch, "next"), logger });
       return await work({ previous, next });
     } finally {
@@ -148,7 +149,7 @@ class Replay {
 
   async #resultDifferences({ previous, next }: Pair, command: Command): Promise<string[]> {
     const { describeResult, exceptionIn } = this.#driver;
-    const before = resultText((await previous.apply([command], command.index))[0]);
+    const before = resultText((await asPrevious(() => previous.apply([command], command.index)))[0]);
     const after = resultText((await next.apply([command], command.index))[0]);
     // The messages of exceptions are not replicated.
     if (before === after || [before, after].every((result) => exceptionIn(result) !== undefined)) return [];
@@ -169,5 +170,16 @@ class Replay {
     if ((await this.options.invariant?.(detached(next.state))) === false)
       throw new Error("the invariant is violated after the upgrade: it returned false");
     return durationMs;
+  }
+}
+
+/** The errors of a state machine do not say which of the two releases has failed. */
+async function asPrevious<T>(work: () => T): Promise<Awaited<T>> {
+  try {
+    return await work();
+  } catch (cause) {
+    throw new Error(`upgradeFrom cannot read the data, which it must have written (${messageOf(cause)})`, {
+      cause,
+    });
   }
 }

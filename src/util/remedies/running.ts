@@ -82,6 +82,18 @@ export const RUNNING_REMEDIES = {
     see: "operations.md#rolling-restart",
     options: () => [option`finish the upgrade: one node at a time (docs/operations.md, Rolling restart)`],
   },
+  awaitMigration: {
+    when: "a migration is running",
+    see: "upgrading-your-machine.md#while-it-runs",
+    options: () => [option`wait, and restart no node: its work would begin again`],
+  },
+  correctMigration: {
+    when: "a migration has failed",
+    see: "upgrading-your-machine.md#while-it-runs",
+    options: () => [
+      option`the state is unchanged: roll all nodes back to the previous release, then deploy a corrected one`,
+    ],
+  },
   synchronizeClocks: {
     when: "clocks differ",
     options: () => [

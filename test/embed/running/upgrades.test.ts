@@ -6,6 +6,7 @@ import { expect, test } from "vitest";
 import { z } from "zod";
 import { defineMachine, embedRaftNode, type Machine, restoreBackup, saveBackup } from "../../../src/index.js";
 import { replay } from "../../../src/testing.js";
+import { runInProcess } from "../../cli/recorded-output.js";
 import { broken, durableFromTheStart, first, inMemory, inTables, rescaled } from "../../machine/releases.js";
 import { freePorts } from "../../support/ports.js";
 import { temporaryFolder } from "../../support/temporary-folder.js";
@@ -91,6 +92,23 @@ test("replay migrates a copy of the tables if the log is compacted, and refuses 
   await expect(replay(dir, { machine: first, upgradeFrom: first })).rejects.toThrow(
     "no state of this machine",
   );
+});
+
+test("status and doctor report a failed migration", async () => {
+  await using replica = await start(inTables(broken), await folderOf(first));
+  const outputOf = async (command: string): Promise<string> =>
+    (await runInProcess(command, "--endpoints", members[0]?.address ?? "")).lines.join("\n");
+  await expect.poll(() => outputOf("status")).toContain("1 (migration failed)");
+  await expect.poll(() => outputOf("doctor")).toMatch(/no exchange rate.*roll all nodes back/s);
+  expect(await replica.queries.balance("ada")).toBe(36);
+});
+
+test("replay names upgradeFrom if that release is older than the data", async () => {
+  const machine = inTables();
+  const dir = await folderOf(first);
+  const replica = await start(machine, dir);
+  await replica.commands.ping(undefined, PATIENT).finally(() => replica.close());
+  await expect(replay(dir, { machine, upgradeFrom: first })).rejects.toThrow("upgradeFrom cannot read");
 });
 
 test("the backup of a state in memory can be replayed, and restored into tables", async () => {
