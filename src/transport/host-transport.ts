@@ -63,6 +63,8 @@ export interface HostTransport {
    * down.
    */
   observeConnection(id: NodeId, connection: InboundConnection): void;
+  /** Sends an empty envelope to every member, which ends their backoff. Call it when this node has begun to listen. */
+  announce(): void;
   /** Closes all groups: sends what is queued, within `closeGraceMs`, then disconnects. */
   close(): Promise<void>;
 }
@@ -236,6 +238,12 @@ class SharedTransport implements HostTransport, GroupServices {
     if (!this.#crashes.hasEnded(id) || peer.session.state === "backingOff") peer.session.reset(reason);
     peer.snapshotSession.reset(reason);
     this.#snapshots.cancel(id, reason);
+  }
+
+  announce(): void {
+    for (const id of this.#addresses.members) {
+      if (id !== this.#options.id) this.#peerOf(id)?.sender.sendHeartbeat();
+    }
   }
 
   metrics(): TransportMetricsView {
