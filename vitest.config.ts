@@ -13,22 +13,22 @@ const BROWSER = "test/browser/**/*.test.ts";
 /** These files start real nodes for each test, or repeat a costly task many times. */
 const CLUSTER = [
   "test/embed/running/*.test.ts",
-  "test/embed/{host-options,hosted-groups}.test.ts",
-  "test/{foreign-member,node/storm,transport/processes}.test.ts",
+  "test/embed/{host-options,hosted-groups,renewed-files}.test.ts",
+  "test/{core/pairs/pairs,foreign-member,node/storm,transport/processes}.test.ts",
   "test/testing/simulate*.test.ts",
   "test/placement/*.test.ts",
   "test/placement/etcd/**/*.test.ts",
-  "test/placement/kv/{kv-equal-states,commands/kv-txn-limits,history/kv-history,leases/kv-lessor}.test.ts",
+  "test/placement/kv/{kv-equal-states,kv-key-uses,commands/kv-txn-limits,history/kv-history,leases/kv-lessor}.test.ts",
   "test/placement/kv/disk/kv-{batches,disk-fault,file-compaction,snapshot}.test.ts",
-  "test/placement/users/{logins,passwords}.test.ts",
+  "test/placement/users/{logins,passwords,users}.test.ts",
   "test/services/*.test.ts",
   "test/services/{leader,membership,monitoring}/*.test.ts",
   "test/backup/*.test.ts",
   "test/cli/**/*.test.ts",
   "test/rpc/exchange/exchange-{concurrency,raw}.test.ts",
-  "test/storage/{awaited-operations,failed-operations,refused-folders}.test.ts",
+  "test/storage/{awaited-operations,failed-operations,folder-lock,refused-folders}.test.ts",
   "test/storage/{lmdb/lmdb-durability,tools/*}.test.ts",
-  "test/storage/log/{file-compaction,group-logs,log-file,long-read}.test.ts",
+  "test/storage/log/{file-compaction,group-logs,log-file,log-model,long-read}.test.ts",
 ];
 const INTEGRATION = [
   "test/{admin,rpc,services,simulation,storage,transport}/**/*.test.ts",

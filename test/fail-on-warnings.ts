@@ -15,6 +15,8 @@ const warnings: string[] = [];
 let reportedLength = 0;
 
 function record(warning: Error): void {
+  // grpc-js, which tests use as a stock client, sends an IP address as the TLS server name.
+  if (/ServerName.*grpc-js/s.test(warning.stack ?? "")) return;
   warnings.push(warning.stack ?? warning.message);
 }
 

@@ -161,7 +161,7 @@ test("the guard runs once for a complete request and sees the decoded message", 
 });
 
 test.each([
-  ["responds", undefined, Code.Canceled],
+  ["responds", undefined, DOMException.ABORT_ERR],
   ["fails", new ConnectError("no", Code.NotFound), Code.NotFound],
 ])("the call's signal aborts when the handler %s", async (_, error, code) => {
   const signals: AbortSignal[] = [];
