@@ -135,7 +135,6 @@ export {
   openMachine,
   type QueryDefinitions,
   type ReadonlyTable,
-  type ReadTransaction,
   type Rejection,
   type ReplicaPort,
   type SessionKey,

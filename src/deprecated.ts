@@ -232,7 +232,6 @@ export {
   /** @deprecated Import it from `raft-node/advanced`. */ type ReadinessReport,
   /** @deprecated Import it from `raft-node/advanced`. */ type ReadLevel,
   /** @deprecated Import it from `raft-node/advanced`. */ type ReadonlyTable,
-  /** @deprecated Import it from `raft-node/advanced`. */ type ReadTransaction,
   /** @deprecated Import it from `raft-node/advanced`. */ ReceivedMetrics,
   /** @deprecated Import it from `raft-node/advanced`. */ type ReceivedMetricsView,
   /** @deprecated Import it from `raft-node/advanced`. */ type ReceivedRpcView,

@@ -35,6 +35,7 @@ export {
   type HeartbeatTracker,
   type Machine,
   type ReadonlyState,
+  type ReadTransaction,
   type Replica,
   type Table,
   type Transaction,

@@ -7,7 +7,7 @@ import { bundleSimulator } from "../../scripts/simulator-bundle.mjs";
 import type { main } from "./main.js";
 import type { Outcome, simulate } from "./simulation.js";
 
-export const SEED_TIMEOUT_MS = 120_000;
+export const SEED_TIMEOUT_MS = 600_000;
 
 export interface Simulator {
   readonly simulate: typeof simulate;

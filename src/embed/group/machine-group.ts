@@ -38,7 +38,7 @@ export function resolveMachine<Options extends object>(
   logger: Logger | undefined,
 ): Options {
   if (!hasMachine(options)) return options;
-  const { machine, onOpen, callBudget } = options;
+  const { machine, onOpen } = options;
   if (!(machine instanceof Machine)) {
     throw invalid(
       `machine must be the result of defineMachine or defineDurableMachine, but is ${shown(machine)}`,
@@ -51,7 +51,7 @@ export function resolveMachine<Options extends object>(
     stateMachine: (dir) => openMachine(machine, { dir, logger }),
     // `routes` is called later with the same object, so it sees the typed API too.
     onOpen: (group) => {
-      const replica = Object.assign(group, createReplica(group.stateMachine, portOf(group, callBudget)));
+      const replica = Object.assign(group, createReplica(group.stateMachine, portOf(group, options)));
       void group.stateMachine.needsSnapshot.then(() => saveInitialState(group));
       onOpen?.(replica);
     },
@@ -77,7 +77,7 @@ function hasMachine(options: object): options is MachineGroupOptions {
 
 function portOf(
   group: RaftGroup<TypedStateMachine>,
-  callBudget: MachineGroupOptions["callBudget"],
+  { callBudget, forwarding }: MachineGroupOptions,
 ): ReplicaPort {
   return {
     node: group.node,
@@ -89,6 +89,8 @@ function portOf(
     random: () => randomInt(RANDOM_STEPS) / RANDOM_STEPS,
     write: group.write,
     read: group.read,
+    isFinal: ({ code }) =>
+      (code === "notLeader" && forwarding === "refuse") || (code === "nodeStopped" && group.calls.isDraining),
     surveyMembers: () => surveyMembers(group),
   };
 }

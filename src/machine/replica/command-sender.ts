@@ -183,7 +183,8 @@ export class CommandSender {
     const { clock, node } = this.port;
     const delayMs = backoffMs(BACKOFF, call.failures, () => this.port.random());
     const hasTime = clock.nowMs() + delayMs < call.deadlineAtMs;
-    if (!RETRIED.has(error.code) || !hasTime || node.failure !== undefined) throw finalError(call, error);
+    const isFinal = !RETRIED.has(error.code) || this.port.isFinal?.(error) === true;
+    if (isFinal || !hasTime || node.failure !== undefined) throw finalError(call, error);
     call.failures += 1;
     call.mayBeApplied ||= error.mayBeApplied;
     await delay(clock, delayMs, call.signal);

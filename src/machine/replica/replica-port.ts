@@ -2,6 +2,7 @@
 // the test cluster and the simulator.
 
 import type { LogIndex } from "../../core/types.js";
+import type { RaftNodeError } from "../../node/errors.js";
 import type { Clock, Logger } from "../../node/ports.js";
 import type { RaftNode } from "../../node/raft-node.js";
 
@@ -66,4 +67,6 @@ export interface ReplicaPort {
   surveyMembers?(): Promise<readonly (MemberReport | undefined)[]>;
   /** Calls `reader` once this node's state is as recent as the options require. @throws RaftNodeError */
   read<T>(reader: () => T, options: StateReadOptions): Promise<T>;
+  /** Whether a retry on this node is useless, although a new leader would normally help. Default: never. */
+  isFinal?(error: RaftNodeError): boolean;
 }

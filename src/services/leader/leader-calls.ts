@@ -138,6 +138,11 @@ export class LeaderCalls {
     );
   }
 
+  /** Whether the node refuses new calls, because it is shutting down. */
+  get isDraining(): boolean {
+    return this.#draining;
+  }
+
   /** Whether a client has recently read or written on this node. */
   get isInUse(): boolean {
     return this.#clock.nowMs() - this.#lastUsedMs < IN_USE_MS;

@@ -124,6 +124,19 @@ test("an undeclared method is retried after a refusal, and interceptors see one 
   expect([calls, runs.length]).toEqual([1, 1]);
 });
 
+test("a command leaves a follower that refuses to forward, without waiting for its deadline", async () => {
+  const { follower } = await startWordCluster({ forwarding: "refuse" });
+  const { value } = await clientOf([follower.link.address]).touch({ value: "a" });
+  expect(value).toBe("1");
+});
+
+test("a command is not retried on a node that is shutting down", async () => {
+  const { replica } = (await startWordCluster()).follower;
+  await replica.calls.drain(0);
+  const options = { deadlineMs: 60_000, signal: AbortSignal.timeout(30_000) };
+  await expect(replica.commands.add("a", options)).rejects.toMatchObject({ code: "nodeStopped" });
+});
+
 test("forwarding applies the commands of an idempotent method once for a client without a key", async () => {
   const { leader, runs } = await clusterWith("noLeader", { isForwarded: true });
   const { value } = await createClient(Topics, transportTo(leader.link)).touch({ value: "a b" });
