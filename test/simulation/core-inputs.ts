@@ -49,12 +49,18 @@ export function recordCoreInputs(inputs: CoreInput[]): () => void {
 
   const { prototype } = RawNode;
   const { tick, step, proposeBatch, proposeConfChange, readIndex, requestSnapshot } = prototype;
-  const { transferLeader, reportUnreachable, ready, onPersistReady } = prototype;
+  const { campaign, transferLeader, reportUnreachable, ready, onPersistReady } = prototype;
   Object.assign(prototype, {
     tick(this: RawNode) {
       const before = this.raft.role;
       const startsElection = () => this.raft.role !== before && this.raft.role.kind !== "follower";
       return recorded(this, tick.bind(this), () => ({ kind: "tick", startsElection: startsElection() }));
+    },
+    campaign(this: RawNode) {
+      return recorded(this, campaign.bind(this), ({ accepted }) => ({
+        kind: "tick",
+        startsElection: accepted,
+      }));
     },
     step(this: RawNode, message: Message) {
       return recorded(this, step.bind(this, message), () => ({ kind: "message", message }));
@@ -92,6 +98,6 @@ export function recordCoreInputs(inputs: CoreInput[]): () => void {
   });
   return () => {
     Object.assign(prototype, { tick, step, proposeBatch, proposeConfChange, readIndex, requestSnapshot });
-    Object.assign(prototype, { transferLeader, reportUnreachable, ready, onPersistReady });
+    Object.assign(prototype, { campaign, transferLeader, reportUnreachable, ready, onPersistReady });
   };
 }
