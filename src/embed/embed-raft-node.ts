@@ -71,7 +71,7 @@ export async function embedRaftNode<M extends StateMachine>(
       gateway: gateway?.paths,
       files: (path) => gateway?.files?.(path) ?? consoleFile?.(path),
     });
-    if (options.listen !== false) host.network.transport.announce();
+    if (options.listen !== undefined) host.network.transport.announce();
     const close = () => groups.close();
     return { ...group, ...listeners, ...reloads(host), close, [Symbol.asyncDispose]: close };
   });
