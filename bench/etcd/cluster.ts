@@ -73,6 +73,8 @@ export class Cluster {
         : spawn(process.execPath, this.#ownArguments(member), {
             stdio: ["ignore", "ignore", "inherit", "ipc"],
           });
+    // The report that a node listens would stay queued, and be taken for a response of the step probe.
+    member.process.on("message", () => {});
   }
 
   async stop({ process: child }: Member, signal: NodeJS.Signals = "SIGKILL"): Promise<void> {
