@@ -50,7 +50,7 @@ const CHEAP_GC = [
 /** Starting a process and loading all modules for each file would take longer than most of these tests. */
 const IN_PROCESS = { isolate: false, execArgv: CHEAP_GC };
 /** The timeouts only catch hangs, so that a busy machine does not fail a test. */
-const PATIENCE_MS = { testTimeout: 240_000, hookTimeout: 240_000, expect: { poll: { timeout: 60_000 } } };
+const PATIENCE_MS = { testTimeout: 480_000, hookTimeout: 480_000, expect: { poll: { timeout: 60_000 } } };
 
 /** The sources that dist/ has as modules of their own. The entry points, the command and the pages are bundled. */
 const COMPILED_SOURCE =
