@@ -1,12 +1,6 @@
 // Keeps rows in key order, split into blocks so that an insertion moves only a few rows.
 
-export interface Bounds {
-  /** Inclusive. */
-  readonly start: string;
-  /** Exclusive. Undefined if there is no upper bound. */
-  readonly end: string | undefined;
-  readonly reverse?: boolean | undefined;
-}
+import type { Bounds } from "./rows.js";
 
 const MAX_BLOCK_ROWS = 256;
 

@@ -297,7 +297,7 @@ test("a restore that fails leaves the previous state and no temporary file", asy
   await expect(copyState(stateMachine, inMemory.stateMachine)).rejects.toThrow(
     "written by a durable machine",
   );
-  expect([await queries.names(""), readdirSync(dir)]).toEqual([["kept"], [FILE]]);
+  expect([await queries.names(""), readdirSync(dir)]).toEqual([["kept"], [FILE, `${FILE}-lock`]]);
 });
 
 test("a damaged record stops a running node, and is found at the next start", async () => {

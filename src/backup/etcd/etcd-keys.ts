@@ -5,8 +5,8 @@ import { maxOf } from "../../core/types.js";
 import { type KeyValue, KeyValueSchema } from "../../gen/etcd/kv_pb.js";
 import { keyText } from "../../placement/kv/kv-key.js";
 import { MAX_KEY_BYTES, MAX_VALUE_BYTES } from "../../placement/kv/kv-limits.js";
-import { bytesOf } from "../../placement/kv/tables/rows.js";
 import { storedKey } from "../../placement/kv/tables/stored-keys.js";
+import { bytesOf } from "../../util/rows.js";
 import type { BoltEntry, BoltFile } from "./bolt-file.js";
 import type { KeyIndex, VersionRef } from "./key-index.js";
 

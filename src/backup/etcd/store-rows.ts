@@ -19,8 +19,9 @@ import {
   positionKey,
 } from "../../placement/kv/tables/change-pages.js";
 import { RECORD_CODEC } from "../../placement/kv/tables/codecs.js";
-import { bytesOf, type TableName } from "../../placement/kv/tables/rows.js";
+import type { TableName } from "../../placement/kv/tables/rows.js";
 import { isLong, storedKey } from "../../placement/kv/tables/stored-keys.js";
+import { bytesOf } from "../../util/rows.js";
 import type { BoltFile } from "./bolt-file.js";
 import { FIRST_REVISION, readChanges, readVersion } from "./etcd-keys.js";
 import { readLeases, type Survey } from "./etcd-survey.js";

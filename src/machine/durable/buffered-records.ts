@@ -1,7 +1,8 @@
 // The current records of a durable machine: its store, overlaid with the changes that have not been written yet.
 
-import type { Bounds } from "../../util/sorted-rows.js";
-import { type BufferedRow, WriteBuffer } from "../../util/write-buffer.js";
+import type { LogIndex } from "../../core/types.js";
+import type { Bounds } from "../../util/rows.js";
+import { WriteBuffers } from "../../util/write-buffer.js";
 import type { StateRecord } from "../records.js";
 import { EmptySpans } from "./empty-spans.js";
 import type { RecordStore } from "./record-store.js";
@@ -13,39 +14,33 @@ const MIN_SPAN_RECORDS = 4;
 /** It is above every key. */
 const END_OF_KEYS = "\xff";
 
-/** A new object replaces it whenever the contents of the store change, so iterations notice that their page is out of date. */
-interface Layers {
-  readonly store: RecordStore;
-  /** The changes that are being written. The store may or may not show them yet. */
-  readonly flushing: WriteBuffer | undefined;
-  readonly pending: WriteBuffer;
-}
-
 export class BufferedRecords {
-  #layers: Layers;
+  #store: RecordStore;
+  #buffers = new WriteBuffers();
+  /** Counts the changes of the store, so that iterations notice when their page is out of date. */
+  #storeVersion = 0;
   #empty = new EmptySpans();
 
   constructor(store: RecordStore) {
-    this.#layers = { store, flushing: undefined, pending: new WriteBuffer() };
+    this.#store = store;
   }
 
   get store(): RecordStore {
-    return this.#layers.store;
+    return this.#store;
   }
 
-  get pending(): WriteBuffer {
-    return this.#layers.pending;
+  get pendingBytes(): number {
+    return this.#buffers.open.bytes;
   }
 
   get(key: string): string | undefined {
-    const { store, flushing, pending } = this.#layers;
-    const row = pending.get(key) ?? flushing?.get(key);
-    return row === undefined ? store.get(key) : row.encoded;
+    const row = this.#buffers.get(key);
+    return row === undefined ? this.#store.get(key) : row.encoded;
   }
 
   set(key: string, value: string | undefined): void {
     if (value !== undefined) this.#empty.remove(key);
-    this.#layers.pending.set({ key, encoded: value });
+    this.#buffers.open.set({ key, encoded: value });
   }
 
   /**
@@ -55,7 +50,7 @@ export class BufferedRecords {
   *range(bounds: Bounds): Generator<StateRecord> {
     const { reverse = false } = bounds;
     let { start, end = END_OF_KEYS } = bounds;
-    let layers: Layers | undefined;
+    let pageVersion: number | undefined;
     /** The next records of the store, last one first. Undefined when the store has no more. */
     let page: StateRecord[] | undefined;
     let pageRecords = FIRST_PAGE_RECORDS;
@@ -68,26 +63,20 @@ export class BufferedRecords {
         if (reverse) end = position;
         else start = position;
         if (start >= end) return;
-        layers = undefined;
+        pageVersion = undefined;
       }
       const rest = { start, end, reverse };
-      if (layers !== this.#layers || page?.length === 0) {
-        layers = this.#layers;
-        page = layers.store.scan(rest, pageRecords).reverse();
+      if (pageVersion !== this.#storeVersion || page?.length === 0) {
+        pageVersion = this.#storeVersion;
+        page = this.#store.scan(rest, pageRecords).reverse();
         if (page.length === 0) page = undefined;
         pageRecords = Math.min(4 * pageRecords, MAX_PAGE_RECORDS);
       }
       const stored = page?.at(-1);
-      let next: BufferedRow | undefined = stored && { key: stored[0], encoded: stored[1] };
-      for (const buffer of [layers.flushing, layers.pending]) {
-        const row = buffer?.first(rest, 1)[0];
-        if (
-          row !== undefined &&
-          (next === undefined || (reverse ? row.key >= next.key : row.key <= next.key))
-        )
-          next = row;
-      }
-      if (passed >= MIN_SPAN_RECORDS && (next === undefined || next.encoded !== undefined)) {
+      const rows = stored === undefined ? [] : [{ key: stored[0], value: stored[1] }];
+      const next = this.#buffers.overlay({ rows, more: rows.length > 0 }, rest, 1, (row) => row.encoded)
+        .rows[0];
+      if (passed >= MIN_SPAN_RECORDS && (next === undefined || next.value !== undefined)) {
         if (reverse) this.#empty.add(next === undefined ? start : `${next.key}\0`, origin);
         else this.#empty.add(origin, next?.key ?? end);
       }
@@ -96,27 +85,32 @@ export class BufferedRecords {
       if (reverse) end = next.key;
       else start = `${next.key}\0`;
       passed += 1;
-      if (next.encoded === undefined) continue;
-      yield [next.key, next.encoded];
+      if (next.value === undefined) continue;
+      yield [next.key, next.value];
       origin = reverse ? end : start;
       passed = 0;
     }
   }
 
-  /** Returns the pending changes, which stay readable until `endFlush`. */
-  beginFlush(): WriteBuffer {
-    const { store, pending } = this.#layers;
-    this.#layers = { store, flushing: pending, pending: new WriteBuffer() };
-    return pending;
+  /** Writes the pending changes, which stay readable meanwhile. */
+  async flush(appliedIndex: LogIndex): Promise<void> {
+    const { rows, written } = this.#buffers.closeBatch();
+    await this.#store.write(
+      rows.map(({ key, encoded }) => [key, encoded]),
+      appliedIndex,
+    );
+    written();
+    this.#storeChanged();
   }
 
-  endFlush(): void {
-    this.#layers = { ...this.#layers, flushing: undefined };
-    this.#empty = new EmptySpans();
+  replaceStore(store: RecordStore, pending: "keep" | "discard"): void {
+    this.#store = store;
+    if (pending === "discard") this.#buffers = new WriteBuffers();
+    this.#storeChanged();
   }
 
-  replaceStore(store: RecordStore, pending: WriteBuffer): void {
-    this.#layers = { store, flushing: undefined, pending };
+  #storeChanged(): void {
+    this.#storeVersion += 1;
     this.#empty = new EmptySpans();
   }
 }

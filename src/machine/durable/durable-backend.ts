@@ -5,9 +5,8 @@ import type { LogIndex } from "../../core/types.js";
 import { systemClock } from "../../node/loop/system-clock.js";
 import type { Cancel, StateContents, StateOwner } from "../../node/ports.js";
 import { hash32 } from "../../util/hash32.js";
-import type { Bounds } from "../../util/sorted-rows.js";
+import type { Bounds } from "../../util/rows.js";
 import { toError } from "../../util/thrown.js";
-import { WriteBuffer } from "../../util/write-buffer.js";
 import type { PinnedRecords, StateBackend } from "../backend.js";
 import { Budget } from "../budget.js";
 import type { ChangeHistory } from "../change-history.js";
@@ -76,7 +75,7 @@ export class DurableBackend implements StateBackend<unknown> {
   }
 
   get isFull(): boolean {
-    return this.#records.pending.bytes >= MAX_PENDING_BYTES;
+    return this.#records.pendingBytes >= MAX_PENDING_BYTES;
   }
 
   begin(budget: Budget): unknown {
@@ -111,7 +110,7 @@ export class DurableBackend implements StateBackend<unknown> {
     this.appliedIndex = appliedIndex;
     // A failure is kept in `#fault`, and the next batch of commands throws it.
     const flush = (): void => void this.#flush().catch(() => {});
-    if (this.inMemory || this.#records.pending.bytes >= FLUSH_BYTES) flush();
+    if (this.inMemory || this.#records.pendingBytes >= FLUSH_BYTES) flush();
     else this.#cancelTimer ??= systemClock.after(FLUSH_DELAY_MS, flush);
   }
 
@@ -130,7 +129,7 @@ export class DurableBackend implements StateBackend<unknown> {
   restore(appliedIndex: LogIndex, batches: RecordBatches): Promise<void> {
     return this.#enqueue(async () => {
       const store = await this.#records.store.rebuild(appliedIndex, requireTables(batches));
-      this.#replaceStore(store, new WriteBuffer());
+      this.#replaceStore(store, "discard");
       this.#load(appliedIndex);
     });
   }
@@ -148,7 +147,7 @@ export class DurableBackend implements StateBackend<unknown> {
         if (this.#closing !== undefined) throw new Error("the state machine was closed during a compaction");
       });
       try {
-        this.#replaceStore(await store.rebuild(store.appliedIndex, batches), this.#records.pending);
+        this.#replaceStore(await store.rebuild(store.appliedIndex, batches), "keep");
       } finally {
         release();
       }
@@ -245,20 +244,18 @@ export class DurableBackend implements StateBackend<unknown> {
     this.#cancelTimer?.();
     this.#cancelTimer = undefined;
     this.#requireIntact();
-    const { store } = this.#records;
-    if (store.appliedIndex === this.appliedIndex) return;
+    if (this.#records.store.appliedIndex === this.appliedIndex) return;
     const changes = this.ledger.isExact ? this.#storedHistory.takeChanges(this.appliedIndex) : [];
     for (const [key, value] of [...changes, ...this.ledger.takeChanges()]) this.#records.set(key, value);
     try {
-      await store.write(this.#records.beginFlush().changes(), this.appliedIndex);
+      await this.#records.flush(this.appliedIndex);
     } catch (error) {
       this.fail(error);
       throw error;
     }
-    this.#records.endFlush();
   }
 
-  #replaceStore(store: RecordStore, pending: WriteBuffer): void {
+  #replaceStore(store: RecordStore, pending: "keep" | "discard"): void {
     const previous = this.#records.store;
     this.#records.replaceStore(store, pending);
     this.#retired.add(previous);

@@ -1,7 +1,8 @@
 // A record store without a disk, on which tests and simulations run durable machines.
 
 import type { LogIndex } from "../../core/types.js";
-import { type Bounds, SortedRows } from "../../util/sorted-rows.js";
+import type { Bounds } from "../../util/rows.js";
+import { SortedRows } from "../../util/sorted-rows.js";
 import type { PinnedRecords } from "../backend.js";
 import type { StateRecord } from "../records.js";
 import type { RecordBatches, RecordChange, RecordStore } from "./record-store.js";

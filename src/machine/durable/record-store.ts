@@ -2,7 +2,7 @@
 
 import type { LogIndex } from "../../core/types.js";
 import type { StateOwner } from "../../node/ports.js";
-import type { Bounds } from "../../util/sorted-rows.js";
+import type { Bounds } from "../../util/rows.js";
 import type { PinnedRecords } from "../backend.js";
 import type { StateRecord } from "../records.js";
 

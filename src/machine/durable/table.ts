@@ -1,6 +1,6 @@
 // The typed tables through which handlers and queries use a durable state.
 
-import type { Bounds } from "../../util/sorted-rows.js";
+import type { Bounds } from "../../util/rows.js";
 import { type Budget, Cost, MAX_BYTES } from "../budget.js";
 import { decodeValue, encodeValue } from "../plain-data.js";
 import { RecordKind, type StateRecord } from "../records.js";

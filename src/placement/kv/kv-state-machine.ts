@@ -24,6 +24,7 @@ import type {
   StateOwner,
 } from "../../node/ports.js";
 import { ServiceError } from "../../services/connect-errors.js";
+import { removeCopies } from "../../storage/lmdb/copy-and-swap.js";
 import { isMissing, makeFolderDurable } from "../../storage/storage-files.js";
 import { delay } from "../../util/delay.js";
 import type { HistogramView } from "../../util/histogram.js";
@@ -32,9 +33,9 @@ import { readEtcdTxn } from "../etcd/etcd-reads.js";
 import type { KvAuth } from "../users/auth.js";
 import { decodeCommand, encodeAllowFormat } from "./commands/kv-command.js";
 import { NEWEST_COMMAND_FORMAT } from "./commands/kv-formats.js";
-import { KvFileCompaction } from "./disk/kv-file-compaction.js";
+import { COMPACTED_PREFIX, KvFileCompaction } from "./disk/kv-file-compaction.js";
 import type { KvStore } from "./disk/kv-store.js";
-import { KvStoreBuilder } from "./disk/kv-store-builder.js";
+import { buildBlankStore, buildStore, fillFromSnapshot, INCOMING_PREFIX } from "./disk/kv-store-builder.js";
 import { openRecovered } from "./disk/kv-store-recovery.js";
 import { KvWriteBehind } from "./disk/kv-write-behind.js";
 import type { KvWriteLimits } from "./disk/kv-write-limits.js";
@@ -130,9 +131,8 @@ export class KvStateMachine implements StateMachine {
    */
   static async open(options: KvStateMachineOptions): Promise<KvStateMachine> {
     await makeFolderDurable(options.dir);
-    await KvStoreBuilder.discardLeftovers(options.dir);
-    await KvFileCompaction.discardLeftovers(options.dir);
-    if (isMissing(storePath(options.dir))) await beginBlank(options.dir);
+    for (const prefix of [INCOMING_PREFIX, COMPACTED_PREFIX]) await removeCopies(options.dir, prefix);
+    if (isMissing(storePath(options.dir))) await buildBlankStore(storePath(options.dir));
     const store = await openRecovered(storePath(options.dir));
     try {
       return new KvStateMachine(options, store);
@@ -321,15 +321,11 @@ export class KvStateMachine implements StateMachine {
 
   async restore(appliedIndex: LogIndex, body: AsyncIterable<Uint8Array>): Promise<void> {
     this.#throwIfFailed();
-    const builder = await KvStoreBuilder.begin(this.#dir);
-    builder.store.owner = this.stateOwner;
-    try {
-      await builder.fill(appliedIndex, body);
-    } catch (error) {
-      await builder.abandon();
-      throw error;
-    }
-    await this.#replaceStore((path) => builder.replace(path));
+    const fill = (store: KvStore): Promise<void> => {
+      store.owner = this.stateOwner;
+      return fillFromSnapshot(store, appliedIndex, body);
+    };
+    await buildStore(storePath(this.#dir), fill, (swap) => this.#replaceStore(swap));
     this.#logger?.info(
       { appliedIndex, records: this.#state.recordCount },
       "state of the key-value store replaced by a snapshot",
@@ -340,7 +336,7 @@ export class KvStateMachine implements StateMachine {
     return this.#replaceStore(async (path) => {
       // Delete the old file first, because the disk may be full.
       await rm(path);
-      await beginBlank(this.#dir);
+      await buildBlankStore(path);
     });
   }
 
@@ -514,12 +510,6 @@ export class KvStateMachine implements StateMachine {
   #throwIfFailed(): void {
     if (this.#failure !== undefined) throw this.#failure;
   }
-}
-
-async function beginBlank(dir: string): Promise<void> {
-  const blank = await KvStoreBuilder.begin(dir);
-  await blank.fillBlank();
-  await blank.replace(storePath(dir));
 }
 
 function storePath(dir: string): string {

@@ -1,14 +1,15 @@
-// Replaces an LMDB file that is in use by a copy. LMDB reuses free pages but never shrinks a file, and a copy has none. After a
-// crash at any point, one of the two complete files has the name.
+// Builds an LMDB file under another name, and then puts it in place. Restores do this, and so do compactions, since LMDB never
+// shrinks a file. After a crash at any point, one of the two complete files has the name.
 
-import { link, open, rename, rm } from "node:fs/promises";
+import { link, open, readdir, rename, rm } from "node:fs/promises";
 import { dirname, join } from "node:path";
 import { StorageFault } from "../storage-fault.js";
-import { syncFolder } from "../storage-files.js";
+import { isMissing, syncFolder } from "../storage-files.js";
 
 export interface CopyAndSwap<Copy extends { close(): Promise<void> }> {
+  /** It need not exist. */
   readonly file: string;
-  /** The beginning of the names of the copy's files. After a crash, the caller must delete them. */
+  /** The beginning of the names of the copy's files. After a crash, `removeCopies` deletes them. */
   readonly prefix: string;
   create(path: string): Copy | Promise<Copy>;
   /**
@@ -16,23 +17,25 @@ export interface CopyAndSwap<Copy extends { close(): Promise<void> }> {
    * with writes paused for both.
    */
   fill(copy: Copy, swap: () => Promise<void>): Promise<void>;
-  closeReplaced(): Promise<void>;
+  closeReplaced?(): Promise<void>;
 }
 
 /** Makes file names unique, because LMDB identifies open files by name. */
 let generation = 0;
 
 /**
- * Resolves with whether the file was replaced.
+ * The copy stays open if it has replaced the file.
  * @throws StorageFault `writeFailed`, after which neither file may be written. Other errors leave the file in use unchanged.
  */
 export async function copyAndSwap<Copy extends { close(): Promise<void> }>(
   steps: CopyAndSwap<Copy>,
-): Promise<boolean> {
+): Promise<{ readonly copy: Copy; readonly isReplaced: boolean }> {
   generation += 1;
-  const path = join(dirname(steps.file), `${steps.prefix}-${generation}.mdb`);
+  // The number is the extension, because lmdb retains a database for every other name that it has opened.
+  const path = join(dirname(steps.file), `${steps.prefix}-mdb.${generation}`);
   // The last close of an unlinked file frees its blocks, which is slow. This handle moves that work off the event loop.
-  const old = await open(steps.file, "r");
+  // On Windows, it would prevent the rename.
+  const old = process.platform === "win32" || isMissing(steps.file) ? undefined : await open(steps.file, "r");
   let isReplaced = false;
   try {
     const copy = await steps.create(path);
@@ -46,13 +49,20 @@ export async function copyAndSwap<Copy extends { close(): Promise<void> }>(
       if (!(error instanceof StorageFault)) await closing;
       throw error;
     });
-    await (isReplaced ? steps.closeReplaced() : copy.close());
-    return isReplaced;
+    await (isReplaced ? steps.closeReplaced?.() : copy.close());
+    return { copy, isReplaced };
   } finally {
     // The next start deletes what cannot be deleted now.
     for (const ending of ["", "-lock", "-lock-before"])
       await rm(path + ending, { force: true }).catch(() => {});
-    await old.close();
+    await old?.close().catch(() => {});
+  }
+}
+
+/** Deletes the unfinished copies that a crash has left. */
+export async function removeCopies(dir: string, prefix: string): Promise<void> {
+  for (const name of await readdir(dir)) {
+    if (name.startsWith(prefix)) await rm(join(dir, name), { force: true });
   }
 }
 
@@ -70,7 +80,7 @@ async function takeName(copy: string, file: string): Promise<void> {
     // It is unknown which file would have the name after a crash.
     throw new StorageFault("writeFailed", {
       file,
-      problem: "the compacted file could not be made durable under its name",
+      problem: "the new file could not be made durable under its name",
       remedy: "repair the disk, then start the node again: nothing after this was acknowledged",
       cause,
     });

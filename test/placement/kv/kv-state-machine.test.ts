@@ -2,7 +2,8 @@
 // memory, and reopening.
 
 import { statSync, truncateSync, writeFileSync } from "node:fs";
-import { open as openFile } from "node:fs/promises";
+import fileSystem, { open as openFile } from "node:fs/promises";
+import { syncBuiltinESMExports } from "node:module";
 import { join } from "node:path";
 import { create } from "@bufbuild/protobuf";
 import { describe, expect, onTestFinished, test, vi } from "vitest";
@@ -16,7 +17,6 @@ import {
 import { NEWEST_COMMAND_FORMAT } from "../../../src/placement/kv/commands/kv-formats.js";
 import { bodyForNewStore } from "../../../src/placement/kv/disk/kv-snapshot-format.js";
 import { KvStore } from "../../../src/placement/kv/disk/kv-store.js";
-import { KvStoreBuilder } from "../../../src/placement/kv/disk/kv-store-builder.js";
 import { keySpan, prefixSpan } from "../../../src/placement/kv/kv-key-range.js";
 import { KvStateMachine, type KvStateMachineOptions } from "../../../src/placement/kv/kv-state-machine.js";
 import { temporaryFolder } from "../../support/temporary-folder.js";
@@ -321,7 +321,8 @@ describe("disk failures", () => {
       });
     },
     "replacing the file": () => {
-      vi.spyOn(KvStoreBuilder.prototype, "replace").mockRejectedValueOnce(new Error("the disk is broken"));
+      vi.spyOn(fileSystem, "rename").mockRejectedValueOnce(new Error("the disk is broken"));
+      syncBuiltinESMExports();
     },
     "opening the new file": () => {
       vi.spyOn(KvStore, "open").mockRejectedValueOnce(new Error("the disk is broken"));
@@ -333,6 +334,7 @@ describe("disk failures", () => {
     async (_, breakStep) => {
       onTestFinished(() => {
         vi.restoreAllMocks();
+        syncBuiltinESMExports();
       });
       const { machine: other } = await openMachine();
       await applyAll(other, [setCommand(1n, "a", "1"), setCommand(2n, "a", "2"), setCommand(3n, "a", "3")]);
@@ -450,7 +452,7 @@ describe("damaged files", () => {
       await file.write(Buffer.from("N"), 0, 1, at);
     }
     await file.close();
-    await expect(KvStateMachine.open({ dir })).rejects.toThrow(/key "a": the record is corrupt/);
+    await expect(KvStateMachine.open({ dir })).rejects.toThrow(/key "a": the checksum does not match/);
   });
 });
 

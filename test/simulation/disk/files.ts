@@ -48,7 +48,7 @@ export async function open(): Promise<{ close(): Promise<void> }> {
 export async function rm(path: string): Promise<void> {
   const disk = diskOf(path);
   if (!disk.stores.has(path)) return;
-  await disk.write(`remove ${path}`, () => {
+  await disk.write("the removal of a store", () => {
     disk.stores.delete(path);
   });
 }

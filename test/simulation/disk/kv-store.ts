@@ -8,15 +8,12 @@ import { decodeRecord, encodeRecord, RecordArena } from "../../../src/placement/
 import type { KvPin, PinnedRow } from "../../../src/placement/kv/disk/kv-store.js";
 import { StoreFileCheck } from "../../../src/placement/kv/disk/kv-store-check.js";
 import {
-  type Bounds,
-  binaryString,
-  bytesOf,
-  type Chunk,
   type StoredRow,
   TABLE_NAMES,
   type TableFile,
   type TableName,
 } from "../../../src/placement/kv/tables/rows.js";
+import { type Bounds, binaryString, bytesOf, type Chunk } from "../../../src/util/rows.js";
 import { copyOfStore, type Disk, diskOf, type StoreImage } from "./disk.js";
 
 /** Far fewer than a caller asks for, so that small stores are read in several chunks too. */

@@ -1,7 +1,7 @@
 // Failed commits to a state machine's file.
 
 import { expect, onTestFinished, test, vi } from "vitest";
-import { commitBatch } from "../../../src/storage/lmdb/commit-batch.js";
+import { commitBatch } from "../../../src/storage/state/commit-batch.js";
 
 test("a failed commit is reported within a second, even if lmdb never gives its cause", async () => {
   vi.useFakeTimers();

@@ -1,8 +1,8 @@
 // A union of spans of keys, which finds a key in logarithmic time.
 
+import { binaryString } from "../../../util/rows.js";
 import { intervalOf } from "../../../util/sorted-rows.js";
 import type { KeySpan } from "../kv-key-range.js";
-import { binaryString } from "../tables/rows.js";
 
 /** Sorts after every binary key. */
 const NO_END = "\u0100";

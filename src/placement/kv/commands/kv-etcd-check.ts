@@ -11,13 +11,13 @@ import {
   type RequestOp,
   type TxnRequest,
 } from "../../../gen/etcd/rpc_pb.js";
+import { binaryString } from "../../../util/rows.js";
 import {
   type CommandLimits,
   keyLengthProblem,
   leasedValueProblem,
   MAX_TXN_OPERATIONS,
 } from "../kv-limits.js";
-import { binaryString } from "../tables/rows.js";
 import { KeyIntervals } from "./key-intervals.js";
 import { etcdSpan } from "./kv-etcd-range.js";
 import { LIMITS } from "./kv-formats.js";

@@ -2,13 +2,13 @@
 // it keeps puts and deleted spans, and no records.
 
 import type { KvRecord } from "../../../gen/records_pb.js";
-import { type Bounds, SortedRows } from "../../../util/sorted-rows.js";
+import { type Bounds, binaryString } from "../../../util/rows.js";
+import { SortedRows } from "../../../util/sorted-rows.js";
 import { binaryKey, keyOfBinary } from "../kv-key.js";
 import type { KeySpan } from "../kv-key-range.js";
 import { recordAfterPut } from "../kv-record.js";
 import type { KeyRecord } from "../tables/key-record.js";
 import type { ScanOptions } from "../tables/kv-reader.js";
-import { binaryString } from "../tables/rows.js";
 import { KeyIntervals } from "./key-intervals.js";
 import { type Put, writtenBy } from "./kv-operations.js";
 import type { KvView } from "./kv-view.js";

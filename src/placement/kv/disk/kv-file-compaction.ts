@@ -1,15 +1,15 @@
 // Rewrites the store's file without its free pages. The rows are copied to a new file while the store keeps running. Then the rows
 // that changed meanwhile are copied, and the files are swapped.
 
-import { readdir, rm } from "node:fs/promises";
-import { join } from "node:path";
 import { create } from "@bufbuild/protobuf";
 import { type KvStoreState, KvStoreStateSchema } from "../../../gen/records_pb.js";
 import { RaftNodeError } from "../../../node/errors.js";
 import { copyAndSwap } from "../../../storage/lmdb/copy-and-swap.js";
 import { freeSpaceIn } from "../../../storage/space-guard.js";
 import { StorageFault } from "../../../storage/storage-fault.js";
-import { binaryString, bytesOf, type StoredRow, TABLE_NAMES, type TableName } from "../tables/rows.js";
+import { binaryString, bytesOf } from "../../../util/rows.js";
+import { type StoredRow, TABLE_NAMES, type TableName } from "../tables/rows.js";
+import { pagesOf } from "./kv-snapshot-format.js";
 import { type KvPin, KvStore } from "./kv-store.js";
 
 export interface KvFileCompactionParts {
@@ -23,7 +23,7 @@ export interface KvFileCompactionParts {
   readonly fail: (error: unknown) => Error;
 }
 
-const PREFIX = "compacted";
+export const COMPACTED_PREFIX = "compacted";
 /** A file with less free space than this is not compacted. Even the smallest files have some. */
 const MIN_FREE_PART = 0.2;
 const MIN_FREE_BYTES = 256 * 1024;
@@ -58,13 +58,6 @@ export class KvFileCompaction {
   #isStopped = false;
 
   constructor(private readonly parts: KvFileCompactionParts) {}
-
-  /** Deletes the unfinished copies that a crash has left. */
-  static async discardLeftovers(dir: string): Promise<void> {
-    const names = await readdir(dir);
-    const leftovers = names.filter((name) => name.startsWith(PREFIX));
-    await Promise.all(leftovers.map((name) => rm(join(dir, name), { force: true })));
-  }
 
   /** Must be called for every write to the file. */
   written(rows: readonly StoredRow[], state: KvStoreState): void {
@@ -117,14 +110,14 @@ export class KvFileCompaction {
     await this.#requireSpace(usedBytes);
     return copyAndSwap({
       file: store().path,
-      prefix: PREFIX,
+      prefix: COMPACTED_PREFIX,
       create: (path) => KvStore.create(path),
       fill: (copy, swap) => this.#fill(copy, swap),
       closeReplaced: async () => {
         await (this.#isStopped ? this.#old?.close() : this.#old?.closeWhenReleased());
         this.#old = undefined;
       },
-    });
+    }).then(({ isReplaced }) => isReplaced);
   }
 
   async #requireSpace(usedBytes: number): Promise<void> {
@@ -159,10 +152,9 @@ export class KvFileCompaction {
 
   async #copyRows(pin: KvPin, copy: KvStore): Promise<void> {
     for (const table of TABLE_NAMES) {
-      let page = pin.page(table, undefined, PAGE_BYTES);
-      for (let last = page.at(-1); last !== undefined && !this.#isStopped; last = page.at(-1)) {
+      for (const page of pagesOf(pin, table, PAGE_BYTES)) {
+        if (this.#isStopped) return;
         await copy.write(page, INCOMPLETE_STATE);
-        page = pin.page(table, last.key, PAGE_BYTES);
       }
     }
   }

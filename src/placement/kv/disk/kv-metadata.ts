@@ -1,7 +1,8 @@
 // The store's metadata: leases, and the sessions of clients. The key of each is its kind and an id of fixed length.
 
+import { type Bounds, boundsAfter } from "../../../util/rows.js";
 import { CLIENT_ID_BYTES } from "../kv-limits.js";
-import { type Bounds, boundsAfter, type StoredRow, type TableFile } from "../tables/rows.js";
+import type { StoredRow, TableFile } from "../tables/rows.js";
 import { encodeRecord, type RecordArena } from "./kv-record-codec.js";
 
 const ID_BYTES = { lease: 8, session: CLIENT_ID_BYTES } as const;

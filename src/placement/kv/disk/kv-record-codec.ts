@@ -1,13 +1,9 @@
-// The layout of a record in LMDB: a CRC-32 of key and body, followed by the body. The checksum covers the key, so that a record
-// under the wrong key is detected.
+// The layout of the store's records in LMDB: a checksum, followed by the body.
 
 import { NO_BYTES } from "../../../core/messages.js";
-import { crc32 } from "../../../storage/checksum.js";
-import { REBUILD_REMEDY, StorageFault } from "../../../storage/storage-fault.js";
-import { crc32OfBinaryString } from "../../../util/crc32.js";
-import { binaryString, bytesOf, type RowKey } from "../tables/rows.js";
+import { CHECKSUM_BYTES, rowChecksum, verifiedBody } from "../../../storage/state/row-checksum.js";
+import type { RowKey } from "../../../util/rows.js";
 
-const CHECKSUM_BYTES = 4;
 const ARENA_CHUNK_BYTES = 16 * 1024;
 const MAX_SHARED_BYTES = ARENA_CHUNK_BYTES / 4;
 
@@ -42,7 +38,7 @@ export class RecordArena {
 export function encodeRecord(key: RowKey, body: Uint8Array, arena: RecordArena): Buffer {
   const stored = arena.take(CHECKSUM_BYTES + body.length);
   stored.set(body, CHECKSUM_BYTES);
-  arena.last.writeUInt32BE(checksumOf(key, body), stored.byteOffset);
+  arena.last.writeUInt32BE(rowChecksum(key, body), stored.byteOffset);
   return Buffer.from(stored.buffer, stored.byteOffset, stored.length);
 }
 
@@ -57,7 +53,7 @@ export function encodeRecordWith<V>(
   const stored = arena.take(CHECKSUM_BYTES + bodyBytes);
   const { byteOffset } = stored;
   codec.put(arena.last, byteOffset + CHECKSUM_BYTES, value);
-  arena.last.writeUInt32BE(checksumOf(key, bodyBytes === 0 ? NO_BYTES : bodyOf(stored)), byteOffset);
+  arena.last.writeUInt32BE(rowChecksum(key, bodyBytes === 0 ? NO_BYTES : bodyOf(stored)), byteOffset);
   return stored;
 }
 
@@ -66,26 +62,7 @@ export function bodyOf(stored: Uint8Array): Uint8Array {
   return stored.subarray(CHECKSUM_BYTES);
 }
 
-function checksumOf(key: RowKey, body: Uint8Array): number {
-  return crc32(body, typeof key === "string" ? crc32OfBinaryString(key) : crc32(key));
-}
-
-/**
- * Verifies a stored record and returns its body, as a view into `stored`.
- * @param file the source of the record, for the error message
- * @throws StorageFault `checksum`
- */
+/** Verifies a record from `file`, and returns a view of its body. @throws StorageFault `checksum` */
 export function decodeRecord(file: string, key: RowKey, stored: Uint8Array): Uint8Array {
-  const body = bodyOf(stored);
-  const checksum =
-    ((stored[0] ?? 0) << 24) | ((stored[1] ?? 0) << 16) | ((stored[2] ?? 0) << 8) | (stored[3] ?? 0);
-  if (stored.length < CHECKSUM_BYTES || checksum >>> 0 !== checksumOf(key, body)) {
-    throw new StorageFault("checksum", {
-      file,
-      key: JSON.stringify(bytesOf(binaryString(key)).toString("utf8")),
-      problem: "the record is corrupt",
-      remedy: REBUILD_REMEDY,
-    });
-  }
-  return body;
+  return verifiedBody(file, key, stored, "before");
 }

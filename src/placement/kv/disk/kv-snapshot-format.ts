@@ -18,6 +18,7 @@ import {
 } from "../../../gen/records_pb.js";
 import type { SnapshotSink } from "../../../node/ports.js";
 import { crc32 } from "../../../storage/checksum.js";
+import { binaryString } from "../../../util/rows.js";
 import { withoutLogins } from "../../users/auth.js";
 import { commandFormatProblem, hasFeature } from "../commands/kv-formats.js";
 import { SKIPPED_REVISIONS } from "../commands/kv-restores.js";
@@ -32,7 +33,7 @@ import {
   readPage,
   withoutPrevious,
 } from "../tables/change-pages.js";
-import { binaryString, type TableName } from "../tables/rows.js";
+import type { TableName } from "../tables/rows.js";
 import { MAX_STORED_KEY_BYTES } from "../tables/stored-keys.js";
 import {
   type MetadataKind,

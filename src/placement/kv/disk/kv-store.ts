@@ -1,51 +1,21 @@
 // The tables of the key-value store in one LMDB file. This is the only module of the store that uses LMDB.
 
 import { create, fromBinary, toBinary } from "@bufbuild/protobuf";
-import type { Database, RangeOptions } from "lmdb";
 import { KvOwnerSchema, type KvStoreState, KvStoreStateSchema } from "../../../gen/records_pb.js";
 import type { StateOwner } from "../../../node/ports.js";
-import { inTransaction } from "../../../storage/lmdb/commit-batch.js";
-import { type FileUsage, fileUsage } from "../../../storage/lmdb/file-usage.js";
-import { LmdbFile } from "../../../storage/lmdb/lmdb-file.js";
-import { findDatabase, readTree } from "../../../storage/lmdb/lmdb-tree.js";
-import { PAGE_BYTES, StateEnvironment } from "../../../storage/lmdb/state-environment.js";
+import type { FileUsage } from "../../../storage/lmdb/file-usage.js";
+import { inTransaction } from "../../../storage/state/commit-batch.js";
+import { StateEnvironment } from "../../../storage/state/state-environment.js";
+import { type StateTable, scanKeys, scanRows, TABLE_OPTIONS } from "../../../storage/state/state-table.js";
 import { requireSpaceFor } from "../../../storage/storage-files.js";
-import {
-  type Bounds,
-  binaryString,
-  type Chunk,
-  type Row,
-  type RowKey,
-  type StoredRow,
-  TABLE_NAMES,
-  type TableFile,
-  type TableName,
-} from "../tables/rows.js";
-import { damaged, fileFormatOf, STATE_KEY, tablesOfFormat } from "./kv-file-format.js";
+import { type Bounds, binaryString, type Chunk, type RowKey } from "../../../util/rows.js";
+import { type StoredRow, TABLE_NAMES, type TableFile, type TableName } from "../tables/rows.js";
+import { fileFormatOf, STATE_KEY, tablesOfFormat } from "./kv-file-format.js";
 import { decodeRecord, encodeRecord, RecordArena } from "./kv-record-codec.js";
 import { checkStoreFile, StoreFileCheck, type StoreFileSummary } from "./kv-store-check.js";
 
 const INITIAL_MAP_BYTES = 256 * 1024 * 1024;
 const WATCHDOG_MS = 30_000;
-/** A scan ends after reading this much. */
-const SCAN_BYTES = 256 * 1024;
-
-const MAX_LMDB_KEY_BYTES = 1_978;
-
-/** Keys pass between strings and lmdb's memory directly, without a buffer for each. */
-const TABLE_OPTIONS = {
-  encoding: "binary",
-  cache: false,
-  keyEncoder: {
-    writeKey: (key: RowKey, target: Uint8Array, start: number): number => {
-      if (key.length > MAX_LMDB_KEY_BYTES) throw new RangeError("the key is too long for LMDB");
-      if (typeof key !== "string") target.set(key, start);
-      else for (let at = 0; at < key.length; at += 1) target[start + at] = key.charCodeAt(at);
-      return start + key.length;
-    },
-    readKey: (source: Buffer, start: number, end: number): string => source.toString("latin1", start, end),
-  },
-} as const;
 
 /** A row as it is stored. Copies keep its checksum. */
 export interface PinnedRow extends StoredRow {
@@ -64,14 +34,11 @@ export interface KvPin {
 export class KvStore implements TableFile {
   /** Stored with every write. */
   owner: StateOwner | undefined;
-  readonly #lmdb: StateEnvironment<Uint8Array, RowKey>;
+  readonly #lmdb: StateEnvironment;
   /** A table is created when it is first needed, so that earlier versions can open the file until then. */
-  readonly #tables = new Map<TableName, Database<Uint8Array, RowKey>>();
-  /** Pins read through this descriptor, because a compaction gives the name to another file. */
-  readonly #file: LmdbFile;
+  readonly #tables = new Map<TableName, StateTable>();
   readonly #readArena = new RecordArena();
   readonly #watchdogMs: number;
-  #closing: Promise<void> | undefined;
 
   private constructor(
     /** Changes when the file is renamed. */
@@ -83,7 +50,6 @@ export class KvStore implements TableFile {
     this.#watchdogMs = watchdogMs;
     this.owner = summary.state.owner;
     this.#lmdb = new StateEnvironment(path, { maxDbs: TABLE_NAMES.length, mapSize: INITIAL_MAP_BYTES });
-    this.#file = LmdbFile.open(path);
   }
 
   /** A new file. @throws the error of the file system if there is no space for one, because LMDB would end the process */
@@ -127,32 +93,18 @@ export class KvStore implements TableFile {
 
   /** Returns a row with its checksum, without verifying it. */
   getEncoded(table: TableName, key: RowKey): Uint8Array | undefined {
-    return key.length === 0 ? undefined : this.#tables.get(table)?.get(key);
+    const stored = key.length === 0 ? undefined : this.#tables.get(table)?.get(key);
+    return stored && this.#copyOf(stored);
   }
 
   scan(table: TableName, bounds: Bounds, limit: number): Chunk<Uint8Array> {
-    const rows: Row<Uint8Array>[] = [];
-    let bytes = 0;
-    for (const { key: stored, value } of this.#tables.get(table)?.getRange(rangeOf(bounds)) ?? []) {
-      const key = binaryString(stored);
-      if (key === bounds.end) continue;
-      if (key < bounds.start) break;
-      rows.push({ key, value: decodeRecord(this.path, stored, value) });
-      bytes += value.length;
-      if (rows.length >= limit || bytes >= SCAN_BYTES) return { rows, more: true };
-    }
-    return { rows, more: false };
+    return scanRows(this.#tables.get(table), bounds, limit, (key, stored) =>
+      decodeRecord(this.path, key, this.#copyOf(stored)),
+    );
   }
 
   scanKeys(table: TableName, bounds: Bounds, limit: number): Chunk<true> {
-    const rows: Row<true>[] = [];
-    for (const stored of this.#tables.get(table)?.getKeys(rangeOf(bounds)) ?? []) {
-      const key = binaryString(stored);
-      if (key === bounds.end) continue;
-      if (key < bounds.start) break;
-      if (rows.push({ key, value: true }) >= limit) return { rows, more: true };
-    }
-    return { rows, more: false };
+    return scanKeys(this.#tables.get(table), bounds, limit);
   }
 
   /**
@@ -183,19 +135,26 @@ export class KvStore implements TableFile {
 
   /** Must not be called while a write is in flight, because the file may then show either state. */
   pin(): KvPin {
-    const file = this.#file.readAgain();
-    const { check, release } = this.#lmdb.pin();
+    const { rows, release } = this.#lmdb.pin(this.path);
     const page: KvPin["page"] = (table, after, maxBytes) => {
-      check();
-      return this.#page(file, table, after, maxBytes);
+      const found: PinnedRow[] = [];
+      let bytes = 0;
+      for (const { key, value: encoded } of rows(
+        after === undefined ? "" : `${binaryString(after)}\0`,
+        table,
+      )) {
+        found.push({ table, key, encoded });
+        bytes += key.length + encoded.length;
+        if (bytes >= maxBytes) break;
+      }
+      return found;
     };
     return { state: this.readState(), page, release };
   }
 
   /** Releases all pins, waits for a write in flight, and closes the file. After a failed write it does not wait. */
   close(): Promise<void> {
-    this.#closing ??= this.#close();
-    return this.#closing;
+    return this.#lmdb.close();
   }
 
   /** Closes a file that was replaced, once its pins have been released. */
@@ -206,57 +165,23 @@ export class KvStore implements TableFile {
 
   /** The size of the file, and how much of it is in use. */
   usage(): FileUsage {
-    return fileUsage(this.#lmdb.root, [this.#lmdb.root, ...this.#tables.values()], PAGE_BYTES);
-  }
-
-  async #close(): Promise<void> {
-    this.#file.close();
-    await this.#lmdb.close();
+    return this.#lmdb.usage(this.#tables.values());
   }
 
   /** Creates the tables that do not exist. They cannot be read before that is committed. */
   async #openTables(names: readonly TableName[]): Promise<void> {
-    const encoder = { encode: (row: Uint8Array) => row, decode: (row: Uint8Array) => this.#copyOf(row) };
-    const options = { ...TABLE_OPTIONS, encoder };
-    const opened = new Map<TableName, Database<Uint8Array, RowKey>>();
+    const opened = new Map<TableName, StateTable>();
     const { root } = this.#lmdb;
     const openAll = (): void => {
-      for (const name of names) opened.set(name, root.openDB<Uint8Array, RowKey>(name, { ...options }));
+      for (const name of names) opened.set(name, root.openDB<Uint8Array, RowKey>(name, { ...TABLE_OPTIONS }));
     };
     await this.#lmdb.commit(this.path, openAll, this.#watchdogMs, inTransaction(root));
     for (const [name, table] of opened) this.#tables.set(name, table);
   }
 
-  /** lmdb reuses this memory, and sets `length` to the size of the row. By itself it would allocate a buffer for each copy. */
   #copyOf(transient: Uint8Array): Uint8Array {
     const copy = this.#readArena.take(transient.length);
-    copy.set(new Uint8Array(transient.buffer, transient.byteOffset, transient.length));
+    copy.set(transient);
     return copy;
   }
-
-  /** Bypasses LMDB: pages that are read through its map stay resident, so the process would grow by the whole store. */
-  #page(file: LmdbFile, table: TableName, after: Uint8Array | undefined, maxBytes: number): PinnedRow[] {
-    const tree = findDatabase(file, table);
-    const page: PinnedRow[] = [];
-    let bytes = 0;
-    for (const item of tree === undefined ? [] : readTree(file, tree, { from: Buffer.from(after ?? []) })) {
-      if (item.kind === "damage") throw damaged(this.path, "corrupt", `${item.place}: ${item.problem}`);
-      if (item.kind === "tree")
-        throw damaged(this.path, "corrupt", "it contains a nested database among its records");
-      const { key, value: encoded } = item;
-      if (after !== undefined && key.compare(after) <= 0) continue;
-      page.push({ table, key, encoded });
-      bytes += key.length + encoded.length;
-      if (bytes >= maxBytes) break;
-    }
-    return page;
-  }
-}
-
-/** A reverse range also includes the key `end` and the keys below `start`. */
-function rangeOf({ start, end, reverse = false }: Bounds): RangeOptions {
-  const from = reverse ? end : start;
-  // Both bounds are always named, because lmdb's default skips the keys that begin with a byte below 5.
-  const range = { reverse, start: from === "" ? undefined : from, end: reverse ? undefined : end };
-  return range as RangeOptions;
 }

@@ -2,9 +2,9 @@
 // as the write itself. The key of a page is the position of its first change.
 
 import type { KvRecord } from "../../../gen/records_pb.js";
+import { bytesOf } from "../../../util/rows.js";
 import { historyChangeBytes, putHistoryChange, readHistoryChanges } from "../commands/kv-wire.js";
 import type { RowCodec } from "./buffered-table.js";
-import { bytesOf } from "./rows.js";
 
 export interface LogPosition {
   readonly revision: bigint;

@@ -1,9 +1,9 @@
 // Counts the keys of any interval without reading them. The keys are divided into blocks whose sizes are kept in memory,
 // so only the blocks at the two ends are scanned.
 
+import { type Bounds, boundsAfter } from "../../../util/rows.js";
 import { intervalOf } from "../../../util/sorted-rows.js";
 import type { BufferedTable } from "./buffered-table.js";
-import { type Bounds, boundsAfter } from "./rows.js";
 
 /** A block begins with this many keys, and is split when it has twice as many. */
 export const BLOCK_KEYS = 256;

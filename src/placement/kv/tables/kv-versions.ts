@@ -2,13 +2,14 @@
 // the change that replaced it, and an index leads from a key to those changes.
 
 import type { KvRecord } from "../../../gen/records_pb.js";
+import { type Bounds, type Chunk, mergeChunks, type Row } from "../../../util/rows.js";
 import { keyBytes } from "../kv-key.js";
 import { BufferedTable, type TableBatch } from "./buffered-table.js";
 import { ChangeLog } from "./change-log.js";
 import { type Change, type LogPosition, positionAfter, positionKey, readPosition } from "./change-pages.js";
 import { DELETION_CODEC, RECORD_CODEC, VERSION_CODEC, versionKey, versionPrefix } from "./codecs.js";
 import { type KeyBlock, KeyCounts } from "./key-counts.js";
-import { type Bounds, type Chunk, mergeChunks, type Row, type TableFile } from "./rows.js";
+import type { TableFile } from "./rows.js";
 import { isLong, storedKey } from "./stored-keys.js";
 
 /** Facts about the tables, collected while their file is checked. */

@@ -3,9 +3,9 @@
 
 import { createHash } from "node:crypto";
 import type { KvRecord } from "../../../gen/records_pb.js";
+import { type Bounds, binaryString } from "../../../util/rows.js";
 import { binaryKey, keyOfBinary, keyText } from "../kv-key.js";
 import type { KeySpan } from "../kv-key-range.js";
-import { type Bounds, binaryString } from "./rows.js";
 
 /** Keys up to this length are stored as they are. */
 const PLAIN_BYTES = 1_920;

@@ -98,7 +98,7 @@ export class LogRewrite {
       create: (path) => requireSpaceFor(path).then(() => LogEnvironment.create(path)),
       fill: (copy, swap) => this.#fill(copy, swap),
       closeReplaced: () => environment.close(),
-    });
+    }).then(({ isReplaced }) => isReplaced);
   }
 
   async #fill(copy: LogEnvironment, swap: () => Promise<void>): Promise<void> {

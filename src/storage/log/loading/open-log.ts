@@ -1,9 +1,10 @@
 // Opens a log folder: takes its lock, creates the log if there is none, and verifies it.
 
-import { readdir, rename, rm } from "node:fs/promises";
+import { rename, rm } from "node:fs/promises";
 import { join } from "node:path";
 import type { NodeId } from "../../../core/types.js";
 import { FolderLock } from "../../folder-lock.js";
+import { removeCopies } from "../../lmdb/copy-and-swap.js";
 import { LogEnvironment } from "../../lmdb/environment.js";
 import {
   isMissing,
@@ -54,18 +55,11 @@ export async function openLogFolder(folder: LogFolder): Promise<OpenedLog> {
 async function openLocked(folder: LogFolder, lock: FolderLock): Promise<OpenedLog> {
   const identity = { clusterId: folder.clusterId, nodeId: folder.nodeId };
   const file = join(folder.dir, LOG_FILE);
-  await removeUnfinished(folder.dir);
+  await removeCopies(folder.dir, NEW_LOG_PREFIX);
   if (isMissing(file)) await createLog(folder.dir, identity);
   const loaded = await loadLogFile(file, identity);
   const environment = LogEnvironment.open(file, loaded.isShared ? loaded.shared : undefined);
   return { identity, environment, lock, loaded };
-}
-
-/** Removes the temporary files left by a crash during the creation or compaction of a log. */
-async function removeUnfinished(dir: string): Promise<void> {
-  for (const name of await readdir(dir)) {
-    if (name.startsWith(NEW_LOG_PREFIX)) await rm(join(dir, name), { force: true });
-  }
 }
 
 /** Creates the log under a temporary name, so that a file with the final name is always complete. */

@@ -1,7 +1,7 @@
 // Snapshots of the key-value state machine on real LMDB files. The restored state equals the pinned one despite concurrent
 // commands, damaged bodies are rejected and change nothing, and leftovers of a restore are ignored.
 
-import { existsSync, readdirSync, writeFileSync } from "node:fs";
+import { readdirSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { setImmediate } from "node:timers/promises";
 import { create } from "@bufbuild/protobuf";
@@ -14,7 +14,7 @@ import { NEWEST_COMMAND_FORMAT } from "../../../../src/placement/kv/commands/kv-
 import { KvFileCompaction } from "../../../../src/placement/kv/disk/kv-file-compaction.js";
 import { writeSnapshot } from "../../../../src/placement/kv/disk/kv-snapshot-format.js";
 import { KvStore } from "../../../../src/placement/kv/disk/kv-store.js";
-import { KvStoreBuilder } from "../../../../src/placement/kv/disk/kv-store-builder.js";
+import { buildStore } from "../../../../src/placement/kv/disk/kv-store-builder.js";
 import { KvStateMachine } from "../../../../src/placement/kv/kv-state-machine.js";
 import { collectGarbage } from "../../../support/garbage.js";
 import { mappedBytes } from "../../../support/mapped-memory.js";
@@ -464,7 +464,7 @@ describe("failed restores", () => {
       await expect(other.restore(12n, inChunks(changed, 50))).rejects.toThrow(/snapshot|checksum/);
     }
     expect(textOf(other, "mine")).toBe("still here");
-    expect(existsSync(join(dir, "incoming.mdb"))).toBe(false);
+    expect([...readdirSync(dir), ...openFiles(dir)].join()).not.toContain("incoming");
     await other.restore(12n, inChunks(body, 50));
     expect(other.appliedIndex).toBe(12n);
   });
@@ -515,9 +515,6 @@ test("a node stops instead of skipping commands of a newer version", async () =>
   expect((await openMachine(dir)).machine.appliedIndex).toBe(0n);
 
   const later = temporaryFolder();
-  const file = await KvStoreBuilder.begin(later);
-  await file.store.write([], state);
-  await file.store.close();
-  await file.replace(join(later, "state.mdb"));
+  await buildStore(join(later, "state.mdb"), (store) => store.write([], state));
   await expect(openMachine(later)).rejects.toThrow(refusal);
 });

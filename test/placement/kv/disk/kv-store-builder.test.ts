@@ -1,11 +1,11 @@
 // Builds a store from a snapshot body in batches. The store is unusable until it is complete.
 
-import { readdirSync } from "node:fs";
+import { join } from "node:path";
 import { expect, onTestFinished, test, vi } from "vitest";
 import { encodeGrantLease } from "../../../../src/placement/kv/commands/kv-command.js";
-import { KvStoreBuilder } from "../../../../src/placement/kv/disk/kv-store-builder.js";
+import { KvStore } from "../../../../src/placement/kv/disk/kv-store.js";
+import { fillFromSnapshot } from "../../../../src/placement/kv/disk/kv-store-builder.js";
 import { KvStateMachine } from "../../../../src/placement/kv/kv-state-machine.js";
-import { openFiles } from "../../../support/open-files.js";
 import { temporaryFolder } from "../../../support/temporary-folder.js";
 import { applyAll, inChunks, setCommand, snapshotBytes } from "../support.js";
 
@@ -14,10 +14,11 @@ test("writes a body in batches of about 1 MiB, with the state in the last one", 
   onTestFinished(() => source.close());
   const sets = [2n, 3n, 4n, 5n, 6n].map((index) => setCommand(index, `k${index}`, "x".repeat(600_000)));
   await applyAll(source, [{ index: 1n, term: 1n, data: encodeGrantLease(1n, 1_000) }, ...sets]);
-  const builder = await KvStoreBuilder.begin(temporaryFolder());
+  const store = await KvStore.create(join(temporaryFolder(), "state.mdb"));
+  onTestFinished(() => store.close());
   const steps: string[] = [];
-  const write = builder.store.write.bind(builder.store);
-  vi.spyOn(builder.store, "write").mockImplementation(async (rows, state) => {
+  const write = store.write.bind(store);
+  vi.spyOn(store, "write").mockImplementation(async (rows, state) => {
     const [leases, keys] = ["about", "records"].map(
       (name) => rows.filter(({ table }) => table === name).length,
     );
@@ -25,7 +26,7 @@ test("writes a body in batches of about 1 MiB, with the state in the last one", 
     await write(rows, state);
     steps.push("written");
   });
-  await builder.fill(6n, inChunks(await snapshotBytes(source), 65_536));
+  await fillFromSnapshot(store, 6n, inChunks(await snapshotBytes(source), 65_536));
   expect(steps).toEqual([
     "1 leases and 2 keys as of 0",
     "written",
@@ -34,16 +35,4 @@ test("writes a body in batches of about 1 MiB, with the state in the last one", 
     "0 leases and 1 keys as of 6",
     "written",
   ]);
-  expect(openFiles(builder.path)).toEqual([]);
-});
-
-test("discards an earlier attempt, and leaves nothing behind when abandoned", async () => {
-  const dir = temporaryFolder();
-  const earlier = await KvStoreBuilder.begin(dir);
-  await earlier.store.write([], { ...earlier.store.readState(), appliedIndex: 9n });
-  await earlier.store.close();
-  const builder = await KvStoreBuilder.begin(dir);
-  expect(builder.store.readState().appliedIndex).toBe(0n);
-  await builder.abandon();
-  expect([readdirSync(dir), openFiles(dir)]).toEqual([[], []]);
 });

@@ -89,7 +89,7 @@ test("every kind of read detects corruption that occurs while the file is open",
 
 test("a record too short for a checksum is reported as corrupt", () => {
   expect(() => decodeRecord("file", Buffer.from("a"), Buffer.of(0, 0, 0))).toThrow(
-    'file, key "a": the record is corrupt',
+    'file, key "a": the checksum does not match',
   );
 });
 

@@ -3,9 +3,9 @@
 import type { RootDatabase } from "lmdb";
 import type { Clock } from "../../node/ports.js";
 import { messageOf } from "../../util/thrown.js";
+import { commitCause } from "../lmdb/commit-cause.js";
 import { WriteWatchdog } from "../log/write-watchdog.js";
 import { StorageFault } from "../storage-fault.js";
-import { commitCause } from "./commit-cause.js";
 
 const STALL_MS = 30_000;
 
