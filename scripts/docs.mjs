@@ -59,21 +59,10 @@ async function settingsTable() {
 }
 
 async function remediesTable() {
-  const { adviceOf, REMEDIES, remedy } = await load("util/remedies/remedy.js");
-  const rows = Object.entries(REMEDIES).map(([name, { when, see }]) => {
-    const advice = adviceOf(remedy(name))
-      .replace(/ \(docs\/[^)]*\)/g, "")
-      .replaceAll("placement-center ", "")
-      // The page explains these steps once, above the table.
-      .replaceAll(" (--join) with an id that was never used and an empty data folder", "")
-      .replaceAll(
-        "start a new node, then run `member replace ID --with NEW-ID=HOST:PORT`",
-        "replace the node",
-      )
-      .replace(/collect the output of `recover FOLDER --report` from each( survivor)?/g, "collect reports");
-    return `| ${see === undefined ? when : `[${when}](${see})`} | ${advice} | \`${name}\` |`;
-  });
-  return ["| when | what to do | name |", "| --- | --- | --- |", ...rows].join("\n");
+  const { REMEDIES } = await load("util/remedies/remedy.js");
+  return Object.entries(REMEDIES)
+    .map(([name, { when, see }]) => `- \`${name}\`: ${see === undefined ? when : `[${when}](${see})`}`)
+    .join("\n");
 }
 
 /** @returns {string | undefined} the page with the current table, or undefined if it has no such table */

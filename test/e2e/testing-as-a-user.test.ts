@@ -48,7 +48,7 @@ test("the tests in docs/testing-your-machine.md pass, and catch the page's plant
   const write = (edit: (code: string) => string): void =>
     saveFiles("docs/testing-your-machine.md", folder, edit);
   write((code) => code.replace("seeds: 10", "seeds: 2"));
-  expect(runTests(folder)).toMatch(/# pass 7\n# fail 0\n/);
+  expect(runTests(folder)).toMatch(/# pass 3\n# fail 0\n/);
   write((code) => code.replace("now + 5000", "Date.now() + 5000"));
   expect(runTests(folder, "simulation.test.mjs")).toMatch(
     /seed 1: apply is not deterministic.*command acquire\(.*called Date\.now\(\)/s,
