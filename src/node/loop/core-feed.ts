@@ -22,7 +22,7 @@ export interface CoreFeedParts {
   readonly inbox: Inbox;
   readonly gate: MessageGate;
   readonly failover: Pick<Failover, "check" | "received">;
-  readonly loop: Pick<ReadyLoop, "acceptsEntries" | "received">;
+  readonly loop: Pick<ReadyLoop, "acceptsEntries" | "received" | "wakeAfterWrite">;
   readonly ticker: Ticker;
   readonly requests: Requests;
   readonly snapshots: SnapshotStore;
@@ -48,7 +48,9 @@ export class CoreFeed {
     // A message of the leader that is still queued would end the early election.
     if (this.parts.inbox.size === 0) failover.check();
     this.#feedTicks();
-    requests.flush(node, loop.acceptsEntries);
+    // Group commit: proposals cannot be written before the write in flight ends, so they may share their messages too.
+    const isCollecting = requests.prefersLargerBatch && loop.wakeAfterWrite();
+    requests.flush(node, loop.acceptsEntries && !isCollecting);
   }
 
   #feedMessages(): void {

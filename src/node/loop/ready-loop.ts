@@ -43,6 +43,9 @@ interface InFlight extends Pick<Ready, "number" | "persistedMessages"> {
   durable: boolean;
 }
 
+/** Proposals do not wait for a slower write, so that they still reach the followers if this disk hangs. */
+const QUICK_WRITE_MS = 20;
+
 export class ReadyLoop {
   readonly #inFlight: InFlight[] = [];
   readonly #acknowledgements = new Acknowledgements();
@@ -53,6 +56,7 @@ export class ReadyLoop {
   #running = false;
   #again = false;
   #halted = false;
+  #wakesAfterWrite = false;
   /** The snapshot whose body is being installed, or was installed last. */
   #installing: Snapshot | undefined;
   #installed = true;
@@ -84,6 +88,14 @@ export class ReadyLoop {
    */
   get hasCapacity(): boolean {
     return this.#installed && this.#inFlight.length < 2 * this.parts.maxInFlight;
+  }
+
+  /** Schedules a turn for the end of the write in flight. Returns false if there is no such write, or if it is slow. */
+  wakeAfterWrite(): boolean {
+    const write = this.parts.appendMonitor.oldest;
+    this.#wakesAfterWrite =
+      write !== undefined && this.context.clock.nowMs() - write.startedMs < QUICK_WRITE_MS;
+    return this.#wakesAfterWrite;
   }
 
   halt(): void {
@@ -174,15 +186,15 @@ export class ReadyLoop {
 
   #persistedLater(flight: InFlight): void {
     if (this.#halted) return;
-    const wasFull = !this.acceptsEntries || !this.hasCapacity;
+    const hasQueuedInput = this.#wakesAfterWrite || !this.acceptsEntries || !this.hasCapacity;
+    this.#wakesAfterWrite = false;
     try {
       this.#persisted(flight);
     } catch (error) {
       this.context.fail(error);
       return;
     }
-    // Capacity is free again for the input that queued up.
-    if (wasFull) this.context.wake();
+    if (hasQueuedInput) this.context.wake();
     this.run();
   }
 

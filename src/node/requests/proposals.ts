@@ -15,6 +15,11 @@ import { ProposalTraces } from "./proposal-traces.js";
 import { droppedBy, noSpace, notLeader, tooManyWaiting } from "./request-errors.js";
 
 const NO_CONTEXT = new Uint8Array(0);
+/** With fewer pending proposals the node has CPU time to spare, so waiting for a larger batch would only add latency. */
+const BUSY_PROPOSALS = 8;
+/** A batch of this weight costs little more than its entries. Each of them weighs its size plus `ENTRY_WEIGHT`. */
+const FULL_BATCH_WEIGHT = 64 * 1024;
+const ENTRY_WEIGHT = 512;
 
 /** The log index of an applied command, and the state machine's result for it. */
 export interface ProposeResult {
@@ -79,6 +84,7 @@ export class Proposals {
   readonly #entries: EntryCalls<Proposal>;
   #traces: ProposalTraces | undefined;
   #bytes = 0;
+  #queuedWeight = 0;
 
   constructor(
     private readonly context: NodeContext,
@@ -90,6 +96,11 @@ export class Proposals {
   /** The number of pending proposals, queued or in the log. */
   get count(): number {
     return this.#entries.count;
+  }
+
+  /** Whether the queued proposals would be cheaper in a larger batch. */
+  get prefersLargerBatch(): boolean {
+    return this.#queuedWeight > 0 && this.#queuedWeight < FULL_BATCH_WEIGHT && this.count >= BUSY_PROPOSALS;
   }
 
   submit(data: Uint8Array, callOptions: ProposeOptions | undefined): Promise<ProposeResult> {
@@ -104,6 +115,7 @@ export class Proposals {
     this.#requireTime(callOptions);
     const proposal = new Proposal(data, this, calls, callOptions);
     this.#bytes += data.length;
+    this.#queuedWeight += ENTRY_WEIGHT + data.length;
     this.#entries.add(proposal);
     this.#traces ??= traceProposal && new ProposalTraces(traceProposal);
     proposal.trace = this.#traces?.begin(data.length, proposal.call.promise);
@@ -113,6 +125,7 @@ export class Proposals {
   /** Passes all queued proposals to the core, in order and in as few batches as the size limit allows. */
   flush(node: RawNode): void {
     const queued = this.#entries.takeQueued();
+    this.#queuedWeight = 0;
     for (const batch of inBatches(queued, this.options.batchBytes)) this.#propose(node, batch);
   }
 

@@ -56,9 +56,14 @@ export class Requests {
     this.leaderWaits = new LeaderWaits(context);
   }
 
+  /** A transfer must not overtake queued proposals, because the core would then reject them. */
+  get prefersLargerBatch(): boolean {
+    return this.proposals.prefersLargerBatch && !this.transfers.inProgress;
+  }
+
   /**
    * Passes the queued requests to the core. Called in every turn.
-   * @param acceptsEntries whether the disk has capacity. If not, proposals stay queued, unless the core rejects them anyway
+   * @param acceptsEntries whether entries may be appended now. If not, proposals stay queued, unless the core rejects them anyway
    */
   flush(node: RawNode, acceptsEntries: boolean): void {
     const { role } = node.raft;

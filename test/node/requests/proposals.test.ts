@@ -36,6 +36,31 @@ test("commands of one turn share one entry batch and one disk write", async () =
   await group.stop();
 });
 
+test.each([
+  { waits: "waits", when: "the leader is busy", pending: 50, bytes: 1, writeMs: 0, transfer: false },
+  { waits: "does not wait", when: "few are pending", pending: 1, bytes: 1, writeMs: 0, transfer: false },
+  { waits: "does not wait", when: "it is large", pending: 50, bytes: 200_000, writeMs: 0, transfer: false },
+  { waits: "does not wait", when: "that is slow", pending: 50, bytes: 1, writeMs: TICK_MS, transfer: false },
+  { waits: "does not wait", when: "a transfer follows", pending: 50, bytes: 1, writeMs: 0, transfer: true },
+])("a command $waits for the write in flight if $when", async (given) => {
+  const { group, leader, follower } = await settledGroup();
+  const { node } = leader;
+  const release = holdDisk(leader);
+  const calls: Promise<unknown>[] = Array.from({ length: given.pending }, () => node.propose(bytesOf("a")));
+  await group.clock.settle();
+  const before = node.status().lastIndex;
+  calls.push(node.propose(bytesOf("b".repeat(given.bytes))));
+  if (given.transfer) calls.push(node.transferLeadership(follower.id));
+  await group.clock.settle();
+  await group.clock.advance(2 * given.writeMs);
+  expect(follower.node.status().lastIndex > before).toBe(given.waits !== "waits");
+  release();
+  await group.clock.settle();
+  expect(leader.machine.commands).toHaveLength(given.pending + 1);
+  await resultOf(group, Promise.all(calls));
+  await group.stop();
+});
+
 test("an oversized command gets its own batch, and order is preserved", async () => {
   const group = await Group.led([1n], { limits: { proposalBatchBytes: 4 } });
   const { node, machine } = group.at(1n);
