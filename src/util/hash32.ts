@@ -23,8 +23,10 @@ function add(hash: number, word: number): number {
 
 function addText(start: number, text: string): number {
   let hash = start;
-  for (let at = 0; at < text.length; at += 1) hash = add(hash, text.charCodeAt(at));
-  return hash;
+  let at = 0;
+  for (; at + 2 <= text.length; at += 2)
+    hash = add(hash, text.charCodeAt(at) | (text.charCodeAt(at + 1) << 16));
+  return at < text.length ? add(hash, text.charCodeAt(at)) : hash;
 }
 
 function addBytes(start: number, bytes: Uint8Array): number {

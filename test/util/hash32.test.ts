@@ -8,6 +8,7 @@ test.each([7, 64, 131])("every flipped bit and every cut of %i bytes gives anoth
   const flipped = Array.from({ length: 8 * length }, (_, bit) => zeros.with(bit >> 3, 1 << (bit & 7)));
   const variants = [zeros, ...flipped, ...Array.from({ length }, (_, end) => zeros.subarray(0, end))];
   expect(new Set(variants.map((bytes) => hash32(bytes))).size).toBe(variants.length);
+  expect(new Set(variants.map((bytes) => hash32(String.fromCharCode(...bytes)))).size).toBe(variants.length);
 });
 
 test("an unaligned view has the hash of its copy", () => {
