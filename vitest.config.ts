@@ -109,6 +109,8 @@ export default defineConfig({
   test: {
     ...PATIENCE_MS,
     pool: "forks",
+    // Tests create their own authorities, and loading those of the machine slows down the start of every process. Only npm needs them.
+    env: { NODE_EXTRA_CA_CERTS: "", MACHINE_CA_CERTS: process.env["NODE_EXTRA_CA_CERTS"] ?? "" },
     setupFiles: ["test/fail-on-warnings.ts"],
     sequence: { sequencer: LongestFirst },
     // Projects share modules, so each file is compiled once instead of once per project and run.

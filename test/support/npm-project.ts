@@ -56,5 +56,11 @@ export class NpmProject {
 
 /** Runs npm and returns its output. */
 export function npm(folder: string, ...words: readonly string[]): string {
-  return execFileSync("npm", words, { cwd: folder, encoding: "utf8", stdio: ["ignore", "pipe", "pipe"] });
+  const env = { ...process.env, NODE_EXTRA_CA_CERTS: process.env["MACHINE_CA_CERTS"] };
+  return execFileSync("npm", words, {
+    cwd: folder,
+    env,
+    encoding: "utf8",
+    stdio: ["ignore", "pipe", "pipe"],
+  });
 }
