@@ -108,7 +108,7 @@ export function parseEtcdHostPort(text: string): string {
 
 /** Parses `1=host:port,2=host:port`. */
 export function parseMembers(text: string): ReadonlyMap<bigint, string> {
-  return rethrowAsUsage(() => parsePeers(text));
+  return rethrowAsUsage(() => parsePeers(text, "members"));
 }
 
 /** Parses a single member, such as `4=host:port`. */

@@ -33,6 +33,7 @@ import { watchCommand } from "./commands/watch.js";
 import { unknownVariables } from "./config/configuration.js";
 import { CommandError, EXIT_STATUS_HELP, ExitStatus } from "./exit-status.js";
 import { type Output, OutputClosed, toJsonLine } from "./output.js";
+import { programName, withProgramName } from "./program-name.js";
 
 /** Runs a command line and returns the exit status. `args` excludes the interpreter and the script. Never throws. */
 export async function runProgram(args: readonly string[], output: Output): Promise<number> {
@@ -53,7 +54,7 @@ export async function runProgram(args: readonly string[], output: Output): Promi
 
 /** @param end receives the exit status of a command that completes with a status other than 0 */
 export function createProgram(output: Output, end: (status: number) => void): Command {
-  const program = new Command("placement-center")
+  const program = new Command(programName())
     .description(
       "A replicated metadata store on Raft: run its nodes, read and write keys, and change its members.",
     )
@@ -110,8 +111,8 @@ export function createProgram(output: Output, end: (status: number) => void): Co
     command.exitOverride();
     command.helpCommand(false);
     command.configureOutput({
-      writeOut: (text) => output.line(text.trimEnd()),
-      writeErr: (text) => output.note(text.trimEnd()),
+      writeOut: (text) => output.line(withProgramName(text.trimEnd())),
+      writeErr: (text) => output.note(withProgramName(text.trimEnd())),
       // `explain` prints the error, so that it appears once, and as JSON if requested.
       outputError: () => {},
     });

@@ -94,7 +94,7 @@ describe("members", () => {
   test.each(["", "127.0.0.1:7001", "0=a:1", "x=a:1", "1=a:1,1=b:2", "1=a:1,2=a:1", "1=a:0"])(
     "rejects %j",
     (text) => {
-      expect(() => parseMembers(text)).toThrow();
+      expect(() => parseMembers(text)).toThrow(/^members/);
     },
   );
 });

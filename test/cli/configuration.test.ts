@@ -165,9 +165,10 @@ describe("--check-config", () => {
     }
   });
 
-  test("shows no limit on the history if a retention replaces the default limits", async () => {
+  test("shows no limit on the history once a retention is added to its output", async () => {
+    const reused = configFile((await check(configFile(COMPLETE))).lines.join("\n"));
     const limitsOf = async (...flags: readonly string[]): Promise<number[]> => {
-      const { lines } = await check(configFile(COMPLETE), "--json", ...flags);
+      const { lines } = await check(reused, "--json", ...flags);
       const settings = JSON.parse(lines.join(""));
       return [settings["history-revisions"].value, settings["history-bytes"].value].map(Number);
     };
@@ -204,6 +205,10 @@ describe("--check-config", () => {
       2,
       /listen 0.0.0.0:1 can be reached from other machines/,
     ],
+    ["http at the listen address", 'http = "127.0.0.1:7001"', 1, /listen .* and http .* same port/],
+    ["probes at etcd's address", 'etcd = "127.0.0.1"\nprobes = "127.0.0.1:2379"', 1, /etcd .* and probes/],
+    ["one port on two hosts", 'http = "[::1]:7001"', 0, /^$/],
+    ["any free port twice", 'http = "127.0.0.1:0"\nprobes = "127.0.0.1:0"', 0, /^$/],
     ["peer names without a CA", 'tls-cert = "no"\ntls-key = "no"\ntls-peer-names = "n"', 2, /--tls-ca/],
     ["an invalid tokens file", 'tokens = "package.json"', 1, /package.json/],
     ["a tokens path that is a folder", 'tokens = "test"', 1, /^error: .*EISDIR/],
@@ -226,6 +231,13 @@ describe("--check-config", () => {
     expect(status, notes).toBe(expected);
     expect(notes).toMatch(message);
     expect((await check(file, "--json")).status, "with --json").toBe(expected);
+  });
+
+  test.each(["package.json", "package.json/1"])("refuses %s as the data folder", async (data) => {
+    expect(await check(configFile(COMPLETE), "--data", data)).toMatchObject({
+      status: 1,
+      notes: expect.stringContaining("the data folder cannot be used"),
+    });
   });
 
   test("only warns about a file that belongs to another user", async () => {

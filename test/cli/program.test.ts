@@ -36,6 +36,16 @@ test("exit statuses are stable, and their names are the default error reasons", 
 });
 
 describe("help", () => {
+  test.each(["", "--help", "start --help", "completion bash", "completion zsh", "completion fish"])(
+    "`raft-node %s` uses that name",
+    async (line) => {
+      vi.spyOn(process, "argv", "get").mockReturnValue(["node", "/usr/bin/raft-node"]);
+      const { lines, notes } = await runInProcess(...line.split(" ").filter(Boolean));
+      expect(lines.join() + notes).toContain("raft-node ");
+      expect(lines.join() + notes).not.toContain("placement-center");
+    },
+  );
+
   test("--help prints to standard output and lists the exit statuses", async () => {
     const { status, lines, notes } = await runInProcess("--help");
     expect([status, notes]).toEqual([ExitStatus.ok, ""]);

@@ -2,14 +2,15 @@
 
 import { basename, relative } from "node:path";
 import { toNodeArgs } from "../processes/node-args.js";
+import { programName } from "../program-name.js";
 import { type ClusterFile, DEFAULT_PORT, nodeFolder } from "./cluster-file.js";
 
 /** Returns the command line that invokes this program from the working directory. */
 function commandName(): string {
-  const script = process.argv[1] ?? "placement-center";
+  const name = programName();
+  const script = process.argv[1] ?? name;
   // npm installs the program under this name, either in the project or on the PATH.
-  if (basename(script) === "placement-center")
-    return script.includes("node_modules") ? "npx placement-center" : "placement-center";
+  if (basename(script) === name) return script.includes("node_modules") ? `npx ${name}` : name;
   const shown = relative(process.cwd(), script);
   return `node ${quote(shown.startsWith("..") ? script : shown)}`;
 }

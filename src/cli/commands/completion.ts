@@ -4,6 +4,7 @@ import { Argument, Command } from "commander";
 import { commandTree } from "../completion/command-tree.js";
 import { completionScript, SHELLS, type Shell } from "../completion/scripts.js";
 import type { Output } from "../output.js";
+import { withProgramName } from "../program-name.js";
 
 export function completionCommand(output: Output): Command {
   const command: Command = new Command("completion")
@@ -14,7 +15,8 @@ export function completionCommand(output: Output): Command {
     .addArgument(new Argument("<shell>", "yours").choices(SHELLS))
     .action((shell: Shell) => {
       if (command.parent === null) return;
-      for (const line of completionScript(shell, commandTree(command.parent))) output.line(line);
+      for (const line of completionScript(shell, commandTree(command.parent)))
+        output.line(withProgramName(line));
     });
   return command;
 }

@@ -1,9 +1,8 @@
 // `placement-center start`: runs one node in this process until it is stopped.
 
 import { Command, Option } from "commander";
-import type { PlacementConfig } from "../../placement/config.js";
-import { messageOf } from "../../util/thrown.js";
 import { jsonOption } from "../arguments.js";
+import { checkStart } from "../config/check-start.js";
 import { type ConfiguredSettings, gatherSettings, requiredSetting, usage } from "../config/configuration.js";
 import { explainEtcdFlags, explainEtcdVariables } from "../config/etcd-settings.js";
 import { CLIENT_FILES, toPlacementConfig, withDerivedDefaults } from "../config/placement-config.js";
@@ -11,7 +10,6 @@ import { REQUIRED, type Setting } from "../config/setting.js";
 import { SETTING_KEYS, SETTING_NAMES, SETTINGS } from "../config/settings.js";
 import { configToJson, configToToml } from "../config/show-config.js";
 import type { Output } from "../output.js";
-import { describeStartFailure } from "../processes/start-failure.js";
 
 export function startCommand(output: Output): Command {
   const command = new Command("start")
@@ -60,24 +58,6 @@ export function startCommand(output: Output): Command {
 export function rejectEtcdFlags(args: readonly string[]): void {
   const lines = explainEtcdFlags(args, SETTING_KEYS);
   if (lines.length > 0) throw usage(lines.join("\n"));
-}
-
-/**
- * Runs the startup checks that need neither the node's addresses nor its data folder.
- * @throws CommandError that starting the node would throw
- */
-async function checkStart(config: PlacementConfig, output: Output): Promise<void> {
-  const { findPlacementProblems } = await import("../../placement/server.js");
-  for (const problem of await findPlacementProblems(config)) {
-    // A missing or unreadable file may be available on another machine or to another user.
-    if (!isFileOutOfReach(problem)) throw describeStartFailure(problem);
-    output.note(`warning: a node would not start here: ${messageOf(problem)}`);
-  }
-}
-
-function isFileOutOfReach(problem: unknown): boolean {
-  const cause = problem instanceof Error ? problem.cause : undefined;
-  return cause instanceof Error && "code" in cause && (cause.code === "ENOENT" || cause.code === "EACCES");
 }
 
 function toOption(setting: Setting<unknown>): Option {

@@ -10,11 +10,14 @@ export const DEFAULT_ORIGIN = "default";
 /** Formats the settings as TOML, each followed by its origin. Settings without a value are commented out. */
 export function configToToml(given: ConfiguredSettings): string[] {
   const lines = SETTING_NAMES.map((name) => {
-    const { key, defaultText: fallback, whenAbsent: without = "none" } = SETTINGS[name];
+    const { key, defaultText: fallback, whenAbsent: without = "none", hasDerivedDefault } = SETTINGS[name];
     const found = given.get(key);
     const text = found?.text ?? fallback;
     if (text === undefined) return { line: `# ${key}`, origin: without };
-    return { line: `${key} = ${toTomlValue(text)}`, origin: found?.origin ?? DEFAULT_ORIGIN };
+    const origin = found?.origin ?? DEFAULT_ORIGIN;
+    // In a reused file, the value would no longer follow the settings that it is derived from.
+    const comment = hasDerivedDefault && origin === DEFAULT_ORIGIN ? "# " : "";
+    return { line: `${comment}${key} = ${toTomlValue(text)}`, origin };
   });
   const width = Math.max(...lines.map(({ line }) => line.length));
   return lines.map(({ line, origin }) => `${line.padEnd(width)}  # ${origin}`);
