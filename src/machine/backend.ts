@@ -26,7 +26,7 @@ export interface StateBackend<State> {
   runQuery?<Result>(query: (state: unknown) => Result): Result;
 
   /** Begins a command, and returns the first argument of its handler. */
-  begin(budget: Budget): unknown;
+  begin(budget?: Budget): unknown;
   /** @throws if the changes cannot be kept; `rollback` is called next */
   commit(): void;
   /** @throws if the storage failed during the command; the node then stops */

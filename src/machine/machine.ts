@@ -1,8 +1,10 @@
 // A checked machine definition. It holds no state, so any number of nodes and groups can share it.
 
 import type { StateBackend } from "./backend.js";
-import type { ChangeHistory } from "./change-history.js";
+import { ChangeHistory } from "./change-history.js";
 import type { ChangeHistoryLimits, CommandContext, MachineTypes } from "./definition.js";
+import { DurableBackend } from "./durable/durable-backend.js";
+import type { RecordStore } from "./durable/record-store.js";
 import { decodeEntry, MAX_NAME_BYTES, MAX_VERSION } from "./entry-format.js";
 import { type InputCodec, inputCodec, isInputSchema } from "./input.js";
 
@@ -17,10 +19,14 @@ type Query = (state: unknown, input: unknown) => unknown;
 
 type Migrate = (state: unknown, old: unknown, context: Pick<CommandContext, "now">) => unknown;
 
-/** Where a definition keeps its state. */
-type StateStorage =
-  | { readonly tables: readonly string[]; readonly openMemory?: undefined }
-  | { readonly tables?: undefined; readonly openMemory: (history: ChangeHistory) => StateBackend<unknown> };
+type OpenBackend<State> = (openStore: () => Promise<RecordStore>) => Promise<StateBackend<State>>;
+
+/** Where a definition keeps its state. Exactly one field is set. */
+interface StateStorage {
+  readonly tables?: readonly string[];
+  readonly openMemory?: (history: ChangeHistory) => StateBackend<unknown>;
+  readonly openCustom?: OpenBackend<unknown>;
+}
 
 /** Definitions also come from JavaScript, so nothing is assumed about them. */
 interface UncheckedDefinition {
@@ -45,13 +51,26 @@ export class Machine<Types extends MachineTypes = MachineTypes> {
   readonly commands: ReadonlyMap<string, CompiledCommand>;
   readonly queries: ReadonlyMap<string, Query>;
   readonly changeHistory: ChangeHistoryLimits;
+  readonly storage: StateStorage;
 
-  /** @throws TypeError naming what is wrong with the definition */
-  constructor(
-    definition: UncheckedDefinition,
-    readonly storage: StateStorage,
-  ) {
-    this.previous = checkMigration(definition, storage);
+  /** @deprecated Use `openMachine`. */
+  readonly openBackend: OpenBackend<Types["state"]> = async (openStore) => {
+    const { tables = [], openMemory, openCustom } = this.storage;
+    const history = new ChangeHistory(this.changeHistory);
+    return (
+      openCustom?.(openStore) ??
+      openMemory?.(history) ??
+      new DurableBackend(() => tables, await openStore(), history)
+    );
+  };
+
+  /**
+   * @param storage passing a function, such as `openBackend`, is deprecated
+   * @throws TypeError naming what is wrong with the definition
+   */
+  constructor(definition: UncheckedDefinition, storage: StateStorage | OpenBackend<Types["state"]>) {
+    this.storage = typeof storage === "function" ? { openCustom: storage } : storage;
+    this.previous = checkMigration(definition, this.storage);
     this.migrate = definition.migrate as Migrate | undefined;
     this.since = (this.previous?.version ?? 0) + 1;
     const commands = entriesOf(definition.commands, "commands").map(([name, value]) =>

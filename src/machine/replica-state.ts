@@ -27,7 +27,9 @@ export class ReplicaState {
 
   static async open(machine: Machine, dir: string | undefined): Promise<ReplicaState> {
     const history = new ChangeHistory(machine.changeHistory);
-    const { openMemory } = machine.at(1).storage;
+    const { openMemory, openCustom } = machine.at(1).storage;
+    if (openCustom !== undefined)
+      return new ReplicaState(machine, dir, await openCustom(() => openStore(dir)));
     const mayHaveFile = machine.storage.tables !== undefined && dir !== undefined && existsSync(dir);
     if (mayHaveFile) await rm(draftFolder(dir), { recursive: true, force: true });
     if (openMemory !== undefined && !mayHaveFile) return new ReplicaState(machine, dir, openMemory(history));

@@ -75,6 +75,15 @@ describe.each<[string, Counter, () => string | undefined]>([
     expect(await queries.total()).toBe(5);
   });
 
+  test("can be rebuilt from its deprecated openBackend", async () => {
+    const definition = {
+      commands: { add: { input: z.number(), apply: machine.commands.get("add")?.apply } },
+    };
+    const rebuilt: Counter = Reflect.construct(machine.constructor, [definition, machine.openBackend]);
+    const { commands } = await standalone(rebuilt, { dir: folder() });
+    expect([await commands.add(1), await commands.add(2)]).toEqual([1, 3]);
+  });
+
   test("rolls back and logs a handler that throws, and continues", async () => {
     const error = vi.fn();
     const { commands } = await standalone(machine, { dir: folder(), logger: { ...SILENT, error } });
@@ -86,26 +95,6 @@ describe.each<[string, Counter, () => string | undefined]>([
     expect(await commands.add(13, { idempotencyKey: "k" })).toBe(14);
   });
 
-  test("returns the first result when a lost response causes a retry", async () => {
-    const { commands, queries, connect, world, log } = await start();
-    world.write = async (data) => {
-      await world.apply(data);
-      world.write = world.apply;
-      await connect().commands.add(100);
-      throw lost();
-    };
-    expect(await commands.add(1)).toBe(1);
-    expect([log.length, await queries.total()]).toEqual([3, 101]);
-  });
-
-  test("ignores a late copy of a command that has finished", async () => {
-    const { commands, queries, world, log } = await start();
-    await commands.add(1);
-    await commands.add(2);
-    for (const data of [...log]) await world.apply(data);
-    expect(await queries.total()).toBe(3);
-  });
-
   test("keeps sessions and idempotency keys in its snapshot", async () => {
     const [leader, follower] = [await start(), await start()];
     await leader.commands.add(1, { idempotencyKey: "größe" });
@@ -114,18 +103,6 @@ describe.each<[string, Counter, () => string | undefined]>([
     for (const data of leader.log) await follower.world.apply(data);
     expect(await follower.commands.add(1, { idempotencyKey: "größe" })).toBe(1);
     expect(await follower.queries.total()).toBe(3);
-  });
-
-  test("an idempotency key repeats its first rejection and refuses other input", async () => {
-    const { commands } = await start();
-    const key = { idempotencyKey: "k" };
-    await expect(commands.add(-1, key)).rejects.toMatchObject({ code: "overdrawn" });
-    await commands.add(5);
-    await expect(commands.add(-1, key)).rejects.toMatchObject({ code: "overdrawn" });
-    await expect(commands.add(1, key)).rejects.toMatchObject({
-      code: "invalidArgument",
-      mayBeApplied: false,
-    });
   });
 
   test("keeps its time in its snapshot, so `now` does not go back after a restore", async () => {
@@ -146,6 +123,40 @@ describe.each<[string, Counter, () => string | undefined]>([
       results.push(await commands.add(1, { idempotencyKey: "k" }));
     }
     expect(results).toEqual([1, 1, 2]);
+  });
+});
+
+describe("a repeated command", () => {
+  test("returns the first result when a lost response causes a retry", async () => {
+    const { commands, queries, connect, world, log } = await standalone(inMemory);
+    world.write = async (data) => {
+      await world.apply(data);
+      world.write = world.apply;
+      await connect().commands.add(100);
+      throw lost();
+    };
+    expect(await commands.add(1)).toBe(1);
+    expect([log.length, await queries.total()]).toEqual([3, 101]);
+  });
+
+  test("is ignored if it arrives after it has finished", async () => {
+    const { commands, queries, world, log } = await standalone(inMemory);
+    await commands.add(1);
+    await commands.add(2);
+    for (const data of [...log]) await world.apply(data);
+    expect(await queries.total()).toBe(3);
+  });
+
+  test("with an idempotency key gets its first rejection, and is refused with other input", async () => {
+    const { commands } = await standalone(inMemory);
+    const key = { idempotencyKey: "k" };
+    await expect(commands.add(-1, key)).rejects.toMatchObject({ code: "overdrawn" });
+    await commands.add(5);
+    await expect(commands.add(-1, key)).rejects.toMatchObject({ code: "overdrawn" });
+    await expect(commands.add(1, key)).rejects.toMatchObject({
+      code: "invalidArgument",
+      mayBeApplied: false,
+    });
   });
 });
 

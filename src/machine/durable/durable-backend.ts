@@ -78,7 +78,7 @@ export class DurableBackend implements StateBackend<unknown> {
     return this.#records.pendingBytes >= MAX_PENDING_BYTES;
   }
 
-  begin(budget: Budget): unknown {
+  begin(budget: Budget = Budget.UNLIMITED): unknown {
     this.#budget = budget;
     this.#undo = [];
     return this.state;

@@ -97,7 +97,7 @@ export class MemoryBackend<State extends object, Saved> implements StateBackend<
     return copyValue(query(copyValue(this.#state)));
   }
 
-  begin(budget: Budget): unknown {
+  begin(budget: Budget = Budget.UNLIMITED): unknown {
     this.#journal = new Journal(this.ledger.isExact, budget, this.#views, this.#pins);
     return this.#journal.expose(this.#state);
   }
