@@ -137,7 +137,7 @@ test("ranges stay correct while many deleted records wait in the buffer", () => 
         const [start, end] = [name(Math.min(low, high)), name(Math.max(low, high))];
         const expected = [...model].filter((key) => key >= start && key < end).sort();
         const found = [...records.range({ start, end, reverse })].map(([key]) => key);
-        expect(reverse ? found.reverse() : found).toEqual(expected);
+        expect((reverse ? found.reverse() : found).join()).toBe(expected.join());
       }
     }),
     propertyRuns(300),

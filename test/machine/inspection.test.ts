@@ -5,6 +5,7 @@ import { expect, onTestFinished, test, vi } from "vitest";
 import { CommandMetrics } from "../../src/machine/inspection/command-metrics.js";
 import { keyText, parseKey } from "../../src/machine/inspection/key-text.js";
 import { readState } from "../../src/machine/inspection/read-state.js";
+import { propertyRuns } from "../support/property.js";
 
 function read(state: object, path: string[], start = "", limit = 0): ReturnType<typeof readState> {
   return readState({ state, appliedIndex: 1n }, { path, start, limit });
@@ -24,6 +25,7 @@ test("every key is read back from its text, which has no invisible characters", 
       expect(parseKey(keyText(key))).toEqual(key);
       expect(keyText(key)).toMatch(/^[^\p{Cc}\p{Cf}]+$/u);
     }),
+    propertyRuns(100),
   );
 });
 

@@ -38,11 +38,13 @@ test("a program gives the same state on a plain object, through the journal, acr
         await expect(rolledBack.commands.undo(undone)).rejects.toMatchObject({ code: "undone" });
         await rolledBack.queries.edit(undone);
         await copyState(restored.stateMachine, restored.stateMachine);
+        const contents: unknown[] = [];
         for (const { commands, stateMachine } of [direct, rolledBack, restored]) {
           expect(encodeValue(await commands.keep(kept))).toBe(results);
           expect(textOf(stateMachine.state)).toBe(encodeValue(model, { isExact: true }));
-          expect(await contentsOf(stateMachine)).toEqual(await contentsOf(direct.stateMachine));
+          contents.push(await contentsOf(stateMachine));
         }
+        expect(contents.slice(1)).toEqual([contents[0], contents[0]]);
       }
     }),
     propertyRuns(150),
@@ -147,13 +149,15 @@ test("a linked list that is deeper than the call stack survives commands, snapsh
   });
   const [leader, follower] = [await standalone(machine), await standalone(machine)];
   await leader.commands.grow();
-  await follower.stateMachine.restore(1n, inChunks(await snapshotOf(leader.stateMachine), 65_536));
+  await copyState(leader.stateMachine, follower.stateMachine);
   let length = 0;
   for (let link = await follower.queries.head(); link !== undefined; link = link.next) length += 1;
   expect(length).toBe(20_000);
 });
 
 const holder = defineMachine({
+  // Otherwise each snapshot would repeat all earlier values.
+  changeHistory: { maxChanges: 1 },
   initial: () => ({ value: undefined as unknown, byName: {} as Record<string, { n: number }> }),
   commands: {
     set: { input: z.unknown(), apply: (state, value) => (state.value = value) },
@@ -321,6 +325,16 @@ test("snapshot and restore can omit and rebuild derived data", async () => {
   const { stateMachine } = await standalone(machine);
   await copyState(stateMachine, stateMachine);
   expect(detached(stateMachine.state)).toEqual({ names: ["a"], index: new Set(["a"]) });
+});
+
+test("a snapshot may be split at any byte", async () => {
+  const [leader, follower] = [await standalone(holder), await standalone(holder)];
+  await leader.commands.set("größe 😀");
+  const body = await snapshotOf(leader.stateMachine);
+  for (let size = 1; size <= 16; size += 1) {
+    await follower.stateMachine.restore(1n, inChunks(body, size));
+    expect(body.equals(await snapshotOf(follower.stateMachine))).toBe(true);
+  }
 });
 
 test("a truncated, extended or foreign snapshot is refused and the state stays", async () => {

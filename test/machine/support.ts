@@ -117,8 +117,11 @@ export async function snapshotOf(stateMachine: StateMachine): Promise<Buffer> {
   return Buffer.concat(chunks);
 }
 
-/** Yields the bytes through one reused buffer, as the runtime does. */
-export async function* inChunks(bytes: Buffer, size = 7): AsyncGenerator<Uint8Array> {
+/** Yields the bytes through one reused buffer, as the runtime does. By default, there are about eight chunks. */
+export async function* inChunks(
+  bytes: Buffer,
+  size = Math.max(7, bytes.length >> 3),
+): AsyncGenerator<Uint8Array> {
   const buffer = Buffer.alloc(size);
   for (let at = 0; at < bytes.length; at += size)
     yield buffer.subarray(0, bytes.copy(buffer, 0, at, at + size));
