@@ -2,7 +2,7 @@
 // the old file back until the folder is synced. LMDB's lock files are not simulated. The store's files follow files.ts.
 
 import { diskOf } from "./disk.js";
-import { rename as renameStore } from "./files.js";
+import { existsSync, LOG_FILE, rename as renameStore } from "./files.js";
 
 export { NEW_LOG_PREFIX } from "../../../src/storage/storage-files.js";
 export { isMissing, readdir, rm } from "./files.js";
@@ -18,14 +18,14 @@ export async function requireSpaceFor(file: string): Promise<void> {
 }
 
 export async function rename(from: string, to: string): Promise<void> {
-  if (from.includes("/kv/")) return to.endsWith("-lock") ? undefined : renameStore(from, to);
+  if (!to.includes(LOG_FILE)) return to.endsWith("-lock") ? undefined : renameStore(from, to);
   const disk = diskOf(from);
   await disk.pause();
   if (!from.endsWith("-lock")) disk.replaceLog();
 }
 
 export async function syncFolder(folder: string): Promise<void> {
-  if (folder.endsWith("/kv")) return;
+  if (existsSync(`${folder}/state.mdb`)) return;
   const disk = diskOf(folder);
   await disk.write("the name of the new log", () => disk.keepLog());
 }
