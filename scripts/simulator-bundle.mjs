@@ -27,6 +27,7 @@ const SIMULATED = [
   ["src/placement/kv/", "src/storage/storage-files.ts", "disk/files.ts"],
   ["src/placement/kv/", "node:fs/promises", "disk/files.ts"],
   ["src/placement/kv/", "node:fs", "disk/files.ts"],
+  ["src/placement/kv/", "node:crypto", "seeded-crypto.ts"],
   ["src/placement/kv/", "src/placement/kv/kv-limits.ts", "session-limits.ts"],
   ["src/placement/kv/", "src/node/loop/system-clock.ts", "history-clock.ts"],
   ["src/embed/host/groups/", "src/embed/group/open-group.ts", "hosted/environment.ts"],

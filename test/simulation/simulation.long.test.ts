@@ -5,16 +5,24 @@ import { expect, test, vi } from "vitest";
 import { Session } from "../../src/playground/session/session.js";
 import { readStory } from "../../src/playground/story/lines.js";
 import { builtSimulator, expectInvariantsHold, SEED_TIMEOUT_MS } from "./built-simulator.js";
+import type { Outcome } from "./simulation.js";
 
 /** With those of `npm test`, these are seeds 1 to 20. The large ones once found a bug. `npm run simulate` searches further. */
 const SEEDS = [3, 4, ...Array.from({ length: 15 }, (_, at) => at + 6), 150, 342, 506, 102_266];
 
 const simulator = builtSimulator();
+const outcomes = new Map<number, Outcome>();
+
+async function firstRunOf(seed: number): Promise<Outcome> {
+  const outcome = outcomes.get(seed) ?? (await expectInvariantsHold(simulator(), seed));
+  outcomes.set(seed, outcome);
+  return outcome;
+}
 
 test.each(SEEDS)(
   "seed %i violates no safety property, and recovers once its faults are healed",
   async (seed) => {
-    await expectInvariantsHold(simulator(), seed);
+    await firstRunOf(seed);
   },
   SEED_TIMEOUT_MS,
 );
@@ -38,9 +46,9 @@ test.each([
 test(
   "the seed determines the trace",
   async () => {
-    const first = await expectInvariantsHold(simulator(), 2);
-    const again = await expectInvariantsHold(simulator(), 2);
-    const other = await expectInvariantsHold(simulator(), 5);
+    const first = await firstRunOf(4);
+    const again = await expectInvariantsHold(simulator(), 4);
+    const other = await firstRunOf(3);
     expect([again.traceHash, again.traceLines]).toEqual([first.traceHash, first.traceLines]);
     expect(other.traceHash).not.toBe(first.traceHash);
   },

@@ -12,6 +12,7 @@ import { Group, type GroupWorld } from "./group.js";
 import { useTimeOf } from "./history-clock.js";
 import { Machine } from "./machine.js";
 import { Network } from "./network/network.js";
+import { seedCrypto } from "./seeded-crypto.js";
 import { drawSwarm, type Swarm } from "./swarm.js";
 
 /** The election timeouts that a healed group may take to converge and serve requests. */
@@ -61,6 +62,7 @@ export interface Outcome {
 /** `theme` names a directed theme that the seed must follow. */
 export async function simulate(seed: number, tailLines = 60, theme?: string): Promise<Outcome> {
   unmountAll();
+  seedCrypto(seed);
   const simulation = new Simulation(seed, theme);
   await simulation.run();
   return simulation.outcome(tailLines);
