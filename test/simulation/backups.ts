@@ -13,7 +13,7 @@ import type { Random } from "../../src/testing/time/random.js";
 import { type CallWorld, callHost } from "./calls.js";
 import type { Host, Up } from "./host.js";
 import type { Observation } from "./observation.js";
-import { digestOf } from "./state-digest.js";
+import { digestAt, digestOf } from "./state-digest.js";
 
 const TIMEOUT_MS = 5_000;
 
@@ -111,7 +111,7 @@ export async function restore(dir: string, member: RestoredMember, backup: Backu
   await withRestoredLog(dir, member, (restoreGroup) => restoreGroup(0n, body, format, () => {}));
   const machine = await KvStateMachine.open({ dir: `${dir}/kv` });
   const run = { id: member.nodeId, number: 0 };
-  const digest = digestOf(machine, state.revision);
+  const digest = digestOf(machine, digestAt(machine, machine.revision), state.revision);
   observe({ type: "restoredStateIs", run, appliedIndex: machine.appliedIndex, digest });
   return machine;
 }

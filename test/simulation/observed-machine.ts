@@ -20,11 +20,12 @@ export function observedMachine(
 ): StateMachine {
   const stateIs = (): void => {
     const { appliedIndex, revision: head, history, compactedRevision } = machine;
-    observe({ type: "stateIs", run, appliedIndex, digest: digestOf(machine) });
+    const keys = digestAt(machine, head);
+    observe({ type: "stateIs", run, appliedIndex, digest: digestOf(machine, keys) });
+    observe({ type: "revisionIs", run, revision: head, digest: keys });
     const oldest = maxOf(history.floor, compactedRevision);
     const earlier = oldest + (((appliedIndex + run.id) * 7_919n) % (head - oldest + 1n));
-    for (const revision of [head, earlier])
-      observe({ type: "revisionIs", run, revision, digest: digestAt(machine, revision) });
+    observe({ type: "revisionIs", run, revision: earlier, digest: digestAt(machine, earlier) });
   };
   const apply = async (
     commands: readonly Command[],

@@ -6,8 +6,11 @@ import { crc32 } from "../../src/storage/checksum.js";
 
 const CHECKPOINT = "a checkpoint of lease";
 
-/** @param revision overrides the machine's revision in the digest */
-export function digestOf(machine: KvStateMachine, revision = machine.revision): string {
+/**
+ * @param keys the result of `digestAt` for the machine's revision
+ * @param revision overrides the machine's revision in the digest
+ */
+export function digestOf(machine: KvStateMachine, keys: string, revision = machine.revision): string {
   const { sessionCount, compactedRevision, commandFormats } = machine;
   const leases = [...machine.leases].flatMap(({ id, ttlMs, keys, checkpointMs }) => [
     `lease ${id} of ${ttlMs} ms with ${keys.size} keys`,
@@ -16,7 +19,7 @@ export function digestOf(machine: KvStateMachine, revision = machine.revision): 
   return [
     `revision ${revision}, ${sessionCount} sessions, compacted ${compactedRevision}, format ${commandFormats.allowed}`,
     ...leases.sort(),
-    digestAt(machine, machine.revision),
+    keys,
   ].join("\n");
 }
 

@@ -7,6 +7,7 @@ import type { TableName } from "../../../src/placement/kv/tables/rows.js";
 import type { Random } from "../../../src/testing/time/random.js";
 import type { Process, Scheduler } from "../../../src/testing/time/scheduler.js";
 import type { Trace } from "../../../src/testing/time/trace.js";
+import { TableImage } from "./table-image.js";
 
 export interface LogImage {
   readonly records: Map<string, Buffer>;
@@ -16,7 +17,7 @@ export interface LogImage {
 }
 
 /** Keys are latin1 strings, so that they sort in byte order. */
-export type StoreImage = Map<TableName, Map<string, Buffer>>;
+export type StoreImage = Map<TableName, TableImage>;
 
 interface SnapshotImage {
   readonly complete: Map<string, Uint8Array>;
@@ -267,7 +268,7 @@ function copyOfSnapshots({ complete, received, partial, ...rest }: SnapshotImage
 }
 
 export function copyOfStore(store: StoreImage): StoreImage {
-  return new Map([...store].map(([table, rows]) => [table, new Map(rows)]));
+  return new Map([...store].map(([table, rows]) => [table, new TableImage(rows)]));
 }
 
 function copyOf(stores: ReadonlyMap<string, StoreImage>): Map<string, StoreImage> {

@@ -15,12 +15,15 @@ import {
 } from "../../../src/placement/kv/tables/rows.js";
 import { type Bounds, binaryString, bytesOf, type Chunk } from "../../../src/util/rows.js";
 import { copyOfStore, type Disk, diskOf, type StoreImage } from "./disk.js";
+import { TableImage } from "./table-image.js";
 
 /** Far fewer than a caller asks for, so that small stores are read in several chunks too. */
 const SCAN_ROWS = 7;
 
 export class KvStore implements TableFile {
   readonly #disk: Disk;
+  /** The body of each record that was read. A stored record never changes, so its checksum is verified once. */
+  readonly #verified = new WeakMap<Buffer, Uint8Array>();
   summary = new StoreFileCheck("").finish();
 
   private constructor(readonly path: string) {
@@ -51,17 +54,21 @@ export class KvStore implements TableFile {
 
   get(table: TableName, key: string): Uint8Array | undefined {
     const encoded = this.#image().get(table)?.get(key);
-    return encoded && decodeRecord(this.path, bytesOf(key), encoded);
+    if (encoded === undefined) return undefined;
+    const body = this.#verified.get(encoded) ?? decodeRecord(this.path, bytesOf(key), encoded);
+    this.#verified.set(encoded, body);
+    return body;
   }
 
-  scan(table: TableName, { start, end, reverse }: Bounds, limit: number): Chunk<Uint8Array> {
-    const keys = [...(this.#image().get(table)?.keys() ?? [])]
-      .filter((key) => key >= start && (end === undefined || key < end))
-      .sort();
-    const first = (reverse === true ? keys.reverse() : keys).slice(0, Math.min(limit, SCAN_ROWS));
+  scan(table: TableName, bounds: Bounds, limit: number): Chunk<Uint8Array> {
+    const most = Math.min(limit, SCAN_ROWS);
+    const keys =
+      this.#image()
+        .get(table)
+        ?.firstKeys(bounds, most + 1) ?? [];
     return {
-      rows: first.map((key) => ({ key, value: this.get(table, key) })),
-      more: first.length < keys.length,
+      rows: keys.slice(0, most).map((key) => ({ key, value: this.get(table, key) })),
+      more: keys.length > most,
     };
   }
 
@@ -80,7 +87,7 @@ export class KvStore implements TableFile {
     const commit = (): void => {
       const image = this.#image();
       for (const { table, key, encoded } of [...rows, stateRow]) {
-        const stored = image.get(table) ?? new Map<string, Buffer>();
+        const stored = image.get(table) ?? new TableImage();
         image.set(table, stored);
         if (encoded === undefined) stored.delete(binaryString(key));
         else stored.set(binaryString(key), Buffer.from(encoded));
@@ -111,12 +118,14 @@ export class KvStore implements TableFile {
   async close(): Promise<void> {}
 
   #image(): StoreImage {
-    const image: StoreImage = this.#disk.stores.get(this.path) ?? new Map();
+    const known = this.#disk.stores.get(this.path);
+    if (known !== undefined) return known;
+    const image: StoreImage = new Map();
     this.#disk.stores.set(this.path, image);
     return image;
   }
 }
 
 function inOrder(image: StoreImage, table: TableName): [string, Buffer][] {
-  return [...(image.get(table) ?? [])].sort(([a], [b]) => (a < b ? -1 : 1));
+  return image.get(table)?.inOrder() ?? [];
 }
