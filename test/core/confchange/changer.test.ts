@@ -1,6 +1,7 @@
 // Compares random sequences of membership changes with a model of plain sets, and covers each validation rule. Computing or
 // rejecting a change must not modify the tracker.
 
+import assert from "node:assert/strict";
 import { create } from "@bufbuild/protobuf";
 import fc from "fast-check";
 import { describe, expect, test } from "vitest";
@@ -118,20 +119,23 @@ describe("a sequence of changes", () => {
           const before = describeConfiguration(tracker.conf);
           const next = afterCommand(model, step);
           if (next === undefined) {
-            expect(() => carryOut(tracker, step)).toThrow(ConfChangeError);
-            expect(describeConfiguration(tracker.conf)).toBe(before);
+            assert.throws(() => carryOut(tracker, step), ConfChangeError);
+            assert.equal(describeConfiguration(tracker.conf), before);
             continue;
           }
           const { conf, changes } = carryOut(tracker, step);
-          expect(describeConfiguration(tracker.conf), "a change has no effect until it is applied").toBe(
+          assert.equal(
+            describeConfiguration(tracker.conf),
             before,
+            "a change has no effect until it is applied",
           );
           tracker.applyConf(conf, changes, 5n);
           model = next;
-          expect(describeConfiguration(tracker.conf)).toBe(describeModel(model));
-          expect(tracker.ids()).toEqual(sortedIds(new Set([...model.wanted.keys(), ...model.outgoing])));
+          assert.equal(describeConfiguration(tracker.conf), describeModel(model));
+          assert.deepEqual(tracker.ids(), sortedIds(new Set([...model.wanted.keys(), ...model.outgoing])));
           for (const id of tracker.ids()) {
-            expect(tracker.get(id)?.isLearner).toBe(
+            assert.equal(
+              tracker.get(id)?.isLearner,
               model.wanted.get(id) === "learner" && !model.outgoing.has(id),
             );
           }
@@ -154,8 +158,8 @@ describe("a sequence of changes", () => {
           const result = work();
           atOnce.applyConf(result.conf, result.changes, 1n);
         }
-        expect(describeConfiguration(atOnce.conf)).toBe(describeConfiguration(oneByOne.conf));
-        expect(atOnce.ids()).toEqual(oneByOne.ids());
+        assert.equal(describeConfiguration(atOnce.conf), describeConfiguration(oneByOne.conf));
+        assert.deepEqual(atOnce.ids(), oneByOne.ids());
       }),
       propertyRuns(),
     );

@@ -1,8 +1,9 @@
 // Compares RaftLog with a plain array under random appends, truncations, writes, compactions and restores. Every entry that the
 // log considers persisted must be on the simulated disk.
 
+import assert from "node:assert/strict";
 import fc from "fast-check";
-import { expect, test } from "vitest";
+import { test } from "vitest";
 import {
   type Entry,
   type GetEntriesContext,
@@ -86,17 +87,17 @@ class Bench {
     const entries = entriesAt(index + 1n, ...terms);
     if (!this.#keepsLogMatching(previousTerm, entries)) return;
     if (!previousTermIsRight) {
-      expect(log.maybeAppend(previous, commit, entries)).toBeUndefined();
+      assert.equal(log.maybeAppend(previous, commit, entries), undefined);
       return;
     }
     const conflict = entries.find((entry) => plain.term(entry.index) !== entry.term)?.index;
-    expect(log.findConflict(entries)).toBe(conflict);
+    assert.equal(log.findConflict(entries), conflict);
     if (conflict !== undefined && conflict <= this.committed) {
-      expect(() => log.maybeAppend(previous, commit, entries)).toThrow(InvariantViolation);
+      assert.throws(() => log.maybeAppend(previous, commit, entries), InvariantViolation);
       return;
     }
     const lastNew = index + BigInt(terms.length);
-    expect(log.maybeAppend(previous, commit, entries)).toBe(lastNew);
+    assert.equal(log.maybeAppend(previous, commit, entries), lastNew);
     if (conflict !== undefined) plain.replaceFrom(conflict, terms.slice(Number(conflict - index - 1n)));
     this.committed = maxOf(this.committed, minOf(commit, lastNew));
   }
@@ -173,18 +174,29 @@ class Bench {
 
   check(): void {
     const { log, plain } = this;
-    expect([log.firstIndex(), log.lastIndex()]).toEqual([plain.boundary + 1n, plain.last]);
-    expect(log.committed).toBe(this.committed);
+    assert.deepEqual([log.firstIndex(), log.lastIndex()], [plain.boundary + 1n, plain.last]);
+    assert.equal(log.committed, this.committed);
     for (let index = plain.boundary; index <= plain.last; index += 1n) {
-      expect(log.term(index)).toBe(plain.term(index));
+      assert.equal(log.term(index), plain.term(index));
       // This is the key property. A snapshot on the disk covers everything up to its index.
       if (index <= log.persisted && index > this.disk.boundary) {
-        expect(this.disk.term(index), `persisted ${log.persisted}, but not ${index}`).toBe(plain.term(index));
+        assert.equal(
+          this.disk.term(index),
+          plain.term(index),
+          `persisted ${log.persisted}, but not ${index}`,
+        );
       }
     }
-    if (plain.boundary > 0n) expect(errorCodeOf(() => log.term(plain.boundary - 1n))).toBe("compacted");
-    expect(errorCodeOf(() => log.term(plain.last + 1n))).toBe("unavailable");
-    expect(log.appliedIndexUpperBound()).toBe(minOf(log.committed, log.persisted));
+    if (plain.boundary > 0n)
+      assert.equal(
+        errorCodeOf(() => log.term(plain.boundary - 1n)),
+        "compacted",
+      );
+    assert.equal(
+      errorCodeOf(() => log.term(plain.last + 1n)),
+      "unavailable",
+    );
+    assert.equal(log.appliedIndexUpperBound(), minOf(log.committed, log.persisted));
   }
 
   /** Checks every slice, with and without a size limit. */
@@ -195,8 +207,8 @@ class Bench {
       for (let to = from; to <= all.length; to += 1) {
         const [low, high] = [plain.boundary + 1n + BigInt(from), plain.boundary + 1n + BigInt(to)];
         const whole = all.slice(from, to);
-        expect(places(log.slice(low, high, NO_LIMIT, CONTEXT))).toEqual(places(whole));
-        expect(places(log.slice(low, high, maxBytes, CONTEXT))).toEqual(places(limitSize(whole, maxBytes)));
+        assert.deepEqual(places(log.slice(low, high, NO_LIMIT, CONTEXT)), places(whole));
+        assert.deepEqual(places(log.slice(low, high, maxBytes, CONTEXT)), places(limitSize(whole, maxBytes)));
       }
     }
   }
@@ -209,7 +221,7 @@ class Bench {
         let index = from;
         while (index >= plain.boundary && (plain.term(index) ?? 0n) > term) index -= 1n;
         const expected = { index: maxOf(index, 0n), term: plain.term(index) };
-        expect(log.findConflictByTerm(from, term), `from ${from}, term ${term}`).toEqual(expected);
+        assert.deepEqual(log.findConflictByTerm(from, term), expected, `from ${from}, term ${term}`);
       }
     }
   }

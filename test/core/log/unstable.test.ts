@@ -1,3 +1,6 @@
+// Checks the unstable tail of the log, first case by case, then against a plain array.
+
+import assert from "node:assert/strict";
 import fc from "fast-check";
 import { describe, expect, test } from "vitest";
 import {
@@ -234,13 +237,16 @@ test("a tail matches a plain array, and returned slices never change", () => {
         take(unstable, plain, step);
         const copy = unstable.slice(plain.first, plain.end);
         left.push({ copy, before: places(copy) });
-        expect(places(copy)).toEqual(places(entriesAt(plain.first, ...plain.terms)));
-        expect(unstable.offset).toBe(plain.first);
-        expect(unstable.maybeFirstIndex()).toBe(plain.snapshotIndex && plain.snapshotIndex + 1n);
-        expect(unstable.maybeLastIndex()).toBe(plain.terms.length > 0 ? plain.end - 1n : plain.snapshotIndex);
-        expect(unstable.maybeTerm(plain.end)).toBeUndefined();
+        assert.deepEqual(places(copy), places(entriesAt(plain.first, ...plain.terms)));
+        assert.equal(unstable.offset, plain.first);
+        assert.equal(unstable.maybeFirstIndex(), plain.snapshotIndex && plain.snapshotIndex + 1n);
+        assert.equal(
+          unstable.maybeLastIndex(),
+          plain.terms.length > 0 ? plain.end - 1n : plain.snapshotIndex,
+        );
+        assert.equal(unstable.maybeTerm(plain.end), undefined);
       }
-      for (const { copy, before } of left) expect(places(copy)).toEqual(before);
+      for (const { copy, before } of left) assert.deepEqual(places(copy), before);
     }),
     propertyRuns(300),
   );

@@ -1,3 +1,6 @@
+// Compares the decisions of a joint configuration with naive counting in each half.
+
+import assert from "node:assert/strict";
 import fc from "fast-check";
 import { describe, expect, test } from "vitest";
 import { JointConfig } from "../../../src/core/quorum/joint.js";
@@ -28,11 +31,15 @@ describe("a joint configuration", () => {
           ),
         );
         const config = joint(incoming, outgoing);
-        expect(config.committedIndex(useGroupCommit, (voter) => acked.get(voter))).toEqual({
-          index: halves.map(({ index }) => index).reduce(minOf),
-          usedGroupCommit: halves.every(({ usedGroupCommit }) => usedGroupCommit),
-        });
-        expect(config.majorityIndex((voter) => acked.get(voter)?.index ?? 0n)).toBe(
+        assert.deepEqual(
+          config.committedIndex(useGroupCommit, (voter) => acked.get(voter)),
+          {
+            index: halves.map(({ index }) => index).reduce(minOf),
+            usedGroupCommit: halves.every(({ usedGroupCommit }) => usedGroupCommit),
+          },
+        );
+        assert.equal(
+          config.majorityIndex((voter) => acked.get(voter)?.index ?? 0n),
           config.committedIndex(false, (voter) => acked.get(voter)).index,
         );
       }),
@@ -47,7 +54,10 @@ describe("a joint configuration", () => {
           naiveVoteResult(ids.map((voter) => given.get(voter))),
         );
         const expected = results.includes("lost") ? "lost" : results.includes("pending") ? "pending" : "won";
-        expect(joint(incoming, outgoing).voteResult((voter) => given.get(voter))).toBe(expected);
+        assert.equal(
+          joint(incoming, outgoing).voteResult((voter) => given.get(voter)),
+          expected,
+        );
       }),
       propertyRuns(2_000),
     );
@@ -58,10 +68,12 @@ describe("a joint configuration", () => {
       fc.property(half, acks, votes, fc.boolean(), (ids, acked, given, useGroupCommit) => {
         const alone = new MajorityConfig(ids);
         for (const config of [joint(ids), joint([], ids), joint(ids, ids)]) {
-          expect(config.committedIndex(useGroupCommit, (voter) => acked.get(voter))).toEqual(
+          assert.deepEqual(
+            config.committedIndex(useGroupCommit, (voter) => acked.get(voter)),
             alone.committedIndex(useGroupCommit, (voter) => acked.get(voter)),
           );
-          expect(config.voteResult((voter) => given.get(voter))).toBe(
+          assert.equal(
+            config.voteResult((voter) => given.get(voter)),
             alone.voteResult((voter) => given.get(voter)),
           );
         }

@@ -1,5 +1,6 @@
 // Compares majority decisions with naive counting, at sizes that cover each sorting strategy.
 
+import assert from "node:assert/strict";
 import fc from "fast-check";
 import { describe, expect, test } from "vitest";
 import { type AckedIndex, INFINITE_INDEX, MajorityConfig } from "../../../src/core/quorum/majority.js";
@@ -40,7 +41,7 @@ describe("the index that a majority has acknowledged", () => {
       fc.property(voters<AckedIndex | undefined>(ack), fc.boolean(), (acks, useGroupCommit) => {
         const config = new MajorityConfig(acks.keys());
         const result = config.committedIndex(useGroupCommit, (id) => acks.get(id));
-        expect(result).toEqual(naiveCommittedIndex([...acks.values()], useGroupCommit));
+        assert.deepEqual(result, naiveCommittedIndex([...acks.values()], useGroupCommit));
       }),
       propertyRuns(3_000),
     );
@@ -54,7 +55,10 @@ describe("the index that a majority has acknowledged", () => {
           const value = matched.get(id);
           return value === undefined ? undefined : { index: value, groupId: 0n };
         });
-        expect(config.majorityIndex((id) => matched.get(id) ?? 0n)).toBe(slow.index);
+        assert.equal(
+          config.majorityIndex((id) => matched.get(id) ?? 0n),
+          slow.index,
+        );
       }),
       propertyRuns(),
     );
@@ -122,7 +126,10 @@ describe("the result of a vote", () => {
     fc.assert(
       fc.property(voters(fc.option(fc.boolean(), { nil: undefined })), (votes) => {
         const config = new MajorityConfig(votes.keys());
-        expect(config.voteResult((id) => votes.get(id))).toBe(naiveVoteResult([...votes.values()]));
+        assert.equal(
+          config.voteResult((id) => votes.get(id)),
+          naiveVoteResult([...votes.values()]),
+        );
       }),
       propertyRuns(2_000),
     );
@@ -144,10 +151,10 @@ describe("a set of ids", () => {
       fc.property(fc.array(fc.bigInt(0n, 60n)), (ids) => {
         const set = new NodeIdSet(ids);
         const expected = [...new Set(ids)].sort((a, b) => Number(a - b));
-        expect(set.ids()).toEqual(expected);
-        expect([...set]).toEqual(expected);
-        expect(set.size).toBe(expected.length);
-        for (let id = 0n; id <= 61n; id++) expect(set.has(id)).toBe(expected.includes(id));
+        assert.deepEqual(set.ids(), expected);
+        assert.deepEqual([...set], expected);
+        assert.equal(set.size, expected.length);
+        for (let id = 0n; id <= 61n; id++) assert.equal(set.has(id), expected.includes(id));
       }),
       propertyRuns(300),
     );

@@ -1,6 +1,7 @@
 // Compares the inflight window with a plain array, and covers bugs of other implementations: freeing an empty window, a byte
 // count that survives a reset, and growing a wrapped ring.
 
+import assert from "node:assert/strict";
 import fc from "fast-check";
 import { describe, expect, test } from "vitest";
 import { ConfigInvalid, InvariantViolation } from "../../../src/core/errors.js";
@@ -320,7 +321,7 @@ test("a window matches a plain array under any sequence of calls", () => {
           switch (step.kind) {
             case "add":
               if (full()) {
-                expect(() => inflights.add(last + step.step, step.bytes)).toThrow(InvariantViolation);
+                assert.throws(() => inflights.add(last + step.step, step.bytes), InvariantViolation);
                 break;
               }
               last += step.step;
@@ -351,14 +352,16 @@ test("a window matches a plain array under any sequence of calls", () => {
               inflights.maybeFreeBuffer();
               break;
           }
-          expect([inflights.count, inflights.bytes, inflights.full()]).toEqual([
-            model.length,
-            bytes(),
-            full(),
-          ]);
+          assert.deepEqual(
+            [inflights.count, inflights.bytes, inflights.full()],
+            [model.length, bytes(), full()],
+          );
         }
-        expect(drain(inflights, last)).toEqual(model.map((message) => message.index));
-        expect([inflights.count, inflights.bytes]).toEqual([0, 0]);
+        assert.deepEqual(
+          drain(inflights, last),
+          model.map((message) => message.index),
+        );
+        assert.deepEqual([inflights.count, inflights.bytes], [0, 0]);
       },
     ),
     propertyRuns(200),

@@ -85,8 +85,11 @@ describe("the exchange codec", () => {
             id: rest.id,
             outcome: { case: "message" as const, value: body },
           }));
-          expect(message).toEqual(create(ExchangeResponseSchema, { answers: same }));
-          expect([...readResponse(toBinary(ExchangeResponseSchema, message))]).toEqual(responses);
+          expect(
+            equals(ExchangeResponseSchema, message, create(ExchangeResponseSchema, { answers: same })),
+          ).toBe(true);
+          const read = [...readResponse(toBinary(ExchangeResponseSchema, message))];
+          expect(read.map(withTextOfBody)).toEqual(responses.map(withTextOfBody));
         },
       ),
       propertyRuns(300),

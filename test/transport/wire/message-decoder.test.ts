@@ -149,5 +149,7 @@ it("a process that forbids code generation reads frozen copies and writes the sa
   const written = execFileSync(process.execPath, ["--disallow-code-generation-from-strings"], {
     input: outputFiles[0]?.text,
   });
-  expect(written).toEqual(encodeEnvelope([{ group: { id: 7n }, messages: [sent] }], Buffer.alloc(20_000)));
+  expect(
+    Buffer.compare(written, encodeEnvelope([{ group: { id: 7n }, messages: [sent] }], Buffer.alloc(20_000))),
+  ).toBe(0);
 });
