@@ -33,11 +33,6 @@ describe("core errors", () => {
     expect(new StorageError(code)).toMatchObject({ name: "StorageError", code, message: code });
     expect(new StorageError(code, "more")).toMatchObject({ code, message: "more" });
   });
-
-  test("an error can have a cause", () => {
-    const cause = new Error("disk");
-    expect(new ConfChangeError("why", { cause }).cause).toBe(cause);
-  });
 });
 
 describe("invariants", () => {

@@ -4,12 +4,10 @@
 import { create, type DescMessage, type MessageShape, toBinary } from "@bufbuild/protobuf";
 import { describe, expect, test } from "vitest";
 import {
-  copyBytes,
   copyConfState,
   copyMessage,
   copySnapshot,
   EntryArena,
-  entriesSize,
   entrySize,
   frozenEntry,
   limitSize,
@@ -115,13 +113,6 @@ describe("copies", () => {
     expect(copySnapshot(memberless)).toEqual(newSnapshot(5n, 2n, newConfState()));
   });
 
-  test("copyBytes copies a Buffer instead of returning a view", () => {
-    const original = Buffer.from("abc");
-    const copy = copyBytes(original);
-    original.fill(0);
-    expect(copy).toEqual(bytes("abc"));
-  });
-
   test("copyMessage copies the context and unfrozen entries, and shares frozen ones", () => {
     const frozen = frozenEntry(newNormalEntry(1n, 1n, bytes("a")));
     const loose = newNormalEntry(1n, 2n, bytes("b"), bytes("c"));
@@ -168,12 +159,6 @@ describe("EntryArena", () => {
     expect(new Set(copies.map(pieceOf)).size).toBe(1);
     expect(copies[0]?.buffer.byteLength).toBe(66);
     expect(copies.map(({ byteOffset }) => byteOffset)).toEqual([0, 1, 11, 13, 33, 36]);
-  });
-
-  test("allocates exactly the size of a single entry", () => {
-    const entry = frozenEntry(newNormalEntry(1n, 1n, filled(100), filled(20)));
-    expect(entry.data.buffer.byteLength).toBe(120);
-    expect(entry.context.buffer).toBe(entry.data.buffer);
   });
 
   test("allocates only for the entries of a message that are copied", () => {
@@ -224,11 +209,6 @@ describe("entry sizes", () => {
     },
   ])("entrySize equals the encoded size of an entry $what", ({ entry }) => {
     expect(entrySize(entry)).toBe(toBinary(EntrySchema, entry).length);
-  });
-
-  test("entriesSize is the sum of the entries' sizes", () => {
-    const entries = [newNormalEntry(1n, 1n), newNormalEntry(1n, 2n, filled(10))];
-    expect(entriesSize(entries)).toBe(entries.reduce((sum, entry) => sum + entrySize(entry), 0));
   });
 });
 

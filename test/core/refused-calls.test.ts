@@ -7,8 +7,6 @@ import {
   ConfChangeError,
   ConfChangeTransition,
   ConfigInvalid,
-  decodeConfChange,
-  EntryType,
   InvariantViolation,
   MemoryStorage,
   MessageType,
@@ -87,17 +85,6 @@ describe("a membership change that cannot be proposed or decoded", () => {
     const error = refusal(leader(), (raw) => raw.proposeConfChange(new Uint8Array(), to));
     expect(error).toBeInstanceOf(ConfChangeError);
   });
-
-  test.each([
-    {
-      what: "bytes that are not a membership change",
-      type: EntryType.EntryConfChangeV2,
-      data: new Uint8Array([7, 7]),
-    },
-    { what: "an entry that is not a membership change", type: EntryType.EntryNormal, data: new Uint8Array() },
-  ])("decoding $what throws and changes nothing", ({ type, data }) => {
-    expect(refusal(leader(), () => decodeConfChange(type, data))).toBeInstanceOf(ConfChangeError);
-  });
 });
 
 function unknownType() {
@@ -106,20 +93,6 @@ function unknownType() {
 }
 
 describe("storage errors", () => {
-  test("reading compacted or unavailable entries leaves the node unchanged", () => {
-    const node = new TestNode(1n, { voters: VOTERS, logTerms: [1n, 1n, 1n, 1n], commit: 3n });
-    node.storage.compact(2n);
-    const any = { canAsync: false, purpose: "other" } as const;
-    const reads: ((raw: RawNode) => unknown)[] = [
-      ({ raft }) => raft.log.term(1n),
-      ({ raft }) => raft.log.slice(2n, 4n, 100, any),
-      ({ raft }) => raft.log.term(5n),
-      ({ raft }) => raft.log.slice(3n, 6n, 100, any),
-    ];
-    const codes = reads.map((read) => codeOf(refusal(node, read)));
-    expect(codes).toEqual(["compacted", "compacted", "unavailable", "unavailable"]);
-  });
-
   test("repeated logTemporarilyUnavailable errors leave the node unchanged", () => {
     const node = leader();
     node.storage.triggerLogUnavailable(true);

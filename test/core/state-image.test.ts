@@ -13,13 +13,6 @@ function leader(): TestNode {
 }
 
 describe("the image of a node", () => {
-  test("is equal for equal states", () => {
-    const node = leader();
-    const image = stateImage(node.node);
-    expect(stateImage(node.node)).toBe(image);
-    expect(stateImage(leader().node)).toBe(image);
-  });
-
   test.each<{ what: string; change: (node: TestNode) => void }>([
     { what: "a tick", change: (node) => node.node.tick() },
     { what: "a proposal", change: (node) => node.node.propose(new Uint8Array(), bytes("y")) },

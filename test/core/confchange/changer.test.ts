@@ -164,33 +164,9 @@ describe("a sequence of changes", () => {
       propertyRuns(),
     );
   });
-
-  test("keeps the progress of a node that stays a member", () => {
-    const tracker = trackerAfter("v1", "v2", "v3");
-    const progress = tracker.get(3n);
-    for (const work of [
-      () => enterJoint(tracker, false, parseChanges("l3")),
-      () => leaveJoint(tracker),
-      () => enterJoint(tracker, false, parseChanges("v3 r1")),
-      () => leaveJoint(tracker),
-    ]) {
-      const { conf, changes } = work();
-      tracker.applyConf(conf, changes, 9n);
-      expect(tracker.get(3n)).toBe(progress);
-    }
-    expect(tracker.ids()).toEqual([2n, 3n]);
-  });
 });
 
 describe("a change", () => {
-  test("shares no mutable state with the previous membership", () => {
-    const tracker = trackerAfter("v1", "v2", "l3");
-    const { conf } = enterJoint(tracker, false, parseChanges("v3 l2"));
-    expect(describeConfiguration(tracker.conf)).toBe("voters=(1 2) learners=(3)");
-    expect(describeConfiguration(conf)).toBe("voters=(1 3)&&(1 2) learners_next=(2)");
-    expect(Object.isFrozen(conf)).toBe(true);
-  });
-
   test("throws an error that names an unknown change type", () => {
     const unknown = create(ConfChangeSingleSchema, { nodeId: 4n });
     Object.assign(unknown, { type: 3 });

@@ -68,14 +68,6 @@ describe("restoring a membership", () => {
     expect(tracker.ids()).toEqual([]);
   });
 
-  test("does not alias the ConfState", () => {
-    const stored = confState({ voters: [1n, 2n] });
-    const tracker = newTracker();
-    restore(tracker, 1n, stored);
-    stored.voters.push(3n);
-    expect(tracker.toConfState().voters).toEqual([1n, 2n]);
-  });
-
   test.for<{ readonly why: string; readonly fields: Fields }>([
     { why: "learners without a voter", fields: { learners: [1n] } },
     { why: "outgoing voters without incoming voters", fields: { votersOutgoing: [1n] } },

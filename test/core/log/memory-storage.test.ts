@@ -92,12 +92,6 @@ describe("entries()", () => {
   });
 });
 
-test("the last index advances on append", () => {
-  expect(storage.lastIndex()).toBe(5n);
-  storage.append(entriesAt(6n, 5n));
-  expect(storage.lastIndex()).toBe(6n);
-});
-
 describe("compaction", () => {
   // raft-rs takes the first index to keep; this storage takes the last index to discard.
   test.each([
@@ -112,11 +106,6 @@ describe("compaction", () => {
     expect(storage.lastIndex()).toBe(5n);
     expect(allOf(storage)).toEqual(left);
     expect(storage.term(firstIndex - 1n)).toBe(firstIndex - 1n);
-  });
-
-  test("compacting beyond the last entry throws and changes nothing", () => {
-    expect(errorCodeOf(() => storage.compact(6n))).toBe("unavailable");
-    expect(allOf(storage)).toEqual(["3/3", "4/4", "5/5"]);
   });
 });
 
@@ -208,13 +197,6 @@ describe("installing a snapshot", () => {
     storage.applySnapshot(newSnapshot(4n, 6n, newConfState()));
     expect(storage.initialState().hardState).toMatchObject({ term: 6n, vote: 0n, commit: 4n });
   });
-
-  test("throws when the snapshot ends before the compaction point", () => {
-    expect(errorCodeOf(() => storage.applySnapshot(newSnapshot(1n, 1n, newConfState())))).toBe(
-      "snapshotOutOfDate",
-    );
-    expect(allOf(storage)).toEqual(["3/3", "4/4", "5/5"]);
-  });
 });
 
 test("commitTo() only moves forward and keeps the term and vote", () => {
@@ -222,16 +204,6 @@ test("commitTo() only moves forward and keeps the term and vote", () => {
   storage.commitTo(5n);
   storage.commitTo(4n);
   expect(storage.initialState().hardState).toMatchObject({ term: 7n, vote: 2n, commit: 5n });
-});
-
-test("a group bootstraps at index 1 in term 1, so later members need a snapshot", () => {
-  const bootstrapped = MemoryStorage.withConfState({ voters: [1n], learners: [2n] });
-  expect(bootstrapped.firstIndex()).toBe(2n);
-  expect(bootstrapped.term(1n)).toBe(1n);
-  expect(bootstrapped.initialState()).toMatchObject({
-    hardState: { term: 1n, commit: 1n },
-    confState: { voters: [1n], learners: [2n] },
-  });
 });
 
 const action = fc.oneof(

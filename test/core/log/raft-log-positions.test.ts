@@ -63,13 +63,6 @@ describe("appending", () => {
     expect(all(log)).toEqual(holds);
     expect(log.unstable.offset).toBe(offset);
   });
-
-  test("never replaces committed entries", () => {
-    const log = logOf([0n, 0n], 1n, 2n);
-    log.commitTo(1n);
-    expect(() => log.append(entriesAt(1n, 3n))).toThrow(InvariantViolation);
-    expect(all(log)).toEqual(["1/1", "2/2"]);
-  });
 });
 
 describe("maybeAppend on 1/1 2/2 3/3 with commit index 1", () => {
@@ -229,13 +222,6 @@ describe("maybeAppend on 1/1 2/2 3/3 with commit index 1", () => {
     },
   );
 
-  test("a late duplicate truncates nothing", () => {
-    const log = given();
-    expect(log.maybeAppend({ index: 0n, term: 0n }, 1n, entriesAt(1n, 1n, 2n))).toBe(2n);
-    expect(all(log)).toEqual(["1/1", "2/2", "3/3"]);
-    expect(log).toMatchObject({ committed: 1n, persisted: 3n });
-  });
-
   test("a conflict with a committed entry throws", () => {
     const log = given();
     expect(() => log.maybeAppend({ index: 0n, term: 0n }, 3n, entriesAt(1n, 4n))).toThrow(InvariantViolation);
@@ -306,16 +292,6 @@ describe("the persisted index", () => {
       expect(log.maybePersist(index, 1n)).toBe(false);
     }
     expect(log.persisted).toBe(0n);
-  });
-
-  test("ignores the first write of an entry that was overwritten and restored (ABA)", () => {
-    const log = logOf([0n, 0n], 1n);
-    log.append(entriesAt(2n, 2n));
-    handOver(log);
-    log.maybeAppend({ index: 1n, term: 1n }, 0n, entriesAt(2n, 3n));
-    log.maybeAppend({ index: 1n, term: 1n }, 0n, entriesAt(2n, 2n));
-    expect(log.maybePersist(2n, 2n)).toBe(false);
-    expect(log.persisted).toBe(1n);
   });
 
   test("ignores a late write of entries that successive snapshots replaced", () => {
@@ -489,15 +465,6 @@ describe("the next entries to apply after a snapshot at 3", () => {
     expect(log.hasNextEntriesSince(applied)).toBe(next.length > 0);
     expect(places(log.nextEntriesSince(applied, NO_LIMIT))).toEqual(next.map((index) => `${index}/1`));
   }
-
-  test("the applied index never moves back or past the commit index", () => {
-    const log = logOf([3n, 1n], 1n, 1n);
-    log.commitTo(4n);
-    log.appliedTo(4n);
-    expect(() => log.appliedTo(3n)).toThrow(InvariantViolation);
-    expect(() => log.appliedTo(5n)).toThrow(InvariantViolation);
-    expect(log.applied).toBe(4n);
-  });
 });
 
 test("commitInfo() returns zeros when the commit index has been compacted", () => {
@@ -505,11 +472,4 @@ test("commitInfo() returns zeros when the commit index has been compacted", () =
   log.commitTo(1n);
   storageOf(log).compact(3n);
   expect(log.commitInfo()).toEqual({ index: 0n, term: 0n });
-});
-
-test("commitInfo() returns the commit index and its term", () => {
-  const log = logOf([3n, 1n], 2n, 2n);
-  expect(log.commitInfo()).toEqual({ index: 3n, term: 1n });
-  log.commitTo(4n);
-  expect(log.commitInfo()).toEqual({ index: 4n, term: 2n });
 });

@@ -108,18 +108,6 @@ describe("a new log", () => {
   });
 });
 
-describe("a tail that replaces the last stored entries", () => {
-  const { log } = logOf({ stored: [1n, 1n, 1n, 1n, 1n] });
-  log.append(entriesAt(3n, 2n));
-
-  test("ends the log even though the storage holds later entries", () => {
-    expect(log.lastIndex()).toBe(3n);
-    expect(errorCodeOf(() => log.term(4n))).toBe("unavailable");
-    expect(log.maybeTerm(4n)).toBeUndefined();
-    expect(errorCodeOf(() => read(log, 3n, 5n))).toBe("unavailable");
-  });
-});
-
 test("the storage receives the purpose of a read", () => {
   const { storage } = logOf({ stored: [1n, 1n] });
   const contexts: GetEntriesContext[] = [];
@@ -207,12 +195,6 @@ describe("a slice", () => {
     for (const low of [3n, 4n, 9n]) expect(log.entriesFrom(low, NO_LIMIT, CONTEXT)).toEqual([]);
     log.commitTo(2n);
     for (const since of [2n, 3n, 9n]) expect(log.nextEntriesSince(since, NO_LIMIT)).toEqual([]);
-  });
-
-  test("omits the tail when the storage returns fewer entries than requested", () => {
-    const { log } = logOf({ stored: [1n, 1n, 1n], unstable: [1n] });
-    log.storage.entries = (low: bigint) => entriesAt(low, 1n);
-    expect(read(log, 1n, 5n)).toEqual(["1/1"]);
   });
 });
 

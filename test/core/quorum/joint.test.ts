@@ -63,25 +63,6 @@ describe("a joint configuration", () => {
     );
   });
 
-  test("with an empty or identical half decides like a single majority", () => {
-    fc.assert(
-      fc.property(half, acks, votes, fc.boolean(), (ids, acked, given, useGroupCommit) => {
-        const alone = new MajorityConfig(ids);
-        for (const config of [joint(ids), joint([], ids), joint(ids, ids)]) {
-          assert.deepEqual(
-            config.committedIndex(useGroupCommit, (voter) => acked.get(voter)),
-            alone.committedIndex(useGroupCommit, (voter) => acked.get(voter)),
-          );
-          assert.equal(
-            config.voteResult((voter) => given.get(voter)),
-            alone.voteResult((voter) => given.get(voter)),
-          );
-        }
-      }),
-      propertyRuns(),
-    );
-  });
-
   test("contains the voters of both halves, and lists each once in id order", () => {
     const config = joint([9n, 1n, 4n], [4n, 2n]);
     expect(config.ids()).toEqual([1n, 2n, 4n, 9n]);

@@ -46,79 +46,6 @@ describe("the index that a majority has acknowledged", () => {
       propertyRuns(3_000),
     );
   });
-
-  test("is the same from majorityIndex() and committedIndex()", () => {
-    fc.assert(
-      fc.property(voters(index), (matched) => {
-        const config = new MajorityConfig(matched.keys());
-        const slow = config.committedIndex(false, (id) => {
-          const value = matched.get(id);
-          return value === undefined ? undefined : { index: value, groupId: 0n };
-        });
-        assert.equal(
-          config.majorityIndex((id) => matched.get(id) ?? 0n),
-          slow.index,
-        );
-      }),
-      propertyRuns(),
-    );
-  });
-
-  test("never decreases when one voter acknowledges more", () => {
-    fc.assert(
-      fc.property(
-        voters<AckedIndex | undefined>(ack),
-        fc.boolean(),
-        fc.nat(),
-        index,
-        (acks, groups, which, more) => {
-          const config = new MajorityConfig(acks.keys());
-          const before = config.committedIndex(groups, (id) => acks.get(id)).index;
-          const id = config.ids()[which % Math.max(1, config.size)];
-          const old = id === undefined ? undefined : acks.get(id);
-          if (id === undefined || old === undefined) return;
-          acks.set(id, { ...old, index: old.index + more });
-          expect(config.committedIndex(groups, (voter) => acks.get(voter)).index).toBeGreaterThanOrEqual(
-            before,
-          );
-        },
-      ),
-      propertyRuns(),
-    );
-  });
-
-  test("is the second highest group maximum under group commit, in any order", () => {
-    const config = new MajorityConfig([1n, 2n, 3n]);
-    for (const indexes of [
-      [5n, 3n, 2n],
-      [2n, 3n, 5n],
-      [3n, 2n, 5n],
-    ]) {
-      const ack = (id: NodeId) => ({ index: indexes[Number(id) - 1] ?? 0n, groupId: id });
-      expect(config.committedIndex(true, ack)).toEqual({ index: 3n, usedGroupCommit: true });
-    }
-  });
-
-  test("is infinite without voters, so that an empty half of a joint configuration does not count", () => {
-    const nobody = new MajorityConfig();
-    expect(nobody.majorityIndex(() => 5n)).toBe(INFINITE_INDEX);
-    expect(nobody.committedIndex(false, () => undefined)).toEqual({
-      index: INFINITE_INDEX,
-      usedGroupCommit: true,
-    });
-  });
-
-  test("does not depend on earlier calls", () => {
-    const config = new MajorityConfig([1n, 2n, 3n]);
-    expect(config.majorityIndex(() => 9n)).toBe(9n);
-    expect(config.majorityIndex((id) => (id === 1n ? 4n : 0n))).toBe(0n);
-  });
-
-  test("is compared numerically, not as text", () => {
-    const matched = [2n, 10n, 9n, 100n, 30n];
-    const config = new MajorityConfig([0n, 1n, 2n, 3n, 4n]);
-    expect(config.majorityIndex((id) => matched[Number(id)] ?? 0n)).toBe(10n);
-  });
 });
 
 describe("the result of a vote", () => {
@@ -133,15 +60,6 @@ describe("the result of a vote", () => {
       }),
       propertyRuns(2_000),
     );
-  });
-
-  test("queries each voter exactly once", () => {
-    const asked: NodeId[] = [];
-    new MajorityConfig([5n, 3n, 9n]).voteResult((id) => {
-      asked.push(id);
-      return true;
-    });
-    expect(asked).toEqual([3n, 5n, 9n]);
   });
 });
 

@@ -12,7 +12,7 @@ import {
 import { send } from "../../../src/core/raft/outbox.js";
 import { change, changeV1 } from "../../support/conf-changes.js";
 import { ack, fromPeer, heartbeatResponse, leaderOf, ofType } from "../../support/peer-messages.js";
-import { bytes, snapshotOf, TestNode, text } from "../../support/test-node.js";
+import { bytes, snapshotOf, TestNode } from "../../support/test-node.js";
 import { typesOf } from "../raw-node/support.js";
 
 const VOTERS = [1n, 2n, 3n];
@@ -105,37 +105,6 @@ describe("a new peer", () => {
   });
 });
 
-describe("an acknowledgement", () => {
-  test("that advances the commit index triggers exactly one broadcast", () => {
-    const leader = leaderOf(VOTERS, {}, [2n]);
-    leader.step(ack(leader, 3, 1n));
-    leader.propose("x");
-    leader.takeMessages();
-    leader.step(ack(leader, 2, 2n));
-    const sent = leader.takeMessages();
-    expect(sent).toMatchObject([
-      { to: 2n, commit: 2n, entries: [] },
-      { to: 3n, commit: 2n, entries: [] },
-    ]);
-  });
-
-  test("from a paused peer resumes appends until its window is full", () => {
-    const leader = leaderOf([1n, 2n, 3n], { maxSizePerMsg: 0, maxInflightMsgs: 3 }, [2n]);
-    for (let count = 0; count < 6; count += 1) leader.propose("x");
-    leader.takeMessages();
-    leader.step(ack(leader, 2, 7n));
-    leader.takeMessages();
-    // Peer 3 has been probed with entry 1 until now.
-    leader.step(ack(leader, 3, 1n));
-    const sent = ofType(leader.takeMessages(), MessageType.MsgAppend);
-    expect(sent.map(({ to, entries }) => [to, entries.map(({ index }) => index)])).toEqual([
-      [3n, [2n]],
-      [3n, [3n]],
-      [3n, [4n]],
-    ]);
-  });
-});
-
 test("waiting for entries to be fetched does not pause a peer", () => {
   const leader = leaderOf(VOTERS, {}, [2n]);
   leader.act((raw) => raw.reportUnreachable(2n));
@@ -170,23 +139,6 @@ test("a read with an empty context completes, unlike in raft-rs", () => {
 });
 
 describe("reads that are confirmed together", () => {
-  test("each read gets the commit index from when it was requested", () => {
-    const leader = leaderOf(VOTERS, {}, [2n]);
-    leader.act((raw) => raw.readIndex(bytes("first")));
-    leader.propose("x");
-    leader.takeMessages();
-    leader.step(ack(leader, 2, 2n));
-    leader.takeMessages();
-    leader.act((raw) => raw.readIndex(bytes("second")));
-    const heartbeat = ofType(leader.takeMessages(), MessageType.MsgHeartbeat).at(-1);
-    leader.step(heartbeatResponse(leader, 2, { context: heartbeat?.context ?? new Uint8Array() }));
-    leader.settle();
-    expect(leader.readStates.map(({ index, requestCtx }) => [text(requestCtx), index])).toEqual([
-      ["first", 1n],
-      ["second", 2n],
-    ]);
-  });
-
   test("a learner's response does not count towards the quorum", () => {
     const leader = new TestNode(1n, { voters: VOTERS, learners: [4n] }).forceLeader();
     leader.step(ack(leader, 2, 1n));

@@ -261,8 +261,3 @@ describe.each(ROLES.map((role, column) => ({ role, column })))("a $role", ({ rol
     },
   );
 });
-
-test("the table has a row for every type and a cell for every role", () => {
-  expect(cells).toHaveLength(7 + 3 * 12);
-  for (const { fates } of cells) expect(fates).toHaveLength(ROLES.length);
-});

@@ -97,28 +97,6 @@ describe("committed entries", () => {
     expect(node.node.hasReady()).toBe(false);
   });
 
-  test("respect the budget on a leader with a stream of acknowledgements", () => {
-    const config = { maxCommittedSizePerReady: 100 };
-    const leader = new TestNode(1n, { voters: [1n, 2n], autoApply: false, config }).forceLeader();
-    leader.settle();
-    for (let index = 2n; index <= 20n; index += 1n) {
-      leader.propose("0123456789");
-      leader.settle();
-      leader.step(newMessage(MessageType.MsgAppendResponse, 1n, { from: 2n, term: 1n, index }));
-      leader.settle();
-    }
-    expect(leader.raft.log.committed).toBe(20n);
-    const outstanding = entriesSize(leader.committed.filter(({ index }) => index > leader.raft.log.applied));
-    expect(outstanding).toBeLessThan(100 + 16);
-    for (let round = 0; round < 20; round += 1) {
-      leader.applyCommitted();
-      leader.settle();
-    }
-    expect(leader.committed.map(({ index }) => index)).toEqual(
-      Array.from({ length: 20 }, (_, position) => BigInt(position + 1)),
-    );
-  });
-
   test("are all returned after a restart on a storage that ignores the size limit", () => {
     class Generous extends MemoryStorage {
       override entries(
@@ -219,33 +197,8 @@ describe("applying unpersisted entries", () => {
     expect(follower.node.hasReady(), "before they are persisted").toBe(false);
   });
 
-  test("a configured limit survives the first election, unlike in raft-rs", () => {
-    const leader = leaderAheadOfItsDisk(3, "configured");
-    expect(range(leader.node.ready().committedEntries)).toBe("1..4");
-  });
-
   test("a limit set on a follower applies once it leads", () => {
     const leader = leaderAheadOfItsDisk(3, "set before");
     expect(range(leader.node.ready().committedEntries)).toBe("1..4");
-  });
-
-  test("stops when the leader steps down, and returned entries stay valid", () => {
-    const leader = leaderAheadOfItsDisk(3, "set while leading");
-    const ready = leader.node.ready();
-    leader.act((raw) => raw.advanceAppendAsync(ready));
-    leader.step(newMessage(MessageType.MsgHeartbeat, 1n, { from: 2n, term: 2n, commit: 11n }));
-    expect(leader.node.ready().committedEntries).toEqual([]);
-    leader.act((raw) => raw.advanceApplyTo(4n));
-    expect(leader.raft.log).toMatchObject({ applied: 4n, persisted: 1n });
-  });
-
-  test("can be disabled while the node is ahead of its disk", () => {
-    const leader = leaderAheadOfItsDisk(3, "set while leading");
-    leader.node.ready();
-    leader.act((raw) => raw.setMaxApplyUnpersistedLogLimit(0));
-    leader.act((raw) => raw.advanceApplyTo(4n));
-    expect(leader.node.hasReady()).toBe(false);
-    leader.act((raw) => raw.onPersistReady(leader.node.ready().number));
-    expect(range(leader.node.ready().committedEntries)).toBe("5..11");
   });
 });

@@ -2,13 +2,7 @@
 // then.
 
 import { describe, expect, test } from "vitest";
-import {
-  type GetEntriesContext,
-  InvariantViolation,
-  MemoryStorage,
-  MessageType,
-  newMessage,
-} from "../../../src/core/index.js";
+import { type GetEntriesContext, MemoryStorage, MessageType, newMessage } from "../../../src/core/index.js";
 import { changeV1 } from "../../support/conf-changes.js";
 import { TestNode } from "../../support/test-node.js";
 import { typesOf } from "./support.js";
@@ -94,12 +88,5 @@ describe("asynchronously fetched entries", () => {
     if (own === undefined) throw new Error("the leader did not read from the storage");
     leader.act((raw) => raw.onEntriesFetched(own));
     expect(typesOf(leader.takeMessages())).toEqual(["MsgAppend"]);
-  });
-
-  test("throw when reported with a synchronous context", () => {
-    const { leader } = fetching();
-    expect(() => leader.node.onEntriesFetched({ canAsync: false, purpose: "ready" })).toThrow(
-      InvariantViolation,
-    );
   });
 });

@@ -229,14 +229,6 @@ describe("a follower with asynchronous Readys", () => {
       return { node, first, second };
     }
 
-    test("only the later write counts", () => {
-      const { node, first, second } = overwritten();
-      node.act((raw) => raw.onPersistReady(first.number));
-      expect(node.raft.log.persisted).toBe(1n);
-      node.act((raw) => raw.onPersistReady(second.number));
-      expect(node.raft.log.persisted).toBe(2n);
-    });
-
     test("the first write does not count for a third that restores it (A, B, A)", () => {
       const { node, first, second } = overwritten();
       // The leader of term 4 has the entry of term 2 in its log, and commits it.

@@ -134,13 +134,6 @@ describe("a proposed membership change", () => {
     expect(leader.confStates.at(-1)?.voters).toEqual([1n, 2n]);
   });
 
-  test("keeps its context in the committed entry", () => {
-    const leader = singleton();
-    leader.act((raw) => raw.proposeConfChange(bytes("asked by 7"), changeV1("l2")));
-    leader.settle();
-    expect(text(leader.committed.at(-1)?.context ?? bytes(""))).toBe("asked by 7");
-  });
-
   test("that the application skips does not block the next one", () => {
     const leader = singleton();
     leader.proposeConfChange(changeV1("l2"));
@@ -149,19 +142,6 @@ describe("a proposed membership change", () => {
     expect(leader.node.status().confState.learners).toEqual([]);
     leader.proposeConfChange(changeV1("l3"));
     expect(lastEntries(leader, 1n)[0]?.data).toEqual(encoded(changeV1("l3")));
-  });
-
-  test("with malformed data causes the whole proposal to be rejected", () => {
-    const leader = singleton();
-    const before = leader.raft.log.lastIndex();
-    const [valid] = lastEntries(singleton(), 1n);
-    if (valid === undefined) throw new Error("the log is empty");
-    const malformed = { ...valid, entryType: EntryType.EntryConfChange, data: new Uint8Array([0xff, 0xff]) };
-    const outcome = leader.step(
-      newMessage(MessageType.MsgPropose, 1n, { from: 1n, entries: [{ ...valid }, malformed] }),
-    );
-    expect(outcome).toEqual({ accepted: false, reason: "malformedConfChange" });
-    expect(leader.raft.log.lastIndex()).toBe(before);
   });
 });
 

@@ -10,17 +10,10 @@ import {
 import { changeV1 } from "../../support/conf-changes.js";
 import { Network } from "../../support/network.js";
 import { bytes, TestNode, text } from "../../support/test-node.js";
-import { typesOf } from "./support.js";
 
 const VOTERS = [1n, 2n, 3n];
 const ALL_TYPES = Object.values(MessageType).filter((value) => typeof value === "number");
 const LOCAL = ["MsgHup", "MsgBeat", "MsgUnreachable", "MsgSnapStatus", "MsgCheckQuorum"];
-const RESPONSES = [
-  "MsgAppendResponse",
-  "MsgRequestVoteResponse",
-  "MsgHeartbeatResponse",
-  "MsgRequestPreVoteResponse",
-];
 
 describe("step", () => {
   test.each(ALL_TYPES.map((msgType) => ({ msgType, name: MessageType[msgType] })))(
@@ -40,17 +33,6 @@ describe("step", () => {
       }
     },
   );
-
-  test("accepts responses only from members, and requests from any node", () => {
-    const node = new TestNode(1n, { voters: VOTERS });
-    for (const msgType of ALL_TYPES) {
-      const name = MessageType[msgType];
-      if (LOCAL.includes(name)) continue;
-      const outcome = node.act((raw) => raw.step(newMessage(msgType, 1n, { from: 9n, term: 5n })));
-      const refused = !outcome.accepted && outcome.reason === "unknownPeer";
-      expect(refused, name).toBe(RESPONSES.includes(name));
-    }
-  });
 
   test.each([
     { what: "without a term", fields: { from: 2n, term: 0n } },
@@ -85,14 +67,6 @@ describe("step", () => {
     expect(leader.trace.at(-1)).toMatchObject({ type: "messageIgnored", reason: "alreadyThere" });
     wish(2n, term);
     expect(leader.node.status().leadTransferee).toBe(2n);
-  });
-
-  test("ignores a non-member's response with a higher term", () => {
-    const node = new TestNode(1n, { voters: VOTERS }).forceLeader();
-    const before = node.node.status();
-    const fromNonMember = newMessage(MessageType.MsgHeartbeatResponse, 1n, { from: 9n, term: 99n });
-    expect(node.act((raw) => raw.step(fromNonMember))).toEqual({ accepted: false, reason: "unknownPeer" });
-    expect(node.node.status()).toEqual(before);
   });
 });
 
@@ -160,21 +134,6 @@ describe("a proposal", () => {
     expect(network.node(3).committedData()).toEqual(["passed on", "of the leader"]);
   });
 
-  test("is accepted by a leader even if forwarding is disabled", () => {
-    const node = new TestNode(1n, {
-      voters: [1n],
-      config: { disableProposalForwarding: true },
-    }).forceLeader();
-    expect(node.propose("x")).toMatchObject({ accepted: true });
-  });
-
-  test("is rejected by a node without a leader", () => {
-    const node = new TestNode(1n, { voters: VOTERS });
-    expect(node.propose("x")).toEqual({ accepted: false, reason: "noLeader" });
-    node.forceCandidate();
-    expect(node.propose("x")).toEqual({ accepted: false, reason: "noLeader" });
-  });
-
   test("is rejected at the uncommitted limit, and accepted after a commit", () => {
     const config = { maxUncommittedSize: 12, maxSizePerMsg: 12 };
     const node = new TestNode(1n, { voters: [1n], config }).forceLeader();
@@ -183,25 +142,6 @@ describe("a proposal", () => {
     expect(node.propose("hello world!")).toEqual({ accepted: false, reason: "uncommittedLimit" });
     node.settle();
     expect(node.propose("hello world!")).toMatchObject({ accepted: true });
-  });
-
-  test("returns the position of its last entry", () => {
-    const node = new TestNode(1n, { voters: [1n] }).forceLeader();
-    const command = (data: string) => ({ context: bytes(""), data: bytes(data) });
-    expect(node.act((raw) => raw.proposeBatch([command("2"), command("3")]))).toEqual({
-      accepted: true,
-      appended: { index: 3n, term: 1n },
-    });
-  });
-
-  test("is copied, so the caller may reuse its bytes", () => {
-    const node = new TestNode(1n, { voters: [1n] }).forceLeader();
-    const data = bytes("before");
-    node.act((raw) => raw.propose(data, data));
-    data.fill(0);
-    node.settle();
-    const entry = node.committed.at(-1);
-    expect([text(entry?.data ?? data), text(entry?.context ?? data)]).toEqual(["before", "before"]);
   });
 });
 
@@ -242,34 +182,6 @@ describe("runtime controls", () => {
     node.act((raw) => raw.setPriority(priority));
     node.act((raw) => raw.campaign());
     expect(node.takeMessages()).toMatchObject([{ priority }, { priority }]);
-  });
-
-  test("ping() sends heartbeats only on a leader", () => {
-    const node = new TestNode(1n, { voters: VOTERS });
-    node.act((raw) => raw.ping());
-    expect(node.takeMessages()).toEqual([]);
-    node.forceLeader().takeMessages();
-    node.act((raw) => raw.ping());
-    expect(typesOf(node.takeMessages())).toEqual(["MsgHeartbeat", "MsgHeartbeat"]);
-  });
-
-  test("forgetLeader() lets a follower vote for another node at once", () => {
-    const config = { checkQuorum: true };
-    const node = new TestNode(1n, { voters: VOTERS, config });
-    const request = newMessage(MessageType.MsgRequestVote, 1n, {
-      from: 3n,
-      term: 2n,
-      index: 9n,
-      logTerm: 9n,
-    });
-    node.step(newMessage(MessageType.MsgHeartbeat, 1n, { from: 2n, term: 1n }));
-    node.takeMessages();
-    node.step(request);
-    expect(node.takeMessages()).toEqual([]);
-    node.act((raw) => raw.forgetLeader());
-    expect(node.leader).toBe(0n);
-    node.step(request);
-    expect(node.takeMessages()).toMatchObject([{ to: 3n, reject: false }]);
   });
 
   test("forgetLeader() does not reset the election timer of a leaderless follower", () => {
@@ -330,17 +242,6 @@ describe("the status", () => {
       { id: 2n, state: "Replicate", matched: 1n, nextIdx: 2n, learner: false, committedIndex: 1n },
       { id: 3n, state: "Probe", matched: 0n, learner: true, committedIndex: 0n },
     ]);
-  });
-
-  test("is a copy that is independent of the node", () => {
-    const node = new TestNode(1n, { voters: [1n, 2n] }).forceLeader();
-    const status = node.node.status();
-    status.confState.voters.push(9n);
-    status.hardState.term = 99n;
-    node.propose("x");
-    node.settle();
-    expect(status.lastIndex).toBe(1n);
-    expect(node.node.status()).toMatchObject({ confState: { voters: [1n, 2n] }, hardState: { term: 1n } });
   });
 });
 

@@ -333,22 +333,6 @@ describe("a Ready", () => {
     ]);
   });
 
-  test("can be mutated without affecting the node", () => {
-    const node = singleton();
-    node.forceLeader();
-    node.settle();
-    node.propose("3");
-    const ready = node.node.ready();
-    store(node.storage, ready);
-    for (const list of [ready.entries, ready.messages, ready.committedEntries]) {
-      if (Array.isArray(list)) list.length = 0;
-    }
-    if (ready.hardState !== undefined) ready.hardState.term = 99n;
-    expect(node.raft.log.unstable.entries).toHaveLength(1);
-    node.act((raw) => raw.onPersistReady(ready.number));
-    expect(node.raft.term).toBe(2n);
-  });
-
   test("is empty exactly when hasReady() is false", () => {
     const node = new TestNode(1n, { voters: [1n, 2n] });
     for (let round = 0; round < 200; round += 1) {

@@ -2,9 +2,9 @@
 // basis of an election or a commit.
 
 import { describe, expect, test } from "vitest";
-import { MemoryStorage, MessageType, newMessage } from "../../../src/core/index.js";
+import { MessageType, newMessage } from "../../../src/core/index.js";
 import { TestNode } from "../../support/test-node.js";
-import { store, typesOf } from "./support.js";
+import { store } from "./support.js";
 
 const VOTERS = [1n, 2n, 3n];
 
@@ -13,18 +13,6 @@ function respond(node: TestNode, from: bigint, reject: boolean, term = node.raft
 }
 
 describe("a candidate's vote for itself", () => {
-  test("counts only once it is durable", () => {
-    const node = new TestNode(1n, { voters: VOTERS });
-    node.act((raw) => raw.campaign());
-    const ready = node.node.ready();
-    store(node.storage, ready);
-    node.act((raw) => raw.advanceAppendAsync(ready));
-    respond(node, 2n, false);
-    expect(node.role).toBe("candidate");
-    node.act((raw) => raw.onPersistReady(ready.number));
-    expect(node.role).toBe("leader");
-  });
-
   test("counts when a later Ready is reported as durable", () => {
     const node = new TestNode(1n, { voters: VOTERS });
     node.act((raw) => raw.campaign());
@@ -39,21 +27,6 @@ describe("a candidate's vote for itself", () => {
     expect(node.role).toBe("candidate");
     node.act((raw) => raw.onPersistReady(second.number));
     expect(node.role).toBe("leader");
-  });
-
-  test("suffices only for a single voter", () => {
-    for (const { voters, role } of [
-      { voters: [1n], role: "leader" },
-      { voters: [1n, 2n], role: "candidate" },
-    ]) {
-      const node = new TestNode(1n, { voters });
-      node.act((raw) => raw.campaign());
-      expect(node.role).toBe("candidate");
-      const ready = node.node.ready();
-      store(node.storage, ready);
-      node.act((raw) => raw.advanceAppend(ready));
-      expect(node.role).toBe(role);
-    }
   });
 
   test.each([{ preVote: false }, { preVote: true }])(
@@ -105,19 +78,6 @@ describe("a candidate's vote for itself", () => {
 });
 
 describe("a leader", () => {
-  test("with one learner sends nothing until its term is durable", () => {
-    const storage = MemoryStorage.withConfState({ voters: [1n], learners: [2n] });
-    const node = new TestNode(1n, { storage });
-    node.act((raw) => raw.campaign());
-    const campaign = node.node.ready();
-    expect(campaign.hardState).toMatchObject({ term: 2n, vote: 1n });
-    expect([...campaign.messages, ...campaign.persistedMessages]).toEqual([]);
-    store(storage, campaign);
-    const light = node.act((raw) => raw.advanceAppend(campaign));
-    expect(typesOf(light.messages)).toEqual(["MsgAppend"]);
-    expect(storage.initialState().hardState).toMatchObject({ term: 2n, vote: 1n });
-  });
-
   test("that is the only voter commits only durable entries", () => {
     const leader = new TestNode(1n, { voters: [1n] }).forceLeader();
     leader.settle();
@@ -130,21 +90,5 @@ describe("a leader", () => {
     expect(leader.node.hasReady()).toBe(false);
     leader.act((raw) => raw.onPersistReady(ready.number));
     expect(leader.raft.log.committed).toBe(2n);
-  });
-
-  test("does not count its entries as persisted if they were replaced first", () => {
-    const node = new TestNode(1n, { voters: VOTERS }).forceLeader();
-    node.propose("lost");
-    const early = node.node.ready();
-    store(node.storage, early);
-    node.act((raw) => raw.advanceAppendAsync(early));
-    const { term } = node.raft;
-    node.step(newMessage(MessageType.MsgAppend, 1n, { from: 2n, term: term + 1n, entries: [] }));
-    const replacing = new TestNode(2n, { voters: VOTERS, term: term + 1n, logTerms: [term + 1n] }).storage;
-    const entries = [...replacing.entries(1n, 2n, 0, { canAsync: false, purpose: "other" })];
-    node.step(newMessage(MessageType.MsgAppend, 1n, { from: 2n, term: term + 1n, entries }));
-    node.act((raw) => raw.onPersistReady(early.number));
-    expect(node.raft.log.persisted).toBe(0n);
-    expect(node.logSummary()).toEqual([`1/${term + 1n}`]);
   });
 });

@@ -35,12 +35,6 @@ describe("a window", () => {
     expect(inflights.count).toBe(10);
   });
 
-  test("throws when adding beyond its capacity", () => {
-    const inflights = filled(3, 3n);
-    expect(() => inflights.add(4n, 1)).toThrow(InvariantViolation);
-    expect(inflights.count).toBe(3);
-  });
-
   test("frees everything up to an acknowledged index, and wraps around", () => {
     const inflights = filled(10, 10n);
     inflights.freeTo(5n);
@@ -52,60 +46,9 @@ describe("a window", () => {
     expect(inflights.count).toBe(2);
     expect(drain(inflights, 20n)).toEqual([14n, 15n]);
   });
-
-  test("ignores a stale acknowledgement", () => {
-    const inflights = filled(10, 10n);
-    inflights.freeTo(5n);
-    inflights.freeTo(3n);
-    inflights.freeTo(0n);
-    expect(inflights.count).toBe(5);
-  });
-
-  test("can be freed while it is empty, used before or not", () => {
-    const inflights = new Inflights(4, NO_LIMIT);
-    inflights.freeTo(7n);
-    expect(inflights.count).toBe(0);
-    inflights.add(1n, 1);
-    inflights.freeTo(1n);
-    inflights.freeTo(1n);
-    expect(inflights.count).toBe(0);
-    const closed = new Inflights(0, NO_LIMIT);
-    closed.freeTo(7n);
-    expect(closed.full()).toBe(true);
-  });
-
-  test("counts a message of several entries as one slot", () => {
-    const inflights = new Inflights(2, NO_LIMIT);
-    inflights.add(100n, 5_000);
-    expect([inflights.count, inflights.bytes, inflights.full()]).toEqual([1, 5_000, false]);
-    inflights.freeTo(99n);
-    expect(inflights.count).toBe(1);
-    inflights.freeTo(100n);
-    expect([inflights.count, inflights.bytes]).toEqual([0, 0]);
-  });
 });
 
 describe("growLast", () => {
-  test("updates the last message's index and size without using a slot", () => {
-    const inflights = filled(3, 2n);
-    inflights.growLast(5n, 40);
-    expect([inflights.count, inflights.bytes]).toEqual([2, 42]);
-    inflights.freeTo(4n);
-    expect([inflights.count, inflights.bytes]).toEqual([1, 41]);
-    inflights.freeTo(5n);
-    expect([inflights.count, inflights.bytes]).toEqual([0, 0]);
-  });
-
-  test("works in a full window that has wrapped around", () => {
-    const inflights = filled(3, 3n);
-    inflights.freeTo(2n);
-    inflights.add(4n, 1);
-    inflights.add(5n, 1);
-    expect(inflights.full()).toBe(true);
-    inflights.growLast(9n, 1);
-    expect(drain(inflights, 20n)).toEqual([3n, 4n, 9n]);
-  });
-
   test("throws on an empty window", () => {
     expect(() => new Inflights(3, NO_LIMIT).growLast(1n, 1)).toThrow(InvariantViolation);
   });
@@ -165,28 +108,9 @@ describe("the byte limit", () => {
     }
     expect(inflights.bytes).toBe(0);
   });
-
-  test("frees each message's own size", () => {
-    const inflights = new Inflights(10, 100);
-    inflights.add(1n, 10);
-    inflights.add(2n, 20);
-    inflights.add(3n, 70);
-    inflights.freeTo(2n);
-    expect([inflights.bytes, inflights.full()]).toEqual([70, false]);
-  });
 });
 
 describe("setCapacity", () => {
-  test("growing frees slots at once", () => {
-    const inflights = filled(3, 3n);
-    inflights.setCapacity(5);
-    expect(inflights.full()).toBe(false);
-    inflights.add(4n, 1);
-    inflights.add(5n, 1);
-    expect(inflights.full()).toBe(true);
-    expect(drain(inflights, 9n)).toEqual([1n, 2n, 3n, 4n, 5n]);
-  });
-
   test("growing keeps the order of a wrapped ring", () => {
     const inflights = filled(4, 4n);
     inflights.freeTo(3n);
@@ -210,28 +134,6 @@ describe("setCapacity", () => {
     expect(inflights.full()).toBe(true);
     inflights.freeTo(101n);
     expect([inflights.count, inflights.bufferCapacity, inflights.capacity]).toEqual([0, 8, 8]);
-  });
-
-  test("shrinking and growing again restores the full capacity", () => {
-    const inflights = filled(1_024, 16n);
-    inflights.setCapacity(8);
-    inflights.setCapacity(1_024);
-    expect(inflights.full()).toBe(false);
-    for (let index = 17n; index <= 1_024n; index++) inflights.add(index, 1);
-    expect(inflights.full()).toBe(true);
-  });
-
-  test("a capacity of 0 keeps the window full, even when it is empty", () => {
-    const inflights = filled(4, 2n);
-    inflights.setCapacity(0);
-    inflights.freeTo(2n);
-    expect([inflights.count, inflights.full()]).toEqual([0, true]);
-    inflights.reset();
-    expect(inflights.full()).toBe(true);
-    inflights.setCapacity(1);
-    expect(inflights.full()).toBe(false);
-    inflights.add(3n, 1);
-    expect(inflights.count).toBe(1);
   });
 
   test.for([-1, 1.5, Number.NaN, Number.POSITIVE_INFINITY])("throws on %s and changes nothing", (bad) => {

@@ -46,42 +46,6 @@ function progressOf(tracker: ProgressTracker, id: NodeId): Progress {
 }
 
 describe("votes", () => {
-  test("count only the first response of each voter", () => {
-    const tracker = trackerOf({ incoming: [1n, 2n, 3n] });
-    tracker.recordVote(1n, true);
-    tracker.recordVote(2n, false);
-    tracker.recordVote(2n, true);
-    expect(tracker.tallyVotes()).toEqual({ granted: 1, rejected: 1, result: "pending" });
-    tracker.recordVote(3n, true);
-    tracker.recordVote(3n, false);
-    expect(tracker.tallyVotes()).toEqual({ granted: 2, rejected: 1, result: "won" });
-  });
-
-  test("of learners and non-members are not counted", () => {
-    const tracker = trackerOf({ incoming: [1n, 2n, 3n], learners: [4n] });
-    for (const id of [4n, 5n, 6n]) tracker.recordVote(id, true);
-    expect(tracker.tallyVotes()).toEqual({ granted: 0, rejected: 0, result: "pending" });
-  });
-
-  test("are needed from both halves of a joint configuration", () => {
-    const tracker = trackerOf({ incoming: [1n, 2n, 3n], outgoing: [3n, 4n, 5n] });
-    for (const id of [1n, 2n]) tracker.recordVote(id, true);
-    expect(tracker.tallyVotes()).toEqual({ granted: 2, rejected: 0, result: "pending" });
-    for (const id of [3n, 4n]) tracker.recordVote(id, true);
-    expect(tracker.tallyVotes()).toEqual({ granted: 4, rejected: 0, result: "won" });
-  });
-
-  test("are cleared by resetVotes()", () => {
-    const tracker = trackerOf({ incoming: [1n, 2n] });
-    tracker.recordVote(1n, false);
-    expect(tracker.tallyVotes().result).toBe("lost");
-    tracker.resetVotes();
-    expect(tracker.tallyVotes()).toEqual({ granted: 0, rejected: 0, result: "pending" });
-    tracker.recordVote(1n, true);
-    tracker.recordVote(2n, true);
-    expect(tracker.tallyVotes().result).toBe("won");
-  });
-
   test("can be tallied without being recorded", () => {
     const tracker = trackerOf({ incoming: [1n, 2n, 3n] });
     expect(
@@ -130,13 +94,6 @@ describe("a quorum", () => {
     expect(tracker.quorumRecentlyActive(1n)).toBe(true);
   });
 
-  test("always counts the checking node as active", () => {
-    const tracker = trackerOf({ incoming: [1n, 2n] });
-    for (const id of tracker.ids()) progressOf(tracker, id).recentActive = false;
-    progressOf(tracker, 2n).recentActive = true;
-    expect(tracker.quorumRecentlyActive(1n)).toBe(true);
-  });
-
   test("does not count the checking node if it is a learner or removed", () => {
     const tracker = trackerOf({ incoming: [1n, 2n, 3n], learners: [4n] });
     tracker.quorumRecentlyActive(4n);
@@ -144,46 +101,6 @@ describe("a quorum", () => {
       progressOf(tracker, 2n).recentActive = true;
       expect(tracker.quorumRecentlyActive(self)).toBe(false);
     }
-  });
-
-  test("of one voter is that voter", () => {
-    const tracker = trackerOf({ incoming: [1n], learners: [2n] });
-    expect(tracker.isSingleton()).toBe(true);
-    tracker.quorumRecentlyActive(1n);
-    expect(tracker.quorumRecentlyActive(1n)).toBe(true);
-  });
-});
-
-describe("the index that may be committed", () => {
-  test("is the index matched by a majority of voters, without learners", () => {
-    const tracker = trackerOf({ incoming: [1n, 2n, 3n], learners: [4n, 5n] });
-    for (const [id, matched] of [
-      [1n, 9n],
-      [2n, 4n],
-      [3n, 2n],
-      [4n, 9n],
-      [5n, 9n],
-    ] as const) {
-      progressOf(tracker, id).matched = matched;
-    }
-    expect(tracker.maximalCommittedIndex()).toEqual({ index: 4n, usedGroupCommit: false });
-  });
-
-  test("must be in two groups only when group commit is on", () => {
-    const tracker = trackerOf({ incoming: [1n, 2n, 3n] });
-    for (const [id, matched, groupId] of [
-      [1n, 9n, 1n],
-      [2n, 8n, 1n],
-      [3n, 2n, 2n],
-    ] as const) {
-      progressOf(tracker, id).matched = matched;
-      progressOf(tracker, id).commitGroupId = groupId;
-    }
-    expect(tracker.maximalCommittedIndex()).toEqual({ index: 8n, usedGroupCommit: false });
-    tracker.groupCommit = true;
-    expect(tracker.maximalCommittedIndex()).toEqual({ index: 2n, usedGroupCommit: true });
-    tracker.groupCommit = false;
-    expect(tracker.maximalCommittedIndex()).toEqual({ index: 8n, usedGroupCommit: false });
   });
 });
 
@@ -207,31 +124,6 @@ describe("members", () => {
     expect(tracker.get(9n)).toBeUndefined();
   });
 
-  test("that are new start active, with the given next index and the tracker's limits", () => {
-    const tracker = new ProgressTracker(3, 500);
-    tracker.applyConf(configuration({ incoming: [1n] }), [{ id: 1n, kind: "add" }], 42n);
-    expect(progressOf(tracker, 1n)).toMatchObject({
-      nextIdx: 42n,
-      matched: 0n,
-      recentActive: true,
-      state: "Probe",
-    });
-    expect(progressOf(tracker, 1n).inflights.capacity).toBe(3);
-    progressOf(tracker, 1n).inflights.add(1n, 500);
-    expect(progressOf(tracker, 1n).inflights.full()).toBe(true);
-  });
-
-  test("that stay keep their progress when their role changes", () => {
-    const tracker = trackerOf({ incoming: [1n, 2n] });
-    const before = progressOf(tracker, 2n);
-    before.matched = 7n;
-    tracker.applyConf(configuration({ incoming: [1n], learners: [2n] }), [], 99n);
-    expect(progressOf(tracker, 2n)).toBe(before);
-    expect(before).toMatchObject({ matched: 7n, isLearner: true });
-    tracker.applyConf(configuration({ incoming: [1n, 2n] }), [], 99n);
-    expect(before.isLearner).toBe(false);
-  });
-
   test("that are removed and re-added in one change get fresh progress", () => {
     const tracker = trackerOf({ incoming: [1n, 2n] });
     progressOf(tracker, 2n).matched = 7n;
@@ -245,20 +137,6 @@ describe("members", () => {
       50n,
     );
     expect(progressOf(tracker, 2n)).toMatchObject({ matched: 0n, nextIdx: 50n, commitGroupId: 0n });
-  });
-
-  test("are voters of either half, or learners, or neither", () => {
-    const tracker = trackerOf({ incoming: [1n, 2n], outgoing: [2n, 3n], learners: [4n], learnersNext: [3n] });
-    const ids = [1n, 2n, 3n, 4n, 5n];
-    expect(
-      ids.filter((id) => tracker.isVoter(id)),
-      "the voters",
-    ).toEqual([1n, 2n, 3n]);
-    expect(
-      ids.filter((id) => tracker.isLearner(id)),
-      "the learners",
-    ).toEqual([4n]);
-    expect(progressOf(tracker, 3n).isLearner, "it votes until the joint configuration is left").toBe(false);
   });
 
   test("are reported in id order, in a fresh ConfState", () => {

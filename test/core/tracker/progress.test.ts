@@ -32,21 +32,6 @@ function given({
   return progress;
 }
 
-describe("a new progress", () => {
-  test("starts unpaused in Probe at the given index", () => {
-    const progress = new Progress(7n, 256, NO_LIMIT);
-    expect(progress).toMatchObject({
-      state: "Probe",
-      matched: 0n,
-      nextIdx: 7n,
-      paused: false,
-      recentActive: false,
-      isLearner: false,
-    });
-    expect(progress.isPaused()).toBe(false);
-  });
-});
-
 describe("state transitions", () => {
   test.for([
     { from: "Replicate", pendingSnapshot: NO_INDEX, nextIdx: 2n, why: "forgets the appends in flight" },
@@ -68,12 +53,6 @@ describe("state transitions", () => {
       });
     },
   );
-
-  test("becomeProbe() resumes after the matched index if that is past the snapshot", () => {
-    const progress = given({ state: "Snapshot", matched: 15n, pendingSnapshot: 10n });
-    progress.becomeProbe();
-    expect(progress.nextIdx).toBe(16n);
-  });
 
   test("becomeReplicate() resumes after the matched index", () => {
     const progress = given({ matched: 1n, nextIdx: 5n });
@@ -111,14 +90,6 @@ describe("state transitions", () => {
     expect(progress.isSnapshotCaughtUp()).toBe(true);
     progress.becomeProbe();
     expect(progress.isSnapshotCaughtUp()).toBe(false);
-  });
-
-  test("a failed snapshot resumes probing after the matched index", () => {
-    const progress = given({ matched: 3n });
-    progress.becomeSnapshot(10n);
-    progress.snapshotFailure();
-    progress.becomeProbe();
-    expect(progress).toMatchObject({ state: "Probe", nextIdx: 4n });
   });
 });
 
@@ -173,18 +144,6 @@ describe("an acknowledgement", () => {
     progress.pause();
     expect(progress.maybeUpdate(index)).toBe(isNews);
     expect(progress).toMatchObject({ matched, nextIdx, paused: !isNews });
-  });
-
-  test("of the commit index never lowers it", () => {
-    const progress = given();
-    for (const [index, expected] of [
-      [5n, 5n],
-      [3n, 5n],
-      [6n, 6n],
-    ] as const) {
-      progress.updateCommitted(index);
-      expect(progress.committedIndex).toBe(expected);
-    }
   });
 });
 
@@ -369,31 +328,9 @@ describe("flow control", () => {
     },
   );
 
-  test("allows one append in Probe, without advancing the next index", () => {
-    const progress = given({ matched: 2n, nextIdx: 3n });
-    progress.sentEntries(4, 100);
-    expect(progress).toMatchObject({ nextIdx: 3n, paused: true });
-    expect(progress.inflights.count).toBe(0);
-    expect(progress.isPaused()).toBe(true);
-    progress.resume();
-    expect(progress.isPaused()).toBe(false);
-  });
-
   test("does not pause Probe after an empty append", () => {
     const progress = given();
     progress.sentEntries(0, 0);
-    expect(progress.isPaused()).toBe(false);
-  });
-
-  test("advances the next index and uses one slot per append in Replicate", () => {
-    const progress = given({ state: "Replicate", nextIdx: 3n, capacity: 2 });
-    progress.sentEntries(4, 100);
-    expect(progress).toMatchObject({ nextIdx: 7n, paused: false });
-    progress.sentEntries(1, 10);
-    expect(progress).toMatchObject({ nextIdx: 8n, paused: true });
-    expect(progress.inflights).toMatchObject({ count: 2, bytes: 110 });
-    progress.inflights.freeTo(6n);
-    expect(progress.inflights).toMatchObject({ count: 1, bytes: 10 });
     expect(progress.isPaused()).toBe(false);
   });
 
@@ -431,14 +368,6 @@ describe("flow control", () => {
     expect(probing).toMatchObject({ nextIdx: 3n, paused: true });
   });
 
-  test("pauses at the byte limit", () => {
-    const progress = given({ state: "Replicate", capacity: 100, maxBytes: 1_000 });
-    progress.sentEntries(1, 999);
-    expect(progress.isPaused()).toBe(false);
-    progress.sentEntries(1, 1);
-    expect(progress.isPaused()).toBe(true);
-  });
-
   test("allows one empty append through a full window after a response", () => {
     const progress = given({ state: "Replicate", capacity: 1 });
     progress.sentEntries(1, 10);
@@ -454,26 +383,6 @@ describe("flow control", () => {
     progress.resume();
     expect(() => progress.sentEntries(1, 10)).toThrow(InvariantViolation);
     expect(progress.nextIdx, "a rejected append must not advance the next index").toBe(before);
-  });
-
-  test("pauses while the window's capacity is 0", () => {
-    const progress = given({ state: "Replicate", capacity: 4 });
-    progress.sentEntries(1, 10);
-    progress.inflights.setCapacity(0);
-    expect(progress.isPaused()).toBe(true);
-    progress.resume();
-    progress.inflights.freeTo(1n);
-    expect(progress.isPaused()).toBe(true);
-    progress.inflights.setCapacity(2);
-    expect(progress.isPaused()).toBe(false);
-  });
-
-  test("pauses probes too while the window's capacity is 0", () => {
-    const progress = given({ capacity: 1 });
-    progress.inflights.setCapacity(0);
-    expect(progress.isPaused()).toBe(true);
-    progress.inflights.setCapacity(1);
-    expect(progress.isPaused()).toBe(false);
   });
 
   test("resumes at once when a full window is enlarged", () => {

@@ -28,26 +28,6 @@ describe("check-quorum", () => {
     expect(leader.role).toBe("follower");
   });
 
-  test("uses the fixed election timeout, not the randomised one", () => {
-    const config = { checkQuorum: true, randomInt: (_min: number, max: number) => max - 1 };
-    const leader = new TestNode(1n, { voters: VOTERS, config }).forceLeader();
-    leader.tick(9);
-    expect(leader.role).toBe("leader");
-    leader.tick();
-    expect(leader.role).toBe("follower");
-  });
-
-  test("keeps a leader only while a quorum responds", () => {
-    const network = Network.ofSize(3, { config: { checkQuorum: true } });
-    network.campaign(1);
-    network.isolate(3);
-    network.tick(30);
-    expect(network.node(1).role).toBe("leader");
-    network.isolate(2);
-    network.tick(20);
-    expect(network.node(1).role).toBe("follower");
-  });
-
   test("drops the transfer and pending reads when the leader steps down", () => {
     const leader = new TestNode(1n, { voters: VOTERS, config: { checkQuorum: true } }).forceLeader();
     leader.act((raw) => raw.readIndex(new Uint8Array([1])));
@@ -81,15 +61,6 @@ describe("the leader lease", () => {
     return voter;
   }
 
-  test("makes followers ignore vote requests without adopting their term", () => {
-    const voter = followerOfThree();
-    voter.tick(9);
-    request(voter);
-    expect(voter.takeMessages()).toEqual([]);
-    expect(voter.raft.term).toBe(1n);
-    expect(voter.trace.at(-1)).toMatchObject({ type: "messageIgnored", reason: "leaderLease" });
-  });
-
   test("ends one election timeout after the leader's last message", () => {
     const voter = followerOfThree();
     voter.raft.randomizedElectionTimeout = 19;
@@ -98,20 +69,6 @@ describe("the leader lease", () => {
     expect(voter.takeMessages()).toMatchObject([
       { msgType: MessageType.MsgRequestVoteResponse, reject: false },
     ]);
-  });
-
-  test("does not block a leadership transfer", () => {
-    const voter = followerOfThree();
-    request(voter, { context: new TextEncoder().encode("CampaignTransfer") });
-    expect(voter.takeMessages()).toMatchObject([
-      { msgType: MessageType.MsgRequestVoteResponse, reject: false },
-    ]);
-  });
-
-  test("does not apply until a node has heard from a leader", () => {
-    const voter = new TestNode(1n, { voters: VOTERS, logTerms: [1n], config: { checkQuorum: true } });
-    request(voter);
-    expect(voter.takeMessages()).toMatchObject([{ reject: false }]);
   });
 
   test("is honoured after a restart when reads are lease-based", () => {

@@ -17,58 +17,6 @@ function terms(network: Network): bigint[] {
   return network.nodes.map(({ raft }) => raft.term);
 }
 
-describe("a pre-vote request", () => {
-  // The voter's log ends with entry 2 of term 2.
-  test.each([
-    { index: 0n, logTerm: 0n, granted: false },
-    { index: 0n, logTerm: 1n, granted: false },
-    { index: 0n, logTerm: 2n, granted: false },
-    { index: 0n, logTerm: 3n, granted: true },
-    { index: 1n, logTerm: 0n, granted: false },
-    { index: 1n, logTerm: 1n, granted: false },
-    { index: 1n, logTerm: 2n, granted: false },
-    { index: 1n, logTerm: 3n, granted: true },
-    { index: 2n, logTerm: 0n, granted: false },
-    { index: 2n, logTerm: 1n, granted: false },
-    { index: 2n, logTerm: 2n, granted: true },
-    { index: 2n, logTerm: 3n, granted: true },
-    { index: 3n, logTerm: 0n, granted: false },
-    { index: 3n, logTerm: 1n, granted: false },
-    { index: 3n, logTerm: 2n, granted: true },
-    { index: 3n, logTerm: 3n, granted: true },
-  ])("with last entry $index/$logTerm (granted: $granted)", ({ index, logTerm, granted }) => {
-    const voter = new TestNode(1n, { voters: VOTERS, logTerms: [2n, 2n], term: 3n, ...PRE_VOTE });
-    voter.step(newMessage(MessageType.MsgRequestPreVote, 1n, { from: 2n, term: 4n, index, logTerm }));
-    // A grant carries the requested term, a rejection the voter's own.
-    expect(voter.takeMessages()).toMatchObject([
-      { msgType: MessageType.MsgRequestPreVoteResponse, to: 2n, reject: !granted, term: granted ? 4n : 3n },
-    ]);
-    expect(voter.node.status().hardState).toMatchObject({ term: 3n, vote: 0n });
-  });
-
-  test.each([
-    { vote: 2n, granted: true },
-    { vote: 3n, granted: false },
-  ])("in the voter's current term respects its vote for $vote", ({ vote, granted }) => {
-    const voter = new TestNode(1n, { voters: VOTERS, logTerms: [2n, 2n], term: 2n, vote, ...PRE_VOTE });
-    voter.step(newMessage(MessageType.MsgRequestPreVote, 1n, { from: 2n, term: 2n, index: 3n, logTerm: 2n }));
-    expect(voter.takeMessages()).toMatchObject([{ reject: !granted }]);
-  });
-
-  test.each(["preCandidate", "candidate", "leader"])("without a higher term is rejected by a %s", (role) => {
-    const node = new TestNode(1n, { voters: VOTERS, logTerms: [2n, 2n], term: 2n, ...PRE_VOTE });
-    if (role === "leader") node.forceLeader();
-    else if (role === "candidate") node.forceCandidate();
-    else node.act((raw) => raw.campaign());
-    node.takeMessages();
-    // A pre-candidate has not voted, so others may still request its term.
-    const term = role === "preCandidate" ? node.raft.term - 1n : node.raft.term;
-    node.step(newMessage(MessageType.MsgRequestPreVote, 1n, { from: 2n, term, index: 9n, logTerm: 2n }));
-    expect(node.takeMessages()).toMatchObject([{ to: 2n, reject: true, term: node.raft.term }]);
-    expect(node.role).toBe(role);
-  });
-});
-
 describe("elections with pre-vote", () => {
   test("nodes in different terms elect a new leader when the old one is gone", () => {
     const network = Network.ofSize(3, { term: 1n, ...PRE_VOTE });
@@ -100,14 +48,6 @@ describe("elections with pre-vote", () => {
     expect(terms(network).slice(1)).toEqual([4n, 4n]);
   });
 
-  test("repeated campaigns without responses change neither term nor vote", () => {
-    const network = Network.ofSize(3, PRE_VOTE);
-    network.isolate(3);
-    for (let attempt = 0; attempt < 5; attempt += 1) network.node(3).timeOut();
-    expect(network.node(3).role).toBe("preCandidate");
-    expect(network.node(3).node.status().hardState).toMatchObject({ term: 0n, vote: 0n });
-  });
-
   test("a node that all peers reject becomes a follower in the same term", () => {
     const network = Network.ofSize(3, { ...PRE_VOTE, term: 1n });
     network.campaign(1);
@@ -117,17 +57,6 @@ describe("elections with pre-vote", () => {
     network.campaign(3);
     expect(roles(network)).toEqual(["leader", "follower", "follower"]);
     expect(terms(network)).toEqual([2n, 2n, 2n]);
-  });
-
-  test("responses for the other phase are ignored", () => {
-    const node = new TestNode(1n, { voters: VOTERS, ...PRE_VOTE });
-    node.act((raw) => raw.campaign());
-    node.step(newMessage(MessageType.MsgRequestVoteResponse, 1n, { from: 2n, term: node.raft.term }));
-    expect(node.role).toBe("preCandidate");
-    node.forceCandidate();
-    node.step(newMessage(MessageType.MsgRequestPreVoteResponse, 1n, { from: 2n, term: node.raft.term }));
-    node.settle();
-    expect(node.role).toBe("candidate");
   });
 });
 

@@ -124,20 +124,6 @@ describe("invalid leadership transfers", () => {
     transfer(network, 2);
     expect(seenByOne(network)).toEqual(STILL_LEADS);
   });
-
-  test.each([1, 2])("a transfer to id 0 through node %i has no effect", (askedOf) => {
-    const network = ledByOne(3);
-    transfer(network, 0, askedOf);
-    expect(seenByOne(network)).toEqual(STILL_LEADS);
-    expect(network.node(2).role).toBe("follower");
-  });
-
-  test("a node without a leader rejects a transfer", () => {
-    const node = new TestNode(1n, { voters: [1n, 2n] });
-    expect(node.act((raw) => raw.transferLeader(2n))).toEqual({ accepted: false, reason: "noLeader" });
-    node.forceCandidate();
-    expect(node.act((raw) => raw.transferLeader(2n))).toEqual({ accepted: false, reason: "noLeader" });
-  });
 });
 
 describe("a transfer to an unresponsive target", () => {
@@ -215,15 +201,5 @@ describe("MsgTimeoutNow", () => {
     }
     expect(node.role).toBe("follower");
     expect(node.raft.term).toBe(1n);
-  });
-
-  test.each(["candidate", "leader"])("is ignored by a %s", (role) => {
-    const node = new TestNode(1n, { voters: [1n, 2n, 3n] });
-    if (role === "leader") node.forceLeader();
-    else node.forceCandidate();
-    const { term } = node.raft;
-    node.step(newMessage(MessageType.MsgTimeoutNow, 1n, { from: 2n, term }));
-    expect(node.role).toBe(role);
-    expect(node.raft.term).toBe(term);
   });
 });

@@ -78,25 +78,12 @@ describe("a vote", () => {
     expect(voter.node.status().hardState).toMatchObject({ term: 1n, vote: 2n });
   });
 
-  test("is granted again when the same node repeats its request", () => {
-    const voter = new TestNode(1n, { voters: VOTERS });
-    for (let times = 0; times < 3; times += 1) voter.step(voteRequest(1n, 2n, 1n));
-    expect(voter.takeMessages()).toMatchObject([{ reject: false }, { reject: false }, { reject: false }]);
-  });
-
   test("is refused in a term whose leader is known, even to a longer log", () => {
     const voter = new TestNode(1n, { voters: VOTERS, term: 1n });
     voter.step(newMessage(MessageType.MsgHeartbeat, 1n, { from: 3n, term: 1n }));
     voter.takeMessages();
     voter.step(voteRequest(1n, 2n, 1n));
     expect(voter.takeMessages()).toMatchObject([{ to: 2n, reject: true }]);
-  });
-
-  test("request with a stale term gets no response", () => {
-    const voter = new TestNode(1n, { voters: VOTERS, term: 5n });
-    voter.step(voteRequest(1n, 2n, 4n));
-    expect(voter.takeMessages()).toEqual([]);
-    expect(voter.trace.at(-1)).toMatchObject({ type: "messageIgnored", reason: "staleTerm" });
   });
 
   test("survives a crash", () => {

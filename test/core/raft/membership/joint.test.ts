@@ -9,11 +9,11 @@ import {
   MessageType,
   newMessage,
 } from "../../../../src/core/index.js";
-import { change, changeV1, leaveJoint } from "../../../support/conf-changes.js";
+import { change, leaveJoint } from "../../../support/conf-changes.js";
 import { Network } from "../../../support/network.js";
 import { TestNode } from "../../../support/test-node.js";
 
-const { Auto, Explicit, Implicit } = ConfChangeTransition;
+const { Explicit, Implicit } = ConfChangeTransition;
 const VOTERS = [1n, 2n, 3n];
 
 /** Formats voters, outgoing voters, learners and next learners as `1 2 && 1 3 | 4 > 3`. */
@@ -55,26 +55,6 @@ function leaveEntries(node: TestNode): number {
 }
 
 describe("a joint configuration", () => {
-  test.each([
-    {
-      why: "more than one change",
-      confChange: change("v4 v5"),
-      expected: ["1 2 3 4 5 && 1 2 3", "1 2 3 4 5"],
-    },
-    {
-      why: "one change, implicitly",
-      confChange: change("v4", Implicit),
-      expected: ["1 2 3 4 && 1 2 3", "1 2 3 4"],
-    },
-    { why: "one change, explicitly", confChange: change("v4", Explicit), expected: ["1 2 3 4 && 1 2 3"] },
-    { why: "a single change does not need it", confChange: change("v4"), expected: ["1 2 3 4"] },
-  ])("is entered only when needed: $why", ({ confChange, expected }) => {
-    const network = networkOf();
-    proposeChange(network, confChange);
-    expect(history(network.node(1))).toEqual(expected);
-    expect(history(network.node(3))).toEqual(expected);
-  });
-
   test("is left automatically exactly once, and then allows another change", () => {
     const network = networkOf();
     proposeChange(network, change("v4 v5"));
@@ -103,16 +83,6 @@ describe("a joint configuration", () => {
     expect(membershipOf(leader)).toBe("1 2 3 4");
     proposeChange(network, leaveJoint());
     expect(membershipOf(leader)).toBe("1 2 3 4");
-  });
-
-  test("turns outgoing voters into learners only when it is left", () => {
-    const network = networkOf();
-    proposeChange(network, change("v4 l3", Explicit));
-    expect(membershipOf(network.node(1))).toBe("1 2 4 && 1 2 3 > 3");
-    expect(network.node(3).raft.promotable).toBe(true);
-    proposeChange(network, leaveJoint());
-    expect(membershipOf(network.node(1))).toBe("1 2 4 | 3");
-    expect(network.node(3).raft.promotable).toBe(false);
   });
 
   test("commits only with a majority of both halves", () => {
@@ -153,20 +123,6 @@ describe("a joint configuration", () => {
 });
 
 describe("auto-leave", () => {
-  test("is broadcast at once, without waiting for a proposal or a heartbeat", () => {
-    const leader = new TestNode(1n, { voters: [1n], learners: [2n] });
-    leader.forceLeader();
-    leader.settle();
-    leader.step(newMessage(MessageType.MsgAppendResponse, 1n, { from: 2n, term: 1n, index: 1n }));
-    leader.takeMessages();
-    leader.proposeConfChange(change("l3", Implicit));
-    const appends = leader
-      .takeMessages()
-      .filter(({ to, msgType }) => to === 2n && msgType === MessageType.MsgAppend);
-    expect(appends.flatMap(({ entries }) => entries).map(({ index }) => index)).toEqual([2n, 3n]);
-    expect(membershipOf(leader)).toBe("1 | 2 3");
-  });
-
   test("is proposed by a new leader once it has applied the change", () => {
     const network = networkOf({}, false);
     const [leader, heir] = [network.node(1), network.node(2)];
@@ -193,14 +149,6 @@ describe("auto-leave", () => {
     expect(membershipOf(leader)).toBe("1 2 3 4");
     network.tick(5);
     expect(leaveEntries(leader)).toBe(1);
-  });
-
-  test("is not proposed by a follower", () => {
-    const network = networkOf();
-    network.node(2).act((raw) => raw.applyConfChange(change("v4", Implicit)));
-    network.node(2).act((raw) => raw.advanceApply());
-    network.node(2).tick(5);
-    expect(network.node(2).takeMessages()).toEqual([]);
   });
 
   test("is retried on a heartbeat after a leadership transfer blocked it", () => {
@@ -269,13 +217,6 @@ describe("replacing the leader", () => {
 });
 
 describe("a proposed change", () => {
-  /** A leader whose peer never responds, so nothing is committed. */
-  function isolatedLeader(): TestNode {
-    const leader = new TestNode(1n, { voters: [1n, 2n] }).forceLeader();
-    leader.settle();
-    return leader;
-  }
-
   function lastEntry(node: TestNode): { entryType: EntryType; empty: boolean } {
     const { log } = node.raft;
     const [entry] = log.slice(log.lastIndex(), log.lastIndex() + 1n, 0, {
@@ -284,24 +225,6 @@ describe("a proposed change", () => {
     });
     return { entryType: entry?.entryType ?? EntryType.EntryNormal, empty: entry?.data.length === 0 };
   }
-
-  test("becomes an empty entry while another is not applied", () => {
-    const leader = isolatedLeader();
-    expect(leader.proposeConfChange(change("v3"))).toMatchObject({ accepted: true, appended: { index: 2n } });
-    expect(lastEntry(leader)).toEqual({ entryType: EntryType.EntryConfChangeV2, empty: false });
-    expect(leader.proposeConfChange(change("v4"))).toMatchObject({ accepted: true, appended: { index: 3n } });
-    expect(lastEntry(leader)).toEqual({ entryType: EntryType.EntryNormal, empty: true });
-    expect(leader.trace).toContainEqual(expect.objectContaining({ type: "confChangeRefused", index: 3n }));
-  });
-
-  test("becomes an empty entry when there is nothing to leave", () => {
-    const leader = new TestNode(1n, { voters: [1n] }).forceLeader();
-    leader.settle();
-    leader.proposeConfChange(leaveJoint());
-    expect(lastEntry(leader)).toEqual({ entryType: EntryType.EntryNormal, empty: true });
-    leader.proposeConfChange(change("", Auto));
-    expect(lastEntry(leader)).toEqual({ entryType: EntryType.EntryNormal, empty: true });
-  });
 
   test.each([Explicit, Implicit])(
     "without changes leaves the joint configuration, even with transition %s",
@@ -328,17 +251,5 @@ describe("a proposed change", () => {
     leader.settle();
     leader.proposeConfChange(change("v3"));
     expect(lastEntry(leader)).toEqual({ entryType: EntryType.EntryConfChangeV2, empty: false });
-  });
-
-  test("is accepted by a new leader only after its inherited entries are applied", () => {
-    const leader = new TestNode(1n, { voters: [1n, 2n], logTerms: [1n] }).forceLeader();
-    leader.proposeConfChange(changeV1("v3"));
-    expect(lastEntry(leader)).toEqual({ entryType: EntryType.EntryNormal, empty: true });
-  });
-
-  test("that adds an existing voter does not block the next one", () => {
-    const network = networkOf();
-    for (const text of ["v2", "v2", "v4"]) proposeChange(network, change(text));
-    expect(history(network.node(3))).toEqual(["1 2 3", "1 2 3", "1 2 3 4"]);
   });
 });

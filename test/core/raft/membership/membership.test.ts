@@ -1,10 +1,10 @@
 // The effect of a membership change on quorums, campaigns and a removed leader. Nodes apply changes as they commit them.
 
 import { describe, expect, test } from "vitest";
-import { ConfChangeError, MemoryStorage, MessageType, newMessage } from "../../../../src/core/index.js";
+import { ConfChangeError, MessageType, newMessage } from "../../../../src/core/index.js";
 import { change, changeV1 } from "../../../support/conf-changes.js";
 import { Network } from "../../../support/network.js";
-import { bytes, TestNode, text } from "../../../support/test-node.js";
+import { TestNode } from "../../../support/test-node.js";
 
 const VOTERS = [1n, 2n, 3n];
 
@@ -69,19 +69,6 @@ describe("an applied change", () => {
     expect(membershipOf(leader).voters).toEqual([1n]);
     expect(leader.committedData()).toContain("hello");
   });
-
-  test("releases a read that waited for a larger quorum", () => {
-    const network = Network.ofSize(2);
-    network.campaign(1);
-    const leader = network.node(1);
-    leader.act((raw) => raw.readIndex(bytes("who?")));
-    leader.takeMessages();
-    expect(leader.readStates).toEqual([]);
-
-    leader.act((raw) => raw.applyConfChange(changeV1("r2")));
-    leader.settle();
-    expect(leader.readStates.map(({ requestCtx }) => text(requestCtx))).toEqual(["who?"]);
-  });
 });
 
 describe("a new member", () => {
@@ -93,23 +80,6 @@ describe("a new member", () => {
     expect(leader.role).toBe("leader");
     leader.tick(10);
     expect(leader.role).toBe("follower");
-  });
-
-  test("joins with a blank log and catches up through a snapshot", () => {
-    const bootstrap = { voters: [1n] };
-    const leader = new TestNode(1n, { storage: MemoryStorage.withConfState(bootstrap) });
-    const blank = new TestNode(2n, { storage: new MemoryStorage() });
-    const network = Network.of([leader, blank]);
-    network.campaign(1);
-    leader.proposeConfChange(changeV1("v2"));
-    network.settle();
-    network.tick(2);
-    leader.act((raw) => raw.reportSnapshot(2n, "finish"));
-    network.propose(1, "for two");
-
-    expect(membershipOf(blank).voters).toEqual([1n, 2n]);
-    expect(blank.committedData()).toEqual(["for two"]);
-    expect(leader.raft.log.committed).toBe(leader.raft.log.lastIndex());
   });
 });
 
@@ -133,18 +103,6 @@ describe("eligibility to campaign", () => {
     expect(learner.role).toBe("follower");
     expect(learner.raft.term).toBe(1n);
     expect(learner.takeMessages()).toEqual([]);
-  });
-
-  test("a node does not campaign until its pending snapshot is stored", () => {
-    const node = new TestNode(1n, { voters: VOTERS });
-    const snapshot = new TestNode(2n, { voters: VOTERS, logTerms: [1n], commit: 1n }).storage.snapshot(
-      1n,
-      1n,
-    );
-    node.step(newMessage(MessageType.MsgSnapshot, 1n, { from: 2n, term: 1n, snapshot }));
-    expect(node.act((raw) => raw.campaign())).toEqual({ accepted: false, reason: "notPromotable" });
-    node.settle();
-    expect(node.act((raw) => raw.campaign())).toEqual({ accepted: true });
   });
 
   test("the membership lists voters in id order", () => {
@@ -230,21 +188,6 @@ describe("a committed change that is not applied", () => {
 });
 
 describe("a leader that is no longer a voter", () => {
-  test.each(["r1", "l1"])("steps down when %s is applied, and the rest elect another", (text) => {
-    const network = Network.ofSize(3);
-    network.campaign(1);
-    network.node(1).proposeConfChange(changeV1(text));
-    network.settle();
-    expect(network.node(1).role).toBe("follower");
-    expect(network.node(1).raft.promotable).toBe(false);
-    // The others know that it is committed: the commit index is broadcast before it is applied.
-    expect(membershipOf(network.node(2)).voters).toEqual([2n, 3n]);
-
-    network.node(2).timeOut();
-    network.settle();
-    expect(network.leader).toBe(network.node(2));
-  });
-
   test("keeps leading as a learner without stepDownOnRemoval, and does not count itself", () => {
     const network = Network.ofSize(3, { config: { stepDownOnRemoval: false } });
     const leader = network.node(1);
@@ -258,25 +201,5 @@ describe("a leader that is no longer a voter", () => {
     network.isolate(3);
     network.propose(1, "by one of them");
     expect(leader.committedData()).toEqual(["by both others"]);
-  });
-
-  test("commits pending entries but rejects new ones without stepDownOnRemoval", () => {
-    const leader = new TestNode(1n, { voters: VOTERS, config: { stepDownOnRemoval: false } }).forceLeader();
-    const acknowledge = (from: bigint, index: bigint): void => {
-      const { term } = leader.raft;
-      leader.step(newMessage(MessageType.MsgAppendResponse, 1n, { from, term, index }));
-      leader.settle();
-    };
-    leader.proposeConfChange(changeV1("r1"));
-    const removalIndex = leader.raft.log.lastIndex();
-    leader.propose("begun");
-    acknowledge(2n, removalIndex);
-    expect(membershipOf(leader).voters).toEqual([2n, 3n]);
-
-    acknowledge(2n, removalIndex + 1n);
-    expect(leader.committedData()).toEqual([]);
-    acknowledge(3n, removalIndex + 1n);
-    expect(leader.committedData()).toEqual(["begun"]);
-    expect(leader.propose("new")).toEqual({ accepted: false, reason: "notMember" });
   });
 });

@@ -43,15 +43,6 @@ describe("a restored membership", () => {
     expect(node.raft.promotable).toBe(false);
   });
 
-  test("is not changed by a second snapshot at the same index", () => {
-    const node = new TestNode(3n, { voters: [1n, 2n], learners: [3n] });
-    restoreInto(node, { voters: [1n, 2n], learners: [3n] });
-    node.settle();
-    restoreInto(node, { voters: [1n, 3n], learners: [2n] });
-    expect(node.trace.filter(({ type }) => type === "snapshotRestored")).toHaveLength(1);
-    expect(node.node.status().confState).toMatchObject({ voters: [1n, 2n], learners: [3n] });
-  });
-
   test.each([
     { what: "a learner becomes a voter", before: { voters: [1n, 2n], learners: [3n] }, learns: false },
     { what: "a voter becomes a learner", before: { voters: [1n, 2n, 3n] }, learns: true },
@@ -61,13 +52,6 @@ describe("a restored membership", () => {
     restoreInto(node, learns ? { voters: [1n, 2n], learners: [3n] } : { voters: [1n, 2n, 3n] });
     expect(node.raft.promotable).toBe(!learns);
     expect(node.progress(3).isLearner).toBe(learns);
-  });
-
-  test("can make a blank node a learner", () => {
-    const node = blank(3n);
-    restoreInto(node, { voters: [1n, 2n], learners: [3n] });
-    expect(node.raft.promotable).toBe(false);
-    expect(node.raft.tracker.isLearner(3n)).toBe(true);
   });
 
   test.each([

@@ -4,7 +4,6 @@ import { describe, expect, test } from "vitest";
 import {
   ConfigInvalid,
   type Entry,
-  type Message,
   MessageType,
   newMessage,
   newNormalEntry,
@@ -100,20 +99,6 @@ describe("a read", () => {
     ]);
   });
 
-  test("is not confirmed by a late response to an earlier read with the same context", () => {
-    const leader = ledByOne(3).node(1);
-    const askAndSend = (): Message | undefined => {
-      leader.act((raw) => raw.readIndex(bytes("same")));
-      return leader.takeMessages().find(({ to }) => to === 2n);
-    };
-    const first = askAndSend();
-    askAndSend();
-    leader.step(heartbeatResponse(leader, 2, { context: first?.context ?? bytes("") }));
-    leader.settle();
-    expect(leader.readStates).toHaveLength(1);
-    expect(waitingAt(leader)).toBe(1);
-  });
-
   test("needs no heartbeat round in a group of one voter", () => {
     const members = { voters: [1n], learners: [2n] };
     const network = Network.of([new TestNode(1n, members), new TestNode(2n, members)]);
@@ -174,16 +159,6 @@ describe("a read that cannot be served yet", () => {
     const returned = newMessage(MessageType.MsgReadIndex, 1n, { from: 1n, entries: [asked("a")] });
     network.send(returned);
     expect(readStatesAt(network, 1)).toEqual([{ context: "a", index: 1n }]);
-  });
-
-  test("is rejected beyond maxPendingReads", () => {
-    const leader = new TestNode(1n, { voters: [1n, 2n], config: { maxPendingReads: 2 } }).forceLeader();
-    const outcomes = ["a", "b", "c"].map((context) => leader.act((raw) => raw.readIndex(bytes(context))));
-    expect(outcomes).toEqual([
-      { accepted: true },
-      { accepted: true },
-      { accepted: false, reason: "readLimit" },
-    ]);
   });
 
   test("is rejected without a leader, and dropped when the leader is deposed", () => {

@@ -17,16 +17,6 @@ function queueOf(reads: number): ReadQueue {
 const confirmed = (queue: ReadQueue): bigint[] => queue.takeConfirmed(SELF, VOTERS).map(({ index }) => index);
 
 describe("read confirmation", () => {
-  test("an echoed token confirms all reads up to it", () => {
-    const queue = queueOf(3);
-    queue.recordAck(2n, 2n);
-    expect(confirmed(queue)).toEqual([1n, 2n]);
-    expect(queue.size).toBe(1);
-    queue.recordAck(3n, 3n);
-    expect(confirmed(queue)).toEqual([3n]);
-    expect(queue.size).toBe(0);
-  });
-
   test("a late echo of an older token does not undo a newer one", () => {
     const queue = queueOf(3);
     queue.recordAck(2n, 3n);

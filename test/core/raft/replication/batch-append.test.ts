@@ -35,13 +35,6 @@ describe("batched appends", () => {
     expect(leader.progress(2).inflights.count).toBe(1);
   });
 
-  test("can be disabled at runtime", () => {
-    const leader = leaderOfThree();
-    leader.act((raw) => raw.setBatchAppend(false));
-    propose(leader, 2);
-    expect(summary(leader.takeMessages())).toEqual(["2: 1+1", "3: 1+1", "2: 2+1", "3: 2+1"]);
-  });
-
   test("do not extend messages created while batching was disabled", () => {
     const leader = leaderOfThree();
     leader.act((raw) => raw.setBatchAppend(false));

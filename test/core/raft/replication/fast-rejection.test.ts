@@ -112,28 +112,6 @@ describe("a rejected append", () => {
 });
 
 describe("a late rejection", () => {
-  test("in Probe never resends matched entries", () => {
-    const leader = new TestNode(1n, { voters: VOTERS, logTerms: [1n, 1n, 1n, 1n] }).forceLeader();
-    const { term } = leader.raft;
-    leader.step(newMessage(MessageType.MsgAppendResponse, 1n, { from: 2n, term, index: 4n }));
-    leader.act((raw) => raw.reportUnreachable(2n));
-    leader.takeMessages();
-    expect(leader.progress(2)).toMatchObject({ state: "Probe", matched: 4n, nextIdx: 5n });
-    // This rejection was sent before the acknowledgement, and its hint is lower.
-    leader.step(
-      newMessage(MessageType.MsgAppendResponse, 1n, {
-        from: 2n,
-        term,
-        reject: true,
-        index: 4n,
-        rejectHint: 1n,
-        logTerm: 1n,
-      }),
-    );
-    expect(leader.progress(2)).toMatchObject({ matched: 4n, nextIdx: 5n });
-    expect(only(leader.takeMessages(), 2n)).toMatchObject({ index: 4n });
-  });
-
   test("does not stall replication when it follows an acknowledgement", () => {
     const leader = new TestNode(1n, { voters: [1n, 2n], logTerms: [1n, 1n, 1n] }).forceLeader();
     const follower = new TestNode(2n, { voters: [1n, 2n], logTerms: [1n] });

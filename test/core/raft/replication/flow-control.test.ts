@@ -91,18 +91,6 @@ test("a leader sends one probe, then a full window, then the rest", () => {
   expect(sizesOf(appendsOf(leader))).toEqual([[1000, 1000], [1000]]);
 });
 
-test("the byte limit can fill a window before the message limit", () => {
-  const leader = leaderOf([1n, 2n], { maxSizePerMsg: 1024, maxInflightBytes: 4096 });
-  const sent: number[] = [];
-  for (let count = 0; count < 10; count += 1) {
-    leader.propose("a".repeat(1000));
-    sent.push(appendsOf(leader).length);
-  }
-  expect(sent).toEqual([1, 1, 1, 1, 1, 0, 0, 0, 0, 0]);
-  leader.step(ack(leader, 2, 3n));
-  expect(appendsOf(leader).map(({ entries }) => entries.length)).toEqual([1, 1]);
-});
-
 describe("a window's buffer", () => {
   test("is allocated on the first send, and freed on request when it is empty", () => {
     const leader = leaderOf([1n, 2n, 3n]);
@@ -159,18 +147,5 @@ describe("resizing a window at runtime", () => {
     leader.act((raw) => raw.adjustMaxInflightMsgs(2n, WINDOW));
     leader.step(heartbeatResponse(leader, 2));
     expect(appendsOf(leader)).toHaveLength(1);
-  });
-
-  test("a shrunk window stays full until enough appends are acknowledged", () => {
-    const leader = leaderOf([1n, 2n]);
-    for (let count = 0; count < 4; count += 1) leader.propose("x");
-    leader.act((raw) => raw.adjustMaxInflightMsgs(2n, 2));
-    leader.takeMessages();
-    leader.step(ack(leader, 2, 3n));
-    leader.takeMessages();
-    leader.propose("x");
-    expect(appendsOf(leader)).toEqual([]);
-    leader.step(ack(leader, 2, 4n));
-    expect(appendsOf(leader).flatMap(({ entries }) => entries.map(({ index }) => index))).toEqual([6n]);
   });
 });

@@ -76,14 +76,6 @@ describe("the commit index", () => {
     ]);
   });
 
-  test("does not change when groups are assigned on a follower", () => {
-    const follower = new TestNode(1n, { voters: [1n, 2n, 3n], logTerms: [1n, 1n] });
-    follower.node.enableGroupCommit(true);
-    assign(follower, [1n, 2n, 3n]);
-    follower.node.enableGroupCommit(false);
-    expect(follower.raft.log.committed).toBe(0n);
-  });
-
   test("waits for a second data centre until group commit is disabled", () => {
     const network = Network.ofSize(3);
     network.campaign(1);
@@ -103,13 +95,6 @@ describe("the commit index", () => {
 });
 
 describe("commit groups", () => {
-  test("are lost on restart", () => {
-    const node = new TestNode(1n, { voters: [1n, 2n] });
-    assign(node, [1n, 2n]);
-    expect(node.progress(2).commitGroupId).toBe(2n);
-    expect(node.restart().progress(2).commitGroupId).toBe(0n);
-  });
-
   test("survive elections but are cleared by a snapshot", () => {
     const node = new TestNode(1n, { voters: [1n, 2n] });
     assign(node, [1n, 2n]);

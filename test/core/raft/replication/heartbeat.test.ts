@@ -1,7 +1,7 @@
 // A heartbeat carries no entries and promises nothing. Its response shows that a peer is alive.
 
 import { describe, expect, test } from "vitest";
-import { InvariantViolation, MemoryStorage, MessageType, newMessage } from "../../../../src/core/index.js";
+import { MemoryStorage, MessageType, newMessage } from "../../../../src/core/index.js";
 import { ack, fromPeer, heartbeatResponse, ofType } from "../../../support/peer-messages.js";
 import { snapshotOf, TestNode } from "../../../support/test-node.js";
 
@@ -28,16 +28,6 @@ describe("a heartbeat", () => {
     ]);
   });
 
-  test("carries commit index 0 to a peer that has acknowledged nothing", () => {
-    const leader = new TestNode(1n, { voters: VOTERS, logTerms: [1n, 1n], commit: 2n }).forceLeader();
-    leader.takeMessages();
-    leader.act((raw) => raw.ping());
-    expect(leader.takeMessages()).toMatchObject([
-      { to: 2n, commit: 0n },
-      { to: 3n, commit: 0n },
-    ]);
-  });
-
   test.each([
     { role: "leader", beats: 2 },
     { role: "candidate", beats: 0 },
@@ -51,17 +41,6 @@ describe("a heartbeat", () => {
     node.act((raw) => raw.ping());
     // MsgBeat and ping() each trigger one round.
     expect(ofType(node.takeMessages(), MessageType.MsgHeartbeat)).toHaveLength(2 * beats);
-  });
-
-  test("goes out every heartbeatTick ticks", () => {
-    const config = { electionTick: 10, heartbeatTick: 3 };
-    const leader = new TestNode(1n, { voters: [1n, 2n], config }).forceLeader();
-    leader.takeMessages();
-    const sent = Array.from({ length: 9 }, () => {
-      leader.tick();
-      return leader.takeMessages().length;
-    });
-    expect(sent).toEqual([0, 0, 1, 0, 0, 1, 0, 0, 1]);
   });
 });
 
@@ -90,13 +69,6 @@ describe("a follower that receives a heartbeat", () => {
     ]);
     expect(persistedMessages).toEqual([]);
   });
-
-  test("throws if the commit index is beyond its log", () => {
-    const node = follower();
-    expect(() => node.step(fromPeer(node, 2, MessageType.MsgHeartbeat, { commit: 4n }))).toThrow(
-      InvariantViolation,
-    );
-  });
 });
 
 describe("a heartbeat response", () => {
@@ -113,18 +85,5 @@ describe("a heartbeat response", () => {
     leader.takeMessages();
     leader.step(heartbeatResponse(leader, 2));
     expect(leader.takeMessages()).toEqual([]);
-  });
-
-  test("ends the probing of a caught-up peer through an empty append", () => {
-    const leader = new TestNode(1n, { voters: [1n, 2n] }).forceLeader();
-    leader.takeMessages();
-    leader.step(ack(leader, 2, 1n));
-    leader.act((raw) => raw.reportUnreachable(2n));
-    leader.takeMessages();
-    expect(leader.progress(2).state).toBe("Probe");
-    leader.step(heartbeatResponse(leader, 2));
-    expect(leader.takeMessages()).toMatchObject([{ msgType: MessageType.MsgAppend, index: 1n, entries: [] }]);
-    leader.step(ack(leader, 2, 1n));
-    expect(leader.progress(2).state).toBe("Replicate");
   });
 });

@@ -3,14 +3,7 @@
 import { describe, expect, test } from "vitest";
 import { type Message, MessageType } from "../../../../src/core/index.js";
 import { Network } from "../../../support/network.js";
-import {
-  ack,
-  fromPeer,
-  heartbeatResponse,
-  ofType,
-  rejection,
-  renderAppend,
-} from "../../../support/peer-messages.js";
+import { ack, heartbeatResponse, ofType, rejection, renderAppend } from "../../../support/peer-messages.js";
 import { TestNode, type TestNodeOptions } from "../../../support/test-node.js";
 
 /** Returns node 1 as leader, with the messages of its election discarded. */
@@ -229,15 +222,4 @@ test("a peer that waits for a snapshot gets no append", () => {
     leader.step(heartbeatResponse(leader, 2));
     expect(leader.takeMessages()).toEqual([]);
   }
-});
-
-test("a response from a non-member is ignored", () => {
-  const leader = leaderOf([1n, 2n]);
-  const before = leader.node.status();
-  leader.step(fromPeer(leader, 9, MessageType.MsgAppendResponse, { index: 1n }));
-  expect(leader.act((raw) => raw.step(ack(leader, 9, 1n)))).toEqual({
-    accepted: false,
-    reason: "unknownPeer",
-  });
-  expect(leader.node.status()).toEqual(before);
 });

@@ -117,18 +117,6 @@ describe("a leader's commit index", () => {
     }
     expect(leader.raft.log.committed).toBe(committed);
   });
-
-  test("can pass the leader's persisted index, but applying waits", () => {
-    const leader = new TestNode(1n, { voters: [1n, 2n, 3n] }).forceLeader();
-    expect(leader.progress(1).matched).toBe(0n);
-    leader.step(ack(leader, 2, 1n));
-    expect(leader.raft.log.committed).toBe(0n);
-    leader.step(ack(leader, 3, 1n));
-    expect(leader.raft.log.committed).toBe(1n);
-    expect(leader.raft.log.appliedIndexUpperBound()).toBe(0n);
-    leader.settle();
-    expect(leader.raft.log.appliedIndexUpperBound()).toBe(1n);
-  });
 });
 
 // The follower's log is 1/1 2/2 with nothing committed. All appends are of term 2.

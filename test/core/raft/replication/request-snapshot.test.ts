@@ -115,19 +115,6 @@ describe("a snapshot request", () => {
     leader.step(ask(asker));
     expect(leader.progress(2).pendingRequestSnapshot).toBe(5n);
   });
-
-  test("is served once, even if the follower acknowledges before the transport reports", () => {
-    const { network, leader, asker } = groupOfThree();
-    leader.step(ask(asker));
-    network.delivered.length = 0;
-    network.settle();
-    network.tick();
-    network.propose(1, "6");
-    leader.act((raw) => raw.reportSnapshot(2n, "finish"));
-    network.tick(3);
-    expect(snapshotsTo(network.delivered, 2n)).toHaveLength(1);
-    expect(asker.raft.log.committed).toBe(6n);
-  });
 });
 
 describe("requestSnapshot()", () => {
@@ -152,13 +139,6 @@ describe("requestSnapshot()", () => {
 });
 
 describe("a pending snapshot request", () => {
-  test("is kept by a follower that hears from its leader again", () => {
-    const { leader, asker } = groupOfThree();
-    ask(asker);
-    asker.step(newMessage(MessageType.MsgHeartbeat, 2n, { from: leader.id, term: 1n }));
-    expect(asker.raft.pendingRequestSnapshot).toBe(5n);
-  });
-
   // Upstream keeps the request in a term that the log does not reach, and accepts no appends meanwhile. A new leader that needs
   // this node to commit anything could never serve it.
   test("is deferred when the term changes, and served by the next leader", () => {

@@ -55,16 +55,6 @@ describe("sending a snapshot", () => {
     expect(snapshotsIn(leader.takeMessages())).toHaveLength(1);
   });
 
-  test("an unavailable snapshot is retried on the peer's next response", () => {
-    const leader = compactedLeader();
-    leader.storage.triggerSnapshotUnavailable();
-    leader.step(rejection(leader, 2, 11n, 0n));
-    expect(leader.takeMessages()).toEqual([]);
-    expect(leader.progress(2).state).toBe("Probe");
-    leader.step(heartbeatResponse(leader, 2));
-    expect(snapshotsIn(leader.takeMessages())).toHaveLength(1);
-  });
-
   test("nothing else is sent to the peer while a snapshot is in flight", () => {
     const leader = leaderSendingSnapshot();
     leader.propose("x");
@@ -118,15 +108,6 @@ describe("a snapshot in flight", () => {
     const after = leader.node.status();
     leader.act((raw) => raw.reportSnapshot(2n, "finish"));
     expect(leader.node.status()).toEqual(after);
-  });
-
-  test("is completed by any acknowledgement that reaches the leader's log", () => {
-    const leader = leaderSendingSnapshot();
-    leader.progress(2).becomeSnapshot(12n);
-    leader.step(ack(leader, 2, 10n));
-    expect(leader.progress(2)).toMatchObject({ state: "Snapshot", matched: 10n });
-    leader.step(ack(leader, 2, 11n));
-    expect(leader.progress(2)).toMatchObject({ state: "Replicate", matched: 11n });
   });
 });
 

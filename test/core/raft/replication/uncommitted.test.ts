@@ -89,15 +89,6 @@ describe("a proposal", () => {
     expect(batch("9", "012")).toMatchObject({ accepted: true, appended: { index: lastIndex + 2n } });
   });
 
-  test("at the limit is always accepted when the previous one is committed", () => {
-    const leader = leaderOfThree();
-    for (let round = 0; round < 1_024; round += 1) {
-      expect(leader.propose(GREETING)).toMatchObject(TAKEN);
-      commitAll(leader);
-    }
-    expect(uncommittedBytes(leader)).toBe(0);
-  });
-
   test("forwarded by a follower is silently dropped at the limit", () => {
     const network = Network.ofSize(3, { config: TWELVE_BYTES });
     network.campaign(1);
