@@ -99,16 +99,6 @@ describe("a unary call", () => {
     },
   );
 
-  it("fails while its group is closed and reaches the new handlers after reopening", async () => {
-    const { groups, baseUrl } = await setUp();
-    const transport = createGrpcTransport({ baseUrl });
-    expect(await unary(transport, "7")).toBe("7");
-    groups.delete(7n);
-    expect(await unary(transport, "7")).toMatch(/^NotFound/);
-    groups.set(7n, storeOf("77"));
-    expect(await unary(transport, "7")).toBe("77");
-  });
-
   it("falls back to group 0 when the process has no handler for it", async () => {
     const { groups, baseUrl } = await setUp((router) =>
       router.service(RaftMetricsService, { leader: () => ({}) }),

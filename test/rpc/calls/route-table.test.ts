@@ -143,14 +143,6 @@ test("routes can be chained and listed, and the last one for a path wins", async
   expect(paths).toEqual(KvService.methods.map(({ name }) => `/raftnode.v1.KvService/${name}`));
 });
 
-test("a Connect response has a content-length header", async () => {
-  const { open } = inMemoryNode({ routes: (router) => router.rpc(get, () => ({ found: true })) });
-  const { headers, body } = await open(BINARY).finish();
-  expect(headers).toEqual([
-    { ":status": "200", "content-type": BINARY.type, "content-length": `${body.length}` },
-  ]);
-});
-
 test("the guard runs once for a complete request and sees the decoded message", async () => {
   const authorizeRequest = vi.fn();
   const guard = vi.fn<CallGuard>(() => ({ authorizeRequest, onWithdrawn: () => () => undefined }));

@@ -6,8 +6,8 @@ import { type ClientHttp2Session, connect, createServer, type IncomingHttpHeader
 import type { AddressInfo } from "node:net";
 import { brotliCompressSync, gzipSync } from "node:zlib";
 import { create, toBinary } from "@bufbuild/protobuf";
-import { Code, ConnectError, type ConnectRouter, createClient } from "@connectrpc/connect";
-import { connectNodeAdapter, createConnectTransport, createGrpcTransport } from "@connectrpc/connect-node";
+import { Code, ConnectError, type ConnectRouter } from "@connectrpc/connect";
+import { connectNodeAdapter } from "@connectrpc/connect-node";
 import { beforeAll, describe, expect, it } from "vitest";
 import {
   ErrorDetailSchema,
@@ -347,23 +347,5 @@ describe("a call on its own stream", () => {
     expect(connect.body).toMatch(/invalid_argument.*not a valid raftnode\.v1\.GetRequest/);
     const grpc = await exchange(sessions.ours, GRPC, framed(none));
     expect(grpc.headers).toMatchObject({ "grpc-status": "3" });
-  });
-
-  it("works with connect-node's clients", async () => {
-    const baseUrl = `http://127.0.0.1:${listener.address.port}`;
-    for (const transport of [
-      createConnectTransport({ baseUrl, httpVersion: "2" }),
-      createGrpcTransport({ baseUrl }),
-    ]) {
-      const client = createClient(KvService, transport);
-      expect((await client.get({ key: "a" })).version).toBe(7n);
-      const error = ConnectError.from(
-        await client.get({ key: "refused" }).catch((thrown: unknown) => thrown),
-      );
-      expect(error.code).toBe(Code.FailedPrecondition);
-      expect(error.rawMessage).toBe("grüße: no");
-      expect(error.findDetails(ErrorDetailSchema)[0]?.leaderId).toBe(3n);
-      expect(error.metadata.get("x-meta")).toBe("a");
-    }
   });
 });

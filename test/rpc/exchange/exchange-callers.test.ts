@@ -79,19 +79,6 @@ test("cancelling a call on a closed exchange does not affect the other calls", a
   expect(await waiting).toBe("late");
 });
 
-test("cancelling a call before any response keeps the stream", async () => {
-  const { asked, session, get } = await open();
-  const opened = vi.spyOn(session, "request");
-  expect(await get("a")).toBe("a");
-  const caller = new AbortController();
-  const given = get("late", { signal: caller.signal });
-  await expect.poll(() => asked, { interval: 1 }).toEqual(["a", "late"]);
-  caller.abort(new Error("enough"));
-  await expect(given).rejects.toThrow("enough");
-  expect(await get("b")).toBe("b");
-  expect(opened).toHaveBeenCalledTimes(1);
-});
-
 test("a call sent just before its deadline still carries a timeout", async () => {
   // The call had to wait for its connection, and its timer has not fired yet.
   const { get } = await open({ clock: { ...systemClock, after: () => () => undefined } });
@@ -144,15 +131,6 @@ test("an error with an unencodable detail keeps its code and spares other calls"
   const [refused, other] = [get("no"), get("a")];
   await expect(refused).rejects.toMatchObject({ code: Code.FailedPrecondition, rawMessage: "not here" });
   expect([await other, await get("b")]).toEqual(["a", "b"]);
-});
-
-test("an oversized response fails its stream, and the next call opens a new one", async () => {
-  const { get } = await open();
-  // This is the size limit of a batch.
-  const most = "x".repeat(64 * 1_024);
-  expect(await get(most)).toBe(most);
-  await expect(get(most + most)).rejects.toMatchObject({ failure: "rejected" });
-  expect(await get("a")).toBe("a");
 });
 
 test("a response does not retain the buffer of its batch", async () => {

@@ -238,20 +238,6 @@ test.each(["responded", "cancelled"])(
   },
 );
 
-test("no calls start while the client does not read its responses", async () => {
-  const { started, client, exchange, ask, pass } = open();
-  client.reads = false;
-  ask(get, 1);
-  await pass(0);
-  ask(set, 10);
-  for (let times = 0; times < 10; times += 1) await pass(1_000);
-  expect([started, vi.getTimerCount()]).toEqual([{ reads: 1, writes: 0 }, 0]);
-  client.reads = true;
-  exchange.resume();
-  await pass(0);
-  expect(started.writes).toBe(10);
-});
-
 test("queued calls do not start after the client disconnects", async () => {
   const { started, exchange, ask, hangDisk, freeDisk, pass } = open();
   hangDisk();

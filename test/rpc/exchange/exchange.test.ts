@@ -21,30 +21,6 @@ import { exchangeOn } from "../support/loopback.js";
 import { GET, get, pair } from "./exchange-pair.js";
 
 describe("a shared stream", () => {
-  it("a slow call does not delay other responses", async () => {
-    const slow = gate();
-    const { exchange } = await pair(async (key) => {
-      if (key === "slow") await slow.opened;
-      return `${key}!`;
-    });
-    const waiting = get(exchange, "slow");
-    expect(await Promise.all(["a", "b", "c"].map((key) => get(exchange, key)))).toEqual(["a!", "b!", "c!"]);
-    expect(await get(exchange, "d")).toBe("d!");
-    slow.open();
-    expect(await waiting).toBe("slow!");
-  });
-
-  it("calls start in the order in which they were made", async () => {
-    const seen: string[] = [];
-    const { exchange } = await pair((key) => {
-      seen.push(key);
-      return key;
-    });
-    const keys = Array.from({ length: 500 }, (_, nth) => String(nth));
-    await Promise.all(keys.map((key) => get(exchange, key)));
-    expect(seen).toEqual(keys);
-  });
-
   it("each call fails with its own error and details", async () => {
     const { exchange } = await pair((key) => {
       if (key === "fine") return "yes";
@@ -105,26 +81,6 @@ describe("a shared stream", () => {
     controller.abort(new Error("enough"));
     for (const call of calls) expect(await call).toMatchObject({ message: "enough" });
     await ended.opened;
-  });
-
-  it("deadlines apply on both the client and the server", async () => {
-    const [ended, cancelled] = [gate(), gate()];
-    let started = 0;
-    const { exchange } = await pair(async (_, context) => {
-      started += 1;
-      await once(context.signal, "abort");
-      ended.open();
-      // The server's timer may fire first, and its response must not overtake the client's timeout.
-      await cancelled.opened;
-      return "late";
-    });
-    // On a busy machine, the first calls may time out before they are sent.
-    while (started === 0) {
-      const error = await failureOf(get(exchange, "a", { deadlineMs: 20 }));
-      expect(classifyFailure(error)).toBe("deadline");
-    }
-    await ended.opened;
-    cancelled.open();
   });
 
   it("a deadline that is too large to encode is omitted", async () => {

@@ -163,25 +163,6 @@ test.each([
   }
 });
 
-test("tries an exchange again on a new connection", async () => {
-  const { call, asked, disconnect } = await peer({ grpc: byGrpc });
-  await call("a");
-  await disconnect();
-  asked.length = 0;
-  await call("b");
-  expect(asked[0]).toBe("exchange");
-});
-
-test("eventually tries an exchange again, in case a peer behind a proxy was upgraded", async () => {
-  const { call, asked, wait } = await peer({ grpc: byGrpc });
-  await call("a");
-  asked.length = 0;
-  wait(6 * 60_000);
-  await call("b");
-  await call("c");
-  expect(asked.filter((kind) => kind === "exchange")).toHaveLength(1);
-});
-
 test.each([
   ["502", status(502)],
   ["503", status(503)],

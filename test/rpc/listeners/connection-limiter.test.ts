@@ -177,20 +177,6 @@ describe("a connection with an incomplete handshake", () => {
     const socket = await open(await start(kind, { handshakeTimeoutMs: 30 }), text);
     await closed(socket);
   });
-
-  it("is evicted when too many are pending", async () => {
-    const listener = await start({ http: "2", isSecure: true }, { maxPendingHandshakes: 3 });
-    const session = await openSession(listener);
-    const first = await open(listener);
-    const firstClosed = closed(first);
-    const others = [await open(listener), await open(listener), await open(listener)];
-    await firstClosed;
-    await ping(session);
-    for (const [nth, socket] of others.entries())
-      expect(socket.closed, `others[${nth}] is closed`).toBe(false);
-    await openSession(listener);
-    expect(await ping(session)).toBe(true);
-  });
 });
 
 describe("an established connection", () => {

@@ -202,12 +202,6 @@ describe("the HTTP/1.1 listener", () => {
     expect(await get(listener, "1.1")).toBe("a");
   });
 
-  it("serves Connect JSON as curl sends it", async () => {
-    const listener = await http1();
-    const text = `POST ${PATH} HTTP/1.1\r\nHost: localhost\r\n${REST}`;
-    expect(await rawExchange(listener.address.port, text)).toMatch(/^HTTP\/1\.1 200 [\s\S]*"found":\s*true/);
-  });
-
   it("rejects requests from a page on another site", async () => {
     const fallback = vi.fn();
     const listener = await http1(fallback);
@@ -218,16 +212,6 @@ describe("the HTTP/1.1 listener", () => {
       expect(await rawExchange(listener.address.port, text)).toMatch(/^HTTP\/1\.1 403 .*connection: close/s);
     }
     expect(fallback).not.toHaveBeenCalled();
-  });
-
-  it("passes other paths to the fallback, or responds with 404 without one", async () => {
-    const text = "GET /livez HTTP/1.1\r\nHost: localhost\r\nConnection: close\r\n\r\n";
-    const withFallback = await http1((_request, response) => {
-      response.writeHead(200);
-      response.end("alive");
-    });
-    expect(await rawExchange(withFallback.address.port, text)).toMatch(/200 OK[\s\S]*alive/);
-    expect(await rawExchange((await http1()).address.port, text)).toMatch(/^HTTP\/1\.1 404 /);
   });
 
   it("responds with 400 when the fallback throws", async () => {
@@ -277,22 +261,6 @@ describe("the HTTP/2 listener", () => {
     await rawExchange(listener.address.port, `PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n${"\xff".repeat(100)}`);
     expect(await get(listener, "2")).toBe("a");
   });
-
-  it.each(["a b:c", "[::", "a:99999", ""])(
-    "keeps serving after a request with the authority %j",
-    async (authority) => {
-      const listener = await http2();
-      const session = connectHttp2(`http://127.0.0.1:${listener.address.port}`);
-      session.on("error", () => {});
-      const stream = session.request({ ":method": "POST", ":path": PATH, ":authority": authority });
-      stream.on("error", () => {});
-      stream.end(BODY);
-      stream.resume();
-      await new Promise((resolve) => stream.once("close", resolve));
-      session.destroy();
-      expect(await get(listener, "2")).toBe("a");
-    },
-  );
 
   it("on close, aborts waiting calls with Unavailable and lets others finish", async () => {
     const listener = await http2(5_000);

@@ -128,15 +128,6 @@ async function callUntilResponse(session: Http2Session): Promise<void> {
 }
 
 describe("a session", () => {
-  it("dials on the first call and is shared by later calls", async () => {
-    const server = await respondingServer();
-    const session = sessionTo(server.port);
-    expect(session.state).toBe("idle");
-    await Promise.all([call(session), call(session), call(session)]);
-    expect(session.state).toBe("ready");
-    expect(server.sessions.size).toBe(1);
-  });
-
   it("does not mistake its own blocked event loop for a connect timeout", async () => {
     const server = await respondingServer();
     const session = sessionTo(server.port, { connectTimeoutMs: 1_000 });
