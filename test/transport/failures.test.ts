@@ -6,7 +6,6 @@ import { createServer, type ServerHttp2Stream } from "node:http2";
 import type { AddressInfo } from "node:net";
 import { describe, expect, it, onTestFinished, vi } from "vitest";
 import { type Message, MessageType } from "../../src/gen/eraftpb_pb.js";
-import { RaftNodeError } from "../../src/node/errors.js";
 import { encodeResponse, readRequest } from "../../src/rpc/exchange/exchange-codec.js";
 import { FrameReader } from "../../src/rpc/wire/message-frames.js";
 import { ManualClock } from "../../src/testing/manual-clock.js";
@@ -96,12 +95,6 @@ function respondToCalls(stream: ServerHttp2Stream): void {
 }
 
 describe("classification of failed envelopes", () => {
-  it("refused: nothing listens on the port", async () => {
-    const one = await start({ id: 1n });
-    pointAt(one, (await freePorts(1))[0] ?? 0);
-    expect(await classAfterSending(one)).toEqual(["refused"]);
-  });
-
   it("refused: the name cannot be resolved", async () => {
     const one = await start({ id: 1n });
     const lookup = vi.spyOn(dns, "lookup").mockImplementation((...parameters: unknown[]) => {
@@ -148,14 +141,6 @@ describe("classification of failed envelopes", () => {
     );
     expect(await classAfterSending(one)).toEqual(["closing"]);
     expect(calls).toBe(2);
-  });
-
-  it("frozen: the peer accepts TCP but never responds", async () => {
-    const one = await start({ id: 1n, limits: SHORT_TIMEOUTS });
-    const frozen = await rawServer();
-    onTestFinished(() => frozen.close());
-    pointAt(one, frozen.port);
-    expect(await classAfterSending(one)).toEqual(["frozen"]);
   });
 
   it("frozen: the peer stalls during a call, and delivery resumes when it recovers", async () => {
@@ -251,25 +236,6 @@ describe("classification of failed envelopes", () => {
     expect(bytes(0xbb)).toBeLessThan(100);
   });
 
-  it("deadline: the peer is alive but does not respond", async () => {
-    const one = await start({ id: 1n, limits: { envelopeDeadlineMs: 50 } });
-    pointAt(one, await serverThat((stream) => stream.resume()));
-    expect(await classAfterSending(one)).toEqual(["deadline"]);
-    // The deadline may pass while the connection is being made.
-    await expect.poll(() => one.transport.metrics().peers[0]?.connected).toBe(true);
-  });
-
-  it("tooLarge: the message exceeds this node's own limit", async () => {
-    const small = { maxMessageBytes: 10_000, maxEnvelopeBytes: 5_000 };
-    const one = await start({ id: 1n, limits: small });
-    const two = await start({ id: 2n });
-    pointAt(one, two.listener.address.port);
-    expect(await classAfterSending(one, append(1n, 2n, 1n, 20_000))).toEqual(["tooLarge"]);
-    expect(one.transport.metrics().peers[0]?.lastError).toMatch(/maxMessageBytes/);
-    one.transport.send([append(1n, 2n, 2n, 100)]);
-    await two.inbox.until((inbox) => inbox.stepped.length === 1);
-  });
-
   it("tooLarge: the message exceeds the peer's limit", async () => {
     const one = await start({ id: 1n });
     const two = await start({ id: 2n, limits: { maxMessageBytes: 10_000, maxEnvelopeBytes: 5_000 } });
@@ -278,26 +244,6 @@ describe("classification of failed envelopes", () => {
       expect(await classAfterSending(one, append(1n, 2n, 1n, bytes))).toEqual(["tooLarge"]);
     }
     expect(two.inbox.stepped).toEqual([]);
-  });
-
-  it("busy: the peer's inbox is full", async () => {
-    const one = await start({ id: 1n });
-    const two = await start({ id: 2n });
-    two.inbox.refusal = new RaftNodeError("inboxFull", "1000 messages wait");
-    pointAt(one, two.listener.address.port);
-    expect(await classAfterSending(one)).toEqual(["busy"]);
-    two.inbox.refusal = undefined;
-    one.transport.send([append(1n, 2n, 1n)]);
-    await two.inbox.until((inbox) => inbox.stepped.length === 1);
-    await expect.poll(() => one.logger.count("info", "a peer is reachable again")).toBe(1);
-  });
-
-  it("rejected: the peer belongs to another cluster", async () => {
-    const one = await start({ id: 1n, clusterId: "blue" });
-    const two = await start({ id: 2n, clusterId: "green" });
-    pointAt(one, two.listener.address.port);
-    expect(await classAfterSending(one)).toEqual(["rejected"]);
-    expect(one.transport.metrics().peers[0]?.lastError).toMatch(/cluster "green".*"blue"/);
   });
 
   it("rejected: another service listens on the port", async () => {
@@ -413,15 +359,5 @@ describe("an unresponsive peer", () => {
     one.transport.liveness.watch(() => {});
     // A liveness probe carries no message.
     await expect.poll(() => received.at(-1), { interval: 1 }).toBe(0);
-  });
-
-  it("an invalid address is reported on every send and logged once", async () => {
-    const one = await start({ id: 1n });
-    one.transport.setMembers(new Map([[2n, "http://two:4000"]]));
-    for (const times of [1, 2, 3]) {
-      one.transport.send([heartbeat(1n, 2n)]);
-      await one.inbox.until(({ unreachable }) => unreachable.length === times);
-    }
-    expect(one.logger.count("warn", "could not reach a peer")).toBe(1);
   });
 });

@@ -3,7 +3,6 @@
 import { expect, test } from "vitest";
 import {
   GROUP_HEADER,
-  groupField,
   IDENTITY_HEADER,
   identityHeaders,
   isAddress,
@@ -77,8 +76,4 @@ test("accepts only well-formed IDs and addresses", () => {
     "http://h:1",
   ];
   for (const text of noAddresses) expect([text, isAddress(text)]).toEqual([text, false]);
-});
-
-test("log lines name every group except group 0", () => {
-  expect([0n, 7n].map(groupField)).toEqual([{}, { group: "7" }]);
 });

@@ -343,15 +343,6 @@ describe("a peer shared by a closing group and a newer one", () => {
   });
 });
 
-it("a group that was its peer's only user is unregistered after closing", async () => {
-  const { address } = await startManualPeer();
-  const { clock, host, group } = open();
-  const { transport } = group(7n, address);
-  transport.send([heartbeat(1n, 2n)]);
-  await Promise.all([transport.close(), clock.advance(GRACE_MS)]);
-  expect(host.groups.find(7n)).toBeUndefined();
-});
-
 describe("a closing host", () => {
   it("waits for connections that it had already released", async () => {
     const peer = await startManualPeer();

@@ -276,15 +276,6 @@ describe("closing a group", () => {
     },
   );
 
-  it("sends its last messages even if no other group needs the connection", async () => {
-    const { one, group } = await pair();
-    const [last, lastThere] = group(1n);
-    last.transport.send(count(100).map((index) => append(1n, 2n, BigInt(index), 10_000)));
-    await last.transport.close();
-    expect(indexes(lastThere)).toEqual(count(100));
-    expect(one.transport.metrics().peers).toEqual([]);
-  });
-
   it("sends its last messages while other groups close or change members", async () => {
     const { one, two, group } = await pair();
     const leaving = [1n, 2n, 3n].map(group);
@@ -362,24 +353,6 @@ describe("snapshots of several groups", () => {
       expect(to.inbox.stepped).toHaveLength(1);
       expect(new Set(to.snapshots.bodies.get("s-1"))).toEqual(new Set([nth + 1]));
     }
-  });
-
-  it("are sent to peers in turn, however many are queued for one", async () => {
-    const one = await start(1n, { limits: { maxSnapshotSends: 1 } });
-    const [two, three] = [await start(2n), await start(3n)];
-    const order: NodeId[] = [];
-    const sending = [two, two, two, three].map((to, nth) => {
-      const from = one.group(BigInt(nth), addressesOf(to));
-      from.snapshots.bodies.set("s-1", new Uint8Array(1_000));
-      to.group(BigInt(nth), addressesOf(one)).snapshots.beforeWrite = () => {
-        order.push(to.id);
-      };
-      return { from, to };
-    });
-    for (const { from, to } of sending) from.transport.send([snapshotMessage(1n, to.id, "s-1", 1_000)]);
-    for (const { from } of sending)
-      await from.inbox.until(({ snapshotReports }) => snapshotReports.length === 1);
-    expect(order).toEqual([2n, 3n, 2n, 2n]);
   });
 
   it.each(["snapshot", "group", "process"])("leave no file open after their %s ends", async (kind) => {

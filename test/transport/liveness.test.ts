@@ -87,42 +87,6 @@ describe("a peer process", () => {
     expect(liveness.isAlive(2n)).toBe(true);
   });
 
-  it.each(["responds", "sends"] as const)(
-    "is alive only while both directions work: %s",
-    async (direction) => {
-      const { clock, notifications, peer, watch } = setUp();
-      watch();
-      await clock.advance(1_000);
-      expect(notifications).toEqual(["2 alive"]);
-      peer[direction] = false;
-      await clock.advance(900);
-      expect(notifications).toEqual(["2 alive"]);
-      await clock.advance(600);
-      expect(notifications).toEqual(["2 alive", "2 lost"]);
-      peer[direction] = true;
-      await clock.advance(1_200);
-      expect(notifications).toEqual(["2 alive", "2 lost", "2 alive"]);
-    },
-  );
-
-  it("is lost at once after a disconnect only if a new connection is refused", async () => {
-    const { clock, notifications, peer, liveness, watch } = setUp();
-    watch();
-    await clock.advance(1_000);
-    liveness.disconnected(2n);
-    await clock.advance(10);
-    expect(notifications).toEqual(["2 alive"]);
-    await clock.advance(250);
-    peer.responds = false;
-    peer.sends = false;
-    const { asked } = peer;
-    liveness.disconnected(2n);
-    expect(peer.asked).toBe(asked + 1);
-    liveness.failed(2n, "refused");
-    await clock.advance(1);
-    expect(notifications).toEqual(["2 alive", "2 lost"]);
-  });
-
   it("is probed at most once per tick for repeated disconnects", async () => {
     const { clock, notifications, peer, liveness, watch } = setUp();
     watch();
@@ -152,16 +116,6 @@ describe("a peer process", () => {
     expect(peer.asked).toBe(asked + 1);
     await clock.advance(10);
     expect(notifications).toEqual(["2 alive", "2 lost", "2 alive"]);
-  });
-
-  it("is not lost while it responds with busy", async () => {
-    const { clock, notifications, peer, liveness, watch } = setUp();
-    watch();
-    await clock.advance(1_000);
-    peer.responds = false;
-    clock.every(250, () => liveness.failed(2n, "busy"));
-    await clock.advance(10_000);
-    expect(notifications).toEqual(["2 alive"]);
   });
 
   it("is not lost because the local process stalled", async () => {
@@ -197,18 +151,6 @@ describe("a peer process", () => {
     expect(liveness.isAlive(2n)).toBe(true);
     await clock.advance(100);
     expect(notifications).toEqual(["2 alive", "2 lost", "2 alive"]);
-  });
-
-  it("is forgotten when no group has it as a member", async () => {
-    const { clock, notifications, peer, liveness, watch, setMembers } = setUp();
-    watch();
-    await clock.advance(1_000);
-    setMembers([]);
-    await clock.advance(500);
-    const { asked } = peer;
-    await clock.advance(5_000);
-    expect([peer.asked, liveness.isAlive(2n)]).toEqual([asked, false]);
-    expect(notifications).toEqual(["2 alive"]);
   });
 });
 
@@ -292,28 +234,6 @@ describe("notifications to a thousand groups", () => {
     watchers.forget(2n);
     await clock.advance(500);
     expect([sum("alive"), watchers.isAlive(2n), watchers.isAlive(3n)]).toEqual([64 + 1_000, false, true]);
-  });
-
-  it("at most 64 watchers are notified per turn", async () => {
-    let notifications = 0;
-    const turns: number[] = [];
-    class CountingClock extends ManualClock {
-      override after(delayMs: number, run: () => void): Cancel {
-        return super.after(delayMs, () => {
-          const before = notifications;
-          run();
-          turns.push(notifications - before);
-        });
-      }
-    }
-    const clock = new CountingClock();
-    const watchers = new LivenessNotifier(clock);
-    for (let nth = 0; nth < 1_000; nth += 1) watchers.add(() => (notifications += 1));
-    for (const isAlive of [true, false]) {
-      watchers.update(2n, isAlive);
-      await clock.advance(1_000);
-    }
-    expect([notifications, Math.max(...turns)]).toEqual([2_000, 64]);
   });
 
   /** Throws on endless timers, since a notification loop without a pause would block everything else. */

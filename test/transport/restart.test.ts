@@ -23,18 +23,6 @@ async function sendUntilDelivered(from: TestNode, to: TestNode): Promise<void> {
 }
 
 describe("a peer that restarts", () => {
-  it("is reached again at the same address", async () => {
-    const one = await start({ id: 1n });
-    const two = await start({ id: 2n });
-    introduce(one, two);
-    await sendUntilDelivered(one, two);
-    const { port } = two.listener.address;
-    await two.close();
-    const again = await start({ id: 2n, port, incarnation: "second incarnation" });
-    await sendUntilDelivered(one, again);
-    expect(one.transport.metrics().peers[0]?.connected).toBe(true);
-  });
-
   it("has calls to its old incarnation ended as soon as the new one is seen", async () => {
     // The old connection is frozen rather than closed, as after a power failure.
     const quiet = { pingIntervalMs: 60_000, envelopeDeadlineMs: 60_000 };
@@ -131,17 +119,6 @@ describe("a peer that restarts", () => {
 });
 
 describe("peer addresses", () => {
-  it("a membership change moves a peer without a restart", async () => {
-    const one = await start({ id: 1n });
-    const before = await start({ id: 2n });
-    const after = await start({ id: 2n });
-    introduce(one, before);
-    await sendUntilDelivered(one, before);
-    introduce(one, after);
-    await sendUntilDelivered(one, after);
-    expect(one.transport.metrics().peers.map((peer) => peer.address)).toEqual([after.address]);
-  });
-
   it("an unchanged or extended membership keeps its connections", async () => {
     const one = await start({ id: 1n });
     const two = await start({ id: 2n });

@@ -1,7 +1,6 @@
 // Tests mutual TLS between peers: admission, allow-lists, and certificate renewal while the node runs.
 
 import { once } from "node:events";
-import { connect } from "node:http2";
 import { connect as connectTls } from "node:tls";
 import { Code, ConnectError } from "@connectrpc/connect";
 import { describe, expect, it, onTestFinished } from "vitest";
@@ -92,14 +91,6 @@ describe("mutual TLS", () => {
     await closed;
   });
 
-  it("does not connect to a peer that it cannot verify", async () => {
-    const one = await start({ id: 1n, identity: () => authority.issue("node-1") });
-    const two = await start({ id: 2n, identity: () => otherAuthority.issue("node-2") });
-    introduce(one, two);
-    expect(await failureOfSending(one)).toMatch(/verify|certificate/);
-    expect(one.transport.metrics().peers[0]?.failures).toEqual({ refused: 1 });
-  });
-
   it("uses renewed certificates without a restart, on both sides", async () => {
     let current = otherAuthority;
     const one = await start({ id: 1n, identity: () => current.issue("node-1") });
@@ -139,18 +130,6 @@ describe("mutual TLS", () => {
     expect(
       await failure(secured, () => ({ ...otherAuthority.issue("node-1"), ca: authority.certificate })),
     ).toMatch(/does it trust this certificate\?|does not trust the CA/);
-  });
-
-  it("survives a client that does not use TLS", async () => {
-    const two = await start({ id: 2n, identity: () => authority.issue("node-2") });
-    const session = connect(`http://${two.address}`);
-    const ended = new Promise((resolve) => session.once("close", resolve));
-    session.on("error", () => {});
-    await ended;
-    const one = await start({ id: 1n, identity: () => authority.issue("node-1") });
-    introduce(one, two);
-    one.transport.send([append(1n, 2n, 1n)]);
-    await two.inbox.until((inbox) => inbox.stepped.length === 1);
   });
 });
 

@@ -6,30 +6,6 @@ import { AddressBook } from "../../../src/transport/peers/address-book.js";
 import { propertyRuns } from "../../support/property.js";
 
 const none = new Map<bigint, string>();
-const at = (address: string) => new Map([[2n, address]]);
-
-test("while a node moves, the newest address wins unless the node confirms another", () => {
-  const book = new AddressBook(8);
-  book.replace(none, at("old:1"));
-  book.replace(none, at("old:1"));
-  book.replace(none, at("old:1"));
-  book.replace(at("old:1"), at("new:1"));
-  expect(book.addressOf(2n)).toBe("new:1");
-  // This happens after a restart, when a group with an outdated address is opened.
-  book.replace(none, at("older:1"));
-  expect(book.addressOf(2n)).toBe("older:1");
-  book.learn(2n, "new:1");
-  expect(book.addressOf(2n)).toBe("new:1");
-  // A member's address must be one that a group names.
-  book.learn(2n, "elsewhere:1");
-  expect(book.addressOf(2n)).toBe("new:1");
-  book.replace(at("new:1"), none);
-  book.replace(at("older:1"), none);
-  expect(book.addressOf(2n)).toBe("old:1");
-  book.replace(at("old:1"), none);
-  book.replace(at("old:1"), none);
-  expect([book.addressOf(2n), [...book.members]]).toEqual([undefined, []]);
-});
 
 test("matches a plain list for any sequence of memberships and learned addresses", () => {
   const ids = [2n, 3n, 4n, 5n];

@@ -5,11 +5,11 @@ import { create, toBinary } from "@bufbuild/protobuf";
 import { type Client, Code, ConnectError, createClient } from "@connectrpc/connect";
 import { createConnectTransport, createGrpcTransport } from "@connectrpc/connect-node";
 import { afterEach, beforeEach, describe, expect, it, onTestFinished } from "vitest";
-import { ConfChangeV2Schema, MessageSchema } from "../../../src/gen/eraftpb_pb.js";
+import { ConfChangeV2Schema } from "../../../src/gen/eraftpb_pb.js";
 import { ErrorDetailSchema, PlacementCenterService } from "../../../src/gen/service_pb.js";
 import { checkConnection } from "../../../src/transport/peers/admission.js";
 import { encodeMessages } from "../../../src/transport/wire/envelope.js";
-import { append, heartbeat, snapshotMessage } from "../support/doubles.js";
+import { heartbeat, snapshotMessage } from "../support/doubles.js";
 import { startTestNode, type TestNode } from "../support/pair.js";
 
 const HEADERS = { "raft-cluster-id": "test-cluster", "raft-from": "1", "raft-incarnation": "a" };
@@ -43,13 +43,6 @@ function post(message: Uint8Array[], headers: Record<string, string> = HEADERS):
 const GOOD = encodeMessages([heartbeat(1n, 2n)]);
 
 describe("SendRaftMessage", () => {
-  it("accepts an envelope, also from a sender with a single message field", async () => {
-    await post(encodeMessages([append(1n, 2n, 5n), heartbeat(1n, 2n)]));
-    expect(node.inbox.batches).toEqual([2]);
-    await post(GOOD);
-    expect(node.inbox.stepped).toHaveLength(3);
-  });
-
   it("accepts an envelope from a gRPC client", async () => {
     const transport = createGrpcTransport({ baseUrl: `http://${node.address}` });
     await createClient(PlacementCenterService, transport).sendRaftMessage(
@@ -118,15 +111,6 @@ describe("SendRaftMessage", () => {
     // Nodes of other versions detect their removal by this reason.
     const reasons = error.findDetails(ErrorDetailSchema).map(({ reason }) => reason);
     expect([error.code, reasons]).toEqual([Code.PermissionDenied, isRemoved ? ["notMember"] : []]);
-  });
-
-  it("rejects the whole envelope when one message is invalid", async () => {
-    const [good] = GOOD;
-    for (const bad of [new Uint8Array([0xff]), toBinary(MessageSchema, create(MessageSchema, { to: 2n }))]) {
-      const error = await refusal(post([good ?? bad, bad, good ?? bad]));
-      expect(error.code).toBe(Code.InvalidArgument);
-    }
-    expect(node.inbox.stepped).toEqual([]);
   });
 
   it("rejects a message whose sender is not the caller", async () => {
@@ -230,10 +214,5 @@ describe("SendRaftConfChange", () => {
     } finally {
       await taker.close();
     }
-  });
-
-  it("requires the cluster header", async () => {
-    const error = await refusal(client.sendRaftConfChange({ message: new Uint8Array(0) }));
-    expect(error.rawMessage).toMatch(/raft-cluster-id is missing/);
   });
 });

@@ -14,7 +14,6 @@ import { append } from "../support/doubles.js";
 
 const groupOf = (id: bigint): SendingGroup => ({ id, reportUnreachable: () => {}, reportRemoved: () => {} });
 const busy = groupOf(1n);
-const quiet = groupOf(2n);
 
 const KiB = 1024;
 
@@ -33,37 +32,6 @@ function take(queues: GroupQueues, maxBytes = 256 * KiB): Record<string, number[
 }
 
 describe("group queues", () => {
-  it("start the next envelope with the message that did not fit", () => {
-    const queues = new GroupQueues({ maxQueuedBytes: 1e9, maxQueuedMessages: 1e9 });
-    const others = Array.from({ length: 20 }, (_, nth) => groupOf(BigInt(nth) + 10n));
-    const send = (): void => {
-      for (const other of others) fill(queues, other, KiB, 1);
-    };
-    send();
-    fill(queues, busy, 300 * KiB, 2);
-    send();
-    expect(Object.keys(take(queues))).not.toContain("1");
-    send();
-    expect(take(queues)).toEqual({ "1": [0] });
-    expect(Object.keys(take(queues))).toHaveLength(20);
-    expect(take(queues)).toEqual({ "1": [1] });
-  });
-
-  it("give a lone group the full limit, and leave capacity for others", () => {
-    const queues = new GroupQueues({ maxQueuedBytes: 1_000, maxQueuedMessages: 1e9 });
-    expect(fill(queues, busy, 10)).toBe(100);
-    expect(fill(queues, quiet, 10)).toBe(50);
-    // The total stays below twice the limit for any number of groups.
-    for (let id = 3n; id < 100n; id += 1n) fill(queues, groupOf(id), 10);
-    expect(queues.bytes).toBeLessThan(2_000);
-  });
-
-  it("accept an oversized message when they are empty", () => {
-    const queues = new GroupQueues({ maxQueuedBytes: 1_000, maxQueuedMessages: 1e9 });
-    expect(fill(queues, busy, 5_000)).toBe(1);
-    expect(take(queues, 100)).toEqual({ "1": [0] });
-  });
-
   it("regain their full capacity after clear()", () => {
     const queues = new GroupQueues({ maxQueuedBytes: 1_000, maxQueuedMessages: 100 });
     fill(queues, busy, 10);

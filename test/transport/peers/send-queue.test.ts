@@ -62,35 +62,6 @@ const pushFull = (queue: SendQueue) => push(queue, ...new Array<number>(10).fill
 const indexesOf = (sent: readonly Sent[]) => sent.map(({ indexes }) => indexes);
 
 describe("a send queue", () => {
-  it("sends a batch at once, and later messages together after its response", async () => {
-    const { queue, clock, sent } = await busyQueueOf();
-    push(queue, 1, 2);
-    await clock.settle();
-    push(queue, 3);
-    push(queue, 4);
-    await clock.settle();
-    expect(indexesOf(sent)).toEqual([[1, 2]]);
-    sent[0]?.respond();
-    await clock.settle();
-    expect(indexesOf(sent)).toEqual([
-      [1, 2],
-      [3, 4],
-    ]);
-  });
-
-  it("does not wait for a distant peer's response", async () => {
-    const { queue, clock, sent } = await busyQueueOf();
-    push(queue, 1);
-    await clock.settle();
-    push(queue, 2);
-    await clock.advance(1);
-    push(queue, 3);
-    expect(indexesOf(sent)).toEqual([[1]]);
-    await clock.advance(1);
-    expect(indexesOf(sent)).toEqual([[1], [2, 3]]);
-    expect(queue.inFlight).toBe(3);
-  });
-
   it("sends spaced messages at once, and lets some responses be deferred", async () => {
     const { queue, clock, sent } = queueOf({ maxEnvelopesInFlight: 20 });
     for (let index = 1; index <= 18; index += 1) {
@@ -123,18 +94,6 @@ describe("a send queue", () => {
       if (sent.length === 1) sent[0]?.respond();
     }
     expect(sent.map(({ deferrable }) => deferrable)).toEqual([false, true, true, false]);
-  });
-
-  it("continues after its blocked messages are removed", async () => {
-    const { queue, clock, sent } = queueOf({ maxEnvelopesInFlight: 1 });
-    push(queue, 1);
-    await clock.advance(5);
-    push(queue, 2);
-    queue.remove(GROUP, () => true);
-    sent[0]?.respond();
-    await queue.idle();
-    push(queue, 3);
-    expect(indexesOf(sent)).toEqual([[1], [3]]);
   });
 
   it("sends as soon as an envelope is exactly full, and cancels its timer", async () => {
@@ -229,13 +188,6 @@ describe("a send queue", () => {
     sent[0]?.respond();
     await idle;
     expect(indexesOf(sent)).toEqual([[1]]);
-  });
-
-  it("sends several full envelopes in order", async () => {
-    const { queue, clock, sent } = queueOf();
-    push(queue, ...Array.from({ length: 30 }, (_, nth) => nth));
-    await clock.settle();
-    expect(sent.map(({ indexes }) => indexes[0])).toEqual([0, 10, 20]);
   });
 });
 

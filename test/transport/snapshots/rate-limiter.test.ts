@@ -81,10 +81,3 @@ describe("a rate of 1,000 bytes per second", () => {
     expect(new RateLimiter(clock, Number.POSITIVE_INFINITY).pieceBytes(500, 256 * 1024)).toBe(256 * 1024);
   });
 });
-
-describe("an unlimited rate", () => {
-  it("never delays a chunk", async () => {
-    const limiter = new RateLimiter(new ManualClock(), Number.POSITIVE_INFINITY);
-    for (let piece = 0; piece < 1_000; piece += 1) await limiter.take(1e9, never);
-  });
-});

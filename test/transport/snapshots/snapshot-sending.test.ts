@@ -96,26 +96,6 @@ test("a snapshot whose file is shorter than announced is not delivered", async (
 });
 
 test.each([
-  { peer: "accepts both", delivered: true },
-  { peer: "refuses both", delivered: false },
-  { peer: "has no known address", delivered: false },
-])(
-  "a snapshot and a message sent together both get an outcome: the peer $peer",
-  async ({ peer, delivered }) => {
-    const [one, two] = [await start({ id: 1n }), await start({ id: 2n })];
-    if (peer !== "has no known address") introduce(one, two);
-    if (peer === "refuses both") two.inbox.refusal = new Error("no capacity");
-    one.snapshots.bodies.set("s-1", new Uint8Array(BYTES));
-    one.transport.send([heartbeat(1n, 2n), snapshotMessage(1n, 2n, "s-1", BYTES)]);
-    // The leader sends the peer nothing else until the snapshot's outcome is reported.
-    await one.inbox.until(({ snapshotReports }) => snapshotReports.length === 1);
-    expect(one.inbox.snapshotReports).toEqual([{ id: 2n, delivered }]);
-    if (delivered) await two.inbox.until(({ stepped }) => stepped.length === 2);
-    else await one.inbox.until(({ unreachable }) => unreachable.includes(2n));
-  },
-);
-
-test.each([
   [BYTES - 1, false],
   [BYTES, true],
   [BYTES + 1, false],

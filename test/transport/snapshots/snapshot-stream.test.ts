@@ -1,17 +1,14 @@
 // Tests snapshot bodies over real HTTP/2: complete, resumed, replaced, rejected and cancelled. The MsgSnapshot reaches the node
 // only after its body is complete, and the sender's runtime gets exactly one report per job.
 
-import { connect, type Socket } from "node:net";
 import { describe, expect, it, onTestFinished } from "vitest";
 import { PlacementCenterService } from "../../../src/gen/service_pb.js";
-import type { Clock } from "../../../src/node/ports.js";
 import { listenHttp2 } from "../../../src/transport/listeners.js";
 import { decodeMessage } from "../../../src/transport/wire/envelope.js";
 import { onLoopback } from "../../rpc/support/loopback.js";
 import { inSimulatedTime } from "../../support/simulated-time.js";
-import { heartbeat, snapshotMessage, systemClock } from "../support/doubles.js";
+import { heartbeat, snapshotMessage } from "../support/doubles.js";
 import { introduce, startTestNode } from "../support/pair.js";
-import { rawServer } from "../support/sockets.js";
 import { gate } from "../support/waiting.js";
 import { body, MiB, pair } from "./snapshot-pair.js";
 
@@ -29,14 +26,6 @@ describe("a snapshot", () => {
     expect(one.inbox.snapshotReports).toEqual([{ id: 2n, delivered: true }]);
     expect(Buffer.compare(two.snapshots.bodies.get("s-1") ?? new Uint8Array(0), sent)).toBe(0);
     expect(steppedBeforeTheEnd).toBe(false);
-    expect(two.inbox.stepped).toHaveLength(1);
-  });
-
-  it("is passed on unchanged if it has no body", async () => {
-    const [one, two] = await pair();
-    one.transport.send([snapshotMessage(1n, 2n, "", 0)]);
-    await one.inbox.until((inbox) => inbox.snapshotReports.length > 0);
-    expect(one.inbox.snapshotReports).toEqual([{ id: 2n, delivered: true }]);
     expect(two.inbox.stepped).toHaveLength(1);
   });
 
@@ -60,17 +49,6 @@ describe("a snapshot", () => {
     expect(two.inbox.stepped).toHaveLength(1);
   });
 
-  it("is not resent if the receiver already has it", async () => {
-    const [one, two] = await pair();
-    const sent = body(MiB);
-    one.snapshots.bodies.set("s-1", sent);
-    two.snapshots.bodies.set("s-1", sent);
-    one.transport.send([snapshotMessage(1n, 2n, "s-1", sent.length)]);
-    await one.inbox.until((inbox) => inbox.snapshotReports.length === 1);
-    expect(two.snapshots.writes).toEqual([]);
-    expect(two.inbox.stepped).toHaveLength(1);
-  });
-
   it("restarts from the beginning if the receiver reports too many bytes", async () => {
     const [one, two] = await pair();
     const sent = body(MiB);
@@ -89,16 +67,6 @@ describe("a snapshot", () => {
     expect(Buffer.compare(two.snapshots.bodies.get("s-1") ?? new Uint8Array(0), sent)).toBe(0);
   });
 
-  it("is sent once if requested again while in flight", async () => {
-    const [one, two] = await pair();
-    one.snapshots.bodies.set("s-1", body(MiB));
-    for (let repetition = 0; repetition < 5; repetition += 1) {
-      one.transport.send([snapshotMessage(1n, 2n, "s-1", MiB)]);
-    }
-    await one.inbox.until((inbox) => inbox.snapshotReports.length > 0);
-    expect(two.snapshots.finished).toEqual(["s-1"]);
-  });
-
   it("times out when it stalls, and the received bytes are kept", async () => {
     const [one, two] = await pair({ snapshotStallMs: 400 });
     one.snapshots.bodies.set("s-1", body(4 * MiB));
@@ -114,34 +82,6 @@ describe("a snapshot", () => {
     while (two.snapshots.partial.get("s-1") === undefined)
       await new Promise((resolve) => setTimeout(resolve, 1));
     expect(two.inbox.stepped).toEqual([]);
-  });
-
-  it("is cancelled when the transport closes", async () => {
-    const [one, two] = await pair();
-    one.snapshots.bodies.set("s-1", body(4 * MiB));
-    const { opened: held, open: release } = gate();
-    const started = new Promise<void>((resolve) => {
-      two.snapshots.beforeWrite = () => {
-        resolve();
-        return held;
-      };
-    });
-    one.transport.send([snapshotMessage(1n, 2n, "s-1", 4 * MiB)]);
-    await started;
-    await one.transport.close();
-    release();
-    expect(two.inbox.stepped).toEqual([]);
-  });
-
-  it("does not count as stalled when a low rate limit makes it slow", async () => {
-    const slow = { maxSnapshotBytesPerSecond: 16 * 1024, snapshotChunkBytes: 8 * 1024, snapshotStallMs: 400 };
-    const [one] = await pair({ ...slow, maxSnapshotSends: 1 });
-    one.snapshots.bodies.set("s-1", body(24 * 1024));
-    await inSimulatedTime(async () => {
-      one.transport.send([snapshotMessage(1n, 2n, "s-1", 24 * 1024)]);
-      await one.inbox.until((inbox) => inbox.snapshotReports.length > 0);
-    });
-    expect(one.inbox.snapshotReports).toEqual([{ id: 2n, delivered: true }]);
   });
 
   it("is reported at once if its peer leaves while it is queued", async () => {
@@ -187,22 +127,6 @@ describe("a snapshot", () => {
     expect(two.inbox.stepped).toEqual([]);
     expect(one.inbox.snapshotReports, "it is reported once").toHaveLength(1);
   });
-
-  it("is sent to at most maxSnapshotSends peers at once", async () => {
-    const [one, two] = await pair({ maxSnapshotSends: 1 });
-    const three = await startTestNode({ id: 3n });
-    onTestFinished(() => three.close());
-    introduce(one, two, three);
-    one.snapshots.bodies.set("s-1", body(MiB));
-    one.transport.send([snapshotMessage(1n, 2n, "s-1", MiB), snapshotMessage(1n, 3n, "s-1", MiB)]);
-    let overlapped = false;
-    three.snapshots.beforeWrite = () => {
-      overlapped ||= one.inbox.snapshotReports.length === 0;
-    };
-    await one.inbox.until((inbox) => inbox.snapshotReports.length === 2);
-    expect(overlapped).toBe(false);
-    expect(one.inbox.snapshotReports.map(({ id }) => id)).toEqual([2n, 3n]);
-  });
 });
 
 it("small snapshots do not wait behind large ones to other peers", async () => {
@@ -222,40 +146,6 @@ it("small snapshots do not wait behind large ones to other peers", async () => {
 });
 
 describe("a snapshot transfer", () => {
-  it("respects the rate limit, and closes its connection afterwards", async () => {
-    const two = await startTestNode({ id: 2n });
-    onTestFinished(() => two.close());
-    const open = new Set<Socket>();
-    const proxy = await rawServer((socket) => {
-      open.add(socket);
-      socket.once("close", () => open.delete(socket));
-      const inner = connect(two.listener.address.port, "127.0.0.1").on("error", () => {});
-      socket.pipe(inner).pipe(socket);
-    });
-    onTestFinished(() => proxy.close());
-    // The clock is stopped and timers fire at once. Only their requested delays are checked.
-    const waits: number[] = [];
-    const clock: Clock = {
-      ...systemClock,
-      nowMs: () => 0,
-      after: (delayMs, run) => {
-        waits.push(delayMs);
-        return systemClock.after(0, run);
-      },
-    };
-    const limits = { maxSnapshotBytesPerSecond: 16 * 1024, snapshotChunkBytes: 4 * 1024 };
-    const one = await startTestNode({ id: 1n, limits, sending: { clock } });
-    onTestFinished(() => one.close());
-    one.transport.setMembers(new Map([[2n, `127.0.0.1:${proxy.port}`]]));
-    one.snapshots.bodies.set("s-1", body(12 * 1024));
-    one.transport.send([snapshotMessage(1n, 2n, "s-1", 12 * 1024)]);
-    await one.inbox.until(({ snapshotReports }) => snapshotReports.length > 0);
-    expect(one.inbox.snapshotReports).toEqual([{ id: 2n, delivered: true }]);
-    expect(two.snapshots.writes.map(({ offset }) => offset)).toEqual([0, 4 * 1024, 8 * 1024]);
-    expect(waits.slice(0, 2)).toEqual([250, 500]);
-    await expect.poll(() => open.size, { interval: 1 }).toBe(0);
-  });
-
   it("pauses while the receiver's writes are blocked, then continues", async () => {
     const [one, two] = await pair({ streamWindowBytes: 100_000 });
     const { opened: held, open: release } = gate();

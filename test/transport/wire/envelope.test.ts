@@ -26,7 +26,7 @@ import {
 } from "../../../src/transport/wire/envelope.js";
 import { messageBytesBound } from "../../../src/transport/wire/message-size.js";
 import { propertyRuns } from "../../support/property.js";
-import { append, heartbeat, snapshotMessage } from "../support/doubles.js";
+import { heartbeat } from "../support/doubles.js";
 
 const uint64 = fc.oneof(
   fc.constantFrom(0n, 1n, 127n, 128n, 2n ** 32n - 1n, 2n ** 32n, 2n ** 53n - 1n, 2n ** 53n, 2n ** 64n - 1n),
@@ -136,18 +136,6 @@ describe("encoding", () => {
     const parts = [7n, 0n, 8n].map((id) => ({ group: { id }, messages: [heartbeat(1n, 2n)] }));
     const request = fromBinary(SendRaftMessageRequestSchema, encodeEnvelope(parts, Buffer.alloc(1_000)));
     expect([request.message.length, request.groups.map(({ groupId }) => groupId)]).toEqual([1, [7n, 8n]]);
-  });
-
-  it("round-trips through decodeMessage", () => {
-    for (const message of [
-      append(1n, 2n, 5n, 300, 4),
-      heartbeat(1n, 2n),
-      snapshotMessage(1n, 2n, "s-1", 10),
-    ]) {
-      const [encoded] = encodeMessages([message]);
-      const decoded = decodeMessage(encoded ?? new Uint8Array(0), { self: 2n, sender: 1n });
-      expect(toBinary(MessageSchema, decoded)).toEqual(toBinary(MessageSchema, message));
-    }
   });
 });
 

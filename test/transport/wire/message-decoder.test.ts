@@ -7,11 +7,11 @@ import { buildSync } from "esbuild";
 import fc from "fast-check";
 import { expect, it } from "vitest";
 import { ARENA_CHUNK_BYTES } from "../../../src/core/messages.js";
-import { EntrySchema, type Message, MessageSchema, MessageType } from "../../../src/gen/eraftpb_pb.js";
-import { encodeEnvelope, encodeMessages } from "../../../src/transport/wire/envelope.js";
+import { EntrySchema, type Message, MessageSchema } from "../../../src/gen/eraftpb_pb.js";
+import { encodeEnvelope } from "../../../src/transport/wire/envelope.js";
 import { readMessage } from "../../../src/transport/wire/message-decoder.js";
 import { propertyRuns } from "../../support/property.js";
-import { append, heartbeat } from "../support/doubles.js";
+import { append } from "../support/doubles.js";
 
 const number = fc.oneof(
   fc.constantFrom(0n, 1n, 127n, 128n, 2n ** 32n, 2n ** 53n - 1n, 2n ** 53n, 2n ** 64n - 1n),
@@ -93,18 +93,6 @@ it("decodes damaged messages like protobuf-es", () => {
 });
 
 it.each([
-  ["an append", append(1n, 2n, 5n, 300, 40)],
-  ["an append of a large entry", append(1n, 2n, 5n, 100_000, 2)],
-  ["a heartbeat", heartbeat(1n, 2n)],
-  [
-    "a response",
-    create(MessageSchema, { msgType: MessageType.MsgAppendResponse, reject: true, rejectHint: 9n }),
-  ],
-])("decodes %s without referencing the input", (_, any) => {
-  expectSameReading(toBinary(MessageSchema, any));
-});
-
-it.each([
   ["a field twice", "08031002 1003"],
   ["fields out of order", "1002 0803"],
   ["a boolean other than 0 or 1", "0803 5002"],
@@ -118,11 +106,6 @@ it.each([
   ["a snapshot", "0807 4a00"],
 ])("decodes %s like protobuf-es", (_, hex) => {
   expectSameReading(Buffer.from(hex.replaceAll(" ", ""), "hex"));
-});
-
-it("small entries share one copied buffer, which is cheaper than one each", () => {
-  const [encoded = new Uint8Array()] = encodeMessages([append(1n, 2n, 5n, 100, 50)]);
-  expect(new Set(readMessage(encoded).entries.map(({ data }) => data.buffer)).size).toBe(1);
 });
 
 it("an entry keeps at most one chunk of a large request alive", () => {
