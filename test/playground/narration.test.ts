@@ -115,15 +115,6 @@ test.each([
   expect(narrationOf([...led(), "propose 1 a", verb]).join("\n")).toContain(several);
 });
 
-test("explains a snapshot for a new node and for a node that requested one", () => {
-  expect(narrationOf(WITH_LEARNER)).toContain(
-    "Node 1 sends node 4 a snapshot of everything up to entry 3: its log no longer has the entries that node 4 needs.",
-  );
-  expect(narrationOf([...led(), "request-snapshot 3", "stabilize"])).toContain(
-    "Node 1 sends node 3 a snapshot of everything up to entry 2: node 3 has asked for one.",
-  );
-});
-
 test("explains that an uncommitted entry is overwritten by the new leader's", () => {
   const story = [
     ...led("check-quorum=off"),

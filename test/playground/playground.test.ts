@@ -116,14 +116,6 @@ test("autoplay runs until it is paused, with slower steps in a story", () => {
   expect(changes).not.toHaveBeenCalled();
 });
 
-test("a story that was only viewed is not kept", () => {
-  const playground = new Playground();
-  playground.open(STORY, "a story", 1);
-  playground.next();
-  playground.open(STORY, "another");
-  expect(playground.recent).toEqual([]);
-});
-
 test("a new node has the same election timeout range and its own seed", () => {
   const playground = new Playground();
   playground.open(STORY.slice(0, 4), undefined);

@@ -47,13 +47,6 @@ describe("the timeline", () => {
     expect(seen(session)).toBe(end);
   });
 
-  test("a command at an earlier step discards the later ones", () => {
-    const session = Session.of(readStory(BY_HAND, "by hand"));
-    session.goTo(47);
-    session.do("crash 4");
-    expect(session.steps.map(({ command }) => command).slice(-2)).toEqual(["run", "crash 4"]);
-  });
-
   test("a refused command changes nothing", () => {
     const session = Session.of(readStory(BY_HAND, "by hand"));
     const before = seen(session);

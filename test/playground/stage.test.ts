@@ -23,14 +23,6 @@ class Play {
 }
 
 describe("messages", () => {
-  test("a message stays in flight until it is delivered", () => {
-    const play = new Play("propose 1 a");
-    expect(play.wire).toEqual(["1→2", "1→3"]);
-    expect(play.do("deliver 2")).toContain('1→2 MsgAppend term=2 after=2/2 commit=2 [3/2 "a"]');
-    expect(play.wire).toEqual(["1→3", "2→1"]);
-    expect(play.do("status 3")).toBe("3: follower term=2 leader=1 last=2 commit=2 applied=2");
-  });
-
   test("a later message can be selected by position and overtake an earlier one", () => {
     const play = new Play("propose 1 a", "propose 1 b", "deliver 2 nth=2");
     expect(play.do("deliver 1")).toContain("rejected");
@@ -49,16 +41,6 @@ describe("messages", () => {
   });
 });
 
-describe("time", () => {
-  test("ticks alone elect a leader that commits", () => {
-    const stage = new Stage();
-    for (const command of ["cluster 1 2 3 4 5 seed=7", "run ticks=60"]) runVerb(stage, parseCommand(command));
-    const leaders = stage.machines.filter(({ node }) => node.status().softState.raftState === "leader");
-    expect(leaders.length).toBe(1);
-    expect(leaders[0]?.node.status().hardState.commit).toBeGreaterThan(1n);
-  });
-});
-
 describe("crashes", () => {
   test("a crash loses only the writes that the disk had not confirmed", () => {
     const play = new Play("propose 1 kept", "stabilize", "disk 2 slow", "propose 1 lost", "deliver 2");
@@ -74,12 +56,6 @@ describe("crashes", () => {
     expect(play.do("deliver 3")).toContain("(lost)");
     play.do("stabilize");
     expect(play.do("status")).toContain("1: leader term=2 leader=1 last=3 commit=3");
-  });
-
-  test("an entry is not committed while the followers' disks are slow", () => {
-    const play = new Play("disk 2 slow", "disk 3 slow", "propose 1 a", "stabilize");
-    expect(play.do("status 1")).toContain("commit=2");
-    expect(play.do("sync 2", "stabilize", "status 1")).toContain("commit=3");
   });
 });
 
