@@ -185,6 +185,18 @@ test("stop() with handOverMs 0 neither transfers leadership nor waits", async ()
   await group.stop();
 });
 
+test("stop() closes the transport, log and state machine once, in that order", async () => {
+  const { group, follower } = await settledGroup();
+  follower.events.length = 0;
+  await resultOf(group, Promise.all([follower.node.stop(), follower.node.stop()]));
+  expect(follower.events.filter((event) => event.endsWith(".close") || event === "transport.close")).toEqual([
+    "transport.close",
+    "log.close",
+    "machine.close",
+  ]);
+  await group.stop();
+});
+
 test.each([0, TICK_MS])(
   "a reentrant stop() from a listener closes nothing twice (handOverMs %i)",
   async (handOverMs) => {
@@ -200,6 +212,23 @@ test.each([0, TICK_MS])(
     await group.stop();
   },
 );
+
+test("stop() rejects pending and new calls with nodeStopped", async () => {
+  const { group, leader } = await settledGroup();
+  group.network.filter = () => false;
+  const write = codeOf(leader.node.propose(bytesOf("x"), { deadlineMs: 60_000 }));
+  const read = codeOf(leader.node.readIndex({ deadlineMs: 60_000 }));
+  await group.clock.settle();
+  const stopped = leader.node.stop({ handOverMs: 100 });
+  expect(await codeOf(leader.node.propose(bytesOf("y")))).toBe("nodeStopped");
+  await group.settled(stopped);
+  await stopped;
+  expect(await write).toBe("nodeStopped");
+  expect(await read).toBe("nodeStopped");
+  expect(await codeOf(leader.node.readIndex())).toBe("nodeStopped");
+  group.network.heal();
+  await group.stop();
+});
 
 /** Each case returns a node with a command in flight, and a function that lets the command proceed. */
 const IN_FLIGHT: Readonly<
@@ -454,6 +483,18 @@ test("a follower that lacks committed entries fails with DataLossDetected", asyn
   await group.stop();
 });
 
+test("a follower whose disk fails acknowledges nothing, and the group continues", async () => {
+  const { group, leader, follower } = await settledGroup();
+  follower.log.fail(new Error("the disk is gone"));
+  follower.events.length = 0;
+  await group.propose(leader.id, "x");
+  await group.clock.advance(300);
+  expect(follower.events.filter((event) => event.startsWith("send MsgAppendResponse"))).toEqual([]);
+  expect(follower.node.status().state).toBe("failed");
+  expect(await group.propose(leader.id, "y")).toMatch(/^y@/);
+  await group.stop();
+});
+
 test("a state machine that throws fails the node, with outcomeUnknown for its batch", async () => {
   const { group, leader } = await settledGroup();
   leader.machine.poison = "poison";
@@ -479,6 +520,23 @@ test.each<readonly [string, Station["machine"]["apply"], RegExp]>([
   machine.apply = apply;
   expect(await resultOf(group, codeOf(node.propose(bytesOf("x"))))).toBe("outcomeUnknown");
   expect((await node.fatal).message).toMatch(problem);
+  await group.stop();
+});
+
+test("a stalled event loop starts no election against a live leader", async () => {
+  const { group, leader } = await settledGroup();
+  const stalls: number[] = [];
+  for (const { node } of group.stations) node.on("stall", ({ skippedTicks }) => stalls.push(skippedTicks));
+  const { term } = leader.node.status();
+  for (let times = 0; times < 5; times += 1) {
+    await group.clock.stall(50 * TICK_MS);
+    await group.clock.advance(3 * TICK_MS);
+  }
+  expect(leader.node.isLeader).toBe(true);
+  expect(leader.node.status().term).toBe(term);
+  expect(stalls.every((skipped) => skipped > 0)).toBe(true);
+  expect(stalls).toHaveLength(15);
+  expect(leader.warnings).toContain("the event loop was blocked, and ticks were skipped");
   await group.stop();
 });
 

@@ -40,6 +40,17 @@ describe("the inbox", () => {
     }
   });
 
+  test("rejects a whole batch that does not fit, and accepts again once emptied", () => {
+    const inbox = new Inbox({ capacityMessages: 3, capacityBytes: 1_000_000 });
+    inbox.offer([beat(), beat()]);
+    expect(() => inbox.offer([beat(), beat()])).toThrow(RaftNodeError);
+    expect(inbox.size).toBe(2);
+    inbox.offer([beat()]);
+    expect(inbox.takeMessages(1_000_000)).toHaveLength(3);
+    inbox.offer([beat(), beat(), beat()]);
+    expect(inbox.size).toBe(3);
+  });
+
   test("limits bytes too, but accepts any batch while it is empty", () => {
     const inbox = new Inbox({ capacityMessages: 100, capacityBytes: 1_000 });
     inbox.offer([append(5_000)]);

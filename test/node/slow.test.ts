@@ -127,6 +127,16 @@ test("a hanging state machine is reported while it hangs and when it recovers", 
   await group.stop();
 });
 
+test("fast operations are not reported", async () => {
+  const { group, node, warningsAbout } = await alone();
+  for (let n = 0; n < 10; n += 1) await group.propose(1n, `c${n}`);
+  await group.clock.advance(20 * TICK_MS);
+  expect(warningsAbout("slow")).toEqual([]);
+  expect([node.metrics.counters.slowAppends, node.metrics.counters.slowApplies]).toEqual([0, 0]);
+  expect(node.metrics.appendDuration.count).toBeGreaterThanOrEqual(10);
+  await group.stop();
+});
+
 /** Starts a node whose state machine blocks the event loop for `commandMs` per command and `callMs` per call. */
 async function computing(commandMs: number, callMs = 0) {
   const { group, node, machine } = await alone();
@@ -140,6 +150,17 @@ async function computing(commandMs: number, callMs = 0) {
     Array.from({ length: count }, (_, n) => node.propose(bytesOf(`c${n}`), { deadlineMs }));
   return { group, node, machine, propose };
 }
+
+test("a CPU-bound state machine gets one command at a time, and a fast one many", async () => {
+  const slow = await computing(50);
+  await slow.group.settled(Promise.all(slow.propose(40)));
+  expect(slow.machine.batches).toEqual([16, ...Array.from({ length: 24 }, () => 1)]);
+  await slow.group.stop();
+  const quick = await computing(0);
+  await quick.group.settled(Promise.all(quick.propose(1_000)));
+  expect(quick.machine.batches).toEqual([16, 32, 64, 128, 256, 504]);
+  await quick.group.stop();
+});
 
 test("a command that would be applied after its deadline is refused at once", async () => {
   const { group, node, propose } = await computing(50);

@@ -177,6 +177,17 @@ test("a full leader still serves reads and membership changes", async () => {
   await group.stop();
 });
 
+test("commands are accepted again once there is space, and listeners are notified", async () => {
+  const { group, leader } = await settledGroup();
+  const reported: SpaceState[] = [];
+  leader.node.on("space", ({ state }) => reported.push(state));
+  for (const state of ["full", "full", "ok", "ok"] as const) leader.log.space.found(state);
+  expect(reported).toEqual(["full", "ok"]);
+  expect(leader.node.status().space).toBe("ok");
+  expect(await group.propose(leader.id, "more")).toMatch(/^more@/);
+  await group.stop();
+});
+
 test.each([
   ["while space is low", "full", false],
   ["while the log is large but commands are still accepted", "ok", true],

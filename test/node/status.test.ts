@@ -85,6 +85,17 @@ test("a leader under load reports the progress of each stage", async () => {
   await group.stop();
 });
 
+test("a learner reports its leader's address and is not promotable", async () => {
+  const group = await Group.led([1n]);
+  const { node } = await group.add(2n);
+  await resultOf(group, group.node(1n).addLearner(2n, addressOf(2n)));
+  await group.clock.advance(ELECTION_MS);
+  const leader = { leaderId: 1n, leaderAddress: addressOf(1n) };
+  expect(node.status()).toMatchObject({ ...leader, vote: undefined, member: true, promotable: false });
+  expect(node).toMatchObject({ ...leader, isMember: true, isLeader: false });
+  await group.stop();
+});
+
 /** Records every event from now on. */
 function recordEvents({ node }: Station): readonly string[] {
   const received: string[] = [];

@@ -174,6 +174,15 @@ describe.each(Object.entries(WORK))("%s", (_, work) => {
   });
 });
 
+test("commands in the state are not applied again, even if they are not durable", async () => {
+  const { applier, clock, machine } = applierOf();
+  machine.lazy = true;
+  await machine.apply([command(2n)], 2n);
+  applier.apply([command(2n), command(3n)]);
+  await clock.settle();
+  expect(machine.commands).toEqual(["c2", "c3"]);
+});
+
 test("a task passed to between() keeps its place among the entries", async () => {
   const { applier, clock, steps, step, release } = applierOf("apply up to 2");
   applier.apply([command(2n)]);
@@ -224,6 +233,21 @@ test.each([
 });
 
 describe("snapshot restore", () => {
+  test("waits until the log has the snapshot", async () => {
+    const { applier, clock, steps } = applierOf();
+    applier.restore(snapshotAt(9n), new Promise(() => {}));
+    await clock.settle();
+    expect(steps).toEqual([]);
+  });
+
+  test("skips a snapshot when the core has accepted a newer one", async () => {
+    const { applier, clock, steps, node } = applierOf();
+    vi.spyOn(node, "snap").mockReturnValue(snapshotAt(10n));
+    applier.restore(snapshotAt(9n), Promise.resolve());
+    await clock.settle();
+    expect(steps).toEqual([]);
+  });
+
   test("restores the newer snapshot if it removes the body that is being opened", async () => {
     const [remove, removed] = gateOf();
     const { applier, clock, steps, body } = applierOf(undefined, {

@@ -46,6 +46,20 @@ describe("commit notices", () => {
     });
   }
 
+  test("a notice is sent at the end of the next turn if nothing else is", () => {
+    expect(sent([[append(2n, 5n, 5n), append(3n, 5n, 5n)]], [], [])).toEqual([
+      " | ",
+      " | 2:5/5 3:5/5",
+      " | ",
+    ]);
+  });
+
+  test("a notice is dropped if an append to its peer starts at the same or a later index", () => {
+    const turns = sent([[append(2n, 5n, 5n), append(3n, 5n, 5n)]], [[append(2n, 5n, 5n, 2)]], []);
+    expect(turns).toEqual([" | ", "2:5/5 | 3:5/5", " | "]);
+    expect(sent([[append(2n, 5n, 5n)], [append(2n, 7n, 6n, 1)]], [])).toEqual(["2:7/6 | ", " | "]);
+  });
+
   test("a notice is kept if the append has a lower index, commit index or term", () => {
     for (const other of [append(2n, 4n, 9n, 1), append(2n, 5n, 4n, 1), append(2n, 9n, 9n, 1, 1n)]) {
       expect(sent([[append(2n, 5n, 5n)]], [[other]])[1]).toContain("| 2:5/5");
@@ -55,6 +69,15 @@ describe("commit notices", () => {
   test("a notice is deferred only once, even if every turn has a newer one", () => {
     const turns = [6n, 7n, 8n, 9n].map((commit) => [[append(2n, 5n, commit)]]);
     expect(sent(...turns, [])).toEqual([" | ", " | 2:5/7", " | ", " | 2:5/9", " | "]);
+  });
+
+  test("a deferred notice wakes the node, and other messages are not deferred", () => {
+    const { notices, woken } = noticesOf();
+    const beat = newMessage(MessageType.MsgHeartbeat, 2n);
+    expect(notices.deferNotices([beat])).toEqual([beat]);
+    expect(woken.times).toBe(0);
+    expect(notices.deferNotices([append(2n, 5n, 5n)])).toEqual([]);
+    expect(woken.times).toBe(1);
   });
 });
 
@@ -73,6 +96,24 @@ describe("commit notices to a peer without waiting callers", () => {
       .map(({ to, index, commit }) => `${to}:${index}/${commit}`)
       .join(" ");
   }
+
+  test("a notice waits for the next append, up to the delay", async () => {
+    const { notices, clock, woken } = noticesOf();
+    notices.onReceived(deferrable);
+    expect(notices.deferNotices([append(2n, 5n, 5n), append(3n, 5n, 5n)])).toEqual([]);
+    expect(nextTurns(notices)).toBe("3:5/5");
+    expect(shown(notices.deferNotices([append(2n, 5n, 5n, 1)]))).toBe("2:5/5");
+    notices.deferNotices([append(2n, 6n, 6n)]);
+    await clock.advance(COMMIT_NOTICE_DELAY_MS - 1);
+    notices.deferNotices([append(2n, 7n, 7n)]);
+    expect(nextTurns(notices)).toBe("");
+    const before = woken.times;
+    await clock.advance(1);
+    expect(woken.times).toBe(before + 1);
+    expect(nextTurns(notices)).toBe("2:7/7");
+    await clock.advance(2 * COMMIT_NOTICE_DELAY_MS);
+    expect(clock.timerCount).toBe(0);
+  });
 
   test("each peer has its own delay", async () => {
     const { notices, clock } = noticesOf();

@@ -14,6 +14,8 @@ async function ledGroup() {
   return settled;
 }
 
+const at = (events: readonly string[], pattern: RegExp): number =>
+  events.findIndex((event) => pattern.test(event));
 const count = (events: readonly string[], pattern: RegExp): number =>
   events.filter((event) => pattern.test(event)).length;
 /** Returns the distinct indexes that a node has acknowledged. */
@@ -55,6 +57,16 @@ test("a leader does not apply entries that only its followers have persisted", a
   await group.stop();
 });
 
+test("a follower acknowledges entries only when they are durable", async () => {
+  const { group, leader, follower } = await ledGroup();
+  await group.propose(leader.id, "x");
+  const durable = at(follower.events, /^durable append entries/);
+  const acknowledged = at(follower.events, /^send MsgAppendResponse/);
+  expect(durable).toBeGreaterThanOrEqual(0);
+  expect(acknowledged).toBeGreaterThan(durable);
+  await group.stop();
+});
+
 test("durableTerm is the term on disk", async () => {
   const { group, leader, follower, other } = await ledGroup();
   const { term } = leader.node;
@@ -85,6 +97,19 @@ test("Readys are written concurrently and acknowledged in order", async () => {
   release();
   await group.clock.settle();
   expect(acknowledged(follower)).toEqual([x, y]);
+  await group.stop();
+});
+
+test("a follower responds to heartbeats while its disk hangs", async () => {
+  const { group, follower } = await ledGroup();
+  const release = holdDisk(follower);
+  const leader = group.leader();
+  await group.propose(leader?.id ?? 0n, "x");
+  follower.events.length = 0;
+  await group.clock.advance(500);
+  expect(count(follower.events, /^send MsgHeartbeatResponse/)).toBeGreaterThanOrEqual(4);
+  expect(count(follower.events, /^send MsgAppendResponse/)).toBe(0);
+  release();
   await group.stop();
 });
 
@@ -119,6 +144,35 @@ test("entries committed while the state machine is busy are applied in one batch
   open();
   await group.settled(Promise.all([first, ...rest]));
   expect(leader.machine.batches).toEqual([1, 3]);
+  await group.stop();
+});
+
+test("a membership is persisted, then takes effect, then counts as applied", async () => {
+  const { group, leader } = await ledGroup();
+  const change = leader.node.addLearner(4n, "node-4:7000");
+  await group.settled(change);
+  const { index } = await change;
+  const durable = at(leader.events, new RegExp(`^durable membership=${index}`));
+  const inEffect = at(leader.events, /^setMembers .*4/);
+  const applied = at(leader.events, new RegExp(`^applied ${index}`));
+  expect(durable).toBeGreaterThanOrEqual(0);
+  expect(inEffect).toBeGreaterThan(durable);
+  expect(applied).toBeGreaterThan(inEffect);
+  await group.stop();
+});
+
+test("commands after a membership change wait until it takes effect", async () => {
+  const { group, leader } = await ledGroup();
+  const before = leader.node.propose(bytesOf("before"));
+  const change = leader.node.addLearner(4n, "node-4:7000");
+  await group.clock.settle();
+  const after = leader.node.propose(bytesOf("after"));
+  await group.settled(Promise.all([before, change, after]));
+  const [first, second, last] = [(await before).index, (await change).index, (await after).index];
+  expect([second - first, last - second]).toEqual([1n, 1n]);
+  const inEffect = at(leader.events, /^setMembers .*4/);
+  expect(at(leader.events, new RegExp(`^applied ${first}`))).toBeLessThan(inEffect);
+  expect(at(leader.events, new RegExp(`^applied ${last}`))).toBeGreaterThan(inEffect);
   await group.stop();
 });
 
@@ -214,6 +268,13 @@ test("reads for applying are marked, so that the log need not cache their entrie
   await group.stop();
 });
 
+test("a follower's snapshot request is sent without waiting for a tick", async () => {
+  const { group, follower } = await ledGroup();
+  await resultOf(group, follower.node.requestSnapshot());
+  expect(count(follower.events, /^send MsgAppendResponse/)).toBe(1);
+  await group.stop();
+});
+
 test("a failed node does not acknowledge writes that complete afterwards", async () => {
   const { group, leader, follower } = await ledGroup();
   const release = holdDisk(follower);
@@ -266,3 +327,12 @@ test.each([true, false])(
     await group.stop();
   },
 );
+
+test("a leader probes a peer as soon as it is reported unreachable", async () => {
+  const { group, leader, follower } = await ledGroup();
+  group.network.inboxOf(leader.id).reportUnreachable(follower.id);
+  await group.clock.settle();
+  const probed = leader.node.status().progress.filter(({ state }) => state === "Probe");
+  expect(probed.map(({ id }) => id)).toEqual([follower.id]);
+  await group.stop();
+});

@@ -13,6 +13,17 @@ test.each([0, Number.POSITIVE_INFINITY, 30 * 24 * 3_600_000])(
   },
 );
 
+test("after() with a delay of months does not fire at once", () => {
+  vi.useFakeTimers();
+  onTestFinished(() => void vi.useRealTimers());
+  let times = 0;
+  systemClock.after(90 * 24 * 3_600_000, () => {
+    times += 1;
+  });
+  vi.advanceTimersByTime(3_600_000);
+  expect(times).toBe(0);
+});
+
 test("changing the system time does not affect nowMs()", () => {
   vi.useFakeTimers();
   onTestFinished(() => void vi.useRealTimers());

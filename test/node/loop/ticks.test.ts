@@ -52,6 +52,18 @@ test("an overloaded leader still ticks", async () => {
   await group.stop();
 });
 
+test("a node continues at once with messages that exceed one turn", async () => {
+  const group = await Group.led([1n, 2n]);
+  const { id, node } = await group.elect();
+  const fields = { from: id === 1n ? 2n : 1n, term: node.term, context: new Uint8Array(300_000) };
+  const late = newMessage(MessageType.MsgRequestVoteResponse, id, fields);
+  group.network.inboxOf(id).step([late, late, late]);
+  // No time passes.
+  await group.clock.settle();
+  expect(node.status().inboxMessages).toBe(0);
+  await group.stop();
+});
+
 test.each([
   { stalledTicks: 2, ticks: 2, skippedTicks: 0, warnings: 0 },
   { stalledTicks: 3, ticks: 2, skippedTicks: 1, warnings: 1 },

@@ -235,6 +235,30 @@ test.each<[string, MembershipChange, string | undefined]>([
   else expect(check).toThrow(problem);
 });
 
+test("a change has at most 64 steps", () => {
+  const membership = membershipOf(newConfState({ voters: [1n] }), 7n, new Map([[1n, "a"]]));
+  const facts = {
+    membership,
+    lastIndex: 1n,
+    progress: [],
+    isActive: () => true,
+    addressProblem: () => undefined,
+    maxLagEntries: 0,
+    force: true,
+  };
+  const check = (count: number) => () =>
+    checkMembershipChange(
+      Array.from({ length: count }, (_, at) => ({
+        type: "addLearner",
+        id: BigInt(at + 2),
+        address: `n${at}`,
+      })),
+      facts,
+    );
+  expect(check(64)).not.toThrow();
+  expect(check(65)).toThrow("a membership change may have at most 64 steps");
+});
+
 test("members learn of every change, and removed nodes are notified and refused", async () => {
   await fc.assert(
     fc.asyncProperty(fc.array(anyMembers, { minLength: 3, maxLength: 3 }), async (targets) => {

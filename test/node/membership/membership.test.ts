@@ -46,6 +46,49 @@ test("a blank node joins as a learner, catches up by snapshot, is promoted and l
   await group.stop();
 });
 
+test("a newly elected leader queues a change instead of refusing it", async () => {
+  const { group, leader, follower: next } = await settledGroup();
+  let change: Promise<Membership> | undefined;
+  next.node.on("role", ({ role }) => {
+    if (role === "leader") change = next.node.addLearner(9n, addressOf(9n), { deadlineMs: 5_000 });
+  });
+  // The next leader has this entry when it is elected, but does not know that it is committed.
+  const write = leader.node.propose(bytesOf("x"));
+  const transfer = leader.node.transferLeadership(next.id);
+  await group.settled(Promise.all([write, transfer]));
+  if (change === undefined) throw new Error("the follower never became leader");
+  expect((await resultOf(group, change)).learners).toEqual([9n]);
+  await group.stop();
+});
+
+test("a removed node learns of its removal, stays up and does not disrupt the group", async () => {
+  const { group, leader, follower: gone } = await settledGroup();
+  const reported: boolean[] = [];
+  gone.node.on("membership", ({ removed }) => reported.push(removed));
+  const after = await resultOf(group, leader.node.removeNode(gone.id));
+  expect(after.voters).not.toContain(gone.id);
+  expect(after.addresses.has(gone.id)).toBe(false);
+  await group.clock.advance(5 * ELECTION_MS);
+  expect(reported).toEqual([true]);
+  expect(gone.node.status()).toMatchObject({ state: "running", member: false, role: "follower" });
+  expect(leader.node.isLeader).toBe(true);
+  expect(group.network.members.get(leader.id)?.has(gone.id)).toBe(false);
+  await group.propose(leader.id, "x");
+  expect(gone.machine.commands).toEqual([]);
+  await group.stop();
+});
+
+test("a leader that removes itself steps down, and the group continues", async () => {
+  const { group, leader, followers } = await settledGroup();
+  await resultOf(group, leader.node.removeNode(leader.id));
+  await group.clock.advance(4 * ELECTION_MS);
+  expect(leader.node.isLeader).toBe(false);
+  const next = group.stations.find(({ node }) => node.isLeader);
+  expect(followers.map(({ id }) => id)).toContain(next?.id);
+  expect(await group.propose(next?.id ?? 0n, "x")).toMatch(/^x@/);
+  await group.stop();
+});
+
 const CHANGES: Readonly<Record<string, (node: RaftNode, options: MembershipOptions) => Promise<Membership>>> =
   {
     changeMembership: (node, options) =>
@@ -139,6 +182,18 @@ test("a change whose entry is skipped by a snapshot ends with outcomeUnknown", a
   expect(machine.restoredAt).toHaveLength(1);
   const outcome = Promise.race([change.then(({ code }) => code), group.clock.settle().then(() => "none")]);
   expect(await outcome).toBe("outcomeUnknown");
+  await group.stop();
+});
+
+test("a second change while one is pending is refused and changes nothing", async () => {
+  const { group, leader } = await settledGroup();
+  const one = leader.node.addLearner(4n, addressOf(4n));
+  const two = refusalOf(group, leader.node.addLearner(5n, addressOf(5n)));
+  expect((await two).code).toBe("membershipRefused");
+  expect((await two).message).toContain("another change is pending");
+  expect((await one).learners).toEqual([4n]);
+  // The next change is accepted as soon as the first has resolved.
+  expect((await resultOf(group, leader.node.addLearner(5n, addressOf(5n)))).learners).toEqual([4n, 5n]);
   await group.stop();
 });
 
@@ -260,6 +315,27 @@ test("node IDs can be numbers", async () => {
   await group.stop();
 });
 
+test("a learner that lags is promoted only by force", async () => {
+  const { group, leader } = await settledGroup();
+  await resultOf(group, leader.node.addLearner(4n, addressOf(4n)));
+  const error = await refusalOf(group, leader.node.promote(4n));
+  expect(error.code).toBe("membershipRefused");
+  expect(error.message).toContain("has not caught up");
+  const forced = await resultOf(group, leader.node.promote(4n, { force: true }));
+  expect(forced.voters).toEqual([1n, 2n, 3n, 4n]);
+  await group.stop();
+});
+
+test("a removal that leaves too few responsive voters needs force", async () => {
+  const { group, leader, follower: up, other: down } = await settledGroup();
+  group.network.isolate(down.id);
+  await group.clock.advance(2 * ELECTION_MS);
+  const error = await refusalOf(group, leader.node.removeNode(up.id));
+  expect(error.message).toContain("only 1 of the 2 voters");
+  expect((await resultOf(group, leader.node.removeNode(down.id))).voters).toHaveLength(2);
+  await group.stop();
+});
+
 test("adding an unknown voter to a single-node group needs force", async () => {
   const group = await Group.led([1n]);
   const leader = group.at(1n);
@@ -269,6 +345,18 @@ test("adding an unknown voter to a single-node group needs force", async () => {
   await group.add(2n);
   const forced = await resultOf(group, leader.node.changeMembership([add], { force: true }));
   expect(forced.voters).toEqual([1n, 2n]);
+  await group.stop();
+});
+
+test("a member's new address reaches every node", async () => {
+  const { group, leader, follower: moved } = await settledGroup();
+  await resultOf(group, leader.node.updateAddress(moved.id, "elsewhere:1"));
+  await group.clock.advance(300);
+  for (const { id, node } of group.stations) {
+    expect(node.membership.addresses.get(moved.id)).toBe("elsewhere:1");
+    expect(node.membership.voters).toEqual(IDS);
+    if (id !== moved.id) expect(group.network.members.get(id)?.get(moved.id)).toBe("elsewhere:1");
+  }
   await group.stop();
 });
 

@@ -15,7 +15,7 @@ import {
 import { Peers } from "../../../src/node/membership/peers.js";
 import { ManualClock } from "../../../src/testing/manual-clock.js";
 import { isSameAddress } from "../../../src/util/same-address.js";
-import type { TestLiveness } from "../../support/node-liveness.js";
+import { TestLiveness } from "../../support/node-liveness.js";
 
 test.each([
   { as: "a voter", confState: newConfState({ voters: [4n] }), votes: true },
@@ -85,6 +85,22 @@ function peersOf(liveness?: TestLiveness) {
   });
   return { clock, peers, announced };
 }
+
+test("the transport gets all other members, and keeps a removed one for a while", async () => {
+  const { clock, peers, announced } = peersOf();
+  peers.recordContact(3n);
+  expect(
+    [1n, 2n, 3n].filter((id) => peers.isActive(id)),
+    "active peers",
+  ).toEqual([1n, 3n]);
+  expect(peers.adopt(named([1n, 2n], 2n))).toBe(false);
+  await clock.advance(101);
+  expect(announced).toEqual(["2=n2:1 3=n3:1", "2=n2:1 3=n3:1", "2=n2:1"]);
+  expect(peers.isActive(3n)).toBe(false);
+  expect(peers.adopt(named([2n], 3n))).toBe(true);
+  peers.close();
+  expect(clock.timerCount).toBe(0);
+});
 
 test("a node that has left gives up the addresses of its group after a while", async () => {
   const { clock, peers, announced } = peersOf();
@@ -170,5 +186,20 @@ test("reports from a node before it joins or rejoins are ignored", () => {
     { id: 3n, isActive: true, hasFreeSpace: false },
     { id: 9n, isActive: true, hasFreeSpace: false },
   ]);
+  peers.close();
+});
+
+test("a peer whose process is lost is inactive, even while the group sleeps", () => {
+  const liveness = new TestLiveness();
+  const { peers } = peersOf(liveness);
+  const active = () => [2n, 3n].filter((id) => peers.isActive(id));
+  for (const id of [2n, 3n]) peers.recordContact(id);
+  peers.pause();
+  liveness.lose(2n);
+  expect(active()).toEqual([3n]);
+  peers.resume();
+  expect(active()).toEqual([3n]);
+  liveness.revive(2n);
+  expect(active()).toEqual([2n, 3n]);
   peers.close();
 });

@@ -24,6 +24,18 @@ async function servedAtOnce(group: Group, node: RaftNode): Promise<boolean> {
 
 const read = (group: Group, node: RaftNode): Promise<bigint> => resultOf(group, node.readIndex());
 
+test("after one round, the leader serves lease reads until the lease expires", async () => {
+  const { group, leader } = await settledGroup({ leaseReads: true });
+  expect(await servedAtOnce(group, leader.node)).toBe(false);
+  await read(group, leader.node);
+  expect(await servedAtOnce(group, leader.node)).toBe(true);
+  await group.clock.advance(LEASE_MS - TICK_MS);
+  expect(await servedAtOnce(group, leader.node)).toBe(true);
+  await group.clock.advance(TICK_MS);
+  expect(await servedAtOnce(group, leader.node)).toBe(false);
+  await group.stop();
+});
+
 test("a lease starts when its round is sent, not when it is confirmed", async () => {
   const { group, leader } = await settledGroup({ leaseReads: true });
   const late: Message[] = [];
@@ -136,6 +148,33 @@ test.each(["leader", "follower"] as const)(
     await group.stop();
   },
 );
+
+test("a re-elected leader has no lease until its next round", async () => {
+  const { group, leader, follower } = await settledGroup({ leaseReads: true });
+  await read(group, leader.node);
+  expect(await servedAtOnce(group, leader.node)).toBe(true);
+  for (const [from, to] of [
+    [leader, follower],
+    [follower, leader],
+  ] as const) {
+    await group.settled(from.node.transferLeadership(to.id));
+    expect(to.node.isLeader).toBe(true);
+  }
+  expect(await servedAtOnce(group, leader.node)).toBe(false);
+  await read(group, leader.node);
+  expect(await servedAtOnce(group, leader.node)).toBe(true);
+  await group.stop();
+});
+
+test("a membership change ends the lease, and the next round starts another", async () => {
+  const { group, leader } = await settledGroup({ leaseReads: true });
+  await read(group, leader.node);
+  await resultOf(group, leader.node.addLearner(4n, "node-4:7000"));
+  expect(await servedAtOnce(group, leader.node)).toBe(false);
+  await read(group, leader.node);
+  expect(await servedAtOnce(group, leader.node)).toBe(true);
+  await group.stop();
+});
 
 test("maxStalenessMs is served locally if recent enough, and needs a round otherwise", async () => {
   const { group, leader, follower } = await settledGroup();
@@ -261,6 +300,14 @@ test("a round grants a lease even if the state machine lags behind the latest ro
   machine.apply = apply;
   for (const release of held) release();
   await group.settled(Promise.all(responses));
+  await group.stop();
+});
+
+test("a read without the lease option needs a round", async () => {
+  const { group, leader } = await settledGroup({ leaseReads: true });
+  await read(group, leader.node);
+  await group.settled(leader.node.readIndex({ deadlineMs: 1_000 }));
+  expect(leader.node.metrics.counters).toMatchObject({ readRounds: 2, readsWithoutRound: 0 });
   await group.stop();
 });
 

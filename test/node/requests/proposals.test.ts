@@ -22,6 +22,20 @@ import { holdDisk, holdMachine, refusalOf, resultOf, settledGroup } from "../sup
 
 const IDS = [1n, 2n, 3n];
 
+test("commands of one turn share one entry batch and one disk write", async () => {
+  const group = await Group.led([1n]);
+  const { node, events, machine } = group.at(1n);
+  events.length = 0;
+  const responses = Array.from({ length: 16 }, (_, n) => node.propose(bytesOf(`c${n}`)));
+  await group.settled(Promise.all(responses));
+  const results = (await Promise.all(responses)).map(({ result }) => textOf(result).split("@")[0]);
+  expect(results).toEqual(Array.from({ length: 16 }, (_, n) => `c${n}`));
+  expect(events.filter((event) => event.startsWith("append entries"))).toHaveLength(1);
+  expect(machine.batches.at(-1)).toBe(16);
+  expect(node.metrics.counters.proposalBatches).toBe(1);
+  await group.stop();
+});
+
 test.each([
   { waits: "waits", when: "the leader is busy", pending: 50, bytes: 1, writeMs: 0, transfer: false },
   { waits: "does not wait", when: "few are pending", pending: 1, bytes: 1, writeMs: 0, transfer: false },
@@ -162,6 +176,45 @@ test("a command that is not a Uint8Array is refused without affecting others", a
   await group.stop();
 });
 
+test("a command times out at its deadline and frees its slot", async () => {
+  const group = await Group.led(IDS);
+  const { node: leader } = await group.elect();
+  group.network.filter = () => false;
+  const response = leader.propose(bytesOf("x"), { deadlineMs: 50 });
+  const error = errorOf(response);
+  await group.clock.advance(49);
+  expect(leader.status().pendingProposals).toBe(1);
+  await group.clock.advance(6);
+  expect((await error).code).toBe("deadlineExceeded");
+  expect(leader.status().pendingProposals).toBe(0);
+  expect(leader.metrics.counters).toMatchObject({ proposalsApplied: 0, proposalsFailed: 1 });
+  group.network.heal();
+  await group.stop();
+});
+
+test("a signal aborts a command before or after it is appended", async () => {
+  const group = await Group.led([1n]);
+  const { node, log, machine } = group.at(1n);
+  const fired = AbortSignal.abort();
+  expect(await codeOf(node.propose(bytesOf("never"), { signal: fired }))).toBe("aborted");
+
+  const queued = new AbortController();
+  const first = codeOf(node.propose(bytesOf("queued"), { signal: queued.signal }));
+  queued.abort();
+  expect(await first).toBe("aborted");
+
+  const release = holdDisk({ log });
+  const appended = new AbortController();
+  const second = errorOf(node.propose(bytesOf("appended"), { signal: appended.signal }));
+  await group.clock.settle();
+  appended.abort();
+  expect((await second).message).toContain("may or may not");
+  release();
+  await group.clock.settle();
+  expect(machine.commands).toEqual(["appended"]);
+  await group.stop();
+});
+
 test.each<readonly [string, (node: RaftNode, options: CallOptions) => Promise<unknown>]>([
   ["a command", (node, options) => node.propose(bytesOf("x"), options)],
   ["a membership change", (node, options) => node.addLearner(4n, addressOf(4n), options)],
@@ -279,6 +332,20 @@ test("commands beyond maxUncommittedSize are dropped with uncommittedLimit", asy
   expect([error.code, error.reason]).toEqual(["proposalDropped", "uncommittedLimit"]);
   await group.clock.advance(200);
   expect(await first).toBe("deadlineExceeded");
+  group.network.heal();
+  await group.stop();
+});
+
+test("commands during a leadership transfer are dropped and can be retried", async () => {
+  const { group, leader, follower } = await settledGroup();
+  group.network.filter = () => false;
+  const transfer = codeOf(leader.node.transferLeadership(follower.id, { deadlineMs: 300 }));
+  await group.clock.settle();
+  const refused = errorOf(leader.node.propose(bytesOf("x")));
+  await group.clock.settle();
+  expect([(await refused).code, (await refused).reason]).toEqual(["proposalDropped", "transferInProgress"]);
+  await group.clock.advance(400);
+  expect(await transfer).toBe("deadlineExceeded");
   group.network.heal();
   await group.stop();
 });

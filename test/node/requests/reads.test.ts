@@ -13,6 +13,17 @@ const IDS = [1n, 2n, 3n];
 
 const read = (group: Group, { node }: Station): Promise<bigint> => resultOf(group, node.readIndex());
 
+test("reads on the leader and on a follower see all acknowledged writes", async () => {
+  const { group, leader, follower } = await settledGroup();
+  const response = leader.node.propose(bytesOf("x"));
+  await group.settled(response);
+  const { index } = await response;
+  expect(await read(group, leader)).toBeGreaterThanOrEqual(index);
+  expect(await read(group, follower)).toBeGreaterThanOrEqual(index);
+  expect(follower.machine.commands).toEqual(["x"]);
+  await group.stop();
+});
+
 test("a read waits until the local state machine has applied its index", async () => {
   const { group, leader, follower } = await settledGroup();
   const open = holdMachine(follower);
@@ -121,6 +132,24 @@ test("a read whose response is lost is retried", async () => {
   await group.stop();
 });
 
+test("each retry of a read round uses a new context", async () => {
+  const { group, leader, follower } = await settledGroup();
+  const contexts = new Set<string>();
+  group.network.filter = (message) => {
+    if (message.msgType !== MessageType.MsgReadIndex) return true;
+    contexts.add(Buffer.from(message.entries[0]?.data ?? new Uint8Array(0)).toString("hex"));
+    return false;
+  };
+  const response = follower.node.readIndex({ deadlineMs: 20 * ELECTION_MS });
+  await group.clock.advance(3 * ELECTION_MS);
+  expect(contexts.size).toBeGreaterThanOrEqual(3);
+  for (const context of contexts) expect(context).toHaveLength(32);
+  group.network.heal();
+  await group.settled(response);
+  expect(await response).toBe(leader.node.status().commit);
+  await group.stop();
+});
+
 test("a late response from before a restart does not confirm a new read", async () => {
   const { group, leader, follower } = await settledGroup();
   const late: Message[] = [];
@@ -143,6 +172,21 @@ test("a late response from before a restart does not confirm a new read", async 
   group.network.heal();
   await group.settled(response);
   expect(await response).toBe(leader.node.commit);
+  await group.stop();
+});
+
+test("reads pending when the leader dies are served by the next leader", async () => {
+  const { group, leader, follower } = await settledGroup();
+  group.network.isolate(leader.id);
+  const responses: Promise<unknown>[] = [];
+  for (let round = 0; round < 3; round += 1) {
+    responses.push(follower.node.readIndex({ deadlineMs: 20 * ELECTION_MS }));
+    await group.clock.settle();
+  }
+  const outcomes = Promise.allSettled(responses);
+  await group.settled(outcomes);
+  expect((await outcomes).map(({ status }) => status)).toEqual(["fulfilled", "fulfilled", "fulfilled"]);
+  expect(follower.node.leaderId).not.toBe(leader.id);
   await group.stop();
 });
 
@@ -208,6 +252,22 @@ test("a confirmed read that is not applied in time ends with deadlineExceeded", 
   await group.stop();
 });
 
+test("reads that wait for the state machine count towards the limit", async () => {
+  const group = await Group.led(IDS, { limits: { maxPendingReads: 2 } });
+  const leader = await group.elect();
+  const open = holdMachine(leader);
+  const write = leader.node.propose(bytesOf("x"));
+  await group.clock.advance(100);
+  const served = [leader.node.readIndex()];
+  await group.clock.advance(100);
+  served.push(leader.node.readIndex());
+  await group.clock.advance(100);
+  expect((await errorOf(leader.node.readIndex())).code).toBe("inboxFull");
+  open();
+  await group.settled(Promise.all([write, ...served]));
+  await group.stop();
+});
+
 test("reads cancelled while the disk hangs are garbage-collected", async () => {
   const group = await Group.led(IDS, { limits: { maxReadysInFlight: 1 } });
   const { node, log } = await group.elect();
@@ -226,6 +286,16 @@ test("reads cancelled while the disk hangs are garbage-collected", async () => {
   const patient = node.readIndex();
   release();
   await group.settled(Promise.all([write, patient]));
+  await group.stop();
+});
+
+test("reads under a new leader see its predecessor's acknowledged writes", async () => {
+  const { group, leader, follower } = await settledGroup();
+  await group.propose(leader.id, "acknowledged");
+  group.network.isolate(leader.id);
+  await group.clock.advance(3 * ELECTION_MS);
+  await resultOf(group, follower.node.readIndex({ deadlineMs: 10 * ELECTION_MS }));
+  expect(follower.machine.commands).toEqual(["acknowledged"]);
   await group.stop();
 });
 
@@ -269,5 +339,17 @@ test("an unconfirmed read names the leader in its error", async () => {
   const failed = errorOf(follower.node.readIndex({ deadlineMs: TICK_MS }));
   await group.settled(failed);
   expect(await failed).toMatchObject({ code: "noLeader", leaderHint: leader.id });
+  await group.stop();
+});
+
+test("cancelling a read does not affect others in the same round", async () => {
+  const { group, leader } = await settledGroup();
+  const leaving = new AbortController();
+  const given = Array.from({ length: 5 }, () => errorOf(leader.node.readIndex({ signal: leaving.signal })));
+  const staying = leader.node.readIndex();
+  leaving.abort();
+  await Promise.all(given);
+  await group.settled(staying, 0);
+  expect(leader.node.metrics.counters).toMatchObject({ readsServed: 1, readsFailed: 5 });
   await group.stop();
 });

@@ -106,6 +106,18 @@ test("leadership is not transferred to non-members, nor to two nodes at once", a
   await group.stop();
 });
 
+test("a transfer that the core abandons is retried until the deadline", async () => {
+  const { group, leader, follower: target } = await settledGroup();
+  group.network.filter = ({ msgType }) => msgType !== MessageType.MsgTimeoutNow;
+  const moved = leader.node.transferLeadership(target.id);
+  await group.clock.advance(1.05 * ELECTION_MS);
+  expect(leader.node.status().transferringTo).toBeUndefined();
+  group.network.heal();
+  await group.settled(moved);
+  expect(await moved).toBe(target.id);
+  await group.stop();
+});
+
 test("a transfer with several callers continues when one of them cancels", async () => {
   const { group, leader, follower } = await settledGroup();
   const { id } = follower;

@@ -65,6 +65,14 @@ test("a write wakes a group at once, and it sleeps again afterwards", async () =
   await group.stop();
 });
 
+test("a read on a follower wakes a group at once", async () => {
+  const { group, follower } = await sleepingGroup();
+  const response = follower.node.readIndex();
+  await group.clock.settle();
+  expect(await response).toBeGreaterThan(0n);
+  await group.stop();
+});
+
 test("a new leader is elected as soon as the leader's process is lost, every time", async () => {
   const { group, liveness, ...first } = await sleepingGroup();
   let { leader } = first;
@@ -236,6 +244,19 @@ test("a group falls asleep under the same leader despite lost sleep messages", a
   expect(left).toBeLessThan(0);
   expect(group.stations.every(isAsleep)).toBe(true);
   expect(group.leader()).toBe(leader);
+  await group.stop();
+});
+
+test("a follower that wakes alone wakes its leader without causing an election", async () => {
+  const { group, leader, follower } = await sleepingGroup();
+  const { term } = leader.node.status();
+  await follower.node.leaderKnown();
+  await group.clock.settle();
+  expect(isAsleep(follower), "the follower sleeps").toBe(false);
+  expect(isAsleep(leader), "the leader sleeps").toBe(false);
+  await group.clock.advance(QUIET_MS + TICK_MS);
+  expect(group.stations.every(isAsleep)).toBe(true);
+  expect(leader.node.status()).toMatchObject({ role: "leader", term });
   await group.stop();
 });
 

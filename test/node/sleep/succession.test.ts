@@ -52,6 +52,25 @@ test.each([0, 300, 600, 900])(
   },
 );
 
+test.each([0, 1, 2, 3])(
+  "one voter takes over at once when follower %d is lost with the leader",
+  async (nth) => {
+    const { group, leader, lose } = await ledGroup([1n, 2n, 3n, 4n, 5n]);
+    await untilAsleep(group);
+    await group.clock.advance(ELECTION_MS);
+    const candidates = new Set<NodeId>();
+    group.network.filter = (message) => {
+      if (isVoteRequest(message)) candidates.add(message.from);
+      return true;
+    };
+    lose(group.stations.filter((station) => station !== leader)[nth]?.id ?? 0n);
+    lose(leader.id);
+    await group.clock.settle();
+    expect([...candidates]).toEqual([group.leader()?.id]);
+    await group.stop();
+  },
+);
+
 test("the successor rotates, so that a lost process's groups are spread out", async () => {
   const successors = new Set<NodeId | undefined>();
   for (let sleeps = 0; sleeps < 3; sleeps += 1) {

@@ -11,7 +11,7 @@ import {
   type TestOptions,
 } from "../../support/node-harness.js";
 import { NotebookMachine } from "../../support/node-machine.js";
-import { resultOf } from "../support.js";
+import { gateOf, resultOf } from "../support.js";
 
 const ALWAYS: TestOptions = { compaction: { afterEntries: 8, keepEntries: 2, snapshots: "always" } };
 
@@ -23,6 +23,24 @@ const ON_DEMAND: TestOptions = { compaction: { afterEntries: 4, keepEntries: 2 }
 
 const firstIndexOf = ({ node }: Station) => node.status().firstIndex;
 const snapshotsOf = ({ node }: Station) => node.metrics.counters.snapshotsCreated;
+
+test("the log is compacted only up to a snapshot, which is created for that purpose", async () => {
+  const group = await Group.led([1n], ALWAYS);
+  const only = group.at(1n);
+  const [open, gate] = gateOf();
+  only.snapshots.gate = gate;
+  await proposeMany(group, 30);
+  expect(firstIndexOf(only)).toBe(2n);
+  open();
+  await group.clock.settle();
+  await proposeMany(group, 30);
+  const { snapshotIndex, firstIndex } = only.node.status();
+  expect(firstIndex).toBeGreaterThan(40n);
+  expect(snapshotIndex - firstIndex).toBeGreaterThanOrEqual(1n);
+  // At most one snapshot for every six entries.
+  expect(snapshotsOf(only)).toBeLessThanOrEqual(10);
+  await group.stop();
+});
 
 test.each([
   { missed: 15, snapshots: 0 },
@@ -65,6 +83,20 @@ test("a node that lost its state rebuilds it from its snapshot and its log", asy
     expect(node.status().state).toBe("running");
     await group.stop();
   }
+});
+
+test("the log of a state machine without a disk is compacted too", async () => {
+  const group = await Group.led([1n], ALWAYS);
+  const only = group.at(1n);
+  only.machine.lazy = true;
+  await proposeMany(group, 40);
+  expect(only.machine.durableIndex).toBeLessThan(5n);
+  expect(firstIndexOf(only)).toBeGreaterThan(20n);
+  const { machine } = await group.restart(group.crash(1n));
+  await group.elect();
+  await group.clock.advance(300);
+  expect(machine.commands).toHaveLength(40);
+  await group.stop();
 });
 
 test("an in-memory state machine gets snapshots without any option", async () => {

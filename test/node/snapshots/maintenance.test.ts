@@ -145,6 +145,16 @@ test("a compaction does not touch the state after the node has stopped", async (
   expect(compactFile).not.toHaveBeenCalled();
 });
 
+test("failing to compact the state's files on a full disk only logs a warning", async () => {
+  const { group, node, log, machine, warnings } = await writtenTo();
+  Object.assign(machine, { compactFile: () => Promise.reject(new Error("no space for a copy")) });
+  log.space.found("full");
+  await group.clock.settle();
+  expect(node.status().state).toBe("running");
+  expect(warnings).toContain("the files of the state machine could not be compacted");
+  await group.stop();
+});
+
 test("a compaction returns the new sizes of the log's file", async () => {
   const { group, run, node, log } = await writtenTo();
   let sizes = { fileBytes: 900, freeBytes: 800 };

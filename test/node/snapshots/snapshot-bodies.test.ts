@@ -11,6 +11,8 @@ import { MessageType, type Snapshot } from "../../../src/gen/eraftpb_pb.js";
 import { SnapshotDescriptorSchema } from "../../../src/gen/records_pb.js";
 import {
   installBody,
+  isBootstrap,
+  isSamePosition,
   openBody,
   releaseUnlessAccepted,
   restoreFrom,
@@ -172,6 +174,35 @@ test("a restore waits for a slow state machine, and then closes the body", async
   const close = () => setImmediate().then(() => void steps.push("closed"));
   await restoreFrom(named("", 1n), { sizeBytes: 0, read: async () => new Uint8Array(), close }, machine);
   expect(steps).toEqual(["applied 1", "closed"]);
+});
+
+test("a position is an index and a term, and a bootstrap has no body at index 1", () => {
+  const others = [named("other", 1n), named("", 2n), named("", 1n, 2n)];
+  expect(others.filter((other) => isSamePosition(other, named("", 1n)))).toEqual([named("other", 1n)]);
+  expect(others.filter(isBootstrap)).toEqual([named("", 1n, 2n)]);
+});
+
+test("offers to a follower that refuses snapshots back off, and resume soon", async () => {
+  const group = await Group.led(IDS, SMALL_LOG);
+  const [leader, follower] = [group.at(1n), group.at(2n)];
+  group.network.isolate(follower.id);
+  for (let n = 0; n < 20; n += 1) await group.propose(leader.id, `c${n}`);
+  const { snapshots } = follower;
+  const receive = snapshots.receive.bind(snapshots);
+  let refusals = 0;
+  snapshots.receive = async () => {
+    refusals += 1;
+    throw new Error("no space");
+  };
+  group.network.heal();
+  await group.clock.advance(1_000);
+  expect(refusals).toBeGreaterThanOrEqual(3);
+  await group.clock.advance(14_000);
+  expect(refusals).toBeLessThanOrEqual(12);
+  snapshots.receive = receive;
+  await group.clock.advance(5_500);
+  expect(follower.machine.commands).toEqual(leader.machine.commands);
+  await group.stop();
 });
 
 function flip(file: string, at: number): void {

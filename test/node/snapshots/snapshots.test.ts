@@ -2,8 +2,16 @@
 // real nodes on in-memory ports, where a crash keeps only durable data.
 
 import { expect, test } from "vitest";
-import { addressOf, ELECTION_MS, Group, type Station } from "../../support/node-harness.js";
-import { bytesOf } from "../../support/node-machine.js";
+import { RaftNode } from "../../../src/node/raft-node.js";
+import {
+  addressOf,
+  bootstrapMembership,
+  ELECTION_MS,
+  Group,
+  type Station,
+} from "../../support/node-harness.js";
+import { MemoryLog } from "../../support/node-log.js";
+import { bytesOf, NotebookMachine } from "../../support/node-machine.js";
 import { gateOf, resultOf, settledGroup } from "../support.js";
 
 const IDS = [1n, 2n, 3n];
@@ -14,6 +22,35 @@ async function proposeMany(group: Group, leader: Station, count: number, prefix 
   for (const text of texts) await group.propose(leader.id, text);
   return texts;
 }
+
+test("the log is not compacted past the state's durable index", async () => {
+  const { group, leader } = await settledGroup(SMALL_LOG);
+  leader.machine.lazy = true;
+  const kept = leader.machine.durableIndex;
+  await proposeMany(group, leader, 20);
+  expect(leader.node.status().firstIndex).toBeLessThanOrEqual(kept);
+  await group.stop();
+});
+
+test("a node behind the leader's log catches up from a snapshot, then from the log", async () => {
+  const { group, leader, follower } = await settledGroup(SMALL_LOG);
+  const installed: bigint[] = [];
+  follower.node.on("snapshot", ({ kind, index }) => {
+    if (kind === "installed") installed.push(index);
+  });
+  group.network.isolate(follower.id);
+  const texts = await proposeMany(group, leader, 20);
+  group.network.heal();
+  await group.clock.advance(3 * ELECTION_MS);
+  expect(installed).toHaveLength(1);
+  expect(follower.machine.restoredAt).toEqual(installed);
+  const current = group.leader() ?? leader;
+  texts.push(...(await proposeMany(group, current, 3, "after")));
+  await group.clock.advance(300);
+  expect(follower.machine.commands).toEqual(texts);
+  expect(follower.node.status().snapshotIndex).toBe(installed[0]);
+  await group.stop();
+});
 
 test("installs a snapshot's body first, then replaces the log, then the state", async () => {
   const { group, leader, follower } = await settledGroup(SMALL_LOG);
@@ -93,6 +130,22 @@ test("a follower can request a snapshot repeatedly", async () => {
   await group.stop();
 });
 
+test("a crashed node resumes from its durable state and replays the rest", async () => {
+  const { group, leader, follower } = await settledGroup();
+  const texts = await proposeMany(group, leader, 3);
+  await group.clock.advance(300);
+  follower.machine.lazy = true;
+  texts.push(...(await proposeMany(group, leader, 3, "lazy")));
+  await group.clock.advance(300);
+  const crashed = group.crash(follower.id);
+  texts.push(...(await proposeMany(group, leader, 2, "away")));
+  expect(crashed.machine.afterCrash().commands).toEqual(texts.slice(0, 3));
+  const back = await group.restart(crashed);
+  await group.clock.advance(2 * ELECTION_MS);
+  expect(back.machine.commands).toEqual(texts);
+  await group.stop();
+});
+
 test("every acknowledged command survives the crash of the whole group", async () => {
   const { group, leader } = await settledGroup();
   const texts = await proposeMany(group, leader, 5);
@@ -127,6 +180,58 @@ test("membership changes in effect before a crash are not applied again", async 
   expect(back.node.membership).toEqual(before);
   expect(back.machine.commands).toEqual(["x"]);
   expect(back.node.metrics.counters.membershipChanges).toBe(0);
+  await group.stop();
+});
+
+test("a restore interrupted by a crash is completed on restart", async () => {
+  const { group, leader, follower } = await settledGroup(SMALL_LOG);
+  const texts = await proposeMany(group, leader, 20);
+  const behind = group.crash(follower.id);
+  texts.push(...(await proposeMany(group, leader, 20, "d")));
+  group.network.heal();
+  const again = await group.restart(behind);
+  // The log and the body are stored, but the state machine never restores them.
+  again.machine.restore = () => new Promise(() => {});
+  await group.clock.advance(3 * ELECTION_MS);
+  expect(again.log.storage.firstIndex() - 1n).toBeGreaterThan(again.machine.appliedIndex);
+  const last = await group.restart(group.crash(again.id));
+  expect(last.machine.restoredAt).toHaveLength(1);
+  await group.clock.advance(2 * ELECTION_MS);
+  expect(last.machine.commands).toEqual(texts);
+  await group.stop();
+});
+
+test("the log is advanced to a snapshot that the state already has", async () => {
+  const { group, leader, follower } = await settledGroup(SMALL_LOG);
+  await proposeMany(group, leader, 20);
+  await group.clock.advance(300);
+  const blank = await group.add(4n);
+  await group.settled(leader.node.addLearner(4n, addressOf(4n)));
+  await group.clock.advance(ELECTION_MS);
+  const snapshot = blank.snapshots.latest();
+  if (snapshot?.metadata === undefined) throw new Error("no snapshot came");
+  // The state holds the snapshot, and the whole log lies before it.
+  const log = MemoryLog.bootstrap(group.clock, bootstrapMembership(IDS));
+  const machine = new NotebookMachine({ appliedIndex: snapshot.metadata.index, commands: ["kept"] });
+  const starting = RaftNode.start({
+    id: follower.id,
+    clusterId: "test",
+    log,
+    snapshots: blank.snapshots,
+    stateMachine: machine,
+    transport: () => ({ send: () => {}, setMembers: () => {}, close: async () => {} }),
+    clock: group.clock,
+  });
+  await group.clock.settle();
+  const node = await starting;
+  expect(node.status()).toMatchObject({
+    firstIndex: snapshot.metadata.index + 1n,
+    applied: snapshot.metadata.index,
+    commit: snapshot.metadata.index,
+  });
+  expect(node.membership.learners).toEqual([4n]);
+  expect(machine.commands).toEqual(["kept"]);
+  await resultOf(group, node.stop());
   await group.stop();
 });
 

@@ -100,6 +100,14 @@ describe("snapshots for peers", () => {
     expect([await offered(), await offered(), counters.snapshotsCreated]).toEqual([5n, undefined, 1]);
   });
 
+  test("a new snapshot is created if the current one is older than requested", async () => {
+    const { snapshotting, applyTo, offered } = sceneOf();
+    await applyTo(5n);
+    await snapshotting.take();
+    await applyTo(6n);
+    expect([await offered(6n), await offered(6n)]).toEqual([undefined, 6n]);
+  });
+
   test("a failure is retried after a second and does not fail the node", async () => {
     const { clock, counters, fail, snapshots, applyTo, offered } = sceneOf();
     await applyTo(5n);
@@ -156,6 +164,13 @@ test("a snapshot has the state's last index and term, and the current membership
   await machine.apply([], 99n);
   const { metadata } = await snapshotting.take();
   expect(metadata).toMatchObject({ index: 99n, term: 2n, confState: { voters: [1n, PEER] } });
+});
+
+test("requests made before a snapshot starts share it", async () => {
+  const { snapshotting, counters, applyTo } = sceneOf();
+  await applyTo(5n);
+  await Promise.all([snapshotting.take(), snapshotting.take(), snapshotting.take()]);
+  expect(counters.snapshotsCreated).toBe(1);
 });
 
 test("the state is released after a snapshot fails to be written", async () => {
@@ -240,6 +255,13 @@ describe("log compaction", () => {
     const { group, applyTo } = sceneOf({ maxRetainedEntries: 10, maxHeldEntries: 99 });
     group.peers = [progressOf({ id: PEER, state: "Snapshot", pendingSnapshot: 10n })];
     expect(await applyTo(40n)).toBe(31n);
+  });
+
+  test("halves a log shorter than keepEntries when space is low", async () => {
+    const { snapshotting, log, applyTo } = sceneOf({ afterEntries: 1_000, keepEntries: 100 });
+    await applyTo(11n);
+    snapshotting.spaceChecked("full");
+    expect(log.storage.firstIndex()).toBe(7n);
   });
 
   test("never compacts past the applied index, even if the log started after it", async () => {
