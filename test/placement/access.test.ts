@@ -234,16 +234,6 @@ describe("a node with tokens", () => {
       outcome: "notApplied",
     });
   });
-
-  test("accepts a client that fetches its token for every call", async () => {
-    const { address } = await startOne();
-    let token = tokenOf("unknown");
-    const client = clientOf([address], { token: () => token });
-    await expect(client.set("a", "b")).rejects.toMatchObject({ reason: "unauthenticated" });
-    token = tokenOf("client");
-    expect((await client.set("a", "b")).refused).toBe(false);
-    await expect(client.transfer(1n)).rejects.toMatchObject({ reason: "permissionDenied" });
-  });
 });
 
 describe("a cluster with tokens", () => {

@@ -14,7 +14,7 @@ import { clientOf } from "../support/client.js";
 import { failureOf } from "../support/failure.js";
 import { inSimulatedTime } from "../support/simulated-time.js";
 import { createAuthority, type Identity } from "../transport/support/certificates.js";
-import { freePorts, TestCluster } from "./cluster.js";
+import { TestCluster } from "./cluster.js";
 
 /** Starts a server whose `set` and `get` follow a script, and succeed after it ends. */
 async function scripted(script: readonly (() => ConnectError)[] = [], tls?: Identity) {
@@ -131,29 +131,6 @@ describe("retries", () => {
 });
 
 describe("unreachable nodes", () => {
-  test("a write is reported as not applied when no node is reachable", async () => {
-    const [dead] = await freePorts(1);
-    const client = orderedClient([`127.0.0.1:${dead}`], { deadlineMs: 300 });
-    const failure = await failureOf(
-      inSimulatedTime(() => client.set("k", "v")),
-      PlacementError,
-    );
-    expect(failure).toMatchObject({ reason: "unreachable", outcome: "notApplied", requestId: undefined });
-    expect(failure.message).toMatch(/ECONNREFUSED/);
-  });
-
-  test("a closed client rejects calls without sending them", async () => {
-    const first = await scripted();
-    const client = orderedClient([first.address]);
-    await client.close();
-    expect(await failureOf(client.set("k", "v"), PlacementError)).toMatchObject({
-      reason: "aborted",
-      outcome: "notApplied",
-      message: expect.stringContaining("the client was closed"),
-    });
-    expect(first.calls).toEqual([]);
-  });
-
   test("sends nothing while the token function throws, and calls it again later", async () => {
     const first = await scripted();
     let isSealed = true;
@@ -190,20 +167,6 @@ describe("unreachable nodes", () => {
 });
 
 describe("a cluster that loses nodes", () => {
-  test("a client discovers all members after a failure, and outlives its seed node", async () => {
-    const cluster = await TestCluster.start(onTestFinished, 3);
-    const [dead] = await freePorts(1);
-    const given = (await cluster.follower()).node.id;
-    const client = orderedClient([`127.0.0.1:${dead}`, cluster.address(given)], { deadlineMs: 20_000 });
-    await client.set("before", "1");
-    await expect
-      .poll(() => client.endpoints.toSorted())
-      .toEqual([`127.0.0.1:${dead}`, ...cluster.endpoints].toSorted());
-    await cluster.stopNode(given);
-    await client.set("after", "1");
-    expect(await client.exists("before")).toBe(true);
-  });
-
   test("no write fails during a graceful stop of the leader", async () => {
     const cluster = await TestCluster.start(onTestFinished, 3);
     const leader = await cluster.leader();

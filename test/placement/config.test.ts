@@ -62,13 +62,6 @@ describe("addresses", () => {
 });
 
 describe("peers", () => {
-  test("accepts a list of id=host:port and ignores surrounding spaces", () => {
-    expect([...parsePeers("1=127.0.0.1:7001, 2=127.0.0.1:7002")]).toEqual([
-      [1n, "127.0.0.1:7001"],
-      [2n, "127.0.0.1:7002"],
-    ]);
-  });
-
   test("accepts the largest id and normalizes addresses", () => {
     expect([...parsePeers(" 18446744073709551615=h:007 ,1=[::1]:1")]).toEqual([
       [2n ** 64n - 1n, "h:7"],

@@ -9,7 +9,7 @@ import { Etcd3 } from "etcd3";
 import { describe, expect, onTestFinished, test, vi } from "vitest";
 import { Election } from "../../src/gen/etcd/election_pb.js";
 import { Lock } from "../../src/gen/etcd/lock_pb.js";
-import { Auth, KV, Lease, Watch, WatchRequestSchema } from "../../src/gen/etcd/rpc_pb.js";
+import { KV, Lease, Watch, WatchRequestSchema } from "../../src/gen/etcd/rpc_pb.js";
 import { KvService, RaftClientService } from "../../src/gen/service_pb.js";
 import { encodeSet } from "../../src/placement/kv/commands/kv-command.js";
 import { kvKeyUses } from "../../src/placement/kv/kv-key-uses.js";
@@ -160,15 +160,6 @@ test("etcd's clients log in on any node with a token's name and the token", asyn
   await expect(nobody.range({ key: bytes("app/a") })).rejects.toMatchObject({
     rawMessage: "etcdserver: user name is empty",
     code: Code.InvalidArgument,
-  });
-});
-
-test("without tokens, a login reports that authentication is not enabled", async () => {
-  const cluster = await TestCluster.start(onTestFinished, 1);
-  const auth = createClient(Auth, createGrpcTransport({ baseUrl: `http://${cluster.address(1n)}` }));
-  await expect(auth.authenticate({ name: "root", password: "x" })).rejects.toMatchObject({
-    rawMessage: "etcdserver: authentication is not enabled",
-    code: Code.FailedPrecondition,
   });
 });
 

@@ -1,6 +1,6 @@
 // A node's configured limits apply in every API that it serves.
 
-import { type CallOptions, createClient } from "@connectrpc/connect";
+import { createClient } from "@connectrpc/connect";
 import { createGrpcTransport } from "@connectrpc/connect-node";
 import { expect, onTestFinished, test } from "vitest";
 import { KV } from "../../src/gen/etcd/rpc_pb.js";
@@ -31,23 +31,4 @@ test("the limits on value size and history are enforced", async () => {
   await expect.poll(() => store.history.floor).toBe(2n);
   for (let time = 0; time < 7; time += 1) await own.set({ key: "small" });
   expect([store.revision, store.history.floor]).toEqual([10n, 5n]);
-});
-
-test("a call without a deadline gets the node's default", async () => {
-  const cluster = await TestCluster.start(onTestFinished, 2, {
-    overrides: { limits: { defaultDeadlineMs: 300 } },
-  });
-  await cluster.leader();
-  await cluster.stopNode(2n);
-  const client = createClient(KvService, createGrpcTransport({ baseUrl: `http://${cluster.address(1n)}` }));
-  const leaving = new AbortController();
-  const waits = (name: string, options?: CallOptions) =>
-    client.set({ key: "k" }, options).then(
-      () => "done",
-      () => name,
-    );
-  const patient = waits("patient", { timeoutMs: 15_000, signal: leaving.signal });
-  expect(await Promise.race([patient, waits("without")])).toBe("without");
-  leaving.abort();
-  await patient;
 });

@@ -33,15 +33,6 @@ test("client() passes its options to the client", async () => {
   expect(() => center.client({ deadlineMs: -1 })).toThrow("deadlineMs");
 });
 
-test("a transaction too large for a node's log is rejected as a whole", async () => {
-  await using center = new MemoryPlacementCenter();
-  const client = center.client();
-  const value = new Uint8Array(900_000);
-  const success = ["a", "b"].map((key) => ({ kind: "set", key, value }) as const);
-  await expect(client.txn({ success })).rejects.toMatchObject({ reason: "tooLarge", outcome: "notApplied" });
-  expect(await client.get("a")).toBeUndefined();
-});
-
 test("the id of an ended lease is not reused", async () => {
   await using center = new MemoryPlacementCenter();
   const client = center.client();

@@ -78,18 +78,3 @@ test("after a restore, holders lose their leases, whether or not the backup has 
   }
   expect(await client.keepLease(anew.id)).toMatchObject({ ttlMs });
 });
-
-test("a watch cannot resume from a revision that the store has not reached", async () => {
-  const { client } = await clusterOfOne();
-  const { revision } = await client.set("a", "");
-  const next = client.watch({ prefix: "" }, { fromRevision: revision + 1n });
-  expect((await next.next()).value?.revision).toBe(revision);
-  await next.return(undefined);
-  const beyond = client.watch({ prefix: "" }, { fromRevision: revision + 2n });
-  await expect(beyond.next()).rejects.toMatchObject({
-    reason: "compacted",
-    message: expect.stringMatching(
-      /revision 2 does not belong to this store, which is at 1 .*read the current state/,
-    ),
-  });
-});

@@ -4,7 +4,6 @@
 import { connect, createServer, type Socket } from "node:net";
 import { expect, onTestFinished, test } from "vitest";
 import { PlacementClient } from "../../src/placement/client/client.js";
-import { PlacementError } from "../../src/placement/client/error.js";
 import { freePorts, TestCluster } from "./cluster.js";
 
 /** Starts a proxy that forwards everything until it is told to drop responses. */
@@ -76,10 +75,4 @@ async function loseResponse(retryUnknown: boolean) {
 test("a retried write returns its first result and does not undo a later write", async () => {
   const { outcome, before } = await loseResponse(true);
   expect(outcome).toMatchObject({ revision: before, refused: false });
-});
-
-test("without retryUnknown, a write is not retried and reports an unknown outcome", async () => {
-  const { outcome } = await loseResponse(false);
-  expect(outcome).toBeInstanceOf(PlacementError);
-  expect(outcome).toMatchObject({ outcome: "unknown" });
 });

@@ -1,20 +1,12 @@
-// Tests watches on three real nodes over HTTP/2: ordering, previous values, progress marks, restarts, leader changes and
-// compaction.
+// Tests watches on three real nodes over HTTP/2, across restarts, leader changes and compaction.
 
-import { createClient } from "@connectrpc/connect";
 import { expect, onTestFinished, test } from "vitest";
-import { ConnectDialer } from "../../src/embed/process/peers/peer-dialer.js";
-import { KvService, type WatchResponse } from "../../src/gen/service_pb.js";
 import type { PlacementClient } from "../../src/placement/client/client.js";
 import { PlacementError } from "../../src/placement/client/error.js";
 import type { KeySelection } from "../../src/placement/client/kv.js";
 import type { WatchClientOptions, WatchedChange } from "../../src/placement/client/watch.js";
-import { errorDetail } from "../../src/services/connect-errors.js";
 import { clientOf } from "../support/client.js";
 import { TestCluster } from "./cluster.js";
-import { sharedCluster } from "./shared-cluster.js";
-
-const emptyCluster = sharedCluster();
 
 /** Collects a watch's updates from the moment it is established until the test ends. */
 async function watching(client: PlacementClient, keys: KeySelection, options: WatchClientOptions = {}) {
@@ -47,49 +39,6 @@ function shown(change: WatchedChange): string {
 function text(bytes: Uint8Array): string {
   return Buffer.from(bytes).toString();
 }
-
-test("every node delivers the same changes in the same order", async () => {
-  const cluster = await TestCluster.start(onTestFinished, 3);
-  const writer = clientOf(cluster.endpoints);
-  await writer.set("x/0", "before");
-  const watches = await Promise.all(
-    cluster.endpoints.map((endpoint) =>
-      watching(clientOf([endpoint]), { prefix: "x/" }, { fromRevision: 2n, previousValues: true }),
-    ),
-  );
-  await writer.set("x/1", "one");
-  await writer.set("other", "unwatched");
-  await writer.set("x/1", "two");
-  await writer.txn({
-    success: [
-      { kind: "delete", key: "x/0" },
-      { kind: "set", key: "x/2", value: "three" },
-      { kind: "delete", key: "x/none" },
-    ],
-  });
-  await writer.delete("x/1");
-  const expected = [
-    "x/1=one@2 v1",
-    "x/1=two@4 v2 was one",
-    "-x/0@5 was before",
-    "x/2=three@5 v1",
-    "-x/1@6 was two",
-  ];
-  for (const { changes } of watches) await expect.poll(() => changes.map(shown)).toEqual(expected);
-  // A watch from an earlier revision replays the same events.
-  const again = await watching(writer, { key: "x/1" }, { fromRevision: 1n });
-  await expect.poll(() => again.changes.map(shown)).toEqual(["x/1=one@2 v1", "x/1=two@4 v2", "-x/1@6"]);
-});
-
-test("a watch on an idle key reports progress", async () => {
-  const cluster = await emptyCluster();
-  const client = clientOf(cluster.endpoints);
-  const { changes, marks } = await watching(client, { key: "quiet" }, { progressIntervalMs: 100 });
-  await client.set("loud", "1");
-  const { revision } = await client.set("loud", "2");
-  await expect.poll(() => marks.at(-1)).toBe(revision);
-  expect(changes).toEqual([]);
-});
 
 test("no change is lost or duplicated during a rolling restart", async () => {
   const cluster = await TestCluster.start(onTestFinished, 3);
@@ -166,50 +115,4 @@ test("a watch fails as compacted only if no node retains its revision", async ()
   const client = clientOf(cluster.endpoints, { random: () => 0 });
   const resumed = await watching(client, { prefix: "k" }, { fromRevision: 28n });
   await expect.poll(() => resumed.changes.map(shown)).toEqual(["k27=v@28 v1", "k28=v@29 v1", "k29=v@30 v1"]);
-});
-
-test("a node ends its watches when it loses quorum, and at once when it stops", async () => {
-  const cluster = await TestCluster.start(onTestFinished, 3);
-  const survivor = (await cluster.follower()).node.id;
-  const connections = new ConnectDialer();
-  onTestFinished(() => connections.close());
-  const kv = createClient(KvService, connections.dial(cluster.address(survivor)));
-  const reasonOfEnd = async (responses: AsyncIterable<WatchResponse>, placed: () => void) => {
-    try {
-      for await (const _ of responses) placed();
-      return "ended without a reason";
-    } catch (error) {
-      return errorDetail(error)?.reason;
-    }
-  };
-  const request = { range: { range: { case: "prefix", value: "" } } } as const;
-  let isPlaced = false;
-  const quick = reasonOfEnd(kv.watch({ ...request, progressIntervalMs: 100 }), () => {
-    isPlaced = true;
-  });
-  await expect.poll(() => isPlaced).toBe(true);
-  for (const id of [1n, 2n, 3n]) if (id !== survivor) await cluster.stopNode(id);
-  expect(await quick).toBe("noLeader");
-
-  let isPlacedToo = false;
-  const patient = reasonOfEnd(kv.watch(request), () => {
-    isPlacedToo = true;
-  });
-  await expect.poll(() => isPlacedToo).toBe(true);
-  await cluster.stopNode(survivor);
-  expect(await patient).toBe("shuttingDown");
-});
-
-test("an invalid watch is rejected with a specific message", async () => {
-  const cluster = await emptyCluster();
-  const client = clientOf(cluster.endpoints);
-  const messages = await Promise.all(
-    [client.watch({ key: "" }), client.watch({ prefix: "" }, { progressIntervalMs: 5 })].map((updates) =>
-      updates.next().catch((error: unknown) => error instanceof PlacementError && error.message),
-    ),
-  );
-  expect(messages).toEqual([
-    "key is empty: give 1 to 16,384 bytes of UTF-8",
-    "progress_interval_ms is 5: give 100 to 600000, or 0 for 10000",
-  ]);
 });

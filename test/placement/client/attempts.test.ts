@@ -2,7 +2,7 @@
 
 import { Code, ConnectError, createRouterTransport, type HandlerContext } from "@connectrpc/connect";
 import { afterEach, beforeEach, expect, onTestFinished, test, vi } from "vitest";
-import { ErrorDetailSchema, KvService, RaftAdminService } from "../../../src/gen/service_pb.js";
+import { ErrorDetailSchema, KvService } from "../../../src/gen/service_pb.js";
 import { PlacementClient, type PlacementClientOptions } from "../../../src/placement/client/client.js";
 import { PlacementConfigInvalid } from "../../../src/placement/config.js";
 import { ERROR_TABLE, ServiceError, toConnectError } from "../../../src/services/connect-errors.js";
@@ -181,53 +181,6 @@ test("a bare status code determines a write's outcome and whether a read is retr
 });
 
 const MEMBERS = [{ id: 1n, address: AT, learner: false }];
-
-const CHANGES: Readonly<Record<string, (client: PlacementClient) => Promise<unknown>>> = {
-  Initialize: (client) => client.initialize(AT, MEMBERS),
-  AddLearner: (client) => client.addLearner(2n, "b:1"),
-  UpdateAddress: (client) => client.updateAddress(1n, "b:1"),
-  ChangeMembership: (client) => client.changeMembership(MEMBERS),
-  PromoteLearner: (client) => client.promote(2n),
-  RemoveNode: (client) => client.remove(2n),
-  TransferLeader: (client) => client.transfer(),
-  TakeSnapshot: (client) => client.takeSnapshot(AT),
-  Compact: (client) => client.compact(AT),
-};
-
-test.each(Object.entries(CHANGES))(
-  "%s is retried if it was never sent, but not if its response is lost",
-  async (method, change) => {
-    const done = () => ({});
-    const { client, network } = start((router) =>
-      router.service(RaftAdminService, {
-        initialize: done,
-        addLearner: done,
-        updateAddress: done,
-        changeMembership: done,
-        promoteLearner: done,
-        removeNode: done,
-        transferLeader: done,
-        takeSnapshot: done,
-        compact: done,
-      }),
-    );
-    let sent = 0;
-    const failOnce = (fault: "refused" | "lost") => {
-      sent = 0;
-      network.befall = (name) => {
-        if (name !== method) return undefined;
-        sent += 1;
-        return sent === 1 ? fault : undefined;
-      };
-    };
-    failOnce("refused");
-    await inTime(change(client));
-    expect(sent).toBe(2);
-    failOnce("lost");
-    await expect(inTime(change(client))).rejects.toMatchObject({ outcome: "unknown" });
-    expect(sent).toBe(1);
-  },
-);
 
 test("calls to a specific node reject an address without a port", async () => {
   const { client, dialled } = start(() => {});

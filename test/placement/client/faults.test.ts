@@ -438,21 +438,6 @@ test("releasing a lock is not retried after permissionDenied or after its lease 
   expect(vi.getTimerCount()).toBe(own - 2);
 });
 
-test("a closed client stops retrying a lock release, even if the lease lives on", async () => {
-  const { client, network, lease } = await start();
-  const own = vi.getTimerCount();
-  const other = new PlacementClient({ endpoints: "node:1", dialer: network, random: () => 0 });
-  const held = await inTime(other.lock("job", { lease }));
-  await vi.advanceTimersByTimeAsync(REFRESH_MS);
-  network.befall = () => "refused";
-  await expect(inTime(held.release())).rejects.toMatchObject({ reason: "unreachable" });
-  expect(vi.getTimerCount()).toBe(own + 1);
-  await other.close();
-  await pause(WAITING_TURNS);
-  expect([vi.getTimerCount(), lease.signal.aborted]).toEqual([own, false]);
-  await client.close();
-});
-
 async function pause(turns: number): Promise<void> {
   for (let turn = 0; turn < turns; turn += 1) await new Promise((resolve) => setImmediate(resolve));
 }

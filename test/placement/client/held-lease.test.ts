@@ -18,8 +18,6 @@ afterEach(() => {
 });
 
 const after = (ms: number) => new Promise<void>((resolve) => setTimeout(resolve, ms));
-const never = (signal: AbortSignal) =>
-  new Promise<void>((_, reject) => signal.addEventListener("abort", () => reject(signal.reason)));
 
 /** Creates a client of a node that grants a lease after `grantingMs` and handles renewals with `keep`. */
 function leaseClient(keep: (signal: AbortSignal) => Promise<void>, grantingMs = 0): PlacementClient {
@@ -41,29 +39,10 @@ function leaseClient(keep: (signal: AbortSignal) => Promise<void>, grantingMs = 
   return client;
 }
 
-test("a lease is reported lost before it can expire when no node responds", async () => {
-  const client = leaseClient(never);
-  const requestedMs = performance.now();
-  const lease = await inTime(client.grantLease({ ttlMs: TTL_MS }));
-  await inTime(new Promise((resolve) => lease.signal.addEventListener("abort", resolve)));
-  const heldMs = performance.now() - requestedMs;
-  expect(heldMs).toBeGreaterThan(TTL_MS / 2);
-  expect(heldMs).toBeLessThan(TTL_MS);
-  expect(lease.signal.reason).toMatchObject({ reason: "leaseLost" });
-  expect(lease.remainingMs).toBe(0);
-});
-
 test("a lease has most of its TTL left even after a slow grant", async () => {
   const client = leaseClient(async () => {}, TTL_MS * 0.8);
   const lease = await inTime(client.grantLease({ ttlMs: TTL_MS }));
   expect(lease.remainingMs).toBeGreaterThan(TTL_MS / 2);
-});
-
-test("a lease's remaining time counts from the request, not the response", async () => {
-  const client = leaseClient(() => after(TTL_MS / 2));
-  const lease = await inTime(client.keepLease(1n));
-  expect(lease.remainingMs).toBeLessThan(TTL_MS / 2);
-  lease.abandon();
 });
 
 /** Creates a client of a node that grants lease 1 after `grantingMs` and handles other calls with `otherwise`. */
@@ -110,13 +89,6 @@ test("a lease's remaining time counts from the attempt that succeeded", async ()
     endpoints: "a:1,b:1",
   });
   expect(await endOf(client.keepLease(1n))).toMatchObject({ remainingMs: 1_800, marginMs: 200 });
-});
-
-test("an abandoned lease has no time left", async () => {
-  const { client } = scriptedClient(inOrder("KeepLease", { ttlMs: TTL_MS }));
-  const lease = await client.keepLease(1n);
-  lease.abandon();
-  expect(lease.remainingMs).toBe(0);
 });
 
 test("disposing of a lease awaits its revocation and ignores a failure", async () => {

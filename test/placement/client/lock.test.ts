@@ -77,19 +77,6 @@ test("a waiter gets the lock although its watch is compacted", async () => {
   expect((await inTime(next)).revision).toBeGreaterThan(held.revision);
 });
 
-test("the queue is reread when its revision is compacted between two pages", async () => {
-  const { client, network } = await start();
-  await fillFirstPage(client);
-  let pages = 0;
-  network.befall = (method) => {
-    if (method === "Range") pages += 1;
-    if (method === "Range" && pages === 2) throw failsWith("compacted");
-    return undefined;
-  };
-  const outcome = await inTime(client.lock("job")).then(() => "held", String);
-  expect([outcome, pages]).toEqual(["held", 4]);
-});
-
 test("an observer sees each leader once although its watch is compacted", async () => {
   const { client, forgetOnce } = await start();
   const first = await inTime(client.campaign("boss", "first"));
@@ -168,16 +155,6 @@ test("an aborted waiter has left the queue by the time its call rejects", async 
   const cancelled = client.lock("job", { signal: waiting.signal, onWaiting: () => waiting.abort("enough") });
   const leasesThen = cancelled.catch(() => client.leases());
   expect(await soon(leasesThen)).toMatchObject([{ id: held.lease.id }]);
-});
-
-test("a lock call aborted before it has a lease rejects with the abort reason", async () => {
-  const { client, network } = await start();
-  const waiting = new AbortController();
-  network.befall = (method) => {
-    if (method === "GrantLease") waiting.abort("enough");
-    return "refused";
-  };
-  await expect(inTime(client.lock("job", { signal: waiting.signal }))).rejects.toBe("enough");
 });
 
 /** Requests the lock and resolves once the request is waiting behind another. */

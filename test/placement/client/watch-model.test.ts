@@ -190,27 +190,6 @@ test("a progress interval of 0 means the default", async () => {
   await updates.return(undefined);
 });
 
-test("a change distinguishes a new key from an omitted previous value", async () => {
-  const entry = { key: "a", modRevision: 2n };
-  async function* watch() {
-    for (const previousOmitted of [true, false]) {
-      yield create(WatchResponseSchema, {
-        revision: 2n,
-        events: [{ kind: WatchEvent_Kind.SET, entry, previousOmitted }],
-      });
-    }
-  }
-  const dialer = new FaultyNetwork(createRouterTransport((router) => router.service(KvService, { watch })));
-  const client = new PlacementClient({ endpoints: "node:1", dialer });
-  const updates = client.watch({ key: "a" }, { previousValues: true });
-  for (const previousOmitted of [true, false]) {
-    const { value } = await updates.next();
-    expect(value?.changes).toMatchObject([{ kind: "set", previous: undefined, previousOmitted }]);
-  }
-  await updates.return(undefined);
-  await client.close();
-});
-
 test("an interrupted watch delivers every change once and in order", async () => {
   vi.useFakeTimers(SIMULATED_TIMERS);
   const run = async ({

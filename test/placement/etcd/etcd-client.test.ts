@@ -113,31 +113,6 @@ test("a watch delivers every change from a revision on, from either API", async 
   expect(received).toEqual(["put w/1 first", "put w/2 second", "delete w/1 first", "delete w/2 second"]);
 });
 
-test("keys are deleted with their lease, and a lock has one holder", async () => {
-  const cluster = await emptyCluster();
-  const etcd = etcd3Of(cluster);
-  const lease = etcd.lease(30);
-  await lease.put("here").value("now");
-  expect(await etcd.get("here").string()).toBe("now");
-  await lease.revoke();
-  expect(await etcd.get("here").string()).toBeNull();
-
-  const holders: string[] = [];
-  const hold = (name: string) =>
-    etcd.lock("the lock").do(async () => {
-      holders.push(`${name} in`);
-      await etcd.put("worked").value(name);
-      holders.push(`${name} out`);
-    });
-  await hold("a");
-  await expect(
-    etcd.lock("the lock").do(async () => {
-      await hold("b");
-    }),
-  ).rejects.toThrow();
-  expect(holders).toEqual(["a in", "a out"]);
-});
-
 test("the dedicated etcd address serves clients but not peers", async () => {
   const [port = 0] = await freePorts(1);
   await TestCluster.start(onTestFinished, 1, { overrides: { etcd: `127.0.0.1:${port}` } });

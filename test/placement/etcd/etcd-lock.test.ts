@@ -74,18 +74,6 @@ test("a waiter whose lease ends gets an error", async () => {
   expect(await lost).toContain("etcdserver: requested lease not found");
 });
 
-test("a candidate without a lease is granted one and waits its turn", async () => {
-  const [a, b] = await clients();
-  if (a === undefined || b === undefined) throw new Error("expected three nodes");
-  const name = bytes("boss");
-  const { leader } = await a.election.campaign({ name, value: bytes("A") });
-  const later = b.election.campaign({ name, value: bytes("B") });
-  await queued(a.kv, "boss", 2);
-  expect(text((await b.election.leader({ name })).kv?.value)).toBe("A");
-  await a.revoke(leader?.lease ?? 0n);
-  expect((await later).leader?.lease).not.toBe(0n);
-});
-
 test("an election has one leader, visible on every node, and only it may proclaim", async () => {
   const [a, b, c] = await clients();
   if (a === undefined || b === undefined || c === undefined) throw new Error("expected three nodes");

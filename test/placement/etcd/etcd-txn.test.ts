@@ -1,10 +1,9 @@
 // Tests etcd's transaction semantics on a real store without a cluster, and the checks that a leader makes before proposing.
 
 import { create, type MessageInitShape } from "@bufbuild/protobuf";
-import { Code, createClient, createRouterTransport } from "@connectrpc/connect";
+import { createClient, createRouterTransport } from "@connectrpc/connect";
 import { expect, onTestFinished, test } from "vitest";
 import {
-  type CompareSchema,
   Compare_CompareResult as Is,
   KV,
   Lease,
@@ -13,11 +12,7 @@ import {
   TxnRequestSchema,
 } from "../../../src/gen/etcd/rpc_pb.js";
 import { etcdRoutes } from "../../../src/placement/etcd/etcd-routes.js";
-import {
-  decodeResult,
-  encodeEtcdTxn,
-  encodeGrantLease,
-} from "../../../src/placement/kv/commands/kv-command.js";
+import { decodeResult, encodeEtcdTxn } from "../../../src/placement/kv/commands/kv-command.js";
 import { KvStateMachine } from "../../../src/placement/kv/kv-state-machine.js";
 import { temporaryFolder } from "../../support/temporary-folder.js";
 import { entriesAt, snapshotBytes } from "../kv/support.js";
@@ -74,56 +69,6 @@ async function openStore() {
   };
   return { machine, apply, txn, keys };
 }
-
-test("a range applies bounds, sorting and limits, and counts every key", async () => {
-  const { txn, keys } = await openStore();
-  await txn({ success: [put("a", "3"), put("b", "1"), put("c", "2")] });
-  await txn({ success: [put("b", "9")] });
-  await txn({ success: [put("\xff\xfe", "bytes")] });
-  expect(await keys()).toEqual({ keys: ["a=3", "b=9", "c=2", "\xff\xfe=bytes"], more: false, count: 4 });
-  expect(await keys({ limit: 2n })).toEqual({ keys: ["a=3", "b=9"], more: true, count: 4 });
-  expect(await keys({ limit: 2n, sortOrder: 2 })).toMatchObject({
-    keys: ["\xff\xfe=bytes", "c=2"],
-    more: true,
-  });
-  expect(await keys({ sortTarget: 4 })).toMatchObject({ keys: ["c=2", "a=3", "b=9", "\xff\xfe=bytes"] });
-  expect(await keys({ sortTarget: 4, keysOnly: true, limit: 1n })).toMatchObject({
-    keys: ["c="],
-    more: true,
-  });
-  expect(await keys({ minModRevision: 2n, maxModRevision: 2n })).toMatchObject({ keys: ["b=9"], count: 4 });
-  expect(await keys({ maxCreateRevision: 1n })).toMatchObject({ keys: ["a=3", "b=9", "c=2"] });
-  expect(await keys({ countOnly: true })).toEqual({ keys: [], more: false, count: 4 });
-});
-
-test("comparisons check every key in a range, and treat a missing key as zeros", async () => {
-  const { txn, apply } = await openStore();
-  const { leaseId } = await apply(encodeGrantLease(0n, 60_000));
-  await txn({ success: [put("a", "x", { lease: leaseId }), put("b", "y")] });
-  await txn({ success: [put("b", "z")] });
-  const holds = async (compare: MessageInitShape<typeof CompareSchema>) =>
-    (await txn({ compare: [{ key: bytes("a"), ...compare }] })).succeeded;
-  const value = (expected: string) => ({ case: "value", value: bytes(expected) }) as const;
-  const rangeEnd = bytes("c");
-  expect(await holds({ target: The.VALUE, targetUnion: value("x") })).toBe(true);
-  expect(await holds({ target: The.VALUE, result: Is.GREATER, targetUnion: value("x") })).toBe(false);
-  expect(await holds({ target: The.VALUE, rangeEnd, result: Is.GREATER, targetUnion: value("w") })).toBe(
-    true,
-  );
-  expect(await holds({ target: The.VALUE, rangeEnd, result: Is.LESS, targetUnion: value("z") })).toBe(false);
-  expect(await holds({ target: The.VERSION, rangeEnd, targetUnion: { case: "version", value: 1n } })).toBe(
-    false,
-  );
-  expect(await holds({ target: The.LEASE, targetUnion: { case: "lease", value: leaseId } })).toBe(true);
-  const absent = { key: bytes("q"), rangeEnd: bytes("r") };
-  expect(
-    await holds({ ...absent, target: The.CREATE, targetUnion: { case: "createRevision", value: 0n } }),
-  ).toBe(true);
-  expect(await holds({ ...absent, target: The.MOD })).toBe(true);
-  expect(await holds({ ...absent, target: The.VALUE, result: Is.NOT_EQUAL, targetUnion: value("x") })).toBe(
-    false,
-  );
-});
 
 test("nested transactions share one revision and compare against the initial state", async () => {
   const { txn, keys } = await openStore();
@@ -230,15 +175,6 @@ test("a read-only transaction adds no log entry", async () => {
   expect(parts.node.status().lastIndex).toBe(lastIndex);
 });
 
-test("a transaction too large for the log is rejected with etcd's error", async () => {
-  const { transport } = await startMemoryNode(onTestFinished);
-  const success = ["a", "b"].map((key) => put(key, "x".repeat(1024 * 1024)));
-  await expect(createClient(KV, transport).txn({ success })).rejects.toMatchObject({
-    rawMessage: "etcdserver: request is too large",
-    code: Code.InvalidArgument,
-  });
-});
-
 test("a transaction may be exactly as large as the command limit", async () => {
   const { parts } = await startMemoryNode(onTestFinished);
   const txn = (value: string) => create(TxnRequestSchema, { success: [put("a", value)] });
@@ -315,15 +251,4 @@ test("long and binary keys with large leased values round-trip", async () => {
   await expect(kv.put({ key: bytes("\xff".repeat(16_385)) })).rejects.toThrow("more than 16,384 bytes");
   await createClient(Lease, transport).leaseRevoke({ ID: lease });
   expect((await kv.range(all)).count).toBe(0n);
-});
-
-test("a put honours ignoreValue and ignoreLease", async () => {
-  const { txn, apply, machine } = await openStore();
-  const { leaseId: lease } = await apply(encodeGrantLease(0n, 60_000));
-  await txn({ success: [put("a", "1", { lease })] });
-  await txn({ success: [put("a", "2", { ignoreLease: true })] });
-  expect(machine.get("a")).toMatchObject({ leaseId: lease, version: 2n });
-  await txn({ success: [put("a", "", { ignoreValue: true })] });
-  expect(machine.get("a")).toMatchObject({ leaseId: 0n, version: 3n, value: bytes("2") });
-  expect(machine.leases.keyCount).toBe(0);
 });

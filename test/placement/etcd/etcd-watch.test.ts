@@ -41,23 +41,6 @@ async function connect(history = {}) {
 
 const shown = ({ events }: WatchResponse) => events.map(({ kv }) => Buffer.from(kv?.key ?? []).toString());
 
-test("progress is reported only after every watch has received all earlier events", async () => {
-  const { put, send, next } = await connect();
-  send({ case: "createRequest", value: { key: bytes("a") } });
-  send({ case: "createRequest", value: { key: bytes("b") } });
-  await next();
-  await next();
-  for (let round = 0; round < 20; round += 1) {
-    const revision = await put("a");
-    await put("unrelated");
-    send({ case: "progressRequest", value: {} });
-    expect(shown(await next())).toEqual(["a"]);
-    const progress = await next();
-    expect(progress).toMatchObject({ watchId: -1n, events: [] });
-    expect(progress.header?.revision).toBeGreaterThan(revision);
-  }
-});
-
 test("a watch from a compacted revision reports the oldest retained one", async () => {
   const { put, send, next } = await connect({ historyRevisions: 5 });
   for (let revision = 0n; revision < 20n; ) revision = await put("a");

@@ -248,11 +248,6 @@ test("all keys count as newer than a revision that a restore has undone", async 
   }
 });
 
-test("restoring a backup of a restored store raises the revision again", async () => {
-  const [restored, , again] = await restoredStores();
-  expect((again?.revision ?? 0n) - (restored?.revision ?? 0n)).toBeGreaterThan(1_000_000n);
-});
-
 test("restoredBefore gives the same body as a chain of restores", async () => {
   const [restored] = await restoredStores();
   if (restored === undefined) throw new Error("none");

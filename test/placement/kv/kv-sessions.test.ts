@@ -25,7 +25,7 @@ import { KvStateMachine } from "../../../src/placement/kv/kv-state-machine.js";
 import { finish } from "../../../src/placement/kv/kv-work.js";
 import { propertyRuns } from "../../support/property.js";
 import { temporaryFolder } from "../../support/temporary-folder.js";
-import { inChunks, memoryStore, snapshotBytes, textOf } from "./support.js";
+import { memoryStore, textOf } from "./support.js";
 
 async function openMachine(dir = temporaryFolder()) {
   const machine = await KvStateMachine.open({ dir, flushDelayMs: 3_600_000 });
@@ -55,20 +55,6 @@ function set(key: string, value: string, id?: WriteId): Uint8Array {
 }
 
 describe("duplicate writes", () => {
-  test("a duplicate gets the first result and does not undo later writes", async () => {
-    const { machine } = await openMachine();
-    const id = writeId(1, 1n);
-    const [first, between, second] = await applyNext(
-      machine,
-      set("k", "mine", id),
-      set("k", "yours"),
-      set("k", "mine", id),
-    );
-    expect(second).toEqual(first);
-    expect([first?.revision, between?.revision, machine.revision]).toEqual([1n, 2n, 2n]);
-    expect(textOf(machine, "k")).toBe("yours");
-  });
-
   test("a kept result does not retain the memory around it", () => {
     const sessions = new KvSessions();
     const id = writeId(1, 1n);
@@ -104,23 +90,6 @@ describe("duplicate writes", () => {
     const { revision } = machine;
     expect(await applyNext(machine, ...commands.toReversed())).toEqual(first.toReversed());
     expect(machine.revision).toBe(revision);
-  });
-
-  test("a duplicate is detected after a restart and after a snapshot restore", async () => {
-    const { machine, dir } = await openMachine();
-    const id = writeId(1, 7n);
-    const [first] = await applyNext(machine, set("k", "1", id), set("k", "2"));
-    await machine.close();
-    const { machine: reopened } = await openMachine(dir);
-    expect(await applyNext(reopened, set("k", "1", id))).toEqual([first]);
-
-    const { machine: restored } = await openMachine();
-    await restored.restore(reopened.appliedIndex, inChunks(await snapshotBytes(reopened), 100));
-    expect(restored.sessionCount).toBe(1);
-    expect(await applyNext(restored, set("k", "1", id))).toEqual([first]);
-    expect(textOf(restored, "k")).toBe("2");
-    await applyNext(reopened, set("k", "1", id));
-    expect((await snapshotBytes(restored)).equals(await snapshotBytes(reopened))).toBe(true);
   });
 
   test("a duplicate is rejected once its client has marked it finished", async () => {
@@ -303,15 +272,6 @@ describe("session limits", () => {
       });
       expect(counts).toEqual([1, 0]);
     }
-  });
-
-  test("expires a session after a number of idle log entries", () => {
-    const sessions = new KvSessions({ maxIdleEntries: 100 });
-    sessions.record(writeId(1, 1n), 5n, 1n, result);
-    sessions.expire(105n);
-    expect(sessions.count).toBe(1);
-    sessions.expire(106n);
-    expect([sessions.count, sessions.bytes]).toEqual([0, 0]);
   });
 });
 

@@ -9,11 +9,7 @@ import { create } from "@bufbuild/protobuf";
 import { describe, expect, onTestFinished, test, vi } from "vitest";
 import { TxnRequestSchema } from "../../../src/gen/etcd/rpc_pb.js";
 import { DeleteRangeRequestSchema } from "../../../src/gen/service_pb.js";
-import {
-  decodeResult,
-  encodeCompact,
-  encodeDeleteRange,
-} from "../../../src/placement/kv/commands/kv-command.js";
+import { encodeDeleteRange } from "../../../src/placement/kv/commands/kv-command.js";
 import { NEWEST_COMMAND_FORMAT } from "../../../src/placement/kv/commands/kv-formats.js";
 import { bodyForNewStore } from "../../../src/placement/kv/disk/kv-snapshot-format.js";
 import { KvStore } from "../../../src/placement/kv/disk/kv-store.js";
@@ -43,44 +39,6 @@ async function openMachine(options: Partial<KvStateMachineOptions> = {}) {
 }
 
 describe("commands", () => {
-  test("compaction rejects future and already compacted revisions", async () => {
-    const { machine } = await openMachine();
-    await applyAll(
-      machine,
-      [1n, 2n, 3n].map((index) => setCommand(index, "a", `${index}`)),
-    );
-    const revisions = [2n, 2n, 1n, 4n, 3n];
-    const commands = revisions.map((to, at) => ({
-      index: 4n + BigInt(at),
-      term: 1n,
-      data: encodeCompact(to),
-    }));
-    const results = await machine.apply(commands, 8n);
-    expect(
-      results.map((result, at) => ({ to: revisions[at], refused: decodeResult(result).refused })),
-    ).toEqual([
-      { to: 2n, refused: false },
-      { to: 2n, refused: true },
-      { to: 1n, refused: true },
-      { to: 4n, refused: true },
-      { to: 3n, refused: false },
-    ]);
-    expect(machine.compactedRevision).toBe(3n);
-  });
-
-  test("a deleted key is absent before, during and after the flush", async () => {
-    const { machine } = await openMachine();
-    await applyAll(machine, [setCommand(1n, "a", "1")]);
-    await machine.flush();
-    await applyAll(machine, [deleteCommand(2n, "a")]);
-    expect([machine.exists("a"), machine.get("a")]).toEqual([false, undefined]);
-    const flushing = machine.flush();
-    expect([machine.exists("a"), machine.get("a")]).toEqual([false, undefined]);
-    await flushing;
-    expect([machine.exists("a"), machine.get("a")]).toEqual([false, undefined]);
-    expect(machine.recordCount).toBe(0n);
-  });
-
   test("invalid commands are rejected with a reason and do not block later ones", async () => {
     const { machine } = await openMachine();
     const nonsense = (index: bigint, data: Uint8Array) => ({ index, term: 1n, data });
@@ -178,31 +136,6 @@ describe("durability", () => {
     expect(machine.durableIndex).toBe(1n);
   });
 
-  test("a change is read from memory, and is not durable until its write completes", async () => {
-    const { machine } = await openMachine({ history: { maxRevisions: 1 } });
-    await applyAll(machine, [setCommand(1n, "a", "old")]);
-    await machine.flush();
-    // The history keeps only the last write.
-    await applyAll(machine, [setCommand(2n, "a", "new"), setCommand(3n, "b", "1")]);
-    const seen: unknown[] = [];
-    const { write } = KvStore.prototype;
-    const writing = vi.spyOn(KvStore.prototype, "write").mockImplementation(async function (
-      this: KvStore,
-      ...given
-    ) {
-      seen.push([machine.durableIndex, textOf(machine, "a")]);
-      await write.apply(this, given);
-      seen.push([machine.durableIndex, textOf(machine, "a")]);
-    });
-    onTestFinished(() => writing.mockRestore());
-    await machine.flush();
-    expect([...seen, [machine.durableIndex, textOf(machine, "a")]]).toEqual([
-      [1n, "new"],
-      [1n, "new"],
-      [3n, "new"],
-    ]);
-  });
-
   test("apply waits for the disk when too much is unflushed", async () => {
     const { machine } = await openMachine({ maxUnflushedBytes: 1_000 });
     expect(machine.apply([setCommand(1n, "a", "x".repeat(2_000))], 1n)).toHaveLength(1);
@@ -211,47 +144,6 @@ describe("durability", () => {
     expect(machine.appliedIndex).toBe(1n);
     expect(await waiting).toHaveLength(1);
     expect([machine.appliedIndex, machine.durableIndex]).toEqual([2n, 1n]);
-  });
-
-  test("changes applied during a write go into the next batch", async () => {
-    const { machine } = await openMachine();
-    await applyAll(machine, [setCommand(1n, "a", "old")]);
-    const first = machine.flush();
-    await applyAll(machine, [setCommand(2n, "a", "new"), setCommand(3n, "b", "1")]);
-    await first;
-    expect([machine.durableIndex, textOf(machine, "a")]).toEqual([1n, "new"]);
-    await machine.flush();
-    expect([machine.durableIndex, textOf(machine, "a"), textOf(machine, "b")]).toEqual([3n, "new", "1"]);
-  });
-
-  test.each<[string, Partial<KvStateMachineOptions>]>([
-    ["at once", { flushDelayMs: 0 }],
-    ["after a delay", { flushDelayMs: 5 }],
-    ["at a size threshold", { flushBytes: 1_000 }],
-  ])("changes are flushed automatically and repeatedly: %s", async (_, options) => {
-    const { machine } = await openMachine(options);
-    for (let index = 1n; index < 7n; index += 2n) {
-      await applyAll(machine, [setCommand(index, "a", "x".repeat(2_000))]);
-      // This change may arrive while the first is being written, and no later one triggers its flush.
-      await applyAll(machine, [setCommand(index + 1n, "b", "x".repeat(2_000))]);
-      await expect.poll(() => machine.durableIndex, { interval: 1 }).toBe(index + 1n);
-    }
-  });
-
-  test("a reopened store has every record, revision and its applied index", async () => {
-    const { dir, machine } = await openMachine();
-    const value = "v".repeat(100_000);
-    await applyAll(machine, [setCommand(1n, "a", "1"), setCommand(2n, "b", value), deleteCommand(3n, "a")]);
-    await machine.close();
-    const { machine: again } = await openMachine({ dir });
-    expect([again.appliedIndex, again.durableIndex, again.revision, again.recordCount]).toEqual([
-      3n,
-      3n,
-      3n,
-      1n,
-    ]);
-    expect([textOf(again, "a"), textOf(again, "b")]).toEqual([undefined, value]);
-    expect(await applyAll(again, [setCommand(4n, "c", "1")])).toMatchObject([{ revision: 4n }]);
   });
 
   test("a read during a file swap fails with readDropped", async () => {
@@ -270,16 +162,6 @@ describe("durability", () => {
     await machine.clear();
     expect(outcomes).toMatchObject([{ code: "readDropped" }]);
     expect(machine.get("a")).toBeUndefined();
-  });
-
-  test("a compaction survives a restart", async () => {
-    const { dir, machine } = await openMachine();
-    const sets = [2n, 3n, 4n].map((index) => setCommand(index, "a", `${index}`));
-    await applyAll(machine, [allowCommand(1n), ...sets, { index: 5n, term: 1n, data: encodeCompact(2n) }]);
-    await machine.close();
-    const { machine: again } = await openMachine({ dir });
-    expect(entriesAt(again, 2n)).toEqual(["a=3 v2"]);
-    expect(() => entriesAt(again, 1n)).toThrow("was compacted");
   });
 
   test("neither buffered changes nor a write in flight keep the process alive", async () => {

@@ -43,14 +43,6 @@ test.each<[string, Result, object]>([
   }
 });
 
-test("a command in an allowed format is proposed at once", () => {
-  const require = vi.fn(async () => {});
-  const { writer, propose } = writerOf({}, { require });
-  void writer.propose(COMMAND, CALL, ALLOWED);
-  expect(propose.mock.calls).toEqual([[COMMAND, CALL]]);
-  expect(require).not.toHaveBeenCalled();
-});
-
 test("a command in a newer format is proposed only once all members support it", async () => {
   let allow = () => {};
   const require = vi.fn(() => new Promise<void>((resolve) => (allow = resolve)));

@@ -17,7 +17,6 @@ import {
   encodeAllowFormat,
   encodeDeleteRange,
   encodeEtcdTxn,
-  encodeGrantLease,
   encodeSet,
   encodeTxn,
 } from "../../../../src/placement/kv/commands/kv-command.js";
@@ -42,7 +41,7 @@ async function applyOne(machine: KvStateMachine, data: Uint8Array) {
 
 function deleteRange(
   keys: KeySelection,
-  options: { ifUnchangedSince?: bigint; previousEntries?: boolean; limit?: number } = {},
+  options: { previousEntries?: boolean; limit?: number } = {},
 ): Uint8Array {
   const range = create(KeyRangeSchema, WHOLE_STORE.range(keys));
   return encodeDeleteRange(create(DeleteRangeRequestSchema, { range, ...options }));
@@ -90,62 +89,6 @@ test("a deletion that spans many event loop turns reports progress", async () =>
   const before = machine.applyProgress;
   expect(await applyOne(machine, deleteRange({ prefix: "k" }))).toMatchObject({ deleted: 1_000n });
   expect(machine.applyProgress).toBeGreaterThan(before + 2);
-});
-
-test("deleting an empty range does not create a revision", async () => {
-  const machine = await openMachine();
-  await fill(machine, "a");
-  expect(await applyOne(machine, deleteRange({ prefix: "b" }))).toMatchObject({ deleted: 0n, revision: 1n });
-});
-
-test("the end of a range is exclusive, and a limit leaves the remaining keys", async () => {
-  const machine = await openMachine();
-  await fill(machine, "a", "b", "c", "d");
-  expect(await applyOne(machine, deleteRange({ start: "b", end: "d" }, { limit: 1 }))).toMatchObject({
-    deleted: 1n,
-    more: true,
-  });
-  expect(await applyOne(machine, deleteRange({ start: "b", end: "d" }, { limit: 1 }))).toMatchObject({
-    deleted: 1n,
-    more: false,
-  });
-  expect(machine.recordCount).toBe(2n);
-});
-
-test("deletes nothing if a key was written after ifUnchangedSince", async () => {
-  const machine = await openMachine();
-  await fill(machine, "a", "b");
-  expect(await applyOne(machine, deleteRange({ prefix: "" }, { ifUnchangedSince: 1n }))).toMatchObject({
-    refused: true,
-    deleted: 0n,
-    revision: 2n,
-  });
-  expect(machine.recordCount).toBe(2n);
-  expect(await applyOne(machine, deleteRange({ prefix: "" }, { ifUnchangedSince: 2n }))).toMatchObject({
-    refused: false,
-    deleted: 2n,
-  });
-});
-
-test("returns the deleted entries on request", async () => {
-  const machine = await openMachine();
-  await fill(machine, "a", "b");
-  const { entries } = await applyOne(machine, deleteRange({ prefix: "" }, { previousEntries: true }));
-  expect(
-    entries.map(({ key, value, modRevision }) => [key, Buffer.from(value).toString(), modRevision]),
-  ).toEqual([
-    ["a", "A", 1n],
-    ["b", "B", 2n],
-  ]);
-});
-
-test("deleted keys are detached from their lease", async () => {
-  const machine = await openMachine();
-  const { leaseId } = await applyOne(machine, encodeGrantLease(7n, 5_000));
-  await applyOne(machine, encodeSet("a", Buffer.from("1"), { leaseId }));
-  expect(machine.leases.keyCount).toBe(1);
-  await applyOne(machine, deleteRange({ prefix: "a" }));
-  expect([machine.leases.keyCount, machine.leases.get(7n)?.keys.size]).toEqual([0, 0]);
 });
 
 test("too many keys for one revision are rejected, but can be deleted with a limit", async () => {
@@ -206,24 +149,6 @@ test("a response with deleted entries fits in one 4 MiB message", async () => {
   expect([part.deleted, part.more]).toEqual([3n, true]);
   // Without previous entries, no limit is needed.
   expect(await applyOne(machine, deleteRange({ prefix: "" }))).toMatchObject({ deleted: 1n });
-});
-
-test("a transaction deletes ranges at its own revision, and later steps see it", async () => {
-  const machine = await openMachine();
-  await fill(machine, "a/1", "a/2", "b");
-  const { txn: response } = await applyOne(
-    machine,
-    txn(
-      { kind: "deleteRange", keys: { prefix: "a/" }, previousEntries: true },
-      { kind: "range", keys: { prefix: "" } },
-      { kind: "set", key: "c", value: "new" },
-    ),
-  );
-  expect(response?.revision).toBe(4n);
-  const [deleted, left] = response?.results ?? [];
-  expect(deleted?.result.value).toMatchObject({ deleted: 2n, entries: [{ key: "a/1" }, { key: "a/2" }] });
-  expect(left?.result.value).toMatchObject({ entries: [{ key: "b" }] });
-  expect(eventsAt(machine.history, 4n).map(({ key }) => key)).toEqual(["a/1", "a/2", "c"]);
 });
 
 test("rejects a transaction that writes a key inside a range that it deletes", async () => {

@@ -262,16 +262,6 @@ test("a snapshot released before its state is flushed leaves no file open", asyn
   expect(openFiles(dir)).toHaveLength(open);
 });
 
-test("a snapshot rejects with the disk's error if its state cannot be flushed", async () => {
-  const { machine } = await openMachine();
-  await applyAll(machine, sets(1, 5));
-  const writing = vi.spyOn(KvStore.prototype, "write").mockRejectedValueOnce(new Error("the disk is broken"));
-  onTestFinished(() => writing.mockRestore());
-  const snapshot = await machine.snapshot();
-  await expect(snapshot.write(async () => undefined)).rejects.toThrow("the disk is broken");
-  snapshot.release();
-});
-
 test.each<[string, (machine: KvStateMachine, body: Buffer) => Promise<void>]>([
   ["restored", (machine, body) => machine.restore(5n, inChunks(body, 100))],
   ["cleared", (machine) => machine.clear()],

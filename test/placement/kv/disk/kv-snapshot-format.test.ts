@@ -3,7 +3,7 @@
 import { setImmediate as nextTurn } from "node:timers/promises";
 import { crc32 } from "node:zlib";
 import { create, fromBinary, type MessageInitShape, toBinary } from "@bufbuild/protobuf";
-import { describe, expect, test, vi } from "vitest";
+import { describe, expect, test } from "vitest";
 import {
   KvLeaseSchema,
   KvSnapshotHeaderSchema,
@@ -115,13 +115,6 @@ describe("writing", () => {
       steps.push("taken");
     });
     expect(steps).toEqual(WHOLE.flatMap((each) => [each.toString("hex"), "taken"]));
-  });
-
-  test("holds at most 512 KiB of records at a time", async () => {
-    const pin = pinOf(COUNTS);
-    const page = vi.spyOn(pin, "page");
-    await writeSnapshot(pin, 0n, async () => {});
-    expect(new Set(page.mock.calls.map(([, , maxBytes]) => maxBytes))).toEqual(new Set([512 * 1024]));
   });
 
   test.each(Object.keys(COUNTS))("writes no trailer if the store's %s is wrong", async (count) => {

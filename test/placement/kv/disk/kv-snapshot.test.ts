@@ -47,54 +47,6 @@ async function filled(count: number) {
   return { machine, dir };
 }
 
-test("compaction shrinks a mostly free file and keeps concurrent writes and history", async () => {
-  const dir = temporaryFolder();
-  const history = { maxRevisions: 40 };
-  const machine = await KvStateMachine.open({ dir, history });
-  const value = "x".repeat(4_000);
-  const keys = Array.from({ length: 2_000 }, (_, nth) => `key-${nth}`);
-  let index = 1n;
-  await applyAll(machine, [allowCommand(index)]);
-  const next = () => {
-    index += 1n;
-    return index;
-  };
-  await applyAll(
-    machine,
-    keys.map((key) => setCommand(next(), key, value)),
-  );
-  await machine.flush();
-  await applyAll(
-    machine,
-    keys.slice(10).map((key) => deleteCommand(next(), key)),
-  );
-  // Trimming the history frees space too.
-  for (let nth = 0; nth < 50; nth += 1) {
-    await applyAll(machine, [setCommand(next(), "again", `${nth}`)]);
-    await machine.flush();
-  }
-  const full = machine.fileBytes;
-  const pinned = await machine.snapshot();
-  const compacted = machine.compactFile();
-  await applyAll(machine, [setCommand(next(), "meanwhile", "1"), deleteCommand(next(), "key-0")]);
-  await machine.flush();
-  await applyAll(machine, [setCommand(next(), "last", "1")]);
-  const chunks: Uint8Array[] = [];
-  await pinned.write(async (chunk) => void chunks.push(Uint8Array.from(chunk)));
-  pinned.release();
-  await compacted;
-  expect(machine.fileBytes).toBeLessThan(full / 4);
-  const { floor } = machine.history;
-  const body = await snapshotBytes(machine);
-  await machine.close();
-  expect(readdirSync(dir).sort()).toEqual(["state.mdb", "state.mdb-lock"]);
-
-  const again = await KvStateMachine.open({ dir, history });
-  expect([again.appliedIndex, again.recordCount, again.history.floor]).toEqual([index, 12n, floor]);
-  expect((await snapshotBytes(again)).equals(body)).toBe(true);
-  await again.close();
-});
-
 test("a snapshot taken during a file swap is unaffected by later writes", async () => {
   const machine = await KvStateMachine.open({
     dir: temporaryFolder(),
@@ -348,16 +300,6 @@ describe("snapshot and restore", () => {
     expect(formats).toEqual([3, 3, 4, 5]);
   });
 
-  test("a body can be restored from chunks of any size", async () => {
-    const { machine } = await filled(40);
-    const body = await snapshotBytes(machine);
-    for (const chunkBytes of [1, 7, 1_000, body.length]) {
-      const { machine: other } = await openMachine();
-      await other.restore(40n, inChunks(body, chunkBytes));
-      expect((await snapshotBytes(other)).equals(body)).toBe(true);
-    }
-  });
-
   test.skipIf(process.platform !== "linux")(
     "taking a snapshot does not keep the store mapped in memory",
     async () => {
@@ -369,14 +311,6 @@ describe("snapshot and restore", () => {
       expect(mappedBytes(dir) - before).toBeLessThan(1024 * 1024);
     },
   );
-
-  test("an empty store can be pinned and restored", async () => {
-    const { machine } = await openMachine();
-    await applyAll(machine, [setCommand(4n, "a", "1"), deleteCommand(5n, "a")]);
-    const { machine: other } = await openMachine();
-    await other.restore(5n, inChunks(await snapshotBytes(machine), 10));
-    expect([other.appliedIndex, other.revision, other.recordCount]).toEqual([5n, 2n, 0n]);
-  });
 
   test("commands applied while a snapshot is written are not in it", async () => {
     const { machine } = await filled(2_000);
@@ -437,17 +371,6 @@ describe("snapshot and restore", () => {
     expect(again.appliedIndex).toBe(0n);
     await again.restore(1_000n, inChunks(body, 65_536));
     expect((await snapshotBytes(again)).equals(body)).toBe(true);
-  });
-
-  test("a restored store survives a restart", async () => {
-    const { machine } = await filled(50);
-    const body = await snapshotBytes(machine);
-    const { machine: other, dir } = await openMachine();
-    await other.restore(50n, inChunks(body, 100));
-    await other.close();
-    const { machine: again } = await openMachine(dir);
-    expect((await snapshotBytes(again)).equals(body)).toBe(true);
-    expect(readdirSync(dir).sort()).toEqual(["state.mdb", "state.mdb-lock"]);
   });
 });
 

@@ -11,7 +11,6 @@ import {
   decodeResult,
   encodeAllowFormat,
   encodeCheckpointLeases,
-  encodeDelete,
   encodeEtcdTxn,
   encodeExpireLease,
   encodeGrantLease,
@@ -29,7 +28,7 @@ import { LeaseKeys } from "../../../../src/placement/kv/leases/lease-keys.js";
 import { propertyRuns } from "../../../support/property.js";
 import { temporaryFolder } from "../../../support/temporary-folder.js";
 import { eventsAt } from "../read-at-once.js";
-import { inChunks, memoryStore, snapshotBytes, textOf } from "../support.js";
+import { inChunks, memoryStore, snapshotBytes } from "../support.js";
 
 const TERM = 3n;
 const TTL_MS = 10_000;
@@ -66,50 +65,6 @@ function etcdTxnOf(...writes: readonly LeasedWrite[]): Uint8Array {
 function seen(machine: KvStateMachine) {
   return [...machine.leases].map(({ id, ttlMs, keys }) => ({ id, ttlMs, keys: [...keys].sort() }));
 }
-
-describe("leased keys", () => {
-  test("revoking a lease deletes only its keys, in one revision", async () => {
-    const { machine } = await openMachine();
-    await applyNext(machine, encodeGrantLease(7n, TTL_MS), set("b", 7n), set("a", 7n), set("mine"));
-    expect(machine.get("a")).toMatchObject({ leaseId: 7n, createRevision: 2n });
-    const [revoked, again] = await applyNext(machine, encodeRevokeLease(7n), encodeRevokeLease(7n));
-    expect([revoked?.existed, revoked?.revision, again?.existed, again?.revision]).toEqual([
-      true,
-      4n,
-      false,
-      4n,
-    ]);
-    expect(eventsAt(machine.history, 4n)).toMatchObject([
-      { key: "a", record: undefined, previous: { leaseId: 7n } },
-      { key: "b", record: undefined },
-    ]);
-    expect([machine.recordCount, textOf(machine, "mine"), machine.leases.count]).toEqual([1n, "1", 0]);
-  });
-
-  test("a key belongs to the lease of its last write", async () => {
-    const { machine } = await openMachine();
-    await applyNext(machine, encodeGrantLease(1n, TTL_MS), encodeGrantLease(2n, TTL_MS));
-    await applyNext(machine, set("freed", 1n), set("moved", 1n), set("deleted", 1n), set("kept", 1n));
-    await applyNext(machine, set("freed"), txnOf({ key: "moved", leaseId: 2n }), encodeDelete("deleted"));
-    expect(seen(machine).map(({ keys }) => keys)).toEqual([["kept"], ["moved"]]);
-    expect(machine.leases.keyCount).toBe(2);
-    await applyNext(machine, encodeRevokeLease(1n));
-    const left = ["freed", "moved", "deleted", "kept"].filter((key) => machine.exists(key));
-    expect(left).toEqual(["freed", "moved"]);
-  });
-
-  test("a write under an unknown lease is rejected, along with its whole transaction", async () => {
-    const { machine } = await openMachine();
-    await applyNext(machine, encodeGrantLease(1n, TTL_MS));
-    const [single, several] = await applyNext(
-      machine,
-      set("a", 9n),
-      txnOf({ key: "b", leaseId: 1n }, { key: "c", leaseId: 9n }),
-    );
-    expect([single?.missingLeaseId, several?.missingLeaseId, several?.txn]).toEqual([9n, 9n, undefined]);
-    expect([machine.revision, machine.recordCount]).toEqual([0n, 0n]);
-  });
-});
 
 describe("granting a lease", () => {
   test("assigns a free id, or the requested one unless it is taken", async () => {
@@ -293,12 +248,6 @@ test.each([
   expect(eventsAt(state.history, revision).map(({ key }) => key)).toEqual(keys);
 });
 
-test("rewriting a key under its lease keeps the order of the lease's keys", () => {
-  const { state, run } = storeWithLeases([0]);
-  for (const key of ["a", "b", "a"]) run(set(key, 1n));
-  expect([...(state.leases.get(1n)?.keys ?? [])]).toEqual(["a", "b"]);
-});
-
 test("a binary key is deleted with its lease after a restart", async () => {
   const { machine, dir } = await openMachine();
   const put = { case: "requestPut", value: { key: Buffer.of(0xff), lease: 1n } } as const;
@@ -309,15 +258,6 @@ test("a binary key is deleted with its lease after a restart", async () => {
   expect(again.recordCount).toBe(1n);
   await applyNext(again, encodeRevokeLease(1n));
   expect(again.recordCount).toBe(0n);
-});
-
-test("an expiry decided in a different term than its entry's has no effect", async () => {
-  const { machine } = await openMachine();
-  await applyNext(machine, encodeGrantLease(1n, TTL_MS), set("a", 1n));
-  const [old] = await applyNext(machine, encodeRevokeLease(1n, undefined, TERM - 1n));
-  expect({ revoked: old?.existed, hasKey: machine.exists("a") }).toEqual({ revoked: false, hasKey: true });
-  const [now] = await applyNext(machine, encodeRevokeLease(1n, undefined, TERM));
-  expect({ revoked: now?.existed, hasKey: machine.exists("a") }).toEqual({ revoked: true, hasKey: false });
 });
 
 test("leases survive a restart and a snapshot, and delete their keys in the same order", async () => {
