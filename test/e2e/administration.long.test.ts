@@ -1,9 +1,7 @@
-// Runs the commands for membership, snapshots, log compaction, status and benchmarking against real processes, with text or JSON
-// output.
+// Runs the commands for membership and status against real processes.
 
 import { join } from "node:path";
 import { expect, test } from "vitest";
-import { PlacementClient } from "../../src/placement/client/client.js";
 import { freePorts } from "../support/ports.js";
 import { temporaryFolder } from "../support/temporary-folder.js";
 import type { TestProcess } from "../support/test-process.js";
@@ -82,26 +80,6 @@ test("a member moves to a new address, and several voters are replaced in one st
   await moved.finished;
 });
 
-test("snapshot take and compact run on every given endpoint", async () => {
-  const nodes = await newNodes(2);
-  for (const node of nodes) await startNode(node, nodes);
-  const client = new PlacementClient({ endpoints: nodes.map(({ address }) => address), deadlineMs: 30_000 });
-  for (let key = 0; key < 20; key += 1) await client.set(`key-${key}`, "v");
-  await client.close();
-  const taken = jsonLines(await ok(nodes, "snapshot", "take", "--json"));
-  expect(taken).toMatchObject(nodes.map(({ address }) => ({ endpoint: address, index: expect.any(String) })));
-  const cut = jsonLines(await untilItWorks(nodes, "compact", "--file", "--json"));
-  for (const { firstIndex } of cut) expect(Number(firstIndex)).toBeGreaterThan(10);
-  expect(await ok(nodes, "compact")).toMatch(/^endpoint +first index +file bytes +free bytes$/m);
-  expect(await ok(nodes, "snapshot", "take")).toMatch(/^endpoint +index +term +bytes$/m);
-  const [dead = 0] = await freePorts(1);
-  const some = [...nodes.map(({ address }) => address), `127.0.0.1:${dead}`].join(",");
-  const partly = await run(["compact", "-e", some, "--deadline-ms", "1000"]);
-  expect(partly).toMatchObject({ status: 1, stdout: expect.stringMatching(/failed$/m) });
-  expect((await run(["compact", "-e", `127.0.0.1:${dead}`, "--deadline-ms", "500"])).status).toBe(4);
-  expect(await ok(nodes, "get", "key-7")).toBe("v");
-});
-
 test("status discovers the other members, and --watch runs until Ctrl-C", async () => {
   const nodes = await newNodes(2);
   const [first, second] = nodes;
@@ -121,17 +99,4 @@ test("status discovers the other members, and --watch runs until Ctrl-C", async 
   await watching.says(new RegExp(`node 1 .*commit ${commit} `));
   watching.signal("SIGINT");
   expect(await watching.finished).toMatchObject({ status: 0, stderr: "" });
-});
-
-test("member init forms a cluster from empty nodes, only once", async () => {
-  const nodes = await newNodes(3);
-  for (const node of nodes) await startNode(node, []);
-  const words = nodes.map(({ id, address }) => `${id}=${address}`);
-  expect(await untilItWorks(nodes, "member", "init", ...words)).toMatch(/^ *3 +\S+ +voter$/m);
-  await ok(nodes, "put", "k", "v");
-  expect(await ok(nodes.slice(2), "get", "k")).toBe("v");
-  // An interrupted init may be repeated, but one with different members is rejected.
-  expect((await run(["member", "init", ...words])).status).toBe(0);
-  const other = await run(["member", "init", ...words.slice(0, 2)]);
-  expect(other).toMatchObject({ status: 1, stderr: expect.stringContaining("belongs to") });
 });

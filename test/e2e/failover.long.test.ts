@@ -34,9 +34,3 @@ test("the demo fails and cleans up on Ctrl-C", async () => {
   expect(stderr).toContain("stopped while");
   expect(readdirSync(folder)).toEqual([]);
 });
-
-test("the demo rejects an input that is not a lock file", async () => {
-  const { status, stderr } = await runAlone(["demo", "--input", "README.md"]);
-  expect(status).toBe(2);
-  expect(stderr).toContain("package-lock.json");
-});

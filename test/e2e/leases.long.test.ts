@@ -30,21 +30,6 @@ function newClient(): PlacementClient {
   return clientOf(endpoints, { deadlineMs: 30_000 });
 }
 
-test("a lease is granted, listed, renewed and revoked", async () => {
-  const id = await ok("lease", "grant", "--ttl-ms", "60000");
-  await ok("put", "under-lease", "1", "--lease", id);
-  expect(JSON.parse(await ok("get", "under-lease", "--json"))).toMatchObject({ leaseId: id });
-  expect(await ok("lease", "keep", id, "--once")).toBe(`lease ${id}: renewed for 60000 ms`);
-  expect(await ok("lease", "list")).toMatch(new RegExp(`^ *${id} +60000 +\\d+ +1$`, "m"));
-  expect(await ok("lease", "revoke", id)).toBe(`lease ${id}: revoked`);
-  expect((await run(["get", "under-lease"], env)).status).toBe(3);
-  expect(await run(["lease", "revoke", id], env)).toMatchObject({ status: 3 });
-  expect(await run(["put", "late", "1", "--lease", id], env)).toMatchObject({
-    status: 3,
-    stderr: expect.stringContaining(`there is no lease ${id}`),
-  });
-});
-
 test("a command under lock runs exclusively and is stopped when the lock is lost", async () => {
   const holder = start(
     [

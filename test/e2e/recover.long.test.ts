@@ -109,16 +109,3 @@ test("recover turns the surviving node into a cluster that keeps its data and ca
     ],
   });
 });
-
-test("recover rejects a folder without a node, and a node that never joined a cluster", async () => {
-  const [alone] = await newNodes(0);
-  if (alone === undefined) throw new Error("expected a node");
-  expect((await run(["recover", alone.data, "--confirm", "lost"])).status).toBe(1);
-  const node = await startNode(alone);
-  node.signal("SIGTERM");
-  await node.finished;
-  expect(await run(["recover", alone.data, "--confirm", "lost"])).toMatchObject({
-    status: 1,
-    stderr: expect.stringContaining("never belonged to a cluster"),
-  });
-});

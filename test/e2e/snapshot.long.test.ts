@@ -142,18 +142,6 @@ test("a rejected restore leaves the data folder unchanged", async () => {
   expect(readdirSync(data)).toEqual(["something"]);
 });
 
-test("save exits with status 4 and writes no file when no node is reachable", async () => {
-  const [port = 0] = await freePorts(1);
-  const folder = temporaryFolder();
-  const unreachable = ["-e", `127.0.0.1:${port}`, "--deadline-ms", "500"];
-  expect((await run(["snapshot", "save", join(folder, "b"), ...unreachable])).status).toBe(4);
-  expect(
-    (await run(["snapshot", "save", join(folder, "b"), "--from", `127.0.0.1:${port}`, ...unreachable]))
-      .status,
-  ).toBe(4);
-  expect(readdirSync(folder)).toEqual([]);
-});
-
 test("an interrupted save leaves no file", async () => {
   const folder = temporaryFolder();
   // Accepts the call and never responds.

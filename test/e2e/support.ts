@@ -75,8 +75,6 @@ export interface SharedCluster {
   readonly folder: string;
   readonly cluster: TestProcess;
   readonly endpoints: readonly string[];
-  /** The HTTP base URL of the first node. */
-  readonly httpBase: string;
   /** Environment variables that point commands at the cluster. */
   readonly env: NodeJS.ProcessEnv;
   readonly stop: () => Promise<void>;
@@ -94,7 +92,6 @@ export async function startCluster(): Promise<SharedCluster> {
     folder,
     cluster,
     endpoints,
-    httpBase: `http://127.0.0.1:${httpPort}`,
     env: { PLACEMENT_ENDPOINTS: endpoints.join(","), PLACEMENT_DEADLINE_MS: "60000" },
     stop: async () => {
       await cluster.stop("SIGINT");
