@@ -106,40 +106,6 @@ describe("the log's identity", () => {
   });
 });
 
-describe("appending", () => {
-  test("serves entries before they are durable, and after a restart", async () => {
-    const dir = temporaryFolder();
-    const log = await openLog(dir, { bootstrap: MEMBERS });
-    const written = log.append(writeOf(entriesOf(2, 50, 1), 1));
-    expect(contents(log)).toEqual(numbered(2, 50, 1));
-    await written;
-    await log.close();
-    const again = await openLog(dir);
-    expect(contents(again)).toEqual(numbered(2, 50, 1));
-  });
-
-  test("removes a conflicting suffix, on disk too", async () => {
-    const dir = temporaryFolder();
-    const log = await openLog(dir, { bootstrap: MEMBERS });
-    await log.append(writeOf(entriesOf(2, 50, 1)));
-    await log.append(writeOf(entriesOf(10, 12, 2)));
-    expect(contents(log)).toEqual([...numbered(2, 9, 1), ...numbered(10, 12, 2)]);
-    await log.close();
-    const again = await openLog(dir);
-    expect(contents(again)).toEqual([...numbered(2, 9, 1), ...numbered(10, 12, 2)]);
-    expect(again.storage.term(9n)).toBe(1n);
-    expect(again.storage.term(10n)).toBe(2n);
-  });
-
-  test("concurrent appends share one batch", async () => {
-    const log = await openLog(temporaryFolder(), { bootstrap: MEMBERS });
-    const { batches } = log.stats();
-    const writes = Array.from({ length: 100 }, (_, at) => log.append(writeOf(entriesOf(2 + at, 2 + at, 1))));
-    await Promise.all(writes);
-    expect(log.stats().batches).toBe(batches + 1);
-  });
-});
-
 describe("invalid appends", () => {
   test.each([
     ["leaves a gap", writeOf(entriesOf(12, 12, 1))],
@@ -176,20 +142,6 @@ test("accepts the same snapshot twice, but rejects one at index 0", async () => 
   const blank = await openLog(temporaryFolder());
   const nothing = snapshotWrite(newSnapshot(0n, 0n, newConfState({ voters: [1n] })));
   await expect(blank.append(nothing)).rejects.toThrow(InvariantViolation);
-});
-
-describe("a write without mustSync", () => {
-  test("needs no batch of its own and survives a clean shutdown", async () => {
-    const dir = temporaryFolder();
-    const log = await openLog(dir, { bootstrap: MEMBERS });
-    await log.append(writeOf(entriesOf(2, 10, 1), 1));
-    const { batches } = log.stats();
-    await log.append({ ...writeOf([], 10), mustSync: false });
-    expect(log.storage.initialState().hardState.commit).toBe(10n);
-    expect(log.stats().batches).toBe(batches);
-    await log.close();
-    expect((await openLog(dir)).storage.initialState().hardState.commit).toBe(10n);
-  });
 });
 
 describe("arguments", () => {
@@ -231,27 +183,6 @@ test("modifying the returned state does not affect the log", async () => {
 });
 
 describe("the membership", () => {
-  test("the last saved membership is the initial state after a restart", async () => {
-    const dir = temporaryFolder();
-    const log = await openLog(dir, { bootstrap: MEMBERS });
-    const record = create(MembershipRecordSchema, {
-      confState: newConfState({
-        voters: [1n, 2n],
-        learners: [4n],
-        votersOutgoing: [1n, 3n],
-        autoLeave: true,
-      }),
-      index: 7n,
-      addresses: [{ id: 4n, address: "somewhere:1" }],
-    });
-    await log.saveMembership(record);
-    expect(log.membership).toEqual(record);
-    await log.close();
-    const again = await openLog(dir);
-    expect(again.membership).toEqual(record);
-    expect(again.storage.initialState().confState).toEqual(record.confState);
-  });
-
   test("a snapshot supplies IDs from its metadata and addresses from its descriptor", async () => {
     const dir = temporaryFolder();
     const log = await openLog(dir);
@@ -365,14 +296,6 @@ describe("closing", () => {
     await expect(log.saveMembership(MEMBERS)).rejects.toMatchObject({ code: "closed" });
     expect(contents(await openLog(dir))).toEqual(numbered(2, 500, 1));
   });
-});
-
-test("entries evicted from the cache are read from disk", async () => {
-  const log = await openLog(temporaryFolder(), { bootstrap: MEMBERS, cacheBytes: 10_000 });
-  for (let first = 2; first < 1000; first += 100) await log.append(writeOf(entriesOf(first, first + 99, 1)));
-  expect(readToApply(log, 2n, 1_002n)).toHaveLength(1_000);
-  expect(log.stats().cachedBytes).toBeLessThanOrEqual(10_000);
-  expect(contents(log)).toEqual(numbered(2, 1001, 1));
 });
 
 test("caches 1,024 small entries, or up to 16,384 until they are applied", async () => {

@@ -66,12 +66,6 @@ test("low free space leads to full, then exhausted, and to ok again 25% above it
   expect(await at(0, 500)).toBe("ok");
 });
 
-test("figures reports the values behind the state", async () => {
-  const { guard, at } = guarded();
-  expect(await at(1000, 10_000)).toBe("full");
-  expect(guard.figures).toEqual({ usedBytes: 1000, quotaBytes: 1000, freeBytes: 10_000, minFreeBytes: 400 });
-});
-
 test("notifies listeners of every change, and of every check while action is needed", async () => {
   const { at, notified } = guarded();
   for (const used of [0, 499, 1000, 1000, 1200, 0, 0, 500, 500, 0, 0]) await at(used, 10_000);

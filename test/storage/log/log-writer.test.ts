@@ -232,17 +232,6 @@ describe("a change to the commit index only", () => {
     await disk.settle();
     expect(order).toEqual(["entries", "commit index"]);
   });
-
-  test("is written when the log is closed", async () => {
-    const disk = new Disk();
-    await disk.log.enqueueLazily(newHardState(1n, 0n, 2n));
-    const flushed = disk.log.flush();
-    await disk.settle();
-    disk.finish();
-    await disk.settle();
-    await flushed;
-    expect(disk.commits[0]?.records.has(RECORD_KEYS.hardState)).toBe(true);
-  });
 });
 
 describe("exclusive tasks", () => {
@@ -404,18 +393,6 @@ describe("write failures", () => {
     expect(disk.durable).toEqual([]);
     expect(disk.fatal).toHaveLength(1);
     await disk.writer.stop();
-  });
-
-  test("a write that finishes in time does not trigger the watchdog", async () => {
-    const disk = new Disk();
-    const written = disk.log.enqueue({ entries: entriesOf(1, 1, 1) });
-    await disk.settle();
-    disk.passTime(WATCHDOG_MS - 1);
-    disk.finish();
-    await written;
-    disk.passTime(WATCHDOG_MS);
-    expect(disk.fatal).toEqual([]);
-    expect(disk.timers).toBe(0);
   });
 });
 

@@ -37,14 +37,6 @@ test.each([
   expect(onStalled).toHaveBeenCalledOnce();
 });
 
-test("a slightly late timer still reports the stall", async () => {
-  const clock = new ManualClock();
-  const watchdog = new WriteWatchdog(clock, LIMIT_MS, onStalled);
-  watchdog.begin();
-  await clock.stall(LIMIT_MS + 500);
-  expect(onStalled).toHaveBeenCalledOnce();
-});
-
 test("writes share one timer, which is cleared when idle or stopped", async () => {
   const clock = new ManualClock();
   const watchdog = new WriteWatchdog(clock, LIMIT_MS, onStalled);

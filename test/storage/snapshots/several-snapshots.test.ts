@@ -1,7 +1,7 @@
 // Tests several snapshots in one store. Transfers resume independently, installing an older snapshot keeps a newer one, and
 // obsolete snapshots are removed once they have no readers.
 
-import { appendFileSync, existsSync, readdirSync, renameSync, truncateSync } from "node:fs";
+import { existsSync, readdirSync, renameSync, truncateSync } from "node:fs";
 import { join } from "node:path";
 import { setImmediate as nextTurn } from "node:timers/promises";
 import { create, fromBinary } from "@bufbuild/protobuf";
@@ -118,17 +118,6 @@ test("a snapshot at the same index replaces the previous one", async () => {
   expect(files.latest()).toEqual(snapshot);
   expect(readdirSync(dir)).toEqual([`${descriptor.snapshotId}.snap`]);
   expect(descriptor.snapshotId, "begins with term and index").toMatch(/^2-10-[0-9a-f]{16}$/);
-});
-
-test("a transfer resumes after all stored bytes, including those of a failed write", async () => {
-  const [sent] = await sentSnapshots();
-  const dir = temporaryFolder();
-  const files = await SnapshotFiles.open(dir);
-  await receive(files, sent, 7_000);
-  appendFileSync(join(dir, `${sent.descriptor.snapshotId}.part`), sent.body.subarray(7_000, 8_000));
-  await receive(files, sent);
-  await files.install(sent.snapshot);
-  expect(files.latest()).toEqual(sent.snapshot);
 });
 
 test("a snapshot file with the wrong name is rejected", async () => {

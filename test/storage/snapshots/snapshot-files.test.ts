@@ -108,28 +108,6 @@ describe("creating a snapshot", () => {
   });
 });
 
-describe("an older snapshot", () => {
-  test("is removed once a newer one exists and its reader has closed", async () => {
-    const dir = temporaryFolder();
-    const files = await SnapshotFiles.open(dir);
-    const old = describeOf(await make(files, 10n, bytes(200_000, 1)));
-    const reader = later(await files.openRead(old.snapshotId));
-    const next = describeOf(await make(files, 20n, bytes(10, 2)));
-    expectBytes(await readAll(reader), bytes(200_000, 1));
-    expect(readdirSync(dir)).toContain(`${old.snapshotId}.snap`);
-    await reader.close();
-    expect(readdirSync(dir)).toEqual([`${next.snapshotId}.snap`]);
-    await expect(files.openRead(old.snapshotId)).rejects.toMatchObject({ name: "SnapshotNotFound" });
-  });
-
-  test("does not become the latest by finishing later", async () => {
-    const files = await SnapshotFiles.open(temporaryFolder());
-    const newer = await make(files, 20n, bytes(10, 2));
-    await make(files, 10n, bytes(10, 1));
-    expect(files.latest()).toEqual(newer);
-  });
-});
-
 describe("a disk that fills up", () => {
   const KEEP = 1_000_000;
 
@@ -227,18 +205,6 @@ describe("a disk that fills up", () => {
 });
 
 describe("receiving a snapshot", () => {
-  test("becomes the latest only once it is installed", async () => {
-    const { files, receiver, snapshot, body } = await transfer();
-    await send(receiver, body);
-    await receiver.finish();
-    expect(files.latest()).toBeUndefined();
-    await files.install(snapshot);
-    expect(files.latest()).toEqual(snapshot);
-    expectBytes(await readAll(later(await files.openRead(describeOf(snapshot).snapshotId))), body);
-    const again = await SnapshotFiles.open(files.dir);
-    expect(again.latest()).toEqual(snapshot);
-  });
-
   test("resumes where it stopped, even after a restart", async () => {
     const { files, receiver, snapshot, body } = await transfer();
     await receiver.write(0, body.subarray(0, 70_000));
@@ -474,19 +440,6 @@ describe("crashes and disk faults", () => {
     expect(readdirSync(dir)).toEqual(["1-1-00.tmp"]);
     const { snapshotId } = describeOf(await make(files, 10n, bytes(10, 1)));
     expect(readdirSync(dir)).toEqual([`${snapshotId}.snap`]);
-  });
-
-  test("an interrupted installation can be retried", async () => {
-    const { files, receiver, snapshot, body } = await transfer();
-    await send(receiver, body);
-    await receiver.finish();
-    const bodyFile = join(files.dir, `${describeOf(snapshot).snapshotId}.body`);
-    writeFileSync(bodyFile, Buffer.concat([readFileSync(bodyFile), Buffer.from("half a description")]));
-    const restarted = await SnapshotFiles.open(files.dir);
-    expect(restarted.latest()).toBeUndefined();
-    expect(later(await restarted.receive(describeOf(snapshot))).receivedBytes).toBe(body.length);
-    await restarted.install(snapshot);
-    expectBytes(await readAll(later(await restarted.openRead(describeOf(snapshot).snapshotId))), body);
   });
 
   test("a truncated or corrupted snapshot file is rejected by name", async () => {

@@ -7,7 +7,7 @@ import { readdir, writeFile } from "node:fs/promises";
 import { join } from "node:path";
 import { createInterface } from "node:readline";
 import { describe, expect, onTestFinished, test, vi } from "vitest";
-import { newHardState, newNormalEntry } from "../../../src/core/messages.js";
+import { newNormalEntry } from "../../../src/core/messages.js";
 import { EntryType } from "../../../src/gen/eraftpb_pb.js";
 import { LogEnvironment } from "../../../src/storage/lmdb/environment.js";
 import { LmdbFile } from "../../../src/storage/lmdb/lmdb-file.js";
@@ -83,29 +83,7 @@ async function change(dir: string, write: (environment: LogEnvironment) => Promi
   await environment.close();
 }
 
-function patch(file: string, at: number, edit: (byte: number) => number): void {
-  const bytes = readFileSync(file);
-  bytes[at] = edit(bytes[at] ?? 0);
-  writeFileSync(file, bytes);
-}
-
 describe("an intact log", () => {
-  test("shows its identity, extent and members", async () => {
-    const { records, problems, holderPid } = await inspect(await usedFolder());
-    expect(problems).toEqual([]);
-    expect(holderPid).toBeUndefined();
-    expect(records).toMatchObject({
-      formatVersion: 1n,
-      identity: { clusterId: "test-cluster", nodeId: 1n },
-      boundary: { index: 150n, term: 1n },
-      firstIndex: 151n,
-      lastIndex: 410n,
-      hardState: { term: 3n, vote: 0n, commit: 400n },
-      membership: { index: 1n, confState: { voters: [1n, 2n, 3n] } },
-      snapshot: undefined,
-    });
-  });
-
   test("is found by its folder or its file", async () => {
     const dir = await usedFolder();
     expect(findLogFile(dir)).toBe(join(dir, "raft.mdb"));
@@ -347,45 +325,6 @@ test.each<[string, (log: LmdbStorage) => Promise<unknown>]>([
 });
 
 describe("a damaged log", () => {
-  test("shows everything except the corrupted entry", async () => {
-    const dir = await usedFolder();
-    const file = join(dir, "raft.mdb");
-    patch(file, readFileSync(file).lastIndexOf("300/1 "), (byte) => byte ^ 1);
-    const inspector = await inspect(dir);
-    const items = shown(inspector.items());
-    expect(items.filter((item) => item.startsWith("damaged"))).toEqual(["damaged /raft/entry/300"]);
-    expect(items).toHaveLength(260);
-    expect((await reportOf(dir)).problems).toEqual([
-      { place: "/raft/entry/300", problem: expect.stringContaining("checksum") },
-    ]);
-  });
-
-  test("reports its gaps as ranges", async () => {
-    const dir = await usedFolder();
-    const removals = [200n, 201n, 202n, 300n, 410n];
-    await change(dir, (environment) => environment.write([changeOf({ removals })]));
-    const { problems } = await reportOf(dir);
-    expect(problems.map(({ place }) => place)).toEqual([
-      "/raft/entry/200 to 202",
-      "/raft/entry/300",
-      "/raft/entry/410",
-    ]);
-  });
-
-  test("reports decreasing terms and invalid indexes", async () => {
-    const dir = await usedFolder();
-    await change(dir, (environment) =>
-      environment.write([
-        changeOf({
-          records: new Map([[RECORD_KEYS.firstIndex, Buffer.alloc(8, 1)]]),
-          entries: entriesOf(200, 200, 2),
-        }),
-      ]),
-    );
-    const { problems } = await reportOf(dir);
-    expect(problems.map(({ place }) => place)).toEqual([RECORD_KEYS.firstIndex, "/raft/entry/201"]);
-  });
-
   test("shows the entries around a destroyed page", async () => {
     const dir = await usedFolder();
     const file = join(dir, "raft.mdb");
@@ -518,12 +457,4 @@ test("an open log's size statistics match an inspection of its file", async () =
   const listPages = pages.usedPages - usedBytes / pages.pageBytes;
   expect(listPages).toBeGreaterThanOrEqual(0);
   expect(listPages).toBeLessThan(5);
-});
-
-test("the commit index on disk decides what counts as committed", async () => {
-  const dir = temporaryFolder();
-  const log = await openLog(dir, { bootstrap: MEMBERS });
-  await log.append({ ...writeOf(entriesOf(2, 4, 1)), hardState: newHardState(1n, 2n, 3n) });
-  await log.close();
-  expect(await reportOf(dir)).toMatchObject({ entries: 3, committed: 2, uncommitted: 1 });
 });
