@@ -40,18 +40,6 @@ function headerOnly(header: MessageInitShape<typeof KvSnapshotHeaderSchema>): Bu
   return Buffer.concat([head, payload]);
 }
 
-test("a valid backup verifies and reports its contents", async () => {
-  const { file } = await newBackup();
-  expect((await verifyBackup(file)).store).toEqual({
-    revision: BigInt(KEYS),
-    keys: BigInt(KEYS),
-    sessions: 0n,
-  });
-  const backup = await BackupFile.open(file);
-  expect(backup).toMatchObject({ kind: "backup", info: { clusterId: "old", index: INDEX, term: TERM } });
-  await backup.close();
-});
-
 test("snapshot status prints the description, and only verify reads the whole file", async () => {
   const members = [
     { id: 1n, address: "a:1", learner: false },

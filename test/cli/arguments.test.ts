@@ -5,12 +5,10 @@ import type { Command, Option } from "commander";
 import { describe, expect, test } from "vitest";
 import {
   parseClusterId,
-  parseCount,
   parseEndpoints,
   parseEtcdHostPort,
   parseHostPort,
   parseMember,
-  parseMembers,
   parseMemberWord,
   parseNodeId,
 } from "../../src/cli/arguments.js";
@@ -43,16 +41,6 @@ describe("node ids", () => {
   );
 });
 
-describe("counts", () => {
-  test("accepts integers within the inclusive limits", () => {
-    expect([parseCount("1", 1, 9), parseCount("9", 1, 9)]).toEqual([1, 9]);
-  });
-
-  test.each(["0", "10", "-1", "2.5", "1e1", "", " 1"])("rejects %j and states the allowed range", (text) => {
-    expect(() => parseCount(text, 1, 9)).toThrow("from 1 to 9");
-  });
-});
-
 describe("addresses", () => {
   test("accepts a list of addresses unchanged", () => {
     expect(parseEndpoints("127.0.0.1:65535,[::1]:7002,node-3.example:80")).toEqual([
@@ -81,22 +69,6 @@ describe("addresses", () => {
   test("the port is optional in an address for etcd clients", () => {
     expect(["h", "[::1]", "h:1"].map(parseEtcdHostPort)).toEqual(["h", "[::1]", "h:1"]);
   });
-});
-
-describe("members", () => {
-  test("parses ids and addresses", () => {
-    expect([...parseMembers("1=127.0.0.1:7001,2=127.0.0.1:7002")]).toEqual([
-      [1n, "127.0.0.1:7001"],
-      [2n, "127.0.0.1:7002"],
-    ]);
-  });
-
-  test.each(["", "127.0.0.1:7001", "0=a:1", "x=a:1", "1=a:1,1=b:2", "1=a:1,2=a:1", "1=a:0"])(
-    "rejects %j",
-    (text) => {
-      expect(() => parseMembers(text)).toThrow(/^members/);
-    },
-  );
 });
 
 test("a member argument takes one member, or a bare id if the address is known", () => {

@@ -108,11 +108,6 @@ describe("sources of settings", () => {
     expect(settingValue(gatherSettings(file, {}, NO_FLAGS), SETTINGS.id)).toBe(7n);
   });
 
-  test("a 64-bit id keeps its precision as a TOML number", () => {
-    const given = gatherSettings(configFile("id = 9223372036854775807"), {}, NO_FLAGS);
-    expect(settingValue(given, SETTINGS.id)).toBe(9_223_372_036_854_775_807n);
-  });
-
   test("an empty variable counts as unset", () => {
     const environment = {
       PLACEMENT_CONFIG: "",

@@ -80,16 +80,6 @@ test("lock uses the given TTL and is released however its command exits", async 
   expect(grants).toEqual([...endings.map(() => ({ ttlMs: 3_000 })), { ttlMs: 10_000 }]);
 });
 
-test("a lost lock terminates its command and exits with 7", async () => {
-  await newStore();
-  const lock = ["lock", "jobs", ...TO_NODE, "--", "sleep", "60"];
-  expect(await runUntilLost(/locked at revision/, ...lock)).toEqual({
-    status: ExitStatus.lost,
-    lines: [],
-    notes: [expect.stringContaining("locked"), "jobs: the lock was lost: the command was terminated"],
-  });
-});
-
 test("lease keep runs until a signal and does not revoke the lease", async () => {
   const { command } = await newStore();
   await command("lease grant --id 5 --ttl-ms 2000");

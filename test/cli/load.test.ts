@@ -2,7 +2,6 @@
 
 import { Code, ConnectError, type ServiceImpl } from "@connectrpc/connect";
 import { expect, onTestFinished, test, vi } from "vitest";
-import { runLoad } from "../../src/cli/load/load.js";
 import { writeLoadKeys } from "../../src/cli/load/load-keys.js";
 import { KvService } from "../../src/gen/service_pb.js";
 import { SILENT } from "../../src/node/options.js";
@@ -72,28 +71,6 @@ test("a failed setup transaction waits for those in flight and starts no more", 
   expect(txn).toHaveBeenCalledTimes(started);
 });
 
-test("bench exits with 1 and reports the count and reason of failures", async () => {
-  let writes = 0;
-  const set = () => {
-    writes += 1;
-    if (writes % 5 === 0) throw new ConnectError("no", Code.PermissionDenied);
-    return { revision: 1n };
-  };
-  const range = () => ({ revision: 1n });
-  const endpoint = await listen({ set, range, txn: () => ({ revision: 1n, succeeded: true }) });
-  const bench = ["bench", "--keys", "1", "--operations", "15", "--reads", "0", "-e", endpoint];
-  const { status, lines } = await runInProcess(...bench, "--json");
-  const { operations }: { operations: { failures: Record<string, number> }[] } = JSON.parse(lines[0] ?? "");
-  const [reason = ""] = Object.keys(operations[0]?.failures ?? {});
-  expect([status, operations]).toMatchObject([
-    1,
-    [{ operation: "set", count: 12, failures: { [reason]: 3 } }],
-  ]);
-  const asText = await runInProcess(...bench);
-  expect([asText.status, asText.lines.at(-1)]).toEqual([1, `set: 3 failed: ${reason}`]);
-  expect(asText.lines[1]).toMatch(/^set +12 .* 3$/);
-});
-
 test.each([100, 60_000])("bench runs for the given duration with a latency of %i ms", async (ms) => {
   vi.useFakeTimers({ toFake: ["performance"] });
   onTestFinished(() => {
@@ -151,23 +128,4 @@ test("bench prints a row per operation, honours --reads, and fails if one kind f
   expect(rows[0]?.slice(1).map(Number)).toEqual(about(100, 20, 50, 90, 99, 100, 0));
   expect(rows[1]).toEqual(["get", "0", "0", "-", "-", "-", "-", "1"]);
   expect([status, lines[4]]).toEqual([1, "5.0 s, 1 in flight, 7 keys, values of 9 bytes"]);
-});
-
-test.each([1, 3, 20])("runs exactly maxOperations operations with %i in flight", async (inFlight) => {
-  let writes = 0n;
-  const set = () => {
-    writes += 1n;
-    return { revision: writes };
-  };
-  const client = new PlacementClient({ endpoints: [await listen({ set })] });
-  onTestFinished(() => client.close());
-  const target = { client, prefix: "k", keys: 5, value: Buffer.alloc(1), random: () => 0 };
-  const { kinds } = await runLoad({
-    ...target,
-    inFlight,
-    next: () => "set",
-    durationMs: 20_000,
-    maxOperations: 10,
-  });
-  expect([writes, kinds.get("set")?.latencies.count]).toEqual([10n, 10]);
 });

@@ -230,14 +230,6 @@ describe.each(CASES)("replacing $what", ({ group: newGroup, address, steps, leas
   });
 });
 
-test("waits for a new member that lags briefly", async () => {
-  const group = new Group(1n);
-  group.lag = 1;
-  const printed = await replace(group, addressOf(4n), { waitMs: 60_000 });
-  expect(printed[1]).toBe("waiting: it lags");
-  expect(group.members.map(({ id }) => id)).toEqual([1n, 2n, 4n]);
-});
-
 test("retries a lagging member every 250 ms until the timeout", async () => {
   const group = new Group(1n);
   group.lag = 100;

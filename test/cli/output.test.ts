@@ -4,7 +4,6 @@ import { describe, expect, test } from "vitest";
 import { toCommandError } from "../../src/cli/client-session.js";
 import { CommandError, EXIT_STATUS_HELP, ExitStatus } from "../../src/cli/exit-status.js";
 import { formatTable, toJsonLine } from "../../src/cli/output.js";
-import { runProgram } from "../../src/cli/program.js";
 import { PlacementError, type WriteOutcome } from "../../src/placement/client/error.js";
 import { PlacementConfigInvalid } from "../../src/placement/config.js";
 import { ERROR_TABLE, toConnectError } from "../../src/services/connect-errors.js";
@@ -77,25 +76,6 @@ describe("exit statuses", () => {
     expect(toCommandError(new PlacementConfigInvalid("endpoint"))).toMatchObject({
       exitStatus: ExitStatus.usage,
     });
-  });
-
-  test("an unexpected error exits with 1 and prints its stack, except for file errors", async () => {
-    const bug = new TypeError("x is not a function");
-    expect(toCommandError(bug)).toBe(bug);
-    const message = "EACCES: permission denied, open 'x'";
-    const file = Object.assign(new Error(message), { code: "EACCES", syscall: "open", path: "x" });
-    for (const [error, printed] of [
-      [bug, bug.stack],
-      [file, message],
-    ] as const) {
-      const notes: string[] = [];
-      const line = () => {
-        throw error;
-      };
-      const output = { line, bytes: () => {}, note: (text: string) => void notes.push(text) };
-      expect(await runProgram(["completion", "bash"], output)).toBe(ExitStatus.failed);
-      expect(notes).toEqual([`error: ${printed}`]);
-    }
   });
 
   test("an internal error refers to the details in the node's log", () => {

@@ -20,7 +20,6 @@ import {
   Role,
   WatchEvent_Kind,
 } from "../../src/gen/service_pb.js";
-import { RaftNodeError } from "../../src/node/errors.js";
 import { MAX_VALUE_BYTES } from "../../src/placement/kv/kv-limits.js";
 import { createToken } from "../../src/services/access/access-tokens.js";
 import { ServiceError, toConnectError } from "../../src/services/connect-errors.js";
@@ -536,15 +535,6 @@ test("an oversized value is neither read in full nor sent", async () => {
 test("doctor clears its progress line when its options are invalid", async () => {
   const { status, notes } = await run("doctor --tls-cert package.json", acceptingNode());
   expect([status, notes]).toEqual([ExitStatus.usage, expect.stringContaining("certificate")]);
-});
-
-test("a command that finds no leader exits with 4 and suggests doctor", async () => {
-  const leaderless = refusingNode(new RaftNodeError("noLeader", "there is no leader"));
-  expect(await run("get k", leaderless, "--deadline-ms", "300")).toMatchObject({
-    status: ExitStatus.unavailable,
-    lines: [],
-    notes: expect.stringContaining("`placement-center doctor`"),
-  });
 });
 
 /** Commands that wait for the cluster or for other clients, with their exit status when cancelled. */

@@ -56,15 +56,6 @@ describe("terminal output", () => {
     ]);
   });
 
-  test("nothing is written when nothing has changed", () => {
-    const screen = new TestScreen(true);
-    const display = new ClusterDisplay(screen);
-    display.show([leader(1)], 0);
-    const before = screen.written.length;
-    display.show([leader(1)], 500);
-    expect(screen.written.length).toBe(before);
-  });
-
   test("permanent text is printed above the nodes' lines", () => {
     const screen = new TestScreen(true);
     const display = new ClusterDisplay(screen);

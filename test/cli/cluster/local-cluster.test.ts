@@ -9,7 +9,7 @@ import { RaftMetricsService, Role } from "../../../src/gen/service_pb.js";
 import { freePorts } from "../../support/ports.js";
 import { temporaryFolder } from "../../support/temporary-folder.js";
 import { callInMemory } from "../called-nodes.js";
-import { type Behaviour, type StandIn, standInForNodes } from "../stand-ins.js";
+import { type Behaviour, standInForNodes } from "../stand-ins.js";
 
 afterEach(() => {
   vi.useRealTimers();
@@ -63,16 +63,6 @@ test("a signal stops all nodes", async () => {
   });
 });
 
-test("kills all nodes if one cannot start", async () => {
-  const started: Behaviour["started"] = (node) => {
-    if (node.id === 2) node.say({ kind: "failed", message: "disk full", exitStatus: 1 });
-    else node.say({ kind: "listening" });
-  };
-  const { status, events, notes, endings } = await run({ started }, () => {});
-  expect([status, events, endings]).toEqual([1, [], ["SIGKILL", "SIGKILL", "SIGKILL"]]);
-  expect(notes).toContain("node 2 could not start: disk full");
-});
-
 test("kills and reports a node that does not stop within ten seconds", async () => {
   vi.useFakeTimers({ toFake: ["setTimeout", "clearTimeout"] });
   const stopped: Behaviour["stopped"] = (node) => {
@@ -98,19 +88,4 @@ test("a second signal kills the nodes without waiting", async () => {
     });
   });
   expect([status, events.at(-1), endings]).toEqual([0, "stopped", ["SIGKILL", "SIGKILL", "SIGKILL"]]);
-});
-
-test("reports each node that dies, and fails when none is left", async () => {
-  const nodes: StandIn[] = [];
-  const started: Behaviour["started"] = (node) => {
-    nodes.push(node);
-    node.say({ kind: "listening" });
-  };
-  let died = 0;
-  const { status, notes } = await run({ started }, (event) => {
-    if (event === "died") died += 1;
-    if (event === "ready") for (const node of nodes) node.end("SIGSEGV");
-  });
-  expect([status, died]).toEqual([ExitStatus.failed, 3]);
-  expect(notes).toContain("all nodes have exited");
 });

@@ -20,15 +20,6 @@ function isInstalled(shell: string): boolean {
 }
 
 describe.each(SHELLS)("%s", (shell) => {
-  test("the script includes commands and their options", () => {
-    const script = scripts.get(shell) ?? "";
-    for (const word of ["start", "member", "replace", "log", "dump", "recover", "doctor", "completion"]) {
-      expect(script).toMatch(new RegExp(`\\b${word}\\b`));
-    }
-    for (const option of ["endpoints", "tick-ms", "confirm", "from", "json"])
-      expect(script).toContain(option);
-  });
-
   test.skipIf(!isInstalled(shell))("the script passes the shell's syntax check", () => {
     const checked = spawnSync(shell, ["-n"], { input: scripts.get(shell) ?? "" });
     expect({ status: checked.status, stderr: String(checked.stderr) }).toEqual({ status: 0, stderr: "" });

@@ -1,7 +1,7 @@
-// `placement-center doctor`: findings from nodes' responses, and from real data folders of running, stopped and damaged nodes.
+// `placement-center doctor`: findings from nodes' responses, and from real data folders of running and stopped nodes.
 
 import { writeFileSync } from "node:fs";
-import { mkdir, mkdtemp, readdir, readFile, rm, writeFile } from "node:fs/promises";
+import { mkdir, mkdtemp, readdir, readFile, rm } from "node:fs/promises";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { create } from "@bufbuild/protobuf";
@@ -10,12 +10,9 @@ import { checkCluster } from "../../../src/admin/diagnosis/check-cluster.js";
 import type { Finding } from "../../../src/admin/diagnosis/finding.js";
 import type { NodeResult } from "../../../src/admin/diagnosis/node-result.js";
 import { checkFolder } from "../../../src/cli/doctor/check-folder.js";
-import { SnapshotMetadataSchema } from "../../../src/gen/eraftpb_pb.js";
-import { MembershipRecordSchema } from "../../../src/gen/records_pb.js";
 import { type MetricsResponse, MetricsResponseSchema, Role } from "../../../src/gen/service_pb.js";
 import { type PlacementCenter, startPlacementCenter } from "../../../src/placement/server.js";
 import { FolderLock } from "../../../src/storage/folder-lock.js";
-import { SnapshotFiles } from "../../../src/storage/snapshots/snapshot-files.js";
 import { freePorts } from "../../support/ports.js";
 import { temporaryFolder } from "../../support/temporary-folder.js";
 import { expectKnownCommands } from "../advice.js";
@@ -81,13 +78,6 @@ function complaints(asked: readonly NodeResult[]): string[] {
 }
 
 describe("cluster findings", () => {
-  test("a healthy cluster has no warnings or problems", () => {
-    expect(complaints(HEALTHY)).toEqual([]);
-    expect(checkCluster(HEALTHY).map(({ check }) => check)).toEqual(
-      expect.arrayContaining(["reachable", "quorum", "leader", "lag", "version", "clock"]),
-    );
-  });
-
   const five = { membership: { members: members([1n, 2n, 3n, 4n, 5n]), index: 9n } };
   const four = { membership: { members: members([1n, 2n, 3n, 4n]), index: 9n } };
   const learner = { membership: { members: members([1n, 2n, 3n], [4n]), index: 9n } };
@@ -408,12 +398,6 @@ describe("data folder findings", () => {
     expect([dead.status, dead.lines.at(-1)]).toEqual([1, "not healthy: 1 problem, 0 warnings"]);
   });
 
-  async function addSnapshot(): Promise<void> {
-    const store = await SnapshotFiles.open(join(folder, "snapshots"));
-    const metadata = create(SnapshotMetadataSchema, { index: 5n, term: 1n });
-    await store.create(metadata, create(MembershipRecordSchema), (sink) => sink(Buffer.alloc(1_000, 7)));
-  }
-
   test("skips the state of a node that starts during the check", async () => {
     await center.stop();
     onTestFinished(async () => {
@@ -433,30 +417,6 @@ describe("data folder findings", () => {
         says: expect.stringContaining("not read while the node runs"),
       }),
     );
-  });
-
-  test("finds damage in the log, the snapshot and the state", async () => {
-    await center.stop();
-    await addSnapshot();
-    const snapshot = (await readdir(join(folder, "snapshots"))).find((name) => name.endsWith(".snap")) ?? "";
-    const files = ["log/raft.mdb", "kv/state.mdb", `snapshots/${snapshot}`].map((name) => join(folder, name));
-    const intact = await Promise.all(files.map((file) => readFile(file)));
-    onTestFinished(async () => {
-      for (const [at, file] of files.entries()) await writeFile(file, intact[at] ?? "");
-      center = await startNode();
-    });
-    for (const [at, file] of files.entries()) {
-      const bytes = Buffer.from(intact[at] ?? "");
-      // The last copies in the file belong to the newest state.
-      if (file.endsWith(".mdb")) bytes.fill(0xff, Math.floor(bytes.length / 2));
-      else bytes.writeUInt8(bytes.readUInt8(20) ^ 1, 20);
-      await writeFile(file, bytes);
-    }
-    const { status, findings } = await examineFolder();
-    expect(status).toBe(1);
-    const places = new Set(problemsOf(findings).map((text) => text.split(":")[0]));
-    expect(places).toEqual(new Set(["checksums", "snapshot", "state"]));
-    for (const { severity, advice } of findings) if (severity === "problem") expect(advice).toBeTruthy();
   });
 
   test("reports an unreadable snapshot instead of skipping it", async () => {

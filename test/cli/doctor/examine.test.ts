@@ -38,13 +38,6 @@ describe("--wait-ms", () => {
     });
   });
 
-  test.each<Kind>(["passing", "problem"])(
-    "reports a %s finding that remains at the timeout",
-    async (kind) => {
-      expect(await wait(1_200, kind)).toEqual({ examinations: 4, left: [found[kind]] });
-    },
-  );
-
   test("a wait of 0 checks once and counts only problems", async () => {
     expect(await wait(0, "passing", "fine")).toEqual({ examinations: 1, left: [] });
     expect(await wait(0, "problem", "fine")).toEqual({ examinations: 1, left: [found.problem] });

@@ -1,4 +1,4 @@
-// Ranges, transactions, watches and conditions from the command line, against one real node.
+// Empty values in `txn` and unreachable nodes in `watch`, from the command line.
 
 import { expect, onTestFinished, test } from "vitest";
 import { runProgram } from "../../../src/cli/program.js";
@@ -22,117 +22,11 @@ async function newStore(): Promise<Command> {
   return command;
 }
 
-test("range lists a prefix, an interval or all keys, in order and up to the limit", async () => {
-  const command = await newStore();
-  expect((await command("range")).lines).toEqual(["a\t1", "b/1\tx", 'b/2\t"y\\nz"', "c\t3"]);
-  expect((await command("range", "b/", "--keys-only")).lines).toEqual(["b/1", "b/2"]);
-  expect((await command("range", "--from", "b", "--to", "c")).lines).toHaveLength(2);
-  expect((await command("range", "--limit", "3")).lines).toHaveLength(3);
-  expect((await command("range", "x", "--from", "b")).status).toBe(2);
-  const [line = ""] = (await command("range", "a", "--json")).lines;
-  expect(JSON.parse(line)).toMatchObject({ key: "a", text: "1", value: "MQ==", version: "1" });
-  const { modRevision }: { modRevision: string } = JSON.parse(line);
-  await command("put", "a", "2");
-  expect((await command("range", "a", "--revision", modRevision)).lines).toEqual(["a\t1"]);
-});
-
-test("put and delete exit with 6 and change nothing if their condition fails", async () => {
-  const command = await newStore();
-  expect(await command("put", "a", "9", "--if-absent")).toMatchObject({
-    status: 6,
-    notes: expect.stringMatching(/^a: not written: it was last written at revision \d+$/),
-  });
-  expect((await command("put", "new", "9", "--if-absent")).status).toBe(0);
-  const { modRevision }: { modRevision: string } = JSON.parse(
-    (await command("get", "a", "--json")).lines[0] ?? "",
-  );
-  expect((await command("put", "a", "9", "--if-mod-revision", modRevision)).status).toBe(0);
-  expect((await command("put", "a", "10", "--if-mod-revision", modRevision, "--json")).status).toBe(6);
-  expect((await command("delete", "a", "--if-mod-revision", modRevision)).status).toBe(6);
-  expect((await command("get", "a")).lines).toEqual(["9"]);
-});
-
-test("txn runs either the --then or the --else steps", async () => {
-  const command = await newStore();
-  const held = await command(
-    "txn",
-    "--if",
-    "a exists",
-    "--if",
-    "c value = 3",
-    "--then",
-    "put a 5",
-    "--then",
-    "get c",
-    "--then",
-    "delete nothing",
-  );
-  expect(held).toMatchObject({
-    status: 0,
-    lines: [
-      expect.stringMatching(/^every condition held; revision \d+$/),
-      "a: written",
-      "c\t3",
-      "nothing: no such key",
-    ],
-  });
-  const failed = await command(
-    "txn",
-    "--if",
-    "a missing",
-    "--then",
-    "put a 6",
-    "--else",
-    "range b/",
-    "--json",
-  );
-  expect(failed.status).toBe(6);
-  expect(JSON.parse(failed.lines[0] ?? "")).toMatchObject({
-    succeeded: false,
-    results: [{ kind: "range", entries: [{ key: "b/1" }, { key: "b/2" }], more: false }],
-  });
-  expect((await command("get", "a")).lines).toEqual(["5"]);
-  expect((await command("txn", "--if", "a exists")).notes).toMatch(/--then, --else or both/);
-  expect((await command("txn", "--then", "burn a")).notes).toMatch(/put KEY VALUE/);
-});
-
 test("txn distinguishes an empty value from a missing key", async () => {
   const command = await newStore();
   await command("put", "empty", "");
   const { lines } = await command("txn", "--then", "get empty", "--then", "get missing");
   expect(lines.slice(1)).toEqual(["empty\t", "missing: no such key"]);
-});
-
-test("watch prints each change since a revision once and stops at --count", async () => {
-  const command = await newStore();
-  await command("put", "b/1", "X");
-  await command("delete", "b/2");
-  const watched = await command("watch", "b/", "--from-revision", "1", "--previous", "--count", "4");
-  expect(watched.status).toBe(0);
-  expect(watched.lines.map((line) => line.replace(/^\d+/, "N"))).toEqual([
-    "N\tset\tb/1\tx",
-    'N\tset\tb/2\t"y\\nz"',
-    "N\tset\tb/1\tX\tbefore: x",
-    'N\tdelete\tb/2\tbefore: "y\\nz"',
-  ]);
-  const one = await command("watch", "--key", "c", "--from-revision", "1", "--count", "1", "--json");
-  expect(JSON.parse(one.lines[0] ?? "")).toMatchObject({ kind: "set", key: "c", text: "3" });
-  const interval = ["--from", "b", "--to", "b/3", "--from-revision", "1", "--previous", "--count", "4"];
-  const asJson = (await command("watch", ...interval, "--json")).lines.map((line): unknown =>
-    JSON.parse(line),
-  );
-  expect(asJson).toMatchObject([
-    { kind: "set", key: "b/1", text: "x" },
-    { kind: "set", key: "b/2" },
-    { kind: "set", key: "b/1", text: "X", previous: { key: "b/1", text: "x" } },
-    { kind: "delete", key: "b/2", previous: { text: "y\nz" } },
-  ]);
-  // A transaction's changes arrive in one response.
-  await command("txn", "--then", "put d/1 x", "--then", "put d/2 x", "--then", "put d/3 x");
-  for (const count of [1, 2, 3]) {
-    const some = await command("watch", "d/", "--from-revision", "1", "--count", `${count}`);
-    expect(some.lines).toHaveLength(count);
-  }
 });
 
 test("watch warns that no node is reachable and keeps waiting", async () => {

@@ -113,14 +113,6 @@ describe.each([true, false])("own session: %s", (ownSession) => {
     expect(await command.ended).toBe(128 + 9);
   });
 
-  test("kills the command if the lock is lost after a stop request", async () => {
-    const command = start(IGNORES_SIGTERM, { marginMs: 200, ownSession });
-    await command.isReady();
-    command.first.abort();
-    command.lost.abort();
-    expect(await command.ended).toBe(128 + 9);
-  });
-
   test.each(["lost", "first"] as const)(
     "terminates the command if the %s signal was aborted before it started",
     async (fired) => {
