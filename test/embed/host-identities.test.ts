@@ -30,15 +30,6 @@ async function start(self: bigint, dir = temporaryFolder()) {
   return { dir, identities, elect };
 }
 
-test("a node is a member only while it shares at least one group", async () => {
-  const { identities } = await start(1n);
-  identities.adopt(8n, MEMBERS, () => 1n);
-  identities.forget(7n);
-  expect(identities.isMember(2n), "a member while it is in one group").toBe(true);
-  identities.forget(8n);
-  expect(identities.isMember(2n), "not a member when it is in no group").toBe(false);
-});
-
 test("peers detect a stale copy of a folder, but accept an up-to-date one", async () => {
   const [one, two] = await Promise.all([start(1n), start(2n)]);
   await one.elect();

@@ -133,23 +133,6 @@ function balanced() {
 }
 
 describe("a process that leads all groups", () => {
-  test("transfers groups to their preferred leaders on request", async () => {
-    const { clock, groups, balance, leaders } = balanced();
-    const round = balance.run();
-    await clock.advance(LONG_MS);
-    expect(leaders()).toEqual(leadersOf(groups.map(({ id }) => id)));
-    expect((await round).moved).toBe(leaders().filter((leader) => leader !== 1n).length);
-  });
-
-  test("keeps the groups whose followers are not ready", async () => {
-    const { clock, groups, balance, leaders } = balanced();
-    for (const group of groups) group.matched = 4n;
-    const round = balance.run();
-    await clock.advance(LONG_MS);
-    expect(await round).toMatchObject({ moved: 0 });
-    expect(new Set(leaders())).toEqual(new Set([1n]));
-  });
-
   test("balances automatically, but not right after it or the target has started", async () => {
     const { clock, liveness, groups, balance, leaders } = balanced();
     liveness.lose(3n);

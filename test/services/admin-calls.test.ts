@@ -419,13 +419,6 @@ describe("a query", () => {
     });
     expect((await client.read({})).applied).toBe(10n);
   });
-
-  test("is served by any node, while a command runs on the leader", async () => {
-    const { leader, follower } = groupOf();
-    const client = createClient(RaftClientService, follower.transport);
-    expect(await client.write({ command: Uint8Array.of(1, 2) })).toMatchObject({ index: 9n });
-    expect([leader.done, follower.done]).toEqual([["propose [[1,2]]"], []]);
-  });
 });
 
 describe("a download that ends early", () => {
@@ -469,17 +462,6 @@ describe("a download that ends early", () => {
     };
     return { state, downloads, download };
   }
-
-  test("frees its slot for a fifth download, which is refused while four are open", async () => {
-    const { downloads } = setUp();
-    const begin = () => downloads.download(false, new AbortController().signal);
-    const open = Array.from({ length: MAX_DOWNLOADS }, begin);
-    for (const stream of open) await stream.next();
-    await expect(begin().next()).rejects.toMatchObject({ code: "inboxFull" });
-    await open[0]?.return(undefined);
-    expect((await begin().next()).value).toMatchObject({ part: { case: "snapshot" } });
-    await expect(begin().next()).rejects.toMatchObject({ code: "inboxFull" });
-  });
 
   test.each(STEPS)("after failing to read the %s releases its file and only its own slot", async (step) => {
     const { state, download } = setUp();

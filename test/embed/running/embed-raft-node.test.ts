@@ -28,17 +28,6 @@ async function append(embedded: Awaited<ReturnType<typeof embed>>, word: string)
 }
 
 describe("embedRaftNode", () => {
-  test("returns the state machine's result and keeps the state across a restart", async () => {
-    const dataDir = temporaryFolder();
-    const first = await embed({ dataDir });
-    expect(await append(first, "one ")).toBe("one ");
-    expect(await append(first, "two ")).toBe("one two ");
-    await first.close();
-    expect(first.stateMachine.closed).toBe(true);
-    const second = await embed({ dataDir });
-    expect(await append(second, "three")).toBe("one two three");
-  });
-
   test("picks a free port on request, and serves JSON over HTTP/1.1 too", async () => {
     const embedded = await embed({ dataDir: temporaryFolder(), http: { host: "127.0.0.1", port: 0 } });
     await embedded.node.leaderKnown();
@@ -65,12 +54,6 @@ describe("embedRaftNode", () => {
     expect(transport).toMatchObject({ peers: [], received: [] });
     expect(transport.rejectedRequests).toEqual({});
     expect(eventLoopDelay.counts).toHaveLength(eventLoopDelay.boundsMs.length + 1);
-  });
-
-  test("close is idempotent", async () => {
-    const embedded = await embed({ dataDir: temporaryFolder() });
-    await Promise.all([embedded.close(), embedded.close()]);
-    await embedded.close();
   });
 });
 

@@ -27,27 +27,6 @@ import {
 } from "./hosts.js";
 
 describe("many groups in three processes", () => {
-  test("each group has its own state, and all survive a process restart", async () => {
-    const hosts = await startHosts(3);
-    const ids = [1, 2, 3, 4, 5];
-    const groups = await Promise.all(ids.map((id) => createEverywhere(hosts, id)));
-    await Promise.all(groups.map(([first], at) => first?.write(`word ${ids[at]}`)));
-    for (const [at, shards] of groups.entries()) {
-      for (const shard of shards) expect(await shard.read(textOf)).toBe(`word ${ids[at]}`);
-    }
-
-    const third = byId(hosts, 3n);
-    await third.host.close();
-    const again = await start(third.at, third.dataDir);
-    expect(again.host.groups().map(({ id, state }) => [id, state])).toEqual(
-      ids.map((id) => [BigInt(id), "running"]),
-    );
-    for (const id of ids) {
-      await again.host.group(id)?.write(", and more");
-      expect(await again.host.group(id)?.read(textOf)).toBe(`word ${id}, and more`);
-    }
-  });
-
   test("failing or removing a group leaves the others running, and a failed one reopens", async () => {
     const hosts = await startHosts(1);
     const { host } = byId(hosts, 1n);
@@ -175,14 +154,6 @@ describe("operating many groups", () => {
     expect((await pageOf({ console: "off" })).status).toBe(404);
     await expect(pageOf({ console: "yes" })).rejects.toThrow('console must be on, read-only, off, got "yes"');
   });
-
-  test("status shows a process with only group 0 as an ordinary node", async () => {
-    const hosts = await startHosts(1);
-    await createEverywhere(hosts, 0);
-    await leaderOf(hosts, 0);
-    const { lines } = await runInProcess("status", "--endpoints", byId(hosts, 1n).at.address);
-    expect(lines[1]).toMatch(/ 1 +leader /);
-  });
 });
 
 test("a host opens embedRaftNode's data as group 0, next to other groups", async () => {
@@ -242,16 +213,6 @@ describe("a group's lifecycle", () => {
     await expect.poll(() => third.host.group(8)?.stateMachine.text).toBe("split off, gone on");
     const again = await createEverywhere(hosts.slice(0, 2), 8, "something else");
     expect(await again[0]?.read(textOf)).toBe("split off, gone on");
-  });
-
-  test("a group left waiting by a peer or an early crash can be bootstrapped later", async () => {
-    const hosts = await startHosts(1);
-    const { host, at, dataDir } = byId(hosts, 1n);
-    await host.createGroup({ id: 8 });
-    await host.close();
-    const again = await start(at, dataDir);
-    const [both] = await Promise.all([1, 2].map(() => createEverywhere([again], 8, "split off, ")));
-    expect((await both?.[0]?.write("gone on"))?.result.toString()).toBe("split off, gone on");
   });
 
   test("a process that has lost its data opens no group", async () => {

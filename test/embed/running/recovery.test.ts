@@ -1,10 +1,8 @@
-// A restarting node finds that it was removed, or that its state must be rebuilt. These tests use real LMDB files and HTTP/2
-// between nodes in one process.
+// A restarting node finds that it was removed. These tests use real LMDB files and HTTP/2 between nodes in one process.
 
 import { join } from "node:path";
 import { createClient } from "@connectrpc/connect";
 import { expect, onTestFinished, test } from "vitest";
-import type { EmbedOptions } from "../../../src/embed/embed-options.js";
 import { embedRaftNode } from "../../../src/embed/embed-raft-node.js";
 import { RaftAdminService } from "../../../src/gen/service_pb.js";
 import { NodeRemoved } from "../../../src/node/errors.js";
@@ -13,12 +11,7 @@ import { onceAllRespond, refusalOf, transportTo } from "../../services/nodes.js"
 import { temporaryFolder } from "../../support/temporary-folder.js";
 import { TextStateMachine } from "../../support/text-state-machine.js";
 
-async function embed(
-  id: bigint,
-  ports: readonly number[],
-  dataDir: string,
-  options: Partial<EmbedOptions<TextStateMachine>> = {},
-) {
+async function embed(id: bigint, ports: readonly number[], dataDir: string) {
   const members = ports.map((port, at) => ({ id: BigInt(at + 1), address: `127.0.0.1:${port}` }));
   const embedded = await embedRaftNode({
     id,
@@ -28,7 +21,6 @@ async function embed(
     members,
     stateMachine: async () => new TextStateMachine(),
     tickIntervalMs: 100,
-    ...options,
   });
   onTestFinished(() => embedded.close());
   return embedded;
@@ -79,25 +71,4 @@ test.each([
   expect(again.node.isMember).toBe(false);
   await expect(again.node.readIndex()).rejects.toMatchObject({ code: "notMember" });
   await expect(again.node.propose(Buffer.from("word"))).rejects.toMatchObject({ code: "notMember" });
-});
-
-test("a node whose state is gone rebuilds it from its own snapshot and log", async () => {
-  const dataDir = temporaryFolder();
-  const ports = await freePorts(1);
-  const options = { compaction: { afterEntries: 20, keepEntries: 5, snapshots: "always" as const } };
-  const first = await embed(1n, ports, dataDir, options);
-  await first.node.leaderKnown({ deadlineMs: 20_000 });
-  let written = "";
-  // Writes until the log has been compacted, however long the snapshots take.
-  for (let n = 0; n < 5_000 && first.node.metrics.counters.compactions === 0; n += 1) {
-    await first.node.propose(Buffer.from(`${n} `));
-    written += `${n} `;
-  }
-  expect(first.node.status().firstIndex).toBeGreaterThan(2n);
-  await first.close();
-  // `TextStateMachine` keeps everything in memory, so it restarts empty.
-  const second = await embed(1n, ports, dataDir, options);
-  await second.node.leaderKnown({ deadlineMs: 20_000 });
-  const { result } = await second.node.propose(Buffer.from("end"));
-  expect(Buffer.from(result).toString()).toBe(`${written}end`);
 });

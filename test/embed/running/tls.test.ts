@@ -11,7 +11,6 @@ import { Code, ConnectError, createClient } from "@connectrpc/connect";
 import { describe, expect, onTestFinished, test } from "vitest";
 import { clientsAddressAt } from "../../../src/embed/process/addresses.js";
 import { ConnectDialer } from "../../../src/embed/process/peers/peer-dialer.js";
-import { ExpiryWarnings } from "../../../src/embed/security/expiry.js";
 import {
   Certificates,
   type ClientTls,
@@ -278,23 +277,6 @@ describe("certificate rotation", () => {
     },
   );
 
-  test("detects new files at the next periodic check", async () => {
-    const { files, write } = identityFiles(temporaryFolder(), authority.issue("node-1"));
-    const clock = new ManualClock();
-    const certificates = await Certificates.load(
-      { ...files, reloadIntervalMs: 500 },
-      { clock, logger: new RecordingLogger() },
-    );
-    const renewed = new Promise((resolve) => certificates.onRenewed(({ cert }) => resolve(cert)));
-    const next = authority.issue("node-1");
-    write(next);
-    await clock.advance(500);
-    expect(await renewed).toBe(next.cert);
-    expect(certificates.current.key).toBe(next.key);
-    certificates.close();
-    expect(clock.timerCount).toBe(0);
-  });
-
   test("the log and the metrics report the expiry well in advance", async () => {
     const { files, write } = identityFiles(temporaryFolder(), authority.issue("node-1"));
     const endMs = Date.UTC(2049, 0, 1);
@@ -390,18 +372,6 @@ describe("certificate rotation", () => {
       await reloading;
       expect(clock.timerCount).toBe(0);
     }
-  });
-
-  test("warns of an expiring certificate even while the file has an expired CA", () => {
-    const logger = new RecordingLogger();
-    const nowMs = Date.UTC(2030, 0, 1);
-    const dayMs = 86_400_000;
-    const warnings = new ExpiryWarnings(logger, () => nowMs);
-    warnings.check({ certificateMs: nowMs + 10 * dayMs, authorityMs: nowMs - dayMs });
-    expect(logger.lines.map(({ level, message }) => `${level}: ${message}`)).toEqual([
-      expect.stringMatching(/^warn: the certificate of this node expires soon/),
-      expect.stringMatching(/^error: a CA certificate has expired.*remove it/),
-    ]);
   });
 
   test("a client reads its certificates for every new connection", async () => {

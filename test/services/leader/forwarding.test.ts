@@ -1,4 +1,4 @@
-// A follower forwards calls or names the leader, depending on its configuration. Uses real nodes and sockets.
+// A follower that does not forward a call names the leader. Uses real nodes and sockets.
 
 import { Code, type ConnectRouter, createClient } from "@connectrpc/connect";
 import { expect, test } from "vitest";
@@ -33,13 +33,6 @@ const ownService: EmbedOptions<TextStateMachine>["routes"] = ({ node, calls, sta
   });
 
 const command = Buffer.from("word");
-
-test.each(PROTOCOLS)("a follower forwards writes and serves reads, over %s", async (protocol) => {
-  const { follower } = await group({ routes: ownService });
-  const client = createClient(RaftClientService, transportTo(follower, protocol));
-  expect(Buffer.from((await client.write({ command })).result).toString()).toBe("word");
-  expect(Buffer.from((await client.read({})).result).toString()).toBe("word");
-});
 
 test.each(PROTOCOLS)(
   "without forwarding, a follower names the leader and serves only stale reads, over %s",

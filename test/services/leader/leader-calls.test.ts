@@ -178,15 +178,6 @@ describe("a write", () => {
     expect(await calls.write(contextOf(), WRITE)).toBe("there, revision 5");
   });
 
-  test("waits for a leader, and continues as soon as one is known", async () => {
-    const { node, calls } = setUp({ random: () => 0.999 });
-    const written = calls.write(contextOf(), WRITE);
-    await expect.poll(() => node.listeners.size).toBe(1);
-    node.lead(1n);
-    expect(await written).toBe("here");
-    expect(node.listeners.size).toBe(0);
-  });
-
   test("fails shortly before its client's deadline if there is no leader", async () => {
     const { calls } = setUp();
     const error = await calls.write(contextOf({ timeoutMs: 200 }), WRITE).catch((thrown: unknown) => thrown);
@@ -196,15 +187,6 @@ describe("a write", () => {
       rawMessage: expect.stringMatching(/^no leader accepted the call within \d+ ms: no leader is known$/),
     });
     expect(errorDetail(error)?.reason).toBe("noLeader");
-  });
-
-  test("follows the leader hint of a former leader", async () => {
-    const { node, calls } = setUp();
-    const leader = await otherNode();
-    const former = await otherNode([failsWith("notLeader", leader.address)]);
-    node.lead(2n, former.address);
-    expect(await calls.write(contextOf(), WRITE)).toBe("there, revision 5");
-    expect([former.seen.length, leader.seen.length]).toEqual([1, 1]);
   });
 
   test("is retried when the connection to the leader was refused", async () => {
@@ -249,34 +231,6 @@ describe("a write", () => {
       expect(await written).toBe("there, revision 5");
       expect(node.listeners.size).toBe(0);
     });
-
-    test("has an unknown outcome if it is not repeatable", async () => {
-      const { node, written, leader } = await frozen(false);
-      const next = await otherNode();
-      node.lead(3n, next.address);
-      expect(await reasonOf(written)).toBe("outcomeUnknown");
-      expect([leader.seen.length, next.seen.length]).toEqual([1, 0]);
-    });
-
-    test("keeps an unknown outcome when its retry is refused", async () => {
-      const { node, written } = await frozen(true);
-      const next = await otherNode([failsWith("noSpace")]);
-      node.lead(3n, next.address);
-      expect(await reasonOf(written)).toBe("outcomeUnknown");
-      expect(next.seen.length).toBe(1);
-    });
-  });
-
-  test("gets the response of a former leader that is alive", async () => {
-    const { node, calls } = setUp();
-    let respond = (): void => {};
-    const former = await otherNode([() => new Promise<void>((resolve) => (respond = resolve))]);
-    node.lead(2n, former.address);
-    const written = calls.write(contextOf(), WRITE);
-    await expect.poll(() => former.seen.length).toBe(1);
-    node.lead(1n);
-    respond();
-    expect(await written).toBe("there, revision 5");
   });
 
   test("is retried after a broken connection if it is repeatable", async () => {

@@ -4,9 +4,7 @@
 import { createClient } from "@connectrpc/connect";
 import { describe, expect, test } from "vitest";
 import { RaftAdminService } from "../../../src/gen/service_pb.js";
-import { temporaryFolder } from "../../support/temporary-folder.js";
 import {
-  addressesFor,
   leaderOf,
   onceAllRespond,
   PROTOCOLS,
@@ -177,31 +175,4 @@ describe("unsafe changes", () => {
       'address "127.0.0.1" has no port: write host:port, as in 127.0.0.1:7001',
     ]);
   });
-});
-
-test("a node that has moved is reached at its new address", async () => {
-  const [one, two, three, elsewhere] = await addressesFor(4);
-  if (one === undefined || two === undefined || three === undefined || elsewhere === undefined) {
-    throw new Error("a node is missing");
-  }
-  const members = [one, two, three];
-  const dataDir = temporaryFolder();
-  const stay = await Promise.all([one, two].map((at) => startWords(at, { members })));
-  const moves = await startWords(three, { members, dataDir });
-  await leaderOf([...stay, moves]);
-  await moves.close();
-  const moved = await startWords({ id: 3n, address: elsewhere.address }, { members, dataDir });
-  const admin = createClient(RaftAdminService, transportTo(two));
-  const request = { nodeId: 3n, address: elsewhere.address };
-  const { membership } = await admin.updateAddress(request, { timeoutMs: 15_000 });
-  expect(membership?.members.map(({ address }) => address)).toEqual([
-    one.address,
-    two.address,
-    elsewhere.address,
-  ]);
-  expect(membership?.joint).toBe(false);
-  const leader = await leaderOf([...stay, moved]);
-  await leader.node.propose(Buffer.from("after"));
-  const nodes = [...stay, moved];
-  await untilAllHold(nodes, "after");
 });

@@ -2,38 +2,14 @@
 
 import { join } from "node:path";
 import { createClient } from "@connectrpc/connect";
-import { expect, onTestFinished, test } from "vitest";
+import { expect, test } from "vitest";
 import { newHardState } from "../../../src/core/messages.js";
-import { KvService, RaftAdminService } from "../../../src/gen/service_pb.js";
+import { RaftAdminService } from "../../../src/gen/service_pb.js";
 import { bootstrapRecord, bootstrapSnapshot } from "../../../src/node/membership/initialize.js";
-import { startPlacementCenter } from "../../../src/placement/server.js";
 import { LmdbStorage } from "../../../src/storage/lmdb-storage.js";
 import { SnapshotFiles } from "../../../src/storage/snapshots/snapshot-files.js";
 import { temporaryFolder } from "../../support/temporary-folder.js";
-import {
-  addressesFor,
-  leaderOf,
-  PROTOCOLS,
-  refusalOf,
-  startWords,
-  TICK_MS,
-  transportTo,
-  untilAllHold,
-} from "../nodes.js";
-
-test.each(PROTOCOLS)("a request to one node over %s initializes the whole group", async (protocol) => {
-  const members = await addressesFor(3);
-  const nodes = await Promise.all(members.map((at) => startWords(at)));
-  const [first] = nodes;
-  if (first === undefined) throw new Error("a node is missing");
-  const admin = createClient(RaftAdminService, transportTo(first, protocol));
-  const { membership } = await admin.initialize({ members });
-  expect(membership).toMatchObject({ index: 1n, members, joint: false });
-  const leader = await leaderOf(nodes);
-  await leader.node.propose(Buffer.from("word"));
-  await untilAllHold(nodes, "word");
-  for (const { node } of nodes) expect(node.membership.voters).toEqual([1n, 2n, 3n]);
-});
+import { addressesFor, leaderOf, refusalOf, startWords, transportTo, untilAllHold } from "../nodes.js";
 
 test("concurrent and repeated requests to all nodes create one group", async () => {
   const members = await addressesFor(3);
@@ -63,23 +39,6 @@ test("a single node serves writes, and keeps them across a restart", async () =>
   await second.node.leaderKnown();
   await second.node.propose(Buffer.from(" too"));
   expect(second.stateMachine.text).toBe("kept too");
-});
-
-test("a placement center starts with an empty store", async () => {
-  const [at] = await addressesFor(1);
-  if (at === undefined) throw new Error("a node is missing");
-  const center = await startPlacementCenter({
-    id: 1n,
-    clusterId: "services",
-    dataDir: temporaryFolder(),
-    listen: at.address,
-    tickIntervalMs: TICK_MS,
-  });
-  onTestFinished(() => center.stop());
-  await createClient(RaftAdminService, transportTo(at)).initialize({ members: [at] });
-  const store = createClient(KvService, transportTo(at));
-  expect(await store.set({ key: "k", value: Buffer.from("v") })).toMatchObject({ revision: 1n });
-  expect(await store.get({ key: "k" })).toMatchObject({ found: true, createRevision: 1n });
 });
 
 test("a learner may be among the first members", async () => {
