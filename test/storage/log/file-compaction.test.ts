@@ -4,15 +4,16 @@
 import { readdirSync, readFileSync, writeFileSync } from "node:fs";
 import { readdir, stat, writeFile } from "node:fs/promises";
 import { join } from "node:path";
-import { serialize } from "node:v8";
-import { afterEach, describe, expect, onTestFinished, test, vi } from "vitest";
+import timers from "node:timers/promises";
+import { describe, expect, test, vi } from "vitest";
 import { systemClock } from "../../../src/node/loop/system-clock.js";
 import type { Logger } from "../../../src/node/ports.js";
 import type { GroupLogs } from "../../../src/storage/group-logs.js";
-import { LogEnvironment } from "../../../src/storage/lmdb/environment.js";
 import type { LmdbStorage } from "../../../src/storage/lmdb-storage.js";
 import { LogInspector } from "../../../src/storage/tools/inspect-log.js";
 import { verifyLog } from "../../../src/storage/tools/verify-log.js";
+import { replace } from "../../cli/surroundings.js";
+import { beforeFileOperations } from "../../support/failing-files.js";
 import { openFiles } from "../../support/open-files.js";
 import { temporaryFolder } from "../../support/temporary-folder.js";
 import { generator, RandomWriter } from "../random-writer.js";
@@ -114,7 +115,7 @@ test.each([1, 2, 3])("a compaction cancelled at slice %i leaves no files behind"
   await log.append(writeOf(entriesOf(2, 600, 1)));
   let copied = 0;
   let closed: Promise<void> | undefined;
-  beforeCopying("writeRecords", () => {
+  betweenSlices(() => {
     copied += 1;
     if (copied === slices) closed = log.close();
   });
@@ -126,15 +127,17 @@ test.each([1, 2, 3])("a compaction cancelled at slice %i leaves no files behind"
 });
 
 test.each([0n, 1n])("writes continue while late, large entries of group %d are copied", async (groupId) => {
-  const logs = await openGroups(temporaryFolder(), { compactFileBytes: Number.POSITIVE_INFINITY });
+  const dir = temporaryFolder();
+  const logs = await openGroups(dir, { compactFileBytes: Number.POSITIVE_INFINITY });
   const log = await openGroup(logs, groupId);
   await log.append(writeOf(entriesOf(2, 300, 1)));
   let copiedBytes = 0;
-  beforeCopying(groupId === 0n ? "writeRecords" : "writeItems", async (bytes) => {
+  betweenSlices(async () => {
+    // These writes would never end if the copy had paused writes.
     if (copiedBytes === 0) await log.append(writeOf(entriesOf(301, 350, 1, 100_000)));
-    copiedBytes += bytes;
-    // This write would never end if the copy had paused writes.
-    if (bytes > 100_000) await log.saveMembership(log.membership);
+    await log.saveMembership(log.membership);
+    const copy = readdirSync(dir).find((name) => /^raft-new.*\d$/.test(name)) ?? "";
+    copiedBytes = (await stat(join(dir, copy))).size;
   });
   expect(await logs.compactFile()).toBe(true);
   expect(copiedBytes).toBeGreaterThan(50 * 100_000);
@@ -170,7 +173,7 @@ test.each([0n, 1n])("aborts when group %d grows faster than it is copied", async
   let last = 600;
   await log.append(writeOf(entriesOf(2, last, 1)));
   let slices = 0;
-  beforeCopying(groupId === 0n ? "writeRecords" : "writeItems", async () => {
+  betweenSlices(async () => {
     slices += 1;
     if (slices > 50) throw new Error("the compaction did not abort");
     // This is more than one slice of the copy.
@@ -219,9 +222,13 @@ test("a failed automatic compaction is logged and retried later", async () => {
     logger: { ...SILENT, error: (_, message) => errors.push(message) },
   });
   await log.append(writeOf(entriesOf(2, 1001, 1, 4000), 1001));
-  beforeCopying("writeRecords", vi.fn().mockRejectedValueOnce(new Error("injected disk failure")));
-  await log.compact(950n);
-  await expect.poll(() => errors).toEqual([expect.stringContaining("could not be compacted")]);
+  await beforeFileOperations(
+    async () => {
+      await log.compact(950n);
+      await expect.poll(() => errors).toEqual([expect.stringContaining("could not be compacted")]);
+    },
+    (name) => (name === "rename" ? Promise.reject(new Error("EIO")) : undefined),
+  );
   expect(log.stats().fileCompactions).toBe(0);
   await log.compact(951n);
   await expect.poll(() => log.stats().fileCompactions).toBe(1);
@@ -329,10 +336,7 @@ describe("changes during a file compaction", () => {
     const logs = await openGroups(dir, { compactFileBytes: Number.POSITIVE_INFINITY });
     for (const groupId of [0n, ...others])
       await (await openGroup(logs, groupId)).append(writeOf(entriesOf(2, 300, 1)));
-    beforeCopying(
-      "writeRecords",
-      vi.fn().mockImplementationOnce(() => action(logs)),
-    );
+    betweenSlices(vi.fn().mockImplementationOnce(() => action(logs)));
     expect(await logs.compactFile()).toBe(true);
     await logs.close();
     const again = await openGroups(dir);
@@ -369,75 +373,6 @@ test("removes the temporary files of a compaction interrupted by a crash", async
   await writeFile(join(dir, "raft-copy.mdb"), "an operator's copy");
   expect(contents(await openLog(dir))).toEqual(numbered(601, 1001, 1));
   expect((await readdir(dir)).filter((name) => name.startsWith("raft-"))).toEqual(["raft-copy.mdb"]);
-});
-
-describe("a batch concurrent with the free-space check", () => {
-  afterEach(() => {
-    vi.restoreAllMocks();
-  });
-
-  const REPLACED = [...numbered(2, 299, 1), ...numbered(300, 600, 2)];
-  /** Appends entries that replace the second half. Resolves once the write has started. It reaches the disk after `held`. */
-  const replace = async (
-    log: LmdbStorage,
-    held?: Promise<void>,
-  ): Promise<{ readonly written: Promise<void> }> => {
-    const { write } = LogEnvironment.prototype;
-    const started = new Promise<void>((resolve) => {
-      vi.spyOn(LogEnvironment.prototype, "write").mockImplementationOnce(async function (
-        this: LogEnvironment,
-        ...args
-      ) {
-        resolve();
-        await held;
-        return Reflect.apply(write, this, args);
-      });
-    });
-    const written = log.append(writeOf(entriesOf(300, 600, 2), 10, 2));
-    await started;
-    return { written };
-  };
-  const filled = async (dir: string, onCheck: () => Promise<unknown>): Promise<LmdbStorage> => {
-    const freeBytes = () => onCheck().then(() => 2 ** 40);
-    const log = await openLog(dir, {
-      bootstrap: MEMBERS,
-      compactFileBytes: Number.POSITIVE_INFINITY,
-      cacheBytes: 0,
-      freeBytes,
-    });
-    await log.append(writeOf(entriesOf(2, 600, 1), 10));
-    return log;
-  };
-
-  test("is not waited for if it has already finished", async () => {
-    let inFlight: Promise<void> | undefined;
-    const dir = temporaryFolder();
-    const log = await filled(dir, async () => inFlight);
-    ({ written: inFlight } = await replace(log));
-    expect(await log.compactFile()).toBe(true);
-    expect(contents(log)).toEqual(REPLACED);
-  }, 10_000);
-
-  test("replaces the old entries in the new file if it is still in flight", async () => {
-    const dir = temporaryFolder();
-    let onCheck = async (): Promise<unknown> => undefined;
-    const log = await filled(dir, () => onCheck());
-    // The batch reaches the disk after everything before the replaced entries is copied, which takes three slices.
-    let slices = 0;
-    let onCopied = (): void => {};
-    const copied = new Promise<void>((resolve) => {
-      onCopied = resolve;
-    });
-    beforeCopying("writeRecords", () => {
-      slices += 1;
-      if (slices === 3) onCopied();
-    });
-    onCheck = () => replace(log, copied);
-    expect(await log.compactFile()).toBe(true);
-    expect(contents(log)).toEqual(REPLACED);
-    await log.close();
-    expect(contents(await openLog(dir))).toEqual(REPLACED);
-  }, 10_000);
 });
 
 describe(`file compaction with random concurrent writes (seed ${SEED})`, () => {
@@ -478,16 +413,8 @@ describe(`file compaction with random concurrent writes (seed ${SEED})`, () => {
   });
 });
 
-/** Runs `before` ahead of each write to the new file, with the write's approximate size. */
-function beforeCopying(operation: "writeRecords" | "writeItems", before: (bytes: number) => unknown): void {
-  const { prototype } = LogEnvironment;
-  const real = prototype[operation];
-  const watched = new Proxy(real, {
-    async apply(target, self, args) {
-      await before(serialize(args).length);
-      return Reflect.apply(target, self, args);
-    },
-  });
-  Reflect.set(prototype, operation, watched);
-  onTestFinished(() => void Reflect.set(prototype, operation, real));
+/** Runs `action` whenever the compaction yields to the event loop, which it does after each slice that it copies. */
+function betweenSlices(action: () => unknown): void {
+  const { setImmediate: nextTurn } = timers;
+  replace(timers, "setImmediate", () => nextTurn().then(action));
 }

@@ -4,7 +4,8 @@ import { join } from "node:path";
 import { expect, onTestFinished, test, vi } from "vitest";
 import type { Entry } from "../../../src/gen/eraftpb_pb.js";
 import { LogEnvironment } from "../../../src/storage/lmdb/environment.js";
-import { LogRewrite, type RewrittenLog } from "../../../src/storage/log/compaction/log-rewrite.js";
+import { FileCompaction } from "../../../src/storage/log/compaction/file-compaction.js";
+import type { RewrittenLog } from "../../../src/storage/log/compaction/log-rewrite.js";
 import type { LogExtent } from "../../../src/storage/log/records/record-values.js";
 import { SharedLog } from "../../../src/storage/log/shared-log.js";
 import { places } from "../../support/entries.js";
@@ -25,8 +26,17 @@ async function rewriteOf(last: number, otherLast = 0) {
   let rewritten: RewrittenLog | undefined;
   let batch = Promise.resolve();
   const waiting = vi.fn();
-  const rewrite = new LogRewrite({
-    environment,
+  const onSpaceCheck = vi.fn<() => unknown>();
+  const rewrite = new FileCompaction({
+    environment: () => environment,
+    freeBytes: async () => {
+      await onSpaceCheck();
+      return 2 ** 40;
+    },
+    isShort: () => false,
+    thresholdBytes: 0,
+    logger: undefined,
+    fail: () => {},
     extent: () => extent,
     shared,
     exclusively: (run) => batch.then(waiting).then(run),
@@ -52,7 +62,7 @@ async function rewriteOf(last: number, otherLast = 0) {
     const entries = places(rewritten.environment.readEntries(0n, 1n, extent.last + 1n, Infinity));
     return { entries, garbage: rewritten.garbage.filter(({ from, to }) => from <= to) };
   };
-  return { environment, rewrite, write, run, waiting };
+  return { environment, rewrite, write, run, waiting, onSpaceCheck };
 }
 
 /** Records the number of group 0's entries in each write to the copy, and calls `after` after each. */
@@ -77,13 +87,19 @@ test("recopies replaced entries and marks the stale suffix for deletion", async 
   });
 });
 
-test("waits for an in-flight batch before copying the entries that it replaces", async () => {
-  const { write, run } = await rewriteOf(300);
+test("does not wait for a batch that ends during the free-space check", async () => {
+  const { write, run, onSpaceCheck } = await rewriteOf(300);
+  onSpaceCheck.mockReturnValue(write(entriesOf(100, 300, 2)));
+  expect(await run()).toEqual({ entries: [...numbered(1, 99, 1), ...numbered(100, 300, 2)], garbage: [] });
+});
+
+test("waits for a batch that began during the free-space check before copying what it replaces", async () => {
+  const { write, run, onSpaceCheck } = await rewriteOf(300);
   let release = (): void => {};
   const held = new Promise<void>((resolve) => {
     release = resolve;
   });
-  void write(entriesOf(100, 300, 2), held);
+  onSpaceCheck.mockImplementation(() => void write(entriesOf(100, 300, 2), held));
   const slices = watchSlices(async () => release());
   expect(await run()).toEqual({ entries: [...numbered(1, 99, 1), ...numbered(100, 300, 2)], garbage: [] });
   expect(slices[0]).toBe(99);
@@ -118,7 +134,7 @@ test("a cancelled copy stops copying other groups' entries", async () => {
   const { rewrite, run } = await rewriteOf(1, 600);
   const writeItems = vi
     .spyOn(LogEnvironment.prototype, "writeItems")
-    .mockImplementation(async () => rewrite.abandon());
+    .mockImplementation(async () => void rewrite.stop());
   onTestFinished(() => writeItems.mockRestore());
   expect(await run()).toBe("aborted");
   expect(writeItems).toHaveBeenCalledOnce();
