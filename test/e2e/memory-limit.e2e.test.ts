@@ -129,24 +129,27 @@ function read(body: Readable, expectedBytes: number, failure: () => string): Pro
 type Method<I extends DescMessage> = DescMethod & { readonly input: I };
 
 /** Opens a stream on a connection of its own. */
-function openGrpc<I extends DescMessage>(
+function openGrpc(
   { address }: Node,
-  method: Method<I>,
-  requests: readonly MessageInitShape<I>[],
+  method: DescMethod,
+  body: Buffer,
   initialWindowSize: number,
 ): ClientHttp2Stream {
   const session = connect(`http://${address}`, { settings: { initialWindowSize } }).on("error", () => {});
   onTestFinished(() => session.destroy());
   const path = `/${method.parent.typeName}/${method.name}`;
   const stream = session.request({ ":method": "POST", ":path": path, "content-type": "application/grpc" });
-  const input: I = method.input;
-  const frames = requests.map((request) => framed(toBinary(input, create(input, request))));
-  return stream.on("error", () => {}).end(Buffer.concat(frames));
+  return stream.on("error", () => {}).end(body);
+}
+
+function bodyOf<I extends DescMessage>(input: I, requests: readonly MessageInitShape<I>[]): Buffer {
+  return Buffer.concat(requests.map((request) => framed(toBinary(input, create(input, request)))));
 }
 
 function grpc<I extends DescMessage>(method: Method<I>, ...requests: readonly MessageInitShape<I>[]): Open {
+  const body = bodyOf<I>(method.input, requests);
   return (node, expectedBytes) => {
-    const stream = openGrpc(node, method, requests, MIB);
+    const stream = openGrpc(node, method, body, MIB);
     let status: unknown;
     for (const event of ["response", "trailers"])
       stream.on(event, (headers) => {
@@ -327,7 +330,7 @@ describe.runIf(process.platform === "linux")(`a node with ${LIMIT_MIB} MiB`, () 
 
   test("tells clients that do not read to retry, and serves one that waits behind them", async () => {
     const node = await startNode();
-    const stalled = openGrpc(node, range, [ALL], 0);
+    const stalled = openGrpc(node, range, bodyOf(range.input, [ALL]), 0);
     await once(stalled, "response");
     const evicted = new Promise((resolve) => stalled.once("close", resolve));
     expect(await grpc(range, ALL)(node, ALL_BYTES).outcome).toBe("complete");

@@ -3,10 +3,10 @@
 import { execFileSync, spawnSync } from "node:child_process";
 import { cpSync, existsSync, mkdirSync, mkdtempSync, rmSync, symlinkSync } from "node:fs";
 import { tmpdir } from "node:os";
-import { dirname, join, posix } from "node:path";
+import { join, posix } from "node:path";
 import { afterAll, beforeAll, expect, onTestFinished, test } from "vitest";
 import { NpmProject, npm } from "../support/npm-project.js";
-import { filesUnder, PROJECT_ROOT, readText } from "../support/source-files.js";
+import { PROJECT_ROOT, readText } from "../support/source-files.js";
 import { temporaryFolder } from "../support/temporary-folder.js";
 
 const INSTALLED_WITHIN_MS = 600_000;
@@ -54,20 +54,22 @@ test("the library and the command work when installed from a release archive", (
 });
 
 test(
-  "the library and the command work when installed from git",
+  "an installation from git builds a working package from the files that the Dockerfile copies",
   ({ skip }) => {
     skip(spawnSync("git", ["--version"]).status !== 0, "git is not installed");
-    const repository = mkdtempSync(join(tmpdir(), "raft-node-git-"));
+    const repository = temporaryFolder();
     const other = new NpmProject("module");
-    onTestFinished(() => {
-      other.remove();
-      rmSync(repository, { recursive: true, force: true });
-    });
-    // Copies the working tree, including uncommitted changes.
-    for (const path of filesUnder("")) {
-      mkdirSync(dirname(join(repository, path)), { recursive: true });
-      cpSync(join(PROJECT_ROOT, path), join(repository, path));
+    onTestFinished(() => other.remove());
+    // Limiting the repository to these files lets one build stand for the image's build too.
+    const [building = ""] = readText("deploy/Dockerfile").split("RUN npm run build");
+    for (const [, paths = "", target = ""] of building.matchAll(/^COPY (.+) (\S+)$/gm)) {
+      for (const path of paths.split(" ")) {
+        const to = join(repository, target, target.endsWith("/") ? path : "");
+        cpSync(join(PROJECT_ROOT, path), to, { recursive: true });
+      }
     }
+    // It ignores dist/, which npm must pack anyway.
+    cpSync(join(PROJECT_ROOT, ".gitignore"), join(repository, ".gitignore"));
     const git = (...words: string[]) =>
       execFileSync("git", ["-c", "user.name=test", "-c", "user.email=test@localhost", ...words], {
         cwd: repository,
@@ -77,30 +79,15 @@ test(
     git("add", "--all");
     git("commit", "--message", "All of it");
     other.install(`git+file://${repository}`);
+    const pathsOf = (entry: string | object): string[] =>
+      typeof entry === "string" ? [entry] : Object.values(entry).flatMap(pathsOf);
+    const exported = pathsOf(JSON.parse(readText("package.json")).exports);
+    expect(
+      exported.filter((path) => !existsSync(join(other.folder, "node_modules/raft-node", path))),
+    ).toEqual([]);
     other.write("main-job.js", MAIN_JOB);
     expect(other.node("main-job.js")).toBe("hello\n");
     expect(other.command("get", "--help")).toContain("placement-center get");
-  },
-  INSTALLED_WITHIN_MS,
-);
-
-test(
-  "`npm run build` produces every export from the files that the Dockerfile copies",
-  () => {
-    const copy = temporaryFolder();
-    const [building = ""] = readText("deploy/Dockerfile").split("RUN npm run build");
-    for (const [, paths = "", target = ""] of building.matchAll(/^COPY (.+) (\S+)$/gm)) {
-      for (const path of paths.split(" ")) {
-        const to = target.endsWith("/") ? join(copy, target, path) : join(copy, target);
-        cpSync(join(PROJECT_ROOT, path), to, { recursive: true });
-      }
-    }
-    symlinkSync(join(PROJECT_ROOT, "node_modules"), join(copy, "node_modules"));
-    npm(copy, "run", "build");
-    const pathsOf = (entry: string | object): string[] =>
-      typeof entry === "string" ? [entry] : Object.values(entry).flatMap(pathsOf);
-    const named = pathsOf(JSON.parse(readText("package.json")).exports);
-    expect(named.filter((path) => !existsSync(join(copy, path)))).toEqual([]);
   },
   INSTALLED_WITHIN_MS,
 );
