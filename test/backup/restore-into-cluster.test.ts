@@ -2,7 +2,7 @@
 
 import { join } from "node:path";
 import { createClient } from "@connectrpc/connect";
-import { expect, onTestFinished, test, vi } from "vitest";
+import { expect, test, vi } from "vitest";
 import { saveBackup } from "../../src/backup/backups.js";
 import { saveClusterBackup } from "../../src/backup/cluster/cluster-backup.js";
 import { restoreIntoCluster } from "../../src/backup/cluster/restore-into-cluster.js";
@@ -13,6 +13,7 @@ import { crc32 } from "../../src/storage/checksum.js";
 import { runInProcess } from "../cli/recorded-output.js";
 import { type Process, start, wordsOf } from "../embed/running/shards.js";
 import { addressesFor, transportTo } from "../services/nodes.js";
+import { closeAfterTest } from "../support/teardown.js";
 import { temporaryFolder } from "../support/temporary-folder.js";
 import { KEYS, newBackup } from "./backup-files.js";
 
@@ -119,7 +120,7 @@ test("a group that runs the store continues with later revisions", async () => {
     dataDir: temporaryFolder(),
     group: () => ({ stateMachine: (dir) => KvStateMachine.open({ dir }) }),
   });
-  onTestFinished(() => host.close());
+  closeAfterTest(host);
   await restoreIntoCluster({ endpoints: at.address, deadlineMs: 20_000 }, (await newBackup()).file, {
     id: 3,
   });

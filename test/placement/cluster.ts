@@ -6,6 +6,7 @@ import { join } from "node:path";
 import type { PlacementConfig } from "../../src/placement/config.js";
 import { type PlacementCenter, startPlacementCenter } from "../../src/placement/server.js";
 import { freePorts } from "../support/ports.js";
+import { skipHandOver } from "../support/teardown.js";
 
 export { freePorts };
 
@@ -112,6 +113,7 @@ export class TestCluster {
   }
 
   async #end(): Promise<void> {
+    for (const center of this.nodes) skipHandOver(center);
     await Promise.allSettled([...this.#running.keys()].map((id) => this.stopNode(id)));
     rmSync(this.#dir, { recursive: true, force: true });
   }

@@ -14,6 +14,7 @@ import { errorDetail } from "../../src/services/connect-errors.js";
 import { listenHttp2 } from "../../src/transport/listeners.js";
 import { freePorts } from "../placement/cluster.js";
 import { failureOf } from "../support/failure.js";
+import { closeAfterTest } from "../support/teardown.js";
 import { temporaryFolder } from "../support/temporary-folder.js";
 import { TextStateMachine } from "../support/text-state-machine.js";
 
@@ -46,7 +47,7 @@ export async function startNode<M extends StateMachine = TextStateMachine>(
     tickIntervalMs: TICK_MS,
     ...options,
   });
-  onTestFinished(() => embedded.close());
+  closeAfterTest(embedded);
   return embedded;
 }
 

@@ -14,6 +14,7 @@ import {
 } from "../../src/index.js";
 import { SERVERS } from "../support/own-servers.js";
 import { freePorts } from "../support/ports.js";
+import { closeAfterTest } from "../support/teardown.js";
 import { temporaryFolder } from "../support/temporary-folder.js";
 import { addressesFor } from "./nodes.js";
 import { Topics } from "./own-service.js";
@@ -89,10 +90,8 @@ export async function startWordCluster({
       const server = isMounted
         ? await SERVERS.connectNodeAdapter(replica.adapterOptions(), replica.address.port)
         : undefined;
-      onTestFinished(async () => {
-        await replica.close();
-        await server?.close();
-      });
+      onTestFinished(() => server?.close());
+      closeAfterTest(replica);
       return { id, replica, link: await linkTo(server?.port ?? replica.clientsAddress?.port ?? 0) };
     }),
   );

@@ -1,7 +1,7 @@
 // Backups of applications' state machines are saved from running nodes and restored into new clusters.
 
 import { join } from "node:path";
-import { expect, onTestFinished, test } from "vitest";
+import { expect, test } from "vitest";
 import { z } from "zod";
 import {
   defineDurableMachine,
@@ -22,6 +22,7 @@ import {
   type TestAddress,
   TICK_MS,
 } from "../../services/nodes.js";
+import { closeAfterTest } from "../../support/teardown.js";
 import { temporaryFolder } from "../../support/temporary-folder.js";
 import { TextStateMachine } from "../../support/text-state-machine.js";
 
@@ -104,7 +105,7 @@ test("the command saves and restores a durable machine, with its idempotency key
       members: [at],
     };
     const replica = await embedRaftNode({ ...options, machine, tickIntervalMs: TICK_MS });
-    onTestFinished(() => replica.close());
+    closeAfterTest(replica);
     return replica;
   };
   const old = await start("old");
@@ -139,7 +140,7 @@ test("the command restores the groups of a process from one backup each", async 
       listen: address,
       group,
     });
-    onTestFinished(() => host.close());
+    closeAfterTest(host);
     return host;
   };
   const old = await start("old");

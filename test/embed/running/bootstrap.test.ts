@@ -1,9 +1,10 @@
 // Processes that were given different members or initial states for a group, with real LMDB and local HTTP/2.
 
-import { expect, onTestFinished, test } from "vitest";
+import { expect, test } from "vitest";
 import { embedRaftNode } from "../../../src/embed/embed-raft-node.js";
 import { runInProcess } from "../../cli/recorded-output.js";
 import { addressesFor, type TestAddress } from "../../services/nodes.js";
+import { closeAfterTest } from "../../support/teardown.js";
 import { temporaryFolder } from "../../support/temporary-folder.js";
 import { byId, createEverywhere, membersOf, SHARD, start, startHosts, textOf } from "./hosts.js";
 
@@ -46,7 +47,7 @@ test("a single group reports a node with other initial members, and accepts it o
   const embed = async ({ id, address }: TestAddress, members: readonly TestAddress[]) => {
     const options = { id, members, listen: address, clusterId: "single", dataDir: temporaryFolder() };
     const node = await embedRaftNode({ ...FAST, ...options });
-    onTestFinished(() => node.close());
+    closeAfterTest(node);
     return node;
   };
   const alone = await embed(first, [first]);

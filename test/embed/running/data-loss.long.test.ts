@@ -10,6 +10,7 @@ import { embedRaftNode } from "../../../src/embed/embed-raft-node.js";
 import type { EmbeddedNode } from "../../../src/embed/embedded-node.js";
 import { DataLossDetected } from "../../../src/node/errors.js";
 import { freePorts } from "../../placement/cluster.js";
+import { closeAfterTest } from "../../support/teardown.js";
 import { TextStateMachine } from "../../support/text-state-machine.js";
 
 type Node = EmbeddedNode<TextStateMachine>;
@@ -45,7 +46,7 @@ class Group {
       tickIntervalMs: 20,
       ...options,
     });
-    onTestFinished(() => node.close());
+    closeAfterTest(node);
     return node;
   }
 

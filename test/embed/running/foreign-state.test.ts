@@ -12,6 +12,7 @@ import { openMachine } from "../../../src/machine/typed-state-machine.js";
 import type { StateMachine } from "../../../src/node/ports.js";
 import { KvStateMachine } from "../../../src/placement/kv/kv-state-machine.js";
 import { addressesFor } from "../../services/nodes.js";
+import { closeAfterTest } from "../../support/teardown.js";
 import { temporaryFolder } from "../../support/temporary-folder.js";
 
 const GROUPS = [7, 8];
@@ -42,7 +43,7 @@ test.each(KINDS)(
         listen,
         group: () => ({ stateMachine, stateDir }),
       });
-      onTestFinished(() => host.close());
+      closeAfterTest(host);
       for (const id of GROUPS) {
         const group = await host.createGroup({ id, members }).catch(() => undefined);
         await group?.read(() => {}, { deadlineMs: 60_000 });

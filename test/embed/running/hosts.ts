@@ -1,11 +1,12 @@
 // Multi-group processes on real files and sockets.
 
-import { expect, onTestFinished } from "vitest";
+import { expect } from "vitest";
 import type { GroupOptions } from "../../../src/embed/group/group-options.js";
 import type { RaftHost, RaftHostOptions } from "../../../src/embed/host/raft-host.js";
 import { startRaftHost } from "../../../src/embed/host/start-raft-host.js";
 import type { Command } from "../../../src/node/ports.js";
 import { addressesFor, type TestAddress } from "../../services/nodes.js";
+import { closeAfterTest } from "../../support/teardown.js";
 import { temporaryFolder } from "../../support/temporary-folder.js";
 import { TextStateMachine } from "../../support/text-state-machine.js";
 
@@ -37,7 +38,7 @@ export async function start(
 ): Promise<TestHost> {
   const common = { dataDir, id: at.id, clusterId: "broker", listen: at.address, group };
   const host = await startRaftHost({ ...common, ...options });
-  onTestFinished(() => host.close());
+  closeAfterTest(host);
   return { at, dataDir, host };
 }
 

@@ -4,7 +4,7 @@ import { readdirSync, readFileSync, rmSync, truncateSync, writeFileSync } from "
 import { join } from "node:path";
 import { createClient } from "@connectrpc/connect";
 import { createGrpcTransport } from "@connectrpc/connect-node";
-import { expect, onTestFinished, test, vi } from "vitest";
+import { expect, test, vi } from "vitest";
 import type { GroupOptions } from "../../../src/embed/group/group-options.js";
 import type { RaftHost } from "../../../src/embed/host/raft-host.js";
 import { startRaftHost } from "../../../src/embed/host/start-raft-host.js";
@@ -13,6 +13,7 @@ import { MemoryStateMachine } from "../../../src/node/memory-state-machine.js";
 import { runInProcess } from "../../cli/recorded-output.js";
 import { gateOf } from "../../node/support.js";
 import { addressesFor, type TestAddress } from "../../services/nodes.js";
+import { closeAfterTest } from "../../support/teardown.js";
 import { temporaryFolder } from "../../support/temporary-folder.js";
 
 class Text {
@@ -49,7 +50,7 @@ async function start(
     listen: address,
     group: () => ({ stateMachine: () => new MemoryStateMachine(new Text()), tickIntervalMs: 30, ...options }),
   });
-  onTestFinished(() => host.close());
+  closeAfterTest(host);
   return host;
 }
 

@@ -19,6 +19,7 @@ import {
 import { errorDetail } from "../../../src/services/connect-errors.js";
 import { GROUP_HEADER } from "../../../src/transport/headers.js";
 import { addressesFor, PROTOCOLS, type TestAddress, transportTo } from "../../services/nodes.js";
+import { closeAfterTest } from "../../support/teardown.js";
 import { temporaryFolder } from "../../support/temporary-folder.js";
 import { TextStateMachine } from "../../support/text-state-machine.js";
 import { RecordingLogger } from "../../transport/support/doubles.js";
@@ -28,7 +29,7 @@ const SHARD: GroupOptions<TextStateMachine> = { stateMachine: () => new TextStat
 async function start(at: TestAddress, options: Partial<RaftHostOptions<TextStateMachine>> = {}) {
   const common = { id: at.id, clusterId: "broker", listen: at.address, group: () => SHARD };
   const host = await startRaftHost({ dataDir: temporaryFolder(), ...common, ...options });
-  onTestFinished(() => host.close());
+  closeAfterTest(host);
   return { at, host };
 }
 

@@ -2,12 +2,13 @@
 
 import { join } from "node:path";
 import { createClient } from "@connectrpc/connect";
-import { expect, onTestFinished, test } from "vitest";
+import { expect, test } from "vitest";
 import { embedRaftNode } from "../../../src/embed/embed-raft-node.js";
 import { RaftAdminService } from "../../../src/gen/service_pb.js";
 import { NodeRemoved } from "../../../src/node/errors.js";
 import { freePorts } from "../../placement/cluster.js";
 import { onceAllRespond, refusalOf, transportTo } from "../../services/nodes.js";
+import { closeAfterTest } from "../../support/teardown.js";
 import { temporaryFolder } from "../../support/temporary-folder.js";
 import { TextStateMachine } from "../../support/text-state-machine.js";
 
@@ -22,7 +23,7 @@ async function embed(id: bigint, ports: readonly number[], dataDir: string) {
     stateMachine: async () => new TextStateMachine(),
     tickIntervalMs: 100,
   });
-  onTestFinished(() => embedded.close());
+  closeAfterTest(embedded);
   return embedded;
 }
 

@@ -1,10 +1,10 @@
 // Processes whose groups hold words and can split, on real files and sockets.
 
-import { onTestFinished } from "vitest";
 import type { RaftHost } from "../../../src/embed/host/raft-host.js";
 import { startRaftHost } from "../../../src/embed/host/start-raft-host.js";
 import { type MemoryState, MemoryStateMachine } from "../../../src/node/memory-state-machine.js";
 import type { TestAddress } from "../../services/nodes.js";
+import { closeAfterTest } from "../../support/teardown.js";
 import { temporaryFolder } from "../../support/temporary-folder.js";
 
 type ShardHost = RaftHost<MemoryStateMachine<Shard>>;
@@ -63,7 +63,7 @@ export async function start(
       callBudget: { defaultDeadlineMs: 20_000 },
     }),
   });
-  onTestFinished(() => host.close());
+  closeAfterTest(host);
   return { at, dataDir, host };
 }
 

@@ -1,8 +1,10 @@
+// Typed machines on real nodes and hosts: their types, restarts, failover, and the folders of released formats.
+
 import { mkdirSync, readFileSync, writeFileSync } from "node:fs";
 import { dirname, join } from "node:path";
 import { gunzipSync } from "node:zlib";
 import * as v from "valibot";
-import { expect, expectTypeOf, onTestFinished, test } from "vitest";
+import { expect, expectTypeOf, test } from "vitest";
 import { z } from "zod";
 import { MemberAddressSchema } from "../../../src/gen/records_pb.js";
 import {
@@ -15,6 +17,7 @@ import {
 } from "../../../src/index.js";
 import { replay } from "../../../src/testing.js";
 import { addressesFor } from "../../services/nodes.js";
+import { closeAfterTest } from "../../support/teardown.js";
 import { temporaryFolder } from "../../support/temporary-folder.js";
 
 const machine = defineMachine({
@@ -147,7 +150,7 @@ test("a durable machine applies each command once across a failover and a snapsh
       machine: journal,
       callBudget: { defaultDeadlineMs: 60_000 },
     });
-    onTestFinished(() => replica.close());
+    closeAfterTest(replica);
     return replica;
   };
   const replicas = await Promise.all(members.map(start));

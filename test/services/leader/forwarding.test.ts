@@ -34,10 +34,9 @@ const ownService: EmbedOptions<TextStateMachine>["routes"] = ({ node, calls, sta
 
 const command = Buffer.from("word");
 
-test.each(PROTOCOLS)(
-  "without forwarding, a follower names the leader and serves only stale reads, over %s",
-  async (protocol) => {
-    const { leader, follower, leaderAddress } = await group({ routes: ownService, forwarding: "refuse" });
+test("without forwarding, a follower names the leader and serves only stale reads", async () => {
+  const { leader, follower, leaderAddress } = await group({ routes: ownService, forwarding: "refuse" });
+  for (const protocol of PROTOCOLS) {
     const client = createClient(RaftClientService, transportTo(follower, protocol));
     const errors = await Promise.all([
       errorOf(client.write({ command })),
@@ -54,26 +53,26 @@ test.each(PROTOCOLS)(
       });
     }
     const direct = createClient(RaftClientService, transportTo(leader, protocol));
+    const text = `${leader.stateMachine.text}word`;
     await direct.write({ command });
-    expect(Buffer.from((await direct.read({})).result).toString()).toBe("word");
+    expect(Buffer.from((await direct.read({})).result).toString()).toBe(text);
     const stale = { consistency: ReadConsistency.SERIALIZABLE };
-    await expect.poll(async () => Buffer.from((await client.read(stale)).result).toString()).toBe("word");
-  },
-);
+    await expect.poll(async () => Buffer.from((await client.read(stale)).result).toString()).toBe(text);
+  }
+});
 
-test.each(PROTOCOLS)(
-  "leaderOnly refuses an application's service on followers, over %s",
-  async (protocol) => {
-    const { leader, follower, leaderAddress } = await group({
-      routes:
-        ({ node }) =>
-        (router: ConnectRouter) =>
-          router.service(
-            RaftClientService,
-            { write: () => ({ result: Buffer.from("application"), index: node.id }) },
-            { interceptors: [leaderOnly(node)] },
-          ),
-    });
+test("leaderOnly refuses an application's service on followers", async () => {
+  const { leader, follower, leaderAddress } = await group({
+    routes:
+      ({ node }) =>
+      (router: ConnectRouter) =>
+        router.service(
+          RaftClientService,
+          { write: () => ({ result: Buffer.from("application"), index: node.id }) },
+          { interceptors: [leaderOnly(node)] },
+        ),
+  });
+  for (const protocol of PROTOCOLS) {
     const response = await createClient(RaftClientService, transportTo(leader, protocol)).write({ command });
     expect(response.index).toBe(leader.node.id);
     const error = await errorOf(
@@ -81,5 +80,5 @@ test.each(PROTOCOLS)(
     );
     expect(error.code).toBe(Code.FailedPrecondition);
     expect(errorDetail(error)).toMatchObject({ reason: "notLeader", leaderAddress });
-  },
-);
+  }
+});
