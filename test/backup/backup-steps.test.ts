@@ -181,7 +181,7 @@ describe("saving a backup", () => {
     expect(asked).toEqual(["leader", "range", `new snapshot of ${LEADER}`]);
     expect(progress.at(0)).toEqual({ step: "received", doneBytes: 50n, totalBytes: sizeBytes });
     expect(progress.at(-1)).toEqual({ step: "received", doneBytes: sizeBytes, totalBytes: sizeBytes });
-    expect(readFileSync(file)).toEqual(readFileSync(source));
+    expect(readFileSync(file).equals(readFileSync(source))).toBe(true);
     // The file holds every key and value, regardless of read permissions.
     expect(statSync(file).mode & 0o777).toBe(0o600);
 

@@ -343,7 +343,7 @@ test("snapshot save honours --from and --overwrite, and stops on a signal", asyn
   const save = (...options: readonly string[]) =>
     runInProcess("snapshot", "save", target, "--from", "h:2", "-e", "h:1", ...options);
   expect((await save()).status).toBe(0);
-  expect(readFileSync(target)).toEqual(readFileSync(file));
+  expect(readFileSync(target).equals(readFileSync(file))).toBe(true);
   expect(await save()).toMatchObject({ status: 1, notes: expect.stringMatching(/already exists/) });
   const again = await save("--overwrite", "--json");
   expect(JSON.parse(again.lines[0] ?? "")).toMatchObject({ endpoint: "h:2", clusterId: "old", keys: "5" });

@@ -1,6 +1,6 @@
 // In-process nodes that commands call without a network, and a record of the requests.
 
-import { create, type JsonValue, toJson } from "@bufbuild/protobuf";
+import { clone, create, type JsonValue, toJson } from "@bufbuild/protobuf";
 import { Code, ConnectError, type Transport } from "@connectrpc/connect";
 import { vi } from "vitest";
 import { ConnectDialer } from "../../src/embed/process/peers/peer-dialer.js";
@@ -38,9 +38,11 @@ export function callInMemory(nodeAt: (endpoint: string) => Transport | undefined
     };
     return {
       unary: async (method, signal, timeoutMs, header, input, values) => {
-        note(method.name, header, timeoutMs).request = shown(
-          toJson(method.input, create(method.input, input)),
-        );
+        // Converting a large value to JSON takes seconds, so it happens only on demand.
+        const request = clone(method.input, create(method.input, input));
+        Object.defineProperty(note(method.name, header, timeoutMs), "request", {
+          get: () => shown(toJson(method.input, request)),
+        });
         return node().unary(method, signal, timeoutMs, header, input, values);
       },
       stream: async (method, signal, timeoutMs, header, input, values) => {

@@ -13,25 +13,12 @@ import { type LoadedFile, loadLogFile } from "../../src/storage/log/loading/load
 import type { LoadedLog } from "../../src/storage/log/loading/loaded-log.js";
 import { StorageFault } from "../../src/storage/storage-fault.js";
 import { temporaryFolder } from "../support/temporary-folder.js";
-import { entriesOf, MEMBERS, openGroup, openGroups, openLog, writeOf } from "./support.js";
+import { generator } from "./random-writer.js";
+import { entriesOf, openGroup, openGroups, usedFolder, writeOf } from "./support.js";
 
 const IDENTITY = { clusterId: "test-cluster", nodeId: 1n };
 const MUTATIONS = Number(process.env["CORRUPTION_MUTATIONS"] ?? 300);
 const SEED = Number(process.env["CORRUPTION_SEED"] ?? Math.floor(Math.random() * 2 ** 31));
-
-/** Creates a folder with a well-used log: conflicts, compaction, large values and free pages. */
-async function usedFolder(): Promise<string> {
-  const dir = temporaryFolder();
-  const log = await openLog(dir, { bootstrap: MEMBERS });
-  for (let batch = 0; batch < 20; batch += 1) {
-    const first = 2 + batch * 20;
-    await log.append(writeOf(entriesOf(first, first + 19, 1, batch % 5 === 0 ? 6000 : 200), first));
-  }
-  await log.append(writeOf(entriesOf(395, 410, 3), 400, 3));
-  await log.compact(150n);
-  await log.close();
-  return dir;
-}
 
 test("a log truncated at any page is rejected or loses nothing", async () => {
   const dir = await usedFolder();
@@ -212,14 +199,4 @@ function mutate(bytes: Buffer, random: (bound: number) => number): string {
       bytes[at] = (bytes[at] ?? 0) ^ (1 << random(8));
       return `a bit of byte ${at} flipped`;
   }
-}
-
-function generator(seed: number): (bound: number) => number {
-  let state = seed >>> 0;
-  return (bound) => {
-    state = (state + 0x6d2b79f5) >>> 0;
-    let mixed = Math.imul(state ^ (state >>> 15), state | 1);
-    mixed ^= mixed + Math.imul(mixed ^ (mixed >>> 7), mixed | 61);
-    return ((mixed ^ (mixed >>> 14)) >>> 0) % bound;
-  };
 }

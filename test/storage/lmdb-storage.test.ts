@@ -220,7 +220,7 @@ describe("compaction", () => {
     await log.append(writeOf(entriesOf(9002, 12_000, 1)));
     expect(log.stats().fileBytes).toBe(after.fileBytes);
     await log.close();
-    expect(contents(await openLog(dir))).toEqual(numbered(9001, 12_000, 1));
+    expect(contents(await openLog(dir)).join()).toBe(numbered(9001, 12_000, 1).join());
   });
 
   test("rejects an index beyond the commit index and loses nothing", async () => {
@@ -307,7 +307,7 @@ test("caches 1,024 small entries, or up to 16,384 until they are applied", async
   expect(cachedEntries()).toBe(1_024);
   await log.append(writeOf(entriesOf(5_001, 30_000, 1)));
   expect(cachedEntries()).toBe(16 * 1_024);
-  expect(contents(log)).toEqual(numbered(2, 30_000, 1));
+  expect(contents(log).join()).toBe(numbered(2, 30_000, 1).join());
 });
 
 test("caches up to 2 MiB of large entries", async () => {

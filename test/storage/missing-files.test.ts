@@ -23,7 +23,7 @@ test.skipIf(process.platform === "win32").each(FILES)(
     await expect(open(dir)).rejects.toMatchObject({ code: "unreachable", file: link });
     renameSync(unmounted, mounted);
     await (await open(dir)).close();
-    expect(readFileSync(link)).toEqual(readFileSync(mounted));
+    expect(readFileSync(link).equals(readFileSync(mounted))).toBe(true);
   },
 );
 

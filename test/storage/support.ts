@@ -125,3 +125,17 @@ export function contents(log: DurableLog): string[] {
 export function numbered(first: number, last: number, term: number): string[] {
   return Array.from({ length: last - first + 1 }, (_, offset) => `${first + offset}/${term}`);
 }
+
+/** Creates a log with entries 151 to 410, committed up to 400, after conflicts, compaction and multi-page values. */
+export async function usedFolder(): Promise<string> {
+  const dir = temporaryFolder();
+  const log = await openLog(dir, { bootstrap: MEMBERS });
+  for (let batch = 0; batch < 20; batch += 1) {
+    const first = 2 + batch * 20;
+    await log.append(writeOf(entriesOf(first, first + 19, 1, batch % 5 === 0 ? 6000 : 200), first));
+  }
+  await log.append(writeOf(entriesOf(395, 410, 3), 400, 3));
+  await log.compact(150n);
+  await log.close();
+  return dir;
+}

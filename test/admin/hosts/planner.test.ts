@@ -1,3 +1,5 @@
+// The moves that the planner chooses to drain processes, and to spread replicas over processes and zones.
+
 import fc from "fast-check";
 import { expect, test } from "vitest";
 import {
@@ -16,16 +18,18 @@ const onFirstThree = (count: number): PlannedGroup[] =>
 
 /** @throws if a move does not fit its group */
 function applied(groups: readonly PlannedGroup[], moves: readonly ReplicaMove[]): PlannedGroup[] {
-  const after = new Map(
-    groups.map(({ id, voters, learners = [] }) => [id, { id, voters: [...voters], learners: [...learners] }]),
-  );
+  const after = new Map(groups.map((group) => [group.id, group]));
   for (const { group, from, to, learner } of moves) {
     const { voters = [], learners = [] } = after.get(group) ?? {};
-    const members: bigint[] = learner ? learners : voters;
+    const members = [...(learner ? learners : voters)];
     if ([...voters, ...learners].includes(to) || (from !== 0n && !members.includes(from)))
       throw new Error(`group ${group} cannot move from ${from} to ${to}`);
     if (from !== 0n) members.splice(members.indexOf(from), 1);
     if (to !== 0n) members.push(to);
+    after.set(
+      group,
+      learner ? { id: group, voters, learners: members } : { id: group, voters: members, learners },
+    );
   }
   return [...after.values()];
 }
@@ -33,7 +37,7 @@ function applied(groups: readonly PlannedGroup[], moves: readonly ReplicaMove[])
 function loads(processes: readonly PlannedProcess[], groups: readonly PlannedGroup[]): number[] {
   const counts = new Map<bigint, number>();
   for (const { voters, learners = [] } of groups)
-    for (const id of [...voters, ...learners]) counts.set(id, (counts.get(id) ?? 0) + 1);
+    for (const id of voters.concat(learners)) counts.set(id, (counts.get(id) ?? 0) + 1);
   return processes.map(({ id }) => counts.get(id) ?? 0);
 }
 

@@ -27,7 +27,7 @@ import { KvStateMachine } from "../../../src/placement/kv/kv-state-machine.js";
 import { propertyRuns } from "../../support/property.js";
 import { temporaryFolder } from "../../support/temporary-folder.js";
 import { encodeRandom, randomCommand, withNumbers } from "./random-commands.js";
-import { authCommand, entriesAt, inChunks, snapshotBytes, watchableEvents } from "./support.js";
+import { applyOne, authCommand, entriesAt, inChunks, snapshotBytes, watchableEvents } from "./support.js";
 
 const HISTORY = { maxRevisions: 12, maxBytes: 30_000 };
 
@@ -137,8 +137,8 @@ test("clearing or restoring a store leaves nothing of its old state", async () =
   ];
   // The old state also includes a restore from a backup and a compacted history.
   for (const machine of [cleared, installed]) {
-    await applyNext(machine, encodeAllowFormat(NEWEST_COMMAND_FORMAT));
-    for (const data of [...commands("old"), encodeCompact(1n)]) await applyNext(machine, data);
+    await applyOne(machine, encodeAllowFormat(NEWEST_COMMAND_FORMAT));
+    for (const data of [...commands("old"), encodeCompact(1n)]) await applyOne(machine, data);
     await machine.restore(machine.appliedIndex, bodyForNewStore(inChunks(await snapshotBytes(machine), 500)));
   }
   await cleared.clear();
@@ -146,7 +146,7 @@ test("clearing or restoring a store leaves nothing of its old state", async () =
   const [expected, ...others] = await Promise.all(
     machines.map(async (machine) => {
       const results = [];
-      for (const data of commands("new")) results.push(await applyNext(machine, data));
+      for (const data of commands("new")) results.push(await applyOne(machine, data));
       return { results, view: viewOf(machine), body: hex(await snapshotBytes(machine)) };
     }),
   );
@@ -200,7 +200,7 @@ async function restoredStores() {
     encodeGrantLease(7n, 1_000),
     encodeSet("a/1", Buffer.from("1"), { leaseId: 7n }),
   ];
-  for (const data of commands) await applyNext(first, data);
+  for (const data of commands) await applyOne(first, data);
   const { appliedIndex } = first;
   await restored.restore(appliedIndex, bodyForNewStore(inChunks(await snapshotBytes(first), 30)));
   await restored.close();
@@ -213,30 +213,24 @@ async function restoredStores() {
   return all;
 }
 
-async function applyNext(machine: KvStateMachine, data: Uint8Array) {
-  const index = machine.appliedIndex + 1n;
-  const [result = new Uint8Array()] = await machine.apply([{ index, term: 1n, data }], index);
-  return decodeResult(result);
-}
-
 test("all keys count as newer than a revision that a restore has undone", async () => {
   const range = { range: { case: "prefix" as const, value: "a/" } };
   for (const machine of await restoredStores()) {
     const deleteUnchanged = (ifUnchangedSince: bigint) =>
-      applyNext(machine, encodeDeleteRange(create(DeleteRangeRequestSchema, { range, ifUnchangedSince })));
+      applyOne(machine, encodeDeleteRange(create(DeleteRangeRequestSchema, { range, ifUnchangedSince })));
     const relations = async (known: bigint) => {
       const target = { case: "modRevision" as const, value: known };
       const found = [];
       // Equal, not equal, less, greater.
       for (const relation of [0, 1, 2, 3]) {
         const own = create(TxnRequestSchema, { compare: [{ key: "a/1", relation, target }] });
-        found.push((await applyNext(machine, encodeTxn(own))).txn?.succeeded);
+        found.push((await applyOne(machine, encodeTxn(own))).txn?.succeeded);
       }
       // Equal, greater, less, not equal.
       for (const result of [0, 3, 2, 1]) {
         const compare = [{ key: Buffer.from("a/1"), result, target: 2, targetUnion: target }];
         const txn = create(EtcdTxnRequestSchema, { compare });
-        found.push((await applyNext(machine, encodeEtcdTxn(txn))).etcdTxn?.succeeded);
+        found.push((await applyOne(machine, encodeEtcdTxn(txn))).etcdTxn?.succeeded);
       }
       return found.map(Number).join("");
     };
@@ -283,16 +277,16 @@ test("every field of the store's state survives further commands and a restart",
     set(1),
     user,
   ]) {
-    await applyNext(machine, data);
+    await applyOne(machine, data);
   }
-  await applyNext(machine, encodeCompact(1n));
+  await applyOne(machine, encodeCompact(1n));
   // The first client's session expires.
   await machine.apply([], machine.appliedIndex + BigInt(MAX_SESSION_IDLE_ENTRIES));
-  await applyNext(machine, set(2, machine.revision));
+  await applyOne(machine, set(2, machine.revision));
   await machine.restore(machine.appliedIndex, bodyForNewStore(inChunks(await snapshotBytes(machine), 500)));
-  await applyNext(machine, encodeSet("later", Buffer.from("1")));
-  await applyNext(machine, encodeMemberChange({ id: 1n, change: { case: "promote", value: true } }));
-  await applyNext(machine, encodeTimeMark(1n));
+  await applyOne(machine, encodeSet("later", Buffer.from("1")));
+  await applyOne(machine, encodeMemberChange({ id: 1n, change: { case: "promote", value: true } }));
+  await applyOne(machine, encodeTimeMark(1n));
   const body = await snapshotBytes(machine);
   await machine.close();
   const received: string[] = [];
@@ -309,7 +303,7 @@ test("every field of the store's state survives further commands and a restart",
 
 test("restored leases are marked, and new lease ids skip those that a backup may lack", async () => {
   for (const machine of await restoredStores()) {
-    const { leaseId } = await applyNext(machine, encodeGrantLease(0n, 1_000));
+    const { leaseId } = await applyOne(machine, encodeGrantLease(0n, 1_000));
     expect(leaseId).toBeGreaterThan(1_000_000n);
     expect([...machine.leases].map(({ id, isRestored }) => [id, isRestored])).toEqual([
       [7n, true],

@@ -1,13 +1,17 @@
+// Keys convert between bytes and text without loss, even if they are not valid UTF-8.
+
 import { isUtf8 } from "node:buffer";
 import fc from "fast-check";
 import { expect, test } from "vitest";
 import { keyBytes, keyText } from "../../../src/placement/kv/kv-key.js";
 import { propertyRuns } from "../../support/property.js";
 
+const hex = (bytes: Uint8Array): string => Buffer.from(bytes).toString("hex");
+
 test("valid UTF-8 converts unchanged", () => {
   for (const text of ["", "a", "grüße/€/𝄞", "\u{1f480}", "\u0000", "ü".repeat(5_000)]) {
     expect(keyText(Buffer.from(text))).toBe(text);
-    expect(keyBytes(text)).toEqual(Buffer.from(text));
+    expect(hex(keyBytes(text))).toBe(hex(Buffer.from(text)));
   }
 });
 
@@ -23,7 +27,7 @@ test("any bytes round-trip, and distinct keys have distinct text", () => {
   const keys = fc.array(pieces, { maxLength: 6 }).map((parts) => Buffer.concat(parts));
   fc.assert(
     fc.property(keys, keys, (a, b) => {
-      expect(keyBytes(keyText(a))).toEqual(a);
+      expect(hex(keyBytes(keyText(a)))).toBe(hex(a));
       expect(keyText(a) === keyText(b)).toBe(a.equals(b));
     }),
     propertyRuns(300),
@@ -38,7 +42,7 @@ test("bytes are decoded as text exactly where they are valid UTF-8", () => {
     edges.flatMap((b) => tails.map((tail) => Buffer.of(a, b, ...tail))),
   )) {
     expect(keyText(key) === key.toString("utf8")).toBe(isUtf8(key));
-    expect(keyBytes(keyText(key))).toEqual(key);
+    expect(hex(keyBytes(keyText(key)))).toBe(hex(key));
   }
 });
 
@@ -46,5 +50,5 @@ test("text next to invalid bytes stays text, so that prefixes still match", () =
   const [text, stray] = ["aü€\ue000\uffff𝄞\u{10ffff}", Buffer.of(0xff)];
   const key = Buffer.concat([Buffer.from(text), stray, Buffer.from(text)]);
   expect(keyText(key)).toBe(`${text}${keyText(stray)}${text}`);
-  expect(keyBytes(keyText(key))).toEqual(key);
+  expect(hex(keyBytes(keyText(key)))).toBe(hex(key));
 });

@@ -3,7 +3,7 @@
 
 import { create, fromBinary } from "@bufbuild/protobuf";
 import fc from "fast-check";
-import { describe, expect, onTestFinished, test } from "vitest";
+import { describe, expect, test } from "vitest";
 import { KvSessionSchema, KvStoreStateSchema, SessionProblem } from "../../../src/gen/records_pb.js";
 import {
   type TxnRequest,
@@ -21,17 +21,11 @@ import {
 import { formatWith, NEWEST_COMMAND_FORMAT } from "../../../src/placement/kv/commands/kv-formats.js";
 import { MAX_SESSION_IDLE_ENTRIES } from "../../../src/placement/kv/kv-limits.js";
 import { KvSessions, writeIdProblem } from "../../../src/placement/kv/kv-sessions.js";
-import { KvStateMachine } from "../../../src/placement/kv/kv-state-machine.js";
+import type { KvStateMachine } from "../../../src/placement/kv/kv-state-machine.js";
 import { finish } from "../../../src/placement/kv/kv-work.js";
 import { propertyRuns } from "../../support/property.js";
-import { temporaryFolder } from "../../support/temporary-folder.js";
+import { openMachine } from "./open-machine.js";
 import { memoryStore, textOf } from "./support.js";
-
-async function openMachine(dir = temporaryFolder()) {
-  const machine = await KvStateMachine.open({ dir, flushDelayMs: 3_600_000 });
-  onTestFinished(() => machine.close().catch(() => undefined));
-  return { dir, machine };
-}
 
 function writeId(
   client: number,
@@ -116,7 +110,7 @@ describe("duplicate writes", () => {
     const [other] = await applyNext(machine, set("other", "1", writeId(1, 2n, next)));
     expect(other?.sessionProblem).toBe(SessionProblem.NONE);
     await machine.close();
-    const { machine: reopened } = await openMachine(dir);
+    const { machine: reopened } = await openMachine({ dir });
     const [again, later] = await applyNext(reopened, write, set("other", "2", writeId(1, 3n, next)));
     expect([again?.sessionProblem, textOf(reopened, "k")]).toEqual([SessionProblem.EXPIRED, "yours"]);
     expect([later?.sessionProblem, textOf(reopened, "other")]).toEqual([SessionProblem.NONE, "2"]);
@@ -377,7 +371,7 @@ test("each write takes effect once under any mix of retries and restarts", async
         for (const step of steps) {
           if (step === "restart") {
             await machine.close();
-            ({ machine, dir } = await openMachine(dir));
+            ({ machine, dir } = await openMachine({ dir }));
             continue;
           }
           const { client, sequence } = step;

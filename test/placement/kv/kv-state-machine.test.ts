@@ -14,9 +14,10 @@ import { NEWEST_COMMAND_FORMAT } from "../../../src/placement/kv/commands/kv-for
 import { bodyForNewStore } from "../../../src/placement/kv/disk/kv-snapshot-format.js";
 import { KvStore } from "../../../src/placement/kv/disk/kv-store.js";
 import { keySpan, prefixSpan } from "../../../src/placement/kv/kv-key-range.js";
-import { KvStateMachine, type KvStateMachineOptions } from "../../../src/placement/kv/kv-state-machine.js";
+import { KvStateMachine } from "../../../src/placement/kv/kv-state-machine.js";
 import { temporaryFolder } from "../../support/temporary-folder.js";
 import { RecordingLogger } from "../../transport/support/doubles.js";
+import { openMachine } from "./open-machine.js";
 import {
   allowCommand,
   applyAll,
@@ -27,16 +28,6 @@ import {
   snapshotBytes,
   textOf,
 } from "./support.js";
-
-/** Disables timed flushes, so that the test controls them. */
-const NO_TIMER = { flushDelayMs: 3_600_000 };
-
-async function openMachine(options: Partial<KvStateMachineOptions> = {}) {
-  const dir = options.dir ?? temporaryFolder();
-  const machine = await KvStateMachine.open({ ...NO_TIMER, ...options, dir });
-  onTestFinished(() => machine.close().catch(() => undefined));
-  return { dir, machine };
-}
 
 describe("commands", () => {
   test("invalid commands are rejected with a reason and do not block later ones", async () => {

@@ -51,6 +51,13 @@ export async function applyAll(machine: KvStateMachine, commands: readonly Comma
   });
 }
 
+/** Applies a command as the next log entry. */
+export async function applyOne(machine: KvStateMachine, data: Uint8Array) {
+  const index = machine.appliedIndex + 1n;
+  const [result = new Uint8Array()] = await machine.apply([{ index, term: 1n, data }], index);
+  return decodeResult(result);
+}
+
 export function textOf(machine: KvStateMachine, key: string): string | undefined {
   const record = machine.get(key);
   return record && Buffer.from(record.value).toString();

@@ -104,7 +104,7 @@ describe("creating a snapshot", () => {
       await Promise.all(chunks.map((chunk) => sink(chunk)));
     });
     const reader = later(await files.openRead(describeOf(snapshot).snapshotId));
-    expect(Buffer.from(await readAll(reader))).toEqual(Buffer.concat(chunks));
+    expect(Buffer.concat(chunks).equals(await readAll(reader))).toBe(true);
   });
 });
 
@@ -474,11 +474,13 @@ function later<T extends Pick<SnapshotReader, "close"> | Pick<SnapshotReceiver, 
   return file;
 }
 
+let sentSnapshot: Snapshot | undefined;
+
 /** Creates another node's snapshot, and a receiver for it in an empty store. */
 async function transfer() {
   const body = bytes(150_000, 4);
-  const sender = await SnapshotFiles.open(temporaryFolder());
-  const snapshot = await make(sender, 30n, body);
+  sentSnapshot ??= await make(await SnapshotFiles.open(temporaryFolder()), 30n, body);
+  const snapshot = clone(SnapshotSchema, sentSnapshot);
   const dir = temporaryFolder();
   const files = Object.assign(await SnapshotFiles.open(dir), { dir });
   return { files, snapshot, body, receiver: later(await files.receive(describeOf(snapshot))) };

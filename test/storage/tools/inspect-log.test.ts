@@ -36,25 +36,12 @@ import {
   openGroup,
   openGroups,
   openLog,
+  usedFolder,
   writeOf,
 } from "../support.js";
 
 const SEED = propertyRuns().seed;
 const PAGE_BYTES = 4096;
-
-/** Creates a log with entries 151 to 410, committed up to 400, after conflicts, compaction and multi-page values. */
-async function usedFolder(): Promise<string> {
-  const dir = temporaryFolder();
-  const log = await openLog(dir, { bootstrap: MEMBERS });
-  for (let batch = 0; batch < 20; batch += 1) {
-    const first = 2 + batch * 20;
-    await log.append(writeOf(entriesOf(first, first + 19, 1, batch % 5 === 0 ? 6000 : 200), first));
-  }
-  await log.append(writeOf(entriesOf(395, 410, 3), 400, 3));
-  await log.compact(150n);
-  await log.close();
-  return dir;
-}
 
 async function inspect(dir: string): Promise<LogInspector> {
   const inspector = await LogInspector.open(dir);

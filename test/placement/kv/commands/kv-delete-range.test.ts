@@ -24,20 +24,18 @@ import { formatWith } from "../../../../src/placement/kv/commands/kv-formats.js"
 import { MAX_DELETED_KEYS } from "../../../../src/placement/kv/kv-limits.js";
 import { KvStateMachine } from "../../../../src/placement/kv/kv-state-machine.js";
 import { temporaryFolder } from "../../../support/temporary-folder.js";
+import { openMachine } from "../open-machine.js";
 import { eventsAt } from "../read-at-once.js";
-import { allowCommand, applyAll, memoryStore, setCommand, snapshotBytes, textOf } from "../support.js";
-
-async function openMachine(dir = temporaryFolder()) {
-  const machine = await KvStateMachine.open({ dir, flushDelayMs: 3_600_000 });
-  onTestFinished(() => machine.close().catch(() => undefined));
-  return machine;
-}
-
-async function applyOne(machine: KvStateMachine, data: Uint8Array) {
-  const index = machine.appliedIndex + 1n;
-  const [result = new Uint8Array()] = await machine.apply([{ index, term: 1n, data }], index);
-  return decodeResult(result);
-}
+import {
+  allowCommand,
+  applyAll,
+  applyOne,
+  inChunks,
+  memoryStore,
+  setCommand,
+  snapshotBytes,
+  textOf,
+} from "../support.js";
 
 function deleteRange(
   keys: KeySelection,
@@ -60,7 +58,7 @@ async function fill(machine: KvStateMachine, ...keys: readonly string[]): Promis
 }
 
 test("deletes flushed and unflushed keys of a prefix in one revision, and counts them", async () => {
-  const machine = await openMachine();
+  const { machine } = await openMachine();
   await fill(machine, "a/1", "a/2", "b");
   await machine.flush();
   await fill(machine, "a/3", "a0");
@@ -91,16 +89,13 @@ test("a deletion that spans many event loop turns reports progress", async () =>
   expect(machine.applyProgress).toBeGreaterThan(before + 2);
 });
 
-test("too many keys for one revision are rejected, but can be deleted with a limit", async () => {
-  const machine = await openMachine();
-  await fill(machine, ...Array.from({ length: MAX_DELETED_KEYS + 1 }, (_, at) => `k${at}`));
-  const refusal = await applyOne(machine, deleteRange({ prefix: "k" }));
-  expect(refusal.overLimit).toContain("with a limit");
-  expect(machine.recordCount).toBe(BigInt(MAX_DELETED_KEYS + 1));
-  const [first, last] = [
-    await applyOne(machine, deleteRange({ prefix: "k" }, { limit: 1_000_000 })),
-    await applyOne(machine, deleteRange({ prefix: "k" }, { limit: 1_000_000 })),
-  ];
+test("too many keys for one revision are rejected, but can be deleted with a limit", () => {
+  const { records, apply } = memoryStore();
+  const record = create(KvRecordSchema, { version: 1n });
+  for (let at = 0; at <= MAX_DELETED_KEYS; at += 1) records.set(`k${at}`, record);
+  const remove = (limit = 0) => decodeResult(apply(deleteRange({ prefix: "k" }, { limit })));
+  expect(remove().overLimit).toContain("with a limit");
+  const [first, last] = [remove(1_000_000), remove(1_000_000)];
   expect([first, last].map(({ deleted, more }) => [deleted, more])).toEqual([
     [BigInt(MAX_DELETED_KEYS), true],
     [1n, false],
@@ -140,7 +135,7 @@ test.each([
 );
 
 test("a response with deleted entries fits in one 4 MiB message", async () => {
-  const machine = await openMachine();
+  const { machine } = await openMachine();
   const value = Buffer.alloc(1024 * 1024);
   for (const key of ["a", "b", "c", "d"]) await applyOne(machine, encodeSet(key, value));
   const whole = deleteRange({ prefix: "" }, { previousEntries: true });
@@ -152,7 +147,7 @@ test("a response with deleted entries fits in one 4 MiB message", async () => {
 });
 
 test("rejects a transaction that writes a key inside a range that it deletes", async () => {
-  const machine = await openMachine();
+  const { machine } = await openMachine();
   await fill(machine, "a/1");
   const response = await applyOne(
     machine,
@@ -164,7 +159,7 @@ test("rejects a transaction that writes a key inside a range that it deletes", a
 
 test("the allowed command format survives a restart and a snapshot restore", async () => {
   const dir = temporaryFolder();
-  const machine = await openMachine(dir);
+  const { machine } = await openMachine({ dir });
   expect(machine.commandFormats.allowed).toBe(1);
   await applyOne(machine, machine.commandFormats.allow(2));
   await applyOne(machine, machine.commandFormats.allow(1));
@@ -172,13 +167,8 @@ test("the allowed command format survives a restart and a snapshot restore", asy
   const body = await snapshotBytes(machine);
   const { appliedIndex } = machine;
   await machine.close();
-  expect((await openMachine(dir)).commandFormats.allowed).toBe(2);
-  const other = await openMachine();
-  await other.restore(
-    appliedIndex,
-    (async function* () {
-      yield body;
-    })(),
-  );
+  expect((await openMachine({ dir })).machine.commandFormats.allowed).toBe(2);
+  const { machine: other } = await openMachine();
+  await other.restore(appliedIndex, inChunks(body, body.length));
   expect(other.commandFormats.allowed).toBe(2);
 });

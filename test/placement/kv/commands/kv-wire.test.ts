@@ -25,7 +25,7 @@ const NUMBERS = [0n, 1n, ...EDGES, (1n << 64n) - 1n];
 const SIZES = [0, 1, 31, 127, 128, 129, 255, 16_383, 16_384, 70_000, 1024 * 1024];
 
 function bytesOf(length: number): Uint8Array {
-  return Uint8Array.from({ length }, (_, at) => at * 31);
+  return new Uint8Array(length).map((_, at) => at * 31);
 }
 
 test("history changes encode as in protobuf-es and round-trip", () => {

@@ -12,11 +12,12 @@ import type { Command } from "../../../../src/node/ports.js";
 import { encodeDeleteRange, encodeTxn } from "../../../../src/placement/kv/commands/kv-command.js";
 import { KvStore } from "../../../../src/placement/kv/disk/kv-store.js";
 import { prefixSpan } from "../../../../src/placement/kv/kv-key-range.js";
-import { KvStateMachine, type KvStateMachineOptions } from "../../../../src/placement/kv/kv-state-machine.js";
+import type { KvStateMachine } from "../../../../src/placement/kv/kv-state-machine.js";
 import { finish } from "../../../../src/placement/kv/kv-work.js";
 import { openFiles } from "../../../support/open-files.js";
 import { propertyRuns } from "../../../support/property.js";
 import { temporaryFolder } from "../../../support/temporary-folder.js";
+import { openMachine } from "../open-machine.js";
 import { encodeRandom, randomCommand } from "../random-commands.js";
 import { eventsAt } from "../read-at-once.js";
 import {
@@ -30,13 +31,6 @@ import {
 } from "../support.js";
 
 type RandomCommand = Parameters<typeof encodeRandom>[0];
-
-async function openMachine(options: Partial<KvStateMachineOptions> = {}) {
-  const dir = options.dir ?? temporaryFolder();
-  const machine = await KvStateMachine.open({ flushDelayMs: 3_600_000, ...options, dir });
-  onTestFinished(() => machine.close().catch(() => undefined));
-  return { dir, machine };
-}
 
 /** Simulates a slow disk: each transaction blocks until the test releases it. */
 function slowDisk() {

@@ -20,6 +20,7 @@ import { collectGarbage } from "../../../support/garbage.js";
 import { mappedBytes } from "../../../support/mapped-memory.js";
 import { openFiles } from "../../../support/open-files.js";
 import { temporaryFolder } from "../../../support/temporary-folder.js";
+import { openMachine } from "../open-machine.js";
 import {
   allowCommand,
   applyAll,
@@ -30,12 +31,6 @@ import {
   snapshotBytes,
   textOf,
 } from "../support.js";
-
-async function openMachine(dir = temporaryFolder()) {
-  const machine = await KvStateMachine.open({ dir, flushDelayMs: 3_600_000 });
-  onTestFinished(() => machine.close().catch(() => undefined));
-  return { dir, machine };
-}
 
 /** Creates a store with `count` records of mixed sizes, applied up to index `count`. */
 async function filled(count: number) {
@@ -172,7 +167,7 @@ test("restoring or closing during compaction keeps the state and leaves no files
   const second = machine.compactFile();
   await Promise.all([second, machine.close()]);
   expect(readdirSync(dir).sort()).toEqual(["state.mdb", "state.mdb-lock"]);
-  const { machine: again } = await openMachine(dir);
+  const { machine: again } = await openMachine({ dir });
   expect((await snapshotBytes(again)).equals(body)).toBe(true);
 });
 
@@ -287,7 +282,7 @@ describe("snapshot and restore", () => {
     await other.restore(1n, inChunks(body, 100));
     expect(other.auth.user("u")?.since).toBe(1n);
     await other.close();
-    expect((await openMachine(dir)).machine.auth.state).toEqual(machine.auth.state);
+    expect((await openMachine({ dir })).machine.auth.state).toEqual(machine.auth.state);
   });
 
   test("the snapshot format version rises with the command format", async () => {
@@ -305,7 +300,7 @@ describe("snapshot and restore", () => {
     async () => {
       const { machine, dir } = await filled(5_000);
       await machine.close();
-      const { machine: again } = await openMachine(dir);
+      const { machine: again } = await openMachine({ dir });
       const before = mappedBytes(dir);
       expect((await snapshotBytes(again)).length).toBeGreaterThan(4 * 1024 * 1024);
       expect(mappedBytes(dir) - before).toBeLessThan(1024 * 1024);
@@ -367,7 +362,7 @@ describe("snapshot and restore", () => {
     expect(machine.fileBytes).toBeLessThan(before / 4);
     expect([machine.appliedIndex, machine.recordCount, machine.get("key-2-99")]).toEqual([0n, 0n, undefined]);
     await machine.close();
-    const { machine: again } = await openMachine(dir);
+    const { machine: again } = await openMachine({ dir });
     expect(again.appliedIndex).toBe(0n);
     await again.restore(1_000n, inChunks(body, 65_536));
     expect((await snapshotBytes(again)).equals(body)).toBe(true);
@@ -415,7 +410,7 @@ describe("failed restores", () => {
     await machine.close();
     writeFileSync(join(dir, "incoming.mdb"), "partial file");
     writeFileSync(join(dir, "incoming.mdb-lock"), "");
-    const { machine: again } = await openMachine(dir);
+    const { machine: again } = await openMachine({ dir });
     expect(again.recordCount).toBe(5n);
     expect(readdirSync(dir).sort()).toEqual(["state.mdb", "state.mdb-lock"]);
   });
@@ -435,9 +430,9 @@ test("a node stops instead of skipping commands of a newer version", async () =>
   await expect(apply()).rejects.toThrow(refusal);
   await machine.close().catch(() => undefined);
   // Nothing was persisted, so a version that supports the commands applies each of them once.
-  expect((await openMachine(dir)).machine.appliedIndex).toBe(0n);
+  expect((await openMachine({ dir })).machine.appliedIndex).toBe(0n);
 
   const later = temporaryFolder();
   await buildStore(join(later, "state.mdb"), (store) => store.write([], state));
-  await expect(openMachine(later)).rejects.toThrow(refusal);
+  await expect(openMachine({ dir: later })).rejects.toThrow(refusal);
 });

@@ -7,7 +7,6 @@ import fc from "fast-check";
 import { expect, test } from "vitest";
 import { TxnRequestSchema } from "../../../../src/gen/etcd/rpc_pb.js";
 import {
-  decodeResult,
   encodeAllowFormat,
   encodeCompact,
   encodeDelete,
@@ -28,6 +27,7 @@ import {
   allowCommand,
   appendEvents,
   applyAll,
+  applyOne,
   entriesAt,
   inChunks,
   memoryStore,
@@ -99,12 +99,6 @@ test("history is persisted only once no member needs the old file format", async
   });
   expect(await withMachine({ dir }, shownOf)).toEqual([1n, 3n]);
 });
-
-async function apply(machine: KvStateMachine, data: Uint8Array) {
-  const index = machine.appliedIndex + 1n;
-  const [result = new Uint8Array()] = await machine.apply([{ index, term: 1n, data }], index);
-  return decodeResult(result);
-}
 
 const LONG = "l".repeat(1_920);
 /** Sorted. The long keys differ only beyond LMDB's maximum key length. */
@@ -248,13 +242,13 @@ test("ranges, counts and events match a plain model at every retained revision",
     const model = new Model();
     let machine = await KvStateMachine.open(options);
     try {
-      await apply(machine, encodeAllowFormat(formatWith("multiVersion")));
+      await applyOne(machine, encodeAllowFormat(formatWith("multiVersion")));
       const counts: Work<void>[] = [];
       for (const taken of steps) {
         if (typeof taken === "string" && taken !== "flush") counts.splice(0).forEach(finish);
         if (typeof taken === "object" && "countBack" in taken)
           counts.push(pausedCount(machine, model, taken.countBack));
-        else if (typeof taken !== "string") await apply(machine, model.take(taken));
+        else if (typeof taken !== "string") await applyOne(machine, model.take(taken));
         else if (taken === "flush" || taken === "compactFile") await machine[taken]();
         else if (taken === "restore")
           await machine.restore(machine.appliedIndex, inChunks(await snapshotBytes(machine), 10_000));
@@ -277,12 +271,12 @@ test("ranges, counts and events match a plain model at every retained revision",
 test("compacted values are in neither a snapshot nor a rewritten file", async () => {
   const dir = temporaryFolder();
   await withMachine({ dir }, async (machine) => {
-    await apply(machine, encodeAllowFormat(formatWith("multiVersion")));
+    await applyOne(machine, encodeAllowFormat(formatWith("multiVersion")));
     for (const value of ["secret".repeat(100_000), "secret", "public"])
-      await apply(machine, encodeSet("a", Buffer.from(value)));
+      await applyOne(machine, encodeSet("a", Buffer.from(value)));
     await machine.flush();
     expect((await snapshotBytes(machine)).includes("secret")).toBe(true);
-    await apply(machine, encodeCompact(3n));
+    await applyOne(machine, encodeCompact(3n));
     expect((await snapshotBytes(machine)).includes("secret")).toBe(false);
     await expect.poll(() => machine.history.bytes).toBeLessThan(10);
     await machine.flush();
@@ -299,8 +293,8 @@ test("a read in progress keeps its revision through a compaction", async () => {
       return reader.get("a");
     });
     reading.next();
-    await apply(machine, encodeSet("a", Buffer.from("new")));
-    await apply(machine, encodeCompact(2n));
+    await applyOne(machine, encodeSet("a", Buffer.from("new")));
+    await applyOne(machine, encodeCompact(2n));
     expect(() => entriesAt(machine, 1n)).toThrow("was compacted");
     expect(Buffer.from(finish(reading)?.value ?? []).toString()).toBe("old");
   });
@@ -308,8 +302,8 @@ test("a read in progress keeps its revision through a compaction", async () => {
 
 test("the oldest revisions are removed when the history exceeds its size", async () => {
   await withMachine({ dir: temporaryFolder(), history: { maxBytes: 35_000 } }, async (machine) => {
-    await apply(machine, encodeAllowFormat(formatWith("multiVersion")));
-    for (let count = 0; count < 10; count += 1) await apply(machine, encodeSet("a", Buffer.alloc(10_000)));
+    await applyOne(machine, encodeAllowFormat(formatWith("multiVersion")));
+    for (let count = 0; count < 10; count += 1) await applyOne(machine, encodeSet("a", Buffer.alloc(10_000)));
     await expect.poll(() => machine.history.floor).toBe(7n);
     expect(entriesAt(machine, 7n)).toHaveLength(1);
   });

@@ -13,6 +13,7 @@ import { errorDetail } from "../../../../src/services/connect-errors.js";
 import { LeaderCalls } from "../../../../src/services/leader/leader-calls.js";
 import { listenHttp2 } from "../../../../src/transport/listeners.js";
 import { temporaryFolder } from "../../../support/temporary-folder.js";
+import { firstOf } from "../memory-service.js";
 import { applyAll, setCommand } from "../support.js";
 
 /** Starts a node that serves watches. The test applies commands to it directly. */
@@ -80,8 +81,3 @@ test("an idle watch receives its progress when the node drains", async () => {
   const end = await responses.next().catch((error: unknown) => error);
   expect(errorDetail(end)?.reason).toBe("shuttingDown");
 });
-
-async function firstOf<T>(items: AsyncIterable<T>): Promise<T | undefined> {
-  for await (const item of items) return item;
-  return undefined;
-}

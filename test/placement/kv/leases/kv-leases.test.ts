@@ -3,7 +3,7 @@
 
 import { create, toBinary } from "@bufbuild/protobuf";
 import fc from "fast-check";
-import { describe, expect, onTestFinished, test } from "vitest";
+import { describe, expect, test } from "vitest";
 import { TxnRequestSchema as EtcdTxnRequestSchema } from "../../../../src/gen/etcd/rpc_pb.js";
 import { KvLeaseSchema } from "../../../../src/gen/records_pb.js";
 import { TxnRequestSchema } from "../../../../src/gen/service_pb.js";
@@ -21,23 +21,17 @@ import {
 import { formatWith } from "../../../../src/placement/kv/commands/kv-formats.js";
 import { intervalSpan } from "../../../../src/placement/kv/kv-key-range.js";
 import { MAX_KEYS_PER_LEASE, MAX_LEASED_KEYS } from "../../../../src/placement/kv/kv-limits.js";
-import { KvStateMachine } from "../../../../src/placement/kv/kv-state-machine.js";
+import type { KvStateMachine } from "../../../../src/placement/kv/kv-state-machine.js";
 import { MAX_LEASE_TTL_MS, MAX_LEASES } from "../../../../src/placement/kv/leases/kv-lease-limits.js";
 import type { LeasedWrite } from "../../../../src/placement/kv/leases/kv-leases.js";
 import { LeaseKeys } from "../../../../src/placement/kv/leases/lease-keys.js";
 import { propertyRuns } from "../../../support/property.js";
-import { temporaryFolder } from "../../../support/temporary-folder.js";
+import { openMachine } from "../open-machine.js";
 import { eventsAt } from "../read-at-once.js";
 import { inChunks, memoryStore, snapshotBytes } from "../support.js";
 
 const TERM = 3n;
 const TTL_MS = 10_000;
-
-async function openMachine(dir = temporaryFolder()) {
-  const machine = await KvStateMachine.open({ dir, flushDelayMs: 3_600_000 });
-  onTestFinished(() => machine.close().catch(() => undefined));
-  return { dir, machine };
-}
 
 async function applyNext(machine: KvStateMachine, ...commands: Uint8Array[]) {
   const first = machine.appliedIndex + 1n;
@@ -144,7 +138,7 @@ test("a checkpoint survives a restart, and applies only in its term and to the g
     checkpoint(TERM, 1n, 5n),
   );
   await machine.close();
-  const { machine: reopened } = await openMachine(dir);
+  const { machine: reopened } = await openMachine({ dir });
   expect(reopened.leases.get(1n)).toMatchObject({ checkpointMs: 700, grantedIndex: 2n });
 });
 
@@ -254,7 +248,7 @@ test("a binary key is deleted with its lease after a restart", async () => {
   const txn = encodeEtcdTxn(create(EtcdTxnRequestSchema, { success: [{ request: put }] }));
   await applyNext(machine, encodeGrantLease(1n, TTL_MS), txn);
   await machine.close();
-  const { machine: again } = await openMachine(dir);
+  const { machine: again } = await openMachine({ dir });
   expect(again.recordCount).toBe(1n);
   await applyNext(again, encodeRevokeLease(1n));
   expect(again.recordCount).toBe(0n);
@@ -276,7 +270,7 @@ test("leases survive a restart and a snapshot, and delete their keys in the same
   );
   const expected = seen(machine).sort((a, b) => Number(a.id - b.id));
   await machine.close();
-  const { machine: reopened } = await openMachine(dir);
+  const { machine: reopened } = await openMachine({ dir });
   expect(seen(reopened)).toEqual(expected);
   expect(reopened.leases.keyCount).toBe(4);
 

@@ -9,11 +9,11 @@ import {
   KeyRangeSchema,
   TxnRequestSchema,
 } from "../../../../src/gen/service_pb.js";
-import { decodeResult, encodeTxn } from "../../../../src/placement/kv/commands/kv-command.js";
+import { encodeTxn } from "../../../../src/placement/kv/commands/kv-command.js";
 import { KvStore } from "../../../../src/placement/kv/disk/kv-store.js";
 import { keyRangeProblem, keySpan, prefixSpan } from "../../../../src/placement/kv/kv-key-range.js";
 import type { KvRangeQuery } from "../../../../src/placement/kv/kv-state.js";
-import { KvStateMachine } from "../../../../src/placement/kv/kv-state-machine.js";
+import type { KvStateMachine } from "../../../../src/placement/kv/kv-state-machine.js";
 import { finish } from "../../../../src/placement/kv/kv-work.js";
 import {
   decodePageToken,
@@ -22,18 +22,11 @@ import {
 } from "../../../../src/placement/kv/ranges/kv-page-token.js";
 import { readRange } from "../../../../src/placement/kv/ranges/kv-range.js";
 import { propertyRuns } from "../../../support/property.js";
-import { temporaryFolder } from "../../../support/temporary-folder.js";
-import { applyAll, deleteCommand, inChunks, setCommand, snapshotBytes } from "../support.js";
+import { openMachine } from "../open-machine.js";
+import { applyAll, applyOne, deleteCommand, inChunks, setCommand, snapshotBytes } from "../support.js";
 
 const KEYS = ["a", "a/", "a/1", "a/2", "a0", "b", "\u00ff", "\u07ff", "\uffee", "\u{1f600}"];
 const ALL = { limit: 1_000, maxBytes: 1_000_000, keysOnly: false } as const;
-
-async function openMachine() {
-  const dir = temporaryFolder();
-  const machine = await KvStateMachine.open({ dir, flushDelayMs: 3_600_000 });
-  onTestFinished(() => machine.close().catch(() => undefined));
-  return machine;
-}
 
 const key = fc.constantFrom(...KEYS);
 const range: fc.Arbitrary<KeyRange> = fc
@@ -93,7 +86,7 @@ test("a range matches a sorted map at every revision, whole or in pages", async 
       fc.array(range, { minLength: 1, maxLength: 4 }),
       fc.integer({ min: 1, max: 3 }),
       async (steps, ranges, limit) => {
-        const machine = await openMachine();
+        const { machine } = await openMachine();
         const model = new Map<string, string>();
         const past = [new Map(model)];
         let index = 0n;
@@ -114,9 +107,8 @@ test("a range matches a sorted map at every revision, whole or in pages", async 
         }
         for (const chosen of ranges) {
           const span = keySpan(chosen);
-          for (const [revision, then] of past.entries()) {
-            expect(listed(machine, { span, revision: BigInt(revision) })).toEqual(expected(then, chosen));
-          }
+          const found = past.map((_, revision) => listed(machine, { span, revision: BigInt(revision) }));
+          expect(found).toEqual(past.map((then) => expected(then, chosen)));
           const pages: string[] = [];
           for (let rest = span, more = true; more; ) {
             const page = machine.range({ ...ALL, span: rest, limit });
@@ -137,7 +129,7 @@ test("a range matches a sorted map at every revision, whole or in pages", async 
 });
 
 test("counts stay correct over thousands of changes, and a counted page reads few rows", async () => {
-  const machine = await openMachine();
+  const { machine } = await openMachine();
   const model = new Set<string>();
   const names = Array.from({ length: 6_000 }, (_, at) => `k${String((at * 7_919) % 6_000).padStart(4, "0")}`);
   const expectCounts = () => {
@@ -176,7 +168,7 @@ test("counts stay correct over thousands of changes, and a counted page reads fe
 });
 
 test("a page is limited by bytes too, but always has at least one entry", async () => {
-  const machine = await openMachine();
+  const { machine } = await openMachine();
   await applyAll(machine, [
     setCommand(1n, "a", "x".repeat(100)),
     setCommand(2n, "b", "x"),
@@ -190,18 +182,13 @@ test("a page is limited by bytes too, but always has at least one entry", async 
 });
 
 test("comparisons give the expected result for existing and missing keys", async () => {
-  const machine = await openMachine();
+  const { machine } = await openMachine();
   await applyAll(machine, [setCommand(1n, "other", "x"), setCommand(2n, "k", "m"), setCommand(3n, "k", "m")]);
   const holds = async (name: string, relation: Compare_Relation, target: object) => {
     const txn = create(TxnRequestSchema, {
       compare: [{ key: name, relation, target: { case: "exists", value: true, ...target } }],
     });
-    const index = machine.appliedIndex + 1n;
-    const [bytes = new Uint8Array()] = await machine.apply(
-      [{ index, term: 1n, data: encodeTxn(txn) }],
-      index,
-    );
-    return decodeResult(bytes).txn?.succeeded;
+    return (await applyOne(machine, encodeTxn(txn))).txn?.succeeded;
   };
   const { EQUAL, NOT_EQUAL, LESS, GREATER } = Compare_Relation;
   const table: [string, object, boolean[]][] = [
