@@ -73,7 +73,6 @@ export function paste(line: string): Promise<Finished> {
 /** A `placement-center cluster` shared by all tests of a file. */
 export interface SharedCluster {
   readonly folder: string;
-  readonly cluster: TestProcess;
   readonly endpoints: readonly string[];
   /** Environment variables that point commands at the cluster. */
   readonly env: NodeJS.ProcessEnv;
@@ -90,7 +89,6 @@ export async function startCluster(): Promise<SharedCluster> {
   await cluster.says(/Ctrl-C stops/);
   return {
     folder,
-    cluster,
     endpoints,
     env: { PLACEMENT_ENDPOINTS: endpoints.join(","), PLACEMENT_DEADLINE_MS: "60000" },
     stop: async () => {
