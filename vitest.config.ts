@@ -1,7 +1,7 @@
-// Six test projects, which run in sequence. `npm test` runs the first two: unit tests, and components on real disks and sockets.
-// `npm run check` adds whole clusters, separate processes, a browser and long searches. Tests wait for disks, sockets and timers, so
-// there are more workers than a small machine has cores. Few projects keep the total small, because each worker loads and compiles
-// the sources again.
+// Seven test projects, which run in sequence. `npm test` runs the first two: unit tests, and components on real disks and sockets.
+// `npm run check` adds costly unit tests, whole clusters, separate processes, a browser and long searches. Tests wait for disks,
+// sockets and timers, so there are more workers than a small machine has cores. Few projects keep the total small, because each
+// worker loads and compiles the sources again.
 
 import { fileURLToPath } from "node:url";
 import { defineConfig, type Plugin } from "vitest/config";
@@ -10,32 +10,42 @@ import { BaseSequencer, type TestSpecification } from "vitest/node";
 const LONG = "test/**/*.long.test.ts";
 const PROCESSES = "test/e2e/**/*.test.ts";
 const BROWSER = "test/browser/**/*.test.ts";
+/** These unit tests render pages, collect garbage or run large models. */
+const COSTLY_UNIT = [
+  "test/{console,playground}/**/*.test.ts",
+  "test/core/raft/role-message-matrix.test.ts",
+  "test/machine/{durable-state,memory-state,migrations}.test.ts",
+  "test/node/{health/disk-lag,requests/calls,requests/entry-calls}.test.ts",
+  "test/placement/client/{faults,lock}.test.ts",
+];
 /** These files start real nodes for each test, or repeat a costly task many times. */
 const CLUSTER = [
   "test/embed/running/*.test.ts",
   "test/embed/{host-options,hosted-groups,renewed-files}.test.ts",
-  "test/{core/pairs/pairs,foreign-member,node/storm,transport/processes}.test.ts",
+  "test/{admin/hosts/planner,deploy,foreign-member,node/storm}.test.ts",
+  "test/core/{aliasing/*,pairs/pairs,raft/storm}.test.ts",
+  "test/transport/{group-storm,host-transport,processes,snapshots/*,wire/*}.test.ts",
   "test/testing/simulate*.test.ts",
   "test/placement/*.test.ts",
   "test/placement/etcd/**/*.test.ts",
-  "test/placement/kv/{kv-equal-states,kv-key-uses,commands/kv-txn-limits,history/kv-history,leases/kv-lessor}.test.ts",
-  "test/placement/kv/disk/kv-{batches,disk-fault,file-compaction,snapshot}.test.ts",
+  "test/placement/kv/kv-{equal-states,key-uses,sessions,shared-limits}.test.ts",
+  "test/placement/kv/commands/kv-{delete-range,txn-limits}.test.ts",
+  "test/placement/kv/{disk,history,leases,ranges}/*.test.ts",
   "test/placement/users/{logins,passwords,users}.test.ts",
   "test/services/*.test.ts",
   "test/services/{leader,membership,monitoring}/*.test.ts",
   "test/backup/*.test.ts",
   "test/cli/**/*.test.ts",
-  "test/rpc/exchange/exchange-{concurrency,raw}.test.ts",
+  "test/rpc/{exchange/exchange-concurrency,exchange/exchange-raw,listeners/*}.test.ts",
   "test/storage/{awaited-operations,failed-operations,folder-lock,refused-folders}.test.ts",
-  "test/storage/{lmdb/lmdb-durability,tools/*}.test.ts",
+  "test/storage/{lmdb/lmdb-durability,snapshots/*,tools/*}.test.ts",
   "test/storage/log/{file-compaction,group-logs,log-file,log-model,long-read}.test.ts",
 ];
 const INTEGRATION = [
   "test/{admin,rpc,services,simulation,storage,transport}/**/*.test.ts",
   "test/placement/{kv,users}/**/*.test.ts",
   "test/{core,node}/{aliasing,pairs}/*.test.ts",
-  "test/core/raft/storm.test.ts",
-  "test/{deploy,testing}.test.ts",
+  "test/testing.test.ts",
 ];
 
 /** All but the unit tests run the build in dist/. */
@@ -120,7 +130,7 @@ export default defineConfig({
         ...IN_PROCESS,
         name: "unit",
         include: ["test/**/*.test.ts"],
-        exclude: [LONG, PROCESSES, BROWSER, ...INTEGRATION, ...CLUSTER],
+        exclude: [LONG, PROCESSES, BROWSER, ...COSTLY_UNIT, ...INTEGRATION, ...CLUSTER],
         maxWorkers: 2,
       },
       {
@@ -129,8 +139,9 @@ export default defineConfig({
         name: "integration",
         include: INTEGRATION,
         exclude: [LONG, ...CLUSTER],
-        maxWorkers: 4,
+        maxWorkers: 3,
       },
+      { ...IN_PROCESS, name: "costly-unit", include: COSTLY_UNIT, exclude: [LONG], maxWorkers: 2 },
       { ...BUILT, ...IN_PROCESS, name: "cluster", include: CLUSTER, exclude: [LONG], maxWorkers: 5 },
       { ...BUILT, name: "e2e", include: [PROCESSES], exclude: [LONG], maxWorkers: 4 },
       { ...BUILT, name: "browser", include: [BROWSER], exclude: [], maxWorkers: 4 },
