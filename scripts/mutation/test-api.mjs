@@ -2,7 +2,14 @@
 // must be cheap, so a test is just a name and a function. The assertions are Vitest's own.
 
 import { setTimeout as sleep } from "node:timers/promises";
-import { chai, JestAsymmetricMatchers, JestChaiExpect, JestExtend, setState } from "@vitest/expect";
+import {
+  chai,
+  customMatchers,
+  JestAsymmetricMatchers,
+  JestChaiExpect,
+  JestExtend,
+  setState,
+} from "@vitest/expect";
 
 export { vi } from "./vi.mjs";
 
@@ -93,6 +100,7 @@ export function expect(value, message) {
 }
 Object.assign(expect, chai.expect, { soft: expect, poll });
 setState({ assertionCalls: 0, isExpectingAssertions: false, expectedAssertionsNumber: null }, expect);
+chai.expect.extend(expect, customMatchers);
 
 /** Has no timeout, because the bench terminates tests that take too long. */
 function poll(read) {
