@@ -16,6 +16,7 @@ import {
   table,
 } from "../../../src/index.js";
 import { replay } from "../../../src/testing.js";
+import { runInProcess } from "../../cli/recorded-output.js";
 import { addressesFor } from "../../services/nodes.js";
 import { closeAfterTest } from "../../support/teardown.js";
 import { temporaryFolder } from "../../support/temporary-folder.js";
@@ -121,6 +122,32 @@ test("each group of a host has its own typed state, also after a restart", async
   expect(await host.group(1)?.commands.add({ amount: 1 }, { idempotencyKey: "first" })).toEqual({ total: 1 });
   expect([await host.group(1)?.queries.total(), await host.group(2)?.queries.total()]).toEqual([1, 2]);
   expect(opened.toSorted()).toEqual([1n, 1n, 2n, 2n]);
+});
+
+test("a group that has commands moves to a node without group 0", async () => {
+  const peers = await addressesFor(2);
+  const [from, to] = await Promise.all(
+    peers.map(async ({ id, address: listen }) => {
+      const group = () => ({ callBudget: { defaultDeadlineMs: 60_000 } });
+      const host = await startRaftHost({ ...hostOptions(), id, listen, peers, machine, group });
+      closeAfterTest(host);
+      return host;
+    }),
+  );
+  const group = await from?.createGroup({ id: 7, members: peers.slice(0, 1) });
+  await group?.commands.add({ amount: 5 });
+  const endpoints = peers.map(({ address }) => address).join();
+  const { status, notes } = await runInProcess(
+    "member",
+    "drain",
+    "1",
+    "-e",
+    endpoints,
+    "--deadline-ms",
+    "30000",
+  );
+  expect(status, notes).toBe(0);
+  expect(await to?.group(7)?.queries.total()).toBe(5);
 });
 
 test("closing a node ends its change feeds and aborts its leader tasks", async () => {

@@ -10,6 +10,7 @@ import {
   ProcessReportSchema,
   RaftHostService,
 } from "../../../gen/service_pb.js";
+import { NEWEST_FORMAT } from "../../../machine/entry-format.js";
 import { clockAheadMs, type QueryOptions, queryOptions, queryPeer } from "../../../services/query-peer.js";
 import { isSameAddress } from "../../../util/same-address.js";
 import { usageOf } from "../../monitoring/node-usage.js";
@@ -30,6 +31,7 @@ export function processMetrics(host: HostProcess): MetricsResponse {
     clusterId,
     version,
     incarnation,
+    typedMachineFormat: NEWEST_FORMAT,
     ...host.machines.versions(),
     nowMs: BigInt(Date.now()),
     outOfSpace: log.space !== "ok",
