@@ -175,5 +175,6 @@ function isSupported(
 
 function unsupportedProtocol(status: number): ConnectError {
   const problem = `the peer responded with HTTP ${status}: is its address a --listen address, or that of a gRPC server?`;
-  return new ConnectError(problem, Code.Unknown);
+  // A Connect server also responds with 404 for a service that it does not have.
+  return new ConnectError(problem, status === 404 ? Code.Unimplemented : Code.Unknown);
 }

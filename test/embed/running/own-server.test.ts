@@ -16,6 +16,7 @@ import {
   translateErrors,
 } from "../../../src/index.js";
 import { createToken, tokenLines } from "../../../src/services/access/access-tokens.js";
+import { runInProcess } from "../../cli/recorded-output.js";
 import {
   addressesFor,
   errorOf,
@@ -91,6 +92,17 @@ describe.each(Object.entries(SERVERS))("on %s", (_, serve) => {
     await onceAllRespond(() => leader.node.addLearner(3n, addresses[2]?.address ?? ""));
     await expect.poll(() => joiner.stateMachine.text.length).toBe(text.length);
     await expect.poll(() => joiner.metrics().node.counters.snapshotsInstalled).toBeGreaterThan(0);
+  });
+
+  test("the command operates a node with one group", async () => {
+    const { at, replica } = await single();
+    await closedWithTest(serve(replica.adapterOptions(), portOf(at)));
+    await replica.write("a", PATIENT);
+    const backup = join(temporaryFolder(), "backup");
+    for (const command of [["status"], ["member", "list"], ["compact"], ["snapshot", "save", backup]]) {
+      const { status, notes } = await runInProcess(...command, "-e", at.address, "--deadline-ms", "30000");
+      expect(status, notes).toBe(0);
+    }
   });
 
   test("calls reach groups that were created after the server started", async () => {
