@@ -31,6 +31,7 @@ const NODE = fc.record({
   version: seldom("1", "2"),
   /** The command format that it supports. The earliest versions did not report one. */
   format: seldom(1, 0, 2),
+  typedFormat: seldom(2, 0),
   /** The origin of its data. 0n means not restored from a backup, or not reported. */
   origin: seldom(7n, 0n, 8n),
   full: seldom(false, true),
@@ -96,6 +97,7 @@ function responsesOf(cluster: Cluster): NodeResult[] {
       clusterId: "c",
       version: node.version,
       commandFormat: node.format,
+      typedMachineFormat: node.typedFormat,
       stateOrigin: node.origin,
       outOfSpace: node.full,
       pendingProposals: node.pending,
@@ -167,7 +169,7 @@ function expectedOf(cluster: Cluster): string[] {
   say(votersUp >= needed && voters.length > 7, "warning members cluster");
   const isJoint = voters.some((node) => node.up && (!node.stale || node === informed));
   say(cluster.joint, `${isJoint ? "passing" : "warning"} members cluster`);
-  const builds = up.map(({ version, format }) => `${version} ${format < 2}`);
+  const builds = up.map(({ version, format, typedFormat }) => `${version} ${format < 2} ${typedFormat}`);
   say(new Set(builds).size > 1, "warning version cluster");
   say(Math.max(...clocks) - Math.min(...clocks) > 2_500, "warning clock cluster");
   return printed.toSorted();

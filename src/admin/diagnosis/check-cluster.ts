@@ -318,16 +318,19 @@ export function checkMigrations(responses: readonly NodeResponse[]): Finding[] {
 export function checkVersions(responses: readonly NodeResponse[]): Finding[] {
   const versions = new Set(responses.map(({ metrics }) => metrics.version));
   // Two different builds may report the same version.
-  const formats = new Set(responses.map(({ metrics }) => Math.max(metrics.commandFormat, 1)));
-  if (versions.size === 1 && formats.size === 1) {
+  const isBehind = ({ metrics: own }: NodeResponse): boolean =>
+    responses.some(
+      ({ metrics: other }) =>
+        other.commandFormat > Math.max(own.commandFormat, 1) ||
+        other.typedMachineFormat > Math.max(own.typedMachineFormat, 1),
+    );
+  if (versions.size === 1 && !responses.some(isBehind)) {
     return [ok("version", CLUSTER, `every node runs version ${[...versions].join()}`)];
   }
-  const newest = Math.max(...formats);
   const each = responses
     .map((response) => {
-      const { version, commandFormat } = response.metrics;
-      const isBehind = Math.max(commandFormat, 1) < newest;
-      return `${nodeName(response)} runs ${version}${isBehind ? ", which cannot read everything that the newest version can" : ""}`;
+      const limit = isBehind(response) ? ", which cannot read everything that the newest version can" : "";
+      return `${nodeName(response)} runs ${response.metrics.version}${limit}`;
     })
     .join("; ");
   return [warning("version", CLUSTER, each, remedy("finishUpgrade"))];
