@@ -70,7 +70,10 @@ function withoutInput(command: string): InputCodec {
   return {
     encode(input) {
       if (input === undefined) return "";
-      throw invalidInput(command, "the command has no input schema. Pass options as the second argument");
+      throw invalidInput(
+        command,
+        "the command takes no input unless its definition has an `input` schema. Pass options as the second argument",
+      );
     },
     decode: () => undefined,
   };
