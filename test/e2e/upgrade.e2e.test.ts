@@ -1,5 +1,5 @@
 // Tests rolling upgrades with real nodes of an earlier version. OLDER_CHECKOUT is the path of a built checkout of that version;
-// without it the tests are skipped.
+// without it the tests are skipped. The first test needs a version with command format 1, which cannot delete ranges.
 
 import { join } from "node:path";
 import { expect, onTestFinished, test } from "vitest";
