@@ -1,52 +1,11 @@
-// Seven test projects, which run in sequence. `npm test` runs the first two: unit tests, and components on real disks and sockets.
-// `npm run check` adds costly unit tests, whole clusters, separate processes, a browser and long searches. Tests wait for disks,
-// sockets and timers, so there are more workers than a small machine has cores. Few projects keep the total small, because each
-// worker loads and compiles the sources again.
+// Seven test projects, which run in sequence. A file's suffix selects its project: `NAME.cluster.test.ts` belongs to `cluster`,
+// and a plain `NAME.test.ts` to `unit`. `npm test` runs the first two, and `npm run check` all. Tests wait for disks, sockets and
+// timers, so there are more workers than a small machine has cores. Few projects keep the total small, because each worker loads
+// and compiles the sources again.
 
 import { fileURLToPath } from "node:url";
 import { defineConfig, type Plugin } from "vitest/config";
 import { BaseSequencer, type TestSpecification } from "vitest/node";
-
-const LONG = "test/**/*.long.test.ts";
-const PROCESSES = "test/e2e/**/*.test.ts";
-const BROWSER = "test/browser/**/*.test.ts";
-/** These unit tests render pages, collect garbage or run large models. */
-const COSTLY_UNIT = [
-  "test/{console,playground}/**/*.test.ts",
-  "test/core/raft/role-message-matrix.test.ts",
-  "test/machine/{durable-state,memory-state,migrations}.test.ts",
-  "test/node/{health/disk-lag,requests/calls,requests/entry-calls}.test.ts",
-  "test/placement/client/{faults,lock}.test.ts",
-];
-/** These files start real nodes for each test, or repeat a costly task many times. */
-const CLUSTER = [
-  "test/embed/running/*.test.ts",
-  "test/embed/{host-options,hosted-groups,renewed-files}.test.ts",
-  "test/{admin/hosts/planner,deploy,foreign-member,node/storm}.test.ts",
-  "test/core/{aliasing/*,pairs/pairs,raft/storm}.test.ts",
-  "test/transport/{group-storm,host-transport,processes,snapshots/*,wire/*}.test.ts",
-  "test/testing/simulate*.test.ts",
-  "test/placement/*.test.ts",
-  "test/placement/etcd/**/*.test.ts",
-  "test/placement/kv/kv-{equal-states,key-uses,sessions,shared-limits}.test.ts",
-  "test/placement/kv/commands/kv-{delete-range,txn-limits}.test.ts",
-  "test/placement/kv/{disk,history,leases,ranges}/*.test.ts",
-  "test/placement/users/{logins,passwords,users}.test.ts",
-  "test/services/*.test.ts",
-  "test/services/{leader,membership,monitoring}/*.test.ts",
-  "test/backup/*.test.ts",
-  "test/cli/**/*.test.ts",
-  "test/rpc/{exchange/exchange-concurrency,exchange/exchange-raw,listeners/*}.test.ts",
-  "test/storage/{awaited-operations,failed-operations,folder-lock,refused-folders}.test.ts",
-  "test/storage/{lmdb/lmdb-durability,snapshots/*,tools/*}.test.ts",
-  "test/storage/log/{file-compaction,group-logs,log-file,log-model,long-read}.test.ts",
-];
-const INTEGRATION = [
-  "test/{admin,rpc,services,simulation,storage,transport}/**/*.test.ts",
-  "test/placement/{kv,users}/**/*.test.ts",
-  "test/{core,node}/{aliasing,pairs}/*.test.ts",
-  "test/testing.test.ts",
-];
 
 /** All but the unit tests run the build in dist/. */
 const BUILT = { globalSetup: "test/global-setup.ts", server: { deps: { external: [/\/dist\/.*\.js$/] } } };
@@ -80,8 +39,6 @@ const compiledSources: Plugin = {
 
 interface Project {
   readonly name: string;
-  readonly include: string[];
-  readonly exclude: string[];
   readonly maxWorkers: number;
   readonly globalSetup?: string;
 }
@@ -99,10 +56,15 @@ class LongestFirst extends BaseSequencer {
 }
 
 function inThisOrder(...projects: readonly Project[]) {
+  const withSuffix = ({ name }: Project) => `test/**/*.${name}.test.ts`;
+  const filesOf = (project: Project) =>
+    project.name === "unit"
+      ? { include: ["test/**/*.test.ts"], exclude: projects.map(withSuffix) }
+      : { include: [withSuffix(project)] };
   return projects.map((test, groupOrder) => ({
     extends: true as const,
     plugins: test.globalSetup === undefined ? [] : [compiledSources],
-    test: { ...test, sequence: { groupOrder } },
+    test: { ...test, ...filesOf(test), sequence: { groupOrder } },
   }));
 }
 
@@ -126,26 +88,19 @@ export default defineConfig({
     // Projects share modules, so each file is compiled once instead of once per project and run.
     experimental: { fsModuleCache: true },
     projects: inThisOrder(
-      {
-        ...IN_PROCESS,
-        name: "unit",
-        include: ["test/**/*.test.ts"],
-        exclude: [LONG, PROCESSES, BROWSER, ...COSTLY_UNIT, ...INTEGRATION, ...CLUSTER],
-        maxWorkers: 2,
-      },
-      {
-        ...BUILT,
-        ...IN_PROCESS,
-        name: "integration",
-        include: INTEGRATION,
-        exclude: [LONG, ...CLUSTER],
-        maxWorkers: 3,
-      },
-      { ...IN_PROCESS, name: "costly-unit", include: COSTLY_UNIT, exclude: [LONG], maxWorkers: 2 },
-      { ...BUILT, ...IN_PROCESS, name: "cluster", include: CLUSTER, exclude: [LONG], maxWorkers: 5 },
-      { ...BUILT, name: "e2e", include: [PROCESSES], exclude: [LONG], maxWorkers: 4 },
-      { ...BUILT, name: "browser", include: [BROWSER], exclude: [], maxWorkers: 4 },
-      { ...BUILT, name: "long", include: [LONG], exclude: [], maxWorkers: 3 },
+      // Simulated clocks, disks and networks.
+      { ...IN_PROCESS, name: "unit", maxWorkers: 2 },
+      // Components on real disks and sockets.
+      { ...BUILT, ...IN_PROCESS, name: "integration", maxWorkers: 3 },
+      // Unit tests that render pages, collect garbage or run large models.
+      { ...IN_PROCESS, name: "costly", maxWorkers: 2 },
+      // Tests that start real nodes, or repeat a costly task many times.
+      { ...BUILT, ...IN_PROCESS, name: "cluster", maxWorkers: 5 },
+      // The command and the examples as processes.
+      { ...BUILT, name: "e2e", maxWorkers: 4 },
+      { ...BUILT, name: "browser", maxWorkers: 4 },
+      // Slow tests, and short runs of the searches.
+      { ...BUILT, name: "long", maxWorkers: 3 },
     ),
   },
 });

@@ -20,9 +20,9 @@ const SHRINKING_TIMEOUT_MS = 10 * 60_000;
 /** A shim injects the faults of these tests. It needs Linux and a C compiler. */
 const DISK_FAULTS = [
   "test/storage/disk-fault.long.test.ts",
-  "test/storage/lmdb/lmdb-durability.test.ts",
+  "test/storage/lmdb/lmdb-durability.cluster.test.ts",
   "test/storage/power-cut.long.test.ts",
-  "test/placement/kv/disk/kv-disk-fault.test.ts",
+  "test/placement/kv/disk/kv-disk-fault.cluster.test.ts",
 ];
 
 const option = (value) => ({ type: "string", default: String(value) });

@@ -21,7 +21,7 @@ export const PARTS = [
     notMutated: ["src/node/loop/system-clock.ts"],
     tests: ["test/node"],
     // The first needs Vitest's timers. The second covers all code, so it would slow down every survivor.
-    notRun: ["test/node/loop/system-clock.test.ts", "test/node/storm.test.ts"],
+    notRun: ["test/node/loop/system-clock.test.ts", "test/node/storm.cluster.test.ts"],
     minScore: 0.87,
   },
   {
@@ -49,7 +49,7 @@ export const PARTS = [
     ],
     tests: ["test/placement/kv"],
     // The first starts processes, and the second needs many runs.
-    notRun: ["test/placement/kv/disk", "test/placement/kv/commands/kv-wire.test.ts"],
+    notRun: ["test/placement/kv/disk", "test/placement/kv/commands/kv-wire.integration.test.ts"],
     env: { PROPERTY_RUNS: "15" },
     minScore: 0.86,
   },

@@ -115,7 +115,7 @@ function plain(headers: IncomingHttpHeaders): Record<string, unknown> {
   const result: Record<string, unknown> = { ...headers };
   for (const name of ["date", "content-length", "accept-encoding", "grpc-accept-encoding", "grpc-encoding"])
     delete result[name];
-  // We escape as gRPC specifies, while connect-node escapes as for a URL. See grpc-message.test.ts.
+  // We escape as gRPC specifies, while connect-node escapes as for a URL. See grpc-message.integration.test.ts.
   if (typeof result["grpc-message"] === "string") {
     result["grpc-message"] = withoutSize(decodeURIComponent(result["grpc-message"]));
   }
