@@ -5,7 +5,7 @@ const SECTIONS = [
   ["State machines", /^src\/machine\//],
   ["Embedding", /^src\/embed\//],
   ["Testing", /^src\/testing\//],
-  ["Client of the store", /^src\/placement\/client\//],
+  ["Client of the store", /^src\/client\//],
   ["Store", /^src\/placement\//],
   ["Backups and operations", /^src\/(backup|admin)\//],
   ["Services", /^src\/services\//],

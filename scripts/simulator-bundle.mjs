@@ -22,8 +22,8 @@ const SIMULATED = [
   ["src/storage/space-guard.ts", "node:fs/promises", "disk/files.ts"],
   ["src/backup/", "src/storage/snapshots/snapshot-files.ts", "disk/snapshots.ts"],
   ["src/placement/kv/", "src/placement/kv/disk/kv-store.ts", "disk/kv-store.ts"],
-  ["src/placement/client/", "src/node/loop/system-clock.ts", "client/environment.ts"],
-  ["src/placement/client/", "node:crypto", "client/environment.ts"],
+  ["src/client/", "src/node/loop/system-clock.ts", "client/environment.ts"],
+  ["src/client/", "node:crypto", "client/environment.ts"],
   ["src/placement/kv/", "src/storage/storage-files.ts", "disk/files.ts"],
   ["src/placement/kv/", "node:fs/promises", "disk/files.ts"],
   ["src/placement/kv/", "node:fs", "disk/files.ts"],
@@ -67,7 +67,7 @@ function inProject(path) {
 }
 
 /** The product's client has no injectable clock, and uses these globals. */
-const CLIENT = "src/placement/client/";
+const CLIENT = "src/client/";
 const CLIENT_GLOBALS = `import { clearTimeout, Date, performance, setTimeout } from ${JSON.stringify(
   join(root, "test", "simulation", "client", "environment.ts"),
 )};`;

@@ -1,13 +1,5 @@
 // `raft-node/client`: the exports for programs that only call a cluster. It loads neither the storage nor a node.
 
-export type { NodeId } from "./core/types.js";
-export { type ClientTls, TlsConfigInvalid } from "./embed/security/tls.js";
-export {
-  ErrorDetail_Outcome,
-  type MetricsResponse,
-  type SnapshotInfo,
-  SnapshotInfoSchema,
-} from "./gen/service_pb.js";
 export {
   type ClientDialer,
   type ClientNamespace,
@@ -29,11 +21,11 @@ export {
   type SetOptions,
   type WatchMetricsOptions,
   type WriteConditions,
-} from "./placement/client/client.js";
-export { clusterTransport } from "./placement/client/cluster/node.js";
-export type { ClusterTransport, ClusterTransportOptions } from "./placement/client/cluster/options.js";
-export { resumeStream } from "./placement/client/cluster/resume-stream.js";
-export { PlacementError, type WriteOutcome } from "./placement/client/error.js";
+} from "./client/client.js";
+export { clusterTransport } from "./client/cluster/node.js";
+export type { ClusterTransport, ClusterTransportOptions } from "./client/cluster/options.js";
+export { resumeStream } from "./client/cluster/resume-stream.js";
+export { PlacementError, type WriteOutcome } from "./client/error.js";
 export type {
   DeletedRange,
   KeyedEntry,
@@ -45,12 +37,20 @@ export type {
   TxnOutcome,
   TxnStep,
   TxnStepResult,
-} from "./placement/client/kv.js";
-export { Lease } from "./placement/client/lease.js";
-export { Lock, type LockOptions } from "./placement/client/lock.js";
-export type { SnapshotPart } from "./placement/client/snapshot.js";
-export type { ValueInput } from "./placement/client/values.js";
-export type { WatchClientOptions, WatchedChange, WatchUpdate } from "./placement/client/watch.js";
+} from "./client/kv.js";
+export { Lease } from "./client/lease.js";
+export { Lock, type LockOptions } from "./client/lock.js";
+export type { SnapshotPart } from "./client/snapshot.js";
+export type { ValueInput } from "./client/values.js";
+export type { WatchClientOptions, WatchedChange, WatchUpdate } from "./client/watch.js";
+export type { NodeId } from "./core/types.js";
+export { type ClientTls, TlsConfigInvalid } from "./embed/security/tls.js";
+export {
+  ErrorDetail_Outcome,
+  type MetricsResponse,
+  type SnapshotInfo,
+  SnapshotInfoSchema,
+} from "./gen/service_pb.js";
 export { PlacementConfigInvalid } from "./placement/config.js";
 export { errorDetail } from "./services/connect-errors.js";
 export { rejectionOf } from "./services/rejections.js";

@@ -23,8 +23,9 @@ const LAYERS: Readonly<Record<string, readonly string[]>> = {
   machine: ["storage", "node", "core", "gen", "util"],
   embed: ["machine", "storage", "transport", "rpc", "services", "node", "core", "gen", "util"],
   admin: ["embed", "storage", "services", "node", "core", "gen", "util"],
-  backup: ["placement", "admin", "embed", "storage", "services", "node", "core", "gen", "util"],
+  backup: ["client", "placement", "admin", "embed", "storage", "services", "node", "core", "gen", "util"],
   placement: [
+    "client",
     "admin",
     "embed",
     "machine",
@@ -38,6 +39,7 @@ const LAYERS: Readonly<Record<string, readonly string[]>> = {
     "util",
   ],
   cli: [
+    "client",
     "backup",
     "admin",
     "placement",
@@ -107,10 +109,20 @@ const PORTS = new Set(["src/node/ports.ts", "src/node/errors.ts"]);
 /** Packages that only some parts may import. Unlisted packages are allowed everywhere above the core. */
 const PACKAGE_HOMES: Readonly<Record<string, readonly string[]>> = {
   "@bufbuild/protobuf": Object.keys(LAYERS),
-  "@connectrpc/connect": ["transport", "rpc", "services", "embed", "admin", "placement", "backup", "cli"],
+  "@connectrpc/connect": [
+    "transport",
+    "rpc",
+    "services",
+    "embed",
+    "admin",
+    "placement",
+    "client",
+    "backup",
+    "cli",
+  ],
   "@connectrpc/connect-node": ["transport", "rpc", "services", "embed", "placement", "cli"],
   lmdb: ["storage", "machine", "placement", "backup"],
-  "p-queue": ["transport", "rpc", "placement"],
+  "p-queue": ["transport", "rpc", "placement", "client"],
   commander: ["cli"],
 };
 
@@ -122,7 +134,7 @@ const ENTRY_POINTS = [
   "src/index.ts",
   "src/core/index.ts",
   "src/client.ts",
-  "src/placement/client/cluster/browser.ts",
+  "src/client/cluster/browser.ts",
   "src/advanced.ts",
   "src/testing.ts",
   "src/cli/main.ts",

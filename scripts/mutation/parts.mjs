@@ -25,10 +25,10 @@ export const PARTS = [
     minScore: 0.87,
   },
   {
-    sources: "src/placement/client",
+    sources: "src/client",
     // They need real connections.
-    notMutated: ["src/placement/client/credentials.ts", "src/placement/client/idle-connections.ts"],
-    tests: ["test/placement/client"],
+    notMutated: ["src/client/credentials.ts", "src/client/idle-connections.ts"],
+    tests: ["test/client"],
     notRun: [],
     env: { PROPERTY_RUNS: "20" },
     minScore: 0.76,

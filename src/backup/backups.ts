@@ -1,5 +1,7 @@
 // Backups of any state machine, for programs and for the command: save, describe, verify and restore.
 
+import type { PlacementClient } from "../client/client.js";
+import { PlacementError } from "../client/error.js";
 import { withJson } from "../core/json-view.js";
 import type { GroupId, LogIndex, NodeId, Term } from "../core/types.js";
 import type { StateCallOptions } from "../embed/group/state-calls.js";
@@ -12,8 +14,6 @@ import {
   readMembers,
 } from "../embed/process/node-options.js";
 import type { RaftNode } from "../node/raft-node.js";
-import type { PlacementClient } from "../placement/client/client.js";
-import { PlacementError } from "../placement/client/error.js";
 import { SnapshotDownloads } from "../services/snapshot-download.js";
 import { BackupError } from "./backup-error.js";
 import { isEtcdSnapshot, restoreEtcdSnapshot, verifyEtcdSnapshot } from "./etcd/etcd-import.js";

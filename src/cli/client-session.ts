@@ -1,9 +1,9 @@
 // Runs a command with a client, and turns each failure into a message and an exit status.
 
+import { PlacementClient } from "../client/client.js";
+import { authorizationHeader } from "../client/credentials.js";
+import { PlacementError } from "../client/error.js";
 import { ConnectDialer } from "../embed/process/peers/peer-dialer.js";
-import { PlacementClient } from "../placement/client/client.js";
-import { authorizationHeader } from "../placement/client/credentials.js";
-import { PlacementError } from "../placement/client/error.js";
 import { PlacementConfigInvalid } from "../placement/config.js";
 import { isTlsMismatch } from "../rpc/transport-errors.js";
 import { adviceOf, type Remedy, remedy } from "../util/remedies/remedy.js";

@@ -8,9 +8,9 @@ import {
   type ReplaceObserver,
   replaceMember as replace,
 } from "../admin/replace-member.js";
+import type { ClusterMembers, PlacementClient } from "../client/client.js";
+import { PlacementError } from "../client/error.js";
 import { type MetricsResponse, Role } from "../gen/service_pb.js";
-import type { ClusterMembers, PlacementClient } from "../placement/client/client.js";
-import { PlacementError } from "../placement/client/error.js";
 import { partlyDone, REFUSALS } from "./client-session.js";
 import { CommandError, ExitStatus } from "./exit-status.js";
 

@@ -1,14 +1,14 @@
 // The in-memory placement center for tests.
 
 import { createRouterTransport, type Interceptor, type Transport } from "@connectrpc/connect";
+import { abortedWith } from "../client/abort.js";
+import { PlacementClient } from "../client/client.js";
+import type { ClientDialer, PlacementClientOptions } from "../client/options.js";
 import { RaftNodeError } from "../node/errors.js";
 import { systemClock } from "../node/loop/system-clock.js";
 import { TransportError } from "../rpc/transport-errors.js";
 import { encodeInput } from "../rpc/wire/encode-input.js";
 import { LeaderCalls } from "../services/leader/leader-calls.js";
-import { abortedWith } from "./client/abort.js";
-import { PlacementClient } from "./client/client.js";
-import type { ClientDialer, PlacementClientOptions } from "./client/options.js";
 import { encodeAllowFormat } from "./kv/commands/kv-command.js";
 import { NEWEST_COMMAND_FORMAT } from "./kv/commands/kv-formats.js";
 import { commandLimitBytes, DEFAULT_MAX_VALUE_BYTES } from "./kv/kv-limits.js";

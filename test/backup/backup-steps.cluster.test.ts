@@ -25,9 +25,9 @@ import {
 } from "../../src/backup/backups.js";
 import { BackupFile } from "../../src/backup/file/backup-file.js";
 import type { BackupProgress } from "../../src/backup/state-format.js";
+import type { SnapshotPart } from "../../src/client/snapshot.js";
 import { SnapshotDescriptorSchema } from "../../src/gen/records_pb.js";
 import { MetricsResponseSchema, type SnapshotInfo } from "../../src/gen/service_pb.js";
-import type { SnapshotPart } from "../../src/placement/client/snapshot.js";
 import { KvStateMachine } from "../../src/placement/kv/kv-state-machine.js";
 import { FolderLock } from "../../src/storage/folder-lock.js";
 import { LmdbStorage } from "../../src/storage/lmdb-storage.js";

@@ -4,9 +4,9 @@ import { describe, expect, onTestFinished, test, vi } from "vitest";
 import { type LoadOptions, percentileMs, runLoad } from "../../src/cli/load/load.js";
 import { removeLoadKeys, writeLoadKeys } from "../../src/cli/load/load-keys.js";
 import { loadKey, OPERATION_KINDS, type OperationKind, runOperation } from "../../src/cli/load/operations.js";
+import { PlacementClient } from "../../src/client/client.js";
+import { PlacementError } from "../../src/client/error.js";
 import { systemClock } from "../../src/node/loop/system-clock.js";
-import { PlacementClient } from "../../src/placement/client/client.js";
-import { PlacementError } from "../../src/placement/client/error.js";
 import { delay } from "../../src/util/delay.js";
 import { replace, simulateTime } from "./surroundings.js";
 

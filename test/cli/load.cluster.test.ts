@@ -3,9 +3,9 @@
 import { Code, ConnectError, type ServiceImpl } from "@connectrpc/connect";
 import { expect, onTestFinished, test, vi } from "vitest";
 import { writeLoadKeys } from "../../src/cli/load/load-keys.js";
+import { PlacementClient } from "../../src/client/client.js";
 import { KvService } from "../../src/gen/service_pb.js";
 import { SILENT } from "../../src/node/options.js";
-import { PlacementClient } from "../../src/placement/client/client.js";
 import { transportLimits } from "../../src/transport/limits.js";
 import { listenHttp2 } from "../../src/transport/listeners.js";
 import { soon } from "../placement/memory-node.js";

@@ -17,6 +17,7 @@ import {
 import { createClient } from "@connectrpc/connect";
 import { createGrpcTransport } from "@connectrpc/connect-node";
 import { describe, expect, onTestFinished, test } from "vitest";
+import type { PlacementClient } from "../../src/client/client.js";
 import {
   KV,
   Maintenance,
@@ -26,7 +27,6 @@ import {
   WatchRequestSchema,
 } from "../../src/gen/etcd/rpc_pb.js";
 import { KvService, RaftAdminService } from "../../src/gen/service_pb.js";
-import type { PlacementClient } from "../../src/placement/client/client.js";
 import { framed } from "../../src/rpc/wire/message-frames.js";
 import { clientOf } from "../support/client.js";
 import { freePorts } from "../support/ports.js";

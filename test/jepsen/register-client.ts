@@ -4,9 +4,9 @@
 import { fromBinary } from "@bufbuild/protobuf";
 import { type Client, ConnectError, createClient } from "@connectrpc/connect";
 import { createGrpcTransport } from "@connectrpc/connect-node";
+import type { PlacementClient } from "../../src/client/client.js";
+import { PlacementError } from "../../src/client/error.js";
 import { ErrorDetail_Outcome, ErrorDetailSchema, KvService } from "../../src/gen/service_pb.js";
-import type { PlacementClient } from "../../src/placement/client/client.js";
-import { PlacementError } from "../../src/placement/client/error.js";
 
 export interface Known {
   readonly value: string | undefined;

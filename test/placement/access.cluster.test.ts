@@ -14,6 +14,7 @@ import {
   createGrpcWebTransport,
 } from "@connectrpc/connect-node";
 import { describe, expect, onTestFinished, test } from "vitest";
+import { PlacementClient } from "../../src/client/client.js";
 import { WatchedFile } from "../../src/embed/files/watched-file.js";
 import { ConnectDialer } from "../../src/embed/process/peers/peer-dialer.js";
 import { ConfChangeV2Schema } from "../../src/gen/eraftpb_pb.js";
@@ -24,7 +25,6 @@ import {
   RaftAdminService,
   RaftMetricsService,
 } from "../../src/gen/service_pb.js";
-import { PlacementClient } from "../../src/placement/client/client.js";
 import type { PlacementConfig } from "../../src/placement/config.js";
 import { startPlacementCenter } from "../../src/placement/server.js";
 import { ACCESS_ROLES, type AccessRole } from "../../src/services/access/access-policy.js";

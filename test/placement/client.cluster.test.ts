@@ -3,10 +3,10 @@
 
 import { Code, ConnectError, type ConnectRouter } from "@connectrpc/connect";
 import { describe, expect, onTestFinished, test, vi } from "vitest";
+import { PlacementClient, type PlacementClientOptions } from "../../src/client/client.js";
+import { PlacementError } from "../../src/client/error.js";
 import { ErrorDetailSchema, KvService } from "../../src/gen/service_pb.js";
 import { SILENT } from "../../src/node/options.js";
-import { PlacementClient, type PlacementClientOptions } from "../../src/placement/client/client.js";
-import { PlacementError } from "../../src/placement/client/error.js";
 import { ERROR_TABLE, type ErrorReason } from "../../src/services/connect-errors.js";
 import { transportLimits } from "../../src/transport/limits.js";
 import { listenHttp2 } from "../../src/transport/listeners.js";

@@ -7,6 +7,7 @@ import type { DescMethod, DescMethodStreaming, DescMethodUnary, DescService } fr
 import { Code, ConnectError, type Transport } from "@connectrpc/connect";
 import { createGrpcTransport } from "@connectrpc/connect-node";
 import { expect, onTestFinished, test } from "vitest";
+import { PlacementClient } from "../../src/client/client.js";
 import { Auth, Watch } from "../../src/gen/etcd/rpc_pb.js";
 import {
   CallService,
@@ -14,7 +15,6 @@ import {
   RaftClientService,
   RaftHostService,
 } from "../../src/gen/service_pb.js";
-import { PlacementClient } from "../../src/placement/client/client.js";
 import { ACCESS_ROLES, methodName, rolesFor } from "../../src/services/access/access-policy.js";
 import { createToken, tokenLines } from "../../src/services/access/access-tokens.js";
 import { CLUSTER_HEADER, FROM_HEADER } from "../../src/transport/headers.js";

@@ -5,6 +5,7 @@ import { randomBytes } from "node:crypto";
 import type { DescMessage, DescMethod, DescMethodUnary, MessageInitShape } from "@bufbuild/protobuf";
 import { create } from "@bufbuild/protobuf";
 import { afterAll, beforeAll, expect, test } from "vitest";
+import { PlacementClient } from "../../src/client/client.js";
 import { Health } from "../../src/gen/grpc/health/v1/health_pb.js";
 import {
   type KeyRangeSchema,
@@ -15,7 +16,6 @@ import {
   TxnResponseSchema,
   type WatchEvent,
 } from "../../src/gen/service_pb.js";
-import { PlacementClient } from "../../src/placement/client/client.js";
 import { limitTxnResponse } from "../../src/placement/kv/ranges/kv-response-limits.js";
 import { TestCluster } from "./cluster.js";
 import type { ForeignClient } from "./foreign/foreign-client.js";

@@ -3,8 +3,8 @@
 
 import { createClient } from "@connectrpc/connect";
 import { expect, onTestFinished, test } from "vitest";
+import { WriteIds } from "../../src/client/write-ids.js";
 import { KvService } from "../../src/gen/service_pb.js";
-import { WriteIds } from "../../src/placement/client/write-ids.js";
 import { ALL, type Client, firstOf, outcomeOf } from "./kv/memory-service.js";
 import { startMemoryNode } from "./memory-node.js";
 

@@ -5,7 +5,7 @@ import { rmSync } from "node:fs";
 import { join } from "node:path";
 import { expect, onTestFinished, test } from "vitest";
 import { restoreBackup, saveBackup } from "../../src/backup/backups.js";
-import type { PlacementClient } from "../../src/placement/client/client.js";
+import type { PlacementClient } from "../../src/client/client.js";
 import { clientOf } from "../support/client.js";
 import { temporaryFolder } from "../support/temporary-folder.js";
 import { TestCluster } from "./cluster.js";

@@ -1,10 +1,10 @@
 // Tests watches on three real nodes over HTTP/2, across restarts, leader changes and compaction.
 
 import { expect, onTestFinished, test } from "vitest";
-import type { PlacementClient } from "../../src/placement/client/client.js";
-import { PlacementError } from "../../src/placement/client/error.js";
-import type { KeySelection } from "../../src/placement/client/kv.js";
-import type { WatchClientOptions, WatchedChange } from "../../src/placement/client/watch.js";
+import type { PlacementClient } from "../../src/client/client.js";
+import { PlacementError } from "../../src/client/error.js";
+import type { KeySelection } from "../../src/client/kv.js";
+import type { WatchClientOptions, WatchedChange } from "../../src/client/watch.js";
 import { clientOf } from "../support/client.js";
 import { TestCluster } from "./cluster.js";
 

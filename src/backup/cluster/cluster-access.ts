@@ -2,8 +2,8 @@
 
 import type { HostSurvey } from "../../admin/diagnosis/check-placement.js";
 import { type GroupSelection, problemOf, surveyHosts } from "../../admin/hosts/survey.js";
-import { newConnections } from "../../placement/client/channel.js";
-import type { PlacementClientOptions } from "../../placement/client/options.js";
+import { newConnections } from "../../client/channel.js";
+import type { PlacementClientOptions } from "../../client/options.js";
 import type { PeerDialer } from "../../services/leader/forwarding.js";
 import { messageOf } from "../../util/thrown.js";
 import { BackupError } from "../backup-error.js";

@@ -2,8 +2,8 @@
 
 import { Command, Option } from "commander";
 import { type Finding, problem } from "../../admin/diagnosis/finding.js";
+import { authorizationHeader } from "../../client/credentials.js";
 import { systemClock } from "../../node/loop/system-clock.js";
-import { authorizationHeader } from "../../placement/client/credentials.js";
 import { remedy } from "../../util/remedies/remedy.js";
 import {
   addClientOptions,

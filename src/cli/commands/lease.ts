@@ -1,7 +1,7 @@
 // `placement-center lease`: grants, renews, revokes and lists leases, manually or from scripts.
 
 import { Command, Option } from "commander";
-import { PlacementError } from "../../placement/client/error.js";
+import { PlacementError } from "../../client/error.js";
 import { MAX_LEASE_TTL_MS, MIN_LEASE_TTL_MS } from "../../placement/kv/leases/kv-lease-limits.js";
 import { addClientOptions, type ClientOptions, parseCount, parseLeaseId } from "../arguments.js";
 import { withClient } from "../client-session.js";

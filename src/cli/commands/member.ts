@@ -2,8 +2,8 @@
 
 import { Command, Option } from "commander";
 import { DEFAULT_PARALLEL, MAX_PARALLEL } from "../../admin/hosts/executor.js";
+import type { ClusterMember } from "../../client/client.js";
 import { MAX_REPLICAS } from "../../embed/host/groups/place-group.js";
-import type { ClusterMember } from "../../placement/client/client.js";
 import {
   addClientOptions,
   groupOption,

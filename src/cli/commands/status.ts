@@ -1,8 +1,8 @@
 // `placement-center status`: shows the state of each endpoint, and of the other members that the endpoints know.
 
 import { Command, Option } from "commander";
+import type { PlacementClient } from "../../client/client.js";
 import { systemClock } from "../../node/loop/system-clock.js";
-import type { PlacementClient } from "../../placement/client/client.js";
 import { delay } from "../../util/delay.js";
 import { messageOf } from "../../util/thrown.js";
 import { addClientOptions, type ClientOptions, groupOption, parseCount } from "../arguments.js";

@@ -1,9 +1,9 @@
 // `placement-center watch`: prints changes as they happen, once each and in order, across node failures.
 
 import { Command, Option } from "commander";
-import type { PlacementClient } from "../../placement/client/client.js";
-import type { KeySelection } from "../../placement/client/kv.js";
-import type { WatchedChange } from "../../placement/client/watch.js";
+import type { PlacementClient } from "../../client/client.js";
+import type { KeySelection } from "../../client/kv.js";
+import type { WatchedChange } from "../../client/watch.js";
 import { addClientOptions, type ClientOptions, parseCount } from "../arguments.js";
 import { describeFailure, withClient } from "../client-session.js";
 import { CommandError, ExitStatus } from "../exit-status.js";

@@ -2,9 +2,9 @@
 // Finally, every acknowledged record is checked on every member.
 
 import { setTimeout as sleep } from "node:timers/promises";
+import { type KvEntry, PlacementClient } from "../../client/client.js";
+import { PlacementError } from "../../client/error.js";
 import { Role } from "../../gen/service_pb.js";
-import { type KvEntry, PlacementClient } from "../../placement/client/client.js";
-import { PlacementError } from "../../placement/client/error.js";
 import { CommandError, ExitStatus } from "../exit-status.js";
 import { DemoCluster } from "./demo-cluster.js";
 import type { DemoRecord } from "./records.js";

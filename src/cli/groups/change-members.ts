@@ -3,9 +3,9 @@
 import { isClosedGroup0 } from "../../admin/diagnosis/group-view.js";
 import { clusterStateOf, leftGroup0 } from "../../admin/hosts/cluster-state.js";
 import type { HostOperation } from "../../admin/hosts/operation.js";
+import type { ClusterMembers, PlacementClient } from "../../client/client.js";
 import type { NodeId } from "../../core/types.js";
 import { GroupState, ProcessState } from "../../gen/service_pb.js";
-import type { ClusterMembers, PlacementClient } from "../../placement/client/client.js";
 import { adviceOf, type Remedy, remedy } from "../../util/remedies/remedy.js";
 import type { ClientOptions } from "../arguments.js";
 import { partlyDone, withClient } from "../client-session.js";

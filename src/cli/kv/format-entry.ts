@@ -1,6 +1,6 @@
 // Formats keys and values as lines of text and as JSON.
 
-import type { KeyedEntry, KvEntry } from "../../placement/client/kv.js";
+import type { KeyedEntry, KvEntry } from "../../client/kv.js";
 
 /** Decodes a value as UTF-8. Returns undefined if it is not valid UTF-8. */
 export function textOf(value: Uint8Array): string | undefined {

@@ -2,8 +2,8 @@
 // not grow with the load.
 
 import { createHistogram, type RecordableHistogram } from "node:perf_hooks";
+import { PlacementError } from "../../client/error.js";
 import { systemClock } from "../../node/loop/system-clock.js";
-import { PlacementError } from "../../placement/client/error.js";
 import { delay } from "../../util/delay.js";
 import { type OperationKind, type OperationTarget, runOperation } from "./operations.js";
 

@@ -5,7 +5,7 @@ import { expect, test } from "vitest";
 import { toCommandError } from "../../../src/cli/client-session.js";
 import { ExitStatus } from "../../../src/cli/exit-status.js";
 import { deleteInParts } from "../../../src/cli/kv/delete-in-parts.js";
-import { PlacementError } from "../../../src/placement/client/error.js";
+import { PlacementError } from "../../../src/client/error.js";
 
 /** The request never arrives, or its response is lost. */
 type Cut = "request" | "response";

@@ -1,7 +1,7 @@
 // A node's Prometheus metrics across a restart. Counters start at zero, and persisted values are not counters.
 
 import { expect, onTestFinished, test, vi } from "vitest";
-import { PlacementClient } from "../../../src/placement/client/client.js";
+import { PlacementClient } from "../../../src/client/client.js";
 import { type PlacementCenter, startPlacementCenter } from "../../../src/placement/server.js";
 import { temporaryFolder } from "../../support/temporary-folder.js";
 

@@ -9,6 +9,7 @@ import { connect } from "node:tls";
 import { create } from "@bufbuild/protobuf";
 import { Code, ConnectError, createClient } from "@connectrpc/connect";
 import { describe, expect, onTestFinished, test } from "vitest";
+import { PlacementClient } from "../../../src/client/client.js";
 import { clientsAddressAt } from "../../../src/embed/process/addresses.js";
 import { ConnectDialer } from "../../../src/embed/process/peers/peer-dialer.js";
 import {
@@ -23,7 +24,6 @@ import {
   RaftMetricsService,
   SendRaftMessageRequestSchema,
 } from "../../../src/gen/service_pb.js";
-import { PlacementClient } from "../../../src/placement/client/client.js";
 import { ManualClock } from "../../../src/testing/manual-clock.js";
 import { freePorts, TestCluster } from "../../placement/cluster.js";
 import { temporaryFolder } from "../../support/temporary-folder.js";

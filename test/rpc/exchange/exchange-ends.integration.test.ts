@@ -6,10 +6,10 @@ import { createServer, type ServerHttp2Session, type ServerHttp2Stream } from "n
 import { type AddressInfo, createServer as createTcpServer, type Socket } from "node:net";
 import { endStreamFlag } from "@connectrpc/connect/protocol-connect";
 import { expect, onTestFinished, test } from "vitest";
+import { failureOf } from "../../../src/client/error.js";
 import { ConnectDialer } from "../../../src/embed/process/peers/peer-dialer.js";
 import { KvService } from "../../../src/gen/service_pb.js";
 import type { Clock } from "../../../src/node/ports.js";
-import { failureOf } from "../../../src/placement/client/error.js";
 import { EXCHANGE_PATH, encodeResponse, readRequest } from "../../../src/rpc/exchange/exchange-codec.js";
 import { FRAME_PREFIX_BYTES, FrameReader, framed } from "../../../src/rpc/wire/message-frames.js";
 import { callUnary } from "../../../src/services/unary.js";

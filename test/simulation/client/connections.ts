@@ -10,7 +10,7 @@ import {
   toBinary,
 } from "@bufbuild/protobuf";
 import { Code, ConnectError, type Transport } from "@connectrpc/connect";
-import type { ClientDialer } from "../../../src/placement/client/options.js";
+import type { ClientDialer } from "../../../src/client/options.js";
 import { errorDetail } from "../../../src/services/connect-errors.js";
 import type { PeerDialer } from "../../../src/services/leader/forwarding.js";
 import type { Random } from "../../../src/testing/time/random.js";

@@ -2,6 +2,9 @@
 
 import { create } from "@bufbuild/protobuf";
 import { expect, onTestFinished, test } from "vitest";
+import { WHOLE_STORE } from "../../../../src/client/key-space.js";
+import type { KeySelection } from "../../../../src/client/kv.js";
+import { operationMessage, type TxnStep } from "../../../../src/client/kv.js";
 import { TxnRequestSchema as EtcdTxnSchema } from "../../../../src/gen/etcd/rpc_pb.js";
 import { KvRecordSchema } from "../../../../src/gen/records_pb.js";
 import {
@@ -9,9 +12,6 @@ import {
   KeyRangeSchema,
   TxnRequestSchema,
 } from "../../../../src/gen/service_pb.js";
-import { WHOLE_STORE } from "../../../../src/placement/client/key-space.js";
-import type { KeySelection } from "../../../../src/placement/client/kv.js";
-import { operationMessage, type TxnStep } from "../../../../src/placement/client/kv.js";
 import {
   decodeResult,
   encodeAllowFormat,

@@ -3,6 +3,7 @@
 
 import { create, type MessageInitShape } from "@bufbuild/protobuf";
 import { expect, test } from "vitest";
+import { operationMessage, type TxnStep } from "../../../../src/client/kv.js";
 import {
   Compare_CompareResult,
   TxnRequestSchema as EtcdTxnRequestSchema,
@@ -13,7 +14,6 @@ import {
 } from "../../../../src/gen/etcd/rpc_pb.js";
 import { KvRecordSchema } from "../../../../src/gen/records_pb.js";
 import { Compare_Relation, TxnRequestSchema } from "../../../../src/gen/service_pb.js";
-import { operationMessage, type TxnStep } from "../../../../src/placement/client/kv.js";
 import {
   decodeResult,
   encodeAllowFormat,

@@ -4,6 +4,7 @@
 import { create, toBinary } from "@bufbuild/protobuf";
 import fc from "fast-check";
 import { expect, test } from "vitest";
+import { operationMessage, type TxnStep } from "../../../../src/client/kv.js";
 import { KvRecordSchema } from "../../../../src/gen/records_pb.js";
 import {
   Compare_Relation,
@@ -16,7 +17,6 @@ import {
   WatchEventSchema,
   WatchResponseSchema,
 } from "../../../../src/gen/service_pb.js";
-import { operationMessage, type TxnStep } from "../../../../src/placement/client/kv.js";
 import { decodeResult, encodeSet, encodeTxn } from "../../../../src/placement/kv/commands/kv-command.js";
 import { txnProblem } from "../../../../src/placement/kv/commands/kv-service-txn.js";
 import { finish } from "../../../../src/placement/kv/kv-work.js";

@@ -1,0 +1,81 @@
+// Decides what a failed attempt says about an application's handler, and creates the error that the caller receives.
+
+import { create, type DescMethod, toBinary } from "@bufbuild/protobuf";
+import { Code, ConnectError } from "@connectrpc/connect";
+import { ErrorDetail_Outcome, ErrorDetailSchema } from "../../gen/service_pb.js";
+import { errorDetail } from "../../services/connect-errors.js";
+import { hasSideEffects, isIdempotent, wasNotStarted } from "../../services/leader/retry-safety.js";
+import { rejectionOf } from "../../services/rejections.js";
+import { RetriesExhausted } from "../calls.js";
+import { type Failure, failureOf, type PlacementError } from "../error.js";
+
+/** The call was not sent, because its node failed the probe. */
+export class NotSent extends Error {
+  constructor(cause: unknown = new ConnectError("the node does not respond", Code.Unavailable)) {
+    super("the call was not sent", { cause });
+  }
+}
+
+/** Whether a running node sent this error. Only received errors have details or headers; proxies and stopping nodes send `Unavailable`. */
+export function isResponse(error: unknown): boolean {
+  if (!(error instanceof ConnectError)) return false;
+  if (error.code === Code.Unavailable) return rejectionOf(error) !== undefined;
+  // A plain 404 may have no headers.
+  return error.code === Code.Unimplemented || error.details.length > 0 || [...error.metadata].length > 0;
+}
+
+export function attemptFailure(
+  method: DescMethod,
+  error: unknown,
+  endpoint: string,
+  neverSent: (error: unknown) => boolean,
+): Failure {
+  if (error instanceof NotSent) return failureOf(error.cause, endpoint, false, () => true);
+  const failure = failureOf(error, endpoint, hasSideEffects(method), neverSent);
+  // The outcome in a handler's error describes only its last operation, so it does not prove that the call had no effect.
+  const notApplied = !hasSideEffects(method) || neverSent(error) || wasNotStarted(error, method);
+  const isHandlerError = isResponse(error) && errorDetail(error) === undefined;
+  return { ...failure, notApplied, isRetryable: failure.isRetryable && !isHandlerError };
+}
+
+/** Returns a node's final response unchanged. Any other failure gets an ErrorDetail with the outcome of the whole call. */
+export function callError(
+  method: DescMethod,
+  error: PlacementError,
+  failures: readonly Failure[],
+): ConnectError {
+  const cause = ConnectError.from(error.cause);
+  const last = failures.at(-1);
+  const code = codeOf(method, error, last);
+  const detail = errorDetail(cause);
+  const hidesEarlierAttempt =
+    detail !== undefined && failures.slice(0, -1).some(({ notApplied }) => !notApplied);
+  if (code === undefined && !hidesEarlierAttempt) return cause;
+  const { NOT_APPLIED, UNKNOWN } = ErrorDetail_Outcome;
+  const outcome = error.outcome === "notApplied" ? NOT_APPLIED : UNKNOWN;
+  const isUnsafe = code === Code.Unavailable && outcome === UNKNOWN && !isIdempotent(method);
+  const note = isUnsafe
+    ? `; the handler may have run, and ${method.name} declares no idempotency_level, so it was not retried`
+    : "";
+  const result = new ConnectError(error.message + note, code ?? cause.code, cause.metadata, undefined, cause);
+  const value = toBinary(ErrorDetailSchema, {
+    ...create(ErrorDetailSchema, detail),
+    reason: error.reason,
+    outcome,
+  });
+  result.details = [
+    { type: ErrorDetailSchema.typeName, value },
+    ...(detail === undefined ? cause.details : []),
+  ];
+  return result;
+}
+
+/** Returns undefined if the last attempt's own code applies. `Unavailable` means that another call may succeed. */
+function codeOf(method: DescMethod, error: PlacementError, last: Failure | undefined): Code | undefined {
+  if (error instanceof RetriesExhausted || (last?.reason === "deadlineExceeded" && last.isRetryable)) {
+    // A stream has its own timer for the deadline of its caller.
+    return method.methodKind === "unary" ? Code.DeadlineExceeded : Code.Unavailable;
+  }
+  if (last?.isPermanentThere === true) return isResponse(last.cause) ? undefined : Code.FailedPrecondition;
+  return last?.isRetryable === true ? Code.Unavailable : undefined;
+}

@@ -1,0 +1,136 @@
+// Probes the nodes while calls need them: selects the node for an attempt, and notices when that node hangs or is partitioned.
+// Nodes are compared with each other, not with a timeout, so that a slow handler or a slow network is not taken for a failure.
+
+import type { LeaderResponse } from "../../gen/service_pb.js";
+import { systemClock } from "../../node/loop/system-clock.js";
+import type { Cancel } from "../../node/ports.js";
+import { errorDetail } from "../../services/connect-errors.js";
+import { endsWithin } from "../../util/delay.js";
+import { isResponse, NotSent } from "./failures.js";
+
+/** The result of a probe is used for this long, and an attempt waits at most this long for one. */
+const PROBE_INTERVAL_MS = 1_000;
+const PROBE_TIMEOUT_MS = 10_000;
+/** How long the leader may take to respond before other nodes are considered. */
+const LEADER_GRACE_MS = 150;
+/** A node is abandoned after this many consecutive checks in which it was unhealthy and another node was healthy. */
+const MAX_FAILED_CHECKS = 2;
+
+/** A node with a higher rank is preferred. */
+const Rank = { unreachable: 0, leaderless: 1, follower: 2, leader: 3 } as const;
+
+interface ProbeResult {
+  readonly rank: number;
+  readonly atMs: number;
+  readonly error?: unknown;
+}
+
+export class NodeMonitor {
+  readonly #results = new Map<string, ProbeResult>();
+  readonly #probes = new Map<string, Promise<void>>();
+  #leader: string | undefined;
+
+  constructor(
+    private readonly askForLeader: (endpoint: string, timeoutMs: number) => Promise<LeaderResponse>,
+  ) {}
+
+  /** Returns the leader if it is among the candidates and responds, or else the healthiest of them. */
+  async select(candidates: readonly string[], limitMs = PROBE_INTERVAL_MS): Promise<string> {
+    const leader = this.#leader;
+    const waitMs = Math.min(limitMs, PROBE_INTERVAL_MS);
+    if (leader !== undefined && candidates.includes(leader)) {
+      if (this.#rank(leader) === Rank.unreachable)
+        await this.#survey([leader], Math.min(waitMs / 2, LEADER_GRACE_MS));
+      if (this.#rank(leader) === Rank.leader) return leader;
+    }
+    await this.#survey(candidates, waitMs);
+    const best = candidates.reduce((a, b) => (this.#rank(b) > this.#rank(a) ? b : a));
+    this.#leader = this.#rank(best) === Rank.leader ? best : undefined;
+    return best;
+  }
+
+  /** @throws NotSent unless the node has responded to a recent probe */
+  requireReachable(endpoint: string): void {
+    const result = this.#results.get(endpoint);
+    if (result === undefined || result.rank === Rank.unreachable) throw new NotSent(result?.error);
+  }
+
+  /** Makes the next selection probe the nodes again. */
+  invalidate(): void {
+    for (const [endpoint, result] of this.#results) {
+      this.#results.set(endpoint, { ...result, atMs: Number.NEGATIVE_INFINITY });
+    }
+  }
+
+  /** Calls `abandon` when the node has been silent or without a leader for a while, and another node has not. */
+  watch(endpoint: string, endpoints: () => readonly string[], abandon: () => void): Cancel {
+    let failedChecks = 0;
+    let isWatching = true;
+    const check = async (): Promise<void> => {
+      await this.#survey([endpoint], PROBE_INTERVAL_MS);
+      const best = this.#rank(endpoint) >= Rank.follower ? endpoint : await this.select(endpoints());
+      if (!isWatching) return;
+      const isWorse = this.#rank(endpoint) < Rank.follower && this.#rank(best) >= Rank.follower;
+      failedChecks = isWorse ? failedChecks + 1 : 0;
+      if (failedChecks >= MAX_FAILED_CHECKS) abandon();
+      else cancel = systemClock.after(PROBE_INTERVAL_MS, check);
+    };
+    let cancel = systemClock.after(PROBE_INTERVAL_MS, check);
+    return () => {
+      isWatching = false;
+      cancel();
+    };
+  }
+
+  #rank(endpoint: string): number {
+    const result = this.#results.get(endpoint);
+    const isRecent = result !== undefined && systemClock.nowMs() - result.atMs < PROBE_INTERVAL_MS;
+    return isRecent ? result.rank : Rank.unreachable;
+  }
+
+  /** Probes the nodes, and waits for the leader, but not much longer than the first response takes. */
+  async #survey(endpoints: readonly string[], limitMs: number): Promise<void> {
+    const known = endpoints.filter((endpoint) => this.#rank(endpoint) !== Rank.unreachable);
+    // A node that has already made an earlier call wait does not delay this one, if there is an alternative.
+    const isLate = (endpoint: string): boolean => known.length > 0 && this.#probes.has(endpoint);
+    const probes = endpoints
+      .filter((endpoint) => !isLate(endpoint))
+      .map(async (endpoint) => {
+        if (!known.includes(endpoint)) await this.#probe(endpoint);
+        return this.#rank(endpoint);
+      });
+    const firstWith = (least: number): Promise<unknown> =>
+      new Promise((resolve) => {
+        for (const probe of probes) void probe.then((rank) => rank >= least && resolve(rank));
+        void Promise.all(probes).then(resolve);
+      });
+    if (await endsWithin(systemClock, limitMs, firstWith(Rank.leaderless))) {
+      await endsWithin(systemClock, Math.min(limitMs, LEADER_GRACE_MS), firstWith(Rank.leader));
+    }
+  }
+
+  #probe(endpoint: string): Promise<void> {
+    const running = this.#probes.get(endpoint);
+    if (running !== undefined) return running;
+    this.#results.delete(endpoint);
+    const probe = this.#ask(endpoint).then((result) => {
+      this.#probes.delete(endpoint);
+      this.#results.set(endpoint, { ...result, atMs: systemClock.nowMs() });
+    });
+    this.#probes.set(endpoint, probe);
+    return probe;
+  }
+
+  async #ask(endpoint: string): Promise<Omit<ProbeResult, "atMs">> {
+    try {
+      const { isLeader, leaderId, leaderAddress } = await this.askForLeader(endpoint, PROBE_TIMEOUT_MS);
+      // Nodes of older versions do not set `isLeader`.
+      if (isLeader || leaderAddress === endpoint) return { rank: Rank.leader };
+      return { rank: leaderId === 0n ? Rank.leaderless : Rank.follower };
+    } catch (error) {
+      // A node that refuses the probe is alive, and may accept the call.
+      const isAlive = isResponse(error) && errorDetail(error)?.reason !== "unknownGroup";
+      return { rank: isAlive ? Rank.leaderless : Rank.unreachable, error };
+    }
+  }
+}

@@ -1,0 +1,17 @@
+// `clusterTransport` for Node.js, over HTTP/2.
+
+import { parseEndpoints } from "../../placement/config.js";
+import { newConnections } from "../channel.js";
+import { FailoverTransport } from "./failover-transport.js";
+import type { ClusterTransport, ClusterTransportOptions } from "./options.js";
+
+/**
+ * Creates a Connect transport for your own services that prefers the leader and fails over to other nodes. It retries a call if
+ * no handler has started, or if the method declares an `idempotency_level`. All attempts carry the same `idempotency-key`.
+ * @throws PlacementConfigInvalid, TlsConfigInvalid or TypeError for an invalid option
+ */
+export function clusterTransport(options: ClusterTransportOptions): ClusterTransport {
+  const endpoints = parseEndpoints(options.endpoints);
+  const dialer = newConnections(options, { unref: true });
+  return new FailoverTransport({ endpoints, dialer, isBrowser: false }, options);
+}

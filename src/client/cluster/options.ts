@@ -1,0 +1,21 @@
+// The options and the result of `clusterTransport`, which are the same in Node.js and in browsers.
+
+import type { Interceptor, Transport } from "@connectrpc/connect";
+import type { GroupId } from "../../core/types.js";
+import type { PlacementClientOptions } from "../options.js";
+
+/** Options of `clusterTransport`. In a browser, `endpoints` lists the URLs of all nodes, and the browser handles TLS. */
+export interface ClusterTransportOptions extends Pick<PlacementClientOptions, "endpoints" | "tls" | "token"> {
+  /** The group that serves the calls. Default 0. */
+  readonly group?: GroupId | number | undefined;
+  /** The deadline of a unary call that sets no `timeoutMs`, and how long a stream looks for a node. Default 10,000. */
+  readonly deadlineMs?: number | undefined;
+  /** Connect's interceptors. They run once for each call, however many attempts it takes. */
+  readonly interceptors?: Interceptor[] | undefined;
+}
+
+/** A Connect transport to a whole cluster. */
+export interface ClusterTransport extends Transport {
+  /** Cancels the calls in flight and closes the connections. An idle transport does not keep the process alive. */
+  close(): void;
+}

@@ -1,0 +1,49 @@
+// Continues a server stream on another node. Only the application knows which request continues after a given response.
+
+import { type CallOptions, Code, ConnectError } from "@connectrpc/connect";
+import { systemClock } from "../../node/loop/system-clock.js";
+import { type Backoff, backoffMs } from "../../util/backoff.js";
+import { delay } from "../../util/delay.js";
+import { cancellable } from "../abort.js";
+
+const BACKOFF: Backoff = { firstMs: 20, longestMs: 1_000 };
+
+/**
+ * Calls a server-streaming method of a `clusterTransport` client, and calls it again whenever it fails with `Unavailable`.
+ * Leaving the loop cancels the call.
+ *
+ * ```ts
+ * for await (const change of resumeStream(client.watch, {}, ({ index }) => ({ after: index }))) apply(change);
+ * ```
+ * @param after returns the fields of the request that make the stream continue after this response
+ * @param options `timeoutMs` covers all calls together
+ */
+export function resumeStream<Request extends object, Response>(
+  method: (request: Request, options?: CallOptions) => AsyncIterable<Response>,
+  request: NoInfer<Request>,
+  after: (response: Response) => NoInfer<Partial<Request>>,
+  options: CallOptions = {},
+): AsyncGenerator<Response> {
+  return cancellable(options.signal, async function* ({ signal }) {
+    const { timeoutMs = 0 } = options;
+    const deadlineAtMs = systemClock.nowMs() + timeoutMs;
+    let next = request;
+    for (let failures = 0; ; failures += 1) {
+      const remainingMs = timeoutMs > 0 ? Math.ceil(deadlineAtMs - systemClock.nowMs()) : 0;
+      if (timeoutMs > 0 && remainingMs <= 0) {
+        throw new ConnectError(`the stream did not end within ${timeoutMs} ms`, Code.DeadlineExceeded);
+      }
+      try {
+        for await (const response of method(next, { ...options, signal, timeoutMs: remainingMs })) {
+          next = { ...request, ...after(response) };
+          failures = 0;
+          yield response;
+        }
+        return;
+      } catch (error) {
+        if (signal.aborted || ConnectError.from(error).code !== Code.Unavailable) throw error;
+      }
+      await delay(systemClock, backoffMs(BACKOFF, failures, Math.random), signal);
+    }
+  });
+}

@@ -1,0 +1,274 @@
+// A watch that resumes on another node after a failure, from the last revision received. Every event is delivered once, in order.
+
+import { type CallOptions, createClient } from "@connectrpc/connect";
+import type PQueue from "p-queue";
+import { withShallowJson } from "../core/json-view.js";
+import {
+  KvService,
+  type WatchEvent,
+  WatchEvent_Kind,
+  WatchRequestSchema,
+  type WatchResponse,
+} from "../gen/service_pb.js";
+import { systemClock } from "../node/loop/system-clock.js";
+import { isTlsMismatch } from "../rpc/transport-errors.js";
+import { encodeInput } from "../rpc/wire/encode-input.js";
+import type { PeerDialer } from "../services/leader/forwarding.js";
+import { type Backoff, backoffMs } from "../util/backoff.js";
+import { delay } from "../util/delay.js";
+import { abortedWith } from "./abort.js";
+import { type Failure, failureOf, PlacementError } from "./error.js";
+import type { KeySpace } from "./key-space.js";
+import { type KeyedEntry, type KeySelection, keyedEntry } from "./kv.js";
+
+/** Options of `PlacementClient.watch`. */
+export interface WatchClientOptions {
+  /** The first revision to watch. Default: changes from now on, as seen by the first node contacted. */
+  readonly fromRevision?: bigint | undefined;
+  /** Whether each event includes the key's previous entry. */
+  readonly previousValues?: boolean | undefined;
+  /** The time without events after which a progress notification is sent. In [100, 600,000]; default 10,000. */
+  readonly progressIntervalMs?: number | undefined;
+  /** Ends the watch. */
+  readonly signal?: AbortSignal | undefined;
+}
+
+/** A key that was set or deleted, as reported by a watch. */
+export type WatchedChange = {
+  /** The key's previous entry, if `previousValues` is set. Undefined if the key did not exist or `previousOmitted` is true. */
+  readonly previous: KeyedEntry | undefined;
+  /** True if the key existed but its previous entry is omitted, because too much data was replaced at once. */
+  readonly previousOmitted: boolean;
+} & (
+  | { readonly kind: "set"; readonly entry: KeyedEntry }
+  | {
+      readonly kind: "delete";
+      readonly key: string;
+      /** The revision of the deletion. */
+      readonly modRevision: bigint;
+    }
+);
+
+/** A batch of changes from a watch, or a progress notification. */
+export interface WatchUpdate {
+  /** Everything up to and including this revision has been delivered. */
+  readonly revision: bigint;
+  /** The changes, in order. Empty in a progress notification. */
+  readonly changes: readonly WatchedChange[];
+}
+
+export interface WatchContext {
+  /** The endpoints may change during the watch. */
+  readonly endpoints: () => readonly string[];
+  readonly dialer: PeerDialer;
+  /** Limits the watches that wait for their first response, because a failed node can leave thousands to reconnect at once. */
+  readonly opening: PQueue;
+  /** The `performance.now()` time at which a watch of this client last got its first response. */
+  readonly respondedMs: () => number;
+  readonly space: KeySpace;
+  readonly random: () => number;
+  readonly isClosed: () => boolean;
+  /** Called with every response, because a client that only watches has no other chance to discover new members. */
+  readonly onResponse: (endpoint: string, isFirst: boolean) => void;
+}
+
+/** The interval that nodes use when the request says 0. */
+const DEFAULT_PROGRESS_MS = 10_000;
+/** Another node is tried after this many progress intervals without a response. */
+const SILENT_INTERVALS = 2;
+const MIN_SILENCE_MS = 2_000;
+const BACKOFF: Backoff = { firstMs: 20, longestMs: 1_000 };
+/** Unresponsive nodes may still have changes that the others have compacted, so they are retried for this many rounds. */
+const ROUNDS_BEFORE_COMPACTED = 4;
+/** Reasons, besides the retryable ones, for which another node may succeed. */
+const RESUMABLE: ReadonlySet<string> = new Set(["compacted", "watcherTooSlow"]);
+
+/**
+ * Watches keys until the signal aborts or the client is closed.
+ * @throws PlacementError `compacted` if no reachable node still has the changes from the revision; `unreachable` if certificate
+ *   errors block every node from the start; `invalidArgument` or similar if trying another node would not help.
+ */
+export async function* watchKeys(
+  context: WatchContext,
+  keys: KeySelection,
+  options: Omit<WatchClientOptions, "signal">,
+  signal: AbortSignal,
+): AsyncGenerator<WatchUpdate> {
+  const { random } = context;
+  const range = context.space.range(keys);
+  let next = options.fromRevision ?? 0n;
+  let storeId = 0n;
+  let at = Math.floor(random() * context.endpoints().length);
+  const failures = new WatchFailures();
+  let retry = { failedMs: 0, waitMs: 0 };
+  const isOver = () => signal.aborted || context.isClosed();
+  while (!isOver()) {
+    const endpoints = context.endpoints();
+    const endpoint = endpoints[at % endpoints.length] ?? "";
+    const stream = new WatchStream(options.progressIntervalMs || DEFAULT_PROGRESS_MS, signal);
+    /** The events received so far of a revision that spans several responses. */
+    const pendingEvents: WatchEvent[] = [];
+    let isReached = false;
+    let failure: Failure;
+    try {
+      const request = {
+        range,
+        fromRevision: next,
+        storeId,
+        previousValues: options.previousValues ?? false,
+        progressIntervalMs: options.progressIntervalMs ?? 0,
+      };
+      // Validate first: a watch has no deadline, so it would retry an unencodable request forever.
+      encodeInput(WatchRequestSchema, request);
+      for await (const response of inTurn(context, stream, retry, () =>
+        createClient(KvService, context.dialer.dial(endpoint)).watch(request, stream.callOptions),
+      )) {
+        // Time spent in the caller does not count towards the idle timeout.
+        stream.stopTimer();
+        context.onResponse(endpoint, !isReached);
+        isReached = true;
+        failures.clear();
+        storeId ||= response.storeId;
+        pendingEvents.push(...response.events);
+        if (!response.partial) {
+          next = response.revision + 1n;
+          yield watchUpdate(response.revision, pendingEvents.splice(0), context.space);
+        }
+        stream.startTimer();
+      }
+      failure = failureOf(new Error("the node ended the watch"), endpoint, false, () => true);
+    } catch (error) {
+      failure = failureOf(error, endpoint, false, (failed) => context.dialer.neverSent(failed));
+    } finally {
+      stream.close();
+    }
+    if (isOver()) return;
+    at += 1;
+    failures.add(failure, endpoints);
+    retry = { failedMs: performance.now(), waitMs: failures.waitMs(endpoints, random) };
+  }
+}
+
+/** Tracks a watch's failures since its last response. */
+class WatchFailures {
+  /** The nodes that reported the revision as compacted. */
+  readonly #compactedAt = new Set<string>();
+  /**
+   * The nodes with a certificate error. Undefined once the watch has had a response, so that it survives a bad certificate
+   * renewal.
+   */
+  #mismatchedAt: Set<string> | undefined = new Set();
+  #count = 0;
+
+  clear(): void {
+    this.#compactedAt.clear();
+    this.#mismatchedAt = undefined;
+    this.#count = 0;
+  }
+
+  /** @throws PlacementError if trying another node would not help */
+  add({ endpoint, reason, message, isRetryable, cause }: Failure, endpoints: readonly string[]): void {
+    this.#count += 1;
+    const isCompactedHere = reason === "compacted";
+    if (isCompactedHere) this.#compactedAt.add(endpoint);
+    const isCompacted =
+      endpoints.every((known) => this.#compactedAt.has(known)) ||
+      (isCompactedHere && this.#count >= ROUNDS_BEFORE_COMPACTED * endpoints.length);
+    if (isTlsMismatch(cause)) this.#mismatchedAt?.add(endpoint);
+    const isMisconfigured = endpoints.every((known) => this.#mismatchedAt?.has(known) === true);
+    if (!isCompacted && !isMisconfigured && (RESUMABLE.has(reason) || isRetryable)) return;
+    throw new PlacementError(message, reason, "notApplied", endpoint, cause);
+  }
+
+  /** Returns the backoff delay, which applies only after every node has been tried once. */
+  waitMs(endpoints: readonly string[], random: () => number): number {
+    const isRoundOver = this.#count % endpoints.length === 0;
+    return isRoundOver ? backoffMs(BACKOFF, this.#count / endpoints.length - 1, random) : 0;
+  }
+}
+
+/**
+ * Opens the watch when the queue admits it, and yields its responses. A watch keeps its queue slot during backoff, so while no
+ * node responds, thousands of watches retry no more often than a few would. Once one gets a response, all of them continue.
+ */
+async function* inTurn(
+  { opening, respondedMs, isClosed }: WatchContext,
+  stream: WatchStream,
+  { failedMs, waitMs }: { readonly failedMs: number; readonly waitMs: number },
+  watch: () => AsyncIterable<WatchResponse>,
+): AsyncGenerator<WatchResponse> {
+  const { responses, first } = await opening.add(
+    async () => {
+      const isDelayed = waitMs > 0 && respondedMs() <= failedMs && !isClosed();
+      if (isDelayed) await delay(systemClock, waitMs, stream.signal);
+      stream.signal.throwIfAborted();
+      stream.startTimer();
+      const responses = watch()[Symbol.asyncIterator]();
+      return { responses, first: await responses.next() };
+    },
+    { signal: stream.signal },
+  );
+  for (let step = first; step.done !== true; step = await responses.next()) yield step.value;
+}
+
+/** One stream of a watch. It ends with the watch, or when the node has been silent for too long. */
+class WatchStream {
+  readonly callOptions: CallOptions;
+  readonly #controller: AbortController;
+  readonly #silenceMs: number;
+  readonly #abort = () => this.#controller.abort();
+  #timer: NodeJS.Timeout | undefined;
+
+  constructor(progressIntervalMs: number, signal: AbortSignal) {
+    this.#controller = abortedWith(signal);
+    this.#silenceMs = Math.max(progressIntervalMs * SILENT_INTERVALS, MIN_SILENCE_MS);
+    // Watches have no deadline, which a timeout of 0 expresses.
+    this.callOptions = { signal: this.signal, timeoutMs: 0 };
+  }
+
+  get signal(): AbortSignal {
+    return this.#controller.signal;
+  }
+
+  /** Starts the timeout for the node's next response. */
+  startTimer(): void {
+    this.#timer = setTimeout(this.#abort, this.#silenceMs);
+  }
+
+  stopTimer(): void {
+    clearTimeout(this.#timer);
+  }
+
+  close(): void {
+    this.stopTimer();
+    // A stream that its caller abandoned would otherwise stay open.
+    this.#controller.abort();
+  }
+}
+
+function watchUpdate(revision: bigint, events: readonly WatchEvent[], space: KeySpace): WatchUpdate {
+  return withShallowJson({ revision, changes: events.flatMap((event) => watchedChange(event, space)) });
+}
+
+function watchedChange(event: WatchEvent, space: KeySpace): WatchedChange[] {
+  const { kind, entry, previousOmitted } = event;
+  if (entry === undefined) return [];
+  const previous = event.previous && keyedEntry(event.previous, space);
+  switch (kind) {
+    case WatchEvent_Kind.SET:
+      return [{ kind: "set", entry: keyedEntry(entry, space), previous, previousOmitted }];
+    case WatchEvent_Kind.DELETE: {
+      const { key, modRevision } = entry;
+      const deletion = {
+        kind: "delete" as const,
+        key: space.fromStored(key),
+        modRevision,
+        previous,
+        previousOmitted,
+      };
+      return [withShallowJson(deletion)];
+    }
+    case WatchEvent_Kind.UNSPECIFIED:
+      return [];
+  }
+}

@@ -1,0 +1,41 @@
+// Generates ids for a client's writes, so that the store applies each write once, however often it is sent.
+
+import { randomBytes } from "node:crypto";
+import { create } from "@bufbuild/protobuf";
+import { type WriteId, WriteIdSchema } from "../gen/service_pb.js";
+import { WriteSequence } from "../machine/ledger/write-sequence.js";
+
+const CLIENT_ID_BYTES = 16;
+
+export class WriteIds {
+  readonly #clientId = randomBytes(CLIENT_ID_BYTES);
+  readonly #sequence = new WriteSequence();
+  #knownRevision = 0n;
+
+  /** The highest store revision seen in any response, or 0n if there has been none. */
+  get knownRevision(): bigint {
+    return this.#knownRevision;
+  }
+
+  learnRevision(revision: bigint): void {
+    if (revision > this.#knownRevision) this.#knownRevision = revision;
+  }
+
+  /** Records a write's revision. One below the revision known when the write began means that the store was rebuilt. */
+  learnWriteRevision({ knownRevision }: WriteId, revision: bigint): void {
+    if (revision < knownRevision) this.#knownRevision = revision;
+    else this.learnRevision(revision);
+  }
+
+  /** Returns the id that all attempts of one write share. Call `end` when the write finishes, whatever its outcome. */
+  begin(): { readonly writeId: WriteId; readonly end: () => void } {
+    const sequence = this.#sequence.begin();
+    const writeId = create(WriteIdSchema, {
+      clientId: this.#clientId,
+      sequence,
+      finishedBelow: this.#sequence.finishedBelow,
+      knownRevision: this.#knownRevision,
+    });
+    return { writeId, end: () => this.#sequence.end(sequence) };
+  }
+}
